@@ -84,7 +84,8 @@ export class ActorHost implements ActivationHost {
 
     const type = known?.type ?? this.#findClass(header.address)
     if (type === undefined) return call.refuse(UNAVAILABLE)
-    if (!accepts(type, call.method)) {
+    call.stats = type.methods.stats.get(call.method)
+    if (call.stats === undefined && !accepts(type, call.method)) {
       if (type !== this.classes.get(type.name)) return call.refuse(AGAIN)
       const lack = CONNECTION_METHODS.has(call.method)
         ? 'does not extend ConnectedActor'

@@ -12,6 +12,7 @@
 //   {declined, Code, Message}   another host may be able to run the call
 //   {rejected, Code, Message}   no host can run the call
 import { describe, type ErrorCode, OptionError } from '../base/errors.ts'
+import { REJECTED } from '../calls/wire.ts'
 import { atom, type Term, tuple } from '../term/index.ts'
 
 /** The name of the process that takes `GenServer.call`s and probes. */
@@ -24,7 +25,7 @@ export const UNOWNED = atom('unowned')
 export const AGAIN = atom('again')
 export const INTERRUPTED = atom('interrupted')
 export const DECLINED = atom('declined')
-export const REJECTED = atom('rejected')
+export { REJECTED }
 
 /** Asks an actor to run `onAlarm` if its alarm is due. It is not an identifier, so no method is likely to have it. */
 export const WAKE_METHOD = '(alarm)'

@@ -98,6 +98,7 @@ export class ActorServer {
     const unregister = serviceHost.data.add(holder)
     core.onClose(() => {
       stopServing()
+      serviceHost.calls.stats.removeClasses()
       unregister()
       this.#rebalancer?.close()
       this.#host.close()
@@ -117,6 +118,7 @@ export class ActorServer {
     if (this.store.closed) throw storeInternals(this.store).core.closedError()
 
     for (const type of types) {
+      type.methods.stats = this.#node.serviceHost.calls.stats.add(type.name, type.methods.names, true)
       this.#host.add(type)
       if (this.#hasLock && added.includes(type)) this.#client.scope.join(type.name, this.#process.pid)
     }

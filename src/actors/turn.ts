@@ -24,7 +24,8 @@ export type Invocation = Pick<
   | 'failAs'
   | 'refuse'
   | 'explainDelay'
->
+> &
+  Partial<Pick<IncomingCall, 'stats'>>
 
 /** An unanswered call that a turn has made to an actor. */
 export interface AwaitedCall {

@@ -3,6 +3,7 @@ import { soon } from '../base/turn.ts'
 import type { NodeCore, NodeService } from '../node/node-core.ts'
 import { CallDeadlines } from '../process/call-deadlines.ts'
 import { type Atom, type Term, tuple } from '../term/index.ts'
+import { CallStats } from './call-stats.ts'
 import { FailingMethods } from './failing-methods.ts'
 import { IdMap } from './id-map.ts'
 import { type CallHandler, CallServer } from './incoming.ts'
@@ -39,6 +40,7 @@ export class CallChannel implements NodeService {
   readonly transport: CallTransport
   readonly deadlines: CallDeadlines
   readonly failures: FailingMethods
+  readonly stats: CallStats
   readonly #server: CallServer
   /** Outgoing attempts and open streams, by id. */
   readonly #attempts = new IdMap<TrackedCall>()
@@ -53,6 +55,7 @@ export class CallChannel implements NodeService {
     this.deadlines = new CallDeadlines(core.options.clock)
     this.transport = new CallTransport(core, (node, message, bytes) => this.#receive(node, message, bytes))
     this.failures = new FailingMethods(core)
+    this.stats = new CallStats(core.options.clock)
     this.#server = new CallServer(core, this.transport, this.failures)
   }
 

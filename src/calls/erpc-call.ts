@@ -2,9 +2,10 @@ import { TsunagiError } from '../base/errors.ts'
 import { abortable, deferred } from '../base/wait.ts'
 import type { CallContext } from '../kernel/rpc/exposed.ts'
 import { ErlangError } from '../process/exit-reason.ts'
+import type { CallResult, MethodStats } from './call-stats.ts'
 import type { CallChannel } from './channel.ts'
 import type { CallMeta, ServedCall } from './current-call.ts'
-import { describeError } from './errors.ts'
+import { describeError, isRegisteredError } from './errors.ts'
 import type { ConcurrencyLimiter } from './limiter.ts'
 import type { MethodTable } from './methods.ts'
 import { collectStream, isAsyncIterable } from './streams.ts'
@@ -52,11 +53,15 @@ export class ErpcCall implements ServedCall {
 
   /** The caller expects a single result, so a stream becomes a list. */
   async run(receiver: object, limiter: ConcurrencyLimiter | undefined, channel: CallChannel): Promise<unknown> {
-    const { limits, types } = channel.core.options
+    const { clock, limits, types } = channel.core.options
+    const stats = this.#methods.stats.get(this.method) as MethodStats
     if (limiter?.rejects()) {
+      stats.results.rejected++
       throw new TsunagiError('ERR_OVERLOADED', `${this.module}.${this.method} did not run: the provider is overloaded`)
     }
 
+    const arrivedAt = clock.now()
+    let outcome: CallResult = 'ok'
     const started = deferred()
     const ticket = { lateAt: Number.POSITIVE_INFINITY, isStarted: false, start: () => started.resolve() }
     try {
@@ -74,10 +79,15 @@ export class ErpcCall implements ServedCall {
     } catch (error) {
       // A BEAM caller is meant to match on these.
       const isIntended = error instanceof ErlangError || !(error instanceof Error)
-      if (!isIntended) channel.failures.failed(this, describeError(error, {}, types))
+      const description = describeError(error, {}, types)
+      if (!isIntended) channel.failures.failed(this, description)
+      outcome = isIntended || this.hasValidArgs === false || isRegisteredError(description) ? 'expected' : 'error'
+      if (this.isCanceled) outcome = 'canceled'
       throw error
     } finally {
       this.isFinished = true
+      stats.results[outcome]++
+      stats.time(arrivedAt)
       limiter?.remove(ticket)
     }
   }

@@ -287,3 +287,8 @@ export function throwWithCallerStack(error: Error): never {
   Reflect.set(error, 'stack', (remote ?? `${error.name}: ${error.message}`) + frames.join(''))
   throw noteCallFailure(error)
 }
+
+/** Whether an error, as {@link describeError} returns it, has a registered type. Those are thrown on purpose. */
+export function isRegisteredError(description: Term): boolean {
+  return ((description as { types?: string[] }).types?.length ?? 0) > 0
+}

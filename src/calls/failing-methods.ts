@@ -3,6 +3,7 @@ import { getOrAdd, setLatest } from '../base/maps.ts'
 import type { NodeCore } from '../node/node-core.ts'
 import type { Term } from '../term/index.ts'
 import type { ServedCall } from './current-call.ts'
+import { isRegisteredError } from './errors.ts'
 
 const FAILING_METHOD = 'failing-method'
 /** A failure adds 1 to a method's score, and a success subtracts this. The score grows if over 90% of calls fail. */
@@ -24,10 +25,9 @@ export class FailingMethods {
 
   /** @param description from `describeError` */
   failed(call: ServedCall, description: Term): void {
-    const { code, name = 'a value', types = [] } = description as { code?: string; name?: string; types?: string[] }
+    const { code, name = 'a value' } = description as { code?: string; name?: string }
     if (call.isCanceled || call.hasValidArgs === false) return
-    // Errors of a registered type are thrown on purpose.
-    if (types.length > 0) return this.succeeded(call)
+    if (isRegisteredError(description)) return this.succeeded(call)
 
     const now = this.#core.options.clock.now()
     const scores = getOrAdd(this.#scores, call.method, () => new Map())

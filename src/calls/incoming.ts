@@ -5,12 +5,13 @@ import { wallClock } from '../base/timers.ts'
 import type { NodeCore } from '../node/node-core.ts'
 import { readTraceToken, serveCall, tracesIncoming } from '../process/call-trace.ts'
 import { exact } from '../term/exact.ts'
-import { type Atom, EncodeError, type Term, tuple } from '../term/index.ts'
+import { type Atom, EncodeError, isTuple, type Term, tuple } from '../term/index.ts'
 import { findTypeFailure } from '../term/opaque-value.ts'
 import { isPlainObject } from '../term/type-guards.ts'
+import type { CallResult, MethodStats } from './call-stats.ts'
 import { CallerState } from './caller-state.ts'
 import type { CallMeta, ServedCall } from './current-call.ts'
-import { describeError, type ErrorDetails } from './errors.ts'
+import { describeError, type ErrorDetails, isRegisteredError } from './errors.ts'
 import type { FailingMethods } from './failing-methods.ts'
 import type { ConcurrencyLimiter, Ticket } from './limiter.ts'
 import type { MethodTable } from './methods.ts'
@@ -25,7 +26,9 @@ import {
   encodeValue,
   INVALID,
   ITEM,
+  OVERLOADED,
   REFUSED,
+  REJECTED,
   RESULT,
   STREAM,
   SYSTEM_LIMIT,
@@ -152,9 +155,12 @@ export class IncomingCall implements ServedCall {
   /** Whether the caller has stopped waiting. */
   isCanceled = false
   isFinished = false
+  /** Set by the handler once it has found the method, and cleared when the call has been counted. */
+  stats: MethodStats | undefined = undefined
   readonly #caller: Caller
   readonly #id: number
   readonly #message: WireMessage
+  readonly #arrivedAt: number
   /** On the node's clock. */
   #expiresAt = Number.POSITIVE_INFINITY
   #methods: MethodTable | undefined
@@ -168,6 +174,7 @@ export class IncomingCall implements ServedCall {
     this.#caller = caller
     this.#id = id
     this.#message = message
+    this.#arrivedAt = now
     if (typeof message[8] === 'number' && typeof message[9] === 'number') {
       this.#expiresAt = caller.toLocalTime(message[8], now) + message[9]
     }
@@ -265,6 +272,7 @@ export class IncomingCall implements ServedCall {
       if (isAsyncIterable(value)) return this.#stream(value, errors)
       this.#sendLast(RESULT, exact(value))
       this.#caller.failures.succeeded(this)
+      this.#count('ok')
     } catch (error) {
       this.#producer?.stop()
       this.fail(EncodeError.of(error, 2))
@@ -281,6 +289,7 @@ export class IncomingCall implements ServedCall {
   /** Sends an error that `describeError` has already converted. */
   failAs(description: Term): void {
     if (this.#methods !== undefined) this.#caller.failures.failed(this, description)
+    this.#count(this.hasValidArgs === false || isRegisteredError(description) ? 'expected' : 'error')
     this.#conclude(ERROR, description)
   }
 
@@ -288,6 +297,12 @@ export class IncomingCall implements ServedCall {
   refuse(reason: Term): void {
     // If the estimate was wrong, the caller's answer corrects it before the call arrives again.
     if (reason === EXPIRED && !this.isCanceled) this.#caller.askTime()
+
+    // Other refusals only redirect the call, which is counted where it runs.
+    const kind = isTuple(reason) ? reason[0] : reason
+    if (kind === OVERLOADED || kind === REJECTED) this.#count('rejected')
+    else if (kind === INVALID) this.#count('expected')
+    else if (this.remainingMs <= 0) this.#count('canceled')
     this.#conclude(REFUSED, reason)
   }
 
@@ -305,9 +320,19 @@ export class IncomingCall implements ServedCall {
   /** Called when the caller gives up or disconnects. */
   cancel(): void {
     this.isCanceled = true
+    // A method that hangs never finishes, so its call is counted now. For a stream, this is a normal end.
+    this.#count(this.#producer === undefined ? 'canceled' : 'ok')
     withoutContext(() => this.#controller?.abort())
     this.#producer?.stop()
     if (this.#producer !== undefined || this.#ticket?.isStarted === false) this.#finish()
+  }
+
+  #count(result: CallResult): void {
+    const { stats } = this
+    if (stats === undefined) return
+    this.stats = undefined
+    stats.results[result]++
+    if (result !== 'rejected' && this.#producer === undefined) stats.time(this.#arrivedAt)
   }
 
   #describe(error: unknown, errors: ErrorDetails | undefined): Term {
@@ -320,6 +345,7 @@ export class IncomingCall implements ServedCall {
     if (this.isFinished) return discardResult(source)
     const { core, failures, node, transport } = this.#caller
     this.#expiresAt = Number.POSITIVE_INFINITY
+    this.stats?.time(this.#arrivedAt)
     this.#producer = new StreamProducer(source, {
       types: core.options.types,
       item: (value) => {

@@ -7,6 +7,7 @@ import { isPromiseLike } from '../base/promise-like.ts'
 import { addAbortCallback } from '../base/wait.ts'
 import { checkSchemas, type SchemaPair, validateArgs, validateResult } from '../kernel/rpc/schema.ts'
 import type { Term } from '../term/index.ts'
+import type { MethodStats } from './call-stats.ts'
 import { type Interceptor, runInScope, type ServedCall, swapCurrentCall } from './current-call.ts'
 import { isAsyncIterable, openSource, toIterable } from './streams.ts'
 import { FROM_BEAM, insertSignal, splitSignals } from './wire.ts'
@@ -53,6 +54,8 @@ export class MethodTable {
   readonly names: ReadonlySet<string>
   readonly actorIdOf: MethodTableOptions['actorIdOf']
   readonly adaptArgs: ProviderOptions['adaptArgs']
+  /** By method. Set when a node starts to provide the methods. */
+  stats: ReadonlyMap<string, MethodStats> = new Map()
   /** The signal positions of the calls whose arguments have been adapted. An actor may run a call again. */
   readonly #adapted = new WeakMap<ServedCall, readonly number[]>()
   readonly #schemas: ReadonlyMap<string, SchemaPair>

@@ -185,6 +185,7 @@ export class ModuleDirectory {
     const { values } = this.#core.options.terms
     const terms = module.methods.adaptArgs && { ...(values && { values }) }
     module.unregister = this.#registry.exposeVariadic(name, functions, terms)
+    module.methods.stats = this.#channel.stats.add(name, names, false)
     this.#exposed.set(group, module)
     if (replaced === undefined) scope.join(group, pid)
 
@@ -192,6 +193,7 @@ export class ModuleDirectory {
       if (this.#exposed.get(group) !== module) return
       module.unregister?.()
       this.#exposed.delete(group)
+      this.#channel.stats.removeModule(name)
       if (!scope.closed) scope.leave(group, pid)
     }
   }
@@ -208,7 +210,8 @@ export class ModuleDirectory {
     if (module === undefined) return call.refuse(UNAVAILABLE)
 
     const { errors, limiter, methods, receiver } = module
-    if (!methods.has(call.method)) call.refuse(UNDEF)
+    call.stats = methods.stats.get(call.method)
+    if (call.stats === undefined) call.refuse(UNDEF)
     else if (limiter === undefined) call.runAndReply(methods, receiver, errors)
     else if (limiter.rejects()) call.refuse(OVERLOADED)
     else call.waitFor(limiter, () => call.runAndReply(methods, receiver, errors))

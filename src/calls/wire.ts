@@ -66,6 +66,8 @@ export const EXPIRED = atom('expired')
 export const INVALID = atom('invalid')
 /** Refusal, as `{declined, Code, Message}`: this node cannot run the call, but another one may. */
 export const DECLINED = atom('declined')
+/** Refusal, as `{rejected, Code, Message}`: no node can run this call to an actor. */
+export const REJECTED = atom('rejected')
 
 /** Typed calls ignore the node's term options, because a value must arrive as it was sent. */
 export const VALUE_TERMS: DecodeOptions = {}

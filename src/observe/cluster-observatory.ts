@@ -17,7 +17,7 @@ import { PROBLEM_DEFINITIONS } from './problem-kinds.ts'
 import type { ObservedNode } from './report/observed-node.ts'
 import type { Report, Sample } from './report/report.ts'
 import { getReporter, type Reporter } from './report/reporter.ts'
-import type { Part } from './report/requests.ts'
+import { type Part, requestParts } from './report/requests.ts'
 import { RequestRouter } from './request-router.ts'
 import { SECTIONS, Sections } from './sections.ts'
 import { hasUnhealthyStore } from './store-problems.ts'
@@ -50,7 +50,7 @@ const ROUND_TIMEOUT_MS = 400
 /** The delay before a local event is published, or before an out-of-schedule polling round starts. */
 const DEBOUNCE_MS = 100
 
-const ALL_PARTS: readonly Part[] = ['topologies', 'processes', 'pubsubs', 'stores']
+const ALL_PARTS: readonly Part[] = ['topologies', 'processes', 'pubsubs', 'stores', 'calls']
 
 /** The optional report part that each section needs, if any. */
 const PART_BY_SECTION: Readonly<Partial<Record<SectionName, Part>>> = {
@@ -58,6 +58,7 @@ const PART_BY_SECTION: Readonly<Partial<Record<SectionName, Part>>> = {
   processes: 'processes',
   pubsub: 'pubsubs',
   store: 'stores',
+  calls: 'calls',
 }
 
 /**
@@ -274,7 +275,7 @@ class ClusterObservatory implements Observatory {
   #reportSelf(parts: readonly Part[]): void {
     const { self } = this.#model
     const report = this.#reporter.report({
-      parts: [...parts],
+      ...requestParts(parts),
       ...self.lastEvent,
       watched: this.#pollMode === 'watched',
     })

@@ -1,5 +1,6 @@
 export type { CallMessage, CallSpan, CallTracer, TraceCarrier, TracedCall, Tracing } from '../process/call-trace.ts'
 export type { ActorClassView, ActorHostView, ActorLoad, ActorsView, SlowActorView } from './actors-view.ts'
+export type { CallLoad, CallsView, ModuleView } from './calls-view.ts'
 export { type ObservatoryOptions, openObservatory } from './cluster-observatory.ts'
 export { mountDashboard, openDashboard } from './dashboard.ts'
 export type { Dashboard, MountedDashboard } from './http/dashboard.ts'

@@ -1,6 +1,7 @@
 import { compareNames } from '../base/node-name.ts'
 import type { BeamIdentity, BeamState } from './beam-node.ts'
 import { KnownActors } from './known-actors.ts'
+import { KnownCalls } from './known-calls.ts'
 import { computeSample, mapTraffic, perSecond, type Reading, TrafficMeter } from './report/meters.ts'
 import type {
   DepartureReport,
@@ -91,6 +92,7 @@ export class KnownNode {
   processes: NodeProcesses | undefined
   pubsubs: readonly KnownPubSub[] = []
   readonly actors = new KnownActors()
+  readonly calls = new KnownCalls()
   stores: readonly StoreReport[] = []
   /** When the node last reported its stores. */
   storesAt = 0
@@ -189,6 +191,7 @@ export class KnownNode {
     this.#applyParts(report, now)
     this.#applyHealth(report)
     this.actors.apply(report)
+    this.calls.apply(report)
     this.#markResponded(now)
   }
 

@@ -4,7 +4,7 @@ import { identifyBeam, readBeamState } from './beam-node.ts'
 import type { KnownNode } from './known-node.ts'
 import type { ObservedNode } from './report/observed-node.ts'
 import type { Report } from './report/report.ts'
-import type { Part } from './report/requests.ts'
+import { type Part, requestParts } from './report/requests.ts'
 import { ObserveRequestError, type ObserveRequestOptions, requestReport } from './report-client.ts'
 
 const REQUEST_TIMEOUT_MS = 5000
@@ -81,9 +81,11 @@ export class NodePoller {
 
   /** Returns false if the node has no report service, which is the case for BEAM nodes. */
   async #pollReport(known: KnownNode, { parts, watched }: PollOptions): Promise<boolean> {
-    const wanted: Part[] = known.confirmed ? [...parts] : ['samples', 'topologies', 'processes', 'pubsubs', 'stores']
+    const wanted: Part[] = known.confirmed
+      ? [...parts]
+      : ['samples', 'topologies', 'processes', 'pubsubs', 'stores', 'calls']
     try {
-      const question = { parts: wanted, ...known.lastEvent, watched }
+      const question = { ...requestParts(wanted), ...known.lastEvent, watched }
       const askedAt = this.#wallNow()
       const report = await requestReport(this.#node, known.name, question, this.options, (origin) => {
         return known.compareClocks(origin, this.#wallNow(), askedAt)

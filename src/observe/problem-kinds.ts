@@ -176,8 +176,8 @@ const ALL = {
   },
   full: {
     level: 'warning',
-    one: (pair) => `the link from ${pair} is full`,
-    many: (count) => `${count} links are full`,
+    one: (pair) => `the connection from ${pair} is full`,
+    many: (count) => `${count} connections are full`,
     advice: 'The receiver or the network cannot keep up with the sender.',
     clears: 'when the receiver has caught up',
     steady: 4000,
@@ -192,8 +192,8 @@ const ALL = {
   },
   flaps: {
     level: 'warning',
-    one: (pair) => `the link between ${pair} keeps dropping`,
-    many: (count) => `${count} links keep dropping`,
+    one: (pair) => `the connection between ${pair} keeps dropping`,
+    many: (count) => `${count} connections keep dropping`,
     advice: 'Both nodes are running, so check the network between them.',
     clears: 'when it stays up longer than before',
     steady: 0,

@@ -1,5 +1,6 @@
 import { isCliNode } from '../base/node-name.ts'
 import { buildActors, countActors } from './actors-section.ts'
+import { buildCalls } from './calls-section.ts'
 import type { Charts } from './charts.ts'
 import type { ClusterModel, OddPairDetector } from './cluster-model.ts'
 import type { KnownNode, KnownPubSub } from './known-node.ts'
@@ -49,6 +50,7 @@ const SECTION_BUILDERS: { readonly [K in SectionName]: (sources: SectionSources)
   pubsub: ({ model }) => buildPubSubs(model),
   store: ({ model }) => buildStores(model),
   actors: ({ model }) => buildActors(model),
+  calls: ({ model }) => buildCalls(model),
   charts: ({ charts }) => charts.view,
   timeline: ({ timeline }) => timeline.view,
 }

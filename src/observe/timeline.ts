@@ -47,7 +47,7 @@ function describeMergedEvent({ event, peers, reporters }: MergedEvent, nameOf: (
   if (kind === 'node-up') return `${reporterNames} connected to ${peerNames}`
   if (kind === 'dial-failed') return `${reporterNames} could not connect to ${peerNames}`
   if (reason === 'disconnect') return `${reporterNames} disconnected from ${peerNames}`
-  if (reason === 'replaced') return `${peerNames} replaced its link to ${reporterNames}`
+  if (reason === 'replaced') return `${peerNames} replaced its connection to ${reporterNames}`
   return severity === 'info' ? `${peerNames} left` : `${reporterNames} lost ${peerNames}`
 }
 

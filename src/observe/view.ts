@@ -11,6 +11,7 @@
  * can contain any character: render it as text, never as HTML.
  */
 import type { ActorsView } from './actors-view.ts'
+import type { CallsView } from './calls-view.ts'
 import type { ProblemKind } from './problem-kinds.ts'
 import type {
   eventFields,
@@ -33,6 +34,7 @@ import type { topicViewFields } from './report/requests.ts'
 import type { Fields } from './shape.ts'
 
 export type { ActorClassView, ActorHostView, ActorLoad, ActorsView, SlowActorView } from './actors-view.ts'
+export type { CallLoad, CallsView, ModuleView } from './calls-view.ts'
 export type { ProblemKind } from './problem-kinds.ts'
 
 /**
@@ -59,6 +61,7 @@ export interface View {
   readonly pubsub: PubSubsView
   readonly store: StoresView
   readonly actors: ActorsView
+  readonly calls: CallsView
   readonly charts: ChartsView
   readonly timeline: TimelineView
 }

@@ -92,7 +92,7 @@ describeTools('the first line of the dashboard and of tsunagi status names the r
     const { port: slow } = network.address() as { port: number }
     await scenario.start(d, { connectTo: a, mesh: false, listen: { host: '127.0.0.1', port } })
     await scenario.start(b, { connectTo: [`d@127.0.0.1:${slow}`, a], trouble: 'full' })
-    await scenario.expectStatus(/the link from b to d is full/, a)
+    await scenario.expectStatus(/the connection from b to d is full/, a)
     await scenario.stop(b, 'SIGKILL')
     await (await scenario.openInBrowser(browser)).page.getByRole('button', { name: `Dismiss ${b}` }).click()
     await scenario.stop(d, 'SIGTERM')

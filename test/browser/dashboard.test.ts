@@ -50,11 +50,11 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
     await expect.poll(() => viewer.page.title(), POLL_OPTIONS).toBe('Overview · aki · Tsunagi')
   })
 
-  it('shows nodes and links on a map with keyboard navigation, and in a list', async () => {
+  it('shows nodes and connections on a map with keyboard navigation, and in a list', async () => {
     await viewer.goTo('')
-    const nodes = viewer.main.getByRole('group', { name: 'Map of nodes and links' }).getByRole('button')
+    const nodes = viewer.main.getByRole('group', { name: 'Map of nodes and connections' }).getByRole('button')
     await expect.poll(() => nodes.count(), POLL_OPTIONS).toBe(3)
-    const haru = viewer.main.getByRole('button', { name: /: haru@127\.0\.0\.1, TypeScript .*2 links: aki, natsu/ })
+    const haru = viewer.main.getByRole('button', { name: /: haru@127\.0\.0\.1, Node\.js .*2 connections: aki, natsu/ })
     await haru.focus()
     await viewer.page.keyboard.press('Enter')
     await sees(viewer.main.getByRole('heading', { name: 'haru@127.0.0.1' }))
@@ -63,7 +63,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
     await viewer.page.keyboard.press('Escape')
     await viewer.main.getByRole('heading', { name: 'haru@127.0.0.1' }).waitFor({ state: 'detached' })
     await viewer.main.getByRole('radio', { name: 'List' }).check()
-    await sees(viewer.row('Nodes and their links', 'haru').filter({ hasText: 'aki, natsu' }))
+    await sees(viewer.row('Nodes and their connections', 'haru').filter({ hasText: 'aki, natsu' }))
   })
 
   it('has a page with charts for each node', async () => {
@@ -80,7 +80,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
 
   it('shows each connection once, sorts them by column, and keeps the filter after a reload', async () => {
     await viewer.goTo('links')
-    const rows = viewer.page.getByRole('table', { name: 'Links' }).getByRole('rowheader')
+    const rows = viewer.page.getByRole('table', { name: 'Connections' }).getByRole('rowheader')
     await expect.poll(() => rows.count(), POLL_OPTIONS).toBe(3)
     await viewer.page.getByRole('button', { name: 'To', exact: true }).click()
     await viewer.page.getByRole('button', { name: 'To', exact: true }).click()
@@ -193,7 +193,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
   it('is read-only if the server does not allow actions', async () => {
     await using other = await Viewer.open(browser, stage.url('natsu'))
     await other.goTo('links')
-    await sees(other.row('Links', 'natsu').first())
+    await sees(other.row('Connections', 'natsu').first())
     await other.goTo('discovery')
     await sees(other.main.getByText('of 2 nodes found').first())
     expect(await other.main.getByRole('button').count()).toBe(0)
@@ -227,13 +227,13 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
       await sees(viewer.main.getByText('connection_closed').first())
       await viewer.goTo('')
       await sees(viewer.page.getByRole('button', { name: 'Dismiss haru@127.0.0.1' }))
-      await sees(viewer.main.getByRole('button', { name: /^haru lost: haru@127\.0\.0\.1, .*, lost, 0 links/ }))
+      await sees(viewer.main.getByRole('button', { name: /^haru lost: haru@127\.0\.0\.1, .*, lost, 0 connections/ }))
       await expect.poll(() => viewer.page.title(), POLL_OPTIONS).toBe('(1) Overview · aki · Tsunagi')
       await viewer.verdict.getByRole('link', { name: 'haru' }).click()
       await sees(viewer.main.getByRole('heading', { name: 'haru@127.0.0.1' }))
       await sees(viewer.main.getByRole('button', { name: 'Dismiss haru@127.0.0.1' }))
       await viewer.goTo('links')
-      const failing = viewer.row('Links', 'aki').filter({ hasText: 'haru' })
+      const failing = viewer.row('Connections', 'aki').filter({ hasText: 'haru' })
       await sees(failing.getByText(/ERR_CONNECT_/))
       await sees(failing.getByText(/retrying|connecting/))
       // The change yields one event, although two nodes saw it and keep trying to reconnect to haru.
@@ -241,7 +241,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
 
       await stage.start('haru')
       await sees(viewer.verdict.filter({ hasText: '3 nodes, fully connected' }))
-      await sees(viewer.row('Links', 'aki').filter({ hasText: 'haru' }).getByText('connected', { exact: true }))
+      await sees(viewer.row('Connections', 'aki').filter({ hasText: 'haru' }).getByText('connected', { exact: true }))
       await viewer.page.reload()
       await viewer.goTo('timeline?filter=haru')
       await sees(viewer.main.getByText(/ lost haru/).first())
@@ -250,7 +250,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
 
     it('removes a node from the map after a graceful shutdown', async () => {
       await viewer.goTo('')
-      const nodes = viewer.main.getByRole('group', { name: 'Map of nodes and links' }).getByRole('button')
+      const nodes = viewer.main.getByRole('group', { name: 'Map of nodes and connections' }).getByRole('button')
       await expect.poll(() => nodes.count(), POLL_OPTIONS).toBe(3)
       await stage.stop('haru')
       await expect.poll(() => nodes.count(), POLL_OPTIONS).toBe(2)
@@ -316,7 +316,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
   it('shows a list first on a phone, with untruncated columns and large touch targets', async () => {
     await using phone = await Viewer.open(browser, stage.url('aki'), PHONE)
     await phone.goTo('')
-    await sees(phone.row('Nodes and their links', 'haru').getByText('connected'))
+    await sees(phone.row('Nodes and their connections', 'haru').getByText('connected'))
     for (const panel of [...PANELS, 'nodes/aki%40127.0.0.1']) {
       await phone.goTo(panel)
       await phone.main.locator('li, th').first().waitFor()
@@ -353,7 +353,7 @@ describeTools('the dashboard in a browser', ['chromium'], () => {
       const name = new RegExp(`: kaze@127\\.0\\.0\\.1, Erlang · OTP ${erl.otp}, visible, connected`)
       await sees(viewer.main.getByRole('button', { name }).locator('.map-body[data-family=beam] path.shape'))
       await sees(viewer.verdict.filter({ hasText: '4 nodes' }))
-      await sees(viewer.page.getByText('3 TypeScript and 1 BEAM'))
+      await sees(viewer.page.getByText('3 Node.js and 1 BEAM'))
       await viewer.goTo('processes?node=kaze%40127.0.0.1')
       await sees(viewer.main.getByText('global_name_server'))
       await viewer.goTo('nodes/kaze%40127.0.0.1')

@@ -9,7 +9,18 @@ const axe = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.mi
 /** Long enough for a busy machine. */
 const PAGE_TIMEOUT_MS = 45_000
 
-export const PANELS = ['', 'nodes', 'links', 'matrix', 'timeline', 'discovery', 'processes', 'pubsub', 'store'] as const
+export const PANELS = [
+  '',
+  'nodes',
+  'links',
+  'matrix',
+  'calls',
+  'timeline',
+  'discovery',
+  'processes',
+  'pubsub',
+  'store',
+] as const
 
 export const WIDE = { width: 1280, height: 800 }
 export const PHONE = { width: 390, height: 844 }

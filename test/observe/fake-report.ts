@@ -47,12 +47,15 @@ export function makeReport(
     samples: null,
     vitals: null,
     actors: null,
+    calls: null,
     ...more,
   }
 }
 
 interface MadeOf
-  extends Partial<Pick<Report, 'actors' | 'departures' | 'refusals' | 'failures' | 'mailboxes' | 'stores' | 'vitals'>> {
+  extends Partial<
+    Pick<Report, 'actors' | 'calls' | 'departures' | 'refusals' | 'failures' | 'mailboxes' | 'stores' | 'vitals'>
+  > {
   readonly at?: number
   readonly loopDelay?: number
   readonly listening?: boolean

@@ -192,7 +192,7 @@ describe('the list of problems', () => {
       ['warning', 'a is running out of memory: 1.9 GB of 2 GB used', 7],
       ['warning', 'the disk /data on a is almost full: 1 GB of 100 GB free', 8],
       ['warning', 'pub/sub chat on a is dropping messages: 40,000 in 9 s, slow-subscriber', 990_000],
-      ['warning', 'the link between a and b keeps dropping: 5 times in 9 s', 990_000],
+      ['warning', 'the connection between a and b keeps dropping: 5 times in 9 s', 990_000],
     ])
     cluster.report('a@h', ['b@h'], { vitals: vitals({}) })
     expect(cluster.verdict().level).toBe('good')

@@ -106,7 +106,7 @@ describe('the verdict', () => {
     expect(verdict.level).toBe('warning')
     expect(verdict.problems.map(({ text }) => text)).toEqual([
       'b is not connected: nobody listens',
-      'the link from a to c is full',
+      'the connection from a to c is full',
       'the event loop of c is slow: 400 ms late',
       'the certificate CN=c@h of c expires soon: on 1970-01-01',
     ])
@@ -140,7 +140,7 @@ describe('the verdict', () => {
       stage.report('b@h', ['a@h', { to: 'd@h', full: true, silentSince: 1 }])
       stage.report('d@h', ['b@h'])
     })
-    expect(problems.map(({ text }) => text)).toEqual(['c is not responding', 'the link from b to d is full'])
+    expect(problems.map(({ text }) => text)).toEqual(['c is not responding', 'the connection from b to d is full'])
   })
 
   it('collapses many similar problems into one entry', () => {

@@ -42,7 +42,7 @@ describe('the map', () => {
     expect(edgeOf(natsu, sakura)).toMatchObject({ state: 'cut', trouble: 'cut' })
     expect(edgeOf(aki, haru)).toMatchObject({ state: 'weak', trouble: 'full' })
     // Without edges, the nodes must show the problem.
-    expect(labelProblems(problems).get(sakura)).toEqual({ level: 'alarm', text: 'a link is cut' })
+    expect(labelProblems(problems).get(sakura)).toEqual({ level: 'alarm', text: 'connection cut' })
   })
 
   it('marks every connection across a partition as broken', () => {

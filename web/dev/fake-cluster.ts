@@ -9,6 +9,7 @@ import type {
   View,
 } from '../../src/observe/view.ts'
 import { fakeActors } from './fake-actors.ts'
+import { fakeCalls } from './fake-calls.ts'
 import { NAMES, SCENES, type Scene } from './scenes.ts'
 
 const startedAt = Date.now() - 47 * 60_000
@@ -381,6 +382,7 @@ export function fakeView(shown: Scene): View {
       total: 1,
     },
     actors,
+    calls: fakeCalls(present().filter((name) => !isBeam(name))),
     charts: {
       step: 5_000,
       times,
@@ -412,6 +414,12 @@ function fakeProcesses() {
 }
 
 export function fakePage(query: URLSearchParams): { items: unknown[]; total: number; more: boolean } {
+  if (query.get('list') === 'actors') {
+    const activity = { mailbox: 0, connections: 12, method: null, runningMs: 0 }
+    const actor = { class: query.get('class'), id: query.get('id'), node: present()[0], activity }
+    return { items: [{ ...actor, alarm: Date.now() + 90_000, alarmFailures: 0 }], total: 1, more: false }
+  }
+
   const items =
     query.get('list') === 'processes'
       ? fakeProcesses()

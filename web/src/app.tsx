@@ -3,7 +3,8 @@ import { useSection } from './feed/use-feed.ts'
 import { useRoute } from './route/route.ts'
 import { Banner } from './shell/banner.tsx'
 import { Notices } from './shell/notices.tsx'
-import { findPanel } from './shell/panels.ts'
+import { PageLinks } from './shell/page-links.tsx'
+import { findPage } from './shell/panels.ts'
 import { Rail } from './shell/rail.tsx'
 import { Shortcuts } from './shell/shortcuts.tsx'
 import { Tools } from './shell/tools.tsx'
@@ -13,7 +14,7 @@ import { shortName } from './ui/format.ts'
 /** The whole page: navigation, the state of the cluster, and the current panel. */
 export function App() {
   const route = useRoute()
-  const panel = findPanel(route.panel)
+  const { page, panel } = findPage(route.panel)
   const overview = useSection('overview')
   const self = overview?.self
   const problems = overview?.verdict.problems.length ?? 0
@@ -23,13 +24,13 @@ export function App() {
   const closeHelp = useCallback(() => setHelp(false), [])
 
   useEffect(() => {
-    const words = [route.item, panel.title, self === undefined ? undefined : shortName(self), 'Tsunagi']
+    const words = [route.item, page.title, self === undefined ? undefined : shortName(self), 'Tsunagi']
     const count = problems === 0 ? '' : `(${problems}) `
     document.title = count + words.filter((word) => word !== undefined).join(' · ')
-  }, [route.item, panel, self, problems])
+  }, [route.item, page, self, problems])
 
   // After navigation, move focus to the new panel for keyboard and screen reader users. Skip the first render.
-  const place = `${panel.id}/${route.item ?? ''}`
+  const place = `${page.id}/${route.item ?? ''}`
   const shown = useRef(place)
   useEffect(() => {
     if (shown.current === place) return
@@ -51,8 +52,9 @@ export function App() {
             <Tools onHelp={openHelp} />
           </section>
           <Banner />
-          <main id="main" ref={main} tabIndex={-1} aria-label={panel.title}>
-            <panel.View key={place} />
+          <main id="main" ref={main} tabIndex={-1} aria-label={page.title}>
+            {route.item === undefined && <PageLinks panel={panel} current={page} />}
+            <page.View key={place} />
           </main>
         </div>
       </div>

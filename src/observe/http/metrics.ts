@@ -3,6 +3,7 @@ import type { ActorsReport } from '../../actors/report.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { addListeners } from '../../base/events.ts'
 import { wallClock } from '../../base/timers.ts'
+import { CALL_RESULTS, type MethodCounts } from '../../calls/call-stats.ts'
 import type { Topology } from '../../cluster/topology.ts'
 import type { EngineStatus } from '../../engine/engine.ts'
 import type { LinkInfo, LocalNodeEvents } from '../../kernel/local-node.ts'
@@ -17,6 +18,7 @@ import type { Observatory } from '../observatory.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import type { LinkView, Overview, Traffic } from '../view.ts'
 import type { Viewers } from './feed.ts'
+import { methodLabels, registerMethodDurations, wasCalled } from './method-metrics.ts'
 import { errorResponse, type RejectionCounter } from './responses.ts'
 
 /** The maximum number of mailboxes to read for one scrape. */
@@ -59,6 +61,7 @@ export class Metrics {
     this.#options = options
     this.#events = new EventCounts(options.node)
     for (const row of METRIC_ROWS) this.#register(row)
+    registerMethodDurations(this.#registry, () => this.#measurement?.methods ?? [])
   }
 
   /** Responds in the text format of Prometheus, version 0.0.4. */
@@ -125,6 +128,7 @@ export class Metrics {
       pubsubs: node.pubsubs().map(({ name, stats }) => ({ name, ...stats })),
       stores: node.stores().map(({ name, stats, status }) => ({ name, ...status, ...stats })),
       actors: node.actors(),
+      methods: node.serviceHost.calls.stats.report().filter(wasCalled),
       certificates: [...node.certificates().map((own) => ({ ...own, of: 'own' })), ...presented],
       viewers,
       refusals,
@@ -196,6 +200,7 @@ export interface Measurement {
   readonly pubsubs: readonly ({ readonly name: string } & PubSubStats)[]
   readonly stores: readonly ({ readonly name: string } & EngineStatus & StoreStats)[]
   readonly actors: ActorsReport
+  readonly methods: readonly MethodCounts[]
   /** `of`: `own`, or the peer that presented it. */
   readonly certificates: readonly { readonly subject: string; readonly of: string; readonly expires: number }[]
   readonly viewers: Viewers
@@ -369,6 +374,14 @@ const STORE_METRICS: readonly MetricRow[] = [
   ),
 ]
 
+const METHOD_CALLS = counter(
+  'tsunagi_method_calls_total',
+  'Calls to the modules and actors of this node.',
+  ['kind', 'module', 'method', 'result'],
+  ({ methods }) =>
+    methods.flatMap((it) => CALL_RESULTS.map((result): Sample => [{ ...methodLabels(it), result }, it[result]])),
+)
+
 /** An actor's id never becomes a label, because the number of ids is unbounded. */
 const ACTOR_METRICS: readonly MetricRow[] = [
   ...metricsPerItem('class', ({ actors }) => actors.classes, [
@@ -408,6 +421,7 @@ export const METRIC_ROWS: readonly MetricRow[] = [
   ...DISCOVERY_METRICS,
   ...PUBSUB_METRICS,
   ...STORE_METRICS,
+  METHOD_CALLS,
   ...ACTOR_METRICS,
   ...DASHBOARD_METRICS,
 ]

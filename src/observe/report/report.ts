@@ -1,3 +1,4 @@
+import { LATENCY_BOUNDS_MS, MAX_MEASURED_METHODS } from '../../calls/call-stats.ts'
 import {
   byName,
   choice,
@@ -438,6 +439,20 @@ const actors = fields({
   ),
 })
 
+/** See `MethodCounts`. */
+const methodCounts = fields({
+  module: text(255),
+  method: text(255),
+  isActor: flag,
+  ok: count,
+  expected: count,
+  error: count,
+  rejected: count,
+  canceled: count,
+  latency: list(LATENCY_BOUNDS_MS.length + 1, count),
+  totalMs: count,
+})
+
 /** The report header. It is parsed first, because the clock offset is needed to parse the rest. */
 export const reportOrigin = fields(origin)
 
@@ -467,6 +482,7 @@ export const reportShape = fields({
   samples: maybe(list(REPORT_LIMITS.samples, sample)),
   vitals: maybe(vitals),
   actors: maybe(actors),
+  calls: maybe(list(MAX_MEASURED_METHODS + 1, methodCounts)),
 })
 
 export type Report = Shaped<typeof reportShape>

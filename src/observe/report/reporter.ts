@@ -108,7 +108,7 @@ export class Reporter {
     this.#record()
   }
 
-  report({ parts, run, revision, watched }: ReportRequest): Report {
+  report({ calls, parts, run, revision, watched }: ReportRequest): Report {
     this.#requestedAt = this.node.serviceHost.clock.now()
     if (this.#timer === undefined && !this.#closed) this.#record()
     this.#journalWriter.followOpenParts()
@@ -146,6 +146,7 @@ export class Reporter {
       samples: wants('samples') ? [...this.#recorder.samples] : null,
       vitals: vitalsReport(node, times),
       actors: node.actors(),
+      calls: calls === true ? node.serviceHost.calls.stats.report() : null,
     }
   }
 
@@ -378,7 +379,7 @@ function linkError({ error, lost }: PeerInfo, times: WallTime): LinkReport['erro
   const at = times.ago(lost?.ago)
   if (error !== undefined) return { code: error.code, reason: truncateReason(error.reason), at }
   if (lost === undefined) return null
-  return { code: lost.reason, reason: `the link was lost: ${lost.reason}`, at }
+  return { code: lost.reason, reason: `the connection was lost: ${lost.reason}`, at }
 }
 
 function topologyReport(node: ObservedNode, topology: Topology, times: WallTime): TopologyReport {

@@ -6,11 +6,17 @@ export const MAX_REQUEST_LENGTH = 4 * 1024
 
 /** The optional parts of a report. */
 const PARTS = ['topologies', 'processes', 'pubsubs', 'stores', 'samples'] as const
-export type Part = (typeof PARTS)[number]
+export type Part = (typeof PARTS)[number] | 'calls'
+
+/** Older nodes reject unknown `parts`, so newer parts have their own fields. */
+export function requestParts(parts: readonly Part[]): Pick<ReportRequest, 'parts' | 'calls'> {
+  return { parts: parts.filter((part) => part !== 'calls'), calls: parts.includes('calls') }
+}
 
 /** A request for a report. */
 export const reportRequest = fields({
   parts: list(PARTS.length, choice(...PARTS)),
+  calls: maybe(flag),
   /** The previous report's `run` and the revision of its last event. The next report contains only newer events. */
   run: maybe(text(60)),
   revision: count,
@@ -124,6 +130,6 @@ export const actionResultFields = {
   code: maybe(text(60)),
 }
 
-export type ReportRequest = Shaped<typeof reportRequest>
+export type ReportRequest = Omit<Shaped<typeof reportRequest>, 'calls'> & { readonly calls?: boolean | null }
 export type PageRequest = Shaped<typeof pageRequest>
 export type ActionRequest = Shaped<typeof actionRequest>

@@ -31,7 +31,7 @@ it('a connection keeps dropping', async () => {
   await connectTo(network)
   const breaks = setInterval(() => network.cut(), 2500)
   try {
-    await scenario.expectHeadline(/the link between a and b keeps dropping: \d+ times in \d+ s/)
+    await scenario.expectHeadline(/the connection between a and b keeps dropping: \d+ times in \d+ s/)
   } finally {
     clearInterval(breaks)
   }

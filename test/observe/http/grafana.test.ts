@@ -5,11 +5,16 @@ import { METRIC_ROWS } from '../../../src/observe/http/metrics.ts'
 const docs = new URL('../../../docs/', import.meta.url)
 const read = (name: string): string => readFileSync(new URL(name, docs), 'utf8')
 
-const HISTOGRAMS = ['tsunagi_call_duration_seconds', 'tsunagi_served_call_duration_seconds']
+const HISTOGRAM_LABELS = {
+  tsunagi_call_duration_seconds: ['kind', 'result'],
+  tsunagi_served_call_duration_seconds: ['kind', 'result'],
+  tsunagi_method_duration_seconds: ['kind', 'module', 'method'],
+}
+const HISTOGRAMS = Object.keys(HISTOGRAM_LABELS)
 /** All metrics with their types and labels. */
 const metrics = new Map([
   ...METRIC_ROWS.map(({ name, type, labels }) => [name, { type: type as string, labels: [...labels] }] as const),
-  ...HISTOGRAMS.map((name) => [name, { type: 'histogram', labels: ['kind', 'result'] }] as const),
+  ...Object.entries(HISTOGRAM_LABELS).map(([name, labels]) => [name, { type: 'histogram', labels }] as const),
 ])
 /** The names of the series in queries. */
 const series = new Set([...metrics.keys(), ...HISTOGRAMS.flatMap((name) => [`${name}_bucket`, `${name}_count`])])

@@ -17,6 +17,7 @@ const SECTIONS = [
   'pubsub',
   'store',
   'actors',
+  'calls',
   'charts',
 ]
 

@@ -65,6 +65,7 @@ export class FakeNode extends EventEmitter {
   readonly serviceHost = {
     clock: this.clock,
     logger: this.log,
+    calls: { stats: { report: () => [] } },
     closeFirst: (closer: () => Promise<void> | void) => {
       this.closers.add(closer)
       return () => this.closers.delete(closer)

@@ -15,6 +15,7 @@ const WHOLE_SECTIONS: readonly WholeSection[] = [
   'pubsub',
   'store',
   'actors',
+  'calls',
 ]
 
 /**

@@ -3,13 +3,12 @@ import { Kanji } from '../brand/kanji.tsx'
 import { Mark } from '../brand/mark.tsx'
 import { useSection } from '../feed/use-feed.ts'
 import { panelHref } from '../route/route.ts'
-import { type Panel, usePanels } from './panels.ts'
+import { PANELS, type Panel } from './panels.ts'
 import { SearchField } from './search-field.tsx'
 
 /** The logo and the navigation. */
 export function Rail({ current }: { readonly current: Panel }) {
   const overview = useSection('overview')
-  const panels = usePanels()
   const list = useRef<HTMLUListElement>(null)
 
   // On narrow screens, the list scrolls sideways. Keep the current panel in view.
@@ -18,11 +17,10 @@ export function Rail({ current }: { readonly current: Panel }) {
     if (list.current !== null && link !== null && link !== undefined) {
       list.current.scrollLeft = link.offsetLeft - (list.current.clientWidth - link.offsetWidth) / 2
     }
-  }, [current, panels])
+  }, [current])
 
   const counts: Readonly<Record<string, number | undefined>> = {
     nodes: overview?.counts.nodes,
-    links: overview?.counts.links,
     actors: overview?.counts.actors ?? undefined,
   }
 
@@ -38,7 +36,7 @@ export function Rail({ current }: { readonly current: Panel }) {
       <SearchField />
       <nav aria-label="Panels">
         <ul class="panels" ref={list}>
-          {panels.map(({ id, title, Icon }) => (
+          {PANELS.map(({ id, title, Icon }) => (
             <li key={id}>
               <a href={panelHref(id)} aria-current={id === current.id ? 'page' : undefined}>
                 <Icon />

@@ -1,6 +1,6 @@
 import { useEffect, useRef, useState } from 'preact/hooks'
 import { panelHref } from '../route/route.ts'
-import { type Panel, usePanels } from './panels.ts'
+import { PANELS } from './panels.ts'
 import { toggleTheme } from './theme.ts'
 import { togglePause } from './tools.tsx'
 
@@ -30,7 +30,6 @@ interface ShortcutsProps {
  */
 export function Shortcuts({ open, onOpen, onClose }: ShortcutsProps) {
   const [on, setOn] = useState(loadEnabled)
-  const panels = usePanels()
   const dialog = useRef<HTMLDialogElement>(null)
 
   useEffect(() => {
@@ -43,11 +42,11 @@ export function Shortcuts({ open, onOpen, onClose }: ShortcutsProps) {
     const onKeyDown = (event: KeyboardEvent) => {
       if (event.ctrlKey || event.metaKey || event.altKey || isTyping(event.target)) return
       if (dialog.current?.open === true) return
-      if (handleKey(event.key, panels, onOpen)) event.preventDefault()
+      if (handleKey(event.key, onOpen)) event.preventDefault()
     }
     addEventListener('keydown', onKeyDown)
     return () => removeEventListener('keydown', onKeyDown)
-  }, [on, onOpen, panels])
+  }, [on, onOpen])
 
   const change = (next: boolean) => {
     setOn(next)
@@ -62,7 +61,7 @@ export function Shortcuts({ open, onOpen, onClose }: ShortcutsProps) {
     <dialog ref={dialog} aria-labelledby="shortcuts-title" onClose={onClose}>
       <h2 id="shortcuts-title">Keyboard shortcuts</h2>
       <dl class="keys">
-        {panels.map(({ id, title }, index) => (
+        {PANELS.map(({ id, title }, index) => (
           <Keys key={id} keys={[panelKey(index)]} meaning={title} />
         ))}
         <Keys keys={['/']} meaning="Filter the current panel" />
@@ -102,12 +101,12 @@ function Keys({ keys, meaning }: { readonly keys: readonly string[]; readonly me
 }
 
 function panelKey(index: number): string {
-  return String((index + 1) % 10)
+  return String(index + 1)
 }
 
 /** Handles a key. Returns whether it is a shortcut. */
-function handleKey(key: string, panels: readonly Panel[], onHelp: () => void): boolean {
-  const panel = panels.find((_, index) => panelKey(index) === key)
+function handleKey(key: string, onHelp: () => void): boolean {
+  const panel = PANELS.find((_, index) => panelKey(index) === key)
   if (panel !== undefined) location.hash = panelHref(panel.id)
   else if (key === '/') document.querySelector<HTMLElement>('main input[type="search"]')?.focus()
   else if (key === 'p') togglePause()

@@ -87,13 +87,14 @@ function Aside({ overview }: { readonly overview: Overview }) {
   const { counts, verdict, self } = overview
   const others = verdict.problems.length - 1
   const kinds = [
-    counts.typescript > 0 && `${counts.typescript} TypeScript`,
+    counts.typescript > 0 && `${counts.typescript} Node.js`,
     counts.beam > 0 && `${counts.beam} BEAM`,
   ].filter((kind) => kind !== false)
 
   return (
     <p class="aside">
-      {kinds.join(' and ')} · {plural(counts.links, 'link')} · seen from <span title={self}>{shortName(self)}</span>
+      {kinds.join(' and ')} · {plural(counts.links, 'connection')} · seen from{' '}
+      <span title={self}>{shortName(self)}</span>
       {others > 0 && ` · and ${plural(others, 'more problem')}`}
     </p>
   )

@@ -49,7 +49,7 @@ export function labelProblems(problems: readonly Problem[], without?: 'links'): 
   // The most severe problem comes first.
   for (const { kind, level, links, nodes } of problems) {
     if (links.length > 0 && without === 'links') continue
-    const text = links.length > 0 ? `a link is ${LABEL_BY_KIND[kind]}` : LABEL_BY_KIND[kind]
+    const text = links.length > 0 ? `connection ${LABEL_BY_KIND[kind]}` : LABEL_BY_KIND[kind]
     for (const node of nodes) if (!signs.has(node)) signs.set(node, { level, text })
   }
   return signs

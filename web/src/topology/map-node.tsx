@@ -17,7 +17,7 @@ function nodeSubtitle(node: NodeView, sign: ProblemLabel | undefined): string {
 /** A description for screen readers. Starts with the visible text, so that users of speech input can refer to it. */
 export function nodeLabel(node: NodeView, neighbors: readonly string[], sign: ProblemLabel | undefined): string {
   const visibility = node.visibility === null ? '' : `, ${node.visibility}`
-  const linked = `${plural(neighbors.length, 'link')}${neighbors.length === 0 ? '' : `: ${neighbors.map(shortName).join(', ')}`}`
+  const linked = `${plural(neighbors.length, 'connection')}${neighbors.length === 0 ? '' : `: ${neighbors.map(shortName).join(', ')}`}`
   const seen = `${nodeGlyph(node)} ${shortName(node.name)} ${nodeSubtitle(node, sign)}`.trim()
   return `${seen}: ${node.name}, ${runtimeText(node)}${visibility}, ${stateText(node, sign)}, ${linked}`
 }
@@ -73,4 +73,4 @@ export function MapNode({ node, sign }: MapNodeProps) {
   )
 }
 
-const GLYPHS = { typescript: 'TS', erlang: 'ERL', elixir: 'EX', gleam: 'GL', unknown: '?' } as const
+const GLYPHS = { typescript: 'JS', erlang: 'ERL', elixir: 'EX', gleam: 'GL', unknown: '?' } as const

@@ -100,7 +100,7 @@ export function TopologyMap({ nodes, edges, signs, beyond, selected, onSelect }:
         data-crowded={edges.length > MAX_OPAQUE_EDGES}
         data-split={beyond.size > 0}
         role="group"
-        aria-label="Map of nodes and links"
+        aria-label="Map of nodes and connections"
         aria-describedby="topology-help"
         preserveAspectRatio="xMidYMid meet"
         onPointerMove={onPointerMove}

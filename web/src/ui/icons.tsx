@@ -26,13 +26,6 @@ export const MapIcon = () => (
   </Icon>
 )
 
-export const MatrixIcon = () => (
-  <Icon>
-    <rect x="3" y="3" width="14" height="14" rx="2" />
-    <path d="M3 7.7h14M3 12.3h14M7.7 3v14m4.6-14v14" />
-  </Icon>
-)
-
 export const TimelineIcon = () => (
   <Icon>
     <path d="M5 3v14" />
@@ -42,10 +35,9 @@ export const TimelineIcon = () => (
   </Icon>
 )
 
-export const LinkIcon = () => (
+export const CallIcon = () => (
   <Icon>
-    <path d="M8.5 11.5a3.2 3.2 0 0 0 4.6 0l2.7-2.7a3.25 3.25 0 0 0-4.6-4.6l-1 1" />
-    <path d="M11.5 8.5a3.2 3.2 0 0 0-4.6 0l-2.7 2.7a3.25 3.25 0 0 0 4.6 4.6l1-1" />
+    <path d="M3.5 6.5h13l-3-3m3 10h-13l3 3" />
   </Icon>
 )
 

@@ -7,26 +7,26 @@ export function runtimeFamily(runtime: Runtime): 'typescript' | 'beam' | 'unknow
 }
 
 const NAMES: Readonly<Record<Runtime, string>> = {
-  typescript: 'TypeScript',
+  typescript: 'Node.js',
   erlang: 'Erlang',
   elixir: 'Elixir',
   gleam: 'Gleam',
   unknown: 'unknown runtime',
 }
 
-/** Describes a runtime, such as `Elixir 1.17 · OTP 27` or `TypeScript · Node.js 20.20.2`. */
+/** Describes a runtime, such as `Elixir 1.17 · OTP 27` or `Node.js 20.20.2`. */
 export function runtimeText({ runtime, versions }: Pick<NodeView, 'runtime' | 'versions'>): string {
   const { node, otp, elixir, gleam } = versions
   const own = runtime === 'elixir' ? elixir : runtime === 'gleam' ? gleam : undefined
   const name = own === undefined ? NAMES[runtime] : `${NAMES[runtime]} ${own}`
   if (runtimeFamily(runtime) === 'beam') return otp === undefined ? name : `${name} · OTP ${otp}`
-  return node === undefined ? name : `${name} · Node.js ${node.replace(/^v/, '')}`
+  return node === undefined ? name : `${name} ${node.replace(/^v/, '')}`
 }
 
-/** A short name with the main version: `Node 20`, `Elixir 1.17`, `OTP 27`. */
+/** A short name with the main version: `Node.js 20`, `Elixir 1.17`, `OTP 27`. */
 export function runtimeBadge({ runtime, versions }: Pick<NodeView, 'runtime' | 'versions'>): string {
   if (runtime === 'typescript')
-    return versions.node === undefined ? 'Node.js' : `Node ${versions.node.replace(/^v|\..*/g, '')}`
+    return versions.node === undefined ? 'Node.js' : `Node.js ${versions.node.replace(/^v|\..*/g, '')}`
   if (runtime === 'elixir' && versions.elixir !== undefined) return `Elixir ${versions.elixir.split('.', 2).join('.')}`
   if (runtimeFamily(runtime) === 'beam' && versions.otp !== undefined) return `OTP ${versions.otp}`
   return NAMES[runtime]

@@ -1,9 +1,11 @@
 import type { ActorClassView, ActorHostView, ActorLoad, SlowActorView } from '../../../../src/observe/view.ts'
 import { useSection } from '../../feed/use-feed.ts'
+import { panelHref } from '../../route/route.ts'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { formatCount, formatMs, plural } from '../../ui/format.ts'
 import { NodeName } from '../../ui/node-name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
+import { ActorFinder } from './actor-finder.tsx'
 
 function address(actor: SlowActorView): string {
   return `${actor.class}:${actor.id}`
@@ -44,7 +46,20 @@ const HOST_COLUMNS: readonly Column<ActorHostView & { readonly name: string }>[]
 ]
 
 const SLOW_COLUMNS: readonly Column<SlowActorView>[] = [
-  { id: 'actor', label: 'Actor', cell: (row) => <code class="wrap-anywhere">{address(row)}</code>, value: address },
+  {
+    id: 'actor',
+    label: 'Actor',
+    cell: (row) => (
+      <a
+        class="wrap-anywhere mono"
+        href={panelHref('actors', undefined, { class: row.class, id: row.id })}
+        onClick={() => scrollTo(0, 0)}
+      >
+        {address(row)}
+      </a>
+    ),
+    value: address,
+  },
   codeColumn('method', 'Method', ({ method }) => method),
   { ...NODE_COLUMN, minor: true },
   {
@@ -76,9 +91,7 @@ export function ActorsPanel() {
 
   return (
     <section class="card" aria-labelledby="actors-title">
-      <div class="panel-head">
-        <h2 id="actors-title">Actors</h2>
-      </div>
+      <ActorFinder classes={classes.map(({ name }) => name)} />
       <Table caption="Actor classes" columns={CLASS_COLUMNS} rows={classes} keyOf={({ name }) => name} />
       {total > classes.length && <p class="soft">{plural(total - classes.length, 'more class', 'more classes')}.</p>}
 

@@ -64,7 +64,7 @@ export function linkColumns(actions: boolean, actors: ReadonlySet<string>): read
       id: 'reconnects',
       minor: true,
       label: 'Reconnects',
-      hint: 'How often the link was re-established, and why it was lost',
+      hint: 'How often the connection was re-established, and why it was lost',
       numeric: true,
       cell: ({ error, reconnects, state }) => (
         <span class="stack">

@@ -49,20 +49,25 @@ export function LinksPanel() {
   return (
     <section class="card" aria-labelledby="links-title">
       <div class="panel-head">
-        <h2 id="links-title">Links</h2>
-        <Segments label="Links of" value={scope === 'here' ? 'here' : 'all'} options={SCOPES} onChange={setScope} />
+        <h2 id="links-title">Connections</h2>
+        <Segments
+          label="Connections of"
+          value={scope === 'here' ? 'here' : 'all'}
+          options={SCOPES}
+          onChange={setScope}
+        />
         <span class="spread">
-          <FilterField label="Filter links" />
+          <FilterField label="Filter connections" />
         </span>
         <p class="about">Each connection, as one of its ends reports it. BEAM nodes do not report traffic.</p>
       </div>
       <Table
-        caption="Links"
+        caption="Connections"
         columns={linkColumns(overview.actions, actors)}
         rows={rows}
         keyOf={({ from, to }) => `${from} ${to}`}
         empty={
-          <Empty title={links.links.length === 0 ? 'No links yet' : 'No matching links'}>
+          <Empty title={links.links.length === 0 ? 'No connections yet' : 'No matching connections'}>
             A node connects to the nodes in <code>connectTo</code>, to those that its topologies find, and to those that
             its peers know.
           </Empty>

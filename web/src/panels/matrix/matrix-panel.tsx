@@ -11,12 +11,12 @@ import { MatrixList } from './matrix-list.tsx'
 import { MatrixTable, type Shown } from './matrix-table.tsx'
 
 const VIEW_OPTIONS = [
-  { value: 'sees', label: 'Links' },
+  { value: 'sees', label: 'Connected' },
   { value: 'rtt', label: 'Round trip' },
 ] as const
 
 const DESCRIPTIONS: Readonly<Record<Shown, string>> = {
-  sees: 'Each row shows the links that a node reports. If only one of two nodes reports a link, the cluster may be about to split.',
+  sees: 'Each row shows the connections that a node reports. If only one of two nodes reports a connection, the cluster may be about to split.',
   rtt: 'The median round-trip time, measured by the node in each row. BEAM nodes do not measure it.',
 }
 
@@ -79,7 +79,7 @@ function InconsistentPairs({ matrix }: { readonly matrix: MatrixView }) {
       <p class="notice" data-level="good">
         {matrix.rows.every(({ cells }) => cells.every((cell) => cell?.sees !== false))
           ? `All ${matrix.nodes.length} nodes see each other.`
-          : 'No expected links are missing.'}
+          : 'No expected connections are missing.'}
       </p>
     )
   }
@@ -89,7 +89,7 @@ function InconsistentPairs({ matrix }: { readonly matrix: MatrixView }) {
       {matrix.odd.map(({ kind, from, to, since }) => (
         <li key={`${from} ${to}`} class="notice" data-level="bad">
           <NodeName name={from} short /> does not see <NodeName name={to} short />
-          {kind === 'asymmetric' ? ', which reports a link' : ''}, for <Since at={since} />
+          {kind === 'asymmetric' ? ', which reports a connection' : ''}, for <Since at={since} />
         </li>
       ))}
     </ul>

@@ -56,7 +56,7 @@ export function MatrixTable({ matrix, shown }: MatrixTableProps) {
 }
 
 const CAPTIONS: Readonly<Record<Shown, string>> = {
-  sees: 'Links from the node in each row to the node in each column',
+  sees: 'Connections from the node in each row to the node in each column',
   rtt: 'Round-trip times from the node in each row to the node in each column',
 }
 

@@ -79,7 +79,7 @@ function Head({ node }: { readonly node: NodeView }) {
         <NodeState node={node} />
       </span>
       <p class="links-to">
-        <a href={panelHref('links', undefined, { filter: node.name })}>Its links</a>
+        <a href={panelHref('links', undefined, { filter: node.name })}>Its connections</a>
         <a href={panelHref('processes', undefined, { node: node.name })}>Its processes</a>
       </p>
     </section>

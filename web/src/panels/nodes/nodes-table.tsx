@@ -86,8 +86,8 @@ const COLUMNS: readonly Column<NodeView>[] = [
   {
     id: 'seenBy',
     minor: true,
-    label: 'Links',
-    hint: 'Nodes that report a link to it',
+    label: 'Peers',
+    hint: 'Nodes that report a connection to it',
     numeric: true,
     cell: ({ seenBy }) => formatCount(seenBy.length),
     value: ({ seenBy }) => seenBy.length,

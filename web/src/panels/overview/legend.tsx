@@ -5,7 +5,7 @@ export function Legend() {
   return (
     <ul class="legend" aria-label="Legend">
       <li>
-        <RuntimeMark runtime="typescript" hidden={false} /> TypeScript
+        <RuntimeMark runtime="typescript" hidden={false} /> Node.js
       </li>
       <li>
         <RuntimeMark runtime="erlang" hidden={false} /> BEAM

@@ -47,7 +47,7 @@ export function Selected({ node, edges, problems, onClose }: SelectedProps) {
           <dd>{runtimeText(node)}</dd>
         </div>
         <div>
-          <dt>Links</dt>
+          <dt>Connections</dt>
           <dd class="wrap-anywhere">
             {plural(neighbours.length, 'link')}
             {neighbours.length > 0 && `: ${neighbours.map(shortName).join(', ')}`}

@@ -45,7 +45,7 @@ export function TopologyList({ nodes, edges, signs }: TopologyListProps) {
 
   return (
     <Table
-      caption="Nodes and their links"
+      caption="Nodes and their connections"
       columns={columns}
       rows={worstFirst(nodes, signs)}
       keyOf={({ name }) => name}

@@ -68,7 +68,7 @@ const COLUMNS: readonly Column<ProcessView>[] = [
   },
 ]
 
-/** The processes of a TypeScript node, initially sorted by mailbox length. */
+/** The processes of a Node.js node, initially sorted by mailbox length. */
 export function ProcessTable({ node, filter, first }: ProcessTableProps) {
   const { page, error } = usePage({ list: 'processes', node, filter, sort: 'mailbox', limit: 200 })
   const rows = page?.items ?? first.filter(({ pid, name }) => matches(filter, pid, name))

@@ -63,7 +63,7 @@ function Event({ event, compact }: { readonly event: TimelineEvent; readonly com
             {peer !== null && peers.length === 1 && (
               <>
                 {' · '}
-                <a href={panelHref('links', undefined, { filter: peer })}>links of {shortName(peer)}</a>
+                <a href={panelHref('links', undefined, { filter: peer })}>connections of {shortName(peer)}</a>
               </>
             )}
           </p>

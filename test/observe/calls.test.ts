@@ -1,0 +1,144 @@
+import { describe, expect, it, vi } from 'vitest'
+import { deferred } from '../../src/base/wait.ts'
+import { CallStats, MAX_MEASURED_METHODS, type MethodCounts } from '../../src/calls/call-stats.ts'
+import { Actor, type TsunagiNode } from '../../src/index.ts'
+import { buildCalls } from '../../src/observe/calls-section.ts'
+import { openDashboard, openObservatory } from '../../src/observe/index.ts'
+import { FakeClock } from '../../src/testing/fake-clock.ts'
+import { EVENTUALLY, range, startHosts } from '../actors/hosts.ts'
+import { clusterOf, schema, toArray } from '../calls/support.ts'
+import { Cluster } from '../node/cluster.ts'
+import { describeRelease } from '../released/build.ts'
+import { FakeCluster } from './fake-cluster.ts'
+import { parseMetrics } from './http/prometheus.ts'
+
+const NO_CALLS = { ok: 0, expected: 0, error: 0, rejected: 0, canceled: 0 }
+const countsOf = (node: TsunagiNode) => node.serviceHost.calls.stats.report()
+
+describe('a provider', () => {
+  it.each(['proxy', 'rpc'])('counts each call through %s once, by its result', async (route) => {
+    class Declined extends Error {}
+    const [node] = (await clusterOf(1, { types: { Declined } })).nodes
+    const [started, unblocked] = [deferred(), deferred()]
+    const shop = {
+      async pay(how: string) {
+        if (how === 'declined') throw new Declined()
+        if (how === 'broken') throw new Error('down')
+        started.resolve()
+        await unblocked.promise
+      },
+    }
+    const args = schema((given) => (String(given) === 'invalid' ? undefined : (given as [string])))
+    node.expose({ shop }, { concurrency: 1, queue: 0, schemas: { shop: { pay: { args } } } })
+    const remote = route === 'rpc' ? node.proxy<typeof shop>(node.name, 'shop') : node.proxy<typeof shop>('shop')
+
+    for (const how of ['declined', 'invalid', 'broken']) await remote.pay(how).catch(() => {})
+    const running = remote.pay('cash')
+    await started.promise
+    await remote.pay('cash').catch(() => {})
+    unblocked.resolve()
+    await running
+    expect(countsOf(node)).toMatchObject([{ ok: 1, expected: 2, error: 1, rejected: 1, canceled: 0 }])
+  })
+
+  it('counts a call that hangs when its caller gives up, and a stream by how it ends', async () => {
+    const [node] = (await clusterOf(1)).nodes
+    const controller = new AbortController()
+    const feed = {
+      hang: () => new Promise<void>(() => controller.abort()),
+      async *read(fails: boolean) {
+        yield 1
+        if (fails) throw new Error('down')
+        await deferred().promise
+      },
+    }
+    node.expose({ feed })
+
+    await Promise.allSettled([node.proxy<typeof feed>('feed', { signal: controller.signal }).hang()])
+    for await (const _ of node.proxy<typeof feed>('feed').read(false)) break
+    await Promise.allSettled([toArray(node.proxy<typeof feed>('feed').read(true))])
+    expect(countsOf(node)).toMatchObject([
+      { ...NO_CALLS, canceled: 1 },
+      { ...NO_CALLS, ok: 1, error: 1 },
+    ])
+  })
+
+  it('times a sample of a busy method, without favoring quiet periods', () => {
+    const clock = new FakeClock()
+    const now = vi.fn(() => clock.now())
+    const method = new CallStats({ now, after: clock.after }).add('shop', ['pay'], false).get('pay')
+
+    for (const _ of range(1800)) method?.time(clock.now() - 2)
+    clock.advance(5000)
+    method?.time(clock.now() - 1)
+    expect(method?.counts).toMatchObject({ latency: [0, 1, 1800], totalMs: 3601 })
+    expect(now).toHaveBeenCalledTimes(201)
+  })
+
+  it('bounds the names of methods, even if modules come and go', () => {
+    const stats = new CallStats(new FakeClock())
+    for (const i of range(MAX_MEASURED_METHODS)) {
+      stats.add(`tenant${i}`, ['run'], false)
+      stats.removeModule(`tenant${i}`)
+    }
+    for (const module of ['tenant0', 'new', 'newer']) stats.add(module, ['run'], false)
+    expect(stats.report().map(({ module }) => module)).toEqual(['tenant0', '(other)'])
+  })
+
+  it('exports metrics by method, without ids or names that a caller has made up', async () => {
+    class Cart extends Actor {
+      add() {}
+      unused() {}
+    }
+    const { caller, host } = await startHosts({ Cart })
+    const cart = caller.actor<Cart & { secret(): void }>('Cart', 'secret')
+    await cart.add()
+    await cart.secret().catch(() => {})
+
+    await using dashboard = await openDashboard(host, { processMetrics: false })
+    const text = await (await fetch(`${dashboard.url}metrics`)).text()
+    const labels = { kind: 'actor', module: 'Cart', method: 'add' }
+    const samples = (name: string) => parseMetrics(text).get(name)?.samples ?? []
+    expect(samples('tsunagi_method_calls_total')[0]).toMatchObject({ labels: { ...labels, result: 'ok' }, value: 1 })
+    expect(samples('tsunagi_method_duration_seconds').at(-1)).toMatchObject({ labels, value: 1 })
+    expect(text).not.toMatch(/secret|unused/)
+  })
+})
+
+describe('the calls section', () => {
+  const pay = (counts: Partial<MethodCounts>) => ({
+    calls: [{ module: 'shop', method: 'pay', isActor: false, ...NO_CALLS, latency: [], totalMs: 0, ...counts }],
+  })
+
+  it('merges providers, shows the broken one, and forgets calls after a minute', () => {
+    const cluster = new FakeCluster()
+    const reportAfter = (ms: number) => {
+      cluster.now += ms
+      cluster.report('a@h', ['b@h'], pay({ ok: 1080, expected: 10, latency: [1000, 90], totalMs: 190 }))
+      cluster.report('b@h', ['a@h'], pay({ error: 10, latency: [0, 0, 0, 0, 10], totalMs: 100 }))
+      return buildCalls(cluster.model).modules[0]
+    }
+    cluster.report('a@h', ['b@h'], pay({ ok: 1000, latency: [1000], totalMs: 100 }))
+    cluster.report('b@h', ['a@h'], pay({}))
+
+    expect(reportAfter(10_000)).toMatchObject({
+      methods: [{ name: 'pay', providers: 2, rate: 10, errors: 0.1, meanMs: 1.9, p99Ms: 10 }],
+      providers: [
+        { node: 'a@h', rate: 9, errors: 0, p99Ms: 1 },
+        { node: 'b@h', rate: 1, errors: 1 },
+      ],
+    })
+    expect(reportAfter(55_000)?.methods).toMatchObject([{ rate: 0, errors: null, p99Ms: null }])
+  })
+})
+
+describeRelease('0.4.0', 'an older node', (released) => {
+  it('still reports, and is listed as unmeasured', { tags: ['long'] }, async () => {
+    await using cluster = await Cluster.create()
+    const [node, old] = [await cluster.start('new'), await cluster.start('old', {}, released.startNode)]
+    await node.ping(old.name)
+    await using observatory = openObservatory(node)
+    observatory.follow(() => {}, ['calls'])
+    await expect.poll(() => observatory.section('calls').unmeasured, EVENTUALLY).toEqual([old.name])
+  })
+})
