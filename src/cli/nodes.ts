@@ -3,7 +3,7 @@ import { isCliNode } from '../base/node-name.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
 import { identifyBeam } from '../observe/beam-node.ts'
 import type { Report } from '../observe/report/report.ts'
-import type { Part } from '../observe/report/requests.ts'
+import { type Part, requestParts } from '../observe/report/requests.ts'
 import { ObserveRequestError, type ObserveRequestOptions, requestReport } from '../observe/report-client.ts'
 import { atom, isAtom, print, tuple } from '../term/index.ts'
 import { isList } from '../term/term.ts'
@@ -82,7 +82,7 @@ async function fetchReport(cliNode: LocalNode, node: string, parts: readonly Par
     return await requestReport(
       cliNode,
       node,
-      { parts, run: null, revision: 0, watched: false },
+      { ...requestParts(parts), run: null, revision: 0, watched: false },
       requestOptions(timeout),
     )
   } catch (error) {
