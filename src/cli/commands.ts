@@ -338,7 +338,7 @@ const valuesOption = new Option('--values <syntax>', 'syntax of the values in ar
 const namespaceOption = new Option(
   '--namespace <name>',
   'namespace of the keys; repeat it for a nested namespace',
-).argParser((name, outer: readonly string[] = []) => [...outer, name])
+).argParser(namespaceArgument)
 const cookieOption = new Option(
   '--cookie <cookie>',
   'shared secret of the cluster (default: TSUNAGI_COOKIE, then ~/.erlang.cookie)',
@@ -377,6 +377,11 @@ function integerArgument(min: number, max: number): (text: string) => number {
 /** Accepts `a b` and `a,b`. */
 function listArgument(text: string, previous: readonly string[] = []): readonly string[] {
   return [...previous, ...text.split(',').filter((item) => item !== '')]
+}
+
+function namespaceArgument(name: string, outer: readonly string[] = []): readonly string[] {
+  if (name === '') throw new InvalidArgumentError('It must be a non-empty name.')
+  return [...outer, name]
 }
 
 function portArgument(text: string): number {

@@ -86,7 +86,7 @@ function wrongValues(option: Option, whole: readonly string[]): readonly Mistake
   if (argChoices !== undefined) value('nonsense', /Allowed choices are /)
   else if (parseArg !== undefined && /<(ms|port|n)>/.test(flags)) {
     for (const text of ['nonsense', '-1', '1.5', '1e9', '']) value(text, /It must be a whole number from \d+ to \d+/)
-  } else if (parseArg !== undefined && !variadic) value('a:b:99', /It must be/)
+  } else if (parseArg !== undefined && !variadic) value(flags.endsWith('<name>') ? '' : 'a:b:99', /It must be/)
   return found
 }
 
