@@ -25,7 +25,7 @@ const known = [...scripts, 'json', 'yaml', 'sh', 'elixir', 'erlang', 'text']
 const apart = new Set(['docs/phoenix.md'])
 
 /** The allowed reasons for skipping a block. Add new reasons here. */
-const skipped = /^(quoted from \S|for another tool: \S|\S+ is not a dependency$)/
+const skipped = /^(quoted from \S|untyped, and run by \S|for another tool: \S|\S+ is not a dependency$)/
 
 describe('the code blocks on all pages', () => {
   it('use a language that is checked, or give a reason for being skipped', () => {
