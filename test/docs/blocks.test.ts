@@ -49,7 +49,7 @@ describe('the code blocks on all pages', () => {
 
   it('use only CLI options and scripts that exist', () => {
     const problems = of('sh').flatMap((block) => {
-      const files = checked.filter(({ page, file }) => page === block.page && file !== undefined)
+      const files = blocks.filter(({ page, file }) => page === block.page && file !== undefined)
       return problemsOf(block, new Set(files.map(({ file }) => file as string)))
     })
     // Commands that are shown together with their output.
