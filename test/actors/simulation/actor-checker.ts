@@ -165,6 +165,7 @@ class ActorSchedule implements World {
 
   /** A stopped room learns of lost nodes only after its next start. */
   async #checkRoom(clients: RoomClients): Promise<void> {
+    while (!this.nodes.has('a')) await this.#runFor(1000)
     this.nodes.get('a')?.call(ROOM_ADDRESS, 'touch', [], LONG_TIMEOUT_MS, () => {})
     await this.#runFor(GATEWAY_EXPIRY_MS)
     this.#violation ??= clients.unfinished() ?? clients.checkEnd()
@@ -253,7 +254,10 @@ class ActorSchedule implements World {
     for (const [key, entry] of this.store.withPrefix(TRASH_PREFIX)) {
       node.cleanup.changed(key.slice(TRASH_PREFIX.length), decodeValue(valueBytes(entry)))
     }
-    node.after(this.random.below(200), () => node.acquireLease())
+    // Output to a node is lost while its new host is still connecting to it.
+    const acquire = (): void =>
+      this.#isGraceful && !node.isFullyConnected ? node.after(50, acquire) : node.acquireLease()
+    node.after(this.random.below(200), acquire)
     this.#scheduleCalls(node)
     if (this.#clients !== undefined) this.#scheduleClients(node, this.#clients)
   }

@@ -10,6 +10,8 @@ export const ROOM_ADDRESS = 'Room:1'
 export interface RoomState {
   lines: string[]
   online: string[]
+  /** A replaced instance may get a line without the earlier ones, but must not be able to commit it. */
+  misordered?: string
 }
 
 interface World {
@@ -49,7 +51,7 @@ export function createRoomClass(world: World, pause: () => Promise<void>): new (
 
     override async onMessage(member: Member, line: string): Promise<void> {
       const [, count, kind] = line.split('/')
-      if (Number(count) !== ++member.data.count) world.violated(`${line} was handled twice or out of order`)
+      if (Number(count) !== ++member.data.count) this.state.misordered = line
       this.broadcast(`${this.state.lines.push(line)} ${line}`)
       if (kind === 'quit') member.close(4000)
       if (kind !== 'fast') await pause()
@@ -119,6 +121,7 @@ export class RoomClients {
 
   /** Names a violation. The room must have been running for a while. */
   checkEnd(): string | undefined {
+    if (this.committed.misordered) return `${this.committed.misordered} was handled twice or out of order`
     const ghost = this.committed.online.find((name) => !this.#open().some((client) => client.name === name))
     if (ghost !== undefined) return `onClose has not run for ${ghost}`
 

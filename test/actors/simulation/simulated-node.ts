@@ -167,6 +167,10 @@ export class SimulatedNode implements CallingNode {
 
   // Links
 
+  get isFullyConnected(): boolean {
+    return [...this.#world.nodes.values()].every((node) => node === this || this.#peers.has(node.name))
+  }
+
   up(peer: string): void {
     this.#peers.add(peer)
     this.gateway.sync()
