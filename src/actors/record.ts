@@ -67,7 +67,7 @@ export class ActorRecord {
   version: Version | undefined
   readonly #address: string
   readonly #committer: Committer
-  readonly #activation: { abort(reason: Term): void }
+  readonly #activation: { readonly isStopped: boolean; abort(reason: Term): void }
   /** The value of the alarm key, or undefined if it must be written regardless. */
   #indexedAlarm: number | null | undefined = null
   /** The waiters for the write in flight. */
@@ -86,7 +86,7 @@ export class ActorRecord {
     address: string,
     entry: Pick<Entry, 'bytes' | 'version'> | undefined,
     committer: Committer,
-    activation: { abort(reason: Term): void },
+    activation: { readonly isStopped: boolean; abort(reason: Term): void },
   ) {
     const [, owner = null, alarm = null, state = [], replies = [], alarmFailures = 0, storageId] =
       entry === undefined ? [] : parse(address, entry)
@@ -173,6 +173,8 @@ export class ActorRecord {
 
   /** Starts a commit. Returns undefined if the record was closed. */
   takeWrites(): RecordWrites | undefined {
+    // The claim of an evicted activation could otherwise share a batch, and a version, with its successor's.
+    if (this.#activation.isStopped) this.close()
     if (this.#isClosed) return undefined
     this.#writing = this.#queued
     this.#queued = undefined

@@ -54,6 +54,10 @@ describe('actors in random schedules', () => {
     await expect(checkConnections(pinned)).resolves.toBeDefined()
   })
 
+  it('discard the claim of an activation that is evicted before it is written', async () => {
+    await expect(checkConnections(2002)).resolves.toBeDefined()
+  })
+
   it('do the same for the same seed', async () => {
     expect(await checkActors(seed)).toEqual(await checkActors(seed))
   })
