@@ -1,7 +1,7 @@
 /**
- * `node bench/actor-storage.mjs [--baseline DIRECTORY] [--records 100000] [--alarms 50000] [--rounds 1]`: the cost of
- * actors' storage and alarms on three hosts, with their targets. Needs PostgreSQL, and `npm run build` in the root.
- * `--baseline` is a built checkout of 0.4.0, which the alarms are compared with. A size of 0 skips that workload.
+ * `node bench/actor-storage.mjs [--records 100000] [--alarms 50000] [--rounds 1]`: the cost of
+ * actors' storage and alarms on three hosts, with their targets. Needs PostgreSQL, and `npm run build` and
+ * `scripts/released-setup.sh` in the root. A size of 0 skips that workload.
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -12,6 +12,7 @@ import { parseArgs } from 'node:util'
 import { startPostgres } from './harness/servers.mjs'
 import { freePort } from './harness/stage.mjs'
 import { median } from './harness/statistics.mjs'
+import { released } from './participants/nodes.mjs'
 
 const HOSTS = ['a', 'b', 'c'].map((name) => `${name}@127.0.0.1`)
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
@@ -22,7 +23,6 @@ const DELAY_MS = 300_000
 
 const { values } = parseArgs({
   options: {
-    baseline: { type: 'string' },
     records: { type: 'string', default: '100000' },
     alarms: { type: 'string', default: '50000' },
     rounds: { type: 'string', default: '1' },
@@ -176,7 +176,7 @@ async function compareAlarms(count, isLive) {
   const pairs = []
   for (let round = 0; round < Number(values.rounds); round++) {
     const cpu = await measureAlarms(ROOT, count, isLive)
-    pairs.push(values.baseline === undefined ? [cpu] : [cpu, await measureAlarms(values.baseline, count, isLive)])
+    pairs.push([cpu, await measureAlarms(resolve(released, '../..'), count, isLive)])
   }
   const actors = `${count.toLocaleString('en')} ${isLive ? 'live' : 'stopped'} actors`
   print(`CPU per alarm, due at once in ${actors}, relative to 0.4.0`, pairs, 'µs', 0.6)

@@ -1,6 +1,6 @@
 /**
  * `npm run bench:all [-- SECTION …]`: measures every figure in `docs/benchmarks.md`, and writes the reports to
- * `results/all.md`. Takes about 30 minutes. Exits with 1 if a benchmark fails, or reports a missed target that way.
+ * `results/all.md`. Takes about 40 minutes. Exits with 1 if a benchmark fails, or reports a missed target that way.
  */
 import { spawnSync } from 'node:child_process'
 import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs'
@@ -12,11 +12,13 @@ const COMMANDS = {
   calls: 'node compare.mjs',
   'typed-calls': 'node typed-calls.mjs',
   actors: 'node actors.mjs',
+  'actor-storage': 'node actor-storage.mjs',
   connections: 'node actor-connections.mjs',
   'pubsub-and-store': 'node run.mjs --only pubsub,store --rounds 3',
   'write-cost': 'node cost.mjs --only writes',
   commits: 'node postgres-commits.mjs',
   servers: 'node server-engines.mjs',
+  'server-recovery': 'node server-recovery.mjs',
   'consistent-reads': 'node consistent-reads.mjs --seconds 1',
   'large-store': 'node large-store.mjs',
   bullmq: 'node bullmq.mjs --only memory,copies,disks --workers 1',

@@ -4,6 +4,7 @@ import { expect, it, vi } from 'vitest'
 /** Loads the module as on a Mac that has the default host name. */
 async function onMac(mac: string) {
   vi.resetModules()
+  vi.spyOn(process, 'platform', 'get').mockReturnValue('darwin')
   vi.doMock('node:fs', () => ({ readFileSync: () => undefined }))
   vi.doMock('node:os', () => ({
     hostname: () => 'Mac-mini.local',

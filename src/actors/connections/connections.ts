@@ -15,7 +15,7 @@ import {
   type StoredConnection,
   snapshotMessage,
 } from './hosted-connection.ts'
-import { type FrameSource, type GatewayLinks, Outbox, Outlet } from './outlet.ts'
+import { type FrameSource, type GatewayLinks, PendingFrames, Outlet } from './outlet.ts'
 import {
   CLOSE,
   CLOSE_METHOD,
@@ -65,7 +65,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   /** The connections that may differ from their snapshots. */
   readonly #touched = new Set<HostedConnection>()
   /** The output of the running turn. */
-  #outbox: Outbox | undefined
+  #outbox: PendingFrames | undefined
   /** Set once `onStart` has succeeded. */
   #actor: Record<Hook, (...args: unknown[]) => unknown> | undefined
   #isFlushed = false
@@ -109,7 +109,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   /** An empty frame tells each gateway where the actor runs now. */
   #started(actor: object): void {
     this.#actor = actor as Record<Hook, () => unknown>
-    const outbox = new Outbox()
+    const outbox = new PendingFrames()
     for (const outlet of this.#outlets.values()) outbox.frame(outlet)
     this.#record.afterCommit(outbox)
     this.#reattach([...this.#connections.values()])
@@ -216,14 +216,14 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   /** Outside a turn, output waits for the commits so far, like the items of a stream. */
   #output(recipients: readonly HostedConnection[], action: Output[0]): void {
     const { turn } = this.#activation
-    const outbox = turn === undefined ? new Outbox() : this.#outboxOf(turn)
+    const outbox = turn === undefined ? new PendingFrames() : this.#outboxOf(turn)
     for (const { outlet, socket } of recipients) outbox.add(outlet, socket, action)
     if (turn === undefined) this.#record.afterCommit(outbox)
   }
 
-  #outboxOf(turn: Turn): Outbox {
+  #outboxOf(turn: Turn): PendingFrames {
     if (this.#outbox === undefined) {
-      this.#outbox = new Outbox()
+      this.#outbox = new PendingFrames()
       turn.addEffect(this.#outbox)
     }
     return this.#outbox

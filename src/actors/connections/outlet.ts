@@ -69,7 +69,7 @@ export class Outlet {
 }
 
 /** Output that waits for a commit. It becomes one frame per channel. */
-export class Outbox implements CommitWaiter {
+export class PendingFrames implements CommitWaiter {
   readonly #frames = new Map<Outlet, Output[]>()
 
   /** Returns the outputs of the frame for an outlet, which is sent even if it stays empty. */

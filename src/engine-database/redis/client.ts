@@ -48,7 +48,7 @@ export interface ClientOptions extends Partial<Address> {
  * Opens a client's socket. The connectors of ioredis handle only a socket's first error, so a second one crashes the
  * process. They also provoke a second error, by shutting the socket down gracefully during a TLS handshake.
  */
-class Connector {
+class RedisConnector {
   readonly #options: ClientOptions & Address
   #socket: Socket | undefined
 
@@ -74,7 +74,11 @@ class Connector {
 export async function connect(options: ClientOptions, signal: AbortSignal, onClose: () => void): Promise<Client> {
   const { Redis } = await loadOptional('ioredis', 'the redis engine', () => import('ioredis'))
   signal.throwIfAborted()
-  const client = new (Redis as unknown as new (options: object) => Client)({ Connector, ...options, ...FIXED_OPTIONS })
+  const client = new (Redis as unknown as new (options: object) => Client)({
+    Connector: RedisConnector,
+    ...options,
+    ...FIXED_OPTIONS,
+  })
   addAbortCallback(signal, () => client.disconnect())
 
   // The error event has the reason, whereas `connect` only reports that the connection is closed.
