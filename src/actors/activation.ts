@@ -529,7 +529,7 @@ export class Activation implements ActorContext {
 
   /** After a failed start, the waiting calls fail, and the claim is released so that another host can try. */
   #started({ isError, outcome }: Turn): void {
-    this.#host.environment.started(this.type.name, isError ? { error: outcome } : undefined)
+    this.#host.environment.started(this.address, isError ? { error: outcome } : undefined)
     if (!isError) return
 
     const description = describeError(outcome, this.type.errors, this.#host.environment.types)

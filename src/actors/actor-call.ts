@@ -49,6 +49,10 @@ export class ActorCall extends TypedCall implements RoutedCall {
     const node = atom(host)
     if (!this.sendTo(node, ACTOR_SERVICE, header)) this.#router.refused(this, node, UNAVAILABLE)
   }
+
+  protected override labelOn(label: string): string {
+    return `${label} of actor ${this.address}`
+  }
 }
 
 /** Starts a call. Never throws. */

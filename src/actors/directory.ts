@@ -6,8 +6,9 @@ import type { ActorClient } from './client.ts'
 import type { HostEnvironment } from './environment.ts'
 import type { ActorHost } from './host.ts'
 import { splitAddress } from './protocol.ts'
-import { ownerOf, summarizeRecord } from './record.ts'
+import { ALARM_PREFIX, ownerOf, summarizeRecord } from './record.ts'
 
+const UNHOSTED_CLASS = 'unhosted-class'
 /** Leaves time for the hosts of other classes to start or restart. */
 const UNHOSTED_DELAY_MS = 30_000
 /** The first key after all records. */
@@ -48,7 +49,11 @@ export async function describeActor(core: StoreCore, host: ActorHost, address: s
 }
 
 /** Warns once about each class that has stored actors but no host. It checks after the start and after hosts have left. */
-export function watchUnhostedClasses(core: StoreCore, { clock, logger }: HostEnvironment, client: ActorClient): void {
+export function watchUnhostedClasses(
+  core: StoreCore,
+  { clock, logger, node }: HostEnvironment,
+  client: ActorClient,
+): void {
   const reported = new Set<string>()
   const isKnown = (name: string): boolean => reported.has(name) || client.hosts(name).length > 0
   let timer: Timer | undefined
@@ -61,7 +66,28 @@ export function watchUnhostedClasses(core: StoreCore, { clock, logger }: HostEnv
         `the actor class ${name} has stored actors, but no connected node hosts it, so their alarms do not fire. ` +
           `If the class was renamed, keep its old name with hostActors({ ${name}: NewClass })`,
       )
+      await reportAlarms(name)
     }
+  }
+
+  /** Without alarms, the class may be retired, and otherwise its callers report it. */
+  async function reportAlarms(name: string): Promise<void> {
+    for await (const _ of core.scan(`${ALARM_PREFIX}${name}:`, false)) {
+      if (client.hosts(name).length > 0 || core.closed) return
+      node.conditions.raise({
+        kind: UNHOSTED_CLASS,
+        subject: name,
+        message: `actor class ${name} has alarms, but no host`,
+        advice: 'Host the class under this name. To retire it, first delete its actors with node.deleteActor().',
+        after: 0,
+        ttl: Number.POSITIVE_INFINITY,
+      })
+      return
+    }
+  }
+
+  function forget(name: unknown): void {
+    if (typeof name === 'string' && reported.delete(name)) node.conditions.clear(UNHOSTED_CLASS, name)
   }
 
   function schedule(): void {
@@ -70,8 +96,11 @@ export function watchUnhostedClasses(core: StoreCore, { clock, logger }: HostEnv
   }
 
   schedule()
-  client.scope.on('leave', schedule)
-  core.onClose(() => timer?.cancel())
+  client.scope.on('leave', schedule).on('join', forget)
+  core.onClose(() => {
+    timer?.cancel()
+    for (const name of reported) forget(name)
+  })
 }
 
 /** Yields the unknown classes that have stored data. On a server, it skips the records of known classes. */

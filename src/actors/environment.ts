@@ -34,5 +34,5 @@ export interface HostEnvironment extends CommitterHost {
   gateways(): GatewayLinks
   sendProbe(node: string, probe: Probe): void
   /** Called when an actor has started, or has failed to. */
-  started(className: string, failure: { readonly error: unknown } | undefined): void
+  started(address: string, failure: { readonly error: unknown } | undefined): void
 }

@@ -1,10 +1,13 @@
 import { errorMessage, errorMessageWithName } from '../base/errors.ts'
+import { describeError, isRegisteredError } from '../calls/errors.ts'
 import { OVERLOAD_LOG_INTERVAL_MS, OVERLOAD_TTL_MS } from '../calls/limiter.ts'
+import { FAILING_STARTS, recordFailedStart } from '../store/stalled-work.ts'
 import type { HostEnvironment } from './environment.ts'
 import { splitAddress } from './protocol.ts'
 import type { Turn } from './turn.ts'
 
 const STUCK_ACTOR = 'stuck-actor'
+const FAILING_ACTOR_START = 'failing-actor-start'
 const FAILING_ALARM = 'failing-alarm'
 
 /** A problem that repeats, such as a failing alarm handler, is logged once per class in this time. */
@@ -36,6 +39,21 @@ export class ActorProblems {
   /** Reports a mistake in a class's code, once for each `kind`. */
   warnOnce({ address }: { readonly address: string }, kind: string, message: string): void {
     this.#log('warn', address, kind, Number.POSITIVE_INFINITY, message)
+  }
+
+  /** Reports a class whose starts all fail or, while other ids start, the actors that cannot. */
+  started(address: string, failure: { readonly error: unknown } | undefined): void {
+    const {
+      node: { conditions },
+      types,
+    } = this.#environment
+    const [whole, one] = [`actor class ${splitAddress(address)[0]}`, `actor ${address}`]
+
+    if (failure === undefined || isRegisteredError(describeError(failure.error, {}, types))) {
+      conditions.clear(FAILING_STARTS, whole)
+      conditions.clear(FAILING_ACTOR_START, one)
+    } else if (recordFailedStart(conditions, whole, failure.error)) conditions.clear(FAILING_ACTOR_START, one)
+    else recordFailedStart(conditions, one, failure.error, FAILING_ACTOR_START)
   }
 
   /** Called periodically while a turn is stuck. */

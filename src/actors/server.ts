@@ -12,7 +12,6 @@ import type { From } from '../process/from.ts'
 import { noReply } from '../process/gen-server.ts'
 import type { ServiceProcess } from '../process/service-process.ts'
 import { pickOwner } from '../roles/rendezvous-hash.ts'
-import { trackStart } from '../store/stalled-work.ts'
 import { type Store, storeInternals } from '../store/store.ts'
 import { atom, isAtom, isTuple, type Term, tuple } from '../term/index.ts'
 import { isList } from '../term/term.ts'
@@ -181,10 +180,7 @@ export class ActorServer {
       submit: async (writes) => (await core.engine.submit({ kind: 'batch', writes })).version,
       gateways: () => this.#client.connections,
       sendProbe: (to, probe) => this.#sendProbe(to, probe),
-      started: (className, failure) => {
-        const outcome = (): unknown => (failure === undefined ? undefined : Promise.reject(failure.error))
-        trackStart(node.conditions, `actor class ${className}`, this.#closing.signal, outcome).catch(() => {})
-      },
+      started: (address, failure) => this.#host.problems.started(address, failure),
     }
   }
 

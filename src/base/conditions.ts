@@ -114,6 +114,12 @@ export class Conditions {
     return this.#raised.has(kind)
   }
 
+  /** Whether a condition holds, and has lasted long enough to be reported. */
+  isReported(kind: string, subject: string): boolean {
+    const raised = this.#raised.get(kind)?.get(subject)
+    return raised?.isActive === true && this.#clock.now() < raised.expiresAt
+  }
+
   /** The conditions that are currently reported, oldest first. */
   list(): ActiveCondition[] {
     const now = this.#clock.now()

@@ -6,7 +6,12 @@ import { deferred, type WaitOptions } from '../base/wait.ts'
 import { type RpcTarget, timedOut } from '../kernel/rpc/outcome.ts'
 import type { DeadlineQueue, Expiring } from '../process/call-deadlines.ts'
 import { OutgoingCall, type TracedCall, tracesOutgoing } from '../process/call-trace.ts'
-import { recordCallTimeout, recordMissingProvider, TIMED_OUT_CALLS } from '../process/timed-out-calls.ts'
+import {
+  recordCallTimeout,
+  recordMissingProvider,
+  TIMED_OUT_CALLS,
+  TIMED_OUT_PROVIDER,
+} from '../process/timed-out-calls.ts'
 import { exact } from '../term/exact.ts'
 import { type Atom, atom, EncodeError, type Term } from '../term/index.ts'
 import { findTypeFailure } from '../term/opaque-value.ts'
@@ -229,6 +234,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
 
     const { conditions } = this.#channel.core.processes
     if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, this.#label)
+    if (conditions.has(TIMED_OUT_PROVIDER)) conditions.clear(TIMED_OUT_PROVIDER, this.labelOn(this.#label, node))
 
     if (kind === ERROR) return this.fail(this.restoreError(value))
     if (kind === STREAM) return this.#openStream(node)
@@ -265,9 +271,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   }
 
   timeOut(timeoutMs: number): void {
-    const record =
-      this.lastNode === undefined && this.#router.lacksProvider?.(this) ? recordMissingProvider : recordCallTimeout
-    record(this.#channel.core.processes.conditions, this.#label, timeoutMs, this.node?.name)
+    this.#recordTimeout(timeoutMs)
     this.fail(this.#router.timeoutError?.(this, timeoutMs) ?? timedOut(this.target, timeoutMs))
   }
 
@@ -279,6 +283,27 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     this.#stopWatchingSignals?.()
     if (this.#delaysLeave) this.#channel.callSettled()
     this.#router.settled?.(this)
+  }
+
+  /** Narrows the method's label to the one provider or actor that an attempt has gone to. */
+  protected labelOn(label: string, node: Atom): string {
+    return `${label} on ${node.name}`
+  }
+
+  #recordTimeout(timeoutMs: number): void {
+    const { conditions } = this.#channel.core.processes
+    const { lastNode, node } = this
+    if (lastNode === undefined && this.#router.lacksProvider?.(this)) {
+      return recordMissingProvider(conditions, this.#label, timeoutMs)
+    }
+
+    const isReported = recordCallTimeout(conditions, this.#label, timeoutMs, node?.name)
+    if (node === undefined) return
+
+    // A host that has explained the delay reports the stuck actor itself.
+    const subject = this.labelOn(this.#label, node)
+    if (isReported || this.delayReason !== undefined) conditions.clear(TIMED_OUT_PROVIDER, subject)
+    else recordCallTimeout(conditions, subject, timeoutMs, node.name, TIMED_OUT_PROVIDER)
   }
 
   get #label(): string {

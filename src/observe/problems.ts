@@ -27,5 +27,5 @@ export function findProblems(
     return !isDisk || !full.some((it) => it.nodes[0] === node && it.item?.startsWith(item))
   })
   const absent = findAbsentNodes(model, pairs, now, alarmed, nameOf)
-  return [...absent, ...stores, ...findClockSkew(model, nameOf), ...own, ...findRaisedConditions(model)]
+  return [...absent, ...stores, ...findClockSkew(model, nameOf), ...own, ...findRaisedConditions(model, nameOf)]
 }

@@ -1,9 +1,12 @@
 import { isCliNode } from '../base/node-name.ts'
 import type { ClusterModel } from './cluster-model.ts'
-import { type Finding, isCurrent } from './finding.ts'
+import { type Finding, formatList, isCurrent, type NodeNameFormatter } from './finding.ts'
+
+/** Other providers of the same module may be healthy, so these problems name their nodes. */
+const PROVIDER_KINDS = ['failing-method', 'overloaded-module']
 
 /** Finds the conditions that nodes have raised with `node.conditions`. Each is reported once for the whole cluster. */
-export function findRaisedConditions(model: ClusterModel): Finding[] {
+export function findRaisedConditions(model: ClusterModel, nameOf: NodeNameFormatter): Finding[] {
   const isResponding = (name: string): boolean => model.isUp(name) && model.find(name)?.answer.state !== 'late'
   const found = new Map<string, Finding>()
 
@@ -15,14 +18,15 @@ export function findRaisedConditions(model: ClusterModel): Finding[] {
 
       const item = `${kind} ${subject}`
       const known = found.get(item)
+      const nodes = [...(known?.nodes ?? []), node.name]
       found.set(item, {
         kind: level === 'alarm' ? 'stalled' : 'at-risk',
         group: kind,
-        subject: message,
+        subject: PROVIDER_KINDS.includes(kind) ? `${message} (on ${formatList(nodes.map(nameOf), 3)})` : message,
         reason,
         advice,
         item,
-        nodes: [...(known?.nodes ?? []), node.name],
+        nodes,
         since: Math.min(since, known?.since ?? since),
         noted: true,
       })

@@ -2,16 +2,25 @@ import { CONDITION_TTL_MS, type Conditions } from '../base/conditions.ts'
 
 /** The kind of condition for a target whose calls time out. Clear it, with the target as its subject, on a reply. */
 export const TIMED_OUT_CALLS = 'timed-out-calls'
+/** The same for one provider or actor, whose timeouts the replies of others would hide. */
+export const TIMED_OUT_PROVIDER = 'timed-out-provider'
 
 /**
  * Records that a call timed out. The target is reported if its calls keep timing out with no reply in between.
  *
  * @param target describes what was called, such as `billing on b@host`
  * @param peer the node that was called, if it is known
+ * @returns whether the target is reported
  */
-export function recordCallTimeout(conditions: Conditions, target: string, timeoutMs: number, peer?: string): void {
+export function recordCallTimeout(
+  conditions: Conditions,
+  target: string,
+  timeoutMs: number,
+  peer?: string,
+  kind = TIMED_OUT_CALLS,
+): boolean {
   conditions.raise({
-    kind: TIMED_OUT_CALLS,
+    kind,
     subject: target,
     message: `calls to ${target} keep timing out`,
     reason: `no reply within ${Math.round(timeoutMs)} ms`,
@@ -20,6 +29,7 @@ export function recordCallTimeout(conditions: Conditions, target: string, timeou
     ttl: timeoutMs + CONDITION_TTL_MS / 2,
     peer,
   })
+  return conditions.isReported(kind, target)
 }
 
 /** Like {@link recordCallTimeout}, for a typed call that had no node to go to. */

@@ -6,7 +6,7 @@ import type { EngineStatus } from '../engine/engine.ts'
 import type { LocalNode } from '../kernel/local-node.ts'
 import type { ResolvedStoreOptions } from './store-options.ts'
 
-const FAILING_STARTS = 'failing-starts'
+export const FAILING_STARTS = 'failing-starts'
 const FALLBACK_READS = 'fallback-reads'
 const SINGLE_COPY = 'single-copy'
 
@@ -38,18 +38,28 @@ export async function trackStart<T>(
     conditions.clear(FAILING_STARTS, subject)
     return started
   } catch (error) {
-    if (signal.aborted) throw error
-    conditions.raise({
-      kind: FAILING_STARTS,
-      subject,
-      message: `${subject} fails at every start`,
-      reason: errorMessage(error),
-      advice: 'Fix the error that its start function throws. The stack trace is in the node log.',
-      after: FAILING_STARTS_DELAY_MS,
-      ttl: FAILING_STARTS_TTL_MS,
-    })
+    if (!signal.aborted) recordFailedStart(conditions, subject, error)
     throw error
   }
+}
+
+/** Returns whether the subject has kept failing for long enough to be reported. */
+export function recordFailedStart(
+  conditions: Conditions,
+  subject: string,
+  error: unknown,
+  kind = FAILING_STARTS,
+): boolean {
+  conditions.raise({
+    kind,
+    subject,
+    message: `${subject} fails at every start`,
+    reason: errorMessage(error),
+    advice: 'Fix the error that its start function throws. The stack trace is in the node log.',
+    after: FAILING_STARTS_DELAY_MS,
+    ttl: FAILING_STARTS_TTL_MS,
+  })
+  return conditions.isReported(kind, subject)
 }
 
 /** Returns a function that takes the result of each consistent read, and reports a store whose reads keep falling back. */

@@ -322,11 +322,21 @@ function vitalsReport(node: ObservedNode, times: WallTime): VitalsReport {
     relapses: relapses.slice(0, REPORT_LIMITS.relapses).map((it) => {
       return { ...it, ...period(it), subject: truncate(it.subject, 300), until: times.at(it.until) }
     }),
-    conditions: node.conditions
-      .list()
+    conditions: interleaveKinds(node.conditions.list())
       .slice(0, REPORT_LIMITS.conditions)
       .map((it) => conditionReport(it, times)),
   }
+}
+
+/** Lets the kinds take turns, so that many conditions of one kind cannot push another kind out of the report. */
+function interleaveKinds(conditions: readonly ActiveCondition[]): ActiveCondition[] {
+  const counts = new Map<string, number>()
+  const ranked = conditions.map((condition) => {
+    const rank = counts.get(condition.kind) ?? 0
+    counts.set(condition.kind, rank + 1)
+    return { condition, rank }
+  })
+  return ranked.sort((a, b) => a.rank - b.rank).map(({ condition }) => condition)
 }
 
 function conditionReport(condition: ActiveCondition, times: WallTime): ConditionReport {

@@ -31,7 +31,7 @@ export function problemHref({ item, kind, links, nodes }: Problem): string {
 
 /** Returns the page for a condition of an actor or a module. `item` is the condition's kind and subject. */
 function workHref(item: string): string | undefined {
-  const [, className, id] = /^(?:\w+-actor|failing-alarm|\S+ \S+ of actor) ([^:]+):(.+)$/s.exec(item) ?? []
+  const [, className, id] = /^(?:\w+-actor|failing-alarm|\S+ (?:\S+ of )?actor) ([^:]+):(.+)$/s.exec(item) ?? []
   if (className !== undefined && id !== undefined) return panelHref('actors', undefined, { class: className, id })
 
   const [, filter] = /^(?:failing-method|overloaded-module|timed-out-provider) ([^(,:]+)/.exec(item) ?? []

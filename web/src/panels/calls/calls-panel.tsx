@@ -83,7 +83,7 @@ export function CallsPanel() {
       <div class="panel-head">
         <h2 id="calls-title">Calls</h2>
         <span class="spread">
-          <FilterField label="Filter by module or method" />
+          <FilterField label="Filter methods" />
         </span>
         <p class="about">The last minute, measured by the providers. Errors of a registered type are not failures.</p>
       </div>

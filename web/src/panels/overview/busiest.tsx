@@ -24,7 +24,11 @@ export function Busiest({ busiest }: { readonly busiest: BusiestView }) {
     [
       'Slowest servers, p99',
       servers.map(({ node, p99, server }) => {
-        const href = panelHref('processes', undefined, { node, filter: server })
+        const method = /^(.+):(.+)\/\d+$/.exec(server)?.slice(1).join('.')
+        const href =
+          method === undefined
+            ? panelHref('processes', undefined, { node, filter: server })
+            : panelHref('calls', undefined, { filter: method })
         return { name: server, where: shortName(node), value: formatMs(p99), href }
       }),
     ],
