@@ -1,4 +1,4 @@
-import { OptionError, type TsunagiError } from '../base/errors.ts'
+import { OptionError, TsunagiError } from '../base/errors.ts'
 import { rejectUnknownOptions } from '../base/options.ts'
 import type { CallChannel } from '../calls/channel.ts'
 import {
@@ -13,6 +13,7 @@ import { UNAVAILABLE } from '../calls/wire.ts'
 import { checkAtom } from '../kernel/rpc/exposed.ts'
 import { atom, type Term } from '../term/index.ts'
 import type { ActorOptions } from './actor.ts'
+import { CONNECTION_METHODS } from './connections/protocol.ts'
 import { ACTOR_SERVICE, MAX_TIMEOUT_MS } from './protocol.ts'
 import type { RoutedCall } from './router.ts'
 import type { Turn } from './turn.ts'
@@ -68,6 +69,9 @@ export function callActor(
   try {
     // A timeout's error needs the name as an atom, and nothing would catch an exception in its timer.
     checkAtom(method, 'method')
+    if (CONNECTION_METHODS.has(method)) {
+      throw new TsunagiError('ERR_RPC_UNDEF', `the actor class ${className} has no method ${method}`)
+    }
     return new ActorCall(channel, router, className, address, method, args, settings).start()
   } catch (error) {
     return asIterable(Promise.reject(error))

@@ -9,7 +9,7 @@ import type { PgScope } from '../../kernel/pg/pg-scope.ts'
 import type { HandoverState } from '../../kernel/replicated-data.ts'
 import { type Atom, atom, type Pid, type Term } from '../../term/index.ts'
 import type { ActorNode } from '../actor.ts'
-import { type ActorCall, callActor, DEFAULT_CALL_SETTINGS } from '../actor-call.ts'
+import { ActorCall, DEFAULT_CALL_SETTINGS } from '../actor-call.ts'
 import { actorAddress, isValidId, splitAddress } from '../protocol.ts'
 import { Gateway } from './gateway.ts'
 import type { GatewayLinks } from './outlet.ts'
@@ -111,7 +111,7 @@ export class ConnectionEndpoint implements GatewayLinks {
   #call(address: string, method: string, args: readonly unknown[]): Promise<unknown> {
     const [className] = splitAddress(address)
     const settings = method === CONNECT_METHOD ? DEFAULT_CALL_SETTINGS : EVENT_SETTINGS
-    return callActor(this.#node.serviceHost.calls, this.#client, className, address, method, args, settings)
+    return new ActorCall(this.#node.serviceHost.calls, this.#client, className, address, method, args, settings).start()
   }
 
   /** A host that has crashed or was cut off may have run any actor without this node receiving a frame from it. */

@@ -7,6 +7,7 @@ import { Gateway } from '../../../src/actors/connections/gateway.ts'
 import { createLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { Actor, ConnectedActor, type Connection, type ConnectionMessage, type TsunagiNode } from '../../../src/index.ts'
+import { tuple } from '../../../src/term/index.ts'
 import { EVENTUALLY, Log, liveActors, range, startHosts } from '../hosts.ts'
 import { FakeSocket } from './fake-socket.ts'
 
@@ -252,9 +253,12 @@ describe('a connection', () => {
         return 'called'
       }
     }
-    const { caller } = await startHosts({ Chat, Old })
+    const { caller, host } = await startHosts({ Chat, Old })
+    const request = tuple('Chat', 'a', '(onConnect)', ['channel', 1, 1, { name: 'eve' }])
+    const forwarded = await caller.call({ name: 'tsunagi_actors', node: host.name }, request)
+    expect(forwarded).toHaveProperty('1.code', 'ERR_RPC_UNDEF')
 
-    for (const hook of ['onConnect', 'onMessage', 'onReattach', 'onClose', 'broadcast'] as const) {
+    for (const hook of ['onConnect', 'onMessage', 'onReattach', 'onClose', 'broadcast', '(onConnect)'] as const) {
       // @ts-expect-error Hooks are not a part of the proxy.
       await expect(caller.actor<Chat>('Chat', 'a')[hook]()).rejects.toMatchObject({ code: 'ERR_RPC_UNDEF' })
     }
