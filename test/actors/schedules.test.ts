@@ -1,7 +1,7 @@
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { Channel } from '../../src/actors/connections/channel.ts'
 import { Connections } from '../../src/actors/connections/connections.ts'
-import { Outbox } from '../../src/actors/connections/outlet.ts'
+import { PendingFrames } from '../../src/actors/connections/outlet.ts'
 import { ActorHost } from '../../src/actors/host.ts'
 import { REPEATED } from '../../src/actors/protocol.ts'
 import { ActorRecord } from '../../src/actors/record.ts'
@@ -102,7 +102,7 @@ const MUTATIONS: readonly Mutation[] = [
     check: checkConnections,
     apply: () =>
       wrap(Turn.prototype, 'addEffect', (addEffect, effect) =>
-        addEffect(effect instanceof Outbox ? { keep: () => Boolean(effect.committed()) } : effect),
+        addEffect(effect instanceof PendingFrames ? { keep: () => Boolean(effect.committed()) } : effect),
       ),
   },
   {
