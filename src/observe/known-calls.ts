@@ -1,4 +1,5 @@
-import { CALL_RESULTS, type MethodCounts, methodKey } from '../calls/call-stats.ts'
+import { setLatest } from '../base/maps.ts'
+import { CALL_RESULTS, MAX_MEASURED_METHODS, type MethodCounts, methodKey } from '../calls/call-stats.ts'
 import type { Report } from './report/report.ts'
 
 /** Long enough to give a rarely called method an error share and a latency. */
@@ -20,23 +21,22 @@ export class KnownCalls {
     this.#run = run
     if (calls === null) return
 
-    const current = { at, counts: new Map(calls.map((counts) => [methodKey(counts), counts])) }
+    // Withdrawn methods are carried over, because they return with their old counters.
     const latest = this.#baselines.at(-1)
+    const current = { at, counts: new Map(latest?.counts) }
+    for (const counts of calls) setLatest(current.counts, methodKey(counts), counts, MAX_MEASURED_METHODS + 1)
+
     this.#baselines = this.#baselines.filter((it) => it === latest || at - it.at <= WINDOW_MS)
     if (latest === undefined || at - latest.at >= BASELINE_INTERVAL_MS) this.#baselines.push(current)
 
-    // A module that is exposed again returns with its old counters, so a method counts from its first report.
-    for (const { counts } of this.#baselines) {
-      for (const [key, first] of current.counts) if (!counts.has(key)) counts.set(key, first)
-    }
-
     const [oldest = current] = this.#baselines
     this.seconds = (at - oldest.at) / 1000
-    this.methods = Array.from(current.counts, ([key, counts]) => subtract(counts, oldest.counts.get(key) ?? counts))
+    this.methods = calls.map((counts) => subtract(counts, oldest.counts.get(methodKey(counts))))
   }
 }
 
-function subtract(counts: MethodCounts, before: MethodCounts): MethodCounts {
+function subtract(counts: MethodCounts, before: MethodCounts | undefined): MethodCounts {
+  if (before === undefined) return counts
   const growth = { ...counts, latency: counts.latency.map((count, i) => Math.max(0, count - (before.latency[i] ?? 0))) }
   for (const key of [...CALL_RESULTS, 'totalMs'] as const) growth[key] = Math.max(0, counts[key] - before[key])
   return growth

@@ -110,6 +110,16 @@ describe('the calls section', () => {
     calls: [{ module: 'shop', method: 'pay', isActor: false, ...NO_CALLS, latency: [], totalMs: 0, ...counts }],
   })
 
+  it('counts the first calls of a new module, but not the old calls of one that returns', () => {
+    const cluster = new FakeCluster()
+    const rates = [{ calls: [] }, pay({ ok: 100 }), { calls: [] }, pay({ ok: 150 })].map((report) => {
+      cluster.now += 50_000
+      cluster.report('a@h', [], report)
+      return buildCalls(cluster.model).modules[0]?.methods[0]?.rate
+    })
+    expect(rates).toEqual([undefined, 2, undefined, 1])
+  })
+
   it('merges providers, shows the broken one, and forgets calls after a minute', () => {
     const cluster = new FakeCluster()
     const reportAfter = (ms: number) => {
