@@ -4,8 +4,8 @@ import { readFileSync, writeFileSync } from 'node:fs'
 
 /** Stands for the composition root: `src/index.ts` and `src/tsunagi*.ts`. */
 const ROOT = 'tsunagi'
-const UP_TO_KERNEL = ['base', 'term', 'process', 'kernel']
-const UP_TO_ROLES = [...UP_TO_KERNEL, 'engine', 'key-value', 'roles']
+const UP_TO_NODE = ['base', 'term', 'process', 'kernel', 'local-node']
+const UP_TO_ROLES = [...UP_TO_NODE, 'engine', 'key-value', 'roles']
 const UP_TO_STORE = [...UP_TO_ROLES, 'services', 'functions', 'backup', 'store']
 /** Everything below `actors`, except for the engines. */
 const CORE = [...UP_TO_STORE, 'epmd', 'link', 'node', 'calls', 'cluster', 'pubsub']
@@ -21,12 +21,16 @@ const LAYERS = {
   link: { layers: ['base', 'term'] },
   process: { layers: ['base', 'term'], packages: [SCHEMA] },
   node: { layers: ['base', 'term', 'epmd', 'link', 'process'] },
-  kernel: { layers: ['base', 'term', 'link', 'process', 'node', 'calls'], packages: [SCHEMA] },
-  calls: { layers: [...UP_TO_KERNEL, 'link', 'node'], packages: [SCHEMA] },
-  cluster: { layers: ['base', 'term', 'node', 'kernel'], packages: ['postgres', '@kubernetes/client-node'] },
-  pubsub: { layers: UP_TO_KERNEL, packages: [SCHEMA] },
-  engine: { layers: ['base', 'term', 'kernel'] },
-  'engine-embedded': { layers: [...UP_TO_KERNEL, 'engine'] },
+  kernel: { layers: ['base', 'term', 'link', 'process', 'node'], packages: [SCHEMA] },
+  calls: { layers: ['base', 'term', 'link', 'process', 'node', 'kernel'], packages: [SCHEMA] },
+  'local-node': { layers: ['base', 'term', 'link', 'process', 'node', 'kernel', 'calls'] },
+  cluster: {
+    layers: ['base', 'term', 'node', 'kernel', 'local-node'],
+    packages: ['postgres', '@kubernetes/client-node'],
+  },
+  pubsub: { layers: UP_TO_NODE, packages: [SCHEMA] },
+  engine: { layers: ['base', 'term', 'kernel', 'local-node'] },
+  'engine-embedded': { layers: [...UP_TO_NODE, 'engine'] },
   'engine-nats': { layers: ['base', 'term', 'pubsub', 'engine'], packages: ['@nats-io/*'] },
   'engine-database': {
     layers: ['base', 'term', 'engine'],
@@ -45,7 +49,7 @@ const LAYERS = {
     packages: ['hono', '@hono/node-server', 'prom-client', '@opentelemetry/api'],
   },
   serve: { layers: ['base', 'term'] },
-  'elixir-client': { layers: ['base', 'term', 'kernel', 'calls'] },
+  'elixir-client': { layers: ['base', 'term', 'kernel', 'local-node', 'calls'] },
   adapters: {
     layers: ['base', 'term', ROOT],
     files: PUBLIC_ENTRIES,

@@ -32,6 +32,25 @@ let node_timers_promises = process.getBuiltinModule("node:timers/promises");
 let node_async_hooks = process.getBuiltinModule("node:async_hooks");
 let node_net = process.getBuiltinModule("node:net");
 let node_stream = process.getBuiltinModule("node:stream");
+// src/base/package-copies.ts
+function sharedAcrossCopies(name, create) {
+	const key = Symbol.for(`tsunagi.${name}`);
+	if (!(key in globalThis)) Object.defineProperty(globalThis, key, { value: create() });
+	return Reflect.get(globalThis, key);
+}
+function matchAcrossCopies(Base, name) {
+	const brand = Symbol.for(`tsunagi.class.${name}`);
+	const ownName = (prototype) => Object.getOwnPropertyDescriptor(prototype, "name")?.value;
+	function hasInstance(value) {
+		if (typeof value !== "object" || value === null || !(brand in value)) return false;
+		if (this === Base) return true;
+		const wanted = ownName(this.prototype);
+		for (let level = Object.getPrototypeOf(value); level !== null; level = Object.getPrototypeOf(level)) if (level === this.prototype || wanted !== void 0 && ownName(level) === wanted) return true;
+		return false;
+	}
+	Object.defineProperty(Base.prototype, brand, { value: true });
+	Object.defineProperty(Base, Symbol.hasInstance, { value: hasInstance });
+}
 // src/base/redact.ts
 var MASK = "***";
 var SECRET_PARAMETER = /([?&][\w.-]{0,32}(?:pass|pwd|secret|token|key|auth)[\w.-]{0,32}=)[^&]*/gi;
@@ -53,6 +72,7 @@ var TsunagiError = class TsunagiError extends Error {
 	}
 	static {
 		TsunagiError.prototype.name = "TsunagiError";
+		matchAcrossCopies(TsunagiError, "TsunagiError");
 	}
 };
 var OptionError = class OptionError extends TsunagiError {
@@ -401,6 +421,7 @@ var defaults = {
 	linkHighWater: MiB,
 	linkMax: 256 * MiB,
 	spawnedPerPeer: 1e4,
+	callMetaBytes: 16 * KiB,
 	dialQueue: 1e4,
 	topologyNames: 1e4,
 	epmdConnections: 1e3,
@@ -414,7 +435,12 @@ var defaults = {
 	storeLeases: 1e5,
 	actors: 25e4,
 	actorMailbox: 5e3,
-	actorStateBytes: MiB
+	actorStateBytes: MiB,
+	actorWriteBytes: 8 * MiB,
+	connectionMessageBytes: MiB,
+	connectionReceiveBytes: 4 * MiB,
+	connectionSendBytes: 16 * MiB,
+	connectionDataBytes: 16 * KiB
 };
 var defaultLimits = Object.freeze(defaults);
 var warnings = new Set();
@@ -429,15 +455,19 @@ function warnAboutNonObject(given, known, of) {
 	const type = given instanceof Date ? "Date" : typeof given;
 	warnOnce(`${of}: expected an object such as { ${known.join(", ")} }, got a ${type}, which is ignored`);
 }
-function warnOnce(warning) {
+function warnOnce(warning, code = "TSUNAGI_UNKNOWN_OPTION") {
 	if (warnings.has(warning) || warnings.size === 1e3) return;
 	warnings.add(warning);
-	process.emitWarning(warning, { code: "TSUNAGI_UNKNOWN_OPTION" });
+	process.emitWarning(warning, { code });
 }
 function hintFor(name, known, path) {
+	const similar = findSimilar(name, known);
+	return similar === void 0 ? `known options are ${known.join(", ")}` : `did you mean ${path}${similar}?`;
+}
+function findSimilar(name, known) {
 	const distanceTo = (candidate) => editDistance(candidate.toLowerCase(), name.toLowerCase());
 	const [nearest = ""] = known.toSorted((a, b) => distanceTo(a) - distanceTo(b));
-	return distanceTo(nearest) > 2 ? `known options are ${known.join(", ")}` : `did you mean ${path}${nearest}?`;
+	return distanceTo(nearest) > 2 ? void 0 : nearest;
 }
 function editDistance(a, b) {
 	let row = Array.from({ length: b.length + 1 }, (_, i) => i);
@@ -451,12 +481,79 @@ function editDistance(a, b) {
 	}
 	return row[b.length];
 }
+// src/base/maps.ts
+function getOrAdd(map, key, make) {
+	let value = map.get(key);
+	if (value === void 0) {
+		value = make();
+		map.set(key, value);
+	}
+	return value;
+}
+// src/term/error-values.ts
+var STANDARD_ERRORS = [
+	AggregateError,
+	EvalError,
+	RangeError,
+	ReferenceError,
+	SyntaxError,
+	TypeError,
+	URIError
+];
+var RESERVED_FIELDS = new Set([
+	"name",
+	"message",
+	"code",
+	"cause",
+	"stack",
+	"__proto__",
+	"constructor"
+]);
+function aggregatedErrors(error) {
+	const { name, errors } = error;
+	return (error instanceof AggregateError || name === "AggregateError") && Array.isArray(errors) ? errors : void 0;
+}
+function createError(Class, parts) {
+	const { code, cause, errors, fields } = parts;
+	const name = typeof parts.name === "string" ? parts.name : "Error";
+	const message = typeof parts.message === "string" ? parts.message : "";
+	const { stackTraceLimit } = Error;
+	Reflect.set(Error, "stackTraceLimit", void 0);
+	const error = Class === DOMException ? new DOMException(message, name) : Reflect.construct(Error, [message], Class);
+	Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
+	const define = (key, value, enumerable) => {
+		Object.defineProperty(error, key, {
+			value,
+			enumerable,
+			writable: true,
+			configurable: true
+		});
+	};
+	define("name", name, false);
+	define("stack", message === "" ? name : `${name}: ${message}`, false);
+	if (typeof code === "string" || typeof code === "number") define("code", code, true);
+	if (cause !== void 0) define("cause", cause, false);
+	if (error instanceof AggregateError) define("errors", Array.isArray(errors) ? errors : [], false);
+	for (const [key, field] of Object.entries(isPlainObject(fields) ? fields : {})) if (!RESERVED_FIELDS.has(key) && !hasMethod(Class, key)) define(key, removeProtoKeys(field), true);
+	return error;
+}
+function hasMethod(Class, key) {
+	for (let level = Class.prototype; level !== null; level = Object.getPrototypeOf(level)) if (typeof Object.getOwnPropertyDescriptor(level, key)?.value === "function") return true;
+	return false;
+}
+function removeProtoKeys(value) {
+	if (isPlainObject(value)) {
+		Reflect.deleteProperty(value, "__proto__");
+		for (const item of Object.values(value)) removeProtoKeys(item);
+	} else if (Array.isArray(value) || node_util.types.isMap(value) || node_util.types.isSet(value)) for (const item of value) removeProtoKeys(item);
+	return value;
+}
 // src/term/errors.ts
 var DecodeError = class DecodeError extends TsunagiError {
 	offset;
 	constructor(message, offset) {
-		super("ERR_DECODE", `${message} (at byte ${offset})`);
-		this.offset = offset;
+		super("ERR_DECODE", offset === void 0 ? message : `${message} (at byte ${offset})`);
+		this.offset = offset ?? 0;
 	}
 	static {
 		DecodeError.prototype.name = "DecodeError";
@@ -512,6 +609,43 @@ function formatExcerpt(line, at) {
 }
 function sanitize(text) {
 	return text.toWellFormed().replace(/\p{Cc}/gu, " ");
+}
+// src/term/opaque-value.ts
+var hasAnyFailed = false;
+var OpaqueValue = class {
+	type;
+	value;
+	#failure;
+	constructor(type, value, failure) {
+		this.type = type;
+		this.value = value;
+		this.#failure = failure;
+		hasAnyFailed ||= failure !== void 0;
+	}
+	get error() {
+		return this.#failure === void 0 ? void 0 : new DecodeError(this.#failure);
+	}
+};
+function findTypeFailure(value) {
+	return hasAnyFailed ? findOpaque(value, ({ error }) => error !== void 0)?.error : void 0;
+}
+function checkRestored(value) {
+	const failure = findTypeFailure(value);
+	if (failure !== void 0) throw failure;
+	return value;
+}
+function findOpaque(root, matches = (_) => true) {
+	const values = new Set([root]);
+	for (const value of values) {
+		if (value instanceof OpaqueValue && matches(value)) return value;
+		for (const part of partsOf(value)) if (typeof part === "object") values.add(part);
+	}
+}
+function partsOf(value) {
+	if (Array.isArray(value) || value instanceof Map || value instanceof Set) return value;
+	if (value instanceof AggregateError) return [value.cause, value.errors];
+	if (value instanceof Error) return [value.cause];
+	return isPlainObject(value) ? Object.values(value) : [];
 }
 // src/term/printer.ts
 function printValue(value, options = {}) {
@@ -660,6 +794,11 @@ function* properties(value) {
 	for (const name of Object.keys(value)) yield [new Verbatim(quoteAtom(name)), value[name]];
 }
 function builtInShape(value) {
+	if (value instanceof OpaqueValue) return {
+		open: `#${quoteAtom(value.type)}<`,
+		close: ">",
+		parts: commaSeparated([value.value])
+	};
 	if (node_util.types.isSet(value)) return {
 		open: "#Set<[",
 		close: "]>",
@@ -766,91 +905,11 @@ function* paired(pairs, between) {
 		yield [between, value];
 	}
 }
-// src/term/identifiers.ts
-var Identifier = class {
-	nodeAtom;
-	creation;
-	constructor(node, creation) {
-		this.nodeAtom = typeof node === "string" ? atom(node) : node;
-		this.creation = creation;
-	}
-	get node() {
-		return this.nodeAtom.name;
-	}
-	toString() {
-		const [kind, numbers] = this.parts;
-		return `#${kind}<${quoteAtom(this.nodeAtom.name)}.${numbers}/${this.creation}>`;
-	}
-	toJSON() {
-		return this.toString();
-	}
-	[node_util.inspect.custom]() {
-		return this.toString();
-	}
-	[printed]() {
-		return this.toString();
-	}
-};
-var Pid = class Pid extends Identifier {
-	static {
-		brandClass(Pid, "Pid");
-	}
-	id;
-	serial;
-	constructor(node, id, serial, creation) {
-		super(node, creation);
-		this.id = id;
-		this.serial = serial;
-	}
-	get key() {
-		return `${this.id}.${this.serial}.${this.creation}@${this.nodeAtom.name}`;
-	}
-	equals(other) {
-		return other === this || other instanceof Pid && other.id === this.id && other.serial === this.serial && other.creation === this.creation && other.nodeAtom === this.nodeAtom;
-	}
-	get parts() {
-		return ["Pid", `${this.id}.${this.serial}`];
-	}
-};
-var Port = class Port extends Identifier {
-	static {
-		brandClass(Port, "Port");
-	}
-	id;
-	constructor(node, id, creation) {
-		super(node, creation);
-		this.id = id;
-	}
-	get key() {
-		return `${this.id}.${this.creation}@${this.nodeAtom.name}`;
-	}
-	equals(other) {
-		return other instanceof Port && other.key === this.key;
-	}
-	get parts() {
-		return ["Port", `${this.id}`];
-	}
-};
-var Reference = class Reference extends Identifier {
-	static {
-		brandClass(Reference, "Reference");
-	}
-	words;
-	constructor(node, words, creation) {
-		if (words.length < 1 || words.length > 5) throw new RangeError(`a reference has 1 to 5 words, got ${words.length}`);
-		super(node, creation);
-		this.words = words;
-	}
-	get key() {
-		return `${this.words.join(".")}.${this.creation}@${this.nodeAtom.name}`;
-	}
-	equals(other) {
-		return other === this || other instanceof Reference && other.key === this.key;
-	}
-	get parts() {
-		return ["Ref", this.words.join(".")];
-	}
-};
+// src/term/type-registry.ts
+var TYPES = Symbol("types");
+function typesOf(terms) {
+	return terms?.[TYPES];
+}
 var TERM_OPTIONS = [
 	...[
 		"binaries",
@@ -898,6 +957,9 @@ function tuple(...elements) {
 }
 function isTuple(value) {
 	return value instanceof Tuple;
+}
+function isMapLike(value) {
+	return isMap(value) || isPlainObject(value);
 }
 function* entries(map) {
 	if (isMap(map)) yield* map;
@@ -1049,15 +1111,6 @@ var DEFAULT_PORTS = new Map([
 	["ws:", 80],
 	["wss:", 443]
 ]);
-var ERROR_CLASSES = new Map([
-	Error,
-	EvalError,
-	RangeError,
-	ReferenceError,
-	SyntaxError,
-	TypeError,
-	URIError
-].map((Class) => [Class.name, Class]));
 var VIEW_CLASSES = new Map([
 	"DataView",
 	"Int8Array",
@@ -1111,7 +1164,7 @@ function toStruct(value) {
 	}
 	if (node_util.types.isDate(value)) return dateStruct(value);
 	if (node_util.types.isSet(value)) return setStruct(value);
-	if (value instanceof Error || node_util.types.isNativeError(value)) return errorStruct(value);
+	if (isError(value)) return errorStruct(value);
 	if (node_util.types.isRegExp(value)) return {
 		type: "RegExp",
 		source: value.source,
@@ -1153,14 +1206,29 @@ function setStruct(members) {
 		map
 	};
 }
-function errorStruct({ name, message, code, cause }) {
+function errorStruct(error) {
+	const { name, message, code, cause } = error;
+	const errors = aggregatedErrors(error)?.map((it) => typeof it === "string" || typeof it === "number" || isError(it) ? it : void 0);
 	return {
 		__struct__: RUNTIME_ERROR,
 		__exception__: true,
 		message: typeof message === "string" ? message : "",
 		...typeof name === "string" && name !== "Error" && { name },
 		...(typeof code === "string" || typeof code === "number") && { code },
-		...cause !== void 0 && { cause }
+		...cause !== void 0 && { cause },
+		...errors !== void 0 && { errors },
+		...error instanceof DOMException && { class: "DOMException" }
+	};
+}
+function isError(value) {
+	return value instanceof Error || node_util.types.isNativeError(value);
+}
+function registeredStruct({ type, value }, original) {
+	const { cause: _cause, errors: _errors, ...exception } = isError(original) ? errorStruct(original) : {};
+	return {
+		...exception,
+		__type__: type,
+		value
 	};
 }
 function uriStruct({ href, protocol, hostname, port }) {
@@ -1231,20 +1299,18 @@ function toUrl(fields) {
 function toError(fields) {
 	const message = text(fields.message);
 	if (message === void 0) return void 0;
-	const name = text(fields.name) ?? "Error";
-	const Class = ERROR_CLASSES.get(name) ?? Error;
-	const { stackTraceLimit } = Error;
-	Reflect.set(Error, "stackTraceLimit", void 0);
-	const error = new Class(message, fields.cause === void 0 ? void 0 : { cause: fields.cause });
-	Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
-	if (name !== Class.name) Object.defineProperty(error, "name", {
-		value: name,
-		writable: true,
-		configurable: true
-	});
-	error.stack = String(error);
+	const { cause, errors } = fields;
+	const name = text(fields.name);
+	const className = errors === void 0 ? name : "AggregateError";
+	const Class = text(fields.class) === "DOMException" ? DOMException : STANDARD_ERRORS.find((it) => it.name === className);
 	const code = typeof fields.code === "number" ? fields.code : text(fields.code);
-	return code === void 0 ? error : Object.assign(error, { code });
+	return createError(Class ?? Error, {
+		name,
+		message,
+		code,
+		cause,
+		errors
+	});
 }
 var REGEXP_CHARACTER_PARTS = 10;
 var UNICODE_PROPERTY_PARTS = 1e3;
@@ -1271,6 +1337,126 @@ function text(field) {
 	if (typeof field === "string") return field;
 	return isBytes(field) ? asBuffer(field).toString("utf8") : void 0;
 }
+// src/term/ecto-records.ts
+var ORIGIN = Symbol.for("tsunagi.elixir");
+var LABEL_START = "__meta__	";
+var MAX_SCHEMAS = 1e4;
+var seenRecords = sharedAcrossCopies("records.1", () => ({
+	any: false,
+	prefixes: new Map()
+}));
+function noteRecord([module, , , prefix]) {
+	seenRecords.any = true;
+	if (prefix === "nil" || seenRecords.prefixes.size >= MAX_SCHEMAS) return;
+	const prefixes = getOrAdd(seenRecords.prefixes, module, () => new Set());
+	if (prefixes.size < 2) prefixes.add(prefix);
+}
+function recordMeta(value) {
+	return seenRecords.any ? value[ORIGIN]?.meta : void 0;
+}
+function setRecordMeta(value, meta) {
+	return Object.assign(value, { [ORIGIN]: Object.freeze({ meta: Object.freeze(meta) }) });
+}
+function recordLabel(meta) {
+	return atom(LABEL_START + meta.join("	"));
+}
+function restoreRecord(map) {
+	const pairs = map instanceof Map ? [...map] : Object.entries(map);
+	const keys = pairs.map(([key]) => typeof key === "string" ? key : atomName(key));
+	const index = keys.findIndex((key) => key?.startsWith(LABEL_START));
+	const meta = keys[index]?.split("	").slice(1);
+	if (meta?.length !== 4) return map;
+	noteRecord(meta);
+	pairs.splice(index, 1);
+	const record = map instanceof Map ? new Map(pairs) : Object.fromEntries(pairs);
+	if (UnmarkedMaps.has(map)) UnmarkedMaps.add(record);
+	return setRecordMeta(record, meta);
+}
+// src/term/identifiers.ts
+var Identifier = class {
+	nodeAtom;
+	creation;
+	constructor(node, creation) {
+		this.nodeAtom = typeof node === "string" ? atom(node) : node;
+		this.creation = creation;
+	}
+	get node() {
+		return this.nodeAtom.name;
+	}
+	toString() {
+		const [kind, numbers] = this.parts;
+		return `#${kind}<${quoteAtom(this.nodeAtom.name)}.${numbers}/${this.creation}>`;
+	}
+	toJSON() {
+		return this.toString();
+	}
+	[node_util.inspect.custom]() {
+		return this.toString();
+	}
+	[printed]() {
+		return this.toString();
+	}
+};
+var Pid = class Pid extends Identifier {
+	static {
+		brandClass(Pid, "Pid");
+	}
+	id;
+	serial;
+	constructor(node, id, serial, creation) {
+		super(node, creation);
+		this.id = id;
+		this.serial = serial;
+	}
+	get key() {
+		return `${this.id}.${this.serial}.${this.creation}@${this.nodeAtom.name}`;
+	}
+	equals(other) {
+		return other === this || other instanceof Pid && other.id === this.id && other.serial === this.serial && other.creation === this.creation && other.nodeAtom === this.nodeAtom;
+	}
+	get parts() {
+		return ["Pid", `${this.id}.${this.serial}`];
+	}
+};
+var Port = class Port extends Identifier {
+	static {
+		brandClass(Port, "Port");
+	}
+	id;
+	constructor(node, id, creation) {
+		super(node, creation);
+		this.id = id;
+	}
+	get key() {
+		return `${this.id}.${this.creation}@${this.nodeAtom.name}`;
+	}
+	equals(other) {
+		return other instanceof Port && other.key === this.key;
+	}
+	get parts() {
+		return ["Port", `${this.id}`];
+	}
+};
+var Reference = class Reference extends Identifier {
+	static {
+		brandClass(Reference, "Reference");
+	}
+	words;
+	constructor(node, words, creation) {
+		if (words.length < 1 || words.length > 5) throw new RangeError(`a reference has 1 to 5 words, got ${words.length}`);
+		super(node, creation);
+		this.words = words;
+	}
+	get key() {
+		return `${this.words.join(".")}.${this.creation}@${this.nodeAtom.name}`;
+	}
+	equals(other) {
+		return other === this || other instanceof Reference && other.key === this.key;
+	}
+	get parts() {
+		return ["Ref", this.words.join(".")];
+	}
+};
 // src/term/utf8.ts
 function readUtf8(bytes, start, end) {
 	const length = end - start;
@@ -1327,6 +1513,8 @@ var MAX_BIG_BYTES = 2 ** 27 - 1;
 var PROTO_KEY = atom("__proto__");
 var SET_MEMBERS_FIELD = atom("map");
 var BYTES_FIELD = atom("bytes");
+var TYPE_FIELD = atom("__type__");
+var VALUE_FIELD = atom("value");
 var Decoder = class {
 	bytes = Buffer.alloc(0);
 	position = 0;
@@ -1334,6 +1522,7 @@ var Decoder = class {
 	refs;
 	refCount = 0;
 	zeroCopy = false;
+	types;
 	#binaries = "auto";
 	#maps = "auto";
 	#exactFloats = false;
@@ -1343,6 +1532,7 @@ var Decoder = class {
 	constructor(options = {}, limits = defaultLimits) {
 		this.#maxDepth = limits.termDepth;
 		this.#maxCount = limits.termCount;
+		this.types = typesOf(options);
 		this.configure(options);
 	}
 	configure(options) {
@@ -1497,7 +1687,13 @@ var Decoder = class {
 			const pairs = this.u32();
 			if (isTwice && this.#maps === "object") return this.#map(pairs, depth);
 			this.#checkCount(pairs, 2, depth);
+			if (isTwice && pairs > 1 && this.#skipKeyMark()) return this.#keyMarked(pairs, depth);
 			return isTwice ? this.#fillMap(new Map(), pairs, depth) : this.#struct(new Map(), pairs, depth);
+		}
+		if (isTwice && kind === 108 && bytes[position + 10] === 116 && bytes.readUInt32BE(position + 6) === 0) {
+			this.skip(5);
+			const map = this.#map(this.u32(), depth);
+			return isMapLike(map) ? restoreRecord(map) : map;
 		}
 		if (kind === 109 && this.#binaries !== "string") {
 			const length = this.u32();
@@ -1514,6 +1710,8 @@ var Decoder = class {
 		for (let i = 0; i < pairs; i++) {
 			const key = this.#term(depth + 1);
 			if (fields.has(key)) throw this.fail("a map has the same key twice");
+			const type = i === pairs - 1 && (key === BYTES_FIELD || key === VALUE_FIELD) ? text(fields.get(TYPE_FIELD)) : void 0;
+			if (type !== void 0) return this.#registered(type, key === BYTES_FIELD, depth + 1);
 			fields.set(key, this.#structField(key, depth + 1));
 		}
 		const struct = {};
@@ -1523,6 +1721,30 @@ var Decoder = class {
 			setProperty(struct, name, value);
 		}
 		return fromStruct(struct, (parts) => this.#countParts(parts)) ?? (this.#maps === "map" ? fields : struct);
+	}
+	#registered(type, isInBinary, depth) {
+		const end = isInBinary ? this.#enterBinary() : void 0;
+		const binaries = this.#binaries;
+		const maps = this.#maps;
+		const exactFloats = this.#exactFloats;
+		this.configure({});
+		try {
+			const encoded = this.#term(depth);
+			if (end !== void 0 && this.position !== end) throw this.fail("a registered value does not match its size");
+			return this.types === void 0 ? new OpaqueValue(type, encoded) : this.types.decode(type, encoded);
+		} finally {
+			this.#binaries = binaries;
+			this.#maps = maps;
+			this.#exactFloats = exactFloats;
+		}
+	}
+	#enterBinary() {
+		let kind = this.u8();
+		while (kind === 108 && this.u32() === 0) kind = this.u8();
+		if (kind !== 109 && kind !== 77) throw this.fail("a registered value has no bytes");
+		const length = this.u32();
+		if (kind === 77) this.skip(1);
+		return this.position + length;
 	}
 	#structField(key, depth) {
 		const kind = this.bytes[this.position];
@@ -1824,7 +2046,8 @@ function convertObject(value, step, parent) {
 		const item = convert(value[key], key, `.${key}`, current);
 		if (item !== void 0) setProperty(result, key, item);
 	}
-	return result;
+	const meta = recordMeta(value);
+	return meta === void 0 ? result : setRecordMeta(result, meta);
 }
 function hasToJSON(value) {
 	return (typeof value === "object" && value !== null || typeof value === "function") && typeof value.toJSON === "function";
@@ -1879,7 +2102,7 @@ function decode(bytes, options = {}) {
 	const input = asBuffer(bytes);
 	if (input[0] !== 131) throw new DecodeError(`expected the version byte 131, got ${input[0] ?? "nothing"}`, 0);
 	let decoder = sharedDecoder;
-	if (options.limits === void 0) decoder.configure(options);
+	if (options.limits === void 0 && decoder.end === 0) decoder.configure(options);
 	else decoder = new Decoder(options, {
 		...defaultLimits,
 		...options.limits
@@ -1889,11 +2112,13 @@ function decode(bytes, options = {}) {
 		decoder.reset(inflated, 0, inflated.length);
 	} else decoder.reset(input, 1, input.length);
 	try {
+		decoder.types = typesOf(options);
 		const term = decoder.read();
 		if (decoder.position !== decoder.end) throw decoder.fail("bytes are left over after the term");
-		return fromIncomingTerm(term, options);
+		return fromIncomingTerm(checkRestored(term), options);
 	} finally {
 		decoder.reset(EMPTY_BUFFER, 0, 0);
+		decoder.types = void 0;
 	}
 }
 function inflate(input, maxBytes) {
@@ -2016,17 +2241,29 @@ function keyAtom(key, position) {
 	}
 	return recentKeyAtoms[slot];
 }
-function distinct(values) {
+function mapKey(value, types) {
+	return beamKey(types?.isEmpty === false ? encodeRegistered(value, types) : value);
+}
+function encodeRegistered(value, types) {
+	return replaceDeep(value, (part) => {
+		const encoded = part instanceof OpaqueValue ? part : types.encode(part);
+		return encoded === void 0 ? part : {
+			__type__: encoded.type,
+			value: encodeRegistered(encoded.value, types)
+		};
+	});
+}
+function distinct(values, types) {
 	const byKey = new Map();
 	try {
-		for (const value of values) byKey.set(beamKey(value), value);
+		for (const value of values) byKey.set(mapKey(value, types), value);
 	} catch (error) {
 		throw hasCode(error, "ERR_LIMIT") ? tooDeep() : error;
 	}
 	return [...byKey.values()];
 }
-function distinctSetStruct(set) {
-	const members = distinct(set);
+function distinctSetStruct(set, types) {
+	const members = distinct(set, types);
 	return members.length === set.size ? setStruct(set) : {
 		...setStruct(members),
 		members: [...set]
@@ -2054,6 +2291,7 @@ var TRUE = atom("true");
 var FALSE = atom("false");
 var NIL_ATOM = atom("nil");
 var UNDEFINED = atom("undefined");
+var REGISTERED = atom("registered");
 var hasOwn = Object.prototype.hasOwnProperty;
 var float = new DataView(new ArrayBuffer(8));
 var Encoder = class {
@@ -2064,6 +2302,7 @@ var Encoder = class {
 	marks = "all";
 	forBeam = false;
 	nativeRecords = false;
+	types;
 	#isExact = false;
 	#marksWritten = 0;
 	#keysWritten = 0;
@@ -2240,11 +2479,13 @@ var Encoder = class {
 	}
 	#object(value, depth) {
 		const out = this.out;
+		if (value instanceof ExactValue) return this.#exact(value, depth);
 		if (isBytes(value)) return this.#bytes(value);
 		if (value instanceof Pid) return this.pid(value);
-		if (value instanceof ExactValue) return this.#exact(value, depth);
 		if (value instanceof EncodedTerm) return this.#encoded(value);
 		if (value instanceof Reference) return this.reference(value);
+		const registered = value instanceof OpaqueValue ? value : this.types?.encode(value);
+		if (registered !== void 0) return this.#registered(registered, value, depth);
 		if (isMap(value)) return this.#map(value, depth);
 		if (value instanceof Tuple) return this.#tuple(value, depth);
 		if (Array.isArray(value)) return this.#list(value, depth);
@@ -2272,9 +2513,43 @@ var Encoder = class {
 		if (value instanceof Port) return this.#port(value);
 		if (value instanceof NativeRecord) return this.#record(value, depth);
 		if (isAtom(value)) return this.atom(atom(value.name));
-		const struct = node_util.types.isSet(value) ? distinctSetStruct(value) : toStruct(value);
+		const struct = node_util.types.isSet(value) ? distinctSetStruct(value, this.types) : toStruct(value);
 		if (struct !== void 0) return this.#struct(struct, depth);
 		throw new EncodeError(`an instance of ${value.constructor?.name ?? "an unknown class"} has no Erlang form`);
+	}
+	#registered(registered, original, depth) {
+		const value = new ExactValue(registered.value);
+		if (!this.markBytes) return this.#struct({
+			...registeredStruct(registered, original),
+			value
+		}, depth);
+		const { out, refs } = this;
+		this.#struct({
+			__struct__: REGISTERED,
+			__type__: registered.type,
+			bytes: ""
+		}, depth);
+		const at = out.position - out.start;
+		this.refs = void 0;
+		try {
+			this.#exact(value, depth + 1);
+		} finally {
+			this.refs = refs;
+		}
+		out.bytes.writeUInt32BE(out.position - out.start - at, out.start + at - 4);
+	}
+	#ectoRecord(value, depth) {
+		const meta = this.markBytes ? recordMeta(value) : void 0;
+		if (meta === void 0) return false;
+		const label = recordLabel(meta);
+		this.#mark(3);
+		if (isMap(value)) this.#pairs(new Map([[label, void 0], ...value]), depth);
+		else this.#plain({
+			[label.name]: void 0,
+			...value,
+			[ORIGIN]: void 0
+		}, depth);
+		return true;
 	}
 	#bytes(value, keepsBuffer = Buffer.isBuffer(value)) {
 		const out = this.out;
@@ -2324,6 +2599,7 @@ var Encoder = class {
 		this.out.raw(bytes);
 	}
 	#plain(value, depth) {
+		if (seenRecords.any && this.#ectoRecord(value, depth)) return;
 		if (depth >= 2e3) throw tooDeep();
 		const out = this.out;
 		const at = out.position - out.start;
@@ -2347,6 +2623,7 @@ var Encoder = class {
 		bytes[position + 4] = pairs;
 	}
 	#map(value, depth) {
+		if (this.#ectoRecord(value, depth)) return;
 		if (hasOnlyAtomKeys(value) && (this.#isExact || this.marks === "all" && !UnmarkedMaps.has(value))) this.#mark(2);
 		this.#pairs(value, depth);
 	}
@@ -2362,13 +2639,13 @@ var Encoder = class {
 			this.#term(key, depth + 1);
 			hasMarkedKey ||= this.#marksWritten !== marksWritten;
 			if (seen !== void 0) {
-				const same = !this.forBeam || Array.isArray(key) && !hasOtherEncoding(key) ? out.bytes.toString("latin1", out.start + from, out.position) : beamKey(key);
+				const same = !this.forBeam || Array.isArray(key) && !hasOtherEncoding(key) ? out.bytes.toString("latin1", out.start + from, out.position) : mapKey(key, this.types);
 				if (seen.has(same)) throw duplicateKey(this.forBeam);
 				seen.add(same);
 			}
 			this.#term(element, depth + 1);
 		}
-		if (hasMarkedKey && distinct(value.keys()).length < value.size) throw duplicateKey(this.forBeam);
+		if (hasMarkedKey && distinct(value.keys(), this.types).length < value.size) throw duplicateKey(this.forBeam);
 	}
 	pid(value) {
 		const out = this.out;
@@ -2682,6 +2959,7 @@ function writeTerm(term, context) {
 	writer.bytes.copy(bytes, 0, 0, writer.position);
 	writer.reset();
 	encoder.refs = void 0;
+	encoder.types = void 0;
 	encoder.marks = "all";
 	encoder.markBytes = false;
 	encoder.forBeam = false;
@@ -2720,6 +2998,7 @@ function withErrorPath(term, error, by) {
 	if (error instanceof EncodeError && error.path !== "") return error;
 	const probe = createContext();
 	probe.encoder.stringKeys = by.stringKeys;
+	probe.encoder.types = by.types;
 	probe.encoder.forBeam = by.forBeam;
 	probe.encoder.nativeRecords = by.nativeRecords;
 	return new EncodeError(error.message, locate(term, "", 0, probe));
@@ -2734,7 +3013,7 @@ function locate(value, path, depth, probe) {
 		if (typeof value !== "object" || value === null) return path;
 		if (probe.writer.position === 0 && !(value instanceof ExactValue)) return path;
 	}
-	for (const [step, child] of children(value)) {
+	for (const [step, child] of children(probe.encoder.types?.encode(value) ?? value)) {
 		const found = locate(child, path + step, depth + 1, probe);
 		if (found !== void 0) return found;
 	}
@@ -2752,7 +3031,7 @@ function* children(value) {
 			yield [typeof key === "string" ? `.get(${JSON.stringify(key)})` : ` (value ${i})`, element];
 			i++;
 		}
-	} else if (value instanceof ExactValue) yield ["", value.value];
+	} else if (value instanceof ExactValue || value instanceof OpaqueValue) yield ["", value.value];
 	else if (node_util.types.isSet(value)) {
 		let i = 0;
 		for (const member of value) yield [` (member ${i++})`, member];

@@ -1,6 +1,6 @@
 import { errorMessage, TsunagiError } from '../base/errors.ts'
 import { isCliNode } from '../base/node-name.ts'
-import type { LocalNode } from '../kernel/local-node.ts'
+import type { LocalNode } from '../local-node/local-node.ts'
 import { identifyBeam } from '../observe/beam-node.ts'
 import type { Report } from '../observe/report/report.ts'
 import { type Part, requestParts } from '../observe/report/requests.ts'

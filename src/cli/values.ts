@@ -1,7 +1,7 @@
 // Reads and prints the values of commands, in Erlang syntax or as JSON.
 import { errorMessage, OptionError } from '../base/errors.ts'
 import { asBuffer } from '../base/layout.ts'
-import type { LocalNode } from '../kernel/local-node.ts'
+import type { LocalNode } from '../local-node/local-node.ts'
 import { atom, Float, isAtom, parse, print, type Term } from '../term/index.ts'
 import { OpaqueValue } from '../term/opaque-value.ts'
 import { isList } from '../term/term.ts'

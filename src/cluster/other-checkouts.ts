@@ -1,5 +1,5 @@
 import { findGitRoot } from '../base/git-root.ts'
-import type { ServiceHost } from '../kernel/service-host.ts'
+import type { ServiceHost } from '../local-node/service-host.ts'
 import type { Atom } from '../term/index.ts'
 import type { NamedCluster } from './named-cluster.ts'
 

@@ -20,7 +20,7 @@ import type {
 } from '../engine/engine.ts'
 import { FrozenValues } from '../engine/stored-entry.ts'
 import { toFencingToken } from '../engine/version.ts'
-import type { DataHolder, HandoverState } from '../kernel/replicated-data.ts'
+import type { DataHolder, HandoverState } from '../local-node/replicated-data.ts'
 import { atom } from '../term/index.ts'
 import { Admission, isGuarded } from './admission.ts'
 import { Capacity } from './capacity.ts'

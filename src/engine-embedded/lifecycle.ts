@@ -1,7 +1,7 @@
 import type { EngineContext, EngineOptions } from '../engine/engine.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
-import { DISCOVERY_TIMEOUT_MS, type DiscoveryState } from '../kernel/initial-discovery.ts'
-import type { HandoverState, ReplicatedData } from '../kernel/replicated-data.ts'
+import { DISCOVERY_TIMEOUT_MS, type DiscoveryState } from '../local-node/initial-discovery.ts'
+import type { HandoverState, ReplicatedData } from '../local-node/replicated-data.ts'
 import { OpenReplica } from './replication/open-replica.ts'
 import type { Replica } from './replication/replica.ts'
 

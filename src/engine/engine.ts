@@ -1,7 +1,7 @@
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
 import type { WaitOptions } from '../base/wait.ts'
-import type { LocalNode } from '../kernel/local-node.ts'
+import type { LocalNode } from '../local-node/local-node.ts'
 import type { Term, TermOptions } from '../term/index.ts'
 import type { StoreError } from './store-error.ts'
 import type { Version } from './version.ts'

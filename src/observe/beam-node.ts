@@ -1,5 +1,5 @@
-import type { LocalNode } from '../kernel/local-node.ts'
 import { RpcError } from '../kernel/rpc/outcome.ts'
+import type { LocalNode } from '../local-node/local-node.ts'
 import { atom, ExternalFun, isAtom, isTuple, Pid, print, type Term, type Tuple } from '../term/index.ts'
 import type { SupervisorView } from './observatory.ts'
 import { REPORT_LIMITS } from './report/report.ts'

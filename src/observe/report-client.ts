@@ -1,6 +1,6 @@
 import { errorMessage, TsunagiError } from '../base/errors.ts'
-import type { LocalNode } from '../kernel/local-node.ts'
 import { RpcError } from '../kernel/rpc/outcome.ts'
+import type { LocalNode } from '../local-node/local-node.ts'
 import { CallError } from '../process/call-error.ts'
 import { atom, isTuple, print, type Term, tuple } from '../term/index.ts'
 import type { ActorView, Page } from './observatory.ts'

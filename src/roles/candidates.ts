@@ -1,5 +1,5 @@
-import { PauseDetector } from '../base/pause-detector.ts'
 import { createHash } from 'node:crypto'
+import { PauseDetector } from '../base/pause-detector.ts'
 import { candidateNode, isRoleKey, ROLE_PREFIX, tenureMs } from '../engine/role-rules.ts'
 import type { Version } from '../engine/version.ts'
 import { toFencingToken } from '../engine/version.ts'

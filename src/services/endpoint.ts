@@ -1,6 +1,6 @@
 import { errorMessage, hasCode } from '../base/errors.ts'
 import { queueMicrotask } from '../base/timers.ts'
-import type { ServiceHost } from '../kernel/service-host.ts'
+import type { ServiceHost } from '../local-node/service-host.ts'
 import type { ServiceProcess } from '../process/service-process.ts'
 import { type Pid, tuple } from '../term/index.ts'
 import type { CheckedReply, ServiceCall } from './call-processor.ts'

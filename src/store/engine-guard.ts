@@ -10,7 +10,7 @@ import {
   STORE_TAG,
   unpackIdentity,
 } from '../engine/engine-identity.ts'
-import type { LocalNode } from '../kernel/local-node.ts'
+import type { LocalNode } from '../local-node/local-node.ts'
 import type { ServiceProcess } from '../process/service-process.ts'
 import { type Atom, atom, isAtom, isTuple, type Term, tuple } from '../term/index.ts'
 

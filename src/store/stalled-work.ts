@@ -3,7 +3,7 @@ import { type Clock, every } from '../base/clock.ts'
 import type { Conditions } from '../base/conditions.ts'
 import { errorMessage } from '../base/errors.ts'
 import type { EngineStatus } from '../engine/engine.ts'
-import type { LocalNode } from '../kernel/local-node.ts'
+import type { LocalNode } from '../local-node/local-node.ts'
 import type { ResolvedStoreOptions } from './store-options.ts'
 
 export const FAILING_STARTS = 'failing-starts'

@@ -1,6 +1,6 @@
 import { expect } from 'vitest'
 import type { Limits } from '../../src/base/limits.ts'
-import type { LocalNode } from '../../src/kernel/local-node.ts'
+import type { LocalNode } from '../../src/local-node/local-node.ts'
 import type { NodeOptions } from '../../src/node/node-options.ts'
 import { atom, tuple } from '../../src/term/index.ts'
 import { startNode } from '../../src/tsunagi.ts'

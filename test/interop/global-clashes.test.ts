@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { expect, test } from 'vitest'
-import type { LocalNode } from '../../src/kernel/local-node.ts'
+import type { LocalNode } from '../../src/local-node/local-node.ts'
 import type { Process } from '../../src/process/process.ts'
 import { atom, isTuple, type Pid, type Term } from '../../src/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'

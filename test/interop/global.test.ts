@@ -1,5 +1,5 @@
 import { beforeAll, expect, test } from 'vitest'
-import type { LocalNode } from '../../src/kernel/local-node.ts'
+import type { LocalNode } from '../../src/local-node/local-node.ts'
 import { atom, type Pid, type Term, tuple } from '../../src/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'

@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
 import { listNames } from '../../src/epmd/client.ts'
-import type { LocalNode } from '../../src/kernel/local-node.ts'
+import type { LocalNode } from '../../src/local-node/local-node.ts'
 import { atom } from '../../src/term/index.ts'
 import { startNode } from '../../src/tsunagi.ts'
 import { freePort } from '../support/otp.ts'

@@ -1,8 +1,8 @@
 /** @module-tag long */
 import { once } from 'node:events'
 import { afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
-import type { LocalNode } from '../../src/kernel/local-node.ts'
 import type { PgScope } from '../../src/kernel/pg/pg-scope.ts'
+import type { LocalNode } from '../../src/local-node/local-node.ts'
 import { atom, Float, type Pid, type Term, tuple } from '../../src/term/index.ts'
 import { until } from '../kernel/pg/until.ts'
 import { event } from '../node/cluster.ts'

@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import type { LocalNode } from '../../src/kernel/local-node.ts'
 import { RpcError } from '../../src/kernel/rpc/outcome.ts'
+import type { LocalNode } from '../../src/local-node/local-node.ts'
 import { atom, Float, type Pid, type Term, tuple } from '../../src/term/index.ts'
 import { failure } from '../kernel/rpc/failure.ts'
 import type { OtpNode } from '../support/otp.ts'

@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import type { Logger } from '../../src/base/logger.ts'
-import type { LocalNode, LocalNodeEvents } from '../../src/kernel/local-node.ts'
+import type { LocalNode, LocalNodeEvents } from '../../src/local-node/local-node.ts'
 import { type StartOptions, startNode, type TsunagiNode } from '../../src/tsunagi.ts'
 import { freePort } from '../support/otp.ts'
 

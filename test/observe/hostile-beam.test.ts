@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import type { LocalNode } from '../../src/kernel/local-node.ts'
+import type { LocalNode } from '../../src/local-node/local-node.ts'
 import { beamNames, identifyBeam, readBeamState } from '../../src/observe/beam-node.ts'
 import { atom, type Term, tuple } from '../../src/term/index.ts'
 

@@ -1,5 +1,5 @@
-import type { LocalNode } from '../../src/kernel/local-node.ts'
 import * as op from '../../src/link/control.ts'
+import type { LocalNode } from '../../src/local-node/local-node.ts'
 import { encode } from '../../src/term/encode.ts'
 import { type Atom, atom, decode, isTuple, Pid, type Term, type Tuple, tuple } from '../../src/term/index.ts'
 import { frame, RawPeer } from '../support/raw-peer.ts'

@@ -8,7 +8,7 @@ import { describe, expect, it } from 'vitest'
 const top = fileURLToPath(new URL('../../', import.meta.url))
 
 // Repeats the table in scripts/layers.mjs on purpose, because the generated lint rules are under test.
-const toRoles = ['base', 'term', 'process', 'kernel', 'engine', 'key-value', 'roles']
+const toRoles = ['base', 'term', 'process', 'kernel', 'local-node', 'engine', 'key-value', 'roles']
 const toStore = [...toRoles, 'services', 'functions', 'backup', 'store']
 const core = [...toStore, 'epmd', 'link', 'node', 'calls', 'cluster', 'pubsub']
 const layers: Readonly<Record<string, readonly string[]>> = {
@@ -18,12 +18,13 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   link: ['base', 'term'],
   process: ['base', 'term'],
   node: ['base', 'term', 'epmd', 'link', 'process'],
-  kernel: ['base', 'term', 'link', 'process', 'node', 'calls'],
+  kernel: ['base', 'term', 'link', 'process', 'node'],
   calls: ['base', 'term', 'link', 'process', 'node', 'kernel'],
-  cluster: ['base', 'term', 'node', 'kernel'],
-  pubsub: ['base', 'term', 'process', 'kernel'],
-  engine: ['base', 'term', 'kernel'],
-  'engine-embedded': ['base', 'term', 'process', 'kernel', 'engine'],
+  'local-node': ['base', 'term', 'link', 'process', 'node', 'kernel', 'calls'],
+  cluster: ['base', 'term', 'node', 'kernel', 'local-node'],
+  pubsub: ['base', 'term', 'process', 'kernel', 'local-node'],
+  engine: ['base', 'term', 'kernel', 'local-node'],
+  'engine-embedded': ['base', 'term', 'process', 'kernel', 'local-node', 'engine'],
   'engine-nats': ['base', 'term', 'pubsub', 'engine'],
   'engine-database': ['base', 'term', 'engine'],
   'key-value': ['base', 'term', 'engine'],
@@ -34,7 +35,7 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   store: toStore,
   actors: [...toStore, 'calls', 'pubsub'],
   observe: [...core, 'actors'],
-  'elixir-client': ['base', 'term', 'kernel', 'calls'],
+  'elixir-client': ['base', 'term', 'kernel', 'local-node', 'calls'],
   adapters: ['base', 'term', 'tsunagi'],
   bullmq: ['base', 'term', 'tsunagi'],
   serve: ['base', 'term'],

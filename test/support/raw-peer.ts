@@ -1,10 +1,10 @@
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { systemClock } from '../../src/base/clock.ts'
-import type { LocalNode } from '../../src/kernel/local-node.ts'
 import { ourFlags } from '../../src/link/flags.ts'
 import { Setup } from '../../src/link/setup.ts'
 import { SocketCarrier } from '../../src/link/tcp.ts'
+import type { LocalNode } from '../../src/local-node/local-node.ts'
 import { encode, type Term, type Tuple } from '../../src/term/index.ts'
 
 /** Options of {@link RawPeer.connect}. */

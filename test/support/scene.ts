@@ -1,5 +1,5 @@
 import { afterAll, afterEach, beforeAll, beforeEach, vi } from 'vitest'
-import type { LocalNode } from '../../src/kernel/local-node.ts'
+import type { LocalNode } from '../../src/local-node/local-node.ts'
 import type { Process, SpawnOptions } from '../../src/process/process.ts'
 import { type StartOptions, startNode, type TsunagiNode } from '../../src/tsunagi.ts'
 import { LogBook } from '../process/network.ts'

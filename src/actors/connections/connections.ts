@@ -15,7 +15,7 @@ import {
   type StoredConnection,
   snapshotMessage,
 } from './hosted-connection.ts'
-import { type FrameSource, type GatewayLinks, PendingFrames, Outlet } from './outlet.ts'
+import { type FrameSource, type GatewayLinks, Outlet, PendingFrames } from './outlet.ts'
 import {
   CLOSE,
   CLOSE_METHOD,

@@ -1,6 +1,6 @@
 import { isCliNode, splitNodeName } from '../../base/node-name.ts'
-import type { LocalNode } from '../../kernel/local-node.ts'
 import type { ConnectError } from '../../link/errors.ts'
+import type { LocalNode } from '../../local-node/local-node.ts'
 import type { Atom } from '../../term/index.ts'
 import { ReplacementTracker } from './replacements.ts'
 

@@ -1,5 +1,5 @@
 import type { Clock, Timer } from '../../base/clock.ts'
-import type { LocalNode } from '../../kernel/local-node.ts'
+import type { LocalNode } from '../../local-node/local-node.ts'
 import { type DecodeOptions, type EncodeOptions, type Pid, Reference, type Term } from '../../term/index.ts'
 import { phash2Binary } from '../../term/phash2.ts'
 import { LOSSLESS } from '../delivery.ts'

@@ -1,5 +1,5 @@
 import { type LifecycleHost, StoreLifecycle } from '../../../src/engine-embedded/lifecycle.ts'
-import { HANDOVER_TIMEOUT_MS } from '../../../src/kernel/replicated-data.ts'
+import { HANDOVER_TIMEOUT_MS } from '../../../src/local-node/replicated-data.ts'
 import { Random } from '../../support/random.ts'
 import type { SimulatedProcess, SimulationObserver } from './simulated-process.ts'
 import { ScheduleError } from './store-checker.ts'

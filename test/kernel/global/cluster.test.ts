@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest'
-import type { LocalNode } from '../../../src/kernel/local-node.ts'
+import type { LocalNode } from '../../../src/local-node/local-node.ts'
 import type { Process } from '../../../src/process/process.ts'
 import { atom, equal, type Pid, type Term, tuple } from '../../../src/term/index.ts'
 import { Cluster } from '../../node/cluster.ts'

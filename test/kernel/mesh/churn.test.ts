@@ -1,5 +1,5 @@
 import { describe, expect, it, vi } from 'vitest'
-import type { LocalNode } from '../../../src/kernel/local-node.ts'
+import type { LocalNode } from '../../../src/local-node/local-node.ts'
 import { Cluster } from '../../node/cluster.ts'
 
 const ROUNDS = 6

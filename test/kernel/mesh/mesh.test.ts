@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import type { LocalNode } from '../../../src/kernel/local-node.ts'
 import { encodeMeshMessage, MESH_NAME, type MeshMessage, type NodesMessage } from '../../../src/kernel/mesh/mesh.ts'
+import type { LocalNode } from '../../../src/local-node/local-node.ts'
 import { atom, Pid, type Term, tuple } from '../../../src/term/index.ts'
 import { Cluster, event } from '../../node/cluster.ts'
 import { RawPeer } from '../../support/raw-peer.ts'

@@ -1,10 +1,10 @@
 /** @module-tag long */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import type { LocalNode } from '../../../src/kernel/local-node.ts'
 import type { PgEvent } from '../../../src/kernel/pg/groups.ts'
 import { PgScope } from '../../../src/kernel/pg/pg-scope.ts'
 import type { ScopeServer } from '../../../src/kernel/pg/scope-server.ts'
 import { DFLAG, ourFlags } from '../../../src/link/flags.ts'
+import type { LocalNode } from '../../../src/local-node/local-node.ts'
 import { atom, Float, ImproperList, mapGet, Pid, type Term, tuple } from '../../../src/term/index.ts'
 import { Cluster, event } from '../../node/cluster.ts'
 import { idle } from '../../process/observe.ts'

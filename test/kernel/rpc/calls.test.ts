@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import type { LocalNode } from '../../../src/kernel/local-node.ts'
 import type { CallContext } from '../../../src/kernel/rpc/exposed.ts'
 import { RpcError } from '../../../src/kernel/rpc/outcome.ts'
+import type { LocalNode } from '../../../src/local-node/local-node.ts'
 import { CallError } from '../../../src/process/call-error.ts'
 import { ErlangError } from '../../../src/process/exit-reason.ts'
 import { atom, charlist, Float, type Pid, type Term, tuple } from '../../../src/term/index.ts'

@@ -1,7 +1,7 @@
 import { inspect } from 'node:util'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import type { LocalNode } from '../../../src/kernel/local-node.ts'
 import type { StandardIssue, StandardSchemaV1 } from '../../../src/kernel/rpc/schema.ts'
+import type { LocalNode } from '../../../src/local-node/local-node.ts'
 import { atom, type Term } from '../../../src/term/index.ts'
 import { Cluster } from '../../node/cluster.ts'
 

@@ -1,7 +1,7 @@
 import { expectTypeOf, it } from 'vitest'
-import type { LocalNode } from '../../../src/kernel/local-node.ts'
 import type { CallContext } from '../../../src/kernel/rpc/exposed.ts'
 import type { StandardSchemaV1 } from '../../../src/kernel/rpc/schema.ts'
+import type { LocalNode } from '../../../src/local-node/local-node.ts'
 import type { Term } from '../../../src/term/term.ts'
 
 declare const node: LocalNode

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { staticNodes } from '../../../src/cluster/index.ts'
-import type { LinkInfo } from '../../../src/kernel/local-node.ts'
+import type { LinkInfo } from '../../../src/local-node/local-node.ts'
 import { attachDashboard } from '../../../src/observe/http/dashboard.ts'
 import { resolveMountOptions } from '../../../src/observe/http/dashboard-options.ts'
 import { METRIC_ROWS, MeasuredLinks } from '../../../src/observe/http/metrics.ts'

@@ -1,8 +1,8 @@
 import { EventEmitter, once } from 'node:events'
 import { createServer, type RequestListener } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
-import { type ReadinessOptions, unreadyReason } from '../../../src/kernel/readiness.ts'
-import type { ServiceHost } from '../../../src/kernel/service-host.ts'
+import { type ReadinessOptions, unreadyReason } from '../../../src/local-node/readiness.ts'
+import type { ServiceHost } from '../../../src/local-node/service-host.ts'
 import {
   attachDashboard,
   type Dashboard,

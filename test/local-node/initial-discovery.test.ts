@@ -1,6 +1,6 @@
 import { describe, expect, it, vi } from 'vitest'
-import { InitialDiscovery } from '../../src/kernel/initial-discovery.ts'
 import { ourFlags } from '../../src/link/flags.ts'
+import { InitialDiscovery } from '../../src/local-node/initial-discovery.ts'
 import type { NodeCore } from '../../src/node/node-core.ts'
 import { PeerHealth } from '../../src/node/peer-health.ts'
 import { atom } from '../../src/term/index.ts'

@@ -1,6 +1,6 @@
+import type { Mesh } from '../kernel/mesh/mesh.ts'
 import type { NodeCore, NodeService } from '../node/node-core.ts'
 import { atom } from '../term/index.ts'
-import type { Mesh } from './mesh/mesh.ts'
 
 /** Default time that `leave()` waits for a data handover: 5 s less than Kubernetes' 30 s termination grace period. */
 export const HANDOVER_TIMEOUT_MS = 25_000

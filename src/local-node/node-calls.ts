@@ -4,12 +4,12 @@ import type { CheckedModules, ExposeModulesOptions, ModuleProxyOptions, ModulesE
 import { createNodeProxy, type ProxyOptions, type RemoteModule } from '../calls/rpc-proxy.ts'
 import type { NodeSelector, SelectorProxyOptions } from '../calls/selector.ts'
 import type { Remote, UntypedApi } from '../calls/types.ts'
+import type { ExposedFunctions, ExposeOptions, Exposure } from '../kernel/rpc/exposed.ts'
+import { rethrowToCaller } from '../kernel/rpc/outcome.ts'
+import type { RpcOptions } from '../kernel/rpc/rpc.ts'
 import type { Pid, Sendable, Term } from '../term/index.ts'
 import { fromCallResult, fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
 import { NodeProcesses } from './node-processes.ts'
-import type { ExposedFunctions, ExposeOptions, Exposure } from './rpc/exposed.ts'
-import { rethrowToCaller } from './rpc/outcome.ts'
-import type { RpcOptions } from './rpc/rpc.ts'
 
 /** The part of `LocalNode` that exposes functions and calls those of other nodes. */
 export abstract class NodeCalls extends NodeProcesses {

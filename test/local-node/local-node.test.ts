@@ -1,7 +1,7 @@
 import { inspect } from 'node:util'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import type { LocalNode } from '../../src/kernel/local-node.ts'
 import { ConnectError } from '../../src/link/errors.ts'
+import type { LocalNode } from '../../src/local-node/local-node.ts'
 import type { NodeEvent } from '../../src/node/node-reports.ts'
 import { atom, type Term } from '../../src/term/index.ts'
 import { Cluster, event } from '../node/cluster.ts'

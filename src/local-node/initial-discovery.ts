@@ -1,7 +1,7 @@
 import { pause } from '../base/wait.ts'
+import { hasTsunagiFlags } from '../kernel/mesh/mesh.ts'
 import type { NodeCore, NodeService } from '../node/node-core.ts'
 import type { Atom } from '../term/index.ts'
-import { hasTsunagiFlags } from './mesh/mesh.ts'
 
 /** How long a starting node waits for nodes that it has not reached yet. */
 const SEARCH_TIMEOUT_MS = 2_000
