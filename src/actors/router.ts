@@ -1,8 +1,8 @@
 import type { Clock, Timer } from '../base/clock.ts'
 import { type ErrorCode, TsunagiError } from '../base/errors.ts'
 import { setLatest } from '../base/maps.ts'
+import type { PeerHealth } from '../base/peer-health.ts'
 import { UNAVAILABLE } from '../calls/wire.ts'
-import type { PeerHealth } from '../node/peer-health.ts'
 import { pickOwner } from '../roles/rendezvous-hash.ts'
 import { isTuple, type Term } from '../term/index.ts'
 import {

@@ -230,7 +230,9 @@ describeOtp('an exposed function', (release) => {
       expect(await to(`rpc:block_call(TS, 'Elixir.Math', ${call})`)).toBe(rpc)
       expect(await to(`gen_server:call({rex, TS}, {call, 'Elixir.Math', ${call}, self()})`)).toBe(rpc)
     }
-    expect(node.log.messages('error')).toEqual([])
+    // Only the TypeError is a bug, and repeats of it are rate-limited.
+    const logged = new Set(node.log.messages('error').map((message) => message.split(' ')[0]))
+    expect(logged).toEqual(new Set(['Elixir.Math.broken']))
   })
 
   it('crashes a spawned process if it throws: monitors, links and the log have the reason', async () => {

@@ -1,8 +1,8 @@
 import { describe, expect, it, vi } from 'vitest'
+import { PeerHealth } from '../../src/base/peer-health.ts'
 import { ourFlags } from '../../src/link/flags.ts'
 import { InitialDiscovery } from '../../src/local-node/initial-discovery.ts'
 import type { NodeCore } from '../../src/node/node-core.ts'
-import { PeerHealth } from '../../src/node/peer-health.ts'
 import { atom } from '../../src/term/index.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 

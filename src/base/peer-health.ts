@@ -1,5 +1,5 @@
-import { withoutContext } from '../base/async-context.ts'
-import type { Clock, Timer } from '../base/clock.ts'
+import { withoutContext } from './async-context.ts'
+import type { Clock, Timer } from './clock.ts'
 
 const CHECK_INTERVAL_MS = 250
 /** Silence is counted in checks, not in time, so that a pause of this process does not make its peers suspect. */

@@ -1,6 +1,6 @@
 import { describe, expect, it, vi } from 'vitest'
+import { PeerHealth } from '../../src/base/peer-health.ts'
 import { deferred } from '../../src/base/wait.ts'
-import { PeerHealth } from '../../src/node/peer-health.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
 describe('PeerHealth', () => {
