@@ -6,14 +6,19 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { startNode } from 'tsunagi'
 import { openWorkload } from './workload.mjs'
 
-const { DATA_DIR, HOST, JOB_LOG, MEMBERS, NODE_NAME, PORT = 8080 } = process.env
+const { ACTORS, DATA_DIR, HOST, JOB_LOG, MEMBERS, NODE_NAME, PORT = 8080 } = process.env
 
 // A broken release never starts its node.
 while (existsSync(`${process.env.HOME}/broken`)) await sleep(600_000)
 
 const node = await startNode({ cluster: 'shop', ...(NODE_NAME && { name: NODE_NAME }) })
 node.on('nodeup', (name) => console.log(`connected to ${name}`))
-const workload = openWorkload(node, { directory: DATA_DIR, members: MEMBERS?.split(','), jobLog: JOB_LOG })
+const workload = openWorkload(node, {
+  directory: DATA_DIR,
+  members: MEMBERS?.split(','),
+  jobLog: JOB_LOG,
+  hasActors: ACTORS === 'true',
+})
 
 const checks = {
   '/alive': () => true,

@@ -65,6 +65,8 @@ const brokenReload = { processes: 1, Manager: Pm2, hasProbe: true, deploy: (pm2)
 
 export const deploys = {
   ...combinations,
+  'deploy/upgrade+actors': { ...combinations['deploy/upgrade+probe'], hasActors: true },
+  'deploy/upgrade+actors+postgres': { ...combinations['deploy/upgrade+probe'], hasActors: true, hasPostgres: true },
   'deploy/pm2-broken': { ...brokenReload, expectsLoss: true },
   'deploy/pm2-broken+directory': { ...brokenReload, hasDirectory: true },
 }

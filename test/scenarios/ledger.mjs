@@ -46,6 +46,8 @@ export class Ledger {
   #sessions = new Map()
   #mails = []
   /** Invoice id → its acknowledged number. */
+  /** The expected value of each actor. */
+  #counters = []
   #invoices = new Map()
   #failedRequests = []
   #missedReads = []
@@ -59,6 +61,7 @@ export class Ledger {
    * @param options.size the numbers of `sessions` and `jobs` to seed
    * @param options.hasFaults whether processes crash, freeze or are partitioned. Requests may then fail and jobs may run twice, and
    *   the service is not called, because each side of a partition would issue the same invoice numbers.
+   * @param options.actors the number of actors. Default 0
    * @param options.retriesConnections whether a refused or reset connection is acceptable. Default true
    */
   constructor(options) {
@@ -72,8 +75,9 @@ export class Ledger {
 
   /** Seeds the cluster, and starts the load. */
   async start() {
-    const { size, targets } = this.#options
+    const { actors = 0, size, targets } = this.#options
     await call(targets()[0], 'seed', size)
+    this.#counters = await call(targets()[0], 'add-to-counters', { first: 0, count: actors, amount: 1 })
     for (let n = 0; n < size.sessions; n++) this.#sessions.set(`seed-${n}`, [0])
 
     this.#isRunning = true
@@ -102,6 +106,7 @@ export class Ledger {
       ...new Set(perProcess.flat()),
       ...(await this.#auditJobs(urls[0])),
       ...(await this.#auditInvoices(urls[0])),
+      ...(await this.#auditCounters(urls[0])),
       ...summarize('reads that missed an existing session', this.#missedReads),
       ...summarize('failed requests', hasFaults ? [] : this.#failedRequests),
     ]
@@ -110,6 +115,7 @@ export class Ledger {
   async #runClient() {
     const operations = [this.#logIn, this.#read, this.#addJob, this.#changeSeed]
     if (!this.#options.hasFaults) operations.push(this.#addInvoice)
+    if (this.#counters.length > 0) operations.push(this.#increment)
 
     for (; this.#isRunning; await sleep(THINK_TIME_MS)) {
       const urls = this.#options.targets()
@@ -159,6 +165,20 @@ export class Ledger {
 
   async #addInvoice(url, n) {
     this.#invoices.set(`invoice-${n}`, await call(url, 'add-invoice', { id: `invoice-${n}` }))
+  }
+
+  async #increment(url, n) {
+    const first = (n * 7919) % this.#counters.length
+    await call(url, 'add-to-counters', { first, count: 1, amount: 1 })
+    this.#counters[first]++
+  }
+
+  async #auditCounters(url) {
+    const found = await call(url, 'add-to-counters', { first: 0, count: this.#counters.length, amount: 0 })
+    return summarize(
+      'actors with a wrong count',
+      [...found.keys()].filter((n) => found[n] !== this.#counters[n]),
+    )
   }
 
   async #auditSessions(url) {

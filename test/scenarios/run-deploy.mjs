@@ -1,15 +1,24 @@
 // Runs one deploy scenario for run.mjs, prints the verdict, and exits with 1 if anything was lost.
 import { join } from 'node:path'
+import { startPostgres } from '../../bench/harness/servers.mjs'
 import { deploys } from './deploys.mjs'
 import { Ledger } from './ledger.mjs'
 import { openScenario } from './scenario.mjs'
 
 const { name, build, old, size, env, jobLog, log, logFile, finish } = await openScenario()
-const { Manager, deploy, expectsLoss, from, hasDirectory, hasProbe, processes } = deploys[name]
+const { Manager, deploy, expectsLoss, from, hasActors, hasDirectory, hasPostgres, hasProbe, processes } = deploys[name]
 
 if (hasDirectory) env.DATA_DIR = join(env.HOME, 'data')
+if (hasActors) env.ACTORS = 'true'
+const postgres = hasPostgres ? await startPostgres() : undefined
+if (hasPostgres) env.TSUNAGI_STORE = postgres.url
 const manager = new Manager({ build, env: { ...env, HOST: '127.0.0.1' }, hasProbe, log, logFile })
-const ledger = new Ledger({ targets: () => manager.urls, size, jobLog })
+const ledger = new Ledger({
+  targets: () => manager.urls,
+  size,
+  jobLog,
+  actors: hasActors ? Math.ceil(size.sessions / 10) : 0,
+})
 
 await manager.start(processes, from === 'released' ? old : build)
 log('seeding')
@@ -29,6 +38,7 @@ if (hasDirectory) {
 
 log('auditing')
 const problems = await ledger.audit()
+await postgres?.stop()
 if (!expectsLoss) finish(problems, ledger.summary)
 else {
   const loss = problems.find((problem) => problem.includes('sessions lost'))

@@ -1,8 +1,9 @@
-// The state that the scenarios must not lose (sessions, job queues and a service), and the HTTP API through which ledger.mjs
+// The state that the scenarios must not lose (sessions, jobs, a service and actors), and the HTTP API through which ledger.mjs
 // changes and audits it. Uses only the API of the last release, so that upgrade scenarios can run it on both builds.
 import { appendFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Queue, Worker } from 'bullmq'
+import { Actor } from 'tsunagi'
 import { createTsunagiBackend } from 'tsunagi/bullmq'
 import { TsunagiSessionStore } from 'tsunagi/express-session'
 
@@ -13,6 +14,15 @@ const MAIL_DURATION_MS = 5
 
 const sessionData = (version) => ({ cookie: { originalMaxAge: 86_400_000 }, version, cart: 'x'.repeat(900) })
 const job = (id) => ({ name: 'job', data: { id, text: 'x'.repeat(180) } })
+
+class Counter extends Actor {
+  state = { count: 0 }
+
+  add(amount) {
+    this.state.count += amount
+    return this.state.count
+  }
+}
 
 /** Calls `write` with the numbers from 0 to `count - 1`, one batch at a time. */
 async function inBatches(count, write) {
@@ -26,7 +36,7 @@ async function inBatches(count, write) {
  *
  * @param options.jobLog a file outside the cluster, to which workers append the id of each job that they run
  */
-export function openWorkload(node, { directory, members, jobLog }) {
+export function openWorkload(node, { directory, members, jobLog, hasActors }) {
   const storage = (name) => ({ ...(directory && { directory: `${directory}/${name}` }), ...(members && { members }) })
 
   const sessions = new TsunagiSessionStore(node, storage('sessions'))
@@ -58,11 +68,19 @@ export function openWorkload(node, { directory, members, jobLog }) {
     },
   }))
 
+  if (hasActors) void node.hostActors({ Counter }, { idleTimeout: 600_000 })
+
   const operations = {
+    async 'add-to-counters'({ first, count, amount }) {
+      const add = (n) => node.actor('Counter', `${Number(first) + n}`).add(Number(amount))
+      const counts = []
+      await inBatches(Number(count), async (numbers) => counts.push(...(await Promise.all(numbers.map(add)))))
+      return counts
+    },
     async seed(counts) {
       await sessions.set('seed-0', sessionData(0))
       const store = await sessionStore()
-      const { value, expiresAt } = store.entry('seed-0')
+      const { value, expiresAt } = await store.getEntry('seed-0')
       const copy = (n) => [`seed-${n}`, value, { ttl: expiresAt - Date.now() }]
       await inBatches(Number(counts.sessions), (numbers) => store.putMany(numbers.map(copy)))
       await inBatches(Number(counts.jobs), (numbers) => reports.addBulk(numbers.map((n) => job(`report-${n}`))))
@@ -73,8 +91,11 @@ export function openWorkload(node, { directory, members, jobLog }) {
     'add-job': async ({ id }) => (await mails.add('job', job(id).data)).id,
     'add-invoice': ({ id }) => node.service('invoices').call({ id }),
 
-    'list-sessions': async () =>
-      Array.from((await sessionStore()).entries(), ([id, { value }]) => [id, JSON.parse(value).version]),
+    async 'list-sessions'() {
+      const found = []
+      for await (const [id, { value }] of (await sessionStore()).scan()) found.push([id, JSON.parse(value).version])
+      return found
+    },
     'list-invoices': () => node.service('invoices').call({}),
     'count-mails': () => mails.getJobCountByTypes('waiting', 'active'),
     'list-reports': async () => (await reports.getJobs(['waiting', 'active'])).map((found) => found?.data.id),
