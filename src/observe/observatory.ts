@@ -185,16 +185,21 @@ export interface SearchHit extends Fields<typeof hitFields> {
 
 /** The type of page that a query returns, which depends on its `list`. */
 export type PageOf<Q extends PageQuery> = Page<
-  {
-    processes: ProcessView
-    names: string
-    keys: KeyView
-    topics: TopicView
-    supervisors: SupervisorView
-    search: SearchHit
-    locks: LockView
-    actors: ActorView
-  }[Q['list']]
+  Q['list'] extends 'processes'
+    ? ProcessView
+    : Q['list'] extends 'keys'
+      ? KeyView
+      : Q['list'] extends 'topics'
+        ? TopicView
+        : Q['list'] extends 'supervisors'
+          ? SupervisorView
+          : Q['list'] extends 'search'
+            ? SearchHit
+            : Q['list'] extends 'locks'
+              ? LockView
+              : Q['list'] extends 'actors'
+                ? ActorView
+                : string
 >
 
 /**
