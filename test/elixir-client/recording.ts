@@ -47,6 +47,14 @@ function applicationModules(modules: Term): Term {
   return names.filter((name) => charlist(name).startsWith('Elixir.MyApp.')).map((name) => tuple(name, [], true))
 }
 
+/** Debug info is a module's source code, so libraries are recorded as if they had none. */
+function withoutLibraryCode(reply: Term): Term {
+  const [, found] = reply as Tuple
+  const [module, chunks] = isTuple(found) ? found : []
+  const hasCode = Array.isArray(chunks) && (chunks as Tuple[]).some(([name]) => name === atom('debug_info'))
+  return hasCode && !print(module).includes('Elixir.MyApp.') ? atom('error') : reply
+}
+
 export class Recording {
   readonly title: string
   /** Each reply is `{ok, Result}`, `{error, Reason}` or `{undef, []}`, in the external format, deflated, in base64. */
@@ -73,7 +81,8 @@ export class Recording {
       }
 
       try {
-        const result = await node.rpc(peer, module, name, args, { timeout: 60_000, terms: TERMS })
+        const reply = await node.rpc(peer, module, name, args, { timeout: 60_000, terms: TERMS })
+        const result = name === 'chunks' ? withoutLibraryCode(reply) : reply
         const kept = scrub(name === 'all_available' ? applicationModules(result) : result, keepsDocs)
         note('ok', kept)
         return name === 'fetch_docs' ? kept : result
