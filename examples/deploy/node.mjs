@@ -45,7 +45,7 @@ async function shutDown() {
   server.closeAllConnections()
 
   await node.leave()
-  // Otherwise, a worker of pm2 or `node:cluster` would keep running.
+  // Otherwise, a pm2 or `node:cluster` worker would keep running.
   process.exit()
 }
 for (const signal of ['SIGINT', 'SIGTERM']) process.once(signal, shutDown)

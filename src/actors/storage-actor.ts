@@ -19,6 +19,7 @@ const LIST_RULES = {
 
 /** Options of {@link ActorStorage.list}. A key must satisfy all of them. */
 export interface StorageListOptions {
+  /** Only keys that start with this string. */
   readonly prefix?: string | undefined
   /** The lower bound, which is included. */
   readonly start?: string | undefined

@@ -13,7 +13,7 @@ export function sharedAcrossCopies<State extends object>(name: string, create: (
 
 /**
  * Makes `instanceof Base` accept instances from other copies of the package. So does each subclass whose prototype has
- * its own `name`, as those of errors do.
+ * its own `name`, as error classes do.
  */
 export function matchAcrossCopies(Base: { readonly prototype: object }, name: string): void {
   const brand = Symbol.for(`tsunagi.class.${name}`)

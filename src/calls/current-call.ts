@@ -16,6 +16,7 @@ export interface CallInfo {
   readonly module: string
   /** Undefined in a call to a module. */
   readonly actorId: string | undefined
+  /** The name of the called method. */
   readonly method: string
   /** An interceptor can replace the arguments before it calls `next`. */
   args: readonly unknown[]

@@ -11,7 +11,7 @@ import type { Pid, Sendable, Term } from '../term/index.ts'
 import { fromCallResult, fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
 import { NodeProcesses } from './node-processes.ts'
 
-/** The part of `LocalNode` that exposes functions and calls those of other nodes. */
+/** The part of `LocalNode` that exposes functions and makes remote calls. */
 export abstract class NodeCalls extends NodeProcesses {
   /** Whether the node is closed, or closing. */
   abstract get closed(): boolean
@@ -148,6 +148,7 @@ export abstract class NodeCalls extends NodeProcesses {
       : (args as Term[])
   }
 
+  /** @throws TsunagiError `ERR_CLOSED` */
   protected assertOpen(): void {
     if (this.closed) throw new TsunagiError('ERR_CLOSED', `the node ${this.name} is closed`)
   }

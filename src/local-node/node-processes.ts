@@ -27,10 +27,12 @@ export abstract class NodeProcesses extends EventEmitter<LocalNodeEvents> {
     this.#services = new NodeServices(this.#core)
   }
 
+  /** The node's connections and processes. */
   protected get core(): NodeCore {
     return this.#core
   }
 
+  /** The services that every node runs. */
   protected get services(): NodeServices {
     return this.#services
   }

@@ -102,7 +102,7 @@ export async function requestPage<List extends PageRequest['list']>(
 }
 
 /**
- * Picks the best answer about an actor from those of its class's hosts. Every host knows where the actor runs, but only
+ * Picks the best answer about an actor from the replies of its hosts. Every host knows where the actor runs, but only
  * the actor's own host, which may be frozen, knows what it is doing.
  *
  * @throws TsunagiError `ERR_OBSERVE_REFUSED` if no host answers

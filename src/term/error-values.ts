@@ -5,7 +5,7 @@ import { isPlainObject } from './type-guards.ts'
 /** A class of errors. */
 export type ErrorClass = abstract new (...args: never[]) => Error
 
-/** The error classes of JavaScript that keep their class without a registration. */
+/** The built-in errors that keep their class without a registration. */
 export const STANDARD_ERRORS: readonly ErrorClass[] = [
   AggregateError,
   EvalError,

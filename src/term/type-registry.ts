@@ -30,6 +30,7 @@ export interface TypeCodec<Value = unknown, Encoded = unknown> {
 
 /** An error class, and the fields that its instances keep. The receiver does not run its constructor. */
 export interface ErrorType {
+  /** A subclass of `Error`. */
   readonly class: ErrorClass
   /**
    * The fields to send besides `name`, `message`, `code` and `cause`, or true for all own enumerable fields. Default:

@@ -12,7 +12,7 @@ const MIN_MESSAGE_BYTES = 1024
 /** Standard WebSockets cannot send the codes from 1001 to 2999, so they send 1012 as 4012, for example. */
 const PRIVATE_CODE_OFFSET = 3000
 
-/** The part of a WebSocket that `node.connectActor` uses. Standard WebSockets and those of `ws` have it. */
+/** The part of a WebSocket that `node.connectActor` uses. Both standard WebSockets and `ws` implement it. */
 export interface ActorSocket {
   readonly readyState: number
   readonly bufferedAmount: number

@@ -1,5 +1,5 @@
-// The queries for the change log, which run both as statements and in `tsunagi_changes_v2`. Their parameters are those
-// of `Statements.changes`, and `prefix` qualifies the names of tables.
+// The queries for the change log, which run both as statements and in `tsunagi_changes_v2`. They take the same
+// parameters as `Statements.changes`, and `prefix` qualifies the names of tables.
 
 import { PAGE_BYTES, PAGE_ROWS } from '../driver.ts'
 

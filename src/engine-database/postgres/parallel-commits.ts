@@ -6,7 +6,7 @@
 // any higher version is issued, and a reader waits for the locks of all versions in a page before it reads the page.
 // A 0.4.0 node does not wait, so commits take the log's lock exclusively while a store has such a session.
 //
-// No object depends on those of 0.4.0, or `pg_restore --clean` could not drop them to restore an older dump.
+// Nothing here depends on 0.4.0's objects, or `pg_restore --clean` could not drop them to restore an older dump.
 
 import { pageEnd, pageRows } from './change-log.ts'
 import { COMMIT_VARIABLES, FUNCTION_SETTINGS, LOCK_KEYS, NEXT_VERSION, runSteps } from './functions.ts'

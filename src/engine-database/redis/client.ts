@@ -15,7 +15,7 @@ const FIXED_OPTIONS = {
 
 export type Argument = string | number | Buffer
 
-/** The subset of ioredis that is used here. Its own types would break projects that don't have it installed. */
+/** The ioredis methods used here. Its own types would break projects that don't have it installed. */
 export interface Client {
   connect(): Promise<void>
   disconnect(): void
@@ -30,7 +30,7 @@ export interface Address {
   readonly port: number
 }
 
-/** Options of ioredis. Only those that the driver interprets are listed. */
+/** The ioredis options. Only those that the driver interprets are listed. */
 export interface ClientOptions extends Partial<Address> {
   readonly path?: string
   readonly family?: number | undefined
@@ -45,7 +45,7 @@ export interface ClientOptions extends Partial<Address> {
 }
 
 /**
- * Opens a client's socket. The connectors of ioredis handle only a socket's first error, so a second one crashes the
+ * Opens a client's socket. The ioredis connectors handle only a socket's first error, so a second one crashes the
  * process. They also provoke a second error, by shutting the socket down gracefully during a TLS handshake.
  */
 class RedisConnector {

@@ -253,7 +253,7 @@ local records = {}
 for i, key in ipairs(ARGV) do records[i] = liveRecord(key) end
 return records`
 
-/** Arguments: 1 for values, and those of `ZRANGE`. Returns each key with its record and size; an expired key has no record. */
+/** Arguments: 1 for values, then the `ZRANGE` arguments. Returns each key with its record and size; an expired key has no record. */
 const SCAN = `${READ_ONLY}
 local rows, bytes = {}, 0
 for i, key in ipairs(redis.call('ZRANGE', meta .. ':keys', unpack(ARGV, 2))) do

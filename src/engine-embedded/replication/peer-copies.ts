@@ -9,7 +9,7 @@ const MAX_PEERS = 1000
 const NOTHING = new Version(0, '', 0)
 
 /**
- * Remembers how much of this replica's data each peer has, also after the peer has disconnected. That distinguishes the
+ * Remembers how much of this replica's data each peer has, even after the peer has disconnected. That distinguishes the
  * last node of a cluster from the last node on its side of a partition.
  */
 export class PeerCopies {
