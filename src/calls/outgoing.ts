@@ -1,5 +1,5 @@
 import { captureContext, type RunInContext } from '../base/async-context.ts'
-import { TsunagiError } from '../base/errors.ts'
+import { hasCode, TsunagiError } from '../base/errors.ts'
 import { duration, fn, instance } from '../base/options.ts'
 import { Pending } from '../base/pending.ts'
 import { deferred, type WaitOptions } from '../base/wait.ts'
@@ -8,6 +8,7 @@ import type { DeadlineQueue, Expiring } from '../process/call-deadlines.ts'
 import { OutgoingCall, type TracedCall, tracesOutgoing } from '../process/call-trace.ts'
 import {
   recordCallTimeout,
+  recordMissingMethod,
   recordMissingProvider,
   TIMED_OUT_CALLS,
   TIMED_OUT_PROVIDER,
@@ -258,6 +259,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   /** Fails the call, and cancels the current attempt. The error gets the caller's stack trace. */
   fail(error: unknown): void {
     if (this.isSettled) return
+    if (hasCode(error, 'ERR_RPC_UNDEF')) recordMissingMethod(this.#channel.core.processes.conditions, this.#label)
     this.#abandon(error)
     if (error instanceof Error) this.resolve(rejectWithCallerStack(error))
     else this.reject(error)

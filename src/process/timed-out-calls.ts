@@ -32,6 +32,16 @@ export function recordCallTimeout(
   return conditions.isReported(kind, target)
 }
 
+/** Like {@link recordCallTimeout}, for a typed call that every provider has refused because it lacks the method. */
+export function recordMissingMethod(conditions: Conditions, target: string): void {
+  conditions.raise({
+    kind: TIMED_OUT_CALLS,
+    subject: target,
+    message: `calls to ${target} find no provider with that method`,
+    advice: 'Check the name, and deploy the providers of a new method before its callers.',
+  })
+}
+
 /** Like {@link recordCallTimeout}, for a typed call that had no node to go to. */
 export function recordMissingProvider(conditions: Conditions, target: string, timeoutMs: number): void {
   conditions.raise({

@@ -73,6 +73,31 @@ describe('healthy work does not hide', () => {
     expect(await callFor(2, ['corrupt', 'slow'])).toEqual([])
   })
 
+  it('a method that a module or an actor class lacks', async () => {
+    class Cart extends Actor {
+      add() {}
+    }
+    const { node, pass } = await startObservedHost({ Cart })
+    node.expose({ pricing: { add() {} } })
+    const proxies = [node.proxy('pricing'), node.actor<Cart & { remove(): void }>('Cart', 'a')]
+
+    async function callFor(seconds: number): Promise<string[]> {
+      for (const _ of range(seconds / 2)) {
+        void Promise.allSettled(proxies.flatMap((proxy) => [proxy.add?.(), proxy.remove?.()]))
+        await pass(2000)
+      }
+      return reported(node).sort()
+    }
+
+    expect(await callFor(10)).toEqual([])
+    expect(await callFor(14)).toEqual([
+      'calls to Cart:remove/0 find no provider with that method',
+      'calls to pricing:remove/0 find no provider with that method',
+    ])
+    node.expose({ pricing: { add() {}, remove() {} } }, { replace: true })
+    expect(await callFor(2)).toEqual(['calls to Cart:remove/0 find no provider with that method'])
+  })
+
   it('the alarms of a class that nobody hosts or calls', async () => {
     const { node, pass, passUntil } = await startObservedHost({ Log })
     const store = node.stores()[0] as Store
