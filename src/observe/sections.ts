@@ -162,15 +162,19 @@ function findBusiest(model: ClusterModel): Busiest {
       ({ bytes }) => bytes,
       1000,
     ),
-    servers: top(
-      ({ name, servers }) => servers.map(({ p99, server }) => ({ node: name, server, p99: rounded(p99) })),
-      ({ p99 }) => p99,
-    ),
+    servers: top(describeServers, ({ p99 }) => p99),
     topics: top(
       ({ name, topicRates }) => topicRates.map((it) => ({ node: name, ...it, rate: rounded(it.rate) })),
       ({ rate }) => rate,
     ),
   }
+}
+
+function describeServers({ calls, name, servers }: KnownNode): Busiest['servers'] {
+  return servers.map(({ p99, server }) => {
+    const typed = calls.methods?.find(({ method, module }) => server.startsWith(`${module}:${method}/`))
+    return { node: name, server, p99: rounded(p99), ...(typed && { method: `${typed.module}.${typed.method}` }) }
+  })
 }
 
 /** Rounds to two significant digits, so that a steady load does not change the section every second. */

@@ -169,7 +169,13 @@ export interface Busiest {
   /** Bytes queued for sending. */
   readonly queues: readonly { readonly from: string; readonly to: string; readonly bytes: number }[]
   /** The 99th percentile latency of a server's or function's last 200 calls, in milliseconds. */
-  readonly servers: readonly { readonly node: string; readonly server: string; readonly p99: number }[]
+  readonly servers: readonly {
+    readonly node: string
+    readonly server: string
+    readonly p99: number
+    /** Its name in the `calls` section, such as `pricing.quote`, if it is known to be there. */
+    readonly method?: string
+  }[]
   /** Broadcasts per second. */
   readonly topics: readonly {
     readonly node: string

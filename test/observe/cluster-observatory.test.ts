@@ -212,6 +212,28 @@ describe('an observatory', () => {
     expect(servers.map(({ server }) => server)).not.toContain('net_kernel')
   })
 
+  it('tells typed methods from plain functions among the slowest servers', async () => {
+    await using cluster = await Cluster.create()
+    const a = await cluster.start('a')
+    const b = await cluster.start('b', { connectTo: a.name })
+    b.expose({ pricing: { quote: () => 1 } })
+    b.expose('math', { one: () => 1 })
+    await using observatory = openObservatory(a)
+    await answers(observatory, 'b')
+
+    const servers = await shows(observatory, () => {
+      void Promise.allSettled([a.proxy('pricing').quote?.(), a.rpc(b.name, 'math', 'one', [])])
+      const found = observatory
+        .section('overview')
+        .busiest.servers.filter(({ server }) => /^(pricing|math):/.test(server))
+      return found.length === 2 && found
+    })
+    expect(Object.fromEntries(servers.map(({ method, server }) => [server, method]))).toStrictEqual({
+      'pricing:quote/0': 'pricing.quote',
+      'math:one/0': undefined,
+    })
+  })
+
   it('fills the charts with the history of the nodes when it opens', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')

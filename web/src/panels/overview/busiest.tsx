@@ -23,13 +23,9 @@ export function Busiest({ busiest }: { readonly busiest: BusiestView }) {
     ],
     [
       'Slowest servers, p99',
-      servers.map(({ node, p99, server }) => {
-        const method = /^(.+):(.+)\/\d+$/.exec(server)?.slice(1).join('.')
-        const href =
-          method === undefined
-            ? panelHref('processes', undefined, { node, filter: server })
-            : panelHref('calls', undefined, { filter: method })
-        return { name: server, where: shortName(node), value: formatMs(p99), href }
+      servers.map((it) => {
+        const { node, p99, server } = it
+        return { name: server, where: shortName(node), value: formatMs(p99), href: serverHref(it) }
       }),
     ],
     [
@@ -71,6 +67,13 @@ export function Busiest({ busiest }: { readonly busiest: BusiestView }) {
       </div>
     </section>
   )
+}
+
+function serverHref({ method, node, server }: BusiestView['servers'][number]): string {
+  if (method !== undefined) return panelHref('calls', undefined, { filter: method })
+  // A function for `rpc` is neither a typed method nor a process.
+  const isFunction = /:.+\/\d+$/.test(server)
+  return isFunction ? panelHref('nodes', node) : panelHref('processes', undefined, { node, filter: server })
 }
 
 function List({ title, children }: { readonly title: string; readonly children: ComponentChildren }) {
