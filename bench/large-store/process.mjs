@@ -15,7 +15,7 @@ const BATCH_KEYS = 500
 
 /** @type {import('../../dist/index.js').TsunagiNode} */
 let node
-/** @type {import('../../dist/index.js').Store} */
+/** @type {import('../../dist/store/index.js').Store} */
 let store
 
 const cpuMs = createCpuClock()
@@ -32,7 +32,7 @@ export const commands = {
     node = await startNode({ ...options, logger })
   },
 
-  /** @param {import('../../dist/index.js').StoreOptions} options */
+  /** @param {import('../../dist/store/index.js').StoreOptions} options */
   async open(options) {
     startPhase()
     store = node.store(options)
