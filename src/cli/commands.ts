@@ -230,10 +230,10 @@ export function createCommands(): Command[] {
       .option('--dismiss <node>', 'stop reporting a lost node that will not return ("all" for every lost node)')
       .action(lazily(async () => (await import('./status.ts')).status))
       .addHelpText('after', example('tsunagi status', 'tsunagi status app@127.0.0.1 --cookie secret')),
-    remoteCommand('top', 'Show the links of a node, with traffic and errors, until you press q.', {
+    remoteCommand('top', "Show a node's connections, with traffic and errors, until you press q.", {
       json: 'print a line of JSON at each update',
     })
-      .option('--all', "also show the links of the node's peers")
+      .option('--all', "also show the connections of the node's peers")
       .option('--interval <ms>', 'time between updates, in milliseconds', integerArgument(200, 3_600_000), 2000)
       .addOption(new Option('--sort <column>', 'sort by this column').choices(SORT_COLUMNS).default('node'))
       .option('--once', 'print one table and exit')

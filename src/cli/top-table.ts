@@ -184,10 +184,10 @@ export function takeSample(observatory: Observatory, node: string, cliNode: stri
   return { at, node, answer: seen?.answer ?? null, links, busiest: observatory.section('overview').busiest }
 }
 
-/** Returns a summary such as `app@127.0.0.1: 2 of 3 links are up`, or the reason why there is no data. */
+/** Returns a summary such as `app@127.0.0.1: 2 of 3 connections are up`, or the reason why there is no data. */
 export function summary({ node, answer, links }: Sample): string {
   const up = links.filter(({ state }) => state === 'connected').length
-  const count = `${up} of ${links.length} ${links.length === 1 ? 'link is' : 'links are'} up`
+  const count = `${up} of ${links.length} ${links.length === 1 ? 'connection is' : 'connections are'} up`
   if (answer === null || answer.state === 'answers') return `${node}: ${count}`
   const why = answer.reason === null ? '' : ` (${printable(answer.reason)})`
   return `${node}: ${answer.state === 'waiting' ? 'no answer yet' : 'no report'}${why}`

@@ -124,7 +124,7 @@ async function showOnScreen({ target, guest: cliNode, sample, options, signal }:
     const title = `${summary(seen)}${lost}${paused ? ' – paused' : `, every ${options.interval / 1000} s`}`
     screen.draw({
       head: [paint.bold(truncateToWidth(title, width)), '', paint.inverse(titles.padEnd(width))],
-      body: rows.length === 0 ? [paint.dim('no links')] : rows,
+      body: rows.length === 0 ? [paint.dim('no connections')] : rows,
       foot: ['', ...busiestLines(seen.busiest, width), paint.dim(truncateToWidth(HELP, width))],
     })
   }

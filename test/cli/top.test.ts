@@ -48,11 +48,11 @@ describe('tsunagi top', () => {
 
   it('prints a new table for each update without a terminal', async () => {
     await using top = launch(args('--interval', '200'), cluster)
-    await top.waitForOutput(/app@127\.0\.0\.1: 1 of 2 links are up$/)
+    await top.waitForOutput(/app@127\.0\.0\.1: 1 of 2 connections are up$/)
     await top.waitForOutput(/^NODE +STATE +RTT +IN +OUT +MSG IN +MSG OUT +QUEUE +RECONN +RETRY +ERROR$/)
     await top.waitForOutput(/^nobody@127\.0\.0\.1 +(waiting|connecting) .* no node named "nobody" runs/)
     await top.waitForOutput(/^other@127\.0\.0\.1 +connected +[\d.]+ ms +\d.*B\/s/)
-    await top.waitForOutput(/links are up$/, { from: top.output.length })
+    await top.waitForOutput(/connections are up$/, { from: top.output.length })
     top.kill('SIGINT')
     expect((await top.exited).code).toBe(0)
   })
@@ -68,7 +68,7 @@ describe('tsunagi top', () => {
     const mortal = await cluster.start('mortal')
     const watching = ['top', mortal.name, '--interval', '200']
     await using top = launch(watching, cluster)
-    await top.waitForOutput(/links are up$/)
+    await top.waitForOutput(/connections are up$/)
     await mortal.close()
     await top.waitForOutput(/mortal@127\.0\.0\.1: the connection was lost/)
     expect((await top.exited).code).toBe(1)
@@ -108,7 +108,7 @@ describeOtp('tsunagi top', (release) => {
     const args = ['top', erl.name, '--once', '--timeout', '30000']
     const { code, text } = await runCommand(args, scene)
     expect(code, text).toBe(0)
-    expect(text).toMatch(/: 1 of 1 link is up$/m)
+    expect(text).toMatch(/: 1 of 1 connection is up$/m)
     expect(text).toMatch(new RegExp(`^${node.name} +connected +– +– `, 'm'))
   })
 })

@@ -14,11 +14,17 @@ const PRIVATE_CODE_OFFSET = 3000
 
 /** The part of a WebSocket that `node.connectActor` uses. Both standard WebSockets and `ws` implement it. */
 export interface ActorSocket {
+  /** 0 while connecting, 1 while open, and higher once closing has started. */
   readonly readyState: number
+  /** Unsent bytes, which `limits.connectionSendBytes` bounds. */
   readonly bufferedAmount: number
+  /** Changed to `'arraybuffer'`, unless it is `'nodebuffer'`. */
   binaryType: string
+  /** Called with a string or a `Uint8Array`. */
   send(message: never): void
+  /** Starts the closing handshake. */
   close(code?: number, reason?: string): void
+  /** Listeners stay for the life of the socket. */
   addEventListener(type: 'open' | 'message' | 'close' | 'error', listener: (event: object) => void): void
 }
 
