@@ -2511,7 +2511,10 @@ var Encoder = class {
 		}
 		if (value instanceof Fun) return this.#fun(value, depth);
 		if (value instanceof Port) return this.#port(value);
-		if (value instanceof NativeRecord) return this.#record(value, depth);
+		if (value instanceof NativeRecord) {
+			this.#recordHeader(value);
+			return this.#elements(Array.from(value.fields.values()), depth);
+		}
 		if (isAtom(value)) return this.atom(atom(value.name));
 		const struct = node_util.types.isSet(value) ? distinctSetStruct(value, this.types) : toStruct(value);
 		if (struct !== void 0) return this.#struct(struct, depth);
@@ -2699,8 +2702,7 @@ var Encoder = class {
 		}
 		out.bytes.writeUInt32BE(out.position - out.start - at, out.start + at);
 	}
-	#record(value, depth) {
-		if (depth >= 2e3) throw tooDeep();
+	#recordHeader(value) {
 		if (this.forBeam && !this.nativeRecords) throw new EncodeError("native records need OTP 29 or later");
 		const out = this.out;
 		out.tag32(67, value.fields.size);
@@ -2708,7 +2710,6 @@ var Encoder = class {
 		this.atom(value.module);
 		this.atom(value.name);
 		for (const name of value.fields.keys()) this.atom(name);
-		for (const element of value.fields.values()) this.#term(element, depth + 1);
 	}
 };
 function isByteList(list, keepsBigints) {

@@ -341,7 +341,10 @@ export class Encoder {
     }
     if (value instanceof Fun) return this.#fun(value, depth)
     if (value instanceof Port) return this.#port(value)
-    if (value instanceof NativeRecord) return this.#record(value, depth)
+    if (value instanceof NativeRecord) {
+      this.#recordHeader(value)
+      return this.#elements(Array.from(value.fields.values()), depth)
+    }
     if (isAtom(value)) return this.atom(atom(value.name))
 
     const struct = types.isSet(value) ? distinctSetStruct(value, this.types) : toStruct(value)
@@ -565,9 +568,11 @@ export class Encoder {
     out.bytes.writeUInt32BE(out.position - out.start - at, out.start + at)
   }
 
-  /** RECORD_EXT: field count u32, flags u8, module, name, field names, values. */
-  #record(value: NativeRecord, depth: number): void {
-    if (depth >= MAX_ENCODE_DEPTH) throw tooDeep()
+  /**
+   * RECORD_EXT: field count u32, flags u8, module, name, field names. The caller writes the values, because this method's
+   * stack frame is too large to nest `MAX_ENCODE_DEPTH` times.
+   */
+  #recordHeader(value: NativeRecord): void {
     if (this.forBeam && !this.nativeRecords) throw new EncodeError('native records need OTP 29 or later')
     const out = this.out
     out.tag32(tag.RECORD, value.fields.size)
@@ -575,7 +580,6 @@ export class Encoder {
     this.atom(value.module)
     this.atom(value.name)
     for (const name of value.fields.keys()) this.atom(name)
-    for (const element of value.fields.values()) this.#term(element, depth + 1)
   }
 }
 
