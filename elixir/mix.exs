@@ -7,7 +7,7 @@ defmodule Tsunagi.MixProject do
       version: "0.5.0",
       description: "Calls JavaScript functions, npm packages and Node.js services from Elixir.",
       elixir: "~> 1.14",
-      # Applications need none. Where they have `:telemetry` or `Jason`, these are used.
+      # There are no required dependencies. `:telemetry` and `Jason` are used if available.
       deps: [],
       package: [
         licenses: ["MIT"],
@@ -15,17 +15,17 @@ defmodule Tsunagi.MixProject do
         files: ["lib", "nodejs", "priv", "mix.exs", "README.md", "LICENSE"]
       ],
       elixirc_paths: elixirc_paths(Mix.env() == :test or Application.get_env(:tsunagi, :nodejs) == true),
-      # The tests use those of the machine, and implement their protocols.
+      # The tests use system-wide installations of those libraries, and implement their protocols.
       prune_code_paths: Mix.env() != :test,
       consolidate_protocols: Mix.env() != :test
     ]
   end
 
-  # The workflow that publishes the package knows where its source is.
+  # The publishing workflow supplies the repository name.
   defp links(nil), do: %{}
   defp links(repository), do: %{"GitHub" => "https://github.com/#{repository}"}
 
-  # The folder `nodejs` is also a project of its own, for libraries that depend on a package of that name.
+  # The `nodejs` directory is also a standalone project, for libraries that depend on the `nodejs` package.
   defp elixirc_paths(true), do: ["lib", "nodejs/lib"]
   defp elixirc_paths(false), do: ["lib"]
 

@@ -1,7 +1,7 @@
 defmodule NodeJS.MixProject do
   use Mix.Project
 
-  # Takes the place of the package `nodejs` for libraries that depend on it.
+  # Replaces the `nodejs` package for libraries that depend on it.
   def project do
     [
       app: :nodejs,
@@ -13,7 +13,8 @@ defmodule NodeJS.MixProject do
     ]
   end
 
-  # Mix reads this file as part of an application. If that depends on `tsunagi` itself, it can have it from elsewhere, such as Git.
+  # Mix evaluates this file in the context of the parent project. If that project depends on `tsunagi` directly, it may
+  # use another source, such as Git.
   defp deps(of_application) do
     if Enum.any?(of_application, &(elem(&1, 0) == :tsunagi)), do: [], else: [{:tsunagi, path: ".."}]
   end

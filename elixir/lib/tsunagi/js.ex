@@ -1,8 +1,8 @@
 defmodule Tsunagi.JS do
   @moduledoc """
-  Calls JavaScript functions, and those of npm packages, in a pool of Node.js processes.
+  Calls JavaScript functions and npm packages in a pool of Node.js processes.
 
-  Add a pool to the supervision tree, with the folder of your modules:
+  Add a pool to your supervision tree, with the directory that holds your modules:
 
       children = [
         {Tsunagi.JS, path: Application.app_dir(:my_app, "priv/js")}
@@ -14,44 +14,46 @@ defmodule Tsunagi.JS do
 
   ## Functions
 
-  A function is a tuple: the module, and the names that lead to the function in it. A module is a path below the folder
-  or a package in its `node_modules`. `"math"` or `{"math"}` is the default export. Functions can be `async`. Many calls
-  run at the same time in each process.
+  A function is identified by a tuple of its module, its export name and any nested property names. The module is a path
+  relative to the `:path` directory, or a package in that directory's `node_modules`. `"math"` or `{"math"}` refers to
+  the default export. Functions can be `async`, and each Node.js process runs many calls concurrently.
 
   ## Values
 
-  A function gets what JSON would make of its arguments, and you get what JSON would make of its result. Keys are strings.
-  These values have no place in JSON, and arrive all the same:
+  Arguments and results are converted much as they would be in JSON, so map keys become strings. Large integers and
+  binary data, which JSON would not preserve, are also supported:
 
   | Elixir | JavaScript |
   | --- | --- |
-  | integer of any size | `number`, `bigint` if that is not exact |
-  | binary that is no text | `Uint8Array` |
-  | binary | `Uint8Array`, `Buffer` |
+  | integer of any size | `number`, or `bigint` if a `number` would lose precision |
+  | non-UTF-8 binary (as an argument) | `Uint8Array` |
+  | binary (as a result) | `Uint8Array`, `Buffer` |
 
-  Of a struct, JavaScript gets what `Jason` or Elixir's `JSON` encodes, so `@derive` hides fields. To choose the library,
-  set `config :tsunagi, json_library: JSON`.
+  Dates and times become ISO 8601 strings. Other structs are encoded with `Jason` or Elixir's `JSON`, so `@derive` can
+  hide fields. To choose the library, set `config :tsunagi, json_library: JSON`. If neither library is available, every
+  field is sent.
 
-  ## Functions of Elixir
+  ## Calling Elixir from JavaScript
 
-  With `handlers: %{"price" => &Shop.price/1}`, functions of this pool can call `await elixir.price("tea")`, and nothing else of your
-  application.
+  With `handlers: %{"price" => &Shop.price/1}`, JavaScript code in the pool can call `await elixir.price("tea")`. It
+  cannot call any other function in your application.
 
   ## Streams
 
-  `stream!/3` reads what a function yields. A stream of Elixir that is an argument of its own is an async iterable in JavaScript. The calling
-  process enumerates it.
+  `stream!/3` streams the items that a function yields. An Elixir stream passed as a top-level argument becomes an async
+  iterable in JavaScript, and is enumerated in the calling process.
 
   ## Telemetry
 
-  If the application has `:telemetry`, each call emits `[:tsunagi, :js, :call, :start]`, and `[:tsunagi, :js, :call, :stop]`
-  with its `duration` in native units. The metadata are the `pool`, the `function` and, at the end, the `result`: `:ok` or
-  the `reason` of the error.
+  If `:telemetry` is available, each call emits `[:tsunagi, :js, :call, :start]` and `[:tsunagi, :js, :call, :stop]`,
+  with `pool` and `function` metadata. The stop event has a `duration` measurement in native time units, and adds
+  `result` to the metadata: either `:ok` or the error's `reason`.
   """
 
   alias Tsunagi.JS.{Error, Handlers, Inputs, Pool, Reader, Telemetry}
 
-  # The setting decides in `mix.exs` whether there is a module `NodeJS`. Read here, Mix knows that a change needs a new build.
+  # `mix.exs` uses this setting to decide whether to compile `NodeJS`. Reading it here tells Mix that changing it
+  # requires recompilation.
   _ = Application.compile_env(:tsunagi, :nodejs)
 
   @type function_path :: String.t() | tuple
@@ -99,20 +101,22 @@ defmodule Tsunagi.JS do
 
   ## Options
 
-    * `:path` - the folder of the modules. Required, unless you give a `:worker` that needs none.
+    * `:path` - the directory that holds your modules. Required, unless you pass a `:worker` that does not need it.
     * `:name` - the name of the pool. Default `Tsunagi.JS`.
-    * `:pool_size` - the number of processes. Default 4.
-    * `:concurrency` - the most calls under way in each process. Others wait. Default 100.
-    * `:max_waiting` - the most calls that wait. Others fail with the reason `:overloaded`. Default 10,000.
-    * `:hang_timeout` - a process is killed if its event loop has been blocked for so many milliseconds, and no one waits
-      for what blocks it. Default 5,000.
-    * `:max_calls` - a process is replaced after so many calls. Default `:infinity`.
-    * `:max_memory` - a process is replaced when it has more memory than so many bytes. Default `:infinity`.
-    * `:handlers` - functions that JavaScript can call, by their names there.
-    * `:env` - environment variables of the processes. In a release, and with `MIX_ENV=prod`, `NODE_ENV` is `production`
-      by default.
-    * `:node` - the program to run. Default `node`, searched in `PATH`.
-    * `:worker` - a JavaScript program of your own that calls `serveModules`. Default: the one of this package.
+    * `:pool_size` - the number of Node.js processes. Default 4.
+    * `:concurrency` - the maximum number of in-flight calls per process. Additional calls are queued. Default 100.
+    * `:max_waiting` - the maximum number of queued calls. Additional calls fail with reason `:overloaded`. Also limits
+      how many handlers run concurrently. Default 10,000.
+    * `:hang_timeout` - kills a process once its event loop has been blocked for this many milliseconds and no caller is
+      waiting for the blocking function. Default 5,000.
+    * `:max_calls` - replaces a process after at most this many calls. Default `:infinity`.
+    * `:max_memory` - replaces a process when its memory usage exceeds this many bytes. Must be at least 64,000,000.
+      Default `:infinity`.
+    * `:handlers` - the Elixir functions that JavaScript can call, keyed by their JavaScript names.
+    * `:env` - environment variables for the Node.js processes. In a release or with `MIX_ENV=prod`, `NODE_ENV` defaults
+      to `production`.
+    * `:node` - the Node.js executable. Default `node`, looked up in `PATH`.
+    * `:worker` - a custom JavaScript entry point that calls `serveModules`. Defaults to this package's worker.
   """
   @spec start_link([option]) :: GenServer.on_start()
   def start_link(options) do
@@ -132,23 +136,23 @@ defmodule Tsunagi.JS do
     Pool.start_link(Keyword.merge(options, path: path, node: node, worker: worker, env: env, handlers: handlers))
   end
 
-  # React and others read `NODE_ENV` to see where they run. Without it, they are slow.
+  # React and other libraries run in a slow development mode when `NODE_ENV` is unset.
   defp mode do
     if System.get_env("NODE_ENV") == nil and production?(), do: %{"NODE_ENV" => "production"}, else: %{}
   end
 
-  # Mix is no part of a release, whose script sets this variable.
+  # Mix is not available in a release, but the release's start script sets `RELEASE_NAME`.
   defp production? do
     System.get_env("RELEASE_NAME") != nil or
       (List.keymember?(Application.started_applications(), :mix, 0) and apply(Mix, :env, []) == :prod)
   end
 
   @doc """
-  Calls a function.
+  Calls a JavaScript function, and returns `{:ok, result}` or `{:error, error}`.
 
   ## Options
 
-    * `:timeout` - the time limit in milliseconds. It includes the wait for a process. Default 30,000.
+    * `:timeout` - the timeout in milliseconds, including time spent in the queue. Default 30,000.
     * `:name` - the pool. Default `Tsunagi.JS`.
 
   ## Examples
@@ -172,7 +176,7 @@ defmodule Tsunagi.JS do
   end
 
   @doc """
-  Calls a function in a task, which returns what `call/3` would.
+  Calls a function in a `Task`. Awaiting the task returns the same result as `call/3`.
 
       pages = Enum.map(invoices, &Tsunagi.JS.async({"invoices", :render}, [&1]))
       Task.await_many(pages)
@@ -181,17 +185,18 @@ defmodule Tsunagi.JS do
   def async(function, args \\ [], options \\ []), do: Task.async(fn -> call(function, args, options) end)
 
   @doc """
-  Returns a stream of what a function yields: an async generator, a `ReadableStream` or a stream of Node.js.
+  Streams the items from a function that returns an async generator, a `ReadableStream` or a Node.js stream.
 
       Tsunagi.JS.stream!({"chat.mjs", :answer}, [prompt])
       |> Enum.each(&IO.write/1)
 
-  The function is called when you begin to read. It waits while you are busy with what it has yielded. When you stop, or your
-  process ends, it is ended, too: a generator returns, and a stream is destroyed. An error of the function is raised.
+  The stream is lazy and applies backpressure: the function is called when enumeration starts, and is paused when you
+  fall behind. If you stop reading or your process exits, the call is canceled: a generator returns, and a JavaScript
+  stream is destroyed. Failures raise a `Tsunagi.JS.Error` in the reading process.
 
   ## Options
 
-    * `:timeout` - the longest wait for an item in milliseconds, also for the first. Default 30,000.
+    * `:timeout` - how long to wait for each item, including the first, in milliseconds. Default 30,000.
     * `:name` - the pool. Default `Tsunagi.JS`.
   """
   @spec stream!(function_path, [term], [call_option]) :: Enumerable.t()
@@ -201,7 +206,7 @@ defmodule Tsunagi.JS do
     Reader.stream(pool, function, frame, inputs, Keyword.get(options, :timeout, 30_000))
   end
 
-  # With `:json`, the result is exactly what JSON would make of it.
+  # With `:json`, the result is converted exactly as in a JSON round trip.
   @doc false
   @spec request(function_path, [term], [call_option], :terms | :json) :: {:ok, term} | {:error, Error.t()}
   def request(function, args, options, view) when is_list(args) do

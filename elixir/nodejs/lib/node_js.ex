@@ -1,6 +1,6 @@
 defmodule NodeJS do
   @moduledoc """
-  The interface of the package `nodejs` (elixir-nodejs), so that code and libraries written for it run on `Tsunagi.JS`.
+  Implements the API of the `nodejs` package (elixir-nodejs), so code and libraries written for it run on `Tsunagi.JS`.
 
       children = [
         {NodeJS.Supervisor, path: Application.app_dir(:my_app, "priv"), pool_size: 4}
@@ -8,14 +8,15 @@ defmodule NodeJS do
 
       NodeJS.call!({"server", :render}, ["Page", %{title: "Hello"}])
 
-  Results are what `JSON.stringify` makes of them, also bytes and dates. Unlike in that package, many calls run at once in
-  each process. If your functions need a process for themselves, start the supervisor with `concurrency: 1`.
+  Results, including binary data and dates, are converted as by `JSON.stringify`. Unlike in `nodejs`, each process runs
+  many calls concurrently. If your functions need exclusive use of a process, start the supervisor with
+  `concurrency: 1`.
   """
 
   alias Tsunagi.JS
 
   defmodule Error do
-    @moduledoc "An error of a JavaScript function, or of the call."
+    @moduledoc "Raised when a JavaScript function throws or the call fails."
     defexception message: nil, stack: nil
   end
 
@@ -25,13 +26,13 @@ defmodule NodeJS do
     @doc false
     def child_spec(options), do: %{id: __MODULE__, start: {__MODULE__, :start_link, [options]}}
 
-    @doc "Starts a pool. Options: `:path` (required), `:name`, `:pool_size` and the others of `Tsunagi.JS.start_link/1`."
+    @doc "Starts a pool. Requires `:path`, and accepts `:name`, `:pool_size` and all `Tsunagi.JS.start_link/1` options."
     @spec start_link(keyword) :: GenServer.on_start()
     def start_link(options \\ []) do
       path = options |> Keyword.fetch!(:path) |> Path.expand()
       separator = if match?({:win32, _}, :os.type()), do: ";", else: ":"
 
-      # As in the original, modules can require each other by their path in the folder, and calls are not confined to it.
+      # As in `nodejs`, modules can require each other relative to `path`, and calls can name modules outside it.
       resolution = %{"NODE_PATH" => "#{path}#{separator}#{path}/node_modules", "TSUNAGI_RESOLVE" => "nodejs"}
       env = Enum.into(Keyword.get(options, :env, []), resolution, fn {name, value} -> {to_string(name), value} end)
 
@@ -62,7 +63,8 @@ defmodule NodeJS do
   @doc """
   Calls a function, and returns `{:ok, result}` or `{:error, message}`.
 
-  Options are `:timeout` (default 30,000 ms) and the `:name` of the pool. `:binary` and `:esm` are accepted, and not needed.
+  The options are `:timeout` (default 30,000 ms) and the pool's `:name`. `:binary` and `:esm` are accepted for
+  compatibility, but are unnecessary and ignored.
   """
   @spec call(function_path, [term], keyword) :: {:ok, term} | {:error, String.t() | {:node_js_worker_exit, term}}
   def call(function, args \\ [], options \\ []) do

@@ -1,8 +1,8 @@
 defmodule Tsunagi.JS.Arguments do
   @moduledoc false
 
-  # What JavaScript gets is what JSON would make of a term, except that binaries that are no text stay bytes, and
-  # integers of any size stay exact.
+  # Converts terms for JavaScript as JSON would, except that non-UTF-8 binaries remain bytes and integers of any size
+  # keep their precision.
 
   def to_js(term) when is_binary(term) or is_number(term) or term in [nil, true, false], do: term
   def to_js(term) when is_atom(term), do: Atom.to_string(term)
@@ -23,7 +23,7 @@ defmodule Tsunagi.JS.Arguments do
   def to_js(term) when is_map(term), do: :maps.map(fn _key, value -> to_js(value) end, term)
   def to_js(term), do: raise(ArgumentError, "JavaScript has no value for #{inspect(term)}")
 
-  # The pool has loaded those that are there.
+  # The pool has already loaded whichever of these libraries are available.
   defp json_library do
     Application.get_env(:tsunagi, :json_library) ||
       Enum.find([Jason, JSON], &function_exported?(&1, :encode!, 1))

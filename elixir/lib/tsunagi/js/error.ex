@@ -1,14 +1,14 @@
 defmodule Tsunagi.JS.Error do
   @moduledoc """
-  A call that failed. `reason` says why:
+  A failed JavaScript call. `reason` is one of:
 
-    * `:thrown` - the function threw an error, or its promise was rejected. `name`, `message` and `stack` are those of
-      the JavaScript error, and so are `code`, such as `"ENOENT"`, and `cause`: an error like this one, or another value.
-    * `:timeout` - there was no result in time. The function may still run, and its result will be dropped.
-    * `:overloaded` - too many calls are waiting already. The function did not run.
-    * `:exited` - the Node.js process ended during the call.
+    * `:thrown` - the function threw, or its promise was rejected. `name`, `message`, `stack`, `code` (such as
+      `"ENOENT"`) and `cause` come from the JavaScript error. `cause` is a nested `Tsunagi.JS.Error` or any other value.
+    * `:timeout` - no result arrived in time. The function may still be running, and its result will be discarded.
+    * `:overloaded` - the queue is full. The function did not run.
+    * `:exited` - the Node.js process exited during the call.
 
-  With source maps, `stack` has the places in the files that you wrote.
+  If source maps are available, `stack` refers to locations in your original source files.
   """
 
   defexception [:reason, :message, :name, :stack, :code, :cause]
@@ -22,7 +22,7 @@ defmodule Tsunagi.JS.Error do
           cause: t | term
         }
 
-  # What a function has returned or thrown.
+  # Decodes the value that a function returned or threw.
   @doc false
   @spec decode(binary) :: {:ok, term} | :done | {:error, t}
   def decode(answer) do
@@ -30,7 +30,7 @@ defmodule Tsunagi.JS.Error do
     if is_tuple(result) and elem(result, 0) == :error, do: {:error, thrown(result)}, else: result
   end
 
-  # A worker that was bundled with an older version sends no code and cause.
+  # A worker bundled with an older version of Tsunagi sends neither `code` nor `cause`.
   defp thrown({:error, name, message, stack}), do: thrown({:error, name, message, stack, {nil, nil}})
 
   defp thrown({:error, name, message, stack, {code, cause}}) do
@@ -52,7 +52,7 @@ defmodule Tsunagi.JS.Error do
 
   @frame ~r/^\s+at (?:(?:async )?(?:(?:Module|Object)\.)?(.+) \()?(?:async )?(file:\/\/)?(\/.+):(\d+):\d+\)?$/
 
-  # As in Elixir: the path of the file in the project, the line and the function.
+  # Formats a stack frame as Elixir does: relative file path, line number and function.
   defp entry(line) do
     case Regex.run(@frame, line) do
       [_, function, url, file, line] ->

@@ -1,9 +1,9 @@
 defmodule Tsunagi.JS.Guard do
   @moduledoc false
 
-  # A shell that ends the Node.js processes of a pool, with all processes that they have started. It learns from the end
-  # of its input that the BEAM is gone, even if the BEAM was killed, and even if a process is in an endless loop.
-  # Each process leads a process group, because the BEAM starts programs so.
+  # A shell script that kills a pool's Node.js processes and their descendants. EOF on stdin tells the script that the
+  # BEAM has exited, which works even if the BEAM was killed or a Node.js process is stuck in an infinite loop. The BEAM
+  # starts each port program as a process group leader, so the script can kill the whole group.
 
   @script """
   pids=
@@ -32,7 +32,7 @@ defmodule Tsunagi.JS.Guard do
   @spec watch(port, pos_integer) :: :ok
   def watch(guard, pid), do: tell(guard, "watch #{pid}\n")
 
-  @doc "Ends a process, and what is left of one that has ended."
+  @doc "Kills a process and its descendants, including any left behind if the process has already exited."
   @spec kill(port, pos_integer) :: :ok
   def kill(guard, pid), do: tell(guard, "end #{pid}\n")
 

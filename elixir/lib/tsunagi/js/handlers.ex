@@ -1,7 +1,7 @@
 defmodule Tsunagi.JS.Handlers do
   @moduledoc false
 
-  # Runs the functions that JavaScript can call. Each call has a process of its own, which is linked to the pool.
+  # Runs the Elixir functions that JavaScript can call. Each call runs in its own process, linked to the pool.
 
   require Logger
 
@@ -9,7 +9,7 @@ defmodule Tsunagi.JS.Handlers do
 
   @type t :: %{String.t() => function}
 
-  @doc "Checks the option of a pool."
+  @doc "Validates and normalizes a pool's `:handlers` option."
   @spec new(Enumerable.t()) :: t
   def new(handlers) do
     Map.new(handlers, fn {name, handler} ->
@@ -21,15 +21,15 @@ defmodule Tsunagi.JS.Handlers do
   end
 
   @doc """
-  Runs a handler for a JavaScript function, which the process `caller` has called. Sends `{:handled, pid, reply}` to the process
-  that calls this.
+  Runs a handler in a linked process, which sends `{:handled, pid, reply}` back to the current process. `caller` is the
+  process whose JavaScript call invoked the handler.
   """
   @spec start(t, binary, pid | nil) :: pid
   def start(handlers, call, caller) do
     pool = self()
 
     spawn_link(fn ->
-      # Tests find the mocks and database connections of the caller by this, as in a `Task`.
+      # As in a `Task`, this lets tests find the caller's mocks and database connections.
       Process.put(:"$callers", callers(caller))
       send(pool, {:handled, self(), run(handlers, call)})
     end)
@@ -51,7 +51,7 @@ defmodule Tsunagi.JS.Handlers do
       _ -> failure("ReferenceError", "#{name} is not one of the handlers of the pool")
     end
   catch
-    # JavaScript may not wait for the result.
+    # Log the failure, because JavaScript might not await the result.
     kind, reason ->
       Logger.error("a handler for JavaScript failed: #{Exception.format(kind, reason, own(__STACKTRACE__))}")
       describe(kind, reason, own(__STACKTRACE__))
@@ -65,7 +65,7 @@ defmodule Tsunagi.JS.Handlers do
   defp describe(kind, reason, stack),
     do: failure("Error", Exception.format_banner(kind, reason), Exception.format_stacktrace(stack))
 
-  @doc "What JavaScript gets if a handler fails."
+  @doc "Builds the reply that JavaScript receives when a handler fails."
   @spec failure(String.t(), String.t(), String.t()) :: tuple
   def failure(name, message, stack \\ ""), do: {false, name, message, stack}
 

@@ -1,14 +1,14 @@
 defmodule Tsunagi.JS.Inputs do
   @moduledoc false
 
-  # The streams among the arguments of a call. The caller enumerates them, an item at a time, while JavaScript wants more.
+  # A call's stream arguments. The caller enumerates them one item at a time, as JavaScript demands more.
 
   alias Tsunagi.JS.Arguments
 
-  # By the place in the arguments: how many items are wanted, and the function that continues.
+  # Maps an argument's index to its outstanding demand and its continuation.
   @type t :: %{non_neg_integer => {non_neg_integer, function}}
 
-  @doc "Returns the arguments for JavaScript, and the streams among them."
+  @doc "Converts the arguments for JavaScript, and returns the stream arguments separately."
   @spec split([term]) :: {[term], t}
   def split(args) do
     if Enum.any?(args, &stream?/1) do
@@ -29,7 +29,7 @@ defmodule Tsunagi.JS.Inputs do
   defp stream?(%module{}), do: module in [Stream, File.Stream, IO.Stream]
   defp stream?(arg), do: is_function(arg, 2)
 
-  @doc "JavaScript wants more items, or none any more: 0."
+  @doc "Records JavaScript's demand for `count` more items. A count of 0 halts the stream."
   @spec want(t, non_neg_integer, non_neg_integer) :: t
   def want(inputs, index, count) do
     case inputs do
@@ -45,7 +45,7 @@ defmodule Tsunagi.JS.Inputs do
     end
   end
 
-  @doc "Takes an item of a stream of which some are wanted. `nil`: there is no such stream."
+  @doc "Takes the next item from a stream with outstanding demand. Returns `nil` if no stream has any demand."
   @spec next(t) :: {t, {:item, non_neg_integer, term} | {:last, non_neg_integer}} | nil
   def next(inputs) do
     with {index, {wanted, continue}} <- Enum.find(inputs, fn {_, {wanted, _}} -> wanted > 0 end) do

@@ -1,12 +1,12 @@
 defmodule Tsunagi.JS.Reader do
   @moduledoc false
 
-  # Calls with a stream as the result, or among the arguments, seen from the process that enumerates both.
+  # The caller's side of calls that return a stream or take stream arguments. The calling process enumerates both.
 
   alias Tsunagi.JS.{Error, Inputs, Pool, Telemetry}
 
-  # `alias` receives the messages of the pool, and monitors it. `call` is nil when there is nothing to end. `error` is raised at the next
-  # step, because `close/1` would not get it otherwise.
+  # `alias` receives the pool's messages and doubles as its monitor reference. `call` is nil when there is nothing to
+  # cancel. `error` is stored and raised on the next step, because `close/1` would not see it otherwise.
   defstruct [:pool, :alias, :call, :timeout, :span, :error, inputs: %{}]
 
   @spec stream(GenServer.server(), term, binary, Inputs.t(), timeout) :: Enumerable.t()
@@ -14,7 +14,7 @@ defmodule Tsunagi.JS.Reader do
     Stream.resource(fn -> open(pool, function, frame, inputs, timeout) end, &next/1, &close/1)
   end
 
-  @doc "Calls a function that returns no stream."
+  @doc "Calls a function that takes stream arguments and returns a single result."
   @spec call(GenServer.server(), term, binary, Inputs.t(), timeout) :: {:ok, term} | {:error, Error.t()}
   def call(pool, function, frame, inputs, timeout) do
     state = open(pool, function, frame, inputs, timeout)
@@ -23,7 +23,7 @@ defmodule Tsunagi.JS.Reader do
       {answer, state} = if state.error, do: {{:error, state.error}, state}, else: wait(state, "result")
       {answer, with({:error, error} <- answer, do: %{state | error: error}, else: (_ -> state))}
     catch
-      # A stream of the caller has failed.
+      # One of the caller's stream arguments has failed.
       kind, reason ->
         close(state)
         :erlang.raise(kind, reason, __STACKTRACE__)
@@ -66,7 +66,7 @@ defmodule Tsunagi.JS.Reader do
 
   defp next(%{error: error}), do: raise(error)
 
-  # Waits for a part or the answer, and enumerates the streams among the arguments meanwhile.
+  # Waits for a chunk or the final result, enumerating the stream arguments in the meantime.
   defp wait(%{timeout: timeout} = state, what) do
     deadline = if timeout == :infinity, do: :infinity, else: System.monotonic_time(:millisecond) + timeout
     wait(state, what, deadline, false)
@@ -117,7 +117,7 @@ defmodule Tsunagi.JS.Reader do
     Inputs.close(state.inputs)
   end
 
-  # What arrived before the alias ended.
+  # Flushes messages that arrived before the alias was deactivated.
   defp drop(reader) do
     receive do
       {^reader, _} -> drop(reader)

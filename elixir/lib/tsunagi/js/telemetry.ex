@@ -13,7 +13,7 @@ defmodule Tsunagi.JS.Telemetry do
   def stop({start, metadata}, result),
     do: emit(:stop, %{duration: System.monotonic_time() - start}, Map.put(metadata, :result, result))
 
-  # The pool has loaded `:telemetry` if the application has it.
+  # The pool has already loaded `:telemetry` if it is available.
   defp emit(event, measurements, metadata) do
     if function_exported?(:telemetry, :execute, 3),
       do: apply(:telemetry, :execute, [[:tsunagi, :js, :call, event], measurements, metadata])
