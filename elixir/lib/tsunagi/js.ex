@@ -104,9 +104,10 @@ defmodule Tsunagi.JS do
     * `:path` - the directory that holds your modules. Required, unless you pass a `:worker` that does not need it.
     * `:name` - the name of the pool. Default `Tsunagi.JS`.
     * `:pool_size` - the number of Node.js processes. Default 4.
-    * `:concurrency` - the maximum number of in-flight calls per process. Additional calls are queued. Default 100.
-    * `:max_waiting` - the maximum number of queued calls. Additional calls fail with reason `:overloaded`. Also limits
-      how many handlers run concurrently. Default 10,000.
+    * `:concurrency` - the maximum number of in-flight calls per process. Additional calls are queued. A call that
+      times out frees its slot, even if its function is still running. Default 100.
+    * `:max_waiting` - the maximum number of queued calls. Additional calls fail with reason `:overloaded`. Default
+      10,000. At most `pool_size * concurrency + max_waiting` handlers run concurrently.
     * `:hang_timeout` - kills a process once its event loop has been blocked for this many milliseconds and no caller is
       waiting for the blocking function. Default 5,000.
     * `:max_calls` - replaces a process after at most this many calls. Default `:infinity`.

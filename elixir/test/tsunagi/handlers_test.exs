@@ -24,7 +24,8 @@ defmodule Tsunagi.JS.HandlersTest do
     }
 
     handlers = if context[:handlers] == false, do: %{}, else: handlers
-    start_supervised!({JS, name: name, path: "test/modules", pool_size: 1, handlers: handlers})
+    options = [name: name, path: "test/modules", pool_size: 1, handlers: handlers]
+    start_supervised!({JS, options ++ Map.get(context, :pool, [])})
     {:ok, name: name}
   end
 
@@ -38,6 +39,11 @@ defmodule Tsunagi.JS.HandlersTest do
     value = %{"a" => [1, nil, "é", <<255>>, 2 ** 80, %{"b" => true}]}
     assert shop(:call, ["echo", value], context) == {:ok, value}
     assert JS.stream!({"shop.mjs", :prices}, [["tea", "cake"]], name: context.name) |> Enum.to_list() == [3, 4]
+  end
+
+  @tag pool: [max_waiting: 1]
+  test "a short queue does not keep handlers from running", context do
+    assert shop(:total, [List.duplicate("tea", 100)], context) == {:ok, 300}
   end
 
   test "a handler can call JavaScript again", context do
