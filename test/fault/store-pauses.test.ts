@@ -83,7 +83,11 @@ const majorityFreezes: Round = async (nodes, random) => {
   const writer = random.pick(frozen)
   await freezeInWrite(writer)
   // If the writer were stopped just before it stops itself, it would do so after it is resumed.
-  for (const node of frozen) if (node !== writer) node.process.kill('SIGSTOP')
+  const others = frozen.filter((node) => node !== writer)
+  // The loader must finish sending this write. A freeze between two sends is the documented exception, which
+  // frozen-majority.test.ts covers.
+  await Promise.all(others.map((node) => node.run(() => {})))
+  for (const node of others) node.process.kill('SIGSTOP')
   await Promise.all(frozen.map((node) => resumeAfter(node, MAX_OUTAGE_MS)))
 }
 
