@@ -218,10 +218,11 @@ function lies(liar: Liar, honest: string): Message[] {
   })
 }
 
-async function two(stage: Stage, hasMembers: boolean, limits = {}) {
+/** The nodes share an event loop with the liar, so a flood could outlast a short lease and cause an election. */
+async function two(stage: Stage, hasMembers: boolean, limits = {}, lease = 1000) {
   const nodes = [await stage.node('a', limits), await stage.node('b', limits)]
   const members = hasMembers ? nodes.map(({ name }) => name) : undefined
-  const actors = nodes.map((node) => stage.open(node, { members })) as [Actor, Actor]
+  const actors = nodes.map((node) => stage.open(node, { members, lease })) as [Actor, Actor]
   for (const { engine } of actors) await engine.ready({ ...WAIT, nodes: 1 })
   const loader = actors.find(({ engine }) => engine.status().role === 'loader') as Actor
   const follower = actors.find((actor) => actor !== loader) as Actor
@@ -248,7 +249,7 @@ describe.each([
 ])('a store %s', (_name, hasMembers) => {
   it.each(garbage)('is not harmed by a node that sends %s', async (_what, send) => {
     await using stage = new Stage()
-    const { members, loader, follower } = await two(stage, hasMembers)
+    const { members, loader, follower } = await two(stage, hasMembers, {}, 10_000)
     const { epoch } = loader.engine.status()
     for (const victim of [loader, follower]) {
       await using liar = await Liar.meet(victim, stage.cookie, members)
