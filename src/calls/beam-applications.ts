@@ -14,10 +14,11 @@ import { isList } from '../term/term.ts'
 const REFRESH_AFTER_MS = 100
 /** No call is sent on an older status. `Tsunagi.Drain` delays the shutdown for longer than this. */
 const MAX_AGE_MS = 250
-/** The application controller answers nothing while it stops an application. */
-const CONTROLLER_TIMEOUT_MS = 1000
+/** Requests about an application get no reply while it stops. */
+const STOPPING_AFTER_MS = 1000
 
 const DRAIN = atom('Elixir.Tsunagi.Drain')
+const GET_SUPERVISOR = [atom('application'), atom('get_supervisor')]
 const GET_KEY = new ExternalFun(atom('application'), atom('get_key'), 2)
 
 /**
@@ -52,7 +53,7 @@ export class BeamApplications {
     const byModule = getOrAdd(this.#byLink, link, () => new Map<string, BeamApplication>())
     return getOrAdd(byModule, module, () => {
       const ask: Ask = (of, name, ...args) => this.#rpc.probe(node.name, of, name, args)
-      return new BeamApplication(atom(module), ask, this.#core.options.clock, this.#onChange)
+      return new BeamApplication(node, atom(module), ask, this.#core.options.clock, this.#onChange)
     })
   }
 }
@@ -63,6 +64,7 @@ export class BeamApplication {
   status: ApplicationStatus | undefined
   /** `Tsunagi.Drain`, if the node runs it. */
   wrapper: Atom | undefined
+  readonly #node: Atom
   readonly #module: Atom
   readonly #ask: Ask
   readonly #clock: Clock
@@ -72,7 +74,8 @@ export class BeamApplication {
   #checkedAt = Number.NEGATIVE_INFINITY
   #checking: Promise<void> | undefined
 
-  constructor(module: Atom, ask: Ask, clock: Clock, onChange: () => void) {
+  constructor(node: Atom, module: Atom, ask: Ask, clock: Clock, onChange: () => void) {
+    this.#node = node
     this.#module = module
     this.#ask = ask
     this.#clock = clock
@@ -121,18 +124,24 @@ export class BeamApplication {
     }
 
     const replies = Promise.all([
-      ask('application', 'which_applications', CONTROLLER_TIMEOUT_MS),
+      ask('application', 'which_applications', STOPPING_AFTER_MS),
+      // OTP 29 lists an application until it has stopped. `rpc` adds a timeout, and catches the `undef` of OTP 25.
+      ask('rpc', 'call', this.#node, ...GET_SUPERVISOR, [this.#name], STOPPING_AFTER_MS),
       ask('erlang', 'whereis', DRAIN),
     ])
     replies.catch(() => {})
     // Unlike the application controller, `init` answers throughout a shutdown.
     if (elements(await ask('init', 'get_status'))[0] === atom('stopping')) return 'stopped'
 
-    const [running, drain] = await replies
+    const [running, supervisor, drain] = await replies
     this.wrapper = drain instanceof Pid ? DRAIN : undefined
-    if (elements(running).some((entry) => elements(entry)[0] === this.#name)) return 'running'
+    if (elements(supervisor)[1] === atom('timeout')) return 'stopped'
+    const isListed = elements(running).some((entry) => elements(entry)[0] === this.#name)
+    if (isListed && isTuple(supervisor)) return 'running'
+
     this.#mustStart ??= await this.#readMustStart()
-    return this.#mustStart ? 'stopped' : 'loaded'
+    if (this.#mustStart) return 'stopped'
+    return isListed ? 'running' : 'loaded'
   }
 
   /** Whether the application has a supervision tree, and no other application is responsible for starting that tree. */

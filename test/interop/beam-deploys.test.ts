@@ -13,7 +13,12 @@ const SHOP = `
       repo = %{id: :repo, start: {Agent, :start_link, [fn -> 0 end, [name: Shop.Repo]]}}
       Supervisor.start_link([repo | Application.get_env(:shop, :children, [])], strategy: :one_for_one)
     end
-    def stop(_), do: :ok
+    def stop(_) do
+      if Application.get_env(:shop, :slow_stop) do
+        Process.register(self(), :stopping)
+        receive do: (:continue -> :ok)
+      end
+    end
     def where, do: Agent.get(Shop.Repo, fn _ -> node() end)
     def fail, do: raise("attempt #{Agent.get_and_update(Shop.Repo, &{&1 + 1, &1 + 1})}")
     def held(on) do
@@ -63,6 +68,20 @@ describeOtp(
       await old.eval('Application.stop(:shop)')
       expect(await interrupted).toBe(next.name)
       expect(await Promise.all([shop.where(), shop.where()])).toEqual([next.name, next.name])
+    })
+
+    it('go elsewhere while it is still stopping', { tags: ['long'] }, async () => {
+      const { old, next, shop } = await deploy(['held'])
+      await old.eval('Application.put_env(:shop, :slow_stop, true)')
+      await start(old)
+      const interrupted = shop.held(old.name).catch(String)
+      await holds(old)
+      await start(next)
+
+      await old.eval('spawn(Application, :stop, [:shop])')
+      expect(await interrupted).toBe(next.name)
+      expect(await Promise.all([shop.where(), shop.where()])).toEqual([next.name, next.name])
+      await old.eval('send(:stopping, :continue)')
     })
 
     it('are not repeated unless idempotent, and say why no node is available', { tags: ['long'] }, async () => {
