@@ -1,6 +1,6 @@
 import { randomInt } from 'node:crypto'
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import { boolean, findSimilar, instance, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import { boolean, instance, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import type { PgScope, PgScopeRegistry } from '../kernel/pg/pg-scope.ts'
 import { checkAtom, type ExposedFunction, type ExposedRegistry, type Exposure } from '../kernel/rpc/exposed.ts'
 import type { NodeCore } from '../node/node-core.ts'
@@ -10,6 +10,7 @@ import type { BalancedCall, LoadBalancer, ProviderPool } from './balancer.ts'
 import type { CallChannel } from './channel.ts'
 import { ErpcCall } from './erpc-call.ts'
 import { checkErrorDetails, type ErrorDetails } from './errors.ts'
+import { type IdempotentTypos, METHODS_SERVICE } from './idempotent-typos.ts'
 import type { IncomingCall } from './incoming.ts'
 import { createStub } from './intercepted-call.ts'
 import { ConcurrencyLimiter, type ConcurrencyOptions } from './limiter.ts'
@@ -22,8 +23,6 @@ import { OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
 /** Providers join the group named after their module in this `pg` scope, where BEAM nodes can find them too. */
 const SCOPE = 'tsunagi'
 const SERVICE = atom('module')
-/** Answers with the names of a module's methods. */
-const METHODS_SERVICE = atom('module_methods')
 
 /** Options for `node.expose({ name: object })`. */
 export interface ExposeModulesOptions<Modules> extends ProviderOptions, ConcurrencyOptions {
@@ -70,17 +69,23 @@ export class ModuleDirectory {
   readonly #balancer: LoadBalancer
   readonly #registry: ExposedRegistry
   readonly #scopes: PgScopeRegistry
+  readonly #typos: IdempotentTypos
   readonly #exposed = new Map<Term, ExposedModule>()
-  /** The names in `idempotent` options that have been checked, as `module.method`. */
-  readonly #checkedNames = new Set<string>()
   #scope: PgScope | undefined
 
-  constructor(channel: CallChannel, balancer: LoadBalancer, registry: ExposedRegistry, scopes: PgScopeRegistry) {
+  constructor(
+    channel: CallChannel,
+    balancer: LoadBalancer,
+    registry: ExposedRegistry,
+    scopes: PgScopeRegistry,
+    typos: IdempotentTypos,
+  ) {
     this.#core = channel.core
     this.#channel = channel
     this.#balancer = balancer
     this.#registry = registry
     this.#scopes = scopes
+    this.#typos = typos
   }
 
   /** @throws TsunagiError `ERR_NAME_TAKEN`, in which case nothing is exposed; OptionError */
@@ -117,7 +122,7 @@ export class ModuleDirectory {
     const isIdempotent = resolveIdempotent(options.idempotent)
     const pool = this.#createPool(atom(module))
     const listed = options.idempotent
-    if (Array.isArray(listed)) pool.onFirstCall = (node) => this.#reportTypos(node, module, listed)
+    if (Array.isArray(listed)) pool.onFirstCall = (node) => this.#typos.checkOnTsunagi(node, module, listed)
 
     return createProxy(`Remote<${module}>`, (method) => {
       checkAtom(method, 'method')
@@ -130,22 +135,6 @@ export class ModuleDirectory {
       }
       return createStub({ core: this.#core, module, actorId: undefined, method, settings, send })
     }) as Remote<Api>
-  }
-
-  /** Only a provider knows the methods. It may lack a new one during a deploy, so only near misses are reported. */
-  #reportTypos(node: Atom, module: string, idempotent: readonly string[]): void {
-    const names = idempotent.filter((name) => !this.#checkedNames.has(`${module}.${name}`))
-    if (names.length === 0 || !this.#channel.transport.supportsContext(node)) return
-    for (const name of names) this.#checkedNames.add(`${module}.${name}`)
-
-    this.#channel.query(node, METHODS_SERVICE, atom(module).value, (reply) => {
-      const methods = Array.isArray(reply) ? reply.filter((method) => typeof method === 'string') : []
-      for (const name of names) {
-        const similar = methods.includes(name) ? undefined : findSimilar(name, methods)
-        const message = `idempotent: ${module} has no method ${name} on ${node.name} (did you mean ${similar}?)`
-        if (similar) this.#core.options.logger.warn({ module }, message)
-      }
-    })
   }
 
   #createPool(module: Atom): ModulePool {

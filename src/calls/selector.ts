@@ -17,6 +17,7 @@ import { fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
 import type { TypeRegistry } from '../term/type-registry.ts'
 import type { BalancedCall, LoadBalancer, ProviderPool } from './balancer.ts'
 import { type BeamApplication, BeamApplications } from './beam-applications.ts'
+import type { IdempotentTypos } from './idempotent-typos.ts'
 import { resolveCallSettings } from './outgoing.ts'
 import { resolveIdempotent } from './proxy.ts'
 import { createRpcProxy, PROXY_OPTIONS, type ProxyOptions, type RemoteModule } from './rpc-proxy.ts'
@@ -53,11 +54,13 @@ export class SelectorCalls {
   readonly balancer: LoadBalancer
   readonly rpc: Rpc
   readonly applications: BeamApplications
+  readonly #typos: IdempotentTypos
 
-  constructor(core: NodeCore, balancer: LoadBalancer, rpc: Rpc) {
+  constructor(core: NodeCore, balancer: LoadBalancer, rpc: Rpc, typos: IdempotentTypos) {
     this.core = core
     this.balancer = balancer
     this.rpc = rpc
+    this.#typos = typos
     this.applications = new BeamApplications(core, rpc, () => balancer.wake())
   }
 
@@ -78,13 +81,22 @@ export class SelectorCalls {
     const pool = new NodePool(this, selector, module)
     const isIdempotent = resolveIdempotent(options.idempotent)
     const { terms } = this.core.options
+    let unchecked = Array.isArray(options.idempotent) ? options.idempotent : undefined
 
     return createRpcProxy(pool.description, module, options.schemas, async (name, given) => {
       const { args = given, signals = [] } = splitSignals(given) ?? {}
       const sent = args.map((arg) => toOutgoingTerm(arg, terms))
       const call = new SelectorCall(this, pool, module, name, sent, { ...options, idempotent: isIdempotent(name) })
-      return fromIncomingTerm(await call.start(signals), options.terms ?? terms)
+      const result = await call.start(signals)
+      if (unchecked !== undefined) this.#reportTypos(atom(call.target.node), module, unchecked)
+      unchecked = undefined
+      return fromIncomingTerm(result, options.terms ?? terms)
     })
+  }
+
+  #reportTypos(node: Atom, module: string, idempotent: readonly string[]): void {
+    if (this.applications.of(node, module) === undefined) this.#typos.checkOnTsunagi(node, module, idempotent)
+    else this.#typos.checkOnBeam(node, module, idempotent)
   }
 }
 

@@ -1,6 +1,7 @@
 import { isLongHost } from '../base/node-name.ts'
 import { LoadBalancer } from '../calls/balancer.ts'
 import { CallChannel } from '../calls/channel.ts'
+import { IdempotentTypos } from '../calls/idempotent-typos.ts'
 import { ModuleDirectory } from '../calls/modules.ts'
 import { SelectorCalls } from '../calls/selector.ts'
 import { Global } from '../kernel/global/global.ts'
@@ -59,8 +60,9 @@ export class NodeServices {
 
     const calls = core.add(new CallChannel(core))
     const balancer = core.add(new LoadBalancer(core))
-    this.modules = new ModuleDirectory(calls, balancer, this.exposed, this.pg)
-    const selectors = new SelectorCalls(core, balancer, this.rpc)
+    const typos = new IdempotentTypos(calls, this.rpc)
+    this.modules = new ModuleDirectory(calls, balancer, this.exposed, this.pg, typos)
+    const selectors = new SelectorCalls(core, balancer, this.rpc, typos)
 
     this.host = core.add(new ServiceHost(core, this.mesh, calls, selectors))
     this.global = new Global(visible ? core.add(new NameServer(core, this)) : undefined)

@@ -61,13 +61,16 @@ describe('a node reports', () => {
     expect(messages()).toEqual(expect.arrayContaining(expected))
   })
 
-  it('a typo in the idempotent option, once', async () => {
+  it.each(['module', 'selector'])('a typo in the idempotent option of a %s proxy, once', async (kind) => {
     const warn = vi.fn()
     const [caller, provider] = (await clusterOf(2, { logger: { ...silentLogger, warn } })).nodes
     provider.expose({ pricing: { quote() {}, list() {} } })
 
     const idempotent = ['qoute', 'list', 'addedInTheNextDeploy']
-    for (const _ of range(2)) await caller.proxy('pricing', { idempotent }).quote?.()
+    for (const _ of range(2)) {
+      if (kind === 'module') await caller.proxy('pricing', { idempotent }).quote?.()
+      else await caller.proxy<Record<string, () => void>>({ nodes: provider.name }, 'pricing', { idempotent }).quote?.()
+    }
     await roundTrip(caller)
     expect(warn.mock.calls.map(([, message]) => message)).toEqual([
       `idempotent: pricing has no method qoute on ${provider.name} (did you mean quote?)`,

@@ -1,4 +1,4 @@
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { createClient } from '../../src/elixir-client/index.ts'
 import { atom } from '../../src/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
@@ -96,6 +96,17 @@ describeOtp(
       await expect
         .poll(() => impatient.where().catch(String), { timeout: 20_000 })
         .toContain(`application is not running on ${old.name}`)
+    })
+
+    it('warn about a typo in the idempotent option', { tags: ['long'] }, async () => {
+      const [beam, node] = await scene.connected('elixir', { mesh: false })
+      using warn = vi.spyOn(node.logger, 'warn')
+      const options = { idempotent: ['sum', 'revrese'], timeout: 30_000 }
+      await node.proxy<Record<string, (list: number[]) => number>>({ nodes: beam.name }, 'lists', options).sum?.([])
+
+      await expect
+        .poll(() => warn.mock.calls.map(([, message]) => message), { timeout: 20_000 })
+        .toEqual([`idempotent: lists has no method revrese on ${beam.name} (did you mean reverse?)`])
     })
 
     it('reach libraries and included applications, which need not be started', { tags: ['long'] }, async () => {
