@@ -17,6 +17,18 @@ function upsert(world: World, repeat: Record<string, unknown> = {}, nextMillis =
 }
 
 describe('a scheduler', () => {
+  it('keeps a promoted job that waits in a paused queue, and adds the next one under another id', () => {
+    const world = new World()
+    const upsertCron = () => upsert(world, { every: undefined, pattern: '0 * * * *' }, world.now + 60_000)[0]
+    const promoted = upsertCron()
+    world.do('pause', true)
+    world.do('promote', promoted)
+
+    const next = upsertCron()
+    expect(next).toBe(`${promoted}:2`)
+    expect([promoted, next].map((id) => world.do('getState', id))).toEqual(['waiting', 'delayed'])
+  })
+
   it('adds its first job, and adds the next when a worker takes the first', () => {
     const world = new World()
     const [first, delay] = upsert(world)

@@ -115,14 +115,18 @@ export async function removeLeftovers(redis: Redis, { queue }: QueueScene): Prom
 
 /**
  * An existing job is never overwritten. When a cron scheduler is upserted after its job has run early, Tsunagi picks
- * another id, and Redis overwrites the job or rejects. Redis also overwrites a job when a job that `keepLastIfActive` held back has a custom id that has since been used.
+ * another id, and Redis overwrites the job or rejects. Redis also overwrites a job when a job that `keepLastIfActive`
+ * held back has a custom id that has since been used.
  */
 export async function hasRunEarly({ queue }: QueueScene, schedulerId: string): Promise<boolean> {
   const next = (await queue.getJobScheduler(schedulerId))?.next
   const prefix = `repeat:${schedulerId}:`
   const ids = await queue.getRanges(['waiting', 'prioritized', 'delayed', 'active', 'completed', 'failed'], 0, -1)
   const times = ids.filter((id) => id.startsWith(prefix)).map((id) => Number(id.slice(prefix.length)))
-  return times.some((time) => time !== next && time >= Date.now())
+  // An upsert replaces the scheduler's next job, unless that has started or is waiting in a paused queue.
+  const state = await queue.getJobState(`${prefix}${next}`)
+  const isReplaced = state === 'waiting' ? !(await queue.isPaused()) : state === 'delayed' || state === 'prioritized'
+  return times.some((time) => time >= Date.now() && !(time === next && isReplaced))
 }
 
 export function withoutHeldBackId(opts: JobsOptions): JobsOptions {
