@@ -28,7 +28,9 @@ export interface Outcome {
   readonly added: number
   /** Jobs that were acknowledged but never ran. */
   readonly lost: readonly string[]
-  /** Jobs that ran twice although their worker had no fault. */
+  /** Ids that were issued twice, which would hide the loss of the first job. */
+  readonly reused: readonly string[]
+  /** Jobs that ran again before their worker had any fault. */
   readonly repeated: readonly string[]
   readonly errors: readonly string[]
 }
@@ -38,7 +40,9 @@ export class FaultCluster implements AsyncDisposable {
   readonly #runs = new Map<string, Run>()
   readonly #added = new Set<string>()
   readonly #done = new Set<string>()
-  readonly #starts = new Map<string, Run[]>()
+  readonly #lastWorkers = new Map<string, Run>()
+  readonly #reused: string[] = []
+  readonly #repeated: string[] = []
   readonly #errors: string[] = []
   readonly #directory = mkdtempSync(join(tmpdir(), 'bullmq-'))
   readonly #isDurable: boolean
@@ -94,8 +98,11 @@ export class FaultCluster implements AsyncDisposable {
     for (const line of lines) {
       const [what, id = ''] = line.split(' ', 2)
       const rest = line.slice((what ?? '').length + 1)
+      if (what === 'added' && this.#added.has(id)) this.#reused.push(id)
+      if (what === 'start' && this.#lastWorkers.get(id)?.isTroubled === false) this.#repeated.push(id)
+
       if (what === 'added') this.#added.add(id)
-      else if (what === 'start') this.#starts.set(id, [...(this.#starts.get(id) ?? []), run])
+      else if (what === 'start') this.#lastWorkers.set(id, run)
       else if (what === 'end') this.#done.add(id)
       else if (what === 'counts') this.#counts = JSON.parse(rest)
       else if (what === 'who') this.#server = id
@@ -135,11 +142,12 @@ export class FaultCluster implements AsyncDisposable {
     run.process.kill('SIGCONT')
   }
 
-  /** Resolves after many more jobs have completed. */
+  /** Resolves after many more jobs have completed, and once a fault cannot hit the only replica. */
   async progress(): Promise<void> {
     this.#read()
     const before = this.#done.size
-    await this.#poll(() => (this.#done.size > before + 100 ? true : undefined))
+    const replicas = () => [...this.#runs.values()].filter(({ process }) => process.output.includes('replica')).length
+    await this.#poll(() => (this.#done.size > before + 100 && replicas() >= 2 ? true : undefined))
   }
 
   async #poll<T>(look: () => T | undefined): Promise<T> {
@@ -164,11 +172,11 @@ export class FaultCluster implements AsyncDisposable {
       })
     }
     this.#read()
-    const isRepeated = ([, runs]: [string, Run[]]): boolean => runs.slice(0, -1).some(({ isTroubled }) => !isTroubled)
     return {
       added: this.#added.size,
       lost: [...this.#added].filter((id) => !this.#done.has(id)),
-      repeated: [...this.#starts].filter(isRepeated).map(([id]) => id),
+      reused: this.#reused,
+      repeated: this.#repeated,
       errors: this.#errors,
     }
   }

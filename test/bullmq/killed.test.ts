@@ -24,7 +24,13 @@ it.each([
       else await trouble.kill(victim)
     }
     await trouble.progress()
-    expect(await trouble.finish()).toEqual({ added: expect.any(Number), lost: [], repeated: [], errors: [] })
+    expect(await trouble.finish()).toEqual({
+      added: expect.any(Number),
+      lost: [],
+      reused: [],
+      repeated: [],
+      errors: [],
+    })
   },
 )
 
@@ -45,6 +51,6 @@ function severalMachines(): void {
       networks.heal()
     }
     await trouble.progress()
-    expect(await trouble.finish()).toMatchObject({ lost: [], repeated: [] })
+    expect(await trouble.finish()).toMatchObject({ lost: [], reused: [], repeated: [] })
   })
 }

@@ -54,3 +54,4 @@ process.stdin.on('data', async (data) => {
   }
 })
 say('ready')
+if (serves) await jobs.waitUntilReady().then(() => say('replica'))
