@@ -165,6 +165,7 @@ export const failures = {
     await startUsers()
     shop.up[0].isTouched = true // node-cron logs many warnings about the clock change
     writeFileSync(clock, '+1h')
+    shop.clockJumps++
     await sleep(15_000)
     // `tsunagi status` warns until the clock is corrected.
     writeFileSync(clock, '+0')

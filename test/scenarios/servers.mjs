@@ -86,6 +86,8 @@ export class Shop {
   closed = []
   /** When the link between the machines was cut: `[from, to]`. */
   apart = [Infinity, Infinity]
+  /** How often a process's clock was set forward. */
+  clockJumps = 0
   #notices = []
 
   /** @param old the folder with another build, for an upgrade */

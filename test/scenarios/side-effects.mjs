@@ -55,9 +55,9 @@ export class SideEffects {
     }
     this.#checkHolders('invoice')
     this.#checkHolders('reminders')
-    // Each process may fetch the rates once a minute.
-    const times =
-      this.#effects('fetch', 'rates').length - servers.length * Math.ceil((Date.now() - this.#startedAt) / 60_000)
+    // Each process may fetch the rates once per expiry. Keyv itself deletes a value that has expired by the local clock.
+    const expiries = Math.ceil((Date.now() - this.#startedAt) / 60_000) + this.#shop.clockJumps
+    const times = this.#effects('fetch', 'rates').length - servers.length * expiries
     if (times > 0) this.#shop.notice('value computed again, though cached', 'the rates', { times })
   }
 }
