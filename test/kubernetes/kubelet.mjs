@@ -47,9 +47,11 @@ export class Kubelet {
     return [...this.#pods.values()].filter((pod) => pod.isReady && pod.isEndpoint).map(({ url }) => url)
   }
 
-  /** Waits until every terminating pod has exited. */
+  /** Waits until every terminating pod has exited, including those that the next sync will find. */
   async terminated() {
-    await Promise.all([...this.#pods.values()].filter((pod) => pod.isTerminating).map(({ exited }) => exited))
+    const { items } = await this.#options.controlPlane.api('GET', 'pods')
+    const deleted = items.filter(({ metadata }) => metadata.deletionTimestamp !== undefined)
+    await Promise.all(deleted.map(({ metadata }) => this.#pods.get(metadata.uid).exited))
   }
 
   /** Runs until the process exits. A pod that crashes or has to be killed causes an unhandled rejection, which fails the scenario. */
