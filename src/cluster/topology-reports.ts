@@ -1,17 +1,23 @@
 import type { EventEmitter } from 'node:events'
 import { channelWithoutContext } from '../base/async-context.ts'
 import type { Clock, Timer } from '../base/clock.ts'
-import { errorMessage, TsunagiError } from '../base/errors.ts'
+import { errorMessage, hasCode, TsunagiError } from '../base/errors.ts'
 import { EventHub } from '../base/events.ts'
 import { childLogger, type Logger } from '../base/logger.ts'
+import { getOrAdd } from '../base/maps.ts'
 import type { AsyncQueue } from '../base/queue.ts'
 import { isEpmdDown } from '../node/epmd-directory.ts'
 import type { FoundNode, StrategyContext } from './strategy.ts'
 
-/** Maximum number of distinct rejected values that are logged. */
+/** Maximum number of distinct rejected values or failures that are remembered. */
 const MAX_REPORTED = 1000
-/** In a deploy, a host has no EPMD from the exit of the node that served it until another node takes over. */
-const EPMD_GRACE_MS = 30_000
+/** Longer than the 30 seconds for which Kubernetes caches the address of a deleted pod. */
+const DEPLOY_GRACE_MS = 60_000
+
+/** A deploy leaves a host without an EPMD until another node takes over, or removes a host that DNS still lists. */
+function isExpectedInDeploy(error: unknown): boolean {
+  return isEpmdDown(error) || hasCode(error, 'ERR_TIMEOUT')
+}
 
 /** Returns a logger scoped to one topology. */
 export function topologyLogger({ logger, topology }: Pick<StrategyContext, 'logger' | 'topology'>): Logger {
@@ -28,6 +34,8 @@ export class TopologyReports {
   #failing: string | undefined
   /** Logs the last failure as a warning, unless discovery recovers first. */
   #graceTimer: Timer | undefined
+  /** When each failure of the current outage becomes a warning. Failures that alternate must not postpone that. */
+  readonly #graceEnds = new Map<string, number>()
   #hasAnswered = false
   readonly #clock: Clock
   readonly #rejected = new Set<string>()
@@ -71,6 +79,7 @@ export class TopologyReports {
       this.#warnOnce(`part of the answer is missing: ${errors.map(errorMessage).join('; ')}`, errors, errors)
     else if (this.#failing !== undefined) {
       this.#failing = undefined
+      this.#graceEnds.clear()
       this.#graceTimer?.cancel()
       this.#logger.info({}, 'discovery has recovered')
     }
@@ -114,9 +123,13 @@ export class TopologyReports {
     this.#graceTimer?.cancel()
 
     const warn = (): void => this.#logger.warn({ err }, text)
-    if (!this.#hasAnswered || !causes.every(isEpmdDown)) return warn()
+    if (!this.#hasAnswered || !causes.every(isExpectedInDeploy) || this.#graceEnds.size >= MAX_REPORTED) return warn()
+
+    const now = this.#clock.now()
+    const remainingMs = getOrAdd(this.#graceEnds, text, () => now + DEPLOY_GRACE_MS) - now
+    if (remainingMs <= 0) return warn()
     this.#logger.info({ err }, text)
-    this.#graceTimer = this.#clock.after(EPMD_GRACE_MS, warn)
+    this.#graceTimer = this.#clock.after(remainingMs, warn)
   }
 }
 

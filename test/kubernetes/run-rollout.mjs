@@ -1,6 +1,6 @@
 // Runs one Kubernetes scenario for test/scenarios/run.mjs, which gives it a network namespace with no route to the outside.
 import { randomBytes } from 'node:crypto'
-import { copyFileSync } from 'node:fs'
+import { copyFileSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { until } from '../scenarios/clock.mjs'
@@ -56,4 +56,6 @@ await kubelet.terminated()
 await checker.progress()
 
 log('auditing')
-finish(await checker.audit(), checker.summary)
+const [, rolloutLog] = readFileSync(logFile, 'utf8').split('rolling out')
+const warnings = rolloutLog.match(/tsunagi: topology .*/g) ?? []
+finish([...(await checker.audit()), ...warnings], checker.summary)
