@@ -27,5 +27,6 @@ export function findProblems(
     return !isDisk || !full.some((it) => it.nodes[0] === node && it.item?.startsWith(item))
   })
   const absent = findAbsentNodes(model, pairs, now, alarmed, nameOf)
-  return [...absent, ...stores, ...findClockSkew(model, nameOf), ...own, ...findRaisedConditions(model, nameOf)]
+  const raised = findRaisedConditions(model, absent, nameOf)
+  return [...absent, ...stores, ...findClockSkew(model, nameOf), ...own, ...raised]
 }

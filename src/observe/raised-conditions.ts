@@ -5,9 +5,20 @@ import { type Finding, formatList, isCurrent, type NodeNameFormatter } from './f
 /** Other providers of the same module may be healthy, so these problems name their nodes. */
 const PROVIDER_KINDS = ['failing-method', 'overloaded-module']
 
-/** Finds the conditions that nodes have raised with `node.conditions`. Each is reported once for the whole cluster. */
-export function findRaisedConditions(model: ClusterModel, nameOf: NodeNameFormatter): Finding[] {
-  const isResponding = (name: string): boolean => model.isUp(name) && model.find(name)?.answer.state !== 'late'
+/**
+ * Finds the conditions that nodes have raised with `node.conditions`. Each is reported once for the whole cluster.
+ *
+ * @param absent the findings about absent nodes, which already explain why calls to those nodes fail
+ */
+export function findRaisedConditions(
+  model: ClusterModel,
+  absent: readonly Finding[],
+  nameOf: NodeNameFormatter,
+): Finding[] {
+  // Peers can report a node as unresponsive before this observer's own request to it has timed out.
+  const silent = new Set(absent.flatMap(({ kind, nodes }) => (kind === 'silent' || kind === 'split' ? nodes : [])))
+  const isResponding = (name: string): boolean =>
+    model.isUp(name) && !silent.has(name) && model.find(name)?.answer.state !== 'late'
   const found = new Map<string, Finding>()
 
   for (const node of model.nodes) {

@@ -61,6 +61,27 @@ describe('the list of problems', () => {
       expect(cluster.lasting(() => look('ERR_CONNECT_REFUSED')).text).toBe('c is lost: it hung and then exited')
     })
 
+    it.each([
+      ['c is not responding', ['c@two']],
+      ['Split: here: a b | unreachable: c d', ['c@two', 'd@three']],
+    ])('reports only "%s", and not the calls to them that time out', (text, names) => {
+      const cluster = new FakeCluster()
+      cluster.full('a@h', 'b@h', ...names)
+      const conditions = names.map((peer) => {
+        const message = `calls to billing on ${peer} keep timing out`
+        const condition = { kind: 'timed-out-calls', level: 'alarm', reason: null, advice: '', since: 990_000 } as const
+        return { ...condition, subject: peer, message, peer }
+      })
+
+      const { problems } = cluster.lasting(() => {
+        cluster.report('a@h', ['b@h', ...names])
+        cluster.report('b@h', ['a@h', ...names.map((name) => silent(name, 990_000))], {
+          vitals: vitals({ conditions }),
+        })
+      })
+      expect(problems).toMatchObject([{ text }])
+    })
+
     it('treats them as hung processes if other nodes on the same host still respond', () => {
       const cluster = new FakeCluster()
       cluster.full('a@h', 'b@h', 'c@two', 'd@two', 'e@two')
