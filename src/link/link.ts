@@ -3,6 +3,7 @@ import type { Clock, Timer } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { asBuffer } from '../base/layout.ts'
 import type { Limits } from '../base/limits.ts'
+import { PauseDetector } from '../base/pause-detector.ts'
 import { isTurnOver, nextTurn } from '../base/turn.ts'
 import { Decoder } from '../term/decoder.ts'
 import { type Atom, atom, type DecodeOptions } from '../term/index.ts'
@@ -82,6 +83,7 @@ export class Link {
   readonly #decoder: Decoder
   readonly #control: ControlReader
   readonly #header: boolean
+  readonly #pauses: PauseDetector
   /**
    * Reading from the peer pauses while the send queue exceeds this many bytes. Ordinary messages alone cannot fill the
    * queue this far.
@@ -112,6 +114,9 @@ export class Link {
 
     this.#header = (this.flags & (DFLAG.DIST_HDR_ATOM_CACHE | DFLAG.FRAGMENTS)) !== 0n
     this.#pauseReadingAboveBytes = limits.linkMax + limits.fragmentedBytes
+    // One interval may pass without a send, so a peer can time out if the next tick is three intervals later.
+    const tickMs = options.netTickTime / TICK_INTENSITY
+    this.#pauses = new PauseDetector(tickMs / 2, (TICK_INTENSITY - 1) * tickMs)
     this.#fragments = new IncomingFragments(limits)
     this.#frames = new FrameReader(limits.frameBytes, (bytes, start, end, owned) =>
       this.#frame(bytes, start, end, owned),
@@ -157,6 +162,11 @@ export class Link {
 
   get down(): boolean {
     return this.#down
+  }
+
+  /** Whether this process has just been blocked or suspended for so long that the peer may have timed it out. */
+  get hasMissedTicks(): boolean {
+    return this.#pauses.wasRecentlyPaused(this.#options.clock.now())
   }
 
   /** Call this when the peer has identified itself as a Tsunagi node and listed its features. */
@@ -312,6 +322,7 @@ export class Link {
   #scheduleTick(): void {
     const interval = this.#options.netTickTime / TICK_INTENSITY
     if (!Number.isFinite(interval)) return
+    this.#pauses.tick(this.#options.clock.now())
     this.#ticker = this.#options.clock.after(interval, () => this.#tick())
   }
 

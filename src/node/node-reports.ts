@@ -124,7 +124,10 @@ export class NodeReports {
     const text = `lost the connection to ${peer.name}: ${reason}${error === undefined ? '' : ` (${error.message})`}`
 
     const isClosed = reason === 'connection_closed'
-    if (isClosed && leaving === undefined && autoNamed !== undefined) {
+    const isUnannounced = isClosed && leaving === undefined
+    if (isUnannounced && link.hasMissedTicks) {
+      this.#logger.warn(log, `lost the connection to ${peer.name} while this process was blocked or suspended`)
+    } else if (isUnannounced && autoNamed !== undefined) {
       this.#logger.warn(log, `${peer.name} is gone: it crashed, or exited without node.leave()`)
       this.#remember(connector, [GONE])
     } else {

@@ -100,6 +100,22 @@ describe('ticks', () => {
     expect(clock.pending).toBe(0)
   })
 
+  it('count as missed by this node from three quarters of a pause until one quarter after it', () => {
+    let pauseMs = 29_000
+    const { a, clock } = join({ netTickTime: 40_000 })
+    const now = clock.now.bind(clock)
+    // Time passes, but no timer runs.
+    vi.spyOn(clock, 'now').mockImplementation(() => now() + pauseMs)
+    expect(a.link.hasMissedTicks).toBe(false)
+    pauseMs = 30_000
+    expect(a.link.hasMissedTicks).toBe(true)
+
+    clock.advance(10_000)
+    expect(a.link.hasMissedTicks).toBe(true)
+    clock.advance(10_000)
+    expect(a.link.hasMissedTicks).toBe(false)
+  })
+
   it('never close a link if netTickTime is Infinity', () => {
     const { end, clock } = scriptedPeer({ netTickTime: Number.POSITIVE_INFINITY })
     clock.advance(1e12)

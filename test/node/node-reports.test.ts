@@ -6,6 +6,7 @@ import type { Link } from '../../src/link/link.ts'
 import type { Connector } from '../../src/node/connector.ts'
 import { NodeReports } from '../../src/node/node-reports.ts'
 import { atom } from '../../src/term/index.ts'
+import { LogBook } from '../process/network.ts'
 
 const peer = atom('b@h')
 
@@ -61,6 +62,19 @@ describe("a node's log", () => {
     expect(levels.splice(0)).toEqual(['warn'])
     expect(failures(false, ['ERR_CONNECT_NOT_REGISTERED', 'ERR_CONNECT_EPMD'])).toEqual(['debug', 'debug'])
     expect(failures(false, ['ERR_CONNECT_COOKIE'])).toEqual(['warn'])
+  })
+
+  it('does not declare a node gone that may have timed this process out', () => {
+    const connector = { peer, autoNamed: { program: 'api', startedAt: 0 }, wanted: true } as Connector
+    const logger = new LogBook()
+    reports = new NodeReports('a@h', new EventEmitter(), logger)
+    reports.down(connector, { hasMissedTicks: true } as Link, 'connection_closed', undefined)
+    failures(false, ['ERR_CONNECT_NOT_REGISTERED'])
+
+    expect(logger.messages('warn')).toEqual([
+      'lost the connection to b@h while this process was blocked or suspended',
+      expect.stringContaining('ERR_CONNECT_NOT_REGISTERED'),
+    ])
   })
 
   it('does not warn when a leaving node resets its connection', () => {
