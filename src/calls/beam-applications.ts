@@ -14,11 +14,11 @@ import { isList } from '../term/term.ts'
 const REFRESH_AFTER_MS = 100
 /** No call is sent on an older status. `Tsunagi.Drain` delays the shutdown for longer than this. */
 const MAX_AGE_MS = 250
-/** Requests about an application get no reply while it stops. */
-const STOPPING_AFTER_MS = 1000
+/** Through OTP 27 at least, the application controller answers nothing while it stops an application. */
+const CONTROLLER_TIMEOUT_MS = 1000
 
 const DRAIN = atom('Elixir.Tsunagi.Drain')
-const GET_SUPERVISOR = [atom('application'), atom('get_supervisor')]
+const STACK = atom('current_stacktrace')
 const GET_KEY = new ExternalFun(atom('application'), atom('get_key'), 2)
 
 /**
@@ -53,7 +53,7 @@ export class BeamApplications {
     const byModule = getOrAdd(this.#byLink, link, () => new Map<string, BeamApplication>())
     return getOrAdd(byModule, module, () => {
       const ask: Ask = (of, name, ...args) => this.#rpc.probe(node.name, of, name, args)
-      return new BeamApplication(node, atom(module), ask, this.#core.options.clock, this.#onChange)
+      return new BeamApplication(atom(module), ask, this.#core.options.clock, this.#onChange)
     })
   }
 }
@@ -64,18 +64,18 @@ export class BeamApplication {
   status: ApplicationStatus | undefined
   /** `Tsunagi.Drain`, if the node runs it. */
   wrapper: Atom | undefined
-  readonly #node: Atom
   readonly #module: Atom
   readonly #ask: Ask
   readonly #clock: Clock
   readonly #onChange: () => void
   #name: Term
+  /** The application master, which is remembered to save a round trip. */
+  #master: Term
   #mustStart: boolean | undefined
   #checkedAt = Number.NEGATIVE_INFINITY
   #checking: Promise<void> | undefined
 
-  constructor(node: Atom, module: Atom, ask: Ask, clock: Clock, onChange: () => void) {
-    this.#node = node
+  constructor(module: Atom, ask: Ask, clock: Clock, onChange: () => void) {
     this.#module = module
     this.#ask = ask
     this.#clock = clock
@@ -124,24 +124,41 @@ export class BeamApplication {
     }
 
     const replies = Promise.all([
-      ask('application', 'which_applications', STOPPING_AFTER_MS),
-      // OTP 29 lists an application until it has stopped. `rpc` adds a timeout, and catches the `undef` of OTP 25.
-      ask('rpc', 'call', this.#node, ...GET_SUPERVISOR, [this.#name], STOPPING_AFTER_MS),
+      ask('application', 'which_applications', CONTROLLER_TIMEOUT_MS),
+      this.#readMaster(),
       ask('erlang', 'whereis', DRAIN),
     ])
     replies.catch(() => {})
     // Unlike the application controller, `init` answers throughout a shutdown.
     if (elements(await ask('init', 'get_status'))[0] === atom('stopping')) return 'stopped'
 
-    const [running, supervisor, drain] = await replies
+    const [running, master, drain] = await replies
     this.wrapper = drain instanceof Pid ? DRAIN : undefined
-    if (elements(supervisor)[1] === atom('timeout')) return 'stopped'
+    if (master === 'stopping') return 'stopped'
     const isListed = elements(running).some((entry) => elements(entry)[0] === this.#name)
-    if (isListed && isTuple(supervisor)) return 'running'
+    if (isListed && master === 'alive') return 'running'
 
     this.#mustStart ??= await this.#readMustStart()
     if (this.#mustStart) return 'stopped'
     return isListed ? 'running' : 'loaded'
+  }
+
+  /**
+   * OTP 29 lists an application until it has stopped, so only its master shows a shutdown. The master is inspected
+   * rather than asked: `application:get_supervisor/1` crashes an application that is still starting.
+   */
+  async #readMaster(): Promise<'alive' | 'stopping' | 'absent'> {
+    const ask = this.#ask
+    const readStack = async (master: Term): Promise<Term> =>
+      master instanceof Pid ? elements(await ask('erlang', 'process_info', master, STACK))[1] : undefined
+
+    let stack = await readStack(this.#master)
+    if (stack === undefined) {
+      this.#master = await ask('application_controller', 'get_master', this.#name)
+      stack = await readStack(this.#master)
+    }
+    if (stack === undefined) return 'absent'
+    return elements(stack).some((frame) => elements(frame)[1] === atom('terminate')) ? 'stopping' : 'alive'
   }
 
   /** Whether the application has a supervision tree, and no other application is responsible for starting that tree. */

@@ -10,12 +10,14 @@ import { compileElixir, packageFile } from './support/elixir-package.ts'
 const SHOP = `
   defmodule Shop do
     def start(_, _) do
+      pause(:slow_start)
       repo = %{id: :repo, start: {Agent, :start_link, [fn -> 0 end, [name: Shop.Repo]]}}
       Supervisor.start_link([repo | Application.get_env(:shop, :children, [])], strategy: :one_for_one)
     end
-    def stop(_) do
-      if Application.get_env(:shop, :slow_stop) do
-        Process.register(self(), :stopping)
+    def stop(_), do: pause(:slow_stop)
+    defp pause(name) do
+      if Application.get_env(:shop, name) do
+        Process.register(self(), name)
         receive do: (:continue -> :ok)
       end
     end
@@ -70,6 +72,24 @@ describeOtp(
       expect(await Promise.all([shop.where(), shop.where()])).toEqual([next.name, next.name])
     })
 
+    it('wait while it starts or restarts, and do not disturb it', async () => {
+      const { old, node, shop } = await deploy()
+      const impatient = node.proxy<Shop>({ nodes: old.name }, 'Elixir.Shop', { timeout: 50 })
+      await old.eval('Application.put_env(:shop, :slow_start, true)')
+
+      for (let round = 0; round < 2; round++) {
+        await old.eval('spawn(Application, :start, [:shop])')
+        await sees(old, 'is_pid(Process.whereis(:slow_start))', 'true')
+        await expect
+          .poll(() => impatient.where().catch(String), { timeout: 20_000 })
+          .toContain(`application is not running on ${old.name}`)
+        const early = shop.where()
+        await old.eval('send(:slow_start, :continue)')
+        expect(await early).toBe(old.name)
+        await old.eval(':ok = Application.stop(:shop)')
+      }
+    })
+
     it('go elsewhere while it is still stopping', { tags: ['long'] }, async () => {
       const { old, next, shop } = await deploy(['held'])
       await old.eval('Application.put_env(:shop, :slow_stop, true)')
@@ -81,7 +101,7 @@ describeOtp(
       await old.eval('spawn(Application, :stop, [:shop])')
       expect(await interrupted).toBe(next.name)
       expect(await Promise.all([shop.where(), shop.where()])).toEqual([next.name, next.name])
-      await old.eval('send(:stopping, :continue)')
+      await old.eval('send(:slow_stop, :continue)')
     })
 
     it('are not repeated unless idempotent, and say why no node is available', { tags: ['long'] }, async () => {
