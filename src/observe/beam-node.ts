@@ -151,9 +151,12 @@ export async function beamSupervisors(
     )
   }
 
-  const running = await call(node, name, 'application', 'which_applications', [], options)
-  const applications = Array.isArray(running) ? running.flatMap((it) => (isTuple(it) ? [it[0]] : [])) : []
-  const masters = (await callForEach('application_controller', 'get_master', applications)).filter(isPid)
+  // `get_child` crashes an application that is still starting. A lookup by name could find one that has just restarted.
+  const info = await call(node, name, 'application', 'info', [], options)
+  const running = toTuples(info).find(([key]) => key === atom('running'))?.[1]
+  const masters = toTuples(running)
+    .map(([, master]) => master)
+    .filter(isPid)
   const tops = (await callForEach('application_master', 'get_child', masters)).map((it) =>
     isTuple(it) ? it[0] : undefined,
   )
@@ -313,4 +316,8 @@ function toPairs(term: Term): [string, number][] {
     const [name, value] = pair
     return isAtom(name) ? [[name.name, toCount(value)]] : []
   })
+}
+
+function toTuples(term: Term): Tuple[] {
+  return Array.isArray(term) ? term.filter(isTuple) : []
 }

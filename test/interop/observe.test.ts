@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { openObservatory } from '../../src/observe/cluster-observatory.ts'
 import { shows } from '../observe/watching.ts'
 import { describeOtp } from '../support/releases.ts'
-import { Scene } from '../support/scene.ts'
+import { sees as beamSees, Scene } from '../support/scene.ts'
 import { connectOnce } from './support/global-cluster.ts'
 import { loadModule } from './support/modules.ts'
 
@@ -67,6 +67,32 @@ describeOtp(
       })
       // The queries left no trace in any node's log.
       expect([...erl.output, ...elixir.output].filter((line) => /error|report/i.test(line))).toEqual([])
+    })
+
+    it('lists the supervisors of running applications, and leaves a starting one alone', async () => {
+      await using scene = await Scene.open(release)
+      const elixir = await scene.elixir()
+      await using observatory = openObservatory(await scene.node({ connectTo: [elixir.name] }))
+      await shows(observatory, () => observatory.section('nodes').nodes.some((it) => it.runtime === 'elixir'))
+      const supervisors = async () => {
+        const { items } = await observatory.page({ list: 'supervisors', node: elixir.name })
+        return items.map(({ name }) => name)
+      }
+
+      await elixir.eval(`
+        defmodule Slow do
+          def start(_, _) do
+            Process.register(self(), :starting)
+            receive do: (:continue -> Supervisor.start_link([], strategy: :one_for_one, name: :slow_sup))
+          end
+        end
+        :application.load({:application, :slow, mod: {Slow, []}})
+        spawn(Application, :start, [:slow])`)
+      await beamSees(elixir, 'is_pid(Process.whereis(:starting))', 'true')
+      expect(await supervisors()).toContain('kernel_sup')
+
+      await elixir.eval('send(:starting, :continue)')
+      await expect.poll(supervisors, { timeout: 20_000 }).toContain('slow_sup')
     })
 
     it('reports why a BEAM node went down, and detects Gleam by its modules', async () => {
