@@ -62,6 +62,8 @@ export class OpenReplica extends OpenFollower {
   /** Candidates that have timed out. They are sent a hello every heartbeat until they respond. */
   readonly #unresponsive = new Set<string>()
   #helloSentAt = Number.NEGATIVE_INFINITY
+  /** When a peer last asked to join this node. */
+  #joinReceivedAt = Number.NEGATIVE_INFINITY
   readonly #acceptance = new TransferAcceptance(this.ticks, this.options.heartbeat)
   readonly #copies = new PeerCopies()
   #selectedAt = 0
@@ -158,8 +160,20 @@ export class OpenReplica extends OpenFollower {
 
     if (this.now - this.#helloSentAt < heartbeat) return
     this.#helloSentAt = this.now
-    const asked = leaderSilenceMs >= lease / 2 || this.#isStale ? this.peers.keys() : this.#unresponsive
-    for (const peer of asked) this.send(peer, this.hello(true))
+    const asksAll = leaderSilenceMs >= lease / 2 || this.#isStale || this.#mayBeSelected
+    for (const peer of asksAll ? this.peers.keys() : this.#unresponsive) this.send(peer, this.hello(true))
+  }
+
+  /**
+   * Whether a peer may be waiting for this follower to lead. It must then hear from this node every heartbeat. Otherwise
+   * it could time this node out during a pause that is too short to make this node stale, and both would lead.
+   */
+  get #mayBeSelected(): boolean {
+    if (this.selectedLeader === undefined) return false
+    return (
+      this.peers.get(this.selectedLeader)?.isLeader === false ||
+      this.now - this.#joinReceivedAt < this.options.lease / 2
+    )
   }
 
   protected handle(peer: string, message: Message): void {
@@ -167,6 +181,7 @@ export class OpenReplica extends OpenFollower {
       case 'timeout-now':
         return this.#handoverReceived(peer)
       case 'join':
+        this.#joinReceivedAt = this.now
         this.leading?.removeFollower(peer)
         // If this node is not the leader yet, the peer rejoins when this node announces its leadership.
         return this.leading?.joinReceived(peer, message)

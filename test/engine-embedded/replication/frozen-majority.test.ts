@@ -36,3 +36,26 @@ it.each([0, 2300])(
     expect(scene.conflicts).not.toEqual([])
   },
 )
+
+it('a successor that still waits for the frozen loader is not passed over during a short pause', () => {
+  const scene = new Scene({ others: ['a', 'b', 'c'], loader: ['a', 'b', 'c'], latency: 1 })
+  const { simulation } = scene
+  const pauseSuccessor = (afterMs: number, forMs: number): void => {
+    scene.run(afterMs)
+    simulation.pause(scene.process('b'))
+    scene.run(forMs)
+    expect(scene.process('c').replica.acceptsWrites).toBe(false)
+    simulation.resume(scene.process('b'))
+  }
+  scene.put('a', 'recent')
+  scene.run(20)
+
+  // Each pause restarts the successor's timeout for the loader, but none makes it stale.
+  simulation.pause(scene.process('a'))
+  pauseSuccessor(0, 3000)
+  pauseSuccessor(200, 3000)
+  pauseSuccessor(2300, 3500)
+
+  scene.run(10_000)
+  expect(scene.loader().name).toBe('b')
+})

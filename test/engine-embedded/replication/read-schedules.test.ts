@@ -39,6 +39,10 @@ describe('strict reads in random schedules', { timeout: 300_000 + RUNS * 2000 },
     }
   })
 
+  it('include every acknowledged write when short pauses keep the successor waiting for a frozen node', () => {
+    expect(checkPauses({ seed: 345563171, durable: false, reads: true }).acknowledged).toBeGreaterThan(0)
+  })
+
   it.each<Kind>([
     ['trusts its lease', { trustsLease: 'secretly' }],
     ['replies with an old index', { mutation: { tamper: lowerIndex } }],
