@@ -62,8 +62,6 @@ export class OpenReplica extends OpenFollower {
   /** Candidates that have timed out. They are sent a hello every heartbeat until they respond. */
   readonly #unresponsive = new Set<string>()
   #helloSentAt = Number.NEGATIVE_INFINITY
-  /** When a peer last asked to join this node. */
-  #joinReceivedAt = Number.NEGATIVE_INFINITY
   readonly #acceptance = new TransferAcceptance(this.ticks, this.options.heartbeat)
   readonly #copies = new PeerCopies()
   #selectedAt = 0
@@ -134,7 +132,12 @@ export class OpenReplica extends OpenFollower {
     if (!this.#pauses.tick(this.now)) return
 
     for (const peer of this.peers.keys()) this.#contacts.set(peer, this.now)
-    if (this.leading === undefined) return
+    if (this.leading === undefined) {
+      // Replies to the hellos that have queued up must not carry the rank from before the pause.
+      if (this.#updateRank()) this.sendHello()
+      return
+    }
+
     this.#probingUntil = this.now + this.options.heartbeat
     this.stopLeading()
     this.setLeader(undefined)
@@ -160,20 +163,8 @@ export class OpenReplica extends OpenFollower {
 
     if (this.now - this.#helloSentAt < heartbeat) return
     this.#helloSentAt = this.now
-    const asksAll = leaderSilenceMs >= lease / 2 || this.#isStale || this.#mayBeSelected
-    for (const peer of asksAll ? this.peers.keys() : this.#unresponsive) this.send(peer, this.hello(true))
-  }
-
-  /**
-   * Whether a peer may be waiting for this follower to lead. It must then hear from this node every heartbeat. Otherwise
-   * it could time this node out during a pause that is too short to make this node stale, and both would lead.
-   */
-  get #mayBeSelected(): boolean {
-    if (this.selectedLeader === undefined) return false
-    return (
-      this.peers.get(this.selectedLeader)?.isLeader === false ||
-      this.now - this.#joinReceivedAt < this.options.lease / 2
-    )
+    const asked = leaderSilenceMs >= lease / 2 || this.#isStale ? this.peers.keys() : this.#unresponsive
+    for (const peer of asked) this.send(peer, this.hello(true))
   }
 
   protected handle(peer: string, message: Message): void {
@@ -181,7 +172,6 @@ export class OpenReplica extends OpenFollower {
       case 'timeout-now':
         return this.#handoverReceived(peer)
       case 'join':
-        this.#joinReceivedAt = this.now
         this.leading?.removeFollower(peer)
         // If this node is not the leader yet, the peer rejoins when this node announces its leadership.
         return this.leading?.joinReceived(peer, message)
@@ -244,8 +234,10 @@ export class OpenReplica extends OpenFollower {
     const rivals = this.#responsivePeers.filter(
       ({ name, hello }) => holdsData(hello) && loader?.includes(name) !== false,
     )
-    // Every follower is briefly stale after a failover. That matters to nobody while there is a leader.
-    if (this.#isStale && loader === undefined && rivals.some(({ hello }) => hello.isLeader)) return false
+    // Every follower is briefly stale after a failover. That matters to nobody while there is a leader. But a rank that
+    // has been announced must follow the log, because the leader's queued appends can outlast the leader.
+    const hasLeader = loader === undefined && rivals.some(({ hello }) => hello.isLeader)
+    if (hasLeader && this.#staleRank === undefined) return false
 
     const rank = this.#isStale ? rankWhileStale(this.table.lastApplied) : undefined
     const standsAside = loader !== undefined && rank !== undefined && rivals.some(({ hello }) => hello.openedAt < rank)
@@ -320,10 +312,19 @@ export class OpenReplica extends OpenFollower {
     const possible = this.now < this.#probingUntil ? candidates.filter(({ hello }) => hello.isLeader) : candidates
     const first = pickLeader(possible, loader)?.name
     if (first !== self) return first
-    if (this.#isStandingAside) return undefined
+    if (this.#isStandingAside || this.#mayHaveUnreadClaim) return undefined
 
     const isTooEarly = !this.hasData && this.now < (this.#discoveryEndsAt as number)
     return isTooEarly || this.guard.mustWait(this.now, (since) => this.#hasHeardData(since)) ? undefined : self
+  }
+
+  /**
+   * Peers can pass a follower over during a stall that is too short to make it stale. The new leader's hello is then
+   * among the waiting messages, and may not be the first of them.
+   */
+  get #mayHaveUnreadClaim(): boolean {
+    if (this.leading !== undefined || this.peers.size === 0) return false
+    return this.guard.mustReadFirst(this.now, this.selectedLeader === undefined ? this.now - this.#selectedAt : 0)
   }
 
   #hasHeardData(since: number): boolean {

@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import { hasStaleRank } from '../../../src/engine-embedded/replication/leader-choice.ts'
 import { decode } from '../../../src/term/index.ts'
 import { Scene } from './scene.ts'
 
@@ -37,25 +38,44 @@ it.each([0, 2300])(
   },
 )
 
-it('a successor that still waits for the frozen loader is not passed over during a short pause', () => {
+it('a follower that was passed over during a short pause learns of the new loader instead of leading too', () => {
   const scene = new Scene({ others: ['a', 'b', 'c'], loader: ['a', 'b', 'c'], latency: 1 })
   const { simulation } = scene
-  const pauseSuccessor = (afterMs: number, forMs: number): void => {
-    scene.run(afterMs)
-    simulation.pause(scene.process('b'))
-    scene.run(forMs)
-    expect(scene.process('c').replica.acceptsWrites).toBe(false)
-    simulation.resume(scene.process('b'))
-  }
+  const [loader, skipped, successor] = [scene.process('a'), scene.process('b'), scene.process('c')]
   scene.put('a', 'recent')
   scene.run(20)
 
-  // Each pause restarts the successor's timeout for the loader, but none makes it stale.
-  simulation.pause(scene.process('a'))
-  pauseSuccessor(0, 3000)
-  pauseSuccessor(200, 3000)
-  pauseSuccessor(2300, 3500)
+  simulation.pause(loader)
+  scene.run(2450)
+  simulation.handle(skipped, (now) => skipped.replica.tick(now))
+  simulation.pause(skipped)
+  for (let ms = 0; ms < 3500 && !successor.replica.acceptsWrites; ms += 10) scene.run(10)
+  expect(successor.replica.acceptsWrites).toBe(true)
 
-  scene.run(10_000)
-  expect(scene.loader().name).toBe('b')
+  // The old loader's hello says that it is stale, and is read first.
+  simulation.resume(loader)
+  scene.run(20)
+  skipped.held.sort((x, y) => Number(y.from === 'a') - Number(x.from === 'a'))
+  simulation.resume(skipped)
+  expect(skipped.replica.hello(false).isLeader).toBe(false)
+
+  scene.run(20_000)
+  scene.expectEqual()
+})
+
+it('a follower is stale in its first hello after a long pause', () => {
+  const scene = new Scene({ others: ['a', 'b'], loader: ['a', 'b'], latency: 1 })
+  const { simulation } = scene
+  const follower = scene.process('b')
+  simulation.pause(follower)
+  scene.run(4500)
+
+  scene.sentMessages.length = 0
+  const request = scene.process('a').replica.hello(true)
+  follower.held.unshift({
+    run: () => simulation.handle(follower, (now) => follower.replica.receive('a', request, now)),
+  })
+  simulation.resume(follower)
+
+  expect(scene.sentMessages.find((message) => message.kind === 'hello')).toSatisfy(hasStaleRank)
 })

@@ -28,6 +28,13 @@ describe('random pauses', () => {
     expect(average('rejected')).toBeLessThan(average('acknowledged') / 100)
   })
 
+  it.each<[string, PauseOptions]>([
+    ['a stale node catches up from queued appends', { seed: 2000321, durable: false }],
+    ['a follower is passed over during a short pause', { seed: 2005176, durable: true, listsLoaders: true }],
+  ])('lose no acknowledged increment when %s', (_name, options) => {
+    expect(checkPauses(options).acknowledged).toBeGreaterThan(0)
+  })
+
   it.each<[string, Partial<PauseOptions>]>([
     ['all nodes with the latest write stay paused for longer than 8 s', { maxOutageMs: 20_000 }],
     [
