@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
 import { hasStaleRank } from '../../../src/engine-embedded/replication/leader-choice.ts'
+import type { OpenReplica } from '../../../src/engine-embedded/replication/open-replica.ts'
 import { decode } from '../../../src/term/index.ts'
 import { Scene } from './scene.ts'
 
@@ -57,7 +58,7 @@ it('a follower that was passed over during a short pause learns of the new loade
   scene.run(20)
   skipped.held.sort((x, y) => Number(y.from === 'a') - Number(x.from === 'a'))
   simulation.resume(skipped)
-  expect(skipped.replica.hello(false).isLeader).toBe(false)
+  expect((skipped.replica as OpenReplica).hello(false).isLeader).toBe(false)
 
   scene.run(20_000)
   scene.expectEqual()
@@ -71,7 +72,7 @@ it('a follower is stale in its first hello after a long pause', () => {
   scene.run(4500)
 
   scene.sentMessages.length = 0
-  const request = scene.process('a').replica.hello(true)
+  const request = (scene.process('a').replica as OpenReplica).hello(true)
   follower.held.unshift({
     run: () => simulation.handle(follower, (now) => follower.replica.receive('a', request, now)),
   })
