@@ -3,6 +3,7 @@ import { createServer, type Socket } from 'node:net'
 import { afterEach, describe, expect, test, vi } from 'vitest'
 import { type Clock, systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/logger.ts'
+import { deferred } from '../../src/base/wait.ts'
 import { listNames } from '../../src/epmd/client.ts'
 import { Registration, type RegistrationOptions } from '../../src/epmd/registration.ts'
 import { EpmdServer } from '../../src/epmd/server.ts'
@@ -201,13 +202,20 @@ describe('when the EPMD stops', () => {
     const { port } = server
     const warnings: string[] = []
     const logger = { ...silentLogger, warn: (_: object, message: string) => void warnings.push(message) }
-    const node = registration('a', port, { logger, random: () => 1 })
+    // The node's timers wait for the thief, which would otherwise race it for the name.
+    const stolen = deferred()
+    const clock: Clock = {
+      now: () => systemClock.now(),
+      after: (ms, callback) => systemClock.after(ms, () => void stolen.promise.then(callback)),
+    }
+    const node = registration('a', port, { logger, clock })
     await node.start()
     const lost = once(node, 'lost')
     await server.close()
     await lost
     const thief = registration('a', port)
     await thief.start()
+    stolen.resolve()
     await until(async () => warnings.length > 0 || undefined)
     expect(warnings).toEqual([expect.stringContaining('another node named a runs on 127.0.0.1')])
     const registered = once(node, 'registered')
