@@ -115,11 +115,16 @@ export class OpenLeader extends LogLeader {
    * joins. Dropped nodes can rejoin.
    */
   #dropUnresponsive(): void {
-    const { lease } = this.replica.options
-    if (this.replica.now >= this.#awaitedUntil) this.#awaited.clear()
-    for (const [peer, { lastContact }] of this.followers) if (this.replica.now - lastContact >= lease) this.#drop(peer)
+    const { now, options } = this.replica
+    for (const [peer, { lastContact }] of this.followers) if (now - lastContact >= options.lease) this.#drop(peer)
+
     const merge = this.#merge
-    if (merge?.isComplete === false && this.replica.now - merge.lastContact >= lease) this.#drop(merge.peer)
+    if (merge?.isComplete === false && now - merge.lastContact >= options.heartbeat) {
+      // The nodes that are queued behind a stalled merge still need their turn.
+      if (this.#joins.size > 1) this.#awaitedUntil = Math.max(this.#awaitedUntil, now + options.heartbeat)
+      if (now - merge.lastContact >= options.lease) this.#drop(merge.peer)
+    }
+    if (now >= this.#awaitedUntil) this.#awaited.clear()
   }
 
   #drop(peer: string): void {
