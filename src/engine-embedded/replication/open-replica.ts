@@ -22,7 +22,8 @@ import { PeerCopies } from './peer-copies.ts'
  * **Leader selection.** All nodes apply the same rule to the same hellos. Nodes that have joined the store before rank
  * first, so an empty node never leads while another has data. Among those, the `loader` option decides. Without that
  * option, the current leader stays, or else the oldest store that is up to date leads. A node that selects a peer joins
- * it, and a node that selects itself starts a new term.
+ * it, and a node that selects itself starts a new term. The `loader` option can prefer a follower to the leader. The
+ * followers then stay until the leader has stepped down, so that the two never accept writes at the same time.
  *
  * **Writes** are applied immediately by the leader, and on arrival by followers. `majority` and `all` durability refer
  * to the leader and its current followers.
@@ -309,8 +310,9 @@ export class OpenReplica extends OpenFollower {
     const { self, loader } = this.options
     const candidates = this.#responsivePeers.filter(({ hello }) => hello.isLeader || !this.#isStranded)
     if (!this.persistence.failed) candidates.push({ name: self, hello: this.hello(false) })
-    const possible = this.now < this.#probingUntil ? candidates.filter(({ hello }) => hello.isLeader) : candidates
-    const first = pickLeader(possible, loader)?.name
+    const leaders = candidates.filter(({ hello }) => hello.isLeader)
+    const awaitsStepDown = loader !== undefined && this.leading === undefined && leaders.length > 0
+    const first = pickLeader(awaitsStepDown || this.now < this.#probingUntil ? leaders : candidates, loader)?.name
     if (first !== self) return first
     if (this.#isStandingAside || this.#mayHaveUnreadClaim) return undefined
 

@@ -1,5 +1,6 @@
 import { expect, it } from 'vitest'
 import { hasStaleRank } from '../../../src/engine-embedded/replication/leader-choice.ts'
+import type { Message } from '../../../src/engine-embedded/replication/messages.ts'
 import type { OpenReplica } from '../../../src/engine-embedded/replication/open-replica.ts'
 import { decode } from '../../../src/term/index.ts'
 import { Scene } from './scene.ts'
@@ -79,4 +80,66 @@ it('a follower is stale in its first hello after a long pause', () => {
   simulation.resume(follower)
 
   expect(scene.sentMessages.find((message) => message.kind === 'hello')).toSatisfy(hasStaleRank)
+})
+
+it('a preferred follower leads only after the loader has stepped down', () => {
+  const scene = new Scene({ others: ['a', 'b', 'c'], loader: ['a', 'b', 'c'], absent: ['a'], latency: 1 })
+  const { simulation } = scene
+  const [loader, preferred] = [scene.process('b'), simulation.start('a')]
+  while (preferred.replica.leader === undefined) scene.run(0.01)
+
+  simulation.pause(loader)
+  scene.run(2000)
+  expect(preferred.replica.acceptsWrites).toBe(false)
+
+  simulation.resume(loader)
+  scene.run(500)
+  expect(scene.loader()).toBe(preferred)
+})
+
+it('a resumed follower joins the loader instead of waiting for a preferred node that is frozen', () => {
+  const scene = new Scene({ others: ['a', 'b', 'c', 'd'], loader: ['a', 'b', 'c', 'd'], latency: 1 })
+  const { simulation } = scene
+  const resumed = scene.process('d')
+  for (const name of ['a', 'b', 'd']) simulation.pause(scene.process(name))
+  scene.run(7000)
+  expect(scene.loader().name).toBe('c')
+  simulation.kill(scene.process('a'))
+
+  simulation.resume(resumed)
+  scene.run(2000)
+
+  expect(resumed.replica.leader).toBe('c')
+})
+
+it('a new loader waits for a follower whose merge is queued behind that of a frozen node', () => {
+  let merged: string | undefined
+  const tamper = (message: Message, _from: string, to: string): Message => {
+    if (message.kind === 'merge-request' && merged === undefined) {
+      merged = to
+      scene.simulation.pause(scene.process(to))
+    }
+    return message
+  }
+  const names = ['a', 'b', 'c', 'd']
+  const scene = new Scene({ others: names, loader: names, latency: 1, mutation: { tamper } })
+  const { simulation } = scene
+  const [loader, successor] = [scene.process('a'), scene.process('b')]
+
+  simulation.pause(successor)
+  simulation.submit(loader, increment, 'majority')
+  scene.run(200)
+  expect(scene.settlements).toEqual(['a'])
+  successor.held.splice(0, Infinity, ...successor.held.filter(({ from }) => from !== 'a'))
+  simulation.resume(successor)
+  simulation.kill(loader)
+  while (!successor.replica.acceptsWrites) scene.run(10)
+
+  simulation.submit(successor, increment, 'majority')
+  scene.run(7000)
+  simulation.resume(scene.process(merged as string))
+  scene.run(20_000)
+
+  scene.expectEqual()
+  expect(decode(successor.replica.table.read('n')?.bytes as Uint8Array)).toBe(2)
 })
