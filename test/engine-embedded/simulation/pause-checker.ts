@@ -116,9 +116,18 @@ class Pauses implements SimulationObserver {
     const { maxOutageMs = MAX_OUTAGE_MS } = this.#options
     for (const [process, at] of this.#resumesAt) if (at <= now) this.#resume(process)
 
+    // A process can freeze between seeing a write commit and telling the caller.
+    for (const action of processes.flatMap(({ replica }) => replica.actions)) {
+      if (action.kind === 'settled') this.#committed(action.outcome)
+    }
+
     const current = processes.filter(({ replica }) => !this.#latest || replica.table.vector.covers(this.#latest))
     if (current.some(({ paused }) => !paused)) this.#availableAt = now
     else if (now - this.#availableAt >= maxOutageMs) this.#resume(this.#random.pick(current))
+  }
+
+  #committed({ changed, version }: Outcome): void {
+    if (changed.length > 0 && (this.#latest === undefined || version.compare(this.#latest) > 0)) this.#latest = version
   }
 
   #resume(process: SimulatedProcess): void {
@@ -167,7 +176,7 @@ class Pauses implements SimulationObserver {
     if (outcome.changed.length === 0) return
     this.#reads.settled(process, request, outcome.version)
     this.#report.acknowledged++
-    if (this.#latest === undefined || outcome.version.compare(this.#latest) > 0) this.#latest = outcome.version
+    this.#committed(outcome)
     if (written === undefined) return
 
     const sum = Number(decode(written))
