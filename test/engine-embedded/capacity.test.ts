@@ -65,7 +65,8 @@ describe('a follower with a small heap', { timeout: 180_000 }, () => {
     await store.increment('counter', 1000)
     expect(await store.lock('lock', () => 'held')).toBe('held')
 
-    for (let batch = 0; batch < batches / 2; batch++) await store.deleteMany(batchKeys(batch), WAIT)
+    // Tombstones take most of the room that these small values free.
+    for (let batch = 0; batch < batches * 0.75; batch++) await store.deleteMany(batchKeys(batch), WAIT)
     await vi.waitFor(() => expect(store.status.full).toBeUndefined(), WAIT)
     await store.put('new', value, { durability: 'all' })
     expect(follower.exit).toBeUndefined()
