@@ -341,8 +341,9 @@ function closedAfterChallenge(
   cause: Error | undefined,
 ): ConnectError {
   const reason =
-    `${peer.name} closed the connection after it received this node's name: it dialled a name other than ` +
-    `${own.name}, it requires capabilities that this node lacks, or this node dialled it at the same time`
+    `${peer.name} closed the connection after it received this node's name: it had timed out while this node ` +
+    `was blocked, it dialled a name other than ${own.name}, it requires capabilities that this node lacks, or this ` +
+    'node dialled it at the same time'
   return new ConnectError('ERR_CONNECT_CLOSED', peer.name, reason, { cause })
 }
 
