@@ -12,14 +12,50 @@ const CLUSTERS = Math.min(8, ROUNDS)
 /** How long all nodes with the latest writes may be frozen. The rest of the 8 s is a margin for a loaded machine. */
 const MAX_OUTAGE_MS = 6000
 
+interface RecordedEvent {
+  readonly at: number
+  readonly text: string
+}
+
 type Round = (nodes: readonly StoreNode[], random: Random) => Promise<void>
+
+/** Runs on a node: records what is needed to explain a loss, because a seed does not reproduce real timing. */
+function startRecording({ store, kept }: StoreScene): void {
+  kept.events = []
+  kept.record = (text: string) => kept.events.push({ at: Date.now(), text })
+  store.on('change', () => kept.record(`has ${store.peek('n')}`))
+  store.on('conflict', () => kept.record('reports a conflict'))
+
+  let last = { at: Date.now(), role: '' }
+  setInterval(() => {
+    const now = { at: Date.now(), role: `${store.status.role} (loader: ${store.status.loader})` }
+    if (now.at - last.at > 500) kept.record(`was frozen for ${now.at - last.at} ms`)
+    if (now.role !== last.role) kept.record(`is ${now.role}`)
+    last = now
+  }, 50).unref()
+}
+
+/** Lists the events on all nodes around the increments that returned this sum. */
+async function explainRepeat(nodes: readonly StoreNode[], sum: number): Promise<string> {
+  const recorded = await Promise.all(nodes.map((node) => node.run(({ kept }) => kept.events as RecordedEvent[])))
+  const events = recorded.flatMap((list, node) => list.map((event) => ({ ...event, node }))).sort((a, b) => a.at - b.at)
+  const times = events.filter(({ text }) => text === `acknowledges ${sum}`).map(({ at }) => at)
+  const [first, last] = [Math.min(...times), Math.max(...times)]
+  return events
+    .filter(({ at }) => at > first - 10_000 && at < last + 10_000)
+    .map(({ at, node, text }) => `${at - first} ms: node ${node} ${text}\n`)
+    .join('')
+}
 
 /** Runs on a node: increments a counter a few times a second, and records the results. */
 function startCounting({ store, kept }: StoreScene): void {
   Object.assign(kept, { sums: [], rejected: 0, isCounting: true })
   kept.increment = () =>
     store.increment('n', 1, { timeout: 50_000 }).then(
-      (sum) => kept.sums.push(sum),
+      (sum) => {
+        kept.sums.push(sum)
+        kept.record(`acknowledges ${sum}`)
+      },
       () => kept.rejected++,
     )
   kept.counting = (async () => {
@@ -111,6 +147,7 @@ async function runCluster(index: number) {
   await cluster.start('epmd')
   const places = ['a', 'b', 'c', 'd'].slice(0, 3 + (index % 2)).map((name) => ({ name: `${name}@127.0.0.1` }))
   await using nodes = await StoreNodes.start(places, {}, { epmd: { port: cluster.epmdPort } })
+  await Promise.all(nodes.all.map((node) => node.run(startRecording)))
   await Promise.all(nodes.all.map((node) => node.run(startCounting)))
 
   for (let round = index; round < ROUNDS; round += CLUSTERS) {
@@ -130,6 +167,9 @@ async function runCluster(index: number) {
     rejected += result.rejected
   }
   const total = await random.pick(nodes.all).run(async ({ store }) => (await store.increment('n', 1)) - 1)
+  const repeat = sums.find((sum, position) => sums.indexOf(sum) !== position)
+  if (repeat !== undefined)
+    process.stdout.write(`Cluster ${index} repeats a sum:\n${await explainRepeat(nodes.all, repeat)}`)
   return { acknowledged: sums.length, repeated: sums.length - new Set(sums).size, rejected, total }
 }
 
