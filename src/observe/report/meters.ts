@@ -164,11 +164,12 @@ export interface LoopDelay {
 
 /** The histogram's sampling interval. Recorded values include this interval, so it is subtracted from them. */
 const HISTOGRAM_RESOLUTION_MS = 50
-/** The minimum period that one event loop delay measurement covers. */
+/** The minimum time between two readings of the event loop delay. */
 const LOOP_DELAY_WINDOW_MS = 1000
 
-// All nodes of a process share its event loop, and therefore one histogram.
-let histogram: IntervalHistogram | undefined
+// All nodes of a process share its event loop, and therefore these histograms. A reset drops the sample in progress,
+// and with it a block right before or after a reading. So readings alternate between two, and the other one records it.
+let histograms: IntervalHistogram[] = []
 let openMeterCount = 0
 let lastDelay: LoopDelay | undefined
 let lastDelayAt = 0
@@ -179,18 +180,20 @@ export class EventLoopMeter {
 
   constructor() {
     if (openMeterCount++ > 0) return
-    histogram = monitorEventLoopDelay({ resolution: HISTOGRAM_RESOLUTION_MS })
-    histogram.enable()
+    histograms = Array.from({ length: 2 }, () => monitorEventLoopDelay({ resolution: HISTOGRAM_RESOLUTION_MS }))
+    for (const histogram of histograms) histogram.enable()
     lastDelayAt = monotonicNow()
   }
 
-  /** The delay over the last second or more; undefined during the first second. */
+  /** The delay since the reading before the previous one; undefined during the first second. */
   get delay(): LoopDelay | undefined {
     const now = monotonicNow()
+    const [histogram] = histograms
     if (histogram === undefined || now - lastDelayAt < LOOP_DELAY_WINDOW_MS || histogram.count === 0) return lastDelay
     const ms = (ns: number): number => Math.round(Math.max(0, ns / 1e6 - HISTOGRAM_RESOLUTION_MS) * 100) / 100
     lastDelay = { p50: ms(histogram.percentile(50)), p99: ms(histogram.percentile(99)), max: ms(histogram.max) }
     histogram.reset()
+    histograms.reverse()
     lastDelayAt = now
     return lastDelay
   }
@@ -206,8 +209,7 @@ export class EventLoopMeter {
     if (!this.#open) return
     this.#open = false
     if (--openMeterCount > 0) return
-    histogram?.disable()
-    histogram = undefined
+    for (const histogram of histograms.splice(0)) histogram.disable()
     lastDelay = undefined
   }
 }
