@@ -97,7 +97,7 @@ export class OpenLeader extends LogLeader {
     }
   }
 
-  /** Keeps the leader from being ready until it has this node's data, for at most one `lease`. */
+  /** Keeps the leader from being ready until it has this node's data, for one `lease` plus any stalled merges. */
   awaitData(peer: string): void {
     this.#awaited.add(peer)
     this.#awaitedUntil = this.replica.now + this.replica.options.lease

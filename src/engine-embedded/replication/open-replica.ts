@@ -23,7 +23,7 @@ import { PeerCopies } from './peer-copies.ts'
  * first, so an empty node never leads while another has data. Among those, the `loader` option decides. Without that
  * option, the current leader stays, or else the oldest store that is up to date leads. A node that selects a peer joins
  * it, and a node that selects itself starts a new term. The `loader` option can prefer a follower to the leader. The
- * followers then stay until the leader has stepped down, so that the two never accept writes at the same time.
+ * followers then stay until the leader has stepped down or timed out, so that the two do not both accept writes.
  *
  * **Writes** are applied immediately by the leader, and on arrival by followers. `majority` and `all` durability refer
  * to the leader and its current followers.
