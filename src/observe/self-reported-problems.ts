@@ -9,8 +9,6 @@ import type { CertificateView, ProblemKind } from './view.ts'
 
 /** How long before its expiry a certificate is reported. */
 const CERTIFICATE_WARNING_MS = 14 * 24 * 60 * 60_000
-/** Above this event loop delay, a high round-trip time is attributed to the node rather than the network. */
-const BUSY_EVENT_LOOP_MS = 100
 
 /** Finds the problems that nodes report about themselves and their connections. */
 export function findSelfReportedProblems(model: ClusterModel, now: number, nameOf: NodeNameFormatter): Finding[] {
@@ -89,8 +87,9 @@ function* linkProblems(node: KnownNode, model: ClusterModel, nameOf: NodeNameFor
     if (full || state !== 'connected' || (name > to && peer !== undefined && isCurrent(peer) && peer.isTsunagi))
       continue
 
-    const isBusy = [facts, peer?.facts].some((facts) => (facts?.eventLoop?.p99 ?? 0) > BUSY_EVENT_LOOP_MS)
-    if (rtt === null || rtt.last < HIGH_LATENCY_MS || isBusy) continue
+    // A ping also waits for the event loops at both ends. Only the remainder is attributed to the network.
+    const loopDelayMs = (facts.eventLoop?.max ?? 0) + (peer?.facts.eventLoop?.max ?? 0)
+    if (rtt === null || rtt.last - loopDelayMs < HIGH_LATENCY_MS) continue
 
     const reason = `round trips take ${(rtt.last / 1000).toPrecision(2)} s`
     const since = node.conditionStart(`distant ${to}`)

@@ -250,6 +250,7 @@ describe('the list of problems', () => {
       return problems.map(({ text }) => text)
     }
     expect(look(0)).toEqual(['the network between a and b is slow: round trips take 0.80 s'])
+    expect(look(150)).toEqual(['the network between a and b is slow: round trips take 0.80 s'])
     expect(look(700)).toEqual(['the event loop of b is slow: 700 ms late'])
   })
 
