@@ -20,10 +20,12 @@ describeOtp('addresses', (release) => {
     await node.connect(`${erl.name}:${port}`)
     expect(node.nodes()).toEqual([erl.name])
     expect(await node.ping(erl.name)).toBe('pong')
-    const down = event(node, 'nodedown', erl.name)
+    const reconnected = event(node, 'nodeup', erl.name)
     await erl.eval(`erlang:disconnect_node('${node.name}')`)
-    await down
+    // Disconnecting during the handshake would leave the BEAM with a pending connection, which fails its ping.
+    await reconnected
     await node.disconnect(erl.name)
+    await sees(erl, 'nodes(connected)', '[]')
     expect(await erl.eval(`net_adm:ping('${node.name}')`)).toBe('pong')
     await expect(node.connect('stranger@127.0.0.2')).rejects.toMatchObject({ code: 'ERR_CONNECT_EPMD' })
   })
