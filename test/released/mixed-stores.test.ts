@@ -46,7 +46,8 @@ describeMixed('stores of today and of the last release', async () => {
     for (let run = 0; run < RUNS; run++) {
       const random = new Random(seed + run)
       const names = ['a', 'b', 'c', 'd', 'e'].slice(0, 2 + random.below(4))
-      const scene = new Scene({ others: names, seed: seed + run, released, mutation })
+      const loader = (seed + run) % 3 === 0 ? names : undefined
+      const scene = new Scene({ others: names, loader, seed: seed + run, released, mutation })
       const { simulation } = scene
       const until = simulation.now + FAULTS
       const faults = new ScheduleFaults({ simulation, random, names, members: undefined, durable: false })
