@@ -127,7 +127,11 @@ const majorityFreezes: Round = async (nodes, random) => {
   await Promise.all(frozen.map((node) => resumeAfter(node, MAX_OUTAGE_MS)))
 }
 
-/** Each node freezes twice, at random times. */
+/**
+ * Each node freezes twice, at random times. A signal occasionally stops the loader between two sends, so this round can
+ * hit the documented exception. The timeline then shows a takeover by a node that lacks the sum, while the loader and
+ * the node that acknowledged the sum are frozen. Any other repeat is a bug.
+ */
 const overlappingFreezes: Round = async (nodes, random) => {
   await Promise.all(
     nodes.map(async (node) => {
