@@ -183,7 +183,8 @@ describe("a node with keep: 'used'", () => {
   })
 
   it('requests large values one at a time', async () => {
-    await using cluster = await Cluster.start(1)
+    // On a busy machine, sending these values outlasts a short lease, and they are then sent again.
+    await using cluster = await Cluster.start(1, { lease: 20_000 })
     const { reader } = cluster
     const values = Object.fromEntries([...'abcd'].map((key) => [key, key.repeat(5_000_000)]))
     await cluster.dropped(values)
