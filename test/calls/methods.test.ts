@@ -7,6 +7,7 @@ import { currentCall } from '../../src/calls/current-call.ts'
 import { SchemaError } from '../../src/kernel/rpc/schema.ts'
 import { type CallMessage, subscribeToCalls } from '../../src/process/call-trace.ts'
 import { atom } from '../../src/term/index.ts'
+import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { failure } from '../kernel/rpc/failure.ts'
 import { clusterOf, roundTrip, schema, toArray } from './support.ts'
 
@@ -127,15 +128,22 @@ describe.each(['another node', 'the same node'])('a module on %s', (where) => {
   })
 
   it('is canceled when the call times out', async () => {
-    const { caller, callee } = await setup()
-    const aborted = deferred<unknown>()
-    const slow = { ping: () => 1, wait: () => once(currentCall().signal, 'abort').then(() => aborted.resolve(0)) }
-    callee.expose({ slow })
-    await caller.proxy<typeof slow>('slow').ping()
+    // With real time, the deadline could pass before the method starts.
+    const clock = new FakeClock()
+    const { caller, callee } = await setup({ clock })
+    const started = deferred<AbortSignal>()
+    const wait = () => {
+      started.resolve(currentCall().signal)
+      return new Promise<void>(() => {})
+    }
+    callee.expose({ slow: { wait } })
 
-    const error = await failure(caller.proxy<typeof slow>('slow', { timeout: 20 }).wait())
-    expect(error.message).toBe(`rpc to ${callee.name}: slow:wait/0 got no answer within 20 ms`)
-    await aborted.promise
+    const call = failure(caller.proxy('slow', { timeout: 20 }).wait?.() as Promise<unknown>)
+    const aborted = once(await started.promise, 'abort')
+    clock.advance(100)
+
+    expect((await call).message).toBe(`rpc to ${callee.name}: slow:wait/0 got no answer within 20 ms`)
+    await aborted
   })
 
   it('does not run if the signal has already aborted', async () => {
