@@ -7,6 +7,7 @@ import { redactUrl } from '../base/redact.ts'
 import type { NodeOptions } from '../node/node-options.ts'
 import { ownAddress, resolveAddresses } from './own-address.ts'
 import { EpmdHosts } from './strategies/epmd.ts'
+import { combinedError } from './strategies/staggered-race.ts'
 import type { PushStrategy, Strategy } from './strategy.ts'
 import { clusterTag, isBuildStep, isTestRun, tagsMatch } from './test-run.ts'
 
@@ -144,14 +145,18 @@ export function namedCluster({ name, mark, peers, database }: NamedCluster, neig
   return {
     name: 'cluster',
     async discover(context) {
-      const at = peers.length === 0 ? ['localhost'] : await resolveAddresses(peers)
-      const { host } = context.self
-      if (isIP(host) !== 0 && peers.some((peer) => isIP(peer) === 0)) context.reportSelf?.(at.includes(host))
+      const { addresses, errors } =
+        peers.length === 0 ? { addresses: ['localhost'], errors: [] } : await resolveAddresses(peers)
+      if (addresses.length === 0 && errors.length > 0) throw combinedError(errors)
 
-      return await hosts.find(
+      const { host } = context.self
+      if (isIP(host) !== 0 && peers.some((peer) => isIP(peer) === 0)) context.reportSelf?.(addresses.includes(host))
+
+      const answer = await hosts.find(
         context,
-        at.map((host) => ({ host, port: undefined })),
+        addresses.map((host) => ({ host, port: undefined })),
       )
+      return errors.length === 0 ? answer : { nodes: answer.nodes, errors: [...errors, ...answer.errors] }
     },
   }
 }

@@ -16,7 +16,7 @@ const LINK_LOCAL = /^(169\.254\.|fe[89ab].:)/i
 export async function ownAddress(peers: readonly string[]): Promise<string> {
   const own = Object.values(networkInterfaces()).flatMap((all) => all ?? [])
 
-  const theirs = await resolveAddresses(peers).catch((): string[] => [])
+  const { addresses: theirs } = await resolveAddresses(peers)
   const shared = own.find(({ address }) => theirs.includes(address))
   if (shared !== undefined) return shared.address
 
@@ -50,17 +50,18 @@ async function routeSourceAddress(address: string): Promise<string | undefined> 
 }
 
 /**
- * Resolves `peers` to IP addresses. Names that do not resolve are skipped, because the first machine with that name may
- * still be starting. Other DNS errors are propagated.
+ * Resolves `peers` to IP addresses. A name that does not exist is not an error, because the first machine with that name
+ * may still be starting. Other DNS errors are returned, so that one failing name does not hide the other peers.
  */
-export async function resolveAddresses(peers: readonly string[]): Promise<string[]> {
+export async function resolveAddresses(peers: readonly string[]): Promise<{ addresses: string[]; errors: Error[] }> {
+  const errors: Error[] = []
   const found = await Promise.all(
     peers.map((peer) =>
       lookup(peer, { all: true }).catch((error: NodeJS.ErrnoException) => {
-        if (error.code === 'ENOTFOUND') return []
-        throw error
+        if (error.code !== 'ENOTFOUND') errors.push(error)
+        return []
       }),
     ),
   )
-  return [...new Set(found.flat().map(({ address }) => address))]
+  return { addresses: [...new Set(found.flat().map(({ address }) => address))], errors }
 }

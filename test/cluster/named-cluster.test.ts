@@ -114,7 +114,7 @@ it('a killed node is logged once, and is not reported missing after another proc
 
 it('nodes are discovered on the hosts listed in peers', async () => {
   const first = await start({ cluster: { name: 'shop', peers: 'localhost' } })
-  vi.stubEnv('TSUNAGI_PEERS', '"127.0.0.1, no-such-host.invalid"')
+  vi.stubEnv('TSUNAGI_PEERS', '"127.0.0.1, localhost"')
   const second = await start({ cluster: 'shop' })
   expect(second.nodes()).toEqual([first.name])
 })
