@@ -25,13 +25,16 @@ interface OpenLeaderContext extends LeaderContext {
 
 /**
  * The leader of a store without members. It applies entries as soon as it appends them, and computes majorities over
- * its current followers. If a joining node has writes that the leader lacks, the leader first merges its state.
+ * its current and expected followers. If a joining node has writes that the leader lacks, the leader first merges its
+ * state.
  */
 export class OpenLeader extends LogLeader {
   declare protected readonly replica: OpenLeaderContext
   /** Nodes that may have data this leader lacks. The leader is not ready until they join or `#awaitedUntil` passes. */
   readonly #awaited: Set<string>
   #awaitedUntil: number
+  /** The index of this leader's first entry. */
+  readonly #firstIndex: number
   readonly #transfer: LeadershipTransfer
   /** The previous leader, if it handed over to this node. */
   readonly #predecessor: string | undefined
@@ -48,6 +51,7 @@ export class OpenLeader extends LogLeader {
     this.#predecessor = predecessor
     this.#awaited = new Set(awaited)
     this.#awaitedUntil = now + options.lease
+    this.#firstIndex = replica.log.last.sequence + 1
   }
 
   get ready(): boolean {
@@ -214,7 +218,7 @@ export class OpenLeader extends LogLeader {
     const majority = indexes[Math.floor(indexes.length / 2)] as number
     const committed = indexes[this.#requiredFollowers(indexes, majority)] as number
     this.replica.commitIndex = Math.max(this.replica.commitIndex, committed)
-    this.replica.allIndex = Math.max(this.replica.allIndex, indexes.at(-1) as number)
+    if (this.#expectedCount === 0) this.replica.allIndex = Math.max(this.replica.allIndex, indexes.at(-1) as number)
   }
 
   /**
@@ -227,14 +231,24 @@ export class OpenLeader extends LogLeader {
     return lag > 0 && majority >= this.exactIndex ? Math.min(1, half) : half
   }
 
-  /** The stored index of each node, including the leader, in descending order. */
+  /** The stored index of the leader and of each node that is not merging or copying, in descending order. */
   #matchIndexes(): number[] {
     const { persistence } = this.replica
-    const indexes = [persistence.failed ? 0 : persistence.savedIndex]
+    const saved = persistence.failed ? 0 : persistence.savedIndex
+    const indexes = [saved]
     for (const follower of this.followers.values()) {
       if (!follower.isTransferring) indexes.push(follower.countsTowardQuorum ? follower.matchIndex : 0)
     }
+    // Earlier terms commit without the expected nodes, because the commit index tells them how far to catch up.
+    for (let count = this.#expectedCount; count > 0; count--) indexes.push(Math.min(saved, this.#firstIndex))
     return indexes.sort((a, b) => b - a)
+  }
+
+  /** The awaited nodes that have not asked to join yet. Without them, a new leader would be its own majority. */
+  get #expectedCount(): number {
+    let count = 0
+    for (const peer of this.#awaited) if (!this.#joins.has(peer)) count++
+    return count
   }
 
   // LeadershipTransfer

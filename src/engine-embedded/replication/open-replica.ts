@@ -26,7 +26,7 @@ import { PeerCopies } from './peer-copies.ts'
  * followers then stay until the leader has stepped down or timed out, so that the two do not both accept writes.
  *
  * **Writes** are applied immediately by the leader, and on arrival by followers. `majority` and `all` durability refer
- * to the leader and its current followers.
+ * to the leader, its current followers, and the nodes with data that it expects to join.
  *
  * **Partitions.** A joining replica sends its version vector. If the leader does not cover it, the replica uploads its
  * state, and the leader merges it (see `Merge`) in a term higher than either side's. The replica then installs the
