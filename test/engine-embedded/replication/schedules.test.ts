@@ -39,6 +39,10 @@ describe('random schedules', () => {
     expect(checkSchedule({ voters: true, durable: false, seed: 2141417640 }).acknowledged).toBeGreaterThan(0)
   })
 
+  it('deliver an expiry that happens as they end', () => {
+    expect(checkSchedule({ voters: true, durable: false, seed: 102428435 }).acknowledged).toBeGreaterThan(0)
+  })
+
   it('are deterministic', () => {
     const options = { voters: true, durable: true, seed }
     expect(checkSchedule(options)).toEqual(checkSchedule(options))

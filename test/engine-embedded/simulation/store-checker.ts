@@ -161,6 +161,7 @@ class Schedule implements SimulationObserver {
     for (const process of simulation.processes.values()) this.#askLast(process)
     simulation.run(STARTUP + FAULTS + RECOVERY)
     this.#checkAnswered()
+    this.#deliverLastEntry()
     this.#checkEqual()
     for (const { replica } of simulation.processes.values()) this.#counter.check(replica.table.read(COUNTER))
     this.#own.check(simulation.processes.values())
@@ -405,6 +406,15 @@ class Schedule implements SimulationObserver {
       const { replica } = this.#simulation.processes.get(name) as SimulatedProcess
       if (!(replica as VoterReplica).recovered) this.#fail(`${name} is not ready after ${STARTUP} ms`)
     }
+  }
+
+  /** After a clock was set back, a key can expire just as the schedule ends. That entry must reach all nodes first. */
+  #deliverLastEntry(): void {
+    const simulation = this.#simulation
+    const processes = [...simulation.processes.values()]
+    const isOnItsWay = (): boolean =>
+      new Set(processes.map(({ replica }) => replica.table.lastApplied.sequence)).size > 1
+    for (const end = simulation.now + 2000; simulation.now < end && isOnItsWay(); ) simulation.run(simulation.now + 10)
   }
 
   #checkEqual(): void {
