@@ -90,10 +90,11 @@ describe('after a partition, a service', { timeout: 120_000 }, () => {
     await heal(a, b)
 
     await expect.poll(() => cluster.lines('error', '2 changes'), POLL).toContainEqual(expect.stringContaining(reason))
-    expect(conflicts.slice(0, 2)).toMatchObject([
-      { service: 'data', key: 'both', discarded: { value: 'b' }, kept: { value: 'a' } },
-      { service: 'data', key: 'deleted', discarded: undefined, kept: { value: 0 } },
-    ])
+    // Until the losing side's instance has stopped, it can report the same changes, interleaved with the winner's.
+    const reports = conflicts.map(
+      ({ service, key, discarded, kept }) => `${service} ${key}: ${discarded?.value} ${kept?.value}`,
+    )
+    expect(new Set(reports)).toEqual(new Set(['data both: b a', 'data deleted: undefined 0']))
     expect(await write(b)).toEqual({ deleted: 0, both: 'a' })
   })
 
