@@ -169,7 +169,7 @@ export class ActorRouter {
     if (host !== undefined) return `it is waiting on ${host}`
     const [className] = splitAddress(address)
     if (this.#environment.hosts(className).length === 0) {
-      return `no connected node has called hostActors({ ${className} })`
+      return `no connected node has called hostActors({ ${className} }), or no host can reach the actors' store`
     }
 
     const owner = this.#redirects.get(address)

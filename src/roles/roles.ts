@@ -120,6 +120,7 @@ export class RoleRequest implements LockHandle {
 export class Roles {
   readonly #core: StoreCore
   readonly #candidates: Candidates
+  readonly #onLost: (error: Error) => void
   readonly #requests = new Map<string, RoleRequest>()
   readonly #listeners = new Callbacks<[queue: string]>()
   /** The number of candidate keys whose deletion is in flight. */
@@ -132,9 +133,10 @@ export class Roles {
   #isActionDue = false
   #isClosing = false
 
-  /** @param self the name of this node */
-  constructor(core: StoreCore, self: string) {
+  /** @param self the name of this node @param onLost called when this node loses a role that it holds */
+  constructor(core: StoreCore, self: string, onLost: (error: Error) => void) {
     this.#core = core
+    this.#onLost = onLost
     const { heartbeat, lease, members } = core.options.engineOptions
     const read = (key: string) => core.live(key)?.version
     const isCurrent = (): boolean => core.features.isCurrent()
@@ -397,15 +399,20 @@ export class Roles {
         return void this.#renew()
       case 'granted':
         return this.#requests.get(action.key)?.grant(action.fence)
-      case 'lost': {
-        const request = this.#requests.get(action.key)
-        return request?.abort(
-          new StoreError('ERR_LOCK_LOST', `${request.description} was lost: ${LOSS_REASONS[action.loss]}`),
-        )
-      }
+      case 'lost':
+        return this.#lose(action.key, action.loss)
       case 'changed':
         return this.#listeners.call(action.queue)
     }
+  }
+
+  #lose(key: string, loss: LossReason): void {
+    const request = this.#requests.get(key)
+    if (request === undefined || request.isAborted) return
+
+    const error = new StoreError('ERR_LOCK_LOST', `${request.description} was lost: ${LOSS_REASONS[loss]}`)
+    request.abort(error)
+    this.#onLost(error)
   }
 
   /** Retries a write until it succeeds or the store is closed. */

@@ -1,6 +1,6 @@
 // The conditions that a store raises when work has stopped or data is at risk. `tsunagi status` reports them.
 import { type Clock, every } from '../base/clock.ts'
-import type { Conditions } from '../base/conditions.ts'
+import { CONDITION_TTL_MS, type Conditions } from '../base/conditions.ts'
 import { errorMessage } from '../base/errors.ts'
 import type { EngineStatus } from '../engine/engine.ts'
 import type { LocalNode } from '../local-node/local-node.ts'
@@ -8,6 +8,7 @@ import type { ResolvedStoreOptions } from './store-options.ts'
 
 export const FAILING_STARTS = 'failing-starts'
 const FALLBACK_READS = 'fallback-reads'
+const LOST_ROLES = 'lost-roles'
 const SINGLE_COPY = 'single-copy'
 
 /** Long enough for several attempts, so that a dependency that starts a little late is not reported. */
@@ -17,6 +18,8 @@ const FAILING_STARTS_TTL_MS = 75_000
 /** Under overload, fallbacks alternate with confirmed reads, so one confirmed read does not end the problem. */
 const FALLBACK_RECOVERY_MS = 5000
 const FALLBACK_RAISE_INTERVAL_MS = 250
+/** A node usually loses all of its roles at once, and for the same reason. */
+const LOST_ROLE_LOG_INTERVAL_MS = 1000
 const SINGLE_COPY_CHECK_INTERVAL_MS = 5000
 /** Leaves time to replace one of two nodes. */
 const SINGLE_COPY_DELAY_MS = 60_000
@@ -83,6 +86,32 @@ export function reportFallbackReads(conditions: Conditions, clock: Clock, store:
       reason: 'the loader or server does not confirm them in time, so they may be stale',
       advice:
         "Check its load and the network. Raise `readTimeout` to wait longer, or use `consistent: 'strict'` to fail instead.",
+    })
+  }
+}
+
+/**
+ * Returns a function that logs a lost lock, leadership, singleton, service or actor host lock, and reports a node that
+ * keeps losing them. Their work restarts without an error, so it could otherwise stall unnoticed.
+ */
+export function reportLostRoles(node: LocalNode, store: string): (error: Error) => void {
+  const { clock, logger } = node.serviceHost
+  let loggedAt = Number.NEGATIVE_INFINITY
+
+  return ({ message: reason }) => {
+    if (clock.now() - loggedAt < LOST_ROLE_LOG_INTERVAL_MS) return
+    loggedAt = clock.now()
+    logger.warn({ store }, `store ${store}: ${reason}`)
+    node.conditions.raise({
+      kind: LOST_ROLES,
+      subject: store,
+      level: 'warning',
+      message: `the locks of store ${store} keep being lost`,
+      reason,
+      advice:
+        'Its singletons, services and actors restart each time. Check the load and the network, or raise `lease`.',
+      // This takes at least three losses.
+      after: CONDITION_TTL_MS,
     })
   }
 }

@@ -174,7 +174,9 @@ export class ActorCluster implements AsyncDisposable {
       for (const [name, { process }] of this.#running) {
         if (process.exit !== undefined) throw new Error(`${name} crashed: ${process.output.slice(-20).join('\n')}`)
       }
-      if (Date.now() - since > PROGRESS_TIMEOUT_MS) throw new Error(`no progress: ${waiting().join(', ')}`)
+      if (Date.now() - since > PROGRESS_TIMEOUT_MS) {
+        throw new Error(`no progress: ${waiting().join(', ')}\n${this.#lastWarnings().join('\n')}`)
+      }
       await sleep(POLL_MS)
     }
   }
@@ -223,6 +225,16 @@ export class ActorCluster implements AsyncDisposable {
     if (this.#kind === 'default') return {}
     if (this.#kind !== 'members') return this.#kind.urlAt(this.#ports.get(`${name} ${DATABASE}`) as number)
     return { members: HOSTS.map((host) => `${host}@127.0.0.1`), directory: join(this.#directory, name) }
+  }
+
+  /** They show whether a host is too starved of CPU to keep its lock. */
+  #lastWarnings(): string[] {
+    return [...this.#running.values()].flatMap(({ caller, process }) =>
+      process.output
+        .filter((line) => !line.startsWith('{"caller"'))
+        .slice(-10)
+        .map((line) => `${caller}: ${line}`),
+    )
   }
 
   #collect(): void {

@@ -3,7 +3,7 @@ import { Queue, Worker } from 'bullmq'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { createTsunagiBackend } from '../../src/bullmq/index.ts'
-import { noReply, type TsunagiNode } from '../../src/index.ts'
+import { Actor, noReply, type TsunagiNode } from '../../src/index.ts'
 import { openObservatory } from '../../src/observe/index.ts'
 import { FakeClock, startCluster } from '../../src/testing/index.ts'
 import { Cluster } from '../node/cluster.ts'
@@ -14,8 +14,10 @@ const SILENT = { debug() {}, info() {}, warn() {}, error() {} }
 
 /** Two nodes on a fake clock. */
 async function openScene() {
+  const warnings: string[] = []
+  const logger = { ...SILENT, warn: (_data: object, message: string) => void warnings.push(message) }
   const clock = new FakeClock()
-  const cluster = await startCluster(2, { clock, logger: SILENT })
+  const cluster = await startCluster(2, { clock, logger })
   const [a, b] = cluster.nodes
 
   /** Advances the clock, and calls `everySecond` without awaiting it. */
@@ -32,7 +34,7 @@ async function openScene() {
     await elapse(6)
     await closed
   })
-  return { a, b, cluster, elapse }
+  return { a, b, cluster, elapse, warnings }
 }
 
 const reported = (node: TsunagiNode): string[] => node.conditions.list().map((it) => `${it.message}: ${it.reason}`)
@@ -83,6 +85,36 @@ describe('stalled work', () => {
 
     isStuck = false
     await elapse(4, call)
+    expect(reported(a)).toEqual([])
+  })
+
+  it.each<[string, (node: TsunagiNode) => unknown]>([
+    ['singleton "stock"', (node) => node.store().singleton('stock', () => {})],
+    ['singleton', (node) => node.store().service('stock', () => ({ handleCall: () => 1 }))],
+    ['leader "stock"', (node) => node.store().leader('stock')],
+    ['lock "actor host', (node) => node.hostActors({ Room: class extends Actor {} })],
+  ])('includes a node that keeps losing the %s, and logs the first loss', async (role, hold) => {
+    const { a, cluster, elapse, warnings } = await openScene()
+    const losses = () => warnings.filter((line) => line.includes(' was lost: '))
+    const freeze = async () => {
+      cluster.pause(a)
+      await elapse(6)
+      cluster.resume(a)
+      await elapse(25)
+    }
+    let isHeld = false
+    void Promise.resolve(hold(a)).then(() => (isHeld = true))
+    do await elapse(5)
+    while (!isHeld)
+    expect(losses()).toEqual([])
+
+    await freeze()
+    expect(losses()).toEqual([expect.stringContaining(`the ${role}`)])
+    await freeze()
+    expect(reported(a)).toEqual([])
+    await freeze()
+    expect(reported(a)).toEqual([expect.stringMatching(/keep being lost: .* was frozen or busy for too long$/)])
+    await elapse(40)
     expect(reported(a)).toEqual([])
   })
 
