@@ -15,6 +15,7 @@ import { Listener } from '../../src/link/listener.ts'
 import { listenTcp } from '../../src/link/tcp.ts'
 import { Cluster } from '../node/cluster.ts'
 import { Authority } from '../support/certificates.ts'
+import { UNKNOWN_HOST } from '../support/unknown-host.ts'
 
 const ample = { timeout: 60_000 }
 
@@ -92,7 +93,7 @@ describe('diagnose', () => {
   it('detects an unknown host, and the node itself', async () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
-    const unknown = await diagnose(a, 'b@no-such-host.invalid', ample)
+    const unknown = await diagnose(a, `b@${UNKNOWN_HOST}`, ample)
     expect(unknown.checks.find(({ status }) => status === 'failed')).toMatchObject({
       step: 'host',
       code: 'ERR_CONNECT_HOST',

@@ -6,6 +6,7 @@ import { variables } from '../../src/config/environment.ts'
 import { ConfigError, loadConfig } from '../../src/config/index.ts'
 import { startNode } from '../../src/tsunagi.ts'
 import { freePort } from '../support/otp.ts'
+import { UNKNOWN_HOST } from '../support/unknown-host.ts'
 import { Folder } from './folder.ts'
 
 const none = { env: {} }
@@ -255,9 +256,9 @@ describe('the host in a node name', () => {
   it('must resolve to this machine', async () => {
     const epmd = { port: await freePort() }
     const start = (name: string) => startNode({ name, cookie: 'c', epmd })
-    await expect(start('a@no-such-host.invalid')).rejects.toMatchObject({
+    await expect(start(`a@${UNKNOWN_HOST}`)).rejects.toMatchObject({
       code: 'ERR_LISTEN',
-      message: expect.stringContaining('no-such-host.invalid, has no address'),
+      message: expect.stringContaining(`${UNKNOWN_HOST}, has no address`),
     })
     // An address range reserved for documentation (RFC 5737).
     await expect(start('a@192.0.2.1')).rejects.toMatchObject({

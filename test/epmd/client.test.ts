@@ -7,6 +7,7 @@ import { epmdEnvironment } from '../../src/epmd/options.ts'
 import { EpmdServer } from '../../src/epmd/server.ts'
 import { encodeNamesReply, encodePortReply } from '../../src/epmd/wire.ts'
 import { freePort } from '../support/otp.ts'
+import { UNKNOWN_HOST } from '../support/unknown-host.ts'
 import { entry } from './wire-peer.ts'
 
 const servers: Server[] = []
@@ -62,7 +63,7 @@ describe('lookup and listNames', () => {
   })
 
   test('fail with ERR_EPMD_UNREACHABLE for an unknown host', async () => {
-    await expect(lookup('a', { host: 'no-such-host.invalid', port: 1 })).rejects.toMatchObject({
+    await expect(lookup('a', { host: UNKNOWN_HOST, port: 1 })).rejects.toMatchObject({
       code: 'ERR_EPMD_UNREACHABLE',
     })
   })

@@ -7,6 +7,7 @@ import { probeNodeName, readName } from '../../src/epmd/discovery-scope.ts'
 import { addressesFor } from '../../src/epmd/listener.ts'
 import { EpmdServer } from '../../src/epmd/server.ts'
 import { encodeMark } from '../../src/epmd/wire.ts'
+import { UNKNOWN_HOST } from '../support/unknown-host.ts'
 import { reachFound } from './node-process.ts'
 import { alive, entry } from './wire-peer.ts'
 
@@ -112,6 +113,6 @@ describe('the addresses on which the server listens', () => {
 
   test('are all addresses for a host name that resolves to loopback, because other machines may resolve it differently', async () => {
     expect(await addressesFor('loopback')).toEqual([])
-    expect(await addressesFor({ host: 'no-such-host.invalid' })).toEqual(await addressesFor('everywhere'))
+    expect(await addressesFor({ host: UNKNOWN_HOST })).toEqual(await addressesFor('everywhere'))
   })
 })

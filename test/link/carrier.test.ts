@@ -5,6 +5,7 @@ import type { Carrier, CarrierHandler } from '../../src/link/carrier.ts'
 import { memoryCarriers } from '../../src/link/memory.ts'
 import { dialTcp, listenTcp } from '../../src/link/tcp.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
+import { UNKNOWN_HOST } from '../support/unknown-host.ts'
 
 /** A handler that records its calls, so that tests can wait for them. */
 class Recorder implements CarrierHandler {
@@ -308,7 +309,7 @@ describe('TCP', () => {
   })
 
   it('reports an unknown host', async () => {
-    await expect(dialTcp({ host: 'no.such.host.invalid', port: 1 })).rejects.toMatchObject({ code: 'ERR_CONNECT_HOST' })
+    await expect(dialTcp({ host: UNKNOWN_HOST, port: 1 })).rejects.toMatchObject({ code: 'ERR_CONNECT_HOST' })
   })
 
   it('tries all addresses of a host', async () => {

@@ -6,6 +6,7 @@ import type { NodeEvent } from '../../src/node/node-reports.ts'
 import { atom, type Term } from '../../src/term/index.ts'
 import { Cluster, event } from '../node/cluster.ts'
 import { freePort } from '../support/otp.ts'
+import { UNKNOWN_HOST } from '../support/unknown-host.ts'
 
 let cluster: Cluster
 beforeEach(async () => {
@@ -172,9 +173,9 @@ describe('a node', () => {
 
   it('reports an unknown host', async () => {
     const a = await cluster.start('a')
-    await expect(a.connect('b@no-such-host.invalid')).rejects.toMatchObject({
+    await expect(a.connect(`b@${UNKNOWN_HOST}`)).rejects.toMatchObject({
       code: 'ERR_CONNECT_HOST',
-      message: expect.stringContaining('b@no-such-host.invalid: the host no-such-host.invalid is not known ('),
+      message: expect.stringContaining(`b@${UNKNOWN_HOST}: the host ${UNKNOWN_HOST} is not known (`),
     })
   })
 
