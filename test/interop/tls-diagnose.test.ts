@@ -68,7 +68,9 @@ describeOtp('diagnose over TLS', (release) => {
     ]
     for (const [args, tls, code, message, advice] of cases) {
       const erl = await scene.erl({ args })
-      const node = await scene.node({ mesh: false, listen: false, setupTimeout: 2000, ...(tls && { tls }) })
+      // Only a handshake between TLS and plain TCP may have to time out. A cold BEAM can need seconds for the others.
+      const setupTimeout = code === 'ERR_CONNECT_' ? 2000 : 20_000
+      const node = await scene.node({ mesh: false, listen: false, setupTimeout, ...(tls && { tls }) })
       const { healthy, checks } = await diagnose(node, erl.name, { timeout: 60_000 })
       expect(healthy).toBe(false)
       expect(checks.find(({ status }) => status === 'failed')).toMatchObject({
