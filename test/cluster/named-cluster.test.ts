@@ -175,3 +175,34 @@ it('a node whose database is down starts, and never logs the password', async ()
 it('requires an EPMD', async () => {
   await expect(start({ cluster: 'shop', epmd: false })).rejects.toThrow(/^epmd: expected an EPMD/)
 })
+
+it.each(['leave', 'close'] as const)(
+  '%s() is not taken for a crash by a node that has only just connected',
+  async (stop) => {
+    const old = await start({ cluster: 'shop' })
+    const stopped = new Promise((resolve) => old.once('nodeup', () => resolve(old[stop]())))
+    const logger = new LogBook()
+    const node = await start({ cluster: 'shop', logger })
+    await stopped
+    await vi.waitFor(() =>
+      expect(logger.messages('info').concat(logger.messages('warn')).join()).toMatch(/lost the|is gone/),
+    )
+    expect(logger.messages('warn')).toEqual([])
+    expect(getAbsenceTracker(node).hasLeft(old.name)).toBe(true)
+  },
+)
+
+it('leave() is not taken for a crash by a node that the leaving node connects to', async () => {
+  const logger = new LogBook()
+  const [old, other] = [await start({ cluster: 'shop' }), await start({ cluster: 'depot', logger })]
+  const down = once(other, 'nodedown')
+  old.expose('m', {
+    work: () => {
+      void old.leave({ deadline: 60_000 })
+      return old.ping(other.name)
+    },
+  })
+  expect(await old.rpc(old.name, 'm', 'work', [])).toBe('pong')
+  await down
+  expect(logger.messages('warn')).toEqual([])
+})
