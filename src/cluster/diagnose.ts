@@ -7,7 +7,7 @@ import { epmdDirectory, isReachableRemotely } from '../node/epmd-directory.ts'
 import { parsePeer } from '../node/node-options.ts'
 import { atom, isAtom, isTuple, type Term } from '../term/index.ts'
 import { isList } from '../term/term.ts'
-import { checkConnect, dialOnce } from './diagnosis/connect.ts'
+import { checkConnect, dialOnce, LINK_CLOSED_ADVICE } from './diagnosis/connect.ts'
 import { type Check, Checks, checkHost, checkNames, checkPort, findPort } from './diagnosis/find.ts'
 
 /** The result of {@link diagnose}. */
@@ -184,7 +184,10 @@ function parseTickTime(answer: Term): number | undefined {
  * disconnects it as soon as any node loses its link to it, to prevent overlapping partitions.
  */
 export async function checkMesh(node: LocalNode, name: string, checks: Checks, signal: AbortSignal): Promise<void> {
-  const skip = (message: string): void => checks.add({ step: 'mesh', status: 'skipped', message })
+  const skip = (message: string): void => {
+    if (node.nodes().includes(name)) checks.add({ step: 'mesh', status: 'skipped', message })
+    else checks.fail('mesh', { message: 'the link closed during the diagnosis', advice: LINK_CLOSED_ADVICE })
+  }
   if (!node.serviceHost.visible) return skip('this node is hidden, so `global` ignores it')
   if (!node.nodes('visible').includes(name)) return skip(`${name} is hidden, so \`global\` ignores it`)
 

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { createServer as createHttpServer } from 'node:http'
 import { createServer as createHttpsServer } from 'node:https'
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { systemClock } from '../../src/base/clock.ts'
 import { defaultLimits } from '../../src/base/limits.ts'
 import { silentLogger } from '../../src/base/logger.ts'
@@ -13,6 +13,7 @@ import { DFLAG, MANDATORY_25, ourFlags } from '../../src/link/flags.ts'
 import type { AcceptConfig } from '../../src/link/handshake-state.ts'
 import { Listener } from '../../src/link/listener.ts'
 import { listenTcp } from '../../src/link/tcp.ts'
+import { atom } from '../../src/term/index.ts'
 import { Cluster } from '../node/cluster.ts'
 import { Authority } from '../support/certificates.ts'
 import { UNKNOWN_HOST } from '../support/unknown-host.ts'
@@ -159,6 +160,19 @@ describe('diagnose', () => {
     const check = failed(await diagnose(await cluster.start('a'), peer.name, ample))
     expect(check).toMatchObject({ step: 'answers', message: expect.stringContaining('connection_closed') })
     expect(check?.advice).toContain('in order to prevent overlapping partitions')
+  })
+
+  it.each([true, false])('detects a link that closes during the last steps (visible: %s)', async (visible) => {
+    await using cluster = await Cluster.create()
+    const [a, b] = [await cluster.start('a', { visible }), await cluster.start('b', { visible })]
+    const call = a.call.bind(a)
+    vi.spyOn(a, 'call').mockImplementation(async (to, request, options) => {
+      if (request === atom('ticktime')) await Promise.all([once(a, 'nodedown'), b.close()])
+      return await call(to, request, options)
+    })
+    const diagnosis = await diagnose(a, b.name, ample)
+    expect(diagnosis.healthy).toBe(false)
+    expect(failed(diagnosis)).toMatchObject({ step: 'mesh', message: 'the link closed during the diagnosis' })
   })
 
   it('reports who can list the names in the local EPMD, and warns about unnecessary exposure', async () => {

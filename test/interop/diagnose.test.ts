@@ -263,7 +263,9 @@ describeOtp('diagnose', (release) => {
 
   it('warns a visible node that reaches only part of the cluster, because `global` will disconnect it', async () => {
     await using scene = await Scene.open(release)
-    const [a, b] = [await scene.erl(), await scene.erl()]
+    // Otherwise `global` may close the link before the last step.
+    const args = ['-kernel', 'prevent_overlapping_partitions', 'false']
+    const [a, b] = [await scene.erl({ args }), await scene.erl({ args })]
     expect(await a.eval(`net_kernel:connect_node('${b.name}')`)).toBe('true')
     const whole = await diagnose(await scene.node({ visible: true }), a.name, ample)
     expect(whole.checks.at(-1)).toMatchObject({ step: 'mesh', status: 'ok' })
