@@ -17,6 +17,13 @@ describe('random failovers', () => {
     expect(checked / RUNS).toBeGreaterThan(100)
   })
 
+  it.each([
+    ['a node whose merge is queued', 1224970210],
+    ['a majority for a write that the new loader already has', 701055],
+  ])('do not wait for %s', (_what, pinnedSeed) => {
+    expect(checkFailover(pinnedSeed)).toBeGreaterThan(100)
+  })
+
   it('fail if a new loader does not expect its peers', () => {
     const hideData: Mutation = {
       tamper: (message) => (message.kind === 'hello' ? { ...message, hasData: false } : message),

@@ -73,8 +73,13 @@ class Failover implements SimulationObserver {
     const expected = processes.filter(({ name }) => !this.#excused.has(name))
     const holders = processes.filter(({ replica }) => replica.table.vector.covers(version))
     const durability = this.#durabilities.get(`${writer.client}/${request}`)
-    const isMet =
-      durability === 'all' ? expected.every((node) => holders.includes(node)) : holders.length > expected.length / 2
+    // The manual's exception: a new loader commits its predecessor's writes without waiting for its peers to join.
+    const isInherited = holders.some(
+      ({ client, replica }) =>
+        replica.acceptsWrites && client !== version.loader && replica.table.lastApplied.epoch > version.epoch,
+    )
+    const hasMajority = isInherited || holders.length > expected.length / 2
+    const isMet = durability === 'all' ? expected.every((node) => holders.includes(node)) : hasMajority
     this.#checked++
     if (isMet) return
 
@@ -83,7 +88,13 @@ class Failover implements SimulationObserver {
   }
 
   sent(_process: SimulatedProcess, to: string, { kind }: Message): void {
-    if (kind === 'snapshot' || kind === 'merge-request') this.#excused.add(to)
+    if (kind === 'snapshot') this.#excused.add(to)
+  }
+
+  /** A merge counts from the join, because it may be queued behind another node's. */
+  delivered({ replica }: SimulatedProcess, from: string, message: Message): void {
+    const needsMerge = message.kind === 'join' && !replica.table.vector.coversAll(message.vector)
+    if (needsMerge && replica.acceptsWrites) this.#excused.add(from)
   }
 
   applied(): void {}
@@ -92,6 +103,5 @@ class Failover implements SimulationObserver {
   refused(): void {}
   lease(): void {}
   leaseLost(): void {}
-  delivered(): void {}
   down(): void {}
 }
