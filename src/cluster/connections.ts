@@ -50,7 +50,7 @@ export class NodeConnections implements Connections, LinkObserver {
   readonly #host: ServiceHost
   readonly #owner: string
   readonly #reports: TopologyReports
-  readonly #kind: () => 'firm' | 'once'
+  readonly #kind: () => 'discovered' | 'once'
   readonly #stopObserving: () => void
   /** The nodes to keep connected, each with the time at which it started waiting for its next link. */
   readonly #wanted = new Map<string, number>()
@@ -63,7 +63,7 @@ export class NodeConnections implements Connections, LinkObserver {
     host: ServiceHost,
     topology: string,
     reports: TopologyReports,
-    { accepts, kind }: { readonly accepts: (name: string) => boolean; readonly kind: () => 'firm' | 'once' },
+    { accepts, kind }: { readonly accepts: (name: string) => boolean; readonly kind: () => 'discovered' | 'once' },
   ) {
     this.#host = host
     this.#kind = kind

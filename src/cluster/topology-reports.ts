@@ -7,12 +7,11 @@ import { childLogger, type Logger } from '../base/logger.ts'
 import { getOrAdd } from '../base/maps.ts'
 import type { AsyncQueue } from '../base/queue.ts'
 import { isEpmdDown } from '../node/epmd-directory.ts'
+import { DEPLOY_GRACE_MS } from '../node/node-reports.ts'
 import type { FoundNode, StrategyContext } from './strategy.ts'
 
 /** Maximum number of distinct rejected values or failures that are remembered. */
 const MAX_REPORTED = 1000
-/** Longer than the 30 seconds for which Kubernetes caches the address of a deleted pod. */
-const DEPLOY_GRACE_MS = 60_000
 
 /** A deploy leaves a host without an EPMD until another node takes over, or removes a host that DNS still lists. */
 function isExpectedInDeploy(error: unknown): boolean {

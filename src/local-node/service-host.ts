@@ -181,7 +181,7 @@ export class ServiceHost implements NodeService {
   /**
    * Keeps a peer connected on behalf of `owner`, or dials it `once`. To change the `port` or the `kind`, call it again.
    */
-  want(name: string, owner: string, port?: number, kind?: 'firm' | 'once'): void {
+  want(name: string, owner: string, port?: number, kind?: 'discovered' | 'once'): void {
     const connector = this.#core.peers.connector(name)
     this.#setPort(connector, owner, port)
     connector.want(owner, kind)

@@ -19,14 +19,22 @@ const YIELDED = Symbol('yield')
 const CANCELED = Symbol('given up')
 
 /**
- * `learned`: the name was only reported by other nodes. `firm`: the user or a topology asked for the peer. `once`: like
- * `firm`, but without automatic reconnects.
+ * `firm`: the user asked for the peer. `discovered`: a topology found it. `once`: like `discovered`, but without
+ * automatic reconnects. `learned`: the name was only reported by other nodes.
  */
-type InterestKind = 'firm' | 'learned' | 'once'
+type InterestKind = 'firm' | 'discovered' | 'once' | 'learned'
 
 interface Interest {
   readonly name: string
   readonly kind: InterestKind
+}
+
+/** The dials to a peer that have failed since its last link. */
+export interface DialFailures {
+  /** When the first one failed, in clock time. */
+  readonly since: number
+  /** The kinds of failure reported so far. Each kind is logged as a warning only once. */
+  readonly kinds: readonly string[]
 }
 
 const NO_INTERESTS: readonly Interest[] = []
@@ -54,8 +62,7 @@ export class Connector implements DialRequest {
   leaving: 'soon' | 'now' | undefined
   /** Why the last dial failed; undefined after a success. */
   lastError: ConnectError | undefined
-  /** The kinds of failure logged since the last link. Each kind is logged as a warning only once. */
-  failures: readonly string[] | undefined
+  failures: DialFailures | undefined
   /** The number of links established so far. */
   ups = 0
   /** Why and when (in clock time) the last link was lost. Undefined while connected and before the first link. */
@@ -114,6 +121,12 @@ export class Connector implements DialRequest {
     return this.wanted && this.#interests.every(({ kind }) => kind === 'learned')
   }
 
+  /** Whether a topology keeps dialing the peer, and the user did not ask for it by name. */
+  get onlyDiscovered(): boolean {
+    const kinds = this.#interests.map(({ kind }) => kind)
+    return kinds.includes('discovered') && !kinds.includes('firm')
+  }
+
   /**
    * Whether the peer may have seen our dial. A dial that has not reached the peer is ignored: if we rejected the peer's
    * dial because of it, the peer could wait for a connection that never arrives.
@@ -164,9 +177,9 @@ export class Connector implements DialRequest {
   }
 
   /**
-   * Keeps the peer connected on behalf of `interest`. Does not undo `disconnect`. A `firm` interest retries forever. A
-   * `learned` interest stops retrying after a permanent failure (wrong cookie, not allowed). A `once` interest makes
-   * one attempt per call.
+   * Keeps the peer connected on behalf of `interest`. Does not undo `disconnect`. A `firm` or `discovered` interest
+   * retries forever. A `learned` interest stops retrying after a permanent failure (wrong cookie, not allowed). A
+   * `once` interest makes one attempt per call.
    */
   want(interest: string, kind: InterestKind = 'firm'): void {
     if (!this.#interests.some((it) => it.name === interest && it.kind === kind)) {

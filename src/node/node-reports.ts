@@ -1,5 +1,6 @@
 import type { EventEmitter } from 'node:events'
 import { channelWithoutContext } from '../base/async-context.ts'
+import type { Clock } from '../base/clock.ts'
 import type { ErrorCode } from '../base/errors.ts'
 import { Callbacks, emit, warnAboutUnknownEvents } from '../base/events.ts'
 import type { Logger } from '../base/logger.ts'
@@ -10,7 +11,7 @@ import type { ConnectError } from '../link/errors.ts'
 import type { Link, LinkDownReason } from '../link/link.ts'
 import type { OwnCertificate } from '../link/tls-credentials.ts'
 import type { Atom } from '../term/index.ts'
-import type { Connector } from './connector.ts'
+import { type Connector, type DialFailures, isTimeout } from './connector.ts'
 
 /** The events that a `LocalNode` emits, and their arguments. */
 export interface LocalNodeEvents {
@@ -73,7 +74,10 @@ const NODE_ABSENT_CODES: ReadonlySet<string> = new Set<ErrorCode>([
 
 /** The maximum number of nodes whose failures are remembered after their connectors are discarded. */
 const MAX_FAILURE_HISTORY = 1000
-const NO_FAILURES: readonly string[] = []
+/** How long discovery may still list a node that has left. Kubernetes caches a deleted pod's address for 30 s. */
+export const DEPLOY_GRACE_MS = 60_000
+/** The grace period for a node that has never reached any peer, and so may be misconfigured. */
+const FIRST_CONTACT_GRACE_MS = 10_000
 
 /** Reports connection events to the log, event listeners, diagnostics channels and `monitorNodes` iterators. */
 export class NodeReports {
@@ -81,14 +85,15 @@ export class NodeReports {
   readonly #self: string
   readonly #node: EventEmitter<LocalNodeEvents>
   readonly #logger: Logger
+  readonly #clock: Clock
   readonly #connectionIds = new WeakMap<Link, number>()
-  /** The kinds of failure seen for recently failing nodes, by name. Entries outlive the nodes' connectors. */
-  readonly #failureHistory = new Map<string, readonly string[]>()
+  /** The failures of recently failing nodes, by name. Entries outlive the nodes' connectors. */
+  readonly #failureHistory = new Map<string, DialFailures>()
   readonly #nodeUpListeners = new Callbacks<[name?: string]>()
   #connections = 0
   #bufferedEvents: (() => void)[] | undefined
 
-  constructor(self: string, node: EventEmitter<LocalNodeEvents>, logger: Logger) {
+  constructor(self: string, node: EventEmitter<LocalNodeEvents>, logger: Logger, clock: Clock) {
     this.#self = self
     this.#node = node
     warnAboutUnknownEvents<LocalNodeEvents>(node, 'a node', {
@@ -101,6 +106,7 @@ export class NodeReports {
       close: 1,
     })
     this.#logger = logger
+    this.#clock = clock
   }
 
   up(connector: Connector, link: Link): void {
@@ -129,7 +135,7 @@ export class NodeReports {
       this.#logger.warn(log, `lost the connection to ${peer.name} while this process was blocked or suspended`)
     } else if (isUnannounced && autoNamed !== undefined) {
       this.#logger.warn(log, `${peer.name} is gone: it crashed, or exited without node.leave()`)
-      this.#remember(connector, [GONE])
+      this.#remember(connector, { since: this.#clock.now(), kinds: [GONE] })
     } else {
       // A node that closes before it has read everything resets the connection.
       const isGraceful = isClosed && (leaving !== undefined || (error === undefined && !wanted))
@@ -144,19 +150,22 @@ export class NodeReports {
 
   /**
    * Reports a failed dial. The first failure of each kind is logged as a warning. The following are logged at debug
-   * level: repeats, failures after the peer has left or is known to be gone, and the first failure for a learned name
-   * (the nodes that reported it may not have noticed yet that it is gone).
+   * level: repeats, failures after the peer has left or is known to be gone, failures that a deploy may explain, and
+   * the first failure for a learned name (the nodes that reported it may not have noticed yet that it is gone).
    */
   failed(connector: Connector, error: ConnectError, dropped: number): void {
     const { leaving, onlyLearned, peer, retryIn } = connector
-    const known = connector.failures ?? this.#failureHistory.get(peer.name) ?? NO_FAILURES
+    const failures = connector.failures ?? this.#failureHistory.get(peer.name)
+    const { since, kinds: known } = failures ?? { since: this.#clock.now(), kinds: [] }
+    const isAbsent = NODE_ABSENT_CODES.has(error.code)
+    const isDeferred = isAbsent && dropped === 0 && this.#mayBeStale(connector, error, since)
     const isFirstLearnedFailure = onlyLearned && dropped === 0 && !known.includes(FIRST_LEARNED)
-    const isExpected = leaving !== undefined || (known.includes(GONE) && NODE_ABSENT_CODES.has(error.code))
-    const level = isExpected || isFirstLearnedFailure || known.includes(error.code) ? 'debug' : 'warn'
+    const isExpected = leaving !== undefined || (known.includes(GONE) && isAbsent)
+    const level = isExpected || isDeferred || isFirstLearnedFailure || known.includes(error.code) ? 'debug' : 'warn'
     this.#logger[level]({ node: peer.name, code: error.code, retryIn, err: error }, error.reason)
 
     const kind = isFirstLearnedFailure ? FIRST_LEARNED : error.code
-    this.#remember(connector, known.includes(kind) ? known : [...known, kind])
+    this.#remember(connector, { since, kinds: isDeferred || known.includes(kind) ? known : [...known, kind] })
     dialError.publish({ ...this.#message(peer), error, retryIn })
     this.#emit('connect-failed', peer.name, error, retryIn)
     if (dropped > 0) this.unsent(peer, dropped, error, level)
@@ -209,7 +218,16 @@ export class NodeReports {
     return this.#nodeUpListeners.add(listener)
   }
 
-  #remember(connector: Connector, failures: readonly string[]): void {
+  /** Whether discovery may be returning the address of a node that a deploy has just stopped or moved. */
+  #mayBeStale({ onlyDiscovered, ups }: Connector, error: ConnectError, failingSince: number): boolean {
+    if (!onlyDiscovered || ups > 0) return false
+    const failingMs = this.#clock.now() - failingSince
+    if (this.#connections > 0) return failingMs < DEPLOY_GRACE_MS
+    // While a dial was timing out, any reachable peer had time to connect.
+    return failingMs < FIRST_CONTACT_GRACE_MS && !isTimeout(error)
+  }
+
+  #remember(connector: Connector, failures: DialFailures): void {
     const { name } = connector.peer
     connector.failures = failures
     setLatest(this.#failureHistory, name, failures, MAX_FAILURE_HISTORY)

@@ -57,5 +57,5 @@ await checker.progress()
 
 log('auditing')
 const [, rolloutLog] = readFileSync(logFile, 'utf8').split('rolling out')
-const warnings = rolloutLog.match(/tsunagi: topology .*/g) ?? []
+const warnings = rolloutLog.match(/tsunagi: (?!listens on).*/g) ?? []
 finish([...(await checker.audit()), ...warnings], checker.summary)

@@ -6,6 +6,7 @@ import type { Link } from '../../src/link/link.ts'
 import type { Connector } from '../../src/node/connector.ts'
 import { NodeReports } from '../../src/node/node-reports.ts'
 import { atom } from '../../src/term/index.ts'
+import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { LogBook } from '../process/network.ts'
 
 const peer = atom('b@h')
@@ -17,7 +18,7 @@ describe("a node's log", () => {
     levels = []
     const log = (level: string) => (): void => void levels.push(level)
     const logger: Logger = { debug: log('debug'), info: log('info'), warn: log('warn'), error: log('error') }
-    reports = new NodeReports('a@h', new EventEmitter(), logger)
+    reports = new NodeReports('a@h', new EventEmitter(), logger, new FakeClock())
   })
 
   const failures = (onlyLearned: boolean, codes: readonly ConnectError['code'][]): string[] => {
@@ -67,7 +68,7 @@ describe("a node's log", () => {
   it('does not declare a node gone that may have timed this process out', () => {
     const connector = { peer, autoNamed: { program: 'api', startedAt: 0 }, wanted: true } as Connector
     const logger = new LogBook()
-    reports = new NodeReports('a@h', new EventEmitter(), logger)
+    reports = new NodeReports('a@h', new EventEmitter(), logger, new FakeClock())
     reports.down(connector, { hasMissedTicks: true } as Link, 'connection_closed', undefined)
     failures(false, ['ERR_CONNECT_NOT_REGISTERED'])
 
