@@ -121,10 +121,9 @@ export class Connector implements DialRequest {
     return this.wanted && this.#interests.every(({ kind }) => kind === 'learned')
   }
 
-  /** Whether a topology keeps dialing the peer, and the user did not ask for it by name. */
-  get onlyDiscovered(): boolean {
-    const kinds = this.#interests.map(({ kind }) => kind)
-    return kinds.includes('discovered') && !kinds.includes('firm')
+  /** Whether the user asked for the peer by name. */
+  get isRequested(): boolean {
+    return this.#interests.some(({ kind }) => kind === 'firm')
   }
 
   /**

@@ -158,8 +158,8 @@ export class NodeReports {
     const failures = connector.failures ?? this.#failureHistory.get(peer.name)
     const { since, kinds: known } = failures ?? { since: this.#clock.now(), kinds: [] }
     const isAbsent = NODE_ABSENT_CODES.has(error.code)
-    const isDeferred = isAbsent && dropped === 0 && this.#mayBeStale(connector, error, since)
     const isFirstLearnedFailure = onlyLearned && dropped === 0 && !known.includes(FIRST_LEARNED)
+    const isDeferred = !isFirstLearnedFailure && isAbsent && dropped === 0 && this.#mayBeStale(connector, error, since)
     const isExpected = leaving !== undefined || (known.includes(GONE) && isAbsent)
     const level = isExpected || isDeferred || isFirstLearnedFailure || known.includes(error.code) ? 'debug' : 'warn'
     this.#logger[level]({ node: peer.name, code: error.code, retryIn, err: error }, error.reason)
@@ -218,9 +218,9 @@ export class NodeReports {
     return this.#nodeUpListeners.add(listener)
   }
 
-  /** Whether discovery may be returning the address of a node that a deploy has just stopped or moved. */
-  #mayBeStale({ onlyDiscovered, ups }: Connector, error: ConnectError, failingSince: number): boolean {
-    if (!onlyDiscovered || ups > 0) return false
+  /** Whether the dial may have used the stale address of a node that a deploy stopped or moved, and will be retried. */
+  #mayBeStale({ isRequested, retryIn, ups }: Connector, error: ConnectError, failingSince: number): boolean {
+    if (isRequested || ups > 0 || retryIn === undefined || error.permanent) return false
     const failingMs = this.#clock.now() - failingSince
     if (this.#connections > 0) return failingMs < DEPLOY_GRACE_MS
     // While a dial was timing out, any reachable peer had time to connect.

@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { describe, expect, it } from 'vitest'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { Cluster } from '../node/cluster.ts'
+import { freePort } from '../support/otp.ts'
 
 const peer = 'b@127.0.0.1'
 
@@ -65,6 +66,28 @@ describe('a discovered node that does not answer', () => {
     await failed
     expect(cluster.lines('warn', peer)).toEqual([expect.stringContaining('no node named'), `lost a message to ${peer}`])
   })
+})
+
+it('a node that only a peer can reach causes a warning after 60 s', async () => {
+  await using cluster = await Cluster.create()
+  const clock = new FakeClock()
+  const options = { netTickTime: 3_600_000, setupTimeout: 120_000 }
+  const member = await cluster.start('member', options)
+  // Like a node whose new address is not in this node's DNS cache yet.
+  const port = await freePort()
+  await cluster.start('b', { ...options, epmd: { port: await freePort() }, listen: { port } })
+  await member.connect(`${peer}:${port}`)
+
+  const node = await cluster.start('a', { ...options, clock })
+  const nextFailure = () => once(node, 'connect-failed')
+  await Promise.all([nextFailure(), node.connect(member.name)])
+  for (let elapsed = 0; elapsed < 60_000; elapsed += 10_000) {
+    expect(cluster.lines('warn', peer)).toEqual([])
+    const failed = nextFailure()
+    clock.advance(10_000)
+    await failed
+  }
+  expect(cluster.lines('warn', peer)).toEqual([expect.stringContaining('no node named "b"')])
 })
 
 it('a discovered node with another cookie causes a warning at once', async () => {
