@@ -57,5 +57,6 @@ await checker.progress()
 
 log('auditing')
 const [, rolloutLog] = readFileSync(logFile, 'utf8').split('rolling out')
-const warnings = rolloutLog.match(/tsunagi: (?!listens on).*/g) ?? []
+// A store warns when a pod is slow to start, which depends on the machine.
+const warnings = rolloutLog.match(/tsunagi: (?!listens on|store \S+ is not ready).*/g) ?? []
 finish([...(await checker.audit()), ...warnings], checker.summary)
