@@ -126,6 +126,17 @@ describe('the watch of a bucket', () => {
     expect(bucket.heard).toEqual(['k1', 'complete'])
   })
 
+  it('completes during constant writes, although the server overcounts the outstanding messages', async () => {
+    await using bucket = played(1)
+    await bucket.started()
+    for (let second = 0; second < 2; second++) {
+      bucket.send(1)
+      bucket.consumer.num_pending = 0
+      await bucket.pass(1)
+    }
+    expect(bucket.heard).toEqual(['k1', 'complete', 'k2'])
+  })
+
   it('adapts the batch size to the connection, and fails when the server is silent', async () => {
     await using bucket = played(100)
     await bucket.started()

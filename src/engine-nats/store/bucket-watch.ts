@@ -159,7 +159,10 @@ export async function watchBucket(
     if (isUnresponsive) return failed('its server is not available')
 
     if (complete) await listener.state(state)
-    if (idleSeconds < 2 || (complete && state.last_seq <= lastRevision)) return
+    const isStalled = idleSeconds >= 2 && (!complete || state.last_seq > lastRevision)
+    // On nats-server 2.9, overwrites during the initial load can leave `pending` too high until it is requested.
+    const mayBeComplete = !complete && lastRevision >= last
+    if (!isStalled && !mayBeComplete) return
     const consumer = await jsm.consumers.info(stream, name).catch((error: unknown) => {
       isUnresponsive = isUnanswered(error)
       throw error
