@@ -356,6 +356,8 @@ export class Activation implements ActorContext {
     else {
       turn.isError = verdict[1]
       turn.outcome = verdict[2]
+      // Only a commit proves that no attempt on another host has had, or will have, a different outcome.
+      if (this.#record.replies.store(turn.header)) this.#record.save()
       this.#record.afterCommit(turn)
     }
     return false

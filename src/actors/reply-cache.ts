@@ -79,6 +79,14 @@ export class ReplyCache {
     if (isStored) entry.lastStored = number
   }
 
+  /** Includes a saved reply in the next commit. Returns false if it was included already. */
+  store({ caller, number }: CallHeader): boolean {
+    const entry = this.#find(caller)
+    if (entry === undefined || entry.lastStored >= number) return false
+    entry.lastStored = number
+    return true
+  }
+
   /** Drops the replies of callers that can no longer send a call again. */
   expire(now: number): void {
     const isCurrent = ({ usedAt }: CallerReplies): boolean => now - usedAt < REPLY_TTL_MS

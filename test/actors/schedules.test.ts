@@ -50,6 +50,10 @@ describe('actors in random schedules', () => {
     await expect(checkActors(20_261_892)).resolves.toBeDefined()
   })
 
+  it('do not repeat an uncommitted error after the call has succeeded on another host', async () => {
+    await expect(checkActors(1_759_728_171)).resolves.toBeDefined()
+  })
+
   it.for([5, 73])('do not start with the connections of a later instance (seed %i)', async (pinned) => {
     await expect(checkConnections(pinned)).resolves.toBeDefined()
   })
@@ -165,6 +169,12 @@ const MUTATIONS: readonly Mutation[] = [
     violation: /threw, but changed/,
     firstSeed: 2345,
     apply: () => changeHeader(5, (flags) => flags & ~REPEATED),
+  },
+  {
+    without: 'commits for repeated replies',
+    violation: /threw, but changed/,
+    firstSeed: 1_759_728_171,
+    apply: () => wrap(ReplyCache.prototype, 'store', () => false),
   },
   {
     without: 'the wait for the commit',
