@@ -58,6 +58,10 @@ describe('actors in random schedules', () => {
     await expect(checkConnections(pinned)).resolves.toBeDefined()
   })
 
+  it('do not let a replaced instance disown a newer connection', async () => {
+    await expect(checkConnections(2_085_949_855)).resolves.toBeDefined()
+  })
+
   it('discard the claim of an activation that is evicted before it is written', async () => {
     await expect(checkConnections(2002)).resolves.toBeDefined()
   })

@@ -238,6 +238,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     if (typeof socket !== 'number') throw invalidEvent()
 
     const connection = this.#connections.get(connectionId(channel, socket))
+    if (connection === undefined && method !== CONNECT_METHOD) this.#proveCurrent()
     if (method === MESSAGE_METHOD) {
       return connection?.isOpen ? this.#runHook('onMessage', connection, rest[0]) : connection !== undefined
     }
@@ -253,8 +254,8 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   }
 
   #sync(channel: string, sockets: readonly number[], hasGap: boolean): SyncReply {
-    // The commit proves to the gateway that this instance is the current one.
-    if (hasGap) this.#turn.addEffect({ keep: () => true })
+    const unknown = sockets.filter((socket) => !this.#connections.has(connectionId(channel, socket)))
+    if (hasGap || unknown.length > 0) this.#proveCurrent()
 
     const outlet = this.#outlets.get(channel)
     if (outlet !== undefined) {
@@ -264,7 +265,12 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
       this.#expire(connections.filter(({ socket }) => !open.has(socket)))
       if (open.size > 0) this.#outboxOf(this.#turn).frame(outlet)
     }
-    return [this.fence, sockets.filter((socket) => !this.#connections.has(connectionId(channel, socket)))]
+    return [this.fence, unknown]
+  }
+
+  /** Makes the reply wait for a commit. A replaced instance cannot commit, and does not know the newer connections. */
+  #proveCurrent(): void {
+    this.#turn.addEffect({ keep: () => true })
   }
 
   #reattach(connections: readonly HostedConnection[]): void {
