@@ -58,8 +58,8 @@ describe('actors in random schedules', () => {
     await expect(checkConnections(pinned)).resolves.toBeDefined()
   })
 
-  it('do not let a replaced instance disown a newer connection', async () => {
-    await expect(checkConnections(2_085_949_855)).resolves.toBeDefined()
+  it.for([2_085_949_855, 1_799_341_615])('do not let a replaced instance disown a socket (seed %i)', async (pinned) => {
+    await expect(checkConnections(pinned)).resolves.toBeDefined()
   })
 
   it('discard the claim of an activation that is evicted before it is written', async () => {
