@@ -80,9 +80,9 @@ describe('discovered', () => {
 
   it('does not wait again for an unreachable node, and resolves for a standalone node', async () => {
     const c = await cluster.start('c', { connectTo: 'gone@127.0.0.1' })
-    const failed = event(c, 'connect-failed')
+    // The peers are read at the failure, because the node may be dialing again when discovery ends.
+    const peers = event(c, 'connect-failed').then(() => c.peers())
     expect(await c.discovered()).toBe(true)
-    await failed
-    expect([c.nodes(), c.peers()]).toMatchObject([[], [{ state: 'waiting' }]])
+    expect([c.nodes(), await peers]).toMatchObject([[], [{ state: 'waiting' }]])
   })
 })
