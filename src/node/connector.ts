@@ -1,14 +1,14 @@
 import { withoutContext } from '../base/async-context.ts'
-import { Backoff } from '../base/backoff.ts'
 import type { Clock, Timer } from '../base/clock.ts'
 import { errorMessage } from '../base/errors.ts'
 import { queueMicrotask } from '../base/timers.ts'
-import { type Deferred, deferred } from '../base/wait.ts'
 import { ConnectError } from '../link/errors.ts'
 import type { Link, LinkDownReason } from '../link/link.ts'
 import { type Atom, atom } from '../term/index.ts'
 import type { AutoNamedProcess } from './auto-named-process.ts'
 import type { DialGate, DialProgress, DialRequest, DialResult, OnReached } from './dial.ts'
+import { LinkWaiters, type QueuedSignal } from './link-waiters.ts'
+import { RedialTimer } from './redial-timer.ts'
 
 /** If a link stays up this long, the reconnect backoff is reset. */
 const STABLE_LINK_MS = 1000
@@ -531,86 +531,4 @@ export function asConnectError(error: unknown, name: string): ConnectError {
   if (error instanceof ConnectError) return error
   const reason = `${name}: ${errorMessage(error)}`
   return new ConnectError('ERR_CONNECT_CLOSED', name, reason, { cause: error })
-}
-
-/** Schedules reconnect attempts with exponential backoff. */
-export class RedialTimer {
-  readonly #clock: Clock
-  readonly #backoff = new Backoff()
-  #timer: Timer | undefined
-  #dueAt = 0
-
-  constructor(clock: Clock) {
-    this.#clock = clock
-  }
-
-  /** Milliseconds until the next dial; undefined when none is scheduled. */
-  get dueIn(): number | undefined {
-    return this.#timer === undefined ? undefined : Math.max(0, this.#dueAt - this.#clock.now())
-  }
-
-  /** Calls `dial` after the next delay, unless a dial is already scheduled. */
-  schedule(dial: () => void): void {
-    if (this.#timer !== undefined) return
-    const delay = this.#backoff.next()
-    this.#dueAt = this.#clock.now() + delay
-    const due = (): void => {
-      this.#timer = undefined
-      dial()
-    }
-    this.#timer = this.#clock.after(delay, due, { keepAlive: true })
-  }
-
-  cancel(): void {
-    this.#timer?.cancel()
-    this.#timer = undefined
-  }
-
-  /** Resets the backoff. */
-  reset(): void {
-    this.#backoff.reset()
-  }
-}
-
-/** A queued signal: a function that sends it once the link is up. */
-export type QueuedSignal = (link: Link) => void
-
-/** The signals and callers waiting for the link to a peer. */
-export class LinkWaiters {
-  readonly #held: QueuedSignal[] = []
-  #connected: Deferred<Link> | undefined
-
-  /** The number of queued signals. */
-  get held(): number {
-    return this.#held.length
-  }
-
-  /** Resolves with the link. All callers get the same promise. */
-  get connected(): Promise<Link> {
-    this.#connected ??= deferred()
-    return this.#connected.promise
-  }
-
-  hold(signal: QueuedSignal): void {
-    this.#held.push(signal)
-  }
-
-  /** Sends the queued signals in order. A signal that fails does not prevent the rest from being sent. */
-  send(link: Link, onUnsent: (error: unknown) => void): void {
-    for (const signal of this.#held.splice(0)) {
-      try {
-        signal(link)
-      } catch (error) {
-        onUnsent(error)
-      }
-    }
-  }
-
-  resolve(link: Link): void {
-    this.#connected?.resolve(link)
-  }
-
-  reject(error: ConnectError): void {
-    this.#connected?.reject(error)
-  }
 }
