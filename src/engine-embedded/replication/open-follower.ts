@@ -145,6 +145,8 @@ export abstract class OpenFollower extends MergingReplica {
     this.#leaderContact = this.now
     const { previous, entries, term } = append
     if (!previous.equals(this.log.last)) {
+      // The leader can commit these entries with other followers.
+      this.guard.fellBehind(this.now)
       // A mismatch is expected until the leader has processed the join, and while it sends a snapshot.
       if (this.isFollowing) this.join(peer)
       return
