@@ -32,6 +32,7 @@ describe('random pauses', () => {
     ['a stale node catches up from queued appends', { seed: 2000321, durable: false }],
     ['a follower is passed over during a short pause', { seed: 2005176, durable: true, listsLoaders: true }],
     ['a follower freezes just before it acknowledges', { seed: 7000681, durable: false, listsLoaders: true }],
+    ['a follower rejects appends after joining twice', { seed: 1904318261, durable: true }],
   ])('lose no acknowledged increment when %s', (_name, options) => {
     expect(checkPauses(options).acknowledged).toBeGreaterThan(0)
   })
