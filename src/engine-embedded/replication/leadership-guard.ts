@@ -83,9 +83,12 @@ export class LeadershipGuard {
     if (!this.#hasCaughtUp) this.#isStale = true
   }
 
-  /** A peer may have been running until this time, so a stale replica's wait for it starts no earlier. */
+  /**
+   * A peer may have been running until this time, so a stale replica's wait for it starts no earlier. Nor does it start
+   * before the end of this replica's last stall, during which no probe went out.
+   */
   peerFellSilent(at: number): void {
-    if (this.#isStale) this.#unsureSince = Math.max(at, this.#unsureSince ?? at)
+    if (this.#isStale) this.#unsureSince = Math.max(at, this.#stalls.resumedAt, this.#unsureSince ?? at)
   }
 
   /** The node that this replica was joining or following has disconnected or stopped responding. */

@@ -42,6 +42,7 @@ describe('strict reads in random schedules', { timeout: 300_000 + RUNS * 2000 },
   it.each<[string, PauseOptions]>([
     ['short pauses keep the successor waiting for a frozen node', { seed: 345563171, durable: false }],
     ['a follower rejects appends, and its loader freezes during the rejoin', { seed: 1408054947, durable: true }],
+    ['a peer freezes while a stale node is too busy to probe it', { seed: 720000681, durable: false }],
   ])('include every acknowledged write when %s', (_name, options) => {
     expect(checkPauses({ ...options, reads: true }).acknowledged).toBeGreaterThan(0)
   })
