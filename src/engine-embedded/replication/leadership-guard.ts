@@ -21,9 +21,9 @@ export interface DataSources {
  * unresponsive. One such peer is enough, because otherwise a single frozen follower would stall a healthy cluster.
  *
  * A replica is also *stale* if writes may have been acknowledged without it: it was paused for so long that its peers
- * may have moved on, its leader has dropped it, it has rejected an append, or it has not caught up with a new leader
- * yet. It then ranks below the nodes that are up to date, so it is chosen only if all responsive nodes are stale. Those
- * cannot vouch for each other, so it waits for every peer.
+ * may have moved on, its leader has dropped it, it has rejected or ignored an append, or it has not caught up with a
+ * new leader yet. It then ranks below the nodes that are up to date, so it is chosen only if all responsive nodes are
+ * stale. Those cannot vouch for each other, so it waits for every peer.
  */
 export class LeadershipGuard {
   readonly #sources: DataSources | undefined

@@ -171,6 +171,12 @@ export abstract class OpenFollower extends MergingReplica {
     if (this.ready) this.guard.caughtUp()
   }
 
+  /** A leader that this replica has left can still commit entries with its other followers. */
+  protected appendIgnored({ previous, entries }: Append): void {
+    if (this.isFollowing || this.leading !== undefined) return
+    if (!this.table.vector.covers(entries.at(-1)?.version ?? previous)) this.guard.fellBehind(this.now)
+  }
+
   /** Called when the leader replicates to this node. `readyIndex` is how far a new follower must catch up. */
   #accepted(leader: string, term: number, readyIndex: number): void {
     this.highestTerm = Math.max(this.highestTerm, term)

@@ -3,6 +3,7 @@ import { compareTerms } from '../../engine/version.ts'
 import type { Action } from './actions.ts'
 import { FollowerProgress } from './followers.ts'
 import { isConditional } from './held-requests.ts'
+import type { LeadershipClaim } from './leadership-claim.ts'
 import { LeadershipTransfer, transferMessages } from './leadership-transfer.ts'
 import { type LeaderContext, LogLeader } from './log-leader.ts'
 import { Merge } from './merge.ts'
@@ -30,6 +31,8 @@ interface OpenLeaderContext extends LeaderContext {
  */
 export class OpenLeader extends LogLeader {
   declare protected readonly replica: OpenLeaderContext
+  /** While it is pending, the leader accepts no followers, appends no requests and commits nothing. */
+  readonly claim: LeadershipClaim
   /** Nodes that may have data this leader lacks. The leader is not ready until they join or `#awaitedUntil` passes. */
   readonly #awaited: Set<string>
   #awaitedUntil: number
@@ -44,10 +47,16 @@ export class OpenLeader extends LogLeader {
   /** The log index that each follower must reach before this leader may leave. */
   readonly #handoverTargets = new WeakMap<FollowerProgress, number>()
 
-  constructor(replica: OpenLeaderContext, awaited: Iterable<string>, predecessor: string | undefined) {
+  constructor(
+    replica: OpenLeaderContext,
+    claim: LeadershipClaim,
+    awaited: Iterable<string>,
+    predecessor: string | undefined,
+  ) {
     super(replica, { acceptsWrites: true, termStart: 0, unanimous: false })
     const { now, options, ticks } = replica
     this.#transfer = new LeadershipTransfer(ticks, options.heartbeat, now)
+    this.claim = claim
     this.#predecessor = predecessor
     this.#awaited = new Set(awaited)
     this.#awaitedUntil = now + options.lease
@@ -55,7 +64,7 @@ export class OpenLeader extends LogLeader {
   }
 
   get ready(): boolean {
-    return this.#awaited.size === 0 && !this.#isResolvingConflicts
+    return !this.claim.isPending && this.#awaited.size === 0 && !this.#isResolvingConflicts
   }
 
   /** A merge is spread over several turns. */
@@ -74,11 +83,17 @@ export class OpenLeader extends LogLeader {
 
   /** Conditional requests wait until all nodes are merged, because an unmerged write could change their outcome. */
   protected canAppend(request: Request): boolean {
-    return !this.#isHandingOver && !this.#isResolvingConflicts && (this.ready || !isConditional(request))
+    if (this.claim.isPending || this.#isHandingOver || this.#isResolvingConflicts) return false
+    return this.ready || !isConditional(request)
   }
 
   protected canReachAll(): boolean {
     return true
+  }
+
+  override takeRequests(): void {
+    if (this.claim.turnEnded()) this.#processJoins()
+    super.takeRequests()
   }
 
   override tick(): void {
@@ -214,6 +229,7 @@ export class OpenLeader extends LogLeader {
   }
 
   advanceCommit(): void {
+    if (this.claim.isPending) return
     const indexes = this.#matchIndexes()
     const majority = indexes[Math.floor(indexes.length / 2)] as number
     const committed = indexes[this.#requiredFollowers(indexes, majority)] as number
@@ -351,6 +367,7 @@ export class OpenLeader extends LogLeader {
 
   /** Accepts the joining nodes that need no merge, and starts merging one of the remaining nodes. */
   #processJoins(): void {
+    if (this.claim.isPending) return
     const { options, table, tombstones } = this.replica
     for (const [peer, join] of [...this.#joins]) {
       if (this.#merge?.peer === peer) continue

@@ -1,6 +1,7 @@
 import { PauseDetector } from '../../base/pause-detector.ts'
 import type { Refusal } from './actions.ts'
 import { type Candidate, hasStaleRank, holdsData, LEAVING_RANKS, pickLeader, rankWhileStale } from './leader-choice.ts'
+import { LeadershipClaim } from './leadership-claim.ts'
 import { TransferAcceptance, transferMessages } from './leadership-transfer.ts'
 import type { Hello, Message } from './messages.ts'
 import { OpenFollower } from './open-follower.ts'
@@ -39,7 +40,8 @@ import { PeerCopies } from './peer-copies.ts'
  *
  * **Pauses.** A node that was itself paused or blocked for half a `lease` restarts every peer's timeout. If it was the
  * leader, it may have been replaced, so it steps down and resumes only if no peer claims leadership within a heartbeat.
- * After a longer pause, and at startup, `LeadershipGuard` also applies.
+ * After a longer pause, and at startup, `LeadershipGuard` also applies. `LeadershipClaim` covers a pause during a
+ * takeover.
  *
  * A term contains the incarnation of the leader's store instead of the node name, because a node that has lost its
  * state may reuse a term number.
@@ -87,6 +89,7 @@ export class OpenReplica extends OpenFollower {
   override receive(peer: string, message: Message, now: number): void {
     this.#contacts.set(peer, now)
     const wasSilent = this.#unresponsive.delete(peer)
+    if (wasSilent && this.leading?.claim.isPending) this.leading.awaitData(peer)
     this.leading?.followers.get(peer)?.contacted(now)
     super.receive(peer, message, now)
     if (wasSilent) this.#chooseLeader()
@@ -187,6 +190,7 @@ export class OpenReplica extends OpenFollower {
         return this.leading?.mergePartReceived(peer, message)
       default:
         if (peer === this.selectedLeader) this.handleFromLeader(peer, message)
+        else if (message.kind === 'append') this.appendIgnored(message)
     }
   }
 
@@ -262,6 +266,7 @@ export class OpenReplica extends OpenFollower {
     // Two leaders must learn about each other, so that one of them steps down.
     if (this.leading !== undefined && isNewClaim) {
       if (this.leading.isSuccessor(peer)) this.stopLeading()
+      else if (known !== undefined && this.leading.claim.isPending) this.#withdrawClaim()
       this.sendHello()
     }
     if (this.leading === undefined && isNewClaim) this.guard.fellBehind(this.now)
@@ -347,16 +352,23 @@ export class OpenReplica extends OpenFollower {
     this.hasData = true
     this.allIndex = 0
 
-    const withData = this.#responsivePeers.filter(({ hello }) => holdsData(hello))
-    this.leading = new OpenLeader(
-      this,
-      withData.map(({ name }) => name),
-      predecessor,
-    )
+    const withData = Array.from(this.peers).flatMap(([name, hello]) => (holdsData(hello) ? [name] : []))
+    const awaited = withData.filter((name) => !this.#unresponsive.has(name))
+    const isContested = predecessor === undefined && withData.length > 0
+    const claim = new LeadershipClaim(this, { isContested, hasPassedOver: awaited.length < withData.length })
+    this.leading = new OpenLeader(this, claim, awaited, predecessor)
 
     this.startTerm(0)
     this.setLeader(this.options.self)
     this.sendHello()
+  }
+
+  /** A peer has taken over first, and may have acknowledged writes since. */
+  #withdrawClaim(): void {
+    this.stopLeading()
+    this.setLeader(undefined)
+    this.guard.fellBehind(this.now)
+    this.#updateRank()
   }
 
   /** Starts a new term whose number is higher than `above` and every known term. */

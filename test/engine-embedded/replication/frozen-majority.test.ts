@@ -1,8 +1,9 @@
 import { expect, it } from 'vitest'
-import { hasStaleRank } from '../../../src/engine-embedded/replication/leader-choice.ts'
+import { hasStaleRank, rankWhileStale } from '../../../src/engine-embedded/replication/leader-choice.ts'
 import type { Message } from '../../../src/engine-embedded/replication/messages.ts'
 import type { OpenReplica } from '../../../src/engine-embedded/replication/open-replica.ts'
 import { decode } from '../../../src/term/index.ts'
+import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 
 const increment = { kind: 'increment', key: 'n', by: 1, ttl: undefined, stale: 0 } as const
@@ -80,6 +81,29 @@ it('a follower is stale in its first hello after a long pause', () => {
   simulation.resume(follower)
 
   expect(scene.sentMessages.find((message) => message.kind === 'hello')).toSatisfy(hasStaleRank)
+})
+
+it('the rank that a stale follower has announced follows its log while it reads queued appends', () => {
+  const scene = new Scene({ others: ['a', 'b'], latency: 1 })
+  const { simulation } = scene
+  const loader = scene.loader()
+  const [follower] = scene.others(loader) as [SimulatedProcess]
+  const replica = follower.replica as OpenReplica
+  simulation.pause(follower)
+  scene.put(loader.name, 'queued')
+  scene.run(4500)
+
+  const claim = (loader.replica as OpenReplica).hello(false)
+  const queued = follower.held.splice(0)
+  for (const isLeader of [false, true]) {
+    simulation.handle(follower, (now) => replica.receive(loader.name, { ...claim, isLeader }, now))
+  }
+  follower.held.push(...queued)
+  simulation.resume(follower)
+  simulation.handle(follower, (now) => replica.tick(now))
+
+  expect(replica.table.read('queued')).toBeDefined()
+  expect(replica.hello(false).openedAt).toBe(rankWhileStale(replica.table.lastApplied))
 })
 
 it('a preferred follower leads only after the loader has stepped down', () => {

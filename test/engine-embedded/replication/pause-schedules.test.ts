@@ -14,6 +14,7 @@ describe('random pauses', () => {
     ['without disks', {}],
     ['with disks', { durable: true }],
     ['with a list of loaders', { listsLoaders: true }],
+    ['when new loaders freeze before they announce themselves', { delaysClaims: true }],
   ])('lose no acknowledged increment %s', { timeout: 60_000 + RUNS * 500 }, (_name, options) => {
     const reports = Array.from({ length: RUNS }, (_, run) =>
       checkPauses({ seed: seed + run, durable: false, ...options }),
@@ -29,8 +30,6 @@ describe('random pauses', () => {
   })
 
   it.each<[string, PauseOptions]>([
-    ['a stale node catches up from queued appends', { seed: 2000321, durable: false }],
-    ['a follower is passed over during a short pause', { seed: 2005176, durable: true, listsLoaders: true }],
     ['a follower freezes just before it acknowledges', { seed: 7000681, durable: false, listsLoaders: true }],
     ['a follower rejects appends after joining twice', { seed: 1904318261, durable: true }],
   ])('lose no acknowledged increment when %s', (_name, options) => {

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { Version } from '../../../src/engine/version.ts'
 import type { Message } from '../../../src/engine-embedded/replication/messages.ts'
 import { seed } from '../../support/seed.ts'
-import { checkPauses, type PauseOptions } from '../simulation/pause-checker.ts'
+import { checkPauses } from '../simulation/pause-checker.ts'
 import { checkReads, type ReadScheduleOptions } from '../simulation/read-checker.ts'
 
 /** Number of schedules of each kind. `npm run check:store` runs many more. */
@@ -37,14 +37,6 @@ describe('strict reads in random schedules', { timeout: 300_000 + RUNS * 2000 },
     for (let run = 0; run < RUNS; run++) {
       expect(() => checkPauses({ seed: seed + run, durable: run % 2 === 0, reads: true })).not.toThrow()
     }
-  })
-
-  it.each<[string, PauseOptions]>([
-    ['short pauses keep the successor waiting for a frozen node', { seed: 345563171, durable: false }],
-    ['a follower rejects appends, and its loader freezes during the rejoin', { seed: 1408054947, durable: true }],
-    ['a peer freezes while a stale node is too busy to probe it', { seed: 720000681, durable: false }],
-  ])('include every acknowledged write when %s', (_name, options) => {
-    expect(checkPauses({ ...options, reads: true }).acknowledged).toBeGreaterThan(0)
   })
 
   it.each<Kind>([

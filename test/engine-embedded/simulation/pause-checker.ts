@@ -15,6 +15,8 @@ export interface PauseOptions extends Pick<SimulationOptions, 'seed' | 'durable'
   readonly listsLoaders?: boolean
   /** Whether the nodes also make strict reads, which must include every acknowledged increment. Default false. */
   readonly reads?: boolean
+  /** Whether new loaders often freeze before they have announced themselves, while other nodes resume. Default false. */
+  readonly delaysClaims?: boolean
   /** How long all nodes with the latest write may be paused. The default is within the guarantee. */
   readonly maxOutageMs?: number
 }
@@ -102,13 +104,30 @@ class Pauses implements SimulationObserver {
 
   #pause(process: SimulatedProcess): void {
     const [random, simulation] = [this.#random, this.#simulation]
-    if (simulation.now >= STARTUP_MS + FAULTS_MS) return
-    if (this.#resumesAt.has(process) || simulation.now - process.resumedAt < MIN_RUNNING_MS) return
+    if (!this.#mayPause(process)) return
 
     this.#report.pauses++
     this.#resumesAt.set(process, simulation.now + random.below(random.pick([4000, 8000, 20_000])))
     if (random.chance(0.5)) simulation.pause(process)
     else simulation.pauseBeforeSend(process)
+  }
+
+  /** The pause is too short for the new loader to step down. */
+  #delayClaim(loader: SimulatedProcess): void {
+    const [random, simulation] = [this.#random, this.#simulation]
+    if (!this.#mayPause(loader)) return
+
+    for (const [process, at] of this.#resumesAt) {
+      if (random.chance(0.7)) this.#resumesAt.set(process, Math.min(at, simulation.now + random.below(600)))
+    }
+    this.#report.pauses++
+    this.#resumesAt.set(loader, simulation.now + random.below(2500))
+    simulation.pauseBeforeSend(loader)
+  }
+
+  #mayPause(process: SimulatedProcess): boolean {
+    const { now } = this.#simulation
+    return now < STARTUP_MS + FAULTS_MS && !this.#resumesAt.has(process) && now - process.resumedAt >= MIN_RUNNING_MS
   }
 
   #resumeDue(processes: readonly SimulatedProcess[]): void {
@@ -192,6 +211,7 @@ class Pauses implements SimulationObserver {
   leader(process: SimulatedProcess, name: string | undefined): void {
     if (name === undefined || this.#simulation.now < STARTUP_MS) return
     if (name === process.name) this.#report.loaders++
+    if (name === process.name && this.#options.delaysClaims && this.#random.chance(0.7)) this.#delayClaim(process)
     if (this.#random.chance(0.15)) this.#simulation.at(this.#random.below(200), () => this.#pause(process))
   }
 
