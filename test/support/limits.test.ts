@@ -78,7 +78,7 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
   ],
   'Remembered partition sides': [
     'engine-embedded/replication/tombstones',
-    'a merge history keeps the latest 16 sides of partitions',
+    'a merge history keeps the latest 32 sides of partitions',
   ],
   // Only many peers together can reach these limits, each staying within its own.
   'Uncommitted writes': 'many',

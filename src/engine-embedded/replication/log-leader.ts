@@ -27,6 +27,7 @@ import type {
   Used,
 } from './messages.ts'
 import type { Persistence } from './persistence.ts'
+import type { Snapshot } from './snapshot.ts'
 import { SpeculativeTable } from './speculative-table.ts'
 import { liveAt, type Table, type TableChange } from './table.ts'
 
@@ -441,7 +442,7 @@ export abstract class LogLeader {
    * @param needsHeartbeat whether a follower must get a message and reply to it, although no heartbeat is due
    */
   protected sendToFollowers(sentAt = this.replica.now, needsHeartbeat?: (follower: FollowerProgress) => boolean): void {
-    const { allIndex, commitIndex, leaderTerm: term, log, options, table } = this.replica
+    const { allIndex, commitIndex, leaderTerm: term, log, options } = this.replica
     const { lag = 0 } = options
     const head: AppendHead = { term, commitIndex, allIndex, sentAt, ...this.facts }
     const followers = [...this.followers].sort(([, a], [, b]) => b.lastRequested - a.lastRequested)
@@ -457,12 +458,17 @@ export abstract class LogLeader {
         this.replica.wakeAfter(delayMs)
         continue
       }
-      for (const message of follower.nextMessages(log, head, heartbeat, () => table.snapshot())) {
+      for (const message of follower.nextMessages(log, head, heartbeat, () => this.snapshotFor(peer))) {
         this.replica.send(peer, message)
       }
     }
 
     this.heartbeatDue = false
+  }
+
+  /** Takes a snapshot for a follower that has diverged, or that needs entries which have been trimmed. */
+  protected snapshotFor(_peer: string): Snapshot {
+    return this.replica.table.snapshot()
   }
 
   protected awaitAllReplies(): void {

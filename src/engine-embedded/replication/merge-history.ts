@@ -44,18 +44,21 @@ export class Tombstones {
 }
 
 /** Maximum number of vectors in a {@link MergeHistory}. The oldest is dropped first. */
-const MAX_VECTORS = 16
+const MAX_VECTORS = 32
 
 /**
- * The version vector of each side of a past partition, recorded at merge time. They show whether a value was written
- * after a deletion or concurrently with it. A node needs them even if its own state was never merged: once another node
- * from the same side has been merged, the leader's version vector covers the deletion, so the leader accepts this node
- * without a merge.
+ * The version vector of each side of a past partition. They show whether a value was written after a deletion or
+ * concurrently with it. A node needs them even if its own state was never merged: once another node from the same side
+ * has been merged, the leader's version vector covers the deletion, so the leader accepts this node without a merge.
+ *
+ * A node that has seen two concurrent writes must be able to show that, whichever way they arrived. So it records its
+ * own vector before a merge or a snapshot, and its peers send it only the vectors that its own does not cover.
  */
 export class MergeHistory {
   readonly #vectors: VersionVector[] = []
 
   add(components: readonly TermProgress[]): void {
+    if (components.length === 0) return
     const added = VersionVector.of(components)
     if (this.#vectors.some((known) => known.coversAll(components) && added.coversAll(known.copy()))) return
     this.#vectors.push(added)

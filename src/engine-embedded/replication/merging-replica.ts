@@ -87,6 +87,11 @@ export abstract class MergingReplica extends Replica {
     this.#restored = []
   }
 
+  /** This node's side may have been merged through another node, and the leader does not send that vector back. */
+  protected override beforeSnapshot(): void {
+    this.#history.add(this.table.vector.copy())
+  }
+
   /** Records a vector of an earlier partition. A leader forwards it, because its followers also report deletions. */
   protected historyReceived(message: MergeHistoryVector): void {
     this.#history.add(message.vector)

@@ -9,6 +9,7 @@ import { type LeaderContext, LogLeader } from './log-leader.ts'
 import { Merge } from './merge.ts'
 import type { Tombstones } from './merge-history.ts'
 import type { Appended, Hello, Join, MergePart, Request } from './messages.ts'
+import type { Snapshot } from './snapshot.ts'
 import type { TickScheduler } from './tick-scheduler.ts'
 
 /** How long the leader waits for an acknowledgment before it asks other followers, as a fraction of the heartbeat. */
@@ -215,6 +216,12 @@ export class OpenLeader extends LogLeader {
 
     this.#completeHandover()
     this.sendToFollowers()
+  }
+
+  /** The trimmed entries may include merges, from which the follower would have learned the vectors of their sides. */
+  protected override snapshotFor(peer: string): Snapshot {
+    this.replica.sendHistory(peer, [])
+    return super.snapshotFor(peer)
   }
 
   replyReceived(peer: string, { term, matchIndex, hint, recovered }: Appended): void {

@@ -463,6 +463,9 @@ export abstract class Replica {
   /** Called before a part of a merge is applied. */
   protected beforeMerge(_operation: MergeOperation): void {}
 
+  /** Called before the leader's snapshot replaces the table. */
+  protected beforeSnapshot(): void {}
+
   protected tableChanged(change: TableChange): void {
     this.leading?.tableChanged(change)
     this.emit({ kind: 'change', change })
@@ -533,6 +536,7 @@ export abstract class Replica {
     this.table.source = from
     const { lastIncluded } = state
     const entries = this.entriesToKeep(lastIncluded)
+    this.beforeSnapshot()
     this.table.install(state)
     this.outdated.copyInstalled()
     this.log.reset(lastIncluded)
