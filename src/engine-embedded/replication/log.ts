@@ -67,6 +67,17 @@ export class VersionVector {
     return true
   }
 
+  /** Compares the sums first, because vectors can share thousands of old terms, and a lookup per term is slow. */
+  equals(other: VersionVector): boolean {
+    return this.#sum === other.#sum && this.coversAll(other.#terms.values())
+  }
+
+  get #sum(): number {
+    let sum = 0
+    for (const { sequence } of this.#terms.values()) sum += sequence
+    return sum
+  }
+
   /** Returns a copy of the components, in no particular order. */
   copy(): TermProgress[] {
     return Array.from(this.#terms.values(), (component) => ({ ...component }))

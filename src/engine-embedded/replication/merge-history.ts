@@ -52,7 +52,7 @@ const MAX_VECTORS = 32
  * has been merged, the leader's version vector covers the deletion, so the leader accepts this node without a merge.
  *
  * A node that has seen two concurrent writes must be able to show that, whichever way they arrived. So it records its
- * own vector before a merge or a snapshot, and its peers send it only the vectors that its own does not cover.
+ * own vector before a merge or a snapshot, and its peers need not send it the vectors that its own covers.
  */
 export class MergeHistory {
   readonly #vectors: VersionVector[] = []
@@ -60,7 +60,7 @@ export class MergeHistory {
   add(components: readonly TermProgress[]): void {
     if (components.length === 0) return
     const added = VersionVector.of(components)
-    if (this.#vectors.some((known) => known.coversAll(components) && added.coversAll(known.copy()))) return
+    if (this.#vectors.some((known) => known.equals(added))) return
     this.#vectors.push(added)
     if (this.#vectors.length > MAX_VECTORS) this.#vectors.shift()
   }

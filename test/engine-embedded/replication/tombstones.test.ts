@@ -101,3 +101,13 @@ describe('a discarded deletion is reported', () => {
     expect(scene.conflicts).toEqual([report])
   })
 })
+
+it('a merge history keeps equal vectors once, and different ones with the same sum apart', () => {
+  const history = new MergeHistory()
+  const term = (epoch: number, sequence: number) => ({ epoch, loader: 'a', sequence })
+  history.add([term(1, 2), term(2, 3)])
+  history.add([term(2, 3), term(1, 2)])
+  history.add([term(1, 1), term(2, 4)])
+  history.add([term(1, 1)])
+  expect(history.beyond([])).toEqual([[term(1, 2), term(2, 3)], [term(1, 1), term(2, 4)], [term(1, 1)]])
+})
