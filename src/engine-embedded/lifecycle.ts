@@ -236,7 +236,7 @@ export class StoreLifecycle {
 
   #finishHandover(replica: OpenReplica, now: number): void {
     const state = this.#handoverState(replica)
-    // After a large merge, the successors may need a new snapshot.
+    // The successor that had the copy may have begun to leave too, or may need a new snapshot after a large merge.
     this.#isCopied &&= replica.acceptsWrites && !this.#staying.every((peer) => replica.isCopyingTo(peer))
     const { lastWrites } = this.deadlines
     const leftMs = Math.min(this.#closesAt, (this.#isCopied ? this.#sealedAt : now) + lastWrites) - now

@@ -439,9 +439,10 @@ export class OpenReplica extends OpenFollower {
     return this.#copies.behind(this.table, this.tombstones)
   }
 
-  /** Whether this leader is sending the peer a snapshot. */
+  /** Whether this leader is sending the peer a snapshot, or must merge the peer's writes before it can. */
   isCopyingTo(peer: string): boolean {
-    return this.leading?.followers.get(peer)?.isTransferring === true
+    const { leading } = this
+    return leading?.followers.get(peer)?.isTransferring === true || leading?.mergingPeers.includes(peer) === true
   }
 
   /** How many log entries none of these followers has confirmed. Undefined if none of them has a copy. */

@@ -136,3 +136,26 @@ it("a merge that takes the whole deadline leaves time to confirm the loader's la
   })
   expect([cluster.has('b', 'last'), cluster.errors]).toEqual([true, []])
 })
+
+it('a loader whose successor leaves too waits for the slow merge of the node that stays', () => {
+  const cluster = new Cluster(['b', 'c'], ['a', 'b', 'c'])
+  const { simulation } = cluster
+  const [a, c] = [cluster.process('a'), cluster.process('c')]
+  cluster.isolate('c', [])
+  for (let i = 0; i < 200; i++, cluster.run(10)) cluster.put('c', `theirs${i}`)
+  simulation.links.unblockAll()
+  while (!(a.replica as OpenReplica).isMerging) cluster.run(0.05)
+
+  // The upload outlasts a lease, but never stalls for as long as one.
+  for (let ms = 0; ms < 8000; ms += 2000) {
+    simulation.at(ms, () => simulation.pause(c))
+    simulation.at(ms + 1999, () => simulation.resume(c))
+  }
+  cluster.leave('a', 25_000, () => {
+    simulation.links.mute('b', 'a')
+    simulation.at(300, () => simulation.links.unmuteAll())
+    cluster.put('a', 'last', 'last', 'local')
+    simulation.at(100, () => cluster.leaving.add('b'))
+  })
+  expect([cluster.has('c', 'last'), cluster.errors]).toEqual([true, []])
+})

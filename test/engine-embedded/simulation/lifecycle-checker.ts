@@ -64,7 +64,8 @@ class Lifecycles extends Deploys {
 
     if (!heals || deadlineMs !== undefined || replaced.length === main.length) this.#excuseLoggedLosses(cut, replaced)
     // On the slowest network, several merges in a row can use up a deadline. That is logged, and must lose nothing.
-    if (maxKeys <= 30 && cut.length > 1) for (const process of cut) this.errors.delete(process)
+    if (maxKeys > 30 || cut.length === 1) return
+    for (const process of cut) if (this.errors.get(process)?.endsWith('a longer deadline')) this.errors.delete(process)
   }
 
   *#settled(): Script {
