@@ -176,9 +176,26 @@ function lockScene({ seed, voters }: RoleScheduleOptions, ofLoader: boolean) {
   return { events, holder: victim, simulation }
 }
 
-/** Returns the lock's failover time after its holder is killed or frozen, in milliseconds. */
+it("a failover takes one more election slot if the first candidate lacks the killed loader's last entry", () => {
+  const { events, holder, simulation } = lockScene({ voters: true, seed }, true)
+  const [first, second] = [...simulation.processes.values()].filter((process) => process !== holder)
+  if (first === undefined || second === undefined) return expect.unreachable('there are three members')
+  simulation.links.mute(holder.name, first.name)
+  const write = { key: 'last', bytes: Buffer.from('v'), ttl: undefined, stale: 0, expected: undefined }
+  simulation.submit(holder, { kind: 'write', writes: [write] }, 'majority')
+  simulation.run(simulation.now + 20)
+
+  simulation.kill(holder)
+  simulation.run(simulation.now + 600)
+  expect([events.length, second.replica.acceptsWrites]).toEqual([2, true])
+})
+
+/** Returns the lock's failover time after its holder is frozen, or killed with no entry in flight, in milliseconds. */
 function takeover(options: RoleScheduleOptions, fault: string, ofLoader: boolean): number {
   const { events, holder: victim, simulation } = lockScene(options, ofLoader)
+  const isInFlight = (): boolean =>
+    [...simulation.processes.values()].some(({ replica }) => !replica.log.last.equals(victim.replica.log.last))
+  if (fault === 'killed') while (isInFlight()) simulation.run(simulation.now + 1)
   const since = simulation.now
   if (fault === 'killed') simulation.kill(victim)
   else simulation.pause(victim)
