@@ -10,7 +10,8 @@ import { FakeHost, Stage } from './stage.ts'
 setFlagsFromString('--expose-gc')
 const collect = runInNewContext('gc') as () => void
 
-const REFRESHES = 5_000
+/** The size of the cache of recent atoms, so that new names leave it equally full at both measurements. */
+const REFRESHES = 4_096
 /** Allowed growth per refresh: less than a leaked signal, timer or promise would take. */
 const MAX_BYTES_PER_REFRESH = 150
 
@@ -74,7 +75,7 @@ describe('a topology that is refreshed repeatedly does not leak memory', () => {
       collect()
       return process.memoryUsage().heapUsed
     }
-    await treadmill.run(2_000)
+    await treadmill.run(REFRESHES)
     const before = await used()
     await treadmill.run(REFRESHES)
     const grown = (await used()) - before
