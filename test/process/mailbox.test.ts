@@ -4,6 +4,8 @@ import type { Term } from '../../src/term/term.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
 const LARGE_LIMITS = { mailboxMessages: 1_000_000, mailboxBytes: 1_000_000 }
+/** The number of messages after which a test starts its timer, so that it can only fire while messages are flowing. */
+const BUSY_AFTER = 10
 
 class TestMailbox extends Mailbox {
   readonly limits: MailboxLimits
@@ -74,26 +76,20 @@ describe('a mailbox', () => {
   it('yields to the event loop even if messages never run out', async () => {
     const { mailbox } = make()
     let turned = false
-    // Timers run last in each event loop iteration.
-    setTimeout(() => {
-      turned = true
-    }, 1)
     mailbox.push(0, 1)
     let sent = 1
     for await (const message of { [Symbol.asyncIterator]: () => mailbox }) {
       expect(message).toBe(sent - 1)
       if (turned) break
+      if (sent === BUSY_AFTER) setTimeout(() => (turned = true), 1)
       mailbox.push(sent++, 1)
     }
-    expect(sent).toBeGreaterThan(1)
+    expect(sent).toBeGreaterThan(BUSY_AFTER)
   })
 
   it('yields to the event loop even if its reader is always waiting', async () => {
     const [ping, pong] = [make().mailbox, make().mailbox]
     let turned = false
-    setTimeout(() => {
-      turned = true
-    }, 1)
     const play = async (mine: Mailbox, other: Mailbox): Promise<number> => {
       for (let round = 0; ; round++) {
         const { value } = await mine.next()
@@ -102,13 +98,14 @@ describe('a mailbox', () => {
           return round
         }
         expect(value).toBe(round)
+        if (mine === ping && round === BUSY_AFTER) setTimeout(() => (turned = true), 1)
         other.push(mine === pong ? round + 1 : round, 1)
       }
     }
     const games = [play(ping, pong), play(pong, ping)]
     ping.push(0, 1)
     const [rounds] = await Promise.all(games)
-    expect(rounds).toBeGreaterThan(1)
+    expect(rounds).toBeGreaterThan(BUSY_AFTER)
   })
 
   it('preserves order when a turn expires while the reader is waiting', async () => {
