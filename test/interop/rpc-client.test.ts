@@ -112,9 +112,10 @@ describeOtp('node.rpc to a BEAM node', (release) => {
     inbox.link(pid)
     inbox.exit(pid, atom('done'))
     expect(await inbox.receive()).toEqual(tuple(atom('EXIT'), pid, atom('done')))
+    expect(node.counts.references).toBe(0)
+    // Last, because the group leader makes a call of its own to format this process's crash report.
     const undef = await node.spawnAt(erl.name, 'nope', 'f')
     expect(undef.node).toBe(erl.name)
-    expect(node.counts.references).toBe(0)
   })
 
   it('connects first if necessary, and supports typed calls through a proxy', async () => {
