@@ -39,7 +39,8 @@ export class ControlPlane {
     if (Object.keys(networkInterfaces()).length > 0)
       throw new Error('the control plane needs an empty network namespace')
     ip('link set lo up')
-    ip('link add pods up type bridge')
+    // Without a fixed MAC address, a bridge takes the lowest among its ports, so pods lose DNS queries when that changes.
+    ip('link add pods up address 02:00:00:00:00:01 type bridge')
     ip(`address add ${GATEWAY}/24 dev pods`)
 
     mkdirSync(this.#directory)
