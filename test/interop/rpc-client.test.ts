@@ -113,7 +113,7 @@ describeOtp('node.rpc to a BEAM node', (release) => {
     inbox.exit(pid, atom('done'))
     expect(await inbox.receive()).toEqual(tuple(atom('EXIT'), pid, atom('done')))
     expect(node.counts.references).toBe(0)
-    // Last, because the group leader makes a call of its own to format this process's crash report.
+    // This comes last, because the group leader makes an RPC to format the process's crash report.
     const undef = await node.spawnAt(erl.name, 'nope', 'f')
     expect(undef.node).toBe(erl.name)
   })
