@@ -42,7 +42,7 @@ async function run({ name, names, epmd, redis, members, directory, serve = name.
   let factory
   if (redis === undefined) {
     const { startNode } = await import('../dist/index.js')
-    const { createTsunagiBackend } = await import('../dist/bullmq/index.js')
+    const { createTsunagiBackend } = await import('../dist/adapters/bullmq/index.js')
     const connectTo = names.filter((other) => other !== name)
     const options = { name, cookie: 'bench', epmd: { port: epmd }, connectTo, listen: { host: '127.0.0.1' } }
     const node = await startNode({ ...options, logger: { debug() {}, info() {}, warn() {}, error: console.error } })

@@ -70,7 +70,7 @@ async function serve({ directory, epmd, name, peers }) {
   process.on('disconnect', () => process.exit())
   const { Queue, QueueEvents } = await import('bullmq')
   const { startNode } = await import('../dist/index.js')
-  const { createTsunagiBackend } = await import('../dist/bullmq/index.js')
+  const { createTsunagiBackend } = await import('../dist/adapters/bullmq/index.js')
 
   const usage = watchEventLoop()
   const logger = { debug() {}, info() {}, warn() {}, error: console.error }

@@ -7,7 +7,7 @@
  */
 import { createRequire } from 'node:module'
 import { parseArgs } from 'node:util'
-import { postgres } from '../dist/engine-database/postgres/index.js'
+import { postgres } from '../dist/engines/database/postgres/index.js'
 import { startCluster } from '../dist/testing/index.js'
 import { processTreeCpuUs, startPostgres } from './harness/servers.mjs'
 

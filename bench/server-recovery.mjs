@@ -6,8 +6,8 @@
 import { createRequire } from 'node:module'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { postgres } from '../dist/engine-database/postgres/index.js'
-import { redis } from '../dist/engine-database/redis/index.js'
+import { postgres } from '../dist/engines/database/postgres/index.js'
+import { redis } from '../dist/engines/database/redis/index.js'
 import { startCluster } from '../dist/testing/index.js'
 import { startPostgres, startRedis } from './harness/servers.mjs'
 

@@ -1,7 +1,7 @@
 import { Converter, ReflectionKind } from 'typedoc'
 
 /**
- * Names modules as they are imported: `tsunagi/pubsub/nats` for `engine-nats/pubsub`, `tsunagi/socket.io` for
+ * Names modules as they are imported: `tsunagi/pubsub/nats` for `engines/nats/pubsub`, `tsunagi/socket.io` for
  * `adapters/socket.io`, and `tsunagi` for `index`.
  */
 export function load(app) {
@@ -11,10 +11,10 @@ export function load(app) {
     if (!reflection.kindOf(ReflectionKind.Module)) return
     const entry = reflection.name
       .replace(/\/?index$/, '')
-      .replace(/^engine-nats\/(\w+)$/, '$1/nats')
-      .replace(/^engine-database\//, 'store/')
-      .replace(/^elixir-client$/, 'elixir')
-      .replace(/^adapters\//, '')
+      .replace(/^engines\/nats\/(\w+)$/, '$1/nats')
+      .replace(/^engines\/database\//, 'store/')
+      .replace(/^elixir\/client$/, 'elixir')
+      .replace(/^(adapters|elixir|erlang)\//, '')
     reflection.name = entry === '' ? 'tsunagi' : `tsunagi/${entry}`
   })
 }

@@ -21,10 +21,10 @@ const entries = Object.values(manifest.exports)
 const programs = ['cli/main']
 
 /** Worker thread scripts, each bundled into one file, keyed by their names in `src/base/thread-programs.ts`. */
-const threads = { epmd: 'epmd/worker', functions: 'functions/worker' }
+const threads = { epmd: 'erlang/epmd/worker', functions: 'store/functions/worker' }
 
 // The script behind `Tsunagi.JS`. It is committed with the Elixir package, so that Elixir users do not need npm.
-await bundle({ 'elixir/worker': 'serve/worker' }, { codeSplitting: false, entryFileNames: '[name].cjs' })
+await bundle({ 'hex/worker': 'elixir/serve/worker' }, { codeSplitting: false, entryFileNames: '[name].cjs' })
 
 const texts = {}
 for (const [name, program] of Object.entries(threads)) {

@@ -1,57 +1,65 @@
 // Generates biome.layers.json, the lint rules that limit what each layer may import.
 // Usage: node scripts/layers.mjs [--check]
 import { readFileSync, writeFileSync } from 'node:fs'
+import { posix } from 'node:path'
 
-/** Stands for the composition root: `src/index.ts` and `src/tsunagi*.ts`. */
-const ROOT = 'tsunagi'
-const UP_TO_NODE = ['base', 'term', 'process', 'kernel', 'local-node']
-const UP_TO_ROLES = [...UP_TO_NODE, 'engine', 'key-value', 'roles']
-const UP_TO_STORE = [...UP_TO_ROLES, 'services', 'functions', 'backup', 'store']
+const [TERM, EPMD, LINK, PROCESS, PEERS, KERNEL] = ['term', 'epmd', 'link', 'process', 'peers', 'kernel'].map(
+  (name) => `erlang/${name}`,
+)
+const UP_TO_KERNEL = ['base', TERM, LINK, PROCESS, PEERS, KERNEL]
+const UP_TO_NODE = ['base', TERM, PROCESS, KERNEL, 'node']
+const UP_TO_ENGINE = ['base', TERM, 'store/engine']
+const UP_TO_LOCKS = [...UP_TO_NODE, 'store/engine', 'store/values', 'store/locks']
+const UP_TO_STORE = [...UP_TO_LOCKS, 'store/services', 'store/functions', 'store/backup', 'store']
 /** Everything below `actors`, except for the engines. */
-const CORE = [...UP_TO_STORE, 'epmd', 'link', 'node', 'calls', 'cluster', 'pubsub']
-const ENGINES = ['engine-embedded', 'engine-database', 'engine-nats']
+const CORE = [...UP_TO_STORE, EPMD, LINK, PEERS, 'calls', 'cluster', 'pubsub']
 const SCHEMA = '@standard-schema/spec'
-const PUBLIC_ENTRIES = ['../{pubsub,store}/index.ts']
+const PUBLIC_ENTRIES = ['index.ts', '{pubsub,store}/index.ts']
 
-/** The folders of `src/`, with the layers, packages and single files that each may import. */
+/**
+ * The folders of `src/`, with the layers, packages and single files that each may import. A folder that is listed here
+ * is not part of its parent's layer.
+ */
 const LAYERS = {
   base: { layers: [] },
-  term: { layers: ['base'] },
-  epmd: { layers: ['base'] },
-  link: { layers: ['base', 'term'] },
-  process: { layers: ['base', 'term'], packages: [SCHEMA] },
-  node: { layers: ['base', 'term', 'epmd', 'link', 'process'] },
-  kernel: { layers: ['base', 'term', 'link', 'process', 'node'], packages: [SCHEMA] },
-  calls: { layers: ['base', 'term', 'link', 'process', 'node', 'kernel'], packages: [SCHEMA] },
-  'local-node': { layers: ['base', 'term', 'link', 'process', 'node', 'kernel', 'calls'] },
-  cluster: {
-    layers: ['base', 'term', 'node', 'kernel', 'local-node'],
-    packages: ['postgres', '@kubernetes/client-node'],
-  },
+  [TERM]: { layers: ['base'] },
+  [EPMD]: { layers: ['base'] },
+  [LINK]: { layers: ['base', TERM] },
+  [PROCESS]: { layers: ['base', TERM], packages: [SCHEMA] },
+  [PEERS]: { layers: ['base', TERM, EPMD, LINK, PROCESS] },
+  [KERNEL]: { layers: UP_TO_KERNEL, packages: [SCHEMA] },
+  calls: { layers: UP_TO_KERNEL, packages: [SCHEMA] },
+  node: { layers: [...UP_TO_KERNEL, 'calls'] },
+  cluster: { layers: ['base', TERM, PEERS, KERNEL, 'node'], packages: ['postgres', '@kubernetes/client-node'] },
   pubsub: { layers: UP_TO_NODE, packages: [SCHEMA] },
-  engine: { layers: ['base', 'term', 'kernel', 'local-node'] },
-  'engine-embedded': { layers: [...UP_TO_NODE, 'engine'] },
-  'engine-nats': { layers: ['base', 'term', 'pubsub', 'engine'], packages: ['@nats-io/*'] },
-  'engine-database': {
-    layers: ['base', 'term', 'engine'],
-    files: ['../../cluster/strategies/postgres-database.ts', '../../cluster/strategies/postgres-client.ts'],
+  'elixir/serve': { layers: ['base', TERM] },
+  'elixir/client': { layers: ['base', TERM, KERNEL, 'node', 'calls'] },
+  'elixir/codegen': { layers: ['base', TERM, 'elixir/client'] },
+  'store/engine': { layers: ['base', TERM, KERNEL, 'node'] },
+  'store/values': { layers: UP_TO_ENGINE, packages: [SCHEMA] },
+  'store/locks': { layers: [...UP_TO_ENGINE, 'store/values'] },
+  'store/services': { layers: UP_TO_LOCKS },
+  'store/functions': { layers: UP_TO_ENGINE, packages: ['acorn', 'eslint-scope'] },
+  'store/backup': { layers: [...UP_TO_LOCKS, 'store/functions'] },
+  store: { layers: UP_TO_STORE },
+  'engines/mesh': { layers: [...UP_TO_NODE, 'store/engine'] },
+  'engines/nats': { layers: [...UP_TO_ENGINE, 'pubsub'], packages: ['@nats-io/*'] },
+  'engines/database': {
+    layers: UP_TO_ENGINE,
+    files: ['cluster/strategies/postgres-{database,client}.ts'],
     packages: ['ioredis'],
   },
-  'key-value': { layers: ['base', 'term', 'engine'], packages: [SCHEMA] },
-  roles: { layers: ['base', 'term', 'engine', 'key-value'] },
-  services: { layers: UP_TO_ROLES },
-  functions: { layers: ['base', 'term', 'engine'], packages: ['acorn', 'eslint-scope'] },
-  backup: { layers: [...UP_TO_ROLES, 'functions'] },
-  store: { layers: UP_TO_STORE },
   actors: { layers: [...UP_TO_STORE, 'calls', 'pubsub'] },
   observe: {
     layers: [...CORE, 'actors'],
     packages: ['hono', '@hono/node-server', 'prom-client', '@opentelemetry/api'],
   },
-  serve: { layers: ['base', 'term'] },
-  'elixir-client': { layers: ['base', 'term', 'kernel', 'local-node', 'calls'] },
+  start: {
+    layers: [...CORE, 'engines/database', 'engines/nats', 'actors', 'observe'],
+    files: ['engines/mesh/*.ts', 'engines/mesh/disk/*'],
+  },
   adapters: {
-    layers: ['base', 'term', ROOT],
+    layers: ['base', TERM, 'start'],
     files: PUBLIC_ENTRIES,
     packages: [
       'socket.io',
@@ -62,27 +70,28 @@ const LAYERS = {
       'graphql-subscriptions',
     ],
   },
-  bullmq: { layers: ['base', 'term', ROOT], files: PUBLIC_ENTRIES, packages: ['bullmq'] },
-  testing: { layers: [...CORE, 'observe', ROOT] },
-  config: { layers: ['base', 'term', 'cluster', ROOT] },
+  'adapters/bullmq': { layers: ['base', TERM, 'start'], files: PUBLIC_ENTRIES, packages: ['bullmq'] },
+  testing: { layers: [...CORE, 'observe', 'start'], files: ['index.ts'] },
+  config: { layers: ['base', TERM, 'cluster', 'start'], files: ['index.ts'] },
   cli: {
-    layers: [...CORE, 'observe', 'serve', 'testing', 'config', 'elixir-client', ROOT],
+    layers: [...CORE, 'observe', 'testing', 'config', 'elixir/serve', 'elixir/client', 'elixir/codegen', 'start'],
     files: [
-      '../../engine-embedded/embedded-engine.ts',
-      '../../engine-embedded/disk/*',
-      '../engine-database/postgres/schema.ts',
-      '../../engine-database/*/index.ts',
+      'index.ts',
+      'engines/mesh/embedded-engine.ts',
+      'engines/mesh/disk/*',
+      'engines/database/postgres/schema.ts',
+      'engines/database/*/index.ts',
     ],
     packages: ['commander', 'pino'],
   },
 }
 
 const list = (names) => (names.length === 0 ? 'none' : names.join(', '))
-const layersExcept = (allowed) => `{${Object.keys(LAYERS).filter((name) => !allowed.includes(name))}}`
+const layersInside = (name) => Object.keys(LAYERS).filter((other) => other.startsWith(`${name}/`))
 
-function override(files, ...patterns) {
+function override(includes, ...patterns) {
   return {
-    includes: [files],
+    includes,
     linter: { rules: { style: { noRestrictedImports: { level: 'error', options: { patterns } } } } },
   }
 }
@@ -95,30 +104,46 @@ function onlyPackages(subject, packages, builtins = ['node:*']) {
   }
 }
 
-function layerOverride([name, { layers, files = [], packages = [] }]) {
-  const root = layers.includes(ROOT) ? [] : ['../**/tsunagi*.ts', '../index.ts', '../../index.ts']
-  const group = [
-    `../**/${layersExcept([name, ...layers])}/**`,
-    ...files.map((file) => `!${file}`),
-    ...root,
-    '../**/web/**',
-  ]
+/** The specifier with which a file in `folder` imports `path`. Both are relative to `src/`. */
+function specifier(folder, path) {
+  return posix.relative(folder, path).replace(/^(?!\.\.)/, './')
+}
+
+/**
+ * Biome matches specifiers rather than resolved paths, so a layer's own files and those in its subfolders need separate
+ * rules. The last pattern that matches decides.
+ */
+function layerOverrides([name, { layers, files = [], packages = [] }]) {
   const message = `Layers that ${name} may import: ${list([...layers, ...files])}. See scripts/layers.mjs.`
-  return override(`src/${name}/**`, { group, message }, onlyPackages(name, packages))
+  return [name, `${name}/*`].map((folder) => {
+    const denied = [posix.dirname(name), ...layersInside(name)].map((path) => `${path}/**`)
+    const allowed = layers
+      .filter((layer) => layer !== name)
+      .map((layer) => `${layer}/${layersInside(layer).length > 0 ? '*.ts' : '**'}`)
+    const group = [
+      ...denied.map((path) => specifier(folder, path)),
+      ...[...allowed, ...files].map((path) => `!${specifier(folder, path)}`),
+    ]
+    const includes =
+      folder === name
+        ? [`src/${name}/*`]
+        : [`src/${folder}/**`, ...layersInside(name).map((inner) => `!src/${inner}/**`)]
+    return override(includes, { group, message }, onlyPackages(name, packages))
+  })
 }
 
 const overrides = [
-  ...Object.entries(LAYERS).map(layerOverride),
+  ...Object.entries(LAYERS).flatMap(layerOverrides),
   override(
-    'src/*.ts',
+    ['src/index.ts'],
     {
-      group: [`./${layersExcept([...CORE, ...ENGINES, 'actors', 'observe'])}/**`, './**/replication/**', '../**'],
-      message: 'The composition root may import the layers up to observe. See scripts/layers.mjs.',
+      group: ['../**', './{adapters,cli,config,elixir,testing}/**', './**/replication/**'],
+      message: 'The main entry point may import the layers up to start. See scripts/layers.mjs.',
     },
-    onlyPackages('the composition root', []),
+    onlyPackages('the main entry point', []),
   ),
   override(
-    'web/src/**',
+    ['web/src/**'],
     {
       group: ['../**/src/**', '!../**/src/observe/view.ts', '!../**/src/observe/observatory.ts'],
       message: "The dashboard page may import only the server's types in view.ts and observatory.ts.",

@@ -90,7 +90,7 @@ jobs:
         env:
           PHOENIX_PUBSUB: ~> ${{ matrix.phoenix }}.0
       - run: npm ci
-      - run: npx vitest run --tags-filter phoenix test/{cli,docs,elixir-client,interop,seeds}
+      - run: npx vitest run --tags-filter phoenix test/{cli,docs,elixir,interop,beam-libraries}
       # Run again with the optional Jason and telemetry dependencies.
       - run: mix test
         working-directory: elixir
@@ -115,7 +115,7 @@ jobs:
       # Some tests bind a second loopback address, which macOS does not have by default.
       - run: sudo ifconfig lo0 alias 127.0.0.2 up
         if: runner.os == 'macOS'
-      - run: npx vitest run --mode short test/{base,link,epmd,node,process,engine-embedded,functions,store,term}/
+      - run: npx vitest run --mode short test/{base,erlang/{link,epmd,peers,process,term},engines/mesh,store}/
         shell: bash
         env:
           TSUNAGI_OTP: none

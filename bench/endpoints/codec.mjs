@@ -15,7 +15,7 @@ import { reading } from '../payloads.mjs'
 /** @type {Record<string, () => Promise<Codec>>} */
 const codecs = {
   tsunagi: async () => {
-    const { encode, decode } = await import('../../dist/term/index.js')
+    const { encode, decode } = await import('../../dist/erlang/term/index.js')
     return { encode: (value) => encode(value), decode: (bytes) => decode(bytes) }
   },
   'json-buffer': async () => ({

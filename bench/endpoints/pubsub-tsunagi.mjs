@@ -1,6 +1,6 @@
 /** Pub/sub on a Tsunagi node: over the mesh, or over NATS if a server port is given. */
 
-import { nats } from '../../dist/engine-nats/pubsub/index.js'
+import { nats } from '../../dist/engines/nats/pubsub/index.js'
 import { atom, startNode, tuple } from '../../dist/index.js'
 import { broadcaster } from '../harness/broadcaster.mjs'
 

@@ -2,7 +2,7 @@
 import { monitorEventLoopDelay } from 'node:perf_hooks'
 import { Keyv } from 'keyv'
 import { KeyvTsunagi } from '../../dist/adapters/keyv.js'
-import { nats } from '../../dist/engine-nats/store/index.js'
+import { nats } from '../../dist/engines/nats/store/index.js'
 import { startNode } from '../../dist/index.js'
 import {
   additions,

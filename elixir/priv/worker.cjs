@@ -117,7 +117,7 @@ function describe(value) {
 		default: return String(value);
 	}
 }
-// src/serve/module-resolver.ts
+// src/elixir/serve/module-resolver.ts
 var ModuleResolver = class {
 	require;
 	#root;
@@ -194,7 +194,7 @@ function isInside(folder, path) {
 	const relativePath = (0, node_path.relative)(folder, path);
 	return relativePath !== "" && relativePath !== ".." && !relativePath.startsWith(`..${node_path.sep}`) && !(0, node_path.isAbsolute)(relativePath);
 }
-// src/serve/module-folder.ts
+// src/elixir/serve/module-folder.ts
 var RELATIVE_IMPORT = /\b(?:from|import|require)\s*\(?\s*['"](\.\.?\/[^'"]+)['"]/g;
 var ModuleFolder = class {
 	#resolver;
@@ -257,7 +257,7 @@ function modifiedAt(file) {
 function isPromiseLike(value) {
 	return typeof value?.then === "function";
 }
-// src/term/type-guards.ts
+// src/erlang/term/type-guards.ts
 function isPlainObject(value) {
 	if (typeof value !== "object" || value === null) return false;
 	const prototype = Object.getPrototypeOf(value);
@@ -490,7 +490,7 @@ function getOrAdd(map, key, make) {
 	}
 	return value;
 }
-// src/term/error-values.ts
+// src/erlang/term/error-values.ts
 var STANDARD_ERRORS = [
 	AggregateError,
 	EvalError,
@@ -548,7 +548,7 @@ function removeProtoKeys(value) {
 	} else if (Array.isArray(value) || node_util.types.isMap(value) || node_util.types.isSet(value)) for (const item of value) removeProtoKeys(item);
 	return value;
 }
-// src/term/errors.ts
+// src/erlang/term/errors.ts
 var DecodeError = class DecodeError extends TsunagiError {
 	offset;
 	constructor(message, offset) {
@@ -610,7 +610,7 @@ function formatExcerpt(line, at) {
 function sanitize(text) {
 	return text.toWellFormed().replace(/\p{Cc}/gu, " ");
 }
-// src/term/opaque-value.ts
+// src/erlang/term/opaque-value.ts
 var hasAnyFailed = false;
 var OpaqueValue = class {
 	type;
@@ -647,7 +647,7 @@ function partsOf(value) {
 	if (value instanceof Error) return [value.cause];
 	return isPlainObject(value) ? Object.values(value) : [];
 }
-// src/term/printer.ts
+// src/erlang/term/printer.ts
 function printValue(value, options = {}) {
 	const pieces = new Printer(options).run(value);
 	if (options.indent === void 0 || options.indent <= 0) return oneLine(pieces);
@@ -905,7 +905,7 @@ function* paired(pairs, between) {
 		yield [between, value];
 	}
 }
-// src/term/type-registry.ts
+// src/erlang/term/type-registry.ts
 var TYPES = Symbol("types");
 function typesOf(terms) {
 	return terms?.[TYPES];
@@ -1093,7 +1093,7 @@ var Fun = class Fun extends TermObject {
 		return `#Fun<${quoteAtom(module.name)}.${index}.${String(oldUniq)}>`;
 	}
 };
-// src/term/js-values.ts
+// src/erlang/term/js-values.ts
 var MARK_KEY = atom("__js__");
 var MARK_VALUE = atom("tsunagi");
 var DATE_TIME = atom("Elixir.DateTime");
@@ -1337,7 +1337,7 @@ function text(field) {
 	if (typeof field === "string") return field;
 	return isBytes(field) ? asBuffer(field).toString("utf8") : void 0;
 }
-// src/term/ecto-records.ts
+// src/erlang/term/ecto-records.ts
 var ORIGIN = Symbol.for("tsunagi.elixir");
 var LABEL_START = "__meta__	";
 var MAX_SCHEMAS = 1e4;
@@ -1372,7 +1372,7 @@ function restoreRecord(map) {
 	if (UnmarkedMaps.has(map)) UnmarkedMaps.add(record);
 	return setRecordMeta(record, meta);
 }
-// src/term/identifiers.ts
+// src/erlang/term/identifiers.ts
 var Identifier = class {
 	nodeAtom;
 	creation;
@@ -1457,7 +1457,7 @@ var Reference = class Reference extends Identifier {
 		return ["Ref", this.words.join(".")];
 	}
 };
-// src/term/utf8.ts
+// src/erlang/term/utf8.ts
 function readUtf8(bytes, start, end) {
 	const length = end - start;
 	if (length <= 12) {
@@ -1505,7 +1505,7 @@ function shortAscii(bytes, at, length) {
 		default: return text;
 	}
 }
-// src/term/decoder.ts
+// src/erlang/term/decoder.ts
 var float$1 = new DataView(new ArrayBuffer(8));
 var LARGE_BINARY_BYTES = 4096;
 var HEAP_BINARY_BYTES = 64;
@@ -2010,7 +2010,7 @@ function setProperty(result, name, value) {
 		configurable: true
 	});
 }
-// src/term/json-values.ts
+// src/erlang/term/json-values.ts
 function jsonTerm(value) {
 	return convert(value, "", "", void 0);
 }
@@ -2093,7 +2093,7 @@ function replaceDeep(value, replace) {
 	}
 	return result ?? value;
 }
-// src/term/decode.ts
+// src/erlang/term/decode.ts
 var KNOWN_OPTIONS$1 = [...TERM_OPTIONS, "limits"];
 var sharedDecoder = new Decoder();
 var EMPTY_BUFFER = Buffer.alloc(0);
@@ -2229,7 +2229,7 @@ function recordParts({ module, name, flags, fields }) {
 		...fields.values()
 	];
 }
-// src/term/map-keys.ts
+// src/erlang/term/map-keys.ts
 var RECENT_KEYS = 64;
 var recentKeys = Array.from({ length: RECENT_KEYS }, () => "");
 var recentKeyAtoms = recentKeys.map((key) => atom(key));
@@ -2281,7 +2281,7 @@ function hasOtherEncoding(term) {
 function duplicateKey(forBeam) {
 	return new EncodeError(`two keys of a Map are the same Erlang term${forBeam ? " (0.0 and -0.0 are the same key until OTP 26)" : ""}`);
 }
-// src/term/encoder.ts
+// src/erlang/term/encoder.ts
 var BEAM_LIMITS = {
 	integerBytes: 524280,
 	tupleElements: 2 ** 24 - 1,
@@ -2798,7 +2798,7 @@ var SystemTimer = class SystemTimer {
 		callback?.();
 	}
 };
-// src/term/writer.ts
+// src/erlang/term/writer.ts
 var MAX_IDLE_BYTES = 65536;
 var IDLE_BYTES = 4096;
 var Writer = class {
@@ -2933,7 +2933,7 @@ var BufferPool = class {
 	};
 };
 var bufferPool = new BufferPool();
-// src/term/encode.ts
+// src/erlang/term/encode.ts
 var KNOWN_OPTIONS = [...TERM_OPTIONS, "compressed"];
 var INITIAL_BYTES = 4096;
 var cachedContext;
@@ -3039,7 +3039,7 @@ function* children(value) {
 	} else if (value instanceof Error) yield [".cause", value.cause];
 	else for (const [key, element] of Object.entries(value)) yield [/^[\w$]+$/.test(key) ? `.${key}` : `[${JSON.stringify(key)}]`, element];
 }
-// src/serve/handlers.ts
+// src/elixir/serve/handlers.ts
 var Handlers = class {
 	#send;
 	#replies = new Map();
@@ -3095,7 +3095,7 @@ var Handlers = class {
 		throw error;
 	}
 };
-// src/serve/input.ts
+// src/elixir/serve/input.ts
 var PREFETCH_COUNT = 32;
 var StreamArgument = class {
 	#ask;
@@ -3136,7 +3136,7 @@ var StreamArgument = class {
 		this.#wake();
 	}
 };
-// src/serve/pipes.ts
+// src/elixir/serve/pipes.ts
 var INPUT_FD = 3;
 var OUTPUT_FD = 4;
 function readFrames(onFrame) {
@@ -3188,7 +3188,7 @@ function writeFrame(id, body) {
 		Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1);
 	}
 }
-// src/serve/stream.ts
+// src/elixir/serve/stream.ts
 var MAX_UNACKED_PARTS = 2;
 var PART_BYTES = 65536;
 var TIME_SLICE_MS = 5;
@@ -3286,7 +3286,7 @@ var ServedStream = class {
 		this.#send(part);
 	}
 };
-// src/serve/source-maps.ts
+// src/elixir/serve/source-maps.ts
 var files = new Map();
 function mapStackFrame(frame) {
 	const [, before = "", file = "", line, column, after = ""] = /^(.*?)((?:file:\/\/)?\/[^()]*):(\d+):(\d+)(\)?)$/.exec(frame) ?? [];
@@ -3320,7 +3320,7 @@ function readData(path) {
 	const [type = "", data = ""] = path.split(/,(.*)/s);
 	return type.endsWith(";base64") ? Buffer.from(data, "base64").toString() : decodeURIComponent(data);
 }
-// src/serve/thrown-error.ts
+// src/elixir/serve/thrown-error.ts
 var ERROR = atom("error");
 var VALUE = atom("value");
 var MAX_CAUSE_DEPTH = 5;
@@ -3357,7 +3357,7 @@ function formatStack(error, isOurs, depth = 0) {
 	if (cause !== void 0 && depth < MAX_CAUSE_DEPTH) own.push(`[cause]: ${formatStack(cause, isOurs, depth + 1)}`);
 	return own.join("\n");
 }
-// src/serve/serve-modules.ts
+// src/elixir/serve/serve-modules.ts
 var OK = atom("ok");
 var JSON_VIEW = atom("json");
 var STREAM_VIEW = atom("stream");
@@ -3516,6 +3516,6 @@ function callFunction(module, [name, ...names], args) {
 	const what = first === void 0 ? "a default function" : `function '${names.join(".")}'`;
 	throw new Error(`Could not find ${what} in module '${name}'`);
 }
-// src/serve/worker.ts
+// src/elixir/serve/worker.ts
 var [, , folder = "."] = process.argv;
 serve(new ModuleFolder(folder, process.env.TSUNAGI_RESOLVE === "nodejs" ? "nodejs" : "folder")).then(() => process.exit());

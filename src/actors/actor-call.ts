@@ -10,8 +10,8 @@ import {
   TypedCall,
 } from '../calls/outgoing.ts'
 import { UNAVAILABLE } from '../calls/wire.ts'
-import { checkAtom } from '../kernel/rpc/exposed.ts'
-import { atom, type Term } from '../term/index.ts'
+import { checkAtom } from '../erlang/kernel/rpc/exposed.ts'
+import { atom, type Term } from '../erlang/term/index.ts'
 import type { ActorOptions } from './actor.ts'
 import { CONNECTION_METHODS } from './connections/protocol.ts'
 import { ACTOR_SERVICE, MAX_TIMEOUT_MS } from './protocol.ts'

@@ -5,13 +5,13 @@ import { matchAcrossCopies, sharedAcrossCopies } from '../base/package-copies.ts
 import { pause } from '../base/wait.ts'
 import type { TypedCallOptions } from '../calls/outgoing.ts'
 import type { Remote } from '../calls/types.ts'
-import type { KeyRange } from '../engine/engine.ts'
-import type { LocalNode } from '../local-node/local-node.ts'
+import type { TypeRegistry } from '../erlang/term/type-registry.ts'
+import type { LocalNode } from '../node/local-node.ts'
 import type { PubSub } from '../pubsub/pubsub.ts'
 import type { PubSubOptions } from '../pubsub/pubsub-options.ts'
+import type { KeyRange } from '../store/engine/engine.ts'
 import type { Store } from '../store/store.ts'
 import type { StoreOptions } from '../store/store-options.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
 import type { ConnectedActorMember, ConnectionList } from './connections/connection.ts'
 
 /** How often an actor without a host checks the condition of `waitForState`. */

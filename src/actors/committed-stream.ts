@@ -2,8 +2,8 @@ import { Callbacks } from '../base/events.ts'
 import { until } from '../base/wait.ts'
 import { openSource } from '../calls/streams.ts'
 import { encodeValue } from '../calls/wire.ts'
-import type { EncodedTerm } from '../term/encoder.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
+import type { EncodedTerm } from '../erlang/term/encoder.ts'
+import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import type { ActorRecord } from './record.ts'
 
 /** Limits on the items that wait for one commit. */

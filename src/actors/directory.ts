@@ -1,7 +1,7 @@
 // Finds the actors that a store has records of.
 import type { Timer } from '../base/clock.ts'
-import { RECORD_PREFIX } from '../engine/actor-keys.ts'
-import type { StoreCore } from '../key-value/store-core.ts'
+import { RECORD_PREFIX } from '../store/engine/actor-keys.ts'
+import type { StoreCore } from '../store/values/store-core.ts'
 import type { ActorClient } from './client.ts'
 import type { HostEnvironment } from './environment.ts'
 import type { ActorHost } from './host.ts'

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { setLatest } from '../base/maps.ts'
 import { addAbortCallback, pause, removeAbortCallback } from '../base/wait.ts'
-import type { LockHandle } from '../roles/roles.ts'
+import type { LockHandle } from '../store/locks/roles.ts'
 import type { StoreInternals } from '../store/store.ts'
 
 /** A holder gives up its lock well before the store can revoke it, so it need not check the lock for every call. */

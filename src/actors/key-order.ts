@@ -1,4 +1,4 @@
-import type { KeyRange } from '../engine/engine.ts'
+import type { KeyRange } from '../store/engine/engine.ts'
 
 /** Orders keys by code point, like the servers. JavaScript's `<` sorts emoji before the characters from U+E000. */
 export function compareKeys(a: string, b: string): number {

@@ -1,4 +1,4 @@
-// Actor calls are typed calls (see `kernel/calls/wire.ts`) to the service `actor`, with this target:
+// Actor calls are typed calls (see `calls/wire.ts`) to the service `actor`, with this target:
 //
 //   [Address, Caller, Number, Previous, Oldest, Flags]
 //
@@ -13,7 +13,7 @@
 //   {rejected, Code, Message}   no host can run the call
 import { describe, type ErrorCode, OptionError } from '../base/errors.ts'
 import { REJECTED } from '../calls/wire.ts'
-import { atom, type Term, tuple } from '../term/index.ts'
+import { atom, type Term, tuple } from '../erlang/term/index.ts'
 
 /** The name of the process that takes `GenServer.call`s and probes. */
 export const ACTORS = 'tsunagi_actors'

@@ -1,9 +1,9 @@
 import type { Clock, Timer } from '../base/clock.ts'
 import { errorMessage } from '../base/errors.ts'
 import type { Logger } from '../base/logger.ts'
-import type { PgScope } from '../kernel/pg/pg-scope.ts'
-import { pickOwner } from '../roles/rendezvous-hash.ts'
-import { atom, isTuple, type Term, tuple } from '../term/index.ts'
+import type { PgScope } from '../erlang/kernel/pg/pg-scope.ts'
+import { atom, isTuple, type Term, tuple } from '../erlang/term/index.ts'
+import { pickOwner } from '../store/locks/rendezvous-hash.ts'
 import { splitAddress } from './protocol.ts'
 
 /** How long the hosts must stay the same before actors move. It is also the time between two passes. */

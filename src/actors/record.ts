@@ -1,4 +1,4 @@
-// An actor has up to two keys in the store, besides its storage (see `engine/actor-keys.ts`):
+// An actor has up to two keys in the store, besides its storage (see `store/engine/actor-keys.ts`):
 //
 //   actor:Class:Id   [Format, Owner, Alarm, [] | [State], [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]],
 //                     AlarmFailures, StorageId]. The last two are optional.
@@ -10,12 +10,12 @@
 import { hasCode, TsunagiError } from '../base/errors.ts'
 import { asBuffer } from '../base/layout.ts'
 import { decodeValue, encodeValue } from '../calls/wire.ts'
-import { RECORD_PREFIX, STORAGE_FORMAT, storagePrefix, TRASH_PREFIX } from '../engine/actor-keys.ts'
-import type { Delete, Entry, Put } from '../engine/engine.ts'
-import type { Version } from '../engine/version.ts'
-import type { EncodedTerm } from '../term/encoder.ts'
-import { exact } from '../term/exact.ts'
-import type { Term } from '../term/index.ts'
+import type { EncodedTerm } from '../erlang/term/encoder.ts'
+import { exact } from '../erlang/term/exact.ts'
+import type { Term } from '../erlang/term/index.ts'
+import { RECORD_PREFIX, STORAGE_FORMAT, storagePrefix, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
+import type { Delete, Entry, Put } from '../store/engine/engine.ts'
+import type { Version } from '../store/engine/version.ts'
 import { AGAIN, REJECTED, refusalWithError } from './protocol.ts'
 import { REPLY_TTL_MS, ReplyCache, type StoredReplies } from './reply-cache.ts'
 import type { WriteBuffer } from './write-buffer.ts'

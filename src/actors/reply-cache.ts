@@ -1,4 +1,4 @@
-import type { Term } from '../term/index.ts'
+import type { Term } from '../erlang/term/index.ts'
 import { type CallHeader, MAX_TIMEOUT_MS } from './protocol.ts'
 
 /** How long a caller's replies are kept. The margin beyond the longest timeout allows for clock skew between hosts. */

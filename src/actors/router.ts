@@ -3,8 +3,8 @@ import { type ErrorCode, TsunagiError } from '../base/errors.ts'
 import { setLatest } from '../base/maps.ts'
 import type { PeerHealth } from '../base/peer-health.ts'
 import { UNAVAILABLE } from '../calls/wire.ts'
-import { pickOwner } from '../roles/rendezvous-hash.ts'
-import { isTuple, type Term } from '../term/index.ts'
+import { isTuple, type Term } from '../erlang/term/index.ts'
+import { pickOwner } from '../store/locks/rendezvous-hash.ts'
 import {
   DECLINED,
   encodeHeader,

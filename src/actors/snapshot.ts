@@ -1,8 +1,8 @@
-import { withErrorPath } from '../term/encode.ts'
-import { EncodedTerm, Encoder } from '../term/encoder.ts'
-import { exact } from '../term/exact.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
-import { Writer } from '../term/writer.ts'
+import { withErrorPath } from '../erlang/term/encode.ts'
+import { EncodedTerm, Encoder } from '../erlang/term/encoder.ts'
+import { exact } from '../erlang/term/exact.ts'
+import type { TypeRegistry } from '../erlang/term/type-registry.ts'
+import { Writer } from '../erlang/term/writer.ts'
 
 const INITIAL_BUFFER_BYTES = 4096
 /** Up to this size, a loop compares bytes faster than a call into native code. */

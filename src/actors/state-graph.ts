@@ -1,7 +1,7 @@
 // Walks the objects of a state, to find what its encoding cannot preserve: their identity.
 import { types } from 'node:util'
-import { isPlainObject } from '../term/type-guards.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
+import { isPlainObject } from '../erlang/term/type-guards.ts'
+import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import { snapshotState } from './snapshot.ts'
 
 /** Bounds the work that {@link ReplacedObjects} adds to each turn. Outer objects take precedence. */

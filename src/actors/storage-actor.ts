@@ -1,7 +1,7 @@
 import { OptionError } from '../base/errors.ts'
 import { boolean, integer, resolveOptions } from '../base/options.ts'
 import { encodeValue, restoreValue } from '../calls/wire.ts'
-import { LAST_CHARACTER } from '../engine/actor-keys.ts'
+import { LAST_CHARACTER } from '../store/engine/actor-keys.ts'
 import { Actor, contextOf, type StorageBackend } from './actor.ts'
 import { compareKeys, selectRange } from './key-order.ts'
 

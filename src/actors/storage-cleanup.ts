@@ -1,5 +1,5 @@
-import { LAST_CHARACTER, RECORD_PREFIX, storageIdOf, storagePrefix, TRASH_PREFIX } from '../engine/actor-keys.ts'
-import type { Conflict, KeyRange } from '../engine/engine.ts'
+import { LAST_CHARACTER, RECORD_PREFIX, storageIdOf, storagePrefix, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
+import type { Conflict, KeyRange } from '../store/engine/engine.ts'
 import type { HostEnvironment } from './environment.ts'
 import { rangeAfter } from './key-order.ts'
 

@@ -1,9 +1,9 @@
 import { getOrAdd } from '../base/maps.ts'
 import { yieldToEventLoop } from '../base/timers.ts'
-import { STORAGE_PREFIX } from '../engine/actor-keys.ts'
-import type { Entry, EntryPage, KeyRange } from '../engine/engine.ts'
-import { unsupported } from '../engine/store-error.ts'
-import type { StoreCore } from '../key-value/store-core.ts'
+import { STORAGE_PREFIX } from '../store/engine/actor-keys.ts'
+import type { Entry, EntryPage, KeyRange } from '../store/engine/engine.ts'
+import { unsupported } from '../store/engine/store-error.ts'
+import type { StoreCore } from '../store/values/store-core.ts'
 import { compareKeys, rangeAfter } from './key-order.ts'
 
 const PAGE_ENTRIES = 1000

@@ -6,7 +6,7 @@ import { deferred } from '../base/wait.ts'
 import type { ErrorDetails } from '../calls/errors.ts'
 import type { IncomingCall } from '../calls/incoming.ts'
 import { discardResult } from '../calls/streams.ts'
-import type { Term } from '../term/index.ts'
+import type { Term } from '../erlang/term/index.ts'
 import { type CallHeader, INTERRUPTED, REJECTED, refusalWithError, WAKE_METHOD } from './protocol.ts'
 import type { CommitWaiter } from './record.ts'
 

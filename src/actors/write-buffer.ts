@@ -1,6 +1,6 @@
-import type { Delete, Put } from '../engine/engine.ts'
-import { EncodedTerm } from '../term/encoder.ts'
-import type { Term } from '../term/index.ts'
+import { EncodedTerm } from '../erlang/term/encoder.ts'
+import type { Term } from '../erlang/term/index.ts'
+import type { Delete, Put } from '../store/engine/engine.ts'
 
 /** Each write counts as this much more than its size, so that a limit on bytes also bounds the number of keys. */
 const WRITE_OVERHEAD_BYTES = 512

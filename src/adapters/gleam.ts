@@ -1,7 +1,6 @@
 import { randomInt } from 'node:crypto'
-import { CallError, type CallOptions, ExitError, type NamedAddress, type TsunagiNode } from '../index.ts'
-import { type Atom, atom, isAtom } from '../term/atom.ts'
-import { Pid, Reference } from '../term/identifiers.ts'
+import { type Atom, atom, isAtom } from '../erlang/term/atom.ts'
+import { Pid, Reference } from '../erlang/term/identifiers.ts'
 import {
   Bitstring,
   entries,
@@ -12,8 +11,9 @@ import {
   type Term,
   type Tuple,
   tuple,
-} from '../term/term.ts'
-import { isBytes, isTermObject } from '../term/type-guards.ts'
+} from '../erlang/term/term.ts'
+import { isBytes, isTermObject } from '../erlang/term/type-guards.ts'
+import { CallError, type CallOptions, ExitError, type NamedAddress, type TsunagiNode } from '../index.ts'
 
 // biome-ignore lint/suspicious/noExplicitAny: the constructors of custom types take any arguments
 type Class = new (...fields: any[]) => object

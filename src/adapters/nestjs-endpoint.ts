@@ -1,6 +1,6 @@
 import { withoutContext } from '../base/async-context.ts'
+import { atom, type Pid, type Term, type Tuple, tuple } from '../erlang/term/index.ts'
 import type { Process, TsunagiNode } from '../index.ts'
-import { atom, type Pid, type Term, type Tuple, tuple } from '../term/index.ts'
 
 /** Identifies a client or a server. */
 export interface Address {

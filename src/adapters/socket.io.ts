@@ -12,9 +12,9 @@ import { stderrLogger } from '../base/logger.ts'
 import { checkNode, withNode } from '../base/node-argument.ts'
 import { duration, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { queueMicrotask, yieldToEventLoop } from '../base/timers.ts'
+import { jsonTerm, type Term } from '../erlang/term/index.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Delivery, EngineFactory, PubSub, Subscription } from '../pubsub/index.ts'
-import { jsonTerm, type Term } from '../term/index.ts'
 import { ClientRecovery, type RestoredSession } from './socket-io/client-recovery.ts'
 import {
   ClusterAdapterWithHeartbeat,

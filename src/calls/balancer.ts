@@ -1,8 +1,8 @@
 import { type ErrorCode, TsunagiError } from '../base/errors.ts'
 import { soon } from '../base/turn.ts'
-import { noConnection, RpcError, type RpcTarget, refused, undefinedFunction } from '../kernel/rpc/outcome.ts'
-import type { NodeCore, NodeService } from '../node/node-core.ts'
-import { type Atom, atom, isTuple, type Term } from '../term/index.ts'
+import { noConnection, RpcError, type RpcTarget, refused, undefinedFunction } from '../erlang/kernel/rpc/outcome.ts'
+import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
+import { type Atom, atom, isTuple, type Term } from '../erlang/term/index.ts'
 import type { CallRouter } from './outgoing.ts'
 import { DECLINED, EXPIRED, INVALID, OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
 

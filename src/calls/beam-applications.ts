@@ -4,11 +4,11 @@ import { withoutContext } from '../base/async-context.ts'
 import type { Clock } from '../base/clock.ts'
 import { hasCode } from '../base/errors.ts'
 import { getOrAdd } from '../base/maps.ts'
-import { type Rpc, supportsSpawn } from '../kernel/rpc/rpc.ts'
-import type { Link } from '../link/link.ts'
-import type { NodeCore } from '../node/node-core.ts'
-import { type Atom, atom, ExternalFun, isTuple, Pid, type Term } from '../term/index.ts'
-import { isList } from '../term/term.ts'
+import { type Rpc, supportsSpawn } from '../erlang/kernel/rpc/rpc.ts'
+import type { Link } from '../erlang/link/link.ts'
+import type { NodeCore } from '../erlang/peers/node-core.ts'
+import { type Atom, atom, ExternalFun, isTuple, Pid, type Term } from '../erlang/term/index.ts'
+import { isList } from '../erlang/term/term.ts'
 
 /** An older status is refreshed in the background, so that a steady flow of calls never waits for a check. */
 const REFRESH_AFTER_MS = 100

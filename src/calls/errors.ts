@@ -7,8 +7,8 @@
 // Version 0.4.0 knows neither `errors` nor the last three. A thrown value that is not an object travels as `#{value}`.
 import { errorMessage, OptionError, TsunagiError } from '../base/errors.ts'
 import { boolean, listOf, plainObject, rejectUnknownOptions, string } from '../base/options.ts'
-import { RpcError } from '../kernel/rpc/outcome.ts'
-import { SchemaError } from '../kernel/rpc/schema.ts'
+import { RpcError } from '../erlang/kernel/rpc/outcome.ts'
+import { SchemaError } from '../erlang/kernel/rpc/schema.ts'
 import {
   aggregatedErrors,
   createError,
@@ -16,11 +16,11 @@ import {
   fieldNames,
   hasPrivateMembers,
   STANDARD_ERRORS,
-} from '../term/error-values.ts'
-import type { Term } from '../term/index.ts'
-import { OpaqueValue } from '../term/opaque-value.ts'
-import { isPlainObject, isTermObject } from '../term/type-guards.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
+} from '../erlang/term/error-values.ts'
+import type { Term } from '../erlang/term/index.ts'
+import { OpaqueValue } from '../erlang/term/opaque-value.ts'
+import { isPlainObject, isTermObject } from '../erlang/term/type-guards.ts'
+import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import { encodeValue } from './wire.ts'
 
 /** What callers learn about a thrown error besides its name, message, code and cause. */

@@ -1,7 +1,7 @@
 import { CONDITION_TTL_MS } from '../base/conditions.ts'
 import { getOrAdd, setLatest } from '../base/maps.ts'
-import type { NodeCore } from '../node/node-core.ts'
-import type { Term } from '../term/index.ts'
+import type { NodeCore } from '../erlang/peers/node-core.ts'
+import type { Term } from '../erlang/term/index.ts'
 import type { ServedCall } from './current-call.ts'
 import { isRegisteredError } from './errors.ts'
 

@@ -1,7 +1,7 @@
 import { findSimilar } from '../base/options.ts'
-import type { Rpc } from '../kernel/rpc/rpc.ts'
-import { type Atom, atom, isAtom, isTuple, type Term } from '../term/index.ts'
-import { isList } from '../term/term.ts'
+import type { Rpc } from '../erlang/kernel/rpc/rpc.ts'
+import { type Atom, atom, isAtom, isTuple, type Term } from '../erlang/term/index.ts'
+import { isList } from '../erlang/term/term.ts'
 import type { CallChannel } from './channel.ts'
 
 /** Answers with the names of a module's methods. */

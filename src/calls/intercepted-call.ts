@@ -1,7 +1,7 @@
 import { TsunagiError } from '../base/errors.ts'
 import { duration, instance } from '../base/options.ts'
 import { wallClock } from '../base/timers.ts'
-import type { NodeCore } from '../node/node-core.ts'
+import type { NodeCore } from '../erlang/peers/node-core.ts'
 import { type CallInfo, type CallMeta, currentScope, type ProxyCall } from './current-call.ts'
 import { noteCallFailure } from './errors.ts'
 import { asIterable, type CallSettings } from './outgoing.ts'

@@ -3,7 +3,7 @@ import { OptionError } from '../base/errors.ts'
 import { integer } from '../base/options.ts'
 import { TimeSlice } from '../base/time-slice.ts'
 import { nextTurn } from '../base/turn.ts'
-import type { NodeCore } from '../node/node-core.ts'
+import type { NodeCore } from '../erlang/peers/node-core.ts'
 
 /** By default, a call waits for about this many calls before it. */
 const DEFAULT_QUEUE_PER_SLOT = 10

@@ -3,19 +3,19 @@ import { hasCode, TsunagiError } from '../base/errors.ts'
 import { duration, fn, instance } from '../base/options.ts'
 import { Pending } from '../base/pending.ts'
 import { deferred, type WaitOptions } from '../base/wait.ts'
-import { type RpcTarget, timedOut } from '../kernel/rpc/outcome.ts'
-import type { DeadlineQueue, Expiring } from '../process/call-deadlines.ts'
-import { OutgoingCall, type TracedCall, tracesOutgoing } from '../process/call-trace.ts'
+import { type RpcTarget, timedOut } from '../erlang/kernel/rpc/outcome.ts'
+import type { DeadlineQueue, Expiring } from '../erlang/process/call-deadlines.ts'
+import { OutgoingCall, type TracedCall, tracesOutgoing } from '../erlang/process/call-trace.ts'
 import {
   recordCallTimeout,
   recordMissingMethod,
   recordMissingProvider,
   TIMED_OUT_CALLS,
   TIMED_OUT_PROVIDER,
-} from '../process/timed-out-calls.ts'
-import { exact } from '../term/exact.ts'
-import { type Atom, atom, EncodeError, type Term } from '../term/index.ts'
-import { findTypeFailure } from '../term/opaque-value.ts'
+} from '../erlang/process/timed-out-calls.ts'
+import { exact } from '../erlang/term/exact.ts'
+import { type Atom, atom, EncodeError, type Term } from '../erlang/term/index.ts'
+import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
 import type { Interceptor, ProxyCall } from './current-call.ts'
 import { checkErrorClasses, type ErrorClass, restoreError, throwWithCallerStack } from './errors.ts'

@@ -5,8 +5,8 @@ import type { Readable } from 'node:stream'
 import { withoutContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { abortable, type Deferred, deferred } from '../base/wait.ts'
-import type { EncodedTerm } from '../term/encoder.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
+import type { EncodedTerm } from '../erlang/term/encoder.ts'
+import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import { encodeValue } from './wire.ts'
 
 const WINDOW_ITEMS = 64

@@ -1,9 +1,9 @@
 import { withoutContext } from '../base/async-context.ts'
 import { hasCode } from '../base/errors.ts'
 import { nextTurn, soon, takeTurn } from '../base/turn.ts'
-import type { NodeCore } from '../node/node-core.ts'
-import { type Atom, atom, type Pid } from '../term/index.ts'
-import { findOpaque } from '../term/opaque-value.ts'
+import type { NodeCore } from '../erlang/peers/node-core.ts'
+import { type Atom, atom, type Pid } from '../erlang/term/index.ts'
+import { findOpaque } from '../erlang/term/opaque-value.ts'
 import { decodeValue, encodeValue, VALUE_TERMS, type WireMessage } from './wire.ts'
 
 const PROCESS_NAME = atom('tsunagi_calls')

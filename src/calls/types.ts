@@ -1,6 +1,6 @@
 import type { EventEmitter } from 'node:events'
-import type { StandardSchemaV1 } from '../kernel/rpc/schema.ts'
-import type { Term } from '../term/index.ts'
+import type { StandardSchemaV1 } from '../erlang/kernel/rpc/schema.ts'
+import type { Term } from '../erlang/term/index.ts'
 import type { NotRemote } from './methods.ts'
 
 type Method = (...args: never[]) => unknown

@@ -23,15 +23,15 @@
 // because an array is cheaper to create than a tuple.
 import { TsunagiError } from '../base/errors.ts'
 import { addAbortCallback, removeAbortCallback } from '../base/wait.ts'
-import { Decoder } from '../term/decoder.ts'
-import { encodeTerm } from '../term/encode.ts'
-import type { EncodedTerm } from '../term/encoder.ts'
-import { exact } from '../term/exact.ts'
-import { atom, type DecodeOptions, EncodeError, type Term } from '../term/index.ts'
-import { checkRestored } from '../term/opaque-value.ts'
-import { isList } from '../term/term.ts'
-import { isPlainObject } from '../term/type-guards.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
+import { Decoder } from '../erlang/term/decoder.ts'
+import { encodeTerm } from '../erlang/term/encode.ts'
+import type { EncodedTerm } from '../erlang/term/encoder.ts'
+import { exact } from '../erlang/term/exact.ts'
+import { atom, type DecodeOptions, EncodeError, type Term } from '../erlang/term/index.ts'
+import { checkRestored } from '../erlang/term/opaque-value.ts'
+import { isList } from '../erlang/term/term.ts'
+import { isPlainObject } from '../erlang/term/type-guards.ts'
+import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 
 /** A message's kind, its id, and the elements that follow. */
 export type WireMessage = readonly Term[]

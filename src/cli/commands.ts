@@ -1,6 +1,6 @@
 import { Argument, Command, InvalidArgumentError, Option } from 'commander'
 import { parseListenAddress } from '../config/listen-address.ts'
-import type { ListenOptions } from '../node/node-options.ts'
+import type { ListenOptions } from '../erlang/peers/node-options.ts'
 import { type DashboardAddress, DEMOS, LOG_LEVELS, SORT_COLUMNS } from './choices.ts'
 
 /**
@@ -101,7 +101,7 @@ export function createCommands(): Command[] {
       .option('--check', 'write nothing, and exit with 1 if the file is out of date')
       .option('--infer', 'infer types where there is no spec (default: on, unless the file was generated without)')
       .option('--no-infer', 'use only specs')
-      .action(lazily(async () => (await import('./types/command.ts')).types))
+      .action(lazily(async () => (await import('./types.ts')).types))
       .addHelpText('after', example('tsunagi types my_app@127.0.0.1 MyApp.Accounts --out accounts.ts --cookie secret')),
     remoteCommand('send', 'Send a message to a registered process.', { hasValues: true })
       .argument('<name>', 'registered name of the process')

@@ -3,9 +3,9 @@ import { systemClock } from '../base/clock.ts'
 import { type ErrorCode, TsunagiError } from '../base/errors.ts'
 import { isCliNode } from '../base/node-name.ts'
 import { pause } from '../base/wait.ts'
-import { listNames } from '../epmd/client.ts'
-import { epmdEnvironment } from '../epmd/options.ts'
-import type { TsunagiNode } from '../tsunagi.ts'
+import { listNames } from '../erlang/epmd/client.ts'
+import { epmdEnvironment } from '../erlang/epmd/options.ts'
+import type { TsunagiNode } from '../start/tsunagi.ts'
 import { type CliNodeOptions, type ConnectivityOptions, withCliNode } from './cli-node.ts'
 
 /** The local EPMD responds within milliseconds unless the process that serves it is hung. */

@@ -1,4 +1,4 @@
-import type { LocalNode } from '../local-node/local-node.ts'
+import type { LocalNode } from '../node/local-node.ts'
 import type { StoreReport } from '../observe/report/report.ts'
 import { requestPage } from '../observe/report-client.ts'
 import { type CliNodeOptions, withCliNode } from './cli-node.ts'

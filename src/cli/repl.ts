@@ -6,10 +6,10 @@ import { systemClock } from '../base/clock.ts'
 import { errorMessage } from '../base/errors.ts'
 import { homeFile } from '../base/home-file.ts'
 import { printable, printableWithColors } from '../base/terminal-text.ts'
+import { isAtom } from '../erlang/term/index.ts'
 import * as tsunagi from '../index.ts'
 import { type Observatory, openObservatory } from '../observe/index.ts'
-import { isAtom } from '../term/index.ts'
-import type { TsunagiNode } from '../tsunagi.ts'
+import type { TsunagiNode } from '../start/tsunagi.ts'
 import { columns, shouldUseColors } from './output.ts'
 
 /**

@@ -1,4 +1,4 @@
-import { serveModules } from '../serve/serve-modules.ts'
+import { serveModules } from '../elixir/serve/serve-modules.ts'
 
 /** Implements `tsunagi serve`. */
 export async function serve(folder: string): Promise<void> {

@@ -1,4 +1,4 @@
-import { checkName, grantSql, setupSql } from '../engine-database/postgres/schema.ts'
+import { checkName, grantSql, setupSql } from '../engines/database/postgres/schema.ts'
 import { type OutputOptions, report } from './output.ts'
 
 interface SchemaOptions extends OutputOptions {

@@ -1,7 +1,7 @@
 import { describe, errorMessage, TsunagiError } from '../base/errors.ts'
 import { splitNodeName } from '../base/node-name.ts'
 import { syncResult } from '../base/promise-like.ts'
-import { parsePeer } from '../node/node-options.ts'
+import { parsePeer } from '../erlang/peers/node-options.ts'
 import type { FoundNode } from './strategy.ts'
 import type { ResolvedTopologyOptions } from './topology-options.ts'
 import type { RejectedName } from './topology-reports.ts'

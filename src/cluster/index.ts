@@ -1,4 +1,4 @@
-export type { EpmdDirectory, EpmdEntry } from '../node/epmd-directory.ts'
+export type { EpmdDirectory, EpmdEntry } from '../erlang/peers/epmd-directory.ts'
 export { type Diagnosis, diagnose } from './diagnose.ts'
 export type { Check, Step } from './diagnosis/find.ts'
 export { type CustomOptions, custom } from './strategies/custom.ts'

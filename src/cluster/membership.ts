@@ -1,5 +1,5 @@
 import { setLatest } from '../base/maps.ts'
-import type { ServiceHost } from '../local-node/service-host.ts'
+import type { ServiceHost } from '../node/service-host.ts'
 import type { SelectedNodes } from './answer.ts'
 import type { ConnectionStates, Connections } from './connections.ts'
 import type { FoundNode } from './strategy.ts'

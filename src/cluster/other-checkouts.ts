@@ -1,6 +1,6 @@
 import { findGitRoot } from '../base/git-root.ts'
-import type { ServiceHost } from '../local-node/service-host.ts'
-import type { Atom } from '../term/index.ts'
+import type { Atom } from '../erlang/term/index.ts'
+import type { ServiceHost } from '../node/service-host.ts'
 import type { NamedCluster } from './named-cluster.ts'
 
 /** In development, each node advertises its checkout as a feature string: this prefix, followed by the directory. */

@@ -1,7 +1,7 @@
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
 import type { NodeName } from '../base/node-name.ts'
-import type { EpmdDirectory } from '../node/epmd-directory.ts'
+import type { EpmdDirectory } from '../erlang/peers/epmd-directory.ts'
 
 /** A node that a strategy found. A plain name means the same as `{ name }`. */
 export interface FoundNode {

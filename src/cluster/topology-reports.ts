@@ -6,8 +6,8 @@ import { EventHub } from '../base/events.ts'
 import { childLogger, type Logger } from '../base/logger.ts'
 import { getOrAdd } from '../base/maps.ts'
 import type { AsyncQueue } from '../base/queue.ts'
-import { isEpmdDown } from '../node/epmd-directory.ts'
-import { DEPLOY_GRACE_MS } from '../node/node-reports.ts'
+import { isEpmdDown } from '../erlang/peers/epmd-directory.ts'
+import { DEPLOY_GRACE_MS } from '../erlang/peers/node-reports.ts'
 import type { FoundNode, StrategyContext } from './strategy.ts'
 
 /** Maximum number of distinct rejected values or failures that are remembered. */

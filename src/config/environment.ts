@@ -1,5 +1,5 @@
 import { parseBooleanFlag, withoutUndefined } from '../base/options.ts'
-import { checkStartOptions, type StartOptions } from '../tsunagi-node.ts'
+import { checkStartOptions, type StartOptions } from '../start/tsunagi-node.ts'
 import { ConfigError, withSource } from './config-error.ts'
 import { mergeListen, parseListenAddress } from './listen-address.ts'
 

@@ -1,6 +1,6 @@
 import { resolve } from 'node:path'
 import { plainObject, rejectUnknownOptions, string, withoutUndefined } from '../base/options.ts'
-import { checkStartOptions, type StartOptions } from '../tsunagi-node.ts'
+import { checkStartOptions, type StartOptions } from '../start/tsunagi-node.ts'
 import { ConfigError, withSource } from './config-error.ts'
 import { DEFAULT_FILES, readConfigFile } from './config-file.ts'
 import { environmentOptions } from './environment.ts'

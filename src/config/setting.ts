@@ -1,4 +1,4 @@
-import { type Atom, isAtom, isTuple, print, type Term } from '../term/index.ts'
+import { type Atom, isAtom, isTuple, print, type Term } from '../erlang/term/index.ts'
 import { ConfigError } from './config-error.ts'
 
 /** Settings by name. `take` removes a setting as it is read, so whatever remains is unsupported. */

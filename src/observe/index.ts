@@ -1,4 +1,11 @@
-export type { CallMessage, CallSpan, CallTracer, TraceCarrier, TracedCall, Tracing } from '../process/call-trace.ts'
+export type {
+  CallMessage,
+  CallSpan,
+  CallTracer,
+  TraceCarrier,
+  TracedCall,
+  Tracing,
+} from '../erlang/process/call-trace.ts'
 export type { ActorClassView, ActorHostView, ActorLoad, ActorsView, SlowActorView } from './actors-view.ts'
 export type { CallLoad, CallsView, ModuleView } from './calls-view.ts'
 export { type ObservatoryOptions, openObservatory } from './cluster-observatory.ts'

@@ -1,5 +1,5 @@
 import { setMaxListeners } from 'node:events'
-import { atom } from '../term/index.ts'
+import { atom } from '../erlang/term/index.ts'
 import { identifyBeam, readBeamState } from './beam-node.ts'
 import type { KnownNode } from './known-node.ts'
 import type { ObservedNode } from './report/observed-node.ts'

@@ -4,7 +4,7 @@ import { hostOf } from '../base/node-name.ts'
 import { loadOptional } from '../base/optional-package.ts'
 import { boolean, rejectUnknownOptions } from '../base/options.ts'
 import { onCompletion } from '../base/promise-like.ts'
-import type { CallSpan, CallTracer, TraceCarrier, TracedCall, Tracing } from '../process/call-trace.ts'
+import type { CallSpan, CallTracer, TraceCarrier, TracedCall, Tracing } from '../erlang/process/call-trace.ts'
 
 type Api = typeof import('@opentelemetry/api')
 

@@ -1,7 +1,7 @@
-import { EncodeError } from '../term/errors.ts'
-import { type Atom, atom, Float, isAtom, type Term } from '../term/index.ts'
-import { isList, isMapLike } from '../term/term.ts'
-import { isPlainObject } from '../term/type-guards.ts'
+import { EncodeError } from '../erlang/term/errors.ts'
+import { type Atom, atom, Float, isAtom, type Term } from '../erlang/term/index.ts'
+import { isList, isMapLike } from '../erlang/term/term.ts'
+import { isPlainObject } from '../erlang/term/type-guards.ts'
 
 const STRUCT = '__struct__'
 /** The maximum nesting depth of a payload. */

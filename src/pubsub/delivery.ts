@@ -1,4 +1,4 @@
-import { type Atom, atom, DecodeError, type DecodeOptions, type Term } from '../term/index.ts'
+import { type Atom, atom, DecodeError, type DecodeOptions, type Term } from '../erlang/term/index.ts'
 
 /** Phoenix.PubSub's default dispatcher: every subscriber gets the message. */
 export const PHOENIX_PUBSUB: Atom = atom('Elixir.Phoenix.PubSub')

@@ -3,8 +3,8 @@ import type { Limits } from '../base/limits.ts'
 import { withoutUndefined } from '../base/options.ts'
 import { onRejection } from '../base/promise-like.ts'
 import { setImmediate } from '../base/timers.ts'
-import { type Atom, DecodeError, type DecodeOptions } from '../term/index.ts'
-import { fromIncomingTerm } from '../term/json-values.ts'
+import { type Atom, DecodeError, type DecodeOptions } from '../erlang/term/index.ts'
+import { fromIncomingTerm } from '../erlang/term/json-values.ts'
 import {
   type DecodeAs,
   type Delivery,

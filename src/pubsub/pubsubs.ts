@@ -1,7 +1,7 @@
 import { withoutContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { string } from '../base/options.ts'
-import type { LocalNode } from '../local-node/local-node.ts'
+import type { LocalNode } from '../node/local-node.ts'
 import { mesh } from './embedded/embedded-engine.ts'
 import type { ResolvedPubSubOptions } from './engine.ts'
 import { PubSub } from './pubsub.ts'

@@ -1,8 +1,8 @@
 import { wallClock } from '../base/timers.ts'
-import { encodeTerm } from '../term/encode.ts'
-import type { EncodedTerm } from '../term/encoder.ts'
-import { type DecodeOptions, decode, type Term } from '../term/index.ts'
-import type { TypeRegistry } from '../term/type-registry.ts'
+import { encodeTerm } from '../erlang/term/encode.ts'
+import type { EncodedTerm } from '../erlang/term/encoder.ts'
+import { type DecodeOptions, decode, type Term } from '../erlang/term/index.ts'
+import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 
 /** Orders the retained values of a topic: by `time`, then by `node`. The greatest one is kept. */
 export interface RetainedStamp {

@@ -1,4 +1,4 @@
-import type { Term } from '../term/index.ts'
+import type { Term } from '../erlang/term/index.ts'
 import type { Delivery, Overflow } from './delivery.ts'
 import { Subscription, type SubscriptionSettings } from './subscription.ts'
 

@@ -1,6 +1,9 @@
 import { every, type Timer } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
-import type { EngineStatus, StoreEngine } from '../engine/engine.ts'
+import type { ServiceProcess } from '../erlang/process/service-process.ts'
+import { type Atom, atom, isAtom, isTuple, type Term, tuple } from '../erlang/term/index.ts'
+import type { LocalNode } from '../node/local-node.ts'
+import type { EngineStatus, StoreEngine } from './engine/engine.ts'
 import {
   ANNOUNCEMENT,
   describeMismatch,
@@ -9,10 +12,7 @@ import {
   packIdentity,
   STORE_TAG,
   unpackIdentity,
-} from '../engine/engine-identity.ts'
-import type { LocalNode } from '../local-node/local-node.ts'
-import type { ServiceProcess } from '../process/service-process.ts'
-import { type Atom, atom, isAtom, isTuple, type Term, tuple } from '../term/index.ts'
+} from './engine/engine-identity.ts'
 
 /** How often the store checks whether its server's id has changed, as it does when the server is wiped. */
 const IDENTITY_CHECK_INTERVAL_MS = 5000

@@ -2,8 +2,8 @@
 import { type Clock, every } from '../base/clock.ts'
 import { CONDITION_TTL_MS, type Conditions } from '../base/conditions.ts'
 import { errorMessage } from '../base/errors.ts'
-import type { EngineStatus } from '../engine/engine.ts'
-import type { LocalNode } from '../local-node/local-node.ts'
+import type { LocalNode } from '../node/local-node.ts'
+import type { EngineStatus } from './engine/engine.ts'
 import type { ResolvedStoreOptions } from './store-options.ts'
 
 export const FAILING_STARTS = 'failing-starts'

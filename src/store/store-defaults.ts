@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto'
 import { join } from 'node:path'
 import { engine, plainObject, resolveOptions, string, withoutNulls, withoutUndefined } from '../base/options.ts'
-import type { EngineFactory } from '../engine/engine.ts'
-import { unsupported } from '../engine/store-error.ts'
+import type { EngineFactory } from './engine/engine.ts'
+import { unsupported } from './engine/store-error.ts'
 import { nodeNames, type StoreOptions, storeName } from './store-options.ts'
 
 /** Where a node keeps its stores, including the adapters' stores. A store's own options take precedence. */

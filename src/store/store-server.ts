@@ -1,22 +1,22 @@
 import { setMaxListeners } from 'node:events'
 import { type ErrorCode, errorMessageWithName, TsunagiError } from '../base/errors.ts'
-import type { Durability } from '../engine/engine.ts'
-import { Version } from '../engine/version.ts'
-import type { Functions } from '../functions/functions.ts'
-import { type Key, keyText, namespacePrefix, scanNamespace } from '../key-value/keys.ts'
-import type { StoreCore } from '../key-value/store-core.ts'
-import type { StoreWatch, WatchEvent } from '../key-value/store-watch.ts'
-import type { Values } from '../key-value/values.ts'
-import type { IncrementOptions, PutOptions } from '../key-value/write-options.ts'
-import type { LocalNode } from '../local-node/local-node.ts'
-import type { From } from '../process/from.ts'
-import { noReply } from '../process/gen-server.ts'
-import type { Process } from '../process/process.ts'
-import type { ServiceProcess } from '../process/service-process.ts'
-import { type Atom, atomName } from '../term/atom.ts'
-import { atom, decode, isAtom, isTuple, Pid, type Term, type TermOptions, tuple } from '../term/index.ts'
-import { entries, isList, isMapLike } from '../term/term.ts'
-import { withTypes } from '../term/type-registry.ts'
+import type { From } from '../erlang/process/from.ts'
+import { noReply } from '../erlang/process/gen-server.ts'
+import type { Process } from '../erlang/process/process.ts'
+import type { ServiceProcess } from '../erlang/process/service-process.ts'
+import { type Atom, atomName } from '../erlang/term/atom.ts'
+import { atom, decode, isAtom, isTuple, Pid, type Term, type TermOptions, tuple } from '../erlang/term/index.ts'
+import { entries, isList, isMapLike } from '../erlang/term/term.ts'
+import { withTypes } from '../erlang/term/type-registry.ts'
+import type { LocalNode } from '../node/local-node.ts'
+import type { Durability } from './engine/engine.ts'
+import { Version } from './engine/version.ts'
+import type { Functions } from './functions/functions.ts'
+import { type Key, keyText, namespacePrefix, scanNamespace } from './values/keys.ts'
+import type { StoreCore } from './values/store-core.ts'
+import type { StoreWatch, WatchEvent } from './values/store-watch.ts'
+import type { Values } from './values/values.ts'
+import type { IncrementOptions, PutOptions } from './values/write-options.ts'
 
 /** The maximum number of concurrent watches by other processes. */
 const MAX_WATCHES = 10_000
@@ -297,7 +297,7 @@ export class StoreServer {
 
   /** Starts a session for `tsunagi store export` or `import`. */
   #backup(from: From): typeof noReply {
-    void import('../backup/backup-server.ts')
+    void import('./backup/backup-server.ts')
       .then(({ serveBackup }) => serveBackup(this.#core, this.#functions, this.#host, from.pid))
       .then((session) => tuple(OK, session), errorReply)
       .then((reply) => from.reply(reply))

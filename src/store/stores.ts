@@ -1,7 +1,7 @@
 import { withoutContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import type { EngineFactory } from '../engine/engine.ts'
-import type { LocalNode } from '../local-node/local-node.ts'
+import type { LocalNode } from '../node/local-node.ts'
+import type { EngineFactory } from './engine/engine.ts'
 import { Store } from './store.ts'
 import { applyDefaults, type StoreDefaults } from './store-defaults.ts'
 import {

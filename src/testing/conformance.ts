@@ -1,8 +1,8 @@
 import { deepStrictEqual, ok } from 'node:assert/strict'
 import { systemClock } from '../base/clock.ts'
 import { withTimeout } from '../base/wait.ts'
-import { atom, type Term, tuple } from '../term/index.ts'
-import type { TsunagiNode } from '../tsunagi.ts'
+import { atom, type Term, tuple } from '../erlang/term/index.ts'
+import type { TsunagiNode } from '../start/tsunagi.ts'
 
 /** One check, for any test runner: `for (const { name, run } of checks) it(name, run)`. */
 export interface ConformanceCheck {

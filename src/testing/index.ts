@@ -1,5 +1,5 @@
 export type { Clock, Timer } from '../base/clock.ts'
-export { type MemoryCable, type MemoryOptions, type MemoryPair, memoryCarriers } from '../link/memory.ts'
+export { type MemoryCable, type MemoryOptions, type MemoryPair, memoryCarriers } from '../erlang/link/memory.ts'
 export { type PartitionOptions, startCluster, type TestCluster, type TestClusterOptions } from './cluster.ts'
 export type { ConformanceCheck, EngineUnderTest } from './conformance.ts'
 export { FakeClock } from './fake-clock.ts'

@@ -1,7 +1,7 @@
-import type { Carrier } from '../link/carrier.ts'
-import { ConnectError } from '../link/errors.ts'
-import { type MemoryCable, memoryCarriers } from '../link/memory.ts'
-import type { Network } from '../node/network.ts'
+import type { Carrier } from '../erlang/link/carrier.ts'
+import { ConnectError } from '../erlang/link/errors.ts'
+import { type MemoryCable, memoryCarriers } from '../erlang/link/memory.ts'
+import type { Network } from '../erlang/peers/network.ts'
 
 /** A node's place in a {@link MemoryNetwork}. Call `network.update()` after changing it. */
 export interface Host {

@@ -1,9 +1,9 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
+import { atom, Float, type Pid, type Term } from '../erlang/term/index.ts'
 import type { EngineFactory } from '../pubsub/engine.ts'
 import type { PubSub } from '../pubsub/pubsub.ts'
 import type { PubSubOptions } from '../pubsub/pubsub-options.ts'
 import type { Subscription } from '../pubsub/subscription.ts'
-import { atom, Float, type Pid, type Term } from '../term/index.ts'
 import {
   assertSameTerm,
   CHECK_TIMEOUT_MS,

@@ -1,4 +1,4 @@
-import type { EngineFactory } from '../engine/engine.ts'
+import type { EngineFactory } from '../store/engine/engine.ts'
 import { type ConformanceCheck, conformanceChecks, type EngineUnderTest } from './conformance.ts'
 import { ASYNC_READ_CHECKS } from './store-checks/async-read-checks.ts'
 import { COMPUTATION_CHECKS } from './store-checks/computation-checks.ts'

@@ -2,7 +2,7 @@ import type { Clock } from '../base/clock.ts'
 import { type Logger, silentLogger } from '../base/logger.ts'
 import { checkNodeName } from '../base/node-name.ts'
 import type { StrategyContext } from '../cluster/strategy.ts'
-import { epmdDirectory } from '../node/epmd-directory.ts'
+import { epmdDirectory } from '../erlang/peers/epmd-directory.ts'
 import { FakeClock } from './fake-clock.ts'
 
 /** Options for {@link strategyContext}. */

@@ -2,8 +2,8 @@ import { onTestFinished } from 'vitest'
 import type { ActorClasses, HostActorsOptions } from '../../src/actors/host-options.ts'
 import { HOSTS_SCOPE } from '../../src/actors/protocol.ts'
 import { Actor, silentLogger } from '../../src/index.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { startCluster, type TestClusterOptions } from '../../src/testing/cluster.ts'
-import type { TsunagiNode } from '../../src/tsunagi-node.ts'
 
 /** Appends to a list, so that a lost, repeated or reordered call shows in the state. */
 export class Log extends Actor {

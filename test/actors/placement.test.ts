@@ -3,8 +3,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { HOSTS_SCOPE } from '../../src/actors/protocol.ts'
 import { deferred } from '../../src/base/wait.ts'
-import type { TsunagiNode } from '../../src/tsunagi-node.ts'
-import { Cluster } from '../node/cluster.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
+import { Cluster } from '../support/cluster.ts'
 import { EVENTUALLY, Log, liveActors, range, startHosts } from './hosts.ts'
 
 const SHORT_LEASE = { heartbeat: 200, lease: 1500 }

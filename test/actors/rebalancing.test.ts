@@ -4,8 +4,8 @@ import { Rebalancer, type RebalancerEnvironment } from '../../src/actors/rebalan
 import type { Clock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
-import { pickOwner } from '../../src/roles/rendezvous-hash.ts'
-import { SimulatedTime } from '../engine-embedded/simulation/simulated-time.ts'
+import { pickOwner } from '../../src/store/locks/rendezvous-hash.ts'
+import { SimulatedTime } from '../engines/mesh/simulation/simulated-time.ts'
 import { EVENTUALLY, Log, liveActors, range, startHosts } from './hosts.ts'
 
 const HOSTS = ['older', 'self', 'newer']

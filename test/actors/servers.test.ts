@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { startCluster } from '../../src/testing/index.ts'
-import { describeServer, FAST_LEASE, POSTGRES, REDIS } from '../engine-database/servers.ts'
+import { describeServer, FAST_LEASE, POSTGRES, REDIS } from '../engines/database/servers.ts'
 import { EVENTUALLY, Log, range, startHosts } from './hosts.ts'
 
 class Reminder extends Log {

@@ -6,7 +6,7 @@ import session, { type SessionData, type SessionOptions } from 'express-session'
 import { describe, expect, it, vi } from 'vitest'
 import { TsunagiSessionStore } from '../../src/adapters/express-session.ts'
 import type { StoreOptions } from '../../src/store/index.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 
 declare module 'express-session' {
   interface SessionData {

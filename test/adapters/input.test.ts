@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { milliseconds, numeric, storeKey } from '../../src/adapters/input.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 
 it('derives a distinct, valid key from any input', async () => {
   await using cluster = await Cluster.create()

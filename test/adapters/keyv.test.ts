@@ -5,7 +5,7 @@ import { describe, expect, it } from 'vitest'
 import { KeyvTsunagi } from '../../src/adapters/keyv.ts'
 import { deferred } from '../../src/base/wait.ts'
 import type { TsunagiNode } from '../../src/index.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 import { isOnMesh } from '../support/store-server.ts'
 
 const versions = [

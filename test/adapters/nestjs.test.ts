@@ -12,9 +12,9 @@ import {
   type TsunagiServerOptions,
 } from '../../src/adapters/nestjs.ts'
 import { deferred } from '../../src/base/wait.ts'
-import { nats } from '../../src/engine-nats/pubsub/index.ts'
+import { nats } from '../../src/engines/nats/pubsub/index.ts'
 import type { TsunagiNode } from '../../src/index.ts'
-import { Cluster, event } from '../node/cluster.ts'
+import { Cluster, event } from '../support/cluster.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { describeTools } from '../support/tools.ts'
 

@@ -2,7 +2,7 @@ import cron from 'node-cron'
 import { describe, expect, it } from 'vitest'
 import { createRunCoordinator } from '../../src/adapters/node-cron.ts'
 import { deferred } from '../../src/base/wait.ts'
-import { Cluster, event } from '../node/cluster.ts'
+import { Cluster, event } from '../support/cluster.ts'
 
 const LEASE = 60_000
 

@@ -1,4 +1,4 @@
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 
 /** Two nodes that are connected to each other. */
 export async function twoNodes() {

@@ -71,7 +71,12 @@ describe('the source', () => {
   function linesWith(pattern: RegExp, exempt?: RegExp): string[] {
     return readdirSync(`${top}src`, { recursive: true, encoding: 'utf8' })
       .map((file) => file.replaceAll('\\', '/'))
-      .filter((file) => file.endsWith('.ts') && !/^(cli\/|serve\/|base\/timers\.ts)/.test(file) && !exempt?.test(file))
+      .filter(
+        (file) =>
+          file.endsWith('.ts') &&
+          !/^(cli\/|elixir\/(serve|codegen)\/|base\/timers\.ts)/.test(file) &&
+          !exempt?.test(file),
+      )
       .flatMap((file) =>
         readFileSync(`${top}src/${file}`, 'utf8')
           .split('\n')

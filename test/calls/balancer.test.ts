@@ -1,9 +1,9 @@
 import { describe, expect, it, vi } from 'vitest'
 import { type Deferred, deferred } from '../../src/base/wait.ts'
 import type { Remote } from '../../src/calls/types.ts'
-import { atom } from '../../src/term/index.ts'
-import type { TsunagiNode } from '../../src/tsunagi-node.ts'
-import { failure } from '../kernel/rpc/failure.ts'
+import { atom } from '../../src/erlang/term/index.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
+import { failure } from '../erlang/kernel/rpc/failure.ts'
 import { clusterOf, knowsProviders, roundTrip } from './support.ts'
 
 /** A module that reports its node, and has calls that run until the test releases them. */

@@ -4,9 +4,9 @@ import { context, trace } from '@opentelemetry/api'
 import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks'
 import { BasicTracerProvider, InMemorySpanExporter, SimpleSpanProcessor } from '@opentelemetry/sdk-trace-base'
 import { expect, it, onTestFinished } from 'vitest'
+import { TIMED_OUT_CALLS } from '../../src/erlang/process/timed-out-calls.ts'
 import { openTelemetry } from '../../src/observe/open-telemetry.ts'
-import { TIMED_OUT_CALLS } from '../../src/process/timed-out-calls.ts'
-import { failure } from '../kernel/rpc/failure.ts'
+import { failure } from '../erlang/kernel/rpc/failure.ts'
 import { clusterOf, toArray } from './support.ts'
 
 it('a service with a typed error, a signal and a stream needs no cast', async () => {

@@ -2,8 +2,8 @@ import { describe, expect, it } from 'vitest'
 import { TsunagiError } from '../../src/base/errors.ts'
 import { createLogger } from '../../src/base/logger.ts'
 import { type ErrorClass, type ErrorDetails, restoreError } from '../../src/calls/errors.ts'
+import { atom, decode, encode } from '../../src/erlang/term/index.ts'
 import { Actor, RpcError } from '../../src/index.ts'
-import { atom, decode, encode } from '../../src/term/index.ts'
 import { clusterOf, schema, toArray } from './support.ts'
 
 class PricingError extends Error {

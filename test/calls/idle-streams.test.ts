@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { Actor, type Interceptor } from '../../src/index.ts'
 import { startHosts } from '../actors/hosts.ts'
-import { failure } from '../kernel/rpc/failure.ts'
+import { failure } from '../erlang/kernel/rpc/failure.ts'
 import { clusterOf } from './support.ts'
 
 describe.each(['Node.js', 'web'])('an idle %s stream is closed', (kind) => {

@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { inspect } from 'node:util'
 import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
+import type { Link } from '../../src/erlang/link/link.ts'
 import {
   Actor,
   atom,
@@ -14,9 +15,8 @@ import {
   SchemaError,
   tuple,
 } from '../../src/index.ts'
-import type { Link } from '../../src/link/link.ts'
 import { Log, startHosts } from '../actors/hosts.ts'
-import { failure } from '../kernel/rpc/failure.ts'
+import { failure } from '../erlang/kernel/rpc/failure.ts'
 import { clusterOf, knowsProviders, roundTrip, schema, toArray } from './support.ts'
 
 function sending(meta: CallMeta): { intercept: Interceptor<ProxyCall>; timeout: number } {

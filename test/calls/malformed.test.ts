@@ -1,8 +1,8 @@
 import { expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { ACK, CALL, CANCEL, CLOSED, ERROR, ITEM, RESULT, STREAM } from '../../src/calls/wire.ts'
-import { atom, type Term } from '../../src/term/index.ts'
-import type { TsunagiNode } from '../../src/tsunagi-node.ts'
+import { atom, type Term } from '../../src/erlang/term/index.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { clusterOf, knowsProviders, roundTrip } from './support.ts'
 
 function sendRaw(from: TsunagiNode, to: TsunagiNode, message: Term): void {

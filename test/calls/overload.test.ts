@@ -3,7 +3,7 @@ import { type Clock, systemClock } from '../../src/base/clock.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { Actor, type ConcurrencyOptions, RpcError, silentLogger } from '../../src/index.ts'
 import { EVENTUALLY, range, startHosts } from '../actors/hosts.ts'
-import { failure } from '../kernel/rpc/failure.ts'
+import { failure } from '../erlang/kernel/rpc/failure.ts'
 import { clusterOf, knowsProviders, roundTrip, toArray } from './support.ts'
 
 const HOUR_MS = 3_600_000

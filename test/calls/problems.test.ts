@@ -1,7 +1,7 @@
 import { describe, expect, it, vi } from 'vitest'
 import { Actor, silentLogger, type TsunagiNode } from '../../src/index.ts'
 import { type Log, range, startHosts } from '../actors/hosts.ts'
-import { failure } from '../kernel/rpc/failure.ts'
+import { failure } from '../erlang/kernel/rpc/failure.ts'
 import { clusterOf, roundTrip } from './support.ts'
 
 /** Reports a node's conditions without the usual delay. Returns a function that lists their messages. */

@@ -8,9 +8,9 @@ import { runInNewContext } from 'node:vm'
 import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { StreamConsumer } from '../../src/calls/streams.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import type { TestClusterOptions } from '../../src/testing/cluster.ts'
-import type { TsunagiNode } from '../../src/tsunagi-node.ts'
-import { failure } from '../kernel/rpc/failure.ts'
+import { failure } from '../erlang/kernel/rpc/failure.ts'
 import { clusterOf, knowsProviders, roundTrip, toArray } from './support.ts'
 
 class Feed {

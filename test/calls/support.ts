@@ -1,8 +1,8 @@
 import { onTestFinished } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
-import type { StandardIssue, StandardSchemaV1 } from '../../src/kernel/rpc/schema.ts'
+import type { StandardIssue, StandardSchemaV1 } from '../../src/erlang/kernel/rpc/schema.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { startCluster, type TestCluster, type TestClusterOptions } from '../../src/testing/cluster.ts'
-import type { TsunagiNode } from '../../src/tsunagi-node.ts'
 
 /** Starts an in-memory cluster that closes with the test. */
 export async function clusterOf<const Count extends number>(

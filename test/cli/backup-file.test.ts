@@ -2,9 +2,9 @@ import { existsSync, readdirSync, readFileSync, statSync, writeFileSync } from '
 import { join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import type { BackupEntry } from '../../src/backup/backup-entry.ts'
 import { BackupFile, writeBackupFile } from '../../src/cli/backup/backup-file.ts'
-import { encode, type Term } from '../../src/term/index.ts'
+import { encode, type Term } from '../../src/erlang/term/index.ts'
+import type { BackupEntry } from '../../src/store/backup/backup-entry.ts'
 import { Home, runHere } from './support.ts'
 
 const HEADER = { store: 'shop', engine: 'mesh', exportedAt: '2026-01-01T00:00:00.000Z', fence: 7 }

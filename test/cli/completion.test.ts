@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { candidates, FILES } from '../../src/cli/completion.ts'
 import { createProgram } from '../../src/cli/program.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 import { runHere } from './support.ts'
 
 let cluster: Cluster

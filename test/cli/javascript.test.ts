@@ -5,8 +5,8 @@ import { waitForObservation } from '../../src/cli/wait.ts'
 import { atom, ConnectedActor, type TsunagiNode, tuple } from '../../src/index.ts'
 import { openObservatory } from '../../src/observe/index.ts'
 import { version } from '../../src/observe/version.ts'
-import { Cluster } from '../node/cluster.ts'
 import { describeRelease } from '../released/build.ts'
+import { Cluster } from '../support/cluster.ts'
 import { runHere } from './support.ts'
 
 const ALARM = Date.UTC(2100, 0)

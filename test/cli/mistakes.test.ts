@@ -4,7 +4,7 @@ import { describe, expect, it } from 'vitest'
 import { TsunagiError } from '../../src/base/errors.ts'
 import { nextStep } from '../../src/cli/failure.ts'
 import { createProgram } from '../../src/cli/program.ts'
-import { ConnectError, type ConnectErrorCode } from '../../src/link/errors.ts'
+import { ConnectError, type ConnectErrorCode } from '../../src/erlang/link/errors.ts'
 import { runHere } from './support.ts'
 
 interface Mistake {

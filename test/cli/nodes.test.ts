@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { atom, type Term, tuple } from '../../src/term/index.ts'
+import { atom, type Term, tuple } from '../../src/erlang/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, type TestNode } from '../support/scene.ts'

@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { atom, tuple } from '../../src/term/index.ts'
+import { atom, tuple } from '../../src/erlang/term/index.ts'
 import { loadPhoenix, meet, next, received, startPubSub } from '../interop/support/phoenix.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'

@@ -1,9 +1,9 @@
 /** @module-tag long */
 import { networkInterfaces } from 'node:os'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { startEpmd } from '../../src/epmd/server.ts'
-import { type StartOptions, startNode, type TsunagiNode } from '../../src/tsunagi.ts'
-import { Cluster } from '../node/cluster.ts'
+import { startEpmd } from '../../src/erlang/epmd/server.ts'
+import { type StartOptions, startNode, type TsunagiNode } from '../../src/start/tsunagi.ts'
+import { Cluster } from '../support/cluster.ts'
 import { launch, runCommand } from './support.ts'
 
 describe('tsunagi status', () => {

@@ -1,9 +1,9 @@
 /** @module-tag long */
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { atom, tuple } from '../../src/term/index.ts'
-import type { TsunagiNode } from '../../src/tsunagi.ts'
-import { Cluster } from '../node/cluster.ts'
+import { atom, tuple } from '../../src/erlang/term/index.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi.ts'
 import { MemoryCluster } from '../store/memory-engine.ts'
+import { Cluster } from '../support/cluster.ts'
 import { launch, runCommand } from './support.ts'
 
 let cluster: Cluster

@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { splitNodeName } from '../../src/base/node-name.ts'
 import { DiscoveredNodes, type SelectedNodes, type SelectionOptions } from '../../src/cluster/answer.ts'
-import { atom } from '../../src/term/index.ts'
+import { atom } from '../../src/erlang/term/index.ts'
 import '../support/seed.ts'
 
 const SELF = 'self@127.0.0.1'

@@ -1,8 +1,8 @@
 import { describe, expect, it } from 'vitest'
 import { TsunagiError } from '../../src/base/errors.ts'
-import { EpmdError } from '../../src/epmd/client.ts'
+import { EpmdError } from '../../src/erlang/epmd/client.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 
 const refused = new EpmdError('ERR_EPMD_UNREACHABLE', 'no node answers on 127.0.0.1', { host: '127.0.0.1', port: 1 })
 const silent = new TsunagiError('ERR_TIMEOUT', 'the EPMD at 127.0.0.1 did not reply within 4000 ms')

@@ -1,7 +1,7 @@
 /** @module-tag isolated */
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { startNode } from '../../src/index.ts'
-import { LogBook } from '../process/network.ts'
+import { LogBook } from '../erlang/process/network.ts'
 import { freePort } from '../support/otp.ts'
 
 /** An address or an error code, by host name. The system's resolver cannot be given a test's own server. */

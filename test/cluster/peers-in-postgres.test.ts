@@ -2,7 +2,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
 import { startNode } from '../../src/index.ts'
-import type { StartOptions, TsunagiNode } from '../../src/tsunagi.ts'
+import type { StartOptions, TsunagiNode } from '../../src/start/tsunagi.ts'
 import { freePort } from '../support/otp.ts'
 import { missingForPostgres, PostgresServer } from '../support/postgres-server.ts'
 import { describeSkipped } from '../support/tools.ts'

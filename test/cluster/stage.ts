@@ -3,11 +3,11 @@ import { splitNodeName } from '../../src/base/node-name.ts'
 import { Topology } from '../../src/cluster/topology.ts'
 import type { TopologyOptions } from '../../src/cluster/topology-options.ts'
 import type { TopologyEvent } from '../../src/cluster/topology-reports.ts'
-import { ConnectError } from '../../src/link/errors.ts'
-import type { LinkObserver, LinkState, ServiceHost } from '../../src/local-node/service-host.ts'
-import { atom } from '../../src/term/index.ts'
+import { ConnectError } from '../../src/erlang/link/errors.ts'
+import { atom } from '../../src/erlang/term/index.ts'
+import type { LinkObserver, LinkState, ServiceHost } from '../../src/node/service-host.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
-import { LogBook } from '../process/network.ts'
+import { LogBook } from '../erlang/process/network.ts'
 
 interface Peer {
   readonly owners: Set<string>

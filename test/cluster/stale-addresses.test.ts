@@ -1,7 +1,7 @@
 import { once } from 'node:events'
 import { describe, expect, it } from 'vitest'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 import { freePort } from '../support/otp.ts'
 
 const peer = 'b@127.0.0.1'

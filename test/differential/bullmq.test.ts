@@ -19,7 +19,7 @@ const OPERATIONS = Number(process.env.TSUNAGI_DIFFERENTIAL_OPS ?? 3_000)
 const MAX_COMMANDS = 400
 
 // The queues follow the faked date, while the nodes keep their real clocks for heartbeats and leases.
-vi.mock(import('../../src/bullmq/queues/queues.ts'), async (original) => {
+vi.mock(import('../../src/adapters/bullmq/queues/queues.ts'), async (original) => {
   const real = await original()
   class Queues extends real.Queues {
     override readonly now = (): number => Date.now()

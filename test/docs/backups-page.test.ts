@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import type { Store } from '../../src/store/index.ts'
 import { Folder } from '../config/folder.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 import { blocksOf } from './pages.ts'
 
 const WAIT = { timeout: 30_000 }

@@ -1,8 +1,8 @@
 /** Runs the blocks of docs/pubsub.md verbatim and in order: TypeScript locally, and Elixir on an Elixir node. */
 import { inspect } from 'node:util'
 import { expect, it, vi } from 'vitest'
+import { atom, tuple } from '../../src/erlang/term/index.ts'
 import { readBroadcast } from '../../src/pubsub/channel-broadcast.ts'
-import { atom, tuple } from '../../src/term/index.ts'
 import { loadPhoenix, meet } from '../interop/support/phoenix.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'

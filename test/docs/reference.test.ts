@@ -6,7 +6,7 @@ import { describe, expect, it } from 'vitest'
 import { defaultLimits } from '../../src/base/limits.ts'
 import { OPTIONAL_PACKAGES } from '../../src/base/optional-package.ts'
 import { createProgram } from '../../src/cli/program.ts'
-import { TERM_OPTIONS } from '../../src/term/term.ts'
+import { TERM_OPTIONS } from '../../src/erlang/term/term.ts'
 import { membersOf, read, top } from './pages.ts'
 
 /** The inline code in the first column of a page's tables. */
@@ -70,8 +70,8 @@ describe('docs/configuration.md', () => {
     const [, section = ''] = read('docs/configuration.md').split(/^## /m)
     const documented = Array.from(section.matchAll(/^\| `(\w+)` \|/gm), ([, option]) => option)
     const options = new Set([
-      ...membersOf('src/node/node-options.ts', 'NodeOptions'),
-      ...membersOf('src/tsunagi-node.ts', 'StartOptions'),
+      ...membersOf('src/erlang/peers/node-options.ts', 'NodeOptions'),
+      ...membersOf('src/start/tsunagi-node.ts', 'StartOptions'),
     ])
     expect(documented.sort()).toEqual([...options].sort())
     expect(TERM_OPTIONS.filter((option) => !section.includes(`\`${option}\``))).toEqual([])
@@ -92,22 +92,22 @@ describe('docs/failure-modes.md', () => {
   /** The tests that demonstrate each section. */
   const evidence: Readonly<Record<string, readonly string[]>> = {
     'A node crashes or disconnects': [
-      'process/calls',
-      'process/monitors',
-      'process/links',
-      'kernel/rpc/calls',
+      'erlang/process/calls',
+      'erlang/process/monitors',
+      'erlang/process/links',
+      'erlang/kernel/rpc/calls',
       'interop/failures',
       'interop/pg',
       'interop/presence-faults',
-      'node/connector',
+      'erlang/peers/connector',
     ],
     'A node hangs': [
       'interop/failures',
-      'engine-embedded/replication/open-replica',
+      'engines/mesh/replication/open-replica',
       'fault/store-locks',
       'fault/store-computing',
     ],
-    'A receiver is too slow': ['fault/slow-reader', 'process/mailbox', 'pubsub/mesh', 'pubsub/local-delivery'],
+    'A receiver is too slow': ['fault/slow-reader', 'erlang/process/mailbox', 'pubsub/mesh', 'pubsub/local-delivery'],
     'A network partition': [
       'fault/partition',
       'fault/store-partition',
@@ -115,14 +115,14 @@ describe('docs/failure-modes.md', () => {
       'interop/global-partitions',
     ],
     'Discovery or a server fails': [
-      'epmd/takeover',
-      'epmd/registration',
+      'erlang/epmd/takeover',
+      'erlang/epmd/registration',
       'cluster/topology',
-      'link/tls',
-      'engine-nats/store',
-      'engine-nats/pubsub',
+      'erlang/link/tls',
+      'engines/nats/store',
+      'engines/nats/pubsub',
     ],
-    'A GenServer crashes': ['process/calls', 'process/supervisor', 'process/process'],
+    'A GenServer crashes': ['erlang/process/calls', 'erlang/process/supervisor', 'erlang/process/process'],
   }
 
   it('has tests for every section', () => {

@@ -1,6 +1,6 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import * as op from '../../src/link/control.ts'
-import { atom, Float, Pid, Reference, type Term, tuple } from '../../src/term/index.ts'
+import * as op from '../../src/erlang/link/control.ts'
+import { atom, Float, Pid, Reference, type Term, tuple } from '../../src/erlang/term/index.ts'
 import { bare, EMPTY_HEADER, frame, type RawPeer } from '../support/raw-peer.ts'
 import { Target } from './target.ts'
 

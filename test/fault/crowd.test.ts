@@ -2,8 +2,8 @@
 import { connect } from 'node:net'
 import { inspect } from 'node:util'
 import { describe, expect, it } from 'vitest'
-import { ourFlags } from '../../src/link/flags.ts'
-import * as wire from '../../src/link/handshake-messages.ts'
+import { ourFlags } from '../../src/erlang/link/flags.ts'
+import * as wire from '../../src/erlang/link/handshake-messages.ts'
 import { Target } from './target.ts'
 
 const GUESS_COUNT = 10_000

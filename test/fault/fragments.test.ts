@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { DFLAG, ourFlags } from '../../src/link/flags.ts'
-import { atom, Pid, tuple } from '../../src/term/index.ts'
-import { event } from '../node/cluster.ts'
+import { DFLAG, ourFlags } from '../../src/erlang/link/flags.ts'
+import { atom, Pid, tuple } from '../../src/erlang/term/index.ts'
+import { event } from '../support/cluster.ts'
 import { bare, frame, type RawPeer } from '../support/raw-peer.ts'
 import { Target } from './target.ts'
 

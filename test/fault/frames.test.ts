@@ -1,9 +1,9 @@
 import { randomBytes } from 'node:crypto'
 import { deflateSync } from 'node:zlib'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { DFLAG, ourFlags } from '../../src/link/flags.ts'
-import { atom, Pid, tuple } from '../../src/term/index.ts'
-import { event } from '../node/cluster.ts'
+import { DFLAG, ourFlags } from '../../src/erlang/link/flags.ts'
+import { atom, Pid, tuple } from '../../src/erlang/term/index.ts'
+import { event } from '../support/cluster.ts'
 import { bare, EMPTY_HEADER, frame, message, type RawPeer } from '../support/raw-peer.ts'
 import { Target } from './target.ts'
 

@@ -1,8 +1,8 @@
 /** @module-tag long */
 import { fileURLToPath } from 'node:url'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { Cluster } from '../node/cluster.ts'
 import { startNodeProcess } from '../support/child.ts'
+import { Cluster } from '../support/cluster.ts'
 import type { OsProcess } from '../support/os-process.ts'
 
 const FIXTURE = fileURLToPath(new URL('fixtures/pricing-node.mjs', import.meta.url))

@@ -1,8 +1,8 @@
 /** @module-tag long */
 import { expect, it, vi } from 'vitest'
 import { TsunagiError } from '../../src/base/errors.ts'
-import { atom, Pid, Reference, tuple } from '../../src/term/index.ts'
-import { event } from '../node/cluster.ts'
+import { atom, Pid, Reference, tuple } from '../../src/erlang/term/index.ts'
+import { event } from '../support/cluster.ts'
 import { message, type RawPeer } from '../support/raw-peer.ts'
 import { Target } from './target.ts'
 

@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 import { ready, type StoreNode, StoreNodes } from './store-nodes.ts'
 
 const [A, B] = [{ name: 'a@127.0.0.1' }, { name: 'b@127.0.0.1' }]

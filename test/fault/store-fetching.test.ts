@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { Visits } from '../engine-embedded/visits.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Visits } from '../engines/mesh/visits.ts'
+import { Cluster } from '../support/cluster.ts'
 import { StoreNodes } from './store-nodes.ts'
 
 const members = ['a@127.0.0.1', 'b@127.0.0.1', 'c@127.0.0.1']

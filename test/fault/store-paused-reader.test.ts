@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { describeServer, POSTGRES, REDIS } from '../engine-database/servers.ts'
+import { describeServer, POSTGRES, REDIS } from '../engines/database/servers.ts'
 import { type StoreNode, StoreNodes, type StoreScene } from './store-nodes.ts'
 
 const names = ['a@127.0.0.1', 'b@127.0.0.1', 'c@127.0.0.1']

@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it } from 'vitest'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 import { Random } from '../support/random.ts'
 import { seed } from '../support/seed.ts'
 import { type StoreNode, StoreNodes, type StoreScene } from './store-nodes.ts'

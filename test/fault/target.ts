@@ -1,11 +1,11 @@
 import { expect } from 'vitest'
 import type { Limits } from '../../src/base/limits.ts'
-import type { LocalNode } from '../../src/local-node/local-node.ts'
-import type { NodeOptions } from '../../src/node/node-options.ts'
-import { atom, tuple } from '../../src/term/index.ts'
-import { startNode } from '../../src/tsunagi.ts'
-import { event } from '../node/cluster.ts'
-import { LogBook } from '../process/network.ts'
+import type { NodeOptions } from '../../src/erlang/peers/node-options.ts'
+import { atom, tuple } from '../../src/erlang/term/index.ts'
+import type { LocalNode } from '../../src/node/local-node.ts'
+import { startNode } from '../../src/start/tsunagi.ts'
+import { LogBook } from '../erlang/process/network.ts'
+import { event } from '../support/cluster.ts'
 import { RawPeer, type RawPeerOptions } from '../support/raw-peer.ts'
 
 let targets = 0

@@ -3,8 +3,8 @@ import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { type ConnectionOptions, connect as connectTls } from 'node:tls'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
-import { type StartOptions, startNode, type TsunagiNode } from '../../src/tsunagi.ts'
-import { LogBook } from '../process/network.ts'
+import { type StartOptions, startNode, type TsunagiNode } from '../../src/start/tsunagi.ts'
+import { LogBook } from '../erlang/process/network.ts'
 import { Authority } from '../support/certificates.ts'
 
 let authority: Authority

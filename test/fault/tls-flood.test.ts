@@ -5,7 +5,7 @@ import { connect as connectTls } from 'node:tls'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { expect, it } from 'vitest'
-import { startNode } from '../../src/tsunagi.ts'
+import { startNode } from '../../src/start/tsunagi.ts'
 import { Authority } from '../support/certificates.ts'
 
 const CONCURRENCY = 1000

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { atom } from '../../src/term/index.ts'
-import { event } from '../node/cluster.ts'
+import { atom } from '../../src/erlang/term/index.ts'
+import { event } from '../support/cluster.ts'
 import { freePort } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, sees } from '../support/scene.ts'

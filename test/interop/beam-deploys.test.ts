@@ -1,6 +1,6 @@
 import { expect, it, vi } from 'vitest'
-import { createClient } from '../../src/elixir-client/index.ts'
-import { atom } from '../../src/term/index.ts'
+import { createClient } from '../../src/elixir/client/index.ts'
+import { atom } from '../../src/erlang/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees } from '../support/scene.ts'

@@ -1,9 +1,9 @@
 /** @module-tag long */
 import { crc32 } from 'node:zlib'
 import { beforeAll, expect, it } from 'vitest'
-import { FRAGMENT_THRESHOLD_BYTES } from '../../src/link/fragments.ts'
-import type { Process } from '../../src/process/process.ts'
-import { atom, type Pid, type Term, tuple } from '../../src/term/index.ts'
+import { FRAGMENT_THRESHOLD_BYTES } from '../../src/erlang/link/fragments.ts'
+import type { Process } from '../../src/erlang/process/process.ts'
+import { atom, type Pid, type Term, tuple } from '../../src/erlang/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, type TestNode } from '../support/scene.ts'

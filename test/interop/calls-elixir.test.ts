@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { GenServer, noReply } from '../../src/process/gen-server.ts'
-import { atom, type Term, tuple } from '../../src/term/index.ts'
+import { GenServer, noReply } from '../../src/erlang/process/gen-server.ts'
+import { atom, type Term, tuple } from '../../src/erlang/term/index.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene } from '../support/scene.ts'
 

@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { describe, expect, it } from 'vitest'
-import { event } from '../node/cluster.ts'
+import { event } from '../support/cluster.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees } from '../support/scene.ts'
 

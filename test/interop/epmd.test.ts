@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { expect, it, vi } from 'vitest'
-import { listNames } from '../../src/epmd/client.ts'
+import { listNames } from '../../src/erlang/epmd/client.ts'
 import { freePort, startEpmd } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees } from '../support/scene.ts'

@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { expect, it, vi } from 'vitest'
-import { atom, tuple } from '../../src/term/index.ts'
-import { event } from '../node/cluster.ts'
+import { atom, tuple } from '../../src/erlang/term/index.ts'
+import { event } from '../support/cluster.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'

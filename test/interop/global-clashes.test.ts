@@ -1,8 +1,8 @@
 /** @module-tag long */
 import { expect, test } from 'vitest'
-import type { LocalNode } from '../../src/local-node/local-node.ts'
-import type { Process } from '../../src/process/process.ts'
-import { atom, isTuple, type Pid, type Term } from '../../src/term/index.ts'
+import type { Process } from '../../src/erlang/process/process.ts'
+import { atom, isTuple, type Pid, type Term } from '../../src/erlang/term/index.ts'
+import type { LocalNode } from '../../src/node/local-node.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene } from '../support/scene.ts'

@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { expect, test } from 'vitest'
-import { atom, Pid } from '../../src/term/index.ts'
+import { atom, Pid } from '../../src/erlang/term/index.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
 import { connectOnce, LONG_TIMEOUT } from './support/global-cluster.ts'

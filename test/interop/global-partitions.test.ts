@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { describe, expect, test } from 'vitest'
-import type { LocalNode } from '../../src/local-node/local-node.ts'
+import type { LocalNode } from '../../src/node/local-node.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'

@@ -1,6 +1,6 @@
 import { beforeAll, expect, test } from 'vitest'
-import type { LocalNode } from '../../src/local-node/local-node.ts'
-import { atom, type Pid, type Term, tuple } from '../../src/term/index.ts'
+import { atom, type Pid, type Term, tuple } from '../../src/erlang/term/index.ts'
+import type { LocalNode } from '../../src/node/local-node.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, type TestNode } from '../support/scene.ts'

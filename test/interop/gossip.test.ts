@@ -2,7 +2,7 @@
 
 import { expect, it, vi } from 'vitest'
 import { type GossipOptions, gossip } from '../../src/cluster/index.ts'
-import { event } from '../node/cluster.ts'
+import { event } from '../support/cluster.ts'
 import { freePort, type OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees } from '../support/scene.ts'

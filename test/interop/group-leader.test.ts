@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest'
-import { atom, charlist, print } from '../../src/term/index.ts'
+import { atom, charlist, print } from '../../src/erlang/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, type TestNode } from '../support/scene.ts'

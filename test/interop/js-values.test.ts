@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { exact } from '../../src/term/exact.ts'
-import { atom, type Term, tuple } from '../../src/term/index.ts'
+import { exact } from '../../src/erlang/term/exact.ts'
+import { atom, type Term, tuple } from '../../src/erlang/term/index.ts'
 import { jsValues } from '../support/js-values.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'

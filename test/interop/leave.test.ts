@@ -1,7 +1,7 @@
 import { setTimeout as pause } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { atom, type From, noReply } from '../../src/index.ts'
-import { event } from '../node/cluster.ts'
+import { event } from '../support/cluster.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees, type TestNode } from '../support/scene.ts'
 

@@ -1,8 +1,8 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import type { Process } from '../../src/process/process.ts'
-import { atom, type Pid, type Reference, type Term, tuple } from '../../src/term/index.ts'
-import { event } from '../node/cluster.ts'
+import type { Process } from '../../src/erlang/process/process.ts'
+import { atom, type Pid, type Reference, type Term, tuple } from '../../src/erlang/term/index.ts'
+import { event } from '../support/cluster.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, type TestNode } from '../support/scene.ts'

@@ -2,8 +2,8 @@
 
 import { once } from 'node:events'
 import { expect, it, vi } from 'vitest'
-import { atom } from '../../src/term/index.ts'
-import { event } from '../node/cluster.ts'
+import { atom } from '../../src/erlang/term/index.ts'
+import { event } from '../support/cluster.ts'
 import { OsProcess } from '../support/os-process.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { bareEnvironment, commandOf, describeOtp, type Release } from '../support/releases.ts'

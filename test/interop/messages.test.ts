@@ -1,6 +1,6 @@
 import { beforeAll, expect, it } from 'vitest'
-import type { Process } from '../../src/process/process.ts'
-import { atom, isTuple, Pid, Reference, type Term, tuple } from '../../src/term/index.ts'
+import type { Process } from '../../src/erlang/process/process.ts'
+import { atom, isTuple, Pid, Reference, type Term, tuple } from '../../src/erlang/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, type TestNode } from '../support/scene.ts'

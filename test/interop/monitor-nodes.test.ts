@@ -1,8 +1,8 @@
 /** @module-tag long */
 
 import { expect, it } from 'vitest'
-import type { NodeEvent } from '../../src/node/node-reports.ts'
-import { event } from '../node/cluster.ts'
+import type { NodeEvent } from '../../src/erlang/peers/node-reports.ts'
+import { event } from '../support/cluster.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, sees } from '../support/scene.ts'

@@ -1,8 +1,8 @@
 /** @module-tag long */
 
 import { describe, expect, it } from 'vitest'
-import { atom } from '../../src/term/index.ts'
-import { event } from '../node/cluster.ts'
+import { atom } from '../../src/erlang/term/index.ts'
+import { event } from '../support/cluster.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, sees, type TestNode } from '../support/scene.ts'
 

@@ -1,9 +1,9 @@
 /** Presence between Tsunagi and Elixir nodes: Phoenix.Tracker's replication tests, run in both directions. */
 import { afterEach, beforeAll, beforeEach, expect, it, vi } from 'vitest'
+import { atom, Float, type Term, tuple } from '../../src/erlang/term/index.ts'
 import type { Presence } from '../../src/pubsub/presence/presence.ts'
 import type { PresenceEvents } from '../../src/pubsub/presence/presence-reports.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
-import { atom, Float, type Term, tuple } from '../../src/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, sees, type TestNode } from '../support/scene.ts'

@@ -1,9 +1,9 @@
 /** Phoenix channel broadcasts in both directions: a browser that joined a channel gets what TypeScript broadcasts. */
 import { afterEach, beforeAll, beforeEach, expect, it } from 'vitest'
+import { atom, type Term, tuple } from '../../src/erlang/term/index.ts'
 import { readBroadcast } from '../../src/pubsub/channel-broadcast.ts'
 import { PHOENIX_CHANNEL } from '../../src/pubsub/delivery.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
-import { atom, type Term, tuple } from '../../src/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees, type TestNode } from '../support/scene.ts'

@@ -3,9 +3,9 @@
 
 import { once } from 'node:events'
 import { beforeAll, beforeEach, expect, it, vi } from 'vitest'
+import { atom, type Term, tuple } from '../../src/erlang/term/index.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
-import { atom, type Term, tuple } from '../../src/term/index.ts'
-import { event } from '../node/cluster.ts'
+import { event } from '../support/cluster.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees, type TestNode } from '../support/scene.ts'

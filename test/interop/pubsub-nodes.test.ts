@@ -3,9 +3,9 @@
  * Elixir nodes.
  */
 import { beforeAll, beforeEach, expect, it } from 'vitest'
+import { atom } from '../../src/erlang/term/index.ts'
 import { mesh } from '../../src/pubsub/embedded/embedded-engine.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
-import { atom } from '../../src/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees } from '../support/scene.ts'

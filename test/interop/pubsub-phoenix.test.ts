@@ -3,10 +3,10 @@
  * a Tsunagi node and an Elixir node, in both directions.
  */
 import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { atom, type Term, tuple } from '../../src/erlang/term/index.ts'
 import type { Recipient } from '../../src/pubsub/delivery.ts'
 import { mesh } from '../../src/pubsub/embedded/embedded-engine.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
-import { atom, type Term, tuple } from '../../src/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, type TestNode } from '../support/scene.ts'

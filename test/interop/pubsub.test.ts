@@ -4,9 +4,9 @@
  * each message is encoded once for all nodes of the same kind.
  */
 import { afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { atom, Bitstring, charlist, Float, ImproperList, type Term, tuple } from '../../src/erlang/term/index.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
 import type { Dropped } from '../../src/pubsub/pubsub-reports.ts'
-import { atom, Bitstring, charlist, Float, ImproperList, type Term, tuple } from '../../src/term/index.ts'
 import { Inbox } from '../pubsub/inbox.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'

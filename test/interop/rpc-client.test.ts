@@ -1,9 +1,9 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { RpcError } from '../../src/kernel/rpc/outcome.ts'
-import type { LocalNode } from '../../src/local-node/local-node.ts'
-import { atom, Float, type Pid, type Term, tuple } from '../../src/term/index.ts'
-import { failure } from '../kernel/rpc/failure.ts'
+import { RpcError } from '../../src/erlang/kernel/rpc/outcome.ts'
+import { atom, Float, type Pid, type Term, tuple } from '../../src/erlang/term/index.ts'
+import type { LocalNode } from '../../src/node/local-node.ts'
+import { failure } from '../erlang/kernel/rpc/failure.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, sees } from '../support/scene.ts'

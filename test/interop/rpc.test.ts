@@ -1,9 +1,9 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import type { CallContext } from '../../src/kernel/rpc/exposed.ts'
-import { ErlangError } from '../../src/process/exit-reason.ts'
-import { atom, Pid, type Term, tuple } from '../../src/term/index.ts'
-import { event } from '../node/cluster.ts'
+import type { CallContext } from '../../src/erlang/kernel/rpc/exposed.ts'
+import { ErlangError } from '../../src/erlang/process/exit-reason.ts'
+import { atom, Pid, type Term, tuple } from '../../src/erlang/term/index.ts'
+import { event } from '../support/cluster.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, type TestNode } from '../support/scene.ts'

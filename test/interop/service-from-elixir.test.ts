@@ -2,10 +2,10 @@
 /** The Elixir package's `Tsunagi.RPC`, against instances that call `node.expose({ pricing })`. */
 import { afterEach, beforeAll, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
-import { fromElixirArgs } from '../../src/elixir-client/index.ts'
+import { fromElixirArgs } from '../../src/elixir/client/index.ts'
+import { ErlangError } from '../../src/erlang/process/exit-reason.ts'
+import { atom } from '../../src/erlang/term/index.ts'
 import { Actor } from '../../src/index.ts'
-import { ErlangError } from '../../src/process/exit-reason.ts'
-import { atom } from '../../src/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees, type TestNode } from '../support/scene.ts'

@@ -1,8 +1,8 @@
 /** @module-tag long */
 import { setTimeout } from 'node:timers/promises'
 import { expect, it } from 'vitest'
-import { lookupRaw, registerRaw } from '../link/raw-epmd.ts'
-import { event } from '../node/cluster.ts'
+import { lookupRaw, registerRaw } from '../erlang/link/raw-epmd.ts'
+import { event } from '../support/cluster.ts'
 import { Random } from '../support/random.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees } from '../support/scene.ts'

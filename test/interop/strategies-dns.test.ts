@@ -1,7 +1,7 @@
 import { expect, it, vi } from 'vitest'
 import { dns, dnsSrv } from '../../src/cluster/index.ts'
 import { Dnsmasq } from '../cluster/strategies/dns/dnsmasq.ts'
-import { event } from '../node/cluster.ts'
+import { event } from '../support/cluster.ts'
 import { freePort } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees } from '../support/scene.ts'

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { epmd, erlangHosts, localEpmd, staticNodes } from '../../src/cluster/index.ts'
 import type { TopologyOptions } from '../../src/cluster/topology-options.ts'
-import { event } from '../node/cluster.ts'
+import { event } from '../support/cluster.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees } from '../support/scene.ts'
 

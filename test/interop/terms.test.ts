@@ -13,12 +13,12 @@ import {
   type Term,
   type Tuple,
   tuple,
-} from '../../src/term/index.ts'
+} from '../../src/erlang/term/index.ts'
+import { Oracle } from '../erlang/term/oracle.ts'
 import { arbitraryTerm } from '../support/arbitrary-term.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene } from '../support/scene.ts'
 import { seed } from '../support/seed.ts'
-import { Oracle } from '../term/oracle.ts'
 
 const exact = { floats: 'exact', maps: 'map', binaries: 'bytes' } as const
 

@@ -1,7 +1,7 @@
 /** A node with traced calls, in a cluster with BEAM nodes that are unaware of the tracing. */
 import { beforeAll, expect, it } from 'vitest'
-import type { CallTracer } from '../../src/process/call-trace.ts'
-import { atom, tuple } from '../../src/term/index.ts'
+import type { CallTracer } from '../../src/erlang/process/call-trace.ts'
+import { atom, tuple } from '../../src/erlang/term/index.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, type TestNode } from '../support/scene.ts'

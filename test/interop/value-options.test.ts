@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { atom, type Pid, tuple } from '../../src/term/index.ts'
+import { atom, type Pid, tuple } from '../../src/erlang/term/index.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
 

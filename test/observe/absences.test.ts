@@ -1,10 +1,10 @@
 import { EventEmitter } from 'node:events'
 import { beforeEach, describe, expect, it } from 'vitest'
-import type { LocalNode } from '../../src/local-node/local-node.ts'
-import type { LinkObserver } from '../../src/local-node/service-host.ts'
-import type { AutoNamedProcess } from '../../src/node/auto-named-process.ts'
+import type { AutoNamedProcess } from '../../src/erlang/peers/auto-named-process.ts'
+import { type Atom, atom } from '../../src/erlang/term/index.ts'
+import type { LocalNode } from '../../src/node/local-node.ts'
+import type { LinkObserver } from '../../src/node/service-host.ts'
 import { type AbsenceTracker, getAbsenceTracker } from '../../src/observe/report/absences.ts'
-import { type Atom, atom } from '../../src/term/index.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 
 const MINUTE_MS = 60_000

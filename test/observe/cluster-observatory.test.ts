@@ -1,10 +1,10 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
+import { atom, tuple } from '../../src/erlang/term/index.ts'
 import { openObservatory } from '../../src/observe/cluster-observatory.ts'
 import type { Observatory, TailMessage } from '../../src/observe/observatory.ts'
-import { atom, tuple } from '../../src/term/index.ts'
-import { Cluster } from '../node/cluster.ts'
 import { Authority } from '../support/certificates.ts'
+import { Cluster } from '../support/cluster.ts'
 import { shows, updates } from './watching.ts'
 
 const name = (alive: string) => `${alive}@127.0.0.1`

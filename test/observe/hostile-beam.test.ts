@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
-import type { LocalNode } from '../../src/local-node/local-node.ts'
+import { atom, type Term, tuple } from '../../src/erlang/term/index.ts'
+import type { LocalNode } from '../../src/node/local-node.ts'
 import { beamNames, identifyBeam, readBeamState } from '../../src/observe/beam-node.ts'
-import { atom, type Term, tuple } from '../../src/term/index.ts'
 
 const options = { timeout: 1000, signal: new AbortController().signal }
 

@@ -1,10 +1,10 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
+import { atom, type Term, tuple } from '../../src/erlang/term/index.ts'
 import { openObservatory } from '../../src/observe/cluster-observatory.ts'
 import { REPORTER } from '../../src/observe/report/report-service.ts'
-import { atom, type Term, tuple } from '../../src/term/index.ts'
-import type { TsunagiNode } from '../../src/tsunagi.ts'
-import { Cluster } from '../node/cluster.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi.ts'
+import { Cluster } from '../support/cluster.ts'
 import { type LinkOverrides, makeReport } from './fake-report.ts'
 import { shows } from './watching.ts'
 

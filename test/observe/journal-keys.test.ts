@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
+import { encode } from '../../src/erlang/term/index.ts'
 import { Journal, JournalWriter } from '../../src/observe/report/journal.ts'
-import { encode } from '../../src/term/index.ts'
 import { startCluster } from '../../src/testing/cluster.ts'
 
 it('the timeline shows keys, but no session ids', async () => {

@@ -8,11 +8,11 @@ import {
   SimpleSpanProcessor,
 } from '@opentelemetry/sdk-trace-base'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
+import { GenServer, noReply } from '../../src/erlang/process/gen-server.ts'
+import type { Term } from '../../src/erlang/term/index.ts'
 import { openTelemetry } from '../../src/observe/open-telemetry.ts'
-import { GenServer, noReply } from '../../src/process/gen-server.ts'
-import type { Term } from '../../src/term/index.ts'
-import type { TsunagiNode } from '../../src/tsunagi.ts'
-import { Cluster, event } from '../node/cluster.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi.ts'
+import { Cluster, event } from '../support/cluster.ts'
 
 const exporter = new InMemorySpanExporter()
 const provider = new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] })

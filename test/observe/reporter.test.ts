@@ -2,9 +2,9 @@ import { hasSubscribers } from 'node:diagnostics_channel'
 import { describe, expect, it } from 'vitest'
 import { openObservatory } from '../../src/observe/cluster-observatory.ts'
 import { Reporter } from '../../src/observe/report/reporter.ts'
+import { startNode, type TsunagiNode } from '../../src/start/tsunagi.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
-import { startNode, type TsunagiNode } from '../../src/tsunagi.ts'
-import { LogBook } from '../process/network.ts'
+import { LogBook } from '../erlang/process/network.ts'
 
 const MINUTE_MS = 60_000
 

@@ -1,5 +1,5 @@
 import { expect, it, vi } from 'vitest'
-import type { LocalNode } from '../../src/local-node/local-node.ts'
+import type { LocalNode } from '../../src/node/local-node.ts'
 import { RoundTripMeter } from '../../src/observe/report/meters.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 

@@ -1,12 +1,12 @@
 import { setImmediate } from 'node:timers/promises'
 import { Queue, Worker } from 'bullmq'
 import { describe, expect, it, onTestFinished } from 'vitest'
+import { createTsunagiBackend } from '../../src/adapters/bullmq/index.ts'
 import { deferred } from '../../src/base/wait.ts'
-import { createTsunagiBackend } from '../../src/bullmq/index.ts'
 import { Actor, noReply, type TsunagiNode } from '../../src/index.ts'
 import { openObservatory } from '../../src/observe/index.ts'
 import { FakeClock, startCluster } from '../../src/testing/index.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 import { shows } from './watching.ts'
 
 const STEP_MS = 250

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
+import { atom, decode, EncodeError, encode, Pid, type Term, tuple } from '../../src/erlang/term/index.ts'
 import { checkBroadcast, makeBroadcast, readBroadcast } from '../../src/pubsub/channel-broadcast.ts'
-import { atom, decode, EncodeError, encode, Pid, type Term, tuple } from '../../src/term/index.ts'
 
 const made = (payload: unknown): Term => makeBroadcast({ topic: 't', event: 'e', payload })
 

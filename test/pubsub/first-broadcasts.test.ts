@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
-import type { TsunagiNode } from '../../src/tsunagi.ts'
-import { Cluster, event } from '../node/cluster.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi.ts'
+import { Cluster, event } from '../support/cluster.ts'
 import { Inbox } from './inbox.ts'
 
 const NAME = 'First.PubSub'

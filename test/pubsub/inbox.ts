@@ -1,8 +1,8 @@
 import { once } from 'node:events'
+import type { Term } from '../../src/erlang/term/index.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
 import type { PubSubEvents } from '../../src/pubsub/pubsub-reports.ts'
 import type { Subscription } from '../../src/pubsub/subscription.ts'
-import type { Term } from '../../src/term/index.ts'
 
 /** Collects the messages of a topic, and waits for them. */
 export class Inbox {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { mesh } from '../../src/pubsub/index.ts'
 import { pubsubEngineChecks } from '../../src/testing/pubsub-engine-checks.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 
 describe('the mesh engine conformance checks', () => {
   const checks = pubsubEngineChecks(async () => {

@@ -1,13 +1,13 @@
 import { setImmediate } from 'node:timers/promises'
 import { inspect } from 'node:util'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import { atom, type Term, tuple } from '../../src/erlang/term/index.ts'
 import { EncodeError } from '../../src/index.ts'
 import type { Delivery } from '../../src/pubsub/delivery.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
 import type { Dropped } from '../../src/pubsub/pubsub-reports.ts'
-import { atom, type Term, tuple } from '../../src/term/index.ts'
-import type { TsunagiNode } from '../../src/tsunagi.ts'
-import { Cluster } from '../node/cluster.ts'
+import type { TsunagiNode } from '../../src/start/tsunagi.ts'
+import { Cluster } from '../support/cluster.ts'
 import { event } from './inbox.ts'
 
 let cluster: Cluster

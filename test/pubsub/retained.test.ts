@@ -1,10 +1,10 @@
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { atom, Float, type Term, tuple } from '../../src/erlang/term/index.ts'
 import type { Delivery } from '../../src/pubsub/delivery.ts'
 import { LOSSLESS } from '../../src/pubsub/delivery.ts'
 import { decodeRetained, isLater, RetainedValues } from '../../src/pubsub/retained.ts'
-import { atom, Float, type Term, tuple } from '../../src/term/index.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 import { Inbox } from './inbox.ts'
 import '../support/seed.ts'
 

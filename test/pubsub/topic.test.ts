@@ -1,10 +1,10 @@
 import { setImmediate } from 'node:timers/promises'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, expectTypeOf, it } from 'vitest'
-import type { StandardResult, StandardSchemaV1 } from '../../src/kernel/rpc/schema.ts'
+import type { StandardResult, StandardSchemaV1 } from '../../src/erlang/kernel/rpc/schema.ts'
 import type { PubSub } from '../../src/pubsub/pubsub.ts'
 import type { Dropped } from '../../src/pubsub/pubsub-reports.ts'
 import { MessageError } from '../../src/pubsub/subscription.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 
 interface Measurement {
   readonly celsius: number

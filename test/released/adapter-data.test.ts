@@ -1,10 +1,10 @@
 import { cpSync } from 'node:fs'
 import { Queue, Worker } from 'bullmq'
 import { describe, expect, it, vi } from 'vitest'
+import { createTsunagiBackend, type TsunagiConnection } from '../../src/adapters/bullmq/index.ts'
 import { TsunagiSessionStore } from '../../src/adapters/express-session.ts'
-import { createTsunagiBackend, type TsunagiConnection } from '../../src/bullmq/index.ts'
 import { Folder } from '../config/folder.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 
 const VERSIONS = ['0.3.0', '0.4.0']
 

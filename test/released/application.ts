@@ -1,7 +1,7 @@
 // A small application that runs on any build since 0.4.0. `record.ts` saves the data that it writes as fixtures.
 import * as bullmq from 'bullmq'
+import * as backend from '../../src/adapters/bullmq/index.ts'
 import * as sessions from '../../src/adapters/express-session.ts'
-import * as backend from '../../src/bullmq/index.ts'
 import * as tsunagi from '../../src/index.ts'
 import { requireReleased } from './build.ts'
 

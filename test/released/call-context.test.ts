@@ -4,8 +4,8 @@ import { deferred } from '../../src/base/wait.ts'
 import { currentCall, type Interceptor, type ProxyCall } from '../../src/index.ts'
 import { Log } from '../actors/hosts.ts'
 import { knowsProviders, schema } from '../calls/support.ts'
-import { failure } from '../kernel/rpc/failure.ts'
-import { Cluster } from '../node/cluster.ts'
+import { failure } from '../erlang/kernel/rpc/failure.ts'
+import { Cluster } from '../support/cluster.ts'
 import { describeRelease } from './build.ts'
 
 const asAda: Interceptor<ProxyCall> = (call, next) => Object.assign(call.meta, { user: 'ada' }) && next()

@@ -2,11 +2,11 @@
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
+import type { CallTracer } from '../../src/erlang/process/call-trace.ts'
 import * as today from '../../src/index.ts'
-import type { CallTracer } from '../../src/process/call-trace.ts'
 import { Folder } from '../config/folder.ts'
-import { Visits } from '../engine-embedded/visits.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Visits } from '../engines/mesh/visits.ts'
+import { Cluster } from '../support/cluster.ts'
 import { describeReleased } from './build.ts'
 
 /** Polling options for state that propagates between nodes, since the two builds may emit different events. */

@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
+import { exact } from '../../src/erlang/term/exact.ts'
 import { atom, type Term } from '../../src/index.ts'
-import { exact } from '../../src/term/exact.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 import { jsValues } from '../support/js-values.ts'
 import { describeEachRelease } from './build.ts'
 

@@ -2,7 +2,7 @@
 import { expect, it } from 'vitest'
 import { startNode, type TsunagiNode } from '../../src/index.ts'
 import type { Presence } from '../../src/pubsub/index.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 import { describeReleased } from './build.ts'
 
 describeReleased('a cluster of released and current nodes', (released) => {

@@ -1,8 +1,8 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { type StartOptions, StorageActor } from '../../src/index.ts'
-import { describeServer, POSTGRES, REDIS } from '../engine-database/servers.ts'
-import { Cluster } from '../node/cluster.ts'
+import { describeServer, POSTGRES, REDIS } from '../engines/database/servers.ts'
+import { Cluster } from '../support/cluster.ts'
 import { hostRooms, type Libraries, loadReleased, today, WAIT } from './application.ts'
 import { describeRelease, LAST_RELEASE } from './build.ts'
 

@@ -3,7 +3,7 @@ import type * as bullmq from 'bullmq'
 import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import type * as tsunagi from '../../src/index.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 import { type Libraries, loadReleased, today, WAIT } from './application.ts'
 import { describeReleased } from './build.ts'
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import * as today from '../../src/index.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 import { jsValues } from '../support/js-values.ts'
 import { describeRelease, LAST_RELEASE } from './build.ts'
 

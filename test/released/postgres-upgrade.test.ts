@@ -1,10 +1,10 @@
 /** @module-tag long */
 import { expect, it, vi } from 'vitest'
 import { startNode } from '../../src/index.ts'
-import { countStart, createOwnedDatabase, startStore } from '../engine-database/postgres-admin.ts'
-import { describeServer, POSTGRES } from '../engine-database/servers.ts'
-import { EVENTUALLY, Workload } from '../engine-database/workload.ts'
-import { Cluster } from '../node/cluster.ts'
+import { countStart, createOwnedDatabase, startStore } from '../engines/database/postgres-admin.ts'
+import { describeServer, POSTGRES } from '../engines/database/servers.ts'
+import { EVENTUALLY, Workload } from '../engines/database/workload.ts'
+import { Cluster } from '../support/cluster.ts'
 import { describeRelease } from './build.ts'
 
 describeRelease('0.4.0', 'a PostgreSQL installation', (released) => {

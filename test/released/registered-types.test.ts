@@ -1,9 +1,9 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { fromElixir } from '../../src/elixir-client/index.ts'
+import { fromElixir } from '../../src/elixir/client/index.ts'
 import { atom, RpcError, type StartOptions } from '../../src/index.ts'
 import { Money, NotFound, types } from '../calls/backend/domain.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 import { describeRelease, requireReleased } from './build.ts'
 
 const price = new Money(5n)

@@ -1,8 +1,8 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { describeServer, POSTGRES, REDIS } from '../engine-database/servers.ts'
-import { Workload } from '../engine-database/workload.ts'
-import { Cluster } from '../node/cluster.ts'
+import { describeServer, POSTGRES, REDIS } from '../engines/database/servers.ts'
+import { Workload } from '../engines/database/workload.ts'
+import { Cluster } from '../support/cluster.ts'
 import { type Libraries, loadReleased, today, WAIT } from './application.ts'
 import { describeRelease, LAST_RELEASE } from './build.ts'
 

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
-import { Cluster } from '../node/cluster.ts'
-import { heal, keyValues, POLL, split, takeAll, write } from '../store/service-partition.ts'
+import { heal, keyValues, POLL, split, takeAll, write } from '../store/services/service-partition.ts'
+import { Cluster } from '../support/cluster.ts'
 import { describeEachRelease } from './build.ts'
 
 describeEachRelease('a service that is partitioned between the released build and today', (released, version) => {

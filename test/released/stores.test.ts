@@ -1,9 +1,9 @@
 /** @module-tag long */
 import { cpSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
-import { print } from '../../src/term/index.ts'
+import { print } from '../../src/erlang/term/index.ts'
 import { Folder } from '../config/folder.ts'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 
 const keeper = 'keeper@127.0.0.1'
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 import { describeEachRelease } from './build.ts'
 
 const pricing = { quote: (sku: string, count = 1) => `${count} ${sku}` }

@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
-import { MAX_IN_FLIGHT, MAX_PER_SECOND } from '../../src/node/dial.ts'
+import { MAX_IN_FLIGHT, MAX_PER_SECOND } from '../../src/erlang/peers/dial.ts'
 import { Network } from './simulation.ts'
 
 /** The time limit, in simulated milliseconds. */

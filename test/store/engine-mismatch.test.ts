@@ -3,9 +3,9 @@ import { describe, expect, it } from 'vitest'
 import type { startNode, TsunagiNode } from '../../src/index.ts'
 import { openObservatory } from '../../src/observe/index.ts'
 import { type EngineFactory, mesh, type Store } from '../../src/store/index.ts'
-import { Cluster } from '../node/cluster.ts'
 import { shows } from '../observe/watching.ts'
 import { describeEachRelease } from '../released/build.ts'
+import { Cluster } from '../support/cluster.ts'
 
 const WAIT = { timeout: 30_000 }
 

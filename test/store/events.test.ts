@@ -1,6 +1,6 @@
 import { on, once } from 'node:events'
 import { expect, it } from 'vitest'
-import { Cluster } from '../node/cluster.ts'
+import { Cluster } from '../support/cluster.ts'
 
 it('a store and a leader work with events.on and events.once', async () => {
   await using cluster = await Cluster.create()

@@ -3,7 +3,7 @@ import { describe } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
 import type { Store, StoreOptions } from '../../src/store/index.ts'
 import { startCluster } from '../../src/testing/cluster.ts'
-import { describeServer, POSTGRES, REDIS, type StoreCluster } from '../engine-database/servers.ts'
+import { describeServer, POSTGRES, REDIS, type StoreCluster } from '../engines/database/servers.ts'
 
 type OpenStores = (options?: StoreOptions) => Promise<Omit<StoreCluster, 'warnings'>>
 

@@ -15,10 +15,10 @@ import type {
   Put,
   StoreEngine,
   SubmitOptions,
-} from '../../src/engine/engine.ts'
-import { StoreError } from '../../src/engine/store-error.ts'
-import { encodeValue, FrozenValues, StoredEntry } from '../../src/engine/stored-entry.ts'
-import { Version } from '../../src/engine/version.ts'
+} from '../../src/store/engine/engine.ts'
+import { StoreError } from '../../src/store/engine/store-error.ts'
+import { encodeValue, FrozenValues, StoredEntry } from '../../src/store/engine/stored-entry.ts'
+import { Version } from '../../src/store/engine/version.ts'
 
 interface Holder {
   readonly lease: AbortController

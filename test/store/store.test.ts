@@ -1,9 +1,9 @@
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
-import { Version } from '../../src/engine/version.ts'
-import { atom, tuple } from '../../src/term/index.ts'
-import { Cluster } from '../node/cluster.ts'
+import { atom, tuple } from '../../src/erlang/term/index.ts'
+import { Version } from '../../src/store/engine/version.ts'
+import { Cluster } from '../support/cluster.ts'
 import { MemoryCluster } from './memory-engine.ts'
 
 /** A node with a store. All stores of the test share one engine. */

@@ -1,6 +1,6 @@
+import type { TsunagiNode } from '../../src/start/tsunagi.ts'
 import type { Store, StoreOptions } from '../../src/store/index.ts'
-import type { TsunagiNode } from '../../src/tsunagi.ts'
-import type { Cluster } from '../node/cluster.ts'
+import type { Cluster } from '../support/cluster.ts'
 
 /** Starts connected nodes, each with a store. A multi-node store is fully formed after the second heartbeat. */
 export async function openStores(cluster: Cluster, names: readonly string[], options: StoreOptions = {}) {

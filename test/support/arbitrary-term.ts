@@ -1,5 +1,5 @@
 import fc from 'fast-check'
-import { termKey } from '../../src/term/equal.ts'
+import { termKey } from '../../src/erlang/term/equal.ts'
 import {
   atom,
   Bitstring,
@@ -14,7 +14,7 @@ import {
   type Term,
   Tuple,
   tuple,
-} from '../../src/term/index.ts'
+} from '../../src/erlang/term/index.ts'
 
 /** What the terms may contain. */
 export interface TermArbitraryOptions {

@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { expect } from 'vitest'
-import type { StandardSchemaV1 } from '../../src/kernel/rpc/schema.ts'
+import type { StandardSchemaV1 } from '../../src/erlang/kernel/rpc/schema.ts'
 
 /** Records the tenants that callbacks run as, like an application that keeps its tenant in `AsyncLocalStorage`. */
 export class ContextProbe implements Disposable {

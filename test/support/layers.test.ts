@@ -1,49 +1,60 @@
 import { execFileSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { dirname, join } from 'node:path'
+import { dirname, join, posix } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it } from 'vitest'
 
 const top = fileURLToPath(new URL('../../', import.meta.url))
 
 // Repeats the table in scripts/layers.mjs on purpose, because the generated lint rules are under test.
-const toRoles = ['base', 'term', 'process', 'kernel', 'local-node', 'engine', 'key-value', 'roles']
-const toStore = [...toRoles, 'services', 'functions', 'backup', 'store']
-const core = [...toStore, 'epmd', 'link', 'node', 'calls', 'cluster', 'pubsub']
+const toLocks = [
+  'base',
+  'erlang/term',
+  'erlang/process',
+  'erlang/kernel',
+  'node',
+  'store/engine',
+  'store/values',
+  'store/locks',
+]
+const toStore = [...toLocks, 'store/services', 'store/functions', 'store/backup', 'store']
+const core = [...toStore, 'erlang/epmd', 'erlang/link', 'erlang/peers', 'calls', 'cluster', 'pubsub']
 const layers: Readonly<Record<string, readonly string[]>> = {
   base: [],
-  term: ['base'],
-  epmd: ['base'],
-  link: ['base', 'term'],
-  process: ['base', 'term'],
-  node: ['base', 'term', 'epmd', 'link', 'process'],
-  kernel: ['base', 'term', 'link', 'process', 'node'],
-  calls: ['base', 'term', 'link', 'process', 'node', 'kernel'],
-  'local-node': ['base', 'term', 'link', 'process', 'node', 'kernel', 'calls'],
-  cluster: ['base', 'term', 'node', 'kernel', 'local-node'],
-  pubsub: ['base', 'term', 'process', 'kernel', 'local-node'],
-  engine: ['base', 'term', 'kernel', 'local-node'],
-  'engine-embedded': ['base', 'term', 'process', 'kernel', 'local-node', 'engine'],
-  'engine-nats': ['base', 'term', 'pubsub', 'engine'],
-  'engine-database': ['base', 'term', 'engine'],
-  'key-value': ['base', 'term', 'engine'],
-  roles: ['base', 'term', 'engine', 'key-value'],
-  services: toRoles,
-  functions: ['base', 'term', 'engine'],
-  backup: [...toRoles, 'functions'],
+  'erlang/term': ['base'],
+  'erlang/epmd': ['base'],
+  'erlang/link': ['base', 'erlang/term'],
+  'erlang/process': ['base', 'erlang/term'],
+  'erlang/peers': ['base', 'erlang/term', 'erlang/epmd', 'erlang/link', 'erlang/process'],
+  'erlang/kernel': ['base', 'erlang/term', 'erlang/link', 'erlang/process', 'erlang/peers'],
+  calls: ['base', 'erlang/term', 'erlang/link', 'erlang/process', 'erlang/peers', 'erlang/kernel'],
+  node: ['base', 'erlang/term', 'erlang/link', 'erlang/process', 'erlang/peers', 'erlang/kernel', 'calls'],
+  cluster: ['base', 'erlang/term', 'erlang/peers', 'erlang/kernel', 'node'],
+  pubsub: ['base', 'erlang/term', 'erlang/process', 'erlang/kernel', 'node'],
+  'store/engine': ['base', 'erlang/term', 'erlang/kernel', 'node'],
+  'engines/mesh': ['base', 'erlang/term', 'erlang/process', 'erlang/kernel', 'node', 'store/engine'],
+  'engines/nats': ['base', 'erlang/term', 'pubsub', 'store/engine'],
+  'engines/database': ['base', 'erlang/term', 'store/engine'],
+  'store/values': ['base', 'erlang/term', 'store/engine'],
+  'store/locks': ['base', 'erlang/term', 'store/engine', 'store/values'],
+  'store/services': toLocks,
+  'store/functions': ['base', 'erlang/term', 'store/engine'],
+  'store/backup': [...toLocks, 'store/functions'],
   store: toStore,
   actors: [...toStore, 'calls', 'pubsub'],
   observe: [...core, 'actors'],
-  'elixir-client': ['base', 'term', 'kernel', 'local-node', 'calls'],
-  adapters: ['base', 'term', 'tsunagi'],
-  bullmq: ['base', 'term', 'tsunagi'],
-  serve: ['base', 'term'],
-  testing: [...core, 'observe', 'tsunagi'],
-  config: ['base', 'term', 'cluster', 'tsunagi'],
-  cli: [...core, 'observe', 'serve', 'testing', 'config', 'elixir-client', 'tsunagi'],
+  'elixir/client': ['base', 'erlang/term', 'erlang/kernel', 'node', 'calls'],
+  adapters: ['base', 'erlang/term', 'start'],
+  'adapters/bullmq': ['base', 'erlang/term', 'start'],
+  'elixir/serve': ['base', 'erlang/term'],
+  'elixir/codegen': ['base', 'erlang/term', 'elixir/client'],
+  start: [...core, 'engines/mesh', 'engines/database', 'engines/nats', 'actors', 'observe'],
+  testing: [...core, 'observe', 'start'],
+  config: ['base', 'erlang/term', 'cluster', 'start'],
+  cli: [...core, 'observe', 'elixir/serve', 'testing', 'config', 'elixir/client', 'elixir/codegen', 'start'],
 }
-const names = [...Object.keys(layers), 'tsunagi']
+const names = Object.keys(layers)
 
 /**
  * Lints the given files with the project's rules, and returns the line numbers of forbidden imports.
@@ -94,8 +105,11 @@ it('no two classes of the source share a name', () => {
 
 describe('the layer rules', () => {
   it('cover every source folder', () => {
-    const folders = readdirSync(join(top, 'src'), { withFileTypes: true }).filter((entry) => entry.isDirectory())
-    expect(names).toEqual(expect.arrayContaining(folders.map((entry) => entry.name)))
+    const files = readdirSync(join(top, 'src'), { recursive: true, encoding: 'utf8' })
+    const folders = new Set(files.filter((file) => file.endsWith('.ts')).map((file) => dirname(file)))
+    const isCovered = (folder: string): boolean =>
+      folder in layers || (dirname(folder) in layers && dirname(folder) !== 'store')
+    expect([...folders].filter((folder) => !isCovered(folder))).toEqual(['.'])
   })
 
   it('reject imports of other layers, in subfolders too', () => {
@@ -104,11 +118,10 @@ describe('the layer rules', () => {
     for (const [layer, allowed] of Object.entries(layers)) {
       const others = names.filter((name) => name !== layer)
       const lines = others.flatMap((name, index) => (allowed.includes(name) ? [] : [index + 1]))
-      for (const [file, up] of [
-        [`src/${layer}/planted.ts`, '../'],
-        [`src/${layer}/inner/planted.ts`, '../../'],
-      ] as const) {
-        planted[file] = others.map((name) => `import '${up}${name === 'tsunagi' ? 'tsunagi.ts' : `${name}/a.ts`}'`)
+      for (const folder of [layer, `${layer}/inner`]) {
+        const file = `src/${folder}/planted.ts`
+        const specifiers = others.map((name) => posix.relative(folder, `${name}/a.ts`).replace(/^(?!\.)/, './'))
+        planted[file] = specifiers.map((specifier) => `import '${specifier}'`)
         expected[file] = lines
       }
     }
@@ -118,21 +131,25 @@ describe('the layer rules', () => {
   it('check type imports, re-exports and dynamic imports, and allow local files and Node.js modules', () => {
     expect(
       forbidden({
-        'src/link/kinds.ts': [
-          "import type { A } from '../node/a.ts'",
-          "await import('../node/a.ts')",
-          "export { A } from '../node/a.ts'",
-          "export * from '../node/deep/a.ts'",
+        'src/erlang/link/kinds.ts': [
+          "import type { A } from '../peers/a.ts'",
+          "await import('../peers/a.ts')",
+          "export { A } from '../peers/a.ts'",
+          "export * from '../peers/deep/a.ts'",
         ],
-        'src/link/own.ts': [
+        'src/erlang/link/own.ts': [
           "import './a.ts'",
           "import './inner/a.ts'",
           "import 'node:net'",
           "import 'node:fs/promises'",
         ],
-        'src/link/inner/own.ts': ["import '../a.ts'", "import './a.ts'"],
+        'src/erlang/link/inner/own.ts': ["import '../a.ts'", "import './a.ts'"],
       }),
-    ).toEqual({ 'src/link/kinds.ts': [1, 2, 3, 4], 'src/link/own.ts': [], 'src/link/inner/own.ts': [] })
+    ).toEqual({
+      'src/erlang/link/kinds.ts': [1, 2, 3, 4],
+      'src/erlang/link/own.ts': [],
+      'src/erlang/link/inner/own.ts': [],
+    })
   })
 
   it('allow only higher layers to import the composition root', () => {
@@ -140,10 +157,14 @@ describe('the layer rules', () => {
       forbidden({
         'src/node/planted.ts': ["import '../index.ts'", "import 'tsunagi'", "import 'tsunagi/term'"],
         'src/observe/planted.ts': ["import '../index.ts'"],
-        'src/cli/planted.ts': ["import '../index.ts'", "import '../tsunagi.ts'"],
+        'src/cli/planted.ts': ["import '../index.ts'", "import '../start/tsunagi.ts'"],
         'src/adapters/planted.ts': ["import '../index.ts'", "import '../store/index.ts'", "import '../store/store.ts'"],
-        'src/index.ts': ["import './tsunagi.ts'", "import './node/a.ts'", "await import('./observe/index.ts')"],
-        'src/tsunagi.ts': ["import './cli/main.ts'", "import './testing/index.ts'", "import './config/index.ts'"],
+        'src/index.ts': ["import './start/tsunagi.ts'", "import './node/a.ts'", "await import('./observe/index.ts')"],
+        'src/start/tsunagi.ts': [
+          "import '../cli/main.ts'",
+          "import '../testing/index.ts'",
+          "import '../config/index.ts'",
+        ],
       }),
     ).toEqual({
       'src/node/planted.ts': [1, 2, 3],
@@ -151,7 +172,7 @@ describe('the layer rules', () => {
       'src/cli/planted.ts': [],
       'src/adapters/planted.ts': [3],
       'src/index.ts': [],
-      'src/tsunagi.ts': [1, 2, 3],
+      'src/start/tsunagi.ts': [1, 2, 3],
     })
   })
 
@@ -182,14 +203,14 @@ describe('the layer rules', () => {
       forbidden({
         'src/node/planted.ts': packages,
         'src/cli/planted.ts': packages,
-        'src/engine-nats/store/planted.ts': packages,
+        'src/engines/nats/store/planted.ts': packages,
         'src/observe/planted.ts': packages,
         'src/cluster/strategies/planted.ts': packages,
       }),
     ).toEqual({
       'src/node/planted.ts': [1, 2, 3, 4],
       'src/cli/planted.ts': [2, 3, 4],
-      'src/engine-nats/store/planted.ts': [1, 3, 4],
+      'src/engines/nats/store/planted.ts': [1, 3, 4],
       'src/observe/planted.ts': [1, 2, 4],
       'src/cluster/strategies/planted.ts': [1, 2, 3],
     })

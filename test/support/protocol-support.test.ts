@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs'
 import { describe, expect, it } from 'vitest'
-import * as op from '../../src/link/control.ts'
-import { DFLAG } from '../../src/link/flags.ts'
-import * as tags from '../../src/term/tags.ts'
+import * as op from '../../src/erlang/link/control.ts'
+import { DFLAG } from '../../src/erlang/link/flags.ts'
+import * as tags from '../../src/erlang/term/tags.ts'
 import { isTestOf } from './test-titles.ts'
 
 const top = new URL('../../', import.meta.url)
@@ -70,7 +70,7 @@ describe('the protocol coverage table', () => {
   })
 
   it('has a row for every EPMD message, and no other', () => {
-    const wire = read('src/epmd/wire.ts')
+    const wire = read('src/erlang/epmd/wire.ts')
     const named = new Map(
       Array.from(wire.matchAll(/^(?:const| \* +) ([A-Z0-9_]+)(?: =)? +(\d+)\b/gm), ([, name, number]) => [
         name,
@@ -100,16 +100,17 @@ describe('the protocol coverage table', () => {
     ['Monitors of pg groups', 'pg/scope-server.ts', ['group', 'join', 'DOWN', 'shutdown']],
     ['Messages of Phoenix.PubSub', '../pubsub/embedded/messages.ts', []],
   ])('has a row under %s for everything in %s, and no other', (section, path, others) => {
-    expect(labels(section).sort()).toEqual(atomsOf(`src/kernel/${path}`, ...others).sort())
+    expect(labels(section).sort()).toEqual(atomsOf(`src/erlang/kernel/${path}`, ...others).sort())
   })
 
   it('has a row for every message between Tsunagi nodes, and no other', () => {
-    expect(labels('Between Tsunagi nodes').sort()).toEqual(kindsIn('src/kernel/mesh/mesh.ts').sort())
+    expect(labels('Between Tsunagi nodes').sort()).toEqual(kindsIn('src/erlang/kernel/mesh/mesh.ts').sort())
   })
 
   it('has a row for every message of global, and for every request to global_name_server, and no other', () => {
-    const kinds = kindsIn('src/kernel/global/messages.ts')
-    const [, plain = ''] = /^ {2}#handleAtomRequest(.*?)^ {2}}/ms.exec(read('src/kernel/global/name-server.ts')) ?? []
+    const kinds = kindsIn('src/erlang/kernel/global/messages.ts')
+    const [, plain = ''] =
+      /^ {2}#handleAtomRequest(.*?)^ {2}}/ms.exec(read('src/erlang/kernel/global/name-server.ts')) ?? []
     const bare = Array.from(plain.matchAll(/case '(\w+)'/g), ([, name]) => name as string)
     expect([kinds.length, bare.length]).toEqual([16, 8])
     const all = [...labels('Messages of global'), ...labels('Requests to global_name_server')]

@@ -1,11 +1,11 @@
 import { once } from 'node:events'
 import { connect, type Socket } from 'node:net'
 import { systemClock } from '../../src/base/clock.ts'
-import { ourFlags } from '../../src/link/flags.ts'
-import { Setup } from '../../src/link/setup.ts'
-import { SocketCarrier } from '../../src/link/tcp.ts'
-import type { LocalNode } from '../../src/local-node/local-node.ts'
-import { encode, type Term, type Tuple } from '../../src/term/index.ts'
+import { ourFlags } from '../../src/erlang/link/flags.ts'
+import { Setup } from '../../src/erlang/link/setup.ts'
+import { SocketCarrier } from '../../src/erlang/link/tcp.ts'
+import { encode, type Term, type Tuple } from '../../src/erlang/term/index.ts'
+import type { LocalNode } from '../../src/node/local-node.ts'
 
 /** Options of {@link RawPeer.connect}. */
 export interface RawPeerOptions {

@@ -1,6 +1,6 @@
-import { DFLAG, ourFlags } from '../../src/link/flags.ts'
-import { Decoder } from '../../src/term/decoder.ts'
-import { encode, type Term, type Tuple } from '../../src/term/index.ts'
+import { DFLAG, ourFlags } from '../../src/erlang/link/flags.ts'
+import { Decoder } from '../../src/erlang/term/decoder.ts'
+import { encode, type Term, type Tuple } from '../../src/erlang/term/index.ts'
 import { frame, type RawPeer } from './raw-peer.ts'
 
 export const PASS_THROUGH = 112

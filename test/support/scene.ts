@@ -1,8 +1,8 @@
 import { afterAll, afterEach, beforeAll, beforeEach, vi } from 'vitest'
-import type { LocalNode } from '../../src/local-node/local-node.ts'
-import type { Process, SpawnOptions } from '../../src/process/process.ts'
-import { type StartOptions, startNode, type TsunagiNode } from '../../src/tsunagi.ts'
-import { LogBook } from '../process/network.ts'
+import type { Process, SpawnOptions } from '../../src/erlang/process/process.ts'
+import type { LocalNode } from '../../src/node/local-node.ts'
+import { type StartOptions, startNode, type TsunagiNode } from '../../src/start/tsunagi.ts'
+import { LogBook } from '../erlang/process/network.ts'
 import { type Epmd, type OtpNode, type OtpOptions, startElixir, startEpmd, startErl } from './otp.ts'
 import type { Release } from './releases.ts'
 

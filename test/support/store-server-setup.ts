@@ -1,7 +1,7 @@
 // With `TSUNAGI_TEST_STORE=postgres` or `redis`, runs unchanged tests on that engine. Each file gets a server, and each
 // test an empty database in `TSUNAGI_STORE`. Nodes that start in `beforeAll` keep their database for the whole file.
 import { afterAll, beforeAll, beforeEach } from 'vitest'
-import type { TestServer } from '../engine-database/servers.ts'
+import type { TestServer } from '../engines/database/servers.ts'
 import { createDatabase, STORE_SERVERS } from './store-server.ts'
 
 const kind = STORE_SERVERS[process.env.TSUNAGI_TEST_STORE ?? '']

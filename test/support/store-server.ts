@@ -1,6 +1,6 @@
 import { Redis } from 'ioredis'
 import postgres from 'postgres'
-import { POSTGRES, REDIS, type ServerKind, type TestServer } from '../engine-database/servers.ts'
+import { POSTGRES, REDIS, type ServerKind, type TestServer } from '../engines/database/servers.ts'
 import { PostgresServer } from './postgres-server.ts'
 
 /** The servers that can hold a node's stores, by the names of their engines. */

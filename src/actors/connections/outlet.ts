@@ -1,6 +1,6 @@
 import { getOrAdd } from '../../base/maps.ts'
 import type { WireMessage } from '../../calls/wire.ts'
-import { exact } from '../../term/exact.ts'
+import { exact } from '../../erlang/term/exact.ts'
 import type { CommitWaiter } from '../record.ts'
 import { FRAME, type GatewayId, type Output, STOPPED } from './protocol.ts'
 

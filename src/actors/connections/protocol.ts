@@ -17,7 +17,7 @@
 // `Previous` is the number of the instance's previous frame to the channel, or 0, so a gateway can detect a gap. When
 // it suspects that the last frames were lost, it calls `(sync)`, which causes an empty frame. Frames are never sent
 // again: the actor's `onReattach` hook runs after a gap, and in each new instance.
-import { atom } from '../../term/index.ts'
+import { atom } from '../../erlang/term/index.ts'
 import type { ConnectionMessage } from './connection.ts'
 
 export const CONNECT_METHOD = '(onConnect)'

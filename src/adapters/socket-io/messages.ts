@@ -3,8 +3,8 @@ import { createRequire } from 'node:module'
 import { types } from 'node:util'
 import type { ClusterMessage, ClusterResponse, Session } from 'socket.io-adapter'
 import { requireOptional } from '../../base/optional-package.ts'
-import { jsonTerm, type Term, withBuffers } from '../../term/index.ts'
-import { isPlainObject } from '../../term/type-guards.ts'
+import { jsonTerm, type Term, withBuffers } from '../../erlang/term/index.ts'
+import { isPlainObject } from '../../erlang/term/type-guards.ts'
 
 const require = createRequire(import.meta.url)
 export const { ClusterAdapterWithHeartbeat, MessageType } = requireOptional<typeof import('socket.io-adapter')>(

@@ -5,8 +5,8 @@
 //   {"entries":…,"sha256":…}                          the checksum covers all preceding bytes
 import { createHash, randomBytes } from 'node:crypto'
 import { type FileHandle, open, rename, rm, stat } from 'node:fs/promises'
-import { type BackupEntry, backupError, checkEntry, MAX_FENCE } from '../../backup/backup-entry.ts'
 import { errorMessage } from '../../base/errors.ts'
+import { type BackupEntry, backupError, checkEntry, MAX_FENCE } from '../../store/backup/backup-entry.ts'
 
 const FORMAT = 'tsunagi-store'
 const VERSION = 1

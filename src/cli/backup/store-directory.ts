@@ -2,10 +2,10 @@
 import { constants, existsSync, readdirSync } from 'node:fs'
 import { copyFile, mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { backupError } from '../../backup/backup-entry.ts'
-import { MEMBER_FILE } from '../../engine-embedded/disk/directories.ts'
-import { DirectoryLock, Heartbeats } from '../../engine-embedded/disk/directory-lock.ts'
-import { Disk } from '../../engine-embedded/disk/disk.ts'
+import { MEMBER_FILE } from '../../engines/mesh/disk/directories.ts'
+import { DirectoryLock, Heartbeats } from '../../engines/mesh/disk/directory-lock.ts'
+import { Disk } from '../../engines/mesh/disk/disk.ts'
+import { backupError } from '../../store/backup/backup-entry.ts'
 import { storeFolderName } from '../../store/store-defaults.ts'
 
 const MAX_COPY_ATTEMPTS = 5

@@ -1,10 +1,10 @@
 import { every, systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/logger.ts'
 import { withoutUndefined } from '../../base/options.ts'
+import { atom, isTuple, parse, print, type Term, tuple } from '../../erlang/term/index.ts'
 import { Actor } from '../../index.ts'
+import { startNode, type TsunagiNode } from '../../start/tsunagi.ts'
 import { mesh } from '../../store/index.ts'
-import { atom, isTuple, parse, print, type Term, tuple } from '../../term/index.ts'
-import { startNode, type TsunagiNode } from '../../tsunagi.ts'
 import { describeFailure } from '../failure.ts'
 import type { MemberReport, MemberRequest, StoreResult } from './member-process.ts'
 

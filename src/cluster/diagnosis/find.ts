@@ -4,8 +4,8 @@ import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { isLongHost, isLoopbackHost, type NodeName } from '../../base/node-name.ts'
 import { withTimeout } from '../../base/wait.ts'
-import type { LocalNode } from '../../local-node/local-node.ts'
-import { epmdDirectory } from '../../node/epmd-directory.ts'
+import { epmdDirectory } from '../../erlang/peers/epmd-directory.ts'
+import type { LocalNode } from '../../node/local-node.ts'
 
 /** The steps of a diagnosis, in order. */
 export const STEPS = [

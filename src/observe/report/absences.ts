@@ -1,7 +1,7 @@
 import { isCliNode, splitNodeName } from '../../base/node-name.ts'
-import type { ConnectError } from '../../link/errors.ts'
-import type { LocalNode } from '../../local-node/local-node.ts'
-import type { Atom } from '../../term/index.ts'
+import type { ConnectError } from '../../erlang/link/errors.ts'
+import type { Atom } from '../../erlang/term/index.ts'
+import type { LocalNode } from '../../node/local-node.ts'
 import { ReplacementTracker } from './replacements.ts'
 
 /** Describes how the last connection to a now disconnected node closed. Times are on the local monotonic clock. */

@@ -1,4 +1,4 @@
-import { type CallMessage, subscribeToCalls } from '../../process/call-trace.ts'
+import { type CallMessage, subscribeToCalls } from '../../erlang/process/call-trace.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
 import { percentile } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'

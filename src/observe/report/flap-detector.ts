@@ -1,4 +1,4 @@
-import type { AutoNamedProcess } from '../../node/auto-named-process.ts'
+import type { AutoNamedProcess } from '../../erlang/peers/auto-named-process.ts'
 
 /** Disconnects that are less than this far apart belong to the same series. */
 const MAX_SERIES_GAP_MS = 10 * 60_000

@@ -1,8 +1,8 @@
 import { type IntervalHistogram, monitorEventLoopDelay, performance } from 'node:perf_hooks'
 import type { Clock } from '../../base/clock.ts'
 import { monotonicNow } from '../../base/timers.ts'
-import type { LocalNode } from '../../local-node/local-node.ts'
-import { atom, tuple } from '../../term/index.ts'
+import { atom, tuple } from '../../erlang/term/index.ts'
+import type { LocalNode } from '../../node/local-node.ts'
 import type { Rtt, Traffic } from '../view.ts'
 import { type LinkReport, type NodeReport, REPORT_LIMITS, type Sample } from './report.ts'
 

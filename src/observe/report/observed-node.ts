@@ -1,6 +1,6 @@
 import type { ActorsReport } from '../../actors/report.ts'
 import type { Topology } from '../../cluster/topology.ts'
-import type { LocalNode } from '../../local-node/local-node.ts'
+import type { LocalNode } from '../../node/local-node.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
 import type { Store } from '../../store/store.ts'
 

@@ -1,4 +1,4 @@
-import type { AutoNamedProcess } from '../../node/auto-named-process.ts'
+import type { AutoNamedProcess } from '../../erlang/peers/auto-named-process.ts'
 
 /** The maximum time for which a replacement process may run alongside the process it replaces. */
 const MAX_OVERLAP_MS = 120_000

@@ -1,8 +1,8 @@
 import { inspectActor } from '../../actors/node-actors.ts'
 import { errorMessage, OptionError, TsunagiError } from '../../base/errors.ts'
-import type { ProcessInfo } from '../../process/process-info.ts'
-import type { Child } from '../../process/supervisor/children.ts'
-import { childKey } from '../../process/supervisor/options.ts'
+import type { ProcessInfo } from '../../erlang/process/process-info.ts'
+import type { Child } from '../../erlang/process/supervisor/children.ts'
+import { childKey } from '../../erlang/process/supervisor/options.ts'
 import type { Store } from '../../store/store.ts'
 import type {
   ActionResult,

@@ -1,4 +1,13 @@
-import { type Atom, atom, type DecodeOptions, isAtom, isTuple, type Term, type Tuple, tuple } from '../../term/index.ts'
+import {
+  type Atom,
+  atom,
+  type DecodeOptions,
+  isAtom,
+  isTuple,
+  type Term,
+  type Tuple,
+  tuple,
+} from '../../erlang/term/index.ts'
 import type { RetainedStamp } from '../retained.ts'
 
 /**

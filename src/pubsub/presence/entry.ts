@@ -1,6 +1,6 @@
 import { getOrAdd } from '../../base/maps.ts'
-import { termKey } from '../../term/equal.ts'
-import type { Pid, Term } from '../../term/index.ts'
+import { termKey } from '../../erlang/term/equal.ts'
+import type { Pid, Term } from '../../erlang/term/index.ts'
 import type { ReplicaKey } from './replicas.ts'
 
 /** The data of an entry: a process tracked under a key on a topic. */

@@ -1,5 +1,5 @@
 import { TsunagiError } from '../../base/errors.ts'
-import { atom, isTuple, Pid, type Reference, type Term, tuple } from '../../term/index.ts'
+import { atom, isTuple, Pid, type Reference, type Term, tuple } from '../../erlang/term/index.ts'
 import { type Delta, type Mergeable, noContext } from './delta.ts'
 import {
   addToValues,

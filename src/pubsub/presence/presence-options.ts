@@ -1,9 +1,9 @@
 import { OptionError } from '../../base/errors.ts'
 import { boolean, integer, type Resolved, required, resolveOptions, withoutNulls } from '../../base/options.ts'
 import type { WaitOptions } from '../../base/wait.ts'
-import type { HasPid } from '../../process/address.ts'
-import { type Atom, type DecodeOptions, isAtom, type Pid } from '../../term/index.ts'
-import { DECODE_OPTIONS } from '../../term/term.ts'
+import type { HasPid } from '../../erlang/process/address.ts'
+import { type Atom, type DecodeOptions, isAtom, type Pid } from '../../erlang/term/index.ts'
+import { DECODE_OPTIONS } from '../../erlang/term/term.ts'
 
 /**
  * Options for `pubsub.presence`. Times are in milliseconds. `poolSize` must be the same on all nodes, and times should

@@ -1,7 +1,7 @@
 import { types } from 'node:util'
 import { OptionError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
-import { encodeMarked, encodeTerm } from '../../term/encode.ts'
+import { encodeMarked, encodeTerm } from '../../erlang/term/encode.ts'
 import {
   type Atom,
   atom,
@@ -16,7 +16,7 @@ import {
   print,
   type Term,
   Tuple,
-} from '../../term/index.ts'
+} from '../../erlang/term/index.ts'
 import { broadcastTerm } from '../channel-broadcast.ts'
 import { LOSSLESS } from '../delivery.ts'
 import type { Diff, Entry } from './entry.ts'

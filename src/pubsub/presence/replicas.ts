@@ -1,5 +1,5 @@
 import { monotonicNow, timeOrigin } from '../../base/timers.ts'
-import { type Atom, atom, isAtom, isTuple, type Term, tuple } from '../../term/index.ts'
+import { type Atom, atom, isAtom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
 import type { ResolvedPresenceOptions } from './presence-options.ts'
 
 /** The tracker of another node. */

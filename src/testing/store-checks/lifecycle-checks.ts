@@ -1,8 +1,8 @@
 import { deepStrictEqual, rejects, strictEqual, throws } from 'node:assert/strict'
-import type { Durability } from '../../engine/engine.ts'
+import type { Term } from '../../erlang/term/index.ts'
+import type { Durability } from '../../store/engine/engine.ts'
 import type { Store } from '../../store/store.ts'
 import type { StoreOptions } from '../../store/store-options.ts'
-import type { Term } from '../../term/index.ts'
 import type { Expectation } from '../conformance.ts'
 
 import { HeldComputation, keepSettings, never, type StoreTrial, summarize, until, wait } from './trial.ts'

@@ -1,9 +1,9 @@
 import { addListeners } from '../../base/events.ts'
 import { deferred, until as waitUntil } from '../../base/wait.ts'
-import type { EngineFactory } from '../../engine/engine.ts'
-import type { StoreEvents } from '../../key-value/store-core.ts'
+import type { EngineFactory } from '../../store/engine/engine.ts'
 import type { Store } from '../../store/store.ts'
 import type { StoreOptions } from '../../store/store-options.ts'
+import type { StoreEvents } from '../../store/values/store-core.ts'
 import { CHECK_TIMEOUT_MS, EngineTrial, withCheckTimeout } from '../conformance.ts'
 
 export const wait = { timeout: CHECK_TIMEOUT_MS }

@@ -1,8 +1,8 @@
 import { deepStrictEqual, ok, rejects, strictEqual, throws } from 'node:assert/strict'
 import { wallClock } from '../../base/timers.ts'
-import type { Change } from '../../engine/engine.ts'
+import { type Term, tuple } from '../../erlang/term/index.ts'
+import type { Change } from '../../store/engine/engine.ts'
 import type { Store } from '../../store/store.ts'
-import { type Term, tuple } from '../../term/index.ts'
 import { assertSameTerm, type Expectation, NOT_A_TERM, TERMS } from '../conformance.ts'
 
 import { never, type StoreTrial, until, wait } from './trial.ts'

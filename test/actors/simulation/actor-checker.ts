@@ -8,8 +8,8 @@ import {
   storageIdOf,
   storagePrefix,
   TRASH_PREFIX,
-} from '../../../src/engine/actor-keys.ts'
-import { SimulatedTime } from '../../engine-embedded/simulation/simulated-time.ts'
+} from '../../../src/store/engine/actor-keys.ts'
+import { SimulatedTime } from '../../engines/mesh/simulation/simulated-time.ts'
 import { Random } from '../../support/random.ts'
 import { SimulatedLinks } from '../../support/simulated-links.ts'
 import { expectedStorage, History, ITEM_STEP, type Observation } from './ledger.ts'

@@ -1,9 +1,9 @@
 import { selectRange } from '../../../src/actors/key-order.ts'
 import { TsunagiError } from '../../../src/base/errors.ts'
-import { LAST_CHARACTER } from '../../../src/engine/actor-keys.ts'
-import type { Delete, Entry, KeyRange, Put } from '../../../src/engine/engine.ts'
-import { encodeValue } from '../../../src/engine/stored-entry.ts'
-import { Version } from '../../../src/engine/version.ts'
+import { LAST_CHARACTER } from '../../../src/store/engine/actor-keys.ts'
+import type { Delete, Entry, KeyRange, Put } from '../../../src/store/engine/engine.ts'
+import { encodeValue } from '../../../src/store/engine/stored-entry.ts'
+import { Version } from '../../../src/store/engine/version.ts'
 
 type ModelEntry = Pick<Entry, 'bytes' | 'version'>
 

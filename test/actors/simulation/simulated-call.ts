@@ -4,7 +4,7 @@ import type { Invocation } from '../../../src/actors/turn.ts'
 import type { TsunagiError } from '../../../src/base/errors.ts'
 import type { MethodTable } from '../../../src/calls/methods.ts'
 import { decodeValue, encodeValue } from '../../../src/calls/wire.ts'
-import type { Term } from '../../../src/term/index.ts'
+import type { Term } from '../../../src/erlang/term/index.ts'
 
 /** How a call ended. `failed` means that the caller's own node ended it. */
 export type CallEnd = 'returned' | 'threw' | 'failed'

@@ -1,10 +1,10 @@
 import { once } from 'node:events'
 import { createServer, type Server, type Socket } from 'node:net'
 import { vi } from 'vitest'
-import { listNames } from '../../../src/epmd/client.ts'
-import { type EpmdServer, startEpmd } from '../../../src/epmd/server.ts'
-import { encodeMark, type NodeEntry } from '../../../src/epmd/wire.ts'
-import { alive, entry } from '../../epmd/wire-peer.ts'
+import { listNames } from '../../../src/erlang/epmd/client.ts'
+import { type EpmdServer, startEpmd } from '../../../src/erlang/epmd/server.ts'
+import { encodeMark, type NodeEntry } from '../../../src/erlang/epmd/wire.ts'
+import { alive, entry } from '../../erlang/epmd/wire-peer.ts'
 import { freePort } from '../../support/otp.ts'
 
 /** The `extra` of a Tsunagi node. */

@@ -2,7 +2,7 @@ import { expect, vi } from 'vitest'
 import type { Answer, FoundNode, PushStrategy } from '../../../src/cluster/strategy.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { type StrategyContextOptions, strategyContext } from '../../../src/testing/strategy-context.ts'
-import { LogBook } from '../../process/network.ts'
+import { LogBook } from '../../erlang/process/network.ts'
 
 /** Runs the watch of a strategy and keeps its last answer. */
 export class Follower implements AsyncDisposable {

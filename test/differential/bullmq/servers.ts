@@ -1,8 +1,8 @@
 import { createRedisBackend, Queue } from 'bullmq'
 import { Redis } from 'ioredis'
-import { createTsunagiBackend } from '../../../src/bullmq/index.ts'
+import { createTsunagiBackend } from '../../../src/adapters/bullmq/index.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
-import { Cluster } from '../../node/cluster.ts'
+import { Cluster } from '../../support/cluster.ts'
 import { RedisServer } from '../../support/redis-server.ts'
 import { Application, HOUR_MS } from './application.ts'
 

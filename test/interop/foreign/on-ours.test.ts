@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { atom, isTuple, Pid, tuple } from '../../../src/term/index.ts'
+import { atom, isTuple, Pid, tuple } from '../../../src/erlang/term/index.ts'
 import { Scene, type TestNode } from '../../support/scene.ts'
 import {
   describeForeign,

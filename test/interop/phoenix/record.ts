@@ -6,14 +6,23 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
-import { discover, sync } from '../../../src/kernel/pg/peer-scope.ts'
-import * as op from '../../../src/link/control.ts'
+import { discover, sync } from '../../../src/erlang/kernel/pg/peer-scope.ts'
+import * as op from '../../../src/erlang/link/control.ts'
+import {
+  type Atom,
+  atom,
+  isAtom,
+  isTuple,
+  Pid,
+  Reference,
+  type Term,
+  type Tuple,
+} from '../../../src/erlang/term/index.ts'
+import { tuple } from '../../../src/erlang/term/term.ts'
 import { PHOENIX_PUBSUB } from '../../../src/pubsub/delivery.ts'
 import { forward } from '../../../src/pubsub/embedded/messages.ts'
 import { heartbeat, transferRequest } from '../../../src/pubsub/presence/messages.ts'
 import { readReplica, replicaKey } from '../../../src/pubsub/presence/replicas.ts'
-import { type Atom, atom, isAtom, isTuple, Pid, Reference, type Term, type Tuple } from '../../../src/term/index.ts'
-import { tuple } from '../../../src/term/term.ts'
 import type { Recording, Sent } from '../../pubsub/recordings.ts'
 import { freePort, type OtpNode } from '../../support/otp.ts'
 import { RawPeer } from '../../support/raw-peer.ts'

@@ -1,6 +1,6 @@
 import { expect, vi } from 'vitest'
-import type { LocalNode } from '../../../src/local-node/local-node.ts'
-import type { Pid, Term } from '../../../src/term/index.ts'
+import type { Pid, Term } from '../../../src/erlang/term/index.ts'
+import type { LocalNode } from '../../../src/node/local-node.ts'
 import type { OtpNode } from '../../support/otp.ts'
 import type { Scene, TestNode } from '../../support/scene.ts'
 

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { mountDashboard } from '../../../src/observe/index.ts'
-import { Cluster } from '../../node/cluster.ts'
+import { Cluster } from '../../support/cluster.ts'
 import { EventReader, serve } from './support.ts'
 
 describe('the dashboard of a node', () => {

@@ -1,8 +1,8 @@
 import { EventEmitter, once } from 'node:events'
 import { createServer, type RequestListener } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
-import { type ReadinessOptions, unreadyReason } from '../../../src/local-node/readiness.ts'
-import type { ServiceHost } from '../../../src/local-node/service-host.ts'
+import { type ReadinessOptions, unreadyReason } from '../../../src/node/readiness.ts'
+import type { ServiceHost } from '../../../src/node/service-host.ts'
 import {
   attachDashboard,
   type Dashboard,
@@ -19,7 +19,7 @@ import {
 import type { Asset } from '../../../src/observe/http/page.ts'
 import type { ObservedNode } from '../../../src/observe/report/observed-node.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
-import { LogBook } from '../../process/network.ts'
+import { LogBook } from '../../erlang/process/network.ts'
 import { FakeObservatory } from './fake-observatory.ts'
 
 export const TOKEN = 'correct-horse-battery'

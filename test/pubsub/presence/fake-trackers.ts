@@ -1,9 +1,9 @@
+import { decode, encode, type Term } from '../../../src/erlang/term/index.ts'
 import { LOSSLESS } from '../../../src/pubsub/delivery.ts'
 import type { Entry } from '../../../src/pubsub/presence/entry.ts'
 import { type PresenceOptions, resolvePresenceOptions } from '../../../src/pubsub/presence/presence-options.ts'
 import { replicaKey } from '../../../src/pubsub/presence/replicas.ts'
 import { Tracker } from '../../../src/pubsub/presence/tracker.ts'
-import { decode, encode, type Term } from '../../../src/term/index.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { newPid } from './replica-fixtures.ts'
 

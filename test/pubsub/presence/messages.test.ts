@@ -1,5 +1,16 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
+import {
+  atom,
+  DecodeError,
+  decode,
+  encode,
+  print,
+  Reference,
+  type Term,
+  Tuple,
+  tuple,
+} from '../../../src/erlang/term/index.ts'
 import { LOSSLESS } from '../../../src/pubsub/delivery.ts'
 import { extractPayload, readForward } from '../../../src/pubsub/embedded/messages.ts'
 import type { Diff } from '../../../src/pubsub/presence/entry.ts'
@@ -16,17 +27,6 @@ import {
 } from '../../../src/pubsub/presence/messages.ts'
 import { replicaKey, replicaName } from '../../../src/pubsub/presence/replicas.ts'
 import { PresenceState } from '../../../src/pubsub/presence/state.ts'
-import {
-  atom,
-  DecodeError,
-  decode,
-  encode,
-  print,
-  Reference,
-  type Term,
-  Tuple,
-  tuple,
-} from '../../../src/term/index.ts'
 import { arbitraryTerm } from '../../support/arbitrary-term.ts'
 import { bytesOf, type Recording, recordings } from '../recordings.ts'
 import { A, B, connected, diffKeys, keys, ref, someone } from './replica-fixtures.ts'

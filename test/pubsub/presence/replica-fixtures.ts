@@ -1,7 +1,7 @@
+import { Pid, type Term } from '../../../src/erlang/term/index.ts'
 import type { Entry, Tracked } from '../../../src/pubsub/presence/entry.ts'
 import { type ReplicaKey, replicaKey } from '../../../src/pubsub/presence/replicas.ts'
 import { PresenceState } from '../../../src/pubsub/presence/state.ts'
-import { Pid, type Term } from '../../../src/term/index.ts'
 
 let pids = 0
 

@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { atom, decode, encode, Reference, type Term, tuple } from '../../../src/erlang/term/index.ts'
 import { LOSSLESS } from '../../../src/pubsub/delivery.ts'
 import {
   gracefulPermdown,
@@ -8,7 +9,6 @@ import {
   transferRequest,
 } from '../../../src/pubsub/presence/messages.ts'
 import { PresenceState } from '../../../src/pubsub/presence/state.ts'
-import { atom, decode, encode, Reference, type Term, tuple } from '../../../src/term/index.ts'
 import { FakeTrackers } from './fake-trackers.ts'
 import { newPid, ref, someone } from './replica-fixtures.ts'
 

@@ -13,7 +13,7 @@ import {
 } from '../../../../src/cluster/strategies/gossip.ts'
 import { staticNodes } from '../../../../src/cluster/strategies/static-nodes.ts'
 import type { Answer, PartialAnswer } from '../../../../src/cluster/strategy.ts'
-import { atom, encode } from '../../../../src/term/index.ts'
+import { atom, encode } from '../../../../src/erlang/term/index.ts'
 import { FakeClock } from '../../../../src/testing/fake-clock.ts'
 import type { StrategyUnderTest } from '../../../../src/testing/strategy-checks.ts'
 import { type StrategyContextOptions, strategyContext } from '../../../../src/testing/strategy-context.ts'

@@ -3,7 +3,7 @@ import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { splitNodeName } from '../../../../src/base/node-name.ts'
 import { encryptedFormat, MAX_PACKET_BYTES, plainFormat } from '../../../../src/cluster/strategies/gossip.ts'
-import { atom, encode, type Term, tuple } from '../../../../src/term/index.ts'
+import { atom, encode, type Term, tuple } from '../../../../src/erlang/term/index.ts'
 
 const NAME = 'a@127.0.0.1'
 /** `term_to_binary(#{node => 'a@127.0.0.1'})` as encoded by OTP 25, and by OTP 26 and later. */

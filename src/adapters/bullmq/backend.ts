@@ -1,0 +1,358 @@
+import { EventEmitter } from 'node:events'
+import type {
+  BackendFactory,
+  FinishedStatus,
+  IQueueBackend,
+  JobJson,
+  JobsOptions,
+  KeysMap,
+  MinimalJob,
+  QueueBaseOptions,
+  RedisQueueBackend,
+  RetryOptions,
+  StreamReadRaw,
+  WorkerOptions,
+} from 'bullmq'
+import { hasCode } from '../../base/errors.ts'
+import { checkPackage } from '../../base/optional-package.ts'
+import { type Connection, connect, type TsunagiConnection } from './connection.ts'
+import { normalize, workerSettings } from './normalize.ts'
+import type { QueueClient } from './queue-client.ts'
+import type { Added, BulkEntry, FlowEntry } from './queues/adding.ts'
+import { QueueError, type WorkerSettings } from './queues/operation.ts'
+import { type Arguments, type OperationName, operationNames, type Result } from './queues/operations.ts'
+import type { Marker } from './queues/queue.ts'
+import { checkJobSize, splitBulk } from './request-size.ts'
+
+checkPackage('bullmq', 'tsunagi/bullmq')
+
+/** The options that BullMQ's classes pass to the factory, including those missing from its declared type. */
+type FactoryOptions = QueueBaseOptions<TsunagiConnection> & Partial<Omit<WorkerOptions, 'connection'>>
+
+/** The user of a backend: a `Worker` (its options), `QueueEvents` (`'reader'`) or any other class (undefined). */
+type Role = WorkerSettings | 'reader' | undefined
+
+/** BullMQ treats this message as a lost connection, and does not report it as an error. */
+const CONNECTION_CLOSED = 'Connection is closed.'
+
+/**
+ * With explicit job types, as in `new Queue<Email>(…)`, TypeScript infers no other type arguments and BullMQ assumes its
+ * Redis backend. The first signature accepts that. Only the result of `getBackend()` is then mistyped.
+ */
+type TsunagiBackendFactory = BackendFactory<RedisQueueBackend> & BackendFactory<TsunagiBackend, TsunagiConnection>
+
+/**
+ * Stores BullMQ's queues in the cluster instead of Redis. Pass this factory once to `setDefaultBackendFactory`, or to
+ * each `Queue`, `Worker`, `QueueEvents` and `FlowProducer`.
+ *
+ * @throws OptionError
+ * @example
+ * const emails = new Queue<Email>('emails', { connection: { cluster: 'shop' } }, createTsunagiBackend)
+ */
+export const createTsunagiBackend = ((name, opts, kind = {}) => {
+  const given = opts as FactoryOptions
+  const role = kind.blocking ? 'reader' : kind.withBlockingConnection ? workerSettings(given) : undefined
+  return new TsunagiBackend(connect(given.connection), name, given.prefix ?? 'bull', role)
+}) satisfies BackendFactory<TsunagiBackend, TsunagiConnection> as TsunagiBackendFactory
+
+/** Operations that BullMQ calls by a different name or with different arguments. The rest are forwarded as is. */
+const ADAPTED_OPERATIONS = [
+  ...(['addFlow', 'addJobs', 'finish', 'getChildren'] as const),
+  ...(['getJobData', 'lastEvent', 'retryFinishedJob', 'retryJob', 'updateData'] as const),
+]
+type ForwardedName = Exclude<OperationName, (typeof ADAPTED_OPERATIONS)[number]>
+const Operations = EventEmitter as unknown as new () => EventEmitter & {
+  [Name in ForwardedName]: (...args: Arguments<Name>) => Promise<Result<Name>>
+}
+
+/** A replacement for BullMQ's Redis backend that stores queues in the cluster. */
+export class TsunagiBackend extends Operations implements IQueueBackend {
+  /** The shortest blocking wait, in seconds. */
+  readonly minimumBlockTimeout = 0.001
+  readonly maximumBlockTimeout = 10
+  readonly qualifiedName: string
+  readonly keys: KeysMap = {}
+  /** Resolves when the backend has closed. Undefined until `close()` is called. */
+  closing: Promise<void> | undefined
+  readonly #name: string
+  readonly #prefix: string
+  readonly #connection: Connection
+  readonly #ready: Promise<void>
+  readonly #worker: WorkerSettings | undefined
+  readonly #names = new Set<string>()
+  /** In-flight requests, which must complete before a node owned by this backend leaves the cluster. */
+  readonly #inFlight = new Set<Promise<unknown>>()
+  #waits = new AbortController()
+  #isClosed = false
+  /** The event id from which an event reader starts. */
+  #startEventId = '$'
+
+  /** Use {@link createTsunagiBackend}. */
+  constructor(connection: Connection, name: string, prefix: string, role?: Role) {
+    super()
+    this.setMaxListeners(0)
+    this.qualifiedName = `${prefix}:${name}`
+    this.#name = name
+    this.#prefix = prefix
+    this.#connection = connection
+    if (role !== 'reader') this.#worker = role
+    this.#ready = this.#prepare(role)
+    this.#ready.then(
+      () => this.emit('ready'),
+      (error) => !this.#isClosed && this.emit('error', error),
+    )
+  }
+
+  async #prepare(role: Role): Promise<void> {
+    const client = await this.#connection.client
+    if (role === 'reader') {
+      // An event reader receives every event from this point on.
+      this.#startEventId = await this.#execute('lastEvent')
+    } else if (role !== undefined) {
+      // A worker is ready once the queue server has replied to a request.
+      await this.isMaxed()
+      await this.setName(this.clientName(role.name === undefined ? '' : `:w:${role.name}`))
+    }
+
+    await client.replicated
+  }
+
+  async #execute<Name extends OperationName>(name: Name, ...args: Arguments<Name>): Promise<Result<Name>> {
+    return await this.#send(name, normalize(name, args))
+  }
+
+  #send<Name extends OperationName>(name: Name, args: Arguments<Name>): Promise<Result<Name>> {
+    const reply = this.#request(name, args)
+    // A worker's requests have no timeout, and `Worker.close` has already waited for those that matter.
+    if (this.#connection.release === undefined || this.#worker !== undefined) return reply
+
+    this.#inFlight.add(reply)
+    return reply.finally(() => this.#inFlight.delete(reply))
+  }
+
+  async #request<Name extends OperationName>(name: Name, args: Arguments<Name>): Promise<Result<Name>> {
+    // BullMQ waits until the backend is ready before it reports a result, and does not renew the job's lock meanwhile.
+    if (name === 'moveToActive') await (await this.#connection.client).replicated
+    const client = await this.#open()
+
+    // Worker requests never time out, so that job results are not lost.
+    const options = this.#worker && { worker: this.#worker, timeoutMs: Number.POSITIVE_INFINITY }
+    try {
+      return await client.send(name, this.qualifiedName, args, options)
+    } catch (error) {
+      throw toConnectionError(error)
+    }
+  }
+
+  static {
+    for (const name of operationNames) {
+      if ((ADAPTED_OPERATIONS as readonly OperationName[]).includes(name)) continue
+      const forward = function (this: TsunagiBackend, ...args: never) {
+        return this.#execute(name, ...(args as Arguments<typeof name>))
+      }
+      Object.defineProperty(TsunagiBackend.prototype, name, { value: forward, configurable: true, writable: true })
+    }
+  }
+
+  async #open(): Promise<QueueClient> {
+    if (this.#isClosed) throw new Error(CONNECTION_CLOSED)
+    return await this.#connection.client
+  }
+
+  async #wait(timeout: number, after?: string): Promise<unknown> {
+    const { signal } = this.#waits
+    const client = await this.#open()
+    try {
+      return await client.wait({ queue: this.qualifiedName, timeout, after }, signal)
+    } catch (error) {
+      throw signal.aborted ? new Error(CONNECTION_CLOSED) : toConnectionError(error)
+    }
+  }
+
+  /** Resolves when the node has started and, if it is a replica, has received the queues from the other nodes. */
+  waitUntilReady(): Promise<void> {
+    return this.#ready
+  }
+
+  close(): Promise<void> {
+    this.closing ??= this.#close()
+    return this.closing
+  }
+
+  async #close(): Promise<void> {
+    this.#isClosed = true
+    this.#waits.abort()
+    const client = await this.#connection.client.catch(() => undefined)
+    for (const name of this.#names) client?.names.delete(name)
+
+    await Promise.allSettled(this.#inFlight)
+    await this.#connection.release?.()
+    this.emit('close')
+  }
+
+  async disconnect(): Promise<void> {
+    await this.disconnectBlocking()
+  }
+
+  async disconnectBlocking(): Promise<void> {
+    this.#waits.abort()
+    this.#waits = new AbortController()
+  }
+
+  async reconnectBlocking(): Promise<void> {}
+
+  async setName(name: string): Promise<void> {
+    const { names } = await this.#open()
+    if (this.#names.has(name)) return
+    this.#names.add(name)
+    names.add(name)
+  }
+
+  async getClientList(): Promise<string[]> {
+    return [(await this.#open()).names.list]
+  }
+
+  /** Returns a backend for another queue that shares this backend's connection. */
+  forQueue(name: string, prefix = this.#prefix): TsunagiBackend {
+    return new TsunagiBackend({ client: this.#connection.client }, name, prefix)
+  }
+
+  toKey(type: string): string {
+    return `${this.qualifiedName}:${type}`
+  }
+
+  parseNodeKey(key: string): { prefix: string; queueName: string; id: string } {
+    // A prefix can contain colons, and BullMQ allows three-part ids. These ids are recognized only under our own
+    // prefix.
+    const parts = key.split(':')
+    const afterPrefix = key.startsWith(`${this.#prefix}:`) ? key.slice(this.#prefix.length + 1) : ''
+    const id = parts.splice(afterPrefix.split(':').length === 4 ? -3 : -1).join(':')
+    const queueName = parts.pop() ?? ''
+    return { prefix: parts.join(':'), queueName, id }
+  }
+
+  clientName(suffix = ''): string {
+    return `${this.#prefix}:${Buffer.from(this.#name).toString('base64')}${suffix}`
+  }
+
+  /** Validates all jobs before adding any, and then sends them in batches, like the Redis backend's pipeline. */
+  async addJobs(entries: BulkEntry[], onJobAdded?: (index: number, id: string) => void): Promise<string[]> {
+    const [normalized] = normalize('addJobs', [entries])
+    const parts = splitBulk(normalized).map((part) => this.#send('addJobs', [part]))
+    const added = (await Promise.all(parts)).flat()
+
+    for (const [i, it] of added.entries()) if ('id' in it) onJobAdded?.(i, it.id)
+    return added.map((it) => {
+      if ('error' in it) throw toQueueError(it)
+      return it.id
+    })
+  }
+
+  async addFlow(entries: FlowEntry[]): Promise<[Error | null, string | number][]> {
+    entries.forEach(checkJobSize)
+    const added = await this.#execute('addFlow', entries)
+    return added.map((it) => ('error' in it ? [toQueueError(it), it.code] : [null, it.id]))
+  }
+
+  moveToCompleted<T, R, N extends string>(
+    job: MinimalJob<T, R, N>,
+    value: R,
+    keep: JobsOptions['removeOnComplete'],
+    token: string,
+    fetchNext: boolean,
+  ): ReturnType<IQueueBackend['moveToCompleted']> {
+    const result = JSON.stringify(value) ?? 'null'
+    return this.#execute(
+      'finish',
+      job.id ?? '',
+      'completed',
+      result,
+      job.opts.removeOnComplete ?? keep,
+      token,
+      fetchNext,
+    )
+  }
+
+  moveToFailed<T, R, N extends string>(
+    job: MinimalJob<T, R, N>,
+    reason: string,
+    keep: JobsOptions['removeOnFail'],
+    token: string,
+    fetchNext: boolean,
+    fields?: Record<string, unknown>,
+  ): ReturnType<IQueueBackend['moveToFailed']> {
+    const kept = job.opts.removeOnFail ?? keep
+    return this.#execute(
+      'finish',
+      job.id ?? '',
+      'failed',
+      reason === undefined ? 'null' : reason,
+      kept,
+      token,
+      fetchNext,
+      fields,
+    )
+  }
+
+  async waitForJob(seconds: number): Promise<Marker | null> {
+    return (await this.#wait(seconds * 1000)) as Marker | null
+  }
+
+  retryFinishedJob<T, R, N extends string>(
+    job: MinimalJob<T, R, N>,
+    state: FinishedStatus,
+    opts?: RetryOptions,
+  ): Promise<void> {
+    return this.#execute('retryFinishedJob', job.id ?? '', state, opts)
+  }
+
+  /** Discards the reply, which JSON has turned into null, because `Job.moveToFailed` returns this method's result. */
+  async retryJob(...args: Arguments<'retryJob'>): Promise<void> {
+    await this.#execute('retryJob', ...args)
+  }
+
+  async updateData<T, R, N extends string>(job: MinimalJob<T, R, N>, data: T): Promise<void> {
+    await this.#execute('updateData', job.id ?? '', JSON.stringify(data))
+  }
+
+  async getJobData(id: string): Promise<JobJson | undefined> {
+    const json = (await this.#execute('getJobData', id)) as JobJson | null
+    // As with Redis, the job has the requested id, even if the caller passed a number.
+    return json === null ? undefined : { ...json, id }
+  }
+
+  getProcessedChildrenValues(id: string): Promise<Record<string, string>> {
+    return this.#execute('getChildren', id, 'processed')
+  }
+
+  getIgnoredChildrenFailures(id: string): Promise<Record<string, string>> {
+    return this.#execute('getChildren', id, 'ignored')
+  }
+
+  async getQueueMetaField(field: string): Promise<string | null> {
+    const [value = null] = await this.getQueueMetaFields([field])
+    return value
+  }
+
+  async hasQueueMetaField(field: string): Promise<boolean> {
+    return (await this.getQueueMetaField(field)) !== null
+  }
+
+  /** Does nothing, because only the Redis backend ever had this key. */
+  async removeDeprecatedPriorityKey(): Promise<number> {
+    return 0
+  }
+
+  async readEvents(id: string, timeout: number): Promise<StreamReadRaw> {
+    return (await this.#wait(timeout, id === '$' ? this.#startEventId : id)) as StreamReadRaw
+  }
+}
+
+/** Maps a closed node to BullMQ's connection error, so that a worker behaves as if it had lost its Redis connection. */
+function toConnectionError(error: unknown): unknown {
+  return hasCode(error, 'ERR_CLOSED') ? new Error(CONNECTION_CLOSED, { cause: error }) : error
+}
+
+function toQueueError({ code, error }: Extract<Added, { error: string }>): QueueError {
+  return new QueueError(code, error)
+}

@@ -1,0 +1,247 @@
+import { isDeepStrictEqual } from 'node:util'
+import { errorMessage, OptionError, TsunagiError } from '../../base/errors.ts'
+import { withoutUndefined } from '../../base/options.ts'
+import { setImmediate } from '../../base/timers.ts'
+import type { PgScope, TsunagiNode } from '../../index.ts'
+import type { Service, ServiceClient, Store, StoreOptions } from '../../store/index.ts'
+import { clientId } from './clients.ts'
+import { Predecessors } from './predecessors.ts'
+import { QueueError, type WorkerSettings } from './queues/operation.ts'
+import type { Arguments, OperationName, Result } from './queues/operations.ts'
+import { checkRequestSize, countFitting, type SizedRequest } from './request-size.ts'
+import { isSandbox } from './sandbox.ts'
+import { type LongPoll, QueueServer, type Reply, type Request, type ServerHost } from './server.ts'
+import { WorkerNames } from './worker-names.ts'
+
+/** Options for the store that holds the queues. */
+export interface QueueStoreOptions {
+  /**
+   * A directory in which to persist jobs, so that they survive a full restart. Default: as set by the node's `stores`
+   * option, or else jobs are kept only in memory.
+   */
+  readonly directory?: StoreOptions['directory'] | undefined
+  /** The names of the nodes that store the queues. A majority of them must be connected. Default: any node. */
+  readonly members?: StoreOptions['members'] | undefined
+  /**
+   * Whether this process holds a replica of the queues and can serve them. Default: true, except in a sandboxed
+   * processor and on a node that `members` does not list.
+   */
+  readonly serve?: boolean | undefined
+}
+
+/** The names of the store and the service that back the queues. */
+const STORE_NAME = 'bullmq'
+const SERVICE_NAME = 'bullmq_queues'
+/** The `pg` scope that the nodes listed in `members` join. */
+const MEMBERS_SCOPE = 'bullmq_members'
+
+/** The request timeout for clients other than workers. */
+const REQUEST_TIMEOUT_MS = 30_000
+/** Extra time allowed for the reply to a long poll, to cover a failover. */
+const FAILOVER_ALLOWANCE_MS = 30_000
+
+/** How long to wait for a majority of the members before logging a warning. */
+const MISSING_MEMBERS_WARNING_MS = 10_000
+
+interface UnsentRequest extends SizedRequest {
+  readonly isWorker: boolean
+  readonly settle: (reply: Reply) => void
+  readonly fail: (error: unknown) => void
+}
+
+const clients = new WeakMap<TsunagiNode, QueueClient>()
+
+/** A process's client for the queue server. All backends on the same node share one client. */
+export class QueueClient {
+  readonly names: WorkerNames
+  /**
+   * Resolves when this node's replica has caught up, and never rejects. A node without a replica does not wait. Neither
+   * does a node listed in `members`, because the other members may start only after it is ready.
+   */
+  readonly replicated: Promise<void> = Promise.resolve()
+  readonly #id: string
+  readonly #node: TsunagiNode
+  readonly #service: ServiceClient
+  readonly #options: QueueStoreOptions
+  readonly #storeOptions: StoreOptions
+  #pending: UnsentRequest[] = []
+  /** Whether a batch is in flight. New requests queue up and form the next batch, which lowers the cost per request. */
+  #isBatchInFlight = false
+  #lastWaitId = 0
+
+  /** @throws OptionError if the queues are already open with different options */
+  static of(node: TsunagiNode, options: QueueStoreOptions): QueueClient {
+    const known = clients.get(node)
+    if (known === undefined) return new QueueClient(node, options)
+    const isGiven = Object.values(options).some((value) => value !== undefined)
+    if (isGiven && !isDeepStrictEqual(options, known.#options)) {
+      throw new OptionError('connection', options, 'the same options as for the other queues of this node')
+    }
+    return known
+  }
+
+  private constructor(node: TsunagiNode, options: QueueStoreOptions) {
+    this.#id = clientId(node)
+    this.#node = node
+    this.#service = node.service(SERVICE_NAME)
+    this.#options = options
+    const own = withoutUndefined({ directory: options.directory, members: options.members })
+    this.#storeOptions = node.withStoreDefaults({ name: STORE_NAME, ...own })
+    this.names = new WorkerNames(node)
+
+    const { members } = this.#storeOptions
+    const serves = options.serve ?? (!isSandbox() && (members?.includes(node.name) ?? true))
+    const memberScope = node.pg(MEMBERS_SCOPE)
+    if (members === undefined && serves) {
+      this.replicated = this.#serveUnlessMembersExist(memberScope).catch((err) => {
+        if (node.closed) return
+        node.logger.error({ err }, `this process cannot host the queues: ${errorMessage(err)}`)
+      })
+    } else if (serves) {
+      this.#serve()
+      memberScope.join('members', this.names.pid)
+    } else if (members !== undefined) this.#warnIfMembersMissing(members)
+
+    clients.set(node, this)
+  }
+
+  #serve(): { service: Service; store: Store } {
+    const store = this.#node.store(this.#storeOptions)
+    const isOnServer = store.engine !== 'mesh'
+    const host: ServerHost = {
+      node: this.#node,
+      store,
+      isDurable: isOnServer || store.directory !== undefined,
+      predecessors: isOnServer || store.members.length > 0 ? undefined : new Predecessors(this.#node, SERVICE_NAME),
+      workerNodes: (queueKey) => this.names.workerNodes(queueKey),
+    }
+    const service = store.service(SERVICE_NAME, (state, context) => QueueServer.start(host, state, context))
+    return { service, store }
+  }
+
+  /**
+   * Serves the queues, unless other processes were configured with `members`. That means the option was forgotten in
+   * this process, and serving here would create a second set of queues.
+   */
+  async #serveUnlessMembersExist(memberScope: PgScope): Promise<void> {
+    await this.#node.discovered().catch(() => {})
+    if (this.#node.closed || memberScope.members('members').length > 0) return
+    const { service, store } = this.#serve()
+
+    memberScope.once('join', (_group, [member]) => {
+      const { logger } = this.#node
+      const advice = 'Set the same `members` in all processes. Jobs added until now are missing from the queues'
+      logger.error(
+        { members: member?.node },
+        `${member?.node} hosts the queues with the \`members\` option, which this process does not set. ${advice}`,
+      )
+      void service.close()
+    })
+
+    await store.ready({ timeout: Number.POSITIVE_INFINITY })
+  }
+
+  #warnIfMembersMissing(members: readonly string[]): void {
+    const { clock, logger } = this.#node
+    clock.after(MISSING_MEMBERS_WARNING_MS, () => {
+      if (this.#service.node !== undefined || this.#node.closed) return
+      const advice = 'Members need stable names: in Kubernetes, use a StatefulSet instead of a Deployment'
+      logger.warn(
+        { members },
+        `no process serves the queues: too few of ${members.join(', ')} are connected. ${advice}`,
+      )
+    })
+  }
+
+  // --- Requests ---
+
+  /**
+   * Runs an operation on a queue, on whichever process currently serves the queues.
+   *
+   * @param timeoutMs the request timeout, in milliseconds
+   * @throws QueueError; TsunagiError `ERR_TIMEOUT` (the operation may still take effect) or `ERR_CLOSED`
+   */
+  async send<Name extends OperationName>(
+    name: Name,
+    queue: string,
+    args: Arguments<Name>,
+    {
+      timeoutMs = REQUEST_TIMEOUT_MS,
+      worker,
+    }: { readonly timeoutMs?: number; readonly worker?: WorkerSettings | undefined } = {},
+  ): Promise<Result<Name>> {
+    // Serialize now, so that later mutations of the arguments have no effect.
+    const request = JSON.stringify([name, queue, Date.now(), args, worker] satisfies Request)
+    checkRequestSize(name, request)
+
+    const { clock } = this.#node
+    const [result, message, code] = await new Promise<Reply>((resolve, reject) => {
+      const onTimeout = (): void => reject(this.#timeoutError(timeoutMs))
+      const timer = timeoutMs === Number.POSITIVE_INFINITY ? undefined : clock.after(timeoutMs, onTimeout)
+      const settle = (reply: Reply): void => {
+        timer?.cancel()
+        resolve(reply)
+      }
+      const pending = { name, request, isWorker: worker !== undefined, settle, fail: reject }
+      if (this.#pending.push(pending) === 1) setImmediate(() => this.#sendPending())
+    })
+
+    if (message !== undefined) throw new QueueError(code as number, message)
+    return result as Result<Name>
+  }
+
+  #timeoutError(timeoutMs: number): TsunagiError {
+    const why = this.#service.node === undefined ? 'no process serves them' : `${this.#service.node} serves them`
+    return new TsunagiError('ERR_TIMEOUT', `the queues did not respond within ${Math.round(timeoutMs)} ms: ${why}`)
+  }
+
+  #sendPending(): void {
+    if (this.#isBatchInFlight || this.#pending.length === 0) return
+    void this.#sendBatch(this.#pending.splice(0, countFitting(this.#pending)))
+  }
+
+  async #sendBatch(batch: readonly UnsentRequest[]): Promise<void> {
+    this.#isBatchInFlight = true
+    try {
+      const requests = batch.map(({ request }) => request).join()
+      const replies = JSON.parse(await this.#call(`[${requests}]`, Number.POSITIVE_INFINITY)) as Reply[]
+
+      const settle = (workers: boolean): void => {
+        for (const [i, it] of batch.entries()) if (it.isWorker === workers) it.settle(replies[i] as Reply)
+      }
+      settle(false)
+      // Reply to workers last, so that code that awaits `add` resumes before a worker in the same process starts the
+      // job.
+      setImmediate(settle, true)
+    } catch (error) {
+      for (const { fail } of batch) fail(error)
+    }
+    // Wait one turn, so that the next batch includes the requests of the workers that just got a reply.
+    setImmediate(() => {
+      this.#isBatchInFlight = false
+      this.#sendPending()
+    })
+  }
+
+  /** @param content the JSON of the message's content */
+  #call(content: string, timeout: number, signal?: AbortSignal): Promise<string> {
+    return this.#service.call<string>(`[${JSON.stringify(this.#id)},${content}]`, { timeout, signal })
+  }
+
+  /**
+   * Long-polls for a job or an event, without blocking other requests. Resolves with null on timeout.
+   *
+   * @param signal cancels the poll. The promise then rejects with the signal's reason
+   */
+  async wait(given: Omit<LongPoll, 'id'>, signal: AbortSignal): Promise<unknown> {
+    const id = `${this.#id} ${++this.#lastWaitId}`
+    const wait: LongPoll = { id, ...given }
+    try {
+      return JSON.parse(await this.#call(JSON.stringify(wait), given.timeout + FAILOVER_ALLOWANCE_MS, signal))
+    } catch (error) {
+      // Cancel the poll on the server, so that a closed worker is not woken in place of a live one.
+      if (signal.aborted) this.#call(JSON.stringify(id), FAILOVER_ALLOWANCE_MS).catch(() => {})
+      throw error
+    }
+  }
+}

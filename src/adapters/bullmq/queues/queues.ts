@@ -1,0 +1,190 @@
+import { getOrAdd } from '../../../base/maps.ts'
+import { EntryChanges, entryKey } from './entries.ts'
+import type { QueueEvent } from './event-log.ts'
+import type { Job } from './job.ts'
+import { JobIds } from './job-ids.ts'
+import { JobLog } from './job-log.ts'
+import { Origins } from './origins.ts'
+import { isExpired, JobChildren, Queue } from './queue.ts'
+import type { Steps } from './steps.ts'
+import { StoredEvents } from './stored-events.ts'
+import { parseEntries, type ServerRecord, type StoredQueue } from './stored-queues.ts'
+
+/** The default lock duration, in milliseconds. */
+export const DEFAULT_LOCK_MS = 30_000
+/** Events are dropped at this age, even if the queue holds fewer than its maximum. */
+const EVENT_TTL_MS = 3_600_000
+
+/**
+ * All queues of a cluster, in memory. Operations run one at a time, so they need no locks, even across queues. Their
+ * changes collect in `changes` until the server stores them.
+ */
+export class Queues {
+  readonly changes = new EntryChanges()
+  readonly ids = new JobIds()
+  readonly origins = new Origins()
+  /** The server's monotonic clock, used for locks, rate limits and events. */
+  readonly now: () => number
+  readonly #queues = new Map<string, Queue>()
+  readonly #storedEvents: StoredEvents
+  #order = 0
+  #client: string | undefined
+
+  constructor(now: () => number) {
+    this.now = now
+    this.#storedEvents = new StoredEvents(this.changes, now)
+  }
+
+  get all(): Iterable<Queue> {
+    return this.#queues.values()
+  }
+
+  get(key: string): Queue {
+    return getOrAdd(this.#queues, key, () => new Queue(key))
+  }
+
+  /** Finds a job by its full key. Both prefixes and ids can contain colons, so every split is tried. */
+  find(jobKey: string): { readonly queue: Queue; readonly job: Job } | undefined {
+    for (let end = jobKey.indexOf(':'); end > 0; end = jobKey.indexOf(':', end + 1)) {
+      const queue = this.#queues.get(jobKey.slice(0, end))
+      const job = queue?.jobs.get(jobKey.slice(end + 1))
+      if (queue !== undefined && job !== undefined) return { queue, job }
+    }
+    return undefined
+  }
+
+  nextOrder(): number {
+    return ++this.#order
+  }
+
+  /** Returns a queue's next automatic job id. */
+  nextId(queue: Queue): string {
+    return this.ids.next(queue, () => this.saveQueue(queue))
+  }
+
+  saveQueue(queue: Queue): void {
+    this.changes.set(entryKey('queue', queue.key), () => queue.toRecord(this.now()))
+  }
+
+  /** Records that this server runs in the process `client`, for the server that takes over next. */
+  saveServer(client: string): void {
+    this.#client = client
+    this.saveOrigins()
+  }
+
+  /** Records which jobs this server has seen, so that no later merge restores one that it has removed. */
+  saveOrigins(): void {
+    const client = this.#client
+    if (client === undefined) return
+    this.changes.set(entryKey('server'), (): ServerRecord => ({ client, origins: this.origins.vector }))
+  }
+
+  // --- Events ---
+
+  /** Records that a queue has an event reader, so that its events are stored. */
+  markRead(queue: Queue): void {
+    this.#storedEvents.markRead(queue)
+  }
+
+  recordEvent(queue: Queue, event: QueueEvent): void {
+    this.#storedEvents.add(queue, event)
+  }
+
+  /** Adds the new events of queues with a reader to `changes`. */
+  saveEvents(): void {
+    this.#storedEvents.save()
+  }
+
+  // --- Releasing memory ---
+
+  /** The last step of obliterating a queue: clears its settings, counters and events. */
+  reset(queue: Queue): void {
+    queue.load([{}, {}, 0])
+    queue.limiter = { count: 0, until: 0 }
+    for (const kind of ['queue', 'limiter'] as const) this.changes.set(entryKey(kind, queue.key), undefined)
+
+    queue.events.trim(0)
+    this.#storedEvents.trim(queue)
+  }
+
+  /** Deletes expired deduplication ids, old events and unused queues. */
+  *sweep(): Steps {
+    for (const queue of this.all) {
+      const now = this.now()
+      for (const [id, deduplication] of queue.deduplications) {
+        if (isExpired(deduplication, now)) {
+          queue.deduplications.delete(id)
+          this.changes.set(entryKey('deduplication', queue.key, id), undefined)
+        }
+        yield
+      }
+
+      queue.events.expire(now - EVENT_TTL_MS)
+      this.#storedEvents.trim(queue)
+      if (queue.isUnused && !this.#storedEvents.isRead(queue)) this.#queues.delete(queue.key)
+      yield
+    }
+  }
+
+  // --- Failover ---
+
+  /** Loads the entries that a previous server stored. Returns that server's client id, if it recorded one. */
+  *restore(entries: Iterable<readonly [key: string, json: string]>): Steps<string | undefined> {
+    const { queues, server } = yield* parseEntries(entries)
+    this.origins.restore(server?.origins ?? [])
+
+    for (const [key, stored] of queues) {
+      const queue = new Queue(key, stored.jobs)
+      this.#queues.set(key, queue)
+      yield* this.#restoreJobs(queue, stored)
+      yield* this.#restoreQueue(queue, stored)
+    }
+    return server?.client
+  }
+
+  *#restoreJobs(queue: Queue, stored: StoredQueue): Steps {
+    for (const job of queue.jobs.values()) {
+      queue.lists[job.place].add(job)
+      this.#order = Math.max(this.#order, Math.abs(job.order))
+      this.origins.observe(job.origin)
+      // Lock deadlines are not stored, so each lock gets its full duration again.
+      if (job.token !== undefined) queue.locks.set(job.id, this.now() + (job.lock ?? DEFAULT_LOCK_MS))
+      yield
+    }
+
+    for (const [id, parts] of stored.logs) {
+      queue.logs.set(id, JobLog.restore(parts))
+      yield
+    }
+
+    for (const [parentId, entries] of stored.children) {
+      const children = new JobChildren()
+      queue.children.set(parentId, children)
+      for (const [key, child] of entries) {
+        children.set(key, child)
+        yield
+      }
+    }
+  }
+
+  *#restoreQueue(queue: Queue, stored: StoredQueue): Steps {
+    if (stored.record !== undefined) queue.load(stored.record)
+    if (stored.limiter !== undefined) queue.limiter = stored.limiter
+
+    for (const [id, deduplication] of stored.deduplications) {
+      queue.deduplications.set(id, deduplication)
+      yield
+    }
+
+    for (const [id, scheduler] of stored.schedulers) {
+      queue.schedulers.set(id, scheduler)
+      this.origins.observe(scheduler.origin)
+      yield
+    }
+
+    for (const [number, events] of [...stored.eventBatches].sort(([a], [b]) => a - b)) {
+      this.#storedEvents.restore(queue, number, events)
+      yield
+    }
+  }
+}

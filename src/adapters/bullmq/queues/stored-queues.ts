@@ -1,0 +1,91 @@
+// Parses stored entries, for a failover or a merge.
+import { getOrAdd } from '../../../base/maps.ts'
+import { type EntryKind, parseEntryKey } from './entries.ts'
+import type { QueueEvent } from './event-log.ts'
+import type { Job } from './job.ts'
+import type { StoredRows } from './job-log.ts'
+import type { OriginVector } from './origins.ts'
+import type { Child, Deduplication, Queue, QueueRecord, Scheduler } from './queue.ts'
+import type { Steps } from './steps.ts'
+
+/** The value of the `server` entry, which describes the server that last wrote the state. */
+export interface ServerRecord {
+  /** The client id of the server's process. */
+  readonly client: string
+  readonly origins: OriginVector
+}
+
+/** The parsed entries of one queue. For a merge, these are only the entries that have changed. */
+export class StoredQueue {
+  /** A job whose data is stored separately has no `data` here. */
+  readonly jobs = new Map<string, Job>()
+  readonly data = new Map<string, string>()
+  readonly active = new Map<string, Partial<Job>>()
+  readonly logs = new Map<string, StoredRows[]>()
+  /** By the parent's id, then by the child's key. */
+  readonly children = new Map<string, Map<string, Child>>()
+  readonly deduplications = new Map<string, Deduplication>()
+  readonly schedulers = new Map<string, Scheduler>()
+  readonly eventBatches = new Map<number, QueueEvent[]>()
+  record: QueueRecord | undefined
+  limiter: Queue['limiter'] | undefined
+  /** Only for a merge: the deleted entries, by kind and then by first name. The values are their second names. */
+  readonly deleted = new Map<EntryKind, Map<string, string[]>>()
+
+  /** Ignores unknown kinds, which a later version may have written. */
+  add(kind: EntryKind, name: string, part: string, value: unknown): void {
+    if (kind === 'job') this.jobs.set((value as Job).id, value as Job)
+    else if (kind === 'data') this.data.set(name, value as string)
+    else if (kind === 'active') this.active.set(name, value as Partial<Job>)
+    else if (kind === 'log') getOrAdd(this.logs, name, () => []).push(value as StoredRows)
+    else if (kind === 'child') getOrAdd(this.children, name, () => new Map()).set(part, value as Child)
+    else if (kind === 'deduplication') this.deduplications.set(name, value as Deduplication)
+    else if (kind === 'scheduler') this.schedulers.set(name, value as Scheduler)
+    else if (kind === 'events') this.eventBatches.set(Number(name), value as QueueEvent[])
+    else if (kind === 'limiter') this.limiter = value as Queue['limiter']
+    else if (kind === 'queue') this.record = value as QueueRecord
+  }
+
+  addDeletion(kind: EntryKind, name: string, part: string): void {
+    const names = getOrAdd(this.deleted, kind, () => new Map<string, string[]>())
+    getOrAdd(names, name, () => []).push(part)
+  }
+
+  /** Completes each job with its `data` and `active` entries. */
+  *assembleJobs(): Steps {
+    for (const [id, data] of this.data) {
+      const job = this.jobs.get(id)
+      if (job !== undefined) job.data = data
+      yield
+    }
+
+    for (const [id, fields] of this.active) {
+      Object.assign(this.jobs.get(id) ?? {}, fields)
+      yield
+    }
+  }
+}
+
+/** @param entries keys with their JSON values. An undefined value is a deletion */
+export function* parseEntries(
+  entries: Iterable<readonly [key: string, json: string | undefined]>,
+): Steps<{ readonly queues: Map<string, StoredQueue>; readonly server: ServerRecord | undefined }> {
+  const queues = new Map<string, StoredQueue>()
+  let server: ServerRecord | undefined
+
+  for (const [key, json] of entries) {
+    const [kind, queueKey = '', name = '', part = ''] = parseEntryKey(key)
+    if (kind === 'server') {
+      server = json === undefined ? undefined : JSON.parse(json)
+      continue
+    }
+
+    const queue = getOrAdd(queues, queueKey, () => new StoredQueue())
+    if (json === undefined) queue.addDeletion(kind, name, part)
+    else queue.add(kind, name, part, JSON.parse(json))
+    yield
+  }
+
+  for (const queue of queues.values()) yield* queue.assembleJobs()
+  return { queues, server }
+}

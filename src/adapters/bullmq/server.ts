@@ -1,0 +1,410 @@
+import { errorMessage } from '../../base/errors.ts'
+import { pause } from '../../base/wait.ts'
+import type { Term } from '../../erlang/term/index.ts'
+import type { TsunagiNode } from '../../index.ts'
+import {
+  type ServiceContext,
+  type ServiceInstance,
+  type ServiceState,
+  type Store,
+  unchanged,
+  withReplayToken,
+} from '../../store/index.ts'
+import { ClientMonitor, clientId, clientNode } from './clients.ts'
+import type { Predecessors } from './predecessors.ts'
+import { mergeChanges } from './queues/merging.ts'
+import { Operation, QueueError, type RequestContext, type WorkerSettings } from './queues/operation.ts'
+import { isReadOnly, type OperationName, run } from './queues/operations.ts'
+import { Queues } from './queues/queues.ts'
+import { runInSlices, type Steps } from './queues/steps.ts'
+import { readEvents, waitForJob } from './queues/waiting.ts'
+import { restartJobsOf, withNext, withoutNext } from './queues/working.ts'
+
+/** An operation on a queue. `now` is the caller's time. */
+export type Request = [
+  name: OperationName,
+  queue: string,
+  now: number,
+  args: readonly unknown[],
+  worker?: WorkerSettings | undefined,
+]
+
+/** A long poll for a job or an event. `timeout` is in milliseconds, and `id` is used to cancel the poll. */
+export interface LongPoll {
+  readonly id: string
+  readonly queue: string
+  readonly timeout: number
+  /** If set, the poll waits for an event after this event id. Otherwise, it waits for a job. */
+  readonly after?: string | undefined
+}
+
+/** A client's JSON message: a batch of requests, a long poll, or the id of a poll to cancel. */
+export type Message = readonly [client: string, content: readonly Request[] | LongPoll | string]
+
+/** The reply to a request: its result, or an error message with BullMQ's error code. */
+export type Reply = readonly [result: unknown] | readonly [result: null, message: string, code: number | 'ERR_LIMIT']
+
+/** The log warns about memory use at this number of jobs, and again each time the number has doubled. */
+const JOB_COUNT_WARNING = 100_000
+/** The interval between sweeps for expired data. */
+const SWEEP_INTERVAL_MS = 5_000
+
+/** The kind of condition for a queue whose jobs no worker takes. */
+const NO_WORKER = 'queue-without-worker'
+/** How long a queue may have no worker, which leaves time to restart its only worker. */
+const NO_WORKER_DELAY_MS = 24_000
+
+/** The replies to one message must stay below the limit of a service's reply, which would roll the call back. */
+const MAX_REPLY_BYTES = 96 * 1024 * 1024
+/** Replies up to this length are not counted. A message has at most 1,000 of them. */
+const SMALL_REPLY_CHARS = 8 * 1024
+const TOO_LARGE: Reply = [null, 'the replies exceed 96 MiB: fetch fewer large jobs at a time', 'ERR_LIMIT']
+
+/** The operations that are rejected while the store is full. Everything that drains the queues keeps working. */
+const GROWING_OPERATIONS: ReadonlySet<OperationName> = new Set([
+  'addFlow',
+  'addJob',
+  'addJobs',
+  'addJobScheduler',
+  'addLog',
+])
+
+/** What all queue servers of one process share. */
+export interface ServerHost {
+  readonly node: TsunagiNode
+  /** The store that holds the queues. */
+  readonly store: Store
+  /** Whether the jobs are stored in a directory or a server, and so outlive all processes. */
+  readonly isDurable: boolean
+  /** Undefined with `members` or a server engine, where two servers can never both commit. */
+  readonly predecessors: Predecessors | undefined
+  /** The nodes that run a worker for a queue. */
+  workerNodes(queueKey: string): readonly string[]
+}
+
+/** Returns the part of a reply that is stored for replay. Read-only requests store nothing, since they can be rerun. */
+function toReplayRecord(name: OperationName, reply: Reply): Reply | 0 {
+  if (isReadOnly(name)) return 0
+  return reply.length > 1 ? reply : [withoutNext(name, reply[0])]
+}
+
+/** A large reply that does not fit becomes an error, so that the other requests of the message succeed. */
+function stringifyReplies(replies: readonly Reply[]): string {
+  let total = 0
+  const parts = replies.map((reply) => {
+    const json = JSON.stringify(reply)
+    if (json.length <= SMALL_REPLY_CHARS) return json
+
+    const bytes = Buffer.byteLength(json)
+    if (total + bytes > MAX_REPLY_BYTES) return JSON.stringify(TOO_LARGE)
+    total += bytes
+    return json
+  })
+  return `[${parts.join()}]`
+}
+
+/**
+ * The cluster-wide singleton that serves all queues. It holds their state in memory, and commits every change to the
+ * store before it replies.
+ */
+export class QueueServer implements ServiceInstance {
+  /** Long polls, the only asynchronous calls, write nothing. So they need no costly tracking for rollback. */
+  readonly asyncRollback = false
+  /** Draining a queue adds keys too, so the server decides which requests to reject while the store is full. */
+  readonly limitsGrowth = true
+  readonly #host: ServerHost
+  readonly #node: TsunagiNode
+  readonly #state: ServiceState
+  readonly #context: ServiceContext
+  readonly #queues: Queues
+  readonly #clients: ClientMonitor
+  readonly #waits = new Map<string, () => void>()
+  readonly #removeListeners: () => void
+  #nextWarningAt = JOB_COUNT_WARNING
+  #isRecorded = false
+
+  private constructor(host: ServerHost, state: ServiceState, queues: Queues, context: ServiceContext) {
+    const { node } = host
+    this.#host = host
+    this.#node = node
+    this.#state = state
+    this.#context = context
+    this.#queues = queues
+    this.#clients = new ClientMonitor(
+      node,
+      () => this.#clientsWithJobs(),
+      (client) => this.#handleClientExit(client),
+      context.signal,
+    )
+    const onNodeDown = (name: string): void => this.#handleNodeDown(name)
+    node.on('nodedown', onNodeDown)
+    this.#removeListeners = () => node.off('nodedown', onNodeDown)
+
+    // A server without peers records itself only with its first change, so that starting it does not fork the state.
+    if (host.store.status.nodes.length > 1) this.#recordServer()
+    this.#persist()
+  }
+
+  /** Restores the queues that the previous server stored, and serves them until `signal` aborts. */
+  static async start(host: ServerHost, state: ServiceState, context: ServiceContext): Promise<QueueServer> {
+    const { signal } = context
+    const { clock, logger } = host.node
+    const start = Date.now() - clock.now()
+    // Use the monotonic clock, because the wall clock can be changed at any time.
+    const queues = new Queues(() => Math.floor(start + clock.now()))
+
+    const predecessor = await runInSlices(queues.restore(state.entries<string>()), signal)
+    const [anyQueue] = queues.all
+    if (!host.isDurable && anyQueue === undefined) {
+      logger.warn(
+        {},
+        'jobs are kept only in memory, and are lost when the last replica exits: set `directory` or TSUNAGI_STORE to persist them',
+      )
+    }
+
+    const isContested = async (): Promise<boolean> =>
+      predecessor !== undefined && (await host.predecessors?.mayBeServing(predecessor, signal)) === true
+    queues.ids.isContested = await isContested()
+
+    const server = new QueueServer(host, state, queues, context)
+    server.#maintain(isContested, signal).catch((err) => {
+      if (!signal.aborted) logger.error({ err }, `the queues stopped removing expired data: ${errorMessage(err)}`)
+    })
+    return server
+  }
+
+  close(): void {
+    this.#removeListeners()
+    for (const cancel of this.#waits.values()) cancel()
+  }
+
+  handleCall(request: Term): unknown {
+    const [client, content] = JSON.parse(request as string) as Message
+    this.#clients.recordRequest(client)
+    if (typeof content === 'string') {
+      const end = this.#waits.get(content)
+      if (end === undefined) this.#wakeAll()
+      else end()
+      return ''
+    }
+
+    if ('id' in content) return this.#wait(client, content)
+
+    const { full } = this.#host.store.status
+    const replies = content.map(
+      (it): Reply => (full !== undefined && this.#grows(it) ? [null, full, 'ERR_LIMIT'] : this.#run(client, it)),
+    )
+
+    this.#persist()
+    const records = content.map(([name], i) => toReplayRecord(name, replies[i] as Reply))
+    return withReplayToken(stringifyReplies(replies), JSON.stringify(records))
+  }
+
+  /** Replays the replies to a retried message that this server or a previous one has already executed. */
+  recall(token: Term, request: Term): string {
+    const [client, content] = JSON.parse(request as string) as readonly [string, readonly Request[]]
+    const records = JSON.parse(token as string) as (Reply | 0)[]
+    const replies = content.map((it, i): Reply => {
+      const reply = records[i] as Reply | 0
+      if (reply === 0) return this.#run(client, it)
+      if (reply.length > 1) return reply
+      const [name, queue, now, args] = it
+      return [withNext(new Operation(this.#queues, this.#queues.get(queue), { now, client }), name, reply[0], args)]
+    })
+    return stringifyReplies(replies)
+  }
+
+  /** Merges the changes of the losing side of a partition, job by job. */
+  *merge(changes: ReadonlyMap<string, Term | undefined>): Steps {
+    const { logger } = this.#node
+    const errors: unknown[] = []
+    const entries = changes as ReadonlyMap<string, string | undefined>
+    const summary = yield* this.#persistEachStep(mergeChanges(this.#queues, entries, (error) => errors.push(error)))
+    this.#clients.checkDisconnected()
+
+    const { added, removed, renamed, updated } = summary
+    if (added + removed + updated > 0) {
+      const counts = `${added} jobs were added, ${updated} updated and ${removed} removed`
+      const ids = renamed === 0 ? '' : `. Both sides had used the same ids, so ${renamed} jobs have new ones`
+      logger.warn({ ...summary }, `the queues were merged after a network partition: ${counts}${ids}`)
+    }
+    if (errors.length > 0) {
+      const [err] = errors
+      logger.error({ err }, `${errors.length} changes to the queues were lost in a merge: ${errorMessage(err)}`)
+    }
+  }
+
+  /** Applications upsert their schedulers on every start, so only new schedulers are rejected. */
+  #grows([name, queue, , [id]]: Request): boolean {
+    if (name === 'addJobScheduler' && this.#queues.get(queue).schedulers.has(`${id}`)) return false
+    return GROWING_OPERATIONS.has(name)
+  }
+
+  #run(client: string, [name, queue, now, args, worker]: Request): Reply {
+    // JSON turned `undefined` arguments into `null`, so restore them.
+    const given = args.map((arg) => arg ?? undefined)
+    const requestContext: RequestContext = { now, client, worker }
+    try {
+      return [run(this.#queues, queue, name, given, requestContext)]
+    } catch (error) {
+      // Fail only this request, not the rest of the batch.
+      if (error instanceof QueueError) return [null, error.message, error.code]
+      this.#node.logger.error({ err: error, queue }, `${name} failed on the queue ${queue}: ${errorMessage(error)}`)
+      return [null, errorMessage(error), -1]
+    }
+  }
+
+  /**
+   * Starts a long poll. A woken worker still has to request its job, so its reply need not wait for a commit. Events,
+   * in contrast, must be committed before a reader sees them.
+   */
+  #wait(client: string, { after, id, queue, timeout }: LongPoll): Promise<unknown> {
+    const { clock } = this.#node
+    const op = new Operation(this.#queues, this.#queues.get(queue), { now: 0, client })
+
+    return new Promise((resolve) => {
+      let stop = (): void => {}
+      const end = (result?: unknown): void => {
+        timer.cancel()
+        this.#waits.delete(id)
+        stop()
+        resolve(unchanged(JSON.stringify(result ?? null), { early: after === undefined }))
+      }
+      const timer = clock.after(timeout, () => end())
+      this.#waits.set(id, end)
+      stop = after === undefined ? waitForJob(op, end) : readEvents(op, after, end)
+    })
+  }
+
+  #persist(): void {
+    const queues = this.#queues
+    queues.saveEvents()
+    if (queues.changes.size === 0) return
+
+    if (!this.#isRecorded) this.#recordServer()
+    try {
+      for (const [key, text] of queues.changes.take()) this.#state.set(key, text)
+    } catch (error) {
+      // The write is rolled back, but the in-memory queues are not. Restart, so that a new instance reloads them.
+      this.#context.restart(error as Error)
+      throw error
+    }
+  }
+
+  #recordServer(): void {
+    this.#isRecorded = true
+    this.#queues.saveServer(clientId(this.#node))
+  }
+
+  /** Stores the changes of each step before the next step runs. */
+  *#persistEachStep<Result>(steps: Steps<Result>): Steps<Result> {
+    for (;;) {
+      const step = steps.next()
+      this.#persist()
+      if (step.done) return step.value
+      yield
+    }
+  }
+
+  /** Runs the periodic work until `signal` aborts. */
+  async #maintain(isContested: () => Promise<boolean>, signal: AbortSignal): Promise<never> {
+    const { ids } = this.#queues
+    for (;;) {
+      this.#warnAboutJobCount()
+      this.#reportUnattendedQueues()
+      await pause(SWEEP_INTERVAL_MS, this.#node.clock, signal)
+      await runInSlices(this.#persistEachStep(this.#queues.sweep()), signal)
+      if (ids.isContested) ids.isContested = await isContested()
+    }
+  }
+
+  #warnAboutJobCount(): void {
+    let jobs = 0
+    for (const queue of this.#queues.all) jobs += queue.jobs.size
+    if (jobs < this.#nextWarningAt) return
+
+    this.#nextWarningAt = jobs * 2
+    const advice = 'if most of them have finished, set `removeOnComplete` and `removeOnFail`'
+    this.#node.logger.warn({ jobs }, `the queues keep ${jobs} jobs in memory: ${advice}`)
+  }
+
+  #reportUnattendedQueues(): void {
+    const { conditions } = this.#node
+    for (const { isPaused, key, waitingCount } of this.#queues.all) {
+      if (waitingCount === 0 || isPaused || this.#host.workerNodes(key).length > 0) {
+        conditions.clear(NO_WORKER, key)
+        continue
+      }
+
+      conditions.raise({
+        kind: NO_WORKER,
+        subject: key,
+        message: `queue ${key.replace(/^bull:/, '')} has no worker`,
+        reason: `${waitingCount.toLocaleString('en')} ${waitingCount === 1 ? 'job is' : 'jobs are'} waiting`,
+        advice: 'Start a Worker with the same queue name and prefix, or pause the queue.',
+        after: NO_WORKER_DELAY_MS,
+        // The condition also expires when another process takes over the queues.
+        ttl: 3 * SWEEP_INTERVAL_MS,
+      })
+    }
+  }
+
+  // --- Client failures ---
+
+  *#clientsWithJobs(): Generator<string, void, undefined> {
+    const found = new Set<string>()
+    for (const { lists } of this.#queues.all)
+      for (const { client } of lists.active) if (client !== undefined) found.add(client)
+    yield* found
+  }
+
+  /**
+   * Retries the jobs of a process that has exited. One of them may have crashed it, so a job that could now reach the
+   * last copy of a store waits for its lock instead. That gives a replacement process time to copy the data.
+   */
+  #handleClientExit(client: string): void {
+    const { logger } = this.#node
+    const node = clientNode(client)
+    const isLastCopy = this.#hasLastCopy(node)
+
+    for (const queue of this.#queues.all) {
+      if (!queue.lists.active.slice().some((job) => job.client === client)) continue
+
+      const fields = { client, queue: queue.key }
+      if (isLastCopy && this.#host.workerNodes(queue.key).includes(this.#node.name)) {
+        const reason = 'a job may have crashed it, and this process has the last copy of a store'
+        logger.warn(
+          fields,
+          `${node} has exited, and its jobs in ${queue.key} wait for their locks to expire: ${reason}`,
+        )
+      } else {
+        logger.info(fields, `${node} has exited, so its jobs in ${queue.key} are retried`)
+        restartJobsOf(new Operation(this.#queues, queue, { now: Date.now(), client }), client)
+      }
+    }
+    this.#persist()
+  }
+
+  /** Whether one of this process's stores has no other replica. A restarted `deadNode` has no data yet. */
+  #hasLastCopy(deadNode: string): boolean {
+    const peers = new Set(this.#node.nodes())
+    peers.delete(deadNode)
+    return this.#node
+      .stores()
+      .some(({ engine, status }) => engine === 'mesh' && !status.nodes.some((name) => peers.has(name)))
+  }
+
+  /** Completes the long polls of a disconnected node, which polls again when it reconnects. */
+  #handleNodeDown(node: string): void {
+    for (const { readers, workers } of this.#queues.all) {
+      for (const { client, end } of [...readers, ...workers]) if (clientNode(client) === node) end(undefined)
+    }
+    this.#wakeAll()
+    this.#clients.handleNodeDown(node)
+  }
+
+  /** Wakes idle workers, because a worker that was woken for a job may have left without taking it. */
+  #wakeAll(): void {
+    for (const queue of this.#queues.all) new Operation(this.#queues, queue, { now: 0, client: '' }).wakeAll()
+  }
+}

@@ -1,0 +1,113 @@
+import { inspect } from 'node:util'
+import { getOrAdd } from '../../base/maps.ts'
+import { duration, findSimilar, listOf, resolveOptions, string, warnOnce } from '../../base/options.ts'
+import type { NodeSelector } from '../../calls/selector.ts'
+import { RpcError } from '../../erlang/kernel/rpc/outcome.ts'
+import type { Term } from '../../erlang/term/term.ts'
+import type { LocalNode } from '../../node/local-node.ts'
+import { decode } from './convert.ts'
+import { addDefaults } from './defaults.ts'
+import { raisedError } from './exception.ts'
+import { moduleAlias, moduleAtomText, toSnakeCase } from './names.ts'
+import { prepareCall, type Spec, spec } from './spec.ts'
+import { term } from './type.ts'
+
+/** The node that makes the calls, from `startNode`. */
+export type ClientNode = Pick<LocalNode, 'serviceHost'>
+
+/** A node name, a pattern such as `my_app@*`, or a list of them. Each call goes to one matching node. */
+export type ClientTarget = NodeSelector['nodes']
+
+/** The clauses of each function, by its JavaScript name. */
+export type Specs = Readonly<Record<string, Spec | readonly Spec[]>>
+
+/** Options for a client. They apply to each call. */
+export interface ClientOptions<Client = UntypedClient> {
+  /** How long to wait for a node and for its reply, in milliseconds. Default 5,000. */
+  readonly timeout?: number
+  /** Abandons pending calls. The Elixir function keeps running. */
+  readonly signal?: AbortSignal
+  /** The functions that are safe to retry on another node if the connection is lost during a call. */
+  readonly idempotent?: readonly (keyof Client & string)[]
+}
+
+/** A client without declared functions. */
+export type UntypedClient = Record<string, (...args: unknown[]) => Promise<unknown>>
+
+/** Keeps everything that is needed to send a term back unchanged, whatever the node's own options are. */
+const TERMS = { atoms: 'atoms', binaries: 'auto', floats: 'exact', maps: 'map' } as const
+
+/** `await` and `JSON.stringify` look these up on any object. */
+const NOT_FUNCTIONS = new Set(['then', 'toJSON'])
+
+/** `getUserOrThrow` is `get_user!`. */
+function elixirName(method: string): string {
+  return toSnakeCase(method.replace(/(?<=.)OrThrow$/, '!'))
+}
+
+/**
+ * Creates a client for an Elixir or Erlang module. Its methods convert their arguments and results like `toElixir` and
+ * `fromElixir`. `listUsers` calls `list_users`, and `getUserOrThrow` calls `get_user!`.
+ *
+ * A method rejects with an `ElixirError` if the function raises, with an `EncodeError` if an argument does not fit its
+ * spec, and otherwise with the errors of `node.rpc`.
+ *
+ * @param module such as `MyApp.Accounts`, or `:lists` for an Erlang module
+ * @param options `specs` declares the types of functions. `tsunagi types` generates them.
+ * @example
+ * const accounts = createClient<Accounts>(node, 'my_app@*', 'MyApp.Accounts')
+ * await accounts.listUsers(keyword({ limit: 10 }))
+ */
+export function createClient<Client extends object = UntypedClient>(
+  node: ClientNode,
+  target: ClientTarget,
+  module: string,
+  options: ClientOptions<Client> & { readonly specs?: Specs } = {},
+): Client {
+  const rules = { timeout: [duration, 5000], idempotent: [listOf(string, 'an array of method names'), []] } as const
+  const { timeout, idempotent } = resolveOptions(options, 'an object of options', rules, '', ['signal', 'specs'])
+  const { signal, specs = {} } = options
+  const selector = { nodes: target }
+  const moduleAtom = moduleAtomText(string(module, 'module'))
+
+  // Functions without a spec are callable too, so only near misses are reported.
+  for (const name of idempotent) {
+    const similar = Object.hasOwn(specs, name) ? undefined : findSimilar(name, Object.keys(specs))
+    if (similar) warnOnce(`idempotent: the client of ${module} has no method ${name} (did you mean ${similar}?)`)
+  }
+
+  const rpc = (of: string, name: string, args: readonly Term[], isIdempotent: boolean): Promise<Term> => {
+    const callOptions = { timeout, ...(signal && { signal }), terms: TERMS, idempotent: isIdempotent }
+    return node.serviceHost.selectors.call(selector, of, name, args, callOptions)
+  }
+
+  const call = async (method: string, values: readonly unknown[]): Promise<unknown> => {
+    const declared = Object.hasOwn(specs, method) ? specs[method] : undefined
+    const clauses = declared ?? spec(elixirName(method), new Array(values.length).fill(term))
+    const { clause, args } = prepareCall([clauses].flat(), values)
+    await addDefaults(args, (struct, name, given) => rpc(struct, name, given, true))
+
+    try {
+      return decode(await rpc(moduleAtom, clause.name, args, idempotent.includes(method)), clause.result)
+    } catch (error) {
+      // The RpcError is not kept as the cause, because its message prints the raw exception with its redacted fields.
+      const isRaised = error instanceof RpcError && error.code === 'ERR_RPC_EXCEPTION' && error.class === 'error'
+      throw isRaised ? raisedError(error.reason, error.stacktrace, decode) : error
+    }
+  }
+
+  const methods = new Map<string, unknown>()
+  const base = { [inspect.custom]: () => `Client<${moduleAlias(moduleAtom)} on ${target}>` }
+  const get = (_: object, name: string | symbol): unknown => {
+    if (typeof name === 'symbol') return Reflect.get(base, name)
+    if (!Object.hasOwn(specs, name) && (name in base || NOT_FUNCTIONS.has(name))) return Reflect.get(base, name)
+    return getOrAdd(
+      methods,
+      name,
+      () =>
+        (...values: unknown[]) =>
+          call(name, values),
+    )
+  }
+  return new Proxy(base, { get }) as Client
+}

@@ -1,0 +1,93 @@
+import { inspect, types } from 'node:util'
+import { TsunagiError } from '../../base/errors.ts'
+import { atomName } from '../../erlang/term/atom.ts'
+import { isList, isTuple, type Term } from '../../erlang/term/term.ts'
+import { moduleAlias } from './names.ts'
+import { struct } from './objects.ts'
+import { findOrigin, remember } from './origin.ts'
+import { chardata } from './scalars.ts'
+import { atomFields, field, keywordGet, structModule, structTerm } from './terms.ts'
+import { type Decode, defineType, type Type } from './type.ts'
+
+/**
+ * An Elixir exception that a function raised or returned. `name` is its module, such as `Ecto.NoResultsError`, and
+ * `code` is `ERR_RPC_EXCEPTION`.
+ */
+export class ElixirError extends TsunagiError {
+  /** The exception's fields other than `message`, converted to JavaScript. */
+  readonly fields: Readonly<Record<string, unknown>>
+
+  constructor(name: string, message: string, fields: Readonly<Record<string, unknown>> = {}) {
+    super('ERR_RPC_EXCEPTION', message)
+    this.name = name
+    this.fields = fields
+    // The stack's first line was written before the name was set.
+    Error.captureStackTrace(this, ElixirError)
+  }
+}
+
+function isException(term: Term): boolean {
+  return field(term, '__exception__') === true && structModule(term) !== undefined && atomFields(term) !== undefined
+}
+
+/** `Exception.t()`: an {@link ElixirError}. Any other `Error` is sent as a `RuntimeError`. */
+export const exception: Type = defineType<Error, Term>({
+  expected: 'an Error',
+  accepts: (value) => value instanceof Error || types.isNativeError(value),
+  matches: isException,
+  encode: (value) =>
+    findOrigin(value)?.term ?? structTerm('Elixir.RuntimeError', { __exception__: true, message: value.message }),
+  decode(term, decode) {
+    const module = structModule(term) as string
+    const { message, ...rest } = decode(term, struct(module)) as Record<string, unknown>
+    const fields = Object.fromEntries(Object.entries(rest))
+    // Some exceptions compute their message in a callback, which only Elixir can run.
+    const text =
+      typeof message === 'string' ? message : inspect(fields, { depth: 3, compact: true, breakLength: Infinity })
+    return remember(new ElixirError(moduleAlias(module), text, fields), term, exception)
+  },
+})
+
+/** The exceptions that Elixir's `rescue` makes of Erlang's errors, with the fields for the elements after the tag. */
+const ERLANG_ERRORS = new Map<string | undefined, readonly [module: string, ...fields: string[]]>([
+  ['badarg', ['ArgumentError']],
+  ['badarith', ['ArithmeticError']],
+  ['badkey', ['KeyError', 'key', 'term']],
+  ['badmap', ['BadMapError', 'term']],
+  ['badmatch', ['MatchError', 'term']],
+  ['case_clause', ['CaseClauseError', 'term']],
+  ['function_clause', ['FunctionClauseError']],
+  ['undef', ['UndefinedFunctionError']],
+])
+
+function normalize(reason: Term): Term {
+  if (isException(reason)) return reason
+  const [tag, ...values] = isTuple(reason) ? reason : [reason]
+  const [module, ...names] = ERLANG_ERRORS.get(atomName(tag)) ?? []
+  if (module === undefined) return structTerm('Elixir.ErlangError', { __exception__: true, original: reason })
+
+  const fields = Object.fromEntries(names.map((name, i) => [name, values[i] ?? null]))
+  return structTerm(`Elixir.${module}`, {
+    __exception__: true,
+    ...(names.length === 0 && { message: String(tag) }),
+    ...fields,
+  })
+}
+
+/** Formats a frame as Elixir does, but with the arity instead of the arguments, which can contain secrets. */
+function formatFrame(frame: Term, decode: Decode): string {
+  const [module, name, args, location] = isTuple(frame) ? frame : []
+  const file = keywordGet(location, 'file')
+  const where = file === undefined ? '' : ` (${decode(file, chardata)}:${keywordGet(location, 'line')})`
+  return `\n    at ${moduleAlias(String(module))}.${name}/${isList(args) ? args.length : args}${where}`
+}
+
+/** Converts what a function raised. The error's stack starts with the Elixir frames. */
+export function raisedError(reason: Term, stacktrace: readonly Term[], decode: Decode): ElixirError {
+  const error = decode(normalize(reason), exception) as ElixirError
+  Error.captureStackTrace(error, raisedError)
+  const heading = `${error.name}: ${error.message}`
+  const frames = stacktrace.map((frame) => formatFrame(frame, decode)).join('')
+  error.stack = heading + frames + (error.stack?.startsWith(heading) ? error.stack.slice(heading.length) : '')
+  return error
+}

@@ -1,0 +1,215 @@
+// Structs, keyword lists and maps with atom keys. All three are objects with camelCase properties.
+import { getOrAdd } from '../../base/maps.ts'
+import { atom, atomName } from '../../erlang/term/atom.ts'
+import { isList, isTuple, type Term, type Tuple, tuple } from '../../erlang/term/term.ts'
+import { isPlainObject } from '../../erlang/term/type-guards.ts'
+import { definedEntries, isBareObject } from './collections.ts'
+import { needsDefaults } from './defaults.ts'
+import { keyFor, moduleAlias, moduleAtomText, propertyNames } from './names.ts'
+import { findOrigin, remember, rememberStruct, structName } from './origin.ts'
+import { copiedMeta, prefixedModule } from './record-meta.ts'
+import { integer } from './scalars.ts'
+import { atomFields, atomMap, isBareMap, present, structModule } from './terms.ts'
+import { type Decode, defineType, type Encoding, type Fields, type Type } from './type.ts'
+
+/** Converts the fields of one object type. */
+class FieldConverter {
+  readonly #types: ReadonlyMap<string, Type>
+  readonly #declaredNames: ReadonlyMap<string, string>
+  readonly #rest: Type | undefined
+  /** Whether a property that is neither declared nor received is an error. */
+  readonly #isClosed: boolean
+
+  constructor(fields: Fields | undefined, rest?: Type) {
+    this.#types = new Map(Object.entries(fields ?? {}))
+    this.#declaredNames = propertyNames([...this.#types.keys()])
+    this.#rest = rest
+    this.#isClosed = fields !== undefined && rest === undefined
+  }
+
+  /** Whether each field that has a declared type matches it. */
+  matches(fields: ReadonlyMap<string, Term>): boolean {
+    return [...this.#types].every(([key, type]) => !fields.has(key) || type.matches(fields.get(key)))
+  }
+
+  /** Declared fields come first, in the order of their declaration. */
+  decode(fields: ReadonlyMap<string, Term>, decode: Decode): Record<string, unknown> {
+    const names = [...this.#names(fields)].filter(([, key]) => fields.has(key))
+    return Object.fromEntries(names.map(([name, key]) => [name, decode(fields.get(key), this.#typeOf(key))]))
+  }
+
+  encode(properties: [string, unknown][], encoding: Encoding, before: ReadonlyMap<string, Term>): Map<string, Term> {
+    const names = this.#names(before)
+    return new Map(
+      properties.map(([name, value]) => {
+        const key = keyFor(name, names)
+        if (this.#isClosed && !this.#types.has(key) && !before.has(key)) {
+          const known = [...this.#declaredNames.keys()].join(', ') || 'none'
+          throw encoding.error(`${JSON.stringify(name)} is not a known key (known keys: ${known})`)
+        }
+        return [key, encoding.encode(name, value, this.#typeOf(key), before.get(key))]
+      }),
+    )
+  }
+
+  #names(fields: ReadonlyMap<string, Term>): ReadonlyMap<string, string> {
+    const others = [...fields.keys()].filter((key) => !this.#types.has(key))
+    return others.length === 0 ? this.#declaredNames : propertyNames([...this.#types.keys(), ...others])
+  }
+
+  #typeOf(key: string): Type | undefined {
+    return this.#types.get(key) ?? this.#rest
+  }
+}
+
+const NO_FIELDS: ReadonlyMap<string, Term> = new Map()
+
+/**
+ * A map with atom keys: an object.
+ *
+ * @param rest the type of keys that are not in `fields`. Default: if `fields` is given, other keys cannot be sent.
+ */
+export function object(fields?: Fields, rest?: Type): Type {
+  const converter = new FieldConverter(fields, rest)
+  const type: Type = defineType<object, Term>({
+    expected: 'an object',
+    accepts: isPlainObject,
+    matches(term) {
+      const received = isBareMap(term) ? atomFields(term) : undefined
+      return received !== undefined && converter.matches(received)
+    },
+    encode(value, encoding, original) {
+      // A struct is a map too.
+      if (!isBareObject(value)) return encoding.encode('', value)
+      const before = (isBareMap(original) && atomFields(original)) || NO_FIELDS
+      return atomMap(converter.encode(definedEntries(value), encoding, before))
+    },
+    decode: (term, decode) => remember(converter.decode(atomFields(term) ?? NO_FIELDS, decode), term, type),
+  })
+  return type
+}
+
+function isKeywordList(term: Term): term is readonly Tuple[] {
+  return isList(term) && term.every((pair) => isTuple(pair) && pair.length === 2 && atomName(pair[0]) !== undefined)
+}
+
+/** As in `Keyword.get/2`, the first occurrence of a key wins. */
+function keywordFields(pairs: readonly Tuple[]): Map<string, Term> {
+  const fields = new Map<string, Term>()
+  for (const [key, value] of pairs) getOrAdd(fields, atomName(key) as string, () => present(value))
+  return fields
+}
+
+/**
+ * A keyword list: an object. Properties that are `undefined` are left out.
+ *
+ * @param rest the type of keys that are not in `fields`. Default: if `fields` is given, other keys cannot be sent.
+ */
+export function keyword(fields?: Fields, rest?: Type): Type {
+  const converter = new FieldConverter(fields, rest)
+  const type: Type = defineType<object, readonly Tuple[]>({
+    expected: 'an object',
+    accepts: isBareObject,
+    matches: isKeywordList,
+    encode(value, encoding, original) {
+      const before = isKeywordList(original) ? original : []
+      const pending = converter.encode(definedEntries(value), encoding, keywordFields(before))
+      const keys = new Set(pending.keys())
+
+      // Received pairs keep their order, and repeated keys, which the object does not show, are kept too.
+      const pairs = before.flatMap((pair) => {
+        const key = atomName(pair[0]) as string
+        if (!pending.has(key)) return keys.has(key) ? [pair] : []
+        const updated = tuple(pair[0], pending.get(key))
+        pending.delete(key)
+        return [updated]
+      })
+      return [...pairs, ...Array.from(pending, ([key, item]) => tuple(atom(key), item))]
+    },
+    decode: (term, decode) => remember(converter.decode(keywordFields(term), decode), term, type),
+  })
+  return type
+}
+
+/** Options for `t.struct`. */
+export interface StructOptions {
+  /** Fields that are not enumerable, so that neither `console.log` nor `JSON.stringify` prints them. */
+  readonly redact?: readonly string[]
+}
+
+/**
+ * The redacted fields of each module. They are global, because a struct can also arrive where no type was declared,
+ * such as in the result of a function without a spec, or inside an exception.
+ */
+const redactedFields = new Map<string, Set<string>>()
+const declaredStructs = new Map<string, Type>()
+
+/**
+ * The fields that JavaScript can see and change. The others select a struct's module and its table, so
+ * `{ ...user, ...request.body }` must not reach them.
+ */
+function dataFields(term: Term): Map<string, Term> {
+  const fields = atomFields(term) ?? new Map<string, Term>()
+  for (const key of ['__struct__', '__meta__', '__exception__']) fields.delete(key)
+  return fields
+}
+
+/**
+ * A struct: an object. A received struct keeps its hidden fields, even after a spread. When a client sends any other
+ * object, the missing fields get the struct's defaults.
+ *
+ * @example
+ * t.struct('MyApp.User', { email: t.string, inserted_at: t.dateTime('second') })
+ */
+export function struct(name: string, fields?: Fields, { redact = [] }: StructOptions = {}): Type {
+  const module = moduleAtomText(name)
+  const converter = new FieldConverter(fields)
+  for (const key of redact) getOrAdd(redactedFields, module, () => new Set<string>()).add(key)
+  const redactedNames = (): string[] => [...propertyNames([...(redactedFields.get(module) ?? [])]).keys()]
+
+  const type: Type = defineType<Readonly<Record<string, unknown>>, Term>({
+    expected: `a %${moduleAlias(module)}{}`,
+    accepts: (value) =>
+      isPlainObject(value) && (structModule(findOrigin(value)?.term) ?? prefixedModule(value) ?? module) === module,
+    matches: (term) => structModule(term) === module && atomFields(term) !== undefined,
+    encode(value, encoding, original) {
+      const names = new Set([...Object.keys(value), ...redactedNames()].filter((it) => value[it] !== undefined))
+      const properties = Array.from(names, (it): [string, unknown] => [it, value[it]])
+      const before = structModule(original) === module ? dataFields(original) : NO_FIELDS
+      const given = converter.encode(properties, encoding, before)
+
+      // A new object must not inherit the fields of the struct that it replaces.
+      if (structName(value) === undefined) {
+        return needsDefaults(atomMap([...given, ['__struct__', atom(module)]]), copiedMeta(value, module))
+      }
+
+      const unknown = [...given.keys()].find((key) => !before.has(key))
+      if (unknown !== undefined) throw encoding.error(`%${moduleAlias(module)}{} has no field ${unknown}`)
+      return atomMap([...(atomFields(original) ?? NO_FIELDS), ...given])
+    },
+    decode(term, decode) {
+      const loaded = [...dataFields(term)].filter(([, it]) => structModule(it) !== 'Elixir.Ecto.Association.NotLoaded')
+      const value = converter.decode(new Map(loaded), decode)
+      for (const it of redactedNames()) if (it in value) Object.defineProperty(value, it, { enumerable: false })
+      return rememberStruct(value, term, type)
+    },
+    fields: () => fields,
+  })
+  if (fields !== undefined) declaredStructs.set(module, type)
+  return type
+}
+
+/** The type for a struct in a place without a declared type: the module's latest declaration, if there is one. */
+export function knownStruct(name: string): Type {
+  return declaredStructs.get(moduleAtomText(name)) ?? struct(name)
+}
+
+/** `first..last//step`. */
+export interface Range {
+  readonly first: number
+  readonly last: number
+  readonly step: number
+}
+
+/** `Range.t()`: a {@link Range}. */
+export const range: Type = struct('Range', { first: integer, last: integer, step: integer })

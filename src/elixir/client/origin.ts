@@ -1,0 +1,68 @@
+// JavaScript cannot represent everything about a term: atom or string, 1 or 1.0, tuple or list, microseconds, hidden
+// struct fields. So each converted object remembers its term, and whatever did not change is sent back from there.
+import { inspect } from 'node:util'
+import { noteRecord, ORIGIN, type RecordMeta } from '../../erlang/term/ecto-records.ts'
+import type { Term } from '../../erlang/term/term.ts'
+import { moduleAlias } from './names.ts'
+import { readMeta } from './record-meta.ts'
+import { structModule } from './terms.ts'
+import type { Type } from './type.ts'
+
+/** The term that a value was made from. Its fields are private, so that logging the value does not reveal them. */
+export class Origin {
+  readonly #term: Term
+  readonly #type: Type
+  readonly #meta: RecordMeta | undefined
+
+  constructor(term: Term, type: Type, meta?: RecordMeta) {
+    this.#meta = meta
+    this.#term = term
+    this.#type = type
+  }
+
+  get term(): Term {
+    return this.#term
+  }
+
+  get type(): Type {
+    return this.#type
+  }
+
+  /** The part of an Ecto struct's origin that its copies keep. */
+  get meta(): RecordMeta | undefined {
+    return this.#meta
+  }
+
+  [inspect.custom](): string {
+    return `%${moduleAlias(structModule(this.#term) ?? '')}{}`
+  }
+}
+
+const origins = new WeakMap<object, Origin>()
+
+/** Records the origin of a value without changing the value. A copy of the value has no origin. */
+export function remember<Value extends object>(value: Value, term: Term, type: Type): Value {
+  origins.set(value, new Origin(term, type))
+  return value
+}
+
+/** Records the origin of a struct in a symbol property, which survives `{ ...struct }` but not `JSON.stringify`. */
+export function rememberStruct<Value extends object>(value: Value, term: Term, type: Type): Value {
+  const meta = readMeta(term)
+  if (meta !== undefined) noteRecord(meta)
+  return Object.assign(value, { [ORIGIN]: new Origin(term, type, meta) })
+}
+
+export function findOrigin(value: unknown): Origin | undefined {
+  if (typeof value !== 'object' || value === null) return undefined
+  const origin = (value as { [ORIGIN]?: unknown })[ORIGIN]
+  return origin instanceof Origin ? origin : origins.get(value)
+}
+
+/**
+ * The module of a struct or exception that came from Elixir, such as `MyApp.Accounts.User`. Undefined for other values.
+ */
+export function structName(value: unknown): string | undefined {
+  const module = structModule(findOrigin(value)?.term)
+  return module === undefined ? undefined : moduleAlias(module)
+}

@@ -1,0 +1,76 @@
+// Ecto's `__meta__` says which table and tenant a struct belongs to. See `term/ecto-records.ts` for how it travels.
+import { hasCode } from '../../base/errors.ts'
+import { atom, atomName } from '../../erlang/term/atom.ts'
+import { type RecordMeta, recordMeta, seenRecords } from '../../erlang/term/ecto-records.ts'
+import { EncodeError } from '../../erlang/term/errors.ts'
+import { parse } from '../../erlang/term/parser.ts'
+import { isList, print, type Term } from '../../erlang/term/term.ts'
+import { moduleAlias } from './names.ts'
+import { atomFields, atomMap, field, structModule } from './terms.ts'
+
+/** The fields of `__meta__` that replace the schema's defaults. */
+export type MetaFields = Readonly<Partial<Record<'state' | 'source' | 'prefix', Term>>>
+
+/** Calls a function on the Elixir node. */
+export type CallElixir = (module: string, name: string, args: readonly Term[]) => Promise<Term>
+
+/** Returns undefined unless the term is an Ecto struct. */
+export function readMeta(struct: Term): RecordMeta | undefined {
+  const meta = field(struct, '__meta__')
+  if (structModule(meta) !== 'Elixir.Ecto.Schema.Metadata') return undefined
+  const text = (name: string): string => print(field(meta, name) ?? null)
+  return [structModule(struct) as string, text('state'), text('source'), text('prefix')]
+}
+
+/** The metadata that a copy of a struct of `module` has brought along. */
+export function copiedMeta(value: object, module: string): MetaFields | undefined {
+  const meta = recordMeta(value)
+  if (meta?.[0] !== module) return undefined
+  return { state: parse(meta[1]), source: parse(meta[2]), prefix: parse(meta[3]) }
+}
+
+/** The module of a copy whose schema uses prefixes. Other copies can stand for any map or struct. */
+export function prefixedModule(value: object): string | undefined {
+  const module = recordMeta(value)?.[0]
+  return module !== undefined && seenRecords.prefixes.has(module) ? module : undefined
+}
+
+/** Changes the `__meta__` of a struct that has its defaults. */
+export function putMeta(struct: Map<Term, Term>, changes: MetaFields): void {
+  const meta = atomFields(field(struct, '__meta__'))
+  if (meta === undefined) throw new EncodeError(`%${moduleAlias(structModule(struct) ?? '')}{} is not an Ecto schema`)
+  struct.set(atom('__meta__'), atomMap([...meta, ...Object.entries(changes).filter(([key]) => meta.has(key))]))
+}
+
+/**
+ * Rejects structs without an origin that Ecto would take for rows under the default prefix, if their schema is known
+ * to have other prefixes.
+ *
+ * @throws EncodeError
+ */
+export async function rejectLostPrefixes(structs: readonly Term[], defaults: Term, call: CallElixir): Promise<void> {
+  const [module, , , usual] = readMeta(defaults) ?? []
+  if (module === undefined || structs.length === 0) return
+  if ([...(seenRecords.prefixes.get(module) ?? [])].every((prefix) => prefix === usual)) return
+
+  const keys = await primaryKey(module, call)
+  const hasKey = (struct: Term): boolean => keys.every((key) => (field(struct, key) ?? null) !== null)
+  if (keys.length === 0 || !structs.some(hasKey)) return
+
+  const name = moduleAlias(module)
+  throw new EncodeError(
+    `a %${name}{} has a primary key but no origin, so Ecto could write it to the wrong prefix. JSON and ` +
+      `structuredClone lose the origin. Load the record again, or build it with struct('${name}', fields, ` +
+      `{ prefix: 'tenant' }), where null selects the default prefix`,
+  )
+}
+
+async function primaryKey(module: string, call: CallElixir): Promise<string[]> {
+  try {
+    const keys = await call(module, '__schema__', [atom('primary_key')])
+    return isList(keys) ? keys.flatMap((key) => atomName(key) ?? []) : []
+  } catch (error) {
+    if (hasCode(error, 'ERR_RPC_UNDEF')) return ['id']
+    throw error
+  }
+}

@@ -1,0 +1,69 @@
+import { OptionError } from '../../base/errors.ts'
+import { EncodeError } from '../../erlang/term/errors.ts'
+import type { Term } from '../../erlang/term/term.ts'
+import { ValueEncoder } from './convert.ts'
+import { type Type, term } from './type.ts'
+
+/** A trailing parameter that has a default value in Elixir. */
+export interface OptionalParameter {
+  readonly optional: Type
+}
+
+/** One clause of a function's `@spec`. */
+export interface Spec {
+  /** The function's Elixir name, such as `get_user!`. */
+  readonly name: string
+  readonly parameters: readonly (Type | OptionalParameter)[]
+  readonly result: Type
+}
+
+/**
+ * Describes one clause of a function.
+ *
+ * @example
+ * t.spec('charge', [t.integer, t.optional(t.decimal)], t.result(t.decimal))
+ */
+export function spec(name: string, parameters: readonly (Type | OptionalParameter)[], result: Type = term): Spec {
+  return { name, parameters, result }
+}
+
+/** Marks a trailing parameter that has a default value. */
+export function optional(type: Type): OptionalParameter {
+  return { optional: type }
+}
+
+/** A call whose arguments have been converted. */
+export interface PreparedCall {
+  readonly clause: Spec
+  readonly args: readonly Term[]
+}
+
+function takes({ parameters }: Spec, count: number): boolean {
+  return count <= parameters.length && parameters.slice(count).every((parameter) => 'optional' in parameter)
+}
+
+/**
+ * Converts arguments with the first clause that fits them, which is also the overload that TypeScript chooses.
+ *
+ * @throws EncodeError if no clause fits; OptionError for the wrong number of arguments
+ */
+export function prepareCall(clauses: readonly Spec[], given: readonly unknown[]): PreparedCall {
+  // As in JavaScript, passing `undefined` selects a parameter's default.
+  const values = [...given]
+  while (values.length > 0 && values.at(-1) === undefined && clauses.some((it) => takes(it, values.length - 1))) {
+    values.pop()
+  }
+
+  let firstError: EncodeError | undefined
+  for (const clause of clauses.filter((it) => takes(it, values.length))) {
+    const encoder = new ValueEncoder()
+    const types = clause.parameters.map((parameter) => ('optional' in parameter ? parameter.optional : parameter))
+    try {
+      return { clause, args: values.map((value, i) => encoder.encode(i, value, types[i])) }
+    } catch (error) {
+      if (!(error instanceof EncodeError)) throw error
+      firstError ??= error
+    }
+  }
+  throw firstError ?? new OptionError('args', values, `the arguments of ${clauses[0]?.name}`)
+}

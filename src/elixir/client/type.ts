@@ -1,0 +1,61 @@
+import type { Term } from '../../erlang/term/term.ts'
+
+/**
+ * How one Elixir type is converted to and from JavaScript. Build one with `t`, as in `t.list(t.decimal)`. Its members
+ * are internal.
+ */
+export interface Type {
+  /** @internal The JavaScript values that this type takes, for error messages: `an integer`. */
+  readonly expected: string
+  /** @internal Whether a JavaScript value is of the right kind. The contents of collections are checked by `encode`. */
+  accepts(value: unknown): boolean
+  /** @internal Whether a term is of the right kind. */
+  matches(term: Term): boolean
+  /**
+   * @internal Converts a value that this type accepts.
+   * @param original the term that was received in this position, if any; parts that did not change are copied from it
+   */
+  encode(value: unknown, encoding: Encoding, original: Term): Term
+  /** @internal Converts a term that this type matches. */
+  decode(term: Term, decode: Decode): unknown
+  /** @internal The declared fields of this struct, or of the struct in this list or union. */
+  fields?(): Fields | undefined
+}
+
+/** The types of fields by their Elixir names, such as `inserted_at`. */
+export type Fields = Readonly<Record<string, Type>>
+
+/** @internal Converts a nested term. Without a type, or if the type does not match, the term's own form decides. */
+export type Decode = (term: Term, type?: Type) => unknown
+
+/** @internal One conversion to Elixir, as the types of collections see it. */
+export interface Encoding {
+  readonly decode: Decode
+  /** Converts a nested value. `step` extends the path in error messages: an index, a property, or '' for neither. */
+  encode(step: string | number, value: unknown, type?: Type, original?: Term): Term
+  /** Converts a value with the first type that fits. Throws the first type's error if none does. */
+  encodeFirst(value: unknown, types: readonly Type[], original: Term): Term
+  /** Creates an `EncodeError` with the current path. */
+  error(message: string): Error
+}
+
+/** A type with a narrower value and term. `encode` and `decode` only see what passed `accepts` and `matches`. */
+export function defineType<Value, Form extends Term>(type: {
+  readonly expected: string
+  accepts(value: unknown): boolean
+  matches(term: Term): boolean
+  encode(value: Value, encoding: Encoding, original: Term): Term
+  decode(term: Form, decode: Decode): unknown
+  fields?(): Fields | undefined
+}): Type {
+  return type
+}
+
+/** Any term. It is converted according to its own form. */
+export const term: Type = {
+  expected: 'any value',
+  accepts: () => true,
+  matches: () => true,
+  encode: (value, encoding, original) => encoding.encode('', value, undefined, original),
+  decode: (received, decode) => decode(received),
+}

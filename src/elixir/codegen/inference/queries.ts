@@ -1,0 +1,152 @@
+// Works out the rows of an Ecto query. The query macros expand to `%Ecto.Query{}` literals and to calls of
+// `Ecto.Query.Builder`, so a query is an ordinary struct value, of which `from`, `joins` and `select` matter.
+import { field } from '../../client/terms.ts'
+import { text } from '../forms.ts'
+import type { ValueTypes } from './value-types.ts'
+import {
+  type Fields,
+  integer,
+  join,
+  leaf,
+  literalList,
+  mapInOrder,
+  NIL_VALUE,
+  only,
+  structOf,
+  tupleOf,
+  UNKNOWN,
+  type Value,
+  type Variant,
+} from './values.ts'
+
+const QUERY = 'Elixir.Ecto.Query'
+
+/** The builders that do not affect the type of a row. */
+const NEUTRAL_BUILDER =
+  /^(Queryable\.to_query|Query\.(first|last)|Query\.Builder\.(Distinct|Filter|From|GroupBy|LimitOffset|Lock|OrderBy|Preload)\.(apply|distinct!|group_by!|order_by!|preload!))$/
+
+const fieldOf = (value: Value | undefined, name: string): Value | undefined => only('map', value)?.fields[name]
+const itemsOf = (value: Value | undefined): readonly Value[] =>
+  (only('tuple', value) ?? only('list', value))?.items ?? []
+const nameOf = (value: Value | undefined): string | undefined => only('atom', value)?.name
+
+function queryFields(queryable: Variant): Fields | undefined {
+  if (queryable.kind === 'map' && queryable.module === QUERY) {
+    // The builders change the other fields without being followed.
+    const { from = UNKNOWN, joins = UNKNOWN, select = UNKNOWN } = queryable.fields
+    return { from, joins, select }
+  }
+  if (queryable.kind !== 'atom') return undefined
+  const from = structOf(`${QUERY}.FromExpr`, { source: tupleOf(UNKNOWN, [queryable]) })
+  return { from, joins: literalList([]), select: NIL_VALUE }
+}
+
+/** The result of a function that builds a query, or undefined for other functions. */
+export function buildQuery(module: string, name: string, args: readonly Value[]): Value | undefined {
+  const id = `${module}.${name}`.replace(/^Elixir\.Ecto\./, '')
+  const [first = UNKNOWN, second = UNKNOWN, third = UNKNOWN] = args
+  const update = (queryable: Value, change: (query: Fields, joins?: readonly Value[]) => Value): Value =>
+    join(...queryable.map(queryFields).map((it) => (it ? change(it, only('list', it.joins)?.items) : UNKNOWN)))
+
+  if (NEUTRAL_BUILDER.test(id)) return update(first, (query) => structOf(QUERY, query))
+  switch (id) {
+    case 'Query.Builder.Filter.filter!':
+      return args.length === 7 ? update(third, (query) => structOf(QUERY, query)) : UNKNOWN
+    case 'Query.Builder.Select.apply':
+      return update(first, (query) => structOf(QUERY, { ...query, select: second }))
+    case 'Query.Builder.Join.apply':
+      return update(first, (query, joins) =>
+        joins ? structOf(QUERY, { ...query, joins: literalList([...joins, second]) }) : UNKNOWN,
+      )
+    case 'Query.Builder.count_binds':
+      return update(first, (_, joins) => (joins ? integer(joins.length + 1) : UNKNOWN))
+    default:
+      return module.startsWith(`${QUERY}.Builder`) ? UNKNOWN : undefined
+  }
+}
+
+/** The schema that a query reads from, if there is only one. */
+export function sourceSchema(queryable: Value): string | undefined {
+  return nameOf(join(...queryable.map((it) => itemsOf(fieldOf(queryFields(it)?.from, 'source'))[1] ?? UNKNOWN)))
+}
+
+interface Source {
+  readonly schema: string | undefined
+  /** `nil` after a left join, and otherwise empty. */
+  readonly missing: Value
+}
+
+export async function rowOf(queryable: Value, types: ValueTypes): Promise<Value> {
+  const rows = await mapInOrder(queryable, async (variant) => {
+    const { joins, select } = queryFields(variant) ?? {}
+    const sources = await readSources(sourceSchema([variant]), only('list', joins)?.items, types)
+    if (nameOf(select) === 'nil') return await recordOf(sources[0], types)
+    // `take` lists the fields of `map(p, [:id])` and of partly loaded structs.
+    const take = only('map', fieldOf(select, 'take'))
+    return take && Object.keys(take.fields).length === 0
+      ? await selected(fieldOf(select, 'expr'), sources, types)
+      : UNKNOWN
+  })
+  return join(...rows)
+}
+
+async function readSources(
+  from: string | undefined,
+  joins: readonly Value[] | undefined,
+  types: ValueTypes,
+): Promise<Source[]> {
+  if (joins === undefined) return []
+  const sources: Source[] = [{ schema: from, missing: [] }]
+  for (const joined of joins) {
+    const qualifier = nameOf(fieldOf(joined, 'qual'))
+    if (qualifier !== 'inner' && qualifier !== 'left') return []
+
+    const [position, key] = itemsOf(fieldOf(joined, 'assoc'))
+    const [owner, name] = [sourceAt(position, sources)?.schema, nameOf(key)]
+    const related = owner && name && field(await types.introspection.schema(owner, 'association', name), 'related')
+    const schema = related ? text(related) : nameOf(itemsOf(fieldOf(joined, 'source'))[1])
+    sources.push({ schema, missing: qualifier === 'left' ? NIL_VALUE : [] })
+  }
+  return sources
+}
+
+function sourceAt(position: Value | undefined, sources: readonly Source[]): Source | undefined {
+  return sources[only('leaf', position)?.constant ?? -1]
+}
+
+async function recordOf(source: Source | undefined, types: ValueTypes): Promise<Value> {
+  if (source?.schema === undefined || !(await types.introspection.isSchema(source.schema))) return UNKNOWN
+  return join(structOf(source.schema), source.missing)
+}
+
+/** A select expression is quoted: `{:&, [], [0]}` is the first source, and `{{:., [], [source, :id]}, [], []}` its field. */
+async function selected(quoted: Value | undefined, sources: readonly Source[], types: ValueTypes): Promise<Value> {
+  const [head, , rest] = only('tuple', quoted)?.items ?? []
+  const args = itemsOf(rest)
+  switch (nameOf(head)) {
+    case '&':
+      return await recordOf(sourceAt(args[0], sources), types)
+    case 'count':
+      return leaf('integer')
+    case '{}':
+      return tupleOf(...(await mapInOrder(args, (arg) => selected(arg, sources, types))))
+    case '%{}':
+      return await selectedMap(args, sources, types)
+  }
+
+  const [binding, column] = nameOf(itemsOf(head)[0]) === '.' ? itemsOf(itemsOf(head)[2]) : []
+  const [tag, , position] = itemsOf(binding)
+  const source = nameOf(tag) === '&' ? sourceAt(itemsOf(position)[0], sources) : undefined
+  return join((await types.column(source?.schema, nameOf(column))) ?? UNKNOWN, source?.missing ?? [])
+}
+
+/** `%{key: value}` or `%{source | key: value}`. */
+async function selectedMap(args: readonly Value[], sources: readonly Source[], types: ValueTypes): Promise<Value> {
+  const [updated, changes] = itemsOf(itemsOf(args[0])[2])
+  const base = only('map', updated ? await selected(updated, sources, types) : structOf(undefined))
+  const pairs = (updated ? itemsOf(changes) : args).map(itemsOf)
+  if (base === undefined || pairs.some(([key]) => nameOf(key) === undefined)) return UNKNOWN
+
+  const fields = await mapInOrder(pairs, async ([key, value]) => [nameOf(key), await selected(value, sources, types)])
+  return structOf(base.module, { ...base.fields, ...Object.fromEntries(fields) })
+}

@@ -1,0 +1,190 @@
+// Reads the functions of a module, and works out the ways in which each can be called.
+import { TsunagiError } from '../../base/errors.ts'
+import { getOrAdd } from '../../base/maps.ts'
+import { moduleAlias } from '../client/names.ts'
+import { callsOf, defaultOf } from './default-arguments.ts'
+import type { ClauseForm, Form } from './forms.ts'
+import { inferClauses } from './inference/infer.ts'
+import { ValueTypes } from './inference/value-types.ts'
+import { mapInOrder } from './inference/values.ts'
+import { type DocEntry, Introspection, type RemoteCall } from './introspection.ts'
+import {
+  type ClauseShapes,
+  compareText,
+  descendants,
+  isScalar,
+  type ModuleApi,
+  type Parameter,
+  type Shape,
+  type Signature,
+  TERM,
+} from './shape.ts'
+import { guardScope, isAny, keepVariables, TypeReader } from './type-reader.ts'
+
+/** Macros, and functions that the compiler or a `use` generates, such as `__struct__` and `module_info`. */
+const GENERATED_FUNCTION = /^(MACRO-|_|module_info$|behaviour_info$)/
+
+const UNTYPED: ClauseShapes = { shapes: [], result: TERM }
+
+/**
+ * Reads modules, given as atom text, from a node.
+ *
+ * @param infer whether to infer types from the code
+ * @throws TsunagiError `ERR_NOT_FOUND` if a module does not exist, or if its specs were stripped
+ */
+export async function readModules(call: RemoteCall, modules: readonly string[], infer: boolean): Promise<ModuleApi[]> {
+  const introspection = new Introspection(call)
+  const types = new ValueTypes(introspection, new TypeReader(introspection, infer))
+  const apis: ModuleApi[] = []
+  for (const module of [...new Set(modules)].sort()) apis.push(await readModule(module, types, infer))
+  return apis
+}
+
+async function readModule(module: string, types: ValueTypes, infer: boolean): Promise<ModuleApi> {
+  const { introspection, reader } = types
+  const exported = await introspection.exports(module)
+  if (exported === undefined) throw new TsunagiError('ERR_NOT_FOUND', `the node has no module ${moduleAlias(module)}`)
+  const specs = await introspection.specs(module)
+  if (specs === undefined) {
+    const cause = 'releases strip them, and modules that are defined in IEx or a script have none'
+    const fix = 'use a development node, such as: iex --name my_app@127.0.0.1 -S mix'
+    throw new TsunagiError('ERR_NOT_FOUND', `cannot read the specs of ${moduleAlias(module)}: ${cause}; ${fix}`)
+  }
+  const docs = await introspection.docs(module)
+
+  // Default arguments generate functions with fewer parameters. They become signatures of the full function.
+  const isShortened = (name: string, arity: number): boolean =>
+    exported.some((full) => {
+      const defaults = docs.functions.get(`${full.name}/${full.arity}`)?.defaults ?? 0
+      return full.name === name && full.arity > arity && full.arity - defaults <= arity
+    })
+
+  const functions = new Map<string, Signature[]>()
+  const unspecified: string[] = []
+  let lacksSpecs = false
+  for (const { name, arity } of exported.sort((a, b) => compareText(a.name, b.name) || a.arity - b.arity)) {
+    const id = `${name}/${arity}`
+    const doc = docs.functions.get(id)
+    const clauses = specs.get(id)
+    if (GENERATED_FUNCTION.test(name) || doc?.isHidden) continue
+    if (clauses === undefined && isShortened(name, arity)) continue
+
+    const inferred = async (hasDefault: readonly boolean[]) =>
+      infer ? await inferClauses(types, module, name, hasDefault) : [UNTYPED]
+    const signatures = await readSignatures(clauses, arity, doc, reader, inferred)
+    getOrAdd(functions, name, () => []).push(...signatures)
+    lacksSpecs ||= clauses === undefined
+    if (clauses === undefined && signatures.every(({ result }) => isScalar(result, 'term'))) unspecified.push(id)
+  }
+
+  const schemas: Shape[] = []
+  if (lacksSpecs && module.startsWith('Elixir.')) {
+    for (const nested of (await introspection.modules()).filter((it) => it.startsWith(`${module}.`)).sort()) {
+      const schema = await reader.schema(nested)
+      if (schema !== undefined) schemas.push(schema)
+    }
+  }
+  return { module, doc: docs.text, functions, unspecified, schemas }
+}
+
+async function readSignatures(
+  specs: readonly ClauseForm[] | undefined,
+  arity: number,
+  doc: DocEntry | undefined,
+  reader: TypeReader,
+  infer: (hasDefault: readonly boolean[]) => Promise<ClauseShapes[]>,
+): Promise<Signature[]> {
+  const heads = splitHead(doc?.head ?? '')
+  const defaults = Array.from({ length: arity }, (_, i) => defaultOf(heads[i]))
+  const specified = specs && (await mapInOrder(specs, (spec) => readClause(spec, reader)))
+  // A spec always wins, but only the code may know the schema that a `map()` is cast to.
+  const needsCode = specified?.some(({ shapes }) => shapes.some(({ kind }) => kind === 'params')) ?? true
+  const inferred = needsCode ? await infer(defaults.map((it) => it !== undefined)) : []
+  const clauses = specified ?? inferred
+
+  return clauses.flatMap((clause, index) => {
+    const { shapes, result } = clause
+    const parameter = (i: number, isOptional: boolean): Parameter => {
+      const name = parameterName(heads[i] ?? '', specs?.[index]?.parameters[i]) ?? `arg${i + 1}`
+      const shape = shapes[i] ?? TERM
+      if (specs === undefined || shape.kind !== 'params') return { name, shape, isOptional }
+      const [schema, cast] = [castSchema(name, result), inferred[0]?.shapes[i]]
+      if (schema !== undefined) return { name, shape: { kind: 'params', items: [schema] }, isOptional }
+      return { name, shape: cast?.kind === 'params' ? cast : shape, isOptional }
+    }
+
+    // A call that only lacks the full call's last argument makes that parameter optional. The others need overloads.
+    const calls = callsOf(clause, clauses, defaults)
+    const full = calls.pop() ?? []
+    let required = arity
+    while (calls.at(-1)?.length === required - 1 && !calls.at(-1)?.includes(required - 1)) {
+      calls.pop()
+      required--
+    }
+    return [...calls, full].map((positions) => ({
+      parameters: positions.map((i) => parameter(i, positions === full && i >= required)),
+      result,
+      doc: doc?.text,
+      deprecation: doc?.deprecation,
+      isInferred: specs === undefined && [...shapes, result].some((shape) => !isScalar(shape, 'term')),
+    }))
+  })
+}
+
+/** A variable becomes a type parameter if it relates the result to an argument. Otherwise it means `term()`. */
+async function readClause(clause: ClauseForm, types: TypeReader): Promise<ClauseShapes> {
+  const scope = guardScope(new Map([...clause.guards].filter(([, form]) => !isAny(form))))
+  const shapes: Shape[] = []
+  for (const form of clause.parameters) shapes.push(await types.read(form, scope))
+  const result = await types.read(clause.result, scope)
+
+  const variables = (of: readonly Shape[]): string[] =>
+    of.flatMap(descendants).flatMap((shape) => (shape.kind === 'variable' ? [shape.name] : []))
+  const shared = variables(shapes).filter((name) => variables([result]).includes(name))
+  return { shapes: shapes.map((shape) => keepVariables(shape, shared)), result: keepVariables(result, shared) }
+}
+
+/** The alternatives of a type, looking through aliases. */
+function outcomes(shape: Shape): readonly Shape[] {
+  if (shape.kind === 'reference' && !shape.target.isSchema) return outcomes(shape.target.shape ?? TERM)
+  return shape.kind === 'union' ? shape.items.flatMap(outcomes) : [shape]
+}
+
+/**
+ * The schema that a `map()` parameter is cast to, going by Ecto's conventions: the function returns
+ * `{:ok, schema} | {:error, changeset}`, or it returns the schema and calls the parameter `attrs` or `params`.
+ */
+function castSchema(parameter: string, result: Shape): Shape | undefined {
+  const contents = (kind: 'ok' | 'error'): Shape[] =>
+    outcomes(result).flatMap((shape) => (shape.kind === kind ? shape.items.flatMap(outcomes) : []))
+  const returnsChangeset = contents('error').some((shape) => isScalar(shape, 'changeset'))
+  if (!returnsChangeset && !/^(attrs|params)$/.test(parameter)) return undefined
+
+  const [value, ...others] = returnsChangeset ? contents('ok') : outcomes(result)
+  return value?.kind === 'reference' && others.length === 0 ? value : undefined
+}
+
+/** Where a function's head has a pattern, Elixir makes up a name such as `arg1` or `map`. The spec may know better. */
+function parameterName(head: string, form: Form | undefined): string | undefined {
+  if (form?.kind === 'labelled') return form.label
+  const name = /^_?([a-z]\w*)(?=$| \\\\)/.exec(head)?.[1]
+  if (name !== undefined && !/^(arg|map|list)\d*$/.test(name)) return name
+  if (form?.kind === 'variable' || (form?.kind === 'named' && form.name !== 't')) return form.name
+  return name
+}
+
+/** The parameters in a function head such as `find(id, opts \\ [a: 1, b: ","])`. */
+function splitHead(head: string): string[] {
+  const parameters = ['']
+  let depth = 0
+  // Strings and character literals are single tokens, because they can contain brackets and commas.
+  for (const [token] of head
+    .slice(head.indexOf('(') + 1, -1)
+    .matchAll(/"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|(?<!\w)\?\\?.|./gs)) {
+    if ('([{'.includes(token)) depth++
+    if (')]}'.includes(token)) depth--
+    if (token === ',' && depth === 0) parameters.push('')
+    else parameters[parameters.length - 1] += token
+  }
+  return parameters.map((parameter) => parameter.trim())
+}

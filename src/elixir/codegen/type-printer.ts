@@ -1,0 +1,181 @@
+// Prints a shape as a TypeScript type.
+import { propertyAlias, propertyNames } from '../client/names.ts'
+import { alternatives, block, type Code, flat, group, propertyKey, quote, withoutDuplicates } from './layout.ts'
+import { type Declaration, type Field, isScalar, type ScalarName, type Shape } from './shape.ts'
+
+export interface TypeContext {
+  readonly names: ReadonlyMap<Declaration, string>
+  /** The TypeScript names of the type variables. */
+  readonly variables: ReadonlyMap<string, string>
+  /** Arguments may be read-only and have `undefined` properties. A declaration is used in both directions. */
+  readonly position: 'argument' | 'result' | 'declaration'
+  /** Collects the names that the file must import. */
+  readonly imports: Set<string>
+}
+
+/** The members of the union for each scalar. */
+const SCALAR_TYPES: Readonly<Record<ScalarName, string>> = {
+  atom: 'string',
+  binary: 'string | Uint8Array',
+  boolean: 'boolean',
+  bytes: 'Uint8Array',
+  changeset: 'Changeset',
+  chardata: 'string',
+  charlist: 'string',
+  data: 'unknown',
+  date: 'string',
+  decimal: 'string',
+  exception: 'ElixirError',
+  float: 'number',
+  fun: 'Fun | ExternalFun',
+  integer: 'number',
+  iodata: 'string | Uint8Array',
+  json: 'unknown',
+  never: 'never',
+  number: 'number',
+  pid: 'Pid',
+  port: 'Port',
+  range: 'Range',
+  reference: 'Reference',
+  string: 'string',
+  term: 'unknown',
+  uri: 'string',
+}
+
+/** `nil`, `true` and `false` are keywords in JavaScript. Other atoms are strings. */
+export function printAtom(atom: string): string {
+  if (atom === 'nil') return 'null'
+  return atom === 'true' || atom === 'false' ? atom : quote(atom)
+}
+
+export function printType(shape: Shape, context: TypeContext): Code {
+  const members = printMembers(shape, context)
+  return members.length === 1 ? members : alternatives(members)
+}
+
+/** The distinct members of the TypeScript union for a shape, with `null` last. */
+function printMembers(shape: Shape, context: TypeContext): Code[] {
+  const members = withoutDuplicates(printAlternatives(shape, context))
+  return members.sort((a, b) => Number(a === 'null') - Number(b === 'null'))
+}
+
+function printAlternatives(shape: Shape, context: TypeContext): Code[] {
+  const isArgument = context.position === 'argument'
+  const generic = (name: string, items: readonly Shape[]): Code => {
+    context.imports.add(name)
+    const args = items.map((item) => printType(item, context))
+    return items.length === 0 ? name : group(`${name}<`, args, '>')
+  }
+
+  switch (shape.kind) {
+    case 'scalar':
+      if (shape.name === 'exception' && isArgument) return ['Error']
+      return SCALAR_TYPES[shape.name].split(' | ').map((name) => generic(name, []))
+    case 'dateTime':
+      return ['Date']
+    case 'naiveDateTime':
+    case 'time':
+      return ['string']
+    case 'literal':
+      return [printAtom(shape.atom)]
+    case 'opaque':
+      return [generic('Opaque', [{ kind: 'literal', atom: shape.name }])]
+    case 'variable':
+      return [context.variables.get(shape.name) ?? 'unknown']
+    case 'reference':
+      return [generic(context.names.get(shape.target) as string, shape.items)]
+    case 'list':
+      return [printArray(shape.items[0] as Shape, context)]
+    case 'tuple': {
+      const items = shape.items.map((item) => printType(item, context))
+      return [[isArgument ? 'readonly ' : '', items.length === 0 ? 'unknown[]' : group('[', items, ']')]]
+    }
+    case 'set':
+      return [generic(isArgument ? 'ReadonlySet' : 'Set', shape.items)]
+    case 'map':
+      return [generic(isArgument ? 'ReadonlyMap' : 'Map', shape.items)]
+    case 'record': {
+      const [key, value] = shape.items as [Shape, Shape]
+      // Unlike `Record`, these forms can be part of a recursive type.
+      const head = isEnum(key) ? ['[key in ', printType(key, context), ']?: '] : '[key: string]: '
+      return [group('{', [[head, printType(value, context)]], '}', ';')]
+    }
+    case 'params':
+      if (shape.items.length === 0) return [isArgument ? 'object' : 'Record<string, unknown>']
+      context.imports.add('Params')
+      return [group('Params<', [shape.items.map((item, i) => [i > 0 ? ' & ' : '', printType(item, context)])], '>')]
+    case 'ok':
+    case 'error':
+      return [generic(shape.kind === 'ok' ? 'Ok' : 'Err', shape.items.length === 0 ? [] : [content(shape.items)])]
+    case 'union':
+      return printUnion(shape.items, context)
+    case 'object':
+    case 'keyword':
+    case 'struct': {
+      const members = printFields(shape, context)
+      return [members.length === 0 ? 'Record<string, never>' : group('{', members, '}', ';')]
+    }
+  }
+}
+
+/** What `{:ok, …}` carries: one value, or an array of several. */
+function content(items: readonly Shape[]): Shape {
+  return items.length === 1 ? (items[0] as Shape) : { kind: 'tuple', items }
+}
+
+function printArray(item: Shape, context: TypeContext): Code {
+  const prefix = context.position === 'argument' ? 'readonly ' : ''
+  if (isScalar(item, 'never')) return `${prefix}[]`
+  const members = printMembers(item, context)
+  const needsParentheses = members.length > 1 || flat(members).startsWith('readonly ')
+  return [prefix, needsParentheses ? ['(', printType(item, context), ')'] : members, '[]']
+}
+
+/** Prints the `{:ok, _}` and `{:error, _}` members of a union as one `Result`. */
+function printUnion(items: readonly Shape[], context: TypeContext): Code[] {
+  const contents = (kind: 'ok' | 'error'): Code[] =>
+    items.flatMap((item) => {
+      if (item.kind !== kind) return []
+      return item.items.length === 0 ? ['undefined'] : printMembers(content(item.items), context)
+    })
+
+  // TypeScript does not allow a recursive type to pass itself to an alias such as `Result`.
+  const isResult =
+    context.position !== 'declaration' && ['ok', 'error'].every((kind) => items.some((it) => it.kind === kind))
+  if (!isResult) return items.flatMap((item) => printAlternatives(item, context))
+
+  context.imports.add('Result')
+  const args = [contents('ok'), contents('error')].map((codes) => (codes.length === 1 ? codes : alternatives(codes)))
+  const others = items.filter((item) => item.kind !== 'ok' && item.kind !== 'error')
+  return [group('Result<', args, '>'), ...others.flatMap((item) => printAlternatives(item, context))]
+}
+
+type ObjectShape = Extract<Shape, { readonly fields: readonly Field[] }>
+
+function printFields(shape: ObjectShape, context: TypeContext): Code[] {
+  const names = [...propertyNames(shape.fields.map(({ name }) => name)).keys()]
+  const members = shape.fields.flatMap(({ shape: value, isOptional }, i): Code[] => {
+    const codes = printMembers(value, context)
+    // An option that is `undefined` is left out, which `exactOptionalPropertyTypes` only allows if the type says so.
+    if (isOptional && shape.kind === 'keyword' && context.position !== 'result' && flat(codes) !== 'unknown') {
+      codes.push('undefined')
+    }
+    const name = names[i] as string
+    const hasAlias = isOptional && context.position === 'argument' && !names.includes(propertyAlias(name))
+    const type = [isOptional ? '?: ' : ': ', codes.length === 1 ? codes : alternatives(codes)]
+    return (hasAlias ? [name, propertyAlias(name)] : [name]).map((it) => [propertyKey(it), type])
+  })
+
+  if (shape.kind === 'struct' || shape.rest === undefined) return members
+  return [...members, ['[key: string]: ', members.length === 0 ? printType(shape.rest, context) : 'unknown']]
+}
+
+/** The body of an interface, or undefined if the shape needs a type alias. */
+export function printInterfaceBody(shape: Shape, context: TypeContext): Code | undefined {
+  return 'fields' in shape && shape.fields.length > 0 ? block(printFields(shape, context), ';') : undefined
+}
+
+function isEnum(shape: Shape | undefined): boolean {
+  if (shape?.kind === 'reference') return isEnum(shape.target.shape)
+  return shape?.kind === 'union' ? shape.items.every(isEnum) : shape?.kind === 'literal'
+}

@@ -1,0 +1,298 @@
+import { hasCode, TsunagiError } from '../../base/errors.ts'
+import { addAbortCallback, type WaitOptions } from '../../base/wait.ts'
+import type { Change, Entry, EntryPage, RemoteWatchOptions } from '../../store/engine/engine.ts'
+import { isRoleKey } from '../../store/engine/role-rules.ts'
+import { FrozenValues } from '../../store/engine/stored-entry.ts'
+import { coalesce } from './coalesce.ts'
+import { LEASE_PREFIX, NODE_PREFIX, type Row, SHARED_PREFIXES } from './driver.ts'
+import { toEntry, toVersion } from './encoding.ts'
+import type { Reads } from './reads.ts'
+import type { Session, SessionLoss } from './session.ts'
+import type { Subscription } from './subscriptions.ts'
+
+/** A prefix whose entries this node keeps a copy of. */
+interface Mirror {
+  readonly prefix: string
+  /** The entries of the next copy, with undefined for deleted keys. Defined while the copy is out of date. */
+  staging: Map<string, Entry | undefined> | undefined
+  loading: Promise<void> | undefined
+}
+
+/** Follows the server's change log, and maintains this node's copies of the entries that it keeps. */
+export class ChangeFeed {
+  readonly table = new Map<string, Entry>()
+  /** The entries under {@link NODE_PREFIX}. */
+  readonly nodes = new Map<string, Entry>()
+  /** The keys of the candidates for roles, by fencing token. */
+  readonly fences = new Map<number, string>()
+  /** The version up to which the log has been applied. */
+  cursor = 0
+  /** Reads the log to its end. */
+  readonly poll = coalesce(() => {
+    this.#lastPoll = this.#session.retry(() => this.#readLog())
+    return this.#lastPoll
+  })
+  readonly #session: Session
+  readonly #reads: Reads
+  readonly #reader: FrozenValues
+  readonly #nodesChanged: () => void
+  /** The mirrors that exist as long as the store is open. */
+  readonly #permanent: readonly Mirror[]
+  readonly #mirrors: Set<Mirror>
+  readonly #watches = new Map<Subscription, RemoteWatchOptions['onGap']>()
+  #lastPoll: Promise<void> | undefined
+  #isReporting = false
+  #loadedPages = 0
+
+  constructor(session: Session, reads: Reads, nodesChanged: () => void) {
+    const { clock, options, terms } = session.context
+    this.#session = session
+    this.#reads = reads
+    this.#reader = new FrozenValues(terms, clock)
+    this.#nodesChanged = nodesChanged
+    this.#permanent = (options.keep === 'none' ? SHARED_PREFIXES : ['']).map(emptyMirror)
+    this.#mirrors = new Set(this.#permanent)
+    if (options.keep !== 'none') session.subscriptions.add('')
+  }
+
+  /** Whether the table is loaded, and all its changes have been reported. */
+  get isCurrent(): boolean {
+    return !this.#isReporting && !this.isLoading
+  }
+
+  /** Whether a permanent mirror is being loaded from the server. */
+  get isLoading(): boolean {
+    return this.#permanent.some(({ staging }) => staging !== undefined)
+  }
+
+  /** Whether changes to a key reach this node. */
+  follows(key: string): boolean {
+    if (key.startsWith(LEASE_PREFIX)) return false
+    return this.#mirrorOf(key) !== undefined || this.#isWatched(key, Number.POSITIVE_INFINITY)
+  }
+
+  /**
+   * Resolves when this node has applied the commit with a version or, by default, every commit so far.
+   *
+   * @param keys the commit's keys, whose copies must be loaded as well as the permanent ones
+   */
+  async catchUp(version = Number.POSITIVE_INFINITY, keys: readonly string[] = []): Promise<void> {
+    const mirrors = [...new Set([...this.#permanent, ...keys.flatMap((key) => this.#mirrorOf(key) ?? [])])]
+    const isLoading = (): boolean => mirrors.some(({ staging }) => staging !== undefined)
+    do {
+      if (isLoading()) await Promise.all(mirrors.map((mirror) => this.#loaded(mirror)))
+      // A poll that is already running often brings the commit, which saves a round trip.
+      if (this.cursor < version && Number.isFinite(version)) await this.#lastPoll?.catch(() => {})
+      if (this.cursor < version) await this.poll()
+    } while (isLoading())
+  }
+
+  /** Repeats a wait that has run into the default timeout, for as long as a load is making progress. */
+  async whileLoading<T>({ timeout }: WaitOptions, wait: () => Promise<T>): Promise<T> {
+    for (;;) {
+      const pages = this.#loadedPages
+      try {
+        return await wait()
+      } catch (error) {
+        if (timeout !== undefined || pages === this.#loadedPages || !hasCode(error, 'ERR_TIMEOUT')) throw error
+      }
+    }
+  }
+
+  /** Marks all copies as out of date, and ends the watches that have no copy to compare the server's entries with. */
+  invalidate(loss: SessionLoss): void {
+    for (const mirror of this.#mirrors) mirror.staging = new Map()
+    for (const onGap of this.#watches.values()) onGap(this.#gapError(loss))
+  }
+
+  /** Loads the outdated copies. A load in progress starts over, because its scan may have seen writes that were lost. */
+  load(): void {
+    for (const mirror of this.#mirrors) {
+      mirror.staging &&= new Map()
+      this.#loaded(mirror).catch(() => {})
+    }
+  }
+
+  /** See `RemoteValues.mirror`. */
+  mirror(prefix: string, signal: AbortSignal): Promise<void> {
+    const mirror = emptyMirror(prefix)
+    this.#mirrors.add(mirror)
+    this.#subscribe(prefix, signal, () => {
+      this.#mirrors.delete(mirror)
+      mirror.staging = undefined
+      for (const key of this.table.keys()) if (this.#mirrorOf(key) === undefined) this.table.delete(key)
+    })
+    return this.#loaded(mirror)
+  }
+
+  /** See `RemoteValues.watch`. */
+  watch(prefix: string, { signal, onGap }: RemoteWatchOptions): AsyncIterator<EntryPage> {
+    const subscription = this.#subscribe(prefix, signal, () => this.#watches.delete(subscription))
+    this.#watches.set(subscription, onGap)
+    this.#register().catch(() => {})
+    return this.#snapshot(prefix, signal)
+  }
+
+  async *#snapshot(prefix: string, signal: AbortSignal): AsyncGenerator<EntryPage, void, undefined> {
+    await this.#register()
+    for await (const page of this.#reads.scan(prefix, true, { signal, timeout: Number.POSITIVE_INFINITY })) {
+      const [{ cursor }, run] = [this, this.#session.state?.serverRun]
+      await this.poll()
+      // A heartbeat cannot detect the loss of an entry that was ahead of the cursor.
+      const isRestarted = run !== this.#session.state?.serverRun
+      if (isRestarted && page.some(([, { version }]) => version.sequence > cursor)) throw this.#gapError('forgotten')
+      yield page
+    }
+  }
+
+  #gapError(loss: SessionLoss): TsunagiError {
+    const { address } = this.#session.pool.driver
+    const reason = loss === 'rewound' ? `${address} has lost data` : `this node was disconnected from ${address}`
+    return new TsunagiError('ERR_LIMIT', `the watch has missed changes, because ${reason}`)
+  }
+
+  #subscribe(prefix: string, signal: AbortSignal, ended: () => void): Subscription {
+    const { subscriptions } = this.#session
+    const subscription = subscriptions.add(prefix)
+    addAbortCallback(signal, () => {
+      subscriptions.delete(subscription)
+      ended()
+    })
+    return subscription
+  }
+
+  async #register(): Promise<void> {
+    if (!this.#session.isRegistered) await this.#session.retry(this.#session.renew)
+  }
+
+  async #loaded(mirror: Mirror): Promise<void> {
+    while (mirror.staging !== undefined) {
+      mirror.loading ??= this.#load(mirror).finally(() => {
+        mirror.loading = undefined
+      })
+      await mirror.loading
+    }
+  }
+
+  /**
+   * A scan takes many requests, so it is not a snapshot. The log corrects it: a key that changes during the scan gets
+   * its state from the log, and after a final poll, all keys have their state as of the cursor.
+   */
+  async #load(mirror: Mirror): Promise<void> {
+    await this.#register()
+    // The log is incomplete before the subscription, so those rows must not override the scan.
+    await this.poll()
+    if (mirror.staging === undefined) return
+    const staging = new Map<string, Entry | undefined>()
+    mirror.staging = staging
+
+    const options = { timeout: Number.POSITIVE_INFINITY }
+    for await (const page of this.#reads.scan(mirror.prefix, true, options, this.#reader)) {
+      if (mirror.staging !== staging) return
+      this.#loadedPages++
+      for (const [key, entry] of page) if (!staging.has(key)) staging.set(key, entry)
+    }
+    await this.poll()
+    if (mirror.staging !== staging) return
+
+    mirror.staging = undefined
+    for (const copy of [this.table, this.nodes]) {
+      for (const key of copy.keys()) if (key.startsWith(mirror.prefix) && !staging.has(key)) staging.set(key, undefined)
+    }
+    const changes: Change[] = []
+    for (const [key, entry] of staging) {
+      if (isSameEntry(entry, this.table.get(key))) continue
+      this.#store(key, entry, entry?.version.sequence ?? this.cursor, 'resync', changes)
+    }
+    this.#report(changes)
+  }
+
+  async #readLog(): Promise<void> {
+    const session = this.#session
+    for (let hasMore = true; hasMore && !session.signal.aborted; ) {
+      const [{ ref }, { registered }] = [session, session.subscriptions]
+      const prefixes = [...SHARED_PREFIXES, ...registered]
+      const page = await session.pool.request(async (connection) =>
+        session.isVerified(connection) ? connection.changes(ref, this.cursor, prefixes) : undefined,
+      )
+      if (page === undefined) await session.renew()
+      // A page that was filtered by earlier subscriptions may lack rows.
+      if (page === undefined || ref !== session.ref || registered !== session.subscriptions.registered) continue
+
+      let changes: Change[] = []
+      for (const [i, row] of page.rows.entries()) {
+        this.#apply(row, changes)
+        // Listeners must see all of a batch or none of it.
+        if (page.rows[i + 1]?.version === row.version) continue
+        this.cursor = row.version
+        this.#report(changes)
+        changes = []
+      }
+      this.cursor = page.cursor
+      hasMore = page.hasMore
+    }
+  }
+
+  #apply(row: Row, changes: Change[]): void {
+    const { key, version } = row
+    const mirror = this.#mirrorOf(key)
+    const entry = toEntry(mirror === undefined ? this.#reads.reader : this.#reader, row)
+    const cause = entry !== undefined ? 'put' : row.expiresAt === undefined ? 'delete' : 'expire'
+
+    if (mirror?.staging !== undefined) mirror.staging.set(key, entry)
+    else if (mirror !== undefined) this.#store(key, entry, version, cause, changes)
+    else if (!key.startsWith(LEASE_PREFIX) && this.#isWatched(key, version)) {
+      changes.push(this.#change(key, entry, undefined, version, cause))
+    }
+  }
+
+  /** Updates the copy of a key, and adds the change to `changes` unless the store must not see it. */
+  #store(key: string, entry: Entry | undefined, version: number, cause: Change['cause'], changes: Change[]): void {
+    if (key.startsWith(LEASE_PREFIX)) return
+    const copy = key.startsWith(NODE_PREFIX) ? this.nodes : this.table
+    const previous = copy.get(key)
+    if (entry === undefined) copy.delete(key)
+    else copy.set(key, entry)
+
+    if (isRoleKey(key)) {
+      if (previous !== undefined) this.fences.delete(previous.version.sequence)
+      if (entry !== undefined) this.fences.set(version, key)
+    }
+    if (copy === this.nodes) this.#nodesChanged()
+    else if (entry !== previous) changes.push(this.#change(key, entry, previous, version, cause))
+  }
+
+  /** The server is trusted like this node's own disk, so this node is the source of every change. */
+  #change(key: string, entry: Entry | undefined, previous: Entry | undefined, version: number, cause: Change['cause']) {
+    return { key, entry, previous, version: toVersion(version), cause, source: this.#session.context.host.name }
+  }
+
+  #report(changes: readonly Change[]): void {
+    const { context, signal } = this.#session
+    for (const [i, change] of changes.entries()) {
+      this.#isReporting = i < changes.length - 1 && change.cause === 'resync'
+      if (!signal.aborted) context.observer.change?.(change)
+    }
+  }
+
+  #mirrorOf(key: string): Mirror | undefined {
+    for (const mirror of this.#mirrors) if (key.startsWith(mirror.prefix)) return mirror
+    return undefined
+  }
+
+  #isWatched(key: string, version: number): boolean {
+    for (const { prefix, since } of this.#watches.keys()) {
+      if (since !== undefined && version > since && key.startsWith(prefix)) return true
+    }
+    return false
+  }
+}
+
+/** A restored server can reuse a version until a node notices the rewind. */
+function isSameEntry(a: Entry | undefined, b: Entry | undefined): boolean {
+  return a !== undefined && b !== undefined && a.version.equals(b.version) && Buffer.compare(a.bytes, b.bytes) === 0
+}
+
+function emptyMirror(prefix: string): Mirror {
+  return { prefix, staging: new Map(), loading: undefined }
+}

@@ -1,0 +1,137 @@
+import { TsunagiError } from '../../base/errors.ts'
+import type { WaitOptions } from '../../base/wait.ts'
+import { StoreError } from '../../store/engine/store-error.ts'
+import { isWrite, REFUSED, type SessionRef, type Step } from './driver.ts'
+import { type QueuedRequest, RequestQueue } from './request-queue.ts'
+import { isRefusal } from './server-pool.ts'
+import type { Session } from './session.ts'
+
+const MAX_COMMAND_BYTES = 64 * 1024 * 1024
+/** A group takes no further commands once its values have this size. */
+const MAX_GROUP_BYTES = 1024 * 1024
+
+type Commit = QueuedRequest<readonly Step[], readonly string[]>
+
+/**
+ * Commits a node's commands in order, each at most once. The server remembers the results of the session's last commit,
+ * so a commit whose reply was lost is simply sent again.
+ */
+export class Commits {
+  readonly #session: Session
+  readonly #queue: RequestQueue<readonly Step[], readonly string[]>
+  /** The last unsettled command that writes each key. */
+  readonly #lastWrites = new Map<string, Promise<unknown>>()
+  /** The commands of a refused group. Each is sent again on its own, so that only the culprit fails. */
+  readonly #suspects = new WeakSet<Commit>()
+  #serial = 0
+
+  constructor(session: Session) {
+    this.#session = session
+    this.#queue = new RequestQueue(session, () => this.#sendGroup())
+  }
+
+  /** Commits the steps of one command, and returns their results. */
+  async run(steps: readonly Step[], options: WaitOptions): Promise<readonly string[]> {
+    if (sizeOf(steps) > MAX_COMMAND_BYTES) {
+      throw new TsunagiError('ERR_LIMIT', `a store cannot write more than ${MAX_COMMAND_BYTES} bytes at once`)
+    }
+
+    const results = this.#queue.add(steps, options)
+    for (const step of steps) if (isWrite(step)) this.#lastWrites.set(step.key, results)
+    try {
+      return await results
+    } finally {
+      for (const { key } of steps) if (this.#lastWrites.get(key) === results) this.#lastWrites.delete(key)
+    }
+  }
+
+  /** Settles when the pending writes to a key have settled. Undefined if there are none. */
+  pendingWrite(key: string): Promise<unknown> | undefined {
+    return this.#lastWrites.get(key)
+  }
+
+  /** Resolves when all pending writes have settled. */
+  async flush(): Promise<void> {
+    await Promise.allSettled(new Set(this.#lastWrites.values()))
+  }
+
+  async #sendGroup(): Promise<void> {
+    const session = this.#session
+    const serial = ++this.#serial
+    let group: Commit[] = []
+    const versionBefore = session.lastVersion
+    /** The session at the time of an attempt whose outcome is unknown. */
+    let unansweredIn: SessionRef | undefined
+
+    const attempt = async (): Promise<string> => {
+      session.signal.throwIfAborted()
+      // A commit that the server or a proxy answers by closing the connection would block all later ones forever. If an
+      // abandoned commit is still on its way, the server ignores it once it has seen the next serial.
+      if (unansweredIn !== undefined && group.every(({ isSettled }) => isSettled)) return ''
+      if (!session.isRegistered) await session.renew()
+      const unansweredBefore = unansweredIn
+      const results = await session.pool
+        .request(async (connection) => {
+          if (unansweredIn !== undefined && unansweredIn !== session.ref) return null
+          if (!session.isVerified(connection)) return undefined
+          // The group is chosen only once there is a connection, so that a write that times out earlier is never sent.
+          if (unansweredIn === undefined) group = this.#nextGroup()
+          unansweredIn = session.ref
+          const steps = group.length === 1 ? (group[0] as Commit).input : group.flatMap(({ input }) => input)
+          return group.length === 0 ? '' : connection.commit(session.ref, serial, steps)
+        })
+        .catch((error: unknown) => {
+          if (isRefusal(error)) unansweredIn = unansweredBefore
+          throw error
+        })
+      if (results === null) throw new Error('the server has forgotten this node')
+      if (results !== undefined) return results
+
+      unansweredIn = unansweredBefore
+      await session.renew()
+      return attempt()
+    }
+
+    try {
+      const results = (await session.retry(attempt)).split(',')
+      let offset = 0
+      for (const commit of group) {
+        const begin = results[offset] ?? ''
+        if (begin.startsWith(REFUSED)) {
+          const message = `${session.pool.driver.address} refused the write: ${begin.slice(REFUSED.length)}`
+          commit.reject(new StoreError('ERR_STORE_REFUSED', message))
+        } else if (begin !== '') {
+          session.committed(unansweredIn as SessionRef, serial, Number(begin), versionBefore)
+          commit.resolve(results.slice(offset, offset + commit.input.length))
+        }
+        offset += commit.input.length
+      }
+    } catch (error) {
+      if (group.length === 0) throw error
+      if (group.length > 1 && unansweredIn === undefined && isRefusal(error)) {
+        for (const commit of group) this.#suspects.add(commit)
+        return
+      }
+      const message = `a write to ${session.pool.driver.address} may have taken effect: its reply was lost`
+      const reason = unansweredIn === undefined ? error : new TsunagiError('ERR_TIMEOUT', message, { cause: error })
+      for (const commit of group) commit.reject(reason)
+    }
+  }
+
+  #nextGroup(): Commit[] {
+    const group: Commit[] = []
+    let [steps, bytes] = [0, 0]
+    for (const commit of this.#queue.requests) {
+      steps += commit.input.length
+      bytes += sizeOf(commit.input)
+      if (group.length > 0 && (steps > this.#session.pool.driver.maxGroupSteps || bytes > MAX_GROUP_BYTES)) break
+      group.push(commit)
+      if (this.#suspects.has(commit)) break
+    }
+    return group
+  }
+}
+
+function sizeOf(steps: readonly Step[]): number {
+  return steps.reduce((bytes, { key, value }) => bytes + key.length + (value?.length ?? 0), 0)
+}

@@ -1,0 +1,57 @@
+import { integer, resolveOptions } from '../../../base/options.ts'
+import type { EngineFactory } from '../../../store/engine/engine.ts'
+import { serverAddress } from '../address.ts'
+import { serverEngine } from '../server-engine.ts'
+import { MAX_KEY_LOCKS, PostgresConnection } from './postgres-connection.ts'
+import { checkName } from './schema.ts'
+
+/** Options of {@link postgres}. */
+export interface PostgresStoreOptions {
+  /** The maximum number of connections for queries. A node opens one more for notifications. Default 3. */
+  readonly poolSize?: number
+  /**
+   * The schema of the tables, which is created if necessary. Clusters with different schemas share nothing. By default,
+   * existing tables on the `search_path` are used, and new ones go into `tsunagi` unless the `search_path` starts with a
+   * schema other than `public`. Changing this option does not move any data.
+   */
+  readonly schema?: string
+}
+
+const RULES = { poolSize: [integer(1, 100), 3], schema: [checkName] } as const
+
+/**
+ * The SQLSTATEs that a new connection or a later attempt can overcome: connection failures, rollbacks, a shutdown or
+ * startup, too many connections, lock timeouts, and a primary that has become a standby.
+ */
+const TRANSIENT_STATES = /^(08|40|57P|53300|55P03|25006)/
+/** The codes with which Node.js or the client rejects a server that does not meet the URL's security settings. */
+const INSECURE_SERVER = /CERT|^UNABLE_TO_VERIFY|^(SSL_NOT_SUPPORTED|AUTH_METHOD_REFUSED|CHANNEL_BINDING_REQUIRED)$/
+
+/**
+ * A store engine that keeps its values in PostgreSQL 13 or later. It needs the `postgres` package, and creates its
+ * tables on first use. All stores of a node share one connection pool.
+ *
+ * @param url a `postgres://` URL with libpq's parameters, such as `sslmode`. It may be `undefined` only so that an
+ *   environment variable can be passed as it is
+ * @throws OptionError
+ * @example
+ * const store = node.store({ engine: postgres(process.env.DATABASE_URL), keep: 'none' })
+ */
+export function postgres(url: string | undefined, options: PostgresStoreOptions = {}): EngineFactory {
+  const address = serverAddress(url, ['postgres', 'postgresql', 'ecto'])
+  const { poolSize, schema } = resolveOptions(options, 'an object of options', RULES)
+
+  return serverEngine({
+    name: 'postgres',
+    address,
+    settings: [url, poolSize, schema],
+    // A step has at most one key, so a group never has to lock the whole store.
+    maxGroupSteps: MAX_KEY_LOCKS,
+    connect: (context) => PostgresConnection.open(url as string, poolSize, schema, context),
+    isRefusal(error) {
+      const { code } = ((error as Error).cause ?? error) as NodeJS.ErrnoException
+      if (typeof code !== 'string') return false
+      return INSECURE_SERVER.test(code) || (/^(\d[\dA-Z]|P0|XX)[\dA-Z]{3}$/.test(code) && !TRANSIENT_STATES.test(code))
+    },
+  })
+}

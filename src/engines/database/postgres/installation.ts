@@ -1,0 +1,172 @@
+import type { Sql } from '../../../cluster/strategies/postgres-client.ts'
+import { StoreError } from '../../../store/engine/store-error.ts'
+import { type ConnectContext, FORMAT_VERSION } from '../driver.ts'
+import { PARALLEL_OBJECTS } from './parallel-commits.ts'
+import { DEFAULT_SCHEMA, identifier, OBJECTS, REQUIRED_OBJECTS, setupSql, TABLES } from './schema.ts'
+
+/** The tables and functions that a connection uses. */
+export interface Installation {
+  readonly schema: string
+  /** The OID of `tsunagi_entries`, which changes when a restore replaces the table. */
+  readonly entriesOid: number
+  /** Whether this role can use the objects of `parallel-commits.ts`. */
+  readonly isParallel: boolean
+}
+
+interface CatalogObject {
+  readonly oid: number
+  readonly isUsable: boolean
+  /** A restore adds primary keys after it has loaded the data. */
+  readonly lacksKey: boolean
+  readonly hasInstalledAt: boolean
+}
+
+interface Catalog {
+  readonly role: string
+  readonly canCreateSchema: boolean
+  readonly searchPath: string
+  /** The schemas on the search path that exist, and that this role may use. */
+  readonly visible: readonly string[]
+  /** Whether the search path leads to the type that stands in for an installation elsewhere. */
+  readonly hasPlaceholder: boolean
+  /** Our objects in all schemas, including those that this role may not use. */
+  readonly objects: readonly (CatalogObject & { readonly schema: string; readonly name: string })[]
+}
+
+const INSUFFICIENT_PRIVILEGE = '42501'
+
+const CATALOG = `
+  select json_build_object('role', current_user, 'canCreateSchema', has_database_privilege(current_database(), 'create'),
+    'searchPath', current_setting('search_path'), 'visible', current_schemas(false),
+    'hasPlaceholder', exists (select from pg_class where oid = to_regclass('tsunagi_format') and relkind = 'c'),
+    'objects', coalesce(json_agg(objects), '[]'))
+  from (
+    select nspname as schema, relname as name, c.oid::bigint,
+      (select bool_and(has_table_privilege(c.oid, p)) from unnest('{select,insert,update,delete}'::text[]) p) as "isUsable",
+      relkind = 'r' and not exists (select from pg_index where indrelid = c.oid and indisprimary) as "lacksKey",
+      exists (select from pg_attribute where attrelid = c.oid and attname = 'installed_at') as "hasInstalledAt"
+    from pg_class c join pg_namespace n on n.oid = relnamespace
+    where relname = any('{${Object.keys(OBJECTS)}}') and (relname, relkind) <> ('tsunagi_format', 'c')
+    union all
+    select nspname, proname, p.oid::bigint, has_function_privilege(p.oid, 'execute'), false, false
+    from pg_proc p join pg_namespace n on n.oid = pronamespace where proname = any('{${Object.keys(OBJECTS)}}')
+  ) objects`
+
+/**
+ * Finds the installation. A node's first connection also creates, extends or repairs it. Later ones never do, because
+ * they would race with a restore.
+ *
+ * @param option the `schema` option
+ * @throws StoreError `ERR_STORE_REFUSED`; Error while the installation is incomplete
+ */
+export async function openInstallation(
+  sql: Sql,
+  option: string | undefined,
+  context: ConnectContext,
+): Promise<Installation> {
+  const catalog = await readCatalog(sql)
+  const schema = option ?? chooseSchema(catalog, context)
+  const fix = `have an administrator run the output of: tsunagi store schema --schema ${schema} --role ${catalog.role}`
+  let objects = objectsIn(catalog, schema)
+
+  try {
+    const missing = await findMissing(sql, schema, objects)
+    const isRestoring = [...objects.values()].some(({ lacksKey }) => lacksKey)
+    if (isRestoring) throw new Error(`the tables in the schema ${schema} lack primary keys: a restore has not finished`)
+    if (missing.length > 0 && context.isReconnect) {
+      const advice = 'finish restoring a backup, or restart a node to go on without the data'
+      throw new Error(`Tsunagi's tables in the schema ${schema} have been dropped or emptied: ${advice}`)
+    }
+
+    const isComplete = missing.length === 0 && objects.size === Object.keys(OBJECTS).length
+    if (!context.isReconnect && !(isComplete && (catalog.hasPlaceholder || catalog.visible.includes(schema)))) {
+      await sql
+        .unsafe(setupSql(schema))
+        .values()
+        .catch((error: NodeJS.ErrnoException) => {
+          if (missing.length > 0 || error.code !== INSUFFICIENT_PRIVILEGE) throw error
+        })
+      if (missing.length > 0 && objects.size > 0) context.error(describeRepair(schema, missing))
+      objects = objectsIn(await readCatalog(sql), schema)
+    }
+  } catch (error) {
+    const { code, message } = error as NodeJS.ErrnoException
+    if (code !== INSUFFICIENT_PRIVILEGE) throw error
+    throw refusal(`${message}: ${objects.size === 0 ? 'grant the role CREATE on the database, or ' : ''}${fix}`)
+  }
+
+  const isParallel = Object.keys(PARALLEL_OBJECTS).every((name) => objects.get(name)?.isUsable)
+  if (!isParallel) context.warn(`writes are slower, because this role can use only the SQL functions of 0.4.0: ${fix}`)
+  return { schema, entriesOid: objects.get('tsunagi_entries')?.oid ?? 0, isParallel }
+}
+
+export function refusal(message: string): StoreError {
+  return new StoreError('ERR_STORE_REFUSED', message)
+}
+
+/** Nodes share an installation exactly if they did with 0.4.0, except that the default schema takes the place of `public`. */
+function chooseSchema(catalog: Catalog, context: ConnectContext): string {
+  const { visible, role, canCreateSchema } = catalog
+  const defaults = objectsIn(catalog, DEFAULT_SCHEMA)
+  // A 0.4.0 cluster may have chosen the same name with its search path.
+  const isTaken = defaults.get('tsunagi_format')?.hasInstalledAt === false
+  const hasDefault = defaults.size > 0 && !isTaken
+
+  const installed = visible.filter((schema) => objectsIn(catalog, schema).size > 0)
+  if (hasDefault && installed[0] === 'public') {
+    context.error(
+      `the schemas public and ${DEFAULT_SCHEMA} hold separate stores, perhaps after a rollback to 0.4.0. ` +
+        'This node uses public: choose one with the schema option',
+    )
+  }
+  if (installed[0] !== undefined) return installed[0]
+  if (hasDefault && catalog.hasPlaceholder) return DEFAULT_SCHEMA
+
+  const current = visible[0] ?? firstSchema(catalog.searchPath)
+  const wanted = current === role || !canCreateSchema ? current : firstSchema(catalog.searchPath)
+  if (wanted !== 'public') return wanted
+  if (hasDefault || (canCreateSchema && !isTaken)) return DEFAULT_SCHEMA
+
+  const reason = isTaken ? `another cluster uses the schema ${DEFAULT_SCHEMA}` : 'the role lacks CREATE on the database'
+  context.warn(`${reason}, so the tables go into the schema ${current}: keep migration tools from dropping tsunagi_*`)
+  return current
+}
+
+/** Returns the first schema that a search path names, whether or not it exists. */
+function firstSchema(searchPath: string): string {
+  const names = Array.from(searchPath.matchAll(/"((?:[^"]|"")*)"|[^\s,]+/g), ([name, quoted]) =>
+    quoted === undefined ? name.replace(/[A-Z]/g, (letter) => letter.toLowerCase()) : quoted.replaceAll('""', '"'),
+  )
+  return names.find((name) => !/^$|^pg_|\$user$/.test(name)) ?? 'public'
+}
+
+/** Lists the required objects that do not exist, or all empty tables after a `TRUNCATE`. @throws StoreError */
+async function findMissing(sql: Sql, schema: string, objects: ReadonlyMap<string, CatalogObject>): Promise<string[]> {
+  const missing = Object.keys(REQUIRED_OBJECTS).filter((name) => !objects.has(name))
+  if (!objects.has('tsunagi_format')) return missing
+
+  const firstRow = async (columns: string, table: string) =>
+    (await sql.unsafe(`select ${columns} from ${identifier(schema)}.${table} limit 1`).values())[0]
+  const [version] = (await firstRow('version', 'tsunagi_format')) ?? []
+  if (version === FORMAT_VERSION) return missing
+  if (version !== undefined) throw refusal(`its tables have format ${version}: upgrade Tsunagi on this node`)
+
+  for (const table of Object.keys(TABLES)) if (objects.has(table) && !(await firstRow('1', table))) missing.push(table)
+  return missing
+}
+
+function describeRepair(schema: string, missing: readonly string[]): string {
+  const outcome = missing.includes('tsunagi_entries')
+    ? 'The stored data is gone unless you restore a backup'
+    : 'The stored data is intact'
+  const cause = `something has dropped or emptied ${missing.join(', ')} in the schema ${schema}, which this node has repaired`
+  return `${cause}. ${outcome}. Keep migration tools from dropping tsunagi_*`
+}
+
+async function readCatalog(sql: Sql): Promise<Catalog> {
+  return (await sql.unsafe(CATALOG).values())[0]?.[0] as Catalog
+}
+
+function objectsIn({ objects }: Catalog, schema: string): Map<string, CatalogObject> {
+  return new Map(objects.filter((object) => object.schema === schema).map((object) => [object.name, object]))
+}

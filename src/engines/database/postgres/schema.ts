@@ -1,0 +1,127 @@
+import { OptionError } from '../../../base/errors.ts'
+import { FORMAT_VERSION } from '../driver.ts'
+import { COMMIT_FUNCTION, HEARTBEAT_FUNCTION } from './functions.ts'
+import { PARALLEL_OBJECTS } from './parallel-commits.ts'
+
+export const DEFAULT_SCHEMA = 'tsunagi'
+
+/** The statements that create the tables of format 1, by name. Only installations since 0.5.0 have `installed_at`. */
+export const TABLES = {
+  tsunagi_format: 'create table tsunagi_format (version integer primary key, installed_at timestamptz default now());',
+  tsunagi_stores: `create table tsunagi_stores (
+  store text collate "C" primary key, id uuid not null default gen_random_uuid(), base bigint not null,
+  server_start timestamptz not null);`,
+  tsunagi_entries: `create table tsunagi_entries (
+  store text collate "C", id bytea, long_key bytea, version bigint not null, value bytea not null,
+  stale_at bigint, expires_at bigint, owner bigint, primary key (store, id));
+create index on tsunagi_entries (store, expires_at) where expires_at is not null;
+create index on tsunagi_entries (store, owner) where owner is not null;`,
+  tsunagi_changes: `create table tsunagi_changes (
+  store text collate "C", version bigint, ordinal integer, id bytea not null, long_key bytea, value bytea,
+  stale_at bigint, expires_at bigint, owner bigint, primary key (store, version, ordinal));`,
+  tsunagi_sessions: `create table tsunagi_sessions (
+  store text collate "C", id bigint, joined bigint not null, channel text, is_live boolean not null,
+  deadline bigint not null, heartbeat bigint not null, log_cursor bigint not null, prefixes bytea[] not null,
+  subscribed bigint not null, last_commit bigint not null default 0, last_results text,
+  -- Copies of the store's state, so that a commit reads only this row.
+  base bigint, server_start timestamptz, has_watchers boolean, primary key (store, id)
+) with (fillfactor = 20);`,
+}
+
+/** Everything that a store cannot work without. */
+export const REQUIRED_OBJECTS = {
+  ...TABLES,
+  tsunagi_versions: 'create sequence tsunagi_versions;',
+  tsunagi_step: `create type tsunagi_step as (
+  op "char", id bytea, long_key bytea, value bytea, number bigint, ttl bigint, stale bigint, is_ephemeral boolean);`,
+  tsunagi_commit: COMMIT_FUNCTION,
+  tsunagi_heartbeat: HEARTBEAT_FUNCTION,
+}
+
+export const OBJECTS = { ...REQUIRED_OBJECTS, ...PARALLEL_OBJECTS }
+
+const TABLE_PRIVILEGES = 'select, insert, update, delete'
+const GRANTEE = `case item.grantee when 0 then 'public' else item.grantee::regrole::text end`
+
+/** Returns the SQL that creates whatever is missing in a schema, in one transaction. */
+export function setupSql(schema: string): string {
+  const creations = Object.entries(OBJECTS).map(([name, sql]) => `if '${name}' <> all(existing) then\n${sql}\nend if;`)
+  return `do $setup$
+declare
+  original_path text := current_setting('search_path'); home oid; existing name[]; item record;
+begin
+perform pg_advisory_xact_lock(hashtext('tsunagi'), -1);
+if not exists (select from pg_namespace where nspname = ${literal(schema)}) then create schema ${identifier(schema)}; end if;
+home := (select oid from pg_namespace where nspname = ${literal(schema)});
+perform set_config('search_path', ${literal(identifier(schema))}, true);
+
+if exists (select from pg_class where relnamespace = home and relname = 'tsunagi_format' and relkind = 'c') then
+  drop type tsunagi_format;
+end if;
+existing := array(select relname from pg_class where relnamespace = home
+  union select proname from pg_proc where pronamespace = home);
+
+${creations.join('\n\n')}
+
+-- Sessions cannot outlive a part of their state. Ending them makes running nodes reload, and frees their locks.
+if not existing @> '{${Object.keys(TABLES)},tsunagi_versions}' or not exists (select from tsunagi_format) then
+  insert into tsunagi_format select ${FORMAT_VERSION} where not exists (select from tsunagi_format);
+  delete from tsunagi_sessions;
+  delete from tsunagi_entries where owner is not null;
+end if;
+
+-- Default privileges can expose new tables, for example to the roles of an HTTP API.
+for item in select distinct relname, grantee from pg_class, aclexplode(relacl)
+  where relnamespace = home and relname = any('{${Object.keys(OBJECTS)}}') and relname <> all(existing)
+    and grantee <> relowner
+loop
+  execute format('revoke all on %I from %s', item.relname, ${GRANTEE});
+end loop;
+-- The roles that already use an installation keep working.
+for item in select distinct added.relname, added.relkind, grantee
+  from pg_class added, pg_class entries, aclexplode(coalesce(entries.relacl, acldefault('r', entries.relowner)))
+  where added.relnamespace = home and added.relname = any('{${Object.keys(OBJECTS)}}')
+    and added.relname <> all(existing) and added.relkind <> 'c' and entries.oid = 'tsunagi_entries'::regclass
+    and privilege_type = 'INSERT' and (grantee = entries.relowner or not entries.relrowsecurity)
+loop
+  execute format('grant %s on %I to %s', case item.relkind when 'S' then 'usage' else '${TABLE_PRIVILEGES}' end,
+    item.relname, ${GRANTEE});
+end loop;
+
+-- A 0.4.0 node that does not find tsunagi_format would start an empty installation. A type of that name stops it.
+perform set_config('search_path', original_path, true);
+if to_regclass('tsunagi_format') is null and has_schema_privilege(current_schema, 'create') then
+  create type tsunagi_format as (placeholder boolean);
+  comment on type tsunagi_format is ${literal(`Stops Tsunagi 0.4.0, which needs search_path=${schema}`)};
+end if;
+end $setup$;`
+}
+
+/** Returns the SQL that lets a role use an installation. */
+export function grantSql(schema: string, role: string): string {
+  const qualified = (names: readonly string[]) => names.map((name) => `${identifier(schema)}.${name}`).join(', ')
+  const ofKind = (kind: RegExp) =>
+    qualified(Object.entries(OBJECTS).flatMap(([name, sql]) => (kind.test(sql) ? name : [])))
+  return [
+    `usage on schema ${identifier(schema)}`,
+    `${TABLE_PRIVILEGES} on ${ofKind(/^create table/)}`,
+    `usage on sequence ${ofKind(/^create sequence/)}`,
+    `execute on routine ${ofKind(/^create (function|procedure)/)}`,
+  ]
+    .map((privileges) => `grant ${privileges} to ${identifier(role)};`)
+    .join('\n')
+}
+
+/** Checks the name of a schema or a role. The server would truncate a longer one. @throws OptionError */
+export function checkName(value: unknown, option: string): string {
+  if (typeof value === 'string' && /^[^\0$\\]+$/.test(value) && Buffer.byteLength(value) <= 63) return value
+  throw new OptionError(option, value, 'a name of 1 to 63 bytes, without $ or \\')
+}
+
+export function identifier(name: string): string {
+  return `"${name.replaceAll('"', '""')}"`
+}
+
+export function literal(text: string): string {
+  return `'${text.replaceAll("'", "''")}'`
+}

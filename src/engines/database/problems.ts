@@ -1,0 +1,57 @@
+// The problems that a store on a server reports to the operator, in the log and in `tsunagi status`.
+import { every, type Timer } from '../../base/clock.ts'
+import { isCliNode } from '../../base/node-name.ts'
+import type { EngineContext } from '../../store/engine/engine.ts'
+import { STARTUP_GRACE_MS } from '../../store/engine/role-rules.ts'
+import type { SessionLoss } from './session.ts'
+
+/** How long `tsunagi status` reports a rewind. */
+const REWIND_TTL_MS = 600_000
+const CONNECTION_CHECK_INTERVAL_MS = 2500
+
+/** Tells the operator why a node gives up its locks and reloads a store. */
+export function reportSessionLoss({ host, logger, name }: EngineContext, server: string, loss: SessionLoss): void {
+  const reaction = 'This node gives up its locks and ephemeral keys, and reloads'
+  if (loss === 'forgotten') {
+    const cause = `${server} has forgotten this node, after a long disconnection or a restore`
+    return logger.warn({ store: name, server }, `store ${name}: ${cause}. ${reaction}`)
+  }
+
+  const message = `store ${name} was rewound, and may have lost acknowledged writes`
+  const reason = `${server} returned to an earlier state, as after a restore, crash, failover or flush`
+  const advice = "If that was not intended, check the server's persistence and replication settings."
+  logger.error({ store: name, server }, `${message}: ${reason}. ${reaction}`)
+  const timing = { after: 0, ttl: REWIND_TTL_MS }
+  host.conditions.raise({ kind: 'store-rewound', subject: name, level: 'warning', message, reason, advice, ...timing })
+}
+
+/**
+ * Reports nodes that share a store with this node but are not connected to it. The store works, so nothing else reveals
+ * that they form separate clusters. All stores on a server raise the same condition.
+ */
+export function watchUnconnectedNodes(context: EngineContext, server: string, others: () => readonly string[]): Timer {
+  const { clock, host, logger, options } = context
+  // A crashed node stays listed until its lease has expired.
+  const delayMs = Math.max(options.lease, STARTUP_GRACE_MS) + 2 * options.heartbeat
+  let unconnectedSince = new Map<string, number>()
+
+  return every(CONNECTION_CHECK_INTERVAL_MS, clock, () => {
+    const connected = new Set(host.nodes())
+    const unconnected = others().filter((node) => !connected.has(node) && !isCliNode(node))
+    unconnectedSince = new Map(unconnected.map((node) => [node, unconnectedSince.get(node) ?? clock.now()]))
+    const nodes = unconnected.filter((node) => clock.now() - (unconnectedSince.get(node) as number) >= delayMs)
+    if (nodes.length === 0 || isCliNode(host.name)) return
+
+    const kind = 'separate-clusters'
+    const message = `nodes share a store on ${server} but are not connected`
+    const more = nodes.length > 1 ? ` and ${nodes.length - 1} more` : ''
+    const reason = `broadcasts and calls from ${host.name} do not reach ${nodes[0]}${more}`
+    const advice =
+      'Set TSUNAGI_PEERS, and use one `cluster` name and TSUNAGI_COOKIE. ' +
+      'Unrelated applications need their own Redis prefix or PostgreSQL schema.'
+    const isReported = host.conditions.list().some((it) => it.kind === kind && it.subject === server)
+    if (!isReported) logger.warn({ server, nodes }, `${message}: ${reason}. ${advice}`)
+    const timing = { after: 0, ttl: 3 * CONNECTION_CHECK_INTERVAL_MS }
+    host.conditions.raise({ kind, subject: server, level: 'warning', message, reason, advice, ...timing })
+  })
+}

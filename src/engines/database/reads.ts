@@ -1,0 +1,86 @@
+import type { WaitOptions } from '../../base/wait.ts'
+import type { Entry, EntryPage, KeyRange } from '../../store/engine/engine.ts'
+import { FrozenValues, type ValueReader } from '../../store/engine/stored-entry.ts'
+import type { Commits } from './commits.ts'
+import type { Connection, Row } from './driver.ts'
+import { toEntry } from './encoding.ts'
+import { type QueuedRequest, RequestQueue, within } from './request-queue.ts'
+import type { Session } from './session.ts'
+
+const MAX_GROUP_KEYS = 256
+
+/** Reads entries from the server. */
+export class Reads {
+  /** Decodes values that this node does not keep. */
+  readonly reader: ValueReader
+  readonly #session: Session
+  readonly #commits: Commits
+  readonly #queue: RequestQueue<string, Entry | undefined>
+
+  constructor(session: Session, commits: Commits) {
+    this.reader = new FrozenValues(session.context.terms)
+    this.#session = session
+    this.#commits = commits
+    this.#queue = new RequestQueue(session, () => session.retry(() => this.#sendGroup()))
+  }
+
+  /** Reads a key's live entry, after this node's pending writes to the key. */
+  get(key: string, options: WaitOptions = {}): Promise<Entry | undefined> {
+    const write = this.#commits.pendingWrite(key)
+    if (write === undefined) return this.#queue.add(key, options)
+
+    const read = (signal: AbortSignal) => this.#queue.add(key, { signal, timeout: Number.POSITIVE_INFINITY })
+    return within(this.#session, options, 'got no reply', (signal) => write.catch(() => {}).then(() => read(signal)))
+  }
+
+  /** Pages through the live entries with a prefix. `options` apply to each page. */
+  async *scan(prefix: string, withValues: boolean, options: WaitOptions = {}, reader = this.reader) {
+    const { store } = this.#session.ref
+    for (let after: string | undefined; ; ) {
+      const rows = await this.#page((connection) => connection.scan(store, prefix, after, withValues), options)
+      if (rows.length === 0) return
+
+      after = (rows.at(-1) as Row).key
+      yield liveEntries(reader, rows, prefix)
+    }
+  }
+
+  /** See `RemoteValues.range`. */
+  async range(range: KeyRange): Promise<EntryPage> {
+    const rows = await this.#page((connection) => connection.range(this.#session.ref.store, range))
+    const [page, last] = [liveEntries(this.reader, rows), rows.at(-1)?.key]
+    if (page.length > 0 || last === undefined) return page
+    return this.range(range.reverse ? { ...range, end: last } : { ...range, start: `${last}\0` })
+  }
+
+  #page(send: (connection: Connection) => Promise<Row[]>, options: WaitOptions = {}): Promise<Row[]> {
+    const session = this.#session
+    return within(session, options, 'got no reply', (signal) => session.pool.retry(() => this.#request(send), signal))
+  }
+
+  async #sendGroup(): Promise<void> {
+    const group: QueuedRequest<string, Entry | undefined>[] = []
+    const rows = await this.#request(async (connection) => {
+      for (const request of this.#queue.requests) if (group.push(request) === MAX_GROUP_KEYS) break
+      const keys = [...new Set(group.map(({ input }) => input))]
+      return keys.length === 0 ? [] : connection.get(this.#session.ref.store, keys)
+    })
+
+    const entries = new Map(rows.map((row) => [row.key, toEntry(this.reader, row)]))
+    for (const request of group) request.resolve(entries.get(request.input))
+  }
+
+  /** Earlier watches are registered first. Otherwise a change between the read and the registration would be missed. */
+  async #request<T>(send: (connection: Connection) => Promise<T>): Promise<T> {
+    const session = this.#session
+    if (!session.isRegistered) await session.renew()
+    return session.pool.request(send)
+  }
+}
+
+function liveEntries(reader: ValueReader, rows: readonly Row[], prefix = ''): EntryPage {
+  return rows.flatMap((row): EntryPage => {
+    const entry = row.key.startsWith(prefix) ? toEntry(reader, row) : undefined
+    return entry === undefined ? [] : [[row.key, entry]]
+  })
+}

@@ -1,0 +1,100 @@
+import { createConnection, isIP, type Socket } from 'node:net'
+import { type ConnectionOptions, connect as connectTls } from 'node:tls'
+import { loadOptional } from '../../../base/optional-package.ts'
+import { addAbortCallback } from '../../../base/wait.ts'
+
+/** The pool reconnects and retries, and knows which requests are safe to repeat. */
+const FIXED_OPTIONS = {
+  lazyConnect: true,
+  retryStrategy: null,
+  enableOfflineQueue: false,
+  enableReadyCheck: false,
+  autoResendUnfulfilledCommands: false,
+  sentinels: null,
+}
+
+export type Argument = string | number | Buffer
+
+/** The ioredis methods used here. Its own types would break projects that don't have it installed. */
+export interface Client {
+  connect(): Promise<void>
+  disconnect(): void
+  on(event: string, listener: (...args: never[]) => void): unknown
+  call(command: string, ...args: string[]): Promise<unknown>
+  callBuffer(command: string, args: Argument[]): Promise<unknown>
+  subscribe(...channels: string[]): Promise<unknown>
+}
+
+export interface Address {
+  readonly host: string
+  readonly port: number
+}
+
+/** The ioredis options. Only those that the driver interprets are listed. */
+export interface ClientOptions extends Partial<Address> {
+  readonly path?: string
+  readonly family?: number | undefined
+  readonly tls?: ConnectionOptions | undefined
+  readonly name?: string
+  readonly sentinels?: readonly Partial<Address>[]
+  readonly sentinelUsername?: string
+  readonly sentinelPassword?: string
+  readonly sentinelTLS?: ConnectionOptions
+  readonly enableTLSForSentinelMode?: boolean
+  readonly natMap?: Readonly<Record<string, Address>> | ((address: string) => Address | null)
+}
+
+/**
+ * Opens a client's socket. The ioredis connectors handle only a socket's first error, so a second one crashes the
+ * process. They also provoke a second error, by shutting the socket down gracefully during a TLS handshake.
+ */
+class RedisConnector {
+  readonly #options: ClientOptions & Address
+  #socket: Socket | undefined
+
+  constructor(options: ClientOptions & Address) {
+    this.#options = options
+  }
+
+  async connect(): Promise<Socket> {
+    const { host, port, path, family, tls } = this.#options
+    const address = path ? { path } : { host, port, ...(family && { family }) }
+    // Hosted services route by server name, which Node.js does not send by default.
+    const name = isIP(host) || tls?.host ? {} : { servername: host }
+    this.#socket = tls ? connectTls({ ...address, ...name, ...tls }) : createConnection(address)
+    return this.#socket.on('error', () => {})
+  }
+
+  disconnect(): void {
+    this.#socket?.destroy()
+  }
+}
+
+/** Opens one connection, which lasts until the signal aborts. It never reconnects. */
+export async function connect(options: ClientOptions, signal: AbortSignal, onClose: () => void): Promise<Client> {
+  const { Redis } = await loadOptional('ioredis', 'the redis engine', () => import('ioredis'))
+  signal.throwIfAborted()
+  const client = new (Redis as unknown as new (options: object) => Client)({
+    Connector: RedisConnector,
+    ...options,
+    ...FIXED_OPTIONS,
+  })
+  addAbortCallback(signal, () => client.disconnect())
+
+  // The error event has the reason, whereas `connect` only reports that the connection is closed.
+  let failure: Error | undefined
+  const fail = (error: Error): void => {
+    failure ??= error
+  }
+  client.on('error', fail)
+  await client.connect().catch(fail)
+  if (failure !== undefined) throw failure
+
+  client.on('close', onClose)
+  return client
+}
+
+/** Whether an error is the server's reply, rather than a failure of the connection. */
+export function isErrorReply(error: unknown): error is Error {
+  return (error as Error).name === 'ReplyError'
+}

@@ -1,0 +1,50 @@
+import { OptionError } from '../../../base/errors.ts'
+import { type Check, plainObject, resolveOptions, string } from '../../../base/options.ts'
+import type { EngineFactory } from '../../../store/engine/engine.ts'
+import { serverAddress } from '../address.ts'
+import { serverEngine } from '../server-engine.ts'
+import { isErrorReply } from './client.ts'
+import { RedisConnection } from './redis-connection.ts'
+
+/** Options of {@link redis}. */
+export interface RedisStoreOptions {
+  /** The prefix of all keys and channels, so that several clusters can share a server. Default `tsunagi:`. */
+  readonly prefix?: string
+  /** Options for ioredis, such as `tls`, or `sentinels` and `name`. Its options for reconnecting and retrying are ignored. */
+  readonly client?: object
+}
+
+const clientOptions: Check<object> = (value, option) => plainObject(value, option, 'an object of ioredis options')
+const RULES = { prefix: [string, 'tsunagi:'], client: [clientOptions, {}] } as const
+
+/** The error replies that a new connection or a later attempt can overcome. */
+const TRANSIENT_REPLIES = /^(LOADING|BUSY|READONLY|MASTERDOWN|NOREPLICAS|TRYAGAIN|NOSCRIPT|ERR max number of clients)/
+
+const MAX_GROUP_STEPS = 500
+
+/**
+ * A store engine that keeps its values in Redis 7 or later, or in Valkey. It needs the `ioredis` package. All stores of
+ * a node share two connections.
+ *
+ * @param url a `redis://` or `rediss://` URL. It may be `undefined` only so that an environment variable can be passed
+ *   as it is
+ * @throws OptionError
+ * @example
+ * const store = node.store({ engine: redis(process.env.REDIS_URL), keep: 'none' })
+ */
+export function redis(url: string | undefined, options: RedisStoreOptions = {}): EngineFactory {
+  const address = serverAddress(url, ['redis', 'rediss'])
+  if (!URL.canParse(url as string)) {
+    throw new OptionError('url', undefined, '', 'url: expected a valid URL, with a percent-encoded password')
+  }
+  const settings = { ...resolveOptions(options, 'an object of options', RULES), url: url as string }
+
+  return serverEngine({
+    name: 'redis',
+    address,
+    settings,
+    maxGroupSteps: MAX_GROUP_STEPS,
+    connect: (context) => RedisConnection.open(settings, context),
+    isRefusal: (error) => isErrorReply(error) && !TRANSIENT_REPLIES.test(error.message),
+  })
+}

@@ -1,0 +1,253 @@
+import { randomUUID } from 'node:crypto'
+import { errorMessage } from '../../../base/errors.ts'
+import { soon } from '../../../base/turn.ts'
+import type { KeyRange } from '../../../store/engine/engine.ts'
+import { isStartupKey } from '../../../store/engine/role-rules.ts'
+import { StoreError } from '../../../store/engine/store-error.ts'
+import {
+  type ChangePage,
+  type ConnectContext,
+  type Connection,
+  FORMAT_VERSION,
+  type Heartbeat,
+  isSharedKey,
+  Op,
+  PAGE_ROWS,
+  type Row,
+  type SessionRef,
+  type SessionState,
+  type Step,
+} from '../driver.ts'
+import { type Argument, type Client, type ClientOptions, connect, isErrorReply } from './client.ts'
+import { BEGIN_SKIPPED, SCRIPTS } from './scripts.ts'
+import { followPrimary } from './sentinel.ts'
+import { readUrl } from './url.ts'
+
+/** A record's version, timestamps and owner. */
+const HEADER_BYTES = 32
+/** A step's operation, flag, three numbers and two lengths. */
+const STEP_BYTES = 34
+/** The ordinal and the key's length, which precede the key in a row of the change log. */
+const CHANGE_BYTES = 8
+
+/** A heartbeat that waits for others to share its request. */
+interface QueuedHeartbeat {
+  readonly store: string
+  readonly args: readonly Argument[]
+  resolve(reply: unknown): void
+  reject(error: unknown): void
+}
+
+type Script = keyof typeof SCRIPTS
+
+/** The settings of a connection. */
+export interface RedisSettings {
+  readonly url: string
+  readonly prefix: string
+  readonly client: ClientOptions
+}
+
+/** One pipelined connection for commands, and one for notifications. */
+export class RedisConnection implements Connection {
+  readonly hasNotifications: boolean
+  groupsHeartbeats = true
+  readonly #heartbeats: QueuedHeartbeat[] = []
+  readonly #client: Client
+  readonly #prefix: string
+  readonly #channel: string
+  readonly #serverRun: string
+  readonly #hashes: ReadonlyMap<string, string>
+
+  private constructor(
+    client: Client,
+    prefix: string,
+    channel: string | undefined,
+    serverRun: string,
+    hashes: ReadonlyMap<string, string>,
+  ) {
+    this.hasNotifications = channel !== undefined
+    this.#client = client
+    this.#prefix = prefix
+    this.#channel = channel ?? ''
+    this.#serverRun = serverRun
+    this.#hashes = hashes
+  }
+
+  /** Connects, checks the server's settings, and loads the scripts. */
+  static async open(settings: RedisSettings, context: ConnectContext): Promise<RedisConnection> {
+    const given = await readUrl(settings.url, settings.client, context.warn)
+    const options = given.sentinels ? await followPrimary(given, context) : given
+    const open = () => connect(options, context.signal, context.lost)
+    const [client, subscriber] = await Promise.all([open(), open()])
+    const serverRun = await checkServer(client, context)
+
+    const channel = `${settings.prefix}wake:${randomUUID()}`
+    subscriber.on('message', (_: string, id: string) => context.wake(Number(id)))
+    const isSubscribed = await subscriber.subscribe(channel).then(Boolean, (error: Error) => {
+      if (!error.message.startsWith('NOPERM')) throw error
+      context.warn(`the user may not subscribe to ${settings.prefix}wake:*, so this node polls for changes`)
+      return false
+    })
+
+    const load = async ([name, lua]: [string, string]) => [name, `${await client.call('script', 'load', lua)}`] as const
+    const hashes = new Map(await Promise.all(Object.entries(SCRIPTS).map(load)))
+    return new RedisConnection(client, settings.prefix, isSubscribed ? channel : undefined, serverRun, hashes)
+  }
+
+  async heartbeat(session: SessionRef, { prefixes, ...heartbeat }: Heartbeat): Promise<SessionState | undefined> {
+    const setup = { channel: this.#channel, format: `${FORMAT_VERSION}`, newStoreId: randomUUID() }
+    const request = JSON.stringify({ ...heartbeat, ...session.acknowledged, joined: session.joined, ...setup })
+    const reply = await new Promise((resolve, reject) => {
+      const queued = { store: session.store, args: [session.id, request, ...prefixes], resolve, reject }
+      if (!this.groupsHeartbeats) void this.#sendHeartbeats([queued])
+      else if (this.#heartbeats.push(queued) === 1) soon(() => void this.#sendHeartbeats(this.#heartbeats.splice(0)))
+    })
+    if (Buffer.isBuffer(reply)) throw Object.assign(new Error(`${reply}`), { name: 'ReplyError' })
+    if (!Array.isArray(reply)) return undefined
+
+    const [joined = 0, subscribed = 0, now = 0, expired, lastChange = 0] = reply.slice(1).map((it) => Number(`${it}`))
+    const hasBacklog = expired === PAGE_ROWS
+    return { storeId: `${reply[0]}`, serverRun: this.#serverRun, joined, subscribed, now, hasBacklog, lastChange }
+  }
+
+  async commit(session: SessionRef, serial: number, steps: readonly Step[]): Promise<string | undefined> {
+    const { store, id, joined, acknowledged } = session
+    const run = (script: Script, isFull = false) =>
+      this.#run(script, [store], [id, joined, serial, packSteps(steps, isFull), acknowledged.commit])
+
+    const results = await run(steps.some(needsMemory) ? 'commit' : 'commitWhenFull').catch((error: unknown) => {
+      if (!errorMessage(error).startsWith('OOM')) throw error
+      return run('commitWhenFull', true)
+    })
+    return (results as Buffer | null)?.toString('latin1')
+  }
+
+  async get(store: string, keys: readonly string[]): Promise<Row[]> {
+    const records = (await this.#run('get', [store], keys)) as (Buffer | null)[]
+    return records.flatMap((record, i) => (record === null ? [] : [toRow(keys[i] as string, record)]))
+  }
+
+  scan(store: string, prefix: string, after: string | undefined, withValues: boolean): Promise<Row[]> {
+    // UTF-8 never contains 0xff.
+    const to = Buffer.concat([Buffer.from(`(${prefix}`), Buffer.of(0xff)])
+    return this.#scan(store, [after === undefined ? `[${prefix}` : `(${after}`, to], PAGE_ROWS, withValues)
+  }
+
+  range(store: string, { start, end, reverse, limit }: KeyRange): Promise<Row[]> {
+    const bounds = reverse ? [`(${end}`, `[${start}`, 'REV'] : [`[${start}`, `(${end}`]
+    return this.#scan(store, bounds, Math.min(limit, PAGE_ROWS), true)
+  }
+
+  async changes(session: SessionRef, cursor: number, prefixes: readonly string[]): Promise<ChangePage | undefined> {
+    const { store, id, joined, acknowledged } = session
+    const reply = await this.#run('changes', [store], [id, joined, cursor, acknowledged.heartbeat, ...prefixes])
+    if (reply === null) return undefined
+
+    const [changes, last, hasMore] = reply as [Buffer[], Buffer, number]
+    const rows = changes.map((change) => {
+      const keyEnd = CHANGE_BYTES + change.readUInt32BE(4)
+      return toRow(change.toString('utf8', CHANGE_BYTES, keyEnd), change.subarray(keyEnd))
+    })
+    return { rows, cursor: Number(`${last}`), hasMore: hasMore === 1 }
+  }
+
+  async #scan(store: string, bounds: readonly Argument[], limit: number, withValues: boolean): Promise<Row[]> {
+    const args = [withValues ? 1 : 0, ...bounds, 'BYLEX', 'LIMIT', 0, limit]
+    const rows = (await this.#run('scan', [store], args)) as [key: Buffer, record: Buffer, size: number][]
+    return rows.map(([key, record, size]) => {
+      if (size < 0) return toRow(`${key}`, Buffer.alloc(HEADER_BYTES))
+      return withValues ? toRow(`${key}`, record) : { ...toRow(`${key}`, record), value: size }
+    })
+  }
+
+  async #sendHeartbeats(group: readonly QueuedHeartbeat[]): Promise<void> {
+    const stores = group.map(({ store }) => store)
+    const allArgs = group.flatMap(({ args }) => [args.length, ...args])
+    try {
+      const replies = (await this.#run('heartbeats', stores, allArgs)) as unknown[]
+      for (const [i, { resolve }] of group.entries()) resolve(replies[i])
+    } catch (error) {
+      if (group.length > 1 && isErrorReply(error)) {
+        // An ACL can deny a single store, and a sharding proxy refuses a script that spans stores.
+        this.groupsHeartbeats = false
+        for (const heartbeat of group) void this.#sendHeartbeats([heartbeat])
+      } else for (const { reject } of group) reject(error)
+    }
+  }
+
+  #run(script: Script, stores: readonly string[], args: readonly Argument[]): Promise<unknown> {
+    const keys = stores.map((store) => `${this.#prefix}{${store}}`)
+    return this.#client.callBuffer('evalsha', [this.#hashes.get(script) as string, keys.length, ...keys, ...args])
+  }
+}
+
+/** Returns the server's run ID. @throws StoreError `ERR_STORE_REFUSED` if the server cannot keep a store safely */
+async function checkServer(client: Client, context: ConnectContext): Promise<string> {
+  const text = String(await client.call('info'))
+  const info = (name: string): string => new RegExp(`^${name}:(.*)$`, 'm').exec(text)?.[1] ?? ''
+  const refusal = (message: string): StoreError => new StoreError('ERR_STORE_REFUSED', message)
+
+  if (Number.parseInt(info('redis_version'), 10) < 7)
+    throw refusal(`it runs Redis ${info('redis_version')}, not 7 or later`)
+  if (info('cluster_enabled') === '1') throw refusal('Redis Cluster is not supported')
+  // During a failover, the address may briefly lead to a replica.
+  if (info('role') === 'slave') throw new Error('it is a replica')
+  // While it loads its append-only file, the server reports that it has none.
+  if (info('loading') === '1') throw new Error('it is loading its data')
+  // No key has a TTL, so the volatile-* policies evict nothing of a store.
+  if (info('maxmemory_policy').startsWith('allkeys') && info('maxmemory') !== '0') {
+    throw refusal(`maxmemory-policy ${info('maxmemory_policy')} can evict a whole store: use noeviction or volatile-*`)
+  }
+
+  // Hosted servers often disable CONFIG.
+  const appendFsync = await client.call('config', 'get', 'appendfsync').then(JSON.stringify, () => 'always')
+  if (info('aof_enabled') === '0') {
+    context.warn('appendonly is off, so a restart of the server loses all writes since its last snapshot')
+  } else if (!appendFsync.includes('always')) {
+    context.warn('appendfsync is not always, so a crash of the server can lose acknowledged writes')
+  }
+  return info('run_id')
+}
+
+/** Whether a full server must refuse a step. The keys of roles are small, and are exempt. */
+function needsMemory({ op, key, value }: Step): boolean {
+  return op === Op.add || (value !== undefined && !isSharedKey(key) && !isStartupKey(key))
+}
+
+/** @param isFull whether to skip the commands that need memory */
+function packSteps(steps: readonly Step[], isFull: boolean): Buffer {
+  let size = 0
+  for (const { op, key, value } of steps) {
+    size += op === Op.begin ? 1 : STEP_BYTES + Buffer.byteLength(key) + (value?.length ?? 0)
+  }
+
+  const packed = Buffer.allocUnsafe(size)
+  let [offset, commandOffset] = [0, 0]
+  for (const step of steps) {
+    const { op, key, value, number = 0, ttl = -1, stale = 0, isEphemeral } = step
+    if (op === Op.begin) commandOffset = offset
+    else if (isFull && needsMemory(step)) packed.write(BEGIN_SKIPPED, commandOffset)
+    packed[offset++] = op.charCodeAt(0)
+    if (op === Op.begin) continue
+
+    packed[offset++] = isEphemeral ? 1 : 0
+    for (const field of [number, ttl, stale]) offset = packed.writeDoubleBE(field, offset)
+    offset = packed.writeUInt32BE(Buffer.byteLength(key), offset)
+    offset = packed.writeUInt32BE(value?.length ?? 0, offset)
+    offset += packed.write(key, offset)
+    offset += value?.copy(packed, offset) ?? 0
+  }
+  return packed
+}
+
+/** A record without a value stands for a deletion. */
+function toRow(key: string, record: Buffer): Row {
+  return {
+    key,
+    version: record.readDoubleBE(0),
+    value: record.length > HEADER_BYTES ? record.subarray(HEADER_BYTES) : undefined,
+    staleAt: record.readDoubleBE(8) || undefined,
+    expiresAt: record.readDoubleBE(16) || undefined,
+    owner: record.readDoubleBE(24) || undefined,
+  }
+}

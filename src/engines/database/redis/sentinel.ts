@@ -1,0 +1,106 @@
+import { errorMessage } from '../../../base/errors.ts'
+import { addAbortCallback, deferred, pause, removeAbortCallback } from '../../../base/wait.ts'
+import { StoreError } from '../../../store/engine/store-error.ts'
+import type { ConnectContext } from '../driver.ts'
+import { type Address, type ClientOptions, connect, isErrorReply } from './client.ts'
+
+/** The Sentinel that leads a failover announces `+switch-master` only once it has reconfigured the other replicas. */
+const ANNOUNCEMENTS = ['+promoted-slave', '+switch-master']
+/** How long to wait for the other Sentinels after the first has answered. */
+const STRAGGLER_TIMEOUT_MS = 250
+/** A subscription is replaced after this time, because its connection may have died silently. */
+const SUBSCRIPTION_MS = 30_000
+const RETRY_DELAY_MS = 1000
+
+/** A Sentinel's answer. Each failover raises the configuration epoch. */
+interface Primary extends Address {
+  readonly epoch: number
+}
+
+/**
+ * Returns the options for connecting to the primary, and reports it and its successor to the context. A replaced
+ * primary accepts writes for many more seconds, and a lagging Sentinel still names it. So unlike ioredis, this asks all
+ * Sentinels, and trusts the highest epoch.
+ */
+export async function followPrimary(options: ClientOptions, context: ConnectContext): Promise<ClientOptions> {
+  const { clock, signal } = context
+  const { name, sentinels = [], natMap } = options
+  if (!name || sentinels.length === 0) throw refusal('Sentinel needs `client.name` and a list of `client.sentinels`')
+
+  let newest: Primary = { host: '', port: 0, epoch: -1 }
+  let chosen: string | undefined
+  const learn = (primary: Primary): void => {
+    if (primary.epoch <= newest.epoch || signal.aborted) return
+    newest = primary
+    if (chosen !== undefined) context.primary(`${primary.host}:${primary.port}`)
+  }
+
+  const answers = sentinels.map((sentinel) => {
+    const { family, sentinelUsername: username, sentinelPassword: password, sentinelTLS: tls } = options
+    const login = { port: 26_379, family, username, password, tls, ...sentinel }
+    return followSentinel(login, name, context, learn)
+  })
+  await Promise.any(answers).catch(({ errors }: AggregateError) => {
+    const message = `no Sentinel names the primary ${name}: ${[...new Set(errors.map(errorMessage))].join('; ')}`
+    throw errors.every(isErrorReply) ? refusal(message) : new Error(message)
+  })
+  await Promise.race([Promise.allSettled(answers), pause(STRAGGLER_TIMEOUT_MS, clock, signal)])
+
+  chosen = `${newest.host}:${newest.port}`
+  context.primary(chosen)
+  const { host, port } = (typeof natMap === 'function' ? natMap(chosen) : natMap?.[chosen]) ?? newest
+  return { ...options, host, port, tls: options.enableTLSForSentinelMode === false ? undefined : options.tls }
+}
+
+/** Reports one Sentinel's answers until the context's signal aborts. Settles with the first answer or failure. */
+function followSentinel(
+  options: ClientOptions,
+  name: string,
+  { clock, signal }: ConnectContext,
+  learn: (primary: Primary) => void,
+): Promise<void> {
+  const answered = deferred()
+
+  const askAndWait = async (round: AbortSignal): Promise<void> => {
+    const news = deferred()
+    const open = () => connect(options, round, news.resolve)
+    const [client, subscriber] = await Promise.all([open(), open()])
+    // Subscribing first leaves no gap after the answer. A user who may not subscribe polls instead.
+    subscriber.on('message', () => news.resolve())
+    await subscriber.subscribe(...ANNOUNCEMENTS).catch(() => clock.after(RETRY_DELAY_MS, news.resolve))
+
+    // During a failover, only the second command has the new address. In this order, it is never older than the epoch.
+    const fields = (await client.call('sentinel', 'master', name)) as string[]
+    const [host, port] = (await client.call('sentinel', 'get-master-addr-by-name', name)) as [string, string]
+    learn({ host, port: Number(port), epoch: Number(fields[fields.indexOf('config-epoch') + 1]) })
+    answered.resolve()
+    await news.promise
+  }
+
+  const follow = async (): Promise<void> => {
+    for (;;) {
+      const round = new AbortController()
+      const end = (): void => round.abort()
+      signal.throwIfAborted()
+      addAbortCallback(signal, end)
+      const timer = clock.after(SUBSCRIPTION_MS, end)
+      try {
+        await askAndWait(round.signal)
+      } catch (error) {
+        answered.reject(error)
+        await pause(RETRY_DELAY_MS, clock, signal)
+      } finally {
+        end()
+        timer.cancel()
+        removeAbortCallback(signal, end)
+      }
+    }
+  }
+
+  follow().catch(answered.reject)
+  return answered.promise
+}
+
+function refusal(message: string): StoreError {
+  return new StoreError('ERR_STORE_REFUSED', message)
+}

@@ -1,0 +1,298 @@
+import type { Timer } from '../../base/clock.ts'
+import { errorMessage } from '../../base/errors.ts'
+import { Callbacks } from '../../base/events.ts'
+import { until, type WaitOptions } from '../../base/wait.ts'
+import { decode } from '../../erlang/term/index.ts'
+import type {
+  Applied,
+  Command,
+  EngineContext,
+  EngineFactory,
+  EngineStatus,
+  Entry,
+  LeaseOptions,
+  LeaseOutcome,
+  Lifetime,
+  ReadyOptions,
+  RemoteValues,
+  StoreCapabilities,
+  StoreEngine,
+  SubmitOptions,
+} from '../../store/engine/engine.ts'
+import { StoreError } from '../../store/engine/store-error.ts'
+import { ChangeFeed } from './change-feed.ts'
+import { Commits } from './commits.ts'
+import { ComputeLeases } from './compute-leases.ts'
+import { type Driver, LEASE_PREFIX, NODE_PREFIX } from './driver.ts'
+import { reportSessionLoss, watchUnconnectedNodes } from './problems.ts'
+import { Reads } from './reads.ts'
+import { within } from './request-queue.ts'
+import { isRefusal, isSameServer } from './server-pool.ts'
+import { Session } from './session.ts'
+import { Writes } from './writes.ts'
+
+/** Every durability level means the same here: the server has committed the write. */
+const CAPABILITIES: StoreCapabilities = {
+  durability: ['local', 'majority', 'all'],
+  loader: false,
+  members: false,
+  atomicBatch: true,
+  disk: false,
+  conflicts: false,
+  functions: true,
+}
+
+const drivers = new WeakMap<EngineFactory, Driver>()
+
+/** Creates the factory of an engine that keeps its values on a driver's server. */
+export function serverEngine(driver: Driver): EngineFactory {
+  const factory: EngineFactory = {
+    name: driver.name,
+    capabilities: CAPABILITIES,
+    ephemeral: true,
+    keepNone: true,
+    open: (context) => new ServerEngine(driver, context),
+    same: (other) => drivers.has(other) && isSameServer(driver, drivers.get(other) as Driver),
+  }
+  drivers.set(factory, driver)
+  return factory
+}
+
+/** A store on an external server. The server orders all writes, so the nodes need no connections to each other. */
+class ServerEngine implements StoreEngine {
+  readonly session: Session
+  readonly remote: RemoteValues | undefined
+  readonly #context: EngineContext
+  readonly #commits: Commits
+  readonly #feed: ChangeFeed
+  readonly #writes: Writes
+  readonly #leases: ComputeLeases
+  readonly #stateListeners = new Callbacks<[]>()
+  readonly #nodeKey: string
+  readonly #unregister: () => void
+  readonly #connectionCheck: Timer
+  #isAnnouncing = false
+  #hasLoaded = false
+  /** The server's address while the session is valid. It takes the place of the loader. */
+  #loader: string | undefined
+  #failure: StoreError | undefined
+  #handover: 'copying' | 'done' | undefined
+  #closing: Promise<void> | undefined
+
+  constructor(driver: Driver, context: EngineContext) {
+    this.#context = context
+    this.session = new Session(driver, context, {
+      cursor: () => this.#feed.cursor,
+      // A refused poll is reported after the next heartbeat, which polls too.
+      wake: () => void this.#feed.poll().catch(() => {}),
+      joined: () => {
+        this.#feed.cursor = this.session.ref.joined
+        this.#feed.load()
+      },
+      lost: (loss) => {
+        reportSessionLoss(context, driver.address, loss)
+        this.#feed.invalidate(loss)
+      },
+      restarted: () => this.#feed.load(),
+      catchUp: (version) => this.#feed.catchUp(version),
+      changed: (error) => this.#sessionChanged(error),
+    })
+    this.#nodeKey = NODE_PREFIX + this.session.ref.id
+    this.#commits = new Commits(this.session)
+    const reads = new Reads(this.session, this.#commits)
+    this.#feed = new ChangeFeed(this.session, reads, () => this.#stateListeners.call())
+    this.#writes = new Writes(this.session, this.#commits, this.#feed)
+    this.#leases = new ComputeLeases(this.session, reads, this.#writes)
+    this.remote =
+      context.options.keep === 'none' ? remoteValues(this.#commits, reads, this.#writes, this.#feed) : undefined
+    this.#unregister = context.host.serviceHost.data.add({
+      description: `store ${context.name}`,
+      needsQuorum: false,
+      hasCaughtUp: true,
+      handOver: () => this.#handOver(),
+    })
+    const others = () => (this.session.isValid ? this.#otherNodes : [])
+    this.#connectionCheck = watchUnconnectedNodes(context, driver.address, others)
+    this.session.start()
+  }
+
+  get size(): number {
+    return this.#feed.table.size
+  }
+
+  get isCurrent(): boolean {
+    return this.#feed.isCurrent
+  }
+
+  get isRejoining(): boolean {
+    const { pauses, pool } = this.session
+    return (
+      pauses.wasRecentlyPaused(this.#context.clock.now()) || (this.#feed.isLoading && pool.connection !== undefined)
+    )
+  }
+
+  get opening(): StoreEngine['opening'] {
+    const isOpening = !this.#hasLoaded && this.remote === undefined && this.#closing === undefined
+    return isOpening ? this.#waitUntilLoaded : undefined
+  }
+
+  ready(options: ReadyOptions = {}): Promise<void> {
+    const hasNodes = (): boolean => this.#feed.nodes.has(this.#nodeKey) && this.#nodes.length > (options.nodes ?? 0)
+    return this.#waitUntil(() => this.#loader !== undefined && hasNodes(), options)
+  }
+
+  read(key: string): Entry | undefined {
+    return this.#feed.table.get(key)
+  }
+
+  entries(): Iterable<readonly [string, Entry]> {
+    return this.#feed.table
+  }
+
+  wallClock(): number {
+    return this.session.now()
+  }
+
+  async catchUp(): Promise<void> {
+    await this.#commits.flush()
+    await this.#feed.catchUp()
+  }
+
+  submit(command: Command, options: SubmitOptions = {}): Promise<Applied> {
+    const writes = command.kind === 'batch' ? command.writes : [command]
+    const { admit, guarded, host } = this.#context
+    const toAdmit = guarded === undefined ? [] : writes.filter(({ key }) => key.startsWith(guarded))
+    if (toAdmit.length === 0) return this.#writes.submit(writes, options)
+
+    // There is no loader to admit these writes, so each node admits its own.
+    return Promise.all(toAdmit.map(async (write) => admit?.(write, host.name))).then(
+      () => this.#writes.submit(writes, options),
+      (cause) => Promise.reject(new StoreError('ERR_STORE_REFUSED', errorMessage(cause), { cause })),
+    )
+  }
+
+  async increment(key: string, by: number, options: Lifetime & SubmitOptions): Promise<number | undefined> {
+    return (await this.#writes.increment(key, by, options))?.value
+  }
+
+  async lease(key: string, options: LeaseOptions = {}): Promise<LeaseOutcome> {
+    const outcome = await this.#leases.acquire(key, options)
+    // A caller that has received a value must also find it in this node's copy.
+    if (outcome.kind === 'entry' && this.remote === undefined) await this.#feed.catchUp(outcome.entry.version.sequence)
+    return outcome
+  }
+
+  raiseFence(floor: number): Promise<void> {
+    return within(this.session, {}, 'got no reply', () => this.session.raiseFloor(floor))
+  }
+
+  status(): EngineStatus {
+    const { pool, state } = this.session
+    return {
+      role: this.#closing !== undefined ? 'closed' : this.#loader === undefined ? 'joining' : 'follower',
+      loader: this.#loader,
+      epoch: 0,
+      sequence: this.#feed.cursor,
+      nodes: this.#nodes,
+      size: this.size,
+      missing: this.#failure?.message,
+      server: { address: pool.driver.address, id: state?.storeId },
+    }
+  }
+
+  close(): Promise<void> {
+    this.#unregister()
+    this.#connectionCheck.cancel()
+    this.#loader = undefined
+    this.#closing ??= this.session.close()
+    return this.#closing
+  }
+
+  /** A leaving node waits for the writes that it has made so far, unless it has lost the server. */
+  #handOver(): 'copying' | 'done' {
+    if (this.#handover === undefined) {
+      this.#handover = 'copying'
+      void this.#commits.flush().then(() => {
+        this.#handover = 'done'
+      })
+    }
+    return this.session.isValid ? this.#handover : 'done'
+  }
+
+  get #nodes(): string[] {
+    return [...new Set([this.#context.host.name, ...this.#otherNodes])].sort()
+  }
+
+  /** The names of the other sessions' nodes. A node on another machine can have the same name as this one. */
+  get #otherNodes(): string[] {
+    return [...this.#feed.nodes].flatMap(([key, { bytes }]) => (key === this.#nodeKey ? [] : [decode(bytes) as string]))
+  }
+
+  readonly #waitUntilLoaded = async <T extends WaitOptions>(options: T): Promise<T> => {
+    const { clock } = this.#context
+    const startedAt = clock.now()
+    try {
+      await this.#waitUntil(() => this.#hasLoaded, options)
+    } catch (error) {
+      // The caller's next step reports that the store is closed.
+      if (this.#closing === undefined) throw error
+    }
+    if (options.timeout === undefined) return options
+    return { ...options, timeout: Math.max(0, options.timeout - (clock.now() - startedAt)) }
+  }
+
+  /** A refusal ends the wait immediately, unless the caller is prepared to wait until an operator has fixed its cause. */
+  #waitUntil(test: () => boolean, options: WaitOptions): Promise<void> {
+    const isDone = (): boolean => {
+      if (isRefusal(this.#failure) && options.timeout !== Number.POSITIVE_INFINITY) throw this.#failure
+      return test()
+    }
+    const subscribe = (changed: () => void): (() => void) => this.#stateListeners.add(changed)
+    const wait = () => within(this.session, options, 'was not ready', (signal) => until(isDone, subscribe, signal))
+    return this.#feed.whileLoading(options, wait)
+  }
+
+  #sessionChanged(error: unknown): void {
+    const { observer } = this.#context
+    const { isValid, pool } = this.session
+    const loader = isValid ? pool.driver.address : undefined
+    this.#hasLoaded ||= isValid
+    if (loader !== this.#loader) {
+      this.#loader = loader
+      observer.loader?.(loader)
+    }
+
+    // While the lease lasts, a failed heartbeat is no cause for alarm: writes wait for the next connection.
+    const failure = isValid ? undefined : error instanceof StoreError ? error : this.#failure
+    const isNews = failure?.code !== this.#failure?.code
+    this.#failure = failure
+    if (isNews) observer.failed?.(failure)
+
+    if (isValid && !this.#isAnnouncing && !this.#feed.nodes.has(this.#nodeKey)) void this.#announce()
+    this.#stateListeners.call()
+  }
+
+  /** Adds this node to the store's nodes. After a failure, the next change of the session tries again. */
+  async #announce(): Promise<void> {
+    this.#isAnnouncing = true
+    const put = { kind: 'put', key: this.#nodeKey, value: this.#context.host.name, ephemeral: true } as const
+    await this.#writes.submit([put], {}).catch(() => {})
+    this.#isAnnouncing = false
+  }
+}
+
+function remoteValues(commits: Commits, reads: Reads, writes: Writes, feed: ChangeFeed): RemoteValues {
+  return {
+    get: (key, options) => reads.get(key, options),
+    increment: (key, by, options) => writes.increment(key, by, options),
+    async *scan(prefix, withValues) {
+      await commits.flush()
+      for await (const page of reads.scan(prefix, withValues)) {
+        yield page.filter(([key]) => !key.startsWith(NODE_PREFIX) && !key.startsWith(LEASE_PREFIX))
+      }
+    },
+    range: (range) => reads.range(range),
+    watch: (prefix, options) => feed.watch(prefix, options),
+    mirror: (prefix, signal) => feed.mirror(prefix, signal),
+  }
+}

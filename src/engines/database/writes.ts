@@ -1,0 +1,95 @@
+import type { Applied, Counter, Delete, Lifetime, Put, SubmitOptions } from '../../store/engine/engine.ts'
+import { StoreError } from '../../store/engine/store-error.ts'
+import { defaultTimeout } from '../../store/engine/timeout.ts'
+import type { ChangeFeed } from './change-feed.ts'
+import type { Commits } from './commits.ts'
+import { isWrite, Op, type Step } from './driver.ts'
+import { BEGIN, checkStep, toStoredLifetime, toVersion, writeStep } from './encoding.ts'
+import { within } from './request-queue.ts'
+import type { Session } from './session.ts'
+
+/** Translates a store's commands into steps, and their results back. */
+export class Writes {
+  readonly #session: Session
+  readonly #commits: Commits
+  readonly #feed: ChangeFeed
+
+  constructor(session: Session, commits: Commits, feed: ChangeFeed) {
+    this.#session = session
+    this.#commits = commits
+    this.#feed = feed
+  }
+
+  /**
+   * See `StoreEngine.submit`.
+   *
+   * @param guard a check of a key that is not written
+   */
+  async submit(writes: readonly (Put | Delete)[], options: SubmitOptions, guard?: Step): Promise<Applied> {
+    const { context } = this.#session
+    const changes = writes.map((write) => writeStep(write, context.terms))
+    const fence =
+      options.fence === undefined ? undefined : (this.#fenceStep(options) ?? (await this.#findFence(options)))
+
+    const steps = [BEGIN]
+    if (fence !== undefined) steps.push(fence)
+    if (guard !== undefined) steps.push(guard)
+    for (const { key, expected } of writes) if (expected !== undefined) steps.push(checkStep(key, expected))
+    const firstChange = steps.length
+    const results = await this.#run(steps.concat(changes), options)
+
+    for (let i = 1; i < firstChange; i++) {
+      if (results[i] === '') continue
+      if (steps[i] === fence) throw lockLost(options)
+      const { key } = steps[i] as Step
+      const current = results[i] === '0' ? undefined : toVersion(Number(results[i]))
+      throw new StoreError('ERR_VERSION', `${JSON.stringify(key)} does not have the expected version`, { key, current })
+    }
+    const changed = writes.map(({ kind }, i) => kind === 'put' || results[firstChange + i] === '1')
+    return { version: toVersion(Number(results[0])), changed }
+  }
+
+  /** See `StoreEngine.increment`. */
+  async increment(key: string, by: number, options: Lifetime & SubmitOptions): Promise<Counter | undefined> {
+    const [, result] = await this.#run([BEGIN, { op: Op.add, key, number: by, ...toStoredLifetime(options) }], options)
+    if (!result) return undefined
+    const [sum, expiresAt] = result.split(':')
+    return { value: Number(sum), expiresAt: expiresAt ? Number(expiresAt) : undefined }
+  }
+
+  /** Commits a command, and waits until this node has applied it if it follows one of the written keys. */
+  async #run(steps: readonly Step[], options: SubmitOptions): Promise<readonly string[]> {
+    const { clock, options: defaults } = this.#session.context
+    const startedAt = clock.now()
+    const results = await this.#commits.run(steps, options)
+    const followed = steps.filter((step) => isWrite(step) && this.#feed.follows(step.key)).map(({ key }) => key)
+    if (followed.length === 0) return results
+
+    const applied = () => this.#feed.catchUp(Number(results[0]), followed)
+    let elapsedMs = clock.now() - startedAt
+    await this.#feed.whileLoading(options, () => {
+      const timeout = Math.max(0, (options.timeout ?? defaultTimeout(defaults)) - elapsedMs)
+      elapsedMs = 0
+      return within(this.#session, { timeout, signal: options.signal }, 'could not read a write back', applied)
+    })
+    return results
+  }
+
+  /** A fencing token is the version of its holder's key, so a fenced write is conditional on that key. */
+  #fenceStep({ fence = 0 }: SubmitOptions): Step | undefined {
+    const key = this.#feed.fences.get(fence)
+    return key === undefined ? undefined : { op: Op.check, key, number: fence }
+  }
+
+  /** The token may belong to a lock that another node has only just acquired. */
+  async #findFence(options: SubmitOptions): Promise<Step> {
+    await within(this.#session, options, 'got no reply', () => this.#feed.catchUp())
+    const step = this.#fenceStep(options)
+    if (step === undefined) throw lockLost(options)
+    return step
+  }
+}
+
+function lockLost({ fence }: SubmitOptions): StoreError {
+  return new StoreError('ERR_LOCK_LOST', `no lock is held with the fencing token ${fence}`)
+}

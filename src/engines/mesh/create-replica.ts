@@ -1,0 +1,68 @@
+import { randomInt, randomUUID } from 'node:crypto'
+import { OptionError } from '../../base/errors.ts'
+import type { EngineContext } from '../../store/engine/engine.ts'
+import type { ValueReader } from '../../store/engine/stored-entry.ts'
+import { isGuarded } from './admission.ts'
+import type { ReplicaOptions } from './replication/actions.ts'
+import type { DataSources } from './replication/leadership-guard.ts'
+import { OpenReplica } from './replication/open-replica.ts'
+import type { Replica } from './replication/replica.ts'
+import { VoterReplica } from './replication/voter-replica.ts'
+
+const LOG_BOUNDS = { entries: 65_536, bytes: 64 * 1024 * 1024 }
+/** A node with `keep: 'used'` never leads, so it does not retain applied entries for followers to catch up from. */
+const NO_LOG = { entries: 0, bytes: 0 }
+
+/** Creates the replica that a store's options describe. @throws OptionError */
+export function createReplica(context: EngineContext, reader: ValueReader, sources: DataSources): Replica {
+  checkOptions(context)
+  const { clock, host, options, trusts, wallClock } = context
+  const { storeRequests, storeRequestBytes, storeLeases } = host.serviceHost.limits
+  const { maxEntries, maxBytes } = options
+  const wall = Math.floor(wallClock())
+  const replicaOptions: ReplicaOptions = {
+    self: host.name,
+    client: `${host.name}#${randomUUID()}`,
+    loader: options.loader,
+    lag: options.lag,
+    heartbeat: options.heartbeat,
+    lease: options.lease,
+    wallOffset: () => wallClock() - clock.now(),
+    durable: options.directory !== undefined && options.members?.includes(host.name) !== false,
+    bounds: options.keep === 'used' ? NO_LOG : LOG_BOUNDS,
+    limits: { requests: storeRequests, requestBytes: storeRequestBytes, leases: storeLeases },
+    reader,
+    cache:
+      maxEntries === undefined && maxBytes === undefined
+        ? undefined
+        : {
+            maxEntries: maxEntries ?? Number.POSITIVE_INFINITY,
+            maxBytes: maxBytes ?? Number.POSITIVE_INFINITY,
+            isExempt: (key) => isGuarded(context, key),
+          },
+    trusts: (key, peer) => !isGuarded(context, key) || trusts?.(peer) !== false,
+    // The random part makes it unique even if the clock was set back.
+    incarnation: Math.max(1, wall) * 1024 + randomInt(1024),
+  }
+  return options.members === undefined
+    ? new OpenReplica({ ...replicaOptions, openedAt: Math.max(0, wall), sources })
+    : new VoterReplica({ ...replicaOptions, members: options.members })
+}
+
+function checkOptions({ host, options }: EngineContext): void {
+  const { directory, keep, loader, members, heartbeat, lease } = options
+  if (lease < 3 * heartbeat) throw new OptionError('lease', lease, 'at least three heartbeats')
+
+  if (keep === 'used') {
+    const needed =
+      "keep: 'used' requires the `members` option, listing the nodes that keep all values but not this node"
+    if (members?.includes(host.name) !== false) throw new OptionError('keep', keep, '', needed)
+    const noDirectory = "keep: 'used' and `directory` are mutually exclusive: only members keep values on disk"
+    if (directory !== undefined) throw new OptionError('keep', keep, '', noDirectory)
+  }
+
+  if (members === undefined || loader === undefined) return
+  for (const name of loader) {
+    if (!members.includes(name)) throw new OptionError('loader', name, 'one of the members')
+  }
+}

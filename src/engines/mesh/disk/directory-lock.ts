@@ -1,0 +1,276 @@
+import { randomUUID } from 'node:crypto'
+import {
+  closeSync,
+  fstat,
+  linkSync,
+  mkdirSync,
+  openSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  unlinkSync,
+  write,
+  writeSync,
+} from 'node:fs'
+import { hostname } from 'node:os'
+import { join } from 'node:path'
+import { every, systemClock, type Timer } from '../../../base/clock.ts'
+import { startTime, systemId } from '../../../base/os-process.ts'
+import { monotonicNow } from '../../../base/timers.ts'
+
+/** The process that holds a lock, as the lock file describes it. */
+interface LockFile {
+  readonly pid: number
+  /** When the process was started, in the system's own unit. Linux only. */
+  readonly started: string | undefined
+  readonly host: string
+  /** See {@link systemId}. Versions up to 0.4.0 write it only on Linux. */
+  readonly system: string | undefined
+  /** Unique for each lock. */
+  readonly token: string
+  /** The name of the store. Version 0.2.0 does not write it. */
+  readonly store?: string | undefined
+  /** The store is being opened or closed. */
+  readonly busy?: boolean | undefined
+}
+
+/** The store that has locked a directory. */
+export interface DirectoryHolder extends Pick<LockFile, 'store' | 'busy'> {
+  readonly directory: string
+  /** A human-readable description of the holder's process. */
+  readonly process: string
+  /** Whether the process is known to be running. False means unknown. */
+  readonly isRunning: boolean
+}
+
+const LOCK_FILE = 'lock'
+const MAX_ATTEMPTS = 10
+/** How often the holder rewrites its lock file. */
+const HEARTBEAT_INTERVAL_MS = 2000
+/** A process that cannot be checked directly is presumed dead after this long without a heartbeat. */
+const STALE_LOCK_TIMEOUT_MS = 10_000
+
+/**
+ * Reserves a directory for one store in one process, using a lock file that describes the process. The file is written
+ * under a temporary name and then hard-linked, so it is never seen incomplete.
+ *
+ * A holder on the same system can be checked directly, so its lock is taken over as soon as it exits, even after `kill
+ * -9`. On Linux, the process start time detects pid reuse.
+ *
+ * A holder on another machine, in another container, or from before a reboot cannot be checked. The holder therefore
+ * rewrites the file every 2 s, and such a lock is taken over once it is 10 s old. The old holder may only have been
+ * suspended and may resume writing. To stay safe, the new holder removes the lock before it reads any files, and every
+ * holder verifies its lock after each write, before acknowledging it: see {@link DirectoryLock.isHeld}.
+ */
+export class DirectoryLock {
+  readonly directory: string
+  /** The previous holder may still be running and writing to its files. */
+  readonly isContested: boolean
+  readonly #owner: LockFile
+  readonly #timer: Timer
+  readonly #file: number
+  #bytes: Buffer
+  #writing = false
+  #released = false
+
+  private constructor(directory: string, owner: LockFile, file: number, isContested: boolean) {
+    this.directory = directory
+    this.isContested = isContested
+    this.#owner = owner
+    this.#file = file
+    this.#bytes = Buffer.from(JSON.stringify(owner))
+    this.#timer = every(HEARTBEAT_INTERVAL_MS, systemClock, () => this.#writeHeartbeat())
+  }
+
+  /**
+   * Locks a directory, creating it if needed. Returns the holder if another store is or may be using it.
+   *
+   * @param store the name of the store
+   * @param heartbeats the heartbeats observed so far for holders that cannot be checked directly
+   * @throws a file system error
+   */
+  static take(directory: string, store: string, heartbeats: Heartbeats): DirectoryLock | DirectoryHolder {
+    mkdirSync(directory, { recursive: true })
+    const path = join(directory, LOCK_FILE)
+    const owner = ownLockFile(store)
+    const own = `${path}.${owner.token}`
+    const file = openSync(own, 'wx')
+    let [isTaken, isContested] = [false, false]
+
+    try {
+      writeSync(file, JSON.stringify(owner))
+      for (let attempt = 1; ; attempt++) {
+        isTaken = tryToLink(own, path)
+        if (isTaken) return new DirectoryLock(directory, owner, file, isContested)
+
+        const holder = readLockFile(path)
+        if (holder === undefined) continue
+
+        const state = checkProcess(holder) ?? heartbeats.check(path, own)
+        if (state === 'running' || state === 'unknown' || attempt === MAX_ATTEMPTS) {
+          const process = holder === 'unreadable' ? 'another process' : `process ${holder.pid} on ${holder.host}`
+          const { store, busy } = holder === 'unreadable' ? {} : holder
+          return { directory, process, store, busy, isRunning: state === 'running' }
+        }
+
+        isContested ||= state === 'silent'
+        removeIfSame(path, holder, own)
+      }
+    } finally {
+      if (!isTaken) closeSync(file)
+      rmSync(own, { force: true })
+    }
+  }
+
+  /** Tells other processes whether the store is being opened or closed. A new lock starts out busy. */
+  setBusy(busy: boolean): void {
+    this.#bytes = Buffer.from(JSON.stringify({ ...this.#owner, busy }).padEnd(this.#bytes.length))
+    try {
+      writeSync(this.#file, this.#bytes, 0, this.#bytes.length, 0)
+    } catch {
+      // The next heartbeat writes it again.
+    }
+  }
+
+  /**
+   * Whether this process still holds the lock. Call it after each write: if the lock is still held, any process that
+   * takes over later will see that write.
+   */
+  isHeld(): Promise<boolean> {
+    return new Promise((resolve, reject) => {
+      fstat(this.#file, (error, stats) => {
+        if (error === null) resolve(stats.nlink > 0)
+        // On network file systems, the file may be gone altogether.
+        else if (error.code === 'ESTALE') resolve(false)
+        else reject(error)
+      })
+    })
+  }
+
+  /** Idempotent. */
+  release(): void {
+    if (this.#released) return
+    this.#released = true
+    this.#timer.cancel()
+    if (!this.#writing) closeSync(this.#file)
+    const path = join(this.directory, LOCK_FILE)
+    if (isSame(readLockFile(path), this.#owner)) rmSync(path, { force: true })
+  }
+
+  /** Writes through the open file descriptor, so that it can never overwrite another process's lock file. */
+  #writeHeartbeat(): void {
+    if (this.#writing) return
+    this.#writing = true
+    const bytes = this.#bytes
+    write(this.#file, bytes, 0, bytes.length, 0, () => {
+      // Network file systems flush pending writes when the file's attributes are requested.
+      fstat(this.#file, () => {
+        this.#writing = false
+        if (this.#released) closeSync(this.#file)
+        else if (bytes !== this.#bytes) this.#writeHeartbeat()
+      })
+    })
+  }
+}
+
+/** Tracks the heartbeats of lock holders that cannot be checked directly. */
+export class Heartbeats {
+  readonly #seen = new Map<string, { readonly writtenAt: number; readonly at: number; readonly isRenewed: boolean }>()
+
+  /**
+   * Returns `silent` if the last heartbeat is so old that the holder is presumed dead.
+   *
+   * @param path the lock file
+   * @param now a file that was just written. Its mtime comes from the same clock, which may be on another machine
+   */
+  check(path: string, now: string): 'running' | 'silent' | 'unknown' {
+    const writtenAt = lastWrite(path)
+    const before = this.#seen.get(path)
+    const isRenewed = before !== undefined && before.writtenAt !== writtenAt
+    const last = before === undefined || isRenewed ? { writtenAt, at: monotonicNow(), isRenewed } : before
+    this.#seen.set(path, last)
+    if (isRenewed) return 'running'
+    // If the wall clock was set back, only this process's monotonic clock gives the right duration.
+    const silence = Math.max(lastWrite(now) - writtenAt, monotonicNow() - last.at)
+    if (silence >= STALE_LOCK_TIMEOUT_MS) return 'silent'
+    return last.isRenewed ? 'running' : 'unknown'
+  }
+}
+
+/** When a file was last written, in milliseconds since 1970. */
+function lastWrite(path: string): number {
+  return statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? Number.NEGATIVE_INFINITY
+}
+
+function tryToLink(from: string, to: string): boolean {
+  try {
+    linkSync(from, to)
+    return true
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'EEXIST') return false
+    throw error
+  }
+}
+
+/** Removes a lock file. Puts it back if another process has taken the lock since it was read. */
+function removeIfSame(path: string, owner: LockFile | 'unreadable', own: string): void {
+  const aside = `${own}.old`
+  try {
+    renameSync(path, aside)
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return
+    throw error
+  }
+  if (!isSame(readLockFile(aside), owner)) tryToLink(aside, path)
+  unlinkSync(aside)
+}
+
+function isSame(a: LockFile | 'unreadable' | undefined, b: LockFile | 'unreadable'): boolean {
+  if (a === undefined || a === 'unreadable' || b === 'unreadable') return a === b
+  return a.token === b.token
+}
+
+/** Undefined if there is no lock file. */
+function readLockFile(path: string): LockFile | 'unreadable' | undefined {
+  let text: string
+  try {
+    text = readFileSync(path, 'utf8')
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
+    throw error
+  }
+
+  try {
+    const owner = JSON.parse(text) as LockFile
+    return typeof owner.pid === 'number' && typeof owner.token === 'string' ? owner : 'unreadable'
+  } catch {
+    return 'unreadable'
+  }
+}
+
+function ownLockFile(store: string): LockFile {
+  const { pid } = process
+  const system = systemId()
+  return { pid, started: startTime(pid), host: hostname(), system, token: randomUUID(), store, busy: true }
+}
+
+/** Whether the lock holder is running. Undefined if this process cannot tell. */
+function checkProcess(owner: LockFile | 'unreadable'): 'running' | 'ended' | undefined {
+  // A power cut can leave an empty file.
+  if (owner === 'unreadable' || owner.host !== hostname() || owner.system !== systemId()) return undefined
+
+  const { pid, started } = owner
+  if (pid === process.pid && started === startTime(pid)) return 'running'
+
+  try {
+    process.kill(pid, 0)
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === 'ESRCH') return 'ended'
+  }
+
+  const now = startTime(pid)
+  // Without a start time, pid reuse cannot be ruled out.
+  if (started === undefined || now === undefined) return undefined
+  return now === started ? 'running' : 'ended'
+}

@@ -1,0 +1,192 @@
+import { existsSync, readdirSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import type { StoredEntry, ValueReader } from '../../../store/engine/stored-entry.ts'
+import type { Version } from '../../../store/engine/version.ts'
+import type { Meta, Saved } from '../replication/actions.ts'
+import { Log, type LogEntry, noTerm } from '../replication/log.ts'
+import type { TableState } from '../replication/snapshot.ts'
+import { Table } from '../replication/table.ts'
+import { TableEntries } from '../replication/table-entries.ts'
+import { type Steps, withRoots } from '../sliced-task.ts'
+import { takeMergeOrigins, takeOrigin } from './disk-origins.ts'
+import { DamagedError, type InvalidRecord, lastVersionIn, type RecordContent, readRecords } from './records.ts'
+
+export interface ReadOptions {
+  readonly reader: ValueReader
+  /** Every entry in the log is final, as in a store without members. Otherwise only the marked ones are. */
+  readonly isLogCommitted?: boolean | undefined
+  /** Another table in memory. Identical entries are shared with it. */
+  readonly shareWith?: ReadonlyMap<string, StoredEntry> | undefined
+}
+
+/** The contents of a directory, up to the first invalid record of its logs. */
+export interface DirectoryContents {
+  readonly saved: Saved | undefined
+  readonly invalid: (InvalidRecord & { readonly logNumber: number }) | undefined
+  readonly tableBytes: number
+  readonly logBytes: number
+}
+
+/** The metadata of a directory that has no `meta` record. */
+export const noMeta: Meta = { currentTerm: noTerm, incarnation: 0, incarnations: [], recovered: false }
+
+/** How much of the end of the log stays unapplied, so that a follower that is slightly behind needs no snapshot. */
+const KEPT_ENTRIES = 4096
+const KEPT_BYTES = 4 * 1024 * 1024
+
+/** The numbers of the files of this kind, in ascending order. */
+export function fileNumbers(directory: string, kind: 'table' | 'log'): number[] {
+  const names = existsSync(directory) ? readdirSync(directory) : []
+  const found = names.map((name) => new RegExp(`^(\\d+)\\.${kind}$`).exec(name)?.[1])
+  return found.flatMap((number) => (number === undefined ? [] : [Number(number)])).sort((a, b) => a - b)
+}
+
+/** The latest table and the logs that follow it. */
+function currentFiles(directory: string): { readonly tablePath: string | undefined; readonly logs: number[] } {
+  const table = fileNumbers(directory, 'table').at(-1)
+  return {
+    tablePath: table === undefined ? undefined : join(directory, `${table}.table`),
+    logs: fileNumbers(directory, 'log').filter((number) => number >= (table ?? 0)),
+  }
+}
+
+/** Reads a directory without changing it. @throws DamagedError if its table is damaged */
+export function* readDirectory(directory: string, options: ReadOptions): Steps<DirectoryContents> {
+  const { tablePath, logs } = currentFiles(directory)
+  const state = tablePath === undefined ? undefined : yield* readTable(tablePath, options)
+  const tableBytes = tablePath === undefined ? 0 : statSync(tablePath).size
+
+  const replay = new LogReplay(state, options)
+  let invalid: DirectoryContents['invalid']
+  let logBytes = 0
+  for (const logNumber of logs) {
+    const path = join(directory, `${logNumber}.log`)
+    const found = yield* withRoots(
+      [replay],
+      readRecords(path, options.reader, (record) => replay.add(record)),
+    )
+    logBytes += found?.offset ?? statSync(path).size
+    invalid = found && { ...found, logNumber }
+    if (invalid !== undefined) break
+  }
+
+  return { saved: replay.finish(), invalid, tableBytes, logBytes }
+}
+
+/** The version of a directory's last entry, usually found at the end of its last log. Keeps no values in memory. */
+export function* readLastVersion(directory: string, reader: ValueReader): Steps<Version | undefined> {
+  const { tablePath, logs } = currentFiles(directory)
+  const paths = logs.map((number) => join(directory, `${number}.log`))
+  const lastPath = paths.at(-1)
+  let last = lastPath === undefined ? undefined : lastVersionIn(lastPath, reader)
+  if (last !== undefined) return last
+
+  if (tablePath !== undefined) {
+    const steps = readRecords(tablePath, reader, (record) => {
+      if (record.kind === 'position') last = record.lastIncluded
+    })
+    // The position is the first record.
+    for (const _ of steps) if (last !== undefined) break
+  }
+
+  const base = (last as Version | undefined)?.sequence ?? 0
+  for (const path of paths) {
+    const invalid = yield* readRecords(path, reader, (record) => {
+      const version = record.kind === 'entries' ? record.entries.at(-1)?.version : undefined
+      if (version !== undefined && version.sequence > base) last = version
+    })
+    if (invalid !== undefined) break
+  }
+  return last
+}
+
+function* readTable(path: string, { reader, shareWith }: ReadOptions): Steps<TableState> {
+  const entries = new TableEntries()
+  let lastIncluded: Version | undefined
+  let end: Extract<RecordContent, { kind: 'end' }> | undefined
+  let count = 0
+
+  const reading = readRecords(path, reader, (record) => {
+    if (record.kind === 'position') lastIncluded = record.lastIncluded
+    if (record.kind === 'end') end = record
+    if (record.kind !== 'values') return
+
+    count += record.values.length
+    for (const value of record.values) {
+      const previous = entries.get(value.key)
+      const entry = takeOrigin(value, previous, reader).orIdentical(shareWith?.get(value.key))
+      entries.replace(value.key, previous, entry)
+    }
+  })
+
+  const invalid = yield* withRoots([entries], reading)
+  if (invalid !== undefined) throw new DamagedError(`${path} is damaged at byte ${invalid.offset}: ${invalid.reason}`)
+  if (lastIncluded === undefined || end?.size !== count) throw new DamagedError(`${path} is incomplete`)
+  return { lastIncluded, entries, vector: end.vector, sessions: end.sessions }
+}
+
+/**
+ * Replays the records of logs on top of a table. A log can be as large as its table, so committed entries are applied
+ * while they are read, and only the end of the log stays in memory.
+ */
+class LogReplay {
+  readonly #table: Table
+  readonly #unapplied = new Log()
+  readonly #isLogCommitted: boolean
+  #hasTable: boolean
+  #meta: Meta | undefined
+  /** The last commit mark. It can precede the entry that it names. */
+  #commitMark: Version | undefined
+  #commitIndex = 0
+
+  constructor(state: TableState | undefined, { reader, isLogCommitted = false }: ReadOptions) {
+    this.#table = Table.detached(reader, state)
+    this.#unapplied.reset(this.#table.lastApplied)
+    this.#isLogCommitted = isLogCommitted
+    this.#hasTable = state !== undefined
+  }
+
+  add(record: RecordContent): void {
+    if (record.kind === 'meta') {
+      const { kind, ...meta } = record
+      this.#meta = meta
+    } else if (record.kind === 'position') this.#commitMark = record.lastIncluded
+    else if (record.kind === 'entries') this.#append(record.entries)
+
+    this.#applyCommitted()
+  }
+
+  finish(): Saved | undefined {
+    const state = this.#hasTable ? this.#table.state() : undefined
+    const entries = this.#unapplied.after(this.#unapplied.base.sequence, Number.POSITIVE_INFINITY)
+    if (this.#meta === undefined && state === undefined && entries.length === 0) return undefined
+    return { meta: this.#meta ?? noMeta, state, entries }
+  }
+
+  #append(all: readonly LogEntry[]): void {
+    const log = this.#unapplied
+    const entries = all.filter(({ version }) => version.sequence > log.base.sequence)
+    const start = entries[0]?.version.sequence
+    // After a gap, the entries follow a table that was never completed.
+    if (start === undefined || start > log.last.sequence + 1) return
+
+    if (start <= log.last.sequence) log.truncate(start - 1)
+    for (const entry of entries) log.append(takeMergeOrigins(entry))
+  }
+
+  #applyCommitted(): void {
+    const log = this.#unapplied
+    const mark = this.#commitMark
+    if (this.#isLogCommitted) this.#commitIndex = log.last.sequence
+    else if (mark?.equals(log.at(mark.sequence))) this.#commitIndex = Math.max(this.#commitIndex, mark.sequence)
+
+    for (let index = log.base.sequence + 1; index <= this.#commitIndex; index++) {
+      if (log.last.sequence - index < KEPT_ENTRIES && log.bytes <= KEPT_BYTES) return
+      this.#table.apply(log.entry(index) as LogEntry)
+      this.#hasTable = true
+      log.trim(index, KEEP_NOTHING)
+    }
+  }
+}
+
+const KEEP_NOTHING = { entries: 0, bytes: 0 }

@@ -1,0 +1,142 @@
+import { StoredEntry } from '../../../store/engine/stored-entry.ts'
+import type { TermProgress, Version } from '../../../store/engine/version.ts'
+import { bytes, type Format, flag, type Kinds, PackError, union, version } from '../packer.ts'
+import type { Meta } from '../replication/actions.ts'
+import type {
+  Discarded,
+  Increment,
+  LogEntry,
+  MergedWrite,
+  Operation,
+  Outcome,
+  SessionState,
+  Write,
+} from '../replication/log.ts'
+
+// The encoding of log entries and table contents, shared by messages and files
+
+const progress: Format<TermProgress> = (io, { epoch, loader, sequence }) => ({
+  epoch: io.epoch(epoch),
+  loader: io.name(loader),
+  sequence: io.integer(sequence),
+})
+
+export const vector: Format<readonly TermProgress[]> = (io, terms) => io.list(terms, progress)
+
+/** A key and its version. */
+export const keyVersion: Format<{ readonly key: string; readonly version: Version }> = (io, { key, version }) => ({
+  key: io.key(key),
+  version: io.version(version),
+})
+
+const refusal: Format<NonNullable<Outcome['refused']>> = (io, { key, current }) => ({
+  key: io.key(key),
+  current: io.maybe(current, version),
+})
+
+const outcome: Format<Outcome> = (io, { version, changed, refused }) => ({
+  version: io.version(version),
+  changed: io.list(changed, flag),
+  refused: io.maybe(refused, refusal),
+})
+
+const session: Format<SessionState> = (io, { client, floor, outcomes }) => ({
+  client: io.name(client),
+  floor: io.integer(floor),
+  outcomes: io.list(outcomes, (io, given) => [io.integer(given[0]), io.part(given[1], outcome)]),
+})
+
+export const sessions: Format<readonly SessionState[]> = (io, all) => io.list(all, session)
+
+export const incarnations: Format<Meta['incarnations']> = (io, all) =>
+  io.list(all, (io, given) => [io.name(given[0]), io.integer(given[1])])
+
+// Kinds of expected versions
+const ANY = 0
+const ABSENT = 1
+const EXACT = 2
+
+const expectation: Format<Write['expected']> = (io, expected) => {
+  const kind = io.u8(expected === undefined ? ANY : expected === 'absent' ? ABSENT : EXACT)
+  if (kind > EXACT) throw new PackError('an unknown condition')
+  return kind === ANY ? undefined : kind === ABSENT ? 'absent' : io.version(expected as Version)
+}
+
+const write: Format<Write> = (io, { key, bytes: value, ttl, stale, expected }) => ({
+  key: io.key(key),
+  bytes: io.maybe(value, bytes),
+  ttl: io.optional(ttl),
+  stale: io.integer(stale),
+  expected: expectation(io, expected),
+})
+
+const mergedWrite: Format<MergedWrite> = (io, { origin, key, bytes: value, staleAt, expiresAt }) => ({
+  origin: io.origin(origin),
+  key: io.key(key),
+  bytes: io.maybe(value, bytes),
+  staleAt: io.optional(staleAt),
+  expiresAt: io.optional(expiresAt),
+})
+
+const NO_BYTES = new Uint8Array()
+
+/** A deletion is encoded with zero bytes, plus an origin that distinguishes it from an empty value. */
+const discarded: Format<Discarded> = (io, { key, version, bytes }) => {
+  const origin = io.origin(bytes === undefined ? version : undefined)
+  const rest = { key: io.key(key), version: io.version(version) }
+  const value = io.bytes(bytes ?? NO_BYTES)
+  return { ...rest, bytes: origin === undefined ? value : undefined }
+}
+
+const operations: Kinds<Operation> = {
+  none: () => ({ kind: 'none' }),
+  write: (io, { writes }) => ({ kind: 'write', writes: io.list(writes, write) }),
+  expire: (io, { expired }) => ({ kind: 'expire', expired: io.list(expired, keyVersion) }),
+  merge: (io, given) => ({
+    kind: 'merge',
+    writes: io.list(given.writes, mergedWrite),
+    discarded: io.list(given.discarded, discarded),
+    vector: vector(io, given.vector),
+    sessions: sessions(io, given.sessions),
+  }),
+}
+
+const operation = union<Operation>('operation', operations)
+
+export const entry: Format<LogEntry> = (io, given) => ({
+  version: io.version(given.version),
+  at: io.integer(given.at),
+  client: io.name(given.client),
+  request: io.integer(given.request),
+  floor: io.integer(given.floor),
+  operation: io.part(given.operation, operation),
+})
+
+/** The operation of a request. */
+export const requested = union<Operation | Increment>('operation', {
+  ...operations,
+  increment(io, { key, by, ttl, stale }) {
+    const increment = { key: io.key(key), by: io.float(by), ttl: io.optional(ttl), stale: io.integer(stale) }
+    if (!Number.isSafeInteger(increment.by)) throw new PackError('an increment is not an integer')
+    return { kind: 'increment', ...increment }
+  },
+})
+
+const lifetime: Format<StoredEntry['lifetime']> = (io, { staleAt, expiresAt }) => ({
+  staleAt: io.optional(staleAt),
+  expiresAt: io.optional(expiresAt),
+})
+
+/** A table entry. */
+export const stored: Format<StoredEntry> = (io, value) => {
+  // Identity: an equal copy of the version only takes more space.
+  const origin = io.origin(value.origin === value.version ? undefined : value.origin)
+  const key = io.key(value.key)
+  const version = io.version(value.version)
+  const view = io.bytes(value.bytes)
+  const { staleAt, expiresAt } = io.part(value.lifetime, lifetime)
+  const { reader } = io
+  if (reader === undefined) return value
+  const bytes = reader.skips?.(key, view.length) ? view.length : view
+  return new StoredEntry(reader, key, version, bytes, staleAt, expiresAt, origin)
+}

@@ -1,0 +1,287 @@
+import type { Timer } from '../../../base/clock.ts'
+import { errorMessage } from '../../../base/errors.ts'
+import { requestCollection } from '../../../base/heap.ts'
+import { ConflictWarnings, type DiscardedWrite } from '../../../store/engine/conflict-warnings.ts'
+import type { EngineContext } from '../../../store/engine/engine.ts'
+import { StoreError } from '../../../store/engine/store-error.ts'
+import { deadlines } from '../lifecycle.ts'
+import type { Saved } from '../replication/actions.ts'
+import { replaySaved } from '../replication/merge-saved.ts'
+import { OpenReplica } from '../replication/open-replica.ts'
+import type { Replica } from '../replication/replica.ts'
+import { runUpTo, runWhile, SlicedTask, type Steps } from '../sliced-task.ts'
+import { Directories, type OpenDirectory } from './directories.ts'
+import type { Save } from './disk.ts'
+import { noMeta, readDirectory } from './disk-reader.ts'
+import type { Damage } from './disk-repair.ts'
+import { DiskWriter } from './disk-writer.ts'
+
+/** How often a store retries a directory that it cannot use yet. */
+const OPEN_RETRY_MS = 250
+/** Directories up to this size are read before `open` returns. Larger ones are read in the background. */
+const MAX_SYNC_LOAD_BYTES = 4 * 1024 * 1024
+/** How long to wait after a failed attempt to read the directory again. */
+const RELOAD_RETRY_MS = 5000
+
+/** Receives the events of a {@link Storage}. */
+interface StorageHost {
+  /** Runs a function that changes the replica. */
+  handle(event: (now: number) => void): void
+  /** See `StoreLifecycle.directoryPending`. */
+  pending(reason: string, isLoading: boolean): void
+  /** The directory has been loaded into the replica. */
+  opened(): void
+}
+
+/**
+ * A store's persistence on this node: acquires the directory, loads it into the replica, and writes the replica's
+ * saves.
+ */
+export class Storage {
+  readonly #context: EngineContext
+  readonly #path: string
+  readonly #replica: Replica
+  readonly #directories: Directories
+  readonly #host: StorageHost
+  #writer: DiskWriter | undefined
+  /** The current disk failure, if any. */
+  #error: StoreError | undefined
+  #timer: Timer | undefined
+  /** When the replica started waiting for a directory that is being opened or closed. */
+  #waitingSince: number | undefined
+  /** When a freed directory was last read. */
+  #adoptedAt = Number.NEGATIVE_INFINITY
+  /** Reads this process's directory. */
+  #loading: SlicedTask<OpenDirectory | string> | undefined
+  /** Reads the directories that other processes have freed. */
+  #adopting: SlicedTask<Saved | undefined> | undefined
+  /** Reads this process's directory again: see `OutdatedTable`. */
+  #reloading: SlicedTask<void> | undefined
+  #isCloseAnnounced = false
+  #hasCollectedTable = false
+
+  constructor(context: EngineContext, path: string, replica: Replica, storageHost: StorageHost) {
+    const { host, name: store, options } = context
+    const { members, sync } = options
+    const { reader } = replica.options
+    this.#context = context
+    this.#replica = replica
+    this.#path = path
+    const onDamage = (directory: string, damage: Damage): void => this.#logDamage(directory, damage)
+    const onDiscarded = (values: readonly DiscardedWrite[]): void => {
+      const warnings = new ConflictWarnings(store, context.logger, context.clock)
+      for (const value of values) warnings.add(value)
+      warnings.flush()
+    }
+    this.#directories = new Directories({ path, sync, store, node: host.name, members, reader, onDamage, onDiscarded })
+    this.#host = storageHost
+  }
+
+  /** Whether a directory is being read in the background. */
+  get isLoading(): boolean {
+    return (this.#loading ?? this.#adopting ?? this.#reloading) !== undefined
+  }
+
+  /**
+   * Loads the directory, asynchronously if it is locked or large.
+   *
+   * @throws StoreError `ERR_STORE_LOCKED`; a file system error
+   */
+  open(): void {
+    this.#attempt(false)
+  }
+
+  /** Reads the rest of this process's directory now. Returns false if it was not being read. */
+  finishLoading(): boolean {
+    const task = this.#loading
+    task?.finish()
+    return task !== undefined
+  }
+
+  /**
+   * See `DataSources.awaitsDirectories`. A process that was running when this one started may have exited before this
+   * one had its data. Its directory is then read into the replica.
+   */
+  awaitsDirectories(orphanedAt: number | undefined): boolean {
+    if (this.#adopting !== undefined || this.#replica.outdated.isReleased) return true
+    const { clock, options } = this.#context
+    const now = clock.now()
+    const state = this.#unreadState()
+
+    if (state === 'free') {
+      this.#adoptFreed()
+      return true
+    }
+    if (state === 'changing') {
+      this.#waitingSince ??= now
+      return now - this.#waitingSince < deadlines(options).busyDirectory
+    }
+    const isOrphaned = orphanedAt !== undefined && orphanedAt > this.#adoptedAt
+    return state === 'used' && isOrphaned && now - orphanedAt < deadlines(options).lostLoaderDirectory
+  }
+
+  /** Tells processes that start from now on to wait for this directory. */
+  announceClose(): void {
+    if (this.#isCloseAnnounced) return
+    this.#isCloseAnnounced = true
+    this.#writer?.announceClose()
+  }
+
+  /** Called when no undelivered change refers to a released table any longer, so that its memory can be reused. */
+  changesDelivered(): void {
+    if (this.#hasCollectedTable || !this.#replica.outdated.isReleased) return
+    this.#hasCollectedTable = true
+    requestCollection()
+  }
+
+  add(save: Save & { readonly id: number }): void {
+    this.#writer?.add(save)
+  }
+
+  /** Starts writing the queued saves. */
+  start(): void {
+    this.#writer?.start()
+  }
+
+  async close(): Promise<void> {
+    this.#timer?.cancel()
+    this.#loading?.cancel()
+    this.#adopting?.cancel()
+    this.#reloading?.cancel()
+    this.#loading = undefined
+    await this.#writer?.close()
+  }
+
+  #adoptFreed(): void {
+    const replica = this.#replica
+    const own = { meta: noMeta, state: replica.table.state(), entries: [] }
+    // A node that has the data may connect while the directories are being read.
+    const isWanted = (): boolean =>
+      // Identity: an installed snapshot replaces the object, even if the version is equal.
+      replica.role === 'alone' && replica.table.lastApplied === own.state.lastIncluded && !replica.outdated.isReleased
+
+    const finish = (saved: Saved | undefined): void => {
+      this.#adopting = undefined
+      this.#host.handle((now) => {
+        if (isWanted()) this.#adoptedAt = now
+        if (saved !== undefined && saved !== own && replica instanceof OpenReplica) replica.adopt(saved, now)
+        replica.wakeAfter(0)
+      })
+    }
+    this.#adopting = new SlicedTask(runWhile(this.#directories.readFreed(own), isWanted), finish, (error) => {
+      this.#giveUpOnOthers(error)
+      finish(undefined)
+    })
+  }
+
+  #reload(directory: string): void {
+    const { clock, logger, name } = this.#context
+    const reloaded = (): void => {
+      this.#reloading = undefined
+      this.#host.handle(() => this.#replica.wakeAfter(0))
+    }
+    this.#reloading = new SlicedTask(this.#restoreTable(directory), reloaded, (err) => {
+      logger.error({ err, store: name }, `store ${name} cannot read ${directory} again: ${errorMessage(err)}`)
+      this.#timer = clock.after(RELOAD_RETRY_MS, () => this.#reload(directory))
+    })
+  }
+
+  *#restoreTable(directory: string): Steps<void> {
+    const { reader } = this.#replica.options
+    const { saved } = yield* readDirectory(directory, { reader, isLogCommitted: true })
+    if (saved === undefined) throw new Error('it is empty')
+    this.#replica.outdated.restore(replaySaved(saved, reader), this.#context.host.name)
+  }
+
+  #unreadState(): Directories['unread'] {
+    try {
+      return this.#directories.unread
+    } catch (error) {
+      this.#giveUpOnOthers(error)
+      return undefined
+    }
+  }
+
+  /** Another process's directory must not keep this store from starting. */
+  #giveUpOnOthers(err: unknown): void {
+    const { logger, name } = this.#context
+    logger.error({ err, store: name }, `store ${name} cannot read another process's directory: ${errorMessage(err)}`)
+    this.#directories.forgetUnread()
+  }
+
+  #attempt(isRetry: boolean): void {
+    const steps = this.#directories.open()
+    let finished: { readonly result: OpenDirectory | string } | undefined
+    try {
+      finished = runUpTo(steps, MAX_SYNC_LOAD_BYTES)
+    } catch (error) {
+      if (!isRetry) throw error
+      finished = { result: errorMessage(error) }
+    }
+    if (finished !== undefined) return this.#attempted(finished.result, isRetry)
+
+    this.#host.pending(`it is still loading ${this.#path}`, true)
+    const finish = (found: OpenDirectory | string): void => this.#attempted(found, true)
+    this.#loading = new SlicedTask(steps, finish, (error) => finish(errorMessage(error)))
+  }
+
+  /** @param found the directory, or the reason why it cannot be used yet */
+  #attempted(found: OpenDirectory | string, isLate: boolean): void {
+    this.#loading = undefined
+    if (typeof found !== 'string') return this.#load(found, isLate)
+    this.#host.pending(found, false)
+    this.#timer = this.#context.clock.after(OPEN_RETRY_MS, () => this.#attempt(true))
+  }
+
+  #logDamage(directory: string, { message, ...details }: Damage): void {
+    const { logger, name, options } = this.#context
+    const data = { store: name, directory, ...details }
+    if (details.copies.length === 0) return logger.info(data, `store ${name}: ${message}`)
+
+    const outlook =
+      options.members === undefined
+        ? 'The dropped writes are lost unless another process has them'
+        : 'This member does not vote until it has caught up'
+    logger.error(data, `store ${name}: ${message}. ${outlook}`)
+  }
+
+  #load(found: OpenDirectory, isLate: boolean): void {
+    const { lock, mustSave, saved } = found
+    this.#writer = this.#createWriter(found)
+    if (saved !== undefined) this.#replica.restore(saved)
+    // Changes that were read from disk are not reported.
+    this.#replica.actions = []
+    // A member's table is part of its vote, and must stay available.
+    if (this.#replica instanceof OpenReplica) this.#replica.outdated.reload = () => this.#reload(lock.directory)
+    if (mustSave) this.#replica.saveSnapshot(this.#context.clock.now())
+    lock.setBusy(false)
+    // The application has already seen the store empty, so report the loaded values as changes.
+    if (isLate) this.#replica.table.announce(this.#context.host.name)
+    this.#host.opened()
+  }
+
+  #createWriter(found: OpenDirectory): DiskWriter {
+    const writer = new DiskWriter(this.#directories, found, this.#context.clock, {
+      checkpoint: () => this.#replica.checkpoint(),
+      lastApplied: () => this.#replica.table.lastApplied,
+      saved: (id) => {
+        this.#host.handle((now) => this.#replica.saved(id, now))
+        this.#report(undefined)
+      },
+      failed: (cause) => {
+        const reason = `${writer.directory}: ${errorMessage(cause)}`
+        this.#host.handle((now) => this.#replica.diskFailed(now, reason))
+        this.#report(new StoreError('ERR_STORE_DISK', this.#replica.diskRefusal?.message ?? reason, { cause }))
+      },
+      retry: () => this.#host.handle((now) => this.#replica.saveSnapshot(now)),
+    })
+    return writer
+  }
+
+  /** Reports a disk failure and its recovery once each, rather than on every retry. */
+  #report(error: StoreError | undefined): void {
+    const isNew = (error === undefined) !== (this.#error === undefined)
+    this.#error = error
+    if (isNew) this.#context.observer.failed?.(error)
+  }
+}

@@ -1,0 +1,506 @@
+import type { Timer } from '../../base/clock.ts'
+import { TsunagiError } from '../../base/errors.ts'
+import { PauseDetector } from '../../base/pause-detector.ts'
+import { nextTick } from '../../base/timers.ts'
+import { nextTurn } from '../../base/turn.ts'
+import { deferred, type WaitOptions } from '../../base/wait.ts'
+import { atom } from '../../erlang/term/index.ts'
+import type { DataHolder, HandoverState } from '../../node/replicated-data.ts'
+import type {
+  Applied,
+  Command,
+  EngineContext,
+  EngineFactory,
+  EngineStatus,
+  Entry,
+  LeaseOptions,
+  LeaseOutcome,
+  Lifetime,
+  ReadyOptions,
+  StoreEngine,
+  SubmitOptions,
+} from '../../store/engine/engine.ts'
+import { FrozenValues } from '../../store/engine/stored-entry.ts'
+import { toFencingToken } from '../../store/engine/version.ts'
+import { Admission, isGuarded } from './admission.ts'
+import { Capacity } from './capacity.ts'
+import { ChangeQueue } from './change-queue.ts'
+import { createReplica } from './create-replica.ts'
+import { Storage } from './disk/storage.ts'
+import { type LifecycleHost, StoreLifecycle } from './lifecycle.ts'
+import { PeerChannel } from './peer-channel.ts'
+import { PendingCalls } from './pending-calls.ts'
+import { isReadMessage, ReadIndex } from './read-index.ts'
+import { ReadyWaiters } from './ready-waiters.ts'
+import type { Action } from './replication/actions.ts'
+import type { Message, Request } from './replication/messages.ts'
+import type { Replica } from './replication/replica.ts'
+import { ValueFetcher } from './value-fetcher.ts'
+
+/** The engine has no options, so all callers share one factory. */
+const factory: EngineFactory = Object.freeze<EngineFactory>({
+  name: 'mesh',
+  capabilities: Object.freeze({
+    durability: ['local', 'majority', 'all'] as const,
+    loader: true,
+    members: true,
+    atomicBatch: true,
+    disk: true,
+    conflicts: true,
+    functions: true,
+  }),
+  ephemeral: true,
+  limits: true,
+  keep: true,
+  open: (context) => new EmbeddedStoreEngine(context),
+})
+
+/**
+ * The default engine. It replicates over the existing connections between nodes and needs no external service. One
+ * node, the loader, orders all writes. `docs/replication.md` describes the guarantees with and without `members`.
+ */
+export function mesh(): EngineFactory {
+  return factory
+}
+
+/** Maximum number of snapshot changes delivered per event loop turn. */
+const CHANGES_PER_TURN = 2000
+/** Undelivered changes keep a released table in memory, so they must outpace the snapshot that replaces it. */
+const RELEASED_CHANGES_PER_TURN = 30_000
+/** A process is idle if it uses less than this fraction of one core. */
+const IDLE_CPU_FRACTION = 0.1
+
+/**
+ * Drives a replica: feeds it messages, ticks and completed saves, and executes its actions. Messages and saves are
+ * batched until the end of each event loop turn.
+ */
+export class EmbeddedStoreEngine implements StoreEngine, DataHolder {
+  readonly description: string
+  readonly needsQuorum: boolean
+  readonly #context: EngineContext
+  readonly #replica: Replica
+  readonly #lifecycle: StoreLifecycle
+  readonly #channel: PeerChannel
+  /** Undefined without the `directory` option. */
+  readonly #storage: Storage | undefined
+  readonly #changes: ChangeQueue
+  readonly #calls: PendingCalls
+  readonly #fetcher: ValueFetcher
+  readonly #readIndex: ReadIndex
+  readonly #pauses: PauseDetector
+  readonly #admission: Admission
+  readonly #waiters: ReadyWaiters
+  readonly #capacity: Capacity
+  readonly #unregister: () => void
+  #isFlushDue = false
+  /** A message has arrived since the last early flush: see `#flushSoon`. */
+  #hasReceived = false
+  #timer: Timer | undefined
+  /** The last sample of this process's CPU time, in milliseconds. */
+  #cpu = { at: Number.NEGATIVE_INFINITY, time: 0 }
+  /** The time of the last regular tick. */
+  #tickedAt = Number.NEGATIVE_INFINITY
+  #closing: Promise<void> | undefined
+
+  /**
+   * @throws OptionError; TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED`; StoreError `ERR_STORE_LOCKED`; a file system
+   *   error
+   */
+  constructor(context: EngineContext) {
+    const { host, observer, options } = context
+    this.#context = context
+    this.description = `store ${context.name}`
+    this.needsQuorum = options.members !== undefined
+    this.#pauses = new PauseDetector(options.lease)
+
+    const isExempt = (key: string): boolean => isGuarded(context, key)
+    // A closed store frees everything.
+    const canDrop = (): boolean => this.#isClosed || this.#fetcher.member !== undefined
+    const rules = options.keep === 'used' ? { isExempt, canDrop } : undefined
+    const reader = new FrozenValues(context.terms, context.clock, rules)
+    const replica = createReplica(context, reader, {
+      awaitsPeers: (since) => this.#lifecycle.awaitsPeers(since),
+      awaitsDirectories: (orphanedAt) => this.#storage?.awaitsDirectories(orphanedAt) === true,
+    })
+    this.#replica = replica
+    this.#admission = new Admission(context, reader)
+    this.#changes = new ChangeQueue({
+      change: (change) => observer.change?.(change),
+      conflict: (conflict) => observer.conflict?.(conflict),
+    })
+
+    this.#lifecycle = new StoreLifecycle(replica, this.#lifecycleHost(), context.clock.now())
+    this.#waiters = new ReadyWaiters(context, this.#lifecycle, replica)
+    this.#channel = new PeerChannel(context, replica, {
+      handle: (event) => this.#handle(event),
+      received: (peer, message) => this.#receive(peer, message),
+      noticeReceived: (peer, notice) => this.#capacity.noticeReceived(peer, notice),
+    })
+    if (replica.options.durable) {
+      this.#storage = new Storage(context, options.directory as string, replica, {
+        handle: (event) => this.#handle(event),
+        pending: (reason, isLoading) => this.#lifecycle.directoryPending(reason, isLoading, context.clock.now()),
+        opened: () => this.#join(),
+      })
+    }
+
+    this.#calls = new PendingCalls(context, replica, (event) => this.#handle(event, true))
+    this.#fetcher = new ValueFetcher(context, replica, (to, message) => this.#channel.send(to, message))
+    this.#readIndex = new ReadIndex(replica, {
+      send: (to, message) => this.#channel.send(to, message),
+      supports: (peer, feature) => host.serviceHost.linkTo(atom(peer))?.supports(feature) === true,
+      writeNothing: (signal, { resolve, reject }) => {
+        this.#calls.submit([], { durability: 'local', signal }).then(() => resolve(), reject)
+      },
+    })
+    this.#capacity = new Capacity(context, replica, {
+      send: (to, notice) => this.#channel.sendNotice(to, notice),
+      isLoading: () => this.#storage?.isLoading === true,
+    })
+
+    try {
+      if (this.#storage === undefined) this.#join()
+      else this.#storage.open()
+    } catch (error) {
+      this.#capacity.close()
+      this.#channel.close()
+      throw error
+    }
+
+    this.#unregister = host.serviceHost.data.add(this)
+  }
+
+  get hasCaughtUp(): boolean {
+    return this.#lifecycle.hasCaughtUp(this.#context.clock.now())
+  }
+
+  handOver(leftMs: number): HandoverState {
+    let state: HandoverState = 'done'
+    this.#handle(() => {
+      state = this.#lifecycle.handOver(leftMs)
+    })
+    return state
+  }
+
+  get size(): number {
+    return this.#replica.table.size
+  }
+
+  get isCurrent(): boolean {
+    return this.#changes.isEmpty
+  }
+
+  read(key: string): Entry | undefined {
+    return this.#replica.read(key)
+  }
+
+  entries(): Iterable<readonly [string, Entry]> {
+    return this.#replica.table.entries()
+  }
+
+  get opening(): StoreEngine['opening'] {
+    return this.#lifecycle.phase === 'opening' ? this.#waiters.opened : undefined
+  }
+
+  get #isClosed(): boolean {
+    return this.#lifecycle.phase === 'closed'
+  }
+
+  finishLoading(): boolean {
+    return this.#storage?.finishLoading() === true
+  }
+
+  async fetch(key: string, options: WaitOptions = {}): Promise<void> {
+    this.#checkOpen()
+    return this.#fetcher.fetch(key, options)
+  }
+
+  async catchUp(signal: AbortSignal, isStrict = false): Promise<void> {
+    if (this.opening !== undefined) await this.opening({ signal })
+    this.#checkOpen()
+    const caughtUp = deferred()
+    this.#readIndex.add(signal, isStrict, caughtUp)
+    this.#flush()
+    return caughtUp.promise
+  }
+
+  get isRejoining(): boolean {
+    return this.#replica.isTransferringState || this.#pauses.wasRecentlyPaused(this.#context.clock.now())
+  }
+
+  async ready(given: ReadyOptions = {}): Promise<void> {
+    const options = this.opening === undefined ? given : await this.opening(given)
+    await this.#waiters.ready(options)
+    this.#checkOpen()
+  }
+
+  async submit(command: Command, given: SubmitOptions = {}): Promise<Applied> {
+    const options = this.opening === undefined ? given : await this.opening(given)
+    this.#checkOpen()
+    options.signal?.throwIfAborted()
+    const writes = this.#calls.encode(command)
+    // The leader checks guarded writes. A remote leader does so when it receives them.
+    if (this.#replica.acceptsWrites) await this.#admission.admitOwn(command)
+    this.#checkOpen()
+    return this.#calls.submit(writes, options)
+  }
+
+  async increment(key: string, by: number, given: Lifetime & SubmitOptions): Promise<number | undefined> {
+    const options = this.opening === undefined ? given : await this.opening(given)
+    this.#checkOpen()
+    return this.#calls.increment(key, by, options)
+  }
+
+  async lease(key: string, given: LeaseOptions = {}): Promise<LeaseOutcome> {
+    const options = this.opening === undefined ? given : await this.opening(given)
+    this.#checkOpen()
+    return this.#calls.lease(key, options)
+  }
+
+  /** Tokens start with the epoch, which only the loader can raise. On other nodes, this method does nothing. */
+  async raiseFence(floor: number): Promise<void> {
+    await this.ready()
+    const replica = this.#replica
+    const epoch = Math.floor(floor / toFencingToken({ epoch: 1, sequence: 0 }))
+    if (replica.acceptsWrites && replica.leaderTerm.epoch <= epoch) this.#handle(() => replica.startTerm(epoch))
+    await this.ready()
+  }
+
+  status(): EngineStatus {
+    const { leader, leaderTerm, table, nodes } = this.#replica
+    const role = this.opening === undefined ? this.#replica.role : 'joining'
+    const isClosed = this.#isClosed
+    return {
+      role: isClosed ? 'closed' : role,
+      loader: isClosed ? undefined : leader,
+      epoch: leaderTerm.epoch,
+      sequence: table.lastApplied.sequence,
+      nodes: isClosed ? [] : [this.#context.host.name, ...nodes],
+      size: table.size,
+      bytes: table.bytes,
+      missing: isClosed ? undefined : this.#lifecycle.missing,
+      full: isClosed ? undefined : this.#replica.full,
+      excluded: Array.from(this.#channel.excluded, ([node, reason]) => ({ node, reason })),
+    }
+  }
+
+  close(): Promise<void> {
+    this.#closing ??= this.#close()
+    return this.#closing
+  }
+
+  async #close(): Promise<void> {
+    const { clock, host } = this.#context
+    this.#unregister()
+    this.#lifecycle.close(clock.now(), host.serviceHost.data.handoverEndsAt)
+    if (!this.#isClosed) {
+      this.#scheduleTick(0)
+      await this.#waiters.closed()
+    }
+
+    this.#timer?.cancel()
+    this.#replica.flush(clock.now())
+    this.#replica.close()
+    this.#executeActions()
+    this.#calls.close(this.#closedError())
+    this.#fetcher.close(this.#closedError())
+    this.#waiters.check()
+    this.#capacity.close()
+    this.#readIndex.close(this.#closedError())
+    this.#channel.close()
+    await this.#storage?.close()
+  }
+
+  /** Joins the other nodes. */
+  #join(): void {
+    this.#lifecycle.opened(this.#context.clock.now())
+    this.#executeActions()
+    this.#channel.join()
+    this.#scheduleTick(0)
+    this.#waiters.check()
+  }
+
+  #lifecycleHost(): LifecycleHost {
+    const { data, initialDiscovery } = this.#context.host.serviceHost
+    return {
+      ...this.#context,
+      peers: data,
+      changes: this.#changes,
+      discovery: () => initialDiscovery.discovery,
+      silentSince: (time) => initialDiscovery.silentSince(time, this.#wake),
+      announceClose: () => this.#storage?.announceClose(),
+    }
+  }
+
+  // Events
+
+  /** Runs a function that changes the replica. `own` is true if a local caller triggered it. */
+  #handle(event: (now: number) => void, own = false): void {
+    if (this.#isClosed || this.opening !== undefined) return
+    const now = this.#context.clock.now()
+    event(now)
+    this.#executeActions()
+    this.#flushSoon(own)
+    const { ticks } = this.#replica
+    if (!ticks.isSlow || this.#isQuiet(now)) return
+    this.#scheduleTick(ticks.next(now, false))
+  }
+
+  /** Whether no deadline can expire before the next heartbeat. */
+  #isQuiet(now: number): boolean {
+    return this.#calls.isIdle && this.#fetcher.isIdle && this.#replica.isQuiet(now)
+  }
+
+  /**
+   * Requests are normally flushed at the end of the event loop turn. The first local request after an incoming message
+   * is flushed earlier, which speeds up code that writes in a loop. Only that one request is, because such a loop would
+   * otherwise starve the event loop.
+   */
+  #flushSoon(own = false): void {
+    if (this.#isFlushDue) return
+    this.#isFlushDue = true
+    if (own && this.#hasReceived) {
+      this.#hasReceived = false
+      nextTick(this.#flush)
+    } else nextTurn(this.#flush)
+  }
+
+  readonly #flush = (): void => {
+    this.#isFlushDue = false
+    if (this.#isClosed) return
+    this.#changes.deliver(this.#replica.outdated.isReleased ? RELEASED_CHANGES_PER_TURN : CHANGES_PER_TURN)
+    const now = this.#context.clock.now()
+    this.#pauses.tick(now)
+    this.#lifecycle.advance(now)
+    this.#replica.flush(now)
+    this.#executeActions()
+    this.#readIndex.advance()
+    if (this.#replica.busy || !this.#changes.isEmpty) this.#flushSoon()
+    if (this.#changes.isEmpty) this.#storage?.changesDelivered()
+    this.#capacity.turnEnded()
+    this.#waiters.check(!this.#changes.isEmpty)
+  }
+
+  #scheduleTick(delay: number): void {
+    this.#timer?.cancel()
+    const tick = (): void => this.#handle((now) => this.#tickRegularly(now, delay === 0))
+    this.#timer = this.#context.clock.after(delay, tick, { keepAlive: this.#lifecycle.phase === 'sealed' })
+  }
+
+  #tickRegularly(now: number, isFirst = false): void {
+    this.#tickedAt = now
+    this.#tick(now)
+    this.#replica.reportReads()
+    this.#calls.tick(now)
+    this.#fetcher.tick(now)
+    this.#capacity.tick(now)
+    const isQuiet = !isFirst && this.#isQuiet(now) && this.#isLoopIdle(now)
+    const next = this.#replica.ticks.tick(now, isQuiet, this.#replica.acceptsWrites)
+    this.#scheduleTick(isFirst ? Math.min(this.#lifecycle.deadlines.connect, next) : next)
+  }
+
+  /**
+   * Whether ticks can slow down. Frequent ticks are needed to detect a blocked event loop, but a process that uses
+   * almost no CPU cannot be blocked for long. Event loop utilization is a worse signal, because it also rises when
+   * other processes compete for the CPU.
+   */
+  #isLoopIdle(now: number): boolean {
+    const before = this.#cpu
+    const { user, system } = process.cpuUsage()
+    this.#cpu = { at: now, time: (user + system) / 1000 }
+    return this.#cpu.time - before.time < IDLE_CPU_FRACTION * (now - before.at)
+  }
+
+  /** An idle follower ticks when a heartbeat arrives, which saves a timer wakeup. */
+  #tickWithHeartbeat(now: number): void {
+    const { acceptsWrites, ticks } = this.#replica
+    if (!ticks.isSlow || acceptsWrites || now - this.#tickedAt < 0.7 * this.#context.options.heartbeat) return
+    this.#tickRegularly(now)
+  }
+
+  readonly #wake = (): void => this.#handle((now) => this.#tick(now))
+
+  #tick(now: number): void {
+    this.#lifecycle.tick(now, this.#context.host.serviceHost.isAlone)
+  }
+
+  #receive(peer: string, message: Message): void {
+    if (message.kind === 'value-request') return this.#fetcher.answer(peer, message)
+    if (message.kind === 'value-answer') return this.#fetcher.answerReceived(peer, message)
+    if (isReadMessage(message)) return this.#handle(() => this.#readIndex.receive(peer, message))
+
+    this.#hasReceived = true
+    this.#handle((now) => {
+      if (message.kind !== 'submit') {
+        this.#waiters.received(message, now)
+        this.#replica.receive(peer, message, now)
+        return this.#tickWithHeartbeat(now)
+      }
+
+      const requests = message.requests.filter((request) => !this.#admission.hasGuardedKey(request))
+      if (requests.length > 0) this.#replica.receive(peer, { kind: 'submit', requests }, now)
+      if (requests.length === message.requests.length || !this.#replica.acceptsWrites) return
+
+      for (const request of message.requests) {
+        if (this.#admission.hasGuardedKey(request)) void this.#admit(peer, request)
+      }
+    })
+  }
+
+  /** Passes a request with guarded keys to the replica, or refuses it. */
+  async #admit(peer: string, request: Request): Promise<void> {
+    const refusal = await this.#admission.checkPeerRequest(request, peer)
+    if (refusal !== undefined) this.#channel.send(peer, { kind: 'refused', request: request.request, ...refusal })
+    else this.#handle((now) => this.#replica.receive(peer, { kind: 'submit', requests: [request] }, now))
+  }
+
+  // Actions
+
+  #executeActions(): void {
+    const replica = this.#replica
+    while (replica.actions.length > 0) {
+      const { actions } = replica
+      replica.actions = []
+      for (const action of actions) this.#execute(action)
+    }
+    this.#storage?.start()
+  }
+
+  #execute(action: Action): void {
+    switch (action.kind) {
+      case 'send':
+        return this.#channel.send(action.to, action.message)
+      case 'save':
+        return this.#storage?.add(action)
+      case 'settled':
+        return this.#calls.settled(action.request, action.outcome, action.written)
+      case 'refused':
+        return this.#calls.refused(action.request, action)
+      case 'lease':
+        return this.#calls.leaseAnswered(action.request, action.verdict)
+      case 'lease-lost':
+        return this.#calls.leaseLost(action.request)
+      case 'change':
+        this.#fetcher.changed(action.change.key)
+        return this.#changes.add(action)
+      case 'replaced':
+      case 'conflict':
+        return this.#changes.add(action)
+      case 'leader':
+        return this.#context.observer.loader?.(action.name)
+      case 'wake':
+        this.#context.clock.after(action.delay, this.#wake)
+        return
+      case 'incompatible':
+        this.#channel.exclude(action.peer, action.reason)
+    }
+  }
+
+  #checkOpen(): void {
+    if (this.#isClosed) throw this.#closedError()
+  }
+
+  #closedError(): TsunagiError {
+    return new TsunagiError('ERR_CLOSED', `the store ${this.#context.name} is closed`)
+  }
+}

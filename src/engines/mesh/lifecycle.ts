@@ -1,0 +1,286 @@
+import { DISCOVERY_TIMEOUT_MS, type DiscoveryState } from '../../node/initial-discovery.ts'
+import type { HandoverState, ReplicatedData } from '../../node/replicated-data.ts'
+import type { EngineContext, EngineOptions } from '../../store/engine/engine.ts'
+import { defaultTimeout } from '../../store/engine/timeout.ts'
+import { OpenReplica } from './replication/open-replica.ts'
+import type { Replica } from './replication/replica.ts'
+
+/** How long a store waits for each step of its lifecycle, in milliseconds. The node decides how long leaving takes. */
+export function deadlines({ heartbeat, lease }: Pick<EngineOptions, 'heartbeat' | 'lease'>) {
+  return {
+    /** Before a locked directory is logged. A running process renews its lock within this time. */
+    lockWarning: 3000,
+    /** For a locked directory, in a call without a `timeout`. The call's usual timeout starts afterwards. */
+    lockedDirectory: 15_000,
+    /** For the directory of a lost loader. The lock of a process in another container expires in 10 s. */
+    lostLoaderDirectory: 12_000,
+    /** For a process that is opening or closing its directory. */
+    busyDirectory: 30_000,
+    /** For the application to connect its node, before the store may start alone. */
+    connect: 50,
+    /** Before missing members or loaders are logged. */
+    missingWarning: 2 * heartbeat,
+    /** For unresponsive peers. It expires before calls time out, so that a frozen peer does not fail every startup. */
+    silentPeers: defaultTimeout({ lease }) - 2000,
+    /** For discovery to find the nodes that have the data. */
+    discovery: DISCOVERY_TIMEOUT_MS,
+    /** For a new member to reach the rest: DNS may cache an old address, and a failed dial backs off. */
+    members: DISCOVERY_TIMEOUT_MS + 10_000,
+    /** For a successor that already has a copy to confirm the last writes. No node can write meanwhile. */
+    lastWrites: lease,
+  } as const
+}
+
+/** The fraction of the time for leaving that is reserved for the last writes, up to `lastWrites`. */
+const LAST_WRITES_SHARE = 0.2
+
+/**
+ * - `opening`: the store is waiting for its directory, or reading it. The replica gets no events.
+ * - `searching`: it has no loader, or may not have met the nodes that have the data.
+ * - `catching-up`: it is copying or merging their data.
+ * - `serving`: it has caught up once. A later partition or pause does not change the phase.
+ * - `leaving`: it keeps working while a successor copies its data. All stores of a node end this phase together.
+ * - `sealed`: it accepts no more writes, and waits until another node has the last one.
+ * - `closed`: it can follow any phase. Stores with members never hand over, because a majority has every write.
+ */
+type Phase = 'opening' | 'searching' | 'catching-up' | 'serving' | 'leaving' | 'sealed' | 'closed'
+
+/** What a {@link StoreLifecycle} needs from the engine, or from a simulation. */
+export interface LifecycleHost extends Pick<EngineContext, 'name'> {
+  readonly options: Pick<EngineOptions, 'directory' | 'members'>
+  readonly logger: Pick<EngineContext['logger'], 'warn' | 'error'>
+  readonly peers: Pick<ReplicatedData, 'isStaying' | 'siblings'>
+  readonly changes: { readonly isEmpty: boolean }
+  discovery(): DiscoveryState
+  /** The peers that appear to be running, but have not responded since this time. */
+  silentSince(time: number): string[]
+  /** Tells processes that start from now on to wait for this node's directory. */
+  announceClose(): void
+}
+
+/**
+ * Decides when a store has the cluster's data, and when it may close. Like the replica, it has no clock, timer or I/O:
+ * each event carries the time, and the caller executes the replica's actions afterwards.
+ */
+export class StoreLifecycle {
+  readonly deadlines: ReturnType<typeof deadlines>
+  /** The directory is being read, which always makes progress. */
+  isLoading = false
+  readonly #replica: Replica
+  readonly #host: LifecycleHost
+  #phase: Phase = 'opening'
+  /** When the store was opened. After the `opening` phase, when it joined the other nodes. */
+  #startedAt: number
+  /** Why the directory cannot be used yet. */
+  #obstacle: string | undefined
+  #loggedMissing: string | undefined
+  #reservedMs: number | undefined
+  /** This node leads, and a successor has everything but its last writes. */
+  #isCopied = false
+  #sealedAt = 0
+  #closesAt = 0
+
+  constructor(replica: Replica, host: LifecycleHost, now: number) {
+    this.deadlines = deadlines(replica.options)
+    this.#replica = replica
+    this.#host = host
+    this.#startedAt = now
+  }
+
+  get phase(): Phase {
+    return this.#phase
+  }
+
+  /** The replica is ready, and its changes have been delivered. */
+  get isReady(): boolean {
+    return this.#replica.ready && this.#host.changes.isEmpty
+  }
+
+  /** A human-readable reason why the store is not ready. Undefined if it only needs more time. */
+  get missing(): string | undefined {
+    return this.#phase === 'opening' ? this.#obstacle : this.#replica.missing
+  }
+
+  /** Moves to the next phase if it is due. Call it before each flush of the replica. */
+  advance(now: number): void {
+    if (this.#isJoining) this.#phase = this.#joiningPhase(now)
+    else if (this.#phase === 'sealed') this.#finishHandover(this.#replica as OpenReplica, now)
+  }
+
+  // Opening and joining
+
+  /** The directory is being read, or else is locked or unreadable. */
+  directoryPending(reason: string, isLoading: boolean, now: number): void {
+    this.#obstacle = reason
+    this.isLoading = isLoading
+    if (isLoading || this.#loggedMissing !== undefined) return
+    if (now - this.#startedAt >= this.deadlines.lockWarning) this.#logMissing()
+  }
+
+  opened(now: number): void {
+    this.#phase = 'searching'
+    this.isLoading = false
+    this.#startedAt = now
+  }
+
+  /** Ticks the replica. @param isAlone whether the node is neither connected to other nodes nor looking for them */
+  tick(now: number, isAlone: boolean): void {
+    const ageMs = now - this.#startedAt
+    this.#replica.tick(now, isAlone && ageMs >= this.deadlines.connect)
+    if (ageMs >= this.deadlines.missingWarning) this.#logMissing()
+  }
+
+  /** See `DataHolder.hasCaughtUp`. */
+  hasCaughtUp(now: number): boolean {
+    if (this.#isJoining) this.advance(now)
+    if (!this.#isJoining && this.#phase !== 'opening') return true
+
+    // The nodes in the `loader` option may be started only after this node is ready.
+    const replica = this.#replica
+    return replica instanceof OpenReplica && replica.options.loader?.some((name) => replica.isConnected(name)) === false
+  }
+
+  /** See `DataSources.awaitsPeers`. */
+  awaitsPeers(since: number): boolean {
+    const awaited = this.#host.silentSince(since)
+    if (this.#host.discovery() === 'unanswered') awaited.push('discovery')
+    if (awaited.length === 0) return false
+    if (this.#replica.now - since < this.deadlines.silentPeers) return true
+
+    const outlook = 'data on nodes that respond later will be merged'
+    this.#log('warn', `continues without a response from ${awaited.join(', ')}; ${outlook}`)
+    return false
+  }
+
+  get #isJoining(): boolean {
+    return this.#phase === 'searching' || this.#phase === 'catching-up'
+  }
+
+  #joiningPhase(now: number): Phase {
+    const replica = this.#replica
+    if (replica.role === 'alone') return 'searching'
+    if (!this.isReady || (replica instanceof OpenReplica && replica.isMerging)) return 'catching-up'
+    return this.#expectsMoreNodes(now) ? 'searching' : 'serving'
+  }
+
+  #expectsMoreNodes(now: number): boolean {
+    const { leader = '', options, peers } = this.#replica
+    const { members } = this.#host.options
+    const ageMs = now - this.#startedAt
+
+    // A rollout stops the next member as soon as this member is ready. A connection to the loader is not enough, because
+    // the loader may be next. The wait is bounded, so that a member that is down does not keep the others unready.
+    if (members !== undefined) {
+      if (!members.includes(options.self) || ageMs >= this.deadlines.members) return false
+      return !members.every((name) => this.#replica.isConnected(name))
+    }
+
+    // A store can be ready and empty, because it has not met the nodes with the data yet. But a loader that has been
+    // running for a while has met every node that it is going to meet.
+    const loaderAgeMs = now + options.wallOffset() - (peers.get(leader)?.openedAt ?? Number.POSITIVE_INFINITY)
+    if (Math.max(ageMs, loaderAgeMs) >= this.deadlines.discovery) return false
+    return this.#host.discovery() !== 'complete' || this.#host.silentSince(this.#startedAt).length > 0
+  }
+
+  #logMissing(): void {
+    const { missing } = this
+    if (missing !== undefined && missing !== this.#loggedMissing) this.#log('warn', `is not ready: ${missing}`)
+    this.#loggedMissing = missing
+  }
+
+  // Leaving and closing
+
+  /** See `DataHolder.handOver`. */
+  handOver(leftMs: number): HandoverState {
+    const replica = this.#replica
+    if (!(replica instanceof OpenReplica)) return 'done'
+    this.#phase = 'leaving'
+    this.#reservedMs ??= Math.min(this.deadlines.lastWrites, LAST_WRITES_SHARE * leftMs)
+
+    const state = this.#handoverState(replica)
+    this.#isCopied = state === 'done' && replica.acceptsWrites
+    // A store waits for another loader only once it is sealed. Otherwise, two nodes that lead different stores would
+    // deadlock. A slow copy or merge also continues then, while the successor confirms the last writes.
+    const waitsSealed = replica.role === 'follower' || replica.role === 'joining' || leftMs <= this.#reservedMs
+    return state === 'copying' && waitsSealed ? 'done' : state
+  }
+
+  /** @param closesAt until when a leaving store may wait for its successor */
+  close(now: number, closesAt = now): void {
+    this.#phase = this.#phase === 'leaving' ? 'sealed' : 'closed'
+    if (this.#phase === 'closed') return
+
+    this.#sealedAt = now
+    this.#closesAt = closesAt
+    this.#replica.flush(now)
+    this.#replica.isSealed = true
+    this.advance(now)
+  }
+
+  get #staying(): string[] {
+    return this.#replica.nodes.filter((peer) => this.#host.peers.isStaying(peer))
+  }
+
+  #handoverState(replica: OpenReplica): HandoverState {
+    const staying = this.#staying
+    const isDone = replica.handOver(staying)
+    if (!replica.hasData && !replica.acceptsWrites) return 'done'
+
+    const isExpecting = staying.length === 0 && replica.table.size > 0 && this.#host.peers.siblings.length > 0
+    // This node accepts no more connections, so a process that starts now can get the data only from the directory.
+    if (staying.length === 0 && !isExpecting) this.#host.announceClose()
+
+    if (!isDone) return isExpecting && this.#phase === 'leaving' ? 'expecting' : 'copying'
+    return isExpecting ? 'expecting' : 'done'
+  }
+
+  #finishHandover(replica: OpenReplica, now: number): void {
+    const state = this.#handoverState(replica)
+    // The successor that had the copy may have begun to leave too, or may need a new snapshot after a large merge.
+    this.#isCopied &&= replica.acceptsWrites && !this.#staying.every((peer) => replica.isCopyingTo(peer))
+    const { lastWrites } = this.deadlines
+    const leftMs = Math.min(this.#closesAt, (this.#isCopied ? this.#sealedAt : now) + lastWrites) - now
+    if (state === 'copying' && leftMs > 0) return replica.wakeAfter(leftMs)
+
+    this.#phase = 'closed'
+    // If calls have used up the deadline, the last writes are sent without waiting for their confirmation.
+    const isTrusted = this.#isCopied && this.#closesAt <= this.#sealedAt
+    // A leader has everything that its follower has, and hands it over in turn.
+    if (state !== 'done' && !isTrusted && !replica.isMerged) this.#logUnconfirmed(replica, state, now)
+    else if (this.#staying.length === 0 || replica.role === 'alone') this.#logUnshared(replica)
+  }
+
+  #logUnconfirmed(replica: OpenReplica, state: HandoverState, now: number): void {
+    const successors = this.#staying.length > 0 ? this.#staying : replica.nodes
+    const [nodes, step, fix] =
+      state === 'copying'
+        ? [
+            successors,
+            'confirmed',
+            now < this.#closesAt ? 'Check for a blocked process' : 'Give leave() a longer deadline',
+          ]
+        : [this.#host.peers.siblings, 'opened the store to copy', 'Open the store when the process starts']
+
+    const writes = replica.unconfirmedWrites(nodes)
+    const what = writes === undefined ? `its ${replica.table.size} keys` : `its last ${writes} writes`
+    if (writes !== 0) this.#logLoss(nodes, `${step} ${what}`, fix)
+    else if (this.#staying.length === 0) this.#logUnshared(replica)
+  }
+
+  #logUnshared(replica: OpenReplica): void {
+    const { nodes, keys } = replica.unsharedWrites()
+    const fix = 'If the network is partitioned, let it heal before stopping nodes'
+    if (keys > 0) this.#logLoss(nodes, `received its writes to ${keys} keys`, fix)
+  }
+
+  #logLoss(nodes: readonly string[], what: string, fix: string): void {
+    const { directory } = this.#host.options
+    const fate = directory === undefined ? 'They may be lost' : `They remain in ${directory}`
+    this.#log('error', `is closing before ${nodes.join(' or ')} has ${what}. ${fate}. ${fix}`, { nodes })
+  }
+
+  #log(level: 'warn' | 'error', message: string, data?: object): void {
+    const { logger, name } = this.#host
+    logger[level]({ store: name, ...data }, `store ${name} ${message}`)
+  }
+}

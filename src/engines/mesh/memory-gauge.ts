@@ -1,0 +1,115 @@
+import { totalmem } from 'node:os'
+import { heapLimitBytes, heapUsedBytes } from '../../base/heap.ts'
+
+/** The data that one store holds in memory. */
+export interface Footprint {
+  readonly entries: number
+  /** The size of all keys and values. */
+  readonly bytes: number
+  /** The store is reading data that the two numbers do not include yet. */
+  readonly isLoading: boolean
+}
+
+/** How much of its scarcest resource a process uses. */
+export interface MemoryUsage {
+  /** From 0 to 1. At 1, the process would crash. */
+  readonly share: number
+  readonly resource: 'heap' | 'memory'
+  readonly limitBytes: number
+}
+
+/** The measurements that a gauge takes from its process. */
+export interface MemoryProbe {
+  heapLimitBytes(): number
+  heapUsedBytes(): number
+  /** The memory limit of the container, or the size of the machine's memory. */
+  memoryLimitBytes(): number
+  /** Calls `callback` once, after the next full garbage collection. */
+  afterCollection(callback: () => void): void
+}
+
+/** Heap bytes per entry for its object, version, key header, map slot and expiry. */
+const ENTRY_HEAP_BYTES = 300
+/** The most heap bytes that a value adds once the heap is filling up: larger values are then stored outside it. */
+const VALUE_HEAP_BYTES = 250
+/** Resident bytes per entry, in addition to its key and value. */
+const ENTRY_RESIDENT_BYTES = 500
+/** Stores that are smaller than this share of the heap are not why it is full, so rejecting their writes is useless. */
+const MIN_DATA_SHARE = 0.1
+
+/**
+ * Estimates how close the stores of a process are to crashing it.
+ *
+ * The size of the heap includes garbage, so it shows the live size only right after a full collection. Between two
+ * collections, the gauge adds the estimated growth of the stores to that reading. The result includes the application's
+ * own objects, and falls as soon as keys are deleted.
+ */
+export class MemoryGauge {
+  readonly #probe: MemoryProbe
+  readonly #stores = new Set<() => Footprint>()
+  /** The live heap after the last collection, minus the estimate for the stores at that time. */
+  #otherHeapBytes = 0
+  #isWatching = false
+
+  constructor(probe: MemoryProbe) {
+    this.#probe = probe
+  }
+
+  /** Includes a store in the estimate. Returns a function that removes it. */
+  add(footprint: () => Footprint): () => void {
+    this.#stores.add(footprint)
+    this.#watch()
+    return () => this.#stores.delete(footprint)
+  }
+
+  usage(): MemoryUsage {
+    const { heapBytes, residentBytes } = this.#totals()
+    const heapLimit = this.#probe.heapLimitBytes()
+    const memoryLimit = this.#probe.memoryLimitBytes()
+
+    const isLarge = residentBytes >= MIN_DATA_SHARE * heapLimit
+    const liveBytes = isLarge ? Math.min(this.#probe.heapUsedBytes(), this.#otherHeapBytes + heapBytes) : 0
+    const heap: MemoryUsage = { resource: 'heap', share: liveBytes / heapLimit, limitBytes: heapLimit }
+    const memory: MemoryUsage = { resource: 'memory', share: residentBytes / memoryLimit, limitBytes: memoryLimit }
+    return heap.share >= memory.share ? heap : memory
+  }
+
+  #totals(): { heapBytes: number; residentBytes: number; isLoading: boolean } {
+    const totals = { heapBytes: 0, residentBytes: 0, isLoading: false }
+    for (const footprint of this.#stores) {
+      const { entries, bytes, isLoading } = footprint()
+      totals.heapBytes += entries * ENTRY_HEAP_BYTES + Math.min(bytes, entries * VALUE_HEAP_BYTES)
+      totals.residentBytes += entries * ENTRY_RESIDENT_BYTES + bytes
+      totals.isLoading ||= isLoading
+    }
+    return totals
+  }
+
+  #watch(): void {
+    if (this.#isWatching || this.#stores.size === 0) return
+    this.#isWatching = true
+
+    this.#probe.afterCollection(() => {
+      const { heapBytes, isLoading } = this.#totals()
+      // Data that is being loaded would be attributed to the application, and be counted twice afterwards.
+      if (!isLoading) this.#otherHeapBytes = this.#probe.heapUsedBytes() - heapBytes
+      this.#isWatching = false
+      this.#watch()
+    })
+  }
+}
+
+// Only a full collection finalizes an object, so an unreferenced one signals it without the cost of a GC observer.
+const collections = new FinalizationRegistry<() => void>((callback) => callback())
+let memoryLimit: number | undefined
+
+/** The gauge that all stores of this thread share, as they share its heap. */
+export const processGauge = new MemoryGauge({
+  heapLimitBytes,
+  heapUsedBytes,
+  memoryLimitBytes() {
+    memoryLimit ??= Math.min(totalmem(), process.constrainedMemory() || Number.POSITIVE_INFINITY)
+    return memoryLimit
+  },
+  afterCollection: (callback) => collections.register({}, callback),
+})

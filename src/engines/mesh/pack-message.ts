@@ -1,0 +1,321 @@
+import type { ValueReader } from '../../store/engine/stored-entry.ts'
+import { entry, incarnations, keyVersion, requested, sessions, stored, vector } from './disk/log-format.ts'
+import { bytes, type Format, key, PackError, Packer, term, text, Unpacker, union, version } from './packer.ts'
+import type { LogEntry } from './replication/log.ts'
+import {
+  type Append,
+  type LeaseVerdict,
+  type MergeEntry,
+  type MergeHistoryVector,
+  type MergePart,
+  type Message,
+  NO_JOIN,
+  type RefusalCode,
+  type Request,
+} from './replication/messages.ts'
+
+const NO_BYTES = new Uint8Array()
+
+// Flags of an append
+const UNANIMOUS = 1
+const COMMIT_IF_STORED = 2
+const CAN_WAIT = 4
+
+/** Followers at the same index get the same array of entries, so it is encoded only once. */
+const packedEntries = new WeakMap<readonly LogEntry[], Buffer>()
+
+const logEntries: Format<readonly LogEntry[]> = (io, entries) => io.list(entries, entry)
+
+function packEntries(entries: readonly LogEntry[]): Buffer {
+  let bytes = packedEntries.get(entries)
+  if (bytes === undefined) {
+    const to = new Packer(entries.length > 16 ? 16_384 : 1024)
+    logEntries(to, entries)
+    bytes = to.finish()
+    packedEntries.set(entries, bytes)
+  }
+  return bytes
+}
+
+/** Decodes log entries, and checks that their indexes are consecutive and follow `previous`. */
+function unpackEntries(bytes: Uint8Array, reader: ValueReader, previous: number): readonly LogEntry[] {
+  const entries = new Unpacker(bytes, reader).readAll(logEntries)
+  let last = previous
+  for (const { version } of entries) {
+    if (version.sequence !== ++last) throw new PackError('the indexes of log entries are not consecutive')
+  }
+  return entries
+}
+
+/**
+ * The last field is there only with the flag `COMMIT_IF_STORED`:
+ *
+ *     term  previous: version  entries: bytes  commitIndex  allIndex  sentAt: float  acceptsWrites  termStart
+ *     flags: u8  commitIfStored
+ */
+const append: Format<Append> = (io, message) => {
+  const term = io.term(message.term)
+  const previous = io.version(message.previous)
+  const { reader } = io
+  // The entries are encoded separately, so that all followers can share the bytes.
+  const packed = io.bytes(reader === undefined ? packEntries(message.entries) : NO_BYTES)
+  const entries = reader === undefined ? message.entries : unpackEntries(packed, reader, previous.sequence)
+  const commitIndex = io.integer(message.commitIndex)
+  const allIndex = io.integer(message.allIndex)
+  const sentAt = io.float(message.sentAt)
+  const acceptsWrites = io.flag(message.acceptsWrites)
+  const termStart = io.integer(message.termStart)
+  const commits = message.commitIfStored === undefined ? 0 : COMMIT_IF_STORED | (message.canWait ? CAN_WAIT : 0)
+  const flags = io.u8((message.unanimous ? UNANIMOUS : 0) | commits)
+  if (flags > (UNANIMOUS | COMMIT_IF_STORED | CAN_WAIT)) throw new PackError('unknown flags')
+
+  return {
+    kind: 'append',
+    term,
+    previous,
+    entries,
+    commitIndex,
+    allIndex,
+    sentAt,
+    acceptsWrites,
+    termStart,
+    unanimous: (flags & UNANIMOUS) !== 0,
+    commitIfStored: (flags & COMMIT_IF_STORED) === 0 ? undefined : io.integer(message.commitIfStored as number),
+    canWait: (flags & CAN_WAIT) !== 0,
+  }
+}
+
+const mergeEntry: Format<MergeEntry> = (io, given) => {
+  // Identity: an equal copy of the version only takes more space.
+  const origin = io.origin(given.origin === given.version ? undefined : given.origin)
+  const [key, version] = [io.key(given.key), io.version(given.version)]
+  return {
+    key,
+    version,
+    bytes: io.maybe(given.bytes, bytes),
+    staleAt: io.optional(given.staleAt),
+    expiresAt: io.optional(given.expiresAt),
+    origin: origin ?? version,
+  }
+}
+
+/** The extra fields in the last part of a snapshot or merge. */
+const last: Format<NonNullable<MergePart['last']>> = (io, given) => ({
+  vector: vector(io, given.vector),
+  sessions: sessions(io, given.sessions),
+})
+
+// Flags of a request
+const ALL = 1
+const FENCE = 2
+
+/** `client: name  request  floor  lease: optional  flags: u8  fence, with the flag FENCE  operation` */
+const request: Format<Request> = (io, given) => {
+  const client = io.name(given.client)
+  const request = io.integer(given.request)
+  const floor = io.integer(given.floor)
+  const lease = io.optional(given.lease)
+  const flags = io.u8((given.all ? ALL : 0) | (given.fence === undefined ? 0 : FENCE))
+  if (flags > (ALL | FENCE)) throw new PackError('unknown flags')
+
+  const fence = (flags & FENCE) === 0 ? undefined : io.integer(given.fence as number)
+  const operation = io.part(given.operation, requested)
+  // Only the leader itself makes other operations.
+  if ((operation.kind !== 'write' && operation.kind !== 'increment') || client === '') {
+    throw new PackError('a request is not a write of a client')
+  }
+  return { client, request, floor, lease, fence, all: (flags & ALL) !== 0, operation }
+}
+
+/** A rejection code is encoded as its index in this list. */
+const codes: readonly RefusalCode[] = [
+  'ERR_NO_QUORUM',
+  'ERR_STORE_REFUSED',
+  'ERR_COMPUTE_TIMEOUT',
+  'ERR_LIMIT',
+  'ERR_STORE_DISK',
+  'ERR_LOCK_LOST',
+]
+
+const code: Format<RefusalCode> = (io, given) => {
+  const code = codes[io.u8(codes.indexOf(given))]
+  if (code === undefined) throw new PackError('an unknown code')
+  return code
+}
+
+const verdict = union<LeaseVerdict>('answer', {
+  granted: (io, { expected }) => ({
+    kind: 'granted',
+    expected: io.maybe(expected === 'absent' ? undefined : expected, version) ?? 'absent',
+  }),
+  held: () => ({ kind: 'held' }),
+  value: (io, { version }) => ({ kind: 'value', version: io.version(version) }),
+  failed: (io, { message, node }) => ({ kind: 'failed', message: io.text(message), node: io.name(node) }),
+})
+
+/** The messages that have their own tag on the wire. */
+type WireMessage = Exclude<Message, MergeHistoryVector>
+
+function toWire(given: Message): WireMessage {
+  return given.kind === 'merge-history' ? { kind: 'merge-request', joinId: NO_JOIN, vector: given.vector } : given
+}
+
+function fromWire(given: WireMessage): Message {
+  const isHistory = given.kind === 'merge-request' && given.joinId === NO_JOIN
+  return isHistory ? { kind: 'merge-history', vector: given.vector } : given
+}
+
+/** The wire format of each message type. */
+const message = union<WireMessage>('message', {
+  hello: (io, given) => ({
+    kind: 'hello',
+    setup: io.text(given.setup),
+    client: io.name(given.client),
+    openedAt: io.integer(given.openedAt),
+    hasData: io.flag(given.hasData),
+    isLeader: io.flag(given.isLeader),
+    highestTerm: io.epoch(given.highestTerm),
+    wantsReply: io.flag(given.wantsReply),
+  }),
+  append,
+  appended: (io, given) => ({
+    kind: 'appended',
+    term: io.term(given.term),
+    matchIndex: io.optional(given.matchIndex),
+    hint: io.integer(given.hint),
+    currentTerm: io.term(given.currentTerm),
+    sentAt: io.float(given.sentAt),
+    recovered: io.flag(given.recovered),
+    incarnation: io.integer(given.incarnation),
+  }),
+  'vote-request': (io, given) => ({
+    kind: 'vote-request',
+    term: io.term(given.term),
+    last: io.version(given.last),
+    preVote: io.flag(given.preVote),
+    transferredFrom: io.maybe(given.transferredFrom, term),
+  }),
+  vote: (io, given) => ({
+    kind: 'vote',
+    term: io.term(given.term),
+    preVote: io.flag(given.preVote),
+    granted: io.flag(given.granted),
+    currentTerm: io.term(given.currentTerm),
+    recovered: io.flag(given.recovered),
+    incarnation: io.integer(given.incarnation),
+    incarnations: incarnations(io, given.incarnations),
+  }),
+  recover: (io, { incarnation }) => ({ kind: 'recover', incarnation: io.integer(incarnation) }),
+  'recover-reply': (io, given) => ({
+    kind: 'recover-reply',
+    incarnation: io.integer(given.incarnation),
+    known: io.integer(given.known),
+    currentTerm: io.term(given.currentTerm),
+    recovered: io.flag(given.recovered),
+    incarnations: incarnations(io, given.incarnations),
+    leaderLast: io.maybe(given.leaderLast, version),
+  }),
+  'timeout-now': (io, { term }) => ({ kind: 'timeout-now', term: io.term(term) }),
+  snapshot: (io, given) => ({
+    kind: 'snapshot',
+    term: io.term(given.term),
+    joinId: io.integer(given.joinId),
+    id: io.integer(given.id),
+    index: io.integer(given.index),
+    lastIncluded: io.version(given.lastIncluded),
+    entries: io.list(given.entries, stored),
+    last: io.maybe(given.last, last),
+  }),
+  'snapshot-received': (io, { id, index }) => ({
+    kind: 'snapshot-received',
+    id: io.integer(id),
+    index: io.integer(index),
+  }),
+  join: (io, given) => ({
+    kind: 'join',
+    joinId: io.integer(given.joinId),
+    lastApplied: io.version(given.lastApplied),
+    vector: vector(io, given.vector),
+  }),
+  leave: () => ({ kind: 'leave' }),
+  'merge-request': (io, given) => ({
+    kind: 'merge-request',
+    joinId: io.integer(given.joinId),
+    vector: vector(io, given.vector),
+  }),
+  'merge-part': (io, given) => ({
+    kind: 'merge-part',
+    joinId: io.integer(given.joinId),
+    index: io.integer(given.index),
+    entries: io.list(given.entries, mergeEntry),
+    last: io.maybe(given.last, last),
+  }),
+  'merge-part-received': (io, { joinId, index }) => ({
+    kind: 'merge-part-received',
+    joinId: io.integer(joinId),
+    index: io.integer(index),
+  }),
+  'merge-discarded': (io, { joinId, discarded }) => ({
+    kind: 'merge-discarded',
+    joinId: io.integer(joinId),
+    discarded: io.list(discarded, keyVersion),
+  }),
+  submit: (io, { requests }) => ({ kind: 'submit', requests: io.list(requests, request) }),
+  refused: (io, given) => ({
+    kind: 'refused',
+    request: io.integer(given.request),
+    code: code(io, given.code),
+    message: io.text(given.message),
+  }),
+  'lease-request': (io, given) => ({
+    kind: 'lease-request',
+    request: io.integer(given.request),
+    key: io.key(given.key),
+    hold: io.integer(given.hold),
+    newerThan: io.maybe(given.newerThan, version),
+    wait: io.flag(given.wait),
+  }),
+  'lease-answer': (io, { request, answer }) => ({
+    kind: 'lease-answer',
+    request: io.integer(request),
+    answer: io.part(answer, verdict),
+  }),
+  'lease-end': (io, { request, failure }) => ({
+    kind: 'lease-end',
+    request: io.integer(request),
+    failure: io.maybe(failure, text),
+  }),
+  'lease-lost': (io, { request }) => ({ kind: 'lease-lost', request: io.integer(request) }),
+  bye: () => ({ kind: 'bye' }),
+  used: (io, { keys }) => ({ kind: 'used', keys: io.list(keys, key) }),
+  'value-request': (io, { key, version }) => ({
+    kind: 'value-request',
+    key: io.key(key),
+    version: io.version(version),
+  }),
+  'value-answer': (io, given) => ({
+    kind: 'value-answer',
+    key: io.key(given.key),
+    version: io.version(given.version),
+    bytes: io.maybe(given.bytes, bytes),
+  }),
+  'read-index': (io, { id }) => ({ kind: 'read-index', id: io.integer(id) }),
+  'read-index-reply': (io, { id, index }) => ({
+    kind: 'read-index-reply',
+    id: io.integer(id),
+    index: io.version(index),
+  }),
+  'voter-read-index': (io, { id, term }) => ({ kind: 'voter-read-index', id: io.integer(id), term: io.term(term) }),
+})
+
+/** @param to the packer to use. The returned bytes are valid until it is reused */
+export function packMessage(given: Message, to = new Packer()): Buffer {
+  to.reset()
+  message(to, toWire(given))
+  return to.finish()
+}
+
+/** @throws PackError for invalid bytes */
+export function unpackMessage(bytes: Uint8Array, reader: ValueReader): Message {
+  return fromWire(new Unpacker(bytes, reader).readAll(message))
+}

@@ -1,0 +1,174 @@
+import { TsunagiError } from '../../base/errors.ts'
+import { PROCESS_FEATURE, processState } from '../../base/os-process.ts'
+import type { ServiceProcess } from '../../erlang/process/service-process.ts'
+import { type Atom, atom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
+import type { ServiceHost } from '../../node/service-host.ts'
+import type { EngineContext } from '../../store/engine/engine.ts'
+import { ANNOUNCEMENT, describeMismatch, MESH_IDENTITY, unpackIdentity } from '../../store/engine/engine-identity.ts'
+import { packMessage, unpackMessage } from './pack-message.ts'
+import { PackError, Packer } from './packer.ts'
+import type { Message } from './replication/messages.ts'
+import type { Replica } from './replication/replica.ts'
+
+// A message between stores is `{tsunagi_store, 1, Bytes}`. `pack-message.ts` defines the format of `Bytes`.
+const TAG = atom('tsunagi_store')
+const PROTOCOL_VERSION = 1
+/** `{tsunagi_store, full, Reason}` is a notice of `Capacity`. Versions up to 0.3.0 ignore it. */
+const FULL = atom('full')
+/** Store messages require this connection feature. Version 0.1.0 uses a different format and does not announce it. */
+const STORE_FEATURE = 'store-commit-if-stored'
+const SHUTDOWN = atom('shutdown')
+/** Shared by all messages, which is safe because sending copies the bytes. */
+const packer = new Packer()
+/** A process closes its sockets shortly before it exits, so it is checked again after these delays. */
+const EXIT_CHECK_DELAYS_MS = [2, 10, 50, 250, 1000]
+
+/** Receives the events of a {@link PeerChannel}. */
+interface ChannelListener {
+  /** Runs a function that changes the replica. */
+  handle(event: (now: number) => void): void
+  received(peer: string, message: Message): void
+  noticeReceived(peer: string, notice: Uint8Array): void
+}
+
+/** Carries a store's messages over the node's connections, and tells its replica when peers come and go. */
+export class PeerChannel {
+  /** Peers that cannot share the store, and why. A warning was logged for each since it connected. */
+  readonly excluded = new Map<string, string>()
+  readonly #context: EngineContext
+  readonly #host: ServiceHost
+  readonly #replica: Replica
+  readonly #listener: ChannelListener
+  readonly #process: ServiceProcess
+  readonly #processName: Atom
+  /** The identities of the connected peers' OS processes that this process can see. */
+  readonly #identities = new Map<string, string>()
+  #stopFollowing = (): void => {}
+
+  /** @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED` */
+  constructor(context: EngineContext, replica: Replica, listener: ChannelListener) {
+    this.#context = context
+    this.#host = context.host.serviceHost
+    this.#replica = replica
+    this.#listener = listener
+    this.#processName = atom(`${context.name}.mesh`)
+    this.#process = this.#host.serve(this.#processName.name, { binaries: 'bytes' }, (message, peer) => {
+      if (peer !== undefined) this.#receive(message, peer.name)
+    })
+  }
+
+  /** Introduces the replica to current and future peers. */
+  join(): void {
+    const up = (peer: Atom): void => this.#connected(peer)
+    this.#stopFollowing = this.#host.follow({ up, greeted: up, down: ({ name }) => this.#disconnected(name) })
+  }
+
+  close(): void {
+    this.#stopFollowing()
+    this.#process.end(SHUTDOWN)
+  }
+
+  send(to: string, message: Message): void {
+    const link = this.#host.linkTo(atom(to))
+    if (link === undefined) return
+
+    try {
+      const bytes = packMessage(message, packer)
+      link.send.sendToName(this.#process.pid, this.#processName, tuple(TAG, PROTOCOL_VERSION, bytes))
+    } catch (error) {
+      if (!(error instanceof TsunagiError)) throw error
+      // The peer cannot use later messages without this one, so the replica treats it as disconnected, and then
+      // connects again.
+      const { logger, name } = this.#context
+      logger.warn({ err: error, node: to }, `store ${name}: a message to ${to} could not be sent: ${error.message}`)
+      this.#listener.handle((now) => this.#replica.peerDown(to, now))
+
+      this.#context.clock.after(this.#context.options.heartbeat, () => {
+        if (this.#host.isConnected(atom(to))) this.#listener.handle(() => this.#replica.peerUp(to))
+      })
+    }
+  }
+
+  sendNotice(to: string, notice: Uint8Array): void {
+    const link = this.#host.linkTo(atom(to))
+    try {
+      link?.send.sendToName(this.#process.pid, this.#processName, tuple(TAG, FULL, notice))
+    } catch (error) {
+      // A link that cannot take a notice fails the next message too, and the peer is then treated as disconnected.
+      if (!(error instanceof TsunagiError)) throw error
+    }
+  }
+
+  /** Treats an incompatible node as disconnected, and logs the reason once per connection. */
+  exclude(peer: string, reason: string, level: 'warn' | 'error' = 'warn'): void {
+    const { logger, name } = this.#context
+    if (!this.excluded.has(peer)) {
+      this.excluded.set(peer, reason)
+      logger[level]({ node: peer }, `store ${name}: ${peer} cannot share this store: ${reason}`)
+    }
+    this.#listener.handle((now) => this.#replica.peerDown(peer, now))
+  }
+
+  #receive(message: Term, peer: string): void {
+    if (!isTuple(message) || message.length !== 3 || message[0] !== TAG) return
+
+    const bytes = message[2]
+    const link = this.#host.linkTo(atom(peer))
+    if (!(bytes instanceof Uint8Array) || link === undefined) return
+    if (message[1] === FULL) return this.#listener.noticeReceived(peer, bytes)
+    if (message[1] === ANNOUNCEMENT) {
+      const mismatch = describeMismatch(MESH_IDENTITY, unpackIdentity(bytes) ?? MESH_IDENTITY)
+      if (mismatch !== undefined) this.exclude(peer, mismatch, 'error')
+    }
+    if (message[1] !== PROTOCOL_VERSION) return
+    if (!link.supports(STORE_FEATURE)) {
+      return this.exclude(
+        peer,
+        `its version of Tsunagi is too old: update ${peer} to 0.2.0 first, and then to this version`,
+      )
+    }
+
+    let unpacked: Message
+    try {
+      unpacked = unpackMessage(bytes, this.#replica.options.reader)
+    } catch (error) {
+      if (!(error instanceof PackError)) throw error
+      return this.exclude(peer, `it sent an invalid message: ${error.message}`)
+    }
+
+    this.#listener.received(peer, unpacked)
+    // The peer may have reopened its store with different options.
+    if (unpacked.kind === 'hello' && this.#replica.peers.has(peer)) this.excluded.delete(peer)
+  }
+
+  #connected(peer: Atom): void {
+    const link = this.#host.linkTo(peer)
+    const identity = link?.featureValue(PROCESS_FEATURE)
+    // Cloned machines have the same system id, so the process must be visible while it is known to run.
+    if (identity !== undefined && processState(identity) === 'running') this.#identities.set(peer.name, identity)
+    if (link?.supports(STORE_FEATURE)) this.#listener.handle(() => this.#replica.peerUp(peer.name))
+  }
+
+  #disconnected(peer: string): void {
+    const identity = this.#identities.get(peer)
+    const client = this.#replica.peers.get(peer)?.client
+    if (identity !== undefined && client !== undefined) this.#awaitExit(peer, client, identity)
+
+    this.#identities.delete(peer)
+    this.excluded.delete(peer)
+    this.#listener.handle((now) => this.#replica.peerDown(peer, now))
+  }
+
+  /**
+   * Tells the replica when a peer's process has exited, so that its roles can move immediately. A closed connection or a
+   * refused port does not prove that: a firewall or a proxy causes both. Only the operating system can, for a peer on the
+   * same machine.
+   */
+  #awaitExit(peer: string, client: string, identity: string, [delay, ...later] = EXIT_CHECK_DELAYS_MS): void {
+    if (delay === undefined) return
+    this.#host.clock.after(delay, () => {
+      if (processState(identity) === 'exited') this.#listener.handle(() => this.#replica.peerExited(peer, client))
+      else this.#awaitExit(peer, client, identity, later)
+    })
+  }
+}

@@ -1,0 +1,423 @@
+import { TsunagiError } from '../../base/errors.ts'
+import { decode, type Term } from '../../erlang/term/index.ts'
+import type {
+  Applied,
+  Command,
+  Delete,
+  EngineContext,
+  Entry,
+  Lease,
+  LeaseOptions,
+  LeaseOutcome,
+  Lifetime,
+  Put,
+  SubmitOptions,
+} from '../../store/engine/engine.ts'
+import { isConflict, StoreError } from '../../store/engine/store-error.ts'
+import { encodeValue, FrozenValues, StoredEntry } from '../../store/engine/stored-entry.ts'
+import { Version } from '../../store/engine/version.ts'
+import { checkKey, checkVersion } from './packer.ts'
+import type { Refusal } from './replication/actions.ts'
+import { keepExpiryMarkers } from './replication/keep-expiry.ts'
+import {
+  ephemeralLifetime,
+  type Increment,
+  type Operation,
+  type Outcome,
+  sizeOf,
+  type Write,
+} from './replication/log.ts'
+import type { LeaseVerdict } from './replication/messages.ts'
+import type { Replica } from './replication/replica.ts'
+import { type RequestWaiter, RequestWaiters } from './request-waiters.ts'
+
+const DEFAULT_HOLD_MS = 30_000
+const MAX_HOLD_MS = 2 ** 40
+const MAX_LIFETIME_MS = 2 ** 43
+/** Maximum size of the values and deleted keys in one command, so that its log entry fits in a message. */
+const MAX_VALUE_BYTES = 64 * 1024 * 1024
+/** Maximum size of a whole command, including all keys. By default, a connection rejects messages over 256 MiB. */
+const MAX_COMMAND_BYTES = 250 * 1024 * 1024
+/** Maximum number of pending writes on this node. */
+const MAX_PENDING_WRITES = 1_000_000
+
+interface Written extends Applied {
+  /** See the `settled` action. */
+  readonly written: Uint8Array | undefined
+}
+
+/**
+ * The writes and leases that callers on this node wait for. Turns each call into a numbered request to the replica, and
+ * settles the caller's promise when the replica reports the result.
+ */
+export class PendingCalls {
+  readonly #context: EngineContext
+  readonly #replica: Replica
+  readonly #handle: (event: (now: number) => void) => void
+  readonly #writes: RequestWaiters<Written>
+  readonly #leases: RequestWaiters<LeaseOutcome>
+  /** The hold time of each requested lease, in milliseconds. */
+  readonly #holds = new Map<number, number>()
+  readonly #held = new Map<number, HeldLease>()
+  #lastRequest = 0
+
+  /** @param handle runs a function that changes the replica */
+  constructor(context: EngineContext, replica: Replica, handle: (event: (now: number) => void) => void) {
+    this.#context = context
+    this.#replica = replica
+    this.#handle = handle
+    const timedOut = (timeout: number): Error => this.#timeoutError(timeout)
+    this.#writes = new RequestWaiters(context, timedOut, (request) => handle(() => replica.requests.forget(request)))
+    this.#leases = new RequestWaiters(context, timedOut, (request) => {
+      this.#holds.delete(request)
+      handle((now) => replica.endLease(request, undefined, now))
+    })
+  }
+
+  /** Whether no call or lease is pending, so nothing can time out. */
+  get isIdle(): boolean {
+    return this.#writes.isEmpty && this.#leases.isEmpty && this.#held.size === 0
+  }
+
+  /** Encodes the writes of a command. @throws EncodeError; TsunagiError `ERR_LIMIT` */
+  encode(command: Command): Write[] {
+    const commands = command.kind === 'batch' ? command.writes : [command]
+    const writes = commands.map((one) => this.#encode(one))
+    for (const marker of keepExpiryMarkers(commands)) writes.push(marker)
+    checkSize(writes, this.#replica)
+    return writes
+  }
+
+  /** @param lease the request number of the lease that this write completes */
+  submit(writes: readonly Write[], options: SubmitOptions, lease?: number): Promise<Applied> {
+    return this.#submit({ kind: 'write', writes }, writes[0]?.key, options, lease)
+  }
+
+  /** See {@link StoreEngine.increment}. */
+  async increment(key: string, by: number, options: Lifetime & SubmitOptions): Promise<number | undefined> {
+    const { ttl, stale } = encodeLifetime(options)
+    const increment: Increment = { kind: 'increment', key, by, ttl, stale }
+    checkKey(key)
+    checkCapacity(increment, this.#replica)
+
+    for (;;) {
+      try {
+        const { version, changed, written } = await this.#submit(increment, key, options)
+        if (changed.length === 0) return undefined
+        const entry = this.read(key)
+        const bytes = written ?? (entry?.version.equals(version) ? entry.bytes : undefined)
+        if (bytes !== undefined) return decode(bytes) as number
+        throw new StoreError('ERR_NO_LOADER', `${key} was incremented, but the loader with the result is gone`, { key })
+      } catch (error) {
+        // A concurrent write to the key won and has been applied by now, so retry.
+        if (!isConflict(error)) throw error
+      }
+    }
+  }
+
+  #submit(
+    operation: Operation | Increment,
+    key: string | undefined,
+    { durability = this.#context.options.durability, fence, ...limits }: SubmitOptions,
+    lease?: number,
+  ): Promise<Written> {
+    return new Promise((resolve, reject) => {
+      if (this.#writes.size >= MAX_PENDING_WRITES) throw new TsunagiError('ERR_LIMIT', 'too many writes are pending')
+      const request = ++this.#lastRequest
+      this.#writes.add(request, key, limits, resolve, reject)
+      this.#handle(() => this.#replica.requests.submit(request, operation, { durability, lease, fence }))
+    })
+  }
+
+  lease(
+    key: string,
+    { hold = DEFAULT_HOLD_MS, newerThan, wait = true, ...limits }: LeaseOptions,
+  ): Promise<LeaseOutcome> {
+    return new Promise((resolve, reject) => {
+      checkKey(key)
+      if (newerThan !== undefined) checkVersion(newerThan)
+
+      const request = ++this.#lastRequest
+      this.#leases.add(request, key, limits, resolve, reject)
+      const held = Math.min(MAX_HOLD_MS, Math.max(1, Math.round(hold)))
+      this.#holds.set(request, held)
+      this.#handle(() =>
+        this.#replica.requests.requestLease({ kind: 'lease-request', request, key, hold: held, newerThan, wait }),
+      )
+    })
+  }
+
+  /** Rejects timed-out calls and releases expired leases. Call at least once per heartbeat. */
+  tick(now: number): void {
+    this.#writes.tick(now)
+    this.#leases.tick(now)
+    for (const [request, lease] of this.#held) {
+      if (!lease.isExpired(now)) continue
+      this.leaseLost(request)
+      this.#handle((now) => this.#replica.endLease(request, undefined, now))
+    }
+  }
+
+  close(error: Error): void {
+    this.#writes.rejectAll(error)
+    this.#leases.rejectAll(error)
+    this.#holds.clear()
+    for (const lease of this.#held.values()) lease.lose(error)
+    this.#held.clear()
+  }
+
+  // Results from the replica
+
+  settled(request: number, { version, changed, refused }: Outcome, written: Uint8Array | undefined): void {
+    const waiter = this.#writes.take(request)
+    if (waiter === undefined) return
+    if (refused === undefined) return waiter.resolve({ version, changed, written })
+    const { key, current } = refused
+    const found = current === undefined ? 'no value' : `version ${current}`
+    waiter.reject(new StoreError('ERR_VERSION', `${key} has ${found}, not the expected version`, { key, current }))
+  }
+
+  refused(request: number, { code, message }: Refusal): void {
+    this.#holds.delete(request)
+    const waiter = this.#writes.take(request) ?? this.#leases.take(request)
+    if (waiter === undefined) return
+    const { key } = waiter
+    const node = this.#replica.leader
+    waiter.reject(code === 'ERR_LIMIT' ? new TsunagiError(code, message) : new StoreError(code, message, { node, key }))
+  }
+
+  leaseAnswered(request: number, verdict: LeaseVerdict): void {
+    const waiter = this.#leases.take(request)
+    const hold = this.#holds.get(request) ?? DEFAULT_HOLD_MS
+    this.#holds.delete(request)
+    if (waiter === undefined) {
+      if (verdict.kind === 'granted') this.#handle((now) => this.#replica.endLease(request, undefined, now))
+      return
+    }
+
+    const key = waiter.key as string
+    switch (verdict.kind) {
+      case 'granted': {
+        const lease = new HeldLease(this, request, key, hold, verdict.expected, this.#context.clock.now())
+        this.#held.set(request, lease)
+        return waiter.resolve({ kind: 'lease', lease })
+      }
+      case 'held':
+        return waiter.resolve({ kind: 'held' })
+      case 'value': {
+        const entry = this.read(key)
+        // The value has already been deleted, so request the lease again.
+        if (entry === undefined) return this.#requestAgain(waiter, key, hold)
+        return waiter.resolve({ kind: 'entry', entry })
+      }
+      case 'failed': {
+        const { message, node } = verdict
+        return waiter.reject(new StoreError('ERR_COMPUTE', message, { key, node }))
+      }
+    }
+  }
+
+  leaseLost(request: number): void {
+    const held = this.#held.get(request)
+    this.#held.delete(request)
+    held?.lose()
+  }
+
+  // For HeldLease
+
+  read(key: string): Entry | undefined {
+    return this.#replica.table.read(key)
+  }
+
+  /**
+   * Writes the value computed under a lease. `entry` builds an entry from that value, in case the key is gone by the
+   * time the write completes.
+   *
+   * @throws EncodeError
+   */
+  complete(
+    request: number,
+    put: Put,
+    options: SubmitOptions,
+  ): { readonly written: Promise<Applied>; entry(version: Version): Entry } {
+    const write = this.#encode(put)
+    checkSize([write], this.#replica)
+    const written = this.submit([write], options, request)
+    const reader = new FrozenValues(this.#context.terms)
+    const bytes = write.bytes as Uint8Array
+    const entry = (version: Version): Entry => new StoredEntry(reader, put.key, version, bytes, undefined, undefined)
+    return { written, entry }
+  }
+
+  /** Releases a lease. If `failure` is set, every caller waiting for the value fails with that error message. */
+  release(request: number, failure: string | undefined): void {
+    this.#held.delete(request)
+    this.#handle((now) => this.#replica.endLease(request, failure, now))
+  }
+
+  /** Called when the write that completes a lease has settled, which also releases the lease. */
+  completed(request: number): void {
+    this.#held.delete(request)
+  }
+
+  #requestAgain(waiter: RequestWaiter<LeaseOutcome>, key: string, hold: number): void {
+    const request = ++this.#lastRequest
+    this.#leases.addAgain(waiter, request)
+    this.#holds.set(request, hold)
+    const again = { kind: 'lease-request', request, key, hold, newerThan: undefined, wait: true } as const
+    this.#handle(() => this.#replica.requests.requestLease(again))
+  }
+
+  #encode(command: Put | Delete): Write {
+    const { key, expected } = command
+    checkKey(key)
+    if (expected !== undefined && expected !== 'absent') checkVersion(expected)
+
+    if (command.kind === 'delete') return { key, bytes: undefined, ttl: undefined, stale: 0, expected }
+    const kept = command.keep === undefined ? undefined : this.#replica.table.read(key)
+    const keepsBytes = command.keep === 'value' && kept !== undefined && kept.missingBytes === undefined
+    const bytes = keepsBytes ? kept.bytes : encodeValue(command.value, this.#context.terms, false)
+    const { ttl, stale } = encodeLifetime(command)
+    if (kept?.owner !== undefined) return { key, bytes, ...ephemeralLifetime(kept.owner, ttl), expected }
+    if (command.ephemeral) return { key, bytes, ...ephemeralLifetime(this.#replica.owner, ttl), expected }
+    return { key, bytes, ttl, stale, expected }
+  }
+
+  #timeoutError(timeout: number): Error {
+    const { name, options } = this.#context
+    const { leader } = this.#replica
+    if (leader !== undefined) {
+      return new TsunagiError('ERR_TIMEOUT', `the store ${name} did not answer within ${Math.round(timeout)} ms`)
+    }
+    const { diskRefusal } = this.#replica
+    if (diskRefusal !== undefined) return new StoreError('ERR_STORE_DISK', diskRefusal.message)
+    const code = options.members === undefined ? 'ERR_NO_LOADER' : 'ERR_NO_QUORUM'
+    return new StoreError(code, `the store ${name} had no loader for ${Math.round(timeout)} ms`)
+  }
+}
+
+function encodeLifetime({ ttl, stale = 0 }: Lifetime): Pick<Write, 'ttl' | 'stale'> {
+  return {
+    ttl: ttl === undefined || ttl > MAX_LIFETIME_MS ? undefined : Math.round(ttl),
+    stale: Math.min(MAX_LIFETIME_MS, Math.round(stale)),
+  }
+}
+
+/** The leader checks this as well, but a leader of version 0.3.0 does not know when a node is short of memory. */
+function checkCapacity(operation: Operation | Increment, replica: Replica): void {
+  const tooLarge = replica.tooLarge(operation)
+  if (tooLarge !== undefined) throw new TsunagiError('ERR_LIMIT', tooLarge)
+}
+
+function checkSize(writes: readonly Write[], replica: Replica): void {
+  const operation: Operation = { kind: 'write', writes }
+  checkCapacity(operation, replica)
+
+  let size = 0
+  for (const { key, bytes } of writes) size += bytes?.length ?? key.length
+  checkBytes(size, MAX_VALUE_BYTES)
+  checkBytes(sizeOf({ operation }), MAX_COMMAND_BYTES)
+}
+
+function checkBytes(size: number, limit: number): void {
+  if (size <= limit) return
+  throw new TsunagiError('ERR_LIMIT', `the write has ${size} bytes, more than ${limit}: split it into smaller writes`)
+}
+
+/** Placeholder version for a value that was never written. */
+const noVersion = new Version(0, '', 0)
+
+/** A lease that this node holds. */
+class HeldLease implements Lease {
+  readonly key: string
+  readonly #calls: PendingCalls
+  readonly #request: number
+  /** How long the lease can be held, in milliseconds. */
+  readonly #holdMs: number
+  readonly #expected: Version | 'absent'
+  readonly #controller = new AbortController()
+  readonly #grantedAt: number
+  #isOver = false
+  #error: Error | undefined
+
+  constructor(
+    calls: PendingCalls,
+    request: number,
+    key: string,
+    hold: number,
+    expected: Version | 'absent',
+    now: number,
+  ) {
+    this.key = key
+    this.#calls = calls
+    this.#request = request
+    this.#holdMs = hold
+    this.#expected = expected
+    this.#grantedAt = now
+  }
+
+  get signal(): AbortSignal {
+    return this.#controller.signal
+  }
+
+  async complete(value: Term, options: Lifetime & SubmitOptions = {}): Promise<Entry> {
+    const { key } = this
+    if (this.#isOver) return this.#currentOr(this.#error ?? this.#lostError('the lease was released'))
+
+    // This throws if the value cannot be encoded, in which case the lease stays held.
+    const put = { kind: 'put', key, value, ...options, expected: this.#expected } as const
+    const { written, entry } = this.#calls.complete(this.#request, put, options)
+    this.#isOver = true
+
+    try {
+      const { version } = await written
+      // A value with a short lifetime may have expired already.
+      return this.#calls.read(key) ?? entry(version)
+    } catch (error) {
+      if (!(error instanceof StoreError)) throw error
+      // Another value was written first. It may have expired, too.
+      if (error.code === 'ERR_VERSION') return this.#calls.read(key) ?? entry(error.current ?? noVersion)
+      if (error.code === 'ERR_COMPUTE_TIMEOUT') return this.#currentOr(error)
+      throw error
+    } finally {
+      this.#calls.completed(this.#request)
+    }
+  }
+
+  fail(message: string): void {
+    this.#end(message)
+  }
+
+  release(): void {
+    this.#end(undefined)
+  }
+
+  /** Checked against the local clock, because nothing else expires the lease if the leader is gone. */
+  isExpired(now: number): boolean {
+    return now - this.#grantedAt >= this.#holdMs
+  }
+
+  lose(error: Error = this.#lostError(`the value was not computed within ${Math.round(this.#holdMs)} ms`)): void {
+    if (this.#isOver) return
+    this.#isOver = true
+    this.#error = error
+    this.#controller.abort(error)
+  }
+
+  #lostError(reason: string): StoreError {
+    return new StoreError('ERR_COMPUTE_TIMEOUT', reason, { key: this.key })
+  }
+
+  #end(failure: string | undefined): void {
+    if (this.#isOver) return
+    this.#isOver = true
+    this.#calls.release(this.#request, failure)
+  }
+
+  /** Returns the value that another node has written, or throws `error` if there is none. */
+  #currentOr(error: Error): Entry {
+    const entry = this.#calls.read(this.key)
+    if (entry !== undefined) return entry
+    throw error
+  }
+}

@@ -1,0 +1,171 @@
+import type { Deferred } from '../../base/wait.ts'
+import type { Version } from '../../store/engine/version.ts'
+import type { IndexQuery } from './replication/log-leader.ts'
+import type { Message, ReadIndexReply, ReadIndexRequest, VoterReadIndexRequest } from './replication/messages.ts'
+import type { Replica } from './replication/replica.ts'
+import { VoterReplica } from './replication/voter-replica.ts'
+
+/** Nodes that list this feature understand `read-index` messages. Nodes of version 0.3.0 and older do not. */
+const READ_INDEX_FEATURE = 'store-read-index'
+/** With members, loaders that list this feature have a majority confirm each reply. Version 0.4.0 trusts its lease. */
+const QUORUM_READS_FEATURE = 'store-quorum-reads'
+
+type ReadMessage = ReadIndexRequest | VoterReadIndexRequest | ReadIndexReply
+type ReadResult = Pick<Deferred<void>, 'resolve' | 'reject'>
+
+/** What {@link ReadIndex} needs from the engine, or from a simulation. */
+interface ReadIndexHost {
+  send(to: string, message: Message): void
+  supports(peer: string, feature: string): boolean
+  /** Submits an empty write, and settles `result` when this node has applied it. */
+  writeNothing(signal: AbortSignal, result: ReadResult): void
+}
+
+/** A batch of reads on this node that waits for earlier writes. */
+interface PendingRead extends IndexQuery {
+  readonly id: number
+  /** The last write request that this node had submitted when the reads began. */
+  readonly lastRequest: number
+  readonly isStrict: boolean
+  readonly result: ReadResult
+  readonly signal: AbortSignal
+  /** The loader that was asked; undefined until then. */
+  loader: string | undefined
+  /** The loader's reply. */
+  index: Version | undefined
+}
+
+/**
+ * A follower's unanswered requests. A reply also answers all earlier requests, so those in between are not kept. The
+ * oldest is kept because under a steady stream of requests, the latest might never be the one that is confirmed.
+ */
+interface PeerRequests {
+  /** The incarnation of the follower's store, which numbers the requests. */
+  readonly client: string
+  oldest: IndexQuery & { readonly id: number }
+  latest: IndexQuery & { readonly id: number }
+}
+
+export function isReadMessage(message: Message): message is ReadMessage {
+  return message.kind === 'read-index' || message.kind === 'voter-read-index' || message.kind === 'read-index-reply'
+}
+
+/**
+ * Raft's read index (Ongaro 2014, section 6.4), for stores with and without members. The reader asks the loader for the
+ * last entry of its log, and reads locally once it has applied that entry. Nothing is appended or saved. With members,
+ * the loader replies only when a majority has confirmed that it still leads.
+ *
+ * The reply is the end of the log rather than the commit index, because a follower whose copy completes a majority
+ * acknowledges its own write before the loader learns of the commit. The request follows this node's pending writes on
+ * the same connection, so the reply covers them too.
+ */
+export class ReadIndex {
+  readonly #replica: Replica
+  readonly #host: ReadIndexHost
+  readonly #reads = new Set<PendingRead>()
+  /** Used on the loader. */
+  readonly #requests = new Map<string, PeerRequests>()
+  #lastId = 0
+  #askedAt = Number.NEGATIVE_INFINITY
+
+  constructor(replica: Replica, host: ReadIndexHost) {
+    this.#replica = replica
+    this.#host = host
+  }
+
+  /** See `StoreEngine.catchUp`. The wait makes progress only in {@link advance}. */
+  add(signal: AbortSignal, isStrict: boolean, result: ReadResult): void {
+    const lastRequest = this.#replica.requests.lastSubmitted
+    this.#reads.add({ id: ++this.#lastId, lastRequest, isStrict, result, signal, loader: undefined, index: undefined })
+  }
+
+  receive(peer: string, message: ReadMessage): void {
+    if (message.kind === 'read-index-reply') {
+      for (const read of this.#reads) {
+        if (read.loader === peer && read.id <= message.id) read.index ??= message.index
+      }
+      return
+    }
+
+    const client = this.#replica.peers.get(peer)?.client
+    if (client === undefined) return
+    const pending = this.#requests.get(peer)
+    if (pending?.client !== client) this.#requests.set(peer, { client, oldest: message, latest: message })
+    else if (message.id > pending.latest.id) pending.latest = message
+  }
+
+  /**
+   * Sends requests and replies, and resolves the reads that are done. Call it after the replica has flushed, and flush
+   * again if the replica is then `busy`.
+   */
+  advance(): void {
+    for (const [peer, pending] of this.#requests) {
+      const { client, oldest, latest } = pending
+      if (this.#replica.peers.get(peer)?.client !== client || this.#answer(peer, latest)) this.#requests.delete(peer)
+      else if (oldest !== latest && this.#answer(peer, oldest)) pending.oldest = latest
+    }
+
+    let unanswered: PendingRead | undefined
+    for (const read of this.#reads) {
+      if (read.signal.aborted) this.#reads.delete(read)
+      else this.#advanceRead(read)
+      if (read.loader !== undefined && read.index === undefined && this.#reads.has(read)) unanswered = read
+    }
+
+    // A loader forgets a follower's requests when it drops the follower, which the follower does not always notice.
+    const { leader, now, options } = this.#replica
+    if (unanswered === undefined || leader === undefined || leader === options.self) return
+    if (now - this.#askedAt >= options.heartbeat) this.#ask(leader, unanswered)
+  }
+
+  close(error: Error): void {
+    for (const { result } of this.#reads) result.reject(error)
+    this.#reads.clear()
+  }
+
+  #answer(peer: string, request: PeerRequests['latest']): boolean {
+    const index = this.#replica.readIndexFor(peer, request)
+    if (index !== undefined) this.#host.send(peer, { kind: 'read-index-reply', id: request.id, index })
+    return index !== undefined
+  }
+
+  #advanceRead(read: PendingRead): void {
+    const { leader, options, requests, table } = this.#replica
+
+    // After a failover, the previous loader's index may never be reached, or may miss the new loader's writes.
+    if (read.loader !== leader) {
+      read.loader = undefined
+      read.index = undefined
+    }
+    if (leader === undefined || !requests.hasSent(read.lastRequest)) return
+
+    if (leader === options.self) {
+      read.loader = leader
+      read.index ??= this.#replica.readIndexFor(leader, read)
+    } else if (read.loader === undefined) {
+      read.loader = leader
+      this.#ask(leader, read)
+    }
+
+    if (read.index === undefined || table.lastApplied.compare(read.index) < 0) return
+    this.#reads.delete(read)
+    read.result.resolve()
+  }
+
+  #ask(loader: string, read: PendingRead): void {
+    const { id, isStrict, result, signal } = read
+    const { now, votingTerm: term } = this.#replica
+    const host = this.#host
+    this.#askedAt = now
+
+    if (host.supports(loader, QUORUM_READS_FEATURE)) {
+      return host.send(loader, term === undefined ? { kind: 'read-index', id } : { kind: 'voter-read-index', id, term })
+    }
+    const needsQuorum = isStrict && this.#replica instanceof VoterReplica
+    if (!needsQuorum && host.supports(loader, READ_INDEX_FEATURE)) return host.send(loader, { kind: 'read-index', id })
+
+    // An older loader orders an empty write instead. That gives the same guarantee at the cost of a log entry.
+    this.#reads.delete(read)
+    host.writeNothing(signal, result)
+  }
+}

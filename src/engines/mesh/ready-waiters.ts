@@ -1,0 +1,89 @@
+import { TsunagiError } from '../../base/errors.ts'
+import { deferred, type WaitOptions, withTimeout } from '../../base/wait.ts'
+import type { EngineContext, ReadyOptions } from '../../store/engine/engine.ts'
+import { StoreError } from '../../store/engine/store-error.ts'
+import { defaultTimeout } from '../../store/engine/timeout.ts'
+import type { StoreLifecycle } from './lifecycle.ts'
+import type { Message } from './replication/messages.ts'
+import type { Replica } from './replication/replica.ts'
+
+/** The callers that wait for a store to open or to become ready. Closing the store ends every wait. */
+export class ReadyWaiters {
+  readonly #context: EngineContext
+  readonly #lifecycle: StoreLifecycle
+  readonly #replica: Replica
+  readonly #checks = new Set<() => void>()
+  #progressAt = Number.NEGATIVE_INFINITY
+
+  constructor(context: EngineContext, lifecycle: StoreLifecycle, replica: Replica) {
+    this.#context = context
+    this.#lifecycle = lifecycle
+    this.#replica = replica
+  }
+
+  /** See `StoreEngine.opening`. */
+  readonly opened = async <T extends WaitOptions>(options: T): Promise<T> => {
+    const { clock } = this.#context
+    const since = clock.now()
+    await this.#wait(() => this.#lifecycle.phase !== 'opening', options, this.#lifecycle.deadlines.lockedDirectory)
+    if (options.timeout === undefined) return options
+    return { ...options, timeout: Math.max(0, options.timeout - (clock.now() - since)) }
+  }
+
+  ready({ nodes = 0, ...options }: ReadyOptions): Promise<void> {
+    const isReady = (): boolean => this.#lifecycle.isReady && this.#replica.nodes.length >= nodes
+    return this.#wait(isReady, options, defaultTimeout(this.#context.options))
+  }
+
+  closed(): Promise<void> {
+    return this.#wait(() => false, {}, Number.POSITIVE_INFINITY)
+  }
+
+  /** Records progress if the message carries data for the initial sync. */
+  received(message: Message, now: number): void {
+    if (this.#checks.size > 0 && !this.#replica.ready && carriesData(message)) this.#progressAt = now
+  }
+
+  /** Resolves the waits that are over. @param isDelivering whether a snapshot's changes are still being delivered */
+  check(isDelivering = false): void {
+    if (isDelivering) this.#progressAt = this.#context.clock.now()
+    for (const check of this.#checks) check()
+  }
+
+  /** The default timeout restarts whenever the store makes progress. */
+  async #wait(isMet: () => boolean, { timeout, signal }: WaitOptions, defaultMs: number): Promise<void> {
+    const { clock } = this.#context
+    const { promise, resolve } = deferred()
+    const check = (): void => {
+      if (this.#lifecycle.phase === 'closed' || isMet()) resolve()
+    }
+    const limitMs = timeout ?? defaultMs
+
+    for (let leftMs = limitMs; ; ) {
+      this.#checks.add(check)
+      check()
+      try {
+        return await withTimeout({ clock, timeout: leftMs, signal }, () => this.#timeoutError(limitMs), promise)
+      } catch (error) {
+        leftMs = this.#lifecycle.isLoading ? limitMs : this.#progressAt + limitMs - clock.now()
+        if (timeout !== undefined || signal?.aborted || leftMs <= 0) throw error
+      } finally {
+        this.#checks.delete(check)
+      }
+    }
+  }
+
+  #timeoutError(timeoutMs: number): Error {
+    const { missing, phase } = this.#lifecycle
+    if (phase === 'opening' && !this.#lifecycle.isLoading) return new StoreError('ERR_STORE_LOCKED', missing as string)
+
+    const state = phase === 'opening' ? phase : this.#replica.role
+    const what = `the store ${this.#context.name} was not ready (${state}) within ${Math.round(timeoutMs)} ms`
+    return new TsunagiError('ERR_TIMEOUT', missing === undefined ? what : `${what}: ${missing}`)
+  }
+}
+
+function carriesData(message: Message): boolean {
+  if (message.kind === 'append') return message.entries.length > 0
+  return message.kind === 'snapshot' || message.kind === 'merge-part' || message.kind === 'merge-part-received'
+}

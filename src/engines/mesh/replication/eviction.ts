@@ -1,0 +1,132 @@
+import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
+import type { Write } from './log.ts'
+
+/** The size limits of a store that is used as a cache. */
+export interface CacheLimits {
+  readonly maxEntries: number
+  /** See `StoredEntry.size`. */
+  readonly maxBytes: number
+  /** Whether a key is exempt from the limits and from eviction. */
+  readonly isExempt: (key: string) => boolean
+}
+
+/** Returns an error message if one of the writes is larger than the whole cache. */
+export function explainOversizedWrite(
+  { isExempt, maxBytes }: CacheLimits,
+  writes: readonly Write[],
+): string | undefined {
+  for (const { key, bytes } of writes) {
+    const size = key.length + (bytes?.length ?? 0)
+    if (size > maxBytes && !isExempt(key)) return `${key} has ${size} bytes, more than maxBytes (${maxBytes})`
+  }
+  return undefined
+}
+
+/** The leader's LRU index for a store with size limits. */
+export class LruIndex {
+  readonly #limits: CacheLimits
+  /** The size of each entry, least recently used first. */
+  readonly #sizes = new Map<string, number>()
+  /**
+   * A long-lived iterator: every key before its position has been evicted or used again. A fresh iterator would have to
+   * skip the slots of all deleted keys.
+   */
+  #oldest = this.#sizes.keys()
+  #bytes = 0
+  /**
+   * The keys used while a new leader is still indexing its table, in order. They are more recent than the keys that
+   * are indexed after them. Undefined once the index is complete.
+   */
+  #usedWhileIndexing: Set<string> | undefined = new Set()
+
+  constructor(limits: CacheLimits) {
+    this.#limits = limits
+  }
+
+  get isDue(): boolean {
+    if (this.#usedWhileIndexing !== undefined) return false
+    return this.#sizes.size > this.#limits.maxEntries || this.#bytes > this.#limits.maxBytes
+  }
+
+  /**
+   * Marks an entry as most recently used. Ephemeral values are never evicted, because they represent locks and nodes.
+   */
+  add(entry: StoredEntry): void {
+    this.#forget(entry.key)
+    if (entry.owner !== undefined || this.#limits.isExempt(entry.key)) return
+    this.#sizes.set(entry.key, entry.size)
+    this.#bytes += entry.size
+  }
+
+  /** Called once a new leader has indexed all inherited entries. Enables eviction. */
+  indexed(): void {
+    const used = this.#usedWhileIndexing ?? []
+    this.#usedWhileIndexing = undefined
+    for (const key of used) this.used(key)
+  }
+
+  /** A key was written or deleted. */
+  changed(key: string, entry: StoredEntry | undefined): void {
+    if (entry === undefined) return this.#forget(key)
+    this.add(entry)
+    this.#usedWhileIndexing?.add(key)
+  }
+
+  used(key: string): void {
+    this.#usedWhileIndexing?.add(key)
+    const size = this.#sizes.get(key)
+    if (size === undefined) return
+    this.#sizes.delete(key)
+    this.#sizes.set(key, size)
+  }
+
+  /** Removes and returns up to `limit` least recently used keys, while the store exceeds its limits. */
+  take(limit: number): string[] {
+    const evicted: string[] = []
+    while (this.isDue && evicted.length < limit) {
+      const next = this.#oldest.next()
+      if (next.done) this.#oldest = this.#sizes.keys()
+      else {
+        evicted.push(next.value)
+        this.#forget(next.value)
+      }
+    }
+    return evicted
+  }
+
+  #forget(key: string): void {
+    this.#bytes -= this.#sizes.get(key) ?? 0
+    this.#sizes.delete(key)
+  }
+}
+
+/** Limits on the number of keys in one read report, and on their total length. */
+const MAX_REPORT_KEYS = 2500
+const MAX_REPORT_CHARACTERS = 64 * 1024
+
+/** The keys that were read on this node since its last report to the leader. */
+export class ReadKeys {
+  #report = 1
+  #keys: string[] = []
+  #characters = 0
+
+  add(entry: StoredEntry): void {
+    if (
+      entry.reportedIn === this.#report ||
+      this.#keys.length >= MAX_REPORT_KEYS ||
+      this.#characters > MAX_REPORT_CHARACTERS
+    )
+      return
+    entry.reportedIn = this.#report
+    this.#keys.push(entry.key)
+    this.#characters += entry.key.length
+  }
+
+  take(): readonly string[] {
+    const keys = this.#keys
+    this.#keys = []
+    this.#characters = 0
+    this.#report++
+    return keys
+  }
+}

@@ -1,0 +1,44 @@
+import { isRoleKey } from '../../../store/engine/role-rules.ts'
+import { isServiceKey } from '../../../store/engine/service-keys.ts'
+import type { CacheLimits } from './eviction.ts'
+import type { Increment, Operation } from './log.ts'
+import type { Table } from './table.ts'
+
+/** Approximate memory overhead of an entry, beyond its key and value. */
+const ENTRY_OVERHEAD_BYTES = 300
+/** Smaller values are rounded up to this size, so that a counter can still be updated when it grows by a byte. */
+const MIN_VALUE_BYTES = 16
+
+/**
+ * Whether an operation would make a table use more memory.
+ *
+ * Locks and services never count. Locks are small and short-lived. A service has already acted on its writes when it
+ * submits them, and may need to grow a record in order to remove it later, as a queue does with a job. A service
+ * therefore has to reject new work itself.
+ */
+export function addsData(operation: Operation | Increment, table: Table, cache: CacheLimits | undefined): boolean {
+  let addedKeys = 0
+  let addedBytes = 0
+  const count = (key: string, valueBytes: number | undefined): void => {
+    if (isRoleKey(key) || isServiceKey(key)) return
+
+    const size = table.read(key)?.size
+    if (size !== undefined) {
+      addedKeys--
+      addedBytes -= Math.max(size, key.length + MIN_VALUE_BYTES)
+    }
+    if (valueBytes !== undefined) {
+      addedKeys++
+      addedBytes += key.length + Math.max(valueBytes, MIN_VALUE_BYTES)
+    }
+  }
+
+  if (operation.kind === 'increment') count(operation.key, MIN_VALUE_BYTES)
+  if (operation.kind === 'write') for (const { key, bytes } of operation.writes) count(key, bytes?.length)
+  if (addedBytes + addedKeys * ENTRY_OVERHEAD_BYTES <= 0) return false
+  if (cache === undefined) return true
+
+  // A cache that has reached its own limit evicts other keys to make room.
+  const evictsKeys = addedKeys > 0 && table.size >= cache.maxEntries
+  return !evictsKeys && table.bytes + addedBytes <= cache.maxBytes
+}

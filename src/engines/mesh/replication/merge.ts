@@ -1,0 +1,411 @@
+import { getOrAdd } from '../../../base/maps.ts'
+import { isIntegerTag } from '../../../erlang/term/decoder.ts'
+import { serviceHeadKey } from '../../../store/engine/service-keys.ts'
+import { extractOwnerId, type StoredEntry } from '../../../store/engine/stored-entry.ts'
+import type { Version } from '../../../store/engine/version.ts'
+import { type Discarded, type MergedWrite, type Operation, type SessionState, VersionVector } from './log.ts'
+import type { Tombstones } from './merge-history.ts'
+import { type MergeSteps, mergeServices } from './merge-service.ts'
+import type { Join, MergeEntry, MergePart } from './messages.ts'
+import { MERGE_BATCH_ENTRIES } from './state-upload.ts'
+import type { Table } from './table.ts'
+
+/** Limits on one merge operation. The byte limit applies to values only. */
+const MAX_OPERATION_WRITES = 1000
+const MAX_OPERATION_BYTES = 1024 * 1024
+
+/**
+ * Merges another node's state into the leader's table after a partition, in a store without members.
+ *
+ * The merge compares version vectors instead of replaying logs, because logs are trimmed and a partition can last
+ * arbitrarily long. It runs in batches while the leader keeps serving, but starts only when all parts have arrived. An
+ * abandoned merge would leave values that this side's vector does not cover: a write that replaces one of them would
+ * later look concurrent with it, and could lose against it.
+ *
+ * Invariants:
+ *
+ * - If only one side has seen the other's value, that side has overwritten or deleted it, and its state wins. If
+ *   neither has, the writes are concurrent: the leader's value wins, and the other is reported as a conflict.
+ * - Versions must also increase on the other side, so values are rewritten with new versions. Each keeps its *origin*,
+ *   the version of the original write. Judged by its new version alone, a value would look new to a side that has
+ *   already deleted it.
+ * - A resent request does not override later writes. A client that loses its leader resends unanswered requests to the
+ *   next leader, so both sides may apply the same write under different versions. The client sessions reveal this. They
+ *   arrive with the last part, so conflicts are resolved only then.
+ *
+ * The caller must apply the returned operations to the table before the next call.
+ */
+export class Merge {
+  readonly peer: string
+  readonly joinId: number
+  /** The highest term number that the other side knows. */
+  readonly highestTerm: number
+  lastContact: number
+  readonly #table: Table
+  readonly #tombstones: Tombstones
+  /** The other side's version vector. */
+  readonly #theirs: VersionVector
+  readonly #trusts: (key: string) => boolean
+  readonly #batchSize: number
+  /** The other side's keys. The value is true if the merge added the key to this side. */
+  readonly #theirKeys = new Map<string, boolean>()
+  /** The entries of each service, by head key: see {@link serviceHeadKey}. */
+  readonly #services = new Map<string, Map<string, MergeEntry>>()
+  #serviceSteps: MergeSteps | undefined
+  /** Values whose versions do not show which side should win. */
+  readonly #undecided: MergeEntry[] = []
+  /** This side's sessions, before the other side's were merged in. */
+  #ownSessions: readonly SessionState[] = []
+  #applied: { readonly here: AppliedRequests; readonly there: AppliedRequests } | undefined
+  /** The parts that have arrived but have not been merged. */
+  readonly #parts: MergePart[] = []
+  #nextPart = 0
+  #isComplete = false
+  /** Conflicts are resolved, and the operations returned so far include the other side's client sessions. */
+  #isDecided = false
+  #last: MergePart['last']
+  #uncompared: Iterator<readonly [string, StoredEntry]> | undefined
+
+  /** @param trusts whether to accept the other side's state for a key */
+  constructor(
+    peer: string,
+    join: Join,
+    table: Table,
+    tombstones: Tombstones,
+    trusts: (key: string) => boolean,
+    now: number,
+    batchSize = MERGE_BATCH_ENTRIES,
+  ) {
+    this.peer = peer
+    this.joinId = join.joinId
+    this.lastContact = now
+    this.#table = table
+    this.#tombstones = tombstones
+    this.#theirs = VersionVector.of(join.vector)
+    this.#trusts = trusts
+    this.#batchSize = batchSize
+    this.highestTerm = this.#theirs.highest
+  }
+
+  contacted(now: number): void {
+    this.lastContact = now
+  }
+
+  /** Whether all parts have arrived. {@link Merge.finish} does the rest. */
+  get isComplete(): boolean {
+    return this.#isComplete
+  }
+
+  /** The other side's values are written, but the client sessions that identify them have not been merged yet. */
+  get isResolvingConflicts(): boolean {
+    return this.#uncompared !== undefined && !this.#isDecided
+  }
+
+  /** Queues a part. Returns false if it is out of sequence. */
+  add(part: MergePart): boolean {
+    if (part.index !== this.#nextPart || this.#isComplete) return false
+    this.#nextPart++
+    this.#parts.push(part)
+    this.#isComplete = part.last !== undefined
+    return true
+  }
+
+  #mergePart(part: MergePart): Operation[] {
+    const merged = new MergedValues()
+    for (const entry of part.entries) {
+      const head = serviceHeadKey(entry.key)
+      if (head === undefined) {
+        this.#theirKeys.set(entry.key, false)
+        this.#compare(entry, merged)
+        continue
+      }
+      if (this.#trusts(head)) getOrAdd(this.#services, head, () => new Map()).set(entry.key, entry)
+    }
+
+    if (part.last !== undefined) {
+      this.#last = part.last
+      this.#ownSessions = this.#table.sessions()
+      this.#uncompared = this.#table.entries()
+    }
+
+    return [...merged.operations()]
+  }
+
+  #compare(entry: MergeEntry, merged: MergedValues): void {
+    const { key, version, bytes, origin } = entry
+    const { vector } = this.#table
+    // This side has seen the version: it still has the value, or has since overwritten or deleted it.
+    if (bytes === undefined || vector.covers(version) || !this.#trusts(key)) return
+
+    const isSeenHere = vector.covers(origin)
+    const own = this.#table.read(key)
+    if (own === undefined) {
+      const deletion = this.#tombstones.get(key)?.version
+      if (isSeenHere) return
+      if (deletion !== undefined && !this.#theirs.covers(deletion)) this.#undecided.push(entry)
+      else {
+        this.#theirKeys.set(key, true)
+        merged.take(entry)
+      }
+      return
+    }
+
+    const isSeenThere = this.#theirs.covers(own.origin)
+    if (this.#theirs.covers(own.version) || (isSeenThere && !isSeenHere)) merged.take(entry)
+    // If only one side has seen the other's value, that side overwrote it, so there is no conflict.
+    else if (isSeenHere !== isSeenThere) merged.keep(own)
+    else this.#undecided.push(entry)
+  }
+
+  /** Does one turn's work on the services, and adds the results to `operations`. Returns whether they are merged. */
+  #mergeServices(operations: Operation[]): boolean {
+    this.#serviceSteps ??= mergeServices(this.#services, {
+      table: this.#table,
+      theirs: this.#theirs,
+      keysPerTurn: this.#batchSize,
+      isOutdated: (own, theirs) => this.#prefersTheirs(own, theirs),
+    })
+    for (;;) {
+      const { done, value } = this.#serviceSteps.next()
+      if (done) this.#services.clear()
+      if (value === undefined) return done === true
+      operations.push(value)
+    }
+  }
+
+  /**
+   * Performs one step of the merge. Call it only after all parts have arrived. The sessions immediately follow the values
+   * that their requests wrote, because until the leader has the sessions, it would apply a resent request a second
+   * time. The last operation carries the other side's version vector.
+   */
+  finish(): { readonly operations: Operation[]; readonly discarded: readonly Discarded[]; readonly done: boolean } {
+    const part = this.#parts.shift()
+    if (part !== undefined) return { operations: this.#mergePart(part), discarded: [], done: false }
+
+    const merged = new MergedValues()
+    if (!this.#isDecided) {
+      const operations: Operation[] = []
+      if (!this.#mergeServices(operations)) return { operations, discarded: [], done: false }
+
+      for (const entry of this.#undecided.splice(0, this.#batchSize)) this.#resolveConflict(entry, merged)
+      operations.push(...merged.operations())
+      if (this.#undecided.length === 0) {
+        this.#isDecided = true
+        operations.push({ kind: 'merge', writes: [], discarded: [], vector: [], sessions: this.#last?.sessions ?? [] })
+      }
+      return { operations, discarded: merged.discarded, done: false }
+    }
+
+    const end = this.#deleteMissing(merged)
+    const operations = [...merged.operations(), ...(end === undefined ? [] : [end])]
+    return { operations, discarded: merged.discarded, done: end !== undefined }
+  }
+
+  /** Resolves concurrent writes to a key. This side's value wins, unless it came from a resent request. */
+  #resolveConflict(theirs: MergeEntry, merged: MergedValues): void {
+    const { key } = theirs
+    const own = this.#table.read(key)
+    const { here, there } = this.#requests
+    if (own !== undefined) {
+      const takesTheirs = this.#prefersTheirs(own, theirs) && !this.#includesUnseenIncrements(own, theirs)
+      if (takesTheirs) merged.take(theirs, isDuplicate(own, theirs, here, there) ? undefined : own)
+      else merged.keep(own, isDuplicate(theirs, own, there, here) ? undefined : theirs)
+      return
+    }
+
+    const deletion = this.#tombstones.get(key)?.version
+    if (there.isOutdated(theirs.origin, deletion, here)) merged.delete(key, theirs)
+    else merged.take(theirs, deletion && { key, version: deletion, bytes: undefined })
+  }
+
+  /** Whether the other side's value wins because this side's value came from a resent request. */
+  #prefersTheirs(own: StoredEntry, theirs: MergeEntry): boolean {
+    const { here, there } = this.#requests
+    const [ours, other] = [here.requestOf(own.origin), there.requestOf(theirs.origin)]
+    const isRepeated = ours !== undefined && ours.client === other?.client && ours.request === other.request
+    // The lower version wins, as it does when sessions are merged, so that the origin still identifies the request.
+    if (isRepeated) return theirs.origin.compare(own.origin) < 0
+    return here.isOutdated(own.origin, theirs.origin, there) && !here.isOver(other)
+  }
+
+  /**
+   * Whether this side has applied a resent increment on top of writes that the other side lacks. The sum is then more
+   * than a repetition, and the earlier leader's sum must not replace it.
+   */
+  #includesUnseenIncrements(own: StoredEntry, theirs: MergeEntry): boolean {
+    if (!isIntegerTag(own.bytes[1] ?? 0) || own.origin.compare(theirs.origin) < 0) return false
+    const { here, there } = this.#requests
+    for (let base = here.baseOf(own.origin); base && !this.#theirs.covers(base); base = here.baseOf(base)) {
+      if (!there.isOver(here.requestOf(base))) return true
+    }
+    return false
+  }
+
+  /** The requests that each side has applied. Valid only after all parts have arrived. */
+  get #requests(): { readonly here: AppliedRequests; readonly there: AppliedRequests } {
+    this.#applied ??= {
+      here: new AppliedRequests(this.#ownSessions),
+      there: new AppliedRequests(this.#last?.sessions ?? []),
+    }
+    return this.#applied
+  }
+
+  /** Deletes a batch of the keys that the other side deleted. Returns the merge's final operation when done. */
+  #deleteMissing(merged: MergedValues): Operation | undefined {
+    for (let compared = 0; compared < this.#batchSize; compared++) {
+      const next = this.#uncompared?.next()
+      if (next === undefined || next.done) {
+        return { kind: 'merge', writes: [], discarded: [], vector: this.#last?.vector ?? [], sessions: [] }
+      }
+
+      const [key, own] = next.value
+      if (serviceHeadKey(key) !== undefined) continue
+
+      const isAdded = this.#theirKeys.get(key)
+      if (isAdded !== undefined) {
+        // This side may have deleted the value without keeping a tombstone.
+        const { here, there } = this.#requests
+        if (isAdded && there.isOutdated(own.origin, undefined, here)) merged.delete(key, own)
+        else if (this.#needsNewToken(own)) merged.keep(own)
+        continue
+      }
+
+      const isSeenThere = this.#theirs.covers(own.version) || this.#theirs.covers(own.origin)
+      if (isSeenThere && this.#trusts(key)) merged.delete(key)
+      else if (this.#needsNewToken(own)) merged.keep(own)
+    }
+    return undefined
+  }
+
+  /**
+   * Whether a value's fencing token was issued without the other side's knowledge. That side may have seen a higher
+   * token for the same lock, or issued the same number for another one.
+   */
+  #needsNewToken({ owner, version }: StoredEntry): boolean {
+    return owner !== undefined && version.epoch <= this.highestTerm && !this.#theirs.covers(version)
+  }
+}
+
+type Value = Pick<MergeEntry, 'key' | 'bytes' | 'origin'>
+
+/**
+ * Whether nothing is lost when a value gives way to a concurrent one. Equal bytes do not prove that: two sides that each
+ * sell the last ticket both write 0. The winning side must also have received the request that wrote the losing value.
+ */
+function isDuplicate(lost: Value, kept: Value, loser: AppliedRequests, winner: AppliedRequests): boolean {
+  if (lost.bytes === undefined || kept.bytes === undefined || Buffer.compare(lost.bytes, kept.bytes) !== 0) return false
+  // Reserved keys, such as function keys, never depend on their previous value.
+  if (lost.origin.equals(kept.origin) || lost.key.startsWith('\0')) return true
+  if (!winner.isOver(loser.requestOf(lost.origin))) return false
+  // The sum that a resent increment wrote can include increments that only the losing side has applied.
+  return !isIntegerTag(lost.bytes[1] ?? 0) || loser.isSubsetOf(winner)
+}
+
+/** The merge result for a batch of keys: their new state, and the values that were discarded. */
+class MergedValues {
+  readonly discarded: Discarded[] = []
+  readonly #writes: MergedWrite[] = []
+
+  /** Takes the other side's value. */
+  take({ key, bytes, staleAt, expiresAt, origin }: MergeEntry, lost?: Discarded): void {
+    this.#add({ key, bytes, staleAt, expiresAt, origin }, lost)
+  }
+
+  /** Keeps this side's value under a new version, because versions must also increase on the other side. */
+  keep({ key, bytes, lifetime, origin }: StoredEntry, lost?: Discarded): void {
+    this.#add({ key, bytes, ...lifetime, origin }, lost)
+  }
+
+  delete(key: string, lost?: Discarded): void {
+    this.#add({ key, bytes: undefined, staleAt: undefined, expiresAt: undefined, origin: undefined }, lost)
+  }
+
+  #add(write: MergedWrite, lost: Discarded | undefined): void {
+    this.#writes.push(write)
+    if (lost === undefined) return
+    const { key, version, bytes } = lost
+    this.discarded.push({ key, version, bytes })
+  }
+
+  *operations(): Generator<Operation, void, undefined> {
+    const writes = this.#writes
+    const lost = new Map(this.discarded.map((each) => [each.key, each]))
+    for (let at = 0; at < writes.length; ) {
+      const start = at
+      let isEphemeral = false
+      for (
+        let bytes = 0;
+        at < writes.length && at - start < MAX_OPERATION_WRITES && bytes < MAX_OPERATION_BYTES;
+        at++
+      ) {
+        const write = writes[at] as MergedWrite
+        bytes += (write.bytes?.length ?? 0) + (lost.get(write.key)?.bytes?.length ?? 0)
+        isEphemeral = extractOwnerId(write.staleAt, write.expiresAt) !== undefined
+        // Each ephemeral value needs a distinct version, because the version is its fencing token.
+        if (isEphemeral) break
+      }
+
+      if (isEphemeral) at++
+      const chunk = writes.slice(start, at)
+      const conflicts = chunk.flatMap(({ key }) => lost.get(key) ?? [])
+      yield { kind: 'merge', writes: chunk, discarded: conflicts, vector: [], sessions: [] }
+    }
+  }
+}
+
+interface RequestId {
+  readonly client: string
+  readonly request: number
+}
+
+/** The requests that one side has applied. */
+class AppliedRequests {
+  readonly #sessions: ReadonlyMap<string, SessionState>
+  readonly #ids = new Map<string, RequestId>()
+  readonly #bases = new Map<string, Version>()
+  #isSubset: boolean | undefined
+
+  constructor(sessions: readonly SessionState[]) {
+    this.#sessions = new Map(sessions.map((session) => [session.client, session]))
+    for (const { client, outcomes } of sessions) {
+      for (const [request, { version, expected }] of outcomes) {
+        this.#ids.set(`${version}`, { client, request })
+        if (typeof expected === 'object' && expected.compare(version) < 0) this.#bases.set(`${version}`, expected)
+      }
+    }
+  }
+
+  /** Returns the request that wrote a version, if its session still has the outcome. */
+  requestOf(version: Version): RequestId | undefined {
+    return this.#ids.get(`${version}`)
+  }
+
+  /** Returns the earlier version that a conditional write replaced, if it is known. */
+  baseOf(version: Version): Version | undefined {
+    return this.#bases.get(`${version}`)
+  }
+
+  /** Whether a request was applied, or abandoned by its client. */
+  isOver(id: RequestId | undefined): boolean {
+    const session = id && this.#sessions.get(id.client)
+    if (session === undefined || id === undefined) return false
+    return id.request < session.floor || session.outcomes.some(([request]) => request === id.request)
+  }
+
+  /** Whether the other side has finished all of these requests. A session always has its client's latest one. */
+  isSubsetOf(there: AppliedRequests): boolean {
+    this.#isSubset ??= [...this.#ids.values()].every((id) => there.isOver(id))
+    return this.#isSubset
+  }
+
+  /**
+   * Whether a write on this side is superseded: the other side has already finished the same request, or has a later
+   * write from the same client.
+   */
+  isOutdated(version: Version, other: Version | undefined, there: AppliedRequests): boolean {
+    const id = this.requestOf(version)
+    if (id === undefined) return false
+    const later = other && there.requestOf(other)
+    return there.isOver(id) || (later?.client === id.client && later.request > id.request)
+  }
+}

@@ -1,0 +1,94 @@
+import { getOrAdd } from '../../../base/maps.ts'
+import { isHistoryKey, serviceHeadKey } from '../../../store/engine/service-keys.ts'
+import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
+import { VersionVector } from './log.ts'
+import type { MergeEntry, MergePart, MergeRequest } from './messages.ts'
+import type { Table } from './table.ts'
+
+/** Maximum number of entries sent per part, and of keys compared per turn. */
+export const MERGE_BATCH_ENTRIES = 4096
+/** Maximum size of the keys and values in one part. */
+const MAX_PART_BYTES = 256 * 1024
+/** A higher limit for the last part, which should not be split. */
+const MAX_LAST_PART_BYTES = 8 * 1024 * 1024
+/** Maximum number of parts that the leader has not acknowledged yet. */
+const MAX_PARTS_IN_FLIGHT = 4
+
+/**
+ * Uploads this node's table to the leader for a merge. The table does not change during the upload, because the node is
+ * not following any leader.
+ */
+export class StateUpload {
+  readonly joinId: number
+  /** The leader's version vector. Values that it covers are not sent. */
+  readonly known: VersionVector
+  /** The entries of each service that the leader has not seen, by the key of the service's head. */
+  readonly serviceWrites = new Map<string, StoredEntry[]>()
+  readonly #table: Table
+  readonly #batchSize: number
+  #unsent: Iterator<readonly [string, StoredEntry]>
+  /**
+   * The versions written by requests that clients may still resend. Undefined once only those values are left to send.
+   */
+  #outcomes: Set<string> | undefined
+  /** The values with those versions. They are sent last, together with the sessions. */
+  readonly #recent: (readonly [string, StoredEntry])[] = []
+  #nextPart = 0
+  #acknowledgedPart = -1
+  #done = false
+
+  constructor(table: Table, { joinId, vector }: MergeRequest, batchSize = MERGE_BATCH_ENTRIES) {
+    this.joinId = joinId
+    this.#batchSize = batchSize
+    this.#table = table
+    this.known = VersionVector.of(vector)
+    this.#unsent = table.entries()
+    this.#outcomes = new Set(
+      table.sessions().flatMap(({ outcomes }) => outcomes.map(([, { version }]) => `${version}`)),
+    )
+  }
+
+  /** The leader has received all parts up to this one. */
+  partReceived(index: number): void {
+    if (index < this.#nextPart) this.#acknowledgedPart = Math.max(this.#acknowledgedPart, index)
+  }
+
+  /** Yields the parts to send now. */
+  *nextParts(): Generator<MergePart, void, undefined> {
+    while (!this.#done && this.#nextPart - this.#acknowledgedPart <= MAX_PARTS_IN_FLIGHT) {
+      const entries = this.#nextEntries()
+      const last = this.#done ? { vector: this.#table.vector.copy(), sessions: this.#table.sessions() } : undefined
+      yield { kind: 'merge-part', joinId: this.joinId, index: this.#nextPart++, entries, last }
+    }
+  }
+
+  #nextEntries(): MergeEntry[] {
+    const entries: MergeEntry[] = []
+    const [maxEntries, size] =
+      this.#outcomes === undefined ? [Number.POSITIVE_INFINITY, MAX_LAST_PART_BYTES] : [this.#batchSize, MAX_PART_BYTES]
+    for (let room = size; entries.length < maxEntries && room > 0; ) {
+      const next = this.#unsent.next()
+      if (next.done) {
+        if (this.#outcomes === undefined) this.#done = true
+        this.#outcomes = undefined
+        this.#unsent = this.#recent.values()
+        break
+      }
+      const [key, entry] = next.value
+      const { version, lifetime, origin } = entry
+      if (this.#outcomes?.has(`${origin}`)) {
+        this.#recent.push(next.value)
+        continue
+      }
+      const isNew = !this.known.covers(version)
+      const head = isNew && !this.known.covers(origin) ? serviceHeadKey(key) : undefined
+      if (head !== undefined) getOrAdd(this.serviceWrites, head, () => []).push(entry)
+
+      const bytes = isNew || isHistoryKey(key) ? entry.bytes : undefined
+      room -= key.length + (bytes?.length ?? 0)
+      entries.push({ key, version, bytes, ...lifetime, origin })
+    }
+
+    return entries
+  }
+}

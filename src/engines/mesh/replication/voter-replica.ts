@@ -1,0 +1,382 @@
+import type { RaftTerm, Version } from '../../../store/engine/version.ts'
+import { compareTerms } from '../../../store/engine/version.ts'
+import type { Refusal } from './actions.ts'
+import type { LogEntry } from './log.ts'
+import type { Append, Appended, Hello, Message, SnapshotPart } from './messages.ts'
+import { type Election, Voter } from './voter.ts'
+import { VoterLeader } from './voter-leader.ts'
+
+/**
+ * Replication for a store with members. A fixed membership allows quorums, so the design favors consistency: the
+ * minority side of a partition rejects writes. The protocol is Raft (Ongaro and Ousterhout, 2014) with pre-vote and
+ * leadership transfer.
+ *
+ * Invariants:
+ *
+ * - A term has at most one leader.
+ * - An entry is applied, and so becomes readable, only after a majority of the members has stored it.
+ * - A committed entry is in the log of every later leader, as long as a majority keeps its state.
+ *
+ * The protocol differs from Raft as follows.
+ *
+ * **Terms** include the candidate's name, and are ordered by number and then by name. Two candidates never share a
+ * term, so a voter cannot vote twice in one term, and a vote is only a promise not to follow an earlier term.
+ *
+ * **Leases.** A voter does not vote for another candidate within `lease` of hearing from its leader. A leader steps
+ * down if no majority has acknowledged it for 90% of `lease`, measured from when it sent the acknowledged message.
+ * Safety does not depend on clocks: if they drift by more than 10%, only availability suffers. Reads do not rely on
+ * the lease either: see `LeadershipCheck`.
+ *
+ * **Loaders.** Only the nodes in the `loader` option accept writes, but any voter can be elected, because those nodes
+ * may lack committed entries. A leader that may not accept writes brings a `loader` node up to date, and then transfers
+ * leadership to it.
+ *
+ * **Recovery.** A voter that restarts without a disk, or with a wiped disk, has forgotten its votes and
+ * acknowledgments. It does not count toward a majority until it has recovered in one of two ways:
+ *
+ * 1. A majority of recovered voters replies with their current terms. The latest of these is the earliest term that the
+ *    voter may follow. The leader of such a term also reports its last log index. Once the voter has stored the log up
+ *    to that index, it has everything it could have acknowledged. A vote from its previous incarnation may still be in
+ *    flight, so votes carry the latest known incarnation of every voter, and candidates ignore votes from older
+ *    incarnations. Without that, this kind of recovery loses writes (Michael, Ports, Sharma, Szekeres: Recovering
+ *    Shared Objects Without Stable Storage, DISC 2017).
+ * 2. All members, recovered or not, elect a leader unanimously. Then no other state exists, and the leader has the
+ *    longest log of any recovered voter. A new store bootstraps this way, because a voter without data cannot know
+ *    whether the store is new. With disks, this happens once; without disks, whenever a majority has restarted.
+ *
+ * **Renumbering.** Incarnations come from the wall clock, which can go backward. A dead incarnation that reached only a
+ * minority can therefore have a higher number than its recovered successor, whose votes and acknowledgments are ignored
+ * once that number spreads. Whoever ignores them says so, and the voter picks a higher number. It uses that number only
+ * after a majority knows it, so that its own successor is certain to learn of it.
+ *
+ * Non-members follow the leader in the same way, but neither vote nor count toward a majority.
+ */
+export class VoterReplica extends Voter {
+  // Properties of the current leader's term
+  #termStart = 0
+  #unanimous = false
+  /** Every entry that was committed as of the leader's last message has been applied. */
+  #isUpToDate = false
+  /** The highest index known to match the leader's log. Undefined until the first match in this term. */
+  #matchIndex: number | undefined
+  /** This replica has applied entries that the leader never had. */
+  #diverged = false
+  /** Whether the current term has been persisted. Appends are not acknowledged until it has. */
+  #isTermSaved = true
+  /** {@link Append.sentAt} of the last append. */
+  #lastSentAt = 0
+  /** The commit information from the last append. */
+  #leaderCommit: Pick<Append, 'commitIndex' | 'commitIfStored'> = { commitIndex: 0 }
+
+  get ready(): boolean {
+    if (this.leading?.acceptsWrites) return this.leading.ready
+    return this.leader !== undefined && this.#isUpToDate && !this.isRecovering
+  }
+
+  protected hasHeardFromLeader(since: number): boolean {
+    return this.leaderSeenSince(since)
+  }
+
+  get missing(): string | undefined {
+    if (this.ready) return undefined
+    const absent = this.members.names.filter((name) => !this.isConnected(name))
+    if (absent.length === 0) return undefined
+    const recovered = this.members.names.filter((name) => this.peers.get(name)?.hasData).length
+    const isNew = this.isRecovering && recovered < this.members.quorum
+    const why = isNew ? 'a store without data starts when all its members are connected' : this.refusal()?.message
+    return why && `waiting for ${absent.join(', ')}: ${why}`
+  }
+
+  get role(): 'loader' | 'follower' | 'recovering' | 'joining' {
+    if (this.acceptsWrites) return 'loader'
+    if (this.isRecovering) return 'recovering'
+    return this.leader === undefined ? 'joining' : 'follower'
+  }
+
+  override peerDown(peer: string, now: number): void {
+    super.peerDown(peer, now)
+    if (this.leading !== undefined) {
+      this.leading.removeFollower(peer)
+      // A leader without a majority cannot commit anything, and the other members may soon elect a new leader.
+      if (this.connectedMembers < this.members.quorum) this.stepDown()
+      return
+    }
+
+    if (this.leaderTerm.loader === peer) {
+      this.dropIncomingSnapshot()
+      this.#forgetLeader()
+    }
+    if (this.currentTerm.loader === peer) this.leaderLost()
+  }
+
+  tick(now: number): void {
+    this.now = now
+    this.checkDeadlines()
+    if (this.leading !== undefined) {
+      this.leading.tick()
+      if (!this.acceptsWrites) this.#transferLeadership()
+    } else if (this.leader !== undefined && this.isLeaderSilent()) this.#forgetLeader()
+    this.tickElection()
+    this.tickRecovery()
+  }
+
+  override close(): void {
+    this.#transferLeadership()
+    super.close()
+  }
+
+  protected handle(peer: string, message: Message): void {
+    // Only members may send the remaining message types.
+    if (!this.members.has(peer)) return
+    switch (message.kind) {
+      case 'append':
+        return this.#appendReceived(peer, message)
+      case 'snapshot':
+        return this.#partReceived(peer, message)
+      case 'vote-request':
+        if (this.members.includesSelf) this.voteRequested(peer, message)
+        return
+      case 'vote':
+        return this.voteReceived(peer, message)
+      case 'recover':
+        if (this.members.includesSelf) this.replyToRecover(peer, message.incarnation)
+        return
+      case 'recover-reply':
+        return this.recoverReplyReceived(peer, message)
+      case 'timeout-now':
+        if (peer !== this.leaderTerm.loader || compareTerms(message.term, this.leaderTerm) !== 0) return
+        if (this.counts) this.startElection(false, message.term)
+    }
+  }
+
+  protected helloReceived(peer: string, _hello: Hello, known: Hello | undefined): void {
+    if (known !== undefined) return
+    this.leading?.follow(peer)
+    this.requestRecoveryFrom(peer)
+  }
+
+  protected afterRecovery(): void {
+    this.replies.isDue = true
+    this.leading?.advanceCommit()
+  }
+
+  protected afterDiskFailure(): void {
+    this.stepDown()
+    this.savesLost()
+    this.#isTermSaved = true
+    this.replies.isDue = true
+  }
+
+  /** This node may have entered a later term while the full state was being rewritten. */
+  protected afterDiskRecovery(): void {
+    this.#saveTerm()
+  }
+
+  commitTo(index: number): void {
+    if (index <= this.commitIndex) return
+    this.commitIndex = index
+    this.applyTo(index, this.leaderTerm.loader)
+  }
+
+  // Leader
+
+  protected becomeLeader({ term, startedAt }: Election, unanimous: boolean): void {
+    this.leaderTerm = term
+    this.#unanimous = unanimous
+    this.#termStart = this.log.last.sequence + 1
+    this.allIndex = 0
+    this.dropIncomingSnapshot()
+
+    const acceptsWrites = this.loaders.includes(this.options.self)
+    const facts = { acceptsWrites, termStart: this.#termStart, unanimous }
+    this.leading = new VoterLeader(this, facts, startedAt)
+    if (!this.recovered) this.completeRecovery()
+    this.leading.appendOwn({ kind: 'none' })
+    this.setLeader(acceptsWrites ? this.options.self : undefined)
+  }
+
+  protected checkDeadlines(): void {
+    if (this.leading !== undefined && this.now >= this.leading.leaseUntil) this.stepDown()
+  }
+
+  #transferLeadership(): void {
+    const successor = this.leading?.successor
+    if (successor === undefined) return
+    this.send(successor, { kind: 'timeout-now', term: this.leaderTerm })
+    this.stepDown()
+    this.delayElection()
+  }
+
+  /** How many members are connected, including this node. */
+  get connectedMembers(): number {
+    return this.members.names.filter((name) => this.isConnected(name)).length
+  }
+
+  protected refusal(): Refusal | undefined {
+    const connected = this.connectedMembers
+    // This node's disk has failed, and the other connected members are not a majority.
+    if (this.persistence.failed && connected <= this.members.quorum) return this.diskRefusal
+    if (connected < this.members.quorum) {
+      return { code: 'ERR_NO_QUORUM', message: `${connected} of ${this.members.names.length} members are connected` }
+    }
+    return this.loaderRefusal((name) => this.isConnected(name))
+  }
+
+  // Follower
+
+  #forgetLeader(): void {
+    this.#isUpToDate = false
+    if (this.leader !== undefined) this.setLeader(undefined)
+  }
+
+  /** Whether to accept the sender as the leader. Enters its term if that term is new. */
+  #follows(peer: string, term: RaftTerm): boolean {
+    if (compareTerms(term, this.currentTerm) < 0 || term.loader !== peer) return false
+    if (compareTerms(term, this.leaderTerm) !== 0) {
+      this.enterTerm(term)
+      this.leaderTerm = term
+      this.#matchIndex = undefined
+      this.#leaderCommit = { commitIndex: 0 }
+      this.#diverged = false
+      this.#isUpToDate = false
+      this.#unanimous = false
+      this.dropIncomingSnapshot()
+      this.setLeader(undefined)
+      if (this.members.includesSelf && !this.persistence.failed) this.#saveTerm()
+    }
+
+    this.leaderContacted()
+    this.owners.logReceived(this.now)
+    return true
+  }
+
+  #saveTerm(): void {
+    const term = this.leaderTerm
+    this.#isTermSaved = false
+    this.persistence.saveMeta(() => {
+      if (compareTerms(this.leaderTerm, term) !== 0) return
+      this.#isTermSaved = true
+      this.replies.isDue = true
+    })
+  }
+
+  #appendReceived(peer: string, append: Append): void {
+    if (!this.#follows(peer, append.term)) return this.#reject(peer, append)
+    const { previous, entries, acceptsWrites } = append
+    const leader = acceptsWrites ? peer : undefined
+    if (leader !== this.leader) this.setLeader(leader)
+    this.#termStart = append.termStart
+    this.#unanimous = append.unanimous
+    this.#lastSentAt = append.sentAt
+    if (this.log.at(previous.sequence)?.equals(previous) !== true) {
+      // All members have restarted without data, so the entries applied here belong to a different history.
+      if (previous.sequence <= this.table.lastApplied.sequence && !this.recovered) this.#diverged = true
+      return this.#reject(peer, append)
+    }
+
+    const { bytes } = this.log
+    for (const entry of entries) {
+      const { sequence } = entry.version
+      if (sequence <= this.table.lastApplied.sequence) continue
+      const existing = this.log.at(sequence)
+      if (existing?.equals(entry.version)) continue
+      if (existing !== undefined) this.truncate(sequence - 1)
+      this.log.append(entry)
+    }
+
+    this.#matchIndex = Math.max(this.#matchIndex ?? 0, previous.sequence + entries.length)
+    this.replies.received(append.canWait, this.log.bytes - bytes)
+    this.allIndex = append.allIndex
+    this.#leaderCommit = append
+    this.#followCommit()
+  }
+
+  /** Commits the entries that the leader has committed, and any for which this voter's copy completes a majority. */
+  #followCommit(): void {
+    const { commitIndex, commitIfStored = 0 } = this.#leaderCommit
+    const match = this.#matchIndex ?? 0
+    const canCount = this.counts && this.#isTermSaved
+    const stored = canCount ? Math.min(this.persistence.savedIndex, match) : 0
+    // As on the leader, entries from earlier terms are committed only through an entry of the current term.
+    const own = stored < this.#termStart ? 0 : Math.min(stored, commitIfStored)
+    this.commitTo(Math.min(Math.max(commitIndex, own), match))
+    const isOfTerm = compareTerms(this.table.lastApplied, this.leaderTerm) === 0
+    if (isOfTerm && match >= commitIndex) this.#isUpToDate = true
+  }
+
+  #reject(peer: string, { term, sentAt, previous }: Append): void {
+    const applied = this.table.lastApplied.sequence
+    const hint = previous.sequence > this.log.last.sequence ? this.log.last.sequence : applied
+    this.send(peer, { ...this.#buildReply(term, sentAt), matchIndex: undefined, hint })
+  }
+
+  #partReceived(peer: string, part: SnapshotPart): void {
+    if (this.#follows(peer, part.term)) this.receivePart(peer, part)
+  }
+
+  protected isStale(lastIncluded: Version): boolean {
+    return !this.#diverged && lastIncluded.sequence <= this.table.lastApplied.sequence
+  }
+
+  /** Entries that were acknowledged may be committed by now, and must stay: Raft, figure 13, step 6. */
+  protected entriesToKeep(lastIncluded: Version): readonly LogEntry[] {
+    if (this.log.at(lastIncluded.sequence)?.equals(lastIncluded) !== true) return []
+    return this.log.after(lastIncluded.sequence, Number.POSITIVE_INFINITY)
+  }
+
+  protected override snapshotSkipped(lastIncluded: Version): void {
+    this.#matchIndex = Math.max(this.#matchIndex ?? 0, lastIncluded.sequence)
+    this.replies.isDue = true
+  }
+
+  protected snapshotInstalled(lastIncluded: Version): void {
+    if (this.#diverged) {
+      // The recorded indexes belong to the discarded history.
+      this.#diverged = false
+      this.#leaderCommit = { commitIndex: 0 }
+      this.#matchIndex = undefined
+      this.commitIndex = 0
+    }
+    this.commitIndex = Math.max(this.commitIndex, lastIncluded.sequence)
+    this.snapshotSkipped(lastIncluded)
+  }
+
+  #buildReply(term: RaftTerm, sentAt: number): Appended {
+    const received = this.#matchIndex ?? 0
+    // A replica with a failed disk keeps following, but does not count toward a majority.
+    const stored = this.persistence.failed ? Number.POSITIVE_INFINITY : this.persistence.savedIndex
+    return {
+      kind: 'appended',
+      term,
+      matchIndex: Math.min(stored, received),
+      hint: received,
+      currentTerm: this.currentTerm,
+      sentAt,
+      recovered: this.counts,
+      incarnation: this.incarnation,
+    }
+  }
+
+  /** Sends the leader an acknowledgment if one is due. */
+  protected replyToLeader(): void {
+    if (!this.recovered) {
+      this.checkRecovery({
+        term: this.leaderTerm,
+        termStart: this.#termStart,
+        storedIndex: Math.min(this.persistence.savedIndex, this.#matchIndex ?? 0),
+        unanimous: this.#unanimous && compareTerms(this.votedTerm, this.leaderTerm) === 0,
+      })
+    }
+
+    const canReply = this.#isTermSaved && this.#matchIndex !== undefined && this.peers.has(this.leaderTerm.loader)
+    if (this.replies.isDue && canReply) {
+      // Acknowledge before applying, so that the leader can commit an entry before a client that has read it here asks
+      // the leader for it.
+      const reply = this.#buildReply(this.leaderTerm, this.#lastSentAt)
+      this.replies.sent(reply.matchIndex === reply.hint)
+      this.send(this.leaderTerm.loader, reply)
+    }
+
+    this.#followCommit()
+  }
+}

@@ -1,0 +1,649 @@
+import { randomUUID } from 'node:crypto'
+import { setMaxListeners } from 'node:events'
+import type { Timer } from '../../../base/clock.ts'
+import { TsunagiError } from '../../../base/errors.ts'
+import { getOrAdd } from '../../../base/maps.ts'
+import { duration } from '../../../base/options.ts'
+import { type Deferred, deferred, pause, type WaitOptions, withTimeout } from '../../../base/wait.ts'
+import { decode } from '../../../erlang/term/decode.ts'
+import type { Term } from '../../../erlang/term/index.ts'
+import { withTypes } from '../../../erlang/term/type-registry.ts'
+import type {
+  Applied,
+  Change,
+  Command,
+  Delete,
+  EngineContext,
+  EngineStatus,
+  Entry,
+  Lease,
+  LeaseOptions,
+  LeaseOutcome,
+  Lifetime,
+  Put,
+  ReadyOptions,
+  StoreEngine,
+  SubmitOptions,
+} from '../../../store/engine/engine.ts'
+import { Expiries } from '../../../store/engine/expiries.ts'
+import { StoreError } from '../../../store/engine/store-error.ts'
+import { encodeValue, FrozenValues, StoredEntry } from '../../../store/engine/stored-entry.ts'
+import { defaultTimeout } from '../../../store/engine/timeout.ts'
+import { Version } from '../../../store/engine/version.ts'
+import { Bucket, type BucketSetup, carryOverValue, type Slot } from './bucket.ts'
+import type { BucketRecord, RecordFailure, RecordLease, RecordValue } from './bucket-record.ts'
+import { bucketError, isConflict, isForbidden } from './open-bucket.ts'
+
+/** Maximum number of unacknowledged writes in a batch. */
+const MAX_PIPELINED_WRITES = 256
+
+/** The result of one write. */
+interface WriteResult {
+  readonly revision: number
+  readonly changed: boolean
+}
+
+/**
+ * Keeps a store in a NATS JetStream KV bucket. Every node has a copy of the bucket in memory, and NATS orders the
+ * writes.
+ */
+export class NatsStoreEngine implements StoreEngine {
+  readonly context: EngineContext
+  readonly bucket: Bucket
+  readonly #entries = new Map<string, StoredEntry>()
+  readonly #values: FrozenValues
+  readonly #sweep: BucketSweeper
+  /** Resolved by the next change of a key. */
+  readonly #changes = new Map<string, Deferred<void>>()
+  readonly #pendingWrites = new Set<Promise<Applied>>()
+  #failing = false
+
+  constructor(context: EngineContext, setup: BucketSetup) {
+    this.context = context
+    this.#values = new FrozenValues(context.terms, context.clock)
+    this.bucket = new Bucket(setup.bucket ?? context.name, setup, context.clock, {
+      changed: (key, slot, cause) => this.#changed(key, slot, cause),
+      dropped: (key) => this.#dropped(key),
+      failed: (error) => this.#failed(error),
+    })
+    this.#sweep = new BucketSweeper(context, this.bucket, (key) => this.#entries.get(key))
+  }
+
+  get size(): number {
+    return this.#entries.size
+  }
+
+  async ready({ nodes, ...wait }: ReadyOptions = {}): Promise<void> {
+    if (nodes !== undefined && nodes > 0) {
+      throw new TsunagiError('ERR_UNSUPPORTED', 'a store on NATS does not know the other nodes')
+    }
+    await this.within(wait, (signal) => this.bucket.ready(signal))
+  }
+
+  read(key: string): Entry | undefined {
+    return this.#entries.get(key)
+  }
+
+  entries(): Iterable<readonly [string, Entry]> {
+    return this.#entries
+  }
+
+  async catchUp(signal: AbortSignal, isStrict = false): Promise<void> {
+    await Promise.all([this.bucket.catchUpAll(signal, isStrict), Promise.allSettled(this.#pendingWrites)])
+  }
+
+  /** The writes of a batch are sent in order, but are not atomic: if one fails, others may have taken effect. */
+  async submit(command: Command, options: SubmitOptions = {}): Promise<Applied> {
+    const writes = command.kind === 'batch' ? command.writes : [command]
+    const encoded = writes.map((write) => (write.kind === 'put' ? this.encode(write) : undefined))
+    let sent = false
+    const work = async (signal: AbortSignal): Promise<Applied> => {
+      await this.bucket.writable(signal)
+      sent = true
+      for (const [i, { key }] of writes.entries()) this.bucket.checkSize(key, encoded[i]?.bytes.length ?? 0)
+
+      const done: WriteResult[] = []
+      for (let begin = 0; begin < writes.length; ) {
+        // Writes without an expected version can be pipelined, because the server applies them in order.
+        let end = begin + 1
+        while (
+          isUnconditionalPut(writes[end - 1]) &&
+          isUnconditionalPut(writes[end]) &&
+          end - begin < MAX_PIPELINED_WRITES
+        )
+          end++
+
+        const window = writes.slice(begin, end).map((write, i) => {
+          return write.kind === 'put'
+            ? this.#put(write, encoded[begin + i] as RecordValue, signal)
+            : this.#delete(write, signal)
+        })
+
+        for (const outcome of await Promise.allSettled(window)) {
+          if (outcome.status === 'rejected') throw outcome.reason
+          done.push(outcome.value)
+        }
+
+        begin = end
+      }
+
+      const sequence = done.reduce((max, { revision }) => Math.max(max, revision), 0)
+      return {
+        version: toVersion(sequence === 0 ? this.bucket.applied : sequence),
+        changed: done.map(({ changed }) => changed),
+      }
+    }
+
+    const applied = this.within(options, work, () => sent)
+    this.#pendingWrites.add(applied)
+    return applied.finally(() => this.#pendingWrites.delete(applied))
+  }
+
+  async lease(key: string, options: LeaseOptions = {}): Promise<LeaseOutcome> {
+    const { hold = 30_000, newerThan, wait = true, timeout, signal } = options
+    const id = randomUUID()
+    return this.within({ ...(timeout === undefined ? {} : { timeout }), signal }, async (signal) => {
+      // Ignore any failure that was recorded before this request started.
+      const before = this.bucket.slot(key)?.record?.failure?.id
+      for (;;) {
+        await this.bucket.ready(signal)
+        const entry = this.#liveEntry(key)
+        if (entry !== undefined && (newerThan === undefined || entry.version.compare(newerThan) > 0)) {
+          return { kind: 'entry', entry }
+        }
+
+        const slot = this.bucket.slot(key)
+        const { failure } = slot?.record ?? {}
+        if (failure !== undefined && failure.id !== before) {
+          throw new StoreError('ERR_COMPUTE', failure.message, { key, node: failure.node })
+        }
+
+        const left = leaseRemainingMs(slot, this.context.clock.now())
+        if (left > 0) {
+          if (!wait) return { kind: 'held' }
+          await this.#nextChange(key, left, signal)
+          continue
+        }
+
+        const lease = await this.#takeLease(key, slot, id, hold, signal)
+        if (lease !== undefined) return { kind: 'lease', lease }
+      }
+    })
+  }
+
+  status(): EngineStatus {
+    const { bucket, context } = this
+    return {
+      role: bucket.closed ? 'closed' : bucket.synced ? 'follower' : 'joining',
+      loader: undefined,
+      epoch: 0,
+      sequence: bucket.applied,
+      nodes: [context.host.name],
+      size: this.size,
+      server: { address: `nats://${bucket.servers}`, id: undefined },
+    }
+  }
+
+  async close(): Promise<void> {
+    this.#sweep.close()
+    await this.bucket.close()
+    for (const change of this.#changes.values()) change.resolve()
+  }
+
+  /** Encodes a value and its lifetime for a record. @throws EncodeError; TsunagiError `ERR_LIMIT` */
+  encode({ key, value, ttl, stale = 0 }: Omit<Put, 'kind'>): RecordValue {
+    const bytes = encodeValue(value, this.context.terms)
+    this.bucket.checkSize(key, bytes.length)
+    const staleAt = ttl === undefined ? undefined : this.context.wallClock() + ttl
+    return { bytes, staleAt, expiresAt: staleAt === undefined ? undefined : staleAt + stale, revision: undefined }
+  }
+
+  entry(key: string, { bytes, staleAt, expiresAt }: RecordValue, revision: number): StoredEntry {
+    return new StoredEntry(this.#values, key, toVersion(revision), bytes, staleAt, expiresAt)
+  }
+
+  /**
+   * Runs `work` with a signal that aborts after the timeout, and translates nats.js errors. On a timeout, the error
+   * code indicates whether the write can still take effect: a write that was never sent cannot.
+   */
+  async within<T>(
+    options: WaitOptions,
+    work: (signal: AbortSignal) => Promise<T>,
+    isSent: () => boolean = () => true,
+  ): Promise<T> {
+    if (this.bucket.closed) throw closedError()
+    const { timeout = defaultTimeout(this.context.options), signal } = options
+    duration(timeout, 'timeout')
+    try {
+      return await withTimeout(
+        { timeout, clock: this.context.clock, signal },
+        () => this.#timedOut(timeout, isSent()),
+        (limit) => {
+          // Each write of a batch adds a listener.
+          setMaxListeners(0, limit)
+          return work(limit)
+        },
+      )
+    } catch (error) {
+      // If the caller aborted, rethrow its abort reason unchanged.
+      if (signal?.aborted && error === signal.reason) throw error
+      throw this.bucket.closed ? closedError() : bucketError(error)
+    }
+  }
+
+  #timedOut(timeout: number, isSent: boolean): Error {
+    const { reason: cause } = this.bucket
+    const text = `store ${this.context.name}: ${cause?.message ?? 'NATS did not respond'} (waited ${Math.round(timeout)} ms)`
+    return isSent ? new TsunagiError('ERR_TIMEOUT', text, { cause }) : new StoreError('ERR_NO_LOADER', text, { cause })
+  }
+
+  async #put({ key, expected, keep }: Put, value: RecordValue, signal: AbortSignal): Promise<WriteResult> {
+    const write = async (previous?: number): Promise<WriteResult> => {
+      const revision = await this.bucket.put(key, record(this.#applyKeep(keep, key, value)), signal, previous)
+      await this.bucket.reached(revision, signal)
+      return { revision, changed: true }
+    }
+    return expected === undefined ? write() : this.#compareAndSet(key, expected, signal, write)
+  }
+
+  /**
+   * Copies the part named by `keep` from the current entry. The write's revision check ensures that the entry is still
+   * current.
+   */
+  #applyKeep(keep: Put['keep'], key: string, value: RecordValue): RecordValue {
+    const current = keep === undefined ? undefined : this.#entries.get(key)
+    if (current === undefined) return value
+    if (keep === 'value') return { ...value, bytes: current.bytes }
+    return { ...value, staleAt: current.staleAt, expiresAt: current.expiresAt }
+  }
+
+  #delete({ key, expected }: Delete, signal: AbortSignal): Promise<WriteResult> {
+    return this.#compareAndSet(key, expected ?? 'any', signal, async (previous) => {
+      const changed = this.#liveEntry(key) !== undefined
+      const { lease, failure } = this.bucket.slot(key)?.record ?? {}
+      // Keep the lease: deleting the value does not cancel a running computation.
+      const revision = await (lease === undefined
+        ? this.bucket.remove(key, previous, signal)
+        : this.bucket.put(key, { ...record(undefined), lease, failure }, signal, previous))
+      await this.bucket.reached(revision, signal)
+      return { revision, changed }
+    })
+  }
+
+  /** Tries the write with the revision of the local copy. The server is asked for its revision only if that fails. */
+  async #compareAndSet(
+    key: string,
+    expected: Version | 'absent' | 'any',
+    signal: AbortSignal,
+    write: (previous: number) => Promise<WriteResult>,
+  ): Promise<WriteResult> {
+    let latest: number | undefined
+    for (;;) {
+      const slot = this.bucket.slot(key)
+      const entry = this.#entries.get(key)
+      const holds =
+        expected === 'any'
+          ? slot !== undefined
+          : expected === 'absent'
+            ? this.#liveEntry(key) === undefined
+            : expected.equals(entry?.version)
+
+      try {
+        if (holds) return await write(slot?.revision ?? latest ?? 0)
+      } catch (error) {
+        // Another write won the race, although it may have changed only the lease.
+        if (!isConflict(error)) throw error
+        latest = undefined
+      }
+
+      if (latest !== undefined) {
+        if (expected === 'any') return { revision: this.bucket.applied, changed: false }
+        const current = this.#liveEntry(key)?.version
+        throw new StoreError('ERR_VERSION', 'the key does not have the expected version', { key, current })
+      }
+
+      latest = await this.bucket.catchUp(key, signal)
+    }
+  }
+
+  async #takeLease(key: string, slot: Slot | undefined, id: string, hold: number, signal: AbortSignal) {
+    const lease = { id, node: this.context.host.name }
+    const value = this.#liveEntry(key) === undefined ? undefined : carryOverValue(slot)
+    const record: BucketRecord = { value, lease, failure: slot?.record?.failure, key: undefined }
+    try {
+      let revision: number
+      try {
+        revision = await this.bucket.put(key, record, signal, slot?.revision ?? 0)
+      } catch (error) {
+        if (!isConflict(error)) throw error
+        const latest = await this.bucket.catchUp(key, signal)
+        // A deleted key has no record, but its marker has a revision.
+        if (this.bucket.slot(key) !== undefined || slot !== undefined) return undefined
+        revision = await this.bucket.put(key, record, signal, latest)
+      }
+
+      await this.bucket.reached(revision, signal)
+      return new NatsLease(this, key, lease, hold)
+    } catch (error) {
+      if (!isConflict(error)) throw error
+      await this.bucket.catchUp(key, signal)
+      return undefined
+    }
+  }
+
+  /** Resolves when a key changes, or after `timeout` ms. */
+  async #nextChange(key: string, timeout: number, signal: AbortSignal): Promise<void> {
+    const { promise } = getOrAdd(this.#changes, key, deferred<void>)
+    await withTimeout({ timeout, clock: this.context.clock, signal }, 'no change', promise).catch(() => {})
+    signal.throwIfAborted()
+    if (this.bucket.closed) throw closedError()
+  }
+
+  #liveEntry(key: string): StoredEntry | undefined {
+    const entry = this.#entries.get(key)
+    if (entry?.expiresAt !== undefined && this.context.wallClock() >= entry.expiresAt) return undefined
+    return entry
+  }
+
+  #changed(key: string, slot: Slot | undefined, known: 'resync' | 'expire' | undefined): void {
+    const previous = this.#entries.get(key)
+    const entry = slot?.record?.value === undefined ? undefined : this.#entry(slot, slot.record.value, previous)
+    if (entry === undefined) this.#entries.delete(key)
+    else this.#entries.set(key, entry)
+
+    if (entry !== previous) {
+      if (entry !== undefined) this.#sweep.add(entry)
+      const cause = known ?? inferCause(entry, previous, this.context.wallClock())
+      const version = entry?.version ?? toVersion(slot?.revision ?? this.bucket.applied + 1)
+      this.context.observer.change?.({ key, entry, previous, version, cause, source: this.context.host.name })
+    }
+
+    this.#changes.get(key)?.resolve()
+    this.#changes.delete(key)
+  }
+
+  /**
+   * Returns the entry for a slot: `previous` if only the lease has changed, or undefined if the bytes are not a valid
+   * term.
+   */
+  #entry(slot: Slot, value: RecordValue, previous: StoredEntry | undefined): StoredEntry | undefined {
+    const version = toVersion(value.revision ?? slot.revision)
+    if (previous?.version.equals(version) && Buffer.compare(previous.bytes, value.bytes) === 0) return previous
+    const entry = this.entry(slot.key, value, version.sequence)
+    try {
+      // A value is valid even if this node lacks one of its types.
+      decode(entry.bytes, withTypes(this.context.terms, undefined))
+      return entry
+    } catch {
+      this.#dropped(slot.key)
+      return undefined
+    }
+  }
+
+  #dropped(key: string): void {
+    this.context.observer.dropped?.(key)
+  }
+
+  #failed(error: TsunagiError | undefined): void {
+    if (error === undefined && !this.#failing) return
+    this.#failing = error !== undefined
+    if (error === undefined || error instanceof StoreError) this.context.observer.failed?.(error)
+    else this.context.observer.failed?.(new StoreError('ERR_NO_LOADER', error.message, { cause: error }))
+  }
+}
+
+function isUnconditionalPut(write: Put | Delete | undefined): boolean {
+  return write?.kind === 'put' && write.expected === undefined
+}
+
+function toVersion(revision: number): Version {
+  return new Version(0, '', revision)
+}
+
+function inferCause(entry: Entry | undefined, previous: Entry | undefined, now: number): Change['cause'] {
+  if (entry !== undefined) return 'put'
+  return previous?.expiresAt !== undefined && previous.expiresAt <= now ? 'expire' : 'delete'
+}
+
+function closedError(): TsunagiError {
+  return new TsunagiError('ERR_CLOSED', 'the store is closed')
+}
+
+/**
+ * The holder renews its lease every 1.5 s. After 5 s without a renewal, another node can take the lease. Each node
+ * measures this time locally, so clocks do not need to be synchronized.
+ */
+const LEASE_RENEWAL_MS = 1500
+const LEASE_TIMEOUT_MS = 5000
+
+/** Returns the milliseconds until another node can take the lease, unless the holder renews it. */
+function leaseRemainingMs(slot: Slot | undefined, now: number): number {
+  return slot?.record?.lease === undefined ? 0 : Math.max(0, slot.at + LEASE_TIMEOUT_MS - now)
+}
+
+/** How long the record of a failed computation is kept, so that slow nodes can read it. */
+const FAILURE_RETENTION_MS = 10_000
+
+/** Builds the next record from the current record's value and failure. */
+type RecordBuilder = (value: RecordValue | undefined, failure?: RecordFailure) => BucketRecord
+
+/**
+ * A lease stored in the record of its key. The value is written with a compare-and-set on the lease's last revision, so
+ * at most one result is accepted.
+ */
+class NatsLease implements Lease {
+  readonly key: string
+  readonly #engine: NatsStoreEngine
+  readonly #lease: RecordLease
+  /** Aborts if the lease is lost. */
+  readonly #lost = new AbortController()
+  readonly #finished = new AbortController()
+  /** The last write of this lease. Writes are serialized, because each one replaces the previous revision. */
+  #writing: Promise<unknown> = Promise.resolve()
+
+  constructor(engine: NatsStoreEngine, key: string, lease: RecordLease, hold: number) {
+    this.#engine = engine
+    this.key = key
+    this.#lease = lease
+    void this.#renew(hold)
+  }
+
+  get signal(): AbortSignal {
+    return this.#lost.signal
+  }
+
+  async complete(value: Term, options: Lifetime & SubmitOptions = {}): Promise<Entry> {
+    const { bucket } = this.#engine
+    const encoded = this.#engine.encode({ key: this.key, value, ...options })
+    return this.#engine.within(options, async (signal) => {
+      const revision = await this.#write(() => record(encoded), signal)
+      await bucket.reached(revision ?? (await bucket.catchUp(this.key, signal)), signal)
+      this.#end()
+      const entry = this.#engine.read(this.key)
+      if (entry !== undefined) return entry
+      // A value with a short lifetime may have expired already.
+      if (revision !== undefined) return this.#engine.entry(this.key, encoded, revision)
+      throw new StoreError('ERR_COMPUTE_TIMEOUT', 'the lease was lost, and no other value was written', {
+        key: this.key,
+      })
+    })
+  }
+
+  fail(message: string): void {
+    const failure = { ...this.#lease, message }
+    void this.#finish((value) => ({ ...record(value), failure }))
+  }
+
+  release(): void {
+    void this.#finish(record)
+  }
+
+  /** Removes the lease from the record. Later deletes the record if it has no value and no new lease. */
+  async #finish(build: RecordBuilder): Promise<void> {
+    const { bucket, context } = this.#engine
+    this.#end()
+    const { signal } = new AbortController()
+    try {
+      const revision = await this.#write(build, signal)
+      const { failure, value } = build(carryOverValue(bucket.slot(this.key)))
+      if (revision === undefined || value !== undefined) return
+      if (failure !== undefined) await pause(FAILURE_RETENTION_MS, context.clock, signal)
+      if (!bucket.closed) await bucket.remove(this.key, revision, signal)
+    } catch {
+      // Another node has replaced the record, or will take the lease after its timeout.
+    }
+  }
+
+  /**
+   * Replaces the record if it still holds this lease, retrying on a conflict with another node's write. Returns the new
+   * revision, or undefined if the lease was lost.
+   */
+  #write(build: RecordBuilder, signal: AbortSignal): Promise<number | undefined> {
+    const write = this.#writing.then(() => this.#tryToWrite(build, signal))
+    this.#writing = write.catch(() => {})
+    return write
+  }
+
+  async #tryToWrite(build: RecordBuilder, signal: AbortSignal): Promise<number | undefined> {
+    const { bucket } = this.#engine
+    for (;;) {
+      await bucket.ready(signal)
+      const slot = bucket.slot(this.key)
+      if (slot?.record?.lease?.id !== this.#lease.id) return undefined
+
+      try {
+        const revision = await bucket.put(
+          this.key,
+          build(carryOverValue(slot), slot.record.failure),
+          signal,
+          slot.revision,
+        )
+        // The next write replaces this revision, so the local copy must have it.
+        await bucket.reached(revision, signal)
+        return revision
+      } catch (error) {
+        if (!isConflict(error)) throw error
+        await bucket.catchUp(this.key, signal)
+      }
+    }
+  }
+
+  /** Renews the lease until it is completed, released or lost. */
+  async #renew(hold: number): Promise<void> {
+    const { clock } = this.#engine.context
+    const until = clock.now() + hold
+    const { signal } = this.#finished
+    while (!signal.aborted) {
+      await pause(Math.min(LEASE_RENEWAL_MS, Math.max(until - clock.now(), 0)), clock, signal).catch(() => {})
+      if (signal.aborted) return
+      if (clock.now() >= until) {
+        this.#end(
+          new StoreError('ERR_COMPUTE_TIMEOUT', `the value was not computed within ${Math.round(hold)} ms`, {
+            key: this.key,
+          }),
+        )
+        this.release()
+        return
+      }
+
+      const renewed = this.#write((value, failure) => ({ ...record(value), lease: this.#lease, failure }), signal)
+      // A failed request does not mean that the lease is lost: only the stored record is authoritative.
+      const kept = await renewed.catch(() => 0)
+      if (kept !== undefined || signal.aborted) continue
+      this.#end(new StoreError('ERR_COMPUTE_TIMEOUT', 'another node has taken the lease', { key: this.key }))
+    }
+  }
+
+  /** @param reason why the lease is lost */
+  #end(reason?: StoreError): void {
+    this.#finished.abort()
+    if (reason !== undefined) this.#lost.abort(reason)
+  }
+}
+
+function record(value: RecordValue | undefined): BucketRecord {
+  return { value, lease: undefined, failure: undefined, key: undefined }
+}
+
+/** Maximum random jitter before a node removes expired values. Also the delay before a retry. */
+const SWEEP_DELAY_MS = 1000
+/** Maximum time between runs, because the wall clock may be adjusted while the timer is pending. */
+const MAX_SWEEP_DELAY_MS = 60_000
+/** Maximum number of values removed in one run. */
+const MAX_REMOVALS_PER_RUN = 1000
+
+/** Removes expired values from the bucket. Every node tries, with jitter, and the first attempt wins. */
+export class BucketSweeper {
+  readonly #context: EngineContext
+  readonly #bucket: Bucket
+  readonly #entry: (key: string) => StoredEntry | undefined
+  readonly #expiries = new Expiries()
+  #timer: Timer | undefined
+  /** When the next run is due, as Unix time in milliseconds. */
+  #at = Number.POSITIVE_INFINITY
+  #running = false
+  #closed = false
+
+  /** @param entry returns the entry of a key on this node */
+  constructor(context: EngineContext, bucket: Bucket, entry: (key: string) => StoredEntry | undefined) {
+    this.#context = context
+    this.#bucket = bucket
+    this.#entry = entry
+  }
+
+  add(entry: StoredEntry): void {
+    if (entry.expiresAt === undefined || this.#closed) return
+    this.#expiries.add(entry)
+    this.#schedule(0)
+  }
+
+  close(): void {
+    this.#closed = true
+    this.#timer?.cancel()
+    this.#expiries.clear()
+  }
+
+  /** @param delay the minimum time until the next run, in milliseconds */
+  #schedule(delay: number): void {
+    const { clock, wallClock } = this.#context
+    const { next } = this.#expiries
+    if (next === undefined || this.#closed || this.#running || next >= this.#at) return
+
+    this.#timer?.cancel()
+    this.#at = next
+    const wait = Math.min(Math.max(next - wallClock(), delay), MAX_SWEEP_DELAY_MS)
+    this.#timer = clock.after(wait + Math.random() * SWEEP_DELAY_MS, () => {
+      this.#running = true
+      void this.#removeExpired().then((isDone) => {
+        this.#running = false
+        this.#at = Number.POSITIVE_INFINITY
+        this.#schedule(isDone ? 0 : SWEEP_DELAY_MS)
+      })
+    })
+  }
+
+  /** Returns whether all expired values were removed. */
+  async #removeExpired(): Promise<boolean> {
+    const retries: StoredEntry[] = []
+    let isUnreachable = false
+    for (const { key, version } of this.#expiries.takeExpired(this.#context.wallClock(), MAX_REMOVALS_PER_RUN)) {
+      const entry = this.#entry(key)
+      const slot = this.#bucket.slot(key)
+      if (entry === undefined || slot === undefined || !version.equals(entry.version)) continue
+
+      // A stale value that is being recomputed is kept until the computation finishes.
+      if (isUnreachable || leaseRemainingMs(slot, this.#context.clock.now()) > 0) retries.push(entry)
+      else {
+        await this.#bucket.remove(key, slot.revision).catch((error: unknown) => {
+          // A node without write permission leaves the removal to other nodes.
+          if (isForbidden(error)) return this.close()
+          isUnreachable = !isConflict(error)
+          retries.push(entry)
+        })
+      }
+    }
+
+    if (!this.#closed) for (const entry of retries) this.#expiries.add(entry)
+    return retries.length === 0
+  }
+}

@@ -1,0 +1,202 @@
+import type { Clock, Timer } from '../../../base/clock.ts'
+import type { Atom } from '../../term/index.ts'
+import type { GlobalState } from './global-state.ts'
+import { OLDEST_VERSION, type ServerMessage } from './messages.ts'
+import type { PartitionJoin } from './partition-join.ts'
+
+/** Why a node is removed: the connection was lost, one side has asked for a disconnect, or this node ignores it. */
+type Reason = 'disconnected' | 'remove_connection' | 'ignore_node'
+
+/** How long a node has to comply with a request to disconnect. */
+const DISCONNECT_GRACE_MS = 5000
+
+/** OTP uses 60-bit integers here, starting at a negative value (`?MIN_64BIT_SMALL_INT`). */
+const CREATION_OFFSET = 1n << 59n
+
+/**
+ * Prevents overlapping partitions ("Prevent Overlapping Partitions Algorithm" in lib/kernel/src/global.erl): a node
+ * that loses a connection notifies all other nodes, and they disconnect from the lost node as well. The remaining nodes
+ * are fully connected.
+ */
+export class PartitionGuard {
+  readonly #state: GlobalState
+  readonly #join: PartitionJoin
+  readonly #lost: LostConnections
+  readonly #creation: bigint
+  #operations = 0
+
+  constructor(state: GlobalState, join: PartitionJoin) {
+    this.#state = state
+    this.#join = join
+    this.#lost = new LostConnections(state.clock)
+    // The random part distinguishes two runs of a node that were assigned the same creation.
+    const extension = crypto.getRandomValues(new BigUint64Array(1))[0] as bigint
+    this.#creation = ((extension >> 36n) << 32n) + BigInt(state.core.creation) + CREATION_OFFSET
+  }
+
+  /** Handles a lost connection. */
+  nodeDown(node: Atom): void {
+    this.#state.syncers.settled(node)
+    this.#remove(node, 'disconnected')
+  }
+
+  /** Handles a report that another node has lost a connection. */
+  lostConnection({ from, creation, operation, to }: ServerMessage & { kind: 'lost_connection' }): void {
+    const { connectAll, known, self } = this.#state
+    if (!connectAll || from === self || !this.#lost.isNew(from, creation, operation, to)) return
+
+    // Relay the report, because the connection it arrived on may be the reporter's only working connection.
+    this.#broadcast({ kind: 'lost_connection', from, creation, operation, to }, from)
+
+    // If we are the lost node, ask only the reporter to disconnect. The other nodes disconnect when they get the
+    // report.
+    const node = to === self ? from : to
+    if (!known.isKnownOrPending(node)) return
+    if (known.versionOf(node) < OLDEST_VERSION) this.#state.disconnect(node)
+    else this.#state.send(node, { kind: 'remove_connection', node: self })
+    this.#warn('requested disconnect from', node)
+    this.#remove(node, 'remove_connection')
+    this.#forceDisconnectLater(node)
+  }
+
+  /**
+   * Disconnects from a node after a grace period. In OTP, a node that does not know us yet ignores our request to
+   * disconnect, and would stay connected without being part of our cluster. A node that does know us has read the
+   * request by then and expects the disconnect.
+   */
+  #forceDisconnectLater(node: Atom): void {
+    const { core, known } = this.#state
+    const link = core.peers.linkTo(node)
+    if (link === undefined) return
+    this.#state.later(DISCONNECT_GRACE_MS, () => {
+      // The node may have rejoined our partition through another node.
+      const isStillRemoved = known.removing.has(node) && !known.isKnownOrPending(node)
+      if (isStillRemoved && core.peers.linkTo(node) === link) this.#state.disconnect(node)
+    })
+  }
+
+  /**
+   * Handles a request to disconnect. We comply even if we do not know the node yet: it has already forgotten us, and
+   * only a new connection can start another join.
+   */
+  removeConnection({ node }: ServerMessage & { kind: 'remove_connection' }): void {
+    this.#remove(node, 'remove_connection')
+    this.#state.disconnect(node)
+    this.#warn('disconnected', node)
+  }
+
+  /** Disconnects from nodes without reporting a loss to the rest of the cluster (`global:disconnect/0`). */
+  disconnectAll(nodes: readonly Atom[]): void {
+    for (const node of nodes) {
+      this.#state.syncers.settled(node)
+      this.#remove(node, 'remove_connection')
+      this.#state.disconnect(node)
+    }
+  }
+
+  /**
+   * Leaves the cluster because this node may not connect to one of its members. Reporting that member as lost would
+   * make every node disconnect from it, merely because of our local configuration.
+   */
+  leaveBecauseOf(node: Atom): void {
+    const { core, known, self } = this.#state
+    const why = `may not connect to ${node.name}, which is in the same cluster; leaving the cluster`
+    this.#state.log('error', `global: ${self.name} ${why}`, { node: node.name })
+    this.#remove(node, 'ignore_node')
+    this.disconnectAll(known.nodes.filter((other) => core.peers.linkTo(other) !== undefined))
+  }
+
+  close(): void {
+    this.#lost.clear()
+  }
+
+  /** Removes a node from our partition (`handle_nodedown`). */
+  #remove(node: Atom, reason: Reason): void {
+    const { core, known } = this.#state
+    this.#join.nodeDown(node)
+    if (reason === 'remove_connection') {
+      // The connection is still up, but we expect it to close.
+      if (core.peers.linkTo(node) !== undefined) known.removing.add(node)
+    } else if (!known.removing.delete(node) && reason === 'disconnected') this.#report(node)
+
+    const isLoss = known.has(node)
+    known.remove(node)
+    if (isLoss) this.#join.restartAllStale()
+  }
+
+  #report(node: Atom): void {
+    if (!this.#state.connectAll) return
+    const { self: from } = this.#state
+    const operation = ++this.#operations
+    this.#broadcast({ kind: 'lost_connection', from, creation: this.#creation, operation, to: node }, node)
+  }
+
+  #broadcast(message: ServerMessage, except: Atom): void {
+    const { known } = this.#state
+    for (const node of [...known.nodes, ...known.pending.keys()]) {
+      if (node !== except && known.versionOf(node) >= OLDEST_VERSION) this.#state.send(node, message)
+    }
+  }
+
+  #warn(what: string, node: Atom): void {
+    const { self } = this.#state
+    const text = `'global' at node ${self.name} ${what} node ${node.name} in order to prevent overlapping partitions`
+    this.#state.log('warn', text, { node: node.name })
+  }
+}
+
+type Integer = number | bigint
+
+interface Report {
+  readonly creation: Integer
+  readonly operation: Integer
+  readonly timer: Timer
+}
+
+/** How long a report is remembered: one hour, like OTP's `?lost_conn_info_cleanup_time`. */
+const REPORT_TTL_MS = 60 * 60 * 1000
+/** Maximum number of remembered reports. Beyond that, the oldest is evicted. */
+const MAX_REPORTS = 10_000
+
+/** Deduplicates `lost_connection` reports, so that each is relayed only once. */
+export class LostConnections {
+  readonly #clock: Clock
+  readonly #reports = new Map<string, Report>()
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  get size(): number {
+    return this.#reports.size
+  }
+
+  /**
+   * Records a report. Returns false if this report, or a later one for the same connection, was already seen.
+   *
+   * @param creation the reporter's incarnation
+   * @param operation increases with each report from that node
+   */
+  isNew(from: Atom, creation: Integer, operation: Integer, to: Atom): boolean {
+    // Node names contain no line feeds.
+    const key = `${from.name}\n${to.name}`
+    const seen = this.#reports.get(key)
+    if (seen !== undefined && seen.creation === creation && operation <= seen.operation) return false
+
+    this.#forget(key)
+    const [oldest] = this.#reports.keys()
+    if (oldest !== undefined && this.#reports.size >= MAX_REPORTS) this.#forget(oldest)
+    const timer = this.#clock.after(REPORT_TTL_MS, () => this.#reports.delete(key))
+    this.#reports.set(key, { creation, operation, timer })
+    return true
+  }
+
+  clear(): void {
+    for (const key of [...this.#reports.keys()]) this.#forget(key)
+  }
+
+  #forget(key: string): void {
+    this.#reports.get(key)?.timer.cancel()
+    this.#reports.delete(key)
+  }
+}

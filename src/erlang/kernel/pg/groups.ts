@@ -1,0 +1,299 @@
+import { getOrAdd } from '../../../base/maps.ts'
+import type { Pid, Term } from '../../term/index.ts'
+
+/** Reports that processes joined or left a group. */
+export interface PgEvent {
+  readonly type: 'join' | 'leave'
+  readonly group: Term
+  /** The processes, repeated once per join or leave. All are on the same node. */
+  readonly pids: readonly Pid[]
+}
+
+/** A group's name and members. */
+export interface Membership {
+  readonly name: Term
+  readonly pids: readonly Pid[]
+}
+
+/** The memberships contributed by one node: either this node or a peer. */
+export class NodeMemberships {
+  /** Indexed by group key. */
+  readonly parts = new Map<unknown, NodeMembers>()
+  /** Whether any membership was rejected because of the limit. */
+  full = false
+  readonly #limit: number
+  #weight = 0
+
+  /** @param limit caps the number of members plus the weight of their group names; see {@link weigh} */
+  constructor(limit: number = Number.POSITIVE_INFINITY) {
+    this.#limit = limit
+  }
+
+  /** Returns as many of `pids` as fit within the limit. */
+  room(key: unknown, pids: readonly Pid[]): readonly Pid[] {
+    const own = this.parts.has(key) ? 0 : weigh(key)
+    const left = this.#limit - this.#weight - own
+    if (pids.length <= left) return pids
+    this.full = true
+    return pids.slice(0, Math.max(0, left))
+  }
+
+  /** Adjusts the usage by a number of added (positive) or removed (negative) memberships. */
+  count(memberships: number): void {
+    this.#weight += memberships
+  }
+}
+
+/** One node's members of a group. Exists only while it is non-empty. */
+class NodeMembers {
+  readonly group: Group
+  bag = new PidMultiset()
+
+  constructor(group: Group) {
+    this.group = group
+  }
+}
+
+/** A group that has members. */
+class Group {
+  readonly key: unknown
+  readonly name: Term
+  readonly parts: NodeMembers[] = []
+  local: NodeMembers | undefined
+  #members: readonly Pid[] | undefined
+  #localMembers: readonly Pid[] | undefined
+
+  constructor(key: unknown, name: Term) {
+    this.key = key
+    this.name = name
+  }
+
+  /** Cached until a member joins or leaves, because senders read it for every message. */
+  get members(): readonly Pid[] {
+    this.#members ??= Object.freeze(this.parts.flatMap(({ bag }) => [...bag]))
+    return this.#members
+  }
+
+  get localMembers(): readonly Pid[] {
+    this.#localMembers ??= Object.freeze([...(this.local?.bag ?? [])])
+    return this.#localMembers
+  }
+
+  changed(): void {
+    this.#members = undefined
+    this.#localMembers = undefined
+  }
+}
+
+const NONE: readonly Pid[] = Object.freeze([])
+
+/** All groups, with the memberships from every node. A group is identified by the key of its name (`termKey`). */
+export class Groups {
+  /** The memberships of this node's own processes. */
+  readonly local = new NodeMemberships()
+  readonly #groups = new Map<unknown, Group>()
+
+  members(key: unknown): readonly Pid[] {
+    return this.#groups.get(key)?.members ?? NONE
+  }
+
+  localMembers(key: unknown): readonly Pid[] {
+    return this.#groups.get(key)?.localMembers ?? NONE
+  }
+
+  /** The number of local members in a group. */
+  localSize(key: unknown): number {
+    return this.local.parts.get(key)?.bag.size ?? 0
+  }
+
+  get all(): Iterable<{ readonly name: Term; readonly members: readonly Pid[] }> {
+    return this.#groups.values()
+  }
+
+  /** The memberships of this node's own processes, with the keys of their groups. */
+  *localMemberships(): Generator<Membership & { readonly key: unknown }, void, undefined> {
+    for (const [key, { group }] of this.local.parts) yield { key, name: group.name, pids: group.localMembers }
+  }
+
+  /** A group's name, if the group has members. This is the term that its first member joined with. */
+  find(key: unknown): { readonly name: Term } | undefined {
+    return this.#groups.get(key)
+  }
+
+  /** Adds members for one node. Returns the pids that fit within that node's limit. */
+  add(holder: NodeMemberships, key: unknown, { name, pids }: Membership): readonly Pid[] {
+    const added = holder.room(key, pids)
+    if (added.length === 0) return added
+    const part = holder.parts.get(key) ?? this.#addPart(holder, key, name)
+    for (const pid of added) part.bag.add(pid)
+    holder.count(added.length)
+    part.group.changed()
+    return added
+  }
+
+  /** Removes one membership per pid for one node. Returns the pids that were members. */
+  take(holder: NodeMemberships, key: unknown, pids: readonly Pid[]): readonly Pid[] {
+    const part = holder.parts.get(key)
+    if (part === undefined) return NONE
+    const taken = pids.filter((pid) => part.bag.take(pid))
+    holder.count(-taken.length)
+    if (part.bag.size === 0) this.#removePart(holder, part)
+    part.group.changed()
+    return taken
+  }
+
+  /** Replaces all memberships of one node. Returns the changes. */
+  replace(holder: NodeMemberships, wanted: ReadonlyMap<unknown, Membership>): PgEvent[] {
+    const events: PgEvent[] = []
+    for (const [key, part] of [...holder.parts]) {
+      if (!wanted.has(key)) events.push(this.#empty(holder, part))
+    }
+    for (const [key, membership] of wanted) {
+      const part = holder.parts.get(key)
+      if (part === undefined) addEvent(events, 'join', membership.name, this.add(holder, key, membership))
+      else this.#replaceMembers(holder, part, membership.pids, events)
+    }
+    return events
+  }
+
+  /** Removes all memberships of one node. Returns the changes. */
+  clear(holder: NodeMemberships): PgEvent[] {
+    return Array.from(holder.parts.values(), (part) => this.#empty(holder, part))
+  }
+
+  #replaceMembers(holder: NodeMemberships, part: NodeMembers, pids: readonly Pid[], events: PgEvent[]): void {
+    const { group } = part
+    const old = part.bag
+    holder.count(-old.size)
+    part.bag = new PidMultiset()
+
+    const joined: Pid[] = []
+    for (const pid of holder.room(group.key, pids)) {
+      part.bag.add(pid)
+      if (!old.take(pid)) joined.push(pid)
+    }
+
+    holder.count(part.bag.size)
+    if (part.bag.size === 0) this.#removePart(holder, part)
+    addEvent(events, 'leave', group.name, [...old])
+    addEvent(events, 'join', group.name, joined)
+    group.changed()
+  }
+
+  #empty(holder: NodeMemberships, part: NodeMembers): PgEvent {
+    const pids = [...part.bag]
+    holder.count(-pids.length)
+    this.#removePart(holder, part)
+    part.group.changed()
+    return { type: 'leave', group: part.group.name, pids }
+  }
+
+  #addPart(holder: NodeMemberships, key: unknown, name: Term): NodeMembers {
+    const group = getOrAdd(this.#groups, key, () => new Group(key, name))
+    const part = new NodeMembers(group)
+    group.parts.push(part)
+    if (holder === this.local) group.local = part
+    holder.parts.set(key, part)
+    holder.count(weigh(key))
+    return part
+  }
+
+  #removePart(holder: NodeMemberships, part: NodeMembers): void {
+    const { group } = part
+    group.parts.splice(group.parts.indexOf(part), 1)
+    if (group.local === part) group.local = undefined
+    if (group.parts.length === 0) this.#groups.delete(group.key)
+    holder.parts.delete(group.key)
+    holder.count(-weigh(group.key))
+  }
+}
+
+/**
+ * The weight of a group name toward the limit: 1 per 256 characters or bytes, so that long names cannot exhaust memory.
+ */
+function weigh(key: unknown): number {
+  if (typeof key === 'string') return key.length >>> 8
+  return typeof key === 'bigint' ? key.toString(16).length >>> 9 : 0
+}
+
+function addEvent(events: PgEvent[], type: PgEvent['type'], group: Term, pids: readonly Pid[]): void {
+  if (pids.length > 0) events.push({ type, group, pids })
+}
+
+/** Bags with fewer pids than this use a linear search instead of an index. */
+const INDEX_THRESHOLD = 9
+/** With a serial below this, a pid's serial and ID fit into one safe integer. */
+const PACKED_SERIAL_LIMIT = 2 ** 21
+
+/** A key that is unique among the pids of one node incarnation. */
+export function pidKey(pid: Pid): number | string {
+  return pid.serial < PACKED_SERIAL_LIMIT ? pid.serial * 2 ** 32 + pid.id : pid.key
+}
+
+/** An unordered multiset of pids from one node incarnation. Adding and removing take O(1). */
+export class PidMultiset {
+  /** The distinct pids. */
+  readonly #pids: Pid[] = []
+  /** The index of each pid in the list, built once the list is long. */
+  #indexes: Map<number | string, number> | undefined
+  /** For pids that occur more than once: the number of extra occurrences. */
+  #duplicates: Map<number | string, number> | undefined
+  #size = 0
+
+  /** The number of pids, including duplicates. */
+  get size(): number {
+    return this.#size
+  }
+
+  add(pid: Pid): void {
+    this.#size++
+    if (this.#indexOf(pid) !== undefined) {
+      const key = pidKey(pid)
+      this.#duplicates ??= new Map()
+      this.#duplicates.set(key, (this.#duplicates.get(key) ?? 0) + 1)
+      return
+    }
+
+    this.#indexes?.set(pidKey(pid), this.#pids.length)
+    this.#pids.push(pid)
+    if (this.#indexes === undefined && this.#pids.length >= INDEX_THRESHOLD) {
+      this.#indexes = new Map(this.#pids.map((each, index) => [pidKey(each), index]))
+    }
+  }
+
+  /** Removes one occurrence of a pid. Returns false if there is none. */
+  take(pid: Pid): boolean {
+    const index = this.#indexOf(pid)
+    if (index === undefined) return false
+    this.#size--
+    const key = pidKey(pid)
+    const more = this.#duplicates?.get(key)
+    if (more === undefined) this.#removeAt(index, key)
+    else if (more === 1) this.#duplicates?.delete(key)
+    else this.#duplicates?.set(key, more - 1)
+    return true
+  }
+
+  *[Symbol.iterator](): Generator<Pid, void, undefined> {
+    yield* this.#pids
+    if (this.#duplicates === undefined || this.#duplicates.size === 0) return
+    for (const pid of this.#pids) {
+      for (let more = this.#duplicates.get(pidKey(pid)) ?? 0; more > 0; more--) yield pid
+    }
+  }
+
+  #indexOf(pid: Pid): number | undefined {
+    if (this.#indexes !== undefined) return this.#indexes.get(pidKey(pid))
+    const index = this.#pids.findIndex((each) => each.id === pid.id && each.serial === pid.serial)
+    return index === -1 ? undefined : index
+  }
+
+  /** Fills the gap with the last pid. */
+  #removeAt(index: number, key: number | string): void {
+    this.#indexes?.delete(key)
+    const last = this.#pids.pop() as Pid
+    if (index === this.#pids.length) return
+    this.#pids[index] = last
+    this.#indexes?.set(pidKey(last), index)
+  }
+}

@@ -1,0 +1,393 @@
+import { hostOf, isLongHost, splitNodeName } from '../../base/node-name.ts'
+import { ConnectError } from './errors.ts'
+import { DFLAG, withImplied } from './flags.ts'
+import * as wire from './handshake-messages.ts'
+import {
+  type Challenge,
+  type ChallengeReply,
+  type Complement,
+  digest,
+  randomChallenge,
+  type SendName,
+  type Status,
+  sameDigest,
+} from './handshake-messages.ts'
+import {
+  type AcceptConfig,
+  type Accepted,
+  type Decision,
+  type DialConfig,
+  type DialerState,
+  fail,
+  type HandshakeConfig,
+  type HandshakeEvent,
+  type HandshakeState,
+  isHidden,
+  missingFlags,
+  proceed,
+  type Step,
+} from './handshake-state.ts'
+
+/** Starts a handshake: the dialing node sends its name, the accepting node waits for it. */
+export function startHandshake(config: HandshakeConfig): Step {
+  if (config.role === 'acceptor') return proceed({ phase: 'await-name' })
+  const { own, peerName } = config
+  const refusal = validateDialTarget(own, peerName) ?? config.refuses?.(peerName)
+  if (refusal !== undefined) return fail(refusal)
+
+  const version = 'name' in own ? (config.version ?? 6) : 6
+  const identity = 'name' in own ? own : { name: own.host, creation: 0 }
+  return proceed(
+    { phase: 'await-status' },
+    wire.sendName.encode({ version, flags: announcedFlags(config), ...identity }),
+  )
+}
+
+/**
+ * Returns the next step after `event`. Invalid peer data and exceptions from `config` callbacks produce a `fail` action
+ * instead of throwing. After `done` or `fail`, all events are ignored.
+ */
+export function advanceHandshake(config: HandshakeConfig, state: HandshakeState, event: HandshakeEvent): Step {
+  if (state.phase === 'over') return { state, actions: [] }
+  // The type checker can't see that `state` selects its own phase.
+  const phase = phases[state.phase] as Phase<HandshakeConfig, HandshakeState>
+  const peerName = 'accepted' in state ? state.accepted.peer.name : 'peerName' in config ? config.peerName : undefined
+  const peer = peerName ?? 'the peer'
+
+  const protocolMismatch = (what: string): Step => {
+    const reason = `${peer} does not speak the Erlang distribution protocol: ${what}`
+    return fail(new ConnectError('ERR_CONNECT_PROTOCOL', peerName, reason))
+  }
+
+  switch (event.on) {
+    case 'message':
+      try {
+        const message = phase.awaits.decode(event.message)
+        if ('malformed' in message) return protocolMismatch(`it sent ${message.detail}`)
+        return phase.next(config, state, message)
+      } catch (cause) {
+        const reason = `the handshake with ${peer} failed because of an error in this node: ${cause}`
+        return fail(new ConnectError('ERR_CONNECT_CLOSED', peerName, reason, { cause }))
+      }
+    case 'closed':
+      // Prefer the carrier's own error, which is more specific.
+      return fail(event.error instanceof ConnectError ? event.error : phase.closed(config, state, event.error))
+    case 'timeout': {
+      const what = `did not send ${phase.awaits.what} within ${Math.round(event.ms)} ms`
+      const reason = `${peer} ${what}: it is hung, is overloaded, or is not an Erlang node`
+      return fail(new ConnectError('ERR_CONNECT_TIMEOUT', peerName, reason))
+    }
+    case 'too-long': {
+      const { bytes, limit, hint } = event
+      return protocolMismatch(hint ?? `it announced a message of ${bytes} bytes, and at most ${limit} are allowed`)
+    }
+  }
+}
+
+/**
+ * Returns an error if dialing `peerName` cannot succeed: the name is invalid or is this node's own, or one node uses a
+ * long name and the other a short name. OTP also rejects such a mismatch on the dialing side.
+ */
+export function validateDialTarget(own: DialConfig['own'], peerName: string): ConnectError | undefined {
+  const peer = splitNodeName(peerName)
+  if (peer === undefined) {
+    const reason = `${JSON.stringify(peerName)} is not a node name: it must have the form name@host`
+    return new ConnectError('ERR_CONNECT_NAME', peerName, reason, { permanent: true })
+  }
+  if ('name' in own && own.name === peerName) {
+    const reason = `${peerName} is this node itself`
+    return new ConnectError('ERR_CONNECT_SELF', peerName, reason, { permanent: true })
+  }
+
+  const host = 'name' in own ? hostOf(own.name) : own.host
+  if (isLongHost(host) === isLongHost(peer.host)) return undefined
+  const [ours, theirs] = isLongHost(host) ? ['long', 'short'] : ['short', 'long']
+  const reason =
+    `${peerName} has a ${theirs} name and this node a ${ours} one, and Erlang does not connect them: ` +
+    `use hosts with a dot (or IP addresses) on both nodes, or on neither`
+  return new ConnectError('ERR_CONNECT_SPLIT_NAMES', peerName, reason, { permanent: true })
+}
+
+/** As in OTP, a node that requests a name is hidden until it has one. */
+function announcedFlags({ own, flags }: DialConfig): bigint {
+  return 'name' in own ? flags & ~DFLAG.NAME_ME : (flags & ~DFLAG.PUBLISHED) | DFLAG.NAME_ME
+}
+
+/** A phase in which a node waits for one message from the peer. */
+interface Phase<Config, State> {
+  readonly awaits: wire.HandshakeMessage<object>
+  next(config: Config, state: State, message: object): Step
+  /** The reason to report if the peer closes the connection in this phase. */
+  closed(config: Config, state: State, cause: Error | undefined): ConnectError
+}
+
+type Phases = {
+  readonly [S in Exclude<HandshakeState, { phase: 'over' }> as S['phase']]: Phase<
+    S extends DialerState ? DialConfig : AcceptConfig,
+    S
+  >
+}
+
+const phases: Phases = {
+  'await-status': {
+    awaits: wire.status,
+    next(config, _state, status: Status) {
+      const { own, peerName } = config
+      if (status.status === 'not_allowed') {
+        const reason =
+          `${peerName} does not allow this node to connect: this node is not on its allow list ` +
+          `(net_kernel:allow/1), or lacks capabilities; the log of ${peerName} says which`
+        return fail(new ConnectError('ERR_CONNECT_NOT_ALLOWED', peerName, reason, { permanent: true }))
+      }
+
+      if (status.status === 'named') {
+        if ('name' in own)
+          return fail(nameAssignmentError(peerName, 'assigned a name to this node, which already has one'))
+        if (hostOf(status.name) !== own.host) {
+          return fail(nameAssignmentError(peerName, 'assigned this node a name on another host'))
+        }
+        const given = { name: status.name, creation: status.creation }
+        return proceed({ phase: 'await-challenge', own: given, welcome: 'ok' })
+      }
+
+      if (!('name' in own)) {
+        return fail(
+          nameAssignmentError(peerName, 'did not assign a name to this node: it is older than OTP 23, or assigns none'),
+        )
+      }
+
+      switch (status.status) {
+        case 'ok':
+        case 'ok_simultaneous':
+          return proceed({ phase: 'await-challenge', own, welcome: status.status })
+        case 'alive': {
+          const goOn = config.shouldReplace?.() ?? true
+          const answer = wire.aliveAnswer.encode({ goOn })
+          if (goOn) return proceed({ phase: 'await-challenge', own, welcome: 'alive' }, answer)
+          const reason = `${peerName} is already connected`
+          return fail(new ConnectError('ERR_CONNECT_ALREADY_CONNECTED', peerName, reason), answer)
+        }
+        case 'nok': {
+          const reason = `${peerName} is dialling this node at the same time, and its connection takes precedence`
+          return fail(new ConnectError('ERR_CONNECT_SIMULTANEOUS', peerName, reason))
+        }
+      }
+    },
+    closed({ peerName }, _state, cause) {
+      const reason =
+        `${peerName} closed the connection without a reply: it is too busy, it is still handling an earlier ` +
+        `connection from this node, it requires TLS, or another program uses its port`
+      return new ConnectError('ERR_CONNECT_CLOSED', peerName, reason, { cause })
+    },
+  },
+  'await-challenge': {
+    awaits: wire.challenge,
+    next(config, { own, welcome }, message: Challenge) {
+      const { peerName } = config
+      if (message.name !== peerName) {
+        const reason = `the node dialled as ${peerName} is named ${message.name}: dial it by that name`
+        return fail(new ConnectError('ERR_CONNECT_NAME', peerName, reason, { permanent: true }))
+      }
+
+      const peer = { name: peerName, flags: withImplied(message.flags), creation: message.creation ?? 0 }
+      const missing = missingFlags(config, peer)
+      if (missing !== undefined) return fail(missing)
+
+      const challenge = (config.challenge ?? randomChallenge)()
+      const proof = digest(config.cookieFor(peerName), message.challenge)
+      const reply = wire.challengeReply.encode({ challenge, digest: proof })
+
+      // This node started with version 5, and the peer supports version 6.
+      const isIncomplete = config.version === 5 && message.version === 6
+      const rest = { flags: announcedFlags(config), creation: own.creation }
+      const complement = isIncomplete ? [wire.complement.encode(rest)] : []
+      return proceed({ phase: 'await-ack', own, welcome, peer, challenge }, ...complement, reply)
+    },
+    closed({ peerName }, _state, cause) {
+      const reason = `${peerName} closed the connection during the handshake; its log may say why`
+      return new ConnectError('ERR_CONNECT_CLOSED', peerName, reason, { cause })
+    },
+  },
+  'await-ack': {
+    awaits: wire.challengeAck,
+    next(config, { own, welcome, peer, challenge }, ack: Pick<ChallengeReply, 'digest'>) {
+      if (!sameDigest(ack.digest, digest(config.cookieFor(peer.name), challenge))) {
+        const reason =
+          `${peer.name} accepted this node's cookie but used a different one itself: ` +
+          `it has a separate cookie for this node; give both nodes the same one`
+        return fail(new ConnectError('ERR_CONNECT_COOKIE', peer.name, reason, { permanent: true }))
+      }
+
+      const result = { own, peer, flags: announcedFlags(config) & peer.flags, welcome }
+      return { state: { phase: 'over' }, actions: [{ do: 'done', result }] }
+    },
+    closed({ cookieFor, peerName }, _state, cause) {
+      // A node with a different cookie closes the connection at this point without giving a reason, but so does a node
+      // that stops or loses connectivity.
+      if (cause !== undefined && !isReset(cause)) {
+        const reason = `the connection to ${peerName} was lost during the handshake (${cause.message})`
+        return new ConnectError('ERR_CONNECT_CLOSED', peerName, reason, { cause })
+      }
+
+      const reason =
+        `${peerName} closed the connection after this node sent the digest of its cookie, so the cookies differ: ` +
+        `give both nodes the same \`cookie\`${quotedCookieHint(cookieFor(peerName))}`
+      return new ConnectError('ERR_CONNECT_COOKIE', peerName, reason, { cause, permanent: true })
+    },
+  },
+  'await-name': {
+    awaits: wire.sendName,
+    next(config, _state, message: SendName) {
+      if ((message.flags & DFLAG.NAME_ME) !== 0n) return handleNameRequest(config, message)
+
+      const { creation, name, version } = message
+      const peer = { name, flags: withImplied(message.flags), creation: creation ?? 0 }
+      if (name === config.own.name) {
+        const reason = `a peer has the same name as this node, ${name}: give each node its own name`
+        return refuse(new ConnectError('ERR_CONNECT_SELF', name, reason, { permanent: true }))
+      }
+
+      const refusal = missingFlags(config, peer, version === 5 ? LOWER_32_BITS : ~0n) ?? config.refuses?.(name)
+      if (refusal !== undefined) return refuse(refusal)
+
+      const decision = config.decide(name, { flags: peer.flags, creation, hidden: isHidden(peer.flags) })
+      const accepted = { peer, version, ownFlags: config.flags & ~DFLAG.NAME_ME, replaces: decision === 'alive' }
+      switch (decision) {
+        case 'ok':
+        case 'ok_simultaneous':
+          return challengePeer(config, accepted, wire.status.encode({ status: decision }))
+        case 'alive':
+          return proceed({ phase: 'await-alive-answer', accepted }, wire.status.encode({ status: decision }))
+        case 'busy':
+          return fail(rejectionErrors.busy(name))
+        case 'nok':
+        case 'not_allowed':
+          return fail(rejectionErrors[decision](name), wire.status.encode({ status: decision }))
+      }
+    },
+    closed(_config, _state, cause) {
+      const reason = 'a peer connected and closed the connection without sending anything'
+      return new ConnectError('ERR_CONNECT_CLOSED', undefined, reason, { cause })
+    },
+  },
+  'await-alive-answer': {
+    awaits: wire.aliveAnswer,
+    next: (config, { accepted }, { goOn }: { readonly goOn: boolean }) =>
+      goOn ? challengePeer(config, accepted) : fail(alreadyConnectedError(accepted)),
+    closed: (_config, { accepted }, cause) => alreadyConnectedError(accepted, cause),
+  },
+  'await-complement': {
+    awaits: wire.complement,
+    next(config, { accepted, challenge }, { creation, flags }: Complement) {
+      const peer = { ...accepted.peer, flags: withImplied(accepted.peer.flags | flags), creation }
+      const missing = missingFlags(config, peer)
+      if (missing !== undefined) return refuse(missing)
+      return proceed({ phase: 'await-reply', accepted: { ...accepted, peer }, challenge })
+    },
+    closed: closedAfterChallenge,
+  },
+  'await-reply': {
+    awaits: wire.challengeReply,
+    next({ cookieFor, own }, { accepted, challenge }, reply: ChallengeReply) {
+      const { peer, ownFlags, replaces } = accepted
+      const cookie = cookieFor(peer.name)
+      if (!sameDigest(reply.digest, digest(cookie, challenge))) {
+        const reason = `${peer.name} tried to connect with a different cookie: give both nodes the same one${quotedCookieHint(cookie)}`
+        return fail(new ConnectError('ERR_CONNECT_COOKIE', peer.name, reason, { permanent: true }))
+      }
+
+      return {
+        state: { phase: 'over' },
+        actions: [
+          ...(replaces ? ([{ do: 'replace', peerName: peer.name }] as const) : []),
+          { do: 'send', message: wire.challengeAck.encode({ digest: digest(cookie, reply.challenge) }) },
+          { do: 'done', result: { own, peer, flags: ownFlags & peer.flags } },
+        ],
+      }
+    },
+    closed: closedAfterChallenge,
+  },
+}
+
+/** Returns a hint to append to a cookie mismatch error if the cookie is quoted, as can happen with env files. */
+function quotedCookieHint(cookie: string): string {
+  if (!/^(["']).*\1$/s.test(cookie)) return ''
+  return ". This node's cookie has quotes around it, which `docker run --env-file` does not remove"
+}
+
+function nameAssignmentError(peerName: string, what: string): ConnectError {
+  return new ConnectError('ERR_CONNECT_PROTOCOL', peerName, `${peerName} ${what}`, { permanent: true })
+}
+
+function isReset(error: Error): boolean {
+  return 'code' in error && (error.code === 'ECONNRESET' || error.code === 'EPIPE' || error.code === 'ECONNABORTED')
+}
+
+const LOWER_32_BITS = 0xffff_ffffn
+
+/** Tells the peer that it may not connect. */
+function refuse(error: ConnectError): Step {
+  return fail(error, wire.status.encode({ status: 'not_allowed' }))
+}
+
+function alreadyConnectedError({ peer }: Accepted, cause?: Error): ConnectError {
+  const reason = `${peer.name} gave up its connection, because it is already connected`
+  return new ConnectError('ERR_CONNECT_ALREADY_CONNECTED', peer.name, reason, { cause })
+}
+
+function closedAfterChallenge(
+  { own }: AcceptConfig,
+  { accepted: { peer } }: { readonly accepted: Accepted },
+  cause: Error | undefined,
+): ConnectError {
+  const reason =
+    `${peer.name} closed the connection after it received this node's name: it had timed out while this node ` +
+    `was blocked, it dialled a name other than ${own.name}, it requires capabilities that this node lacks, or this ` +
+    'node dialled it at the same time'
+  return new ConnectError('ERR_CONNECT_CLOSED', peer.name, reason, { cause })
+}
+
+/** Handles a dialing node that sent only its host and requests a name. */
+function handleNameRequest(config: AcceptConfig, { name: host, flags, version }: SendName): Step {
+  const identity = config.nameFor?.(host)
+  if (identity === undefined) {
+    const reason = `a node on ${host} requested a name, and this node assigns none`
+    return refuse(new ConnectError('ERR_CONNECT_NOT_ALLOWED', undefined, reason, { permanent: true }))
+  }
+
+  const peer = { flags: withImplied(flags), ...identity }
+  const refusal = config.refuses?.(peer.name) ?? missingFlags(config, peer)
+  if (refusal !== undefined) return refuse(refusal)
+
+  // As in OTP, NAME_ME replaces PUBLISHED for a node without a name.
+  const ownFlags = (config.flags & ~DFLAG.PUBLISHED) | DFLAG.NAME_ME
+  const status = wire.status.encode({ status: 'named', ...identity })
+  return challengePeer(config, { peer, version, ownFlags, replaces: false }, status)
+}
+
+function challengePeer(config: AcceptConfig, accepted: Accepted, ...before: readonly Uint8Array[]): Step {
+  const challenge = (config.challenge ?? randomChallenge)()
+  const { ownFlags, peer, version } = accepted
+
+  // Some nodes start with version 5 although they support 6, because they don't know this node's version. They announce
+  // HANDSHAKE_23 and send the missing fields later.
+  const answerVersion = version === 5 && (peer.flags & DFLAG.HANDSHAKE_23) === 0n ? 5 : 6
+  const message = wire.challenge.encode({ version: answerVersion, flags: ownFlags, challenge, ...config.own })
+  const phase = version < answerVersion ? 'await-complement' : 'await-reply'
+  return proceed({ phase, accepted, challenge }, ...before, message)
+}
+
+const rejectionErrors: Record<Extract<Decision, 'nok' | 'busy' | 'not_allowed'>, (peerName: string) => ConnectError> = {
+  nok: (peerName) => {
+    const reason = `${peerName} and this node dialled each other at the same time, and this node's connection takes precedence`
+    return new ConnectError('ERR_CONNECT_SIMULTANEOUS', peerName, reason)
+  },
+  busy: (peerName) => {
+    const reason = `${peerName} dialled this node again while its previous connection is still replacing the old one`
+    return new ConnectError('ERR_CONNECT_ALREADY_CONNECTED', peerName, reason)
+  },
+  not_allowed: (peerName) => {
+    const reason = `${peerName} may not connect to this node: it is not on the allow list`
+    return new ConnectError('ERR_CONNECT_NOT_ALLOWED', peerName, reason, { permanent: true })
+  },
+}

@@ -1,0 +1,305 @@
+import type { Clock } from '../../base/clock.ts'
+import { TsunagiError } from '../../base/errors.ts'
+import { FailureBudget } from '../../base/failure-budget.ts'
+import { defaultLimits, type Limits } from '../../base/limits.ts'
+import type { Logger } from '../../base/logger.ts'
+import { isCliNode } from '../../base/node-name.ts'
+import type { Carrier } from './carrier.ts'
+import { ConnectError } from './errors.ts'
+import type { AcceptConfig, Decision } from './handshake-state.ts'
+import { type Established, Setup } from './setup.ts'
+
+/** An incoming connection that failed. */
+export interface FailedAccept {
+  readonly error: ConnectError
+  readonly address: string | undefined
+  /** Whether the failure is expected, as with a port scan or a simultaneous connect. Such failures are not counted. */
+  readonly harmless: boolean
+}
+
+/** Options of a {@link Listener}. */
+export interface ListenerOptions {
+  readonly handshake: AcceptConfig
+  readonly clock: Clock
+  readonly logger: Logger
+  /** Timeout for each handshake message from the peer, in ms; see `Setup`. Default 7000. */
+  readonly setupTimeout?: number
+  /** Default {@link defaultLimits}. */
+  readonly limits?: Pick<Limits, 'handshakeBytes' | 'pendingHandshakes' | 'failedHandshakes'>
+  /** Takes over an established connection. It must open or destroy the carrier. */
+  readonly onEstablished: (established: Established) => void
+  /** See `SetupOptions.onReplace`. */
+  readonly onReplace?: (peerName: string) => void
+  /**
+   * Whether a link to this node exists or is being established. Used to recognize a simultaneous connect, in which one
+   * of the two connections is always closed.
+   */
+  readonly isConnecting?: (peerName: string) => boolean
+  /** Called for every failure, including those that are not logged. */
+  readonly onFailed?: (failed: FailedAccept) => void
+  /** Called when a peer that was admitted by name fails to complete its handshake. */
+  readonly onAbandoned?: (peerName: string) => void
+}
+
+/** Results of incoming connections. */
+export interface AcceptCounts {
+  /** Successful handshakes. */
+  readonly established: number
+  /** Failed handshakes by error code. */
+  readonly failed: Readonly<Record<string, number>>
+  /** Connections closed immediately because too many earlier attempts from the same address had failed. */
+  readonly refused: number
+}
+
+const MINUTE_MS = 60_000
+/** The decisions that allow a handshake to continue. */
+const ADMITTING_DECISIONS: ReadonlySet<Decision> = new Set(['ok', 'ok_simultaneous', 'alive'])
+
+/**
+ * Performs the handshake on incoming connections of any carrier, and passes on those that succeed.
+ *
+ * At most `limits.pendingHandshakes` run concurrently; at the limit, a new connection evicts the oldest. A normal
+ * handshake takes only a few round trips, so an attacker must open that many connections within that time to disrupt
+ * one. If new connections were rejected instead, the same number of idle connections could lock everyone out. For the
+ * same reason, eviction ignores how far a handshake has progressed.
+ *
+ * After `limits.failedHandshakes` failures from one address within a minute, that address is rate-limited: its
+ * connections are closed until its next attempt is due. This slows down cookie guessing, and healthy nodes at the same
+ * address can still connect between the failing attempts.
+ */
+export class Listener {
+  readonly #options: ListenerOptions
+  readonly #limit: number
+  readonly #log: FailureLog
+  readonly #budget: FailureBudget
+  readonly #failures = new Map<string, number>()
+  #established = 0
+  #refused = 0
+  /** Pending handshakes in arrival order, each with the peer's claimed (not yet authenticated) name once admitted. */
+  readonly #setups = new Map<Setup, string | undefined>()
+  #isClosed = false
+
+  constructor(options: ListenerOptions) {
+    this.#options = options
+    const { failedHandshakes, pendingHandshakes } = options.limits ?? defaultLimits
+    this.#limit = pendingHandshakes
+    this.#budget = new FailureBudget({ clock: options.clock, maxFailures: failedHandshakes, refillMs: MINUTE_MS })
+    this.#log = new FailureLog(options.logger, options.clock)
+  }
+
+  /** The number of handshakes in progress. */
+  get pending(): number {
+    return this.#setups.size
+  }
+
+  get counts(): AcceptCounts {
+    return { established: this.#established, failed: Object.fromEntries(this.#failures), refused: this.#refused }
+  }
+
+  /**
+   * Whether a connection from this address would be accepted. Counts it as refused if not. For callers that can close a
+   * socket before they create a carrier.
+   */
+  admits(address: string): boolean {
+    return !this.#isClosed && !this.#isRateLimited(address)
+  }
+
+  /** Starts the handshake on a new connection. */
+  accept(carrier: Carrier): void {
+    if (this.#isClosed || this.#isRateLimited(carrier.remoteAddress)) {
+      carrier.destroy()
+      return
+    }
+    if (this.#setups.size >= this.#limit) this.#evict()
+
+    const { handshake, clock, setupTimeout, limits, onReplace } = this.#options
+    const decide: AcceptConfig['decide'] = (peerName, claim) => {
+      const decision = handshake.decide(peerName, claim)
+      if (ADMITTING_DECISIONS.has(decision)) this.#setups.set(setup, peerName)
+      return decision
+    }
+    const setup = new Setup({
+      carrier,
+      handshake: { ...handshake, decide },
+      clock,
+      ...(setupTimeout === undefined ? {} : { timeout: setupTimeout }),
+      handshakeBytes: (limits ?? defaultLimits).handshakeBytes,
+      ...(onReplace === undefined ? {} : { onReplace }),
+    })
+
+    this.#setups.set(setup, undefined)
+    setup.result.then(
+      (established) => this.#succeeded(setup, established),
+      (error: unknown) => this.#failed(setup, error, carrier.remoteAddress),
+    )
+  }
+
+  /** Whether a node is connecting to this one. */
+  isAccepting(peerName: string): boolean {
+    for (const name of this.#setups.values()) if (name === peerName) return true
+    return false
+  }
+
+  /** Aborts incoming handshakes from a peer, because this node is now dialing that peer. */
+  abortHandshakesFrom(peerName: string): void {
+    const reason = `${peerName} did not complete its connection, so this node dials it`
+    for (const [setup, name] of this.#setups) {
+      if (name === peerName) setup.abort(new ConnectError('ERR_CONNECT_SIMULTANEOUS', peerName, reason))
+    }
+  }
+
+  #isRateLimited(address: string | undefined): boolean {
+    if (address === undefined || this.#budget.retryAfterMs(address) === 0) return false
+    this.#refused++
+    return true
+  }
+
+  #evict(): void {
+    const [oldest] = this.#setups.keys()
+    if (oldest === undefined) return
+    const reason = `its handshake was the oldest of ${this.#limit} in progress and was closed to make room`
+    // Removed now, so that the limit holds even if many connections arrive in one turn.
+    this.#end(oldest)
+    oldest.abort(new ConnectError('ERR_CONNECT_TIMEOUT', undefined, reason))
+  }
+
+  #succeeded(setup: Setup, established: Established): void {
+    this.#setups.delete(setup)
+    if (this.#isClosed) {
+      established.carrier.destroy()
+      return
+    }
+
+    this.#established++
+    const { remoteAddress } = established.carrier
+    this.#log.succeeded(remoteAddress, established.peer.name)
+    if (remoteAddress !== undefined) this.#budget.recordSuccess(remoteAddress)
+    this.#options.onEstablished(established)
+  }
+
+  /** Removes a handshake that did not produce a connection. */
+  #end(setup: Setup): void {
+    const peerName = this.#setups.get(setup)
+    this.#setups.delete(setup)
+    if (peerName !== undefined) this.#options.onAbandoned?.(peerName)
+  }
+
+  #failed(setup: Setup, error: unknown, address: string | undefined): void {
+    this.#end(setup)
+    if (!(error instanceof ConnectError)) return
+
+    const { isConnecting } = this.#options
+    const isSuperseded =
+      error.code === 'ERR_CONNECT_CLOSED' && error.node !== undefined && isConnecting?.(error.node) === true
+    const harmless = isSuperseded || isHarmless(error)
+
+    this.#log.failed(error, address, harmless)
+    if (!harmless) this.#count(error, address)
+    this.#options.onFailed?.({ error, address, harmless })
+  }
+
+  #count(error: ConnectError, address: string | undefined): void {
+    this.#failures.set(error.code, (this.#failures.get(error.code) ?? 0) + 1)
+    if (address === undefined || !isPeerFault(error)) return
+    if (this.#budget.charge(address) === 0) this.#log.tooMany(address)
+  }
+
+  /** Aborts all handshakes and accepts no more connections. Idempotent. The caller closes the listening socket. */
+  close(): void {
+    this.#isClosed = true
+    for (const setup of this.#setups.keys()) setup.abort(new TsunagiError('ERR_CLOSED', 'the node is closed'))
+    this.#setups.clear()
+  }
+}
+
+/** Whether the peer is at fault. Timeouts and closed connections are not held against it. */
+function isPeerFault({ code }: ConnectError): boolean {
+  return code !== 'ERR_CONNECT_TIMEOUT' && code !== 'ERR_CONNECT_CLOSED'
+}
+
+/** Minimum interval between warnings about the same failure. */
+const WARNING_INTERVAL_MS = 600_000
+/** Maximum number of distinct failures tracked. */
+const MAX_FAILURES = 1024
+
+interface Entry {
+  readonly since: number
+  /** The name that the peer claimed, if it sent one. */
+  readonly node: string | undefined
+  repeats: number
+}
+
+/**
+ * Logs failed incoming connections, with rate limiting. The first failure per address and error code is logged as a
+ * warning, and repeats within ten minutes at `debug` level. Once 1,024 failures are being tracked, new ones are also
+ * logged at `debug` level, so there are at most 1,024 warnings in ten minutes.
+ */
+export class FailureLog {
+  readonly #logger: Logger
+  readonly #clock: Clock
+  readonly #entries = new Map<string, Entry>()
+
+  constructor(logger: Logger, clock: Clock) {
+    this.#logger = logger
+    this.#clock = clock
+  }
+
+  failed(error: ConnectError, address: string | undefined, harmless = isHarmless(error)): void {
+    const data = { code: error.code, node: error.node, address, error }
+    const message = `connection from ${address ?? 'a peer'} failed: ${error.reason}`
+    if (harmless) return this.#logger.debug(data, message)
+    this.#logRateLimited(`${address} ${error.code}`, data, message)
+  }
+
+  /** Logs that this address is being rate-limited. */
+  tooMany(address: string): void {
+    const text = `too many connections from ${address} have failed: new ones are closed for now`
+    this.#logRateLimited(`${address} too many`, { address }, text)
+  }
+
+  /**
+   * Records a successful connection, so that the node's next failure is logged as a warning again. Other nodes at the
+   * same address are unaffected.
+   */
+  succeeded(address: string | undefined, node: string): void {
+    for (const [key, entry] of this.#entries) {
+      if (key.startsWith(`${address} `) && entry.node === node) this.#entries.delete(key)
+    }
+  }
+
+  #logRateLimited(
+    key: string,
+    data: { readonly node?: string | undefined; readonly address: string | undefined },
+    message: string,
+  ): void {
+    this.#removeExpired()
+    const entry = this.#entries.get(key)
+    if (entry !== undefined) {
+      entry.repeats++
+      this.#logger.debug({ ...data, repeats: entry.repeats }, message)
+    } else if (this.#entries.size >= MAX_FAILURES) {
+      this.#logger.debug(data, message)
+    } else {
+      this.#entries.set(key, { since: this.#clock.now(), node: data.node, repeats: 0 })
+      this.#logger.warn(data, message)
+    }
+  }
+
+  /** Removes expired entries. Relies on the entries being in chronological order. */
+  #removeExpired(): void {
+    const before = this.#clock.now() - WARNING_INTERVAL_MS
+    for (const [key, { since }] of this.#entries) {
+      if (since > before) return
+      this.#entries.delete(key)
+    }
+  }
+}
+
+/**
+ * Port scans and health checks close without sending anything. The CLI guesses host names, and exits without waiting
+ * for its dials. If two nodes dial each other, one connection always fails.
+ */
+export function isHarmless(error: ConnectError): boolean {
+  if (error.code === 'ERR_CONNECT_CLOSED') return error.node === undefined || isCliNode(error.node)
+  return error.code === 'ERR_CONNECT_SIMULTANEOUS' || error.code === 'ERR_CONNECT_ALREADY_CONNECTED'
+}

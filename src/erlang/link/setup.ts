@@ -1,0 +1,189 @@
+import type { Clock, Timer } from '../../base/clock.ts'
+import { defaultLimits } from '../../base/limits.ts'
+import { addAbortCallback, removeAbortCallback } from '../../base/wait.ts'
+import type { Carrier } from './carrier.ts'
+import { advanceHandshake, startHandshake } from './handshake.ts'
+import type {
+  HandshakeAction,
+  HandshakeConfig,
+  HandshakeEvent,
+  HandshakeResult,
+  HandshakeState,
+  Step,
+} from './handshake-state.ts'
+
+/** A connection whose handshake is complete, with everything that a link needs to start. */
+export interface Established extends HandshakeResult {
+  /** Paused. `open` takes it over. */
+  readonly carrier: Carrier
+  /** Bytes received after the handshake, which belong to the link. Often empty. */
+  readonly leftover: Uint8Array
+}
+
+/** Options of a {@link Setup}. */
+export interface SetupOptions {
+  /** A new carrier. It belongs to the setup until `result` settles, and is closed if `result` rejects. */
+  readonly carrier: Carrier
+  readonly handshake: HandshakeConfig
+  readonly clock: Clock
+  /**
+   * Timeout for each message from the peer, in ms (OTP's `net_setuptime`). There are at most four messages, so the
+   * handshake takes at most four times as long, even if the peer trickles bytes. Default 7000.
+   */
+  readonly timeout?: number
+  /** The longest message accepted, in bytes. Default {@link defaultLimits}. */
+  readonly handshakeBytes?: number
+  /** Stops the handshake. `result` rejects with the signal's reason. */
+  readonly signal?: AbortSignal | undefined
+  /** Called when an authenticated peer replaces its existing link. The callback must close the old link. */
+  readonly onReplace?: (peerName: string) => void
+}
+
+const EMPTY_BYTES = new Uint8Array(0)
+
+/**
+ * Performs a handshake over a carrier: splits received data into messages, runs the timer, and carries out the actions
+ * of the state machine.
+ */
+export class Setup {
+  /** Rejects with a {@link ConnectError}, or with the abort reason. In both cases the carrier is closed. */
+  readonly result: Promise<Established>
+  readonly #options: SetupOptions
+  readonly #handshake: HandshakeConfig
+  readonly #timeout: number
+  readonly #limit: number
+  #state: HandshakeState
+  #timer: Timer | undefined
+  #pending: Uint8Array = EMPTY_BYTES
+  #over = false
+  #resolve!: (established: Established) => void
+  #reject!: (reason: unknown) => void
+
+  constructor(options: SetupOptions) {
+    this.#options = options
+    this.#timeout = options.timeout ?? 7000
+    this.#limit = options.handshakeBytes ?? defaultLimits.handshakeBytes
+    this.result = new Promise((resolve, reject) => {
+      this.#resolve = resolve
+      this.#reject = reject
+    })
+
+    const { carrier, signal } = options
+    this.#handshake = { refuses: (peerName) => carrier.refuses?.(peerName), ...options.handshake }
+    this.#state = { phase: 'over' }
+    if (signal?.aborted) {
+      this.#fail(signal.reason)
+      return
+    }
+
+    addAbortCallback(signal, this.#onAbort)
+    carrier.open({
+      data: (chunk) => this.#data(chunk),
+      drain: () => {},
+      closed: (error) => this.#event({ on: 'closed', error }),
+    })
+    this.#applyStep(startHandshake(this.#handshake))
+  }
+
+  /** Stops the handshake: `result` rejects with `reason`, and the carrier is destroyed. */
+  abort(reason: unknown): void {
+    if (!this.#over) this.#fail(reason, true)
+  }
+
+  readonly #onAbort = (): void => this.abort(this.#options.signal?.reason)
+
+  #data(chunk: Uint8Array): void {
+    if (this.#over) return
+    this.#pending = this.#pending.length === 0 ? chunk : Buffer.concat([this.#pending, chunk])
+
+    const { prefixBytes } = this.#options.carrier
+    while (!this.#over && this.#pending.length >= prefixBytes) {
+      const bytes = Buffer.from(this.#pending.buffer, this.#pending.byteOffset).readUIntBE(0, prefixBytes)
+      if (bytes > this.#limit) {
+        this.#event({ on: 'too-long', bytes, limit: this.#limit, hint: guessProtocol(this.#pending) })
+        return
+      }
+
+      const end = prefixBytes + bytes
+      if (this.#pending.length < end) return
+      const message = this.#pending.subarray(prefixBytes, end)
+      this.#pending = this.#pending.subarray(end)
+      this.#event({ on: 'message', message })
+    }
+  }
+
+  #event(event: HandshakeEvent): void {
+    if (!this.#over) this.#applyStep(advanceHandshake(this.#handshake, this.#state, event))
+  }
+
+  #applyStep({ state, actions }: Step): void {
+    this.#state = state
+    for (const action of actions) this.#perform(action)
+  }
+
+  #perform(action: HandshakeAction): void {
+    switch (action.do) {
+      case 'send':
+        this.#options.carrier.write(addLengthPrefix(action.message, this.#options.carrier.prefixBytes))
+        return
+      case 'restart-timer':
+        this.#restartTimer()
+        return
+      case 'replace':
+        this.#options.onReplace?.(action.peerName)
+        return
+      case 'done':
+        this.#end()
+        this.#options.carrier.pause()
+        this.#resolve({ ...action.result, carrier: this.#options.carrier, leftover: this.#pending })
+        return
+      case 'fail':
+        this.#fail(action.error)
+        return
+    }
+  }
+
+  /**
+   * On a busy machine, a late timer can fire before an already received message is read. The last millisecond therefore
+   * runs on a second timer, which gives the message one more event loop turn.
+   */
+  #restartTimer(): void {
+    const { clock } = this.#options
+    this.#timer?.cancel()
+    this.#timer = clock.after(this.#timeout - 1, () => {
+      this.#timer = clock.after(1, () => this.#event({ on: 'timeout', ms: this.#timeout }))
+    })
+  }
+
+  /** Unless `immediately` is true, queued messages are still sent, so that the peer receives its status. */
+  #fail(reason: unknown, immediately = false): void {
+    this.#end()
+    if (immediately) this.#options.carrier.destroy()
+    else this.#options.carrier.close()
+    this.#reject(reason)
+  }
+
+  #end(): void {
+    this.#over = true
+    this.#timer?.cancel()
+    removeAbortCallback(this.#options.signal, this.#onAbort)
+  }
+}
+
+/** Adds the length prefix. Prefix and message are sent in one packet. */
+function addLengthPrefix(message: Uint8Array, prefixBytes: 2 | 4): Uint8Array {
+  const frame = Buffer.allocUnsafe(prefixBytes + message.length)
+  frame.writeUIntBE(message.length, 0, prefixBytes)
+  frame.set(message, prefixBytes)
+  return frame
+}
+
+/** Guesses which other protocol the peer is speaking when the length prefix is implausible. */
+function guessProtocol(start: Uint8Array): string | undefined {
+  const text = Buffer.from(start.buffer, start.byteOffset, Math.min(start.length, 8)).toString('latin1')
+  if (/^(GET |HEAD|POST|PUT |OPTI|HTTP|DELE|PRI )/.test(text)) return 'it speaks HTTP'
+  // A TLS record: handshake or alert, version 3.x.
+  if ((start[0] === 0x15 || start[0] === 0x16) && start[1] === 3) return 'it uses TLS, but this node does not'
+  if (text.startsWith('SSH-')) return 'it speaks SSH'
+  return undefined
+}

@@ -1,0 +1,309 @@
+import { constants, createHash, createPrivateKey, randomBytes, type X509Certificate } from 'node:crypto'
+import { readFile } from 'node:fs/promises'
+import { createSecureContext, type SecureContext } from 'node:tls'
+import { withoutContext } from '../../base/async-context.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
+import { errorMessage, TsunagiError } from '../../base/errors.ts'
+import type { Logger } from '../../base/logger.ts'
+import { decodeFile } from '../../base/text-file.ts'
+import { wallClock } from '../../base/timers.ts'
+import { type Certificate, describeCertificate, parseCertificates } from './tls-certificate.ts'
+import { type ResolvedTls, type ResolvedTlsRole, resolveTls, type TlsSource } from './tls-options.ts'
+
+/** One of the node's own certificates and the role it is used for, or the certificate of an issuing CA. */
+export interface OwnCertificate extends Certificate {
+  readonly use: 'server' | 'client' | 'both' | 'authority'
+}
+
+const HOUR_MS = 3_600_000
+
+/** The settings for new links. */
+export interface TlsSettings extends ResolvedTls {
+  /** Undefined for a node that accepts no connections. */
+  readonly serverContext: SecureContext | undefined
+  readonly clientContext: SecureContext
+  readonly certificates: readonly OwnCertificate[]
+}
+
+/** Options of {@link TlsCredentials}. */
+export interface CredentialsOptions {
+  readonly source: TlsSource
+  /** Whether the node accepts connections. */
+  readonly listens: boolean
+  readonly clock: Clock
+  readonly logger: Logger
+  /** Returns the time in ms since the Unix epoch. Default `Date.now`. */
+  readonly wallClock?: () => number
+}
+
+/** The PEM data for one role (client or server). */
+interface PemData {
+  readonly cert: string | undefined
+  readonly key: string | undefined
+  readonly ca: string | undefined
+}
+
+/**
+ * Keeps a node's certificates up to date. Every `reloadInterval`, it rereads the files or calls the `tls` function
+ * again, and compares the contents. File events and modification times are unreliable when a directory is swapped
+ * behind a symlink, as Kubernetes does. If the new certificates are unusable, it logs one warning and keeps the old
+ * ones.
+ */
+export class TlsCredentials implements Disposable {
+  readonly #options: CredentialsOptions
+  readonly #expiry: ExpiryWatch
+  #settings!: TlsSettings
+  /** Hash of the last settings that were loaded. */
+  #digest = ''
+  /** Why the last reload failed, if it did. The previous certificates remain in use. */
+  #failure: string | undefined
+  #timer: Timer | undefined
+  #reloading: Promise<boolean> | undefined
+  #closed = false
+
+  /** @throws OptionError; TsunagiError `ERR_TLS_CREDENTIALS` if a file cannot be read or its content cannot be used */
+  static async open(options: CredentialsOptions): Promise<TlsCredentials> {
+    const credentials = new TlsCredentials(options)
+    await credentials.#load()
+    return credentials
+  }
+
+  private constructor(options: CredentialsOptions) {
+    this.#options = options
+    this.#expiry = new ExpiryWatch(options.logger, options.wallClock ?? wallClock)
+  }
+
+  /** The current settings, for new links. */
+  get settings(): TlsSettings {
+    return this.#settings
+  }
+
+  /**
+   * Starts checking files and expiry dates. `onExpiring` is called for each warning that is logged about an expiring
+   * certificate.
+   */
+  watch(onExpiring: (certificate: OwnCertificate, daysLeft: number) => void): void {
+    const check = (): void => {
+      if (this.#closed) return
+      this.#expiry.check(this.#settings.certificates, onExpiring)
+      const { reloadInterval } = this.#settings
+      // Checks expiry dates hourly even if files are checked less often.
+      this.#timer = this.#options.clock.after(Math.min(reloadInterval, HOUR_MS), () => {
+        if (Number.isFinite(reloadInterval)) void this.reload().then(check)
+        else check()
+      })
+    }
+    this.#timer = this.#options.clock.after(0, check)
+  }
+
+  /** Reloads the certificates now. Resolves to true if they have changed. Errors are logged, not thrown. */
+  reload(): Promise<boolean> {
+    this.#reloading ??= this.#reload().finally(() => {
+      this.#reloading = undefined
+    })
+    return this.#reloading
+  }
+
+  [Symbol.dispose](): void {
+    this.#closed = true
+    this.#timer?.cancel()
+  }
+
+  async #reload(): Promise<boolean> {
+    const { logger } = this.#options
+    try {
+      const changed = await this.#load()
+      if (changed) logger.info({ certificates: this.#settings.certificates }, 'loaded new certificates for new links')
+      return changed
+    } catch (error) {
+      const reason = errorMessage(error)
+      if (this.#failure !== reason)
+        logger.warn({ err: error }, `cannot use the new certificates, keeping the old ones: ${reason}`)
+      this.#failure = reason
+      return false
+    }
+  }
+
+  async #load(): Promise<boolean> {
+    const { source, listens } = this.#options
+    const resolved = resolveTls(typeof source === 'function' ? await withoutContext(source) : source, listens)
+    const client = await readPemData(resolved.client)
+    const server = resolved.server === undefined ? undefined : await readPemData(resolved.server)
+
+    const digest = hashSettings(resolved, client, server)
+    if (digest === this.#digest) return false
+
+    const settings = {
+      ...resolved,
+      clientContext: buildSecureContext(resolved.client, client, 'client'),
+      serverContext: resolved.server && server && buildSecureContext(resolved.server, server, 'server'),
+      certificates: ownCertificates(client, server),
+    }
+
+    this.#digest = digest
+    this.#settings = settings
+    this.#failure = undefined
+    return true
+  }
+}
+
+async function readPemData({ cert, certFile, key, keyFile, ca, caFile }: ResolvedTlsRole): Promise<PemData> {
+  const [certPem, keyPem, caPem] = await Promise.all([
+    readPem(cert, certFile),
+    readPem(key, keyFile),
+    readPem(ca, caFile),
+  ])
+  return { cert: certPem, key: keyPem ?? certPem, ca: caPem }
+}
+
+/**
+ * Returns the given PEM data, or reads it from `file`. PEM is ASCII, but the comments around it can use any encoding.
+ */
+async function readPem(given: string | Uint8Array | undefined, file: string | undefined): Promise<string | undefined> {
+  if (given !== undefined) return typeof given === 'string' ? given : Buffer.from(given).toString('utf8')
+  if (file === undefined) return undefined
+  try {
+    return decodeFile(await readFile(file), 'latin1')
+  } catch (cause) {
+    throw credentialsError(`${file} cannot be read: ${(cause as NodeJS.ErrnoException).code}`, cause)
+  }
+}
+
+/** @throws TsunagiError `ERR_TLS_CREDENTIALS`, without the content of the files */
+function buildSecureContext(
+  role: ResolvedTlsRole,
+  { cert, key, ca }: PemData,
+  name: 'server' | 'client',
+): SecureContext {
+  const { passphrase, minVersion, maxVersion, ciphers, verify } = role
+  const what = `tls, as ${name}`
+  if (cert !== undefined) checkKey(cert, key, passphrase, `${what}: ${role.certFile ?? 'cert'}`, role.keyFile ?? 'key')
+  if (verify === 'peer' && parseCertificatesOrThrow(ca ?? '', `${what}: ${role.caFile ?? 'ca'}`).length === 0) {
+    throw credentialsError(`${what}: ${role.caFile ?? 'ca'} contains no certificate`)
+  }
+
+  try {
+    return createSecureContext({
+      ...(cert === undefined ? {} : { cert, key, passphrase }),
+      // Without `ca`, Node.js would trust the system's root CAs.
+      ca: ca ?? [],
+      ...(ciphers === undefined ? {} : { ciphers }),
+      minVersion,
+      maxVersion,
+      honorCipherOrder: true,
+      // Links are long-lived, so resuming a session gains nothing. It would also bring back an old certificate.
+      secureOptions: constants.SSL_OP_NO_TICKET,
+      sessionIdContext: randomBytes(16).toString('hex'),
+    })
+  } catch (cause) {
+    throw credentialsError(`${what}: ${(cause as { reason?: string }).reason ?? (cause as Error).message}`, cause)
+  }
+}
+
+/** Gives more specific errors than OpenSSL: an invalid certificate, an invalid key, or a mismatch between the two. */
+function checkKey(
+  cert: string,
+  key: string | undefined,
+  passphrase: string | undefined,
+  label: string,
+  file: string,
+): void {
+  const [own] = parseCertificatesOrThrow(cert, label)
+  if (own === undefined) throw credentialsError(`${label} contains no certificate`)
+
+  let keyMatches: boolean
+  try {
+    keyMatches = own.checkPrivateKey(
+      createPrivateKey({ key: key ?? '', ...(passphrase === undefined ? {} : { passphrase }) }),
+    )
+  } catch (cause) {
+    const hint = passphrase === undefined && key?.includes('ENCRYPTED') ? ': it needs a passphrase' : ''
+    throw credentialsError(`${label}: its key (${file}) cannot be read${hint}`, cause)
+  }
+  if (!keyMatches) throw credentialsError(`${label}: its key (${file}) belongs to another certificate`)
+}
+
+function parseCertificatesOrThrow(text: string, label: string): X509Certificate[] {
+  try {
+    return parseCertificates(text)
+  } catch (cause) {
+    throw credentialsError(`${label} contains an invalid certificate`, cause)
+  }
+}
+
+function credentialsError(reason: string, cause?: unknown): TsunagiError {
+  return new TsunagiError('ERR_TLS_CREDENTIALS', reason, { cause })
+}
+
+/** Lists the node's own certificates and the CAs that issued them. A certificate used for both roles is listed once. */
+function ownCertificates(client: PemData, server: PemData | undefined): OwnCertificate[] {
+  const found = new Map<string, OwnCertificate>()
+  for (const [use, material] of [['server', server] as const, ['client', client] as const]) {
+    const [own, ...intermediates] = parseCertificates(material?.cert ?? '')
+    if (own === undefined) continue
+    const same = found.get(own.fingerprint256)
+    found.set(own.fingerprint256, { ...describeCertificate(own), use: same === undefined ? use : 'both' })
+
+    const authorities = [...intermediates, ...parseCertificates(material?.ca ?? '')]
+    for (let x509: X509Certificate | undefined = own; x509 !== undefined; ) {
+      const child: X509Certificate = x509
+      x509 = authorities.find((each) => !found.has(each.fingerprint256) && child.checkIssued(each))
+      if (x509 !== undefined) found.set(x509.fingerprint256, { ...describeCertificate(x509), use: 'authority' })
+    }
+  }
+  return [...found.values()]
+}
+
+/** A hash of everything that affects new links. */
+function hashSettings(resolved: ResolvedTls, ...materials: readonly (PemData | undefined)[]): string {
+  const { requireName, ...rest } = resolved
+  const plain = (_: string, value: unknown): unknown =>
+    value instanceof Uint8Array ? Buffer.from(value).toString('hex') : value
+  const text = JSON.stringify([rest, String(requireName), materials], plain)
+  return createHash('sha256').update(text).digest('base64')
+}
+
+const DAY_MS = 86_400_000
+/** Days before expiry at which a warning is logged. 0 is the expiry itself. */
+const WARNING_DAYS = [0, 1, 7, 30] as const
+
+/** Logs a warning 30 days, 7 days and 1 day before a certificate expires, and when it has expired. */
+export class ExpiryWatch {
+  readonly #logger: Logger
+  readonly #wallClock: () => number
+  /** The stage of the last warning, by fingerprint. */
+  readonly #stages = new Map<string, number>()
+
+  constructor(logger: Logger, wallClock: () => number) {
+    this.#logger = logger
+    this.#wallClock = wallClock
+  }
+
+  check(
+    certificates: readonly OwnCertificate[],
+    onExpiring: (certificate: OwnCertificate, daysLeft: number) => void,
+  ): void {
+    const known = new Set(certificates.map(({ fingerprint }) => fingerprint))
+    for (const fingerprint of this.#stages.keys()) if (!known.has(fingerprint)) this.#stages.delete(fingerprint)
+
+    for (const certificate of certificates) {
+      const daysLeft = (certificate.expires - this.#wallClock()) / DAY_MS
+      const stage = WARNING_DAYS.find((days) => daysLeft <= days)
+      if (stage === undefined || stage >= (this.#stages.get(certificate.fingerprint) ?? Number.POSITIVE_INFINITY))
+        continue
+
+      this.#stages.set(certificate.fingerprint, stage)
+      this.#logger.warn({ certificate, daysLeft: Math.floor(daysLeft) }, expiryMessage(certificate, daysLeft))
+      onExpiring(certificate, daysLeft)
+    }
+  }
+}
+
+function expiryMessage({ subject, use, expires }: OwnCertificate, daysLeft: number): string {
+  const whose =
+    use === 'authority' ? `the CA ${subject} that issued this node's certificate` : `this node's certificate ${subject}`
+  const when = new Date(expires).toISOString()
+  if (daysLeft <= 0) return `${whose} expired on ${when}: peers no longer accept it, but existing links stay open`
+  const days = Math.ceil(daysLeft)
+  return `${whose} expires in ${days === 1 ? '1 day' : `${days} days`}, on ${when}`
+}

@@ -1,0 +1,279 @@
+import type { Clock, Timer } from '../../base/clock.ts'
+import { type NodeName, splitNodeName } from '../../base/node-name.ts'
+import { EpmdError, isUnknownHost, lookup } from '../epmd/client.ts'
+import { decodeMark } from '../epmd/wire.ts'
+import type { Carrier } from '../link/carrier.ts'
+import { ConnectError } from '../link/errors.ts'
+import { validateDialTarget } from '../link/handshake.ts'
+import type { Identity } from '../link/handshake-state.ts'
+import { type Established, Setup } from '../link/setup.ts'
+import { dialTcp } from '../link/tcp.ts'
+import type { TlsTransport } from '../link/tls.ts'
+import { retryDuringFailover } from './epmd-directory.ts'
+import type { Network } from './network.ts'
+
+/** The options of {@link dial} that are the same for every peer. */
+export interface DialOptions {
+  readonly own: Identity
+  readonly flags: bigint
+  readonly cookieFor: (peerName: string) => string
+  readonly clock: Clock
+  readonly setupTimeout: number
+  readonly handshakeBytes: number
+  /** Undefined if TLS is disabled. */
+  readonly tls: TlsTransport | undefined
+  /** The EPMD port on every host. If undefined, EPMD is not used and only peers with a known port can be dialed. */
+  readonly epmdPort: number | undefined
+  /** This node's host, if the node is registered there. If that host's EPMD exits, a successor appears shortly. */
+  readonly registeredAt?: string | undefined
+  readonly network?: Network | undefined
+}
+
+/** A connection that has completed its handshake. `ours` is true if EPMD lists the peer as a Tsunagi node. */
+export interface DialResult {
+  readonly established: Established
+  readonly ours: boolean
+}
+
+/**
+ * Reports a dial's progress: `'epmd'` when the EPMD on the peer's host accepts the connection, and `'peer'` when the
+ * peer does, just before it receives this node's name. Undefined means that the next connection is being opened.
+ */
+export type OnReached = (by: 'epmd' | 'peer' | undefined) => void
+
+/**
+ * Finds a peer's port, connects, and runs the handshake.
+ *
+ * @throws ConnectError describing the step that failed
+ */
+export async function dial(
+  options: DialOptions,
+  peerName: string,
+  port: number | undefined,
+  signal: AbortSignal,
+  reached: OnReached,
+): Promise<DialResult> {
+  const refusal = validateDialTarget(options.own, peerName)
+  if (refusal !== undefined) throw refusal
+
+  if (options.network !== undefined) {
+    const carrier = options.network.dial(peerName)
+    reached('peer')
+    return { established: await runHandshake(options, peerName, carrier, signal), ours: true }
+  }
+
+  const { host } = splitNodeName(peerName) as NodeName
+  const found =
+    port === undefined ? await findPeer(options, peerName, signal, () => reached('epmd')) : { port, ours: false }
+
+  const { clock, setupTimeout, tls } = options
+  const target = { host, port: found.port, node: peerName, timeout: setupTimeout, signal, clock }
+  reached(undefined)
+  const carrier = tls === undefined ? await dialTcp(target) : await tls.dial(target)
+  reached('peer')
+  return { established: await runHandshake(options, peerName, carrier, signal), ours: found.ours }
+}
+
+function runHandshake(
+  { own, flags, cookieFor, clock, setupTimeout, handshakeBytes }: DialOptions,
+  peerName: string,
+  carrier: Carrier,
+  signal: AbortSignal,
+): Promise<Established> {
+  const handshake = { role: 'dialler', own, flags, cookieFor, peerName } as const
+  return new Setup({ carrier, handshake, clock, timeout: setupTimeout, handshakeBytes, signal }).result
+}
+
+/**
+ * Asks the EPMD on a peer's host for the peer's port, and whether it is a Tsunagi node.
+ *
+ * @throws ConnectError `ERR_CONNECT_HOST`, `ERR_CONNECT_EPMD`, `ERR_CONNECT_NOT_REGISTERED`; or the signal's reason
+ */
+export async function findPeer(
+  {
+    epmdPort,
+    setupTimeout,
+    registeredAt,
+    clock,
+  }: Pick<DialOptions, 'epmdPort' | 'setupTimeout' | 'registeredAt' | 'clock'>,
+  peerName: string,
+  signal: AbortSignal,
+  onConnect?: () => void,
+): Promise<{ readonly port: number; readonly ours: boolean }> {
+  const { host, alive } = splitNodeName(peerName) as NodeName
+  if (epmdPort === undefined) {
+    const reason = `${peerName} has no port, and this node does not use EPMD: specify it as ${peerName}:PORT`
+    throw new ConnectError('ERR_CONNECT_EPMD', peerName, reason, { permanent: true })
+  }
+
+  try {
+    const query = (): ReturnType<typeof lookup> =>
+      lookup(alive, { host, port: epmdPort, timeout: setupTimeout, signal, onConnect })
+    const found = await (host === registeredAt ? retryDuringFailover(query, clock, signal) : query())
+    if (found !== undefined) return { port: found.port, ours: decodeMark(found.extra) !== undefined }
+  } catch (cause) {
+    if (!(cause instanceof EpmdError)) throw cause
+    if (isUnknownHost(cause.cause)) {
+      throw new ConnectError('ERR_CONNECT_HOST', peerName, `${peerName}: ${cause.message}`, { cause })
+    }
+    throw new ConnectError('ERR_CONNECT_EPMD', peerName, `${peerName}: ${cause.message}`, { cause })
+  }
+
+  const reason = `${peerName}: no node named "${alive}" runs on ${host} (EPMD port ${epmdPort})`
+  throw new ConnectError('ERR_CONNECT_NOT_REGISTERED', peerName, reason)
+}
+
+/** The maximum number of concurrent dials. */
+export const MAX_IN_FLIGHT = 32
+/**
+ * The maximum number of concurrent dials to learned names. This keeps a peer that reports many dead names from delaying
+ * other dials, and keeps handshakes from timing out when many nodes start at the same time.
+ */
+export const MAX_LEARNED_IN_FLIGHT = 8
+/** The maximum number of dials started per second. */
+export const MAX_PER_SECOND = 100
+/** The initial and minimum number of concurrent handshakes. */
+export const INITIAL_WINDOW = 4
+export const MIN_WINDOW = 2
+/** A dial that takes this long indicates that the nodes are overloaded. */
+const SLOW_DIAL_MS = 1000
+
+/** Reports a dial's progress to the gate. */
+export interface DialProgress {
+  /**
+   * Pass true when the remote host has accepted the connection (to its EPMD or to the peer), and false when the next
+   * connection is being opened.
+   */
+  reached(isReached: boolean): void
+  /** Called when the dial has finished, successfully or not. */
+  done(): void
+}
+
+/** A request to dial, waiting in the gate's queue. */
+export interface DialRequest {
+  /** Starts the dial. Must not throw. */
+  begin(dial: DialProgress): void
+}
+
+/**
+ * Limits the rate and concurrency of dials, so that a large cluster recovering from a network outage does not cause a
+ * thundering herd. Dials start in FIFO order, except that dials to learned names go last.
+ *
+ * When a hundred nodes start together on a busy machine, their handshakes compete for the CPU and time out repeatedly.
+ * Concurrency is therefore limited by a congestion window, as in TCP: a fast handshake widens it by one, and a slow
+ * handshake halves it. A busy host accepts connections promptly but replies late. A host that has not accepted within a
+ * second is probably dead, so its dial stops counting against the window and doesn't delay other dials.
+ */
+export class DialGate {
+  readonly #clock: Clock
+  readonly #waiting = new Set<DialRequest>()
+  readonly #waitingLearned = new Set<DialRequest>()
+  /** The start times of the last dials, a ring buffer: once it is full, `#next` is the index of the oldest. */
+  readonly #startTimes: number[] = []
+  #next = 0
+  /** The dials in progress, oldest first. */
+  readonly #inFlight = new Set<{ since: number; reached: boolean }>()
+  #window = INITIAL_WINDOW
+  #narrowedAt = Number.NEGATIVE_INFINITY
+  #learnedInFlight = 0
+  #timer: Timer | undefined
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Starts the dial immediately if there is capacity, and queues it otherwise. */
+  enter(turn: DialRequest, learned = false): void {
+    const waiting = learned ? this.#waitingLearned : this.#waiting
+    if (waiting.size === 0 && this.#hasCapacity(learned)) {
+      this.#begin(turn, learned)
+      return
+    }
+    waiting.add(turn)
+    this.#scheduleWakeup()
+  }
+
+  /** Removes a dial that has not started. */
+  leave(turn: DialRequest): void {
+    this.#waiting.delete(turn)
+    this.#waitingLearned.delete(turn)
+  }
+
+  #adjustWindow(durationMs: number): void {
+    const now = this.#clock.now()
+    if (durationMs < SLOW_DIAL_MS) {
+      this.#window = Math.min(MAX_IN_FLIGHT, this.#window + 1)
+    } else if (now - this.#narrowedAt >= SLOW_DIAL_MS) {
+      // Slow handshakes that started together narrow the window only once.
+      this.#narrowedAt = now
+      this.#window = Math.max(MIN_WINDOW, this.#window >> 1)
+    }
+  }
+
+  #hasCapacity(learned: boolean): boolean {
+    if (
+      learned &&
+      (this.#learnedInFlight >= Math.min(MAX_LEARNED_IN_FLIGHT, this.#window >> 1) || this.#waiting.size > 0)
+    )
+      return false
+    return this.#inFlight.size < MAX_IN_FLIGHT && this.#delayMs === 0
+  }
+
+  /** Milliseconds until another dial may begin. */
+  get #delayMs(): number {
+    const now = this.#clock.now()
+    const oldest = this.#startTimes[this.#next] ?? Number.NEGATIVE_INFINITY
+    const counted = [...this.#inFlight].filter(({ since, reached }) => reached || now - since < SLOW_DIAL_MS)
+    const unanswered = counted.filter(({ reached }) => !reached).map(({ since }) => since)
+    const slotFreeAt = counted.length < this.#window ? now : Math.min(...unanswered) + SLOW_DIAL_MS
+    return Math.max(0, oldest + 1000 - now, slotFreeAt - now)
+  }
+
+  #begin(turn: DialRequest, learned: boolean): void {
+    const startedAt = this.#clock.now()
+    const dial = { since: startedAt, reached: false }
+    this.#inFlight.add(dial)
+    if (learned) this.#learnedInFlight++
+    this.#startTimes[this.#next] = startedAt
+    this.#next = (this.#next + 1) % MAX_PER_SECOND
+
+    turn.begin({
+      reached: (isReached) => {
+        dial.reached = isReached
+        dial.since = this.#clock.now()
+        this.#scheduleWakeup()
+      },
+      done: () => {
+        this.#inFlight.delete(dial)
+        if (learned) this.#learnedInFlight--
+        if (dial.reached) this.#adjustWindow(this.#clock.now() - startedAt)
+        this.#admit()
+      },
+    })
+  }
+
+  #admit(): void {
+    this.#drainQueue(this.#waiting, false)
+    this.#drainQueue(this.#waitingLearned, true)
+    this.#scheduleWakeup()
+  }
+
+  /** Sets a timer if the queued dials are waiting for time to pass rather than for another dial to finish. */
+  #scheduleWakeup(): void {
+    const delayMs = this.#delayMs
+    if (delayMs === 0 || delayMs === Number.POSITIVE_INFINITY || this.#timer !== undefined) return
+    if (this.#waiting.size + this.#waitingLearned.size === 0) return
+    this.#timer = this.#clock.after(Math.ceil(delayMs), () => {
+      this.#timer = undefined
+      this.#admit()
+    })
+  }
+
+  #drainQueue(waiting: Set<DialRequest>, learned: boolean): void {
+    for (const turn of waiting) {
+      if (!this.#hasCapacity(learned)) return
+      waiting.delete(turn)
+      this.#begin(turn, learned)
+    }
+  }
+}

@@ -1,0 +1,156 @@
+import { randomInt } from 'node:crypto'
+import { lookup as resolveHost } from 'node:dns/promises'
+import type { Socket } from 'node:net'
+import { TsunagiError } from '../../base/errors.ts'
+import type { PortRange } from '../../base/options.ts'
+import { listeningProcesses } from '../epmd/listening-sockets.ts'
+import { Registration } from '../epmd/registration.ts'
+import type { Carrier } from '../link/carrier.ts'
+import type { Identity } from '../link/handshake-state.ts'
+import type { Listener } from '../link/listener.ts'
+import { listenTcp, type TcpListener } from '../link/tcp.ts'
+import type { TlsTransport } from '../link/tls.ts'
+import type { ResolvedNodeOptions } from './node-options.ts'
+
+/** Receives incoming connections. */
+export type ConnectionHandler = Pick<Listener, 'accept' | 'admits'>
+
+/** A node's TCP listener and its EPMD registration. A node that does not listen has neither. */
+export class Endpoint {
+  /**
+   * The u32 that identifies this incarnation of the node. Assigned by EPMD, or random if the node is not registered.
+   */
+  readonly creation: number
+  readonly #tcp: TcpListener | undefined
+  readonly #registration: Registration | undefined
+  #leaveNetwork: (() => void) | undefined
+
+  /**
+   * Listens and registers. `handler` may get connections before this resolves.
+   *
+   * @throws TsunagiError `ERR_LISTEN`, `ERR_NAME_TAKEN`, `ERR_EPMD_…`, after releasing the port and the name
+   */
+  static async open(options: ResolvedNodeOptions, handler: ConnectionHandler, tls?: TlsTransport): Promise<Endpoint> {
+    if (options.network !== undefined) {
+      const endpoint = new Endpoint(randomCreation(), undefined, undefined)
+      endpoint.#leaveNetwork = options.network.listen((carrier) => handler.accept(carrier))
+      return endpoint
+    }
+
+    const tcp = await listen(options, handler, tls)
+    try {
+      const registration = tcp === undefined ? undefined : createRegistration(options, tcp.port)
+      const registered = await registration?.start()
+      return new Endpoint(registered?.creation ?? randomCreation(), tcp, registration)
+    } catch (error) {
+      await tcp?.close()
+      throw error
+    }
+  }
+
+  private constructor(creation: number, tcp: TcpListener | undefined, registration: Registration | undefined) {
+    this.creation = creation
+    this.#tcp = tcp
+    this.#registration = registration
+  }
+
+  /** The address and port peers connect to. */
+  get listening(): { readonly host: string; readonly port: number } | undefined {
+    return this.#tcp === undefined ? undefined : { host: this.#tcp.host, port: this.#tcp.port }
+  }
+
+  /** Whether this process serves the EPMD. */
+  get servesEpmd(): boolean {
+    return this.#registration?.serving !== undefined
+  }
+
+  /** Releases the port and the name. Idempotent. */
+  async close(): Promise<void> {
+    this.#leaveNetwork?.()
+    await Promise.all([this.#tcp?.close(), this.#registration?.close()])
+  }
+}
+
+/** Generates an identity for a peer on `host` that requested a dynamic name: twelve characters, as in OTP. */
+export function randomIdentity(host: string): Identity {
+  const alive = Array.from({ length: 12 }, () => randomInt(36).toString(36).toUpperCase()).join('')
+  return { name: `${alive}@${host}`, creation: randomCreation() }
+}
+
+/** Excludes 0 to 3, which older nodes use as creations. */
+function randomCreation(): number {
+  return randomInt(4, 2 ** 32)
+}
+
+/** Binds the listener to the address in the node's own name, so that it can be reached under that name only. */
+async function listen(
+  { listen: where, name, clock, logger, resolvedEpmd }: ResolvedNodeOptions,
+  handler: ConnectionHandler,
+  tls: TlsTransport | undefined,
+): Promise<TcpListener | undefined> {
+  if (where === false) return undefined
+
+  const host = where.host ?? (await resolveListenAddress(name.host))
+  const onError = (error: Error): void => logger.warn({ err: error }, `cannot accept connections: ${error.message}`)
+  const onCarrier = (carrier: Carrier): void => handler.accept(carrier)
+  const admits = (address: string): boolean => handler.admits(address)
+  const carry = tls && { carry: (socket: Socket) => tls.accept(socket) }
+
+  const [first, last] = where.ports
+  let taken: unknown
+  for (let port = first; port <= last; port++) {
+    // The range may include EPMD's port, so that a single firewall rule can cover both.
+    if (port === resolvedEpmd?.port && first < last) continue
+    try {
+      return await listenTcp({ host, port, admits, onCarrier, onError, clock, ...carry })
+    } catch (error) {
+      if (!isAddressInUse(error)) throw error
+      taken = error.cause
+    }
+  }
+
+  throw new TsunagiError('ERR_LISTEN', await describePortConflict(host, where.ports), { cause: taken })
+}
+
+/** Builds the error message for ports in use. It lists the owning pids, since one of them may be a leftover process. */
+async function describePortConflict(host: string, [first, last]: PortRange): Promise<string> {
+  const pids = await listeningProcesses(first, last)
+  const by = pids.length === 0 ? 'other programs' : `process${pids.length === 1 ? '' : 'es'} ${pids.join(', ')}`
+  const hint = 'Each node on a machine needs its own port'
+  if (first < last) {
+    return `cannot listen on ${host}: all ports from ${first} to ${last} are in use by ${by}. ${hint}: allow a wider range`
+  }
+  const range = `${first}-${Math.min(first + 9, 65535)}`
+  return `cannot listen on ${host}, port ${first}: it is in use by ${by}. ${hint}: allow a range, such as ${range}`
+}
+
+function isAddressInUse(error: unknown): error is TsunagiError {
+  return error instanceof TsunagiError && (error.cause as NodeJS.ErrnoException | undefined)?.code === 'EADDRINUSE'
+}
+
+async function resolveListenAddress(host: string): Promise<string> {
+  try {
+    const { address } = await resolveHost(host)
+    return address
+  } catch (cause) {
+    const reason = `the host of this node's name, ${host}, has no address, so no node could connect to it`
+    throw new TsunagiError('ERR_LISTEN', `${reason}: use another host, or set listen.host`, { cause })
+  }
+}
+
+function createRegistration(options: ResolvedNodeOptions, port: number): Registration | undefined {
+  const { cluster, epmd, name, visible, clock, logger, limits } = options
+  if (epmd === false) return undefined
+  const { alive, host } = name
+  return new Registration({
+    alive,
+    host,
+    port,
+    hidden: !visible,
+    epmd,
+    clock,
+    logger,
+    limits,
+    extra: Buffer.from(cluster ?? ''),
+  })
+}

@@ -1,0 +1,332 @@
+import { randomBytes } from 'node:crypto'
+import { hostname } from 'node:os'
+import { type Clock, systemClock } from '../../base/clock.ts'
+import { OptionError } from '../../base/errors.ts'
+import { defaultLimits, type Limits } from '../../base/limits.ts'
+import { guardLogger, type Logger, stderrLogger } from '../../base/logger.ts'
+import { checkNodeName, isLongHost, isLoopbackHost, type NodeName, splitNodeName } from '../../base/node-name.ts'
+import {
+  boolean,
+  type Check,
+  duration,
+  fn,
+  instance,
+  integer,
+  listOf,
+  nested,
+  oneOf,
+  type PortRange,
+  plainObject,
+  ports,
+  type Resolved,
+  rejectUnknownOptions,
+  required,
+  resolveOptions,
+  string,
+} from '../../base/options.ts'
+import { type EpmdOptions, type ResolvedEpmdOptions, resolveEpmdOptions } from '../epmd/options.ts'
+import { checkTlsSource, type TlsSource } from '../link/tls-options.ts'
+import type { TermOptions } from '../term/index.ts'
+import { resolveTermOptions, TERM_OPTIONS } from '../term/term.ts'
+import { TypeRegistry, type Types, withTypes } from '../term/type-registry.ts'
+import { checkCookie, checkNodeNames } from './access.ts'
+import type { Network } from './network.ts'
+
+/** Where a node listens for its peers. */
+export interface ListenOptions {
+  /** Address to bind. Default: loopback when the node's host is loopback, else the host's own address. */
+  readonly host?: string
+  /**
+   * A port, or a range shared by the nodes on this machine, such as `'4370-4379'` or `[4370, 4379]`. Each node takes
+   * the first free port. Default: `TSUNAGI_PORTS` (same format), then any free port (0).
+   */
+  readonly port?: number | string | readonly [first: number, last: number]
+}
+
+/**
+ * Nodes that `startNode` waits for. Source: kernel's `sync_nodes_mandatory`, `sync_nodes_optional` and
+ * `sync_nodes_timeout`.
+ */
+export interface SyncNodesOptions {
+  /** Nodes that must connect; otherwise `startNode` rejects. */
+  readonly mandatory?: readonly string[]
+  /** Nodes to wait for until the timeout. Startup continues without them if they have not connected by then. */
+  readonly optional?: readonly string[]
+  /** How long to wait, in milliseconds. `Infinity` disables the timeout. */
+  readonly timeout: number
+}
+
+/** Options for {@link startNode}. Times are in milliseconds. Unknown options throw an error. */
+export interface NodeOptions extends TermOptions {
+  /** Full name, `alive@host`, with a long host (`app@127.0.0.1`, `app@host.example.com`). Default: a random `sname`. */
+  readonly name?: string
+  /** Short name: `alive` or `alive@host`, where the host has no dot. Only nodes with short names can connect to it. */
+  readonly sname?: string
+  /**
+   * The shared secret of the cluster. Default: `TSUNAGI_COOKIE`, then `~/.erlang.cookie`, then a random one. To connect
+   * to a node with a random cookie, other nodes need the value of `node.cookie`.
+   */
+  readonly cookie?: string
+  /** Per-peer cookies, as with `erlang:set_cookie/2`: `{ 'b@host': 'secret' }`. */
+  readonly cookies?: Readonly<Record<string, string>>
+  /** Peers to stay connected to: `'b@host'`, or `'b@host:9100'` to dial a port without asking EPMD. */
+  readonly connectTo?: string | readonly string[]
+  /** Join the cluster as a visible node. Default false; see `docs/nodes.md`. */
+  readonly visible?: boolean
+  /** Also connect to the nodes that peers report. A visible node leaves this to `global`. Default true. */
+  readonly mesh?: boolean
+  /**
+   * How often connected BEAM nodes are asked which nodes they know. Default 5000; `Infinity`: only when a node
+   * connects.
+   */
+  readonly meshRefresh?: number
+  /**
+   * Connect to all nodes of the cluster (kernel's `connect_all`). Default true. With false, a visible node does not
+   * participate in `global`, and a hidden node does not connect to nodes that its peers report, as with `mesh: false`.
+   */
+  readonly connectAll?: boolean
+  /**
+   * Whether sending to a disconnected node connects to it automatically: `'always'` (default), `'once'` or `'never'`
+   * (kernel's `dist_auto_connect`).
+   */
+  readonly distAutoConnect?: 'always' | 'once' | 'never'
+  /** The nodes that may connect, in either direction. The cookie is checked in addition. Default: all nodes. */
+  readonly allow?: readonly string[] | ((name: string) => boolean)
+  /** Nodes to wait for: `startNode` resolves when they are connected. Default: none. */
+  readonly syncNodes?: SyncNodesOptions
+  /** Where to listen, or false to make outgoing connections only. Default: a free port. */
+  readonly listen?: ListenOptions | false
+  /** The name of the cluster that the node belongs to. It is registered with EPMD, where other nodes can read it. */
+  readonly cluster?: string
+  /**
+   * Options for EPMD, the port mapper, or false to run without it. Peer names must then include a port:
+   * `'b@host:9100'`.
+   */
+  readonly epmd?: EpmdOptions | false
+  /**
+   * Connect over TLS, like BEAM nodes with `-proto_dist inet_tls`. Either all nodes in a cluster use TLS or none do.
+   * Takes an options object or a function that returns one. Default: no TLS, which means that anyone on the network
+   * path can read the traffic and hijack connections. See `docs/tls.md`.
+   */
+  readonly tls?: TlsSource
+  /**
+   * A peer that sends nothing for this long is considered down. Default 60000, like OTP's `net_ticktime`. `Infinity`
+   * disables the check.
+   */
+  readonly netTickTime?: number
+  /** The timeout for each step of the handshake. Default 7000, like OTP's `net_setuptime`. */
+  readonly setupTimeout?: number
+  /**
+   * Error classes and other types that keep their class in calls, topics, stores and actor state, by name:
+   * `{ NotFound, Decimal: { is, encode, decode } }`. See `docs/data-types.md`. Default: none.
+   */
+  readonly types?: Types
+  /** Limits on sizes and counts; see `docs/limits.md`. */
+  readonly limits?: Partial<Limits>
+  /** Default: warnings and errors on stderr. pino and similar loggers work. */
+  readonly logger?: Logger
+  /** The source of time, for tests. Default: the system's clock. */
+  readonly clock?: Clock
+}
+
+const peers: Check<readonly PeerAddress[]> = listOf(parsePeer, 'a list of node names')
+const SYNC_NODES = { mandatory: [peers, []], optional: [peers, []], timeout: [duration, required] } as const
+const LISTEN = { host: [string], port: [ports] } as const
+
+const RULES = {
+  cookie: [checkCookie],
+  cookies: [checkPeerCookies, new Map<string, string>()],
+  connectTo: [checkConnectTo, []],
+  visible: [boolean, false],
+  mesh: [boolean, true],
+  meshRefresh: [atLeast(100), 5000],
+  connectAll: [boolean, true],
+  distAutoConnect: [oneOf('always', 'once', 'never'), 'always'],
+  allow: [checkAllow],
+  syncNodes: [nested('{ mandatory, optional, timeout }', SYNC_NODES)],
+  cluster: [(value: unknown) => value as string],
+  netTickTime: [atLeast(40), 60_000],
+  setupTimeout: [integer(1, 120_000, 'milliseconds'), 7000],
+  limits: [checkLimits, defaultLimits],
+  logger: [checkLogger, stderrLogger],
+  clock: [checkClock, systemClock],
+} as const
+
+/** Options that are validated separately because they depend on other options. */
+const DEPENDENT_OPTIONS = ['name', 'sname', 'listen', 'epmd', 'tls', 'types', ...TERM_OPTIONS] as const
+
+/** The names of all options of a node. */
+export const NODE_OPTIONS: readonly string[] = [...Object.keys(RULES), ...DEPENDENT_OPTIONS]
+
+/** Validated {@link SyncNodesOptions}. */
+export type ResolvedSyncNodes = Resolved<typeof SYNC_NODES>
+
+/** The settings that come from the `cluster` option or from a test cluster, rather than from the user. */
+export type ClusterMetadata = Partial<Pick<ResolvedNodeOptions, 'program' | 'features' | 'network'>>
+
+/** Validated {@link NodeOptions} with defaults filled in. */
+export interface ResolvedNodeOptions extends Resolved<typeof RULES> {
+  readonly name: NodeName
+  readonly listen: { readonly host: string | undefined; readonly ports: PortRange } | false
+  /** The program's name if the node name was generated for this process; undefined if the node has a fixed name. */
+  readonly program: string | undefined
+  /** Additional features that the node advertises to Tsunagi peers, besides the protocol's own. */
+  readonly features: readonly string[]
+  /** Undefined for a node that uses TCP. */
+  readonly network: Network | undefined
+  readonly epmd: EpmdOptions | false
+  readonly resolvedEpmd: ResolvedEpmdOptions | undefined
+  readonly tls: TlsSource | undefined
+  readonly terms: TermOptions
+  readonly types: TypeRegistry
+}
+
+/**
+ * @param about see {@link ResolvedNodeOptions}
+ * @throws OptionError that names the option and its value
+ */
+export function resolveNodeOptions(options: NodeOptions, about: ClusterMetadata = {}): ResolvedNodeOptions {
+  const resolved = resolveOptions(options, 'an object of node options', RULES, '', DEPENDENT_OPTIONS)
+  const name = resolveOwnName(options, resolved.connectTo)
+  const { epmd = {}, tls } = options
+  if (epmd !== false) plainObject(epmd, 'epmd', 'an object of EPMD options, or false')
+  const types = new TypeRegistry(options.types, name.full, resolved.logger)
+  return {
+    ...resolved,
+    name,
+    listen: resolveListen(options.listen, name),
+    program: about.program,
+    features: about.features ?? [],
+    network: about.network,
+    epmd,
+    resolvedEpmd: epmd === false ? undefined : resolveEpmdOptions(epmd),
+    tls: tls === undefined ? undefined : checkTlsSource(tls, options.listen !== false),
+    terms: withTypes(resolveTermOptions(options), types),
+    types,
+  }
+}
+
+function resolveOwnName({ name, sname }: NodeOptions, connectTo: readonly PeerAddress[]): NodeName {
+  if (name !== undefined && sname !== undefined) {
+    throw new OptionError('sname', sname, `no short name, because name is set to ${JSON.stringify(name)}`)
+  }
+
+  if (name !== undefined) {
+    const fullName = checkNodeName(name, 'name')
+    if (!isLongHost(fullName.host)) {
+      throw new OptionError('name', name, 'a host with a dot or a colon after the @ (use `sname` for short names)')
+    }
+    return fullName
+  }
+
+  const random = `n_${randomBytes(5).toString('hex')}`
+  // Long-name nodes can only connect to each other. If such a peer is on loopback, a long loopback name is sure to
+  // work.
+  if (sname === undefined && connectTo.some(({ host }) => isLongHost(host) && isLoopbackHost(host))) {
+    return checkNodeName(`${random}@127.0.0.1`, 'name')
+  }
+
+  const short = sname === undefined ? random : string(sname, 'sname')
+  const fullName = checkNodeName(short.includes('@') ? short : `${short}@${shortHost()}`, 'sname')
+  if (isLongHost(fullName.host)) {
+    throw new OptionError('sname', sname, 'a host without dots or colons after the @ (use `name` for long names)')
+  }
+  return fullName
+}
+
+/** This machine's name without its domain, as used by `erl -sname`. */
+function shortHost(): string {
+  return hostname().split('.')[0] || 'localhost'
+}
+
+function checkPeerCookies(cookies: unknown): ReadonlyMap<string, string> {
+  const map = new Map<string, string>()
+  if (typeof cookies !== 'object' || cookies === null || Array.isArray(cookies)) {
+    const expected = "an object such as { 'b@host': 'secret' }"
+    throw new OptionError('cookies', undefined, expected, `cookies: expected ${expected}, got another type of value`)
+  }
+  for (const [peer, cookie] of Object.entries(cookies)) {
+    map.set(checkNodeName(peer, 'cookies').full, checkCookie(cookie, `cookies[${JSON.stringify(peer)}]`))
+  }
+  return map
+}
+
+function checkConnectTo(connectTo: unknown, option: string): readonly PeerAddress[] {
+  return Array.isArray(connectTo) ? peers(connectTo, option) : [parsePeer(connectTo, option)]
+}
+
+function checkAllow(allow: unknown, option: string): NonNullable<NodeOptions['allow']> {
+  if (typeof allow === 'function') return allow as (name: string) => boolean
+  if (!Array.isArray(allow)) throw new OptionError(option, allow, 'a list of node names, or a function')
+  return checkNodeNames(allow, option)
+}
+
+function resolveListen(listen: NodeOptions['listen'], name: NodeName): ResolvedNodeOptions['listen'] {
+  if (listen === false) return false
+  const given = resolveOptions(listen === undefined ? {} : listen, '{ host, port }, or false', LISTEN, 'listen.')
+  const host = given.host ?? (isLoopbackHost(name.host) ? name.host : undefined)
+  return { host, ports: given.port ?? portsFromEnvironment() }
+}
+
+function portsFromEnvironment(): PortRange {
+  const environment = process.env.TSUNAGI_PORTS
+  return environment ? ports(environment, 'TSUNAGI_PORTS') : [0, 0]
+}
+
+function atLeast(min: number): Check<number> {
+  return (value, option) => {
+    const ms = duration(value, option)
+    if (ms < min) throw new OptionError(option, value, `at least ${min} milliseconds`)
+    return ms
+  }
+}
+
+function checkLimits(value: unknown, option: string): Limits {
+  const limits = plainObject<Partial<Limits>>(value, option, 'an object of limits')
+  rejectUnknownOptions(limits, Object.keys(defaultLimits), `${option}.`)
+  for (const [key, value] of Object.entries(limits)) integer(1, Number.MAX_SAFE_INTEGER)(value, `${option}.${key}`)
+  return { ...defaultLimits, ...limits }
+}
+
+function checkLogger(value: unknown, option: string): Logger {
+  return guardLogger(withMethods<Logger>(value, option, ['debug', 'info', 'warn', 'error']))
+}
+
+function checkClock(value: unknown, option: string): Clock {
+  return withMethods<Clock>(value, option, ['now', 'after'])
+}
+
+function withMethods<T extends object>(value: unknown, option: string, methods: readonly (keyof T & string)[]): T {
+  const names = `${methods.slice(0, -1).join(', ')} and ${methods.at(-1)}`
+  const object = instance<T>(value, option, `an object with the methods ${names}`, () => true)
+  for (const method of methods) fn(object[method], `${option}.${method}`)
+  return object
+}
+
+/** A peer address as given by the user. If it includes a port, the EPMD lookup is skipped. */
+export interface PeerAddress {
+  readonly name: string
+  readonly host: string
+  readonly port: number | undefined
+}
+
+/**
+ * Parses `'b@host'`, or `'b@host:9100'` to dial a port without asking EPMD. An IPv6 host with a port must be in
+ * brackets: `'b@[fd00::2]:9100'` is the node `b@fd00::2`.
+ *
+ * @throws OptionError for `option`
+ */
+export function parsePeer(value: unknown, option: string): PeerAddress {
+  const expected = 'a node name such as "b@127.0.0.1", or with a port, "b@127.0.0.1:9100"'
+  if (typeof value !== 'string') throw new OptionError(option, value, expected)
+
+  const parts = /^([^@]+)@(?:\[([^\]]+)\]|([^:@[\]]+|[^@[\]]*:[^@[\]]*:[^@[\]]*))(?::(\d{1,5}))?$/.exec(value)
+  const host = parts?.[2] ?? parts?.[3]
+  const name = parts === null || host === undefined ? undefined : splitNodeName(`${parts[1]}@${host}`)
+  const port = parts?.[4] === undefined ? undefined : Number(parts[4])
+
+  if (name === undefined || (port !== undefined && (port < 1 || port > 65535))) {
+    throw new OptionError(option, value, expected)
+  }
+  return { name: name.full, host: name.host, port }
+}

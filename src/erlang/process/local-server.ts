@@ -1,0 +1,459 @@
+import { withoutContext } from '../../base/async-context.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
+import { describe } from '../../base/errors.ts'
+import { duration } from '../../base/options.ts'
+import { isPromiseLike } from '../../base/promise-like.ts'
+import { nextTurn, soon, takeTurn } from '../../base/turn.ts'
+import { type Atom, atom } from '../term/atom.ts'
+import { encode } from '../term/encode.ts'
+import { Pid } from '../term/identifiers.ts'
+import { fromCallResult, fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
+import { isTuple, type Term, type Tuple, tuple } from '../term/term.ts'
+import type { CallOptions } from './address.ts'
+import { call } from './call.ts'
+import {
+  attachCarrier,
+  getCarrier,
+  readTraceToken,
+  serveCall,
+  type TraceCarrier,
+  tracesIncoming,
+} from './call-trace.ts'
+import { EXIT, ExitError, isCleanExit, NORMAL, SHUTDOWN, toExitReason } from './exit-reason.ts'
+import { From } from './from.ts'
+import { GEN_CALL, GEN_CAST, isFromTuple, SYSTEM } from './gen.ts'
+import {
+  makeServer,
+  noReply,
+  type ServerHandlers,
+  type ServerProcess,
+  type ServerRef,
+  type ServerSource,
+} from './gen-server.ts'
+import { LocalProcess } from './local-process.ts'
+import type { ProcessKind } from './process-info.ts'
+import { reasonText, termText } from './reason-text.ts'
+import { sendCast } from './send.ts'
+import { answerSystem, type SystemTarget } from './system-message.ts'
+import { whenExited } from './watchers.ts'
+
+const TIMEOUT = atom('timeout')
+
+/**
+ * The process of a GenServer. It reads its mailbox directly, one message at a time, and creates a promise only for
+ * async handlers. An idle server therefore doesn't keep a suspended async function in memory.
+ */
+export class LocalServer extends LocalProcess implements ServerProcess, SystemTarget {
+  #handlers: ServerHandlers = {}
+  #parent: Pid | undefined
+  /** True while a handler is running or scheduled. New messages are queued. */
+  #busy = true
+  /**
+   * Number of unanswered calls. If the server never replies to some calls, only this counter grows; no memory is
+   * leaked.
+   */
+  #unanswered = 0
+  #stopping: { readonly reason: Term } | undefined
+  /** The message being handled, which is logged if the handler throws. */
+  #currentMessage: Term
+  #continues: Term[] | undefined
+  #timeout: IdleTimeout | undefined
+  /**
+   * Messages that are handled even while the server is suspended. Created on `suspend`, and discarded once it has been
+   * drained after `resume`.
+   */
+  #urgent: Term[] | undefined
+  #suspended = false
+  /** Rejects the promise returned by `begin`. Set while `init` is running. */
+  #startFailed: ((error: Error) => void) | undefined
+
+  /**
+   * Creates the server and runs `init`. If either fails, the promise rejects and the process exits.
+   *
+   * @param parent an exit signal from this process stops a server that traps exits. Default: the server itself, as in
+   *   OTP.
+   */
+  begin(source: ServerSource, parent?: Pid): Promise<void> {
+    this.#parent = parent
+    return new Promise((resolve, reject) => {
+      this.#startFailed = reject
+      this.#initialize(source).then(
+        () => {
+          this.#startFailed = undefined
+          resolve()
+          if (this.ended) return
+          this.#run()
+        },
+        (thrown: unknown) => {
+          const reason = toExitReason(thrown)
+          // Not logged, because the caller of `begin` gets the error with its cause.
+          reject(thrown instanceof ExitError ? thrown : new ExitError(reason, thrown))
+          this.end(reason)
+        },
+      )
+    })
+  }
+
+  async #initialize(source: ServerSource): Promise<void> {
+    this.#handlers = makeServer(source, this)
+    await this.#handlers.init?.(this)
+    if (this.#stopping !== undefined) throw new ExitError(this.#stopping.reason)
+  }
+
+  override get kind(): ProcessKind {
+    return 'server'
+  }
+
+  /** The handlers created from the source. */
+  get handlers(): ServerHandlers {
+    return this.#handlers
+  }
+
+  stop(reason: Term = NORMAL): void {
+    if (this.ended || this.#stopping !== undefined) return
+    this.#stopping = { reason }
+    this.wake()
+  }
+
+  continue(argument: Term): void {
+    this.#continues ??= []
+    this.#continues.push(argument)
+    this.wake()
+  }
+
+  timeout(ms: number, message: Term = TIMEOUT): void {
+    duration(ms, 'ms')
+    this.#timeout?.cancel()
+    this.#timeout = this.ended || ms === Number.POSITIVE_INFINITY ? undefined : new IdleTimeout(ms, message)
+    // If this is called outside a handler, the server may be idle and must start the timer.
+    this.wake()
+  }
+
+  override get serving(): boolean {
+    return this.#busy || this.length > 0 || this.#unanswered > 0
+  }
+
+  override callReceived(): void {
+    this.#unanswered++
+  }
+
+  override callAnswered(): void {
+    this.#unanswered--
+  }
+
+  // The `SystemTarget` interface, used by `answerSystem`.
+
+  get parent(): Pid {
+    return this.#parent ?? this.pid
+  }
+
+  get suspended(): boolean {
+    return this.#suspended
+  }
+
+  set suspended(suspended: boolean) {
+    if (suspended && !this.#suspended) {
+      this.#urgent ??= []
+      for (let found = this.#takeUrgent(); found !== undefined; found = this.#takeUrgent()) {
+        this.#urgent.push(found.message)
+      }
+    }
+    this.#suspended = suspended
+  }
+
+  state(): Term {
+    return getServerState(this.#handlers)
+  }
+
+  override deliver(message: Term, bytes: number, _peer?: Atom, _as?: unknown, token?: Term): void {
+    if (token !== undefined && tracesIncoming(this.table.tracer)) attachCarrier(message, readTraceToken(token))
+    if (!this.#suspended || !this.#isUrgent(message)) return super.deliver(message, bytes)
+    this.#urgent?.push(message)
+    this.wake()
+  }
+
+  /**
+   * Messages are queued unconverted. The payload is converted later, once its call or cast envelope has been removed.
+   */
+  protected override unpacked(message: Term): Term {
+    return message
+  }
+
+  override crash(thrown: unknown): void {
+    this.#finish(toExitReason(thrown), thrown)
+  }
+
+  override end(reason: Term): void {
+    super.end(reason)
+    this.#timeout?.cancel()
+    this.#startFailed?.(this.endError())
+    this.#startFailed = undefined
+  }
+
+  /** Schedules the message loop, unless it is already running. */
+  override wake(): void {
+    if (this.#busy) return
+    this.#busy = true
+    soon(() => this.#run())
+  }
+
+  /** Processes pending work until there is none left or a handler returns a promise. */
+  #run(): void {
+    while (!this.ended) {
+      if (this.#stopping !== undefined) return this.#finish(this.#stopping.reason)
+
+      let handled: PromiseLike<void> | undefined
+      try {
+        if (this.#continues !== undefined && this.#continues.length > 0) {
+          handled = ifPromise(withoutContext(() => this.#handlers.handleContinue?.(this.#continues?.shift(), this)))
+        } else if (this.#urgent !== undefined) {
+          if (this.#urgent.length > 0) withoutContext(() => this.#handleUrgent(this.#urgent?.shift()))
+          else if (this.#suspended) return this.#becomeIdle()
+          else this.#urgent = undefined
+        } else if (this.#timeout?.due === true) {
+          handled = withoutContext(() => this.#handleInfo(this.#takeTimeout()))
+        } else if (this.mailbox.length === 0) {
+          this.#timeout?.start(this.clock, () => this.wake())
+          return this.#becomeIdle()
+        } else if (takeTurn()) {
+          handled = withoutContext(() => this.#handle(this.mailbox.shift()))
+        } else {
+          return nextTurn(() => this.#run())
+        }
+      } catch (thrown) {
+        return this.crash(thrown)
+      }
+
+      if (handled !== undefined) {
+        handled.then(
+          () => this.#run(),
+          (thrown: unknown) => this.crash(thrown),
+        )
+        return
+      }
+    }
+  }
+
+  #becomeIdle(): void {
+    this.#busy = false
+    this.#currentMessage = undefined
+  }
+
+  /** Removes the idle timeout and returns its message. */
+  #takeTimeout(): Term {
+    const message = this.#timeout?.message
+    this.#timeout?.cancel()
+    this.#timeout = undefined
+    return message
+  }
+
+  /** Whether a message is handled even while suspended: a `sys` request, or the parent's exit signal. */
+  #isUrgent(message: Term): boolean {
+    if (!isTuple(message) || message.length !== 3) return false
+    return message[0] === SYSTEM ? isFromTuple(message[1]) : message[0] === EXIT && this.#isParent(message[1])
+  }
+
+  #isParent(term: Term): boolean {
+    return term instanceof Pid && term.equals(this.parent)
+  }
+
+  #takeUrgent(): { readonly message: Term } | undefined {
+    return this.mailbox.take((message) => this.#isUrgent(message))
+  }
+
+  #handleUrgent(message: Term): void {
+    const [label, from, content] = message as Tuple
+    if (label === EXIT) this.stop(content)
+    else answerSystem(this, new From(this, from as Tuple), content)
+  }
+
+  #handle(message: Term): PromiseLike<void> | undefined {
+    this.#currentMessage = message
+    if (this.#timeout !== undefined && !this.#isUrgent(message)) this.#takeTimeout()
+
+    if (isTuple(message)) {
+      const label = message[0]
+      if (message.length === 3 && label === GEN_CALL && isFromTuple(message[1])) {
+        return this.#handleCall(new From(this, message[1]), message)
+      }
+      if (message.length === 2 && label === GEN_CAST) return this.#handleCast(message[1])
+      if (this.#isUrgent(message)) {
+        this.#handleUrgent(message)
+        return undefined
+      }
+    }
+
+    return this.#handleInfo(message)
+  }
+
+  #handleInfo(message: Term): PromiseLike<void> | undefined {
+    if (this.#handlers.handleInfo !== undefined)
+      return ifPromise(this.#handlers.handleInfo(fromIncomingTerm(message, this.valueOptions), this))
+    this.log('warn', `dropped a message because it has no handleInfo: ${termText(message)}`)
+    return undefined
+  }
+
+  #handleCall(from: From, message: Tuple): PromiseLike<void> | undefined {
+    const request = fromIncomingTerm(message[2], this.valueOptions)
+    if (this.#handlers.handleCall === undefined) throw new ExitError(tuple(atom('bad_call'), request))
+
+    const reply = tracesIncoming(this.table.tracer)
+      ? this.#handleTraced(from, request, getCarrier(message))
+      : this.#handlers.handleCall(request, from, this)
+    if (isPromiseLike(reply)) return reply.then((value) => sendReply(from, value))
+    sendReply(from, reply)
+    return undefined
+  }
+
+  #handleTraced(from: From, request: Term, carrier: TraceCarrier | undefined) {
+    const { tracer, router } = this.table
+    const target = this.name ?? String(this.pid)
+    const call = { kind: 'call', self: router.nodeAtom.name, node: from.pid.node, target } as const
+    return serveCall(tracer, call, carrier, () => this.#handlers.handleCall?.(request, from, this))
+  }
+
+  #handleCast(content: Term): PromiseLike<void> | undefined {
+    const message = fromIncomingTerm(content, this.valueOptions)
+    if (this.#handlers.handleCast === undefined) throw new ExitError(tuple(atom('bad_cast'), message))
+    return ifPromise(this.#handlers.handleCast(message, this))
+  }
+
+  /** Runs `terminate` and exits. `thrown` is the handler's error, if that caused the exit. */
+  #finish(reason: Term, thrown?: unknown): void {
+    if (this.ended) return
+    this.#busy = true
+    this.#terminate(reason).then(
+      () => this.#logAndExit(reason, thrown),
+      (error: unknown) => this.#logAndExit(toExitReason(error), error),
+    )
+  }
+
+  async #terminate(reason: Term): Promise<void> {
+    await withoutContext(() => this.#handlers.terminate?.(reason, this))
+  }
+
+  #logAndExit(reason: Term, thrown: unknown): void {
+    if (!this.ended && !isCleanExit(reason)) {
+      const error = thrown instanceof Error && !(thrown instanceof ExitError) ? thrown : undefined
+      if (error === undefined) this.log('error', `exited with reason ${reasonText(reason)}`)
+      else {
+        const during =
+          this.#currentMessage === undefined ? '' : ` (while handling ${describeMessage(this.#currentMessage)})`
+        const advice = this.#parent === undefined ? '. To have it restarted, start it with node.supervise()' : ''
+        this.log('error', `crashed with ${error.name}: ${error.message}${during}${advice}`, { err: error })
+      }
+    }
+    this.end(reason)
+  }
+}
+
+function describeMessage(message: Term): string {
+  if (isTuple(message) && message[0] === GEN_CALL) return `the call ${termText(message[2])}`
+  if (isTuple(message) && message[0] === GEN_CAST) return `the cast ${termText(message[1])}`
+  return `the message ${termText(message)}`
+}
+
+function sendReply(from: From, reply: Term | typeof noReply): void {
+  if (reply === noReply) return
+  try {
+    from.reply(reply)
+  } catch (error) {
+    if (!from.refuse(reply, error)) throw error
+  }
+}
+
+function ifPromise(result: void | PromiseLike<void>): PromiseLike<void> | undefined {
+  return isPromiseLike(result) ? result : undefined
+}
+
+/** A message that a server sends itself when no other message arrives for some time. */
+export class IdleTimeout {
+  readonly message: Term
+  readonly #ms: number
+  #timer: Timer | undefined
+  #due = false
+
+  constructor(ms: number, message: Term) {
+    this.#ms = ms
+    this.message = message
+  }
+
+  get due(): boolean {
+    return this.#due
+  }
+
+  /** Starts the timer if it isn't running yet. Called when the server becomes idle. */
+  start(clock: Clock, wake: () => void): void {
+    this.#timer ??= clock.after(this.#ms, () => {
+      this.#due = true
+      wake()
+    })
+  }
+
+  cancel(): void {
+    this.#timer?.cancel()
+  }
+}
+
+/**
+ * Returns a server's state as a term: the result of `formatStatus` if it exists, otherwise the enumerable fields.
+ * Getters are not called, functions are skipped, and values that cannot be encoded are replaced with a description.
+ *
+ * @throws whatever `formatStatus` throws.
+ */
+export function getServerState(handlers: ServerHandlers): Term {
+  if (handlers.formatStatus !== undefined) return handlers.formatStatus()
+  const fields: [string, Term][] = []
+  for (const [name, field] of Object.entries(Object.getOwnPropertyDescriptors(handlers))) {
+    if (field.enumerable !== true || !('value' in field) || typeof field.value === 'function') continue
+    fields.push([name, isTerm(field.value) ? field.value : describe(field.value)])
+  }
+  return Object.fromEntries(fields)
+}
+
+function isTerm(value: unknown): value is Term {
+  try {
+    encode(value as Term)
+    return true
+  } catch {
+    return false
+  }
+}
+
+export class LocalServerRef implements ServerRef {
+  readonly #server: LocalServer
+  /** The sender of calls and casts. */
+  readonly #outside: LocalProcess
+
+  constructor(server: LocalServer, outside: LocalProcess) {
+    this.#server = server
+    this.#outside = outside
+  }
+
+  get pid(): Pid {
+    return this.#server.pid
+  }
+
+  call(request: Term, options?: CallOptions): Promise<Term> {
+    const { valueOptions } = this.#outside
+    const sendCall = () => call(this.#outside, this.pid, toOutgoingTerm(request, valueOptions), options)
+    return fromCallResult(sendCall, options?.terms ?? valueOptions)
+  }
+
+  cast(message: Term): boolean {
+    return sendCast(this.#outside, this.pid, toOutgoingTerm(message, this.#outside.valueOptions))
+  }
+
+  close(reason: Term = SHUTDOWN): Promise<void> {
+    this.#server.stop(reason)
+    return whenExited(this.#server)
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+
+  toString(): string {
+    return this.pid.toString()
+  }
+}

@@ -1,0 +1,70 @@
+import { TsunagiError } from '../../base/errors.ts'
+import { isAtom } from '../term/atom.ts'
+import { EncodeError } from '../term/errors.ts'
+import { Pid, Reference } from '../term/identifiers.ts'
+import type { Term } from '../term/term.ts'
+import { type Destination, toAddress } from './address.ts'
+import { castMessage, isReply } from './gen.ts'
+import { removeRequestMonitor } from './monitors.ts'
+import type { ProcessTable } from './process-table.ts'
+
+/** The process that a message or signal comes from. */
+export interface Sender {
+  readonly pid: Pid
+  readonly table: ProcessTable
+}
+
+/**
+ * Sends a message. A local receiver gets the same object, not a copy, so neither side may mutate it afterward. Returns
+ * false if the connection to a remote receiver is over its high-water mark.
+ *
+ * @param owner if `to` is an alias: the process that created it, if known
+ * @throws TsunagiError `ERR_NOPROC` for a bare name that is not registered, like Erlang's `Name ! Message`. As in
+ *   Erlang, a pid or `{ name, node }` without a process is not an error.
+ */
+export function sendMessage(from: Sender, to: Destination, message: Term, owner?: Pid): boolean {
+  const { table } = from
+  const { router } = table
+  const address = toAddress(to, router.nodeAtom)
+
+  if (address instanceof Pid) {
+    if (address.nodeAtom !== router.nodeAtom) return router.sendToPid(from.pid, address, message)
+    table.find(address)?.deliver(message, 0)
+    return true
+  }
+
+  if (address instanceof Reference) {
+    if (address.nodeAtom !== router.nodeAtom) {
+      const hasRoom = router.sendToAlias(from.pid, address, message, owner)
+      if (isReply(message)) removeRequestMonitor(table, address)
+      return hasRoom
+    }
+    table.references.find(address)?.receiver?.deliver(message, 0)
+    return true
+  }
+
+  if (address.node !== router.nodeAtom) return router.sendToName(from.pid, address.node, address.name, message)
+  const process = table.names.find(address.name)
+  if (process !== undefined) process.deliver(message, 0)
+  else if (typeof to === 'string' || isAtom(to)) {
+    throw new TsunagiError('ERR_NOPROC', `no process is registered as ${address.name.name}`)
+  }
+  return true
+}
+
+/** Sends a cast. A name that is not registered is not an error, as in OTP's `gen_server:cast`. */
+export function sendCast(from: Sender, to: Destination, message: Term): boolean {
+  const address = toAddress(to, from.table.router.nodeAtom)
+  try {
+    return sendMessage(from, address, castMessage(message))
+  } catch (error) {
+    throw EncodeError.of(error, 1)
+  }
+}
+
+/** Sends an exit signal, like Erlang's `exit/2`. */
+export function sendExit(from: Sender, to: Pid, reason: Term): void {
+  const { router } = from.table
+  if (to.nodeAtom === router.nodeAtom) from.table.find(to)?.receiveExit('exit', from.pid, reason)
+  else router.exit2(from.pid, to, reason)
+}

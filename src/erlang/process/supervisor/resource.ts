@@ -1,0 +1,83 @@
+import { OptionError } from '../../../base/errors.ts'
+import { addAbortCallback } from '../../../base/wait.ts'
+import { isTuple, type Term } from '../../term/term.ts'
+import { EXIT, NORMAL } from '../exit-reason.ts'
+import type { ServerHandlers, ServerProcess } from '../gen-server.ts'
+import type { Process } from '../process.ts'
+
+/** A resource that a supervisor can manage: an object that can be closed. */
+export type Resource = (Closable | AsyncDisposable) & {
+  /**
+   * Optional. Resolves if the resource stops on its own, and rejects if it fails. The child then exits and is
+   * restarted.
+   */
+  readonly ended?: PromiseLike<unknown> | undefined
+}
+
+/** An object with a `close` method, which is called once. */
+export interface Closable {
+  close(): unknown
+}
+
+/** Starts the resource. `self` is the process that represents it. `self.signal` aborts if that process is killed. */
+export type ResourceStart = (self: Process) => Resource | PromiseLike<Resource>
+
+/** The process that represents a resource. It traps exits, so that it can close the resource before exiting. */
+export class ResourceServer implements ServerHandlers {
+  readonly #start: ResourceStart
+  #resource: Resource | undefined
+  #error: unknown
+
+  constructor(start: ResourceStart) {
+    this.#start = start
+  }
+
+  async init(self: ServerProcess): Promise<void> {
+    this.#resource = await this.#start(self)
+    if (!isResource(this.#resource)) {
+      throw new OptionError('start', this.#resource, 'a function that returns an object with close()')
+    }
+
+    // `terminate` doesn't run if the process is killed.
+    addAbortCallback(self.signal, () => void this.#closeQuietly())
+    if (self.signal.aborted) return void (await this.#closeQuietly())
+
+    this.#resource.ended?.then(
+      () => self.stop(),
+      (error: unknown) => {
+        this.#error = error
+        self.continue(undefined)
+      },
+    )
+  }
+
+  handleContinue(): never {
+    throw this.#error
+  }
+
+  handleInfo(message: Term, self: ServerProcess): void {
+    if (isTuple(message) && message[0] === EXIT && message[2] !== NORMAL) self.stop(message[2])
+  }
+
+  async terminate(): Promise<void> {
+    const resource = this.#resource
+    this.#resource = undefined
+    if (resource === undefined) return
+    if ('close' in resource) await resource.close()
+    else await resource[Symbol.asyncDispose]()
+  }
+
+  /** Used after the process has exited, when an error can no longer be reported. */
+  async #closeQuietly(): Promise<void> {
+    await this.terminate().catch(() => {})
+  }
+
+  formatStatus(): Term {
+    return {}
+  }
+}
+
+function isResource(value: unknown): value is Resource {
+  if (typeof value !== 'object' || value === null) return false
+  return ('close' in value && typeof value.close === 'function') || Symbol.asyncDispose in value
+}

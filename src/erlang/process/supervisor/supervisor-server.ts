@@ -1,0 +1,463 @@
+import type { Clock } from '../../../base/clock.ts'
+import { TsunagiError } from '../../../base/errors.ts'
+import { nextTurn, soon } from '../../../base/turn.ts'
+import { atom } from '../../term/atom.ts'
+import { Pid } from '../../term/identifiers.ts'
+import { isTuple, type Term, type Tuple, tuple } from '../../term/term.ts'
+import { EXIT, ExitError, isCleanExit, KILL, KILLED, SHUTDOWN, toExitReason } from '../exit-reason.ts'
+import type { From } from '../from.ts'
+import { noReply, type ServerHandlers, type ServerSource } from '../gen-server.ts'
+import { link } from '../links.ts'
+import { LocalProcess, makeProcess } from '../local-process.ts'
+import { LocalServer } from '../local-server.ts'
+import type { ProcessBody } from '../process.ts'
+import { reasonText } from '../reason-text.ts'
+import { sendExit } from '../send.ts'
+import { whenExited } from '../watchers.ts'
+import { ChildError } from './child-error.ts'
+import { Child, Children } from './children.ts'
+import { childKey, type ResolvedChild, type ResolvedSupervisor } from './options.ts'
+import { SupervisorLog } from './report.ts'
+import { ResourceServer } from './resource.ts'
+
+/**
+ * An operation for a supervisor to run. The local {@link Supervisor} object sends commands as calls, so that they are
+ * handled in order. The supervisor also sends commands to itself as plain messages.
+ */
+export class SupervisorCommand {
+  readonly run: (supervisor: SupervisorServer) => Promise<void>
+
+  constructor(run: (supervisor: SupervisorServer) => Promise<void>) {
+    this.run = run
+  }
+}
+
+/** A supervisor with its children, in the order in which they were added. */
+export interface SupervisorInfo {
+  readonly pid: Pid
+  readonly name: string | undefined
+  readonly strategy: ResolvedSupervisor['strategy']
+  /** The number of restarts in the last `maxSeconds`. The limit is `maxRestarts`. */
+  readonly restarts: number
+  readonly maxRestarts: number
+  readonly maxSeconds: number
+  readonly children: Iterable<Child>
+}
+
+/** The handlers of a supervisor's process, which is a GenServer that traps exits. Behaves like OTP's `supervisor`. */
+export class SupervisorServer implements ServerHandlers {
+  readonly children = new Children()
+  readonly #self: LocalServer
+  readonly #options: ResolvedSupervisor
+  readonly #intensity: RestartIntensity
+  readonly #reports: SupervisorLog
+  /** The supervisor's name, or its pid if it has no name. */
+  readonly #label: string
+
+  constructor(self: LocalServer, options: ResolvedSupervisor) {
+    this.#self = self
+    this.#options = options
+    this.#intensity = new RestartIntensity(options.maxRestarts, options.maxSeconds * 1000, self.clock)
+    this.#reports = new SupervisorLog(self)
+    this.#label = self.name ?? String(self.pid)
+  }
+
+  async init(): Promise<void> {
+    for (const spec of this.#options.children) this.children.add(new Child(spec))
+    const failed = await this.#startAll(this.children.from())
+    if (failed === undefined) return void this.#self.table.failures.resolve(this.#label)
+    await this.#stopChildren(this.children.from())
+    const reason = tuple(atom('failed_to_start_child'), failed.child.spec.id, toExitReason(failed.error))
+    throw new ExitError(tuple(SHUTDOWN, reason), failed.error)
+  }
+
+  async handleCall(request: Term, from: From): Promise<Term | typeof noReply> {
+    const command: unknown = request
+    if (command instanceof SupervisorCommand) return void (await command.run(this))
+    await answerRequest(this, request, from)
+    return noReply
+  }
+
+  handleCast(message: Term): void {
+    this.#reports.unexpected(message)
+  }
+
+  async handleInfo(message: Term): Promise<void> {
+    const command: unknown = message
+    if (command instanceof SupervisorCommand) await command.run(this)
+    else if (isTuple(message) && message.length === 3 && message[0] === EXIT && message[1] instanceof Pid) {
+      const child = this.children.byPid(message[1])
+      // Any process can send this message, so check that the child really has exited.
+      if (child?.process?.ended === true) await this.#onChildExit(child, child.process.endError().reason)
+    } else {
+      this.#reports.unexpected(message)
+    }
+  }
+
+  async terminate(): Promise<void> {
+    await this.#stopChildren(this.children.from())
+  }
+
+  formatStatus(): Term {
+    const { strategy, maxRestarts, maxSeconds } = this.#options
+    return { strategy: atom(strategy), intensity: maxRestarts, period: maxSeconds }
+  }
+
+  /** A snapshot of the supervisor for diagnostics. */
+  get info(): SupervisorInfo {
+    const { maxRestarts, maxSeconds, strategy } = this.#options
+    const { name, pid } = this.#self
+    return { pid, name, strategy, restarts: this.#intensity.recent, maxRestarts, maxSeconds, children: this.children }
+  }
+
+  /** Adds a child and starts it. @throws ChildError if it already exists; or the child's startup error. */
+  async start(spec: ResolvedChild): Promise<Pid> {
+    const known = spec.id === undefined ? undefined : this.children.byId(spec.id)
+    if (known !== undefined)
+      throw new ChildError(known.pid === undefined ? 'already_present' : 'already_started', childLabel(known))
+
+    const child = new Child(spec)
+    this.children.add(child)
+    try {
+      await this.#start(child)
+    } catch (error) {
+      this.children.delete(child)
+      throw error
+    }
+    return requirePid(child)
+  }
+
+  get autoShutdown(): ResolvedSupervisor['autoShutdown'] {
+    return this.#options.autoShutdown
+  }
+
+  /** Stops a child without restarting it. @throws ChildError `not_found` */
+  async end(idOrPid: Term): Promise<void> {
+    const child = this.#find(idOrPid)
+    await this.#stopChild(child)
+    this.#retire(child)
+  }
+
+  /** Starts a child that is not running. @throws ChildError; or the child's startup error. */
+  async restart(idOrPid: Term): Promise<Pid> {
+    const child = this.#findIdle(idOrPid)
+    await this.#start(child)
+    return requirePid(child)
+  }
+
+  /** Removes a child that is not running. @throws ChildError */
+  delete(idOrPid: Term): void {
+    this.children.delete(this.#findIdle(idOrPid))
+  }
+
+  #find(idOrPid: Term): Child {
+    const child = this.children.find(idOrPid)
+    if (child === undefined) throw new ChildError('not_found', idOrPid)
+    return child
+  }
+
+  #findIdle(idOrPid: Term): Child {
+    const child = this.#find(idOrPid)
+    if (child.restarting) throw new ChildError('restarting', childLabel(child))
+    if (child.pid !== undefined) throw new ChildError('running', childLabel(child))
+    return child
+  }
+
+  async #onChildExit(child: Child, reason: Term): Promise<void> {
+    const { restart } = child.spec
+    if (restart === 'permanent' || (restart === 'transient' && !isCleanExit(reason))) {
+      return this.#restart(child, reason)
+    }
+
+    if (!isCleanExit(reason)) this.#reports.ended(child, reason)
+    this.children.setProcess(child, undefined)
+    this.#retire(child)
+    if (this.#triggersAutoShutdown(child)) this.#self.stop(SHUTDOWN)
+  }
+
+  /**
+   * Cleans up after a child that won't be restarted automatically. The child is kept only if it can be restarted by id.
+   */
+  #retire(child: Child): void {
+    child.restarting = false
+    if (child.isTemporary || child.spec.id === undefined) this.children.delete(child)
+  }
+
+  #triggersAutoShutdown({ spec }: Child): boolean {
+    const { autoShutdown } = this.#options
+    if (!spec.significant || autoShutdown === 'never') return false
+    if (autoShutdown === 'any_significant') return true
+    return !this.children
+      .from()
+      .some((child) => child.spec.significant && (child.restarting || child.pid !== undefined))
+  }
+
+  /** `reason` is the child's exit reason, or undefined if this is another attempt after a failed restart. */
+  async #restart(child: Child, reason?: Term): Promise<void> {
+    const { maxRestarts, maxSeconds, strategy } = this.#options
+    const { failures } = this.#self.table
+
+    const allowed = this.#intensity.add()
+    if (reason !== undefined) this.#recordCrash(child, reason)
+    if (!allowed) {
+      failures.gaveUp(this.#label, failureName(child))
+      if (reason !== undefined) this.#reports.ended(child, reason)
+      this.#reports.gaveUp(child, maxRestarts, maxSeconds)
+    } else if (reason !== undefined) {
+      this.#reports.restarts(child, reason, this.#intensity.recent, maxRestarts, maxSeconds)
+    }
+
+    this.children.setProcess(child, undefined)
+    child.restarting = false
+    if (!allowed) return this.#self.stop(SHUTDOWN)
+
+    let group = [child]
+    if (strategy !== 'one_for_one') {
+      group = this.children.from(strategy === 'rest_for_one' ? child : undefined)
+      await this.#stopChildren(group)
+    }
+    const failed = await this.#startAll(group.filter((one) => this.children.has(one)))
+    if (failed === undefined) return
+
+    const next = failed.child
+    next.restarting = true
+    this.#recordCrash(next, toExitReason(failed.error))
+    // Retry in a later turn, so that other messages are handled first and a child that always fails doesn't block the
+    // event loop.
+    const retry = new SupervisorCommand(async () => {
+      if (next.restarting && this.children.has(next)) await this.#restart(next)
+    })
+    nextTurn(() => this.#self.deliver(retry as unknown as Term, 0))
+  }
+
+  #recordCrash(child: Child, reason: Term): void {
+    const { clock, table } = this.#self
+    const { spawn, supervisor } = child.spec
+    // If the child is a supervisor that gave up, report the underlying failure instead of `shutdown`.
+    const inner = supervisor && table.failures.resolve(spawn.name ?? String(child.pid))
+    child.crashes++
+    child.lastReason = inner ?? reasonText(reason)
+    table.failures.crashed(this.#label, failureName(child), child.lastReason, clock.now())
+  }
+
+  /** Starts children in order. Stops at the first one that fails, and returns it. */
+  async #startAll(children: Iterable<Child>): Promise<{ child: Child; error: unknown } | undefined> {
+    for (const child of children) {
+      try {
+        await this.#start(child)
+      } catch (error) {
+        // Don't report the failure if it was caused by the supervisor being killed during startup.
+        if (!this.#self.ended) this.#reports.startFailed(child, error)
+        return { child, error }
+      }
+    }
+    return undefined
+  }
+
+  /**
+   * Starts a child and waits for its `init`. The child is linked to its supervisor before it runs, so that neither can
+   * outlive the other. If the start fails, it leaves nothing behind.
+   *
+   * @throws whatever `init` threw, like `node.start`; TsunagiError `ERR_NAME_TAKEN`.
+   */
+  async #start(child: Child): Promise<void> {
+    const self = this.#self
+    const { process: body, server, spawn, start, supervisor } = child.spec
+    if (self.ended) throw self.endError()
+
+    const process = makeProcess(self.table, body === undefined ? LocalServer : LocalProcess, spawn)
+    this.children.setProcess(child, process)
+    link(self.table, self, process.pid)
+
+    if (process instanceof LocalServer) {
+      try {
+        const source = start === undefined ? (server as ServerSource) : new ResourceServer(start)
+        await process.begin(supervisor === undefined ? source : new SupervisorServer(process, supervisor), self.pid)
+      } catch (error) {
+        this.#detach(child, process.pid)
+        throw error
+      }
+    } else soon(() => process.run(body as ProcessBody))
+    this.#reports.started(child)
+  }
+
+  /**
+   * Stops children in reverse order and removes temporary ones. Adjacent children without an id are stopped in
+   * parallel.
+   */
+  async #stopChildren(children: Child[]): Promise<void> {
+    const batch: Child[] = []
+    const stopBatch = async (): Promise<void> => {
+      await Promise.all(batch.splice(0).map((child) => this.#stopChild(child)))
+    }
+
+    for (const child of children.toReversed()) {
+      if (child.spec.id !== undefined) await stopBatch()
+      batch.push(child)
+      if (child.spec.id !== undefined) await stopBatch()
+    }
+    await stopBatch()
+
+    for (const child of children) if (child.isTemporary) this.children.delete(child)
+  }
+
+  /** Stops a running child according to its `shutdown` setting. */
+  async #stopChild(child: Child): Promise<void> {
+    child.restarting = false
+    const { process } = child
+    if (process === undefined) return
+
+    const { restart, shutdown } = child.spec
+    const isBrutal = shutdown === 'brutal_kill'
+    if (!process.ended) {
+      const ended = whenExited(process)
+      sendExit(this.#self, process.pid, isBrutal ? KILL : SHUTDOWN)
+      const kill = (): void => sendExit(this.#self, process.pid, KILL)
+      const hasLimit = !isBrutal && shutdown !== Number.POSITIVE_INFINITY
+      const timer = hasLimit ? this.#self.clock.after(shutdown, kill) : undefined
+      await ended
+      timer?.cancel()
+    }
+
+    this.#detach(child, process.pid)
+    const { reason } = process.endError()
+    const isExpected = reason === (isBrutal ? KILLED : SHUTDOWN) || (restart !== 'permanent' && isCleanExit(reason))
+    if (!isExpected) this.#reports.shutdownFailed(child, process.pid, reason)
+  }
+
+  /** Detaches a child's process once its exit has been handled, and discards the queued `EXIT` message. */
+  #detach(child: Child, pid: Pid): void {
+    this.#self.mailbox.take((message) => isTuple(message) && message[0] === EXIT && pid.equals(message[1]))
+    this.children.setProcess(child, undefined)
+  }
+}
+
+/** The name of a child in the list of failures: empty if it has no id and no name. */
+function failureName({ spec: { id, spawn } }: Child): string {
+  return id === undefined ? (spawn.name ?? '') : childKey(id)
+}
+
+/** Returns the id or pid that identifies a child in error messages. */
+function childLabel(child: Child): Term {
+  return child.spec.id ?? child.pid
+}
+
+function requirePid(child: Child): Pid {
+  if (child.pid === undefined) throw new TsunagiError('ERR_NOPROC', 'the child has already exited')
+  return child.pid
+}
+
+const COUNT_CHILDREN = atom('count_children')
+const DELETE_CHILD = atom('delete_child')
+const ERROR = atom('error')
+const OK = atom('ok')
+const RESTART_CHILD = atom('restart_child')
+const START_CHILD = atom('start_child')
+const TERMINATE_CHILD = atom('terminate_child')
+const WHICH_CHILD = atom('which_child')
+const WHICH_CHILDREN = atom('which_children')
+
+/** The number of children of a supervisor. `active` counts the running ones. */
+export interface ChildCounts {
+  readonly specs: number
+  readonly active: number
+  readonly supervisors: number
+  readonly workers: number
+}
+
+/**
+ * Handles requests from OTP's and Elixir's `Supervisor` functions, which can come from any node. Rejects `start_child`,
+ * because it would run code chosen by a peer. No request can terminate the supervisor.
+ */
+async function answerRequest(supervisor: SupervisorServer, request: Term, from: From): Promise<void> {
+  try {
+    from.reply(await computeReply(supervisor, request))
+  } catch (error) {
+    try {
+      from.reply(tuple(ERROR, error instanceof ChildError ? atom(error.reason) : toExitReason(error)))
+    } catch {
+      from.reply(tuple(ERROR, atom('unencodable_reason')))
+    }
+  }
+}
+
+async function computeReply(supervisor: SupervisorServer, request: Term): Promise<Term> {
+  const { children } = supervisor
+  if (request === WHICH_CHILDREN) return [...children].reverse().map(describeChild)
+  if (request === COUNT_CHILDREN) {
+    return Object.entries(countChildren(children)).map(([what, count]) => tuple(atom(what), count))
+  }
+
+  if (isTuple(request) && request.length === 2) {
+    const [what, idOrPid] = request
+    switch (what) {
+      case WHICH_CHILD: {
+        const child = children.find(idOrPid)
+        return child === undefined ? tuple(ERROR, atom('not_found')) : tuple(OK, describeChild(child))
+      }
+      case TERMINATE_CHILD:
+        await supervisor.end(idOrPid)
+        return OK
+      case RESTART_CHILD:
+        return tuple(OK, await supervisor.restart(idOrPid))
+      case DELETE_CHILD:
+        supervisor.delete(idOrPid)
+        return OK
+      case START_CHILD:
+        return tuple(ERROR, atom('not_allowed'))
+    }
+  }
+  return tuple(ERROR, tuple(atom('bad_call'), request))
+}
+
+export function countChildren(children: Iterable<Child>): ChildCounts {
+  let [specs, active, supervisors] = [0, 0, 0]
+  for (const { process, spec } of children) {
+    specs++
+    if (process?.ended === false) active++
+    if (spec.type === 'supervisor') supervisors++
+  }
+  return { specs, active, supervisors, workers: specs - supervisors }
+}
+
+/** Describes a child as `{Id, Child, Type, Modules}`, the format of `supervisor:which_children/1`. */
+function describeChild(child: Child): Tuple {
+  const { server, start, supervisor, type, id } = child.spec
+  const modules =
+    supervisor !== undefined ? ['supervisor'] : server !== undefined || start !== undefined ? ['gen_server'] : []
+  return tuple(
+    id,
+    child.restarting ? atom('restarting') : child.pid,
+    atom(type),
+    modules.map((name) => atom(name)),
+  )
+}
+
+/** Checks whether there are more than `max` restarts within `period` milliseconds. */
+class RestartIntensity {
+  readonly max: number
+  readonly #periodMs: number
+  readonly #clock: Clock
+  /** The times of recent restarts, oldest first. */
+  #times: number[] = []
+
+  constructor(max: number, period: number, clock: Clock) {
+    this.max = max
+    this.#periodMs = period
+    this.#clock = clock
+  }
+
+  /** Number of restarts within the period. */
+  get recent(): number {
+    const since = this.#clock.now() - this.#periodMs
+    return this.#times.filter((time) => time >= since).length
+  }
+
+  /** Counts a restart. Returns false if there are too many. */
+  add(): boolean {
+    const now = this.#clock.now()
+    this.#times = this.#times.filter((time) => now - time <= this.#periodMs)
+    this.#times.push(now)
+    return this.#times.length <= this.max
+  }
+}

@@ -1,0 +1,54 @@
+import { CONDITION_TTL_MS, type Conditions } from '../../base/conditions.ts'
+
+/** The kind of condition for a target whose calls time out. Clear it, with the target as its subject, on a reply. */
+export const TIMED_OUT_CALLS = 'timed-out-calls'
+/** The same for one provider or actor, whose timeouts the replies of others would hide. */
+export const TIMED_OUT_PROVIDER = 'timed-out-provider'
+
+/**
+ * Records that a call timed out. The target is reported if its calls keep timing out with no reply in between.
+ *
+ * @param target describes what was called, such as `billing on b@host`
+ * @param peer the node that was called, if it is known
+ * @returns whether the target is reported
+ */
+export function recordCallTimeout(
+  conditions: Conditions,
+  target: string,
+  timeoutMs: number,
+  peer?: string,
+  kind = TIMED_OUT_CALLS,
+): boolean {
+  conditions.raise({
+    kind,
+    subject: target,
+    message: `calls to ${target} keep timing out`,
+    reason: `no reply within ${Math.round(timeoutMs)} ms`,
+    advice: 'Check that the handler is running and replies. If it needs more time, raise the `timeout` of the calls.',
+    // A caller that retries sequentially cannot fail more often than once per timeout.
+    ttl: timeoutMs + CONDITION_TTL_MS / 2,
+    peer,
+  })
+  return conditions.isReported(kind, target)
+}
+
+/** Like {@link recordCallTimeout}, for a typed call that every provider has refused because it lacks the method. */
+export function recordMissingMethod(conditions: Conditions, target: string): void {
+  conditions.raise({
+    kind: TIMED_OUT_CALLS,
+    subject: target,
+    message: `calls to ${target} find no provider with that method`,
+    advice: 'Check the name, and deploy the providers of a new method before its callers.',
+  })
+}
+
+/** Like {@link recordCallTimeout}, for a typed call that had no node to go to. */
+export function recordMissingProvider(conditions: Conditions, target: string, timeoutMs: number): void {
+  conditions.raise({
+    kind: TIMED_OUT_CALLS,
+    subject: target,
+    message: `calls to ${target} find no provider`,
+    advice: 'Check the name, and that a connected node passes it to expose() or hostActors().',
+    ttl: timeoutMs + CONDITION_TTL_MS / 2,
+  })
+}

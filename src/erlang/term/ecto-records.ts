@@ -1,0 +1,69 @@
+// `tsunagi/elixir` converts an Ecto struct to a plain object, and keeps its `__meta__` under a symbol. A copy without
+// that would be written to the wrong table or tenant, so the codec carries it between Tsunagi nodes as a label:
+//
+//   three wire marks, then %{"__meta__ TAB Module TAB State TAB Source TAB Prefix": :undefined, ...fields}
+//
+// State, source and prefix are Erlang text. The label is a key without a value because version 0.4.0 then sees the same
+// record as before: JSON and its Elixir client skip undefined properties. No application data can produce the marks, so
+// a request's body cannot choose a tenant.
+import { getOrAdd } from '../../base/maps.ts'
+import { sharedAcrossCopies } from '../../base/package-copies.ts'
+import { type Atom, atom, atomName } from './atom.ts'
+import { UnmarkedMaps } from './js-values.ts'
+
+/** The key of a converted struct's origin. It is enumerable, so that it survives a spread. */
+export const ORIGIN: unique symbol = Symbol.for('tsunagi.elixir')
+
+/** Which table an Ecto struct belongs to. All parts but `module` are Erlang text. */
+export type RecordMeta = readonly [module: string, state: string, source: string, prefix: string]
+
+interface SeenRecords {
+  /** Until this is set, the encoder does not look for origins. */
+  any: boolean
+  /** The prefixes that have arrived, by schema. Two are enough to tell that one is not the schema's default. */
+  readonly prefixes: Map<string, Set<string>>
+}
+
+const LABEL_START = '__meta__\t'
+const MAX_SCHEMAS = 10_000
+
+/** The Ecto structs that this process has received. */
+export const seenRecords: SeenRecords = sharedAcrossCopies<SeenRecords>('records.1', () => ({
+  any: false,
+  prefixes: new Map(),
+}))
+
+export function noteRecord([module, , , prefix]: RecordMeta): void {
+  seenRecords.any = true
+  if (prefix === 'nil' || seenRecords.prefixes.size >= MAX_SCHEMAS) return
+  const prefixes = getOrAdd(seenRecords.prefixes, module, () => new Set<string>())
+  if (prefixes.size < 2) prefixes.add(prefix)
+}
+
+/** Returns undefined unless the value is a converted Ecto struct, or a copy of one. */
+export function recordMeta(value: object): RecordMeta | undefined {
+  return seenRecords.any ? (value as { [ORIGIN]?: { readonly meta?: RecordMeta } })[ORIGIN]?.meta : undefined
+}
+
+export function setRecordMeta<Value extends object>(value: Value, meta: RecordMeta): Value {
+  return Object.assign(value, { [ORIGIN]: Object.freeze({ meta: Object.freeze(meta) }) })
+}
+
+export function recordLabel(meta: RecordMeta): Atom {
+  return atom(LABEL_START + meta.join('\t'))
+}
+
+/** Turns the label of a decoded map into its origin. */
+export function restoreRecord(map: object): object {
+  const pairs: [unknown, unknown][] = map instanceof Map ? [...map] : Object.entries(map)
+  const keys = pairs.map(([key]) => (typeof key === 'string' ? key : atomName(key)))
+  const index = keys.findIndex((key) => key?.startsWith(LABEL_START))
+  const meta = keys[index]?.split('\t').slice(1) as RecordMeta | undefined
+  if (meta?.length !== 4) return map
+
+  noteRecord(meta)
+  pairs.splice(index, 1)
+  const record = map instanceof Map ? new Map(pairs) : Object.fromEntries(pairs)
+  if (UnmarkedMaps.has(map)) UnmarkedMaps.add(record)
+  return setRecordMeta(record, meta)
+}

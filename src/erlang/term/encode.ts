@@ -1,0 +1,220 @@
+import { types } from 'node:util'
+import { TsunagiError } from '../../base/errors.ts'
+import { warnAboutUnknownOptions } from '../../base/options.ts'
+import type { Atom } from './atom.ts'
+import { type AtomRefs, EncodedTerm, Encoder, ExactValue } from './encoder.ts'
+import { EncodeError } from './errors.ts'
+import { toOutgoingTerm } from './json-values.ts'
+import { OpaqueValue } from './opaque-value.ts'
+import { COMPRESSED, VERSION } from './tags.ts'
+import { type EncodeOptions, ImproperList, type Sendable, TERM_OPTIONS, type Term } from './term.ts'
+import type { TypeRegistry } from './type-registry.ts'
+import { Writer } from './writer.ts'
+
+/** Options of {@link encode}. */
+export interface ExternalEncodeOptions extends EncodeOptions {
+  /**
+   * Compresses the term with zlib, like `term_to_binary/2`: true for level 6, or a level from 0 to 9. Default false.
+   */
+  readonly compressed?: boolean | number
+}
+
+const KNOWN_OPTIONS = [...TERM_OPTIONS, 'compressed']
+const INITIAL_BYTES = 4096
+
+interface EncodeContext {
+  readonly writer: Writer
+  readonly encoder: Encoder
+}
+
+/** Reused between calls. Undefined during a call, because a getter in the value could call `encode` again. */
+let cachedContext: EncodeContext | undefined
+
+function createContext(): EncodeContext {
+  const writer = new Writer(INITIAL_BYTES)
+  return { writer, encoder: new Encoder(writer) }
+}
+
+function acquireContext(): EncodeContext {
+  const context = cachedContext ?? createContext()
+  cachedContext = undefined
+  return context
+}
+
+/** Appends a term to the writer's contents, and returns a copy of all the bytes. */
+function writeTerm(term: Term, context: EncodeContext): Buffer {
+  const { writer, encoder } = context
+  try {
+    encoder.write(term)
+  } catch (error) {
+    throw withErrorPath(term, error, encoder)
+  }
+
+  const bytes = Buffer.allocUnsafe(writer.position)
+  writer.bytes.copy(bytes, 0, 0, writer.position)
+  writer.reset()
+  encoder.refs = undefined
+  encoder.types = undefined
+  encoder.marks = 'all'
+  encoder.markBytes = false
+  encoder.forBeam = false
+  cachedContext = context
+  return bytes
+}
+
+/**
+ * Encodes a term in the External Term Format, including the version byte, like `term_to_binary/1`.
+ *
+ * @throws EncodeError (`ERR_ENCODE`) with the path to the value that cannot be encoded.
+ *
+ * @example
+ * encode(tuple(atom('ok'), 42)) // <Buffer 83 68 02 77 02 6f 6b 61 2a>
+ */
+export function encode(value: Sendable, options?: ExternalEncodeOptions): Buffer {
+  warnAboutUnknownOptions(options, KNOWN_OPTIONS, 'encode')
+  const term = options === undefined ? (value as Term) : toOutgoingTerm(value, options)
+  const compressed = options?.compressed ?? false
+  const context = acquireContext()
+  context.encoder.stringKeys = options?.keys === 'strings'
+  context.encoder.marks = 'non-terms'
+  context.writer.u8(VERSION)
+  const bytes = writeTerm(term, context)
+  return compressed === false ? bytes : compress(bytes, compressed === true ? 6 : compressed)
+}
+
+/**
+ * Like {@link encode}, for bytes that only Tsunagi will decode: a `Map` stays a `Map`, and bytes stay bytes
+ * unless `markBytes` is false.
+ */
+export function encodeMarked(value: Sendable, options: EncodeOptions = {}, markBytes = true): Buffer {
+  const term = toOutgoingTerm(value, options)
+  const context = acquireContext()
+  context.encoder.stringKeys = options.keys === 'strings'
+  context.encoder.markBytes = markBytes
+  context.writer.u8(VERSION)
+  return writeTerm(term, context)
+}
+
+/** Options of {@link encodeTerm}. */
+export interface EncodedTermOptions extends EncodeOptions {
+  /**
+   * The result is sent only to Tsunagi nodes. Bytes are marked, so that they are not decoded as text. Atoms are not
+   * counted, because Tsunagi nodes release unused atoms. Default false.
+   */
+  readonly forTsunagi?: boolean
+  /** The result is sent only to nodes that support native records. Default false. Not needed with `forTsunagi`. */
+  readonly nativeRecords?: boolean
+}
+
+/**
+ * Encodes a term once, so that it can be sent in several messages. The result can be used in place of the term.
+ *
+ * @throws EncodeError (`ERR_ENCODE`) with the path to the value that cannot be encoded, or that a BEAM node cannot
+ *   hold.
+ */
+export function encodeTerm(value: Term, options: EncodedTermOptions = {}, registry?: TypeRegistry): EncodedTerm {
+  const term = toOutgoingTerm(value, options)
+  const context = acquireContext()
+  const { encoder } = context
+  const forTsunagi = options.forTsunagi === true
+  const refs = forTsunagi ? undefined : new AtomList()
+
+  encoder.refs = refs
+  encoder.types = registry
+  encoder.stringKeys = options.keys === 'strings'
+  encoder.markBytes = forTsunagi
+  encoder.forBeam = !forTsunagi
+  encoder.nativeRecords = options.nativeRecords === true
+
+  const bytes = writeTerm(term, context)
+  return new EncodedTerm(bytes, [...(refs?.atoms ?? [])], [...(refs?.keys ?? [])])
+}
+
+/** Collects the atoms in an encoded term. */
+class AtomList implements AtomRefs {
+  readonly atoms = new Set<Atom>()
+  readonly keys = new Set<Atom>()
+
+  index(atom: Atom, isKey: boolean): number {
+    this.admit(atom, isKey)
+    return -1
+  }
+
+  admit(atom: Atom, isKey: boolean): void {
+    ;(isKey ? this.keys : this.atoms).add(atom)
+  }
+}
+
+/** COMPRESSED: the uncompressed size as u32, then zlib data. Returns the input if compression would make it longer. */
+function compress(bytes: Buffer, level: number): Buffer {
+  const { deflateSync } = process.getBuiltinModule('node:zlib')
+  const packed = deflateSync(bytes.subarray(1), { level })
+  if (packed.length + 5 >= bytes.length) return bytes
+  const head = Buffer.from([VERSION, COMPRESSED, 0, 0, 0, 0])
+  head.writeUInt32BE(bytes.length - 1, 2)
+  return Buffer.concat([head, packed])
+}
+
+/**
+ * Adds the path of the invalid value to an error thrown by an encoder. Searches the value again, which is slow but only
+ * happens after a failure.
+ */
+export function withErrorPath(term: unknown, error: unknown, by: Encoder): unknown {
+  if (error instanceof RangeError)
+    return new EncodeError('a value is nested too deeply for the stack, or contains itself')
+  if (!(error instanceof TsunagiError) || error.code !== 'ERR_ENCODE') return error
+  if (error instanceof EncodeError && error.path !== '') return error
+
+  const probe = createContext()
+  probe.encoder.stringKeys = by.stringKeys
+  probe.encoder.types = by.types
+  probe.encoder.forBeam = by.forBeam
+  probe.encoder.nativeRecords = by.nativeRecords
+  return new EncodeError(error.message, locate(term, '', 0, probe))
+}
+
+function locate(value: unknown, path: string, depth: number, probe: EncodeContext): string | undefined {
+  if (depth > 100) return undefined
+  probe.writer.position = 0
+  try {
+    probe.encoder.write(value as Term)
+    return undefined
+  } catch {
+    // Nothing was written, so the value itself is invalid. Don't search its elements: there could be millions.
+    if (typeof value !== 'object' || value === null) return path
+    if (probe.writer.position === 0 && !(value instanceof ExactValue)) return path
+  }
+
+  for (const [step, child] of children(probe.encoder.types?.encode(value) ?? value)) {
+    const found = locate(child, path + step, depth + 1, probe)
+    if (found !== undefined) return found
+  }
+  return path
+}
+
+function* children(value: object): Iterable<[string, unknown]> {
+  if (Array.isArray(value)) {
+    for (let i = 0; i < value.length; i++) yield [`[${i}]`, value[i]]
+  } else if (value instanceof ImproperList) {
+    for (let i = 0; i < value.elements.length; i++) yield [`[${i}]`, value.elements[i]]
+    yield ['.tail', value.tail]
+  } else if (value instanceof Map) {
+    let i = 0
+    for (const [key, element] of value) {
+      yield [` (key ${i})`, key]
+      yield [typeof key === 'string' ? `.get(${JSON.stringify(key)})` : ` (value ${i})`, element]
+      i++
+    }
+  } else if (value instanceof ExactValue || value instanceof OpaqueValue) {
+    yield ['', value.value]
+  } else if (types.isSet(value)) {
+    let i = 0
+    for (const member of value) yield [` (member ${i++})`, member]
+  } else if (value instanceof Error) {
+    yield ['.cause', value.cause]
+  } else {
+    for (const [key, element] of Object.entries(value)) {
+      yield [/^[\w$]+$/.test(key) ? `.${key}` : `[${JSON.stringify(key)}]`, element]
+    }
+  }
+}

@@ -1,0 +1,75 @@
+// The encoder's rules for map keys. A BEAM node closes the connection when it receives a map with two equal keys.
+import { hasCode } from '../../base/errors.ts'
+import { type Atom, AtomClass, atom, atomName } from './atom.ts'
+import { beamKey } from './equal.ts'
+import { EncodeError, tooDeep } from './errors.ts'
+import { Pid } from './identifiers.ts'
+import { type Struct, setStruct } from './js-values.ts'
+import { replaceDeep } from './json-values.ts'
+import { OpaqueValue } from './opaque-value.ts'
+import type { Term } from './term.ts'
+import type { TypeRegistry } from './type-registry.ts'
+
+/**
+ * The object keys of recent terms and their atoms, by their position in the term. Consecutive messages often have the
+ * same shape, and V8 interns keys, so comparing one is much faster than looking it up. The size is a power of two.
+ */
+const RECENT_KEYS = 64
+const recentKeys: string[] = Array.from({ length: RECENT_KEYS }, () => '')
+const recentKeyAtoms: Atom[] = recentKeys.map((key) => atom(key))
+
+/** Returns the atom for an object key. `position` counts the keys in the current term. */
+export function keyAtom(key: string, position: number): Atom {
+  const slot = position & (RECENT_KEYS - 1)
+  if (recentKeys[slot] !== key) {
+    recentKeyAtoms[slot] = atom(key)
+    recentKeys[slot] = key
+  }
+  return recentKeyAtoms[slot] as Atom
+}
+
+/** Like `beamKey`, but compares registered values by their encoded form. */
+export function mapKey(value: unknown, types: TypeRegistry | undefined): unknown {
+  return beamKey((types?.isEmpty === false ? encodeRegistered(value, types) : value) as Term)
+}
+
+function encodeRegistered(value: unknown, types: TypeRegistry): unknown {
+  return replaceDeep(value, (part) => {
+    const encoded = part instanceof OpaqueValue ? part : types.encode(part)
+    return encoded === undefined ? part : { __type__: encoded.type, value: encodeRegistered(encoded.value, types) }
+  })
+}
+
+/** Removes the values that are the same Erlang term as another one. */
+export function distinct(values: Iterable<unknown>, types: TypeRegistry | undefined): unknown[] {
+  const byKey = new Map<unknown, unknown>()
+  try {
+    for (const value of values) byKey.set(mapKey(value, types), value)
+  } catch (error) {
+    throw hasCode(error, 'ERR_LIMIT') ? tooDeep() : error
+  }
+  return [...byKey.values()]
+}
+
+/** A `Set` can hold several equal objects, but a `MapSet` cannot. Such a set also lists all of its members. */
+export function distinctSetStruct(set: ReadonlySet<unknown>, types: TypeRegistry | undefined): Struct {
+  const members = distinct(set, types)
+  return members.length === set.size ? setStruct(set) : { ...setStruct(members), members: [...set] }
+}
+
+export function hasOnlyAtomKeys(map: ReadonlyMap<unknown, unknown>): boolean {
+  for (const key of map.keys()) if (atomName(key) === undefined) return false
+  return true
+}
+
+/** Whether an equal term could be encoded differently, because of a signed zero or the order of its parts. */
+export function hasOtherEncoding(term: unknown): boolean {
+  if (typeof term === 'number') return Object.is(term, -0)
+  if (typeof term !== 'object' || term === null || term instanceof AtomClass || term instanceof Pid) return false
+  return Array.isArray(term) ? term.some(hasOtherEncoding) : !(term instanceof Uint8Array)
+}
+
+export function duplicateKey(forBeam: boolean): EncodeError {
+  const hint = forBeam ? ' (0.0 and -0.0 are the same key until OTP 26)' : ''
+  return new EncodeError(`two keys of a Map are the same Erlang term${hint}`)
+}

@@ -1,0 +1,401 @@
+import { defaultLimits, type Limits } from '../../base/limits.ts'
+import { warnAboutUnknownOptions } from '../../base/options.ts'
+import { type Atom, atom, atomName, quoteAtom } from './atom.ts'
+import { BinaryParser } from './binary-parser.ts'
+import { setProperty } from './decoder.ts'
+import { termKey } from './equal.ts'
+import { Pid, Port, Reference } from './identifiers.ts'
+import { type DecodeOptions, ExternalFun, Float, ImproperList, NativeRecord, type Term, Tuple } from './term.ts'
+import { type Kind, TokenReader } from './token-reader.ts'
+import type { Token } from './tokenizer.ts'
+
+/** A container whose opening bracket has been read. The parser adds its elements one by one. */
+abstract class Container {
+  protected readonly parser: TokenReader
+
+  constructor(parser: TokenReader) {
+    this.parser = parser
+  }
+
+  /** Whether the container ends immediately. If so, reads the closing bracket. Called once, before `add`. */
+  isEmpty(): boolean {
+    return this.parser.skip('}')
+  }
+
+  /** Adds an element and reads the punctuation after it. Returns true if that closes the container. */
+  abstract add(term: Term): boolean
+
+  /** The finished term. */
+  abstract term(): Term
+
+  /** Reads a comma or the closing bracket. Returns whether it was the bracket. */
+  protected isClosed(): boolean {
+    if (this.parser.skip(',')) return false
+    this.parser.expect('}', '"," or "}"')
+    return true
+  }
+}
+
+class TupleContainer extends Container {
+  readonly #tuple = new Tuple(0)
+
+  override add(term: Term): boolean {
+    this.#tuple.push(term)
+    return this.isClosed()
+  }
+
+  override term(): Term {
+    return this.#tuple
+  }
+}
+
+/** A list. A chain of tails such as `[1|[2|[3]]]` is read as one list, without nesting. */
+class ListContainer extends Container {
+  readonly #elements: Term[] = []
+  #tail: Term = []
+  #isTail = false
+  /** Number of closing brackets to read, including one for each nested tail. */
+  #open = 1
+
+  override isEmpty(): boolean {
+    return this.parser.skip(']')
+  }
+
+  override add(term: Term): boolean {
+    const { parser } = this
+    if (this.#isTail) {
+      this.#tail = term
+      return this.#close(0)
+    }
+
+    this.#elements.push(term)
+    if (parser.skip(',')) return false
+    if (parser.skip('|')) {
+      if (!parser.skip('[')) {
+        this.#isTail = true
+        return false
+      }
+      this.#open++
+      return parser.skip(']') ? this.#close(1) : false
+    }
+
+    parser.expect(']', '",", "|" or "]"')
+    return this.#close(1)
+  }
+
+  #close(closed: number): true {
+    for (let i = closed; i < this.#open; i++) this.parser.expect(']')
+    return true
+  }
+
+  override term(): Term {
+    const tail = this.#tail
+    if (!Array.isArray(tail) || tail instanceof Tuple) return new ImproperList(this.#elements, tail)
+    // Only a string literal reaches this point. The elements of other list tails were added directly.
+    return this.#elements.concat(tail as readonly Term[])
+  }
+}
+
+class MapContainer extends Container {
+  readonly #form: NonNullable<DecodeOptions['maps']>
+  readonly #start: Token
+  readonly #pairs: [Term, Term][] = []
+  readonly #seen = new Set<unknown>()
+  /** The first token of the current key. Undefined while a value is expected. */
+  #keyAt: Token | undefined
+  #key: Term
+
+  constructor(parser: TokenReader, form: NonNullable<DecodeOptions['maps']>, start: Token) {
+    super(parser)
+    this.#form = form
+    this.#start = start
+    this.#keyAt = parser.token
+  }
+
+  override add(term: Term): boolean {
+    const { parser } = this
+    if (this.#keyAt === undefined) {
+      this.#pairs.push([this.#key, term])
+      const closed = this.isClosed()
+      this.#keyAt = parser.token
+      return closed
+    }
+
+    const identity = termKey(term)
+    if (this.#seen.has(identity)) throw parser.fail('the map has this key twice', this.#keyAt)
+    this.#seen.add(identity)
+    parser.expect('=>')
+    this.#key = term
+    this.#keyAt = undefined
+    return false
+  }
+
+  override term(): Term {
+    if (this.#form === 'map') return new Map(this.#pairs)
+    const result: Record<string, Term> = {}
+    for (const [key, value] of this.#pairs) {
+      const name = atomName(key) ?? (this.#form === 'object' ? this.#keyToString(key) : undefined)
+      if (name === undefined) return new Map(this.#pairs)
+      setProperty(result, name, value)
+    }
+    return result
+  }
+
+  #keyToString(key: Term): string {
+    if (typeof key === 'string' || typeof key === 'number' || typeof key === 'bigint') return String(key)
+    throw this.parser.fail("a map key is not an atom, string or number (maps: 'object')", this.#start)
+  }
+}
+
+/** A native record, `#module:name{field = Value}`. */
+class RecordContainer extends Container {
+  readonly #module: Atom
+  readonly #name: Atom
+  readonly #fields = new Map<Atom, Term>()
+  #field: Atom | undefined
+
+  constructor(parser: TokenReader, module: Atom, name: Atom) {
+    super(parser)
+    this.#module = module
+    this.#name = name
+  }
+
+  override isEmpty(): boolean {
+    if (super.isEmpty()) return true
+    this.#readField()
+    return false
+  }
+
+  #readField(): void {
+    const at = this.parser.token
+    const field = this.parser.atom()
+    if (this.#fields.has(field)) throw this.parser.fail(`the record has the field ${quoteAtom(field.name)} twice`, at)
+    this.parser.expect('=')
+    this.#field = field
+  }
+
+  override add(term: Term): boolean {
+    this.#fields.set(this.#field as Atom, term)
+    if (this.isClosed()) return true
+    this.#readField()
+    return false
+  }
+
+  override term(): Term {
+    // This syntax can only refer to records that their module exports.
+    return new NativeRecord(this.#module, this.#name, this.#fields, 1)
+  }
+}
+
+interface ParserOptions extends DecodeOptions {
+  readonly creation?: (node: string) => number | undefined
+}
+
+/** Parses one input string. */
+class Parser extends TokenReader {
+  readonly #binaries: BinaryParser
+  readonly #options: ParserOptions
+  readonly #maxDepth: number
+
+  constructor(text: string, options: ParserOptions, limits: Pick<Limits, 'termDepth' | 'inflatedBytes'>) {
+    super(text)
+    this.#options = options
+    this.#maxDepth = limits.termDepth
+    this.#binaries = new BinaryParser(this, options, limits.inflatedBytes)
+  }
+
+  /** Parses input that contains exactly one term. */
+  one(): Term {
+    const term = this.#term()
+    if (this.token.kind === 'dot') this.take()
+    if (this.token.kind !== 'end') throw this.unexpected('the end of the text')
+    return term
+  }
+
+  /** Parses input that contains any number of terms, each followed by a dot. */
+  all(): Term[] {
+    const terms: Term[] = []
+    while (this.token.kind !== 'end') {
+      terms.push(this.#term())
+      const { kind } = this.token as Token
+      if (kind === 'end') throw this.fail('the last term must be followed by a dot')
+      if (kind !== 'dot') throw this.unexpected('a dot')
+      this.take()
+    }
+    return terms
+  }
+
+  /**
+   * Reads a term. Keeps the enclosing containers in a list instead of recursing, so that nesting can't overflow the
+   * stack.
+   */
+  #term(): Term {
+    const stack: Container[] = []
+    for (;;) {
+      const opened = this.#open(stack.length)
+      if (opened !== undefined) {
+        stack.push(opened)
+        if (!opened.isEmpty()) continue
+      }
+
+      let term = opened === undefined ? this.#leaf() : (stack.pop() as Container).term()
+      for (let container = stack.at(-1); ; container = stack.at(-1)) {
+        if (container === undefined) return term
+        if (!container.add(term)) break
+        stack.pop()
+        term = container.term()
+      }
+    }
+  }
+
+  /** Reads an opening bracket. Returns undefined if there is none. */
+  #open(depth: number): Container | undefined {
+    const token = this.token
+    if (token.kind !== 'mark' || (token.text !== '{' && token.text !== '[' && token.text !== '#')) return undefined
+    if (depth >= this.#maxDepth) throw this.fail(`the term nests deeper than ${this.#maxDepth} levels`)
+    this.take()
+    if (token.text === '{') return new TupleContainer(this)
+    if (token.text === '[') return new ListContainer(this)
+    return this.#hash(token)
+  }
+
+  #leaf(): Term {
+    const token = this.token
+    switch (token.kind) {
+      case 'integer':
+      case 'float':
+        return this.#number()
+      case 'atom':
+        return this.atom().value
+      case 'string':
+        return this.#charlist()
+      case 'sigil':
+        this.take()
+        return this.#binaries.value(Buffer.from(token.text, 'utf8'))
+      case 'identifier':
+        return this.#identifier(token)
+      case 'word':
+        if (token.text === 'fun') return this.#fun()
+        throw this.fail(`${token.text} is a reserved word`, token, `write the atom as '${token.text}'`)
+      default:
+        if (this.at('-') || this.at('+')) return this.#number()
+        if (this.skip('<<')) return this.#binaries.segments()
+        throw this.noTerm()
+    }
+  }
+
+  #number(): Term {
+    const token = this.number() as Kind<'integer'> | Kind<'float'>
+    if (token.kind === 'integer') return token.value
+    return this.#options.floats === 'exact' && Number.isInteger(token.value) ? new Float(token.value) : token.value
+  }
+
+  /** Reads a string, `"abc"`, as a list of characters. Adjacent strings are joined. */
+  #charlist(): Term[] {
+    const list: Term[] = []
+    while (this.token.kind === 'string') {
+      for (const char of this.token.text) list.push(char.codePointAt(0))
+      this.take()
+    }
+    return list
+  }
+
+  /** Reads what follows a `#`: a map, or a native record, `#module:name{…}`. */
+  #hash(hash: Token): Container {
+    if (this.skip('{')) return new MapContainer(this, this.#options.maps ?? 'auto', hash)
+    if (this.token.kind !== 'atom') throw this.unexpected('"{" after "#"')
+    const module = this.atom()
+    if (!this.skip(':')) {
+      throw this.fail('the definition of this record is unknown', hash, 'write the tuple instead: {name, Field, …}')
+    }
+    const name = this.atom()
+    this.expect('{')
+    return new RecordContainer(this, module, name)
+  }
+
+  /** `fun lists:sum/1`. */
+  #fun(): Term {
+    const start = this.take()
+    const first = this.token
+    if (first.kind !== 'atom') throw this.fail('only a function of the form fun module:name/arity is a term', start)
+
+    const module = this.atom()
+    this.expect(':')
+    const name = this.atom()
+    this.expect('/')
+
+    const arity = this.token
+    if (arity.kind !== 'integer' || arity.value > 255) throw this.unexpected('an arity from 0 to 255')
+    this.take()
+    return new ExternalFun(module, name, Number(arity.value))
+  }
+
+  #identifier(token: Kind<'identifier'>): Term {
+    const [list = '', written] = token.numbers.split('/')
+    const words = list.split('.')
+    const creation = written === undefined ? this.#options.creation?.(token.node) : Number(written)
+    if (creation === undefined)
+      throw this.fail('the creation is missing', token, 'write it after a slash, as in …85.0/1699>')
+
+    const limit = token.type === 'Port' ? 2n ** 64n : 2n ** 32n
+    const count = { Pid: [2, 2], Port: [1, 1], Ref: [1, 5] }[token.type] as [number, number]
+    if (words.length < count[0] || words.length > count[1] || words.includes('')) {
+      throw this.fail(`${token.type} has ${words.length} numbers`, token)
+    }
+    if (creation >= 2 ** 32 || words.some((word) => BigInt(word) >= limit))
+      throw this.fail('a number is too large', token)
+
+    const node = atom(token.node)
+    this.take()
+    if (token.type === 'Port') return new Port(node, BigInt(words[0] as string), creation)
+    const numbers = words.map(Number)
+    if (token.type === 'Ref') return new Reference(node, numbers, creation)
+    return new Pid(node, numbers[0] as number, numbers[1] as number, creation)
+  }
+}
+
+/** Options of {@link parse}. */
+export interface ParseOptions extends Omit<DecodeOptions, 'atoms'> {
+  /**
+   * `'exact'` (default, unlike `decode`): `1.0` becomes a `Float` and is therefore sent as a float; `'number'`: it
+   * becomes the number 1.
+   */
+  readonly floats?: 'number' | 'exact'
+  /**
+   * Returns the creation of a node, for pids, ports and references written without one: `#Pid<a@host.85.0>`. Default:
+   * these are rejected, because a node drops messages to an identifier with a different creation.
+   */
+  readonly creation?: (node: string) => number | undefined
+  /** Limits on depth and on the total size of binaries; see `docs/limits.md`. */
+  readonly limits?: Partial<Pick<Limits, 'termDepth' | 'inflatedBytes'>>
+}
+
+/**
+ * Parses one term in Erlang syntax. Comments are allowed, and the final dot is optional.
+ *
+ * In addition to the syntax of `erl_parse:parse_term/1`, it accepts the form in which `print` writes pids, ports and
+ * references: `#Pid<a@host.85.0/1699>`. A map with a duplicate key is rejected.
+ *
+ * @throws ParseError (`ERR_PARSE`) with the position, the line it is in, and a hint for common mistakes.
+ *
+ * @example
+ * parse('{ok, #{name => <<"Ada">>, tags => [a, "chars", 1.5]}}')
+ */
+export function parse(text: string, options: ParseOptions = {}): Term {
+  return createParser(text, options).one()
+}
+
+/**
+ * Parses all terms in a string, each followed by a dot, like `file:consult/1`. Use it for files such as `sys.config`
+ * and `.hosts.erlang`.
+ *
+ * @throws ParseError (`ERR_PARSE`)
+ */
+export function parseAll(text: string, options: ParseOptions = {}): Term[] {
+  return createParser(text, options).all()
+}
+
+function createParser(text: string, options: ParseOptions): Parser {
+  warnAboutUnknownOptions(options, ['binaries', 'maps', 'floats', 'creation', 'limits'], 'parse')
+  return new Parser(text, { floats: 'exact', ...options }, { ...defaultLimits, ...options.limits })
+}

@@ -1,0 +1,221 @@
+// The `types` option of a node. A registered value is sent as a marked map (see `js-values.ts`):
+//
+//   to Tsunagi nodes and stores   %{__js__: :tsunagi, __struct__: :registered, __type__: "Decimal", bytes: Bytes}
+//   to other nodes                %{__type__: "Decimal", value: Term}; an error is also a %RuntimeError{}
+//
+// `Term` is what the type's `encode` returned, and `Bytes` is its encoding. Version 0.4.0 reads the first form as a plain
+// object. It cannot convert anything inside the bytes, so it stores and forwards the value without loss.
+import { errorMessage, errorMessageWithName, OptionError } from '../../base/errors.ts'
+import type { Logger } from '../../base/logger.ts'
+import { fn, listOf, plainObject, rejectUnknownOptions, string } from '../../base/options.ts'
+import { aggregatedErrors, createError, type ErrorClass, fieldNames, hasPrivateMembers } from './error-values.ts'
+import { EncodeError } from './errors.ts'
+import { findTypeFailure, OpaqueValue } from './opaque-value.ts'
+import { isPlainObject, isTermObject } from './type-guards.ts'
+
+/**
+ * Converts the instances of a class to values that can be sent, and back. All three functions must be synchronous.
+ *
+ * @example
+ * const decimal: TypeCodec<Decimal, string> = { is: Decimal.isDecimal, encode: String, decode: (it) => new Decimal(it) }
+ */
+export interface TypeCodec<Value = unknown, Encoded = unknown> {
+  /** Whether a value has this type. It is called for class instances, but not for plain objects, arrays or bytes. */
+  is(value: unknown): boolean
+  /** The result may contain other registered values. */
+  encode(value: Value): Encoded
+  /** The argument comes from a peer or a store. If this throws, the call or read fails with `ERR_DECODE`. */
+  decode(encoded: Encoded): Value
+}
+
+/** An error class, and the fields that its instances keep. The receiver does not run its constructor. */
+export interface ErrorType {
+  /** A subclass of `Error`. */
+  readonly class: ErrorClass
+  /**
+   * The fields to send besides `name`, `message`, `code` and `cause`, or true for all own enumerable fields. Default:
+   * the `fields` of the closest registered superclass, or none.
+   */
+  readonly fields?: boolean | readonly string[]
+}
+
+/** The `types` option: error classes and codecs, by the names under which their values are sent and stored. */
+// biome-ignore lint/suspicious/noExplicitAny: an inline codec's parameters then need no annotations.
+export type Types = Readonly<Record<string, ErrorClass | ErrorType | TypeCodec<any, any>>>
+
+/** The key under which resolved term options carry their node's registry. */
+const TYPES: unique symbol = Symbol('types')
+
+/** Returns the registry that term options carry. */
+export function typesOf(terms: object | undefined): TypeRegistry | undefined {
+  return (terms as { readonly [TYPES]?: TypeRegistry } | undefined)?.[TYPES]
+}
+
+/** Returns a copy of term options that carries a registry. */
+export function withTypes<const Options extends object>(terms: Options, types: TypeRegistry | undefined): Options {
+  return { ...terms, [TYPES]: types }
+}
+
+/** Peers choose the names in warnings, so the number of warnings is bounded. */
+const MAX_WARNINGS = 1000
+const MAX_NAME_LENGTH = 255
+
+type NamedErrorType = ErrorType & { readonly name: string }
+
+/** The types that one node can send and construct. */
+export class TypeRegistry {
+  readonly isEmpty: boolean
+  /** Whether an unregistered type stays opaque without an error, for tools that only print values. */
+  acceptsUnknown = false
+  readonly #node: string
+  readonly #logger: Logger
+  readonly #codecs = new Map<string, TypeCodec>()
+  readonly #errors = new Map<unknown, NamedErrorType>()
+  readonly #errorsByPrototype = new Map<unknown, NamedErrorType>()
+  readonly #warnedAbout = new Set<string>()
+
+  /** @throws OptionError */
+  constructor(given: unknown, node: string, logger: Logger) {
+    const entries = Object.entries(plainObject<Types>(given ?? {}, 'types', 'types by name, such as { NotFound }'))
+    this.isEmpty = entries.length === 0
+    this.#node = node
+    this.#logger = logger
+
+    for (const [name, entry] of entries) {
+      const type = checkType(entry, `types.${name}`)
+      if ('is' in type) this.#codecs.set(name, type)
+      else this.#addError({ ...type, name })
+    }
+  }
+
+  /** As with codecs, the first name of a class is sent. Later ones are only read, so that a type can be renamed. */
+  #addError(type: NamedErrorType): void {
+    const { prototype } = type.class
+    this.#errors.set(type.name, type)
+    if (!this.#errorsByPrototype.has(prototype)) this.#errorsByPrototype.set(prototype, type)
+    if (!hasPrivateMembers(type.class)) return
+    this.warnOnce(`types.${type.name} loses its #private members when it is sent: register { is, encode, decode }`)
+  }
+
+  /** Returns undefined if the value's type is not registered. @throws EncodeError */
+  encode(value: object): OpaqueValue | undefined {
+    if (this.isEmpty) return undefined
+    return this.encodeWithCodec(value) ?? this.#encodeError(value)
+  }
+
+  /** Like {@link TypeRegistry.encode}, but ignores error classes. */
+  encodeWithCodec(value: object): OpaqueValue | undefined {
+    if (isTermObject(value) || isPlainObject(value)) return undefined
+    for (const [name, codec] of this.#codecs) {
+      try {
+        if (codec.is(value)) return new OpaqueValue(name, codec.encode(value))
+      } catch (error) {
+        throw new EncodeError(`types.${name} failed to encode a value: ${errorMessageWithName(error)}`)
+      }
+    }
+    return undefined
+  }
+
+  #encodeError(value: object): OpaqueValue | undefined {
+    const [type] = this.errorTypes(value)
+    if (type === undefined) return undefined
+
+    const { name, message, code, cause } = value as NodeJS.ErrnoException
+    const fields = Object.fromEntries(this.errorFields(value).map((key) => [key, Reflect.get(value, key)]))
+    const parts = Object.entries({ name, message, code, cause, errors: aggregatedErrors(value), fields })
+    return new OpaqueValue(type.name, Object.fromEntries(parts.filter(([, part]) => part !== undefined)))
+  }
+
+  /** The registrations of an error's class and superclasses, closest first. */
+  errorTypes(error: object): NamedErrorType[] {
+    const found: NamedErrorType[] = []
+    for (let level = Object.getPrototypeOf(error); level !== null; level = Object.getPrototypeOf(level)) {
+      const type = this.#errorsByPrototype.get(level)
+      if (type !== undefined) found.push(type)
+    }
+    return found
+  }
+
+  /**
+   * The fields to send with an error. An explicit `fields` leaves the others out on purpose, so only a registration
+   * without one warns about them.
+   *
+   * @param others the fields that are sent whatever the registration says
+   */
+  errorFields(error: object, others: readonly string[] = []): readonly string[] {
+    const types = this.errorTypes(error)
+    if (types[0] === undefined) return others
+    const selected = types.find(({ fields }) => fields !== undefined)?.fields
+    const sent = [...new Set([...fieldNames(error, selected), ...others])]
+
+    const { name, fields } = types[0]
+    const lost = fields === undefined ? fieldNames(error, true).filter((key) => !sent.includes(key)) : []
+    if (lost.length > 0) {
+      const fix = `register it as { class: ${name}, fields: [...] } with the fields to keep`
+      this.warnOnce(`types.${name} is sent without its fields (${lost.join(', ')}): ${fix}`, `fields ${name}`)
+    }
+    return sent
+  }
+
+  errorClass(name: unknown): ErrorClass | undefined {
+    return this.#errors.get(name)?.class
+  }
+
+  /** Restores a value. If that fails, returns an {@link OpaqueValue} with the error. Never throws. */
+  decode(name: string, encoded: unknown): unknown {
+    const nested = findTypeFailure(encoded)
+    if (nested !== undefined) return new OpaqueValue(name, encoded, nested.message)
+
+    const codec = this.#codecs.get(name)
+    const Class = this.errorClass(name)
+    try {
+      if (codec !== undefined) return codec.decode(encoded)
+      if (Class === undefined && this.acceptsUnknown) return new OpaqueValue(name, encoded)
+      if (Class === undefined) return new OpaqueValue(name, encoded, this.reportMissing(name))
+      if (isPlainObject(encoded) && isPlainObject(encoded.fields)) return createError(Class, encoded)
+      throw new TypeError('the sender did not register it as an error class')
+    } catch (error) {
+      const message = `types.${name} failed to decode a value on ${this.#node}: ${errorMessage(error)}`
+      this.warnOnce(message, `decode ${name}`)
+      return new OpaqueValue(name, encoded, message)
+    }
+  }
+
+  /** Warns that a peer has sent a type that this node lacks, and returns the message. */
+  reportMissing(name: string): string {
+    const message = `the type ${name.slice(0, MAX_NAME_LENGTH)} is not registered on ${this.#node}: add it to startNode({ types })`
+    this.warnOnce(message)
+    return message
+  }
+
+  warnOnce(message: string, subject = message): void {
+    if (this.#warnedAbout.has(subject) || this.#warnedAbout.size >= MAX_WARNINGS) return
+    this.#warnedAbout.add(subject)
+    this.#logger.warn({}, message)
+  }
+}
+
+function checkType(given: unknown, option: string): TypeCodec | ErrorType {
+  const expected = 'a subclass of Error, { class, fields } for such a class, or { is, encode, decode }'
+  const type = (given ?? {}) as Record<string, unknown>
+  if (!isErrorClass(given) && (type.encode ?? type.decode) !== undefined) {
+    for (const name of ['is', 'encode', 'decode']) fn(type[name], `${option}.${name}`)
+    return given as TypeCodec
+  }
+
+  const { class: Class, fields } = isPlainObject(given) ? given : { class: given, fields: undefined }
+  if (isPlainObject(given)) rejectUnknownOptions(given, ['class', 'fields'], `${option}.`)
+  if (!isErrorClass(Class)) throw new OptionError(option, Class ?? given, expected)
+  if (fields === undefined) return { class: Class }
+  if (typeof fields === 'boolean') return { class: Class, fields }
+  return { class: Class, fields: listOf(string, 'true or a list of field names')(fields, `${option}.fields`) }
+}
+
+/** Unlike `instanceof Error`, this accepts the classes of other realms. */
+function isErrorClass(given: unknown): given is ErrorClass {
+  if (typeof given !== 'function') return false
+  for (let level = given.prototype ?? null; level !== null; level = Object.getPrototypeOf(level)) {
+    if (level.constructor?.name === 'Error') return true
+  }
+  return false
+}

@@ -1,0 +1,201 @@
+import { systemClock, type Timer } from '../../base/clock.ts'
+
+/** `reset` replaces a buffer larger than this with one of {@link IDLE_BYTES}. */
+const MAX_IDLE_BYTES = 64 * 1024
+const IDLE_BYTES = 4 * 1024
+
+/**
+ * A growing buffer for encoded frames. The bytes before `start` are finished. When the buffer grows, only the
+ * unfinished frame moves to the new buffer, and the finished bytes are passed to `onSeal`.
+ */
+export class Writer {
+  /** The position of the next byte. */
+  position = 0
+  /** The start of the unfinished frame. */
+  start = 0
+  bytes: Buffer
+  /**
+   * Called when the writer switches to another buffer, with the old one and the end of its finished bytes. Without this
+   * callback, the old buffer is reused immediately.
+   */
+  onSeal: ((bytes: Buffer, end: number) => void) | undefined
+
+  constructor(size: number) {
+    this.bytes = Buffer.allocUnsafeSlow(size)
+  }
+
+  /** Makes room for `count` more bytes. */
+  ensure(count: number): void {
+    if (this.position + count > this.bytes.length) this.#grow(count)
+  }
+
+  #grow(count: number): void {
+    const old = this.bytes
+    const unfinished = this.position - this.start
+    const needed = unfinished + count
+    // Doubles up to `POOLED_BUFFER_BYTES`, so that idle writers stay small. Beyond that, grows only as much as one
+    // frame needs.
+    const size = Math.max(Math.min(old.length * 2, Math.max(old.length, POOLED_BUFFER_BYTES)), needed + (needed >> 1))
+
+    const fresh = bufferPool.acquire(size)
+    old.copy(fresh, 0, this.start, this.position)
+    if (this.onSeal === undefined) bufferPool.release(old)
+    else this.onSeal(old, this.start)
+
+    this.bytes = fresh
+    this.start = 0
+    this.position = unfinished
+  }
+
+  /** Discards all bytes and releases large buffers. */
+  reset(): void {
+    if (this.bytes.length > MAX_IDLE_BYTES) {
+      bufferPool.release(this.bytes)
+      this.bytes = Buffer.allocUnsafeSlow(IDLE_BYTES)
+    }
+    this.start = 0
+    this.position = 0
+  }
+
+  /** Returns the unfinished frame, which then belongs to the caller, and continues in a new buffer. */
+  detach(size: number): Buffer {
+    const frame = this.bytes.subarray(this.start, this.position)
+    this.onSeal?.(this.bytes, this.start)
+    this.bytes = Buffer.allocUnsafeSlow(size)
+    this.start = 0
+    this.position = 0
+    return frame
+  }
+
+  u8(value: number): void {
+    if (this.position + 1 > this.bytes.length) this.#grow(1)
+    this.bytes[this.position++] = value
+  }
+
+  u16(value: number): void {
+    if (this.position + 2 > this.bytes.length) this.#grow(2)
+    const { bytes, position } = this
+    bytes[position] = value >>> 8
+    bytes[position + 1] = value
+    this.position = position + 2
+  }
+
+  u32(value: number): void {
+    if (this.position + 4 > this.bytes.length) this.#grow(4)
+    const { bytes, position } = this
+    bytes[position] = value >>> 24
+    bytes[position + 1] = value >>> 16
+    bytes[position + 2] = value >>> 8
+    bytes[position + 3] = value
+    this.position = position + 4
+  }
+
+  /** Writes a tag and a u32. */
+  tag32(tag: number, value: number): void {
+    if (this.position + 5 > this.bytes.length) this.#grow(5)
+    const { bytes, position } = this
+    bytes[position] = tag
+    bytes[position + 1] = value >>> 24
+    bytes[position + 2] = value >>> 16
+    bytes[position + 3] = value >>> 8
+    bytes[position + 4] = value
+    this.position = position + 5
+  }
+
+  raw(source: Uint8Array): void {
+    const { length } = source
+    if (this.position + length > this.bytes.length) this.#grow(length)
+    const { bytes, position } = this
+    if (length < 48) {
+      for (let i = 0; i < length; i++) bytes[position + i] = source[i] as number
+    } else {
+      bytes.set(source, position)
+    }
+    this.position = position + length
+  }
+}
+
+/**
+ * Size of a standard pooled buffer, and the limit for growth by doubling. Larger buffers are allocated only for larger
+ * terms. It fits two messages that each carry a 64 KiB binary.
+ */
+export const POOLED_BUFFER_BYTES = 144 * 1024
+
+/**
+ * Maximum number of standard buffers in the pool, 2.25 MiB in total: enough for one link to queue up to its high-water
+ * mark, plus a few more.
+ */
+const MAX_POOLED_BUFFERS = 16
+
+/** Maximum total size of the larger buffers in the pool. */
+const MAX_LARGE_BYTES = 32 * 1024 * 1024
+
+/** The pool is emptied if no buffer has been requested for this long. */
+const IDLE_TIMEOUT_MS = 5_000
+
+/**
+ * Reuses the buffers that terms are encoded into. Writing to new memory is expensive: the kernel clears each page, and
+ * V8 marks its whole heap after every few megabytes of external allocations.
+ */
+export class BufferPool {
+  readonly #standard: Buffer[] = []
+  readonly #large: Buffer[] = []
+  #largeBytes = 0
+  #recentlyUsed = false
+  #timer: Timer | undefined
+
+  /** Returns a buffer of at least `size` bytes with arbitrary contents. */
+  acquire(size: number): Buffer {
+    if (size * 2 <= POOLED_BUFFER_BYTES) return Buffer.allocUnsafeSlow(size)
+    this.#recentlyUsed = true
+    if (size > POOLED_BUFFER_BYTES) return this.#takeLarge(size) ?? Buffer.allocUnsafeSlow(size)
+    return this.#standard.pop() ?? Buffer.allocUnsafeSlow(POOLED_BUFFER_BYTES)
+  }
+
+  /** Takes back a buffer that is no longer used. */
+  release(buffer: Buffer): void {
+    const { length } = buffer
+    if (length === POOLED_BUFFER_BYTES && this.#standard.length < MAX_POOLED_BUFFERS) {
+      this.#standard.push(buffer)
+    } else if (length > POOLED_BUFFER_BYTES && this.#largeBytes + length <= MAX_LARGE_BYTES) {
+      this.#large.push(buffer)
+      this.#largeBytes += length
+    } else return
+    this.#timer ??= systemClock.after(IDLE_TIMEOUT_MS, this.#tick)
+  }
+
+  /** Total size of the pooled buffers, in bytes. */
+  get bytes(): number {
+    return this.#standard.length * POOLED_BUFFER_BYTES + this.#largeBytes
+  }
+
+  /** Returns the smallest pooled buffer that is large enough, unless it is more than four times as large as needed. */
+  #takeLarge(size: number): Buffer | undefined {
+    let best = -1
+    let least = size * 4
+    for (let i = 0; i < this.#large.length; i++) {
+      const { length } = this.#large[i] as Buffer
+      if (length < size || length > least) continue
+      best = i
+      least = length
+    }
+
+    if (best < 0) return undefined
+    this.#largeBytes -= least
+    return this.#large.splice(best, 1)[0]
+  }
+
+  readonly #tick = (): void => {
+    this.#timer = undefined
+    if (!this.#recentlyUsed) {
+      this.#standard.length = 0
+      this.#large.length = 0
+      this.#largeBytes = 0
+    }
+    this.#recentlyUsed = false
+    if (this.bytes > 0) this.#timer = systemClock.after(IDLE_TIMEOUT_MS, this.#tick)
+  }
+}
+
+/** The buffer pool of this thread. */
+export const bufferPool = new BufferPool()

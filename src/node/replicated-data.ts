@@ -1,0 +1,85 @@
+import type { Mesh } from '../erlang/kernel/mesh/mesh.ts'
+import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
+import { atom } from '../erlang/term/index.ts'
+
+/** Default time that `leave()` waits for a data handover: 5 s less than Kubernetes' 30 s termination grace period. */
+export const HANDOVER_TIMEOUT_MS = 25_000
+
+/**
+ * The progress of a leaving node's data handover.
+ *
+ * - `done`: a node that is staying has the data, or no node could take it.
+ * - `copying`: a node that is staying has the store open, and has not confirmed the data yet.
+ * - `expecting`: no such node has the store open, but another process of this program may be about to open it.
+ */
+export type HandoverState = 'done' | 'copying' | 'expecting'
+
+/** A component, such as a store, that keeps a replica of data shared with other nodes. */
+export interface DataHolder {
+  /** The subject of log lines, such as `store sessions`. */
+  readonly description: string
+  /** Whether the data needs a quorum of fixed members. */
+  readonly needsQuorum: boolean
+  /** Whether the holder has caught up with the cluster at least once. Never reverts to false. */
+  readonly hasCaughtUp: boolean
+  /** Called repeatedly while the node is leaving, with the time that is left for the handover. */
+  handOver(leftMs: number): HandoverState
+}
+
+/** Makes a node's readiness and its graceful shutdown wait for the data that it holds. */
+export class ReplicatedData implements NodeService {
+  /** While the node closes after `leave()`, holders may wait for a final confirmation until this time. */
+  handoverEndsAt: number | undefined
+  readonly #core: NodeCore
+  readonly #mesh: Mesh
+  readonly #holders = new Set<DataHolder>()
+
+  constructor(core: NodeCore, mesh: Mesh) {
+    this.#core = core
+    this.#mesh = mesh
+  }
+
+  /** Registers a holder until the returned function is called. */
+  add(holder: DataHolder): () => void {
+    this.#holders.add(holder)
+    return () => this.#holders.delete(holder)
+  }
+
+  /**
+   * Lists the holders that have not caught up yet. Holders that need a quorum are included only on request, because
+   * their members may be started one at a time, each after the previous one is ready.
+   */
+  catchingUp(includeQuorum: boolean): string[] {
+    return [...this.#holders]
+      .filter((holder) => (includeQuorum || !holder.needsQuorum) && !holder.hasCaughtUp)
+      .map(({ description }) => description)
+  }
+
+  /** Whether a peer has not announced that it is leaving. */
+  isStaying(peer: string): boolean {
+    return this.#core.peers.find(atom(peer))?.leaving === undefined
+  }
+
+  /**
+   * The connected instances of this application that are not leaving. They have the same entry script or, if explicitly
+   * named, the same part before the `@`.
+   */
+  get siblings(): string[] {
+    const program = this.#mesh.autoNamed?.program
+    const prefix = `${this.#core.options.name.alive}@`
+
+    return [...this.#core.peers.connectors]
+      .filter(({ leaving, link, ours }) => link !== undefined && ours && leaving === undefined)
+      .filter(({ autoNamed, peer }) =>
+        program === undefined ? peer.name.startsWith(prefix) : autoNamed?.program === program,
+      )
+      .map(({ peer }) => peer.name)
+  }
+
+  isHandingOver(elapsedMs: number, deadlineMs: number, leftMs: number): boolean {
+    const states = Array.from(this.#holders, (holder) => holder.handOver(leftMs))
+    if (states.includes('copying')) return true
+    // A sibling may never open the store, so even an infinite deadline must not wait for it forever.
+    return states.includes('expecting') && elapsedMs < Math.min(deadlineMs, HANDOVER_TIMEOUT_MS)
+  }
+}

@@ -1,0 +1,85 @@
+import type { Clock, Timer } from '../../base/clock.ts'
+import { asBuffer } from '../../base/layout.ts'
+import type { Logger } from '../../base/logger.ts'
+
+/** A merge reports its conflicts over several turns. It counts as over after an interval without any. */
+const QUIET_INTERVAL_MS = 250
+const MAX_SAMPLE_KEYS = 10
+const MAX_SAMPLE_LENGTH = 200
+
+const SECRET_NAME = /sess|token|secret/i
+/** A run of characters that is long enough to be a random credential. */
+const LONG_ID = /([\w+=-]{6})[\w+/=-]{14,}/g
+/** These keys name an actor's class and id, which the operator needs in full. */
+const ACTOR_KEY = /^(actor|alarm):/
+
+/** A write that a merge has discarded. */
+export interface DiscardedWrite {
+  readonly key: string
+  /** The discarded value or, for a deletion, the value that was kept. */
+  readonly bytes: Uint8Array | undefined
+}
+
+/** Logs one warning for all the writes that a merge discards. */
+export class ConflictWarnings {
+  readonly #store: string
+  readonly #logger: Logger
+  readonly #clock: Clock
+  readonly #samples = new Set<string>()
+  #count = 0
+  #timer: Timer | undefined
+
+  constructor(store: string, logger: Logger, clock: Clock) {
+    this.#store = store
+    this.#logger = logger
+    this.#clock = clock
+  }
+
+  add(write: DiscardedWrite): void {
+    this.#count++
+    const key = this.#samples.size < MAX_SAMPLE_KEYS ? loggableKey(this.#store, write) : undefined
+    if (key !== undefined) this.#samples.add(key)
+    if (this.#timer === undefined) this.#flushWhenQuiet()
+  }
+
+  /** Logs the warning now, if any write was discarded. */
+  flush(): void {
+    const [store, count, keys] = [this.#store, this.#count, [...this.#samples]]
+    if (count === 0) return
+    this.#timer?.cancel()
+    this.#timer = undefined
+    this.#count = 0
+    this.#samples.clear()
+
+    const list = keys.map((key) => JSON.stringify(key)).join(', ')
+    const samples = list === '' ? '' : ` (${keys.length < count ? 'including ' : ''}${list})`
+    this.#logger.warn(
+      { store, count, keys },
+      `store ${store}: a merge discarded ${count} conflicting ${count === 1 ? 'write' : 'writes'}${samples}, because ` +
+        'nodes changed the same keys while they were partitioned. To prevent this, use `members`, PostgreSQL or Redis',
+    )
+  }
+
+  #flushWhenQuiet(): void {
+    const count = this.#count
+    this.#timer = this.#clock.after(QUIET_INTERVAL_MS, () => {
+      if (this.#count === count) this.flush()
+      else this.#flushWhenQuiet()
+    })
+  }
+}
+
+/**
+ * Returns the key as a log or a report may show it, or undefined if it may be a session id. Sessions are also recognized by their
+ * `cookie` field, because their store can have any name, and this node may not run the session adapter.
+ */
+export function loggableKey(store: string, { key, bytes }: DiscardedWrite): string | undefined {
+  if (ACTOR_KEY.test(key)) {
+    const prefix = key.split(':', 2).join(':')
+    return (SECRET_NAME.test(prefix) ? `${prefix}:…` : key).slice(0, MAX_SAMPLE_LENGTH)
+  }
+
+  if (SECRET_NAME.test(store) || SECRET_NAME.test(key) || (bytes && asBuffer(bytes).includes('cookie')))
+    return undefined
+  return key.replace(LONG_ID, '$1…').replaceAll('\0', '/').slice(0, MAX_SAMPLE_LENGTH)
+}

@@ -1,0 +1,57 @@
+// A store on a server engine tells its peers where it keeps its data, with the message
+//
+//   {tsunagi_store, engine, Json}
+//
+// where `Json` is a binary that holds an `EngineIdentity`. Versions up to 0.3.0 ignore the message.
+import { atom, type Term } from '../../erlang/term/index.ts'
+
+export const STORE_TAG = atom('tsunagi_store')
+export const ANNOUNCEMENT = atom('engine')
+
+/** Where a node keeps a store. */
+export interface EngineIdentity {
+  readonly engine: string
+  /** The server's address, without credentials. */
+  readonly server?: string | undefined
+  /** The id that is stored in the server, once it is known. */
+  readonly serverId?: string | undefined
+}
+
+export const MESH_IDENTITY: EngineIdentity = { engine: 'mesh' }
+
+const MAX_IDENTITY_BYTES = 4096
+
+export function packIdentity(identity: EngineIdentity): Uint8Array {
+  return Buffer.from(JSON.stringify(identity))
+}
+
+/** Returns undefined for a malformed announcement. */
+export function unpackIdentity(bytes: Term): EngineIdentity | undefined {
+  if (!(bytes instanceof Uint8Array) || bytes.length > MAX_IDENTITY_BYTES) return undefined
+  try {
+    const { engine, server, serverId } = JSON.parse(Buffer.from(bytes).toString())
+    const isValid = [engine, server ?? '', serverId ?? ''].every((it) => typeof it === 'string')
+    return isValid ? { engine, server: server ?? undefined, serverId: serverId ?? undefined } : undefined
+  } catch {
+    return undefined
+  }
+}
+
+/**
+ * Explains why a peer does not share the store, or returns undefined if it may. Addresses are not compared, because one
+ * server can have several, for example behind a pooler.
+ */
+export function describeMismatch(own: EngineIdentity, peer: EngineIdentity): string | undefined {
+  const advice = 'Give all nodes the same `stores` option or TSUNAGI_STORE'
+  if (own.engine !== peer.engine) {
+    return `it uses the ${describeEngine(peer)}, and this node the ${describeEngine(own)}. ${advice}`
+  }
+
+  const areKnown = own.serverId !== undefined && peer.serverId !== undefined
+  if (!areKnown || own.serverId === peer.serverId) return undefined
+  return `its ${describeEngine(peer)} holds different data than this node's ${describeEngine(own)}. ${advice}`
+}
+
+function describeEngine({ engine, server }: EngineIdentity): string {
+  return server === undefined ? `${engine} engine` : `${engine} engine at ${server}`
+}

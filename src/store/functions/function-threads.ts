@@ -1,0 +1,313 @@
+import { Worker } from 'node:worker_threads'
+import { TsunagiError } from '../../base/errors.ts'
+import { Pending } from '../../base/pending.ts'
+import { threadPrograms } from '../../base/thread-programs.ts'
+import { abortable, addAbortCallback, deferred, removeAbortCallback } from '../../base/wait.ts'
+import { decode, EncodeError, type Term } from '../../erlang/term/index.ts'
+import { encodeValue } from '../engine/stored-entry.ts'
+import type { Compilable } from './compile.ts'
+import { describeFunction, FunctionError } from './definition.ts'
+
+/** The maximum number of calls waiting for a thread. */
+const MAX_QUEUED_CALLS = 10_000
+
+/** A pool of worker threads that run a node's functions. Threads start on demand and are replaced when they exit. */
+export class FunctionThreads {
+  readonly #maxThreads: number
+  readonly #memory: number
+  readonly #all = new Set<FunctionThread>()
+  #idle: FunctionThread[] = []
+  readonly #waiting = new Set<Pending<FunctionThread>>()
+  #closed = false
+
+  constructor(options: { readonly workers: number; readonly memory: number }) {
+    this.#maxThreads = options.workers
+    this.#memory = options.memory
+  }
+
+  /**
+   * Runs a function in a worker thread. When `signal` aborts, the call rejects with its reason and the thread is
+   * terminated, because there is no other way to stop the function.
+   *
+   * @throws any error from the function; EncodeError if an argument or the result cannot be encoded; FunctionError
+   *   `ERR_FUNCTION_ENDED`; TsunagiError `ERR_LIMIT`, `ERR_CLOSED`
+   */
+  async run(what: Compilable, args: readonly unknown[], signal: AbortSignal): Promise<Term> {
+    const encoded = encodeValue(args as readonly Term[], {})
+    const thread = await this.#acquire(signal)
+    const end = (): void => void thread.end()
+    if (signal.aborted) end()
+    addAbortCallback(signal, end)
+
+    try {
+      return await abortable(thread.run(what, encoded), signal)
+    } catch (error) {
+      if (this.#closed && error instanceof FunctionError && error.code === 'ERR_FUNCTION_ENDED') throw closedError()
+      throw error
+    } finally {
+      removeAbortCallback(signal, end)
+      this.#release(thread)
+    }
+  }
+
+  /** Terminates all threads. Running and queued calls reject. Idempotent. */
+  async close(): Promise<void> {
+    this.#closed = true
+    for (const waiting of this.#waiting) waiting.reject(closedError())
+    this.#waiting.clear()
+    await Promise.all(Array.from(this.#all, (thread) => thread.end()))
+  }
+
+  async #acquire(signal: AbortSignal): Promise<FunctionThread> {
+    signal.throwIfAborted()
+    if (this.#closed) throw closedError()
+
+    const idle = this.#idle.pop()
+    if (idle !== undefined) return idle
+    if (this.#all.size < this.#maxThreads) return this.#start()
+
+    if (this.#waiting.size >= MAX_QUEUED_CALLS) {
+      throw new TsunagiError('ERR_LIMIT', `${MAX_QUEUED_CALLS} function calls are already waiting for a thread`)
+    }
+    const { promise, resolve, reject } = deferred<FunctionThread>()
+    const waiting = new Pending(resolve, reject)
+    this.#waiting.add(waiting)
+    waiting.abortOn(signal)
+    return promise.finally(() => this.#waiting.delete(waiting))
+  }
+
+  #start(): FunctionThread {
+    const thread = new FunctionThread(this.#memory, () => this.#ended(thread))
+    this.#all.add(thread)
+    return thread
+  }
+
+  #release(thread: FunctionThread): void {
+    if (!thread.usable) return
+    const next = this.#next()
+    if (next === undefined) this.#idle.push(thread)
+    else next.resolve(thread)
+  }
+
+  #ended(thread: FunctionThread): void {
+    this.#all.delete(thread)
+    this.#idle = this.#idle.filter((idle) => idle !== thread)
+    if (!this.#closed) this.#next()?.resolve(this.#start())
+  }
+
+  /** Dequeues the oldest waiting call that has not been canceled. */
+  #next(): Pending<FunctionThread> | undefined {
+    for (const waiting of this.#waiting) {
+      this.#waiting.delete(waiting)
+      if (!waiting.isSettled) return waiting
+    }
+    return undefined
+  }
+}
+
+function closedError(): TsunagiError {
+  return new TsunagiError('ERR_CLOSED', 'the store is closed')
+}
+
+/** A call, as it is sent to the thread. */
+export interface ThreadRequest {
+  /** Identifies the function and its source. */
+  readonly key: string
+  /** The function, if the thread has not compiled it yet. */
+  readonly what: Compilable | undefined
+  /** The arguments in the External Term Format. */
+  readonly args: Uint8Array<ArrayBuffer>
+  /** Whether to drop all compiled functions first. */
+  readonly reset: boolean
+}
+
+/** The thread's reply. */
+export type ThreadReply =
+  | { readonly type: 'result'; readonly bytes: Uint8Array<ArrayBuffer> }
+  | { readonly type: 'thrown'; readonly thrown: Thrown }
+  /** The result cannot be encoded as a term. */
+  | { readonly type: 'invalid-result'; readonly message: string; readonly path: string }
+
+interface Call {
+  readonly name: string
+  readonly resolve: (value: Term) => void
+  readonly reject: (reason: unknown) => void
+}
+
+const MiB = 1024 * 1024
+/** The size of a thread's cache of compiled functions. A full cache is cleared. */
+const MAX_COMPILED = 1000
+const STACK_MIB = 4
+const YOUNG_GENERATION_MIB = 16
+
+/** A worker thread that runs functions, one call at a time. */
+export class FunctionThread {
+  readonly #worker: Worker
+  readonly #compiled = new Set<string>()
+  #call: Call | undefined
+  #failure: Error | undefined
+  #ended = false
+
+  /** @param onEnd called when the thread has exited, after any running call has been rejected */
+  constructor(memory: number, onEnd: (thread: FunctionThread) => void) {
+    this.#worker = new Worker(threadPrograms.functions, {
+      eval: true,
+      name: 'tsunagi-function',
+      // Do not inherit this process's flags (loaders, inspectors, coverage): they would only slow down startup.
+      execArgv: [],
+      resourceLimits: {
+        maxOldGenerationSizeMb: Math.ceil(memory / MiB),
+        maxYoungGenerationSizeMb: YOUNG_GENERATION_MIB,
+        stackSizeMb: STACK_MIB,
+      },
+    })
+
+    this.#worker.on('message', (reply: ThreadReply) => this.#handleReply(reply))
+    this.#worker.on('error', (error) => {
+      this.#failure = error
+    })
+    this.#worker.once('exit', () => {
+      this.#ended = true
+      const call = this.#take()
+      call?.reject(this.#exitError(call.name))
+      onEnd(this)
+    })
+    this.#worker.unref()
+  }
+
+  get usable(): boolean {
+    return !this.#ended
+  }
+
+  /**
+   * Runs a function. Must not be called again until the promise has settled. There is no timeout, but the caller can
+   * terminate the thread.
+   *
+   * @throws any error from the function; EncodeError if the result cannot be encoded; FunctionError
+   *   `ERR_FUNCTION_ENDED`
+   */
+  run(what: Compilable, args: Uint8Array<ArrayBuffer>): Promise<Term> {
+    const key = `${what.hash} ${what.name}`
+    const known = this.#compiled.has(key)
+    const reset = !known && this.#compiled.size >= MAX_COMPILED
+    if (reset) this.#compiled.clear()
+    this.#compiled.add(key)
+
+    const message: ThreadRequest = { key, what: known ? undefined : what, args, reset }
+    return new Promise((resolve, reject) => {
+      this.#call = { name: what.name, resolve, reject }
+      this.#worker.ref()
+      this.#worker.postMessage(message, [args.buffer])
+    })
+  }
+
+  /** Terminates the thread, even if it is in an infinite loop. Idempotent. */
+  async end(): Promise<void> {
+    this.#ended = true
+    await this.#worker.terminate()
+  }
+
+  #handleReply(reply: ThreadReply): void {
+    const call = this.#take()
+    if (call === undefined) return
+    try {
+      if (reply.type === 'result') call.resolve(decode(reply.bytes))
+      else if (reply.type === 'thrown') call.reject(restoreThrown(reply.thrown))
+      else call.reject(new EncodeError(`the result of ${describeFunction(call.name)}: ${reply.message}`, reply.path))
+    } catch (error) {
+      call.reject(error)
+    }
+  }
+
+  #take(): Call | undefined {
+    const call = this.#call
+    this.#call = undefined
+    this.#worker.unref()
+    return call
+  }
+
+  #exitError(name: string): FunctionError {
+    const cause = this.#failure
+    const memory = (cause as NodeJS.ErrnoException | undefined)?.code === 'ERR_WORKER_OUT_OF_MEMORY'
+    const why = memory ? 'it used more memory than `functions.memory` allows' : (cause?.message ?? 'its thread exited')
+    return new FunctionError('ERR_FUNCTION_ENDED', `${describeFunction(name)} was terminated: ${why}`, {
+      function: name,
+      cause,
+    })
+  }
+}
+
+/** An exception thrown by a function, as plain data that can be sent between threads. */
+export type Thrown =
+  | {
+      readonly kind: 'error'
+      readonly name: string
+      readonly message: string
+      readonly stack: string | undefined
+      readonly code: string | undefined
+      readonly cause: Thrown | undefined
+    }
+  | { readonly kind: 'term'; readonly bytes: Uint8Array }
+  | { readonly kind: 'other'; readonly text: string }
+
+const MAX_CAUSE_DEPTH = 5
+
+const BUILT_IN_ERRORS: Readonly<Record<string, new (message: string) => Error>> = {
+  EvalError,
+  RangeError,
+  ReferenceError,
+  SyntaxError,
+  TypeError,
+  URIError,
+}
+
+/** Converts an exception to plain data. Never throws. */
+export function describeThrown(value: unknown, depth = 0): Thrown {
+  try {
+    if (value instanceof Error) return describeError(value, depth)
+    return { kind: 'term', bytes: encodeValue(value as Term, {}) }
+  } catch {
+    return { kind: 'other', text: safeString(value) }
+  }
+}
+
+/**
+ * Recreates an exception with its stack and code. Built-in errors keep their class; custom errors keep only the name.
+ */
+export function restoreThrown(thrown: Thrown): unknown {
+  if (thrown.kind === 'term') return decode(thrown.bytes)
+  if (thrown.kind === 'other') return new Error(`the function threw a value that is not a term: ${thrown.text}`)
+
+  const { name, message, stack, code, cause } = thrown
+  const make = Object.hasOwn(BUILT_IN_ERRORS, name) ? BUILT_IN_ERRORS[name] : undefined
+  const error = make === undefined ? new Error(message) : new make(message)
+  if (error.name !== name) defineHidden(error, 'name', name)
+  if (stack !== undefined) defineHidden(error, 'stack', stack)
+  if (code !== undefined) Object.assign(error, { code })
+  if (cause !== undefined) defineHidden(error, 'cause', restoreThrown(cause))
+  return error
+}
+
+function describeError(error: Error, depth: number): Thrown {
+  const { code, cause } = error as Error & { code?: unknown }
+  return {
+    kind: 'error',
+    name: String(error.name),
+    message: String(error.message),
+    stack: typeof error.stack === 'string' ? error.stack : undefined,
+    code: typeof code === 'string' ? code : undefined,
+    cause: cause === undefined || depth === MAX_CAUSE_DEPTH ? undefined : describeThrown(cause, depth + 1),
+  }
+}
+
+function safeString(value: unknown): string {
+  try {
+    return String(value)
+  } catch {
+    return typeof value
+  }
+}
+
+function defineHidden(error: Error, key: string, value: unknown): void {
+  Object.defineProperty(error, key, { value, writable: true, configurable: true })
+}

@@ -1,0 +1,406 @@
+import { hasCode, OptionError } from '../../base/errors.ts'
+import { getOrAdd } from '../../base/maps.ts'
+import { rejectUnknownOptions, warnAboutUnknownOptions } from '../../base/options.ts'
+import { type Deferred, deferred, WAIT_OPTIONS, withTimeout } from '../../base/wait.ts'
+import type { Applied, Change, Delete, Put, StoreEngine } from '../engine/engine.ts'
+import { type EngineFeatures, engineFeatures } from '../engine/engine-features.ts'
+import { FUNCTION_PREFIX } from '../engine/function-keys.ts'
+import { isConflict } from '../engine/store-error.ts'
+import type { CompiledFunction } from './compile.ts'
+import {
+  definitionTerm,
+  describeFunction,
+  type FunctionDefinition,
+  FunctionError,
+  isFunctionName,
+  isVersion,
+  readDefinition,
+  staleVersionError,
+} from './definition.ts'
+import {
+  type FunctionContext,
+  type FunctionInfo,
+  FunctionLibrary,
+  type FunctionOptions,
+  type RunOptions,
+  resolveFunctionOptions,
+} from './function-library.ts'
+
+/** A function value that can be distributed. */
+export type Distributable<A extends readonly unknown[] = never[], R = unknown> = (...args: A) => R
+
+/** A function with a version, for `define`. */
+export interface VersionedSource<F = Distributable> {
+  /** A function, or the JavaScript source of a function expression. */
+  readonly source: F | string
+  /**
+   * A non-negative integer. A lower version never replaces a higher one. Without versions, the last definition wins.
+   */
+  readonly version?: number
+}
+
+const RUN_OPTIONS = [...WAIT_OPTIONS, 'isolate']
+
+/** Options for waiting until a definition takes effect. */
+export interface DefineOptions {
+  /** Timeout in milliseconds. Defaults to the store's write timeout. */
+  readonly timeout?: number
+  readonly signal?: AbortSignal | undefined
+}
+
+/** The maximum number of attempts to define a versioned function while other nodes are defining it concurrently. */
+const MAX_DEFINE_ATTEMPTS = 20
+
+/** The default time to wait for another node's definition to arrive. */
+const DEFINITION_TIMEOUT_MS = 10_000
+
+/**
+ * The distributed functions of a store on one node. `store.define`, `call` and `run` are shortcuts for its methods.
+ * Without the `functions` option, the feature is disabled: the node does not compile other nodes' definitions, and all
+ * methods reject with `ERR_FUNCTION_REFUSED`.
+ */
+export class Functions {
+  readonly #context: FunctionContext
+  /** The nodes from which functions are accepted, or undefined if functions are disabled. */
+  readonly #from: ReadonlySet<string> | undefined
+  readonly #library: FunctionLibrary
+  /** Replicates the definitions. */
+  #engine!: StoreEngine
+  #features!: EngineFeatures
+  /** The engine keys that hold function definitions. */
+  readonly #keys = new Set<string>()
+  /** The engine has not read its directory yet, which may contain definitions. */
+  #awaitsDirectory = false
+  /** Promises that resolve on the next change to each key. */
+  readonly #changes = new Map<string, Deferred<void>>()
+
+  /** Use `store.functions`. */
+  constructor(options: FunctionOptions | undefined, context: FunctionContext) {
+    const resolved = resolveFunctionOptions(options ?? { from: [] })
+    this.#context = context
+    this.#from = options === undefined ? undefined : resolved.from
+    this.#library = new FunctionLibrary(resolved, context)
+  }
+
+  /**
+   * Defines or replaces a function on every node that accepts functions from this one.
+   *
+   * @throws FunctionError `ERR_FUNCTION_SOURCE` with every problem in the source; `ERR_FUNCTION_REFUSED` if the loader
+   *   does not accept the function or has a newer version
+   */
+  async define(
+    name: string,
+    given: Distributable | string | VersionedSource,
+    options: DefineOptions = {},
+  ): Promise<FunctionInfo> {
+    warnAboutUnknownOptions(options, WAIT_OPTIONS, 'define')
+    const definition = await this.#definition(name, given)
+    if (definition.version === undefined) await this.#submit(toPut(definition), options)
+    else await this.#replaceOlder(definition, options)
+
+    await this.#library.settled(name)
+    const info = this.#library.list().find((info) => info.name === name)
+    if (info === undefined) throw missing(name)
+    if (info.error !== undefined) throw info.error
+    return info
+  }
+
+  /**
+   * Runs a function on this node. If it is not defined yet, the function that `make` returns is defined on all nodes
+   * first. If two nodes do this at the same time, both run the same function. `timeout` applies to the definition, and
+   * then to the run.
+   *
+   * @throws the same errors as {@link define} and {@link run}
+   */
+  async call<A extends unknown[], R>(
+    name: string,
+    args: A,
+    make: () => Distributable<A, R> | string | Promise<Distributable<A, R> | string>,
+    options?: RunOptions,
+  ): Promise<Awaited<R>> {
+    warnAboutUnknownOptions(options, RUN_OPTIONS, 'call')
+    if (this.#mayBeOnServer(name)) await this.#catchUp(options)
+    if (this.#library.definition(name) === undefined) {
+      this.#assertEnabled(name)
+      if (typeof make !== 'function')
+        throw new OptionError('make', make, 'a function that returns the function to define')
+      await this.#add(await this.#definition(name, (await make()) as Distributable | string), options)
+      await this.#library.settled(name)
+    }
+    return (await this.#library.run(name, args, options)) as Awaited<R>
+  }
+
+  /**
+   * Runs a function on this node.
+   *
+   * Without a worker thread, the arguments and the result are passed by reference, and an `async` function keeps
+   * running after a timeout or an abort. In a worker thread, they are copied as terms, and a timeout or an abort
+   * terminates the thread.
+   *
+   * @throws any error from the function; FunctionError `ERR_FUNCTION_MISSING`, `ERR_FUNCTION_REFUSED`,
+   *   `ERR_FUNCTION_SOURCE`, `ERR_FUNCTION_ENDED`; EncodeError if a worker is used and an argument or the result cannot
+   *   be encoded; TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`
+   */
+  run(name: string, args: readonly unknown[], options?: RunOptions): Promise<unknown> {
+    warnAboutUnknownOptions(options, RUN_OPTIONS, 'run')
+    const run = (): Promise<unknown> => this.#library.run(name, args, options)
+    return this.#mayBeOnServer(name) ? this.#catchUp(options).then(run) : run()
+  }
+
+  /**
+   * Returns the current version of a function for direct, synchronous calls, for example in a hot loop. Returns
+   * undefined if the function is missing or runs in a worker thread.
+   */
+  local(name: string): CompiledFunction | undefined {
+    this.#loadDirectory()
+    return this.#library.local(name)
+  }
+
+  /**
+   * Removes a function on all nodes. Running calls continue. Returns whether it existed.
+   *
+   * @throws FunctionError `ERR_FUNCTION_REFUSED` if the loader does not list this node in `functions.from`
+   */
+  async remove(name: string, options: DefineOptions = {}): Promise<boolean> {
+    warnAboutUnknownOptions(options, WAIT_OPTIONS, 'remove')
+    this.#assertEnabled(name)
+    return (await this.#submit({ kind: 'delete', key: functionKey(name) }, options)).changed[0] === true
+  }
+
+  /** Whether a function of this name is defined. */
+  has(name: string): boolean {
+    this.#loadDirectory()
+    return this.#library.definition(name) !== undefined
+  }
+
+  /** All functions, with their state on this node. */
+  list(): FunctionInfo[] {
+    this.#loadDirectory()
+    return this.#library.list()
+  }
+
+  /**
+   * Validates a function definition on the loader before the write is sequenced.
+   *
+   * @param peer the node that sent the definition over its connection, or this node
+   * @throws FunctionError `ERR_FUNCTION_REFUSED`, `ERR_FUNCTION_SOURCE`
+   */
+  async admit(definition: FunctionDefinition, peer: string): Promise<void> {
+    const { name, submitter, source, hash } = definition
+    if (submitter !== peer) throw refused(name, `${peer} sent it in the name of ${submitter}`)
+    const refusal = this.#refusal(definition, peer)
+    if (refusal !== undefined) throw refusal
+    const checked = (await this.#library.checker()).check(source, name)
+    if (checked.source !== source || checked.hash !== hash) throw refused(name, 'its hash does not match its source')
+    // Check the version last, because a newer one may have been installed during the `await`.
+    const stale = staleVersionError(this.#library.definition(name), definition)
+    if (stale !== undefined) throw stale
+  }
+
+  /**
+   * Called on the loader before it orders the removal of a function.
+   *
+   * @throws FunctionError `ERR_FUNCTION_REFUSED`
+   */
+  admitRemoval(name: string, peer: string): void {
+    if (this.#from === undefined) throw refused(name, DISABLED_REASON)
+    if (!this.trusts(peer)) throw refused(name, `${peer} is not in \`functions.from\` of this node`)
+  }
+
+  /** Whether this node accepts functions from `peer`, which must be listed in `functions.from` or be this node. */
+  trusts(peer: string): boolean {
+    return this.#from !== undefined && (peer === this.#context.self || this.#from.has(peer))
+  }
+
+  /**
+   * Installs a definition that the loader has ordered. Both the submitter and `peer`, the node that delivered it, must
+   * be trusted, because `peer` could claim any submitter. Never throws.
+   */
+  install(definition: FunctionDefinition, peer: string): void {
+    // A node with functions disabled does not need to warn about other nodes' definitions.
+    this.#library.install(definition, this.#refusal(definition, peer), this.#from === undefined ? 'debug' : 'warn')
+  }
+
+  /** Uninstalls a function after an ordered removal. `peer` is as for {@link Functions.install}. */
+  uninstall(name: string, peer: string): void {
+    if (this.trusts(peer)) this.#library.uninstall(name)
+  }
+
+  /** Terminates all worker threads. Idempotent. */
+  close(): Promise<void> {
+    return this.#library.close()
+  }
+
+  /** The number of keys that functions have in the engine. */
+  get size(): number {
+    return this.#keys.size
+  }
+
+  /**
+   * Called when the engine is open. Definitions loaded from disk are treated as delivered by this node, but their
+   * submitters must still be trusted.
+   */
+  attach(engine: StoreEngine): void {
+    this.#engine = engine
+    this.#features = engineFeatures(engine)
+    for (const [key, entry] of engine.entries()) this.changed({ key, entry, source: this.#context.self })
+
+    const { opening } = engine
+    this.#awaitsDirectory = opening !== undefined && this.#from !== undefined
+    // This runs before any peer message is handled, so a received definition is never mistaken for one from disk.
+    if (this.#awaitsDirectory) void opening?.({ timeout: Number.POSITIVE_INFINITY }).then(() => this.#loadDirectory())
+  }
+
+  /** Installs the definitions of a directory that was being loaded in the background, finishing the load if needed. */
+  #loadDirectory(): void {
+    if (!this.#awaitsDirectory) return
+    this.#features.finishLoading()
+    if (this.#engine.opening === undefined) this.attach(this.#engine)
+  }
+
+  /** A server acknowledges a definition before it has notified the other nodes, so a miss must be confirmed there. */
+  #mayBeOnServer(name: string): boolean {
+    return !this.has(name) && this.#from !== undefined && this.#features.has.session
+  }
+
+  async #catchUp({ timeout = DEFINITION_TIMEOUT_MS, signal }: DefineOptions = {}): Promise<void> {
+    const limits = { timeout, clock: this.#context.clock, signal }
+    await withTimeout(limits, 'the definitions did not arrive', (limit) => this.#features.catchUp(limit))
+  }
+
+  /** Handles an engine change. Returns whether the key belongs to a function. */
+  changed({ key, entry, source }: Pick<Change, 'key' | 'entry' | 'source'>): boolean {
+    if (!key.startsWith(FUNCTION_PREFIX)) return false
+    if (entry === undefined) this.#keys.delete(key)
+    else this.#keys.add(key)
+
+    const name = functionName(key)
+    const definition = readDefinition(entry?.value)
+    if (definition?.name === name) this.install(definition, source)
+    else this.uninstall(name, source)
+    if (entry !== undefined && definition?.name !== name) {
+      const message = `${describeFunction(name)}, received from ${source}, is not a valid definition`
+      this.#context.logger.warn({ function: name, node: source }, message)
+    }
+
+    this.#changes.get(key)?.resolve()
+    this.#changes.delete(key)
+    return true
+  }
+
+  /** See `EngineContext.admit`. */
+  async admitWrite(write: Put | Delete, peer: string): Promise<void> {
+    const name = functionName(write.key)
+    if (write.kind === 'delete') return this.admitRemoval(name, peer)
+    const definition = readDefinition(write.value)
+    if (definition?.name !== name) {
+      throw new FunctionError('ERR_FUNCTION_REFUSED', `${peer} sent an invalid definition of a function`)
+    }
+    await this.admit(definition, peer)
+  }
+
+  async #definition(name: string, given: Distributable | string | VersionedSource): Promise<FunctionDefinition> {
+    if (!isFunctionName(name)) throw new OptionError('name', name, 'a name of 1 to 1024 characters')
+    this.#assertEnabled(name)
+    const { source, version } =
+      typeof given === 'object' && given !== null ? checkVersionedSource(given) : { source: given }
+    if (typeof source !== 'string' && typeof source !== 'function') {
+      throw new OptionError('source', source, 'a function, or the text of a function')
+    }
+
+    const checked = (await this.#library.checker()).check(source as Distributable | string, name)
+    return { name, hash: checked.hash, source: checked.source, version, submitter: this.#context.self }
+  }
+
+  /** Writes a definition or, if another node has already defined the function, waits for that definition to arrive. */
+  async #add(definition: FunctionDefinition, options: DefineOptions = {}): Promise<void> {
+    const put = toPut(definition)
+    try {
+      await this.#submit({ ...put, expected: 'absent' }, options)
+    } catch (error) {
+      if (!isConflict(error)) throw error
+      if (!this.has(definition.name)) await this.#nextChange(put.key, options)
+    }
+  }
+
+  /** Writes a definition only if it is newer than the current one. */
+  async #replaceOlder(definition: FunctionDefinition, options: DefineOptions): Promise<void> {
+    const put = toPut(definition)
+    for (let attempt = 1; ; attempt++) {
+      const entry = this.#engine.read(put.key)
+      const stale = staleVersionError(readDefinition(entry?.value), definition)
+      if (stale !== undefined) throw stale
+
+      try {
+        await this.#submit({ ...put, expected: entry?.version ?? 'absent' }, options)
+        return
+      } catch (error) {
+        if (!isConflict(error) || attempt === MAX_DEFINE_ATTEMPTS) throw error
+        // The loader has a newer definition, which has not arrived here yet.
+        const current = this.#engine.read(put.key)?.version
+        const isUnchanged = current?.equals(entry?.version) ?? entry === undefined
+        if (isUnchanged) await this.#nextChange(put.key, options)
+      }
+    }
+  }
+
+  /** @throws FunctionError as thrown by {@link Functions.admitWrite} on the loader */
+  async #submit(write: Put | Delete, options: DefineOptions): Promise<Applied> {
+    try {
+      return await this.#engine.submit(write, options)
+    } catch (error) {
+      if (!hasCode(error, 'ERR_STORE_REFUSED')) throw error
+      // The message names the function already.
+      const { message } = error as Error
+      throw new FunctionError('ERR_FUNCTION_REFUSED', message, { function: functionName(write.key), cause: error })
+    }
+  }
+
+  /** Resolves with the next change of a function on this node. */
+  async #nextChange(key: string, { timeout = DEFINITION_TIMEOUT_MS, signal }: DefineOptions): Promise<void> {
+    const { promise } = getOrAdd(this.#changes, key, deferred<void>)
+    const limits = { timeout, clock: this.#context.clock, signal }
+    await withTimeout(limits, 'the definition from another node did not arrive', promise)
+  }
+
+  #refusal({ name, submitter }: FunctionDefinition, peer: string): FunctionError | undefined {
+    if (this.#from === undefined) return refused(name, DISABLED_REASON)
+    const untrusted = [peer, submitter].find((node) => node !== this.#context.self && !this.#from?.has(node))
+    return untrusted === undefined ? undefined : refused(name, `${untrusted} is not in \`functions.from\` of this node`)
+  }
+
+  #assertEnabled(name: string): void {
+    if (this.#from === undefined) throw refused(name, DISABLED_REASON)
+  }
+}
+
+const DISABLED_REASON = 'functions are off in this store: see `functions.from`'
+
+function refused(name: string, why: string): FunctionError {
+  return new FunctionError('ERR_FUNCTION_REFUSED', `${describeFunction(name)} is refused: ${why}`, { function: name })
+}
+
+function missing(name: string): FunctionError {
+  return new FunctionError('ERR_FUNCTION_MISSING', `${describeFunction(name)} was removed`, { function: name })
+}
+
+function checkVersionedSource(given: VersionedSource): { source: unknown; version: number | undefined } {
+  rejectUnknownOptions(given, ['source', 'version'])
+  const { source, version } = given
+  if (version !== undefined && !isVersion(version)) {
+    throw new OptionError('version', version, 'a non-negative integer')
+  }
+  return { source, version }
+}
+
+function functionKey(name: string): string {
+  return FUNCTION_PREFIX + name
+}
+
+function functionName(key: string): string {
+  return key.slice(FUNCTION_PREFIX.length)
+}
+
+function toPut(definition: FunctionDefinition): Put {
+  return { kind: 'put', key: functionKey(definition.name), value: definitionTerm(definition) }
+}

@@ -1,0 +1,37 @@
+/**
+ * The entry point of the worker threads in `function-threads.ts`. Compiles each function once and runs one call at a
+ * time.
+ */
+import { parentPort } from 'node:worker_threads'
+import { decode, type Term } from '../../erlang/term/index.ts'
+import { encodeValue } from '../engine/stored-entry.ts'
+import { type CompiledFunction, compile } from './compile.ts'
+import { describeThrown, type ThreadReply, type ThreadRequest } from './function-threads.ts'
+
+const compiled = new Map<string, CompiledFunction>()
+
+parentPort?.on('message', (message: ThreadRequest) => {
+  if (message.reset) compiled.clear()
+  void run(message).then((answer) => {
+    parentPort?.postMessage(answer, answer.type === 'result' ? [answer.bytes.buffer] : [])
+  })
+})
+
+async function run({ key, what, args }: ThreadRequest): Promise<ThreadReply> {
+  let result: unknown
+  try {
+    if (what !== undefined) compiled.set(key, compile(what))
+    const fn = compiled.get(key) as CompiledFunction
+    result = await fn(...(decode(args) as unknown[]))
+  } catch (error) {
+    return { type: 'thrown', thrown: describeThrown(error) }
+  }
+
+  try {
+    return { type: 'result', bytes: encodeValue(result as Term, {}) }
+  } catch (error) {
+    const { message, path = '' } = error as Error & { path?: string }
+    // Strip the path from the EncodeError's message, because recreating the error appends it again.
+    return { type: 'invalid-result', message: path === '' ? message : message.slice(0, -`, at ${path}`.length), path }
+  }
+}

@@ -1,0 +1,93 @@
+import { EventEmitter } from 'node:events'
+import { emit, warnAboutUnknownEvents } from '../../base/events.ts'
+import type { StoreCore } from '../values/store-core.ts'
+import type { Holder } from './candidates.ts'
+import { aborted, Candidacy, type Roles } from './roles.ts'
+
+/** Options of `store.leader`. */
+export interface LeaderOptions {
+  /** Whether this node can become the leader. If false, it only observes the election. Default true. */
+  readonly candidate?: boolean
+}
+
+/** The events that a {@link Leader} emits, with their arguments. */
+export interface LeaderEvents {
+  /** The leader has changed. `node` is undefined if there is currently no leader. */
+  change: [node: string | undefined]
+}
+
+/** Listener methods that also accept a generic event name, unlike the inherited ones. */
+export interface Leader {
+  /** Adds a listener. If the listener throws, the error becomes an uncaught exception. */
+  on<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
+  /** Adds a listener for the next event only. */
+  once<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
+  /** Removes a listener. */
+  off<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
+}
+
+/** This node's view of a leader election. Returned by `store.leader`. */
+// biome-ignore lint/suspicious/noUnsafeDeclarationMerging: the interface only retypes inherited methods.
+export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposable {
+  readonly name: string
+  readonly #self: string
+  readonly #roles: Roles
+  readonly #candidacy: Candidacy | undefined
+  readonly #stopListening: () => void
+  #last: Holder | undefined
+
+  /** Use `store.leader`. */
+  constructor(core: StoreCore, roles: Roles, self: string, name: string, isCandidate: boolean) {
+    super()
+    warnAboutUnknownEvents<LeaderEvents>(this, 'a leader election', { change: 1 })
+    this.name = name
+    this.#self = self
+    this.#roles = roles
+    this.#last = this.#holder
+    this.#stopListening = roles.onChange('leader', name, () => this.#changed())
+
+    if (!isCandidate) return
+    const lead = ({ signal }: { readonly signal: AbortSignal }): Promise<void> => aborted(signal)
+    this.#candidacy = new Candidacy(roles, core.clock, ['leader', name], lead, () => {})
+  }
+
+  /** The leader's node name, or undefined if there is no leader. */
+  get node(): string | undefined {
+    return this.#holder?.node
+  }
+
+  /** Whether this node is the leader. */
+  get isSelf(): boolean {
+    return this.node === this.#self
+  }
+
+  /**
+   * A fencing token that increases with each new leader, or undefined if there is no leader. Pass it to writes so that
+   * they fail if the leader has changed.
+   */
+  get fence(): number | undefined {
+    return this.#holder?.fence
+  }
+
+  /**
+   * Leaves the election and stops observing it. If this node is the leader, another candidate takes over. Idempotent.
+   */
+  async close(): Promise<void> {
+    await this.#candidacy?.close()
+    this.#stopListening()
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+
+  get #holder(): Holder | undefined {
+    return this.#roles.holder('leader', this.name)
+  }
+
+  #changed(): void {
+    const before = this.#last
+    this.#last = this.#holder
+    if (this.#last?.fence !== before?.fence) emit(this, 'change', this.#last?.node)
+  }
+}

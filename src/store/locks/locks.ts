@@ -1,0 +1,86 @@
+import { CONDITION_TTL_MS, type Conditions } from '../../base/conditions.ts'
+import { duration, rejectUnknownOptions } from '../../base/options.ts'
+import { deferred, WAIT_OPTIONS } from '../../base/wait.ts'
+import { checkDurability } from '../values/write-options.ts'
+import type { HoldOptions, LockHandle, Roles } from './roles.ts'
+
+const LOCK_TIMEOUTS = 'lock-timeouts'
+const DEFAULT_TIMEOUT_MS = 60_000
+
+/** A lock that is held until it is released. Returned by `store.lock` without a function. */
+export interface AcquiredLock extends LockHandle, AsyncDisposable {
+  /**
+   * Releases the lock. Call it even if `signal` has aborted. Resolves when the release is stored, or after one
+   * `heartbeat` if that takes longer. Idempotent, and never rejects.
+   */
+  release(): Promise<void>
+}
+
+/** Implements both forms of `store.lock`. */
+export class Locks {
+  readonly #store: string
+  readonly #roles: Roles
+  readonly #conditions: Conditions
+
+  /** @param store the store's name */
+  constructor(store: string, roles: Roles, conditions: Conditions) {
+    this.#store = store
+    this.#roles = roles
+    this.#conditions = conditions
+  }
+
+  /** Holds a lock while `fn` runs. */
+  async run<T>(name: string, fn: (lock: LockHandle) => Promise<T> | T, options: HoldOptions = {}): Promise<T> {
+    rejectUnknownOptions(options, ['durability', ...WAIT_OPTIONS])
+    const { durability, signal, timeout = DEFAULT_TIMEOUT_MS } = options
+    if (durability !== undefined) checkDurability(durability, 'durability')
+    duration(timeout, 'timeout')
+
+    const onTimeout = (holder: string): void => recordLockTimeout(this.#conditions, this.#store, name, holder, timeout)
+    const use = (handle: LockHandle): Promise<T> | T => {
+      if (this.#conditions.has(LOCK_TIMEOUTS)) this.#conditions.clear(LOCK_TIMEOUTS, `${this.#store} ${name}`)
+      return fn({
+        fence: handle.fence,
+        get signal() {
+          return handle.signal
+        },
+      })
+    }
+    return this.#roles.hold('lock', name, use, { durability, signal, timeout, onTimeout, awaitsRelease: true })
+  }
+
+  /** Holds a lock until the caller releases it. */
+  async acquire(name: string, options?: HoldOptions): Promise<AcquiredLock> {
+    const [granted, finished] = [deferred<LockHandle>(), deferred()]
+    const hold = (handle: LockHandle): Promise<void> => {
+      granted.resolve(handle)
+      return finished.promise
+    }
+    const released = this.run(name, hold, options).catch(granted.reject)
+    const release = (): Promise<void> => {
+      finished.resolve()
+      return released
+    }
+    return { ...(await granted.promise), release, [Symbol.asyncDispose]: release }
+  }
+}
+
+/** Records that a wait for a lock timed out. The lock is reported if this node keeps failing to acquire it. */
+function recordLockTimeout(
+  conditions: Conditions,
+  store: string,
+  lock: string,
+  holder: string,
+  timeoutMs: number,
+): void {
+  conditions.raise({
+    kind: LOCK_TIMEOUTS,
+    subject: `${store} ${lock}`,
+    message: `waits for the lock ${lock} keep timing out`,
+    reason: `${holder} holds it`,
+    advice: 'Check that the function that holds the lock finishes. Restarting its node releases the lock.',
+    // A caller that retries sequentially cannot fail more often than once per timeout.
+    ttl: timeoutMs + CONDITION_TTL_MS / 2,
+    peer: holder,
+  })
+}

@@ -1,0 +1,498 @@
+import { randomUUID } from 'node:crypto'
+import { withoutContext } from '../../base/async-context.ts'
+import { Backoff } from '../../base/backoff.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
+import { hasCode, TsunagiError } from '../../base/errors.ts'
+import { Callbacks } from '../../base/events.ts'
+import { queueMicrotask } from '../../base/timers.ts'
+import {
+  addAbortCallback,
+  deferred,
+  pause,
+  removeAbortCallback,
+  until,
+  type WaitOptions,
+  withTimeout,
+} from '../../base/wait.ts'
+import type { Change, Durability, SubmitOptions } from '../engine/engine.ts'
+import { ROLE_PREFIX, STARTUP_GRACE_MS, startupKey } from '../engine/role-rules.ts'
+import { StoreError } from '../engine/store-error.ts'
+import { defaultTimeout } from '../engine/timeout.ts'
+import type { StoreCore } from '../values/store-core.ts'
+import {
+  type CandidateAction,
+  Candidates,
+  type Holder,
+  type LossReason,
+  queueId,
+  type Role,
+  type RoleKind,
+} from './candidates.ts'
+
+/** How long a closing store waits for its lock holders, leaders and singletons to stop. */
+const CLOSE_TIMEOUT_MS = 5000
+/** The delay before a failed write of a candidate's key is retried. */
+const RETRY_DELAY_MS = 1000
+
+/** The handle passed to the holder of a lock or a singleton. */
+export interface LockHandle {
+  /** A fencing token that increases with each holder. Pass it to writes so that they fail once the lock is lost. */
+  readonly fence: number
+  /**
+   * Aborts with StoreError `ERR_LOCK_LOST` when this node loses the lock, or with `ERR_CLOSED` when the store closes.
+   */
+  readonly signal: AbortSignal
+}
+
+/** The former name of `LockHandle`. @deprecated Use {@link LockHandle}. */
+export type Tenure = LockHandle
+
+/** Options for acquiring a lock. */
+export interface HoldOptions extends WaitOptions {
+  readonly durability?: Durability | undefined
+}
+
+interface HoldLimits extends HoldOptions {
+  readonly timeout: number
+  /** Called when the wait times out while a node holds the role. */
+  readonly onTimeout?: (holder: string) => void
+  /** Whether to wait until this request has left the queue, so that it cannot block a later attempt on another node. */
+  readonly awaitsRelease?: boolean
+}
+
+const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
+  taken: 'the loader lost its connection to this node',
+  frozen: 'this process was frozen or busy for too long',
+  'no-loader': 'this node has lost its loader',
+  unconfirmed: 'this node could not reach a majority of the members in time',
+  expired: 'this node could not renew its lease in time, or the server failed over or lost data',
+}
+
+/** A local request for a role. It lasts from joining the role's queue until leaving it. */
+export class RoleRequest implements LockHandle {
+  readonly kind: RoleKind
+  readonly name: string
+  readonly #granted = deferred()
+  fence = 0
+  isAborted = false
+  #reason: unknown
+  /** Created lazily, because most locks are held only briefly. */
+  #controller: AbortController | undefined
+
+  constructor(kind: RoleKind, name: string) {
+    this.kind = kind
+    this.name = name
+  }
+
+  /** Resolves when the role is granted. Rejects if the request is aborted first. */
+  get granted(): Promise<void> {
+    return this.#granted.promise
+  }
+
+  /** Describes the role in error messages. */
+  get description(): string {
+    return `the ${this.kind} ${JSON.stringify(this.name)}`
+  }
+
+  get signal(): AbortSignal {
+    this.#controller ??= new AbortController()
+    if (this.isAborted) this.#controller.abort(this.#reason)
+    return this.#controller.signal
+  }
+
+  grant(fence: number): void {
+    this.fence = fence
+    this.#granted.resolve()
+  }
+
+  abort(reason: unknown): void {
+    if (this.isAborted) return
+    this.isAborted = true
+    this.#reason = reason
+    this.#granted.reject(reason)
+    withoutContext(() => this.#controller?.abort(reason))
+  }
+}
+
+/**
+ * Runs the {@link Candidates} of a store. Locks, leaders and singletons are all built on {@link Roles.hold}.
+ */
+export class Roles {
+  readonly #core: StoreCore
+  readonly #candidates: Candidates
+  readonly #onLost: (error: Error) => void
+  readonly #requests = new Map<string, RoleRequest>()
+  readonly #listeners = new Callbacks<[queue: string]>()
+  /** The number of candidate keys whose deletion is in flight. */
+  #pendingDeletes = 0
+  /** The callbacks that wait for the deletion of a candidate's key. */
+  readonly #onDeleted = new Map<string, () => void>()
+  /** Called when a role may have been handed over. */
+  #onLeft: (() => void) | undefined
+  #timer: Timer | undefined
+  #isActionDue = false
+  #isClosing = false
+
+  /** @param self the name of this node @param onLost called when this node loses a role that it holds */
+  constructor(core: StoreCore, self: string, onLost: (error: Error) => void) {
+    this.#core = core
+    this.#onLost = onLost
+    const { heartbeat, lease, members } = core.options.engineOptions
+    const read = (key: string) => core.live(key)?.version
+    const isCurrent = (): boolean => core.features.isCurrent()
+    // The loader can still change while a closed store hands over its data.
+    const isSessionExpiring = (): boolean => !core.closed && !core.features.session.isValid
+    const now = (): number => core.clock.now()
+    const client = `${self}#${randomUUID()}`
+    const hasMembers = members !== undefined
+    this.#candidates = new Candidates({ client, heartbeat, lease, hasMembers, now, read, isCurrent, isSessionExpiring })
+  }
+
+  /** The number of keys that candidates have in the store. */
+  get size(): number {
+    return this.#candidates.size
+  }
+
+  /** Every role that currently has a holder. */
+  get list(): Role[] {
+    return [...this.#candidates.roles()]
+  }
+
+  /** Whether any role must be released before the store can close. */
+  get isBusy(): boolean {
+    if (this.#requests.size > 0) return true
+    return this.#pendingDeletes > 0 && !this.#core.closed && this.#core.engine.status().loader !== undefined
+  }
+
+  /** Must be called once the engine is attached to the store. */
+  start(): void {
+    for (const [key, { version }] of this.#core.table.entries()) this.#candidates.changed(key, version)
+    this.loaderChanged(this.#core.engine.status().loader)
+  }
+
+  /** Handles a table change. Returns whether the key belongs to a role. */
+  changed({ key, entry }: Change): boolean {
+    if (!this.#candidates.changed(key, entry?.version)) return false
+    this.#scheduleActions()
+    return true
+  }
+
+  loaderChanged(name: string | undefined): void {
+    this.#candidates.loaderChanged(name)
+    this.#scheduleActions()
+    this.#onLeft?.()
+  }
+
+  holder(kind: RoleKind, name: string): Holder | undefined {
+    return this.#candidates.holder(kind, name)
+  }
+
+  /** Whether this node still holds a role with this fencing token, based on the latest local state. */
+  check(kind: RoleKind, name: string, fence: number): boolean {
+    this.#candidates.tick()
+    this.#runActions()
+    return this.holder(kind, name)?.fence === fence
+  }
+
+  /** Whether a node is queued for a role behind the holder. */
+  waits(kind: RoleKind, name: string, node: string): boolean {
+    return this.#candidates.waits(kind, name, node)
+  }
+
+  /** Calls `listener` when the holder of a role may have changed. Returns a function that removes it. */
+  onChange(kind: RoleKind, name: string, listener: () => void): () => void {
+    const own = queueId(kind, name)
+    return this.#listeners.add((queue) => {
+      if (queue === own) listener()
+    })
+  }
+
+  /** Waits without a timeout until the store is writable. The store itself reports the reason for any delay. */
+  ready(signal: AbortSignal): Promise<void> {
+    return this.#core.engine.ready({ timeout: Number.POSITIVE_INFINITY, signal })
+  }
+
+  /**
+   * Acquires a role and calls `use`. The role passes to the next candidate once the result of `use` has settled.
+   *
+   * @throws any error from `use` or `store.put`; TsunagiError `ERR_TIMEOUT`
+   */
+  async hold<T>(
+    kind: RoleKind,
+    name: string,
+    use: (request: RoleRequest) => Promise<T> | T,
+    options: HoldLimits,
+  ): Promise<T> {
+    const { signal } = options
+    signal?.throwIfAborted()
+    if (this.#isClosing) throw this.#core.closedError()
+    if (this.#timer === undefined) withoutContext(() => this.#tick())
+
+    const request = new RoleRequest(kind, name)
+    const key = this.#candidates.join(kind, name)
+    this.#requests.set(key, request)
+    const onAbort = (): void => request.abort(signal?.reason)
+    addAbortCallback(signal, onAbort)
+
+    try {
+      await this.#wait(key, request, options)
+      removeAbortCallback(signal, onAbort)
+      if (!request.isAborted) return await use(request)
+    } finally {
+      removeAbortCallback(signal, onAbort)
+      this.#requests.delete(key)
+      // A caller that has canceled its wait, or could not even join the queue, gets its error without a further delay.
+      const isQueued = request.fence > 0 || (!request.isAborted && this.#core.live(key) !== undefined)
+      this.#candidates.leave(key)
+      this.#runActions()
+      if (options.awaitsRelease && isQueued) await this.#deletion(key)
+    }
+
+    // The role was lost before `use` could start, for example because this process was frozen. Queue again.
+    return this.hold(kind, name, use, options)
+  }
+
+  /**
+   * Runs a holder's startup code. During startup, the holder keeps its role even if it blocks the event loop, for up to
+   * {@link STARTUP_GRACE_MS}. Otherwise a slow startup would make every candidate in turn lose the role, forever.
+   *
+   * @throws any error from `start` or `store.put`
+   */
+  async whileStarting({ fence, signal }: LockHandle, start: () => Promise<void>): Promise<void> {
+    const { engine, features } = this.#core
+    const [holder] = [...this.#requests].find(([, request]) => request.fence === fence) ?? ['']
+    const key = startupKey(fence)
+    const options = { fence, signal, timeout: Number.POSITIVE_INFINITY }
+
+    try {
+      await engine.submit({ kind: 'put', key, value: null, ephemeral: true, ttl: STARTUP_GRACE_MS }, options)
+      this.#candidates.setStarting(holder, true)
+      await features.session.extendDuring(STARTUP_GRACE_MS, start)
+      // This fenced write fails if the role was lost during startup.
+      await engine.submit({ kind: 'delete', key }, options)
+    } finally {
+      this.#candidates.setStarting(holder, false)
+      this.#runActions()
+    }
+  }
+
+  /** Aborts all work running under this node's roles, and releases the roles once that work has stopped. */
+  async close(): Promise<void> {
+    this.#isClosing = true
+    for (const request of this.#requests.values()) request.abort(this.#core.closedError())
+
+    const follow = (changed: () => void): (() => void) => {
+      this.#onLeft = changed
+      return () => {}
+    }
+    const idle = (signal: AbortSignal): Promise<void> => until(() => !this.isBusy, follow, signal)
+    const { clock } = this.#core
+    // After a timeout, the roles pass to the next candidates when the loader loses its connection to this node.
+    await withTimeout({ clock, timeout: CLOSE_TIMEOUT_MS }, 'its roles were not released', idle).catch(() => {})
+  }
+
+  /** Must be called when the store has closed. */
+  stop(): void {
+    this.#isClosing = true
+    this.#timer?.cancel()
+    for (const done of this.#onDeleted.values()) done()
+  }
+
+  /** Resolves when a candidate's key has been deleted, or after one heartbeat. The deletion is retried regardless. */
+  async #deletion(key: string): Promise<void> {
+    const { clock, closed, options } = this.#core
+    if (closed) return
+
+    const { promise, resolve } = deferred()
+    const timer = clock.after(options.engineOptions.heartbeat, resolve, { keepAlive: true })
+    this.#onDeleted.set(key, resolve)
+    await promise
+    this.#onDeleted.delete(key)
+    timer.cancel()
+  }
+
+  /** Resolves when the role is granted. With a `timeout` of 0, tries once and does not wait. */
+  async #wait(key: string, request: RoleRequest, { timeout, durability, onTimeout }: HoldLimits): Promise<void> {
+    const { clock } = this.#core
+    const since = clock.now()
+    const written = this.#put(key, timeout === 0 ? { durability } : { durability, timeout })
+    await Promise.race([request.granted, written])
+    if (durability === 'all') await written
+    // While a snapshot's changes are being delivered, the queue is behind the table and may even lack this candidate.
+    if (timeout === 0 && !this.#core.features.isCurrent())
+      await Promise.race([request.granted, this.#core.engine.ready()])
+    if (request.fence > 0) return
+
+    const timeoutError = (): Error => {
+      const node = this.holder(request.kind, request.name)?.node
+      if (node !== undefined && timeout > 0) onTimeout?.(node)
+      return new TsunagiError(
+        'ERR_TIMEOUT',
+        `${request.description} was not acquired within ${Math.round(timeout)} ms: ${node ?? 'no node'} holds it`,
+      )
+    }
+    if (timeout === 0 && !this.#candidates.isFirst(key)) throw timeoutError()
+
+    // A free role can still need a lease renewal before it is granted, for example after a failover.
+    const leftMs = timeout === 0 ? defaultTimeout(this.#core.options.engineOptions) : timeout - (clock.now() - since)
+    await withTimeout({ clock, timeout: Math.max(0, leftMs) }, timeoutError, request.granted)
+  }
+
+  async #put(key: string, options: SubmitOptions): Promise<void> {
+    const { expected } = this.#candidates
+    try {
+      await this.#core.engine.submit({ kind: 'put', key, value: null, ephemeral: true, expected }, options)
+    } catch (error) {
+      if (!hasCode(error, 'ERR_VERSION')) throw error
+    }
+    this.#candidates.written(key)
+    this.#runActions()
+  }
+
+  async #renew(): Promise<void> {
+    try {
+      // No candidate has this key, so the write is a no-op.
+      const write = { kind: 'delete', key: ROLE_PREFIX } as const
+      await this.#core.engine.submit(write, { durability: 'majority', timeout: Number.POSITIVE_INFINITY })
+      this.#candidates.renewed(true)
+    } catch {
+      this.#candidates.renewed(false)
+    }
+    this.#runActions()
+  }
+
+  #scheduleActions(): void {
+    if (this.#isActionDue || this.#candidates.actions.length === 0) return
+    this.#isActionDue = true
+    queueMicrotask(() => {
+      this.#isActionDue = false
+      this.#runActions()
+    })
+  }
+
+  #runActions(): void {
+    const candidates = this.#candidates
+    while (candidates.actions.length > 0) {
+      const { actions } = candidates
+      candidates.actions = []
+      for (const action of actions) this.#execute(action)
+    }
+    this.#onLeft?.()
+  }
+
+  #execute(action: CandidateAction): void {
+    switch (action.kind) {
+      case 'put':
+        return this.#retry(async () => {
+          if (this.#requests.has(action.key)) await this.#put(action.key, { timeout: Number.POSITIVE_INFINITY })
+        })
+      case 'delete':
+        this.#pendingDeletes++
+        return this.#retry(async () => {
+          const { engine } = this.#core
+          await engine.submit({ kind: 'delete', key: action.key }, { timeout: Number.POSITIVE_INFINITY })
+          this.#pendingDeletes--
+          this.#onDeleted.get(action.key)?.()
+          this.#onLeft?.()
+        })
+      case 'renew':
+        return void this.#renew()
+      case 'granted':
+        return this.#requests.get(action.key)?.grant(action.fence)
+      case 'lost':
+        return this.#lose(action.key, action.loss)
+      case 'changed':
+        return this.#listeners.call(action.queue)
+    }
+  }
+
+  #lose(key: string, loss: LossReason): void {
+    const request = this.#requests.get(key)
+    if (request === undefined || request.isAborted) return
+
+    const error = new StoreError('ERR_LOCK_LOST', `${request.description} was lost: ${LOSS_REASONS[loss]}`)
+    request.abort(error)
+    this.#onLost(error)
+  }
+
+  /** Retries a write until it succeeds or the store is closed. */
+  #retry(write: () => Promise<void>): void {
+    if (this.#core.closed) return
+    write().catch(() => this.#core.clock.after(RETRY_DELAY_MS, () => this.#retry(write)))
+  }
+
+  #tick(): void {
+    const { clock, options } = this.#core
+    this.#candidates.tick()
+    this.#runActions()
+    this.#timer = clock.after(options.engineOptions.heartbeat / 4, () => this.#tick())
+  }
+}
+
+/** An attempt that lasts this long resets the retry backoff. */
+const BACKOFF_RESET_MS = 30_000
+
+/** Keeps competing for a role until closed, and queues again whenever this node loses the role. */
+export class Candidacy {
+  readonly #closing = new AbortController()
+  readonly #finished: Promise<void>
+  #request: RoleRequest | undefined
+
+  /**
+   * @param use called whenever this node acquires the role. The role is released once its result has settled
+   * @param failed called when `use` fails or the role cannot be requested
+   */
+  constructor(
+    roles: Roles,
+    clock: Clock,
+    role: readonly [kind: RoleKind, name: string],
+    use: (handle: LockHandle) => Promise<void>,
+    failed: (error: unknown) => void,
+  ) {
+    this.#finished = withoutContext(() => this.#run(roles, clock, role, use, failed))
+  }
+
+  /** Withdraws the candidacy. Resolves once the result of `use` has settled. */
+  close(): Promise<void> {
+    this.#closing.abort()
+    this.#request?.abort(new TsunagiError('ERR_CLOSED', `${this.#request.description} was closed`))
+    return this.#finished
+  }
+
+  async #run(
+    roles: Roles,
+    clock: Clock,
+    [kind, name]: readonly [kind: RoleKind, name: string],
+    use: (handle: LockHandle) => Promise<void>,
+    failed: (error: unknown) => void,
+  ): Promise<void> {
+    const { signal } = this.#closing
+    const backoff = new Backoff({ max: 30_000 })
+    const hold = (request: RoleRequest): Promise<void> => {
+      this.#request = request
+      return withoutContext(() => use(request))
+    }
+
+    while (!signal.aborted) {
+      const since = clock.now()
+      try {
+        await roles.ready(signal)
+        await roles.hold(kind, name, hold, { timeout: Number.POSITIVE_INFINITY, signal })
+      } catch (error) {
+        if (signal.aborted || hasCode(error, 'ERR_CLOSED')) return
+        if (!hasCode(error, 'ERR_NO_QUORUM') && !hasCode(error, 'ERR_NO_LOADER')) failed(error)
+      }
+
+      if (clock.now() - since >= BACKOFF_RESET_MS) backoff.reset()
+      await pause(backoff.next(), clock, signal).catch(() => {})
+    }
+  }
+}
+
+/** Resolves when a signal has aborted. */
+export function aborted(signal: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    if (signal.aborted) resolve()
+    else addAbortCallback(signal, resolve)
+  })
+}

@@ -1,0 +1,73 @@
+import type { StoreCore } from '../values/store-core.ts'
+import { aborted, Candidacy, type LockHandle, type Roles } from './roles.ts'
+
+/** Stops a singleton instance. */
+export type Stop = (() => unknown) | Disposable | AsyncDisposable
+
+/**
+ * Starts a singleton instance, which runs until `signal` aborts. If the function returns a callback or a disposable,
+ * that is then used to stop the instance. The instance is not considered stopped until the function's promise has
+ * settled.
+ */
+// biome-ignore lint/suspicious/noConfusingVoidType: a function without a result
+export type StartSingleton = (handle: LockHandle) => Promise<unknown> | Stop | void
+
+/** A task that runs on one node in the cluster at a time. Returned by `store.singleton`. */
+export class Singleton implements AsyncDisposable {
+  readonly name: string
+  readonly #start: StartSingleton
+  readonly #candidacy: Candidacy
+  #isRunning = false
+
+  /** Use `store.singleton`. @param failed called when an instance has failed */
+  constructor(core: StoreCore, roles: Roles, name: string, start: StartSingleton, failed: (error: unknown) => void) {
+    this.name = name
+    this.#start = start
+    const run = (handle: LockHandle): Promise<void> => this.#run(handle)
+    this.#candidacy = new Candidacy(roles, core.clock, ['singleton', name], run, failed)
+  }
+
+  /** Whether the instance runs on this node. */
+  get isRunning(): boolean {
+    return this.#isRunning
+  }
+
+  /**
+   * Stops the instance if it is running on this node, and hands it over to another node. This node will not run it
+   * again. Resolves when the instance has stopped. Idempotent.
+   */
+  close(): Promise<void> {
+    return this.#candidacy.close()
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+
+  async #run({ fence, signal }: LockHandle): Promise<void> {
+    this.#isRunning = true
+    const failure = new AbortController()
+
+    try {
+      const stop = toStopFunction(await this.#start({ fence, signal: AbortSignal.any([signal, failure.signal]) }))
+      await aborted(signal)
+      await stop?.()
+    } catch (error) {
+      // Many functions stop by throwing the signal's abort reason, which is not a failure.
+      if (signal.aborted) return
+      // Cancel any work that the instance started before it failed.
+      failure.abort(error)
+      throw error
+    } finally {
+      this.#isRunning = false
+    }
+  }
+}
+
+/** Returns the function that stops an instance, if `start` returned one. */
+function toStopFunction(started: unknown): (() => unknown) | undefined {
+  if (typeof started === 'function') return started as () => unknown
+  if (typeof started !== 'object' || started === null) return undefined
+  const { [Symbol.asyncDispose]: close, [Symbol.dispose]: closeNow } = started as AsyncDisposable & Disposable
+  return (close ?? closeNow)?.bind(started)
+}

@@ -1,0 +1,75 @@
+import { errorMessage, hasCode } from '../../base/errors.ts'
+import { queueMicrotask } from '../../base/timers.ts'
+import type { ServiceProcess } from '../../erlang/process/service-process.ts'
+import { type Pid, tuple } from '../../erlang/term/index.ts'
+import type { ServiceHost } from '../../node/service-host.ts'
+import type { CheckedReply, ServiceCall } from './call-processor.ts'
+import { type CallMessage, sendInBatches } from './messages.ts'
+
+/** The delay before resending replies that were rejected because the connection's send buffer was full. */
+const RESEND_DELAY_MS = 100
+/** The maximum size of a client ID, which becomes part of a key. Real IDs are two node names and a few numbers. */
+const MAX_CLIENT_ID_BYTES = 2560
+
+interface Reply extends CheckedReply {
+  readonly number: number
+}
+
+interface Client {
+  readonly pid: Pid
+  unsent: Reply[]
+}
+
+/** The process through which a service instance receives calls and sends replies. */
+export class ServiceEndpoint {
+  readonly process: ServiceProcess
+  readonly #host: ServiceHost
+  readonly #clients = new Map<string, Client>()
+  readonly #unfollow: () => void
+
+  constructor(host: ServiceHost, receive: (client: string, calls: readonly ServiceCall[]) => void) {
+    this.#host = host
+    this.process = host.serve(undefined, host.terms, (message) => {
+      const [pid, id, list] = message as CallMessage
+      const calls = list.map(([slot, number, request]) => ({ slot, number, request }) as ServiceCall)
+      const isValid = calls.every(({ slot, number }) => Number.isSafeInteger(slot) && Number.isSafeInteger(number))
+      if (!isValid || Buffer.byteLength(id) > MAX_CLIENT_ID_BYTES) throw new TypeError('invalid call to a service')
+
+      if (!this.#clients.has(id)) this.#clients.set(id, { pid, unsent: [] })
+      receive(id, calls)
+    })
+    this.#unfollow = host.follow({
+      down: (peer) => {
+        for (const [id, { pid }] of this.#clients) if (pid.node === peer.name) this.#clients.delete(id)
+      },
+    })
+  }
+
+  /** Replies of the same turn are sent together. */
+  reply(id: string, number: number, answer: CheckedReply): void {
+    const client = this.#clients.get(id)
+    if (client?.unsent.push({ number, ...answer }) === 1) queueMicrotask(() => this.#flush(client))
+  }
+
+  close(): void {
+    this.#unfollow()
+    this.process.end()
+  }
+
+  #flush(client: Client): void {
+    if (this.process.ended) return
+    const replies = client.unsent
+    client.unsent = []
+
+    const send = (batch: readonly Reply[]): void => {
+      const message = batch.map(({ number, isError, value }) => tuple(number, isError, value))
+      this.process.send(client.pid, message)
+    }
+    sendInBatches(replies, this.#host.limits, send, (reply, error) => {
+      if (hasCode(error, 'ERR_LINK_FULL')) client.unsent.push(reply)
+      // The client's node has a lower limit than this one.
+      else if (!reply.isError) client.unsent.push({ ...reply, isError: true, value: errorMessage(error), size: 0 })
+    })
+    if (client.unsent.length > 0) this.#host.clock.after(RESEND_DELAY_MS, () => this.#flush(client))
+  }
+}

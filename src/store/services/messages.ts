@@ -1,0 +1,82 @@
+// The messages between a service's clients and its instance.
+
+import { hasCode, TsunagiError } from '../../base/errors.ts'
+import type { Limits } from '../../base/limits.ts'
+import { encodeMarked } from '../../erlang/term/encode.ts'
+import { decode, type Pid, type Sendable, type Term, type TermOptions, type Tuple } from '../../erlang/term/index.ts'
+import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
+
+/** A client's message: its pid, its incarnation ID, and the calls as `{slot, number, request}`. */
+export type CallMessage = Tuple & readonly [client: Pid, id: string, calls: readonly Tuple[]]
+/** The instance's response: a list of replies as `{number, isError, value}`. */
+export type ReplyMessage = readonly (Tuple & readonly [number: number, isError: boolean, value: Term])[]
+
+/** An upper bound on the size of a message, excluding its calls or replies. */
+const ENVELOPE_BYTES = 8192
+/** An upper bound on the size of a call or reply, excluding its value. */
+const ITEM_OVERHEAD_BYTES = 32
+/** Calls and replies are sent together up to this size. */
+const BATCH_BYTES = 4 * 1024 * 1024
+
+/** A value with the size of its encoding. */
+export interface Payload {
+  readonly value: Term
+  readonly size: number
+}
+
+/**
+ * Converts a request or reply, and checks that the receiver can decode it. Values are sent and stored in batches, so
+ * one invalid value must not fail the whole batch.
+ *
+ * @throws EncodeError, DecodeError; TsunagiError `ERR_LIMIT`
+ */
+export function toPayload(given: Sendable, terms: TermOptions, limits: Limits): Payload {
+  const value = toOutgoingTerm(given, terms)
+  // Strings always encode, so skip the costly trial encoding.
+  const bytes = typeof value === 'string' ? undefined : encodeMarked(value)
+  const size = bytes?.length ?? Buffer.byteLength(value as string)
+
+  const maxSize = limits.fragmentedBytes - ENVELOPE_BYTES
+  if (size > maxSize) {
+    const message = `the value has ${size} bytes, and a message can carry ${maxSize} (limits.fragmentedBytes)`
+    throw new TsunagiError('ERR_LIMIT', message)
+  }
+
+  // Each term takes at least one byte, so smaller values cannot exceed the term count or depth limits.
+  if (bytes !== undefined && size > Math.min(limits.termDepth, limits.termCount / 2)) {
+    decode(bytes, { limits: { termDepth: limits.termDepth - 3, termCount: limits.termCount - 16 } })
+  }
+  return { value, size }
+}
+
+/**
+ * Sends items in messages that their receiver can read. If a message fails, its items are sent one at a time, so that
+ * only the item at fault fails.
+ */
+export function sendInBatches<Item extends { readonly size: number }>(
+  items: readonly Item[],
+  limits: Limits,
+  send: (batch: readonly Item[]) => void,
+  failed: (item: Item, error: unknown) => void,
+): void {
+  const trySend = (batch: readonly Item[]): void => {
+    try {
+      send(batch)
+    } catch (error) {
+      const failsAll = batch.length === 1 || hasCode(error, 'ERR_LINK_FULL')
+      for (const item of batch) failsAll ? failed(item, error) : trySend([item])
+    }
+  }
+
+  const maxBytes = Math.min(BATCH_BYTES, limits.termCount / 2)
+  let [start, bytes] = [0, 0]
+  for (const [index, { size }] of items.entries()) {
+    if (index > start && bytes + size > maxBytes) {
+      trySend(items.slice(start, index))
+      start = index
+      bytes = 0
+    }
+    bytes += size + ITEM_OVERHEAD_BYTES
+  }
+  if (start < items.length) trySend(items.slice(start))
+}

@@ -1,0 +1,141 @@
+import { OptionError, TsunagiError } from '../../base/errors.ts'
+import { getOrAdd } from '../../base/maps.ts'
+import { rejectUnknownOptions } from '../../base/options.ts'
+import { queueMicrotask } from '../../base/timers.ts'
+import { WAIT_OPTIONS, type WaitOptions, withTimeout } from '../../base/wait.ts'
+import type { PgScope } from '../../erlang/kernel/pg/pg-scope.ts'
+import type { ServiceProcess } from '../../erlang/process/service-process.ts'
+import { recordCallTimeout, TIMED_OUT_CALLS } from '../../erlang/process/timed-out-calls.ts'
+import { type Pid, type Sendable, type Term, tuple } from '../../erlang/term/index.ts'
+import type { LocalNode } from '../../node/local-node.ts'
+import type { ServiceReply } from './call-processor.ts'
+import { Caller, type SizedCall } from './caller.ts'
+import { type ReplyMessage, sendInBatches, toPayload } from './messages.ts'
+
+/** The process group scope for service instances. Each instance joins the group named after its service. */
+export const SERVICE_SCOPE = 'tsunagi_service'
+
+/** Longer than a failover, which takes up to 6 s, or about 9 s with `members`. */
+const CALL_TIMEOUT_MS = 10_000
+
+/** A client that calls a service's instance on whichever node it runs. Returned by `node.service`. */
+export class ServiceClient {
+  readonly name: string
+  readonly #host: LocalNode
+  readonly #scope: PgScope
+  readonly #process: ServiceProcess
+  readonly #caller: Caller<Pid>
+  /** The reject functions of pending calls, by call number. */
+  readonly #rejecters = new Map<number, (error: unknown) => void>()
+  #closed: TsunagiError | undefined
+  /** The most recently started instance that this node knows of. */
+  #instance: Pid | undefined
+
+  /** Use `node.service`. */
+  constructor(host: LocalNode, name: string) {
+    this.name = name
+    this.#host = host
+    // Each client adds listeners.
+    this.#scope = host.pg(SERVICE_SCOPE).setMaxListeners(0)
+    this.#process = host.serviceHost.serve(undefined, { ...host.serviceHost.terms }, (message) => {
+      for (const [number, isError, value] of message as ReplyMessage) this.#caller.answered(number, { isError, value })
+    })
+
+    const { pid } = this.#process
+    const id = `${host.name} ${pid}`
+    this.#caller = new Caller<Pid>({
+      send: (instance, calls) => {
+        const send = (batch: readonly SizedCall[]): void => {
+          const list = batch.map(({ slot, number, request }) => tuple(slot, number, request))
+          this.#process.send(instance, tuple(pid, id, list))
+        }
+        sendInBatches(calls, host.serviceHost.limits, send, ({ number }, error) => this.#rejecters.get(number)?.(error))
+      },
+      later: queueMicrotask,
+    })
+
+    const find = (): void => this.#setInstance(this.#scope.members(name).at(-1))
+    this.#scope.on('join', (group, pids) => {
+      if (group === name) this.#setInstance(pids.at(-1))
+    })
+    this.#scope.on('leave', (group, pids) => {
+      if (group === name && pids.some((left) => left.equals(this.#instance))) find()
+    })
+    find()
+
+    host.serviceHost.closeFirst(() => {
+      this.#closed = new TsunagiError('ERR_CLOSED', `the node ${host.name} is closed`)
+      for (const reject of this.#rejecters.values()) reject(this.#closed)
+      this.#process.end()
+    })
+  }
+
+  /** The node on which the instance runs; undefined if none is known. */
+  get node(): string | undefined {
+    return this.#instance?.node
+  }
+
+  /**
+   * Calls the service and resolves with its reply. If no instance is running, the call waits for one. If the instance
+   * stops before replying, the call is resent to its successor, and changes that were already committed are not
+   * repeated.
+   *
+   * @throws TsunagiError `ERR_SERVICE` with the message of the handler's error, `ERR_TIMEOUT` after `timeout` ms
+   *   (default 10,000; the call may still take effect), `ERR_LIMIT` if the request is too large for a message,
+   *   `ERR_LINK_FULL`, `ERR_CLOSED`; the signal's reason; EncodeError
+   */
+  async call<Reply extends Sendable = Term>(request: Sendable, options: WaitOptions = {}): Promise<Reply> {
+    rejectUnknownOptions(options, WAIT_OPTIONS)
+    options.signal?.throwIfAborted()
+    if (this.#closed !== undefined) throw this.#closed
+
+    const { clock, limits, terms } = this.#host.serviceHost
+    const payload = toPayload(request, terms, limits)
+    let number = 0
+    const answer = new Promise<ServiceReply>((resolve, reject) => {
+      number = this.#caller.call(payload, resolve)
+      this.#rejecters.set(number, reject)
+    })
+
+    const { timeout = CALL_TIMEOUT_MS, signal } = options
+    const { conditions } = this.#host
+    const timeoutError = (): Error => {
+      recordCallTimeout(conditions, `the service ${this.name}`, timeout, this.node)
+      const why = this.#instance === undefined ? 'no node runs it' : `it runs on ${this.node}`
+      return new TsunagiError(
+        'ERR_TIMEOUT',
+        `the service ${this.name} did not answer within ${Math.round(timeout)} ms: ${why}`,
+      )
+    }
+
+    try {
+      const { isError, value } = await withTimeout({ clock, timeout, signal }, timeoutError, answer)
+      if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, `the service ${this.name}`)
+      if (isError) throw new TsunagiError('ERR_SERVICE', `the service ${this.name} failed: ${value}`)
+      return value as Reply
+    } finally {
+      this.#rejecters.delete(number)
+      this.#caller.forget(number)
+    }
+  }
+
+  #setInstance(instance: Pid | undefined): void {
+    this.#instance = instance
+    this.#caller.instanceChanged(instance)
+  }
+}
+
+/** A {@link ServiceClient} with checked requests and replies. Returned by `node.service<Request, Reply>`. */
+export interface TypedServiceClient<Request extends Sendable, Reply> extends Omit<ServiceClient, 'call'> {
+  /** See {@link ServiceClient.call}. The types are not checked at run time. */
+  call(request: Request, options?: WaitOptions): Promise<Reply>
+}
+
+const clients = new WeakMap<LocalNode, Map<string, ServiceClient>>()
+
+/** Returns a node's client for a service, creating it on first use. @throws OptionError, TsunagiError `ERR_CLOSED` */
+export function serviceClient(host: LocalNode, name: string): ServiceClient {
+  if (typeof name !== 'string' || name === '') throw new OptionError('name', name, 'the name of a service')
+  const known = getOrAdd(clients, host, () => new Map<string, ServiceClient>())
+  return getOrAdd(known, name, () => new ServiceClient(host, name))
+}

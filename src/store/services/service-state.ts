@@ -1,0 +1,110 @@
+import { OptionError, TsunagiError } from '../../base/errors.ts'
+import { encodeMarked } from '../../erlang/term/encode.ts'
+import { encode, type Sendable, type Term, type TermOptions } from '../../erlang/term/index.ts'
+import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
+import { isInternal } from '../engine/service-keys.ts'
+import { FrozenValues } from '../engine/stored-entry.ts'
+import { type Key, keyText, MAX_KEY_BYTES } from '../values/keys.ts'
+import type { Draft } from './draft.ts'
+
+/** What the store imposes on a {@link ServiceState}. */
+interface StateLimits {
+  /** Precedes each key in the store, and counts toward its length. */
+  readonly prefix: string
+  /** Returns the reason if the store is too full to add a key. */
+  full(): string | undefined
+}
+
+/**
+ * A service's key-value state, which only its instance modifies. A change is readable immediately, and is committed
+ * before any reply that could depend on it is sent.
+ *
+ * Values are stored as frozen copies. To change a value, replace it with `set`.
+ */
+export class ServiceState {
+  readonly #draft: Draft
+  readonly #terms: TermOptions
+  readonly #changed: () => void
+  readonly #limits: StateLimits | undefined
+  readonly #values: FrozenValues
+  /** Whether strings survive encoding and decoding unchanged. */
+  readonly #keepsText: boolean
+  readonly #maxKeyBytes: number
+
+  /** Use `store.service`. */
+  constructor(draft: Draft, terms: TermOptions, changed: () => void, limits?: StateLimits) {
+    this.#draft = draft
+    this.#terms = terms
+    this.#changed = changed
+    this.#limits = limits
+    this.#values = new FrozenValues(terms)
+    this.#keepsText = this.#values.read(encode('a')).value === 'a'
+    this.#maxKeyBytes = MAX_KEY_BYTES - Buffer.byteLength(limits?.prefix ?? '')
+  }
+
+  /** Returns a key's value, or undefined if there is none. @throws OptionError for an invalid key */
+  get<T extends Sendable = Term>(key: Key): T | undefined {
+    return this.#draft.read(keyText('', key)) as T | undefined
+  }
+
+  /** Whether the key has a value. */
+  has(key: Key): boolean {
+    return this.get(key) !== undefined
+  }
+
+  /**
+   * Sets a key's value.
+   *
+   * @param key at most 4,086 bytes, minus the length of the service's name
+   * @param value the new value, or undefined to delete the key
+   * @throws EncodeError if the value is not a term; OptionError for an invalid key; TsunagiError `ERR_LIMIT` if the
+   *   changes of one call exceed 63 MiB, or if the key is new and the store is full. The state is then unchanged
+   */
+  set(key: Key, value: Sendable): this
+  set(key: Key, value: Sendable, lifetime?: number | { readonly ttl?: unknown }): this {
+    const ttl = typeof lifetime === 'number' ? lifetime : lifetime?.ttl
+    if (ttl !== undefined) throw new OptionError('ttl', ttl, "no TTL, because a service's state cannot expire")
+
+    const text = keyText('', key)
+    // A character takes at most three bytes, and counting them is slow.
+    if (text.length * 3 > this.#maxKeyBytes && Buffer.byteLength(text) > this.#maxKeyBytes) {
+      throw new OptionError('key', key, `a key of at most ${this.#maxKeyBytes} bytes in this service`)
+    }
+
+    const full = value === undefined ? undefined : this.#limits?.full()
+    if (full !== undefined && !this.has(text)) throw new TsunagiError('ERR_LIMIT', full)
+
+    if (value === undefined) this.#draft.set(text, undefined)
+    else if (this.#keepsText && typeof value === 'string' && value.isWellFormed()) {
+      this.#draft.set(text, value, Buffer.byteLength(value))
+    } else {
+      // Round-trip the value, so that it reads the same before and after it is committed.
+      const bytes = encodeMarked(toOutgoingTerm(value, this.#terms))
+      this.#draft.set(text, this.#values.read(bytes).value, bytes.length)
+    }
+    this.#changed()
+    return this
+  }
+
+  /** Deletes a key and returns whether it had a value. */
+  delete(key: Key): boolean {
+    const existed = this.has(key)
+    if (existed) this.set(key, undefined)
+    return existed
+  }
+
+  /** All keys with their values. Nothing is copied in advance, so a large state can be read over several turns. */
+  *entries<T extends Sendable = Term>(): Generator<[key: string, value: T], void, undefined> {
+    for (const [key, value] of this.#draft.entries())
+      if (value !== undefined && !isInternal(key)) yield [key, value as T]
+  }
+
+  /** Iterates over all keys. */
+  *keys(): Generator<string, void, undefined> {
+    for (const [key] of this.entries()) yield key
+  }
+
+  [Symbol.iterator](): Generator<[key: string, value: Term], void, undefined> {
+    return this.entries()
+  }
+}

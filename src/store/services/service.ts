@@ -1,0 +1,389 @@
+import { randomInt } from 'node:crypto'
+import { withoutContext } from '../../base/async-context.ts'
+import { errorMessage, hasCode } from '../../base/errors.ts'
+import { setImmediate } from '../../base/timers.ts'
+import { takeTurn } from '../../base/turn.ts'
+import { pause } from '../../base/wait.ts'
+import { noReply } from '../../erlang/process/gen-server.ts'
+import type { ServiceProcess } from '../../erlang/process/service-process.ts'
+import { atom, type Sendable, type Term, tuple } from '../../erlang/term/index.ts'
+import type { LocalNode } from '../../node/local-node.ts'
+import type { Change, Conflict, Delete, Entry, Put } from '../engine/engine.ts'
+import { isIncomplete } from '../engine/service-history.ts'
+import { HEAD, SET_ASIDE_PREFIX, statePrefix } from '../engine/service-keys.ts'
+import { decodeChange } from '../engine/set-aside.ts'
+import { StoreError } from '../engine/store-error.ts'
+import { FrozenValues, StoredEntry } from '../engine/stored-entry.ts'
+import { aborted, Candidacy, type LockHandle, type Roles } from '../locks/roles.ts'
+import type { StoreCore } from '../values/store-core.ts'
+import { CallProcessor, type CallProcessorHost, type CheckedReply, REPLY_PREFIX } from './call-processor.ts'
+import { ServiceEndpoint } from './endpoint.ts'
+import { MergeDelivery, type MergeHost, STALLED_MERGE_MS } from './merge-delivery.ts'
+import { toPayload } from './messages.ts'
+import { SERVICE_SCOPE, serviceClient } from './service-client.ts'
+import { ServiceState } from './service-state.ts'
+
+/** The object that handles a service's calls. */
+export interface ServiceInstance<Request extends Sendable = Term, Reply = unknown> {
+  /**
+   * Returns the reply to a call, or a promise of it. If the function throws or its promise rejects, its changes are
+   * rolled back, and the caller gets the message.
+   *
+   * Other calls run while an async handler awaits, so change the state only after the last `await`. An earlier change
+   * is visible to other calls and can be stored: a rollback then undoes it only if no other call has overwritten it,
+   * and a call that is repeated after a crash makes it twice. A handler can run again for the same call, after a
+   * failover or if it has read a change that was rolled back.
+   */
+  handleCall(request: Request, caller: { readonly node: string }): Reply | PromiseLike<Reply>
+  /** Rebuilds a reply from its stored replay token. See {@link withReplayToken}. */
+  recall?(note: Term, request: Request, caller: { readonly node: string }): unknown
+  /**
+   * Called after a network partition with what the losing side wrote to the state, by key. `undefined` means that it
+   * deleted a key which the winning side has not written since. `state` holds the winning side's values.
+   *
+   * The method must be synchronous. Its changes are committed atomically with the removal of `changes` from the store.
+   * A change can be passed more than once if a node fails or another partition occurs during the merge. If the method
+   * is missing or throws, the changes are logged as an error, emitted as `conflict` events, and dropped.
+   *
+   * An ordinary method gets large merges in batches of at most 5,000 keys or about 8 MiB. A generator method gets all
+   * changes in one map, and other calls can run whenever it yields. It may yield the keys that it has merged: they are
+   * removed atomically with the changes of that step, so that the next instance does not get them after a crash.
+   *
+   * @example
+   * merge(changes) {
+   *   for (const [seat, guest] of changes) if (!state.has(seat)) state.set(seat, guest)
+   * }
+   */
+  // biome-ignore lint/suspicious/noConfusingVoidType: an ordinary method has no result
+  merge?(changes: ReadonlyMap<string, Term | undefined>): void | Iterator<Iterable<string> | undefined>
+  /**
+   * Default true. With false, changes that a handler makes after an `await` are not rolled back. This avoids
+   * `AsyncLocalStorage`, which slows down all promises of the process before Node.js 24.
+   */
+  readonly asyncRollback?: boolean
+  /**
+   * Default false: while `store.status.full` is set, a handler that adds a key gets `ERR_LIMIT`. Set this to true if
+   * the instance checks that status itself.
+   */
+  readonly limitsGrowth?: boolean
+  /** Called when the instance has stopped, because another node takes over or the store closes. */
+  close?(): unknown
+}
+
+/** The context that a service instance receives along with its state. */
+export interface ServiceContext extends LockHandle {
+  /**
+   * Restarts this instance, for example because its in-memory data no longer matches its state. The instance stops
+   * accepting calls, sends its pending replies, and then fails with `reason`.
+   */
+  restart(reason: Error): void
+}
+
+/** Creates a service instance with the state left by earlier instances. The instance runs until `signal` aborts. */
+export type StartService<Request extends Sendable = Term, Reply = unknown> = (
+  state: ServiceState,
+  context: ServiceContext,
+) => ServiceInstance<Request, Reply> | Promise<ServiceInstance<Request, Reply>>
+
+/** How long the last replies to a client are kept after it has stopped calling. */
+const REPLY_TTL_MS = 3_600_000
+/** The maximum length of an error message sent to a caller. */
+const MAX_ERROR_LENGTH = 65_536
+/** How often an instance that waits for a merge checks whether it can start. */
+const MERGE_POLL_MS = 50
+
+/** A service that this node is a candidate to run. Returned by `store.service`. */
+export class Service implements AsyncDisposable {
+  readonly name: string
+  readonly #core: StoreCore
+  readonly #roles: Roles
+  readonly #host: LocalNode
+  readonly #start: StartService
+  readonly #prefix: string
+  readonly #candidacy: Candidacy
+  /** Registered process that forwards `GenServer.call`s to the current instance. */
+  readonly #localEndpoint: ServiceProcess
+  readonly #onClose: () => void
+  readonly #onConflict: (conflict: Conflict) => void
+  #processor: CallProcessor | undefined
+  #merges: MergeDelivery | undefined
+  /** Counts changes to the stored state, to detect a stalled merge. */
+  #changes = 0
+
+  /**
+   * Use `store.service`.
+   *
+   * @param onConflict called when a change from the losing side of a partition is dropped
+   * @throws TsunagiError `ERR_NAME_TAKEN`
+   */
+  constructor(
+    core: StoreCore,
+    roles: Roles,
+    host: LocalNode,
+    name: string,
+    start: StartService,
+    onFailure: (error: unknown) => void,
+    onClose: () => void,
+    onConflict: (conflict: Conflict) => void = () => {},
+  ) {
+    this.name = name
+    this.#core = core
+    this.#roles = roles
+    this.#host = host
+    this.#start = start
+    this.#onClose = onClose
+    this.#onConflict = onConflict
+    this.#prefix = statePrefix(name)
+    this.#localEndpoint = this.#openLocalEndpoint()
+    const run = (handle: LockHandle): Promise<void> => this.#runWithState(handle)
+    this.#candidacy = new Candidacy(roles, core.clock, ['singleton', this.#role], run, onFailure)
+  }
+
+  /** Whether the instance runs on this node. */
+  get isRunning(): boolean {
+    return this.#processor !== undefined
+  }
+
+  /**
+   * Stops the instance if it is running on this node, and hands it over to another node. This node will not run it
+   * again. Idempotent.
+   */
+  async close(): Promise<void> {
+    await this.#candidacy.close()
+    this.#localEndpoint.end()
+    this.#onClose()
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close()
+  }
+
+  /** Must be called for every change to a key of any service. Returns whether the key is in this service's state. */
+  changed({ key, entry, previous, version }: Change): boolean {
+    if (!key.startsWith(this.#prefix)) {
+      if (entry !== undefined) this.#merges?.added(key)
+      return false
+    }
+
+    this.#changes++
+    if (key.length === this.#prefix.length + HEAD.length && key.endsWith(HEAD)) {
+      // A server's failover can lose the last writes, which the instance's in-memory data still reflects.
+      const isRewound = previous !== undefined && version.compare(previous.version) < 0 && this.#isOnServer
+      this.#processor?.headChanged(isRewound ? undefined : entry?.value, version)
+    }
+    return true
+  }
+
+  /** The dashboard lists the instance under this name, among the singletons. */
+  get #role(): string {
+    return `service ${this.name}`
+  }
+
+  #openLocalEndpoint(): ServiceProcess {
+    const { serviceHost } = this.#host
+    const endpoint = serviceHost.serve(this.name, serviceHost.terms, () => {})
+    endpoint.about = 'a service'
+    endpoint.callHandler = (request, from) => {
+      serviceClient(this.#host, this.name)
+        .call(request)
+        .then(
+          (reply) => from.reply(reply),
+          (error) => from.reply(tuple(atom('error'), errorMessage(error))),
+        )
+      return noReply
+    }
+    return endpoint
+  }
+
+  /** With `keep: 'none'`, a node holds a service's state only while it runs the instance. */
+  async #runWithState(handle: LockHandle): Promise<void> {
+    const { remote } = this.#core
+    if (remote === undefined) return this.#run(handle)
+
+    const stopped = new AbortController()
+    try {
+      await Promise.race([remote.mirror(this.#prefix, stopped.signal), aborted(handle.signal)])
+      await this.#run(handle)
+    } finally {
+      stopped.abort()
+    }
+  }
+
+  async #run(handle: LockHandle): Promise<void> {
+    if (this.#shouldYieldToLoader) return
+    await this.#waitForMerge(handle.signal)
+    if (handle.signal.aborted) return
+
+    const { fence } = handle
+    const ending = new AbortController()
+    const signal = AbortSignal.any([handle.signal, ending.signal])
+    const endpoint = new ServiceEndpoint(this.#host.serviceHost, (client, calls) => processor.receive(client, calls))
+    let instance: ServiceInstance | undefined
+    const host: CallProcessorHost = {
+      ...this.#storage(fence, () => instance === undefined),
+      handle: (request, client) => instance?.handleCall(request, parseCaller(client)),
+      recall: (note, request, client) => instance?.recall?.(note, request, parseCaller(client)),
+      toAnswer: (result, isError) => this.#toReply(result, isError),
+      answer: (client, number, answer) => endpoint.reply(client, number, answer),
+      lost: (reason) => withoutContext(() => ending.abort(reason)),
+    }
+    const processor: CallProcessor = new CallProcessor(host, this.#head?.version ?? 'absent')
+    const state = new ServiceState(processor.draft, this.#core.options.terms, () => processor.changed(), {
+      prefix: this.#prefix,
+      full: () => (instance?.limitsGrowth || !processor.isInCall ? undefined : this.#core.engine.status().full),
+    })
+    const restart = (reason: Error): void => {
+      this.#merges?.end()
+      processor.drain(() => withoutContext(() => ending.abort(reason)))
+    }
+    this.#processor = processor
+
+    try {
+      await this.#roles.whileStarting(handle, async () => {
+        if (!signal.aborted) instance = await this.#start(state, { fence, signal, restart })
+      })
+      if (!signal.aborted) this.#serve(instance, processor, endpoint)
+      await aborted(signal)
+    } catch (error) {
+      // Losing the role during the start is not a failure.
+      if (!handle.signal.aborted && !hasCode(error, 'ERR_LOCK_LOST')) throw error
+      return
+    } finally {
+      ending.abort()
+      this.#merges?.end()
+      this.#merges = undefined
+      this.#processor = undefined
+      processor.end()
+      endpoint.close()
+      await instance?.close?.()
+    }
+    if (!handle.signal.aborted && !isTakenOver(signal.reason)) throw signal.reason
+  }
+
+  #serve(instance: ServiceInstance | undefined, processor: CallProcessor, endpoint: ServiceEndpoint): void {
+    if (instance?.asyncRollback === false) processor.draft.ignoreAsyncCode()
+    this.#merges = new MergeDelivery(this.#mergeHost(instance), processor)
+    this.#merges.start()
+    this.#host.pg(SERVICE_SCOPE).join(this.name, endpoint.process)
+  }
+
+  get #isOnServer(): boolean {
+    return !this.#core.closed && this.#core.features.has.session
+  }
+
+  get #head(): Entry | undefined {
+    return this.#core.live(this.#prefix + HEAD)
+  }
+
+  /** Yield to the loader if it is a candidate: writes there save a network hop. */
+  get #shouldYieldToLoader(): boolean {
+    const { loader } = this.#core.engine.status()
+    return loader !== undefined && loader !== this.#host.name && this.#roles.waits('singleton', this.#role, loader)
+  }
+
+  /**
+   * Waits while a merge is replacing the state. If the merge stalls, the instance starts with partially merged state.
+   */
+  async #waitForMerge(signal: AbortSignal): Promise<void> {
+    const { clock } = this.#core
+    let [changes, progressAt] = [this.#changes, clock.now()]
+    while (isIncomplete(this.#head?.bytes) && !signal.aborted) {
+      if (changes !== this.#changes) [changes, progressAt] = [this.#changes, clock.now()]
+      if (clock.now() - progressAt >= STALLED_MERGE_MS) {
+        return this.#logError({}, 'a merge was interrupted, so its state has keys from both sides of a partition')
+      }
+      await pause(MERGE_POLL_MS, clock, signal).catch(() => {})
+    }
+  }
+
+  #storage(
+    fence: number,
+    isStarting: () => boolean,
+  ): Omit<CallProcessorHost, 'handle' | 'recall' | 'toAnswer' | 'answer' | 'lost'> {
+    const [core, prefix] = [this.#core, this.#prefix]
+    const values = new FrozenValues(core.options.terms)
+    function* entries(): Generator<readonly [string, Term]> {
+      for (const [key, entry] of core.table.entries()) {
+        if (!key.startsWith(prefix) || key.includes('\0', prefix.length)) continue
+        // An instance often reads its whole state once when it starts. Caching all of it would double its memory.
+        yield [key.slice(prefix.length), isStarting() ? values.read(entry.bytes).value : entry.value]
+      }
+    }
+
+    const write: CallProcessorHost['write'] = (changes, head, done) => {
+      const writes = Array.from(changes, ([name, value]): Put | Delete => {
+        const key = name.startsWith(SET_ASIDE_PREFIX) ? name : `${prefix}${name}`
+        if (value === undefined) return { kind: 'delete', key }
+        if (name === HEAD) return { kind: 'put', key, value, expected: head }
+        return name.startsWith(REPLY_PREFIX)
+          ? { kind: 'put', key, value, ttl: REPLY_TTL_MS }
+          : { kind: 'put', key, value }
+      })
+      core.engine.submit({ kind: 'batch', writes }, { fence }).then(
+        ({ version }) => done(version),
+        (error) => done(undefined, error),
+      )
+    }
+
+    return {
+      fence,
+      id: randomInt(2 ** 31),
+      wallClock: core.wallClock,
+      read: (key) => core.live(`${prefix}${key}`)?.value,
+      entries,
+      write,
+      isCurrent: () => this.#roles.check('singleton', this.#role, fence),
+      later: setImmediate,
+    }
+  }
+
+  #toReply(result: unknown, isError: boolean): CheckedReply {
+    const value = isError ? errorMessage(result).slice(0, MAX_ERROR_LENGTH) : (result as Sendable)
+    return { isError, ...toPayload(value, this.#core.options.terms, this.#host.serviceHost.limits) }
+  }
+
+  #mergeHost(instance: ServiceInstance | undefined): MergeHost {
+    const core = this.#core
+    const values = new FrozenValues(core.options.terms)
+    return {
+      service: this.name,
+      merge: instance?.merge?.bind(instance),
+      *storeKeys() {
+        for (const [key] of core.table.entries()) yield key
+      },
+      readBytes: (key) => core.live(key)?.bytes,
+      decode: (bytes) => values.read(bytes).value,
+      discarded: (key, storeKey) => {
+        const stored = core.live(storeKey)
+        const bytes = stored && decodeChange(stored.bytes).bytes
+        const discarded = stored && bytes && new StoredEntry(values, key, stored.version, bytes, undefined, undefined)
+        this.#onConflict({ service: this.name, key, discarded, kept: core.live(this.#prefix + key) })
+      },
+      failed: (count, error) => {
+        const what = `${count} changes from the other side of a network partition were dropped`
+        this.#logError({ err: error, count }, `${what}: ${errorMessage(error)}`)
+      },
+      takeTurn,
+      later: setImmediate,
+      after: (delayMs, run) => core.clock.after(delayMs, run),
+    }
+  }
+
+  #logError(data: object, message: string): void {
+    const [store, service] = [this.#core.options.name, this.name]
+    this.#host.serviceHost.logger.error(
+      { store, service, ...data },
+      `store ${store}: the service ${service}: ${message}`,
+    )
+  }
+}
+
+function parseCaller(client: string): { readonly node: string } {
+  return { node: client.slice(0, client.indexOf(' ')) }
+}
+
+/** A takeover is not a failure. `AbortController` replaces an undefined reason with a `DOMException`. */
+function isTakenOver(reason: unknown): boolean {
+  if (!(reason instanceof StoreError)) return reason instanceof DOMException
+  return reason.code === 'ERR_LOCK_LOST' || reason.code === 'ERR_VERSION'
+}

@@ -1,0 +1,130 @@
+import { yieldToEventLoop } from '../../base/timers.ts'
+import type { Entry } from '../engine/engine.ts'
+import type { Version } from '../engine/version.ts'
+import { keyWithin } from './keys.ts'
+import type { StoreCore } from './store-core.ts'
+
+/** A key's metadata, without its value. */
+export interface KeyInfo {
+  readonly key: string
+  /** The size of the value in the External Term Format. */
+  readonly bytes: number
+  readonly version: Version
+  /** A Unix timestamp in milliseconds, on the loader's clock. */
+  readonly staleAt: number | undefined
+  readonly expiresAt: number | undefined
+}
+
+/** Options of `store.keyPage`. */
+export interface KeyPageOptions {
+  /** Return only keys that contain this string, ignoring case. */
+  readonly filter?: string | undefined
+  /** Return only keys after this one. */
+  readonly after?: string | undefined
+  /** The maximum number of keys to return. Default 100. */
+  readonly limit?: number | undefined
+  /** The maximum number of keys to scan. Default 100,000. */
+  readonly scan?: number | undefined
+}
+
+/** One page of a store's keys, in sorted order. */
+export interface KeyPage {
+  readonly keys: readonly KeyInfo[]
+  /** The number of matching keys after the page. */
+  readonly more: number
+  /** Whether all keys were searched. */
+  readonly whole: boolean
+}
+
+/** The number of keys to scan before yielding to the event loop. */
+const KEYS_PER_SLICE = 5000
+
+/**
+ * Returns the first matching keys in lexicographic order, excluding keys in namespaces. An exact match for the filter
+ * comes first. A long search yields to the event loop between slices.
+ */
+export async function findKeys(core: StoreCore, options: KeyPageOptions = {}): Promise<KeyPage> {
+  const { filter } = options
+  if (core.remote !== undefined) {
+    const search = new KeySearch(options, filter ? await core.remote.get(filter) : undefined)
+    for await (const [key, entry] of core.scan('', false)) if (!search.offer(key, entry)) break
+    return search.page
+  }
+
+  const search = new KeySearch(options, filter ? core.liveNow(filter) : undefined)
+  for (const _ of searchLocally(core, search)) await yieldToEventLoop()
+  return search.page
+}
+
+/** The synchronous version of {@link findKeys}. */
+export function keyPage(core: StoreCore, options: KeyPageOptions = {}): KeyPage {
+  core.checkLocalRead('keyPage', 'findKeys')
+  const search = new KeySearch(options, options.filter ? core.liveNow(options.filter) : undefined)
+  Array.from(searchLocally(core, search))
+  return search.page
+}
+
+/** Feeds this node's entries to a search, and yields after each slice. */
+function* searchLocally(core: StoreCore, search: KeySearch): Generator<void, void, undefined> {
+  core.finishLoading()
+  let scanned = 0
+  for (const [key, entry] of core.table.entries()) {
+    if (!core.isExpired(entry) && !search.offer(key, entry)) return
+    if (++scanned % KEYS_PER_SLICE === 0) yield
+  }
+}
+
+type Match = readonly [key: string, entry: Entry]
+
+class KeySearch {
+  readonly #after: string | undefined
+  readonly #filter: string | undefined
+  /** The exact match for the filter. It sorts first, so it appears only on the first page. */
+  readonly #exact: Match | undefined
+  readonly #isFirstPage: boolean
+  readonly #limit: number
+  #scanBudget: number
+  /** The smallest matching keys so far, unsorted. Trimmed whenever it grows well beyond the limit. */
+  #found: Match[] = []
+  #matches = 0
+
+  /** @param exact the entry of the key that equals the filter */
+  constructor({ after, filter, limit = 100, scan = 100_000 }: KeyPageOptions, exact: Entry | undefined) {
+    this.#after = after === filter ? undefined : after
+    this.#filter = filter?.toLowerCase()
+    this.#exact = exact && [filter as string, exact]
+    this.#isFirstPage = after === undefined
+    this.#limit = limit
+    this.#scanBudget = scan
+  }
+
+  get page(): KeyPage {
+    const first = this.#exact !== undefined && this.#isFirstPage ? [this.#exact] : []
+    const keys = [...first, ...this.#found.sort(compareKeys)].slice(0, this.#limit).map(([key, entry]) => {
+      const { bytes, missingBytes, version, staleAt, expiresAt } = entry
+      return { key, bytes: missingBytes ?? bytes.length, version, staleAt, expiresAt }
+    })
+    return { keys, more: Math.max(0, this.#matches - this.#limit), whole: this.#scanBudget >= 0 }
+  }
+
+  /** Considers a live entry. Returns false if the search has already scanned its maximum number of keys. */
+  offer(text: string, entry: Entry): boolean {
+    if (--this.#scanBudget < 0) return false
+
+    const key = keyWithin('', text)
+    if (key === undefined || (this.#after !== undefined && key <= this.#after)) return true
+    if (this.#filter !== undefined && !key.toLowerCase().includes(this.#filter)) return true
+    const isExact = key === this.#exact?.[0]
+    if (isExact && !this.#isFirstPage) return true
+
+    this.#matches++
+    if (!isExact) this.#found.push([key, entry])
+    if (this.#found.length >= 2 * this.#limit + 1000)
+      this.#found = this.#found.sort(compareKeys).slice(0, this.#limit + 1)
+    return true
+  }
+}
+
+function compareKeys([a]: Match, [b]: Match): number {
+  return a < b ? -1 : a > b ? 1 : 0
+}

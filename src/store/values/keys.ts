@@ -1,0 +1,119 @@
+import { types } from 'node:util'
+import { describe, OptionError } from '../../base/errors.ts'
+import { plainObject, rejectUnknownOptions } from '../../base/options.ts'
+import { type Atom, isAtom, type Term } from '../../erlang/term/index.ts'
+import { isList } from '../../erlang/term/term.ts'
+import type { Entry } from '../engine/engine.ts'
+import type { StoreCore } from './store-core.ts'
+
+/**
+ * A key: a string, an atom, or a list of these. The parts of a list are joined with dots. `'hello'`, `atom('hello')`
+ * and `['hello']` are the same key, and so are `'a.b'` and `['a', 'b']`. Clustorage has the same rule.
+ */
+export type Key = string | Atom | readonly (string | Atom)[]
+
+/** The maximum key length in UTF-8 bytes, including the namespace prefix. */
+export const MAX_KEY_BYTES = 4096
+
+/** Separates namespace names from each other and from the key, so neither may contain it. */
+const SEPARATOR = '\0'
+
+/**
+ * Converts a key to the string that engines use.
+ *
+ * @param prefix the result of {@link namespacePrefix}, or an empty string outside of namespaces
+ * @throws OptionError for an invalid key
+ */
+export function keyText(prefix: string, key: Key): string {
+  const text = typeof key === 'string' ? key : joinKeyParts(key)
+  if (text === '' || text.includes(SEPARATOR) || !text.isWellFormed()) throw invalidKey(key)
+  const fullKey = prefix === '' ? text : prefix + text
+  // Counting bytes is slow, and only long keys need it.
+  if (fullKey.length * 3 > MAX_KEY_BYTES && Buffer.byteLength(fullKey) > MAX_KEY_BYTES) {
+    throw new OptionError('key', key, `a key of at most ${MAX_KEY_BYTES} bytes`)
+  }
+  return fullKey
+}
+
+/** The prefix of all keys in a namespace. */
+export function namespacePrefix(outer: string, name: string): string {
+  if (typeof name !== 'string' || name === '' || name.includes(SEPARATOR) || !name.isWellFormed()) {
+    throw new OptionError('namespace', name, 'a non-empty string without U+0000')
+  }
+  return `${outer}${name}${SEPARATOR}`
+}
+
+/** The key without the prefix of its namespace; undefined if it belongs to another namespace. */
+export function keyWithin(prefix: string, text: string): string | undefined {
+  if (!text.startsWith(prefix)) return undefined
+  return text.includes(SEPARATOR, prefix.length) ? undefined : text.slice(prefix.length)
+}
+
+/** Options of `store.keys` and `store.entries`. */
+export interface KeyFilter {
+  /** Only keys that start with this string. It is matched literally: `*` is not a wildcard. */
+  readonly prefix?: string | undefined
+}
+
+/**
+ * Iterates over the live entries of one namespace, and yields what `select` returns unless that is undefined.
+ *
+ * @param namespace the result of {@link namespacePrefix}, or an empty string
+ * @throws OptionError immediately, not on the first iteration
+ */
+export function scanKeys<T>(
+  core: StoreCore,
+  namespace: string,
+  filter: KeyFilter,
+  select: (key: string, entry: Entry) => T | undefined,
+): IterableIterator<T> {
+  const prefix = resolveKeyFilter(filter)
+
+  function* scan(): IterableIterator<T> {
+    core.finishLoading()
+    for (const [text, entry] of core.table.entries()) {
+      const key = text.startsWith(prefix, namespace.length) ? keyWithin(namespace, text) : undefined
+      const selected = key === undefined || core.isExpired(entry) ? undefined : select(key, entry)
+      if (selected !== undefined) yield selected
+    }
+  }
+  return scan()
+}
+
+/** The asynchronous version of {@link scanKeys}, which also finds the entries that this node does not hold. */
+export async function* scanNamespace(
+  core: StoreCore,
+  namespace: string,
+  filter: KeyFilter,
+  withValues: boolean,
+): AsyncGenerator<readonly [string, Entry], void, undefined> {
+  for await (const [text, entry] of core.scan(namespace + resolveKeyFilter(filter), withValues)) {
+    const key = keyWithin(namespace, text)
+    if (key !== undefined) yield [key, entry]
+  }
+}
+
+/** Returns the filter's prefix. @throws OptionError, in particular for a Redis-style pattern */
+function resolveKeyFilter(filter: KeyFilter): string {
+  if (typeof filter === 'string' || types.isRegExp(filter)) {
+    const message = `patterns such as ${describe(filter)} are not supported: pass a prefix, as in { prefix: 'cache:' }`
+    throw new OptionError('prefix', filter, '', message)
+  }
+  rejectUnknownOptions(plainObject(filter, 'options', '{ prefix }'), ['prefix'])
+
+  const { prefix = '' } = filter
+  if (typeof prefix !== 'string') throw new OptionError('prefix', prefix, 'a string')
+  return prefix
+}
+
+function joinKeyParts(key: Exclude<Key, string>): string {
+  if (isAtom(key)) return key.name
+  if (!isList(key as Term) || key.length === 0) throw invalidKey(key)
+  const parts = key.map((part: unknown) => (isAtom(part) ? part.name : part))
+  if (!parts.every((part) => typeof part === 'string' && part !== '')) throw invalidKey(key)
+  return parts.join('.')
+}
+
+function invalidKey(key: unknown): OptionError {
+  return new OptionError('key', key, 'a non-empty string without U+0000, an atom, or a list of these')
+}

@@ -1,0 +1,160 @@
+import { captureContext, type RunInContext } from '../../base/async-context.ts'
+import { TsunagiError } from '../../base/errors.ts'
+import { Pending } from '../../base/pending.ts'
+import type { Sendable, Term } from '../../erlang/term/index.ts'
+import type { Lifetime, SubmitOptions } from '../engine/engine.ts'
+import { defaultTimeout } from '../engine/timeout.ts'
+import type { StoreCore, StoreEntry } from './store-core.ts'
+
+/** Returns the new value of a key. */
+export type ChangeValue<T extends Sendable = Term> = (
+  value: T | undefined,
+  entry: StoreEntry<T> | undefined,
+) => T | Promise<T>
+
+/** Returns the new value of a key, or {@link deleteKey}, whose type TypeScript widens to `symbol` in a result. */
+export type ChangeOrDelete<T extends Sendable> = (
+  value: T | undefined,
+  entry: StoreEntry<T> | undefined,
+) => NoInfer<T> | symbol | Promise<NoInfer<T> | symbol>
+
+/**
+ * Return this from the function of `store.update` to delete the key. `undefined` would be stored as a value.
+ *
+ * @example
+ * await store.update<number>('viewers', (count = 0) => (count > 1 ? count - 1 : deleteKey))
+ */
+export const deleteKey: unique symbol = Symbol.for('tsunagi.deleteKey')
+/** Returned by an internal `change` to write the existing value again with a new lifetime. */
+export const KEEP_VALUE = Symbol('keep value')
+
+export type Changed = Term | typeof deleteKey | typeof KEEP_VALUE
+
+/** A read-modify-write operation on one key. */
+export interface UpdateRequest {
+  /** The key as the caller gave it, for error messages. */
+  readonly name: string
+  readonly change: (value: Term, entry: StoreEntry | undefined) => Changed | Promise<Changed>
+  readonly lifetime: Lifetime
+  /** An existing value keeps its expiry, so `lifetime` applies only to a new key. */
+  readonly keepsExpiry?: boolean
+  /** For an increment: the amount that `change` adds. */
+  readonly by?: number | undefined
+}
+
+/** Extra time for a write that is in flight at the timeout, so that the engine's more specific error wins. */
+const GRACE_MS = 1000
+
+/** A queued {@link UpdateRequest} with its promise and its timeout. */
+export class Update extends Pending<StoreEntry> {
+  readonly change: UpdateRequest['change']
+  readonly inCallerContext: RunInContext = captureContext()
+  /** For an increment: the amount to add. */
+  readonly by: number | undefined
+  /** Whether the loader can apply this increment directly. Otherwise this node calls `change`. */
+  isForLoader: boolean
+  readonly lifetime: Lifetime
+  readonly keepsExpiry: boolean
+  readonly options: SubmitOptions
+  /** Its `change` callback took so long that the other updates went ahead without it. */
+  wasSlow = false
+  isBeingWritten = false
+  /** What the last run of `change` threw. It counts only once the value that `change` saw is confirmed. */
+  failure: { readonly cause: unknown } | undefined
+  /** Whether reads now reflect every write that was acknowledged before this update was requested. */
+  isCaughtUp: boolean
+  readonly #core: StoreCore
+  readonly #name: string
+  readonly #onSettled: () => void
+  #hasGrace = false
+  /** The remaining timeout in milliseconds, measured from `#startedAt`. */
+  #remainingMs: number
+  #startedAt = 0
+
+  constructor(
+    core: StoreCore,
+    { name, change, lifetime, keepsExpiry = false, by }: UpdateRequest,
+    options: SubmitOptions,
+    [resolve, reject, onSettled]: [(entry: StoreEntry) => void, (error: unknown) => void, () => void],
+  ) {
+    super(resolve, reject)
+    this.#core = core
+    this.#name = name
+    this.change = change
+    this.by = by
+    this.isForLoader = by !== undefined && core.features.has.increment
+    this.isCaughtUp = core.remote !== undefined
+    this.lifetime = lifetime
+    this.keepsExpiry = keepsExpiry
+    this.options = options
+    this.#onSettled = onSettled
+    this.#remainingMs = this.#timeout
+    this.abortOn(options.signal)
+    this.startTimeout()
+  }
+
+  get #timeout(): number {
+    return this.options.timeout ?? defaultTimeout(this.#core.options.engineOptions)
+  }
+
+  /** Milliseconds until the timeout. */
+  get timeLeft(): number {
+    return Math.max(0, this.#remainingMs - (this.#core.clock.now() - this.#startedAt))
+  }
+
+  startTimeout(): void {
+    this.#startedAt = this.#core.clock.now()
+    this.expireAfter(this.#remainingMs, this.#core.clock, () => this.#timedOut(), { keepAlive: true })
+  }
+
+  /** Stops the timeout while `change` runs. */
+  pauseTimeout(): void {
+    this.#remainingMs = this.timeLeft
+    this.stopTimer()
+  }
+
+  /** Whether both updates can be written together. */
+  hasSameOptions({ by = 0, isForLoader, keepsExpiry, lifetime, options }: Update): boolean {
+    return (
+      isForLoader === this.isForLoader &&
+      // If all increments have the same sign and the final sum is a safe integer, so is every intermediate sum.
+      by < 0 === (this.by ?? 0) < 0 &&
+      keepsExpiry === this.keepsExpiry &&
+      lifetime.ttl === this.lifetime.ttl &&
+      lifetime.stale === this.lifetime.stale &&
+      options.durability === this.options.durability &&
+      options.timeout === this.options.timeout &&
+      options.fence === this.options.fence
+    )
+  }
+
+  /** Rejects with the exception from `change`. */
+  confirmFailure(): void {
+    this.reject(this.failure?.cause)
+  }
+
+  rejectWithTimeout(): void {
+    const reason =
+      this.failure === undefined ? '' : ': its function threw on a value that could not be confirmed as current'
+    this.reject(
+      new TsunagiError(
+        'ERR_TIMEOUT',
+        `${this.#name} was not updated within ${Math.round(this.#timeout)} ms${reason}`,
+        this.failure,
+      ),
+    )
+  }
+
+  protected override settled(): void {
+    this.#onSettled()
+  }
+
+  #timedOut(): void {
+    if (this.isBeingWritten && !this.#hasGrace) {
+      this.#hasGrace = true
+      this.#remainingMs = GRACE_MS
+      return this.startTimeout()
+    }
+    this.rejectWithTimeout()
+  }
+}

@@ -1,0 +1,354 @@
+import type { Clock } from '../../base/clock.ts'
+import { TsunagiError } from '../../base/errors.ts'
+import { Callbacks } from '../../base/events.ts'
+import { wallClock, yieldToEventLoop } from '../../base/timers.ts'
+import { takeTurn } from '../../base/turn.ts'
+import { type WaitOptions, withTimeout } from '../../base/wait.ts'
+import type { Sendable, Term, TermOptions } from '../../erlang/term/index.ts'
+import type {
+  Change,
+  Conflict,
+  EngineFactory,
+  EngineOptions,
+  Entry,
+  ReadyOptions,
+  RemoteValues,
+  StoreEngine,
+} from '../engine/engine.ts'
+import { type EngineFeatures, engineFeatures } from '../engine/engine-features.ts'
+import type { StoreError } from '../engine/store-error.ts'
+import { unsupported } from '../engine/store-error.ts'
+import { defaultTimeout } from '../engine/timeout.ts'
+import type { Version } from '../engine/version.ts'
+import { ReadBarrier } from './read-barrier.ts'
+
+/** The result of `store.entry`. */
+export interface StoreEntry<T extends Sendable = Term> {
+  readonly value: T
+  readonly version: Version
+  /** When the value becomes stale, as a Unix timestamp in milliseconds on the loader's clock. Undefined means never. */
+  readonly staleAt: number | undefined
+  /** When the value expires, as a Unix timestamp in milliseconds on the loader's clock. Undefined means never. */
+  readonly expiresAt: number | undefined
+}
+
+/** Converts an engine's entry to its public form. */
+export function toStoreEntry<T extends Sendable>(entry: Entry): StoreEntry<T> {
+  const { version, staleAt, expiresAt } = entry
+  try {
+    return { value: entry.value as T, version, staleAt, expiresAt }
+  } catch (error) {
+    return withUnreadableValue({ version, staleAt, expiresAt }, error)
+  }
+}
+
+/** Adds a `value` that throws when it is read, so that a key that cannot be decoded does not end a scan or a watch. */
+export function withUnreadableValue<const Rest extends object>(
+  rest: Rest,
+  error: unknown,
+): Rest & { readonly value: never } {
+  return {
+    ...rest,
+    get value(): never {
+      throw error
+    },
+  }
+}
+
+/** The events that a store emits, with their arguments. */
+export interface StoreEvents {
+  /** A value on this node has changed. Keys in a namespace are prefixed with the namespace's name and U+0000. */
+  change: [change: Change]
+  /** A value was discarded because the other side of a partition had also written the key. */
+  conflict: [conflict: Conflict]
+  /** The loader has changed. `name` is undefined if there is no loader. */
+  loader: [name: string | undefined]
+  /** The store cannot acknowledge writes, because its disk or its server failed. Values can still be read. */
+  failed: [error: StoreError]
+  /** The store can acknowledge writes again. */
+  recovered: []
+  /** Another application wrote data under this key in the NATS bucket that is not a valid store value. */
+  dropped: [key: string]
+  /** A stale value could not be recomputed. It is served until it expires. */
+  'refresh-failed': [key: string, error: unknown]
+  close: []
+}
+
+/** An event yielded by `store.events()`. */
+export type StoreEvent =
+  | { readonly type: 'conflict'; readonly conflict: Conflict }
+  | { readonly type: 'loader'; readonly name: string | undefined }
+  | { readonly type: 'failed'; readonly error: StoreError }
+  | { readonly type: 'recovered' }
+  | { readonly type: 'dropped'; readonly key: string }
+  | { readonly type: 'refresh-failed'; readonly key: string; readonly error: unknown }
+  | { readonly type: 'close' }
+
+/** A store's counters on this node since it was opened. */
+export interface StoreStats {
+  /** `get` and `getEntry` calls that found a value, fresh or stale. */
+  readonly hits: number
+  /** `get` and `getEntry` calls that found no value. */
+  readonly misses: number
+  /** Hits that returned a stale value. */
+  readonly stale: number
+  /** Computations that ran on this node. */
+  readonly computed: number
+  /** Computations that failed. */
+  readonly failed: number
+  /** Values that were discarded after partitions. */
+  readonly conflicts: number
+  /** Entries written by other applications that were ignored because they are not valid store values. */
+  readonly dropped: number
+  /** Values that were evicted to make room. See the `maxEntries` option. */
+  readonly evicted: number
+  /** Consistent reads that used this node's copy unconfirmed, because the loader did not reply within `readTimeout`. */
+  readonly fallbackReads: number
+}
+
+/** The validated options that a {@link StoreCore} needs. See `StoreOptions`. */
+export interface CoreOptions {
+  readonly name: string
+  readonly engine: EngineFactory
+  readonly engineOptions: EngineOptions
+  readonly terms: Required<TermOptions>
+  readonly ttl: number | undefined
+  readonly stale: number
+  readonly computeTimeout: number
+  readonly readTimeout: number | undefined
+  readonly access: 'write' | 'read' | 'none'
+}
+
+/** The state that a store shares with its namespaces, computations, updates and watches. */
+export class StoreCore {
+  readonly options: CoreOptions
+  readonly clock: Clock
+  /** Returns the Unix time in milliseconds, on the server's clock if the engine has one. */
+  readonly wallClock: () => number
+  readonly counts: { -readonly [K in keyof StoreStats]: number } = {
+    hits: 0,
+    misses: 0,
+    stale: 0,
+    computed: 0,
+    failed: 0,
+    conflicts: 0,
+    dropped: 0,
+    evicted: 0,
+    fallbackReads: 0,
+  }
+  readonly #listeners = new Callbacks<[change: Change]>()
+  readonly #closers = new Set<() => void>()
+  readonly #onConsistentRead: (isCurrent: boolean) => void
+  #engine: StoreEngine | undefined
+  #features: EngineFeatures | undefined
+  #barrier: ReadBarrier | undefined
+  #synced: Promise<void> | undefined
+  #isSynced = false
+  #closed = false
+
+  /** @param onConsistentRead called after each read that may fall back, with false if it did */
+  constructor(options: CoreOptions, clock: Clock, onConsistentRead: (isCurrent: boolean) => void) {
+    this.#onConsistentRead = onConsistentRead
+    this.options = options
+    this.clock = clock
+    this.wallClock = () => this.#features?.wallClock() ?? wallClock()
+  }
+
+  get closed(): boolean {
+    return this.#closed
+  }
+
+  /** @throws TsunagiError `ERR_CLOSED` */
+  get engine(): StoreEngine {
+    if (this.#closed || this.#engine === undefined) throw this.closedError()
+    return this.#engine
+  }
+
+  /** @throws TsunagiError `ERR_CLOSED` */
+  get features(): EngineFeatures {
+    if (this.#closed || this.#features === undefined) throw this.closedError()
+    return this.#features
+  }
+
+  /** Read-only access to the engine, which still works while the node is closing. @throws TsunagiError `ERR_CLOSED` */
+  get table(): Pick<StoreEngine, 'read' | 'entries'> {
+    if (this.#engine === undefined) throw this.closedError()
+    return this.#engine
+  }
+
+  /** See {@link StoreEngine.opening}. */
+  get opening(): StoreEngine['opening'] {
+    return this.#engine?.opening
+  }
+
+  /** Defined with `keep: 'none'`. */
+  get remote(): RemoteValues | undefined {
+    return this.#engine?.remote
+  }
+
+  /** Resolves when the initial sync with the other nodes has completed or timed out. Undefined after that. */
+  get synced(): Promise<void> | undefined {
+    if (this.#isSynced || this.#closed) return undefined
+    const end = (): void => {
+      this.#isSynced = true
+    }
+    this.#synced ??= this.engine.ready().then(end, end)
+    return this.#synced
+  }
+
+  /** See `Store.ready`. Afterwards, a miss no longer waits for the other nodes, not even during a failover. */
+  async ready(options: ReadyOptions): Promise<void> {
+    await this.engine.ready(options)
+    this.#isSynced = true
+  }
+
+  attach(engine: StoreEngine): void {
+    this.#engine = engine
+    this.#features = engineFeatures(engine)
+  }
+
+  /** See `Values.catchUp`. */
+  async catchUp({ timeout = Number.POSITIVE_INFINITY, signal }: WaitOptions = {}): Promise<boolean> {
+    if (this.engine.remote !== undefined) return true
+    let wait = this.#readBarrier.wait()
+    if (timeout !== Number.POSITIVE_INFINITY || signal !== undefined) {
+      wait = withTimeout({ clock: this.clock, timeout, signal }, 'no reply', wait).catch(() => false)
+    }
+
+    const isCurrent = await wait
+    signal?.throwIfAborted()
+    if (this.#closed) throw this.closedError()
+    if (!isCurrent) this.counts.fallbackReads++
+    this.#onConsistentRead(isCurrent)
+    return isCurrent
+  }
+
+  /**
+   * Like {@link StoreCore.catchUp}, but never settles for the local copy.
+   *
+   * @throws TsunagiError `ERR_TIMEOUT`, `ERR_CLOSED`, `ERR_UNSUPPORTED`; the signal's reason
+   */
+  async catchUpStrictly({ timeout, signal }: WaitOptions = {}): Promise<true> {
+    const { engine, options } = this
+    if (engine.remote !== undefined) return true
+    if (!this.features.has.catchUp) throw unsupported(options.engine.name, "consistent: 'strict'")
+
+    await this.#readBarrier.waitStrictly(timeout ?? defaultTimeout(options.engineOptions), signal)
+    if (this.#closed) throw this.closedError()
+    // A miss is now certain, so it must not wait for the initial sync, beyond the caller's timeout.
+    this.#isSynced = true
+    return true
+  }
+
+  get #readBarrier(): ReadBarrier {
+    this.#barrier ??= new ReadBarrier(this.engine, this.clock, this.options.readTimeout)
+    return this.#barrier
+  }
+
+  /** The entry of a key, unless it has expired. */
+  live(key: string): Entry | undefined {
+    const entry = this.#engine?.read(key)
+    return entry === undefined || this.isExpired(entry) ? undefined : entry
+  }
+
+  /** Like {@link StoreCore.live}, for synchronous reads, which cannot wait until a directory has been loaded. */
+  liveNow(key: string): Entry | undefined {
+    return this.live(key) ?? (this.finishLoading() ? this.live(key) : undefined)
+  }
+
+  /** Reads a key's live entry with its value, from the server or another node if necessary. */
+  async read(key: string, options?: WaitOptions): Promise<Entry | undefined> {
+    // Throws if the store is closed.
+    void this.table
+    if (this.remote !== undefined) return this.remote.get(key, options)
+
+    if (this.live(key) === undefined) await this.#loaded()
+    while (this.live(key)?.missingBytes !== undefined) await this.features.fetch(key, options)
+    return this.live(key)
+  }
+
+  /**
+   * Iterates over the live entries whose engine keys have a prefix, from the server or other nodes if necessary.
+   *
+   * @param withValues if false, an entry may have `missingBytes` instead of a value
+   */
+  async *scan(prefix: string, withValues = true): AsyncGenerator<readonly [string, Entry], void, undefined> {
+    if (this.remote !== undefined) {
+      for await (const page of this.remote.scan(prefix, withValues)) yield* page
+      return
+    }
+
+    await this.#loaded()
+    for (const [key, local] of this.table.entries()) {
+      if (!takeTurn()) await yieldToEventLoop()
+      if (!key.startsWith(prefix) || this.isExpired(local)) continue
+      const entry = withValues && local.missingBytes !== undefined ? await this.read(key) : local
+      if (entry !== undefined) yield [key, entry]
+    }
+  }
+
+  /** @throws TsunagiError `ERR_UNSUPPORTED` with `keep: 'none'` */
+  checkLocalRead(method: string, alternative: string): void {
+    if (this.remote === undefined) return
+    const reason = `the store ${this.options.name} has keep: 'none', so its values are only on the server`
+    throw new TsunagiError('ERR_UNSUPPORTED', `${method}() is synchronous, but ${reason}: use ${alternative}()`)
+  }
+
+  /** See {@link StoreEngine.finishLoading}. */
+  finishLoading(): boolean {
+    return this.#features?.finishLoading() === true
+  }
+
+  /** Whether an entry has expired, even if the loader has not removed it yet. */
+  isExpired({ expiresAt }: Entry): boolean {
+    return expiresAt !== undefined && this.wallClock() >= expiresAt
+  }
+
+  isStale({ staleAt }: Entry): boolean {
+    return staleAt !== undefined && this.wallClock() >= staleAt
+  }
+
+  changed(change: Change): void {
+    this.#listeners.call(change)
+  }
+
+  /** Calls `listener` for every change. Returns a function that removes it. */
+  onChange(listener: (change: Change) => void): () => void {
+    return this.#listeners.add(listener)
+  }
+
+  /** Calls `closer` when the store closes. Returns a function that removes it. */
+  onClose(closer: () => void): () => void {
+    this.#closers.add(closer)
+    return () => this.#closers.delete(closer)
+  }
+
+  /** Releases the values. Nothing can be read afterward. */
+  forget(): void {
+    this.#engine = undefined
+    this.#features = undefined
+  }
+
+  /** Stops everything that uses the store. Its values remain readable. */
+  close(): void {
+    this.#closed = true
+    for (const closer of [...this.#closers]) closer()
+    this.#closers.clear()
+    this.#listeners.clear()
+  }
+
+  /** @throws TsunagiError `ERR_UNSUPPORTED` if the engine has no ephemeral values, fences and locks */
+  checkEphemeral(what: string): void {
+    const { ephemeral = false, name } = this.options.engine
+    if (!ephemeral) throw unsupported(name, what)
+  }
+
+  closedError(): TsunagiError {
+    return new TsunagiError('ERR_CLOSED', `the store ${this.options.name} is closed`)
+  }
+
+  async #loaded(): Promise<void> {
+    await this.opening?.({})
+    await this.synced
+  }
+}

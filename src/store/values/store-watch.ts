@@ -1,0 +1,254 @@
+import { TsunagiError } from '../../base/errors.ts'
+import { addAbortCallback, type Deferred, removeAbortCallback } from '../../base/wait.ts'
+import type { Sendable, Term } from '../../erlang/term/index.ts'
+import type { Change, Entry, EntryPage } from '../engine/engine.ts'
+import type { Version } from '../engine/version.ts'
+import { keyWithin } from './keys.ts'
+import { type StoreCore, withUnreadableValue } from './store-core.ts'
+
+/** An event of a watch. */
+export type WatchEvent<T extends Sendable = Term> =
+  | {
+      readonly type: 'put'
+      /** The key, without its namespace. */
+      readonly key: string
+      readonly value: T
+      readonly version: Version
+      /** `'snapshot'`: the value existed when the watch started. */
+      readonly cause: 'snapshot' | Change['cause']
+    }
+  /** All existing values have been returned. Changes follow. */
+  | { readonly type: 'synced' }
+  | { readonly type: 'delete'; readonly key: string; readonly version: Version; readonly cause: Change['cause'] }
+
+/** Options of `store.watch`. */
+export interface WatchOptions {
+  /** Watch only keys with this prefix. Default: all keys. */
+  readonly prefix?: string
+  /** Whether to start with the existing values. Default true. */
+  readonly snapshot?: boolean
+  /** Stops the iteration when aborted. */
+  readonly signal?: AbortSignal | undefined
+  /** The maximum number of keys with unread changes. Above it, the iterator throws `ERR_LIMIT`. Default 100,000. */
+  readonly capacity?: number
+}
+
+/** A watch's options after validation, with defaults applied. */
+export interface WatchScope {
+  /** The prefix of the namespace. */
+  readonly prefix: string
+  /** The prefix that all watched keys have within the namespace. */
+  readonly keyPrefix: string
+  /** Whether to watch a key of the namespace. */
+  readonly matches: (key: string) => boolean
+  readonly snapshot: boolean
+  readonly capacity: number
+  readonly signal: AbortSignal | undefined
+}
+
+/**
+ * An async iterator that yields the existing values and then every change. Changes are coalesced per key: a slow reader
+ * gets only the latest change to each key, so it always converges on the current values and at most one change per key
+ * is buffered. Exiting the loop closes the watch.
+ */
+export class StoreWatch<T extends Sendable = Term>
+  implements AsyncIterableIterator<WatchEvent<T>, undefined>, AsyncDisposable
+{
+  readonly #core: StoreCore
+  readonly #scope: WatchScope
+  #snapshot: Iterator<readonly [string, Entry]> | undefined
+  /** With `keep: 'none'`: the rest of the snapshot, which is still on the server. */
+  #pages: AsyncIterator<EntryPage> | undefined
+  /** The latest unread change of each key, in the order in which the keys first changed. */
+  readonly #changes = new Map<string, Change>()
+  readonly #stopListening: () => void
+  readonly #pendingReads: Deferred<IteratorResult<WatchEvent<T>, undefined>>['resolve'][] = []
+  /** The next value or page is not on this node, and is being fetched. */
+  #fetching: AbortController | undefined
+  /** An event whose value has just been fetched. It is delivered before any other event. */
+  #fetched: WatchEvent<T> | undefined
+  #inSnapshot: boolean
+  #closed = false
+  #error: unknown
+
+  /** Use `store.watch`. */
+  constructor(core: StoreCore, scope: WatchScope) {
+    this.#core = core
+    this.#scope = scope
+    this.#inSnapshot = scope.snapshot
+    if (scope.snapshot) core.finishLoading()
+
+    const subscription = core.remote && new AbortController()
+    if (subscription !== undefined) {
+      const options = { signal: subscription.signal, onGap: (error: Error) => this.#fail(error) }
+      this.#pages = core.engine.remote?.watch(scope.prefix + scope.keyPrefix, options)
+    } else if (scope.snapshot) this.#snapshot = core.engine.entries()[Symbol.iterator]()
+
+    const removeListener = core.onChange((change) => this.#changed(change))
+    const removeCloser = core.onClose(() => this.close())
+    const onAbort = (): void => void this.return()
+    addAbortCallback(scope.signal, onAbort)
+    this.#stopListening = () => {
+      subscription?.abort()
+      removeListener()
+      removeCloser()
+      removeAbortCallback(scope.signal, onAbort)
+    }
+
+    if (scope.signal?.aborted === true) onAbort()
+  }
+
+  get closed(): boolean {
+    return this.#closed
+  }
+
+  next(): Promise<IteratorResult<WatchEvent<T>, undefined>> {
+    const event = this.#take()
+    if (event !== undefined) return Promise.resolve({ value: event, done: false })
+    if (this.#error !== undefined) {
+      const error = this.#error
+      this.#error = undefined
+      return Promise.reject(error)
+    }
+    if (this.#closed) return Promise.resolve({ value: undefined, done: true })
+    return new Promise((resolve) => this.#pendingReads.push(resolve))
+  }
+
+  return(): Promise<IteratorResult<WatchEvent<T>, undefined>> {
+    this.#inSnapshot = false
+    this.#fetched = undefined
+    this.#changes.clear()
+    this.close()
+    return Promise.resolve({ value: undefined, done: true })
+  }
+
+  /** Closes the watch. Buffered changes can still be read. Idempotent. */
+  close(): void {
+    if (this.#closed) return
+    this.#closed = true
+    this.#stopListening()
+    this.#fetching?.abort()
+    for (const resolve of this.#pendingReads.splice(0)) resolve(this.next())
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.return()
+  }
+
+  /** Returns the next event; undefined if none is waiting, or if its value must be fetched first. */
+  #take(): WatchEvent<T> | undefined {
+    if (this.#fetching !== undefined) return undefined
+    if (this.#fetched !== undefined) {
+      const event = this.#fetched
+      this.#fetched = undefined
+      return event
+    }
+
+    while (this.#inSnapshot) {
+      const next = this.#snapshot?.next()
+      if (next === undefined || next.done === true) {
+        if (this.#pages !== undefined) return void this.#fetchPage(this.#pages)
+        this.#inSnapshot = false
+        return { type: 'synced' }
+      }
+      const [key, entry] = next.value
+      const name = this.#matchKey(key)
+      // If the key has changed since the watch started, it is delivered later as a change.
+      if (name === undefined || this.#changes.has(key) || this.#core.isExpired(entry)) continue
+      return this.#put(key, name, entry, 'snapshot')
+    }
+
+    for (const [key, change] of this.#changes) {
+      this.#changes.delete(key)
+      return this.#toEvent(change)
+    }
+    return undefined
+  }
+
+  #changed(change: Change): void {
+    if (this.#matchKey(change.key) === undefined) return
+    this.#changes.set(change.key, change)
+    this.#deliver()
+
+    if (this.#changes.size <= this.#scope.capacity) return
+    const message = `more than ${this.#scope.capacity} keys have changed since the watch was last read`
+    this.#fail(new TsunagiError('ERR_LIMIT', message))
+  }
+
+  #fail(error: unknown): void {
+    if (this.#closed) return
+    this.#error = error
+    this.#inSnapshot = false
+    this.#changes.clear()
+    this.close()
+  }
+
+  /** Delivers the next events to pending `next()` calls. */
+  #deliver(): void {
+    while (this.#pendingReads.length > 0) {
+      const event = this.#take()
+      if (event === undefined) return
+      this.#pendingReads.shift()?.({ value: event, done: false })
+    }
+  }
+
+  #toEvent({ key, entry, version, cause }: Change): WatchEvent<T> | undefined {
+    const name = this.#matchKey(key) as string
+    return entry === undefined ? { type: 'delete', key: name, version, cause } : this.#put(key, name, entry, cause)
+  }
+
+  /** Returns undefined if the value must be fetched first. */
+  #put(key: string, name: string, entry: Entry, cause: 'snapshot' | Change['cause']): WatchEvent<T> | undefined {
+    if (entry.missingBytes !== undefined) return void this.#fetch(key, name, entry.version, cause)
+    return putEvent(name, entry, cause)
+  }
+
+  /**
+   * Fetches a value for an event. If the key changes during the fetch, the event is dropped in favor of that change.
+   */
+  async #fetch(key: string, name: string, version: Version, cause: 'snapshot' | Change['cause']): Promise<void> {
+    const fetching = new AbortController()
+    this.#fetching = fetching
+    try {
+      await this.#core.features.fetch(key, { timeout: Number.POSITIVE_INFINITY, signal: fetching.signal })
+      const entry = this.#core.engine.read(key)
+      if (entry?.version.equals(version)) this.#fetched = putEvent(name, entry, cause)
+    } catch {
+      // The watch or the store was closed.
+    }
+    this.#fetching = undefined
+    this.#deliver()
+  }
+
+  async #fetchPage(pages: AsyncIterator<EntryPage>): Promise<void> {
+    if (this.#closed) return
+    this.#fetching = new AbortController()
+    try {
+      const page = await pages.next()
+      if (page.done === true) this.#pages = undefined
+      else this.#snapshot = page.value[Symbol.iterator]()
+    } catch (error) {
+      this.#fail(error)
+    }
+    this.#fetching = undefined
+    this.#deliver()
+  }
+
+  #matchKey(key: string): string | undefined {
+    const name = keyWithin(this.#scope.prefix, key)
+    return name !== undefined && this.#scope.matches(name) ? name : undefined
+  }
+}
+
+function putEvent<T extends Sendable>(key: string, entry: Entry, cause: 'snapshot' | Change['cause']): WatchEvent<T> {
+  const { version } = entry
+  try {
+    return { type: 'put', key, value: entry.value as T, version, cause }
+  } catch (error) {
+    return withUnreadableValue({ type: 'put', key, version, cause }, error)
+  }
+}

@@ -1,0 +1,439 @@
+import { AsyncLocalStorage } from 'node:async_hooks'
+import type { Timer } from '../../base/clock.ts'
+import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
+import { isPromiseLike } from '../../base/promise-like.ts'
+import type { Term } from '../../erlang/term/index.ts'
+import type { Counter, Entry, Lease, Lifetime, Put, SubmitOptions } from '../engine/engine.ts'
+import { lifetimeAfter } from '../engine/increment.ts'
+import { isConflict, type StoreError } from '../engine/store-error.ts'
+import { Version } from '../engine/version.ts'
+import { awaitConflictingWrite, catchUpOnKey, isSameVersion, NO_VERSION } from './conditional-writes.ts'
+import { type Changed, deleteKey, KEEP_VALUE, Update, type UpdateRequest } from './pending-update.ts'
+import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
+import { type NormalizedValue, ValueNormalizer } from './value-normalizer.ts'
+
+/** The maximum number of updates to one key that are combined into one write. */
+const MAX_BATCH_SIZE = 1000
+/** The maximum number of pending updates on this node. */
+const MAX_PENDING_UPDATES = 1_000_000
+/** How long other updates to a key wait for an asynchronous `change` callback. */
+const SLOW_CHANGE_MS = 50
+/** How long they wait for a `change` callback that is being retried because it was too slow the first time. */
+const SLOW_CHANGE_RETRY_MS = 1000
+/** How long this node keeps updating a key before it lets other nodes take a turn. */
+const TURN_MS = 20
+/** The maximum time that a node can hold its turn. */
+const MAX_TURN_MS = 2 * SLOW_CHANGE_RETRY_MS
+
+/** The prefix of the lease key that a node holds during its turn to update a key. User keys cannot have this prefix. */
+const TURN_PREFIX = '\0update\0'
+
+/** The state of a key after an update, before it is written. */
+interface Result {
+  readonly update: Update
+  /** The value to write. */
+  readonly given: Term
+  /** The value as readers will see it; undefined if the key is deleted. */
+  readonly normalized: NormalizedValue | undefined
+  readonly lifetime: Lifetime
+  readonly keep: Put['keep']
+}
+
+/**
+ * Runs read-modify-write updates with optimistic locking: the result of `change` is written only if the key still has
+ * the version that `change` saw.
+ *
+ * Each node serializes its updates per key, so they never conflict with each other. Updates that arrive during a write
+ * are batched into the next write: each `change` receives the previous result, and only the last result is written.
+ * When several nodes contend for a key, they take turns through a lease from the loader, so no node starves.
+ *
+ * An exception from `change` is validated like a result, because `change` may have seen an outdated value, or a result
+ * that is never written. The batch's write confirms it, or a strict read if there is nothing to write.
+ */
+export class Updates {
+  readonly #core: StoreCore
+  readonly #normalizer: ValueNormalizer
+  /** The waiting updates of each key that is being updated. */
+  readonly #queues = new Map<string, Update[]>()
+  /** The key whose `change` callback is currently running. */
+  #callingKey: string | undefined
+  /**
+   * Tracks that key across `await`s in `change`. AsyncLocalStorage slows down promises, so it is used only for
+   * callbacks that have already been slow.
+   */
+  readonly #asyncCallingKey = new AsyncLocalStorage<string>()
+  #pendingCount = 0
+
+  constructor(core: StoreCore) {
+    this.#core = core
+    this.#normalizer = new ValueNormalizer(core.options.terms)
+  }
+
+  /**
+   * @throws any error from `change`; TsunagiError `ERR_TIMEOUT`, `ERR_LIMIT`, `ERR_CLOSED`, or `ERR_UNSUPPORTED` if
+   *   called from a `change` callback for the same key; engine errors; the signal's reason
+   */
+  add(key: string, request: UpdateRequest, options: SubmitOptions): Promise<StoreEntry> {
+    const { timeout = 0, signal } = options
+    return new Promise((resolve, reject) => {
+      void this.#core.engine
+      signal?.throwIfAborted()
+      if (!(timeout >= 0)) throw new OptionError('timeout', timeout, 'milliseconds')
+      if (this.#callingKey === key || this.#asyncCallingKey.getStore() === key) {
+        throw new TsunagiError(
+          'ERR_UNSUPPORTED',
+          `${request.name} cannot be updated from within its own update callback`,
+        )
+      }
+      if (this.#pendingCount >= MAX_PENDING_UPDATES) throw new TsunagiError('ERR_LIMIT', 'too many updates are pending')
+
+      this.#pendingCount++
+      const settled = (): void => {
+        this.#pendingCount--
+      }
+      this.#enqueue(key, new Update(this.#core, request, options, [resolve, reject, settled]))
+    })
+  }
+
+  /** Queues an update. With `first`, it goes to the front of the queue. */
+  #enqueue(key: string, update: Update, first = false): void {
+    const queue = this.#queues.get(key)
+    if (queue === undefined) {
+      const started = [update]
+      this.#queues.set(key, started)
+      void this.#process(key, started)
+    } else if (first) queue.unshift(update)
+    else queue.push(update)
+  }
+
+  async #process(key: string, queue: Update[]): Promise<void> {
+    const { clock } = this.#core
+    let [since, hadConflict] = [clock.now(), false]
+    let turn: Lease | undefined
+
+    while (queue.length > 0) {
+      // Increments applied by the loader cannot conflict, so they need no turn.
+      const needsTurn = queue[0]?.isForLoader !== true
+      if (needsTurn && (hadConflict ? turn === undefined : clock.now() - since >= TURN_MS)) {
+        turn?.release()
+        turn = await this.#takeTurn(key)
+        since = clock.now()
+      }
+      hadConflict = !(await this.#write(key, queue))
+    }
+
+    turn?.release()
+    this.#queues.delete(key)
+  }
+
+  /**
+   * Acquires this node's turn to update a key. Returns undefined if that fails, which is safe because the write is
+   * still conditional on the expected version.
+   */
+  async #takeTurn(key: string): Promise<Lease | undefined> {
+    const { closed, options } = this.#core
+    // Without a loader, leases are stored in the keys themselves, and would be as slow as writes.
+    if (closed || !options.engine.capabilities.loader) return undefined
+    const lease = this.#core.engine.lease(`${TURN_PREFIX}${key.slice(0, 1000)}`, {
+      hold: MAX_TURN_MS,
+      timeout: MAX_TURN_MS,
+    })
+    const outcome = await lease.catch(() => undefined)
+    return outcome?.kind === 'lease' ? outcome.lease : undefined
+  }
+
+  /**
+   * Writes the next batch of updates. If another node wrote the key first, puts them back at the front of the queue and
+   * returns false.
+   */
+  async #write(key: string, queue: Update[]): Promise<boolean> {
+    const [first] = queue as [Update]
+    let count = 1
+    while (count < Math.min(queue.length, MAX_BATCH_SIZE) && first.hasSameOptions(queue[count] as Update)) count++
+    const updates = queue.splice(0, count)
+
+    const failed = new Set<Update>()
+    let current: Entry | undefined
+    try {
+      if (first.isForLoader && (await this.#increment(key, updates))) return true
+      current = this.#core.engine.read(key)
+      if (this.#core.remote !== undefined || current?.missingBytes !== undefined)
+        current = await this.#fetch(key, updates)
+      const results = await this.#callAll(key, current, updates, queue, failed)
+      if (results.length > 0) {
+        await this.#submit(key, current, results)
+        for (const update of failed) update.confirmFailure()
+      } else if (failed.size > 0) queue.unshift(...(await this.#validateFailures(key, current, [...failed])))
+      return true
+    } catch (error) {
+      const unwritten = updates.filter((update) => (update.isBeingWritten || failed.has(update)) && !update.isSettled)
+      for (const update of unwritten) update.isBeingWritten = false
+      if (!isConflict(error)) {
+        const rejected = this.#core.closed
+          ? [...updates, ...queue.splice(0)]
+          : unwritten.filter((it) => !failed.has(it))
+        for (const update of rejected) update.reject(error)
+        queue.unshift(...unwritten.filter(({ isSettled }) => !isSettled))
+        return true
+      }
+
+      queue.unshift(...unwritten)
+      await awaitConflictingWrite(this.#core, error as StoreError, current?.version)
+      return false
+    }
+  }
+
+  /**
+   * Rejects updates whose `change` threw on `seen`, if that is still the key's entry. Returns the updates that must run
+   * again. Their next exception needs no validation, so a busy key cannot starve them.
+   */
+  async #validateFailures(key: string, seen: Entry | undefined, failed: readonly Update[]): Promise<Update[]> {
+    const unconfirmed = failed.filter(({ isCaughtUp, isSettled }) => !isCaughtUp && !isSettled)
+    for (const update of failed) if (update.isCaughtUp) update.confirmFailure()
+    if (unconfirmed.length === 0) return []
+
+    try {
+      await catchUpOnKey(this.#core, key, Math.max(...unconfirmed.map(({ timeLeft }) => timeLeft)))
+      const isCurrent = isSameVersion(seen?.version, this.#core.engine.read(key)?.version)
+      for (const update of unconfirmed) {
+        update.isCaughtUp = true
+        if (isCurrent) update.confirmFailure()
+      }
+    } catch (error) {
+      for (const update of unconfirmed) {
+        if (hasCode(error, 'ERR_TIMEOUT')) update.rejectWithTimeout()
+        else update.reject(error)
+      }
+    }
+    return unconfirmed.filter(({ isSettled }) => !isSettled)
+  }
+
+  /** Sends the increments to the loader as one sum. Returns false if this node has to apply them itself. */
+  async #increment(key: string, updates: readonly Update[]): Promise<boolean> {
+    const waiting = updates.filter(({ isSettled }) => !isSettled)
+    const [first] = waiting
+    if (first === undefined) return true
+
+    let by = 0
+    for (const update of waiting) {
+      update.isBeingWritten = true
+      by += update.by as number
+    }
+
+    const options = { ...first.lifetime, ...first.options, timeout: first.timeLeft, signal: undefined }
+    const { value: sum, expiresAt } = (Number.isSafeInteger(by) && (await this.#add(key, by, options))) || {}
+
+    let value = (sum ?? 0) - by
+    for (const update of waiting) {
+      value += update.by as number
+      if (sum !== undefined) update.resolve({ value, version: NO_VERSION, staleAt: undefined, expiresAt })
+      else {
+        update.isForLoader = false
+        update.isBeingWritten = false
+      }
+    }
+    return sum !== undefined
+  }
+
+  async #add(key: string, by: number, options: Lifetime & SubmitOptions): Promise<Counter | undefined> {
+    const { engine } = this.#core
+    if (engine.remote !== undefined) return engine.remote.increment(key, by, options)
+    const value = await this.#core.features.increment(key, by, options)
+    return value === undefined ? undefined : { value, expiresAt: this.#core.live(key)?.expiresAt }
+  }
+
+  /** Fetches a value that is not in this node's memory. */
+  async #fetch(key: string, updates: readonly Update[]): Promise<Entry | undefined> {
+    const waiting = updates.filter(({ isSettled }) => !isSettled)
+    // Mark the updates as in flight, so that they reject with the engine's error if the fetch fails.
+    for (const update of waiting) update.isBeingWritten = true
+    const timeout = Math.max(0, ...waiting.map(({ timeLeft }) => timeLeft))
+    const { engine, features } = this.#core
+    const remoteEntry = await engine.remote?.get(key, { timeout })
+    await features.fetch(key, { timeout })
+    for (const update of waiting) update.isBeingWritten = false
+    return remoteEntry ?? engine.read(key)
+  }
+
+  /**
+   * Calls the `change` callbacks in order. Updates behind a slow callback are requeued for the next write.
+   *
+   * @param failed receives the updates whose callback threw
+   */
+  async #callAll(
+    key: string,
+    current: Entry | undefined,
+    updates: readonly Update[],
+    queue: Update[],
+    failed: Set<Update>,
+  ): Promise<Result[]> {
+    const results: Result[] = []
+    let entry = current === undefined || this.#core.isExpired(current) ? undefined : toStoreEntry<Term>(current)
+    for (let i = 0; i < updates.length; i++) {
+      const update = updates[i] as Update
+      if (update.isSettled) continue
+      try {
+        const result = this.#call(key, update, entry)
+        const isInTime = !isPromiseLike(result) || (await this.#settlesInTime(update, result))
+        if (!isInTime) {
+          const base = results.length === 0 ? { current, entry } : undefined
+          void this.#finishSlow(key, update, result as Promise<Changed>, base)
+          queue.unshift(...updates.slice(i + 1))
+          break
+        }
+
+        const next = this.#result(update, isPromiseLike(result) ? await result : result, entry, results.at(-1))
+        results.push(next)
+        const { staleAt, expiresAt } = this.#toTimestamps(next.lifetime)
+        const version = entry?.version ?? NO_VERSION
+        entry = next.normalized && { value: next.normalized.value, version, staleAt, expiresAt }
+      } catch (error) {
+        update.failure = { cause: error }
+        failed.add(update)
+      }
+    }
+
+    // Trailing results whose callers have given up can be dropped, because no other result depends on them. An
+    // exception may, so the failed updates run again.
+    if (results.at(-1)?.update.isSettled) {
+      queue.unshift(...failed)
+      failed.clear()
+    }
+    while (results.at(-1)?.update.isSettled) results.pop()
+    return results
+  }
+
+  /**
+   * @param entry the entry that `change` was called with
+   * @param previous the unwritten result that `entry` comes from; undefined if `entry` is the stored one
+   * @throws EncodeError
+   */
+  #result(update: Update, changed: Changed, entry: StoreEntry | undefined, previous?: Result): Result {
+    const { by, keepsExpiry, lifetime } = update
+    if (changed === deleteKey) return { update, given: undefined, normalized: undefined, lifetime: {}, keep: undefined }
+    if (changed === KEEP_VALUE) {
+      if (previous !== undefined) return { ...previous, update, lifetime }
+      const value = entry?.value
+      return { update, given: value, normalized: { value, shared: false }, lifetime, keep: 'value' }
+    }
+
+    const normalized = this.#normalizer.normalize(changed, previous?.normalized)
+    if (entry === undefined || (by === undefined && !keepsExpiry)) {
+      return { update, given: changed, normalized, lifetime, keep: undefined }
+    }
+
+    // An increment gives its lifetime to a value that has none, whereas `ttl: 'keep'` leaves such a value alone.
+    const remaining = lifetimeAfter(entry, keepsExpiry ? {} : lifetime, this.#core.wallClock())
+    const keep = previous === undefined ? 'expiry' : previous.keep
+    return { update, given: changed, normalized, lifetime: remaining, keep: keepsExpiry ? keep : undefined }
+  }
+
+  #call(key: string, update: Update, entry: StoreEntry | undefined): Changed | Promise<Changed> {
+    const outer = this.#callingKey
+    this.#callingKey = key
+    update.failure = undefined
+    try {
+      const call = (): Changed | Promise<Changed> => update.change(entry?.value, entry)
+      return update.inCallerContext(update.wasSlow ? () => this.#asyncCallingKey.run(key, call) : call)
+    } finally {
+      this.#callingKey = outer
+    }
+  }
+
+  /** Whether a `change` callback settles before the other updates stop waiting for it. */
+  async #settlesInTime(update: Update, result: Promise<Changed>): Promise<boolean> {
+    const { clock } = this.#core
+    if (!update.wasSlow) update.pauseTimeout()
+    let timer: Timer | undefined
+    const late = new Promise<false>((resolve) => {
+      timer = clock.after(update.wasSlow ? SLOW_CHANGE_RETRY_MS : SLOW_CHANGE_MS, () => resolve(false), {
+        keepAlive: true,
+      })
+    })
+
+    const settled = result.then(
+      () => true,
+      () => true,
+    )
+    const isInTime = await Promise.race([settled, late])
+    timer?.cancel()
+    if (isInTime && !update.wasSlow) update.startTimeout()
+    return isInTime
+  }
+
+  /**
+   * Waits for a slow `change` callback while the other updates continue. Its result is written if the key is still
+   * unchanged. Otherwise `change` is retried, and the other updates wait longer for it.
+   *
+   * @param base the entry that `change` was called with, or undefined if it was called with an unwritten result
+   */
+  async #finishSlow(
+    key: string,
+    update: Update,
+    result: Promise<Changed>,
+    base: { readonly current: Entry | undefined; readonly entry: StoreEntry | undefined } | undefined,
+  ): Promise<void> {
+    let next: Result | undefined
+    try {
+      next = this.#result(update, await result, base?.entry)
+    } catch (error) {
+      update.failure = { cause: error }
+    }
+    if (!update.wasSlow) update.startTimeout()
+    update.wasSlow = true
+
+    try {
+      if (base !== undefined && !update.isSettled) {
+        if (next === undefined) await this.#validateFailures(key, base.current, [update])
+        else await this.#submit(key, base.current, [next])
+      }
+    } catch (error) {
+      if (!isConflict(error)) return update.reject(error)
+    }
+
+    update.isBeingWritten = false
+    if (!update.isSettled) this.#enqueue(key, update, true)
+  }
+
+  /** Writes the last result, and resolves each update with its own result. */
+  async #submit(key: string, current: Entry | undefined, results: readonly Result[]): Promise<void> {
+    const { engine } = this.#core
+    const { update, given, normalized, lifetime, keep } = results.at(-1) as Result
+    for (const { update } of results) update.isBeingWritten = true
+    const options = { ...update.options, timeout: update.timeLeft, signal: undefined }
+    const put: Put = { kind: 'put', key, value: given, ...lifetime, expected: current?.version ?? 'absent', keep }
+    const version =
+      normalized === undefined ? await this.#delete(key, current, options) : (await engine.submit(put, options)).version
+
+    const written = engine.read(key)
+    const { staleAt, expiresAt } = written?.version.equals(version) ? written : this.#toTimestamps(lifetime)
+    // The earlier results were superseded before being written, so their version must differ from the key's.
+    const replaced = new Version(version.epoch, version.loader, version.sequence - 1)
+    for (const [i, { update, normalized }] of results.entries()) {
+      const value = normalized?.value
+      update.resolve({ value, version: i === results.length - 1 ? version : replaced, staleAt, expiresAt })
+    }
+  }
+
+  /**
+   * A key that is missing here may have a value that has not arrived yet. So the deletion is still submitted, with a
+   * version that no key has, and the resulting conflict reports whether there is a value.
+   */
+  async #delete(key: string, current: Entry | undefined, options: SubmitOptions): Promise<Version> {
+    const expected = current?.version ?? NO_VERSION
+    try {
+      return (await this.#core.engine.submit({ kind: 'delete', key, expected }, options)).version
+    } catch (error) {
+      if (current === undefined && isConflict(error) && (error as StoreError).current === undefined) return NO_VERSION
+      throw error
+    }
+  }
+
+  #toTimestamps({ ttl, stale = 0 }: Lifetime): Pick<Entry, 'staleAt' | 'expiresAt'> {
+    if (ttl === undefined) return NEVER_EXPIRES
+    const staleAt = this.#core.wallClock() + ttl
+    return { staleAt, expiresAt: staleAt + stale }
+  }
+}
+
+const NEVER_EXPIRES = { staleAt: undefined, expiresAt: undefined }

@@ -1,0 +1,504 @@
+import { describe, OptionError, TsunagiError } from '../../base/errors.ts'
+import { boolean, duration, fn, instance, integer, rejectUnknownOptions } from '../../base/options.ts'
+import { isAtom, type Sendable, type Term } from '../../erlang/term/index.ts'
+import type { Counter, Delete, Put, SubmitOptions } from '../engine/engine.ts'
+import { safeSum } from '../engine/increment.ts'
+import type { Version } from '../engine/version.ts'
+import { clear, countChanged } from './clear.ts'
+import type { Computations, Compute, ComputeOptions } from './computations.ts'
+import { submitKeepingExpiry } from './conditional-writes.ts'
+import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys, scanNamespace } from './keys.ts'
+import { Lookups } from './lookups.ts'
+import { type ChangeOrDelete, type ChangeValue, deleteKey, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
+import { catchUpForRead, checkReadOptions, READ_OPTIONS, type ReadOptions } from './read-options.ts'
+import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
+import { StoreWatch, type WatchOptions } from './store-watch.ts'
+import type { Updates } from './updates.ts'
+import {
+  type Changes,
+  type CounterOptions,
+  checkVersion,
+  type DeleteOptions,
+  type ExpireOptions,
+  type IncrementOptions,
+  type PutOptions,
+  resolveEphemeral,
+  resolveLifetime,
+  resolveSubmitOptions,
+  SUBMIT_OPTIONS,
+  type UpdateOptions,
+  WRITE_OPTIONS,
+  type WriteLifetime,
+} from './write-options.ts'
+
+const UPDATE_OPTIONS = ['ttl', 'stale', ...WRITE_OPTIONS] as const
+const PUT_OPTIONS = ['expected', 'ephemeral', ...UPDATE_OPTIONS] as const
+
+/**
+ * The values of a store, or of one of its namespaces.
+ *
+ * Without `members` or a server, operations are atomic only within each side of a network partition, and healing keeps
+ * one side's value for each key. `docs/replication.md` has the consistency model of each operation.
+ */
+export class Values {
+  readonly #core: StoreCore
+  readonly #computations: Computations
+  readonly #lookups: Lookups
+  readonly #updates: Updates
+  readonly #prefix: string
+
+  protected constructor(core: StoreCore, computations: Computations, updates: Updates, prefix: string) {
+    this.#core = core
+    this.#computations = computations
+    this.#lookups = new Lookups(core, computations, prefix)
+    this.#updates = updates
+    this.#prefix = prefix
+  }
+
+  /**
+   * Synchronously returns the local value, or undefined if there is none. The value is frozen and may be stale. To
+   * distinguish a stored `undefined` from a missing value, use {@link Values.has}.
+   *
+   * With `keep: 'used'`, this finds only values that are in this node's memory. {@link Values.get} fetches the rest.
+   *
+   * @throws OptionError for an invalid key; TsunagiError `ERR_UNSUPPORTED` with `keep: 'none'`, like all synchronous
+   *   reads
+   */
+  peek<T extends Sendable = Term>(key: Key): T | undefined {
+    this.#core.checkLocalRead('peek', 'get')
+    return this.#core.liveNow(this.#engineKey(key))?.value as T | undefined
+  }
+
+  /** Whether the key has a value, even if that is `undefined`. @throws OptionError for an invalid key */
+  has(key: Key): boolean {
+    this.#core.checkLocalRead('has', 'getEntry')
+    return this.#core.liveNow(this.#engineKey(key)) !== undefined
+  }
+
+  /**
+   * Returns the local value with its version and lifetime, or undefined if there is none. With `keep: 'used'`, it has
+   * the same limitation as {@link Values.peek}.
+   *
+   * @throws OptionError for an invalid key
+   */
+  entry<T extends Sendable = Term>(key: Key): StoreEntry<T> | undefined {
+    this.#core.checkLocalRead('entry', 'getEntry')
+    const entry = this.#core.liveNow(this.#engineKey(key))
+    return entry === undefined || entry.missingBytes !== undefined ? undefined : toStoreEntry<T>(entry)
+  }
+
+  /**
+   * Iterates over the keys on this node, excluding nested namespaces. Changes during the iteration may be included.
+   * Every key is visited, even with a `prefix`.
+   *
+   * @throws OptionError for a pattern such as `'cache:*'`
+   * @example
+   * await store.deleteMany(store.keys({ prefix: 'cache:' }))
+   */
+  keys(filter: KeyFilter = {}): IterableIterator<string> {
+    this.#core.checkLocalRead('keys', 'scan')
+    return scanKeys(this.#core, this.#prefix, filter, (key) => key)
+  }
+
+  /** Like {@link Values.keys}, but with each key's entry. Skips the values that {@link Values.entry} does not find. */
+  entries<T extends Sendable = Term>(filter: KeyFilter = {}): IterableIterator<[string, StoreEntry<T>]> {
+    this.#core.checkLocalRead('entries', 'scan')
+    return scanKeys<[string, StoreEntry<T>]>(this.#core, this.#prefix, filter, (key, entry) =>
+      entry.missingBytes === undefined ? [key, toStoreEntry<T>(entry)] : undefined,
+    )
+  }
+
+  /** The asynchronous version of {@link Values.entry}, which works with any `keep` setting. */
+  async getEntry<T extends Sendable = Term>(key: Key, options: ReadOptions = {}): Promise<StoreEntry<T> | undefined> {
+    rejectUnknownOptions(options, READ_OPTIONS)
+    const text = this.#engineKey(key)
+    const rest = checkReadOptions(options) ? await catchUpForRead(this.#core, options) : options
+    const entry = await this.#core.read(text, rest)
+    this.#core.counts[entry === undefined ? 'misses' : 'hits']++
+    return entry && toStoreEntry<T>(entry)
+  }
+
+  /**
+   * The asynchronous version of {@link Values.entries}, which works with any `keep` setting. It reads from a server in
+   * pages, in no particular order.
+   *
+   * @example
+   * for await (const [key, { value }] of store.scan({ prefix: 'cart:' })) console.log(key, value)
+   */
+  async *scan<T extends Sendable = Term>(filter: KeyFilter = {}): AsyncIterableIterator<[string, StoreEntry<T>]> {
+    for await (const [key, entry] of scanNamespace(this.#core, this.#prefix, filter, true)) {
+      yield [key, toStoreEntry<T>(entry)]
+    }
+  }
+
+  /** Counts the keys that {@link Values.scan} finds. It visits each key, but does not transfer the values. */
+  async count(filter: KeyFilter = {}): Promise<number> {
+    let count = 0
+    for await (const _ of scanNamespace(this.#core, this.#prefix, filter, false)) count++
+    return count
+  }
+
+  /**
+   * Waits until this node has every write that was acknowledged on any node before the call, and every `put`, `write`
+   * and `delete` that was called on this node, awaited or not. Local reads such as `peek` and `keys` then reflect them.
+   * This costs one round trip to the loader, which all callers in one event-loop turn share.
+   *
+   * @param options with `consistent: 'strict'`, the call rejects instead of returning false
+   * @returns false if the loader did not reply within the store's `readTimeout`; local reads may then be stale
+   * @throws TsunagiError `ERR_CLOSED`, or `ERR_TIMEOUT` if strict; OptionError; the signal's reason
+   */
+  async catchUp(options: ReadOptions & { readonly consistent?: true | 'strict' | undefined } = {}): Promise<boolean> {
+    rejectUnknownOptions(options, READ_OPTIONS)
+    return await (checkReadOptions(options) === 'strict'
+      ? this.#core.catchUpStrictly(options)
+      : this.#core.catchUp(options))
+  }
+
+  /**
+   * Returns a key's value, without a network round trip if this node has it. A node that has just joined first waits
+   * for its initial sync. Without `compute`, a missing value resolves to undefined.
+   *
+   * With `compute`, this is a read-through cache with stampede protection: a missing value is computed once in the
+   * whole cluster while all other callers wait for the result. If the computing node crashes or takes too long, another
+   * caller takes over. A stale value is returned immediately and recomputed in the background.
+   *
+   * @throws any error from `compute` if it ran on this node, or otherwise StoreError `ERR_COMPUTE` with that error's
+   *   message. Nothing is stored in either case
+   * @throws StoreError `ERR_COMPUTE_TIMEOUT`, `ERR_NO_LOADER`, `ERR_NO_QUORUM`; EncodeError if the value cannot be
+   *   encoded; TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 60,000), `ERR_CLOSED`; the signal's reason
+   * @example
+   * const rates = await store.get('rates', () => fetchRates(), { ttl: 60_000 })
+   * const session = await store.get(id, { consistent: true })
+   */
+  get<T extends Sendable = Term>(key: Key, options?: ReadOptions): Promise<T | undefined>
+  get<T extends Sendable>(key: Key, compute: Compute<T>, options?: ComputeOptions & ReadOptions): Promise<T>
+  get<T extends Sendable>(
+    key: Key,
+    compute?: Compute<T> | ReadOptions,
+    options: ComputeOptions & ReadOptions = {},
+  ): Promise<T | undefined> {
+    try {
+      if (isReadOptions(compute)) {
+        rejectUnknownOptions(compute, READ_OPTIONS)
+        return this.get(key, undefined as never, compute)
+      }
+      // A hit never looks at `compute`, so this mistake would silently read the local copy.
+      if ((compute as unknown) === 'strict') throw new OptionError('options', compute, "{ consistent: 'strict' }")
+      if (options.consistent !== undefined) return this.#getConsistent(key, compute, options)
+
+      return this.#lookups.get(this.#engineKey(key), compute as Compute | undefined, options) as Promise<T | undefined>
+    } catch (error) {
+      return Promise.reject(error)
+    }
+  }
+
+  /** Like {@link Values.get} for several keys. The values are in the order of the keys. */
+  getMany<T extends Sendable = Term>(keys: Iterable<Key>, options?: ReadOptions): Promise<(T | undefined)[]>
+  getMany<T extends Sendable>(
+    keys: Iterable<Key>,
+    compute: Compute<T>,
+    options?: ComputeOptions & ReadOptions,
+  ): Promise<T[]>
+  getMany<T extends Sendable>(
+    keys: Iterable<Key>,
+    compute?: Compute<T> | ReadOptions,
+    options?: ComputeOptions & ReadOptions,
+  ): Promise<(T | undefined)[]> {
+    return Promise.all(Array.from(keys, (key) => this.get(key, compute as Compute<T>, options)))
+  }
+
+  /**
+   * Writes a value. Resolves with its version when the write has the requested durability, and can be read on this
+   * node.
+   *
+   * @throws EncodeError with the path to the field that cannot be encoded, in which case nothing is written
+   * @throws StoreError `ERR_NO_LOADER`, `ERR_NO_QUORUM`, `ERR_VERSION`, `ERR_STORE_DISK`; OptionError
+   * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 10,000; the write may still take effect),
+   *   `ERR_CLOSED`
+   */
+  async put(key: Key, value: Sendable, options: PutOptions = {}): Promise<Version> {
+    rejectUnknownOptions(options, PUT_OPTIONS)
+    const { expected, ephemeral } = options
+    if (expected !== undefined && expected !== 'absent') checkVersion(expected)
+
+    const submitOptions = resolveSubmitOptions(this.#core, options)
+    const lifetime = boolean(ephemeral ?? false, 'ephemeral')
+      ? resolveEphemeral(this.#core, options)
+      : resolveLifetime(this.#core, options)
+    const write: Put = { kind: 'put', key: this.#engineKey(key), value: value as Term, ...lifetime, expected }
+    if (options.ttl !== 'keep') return (await this.#core.engine.submit(write, submitOptions)).version
+
+    if (expected === undefined) return (await this.#modify(key, () => value as Term, options)).version
+    return submitKeepingExpiry(this.#core, [{ ...write, keep: 'expiry' }], submitOptions)
+  }
+
+  /**
+   * Writes several values atomically: readers see all of them or none. Throws the same errors as {@link Values.put}.
+   *
+   * @param entries key-value pairs. An optional third element, `{ ttl, stale }`, overrides those options for one entry
+   */
+  putMany(entries: NonNullable<Changes<Sendable>['put']>, options?: UpdateOptions): Promise<Version | undefined> {
+    return this.write({ put: entries }, options)
+  }
+
+  /**
+   * Writes and deletes several values atomically. An engine without the `atomicBatch` capability applies the changes
+   * one at a time. Throws the same errors as {@link Values.put}.
+   *
+   * @param changes `put` lists entries, as for {@link Values.putMany}, and `delete` lists keys
+   * @example
+   * await store.write({ put: [['done.17', result]], delete: ['waiting.17'] })
+   */
+  async write(changes: Changes<Sendable>, options: UpdateOptions = {}): Promise<Version | undefined> {
+    rejectUnknownOptions(changes, ['put', 'delete'])
+    rejectUnknownOptions(options, UPDATE_OPTIONS)
+    resolveLifetime(this.#core, options)
+
+    const puts = Array.from(changes.put ?? [], ([key, value, own]): Put => {
+      if (own === undefined) return this.#put(key, value, options)
+      rejectUnknownOptions(
+        instance(own, 'entries', '{ ttl, stale } after a value', () => true),
+        ['ttl', 'stale'],
+      )
+      const stale = own.ttl === 'keep' ? own.stale : (own.stale ?? options.stale)
+      return this.#put(key, value, { ttl: own.ttl ?? options.ttl, stale })
+    })
+    const writes = [...puts, ...this.#deletions(changes.delete ?? [])]
+    if (writes.length === 0) return undefined
+
+    const submitOptions = resolveSubmitOptions(this.#core, options)
+    if (puts.some(({ keep }) => keep !== undefined)) return submitKeepingExpiry(this.#core, writes, submitOptions)
+    return (await this.#core.engine.submit({ kind: 'batch', writes }, submitOptions)).version
+  }
+
+  /**
+   * Sets a new time to live for an existing key, like Redis's `PEXPIRE`. `Infinity` removes the expiry, and a `ttl` of
+   * zero or less deletes the key. The value is written again, so it gets a new version and watchers see a `put`.
+   *
+   * @param ttl milliseconds from now
+   * @returns whether the key had a value
+   * @throws the same errors as {@link Values.update}
+   * @example
+   * await store.expire(`cart:${user}`, 3_600_000)
+   */
+  async expire(key: Key, ttl: number, options: ExpireOptions = {}): Promise<boolean> {
+    if (typeof ttl !== 'number' || Number.isNaN(ttl)) throw new OptionError('ttl', ttl, 'milliseconds')
+    rejectUnknownOptions(options, ['stale', ...WRITE_OPTIONS])
+
+    let exists = false
+    const change: UpdateRequest['change'] = (_value, entry) => {
+      exists = entry !== undefined
+      return exists && ttl > 0 ? KEEP_VALUE : deleteKey
+    }
+    await this.#modify(key, change, { ...options, ttl: Math.max(0, ttl) })
+    return exists
+  }
+
+  /**
+   * Atomically deletes a key and returns its value, like Redis's `GETDEL`. If several nodes take the same key, one gets
+   * the value and the others get undefined. Finds a value that was just written on another node, unlike `peek`.
+   *
+   * @throws the same errors as {@link Values.update}. After `ERR_TIMEOUT`, the value may have been deleted
+   * @example
+   * const user = await store.take(`reset-token:${token}`)
+   */
+  async take<T extends Sendable = Term>(key: Key, options: SubmitOptions = {}): Promise<T | undefined> {
+    rejectUnknownOptions(options, WRITE_OPTIONS)
+
+    let taken: Term
+    const change: UpdateRequest['change'] = (value) => {
+      taken = value
+      return deleteKey
+    }
+    await this.#modify(key, change, options)
+    return taken as T | undefined
+  }
+
+  /** Deletes a value and returns whether it existed. Throws the same errors as {@link Values.put}. */
+  async delete(key: Key, options: DeleteOptions = {}): Promise<boolean> {
+    rejectUnknownOptions(options, ['expected', ...WRITE_OPTIONS])
+    const { expected } = options
+    if (expected !== undefined) checkVersion(expected)
+    const write: Delete = { kind: 'delete', key: this.#engineKey(key), expected }
+    return (await this.#core.engine.submit(write, resolveSubmitOptions(this.#core, options))).changed[0] === true
+  }
+
+  /**
+   * Deletes several values atomically, with the same guarantees as {@link Values.putMany}. Returns how many of them
+   * existed. Throws the same errors as {@link Values.put}.
+   */
+  async deleteMany(keys: Iterable<Key>, options: SubmitOptions = {}): Promise<number> {
+    rejectUnknownOptions(options, WRITE_OPTIONS)
+    const writes = this.#deletions(keys)
+    if (writes.length === 0) return 0
+    return countChanged(
+      await this.#core.engine.submit({ kind: 'batch', writes }, resolveSubmitOptions(this.#core, options)),
+    )
+  }
+
+  /**
+   * Deletes every value, except for values in nested namespaces. Values that are written
+   * concurrently are kept. Keys are deleted in batches, and `timeout` applies to each batch. Throws the same errors as
+   * {@link Values.put}.
+   *
+   * @returns how many values were deleted
+   */
+  async clear(options: SubmitOptions = {}): Promise<number> {
+    rejectUnknownOptions(options, WRITE_OPTIONS)
+    const { opening } = this.#core
+    if (opening !== undefined) return this.clear(await opening(options))
+    return clear(this.#core, this.#prefix, resolveSubmitOptions(this.#core, options))
+  }
+
+  /**
+   * Atomically replaces a value with the result of `change`. No update is lost, even if many nodes update the key
+   * concurrently. `change` receives the current value, or undefined if there is none, and is called again if another
+   * node writes the key first. It can return {@link deleteKey} to delete the key.
+   *
+   * If `change` throws on an outdated value, it is called again too. If the value cannot be confirmed in time, the
+   * update rejects with `ERR_TIMEOUT`, and the exception is its `cause`.
+   *
+   * Concurrent updates to a key on one node are combined into a single write. `timeout` does not include the time spent
+   * in `change`.
+   *
+   * @returns the result of `change`, with its version. After a deletion, `value` is undefined
+   * @throws any error from `change`; the same errors as {@link Values.put}, except `ERR_VERSION`; `ERR_UNSUPPORTED` if
+   *   called from a `change` callback for the same key
+   * @example
+   * await store.update('visits', (count = 0) => count + 1)
+   */
+  update<T extends Term = Term>(key: Key, change: ChangeValue<T>, options?: UpdateOptions): Promise<StoreEntry<T>>
+  update<T extends Sendable>(key: Key, change: ChangeValue<T>, options?: UpdateOptions): Promise<StoreEntry<T>>
+  update<T extends Sendable = Term>(
+    key: Key,
+    change: ChangeOrDelete<T>,
+    options?: UpdateOptions,
+  ): Promise<StoreEntry<T | undefined>>
+  async update<T extends Sendable>(
+    key: Key,
+    change: ChangeOrDelete<T>,
+    options: UpdateOptions = {},
+  ): Promise<StoreEntry<T>> {
+    fn(change, 'change')
+    rejectUnknownOptions(options, UPDATE_OPTIONS)
+    return (await this.#modify(key, change as unknown as ChangeValue, options)) as StoreEntry<T>
+  }
+
+  /**
+   * Atomically adds `by` to a key's value and returns the sum. A missing key is treated as 0. No increment is lost,
+   * even if many nodes increment concurrently. This is faster than {@link Values.update}, because the loader does the
+   * addition.
+   *
+   * `ttl` is measured from the first increment. Later increments do not extend it.
+   *
+   * @param by an integer, which may be negative
+   * @throws TsunagiError `ERR_NOT_INTEGER` if the value is not an integer or the sum is beyond 2^53; the same errors as
+   *   {@link Values.put}, except `ERR_VERSION`
+   * @example
+   * const requests = await store.increment(`requests.${user}`, 1, { ttl: 60_000 })
+   */
+  increment(key: Key, by: number, options: IncrementOptions & CounterOptions): Promise<Counter>
+  increment(key: Key, by?: number, options?: IncrementOptions): Promise<number>
+  async increment(
+    key: Key,
+    by = 1,
+    options: IncrementOptions & Partial<CounterOptions> = {},
+  ): Promise<number | Counter> {
+    if (!Number.isSafeInteger(by)) throw new OptionError('by', by, 'an integer')
+    rejectUnknownOptions(options, ['ttl', 'stale', 'withExpiry', ...SUBMIT_OPTIONS])
+    const withExpiry = boolean(options.withExpiry ?? false, 'withExpiry')
+    if (options.ttl !== undefined) duration(options.ttl, 'ttl')
+
+    const name = keyText('', key)
+    const add = (value: Term = 0): number => {
+      const sum = safeSum(value, by)
+      if (sum !== undefined) return sum
+      throw new TsunagiError('ERR_NOT_INTEGER', `${name} is ${describe(value)}, and cannot be incremented by ${by}`)
+    }
+    const { value, expiresAt } = await this.#modify(key, add, options, by)
+    return withExpiry ? { value: value as number, expiresAt } : (value as number)
+  }
+
+  /**
+   * Watches one key, the keys with a prefix, or all keys. Returns an async iterator that yields the existing values and
+   * then every change. A slow reader gets only the latest change to each key.
+   *
+   * @throws OptionError; TsunagiError `ERR_CLOSED`. The iterator throws `ERR_LIMIT` if too many changes were not read
+   */
+  watch<T extends Sendable = Term>(options?: WatchOptions): StoreWatch<T>
+  watch<T extends Sendable = Term>(key: Key, options?: Omit<WatchOptions, 'prefix'>): StoreWatch<T>
+  watch<T extends Sendable = Term>(first: Key | WatchOptions = {}, second: WatchOptions = {}): StoreWatch<T> {
+    const [key, options] = isKey(first) ? [first, second] : [undefined, first]
+    rejectUnknownOptions(
+      options,
+      key === undefined ? ['prefix', 'snapshot', 'signal', 'capacity'] : ['snapshot', 'signal', 'capacity'],
+    )
+    const { prefix = '', snapshot = true, capacity = 100_000, signal } = options
+    if (typeof prefix !== 'string') throw new OptionError('prefix', prefix, 'a string')
+
+    const only = key === undefined ? undefined : keyText('', key)
+    return new StoreWatch<T>(this.#core, {
+      prefix: this.#prefix,
+      keyPrefix: only ?? prefix,
+      matches: only === undefined ? (name) => name.startsWith(prefix) : (name) => name === only,
+      snapshot: boolean(snapshot, 'snapshot'),
+      capacity: integer(1, 2 ** 31)(capacity, 'capacity'),
+      signal,
+    })
+  }
+
+  /**
+   * Returns a view of the store with a separate key space: `store.namespace('users').put('1', …)` and `store.put('1',
+   * …)` write two different values.
+   */
+  namespace(name: string): Values {
+    return new Values(this.#core, this.#computations, this.#updates, namespacePrefix(this.#prefix, name))
+  }
+
+  #deletions(keys: Iterable<Key>): Delete[] {
+    if (typeof keys === 'string') throw new OptionError('keys', keys, 'a list of keys')
+    return Array.from(keys, (key) => ({ kind: 'delete', key: this.#engineKey(key) }))
+  }
+
+  #engineKey(key: Key): string {
+    return keyText(this.#prefix, key)
+  }
+
+  async #getConsistent<T extends Sendable>(
+    key: Key,
+    compute: Compute<T> | undefined,
+    options: ComputeOptions & ReadOptions,
+  ): Promise<T | undefined> {
+    const text = this.#engineKey(key)
+    const rest = checkReadOptions(options) ? await catchUpForRead(this.#core, options) : options
+    return this.#lookups.get(text, compute as Compute | undefined, rest) as Promise<T | undefined>
+  }
+
+  /** Queues a read-modify-write operation behind earlier operations on the same key. */
+  #modify(key: Key, change: UpdateRequest['change'], options: UpdateOptions, by?: number): Promise<StoreEntry> {
+    const { opening } = this.#core
+    if (opening !== undefined) return opening(options).then((rest) => this.#modify(key, change, rest, by))
+
+    const lifetime = resolveLifetime(this.#core, options)
+    const request = { name: keyText('', key), change, lifetime, keepsExpiry: options.ttl === 'keep', by }
+    return this.#updates.add(this.#engineKey(key), request, resolveSubmitOptions(this.#core, options))
+  }
+
+  #put(key: Key, value: Sendable, lifetime: WriteLifetime): Put {
+    const write: Put = {
+      kind: 'put',
+      key: this.#engineKey(key),
+      value: value as Term,
+      ...resolveLifetime(this.#core, lifetime),
+    }
+    return lifetime.ttl === 'keep' ? { ...write, keep: 'expiry' } : write
+  }
+}
+
+function isReadOptions(second: unknown): second is ReadOptions {
+  return typeof second === 'object' && second !== null
+}
+
+function isKey(first: unknown): first is Key {
+  return typeof first === 'string' || Array.isArray(first) || isAtom(first)
+}

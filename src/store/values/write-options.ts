@@ -1,0 +1,116 @@
+import { OptionError } from '../../base/errors.ts'
+import { duration, integer, oneOf, rejectUnknownOptions, withoutUndefined } from '../../base/options.ts'
+import { WAIT_OPTIONS } from '../../base/wait.ts'
+import type { Sendable, Term } from '../../erlang/term/index.ts'
+import type { Lifetime, Put, SubmitOptions } from '../engine/engine.ts'
+import { Version } from '../engine/version.ts'
+import type { ComputeOptions } from './computations.ts'
+import type { Key } from './keys.ts'
+import type { StoreCore } from './store-core.ts'
+
+/** The lifetime that a write gives its value. */
+export interface WriteLifetime extends Omit<Lifetime, 'ttl'> {
+  /**
+   * Milliseconds until the value is stale. Default: the store's `ttl`, or no expiry.
+   *
+   * With `'keep'`, an existing key keeps its expiry, as with Redis's `KEEPTTL`, and a new key gets the default. Such a
+   * write reads the key first, so a later write can overtake it unless it is awaited.
+   */
+  readonly ttl?: number | 'keep' | undefined
+}
+
+/** The changes that `store.write` applies atomically. `Value` is the type of the values to write. */
+export interface Changes<Value extends Sendable = Term> {
+  readonly put?: Iterable<readonly [key: Key, value: Value, lifetime?: WriteLifetime]>
+  readonly delete?: Iterable<Key>
+}
+
+/** Options of `store.put`. */
+export interface PutOptions extends WriteLifetime, SubmitOptions {
+  /**
+   * Compare-and-set: write only if the key has this version or, with `'absent'`, has no value. Otherwise the call
+   * rejects with `ERR_VERSION`.
+   */
+  readonly expected?: Version | 'absent' | undefined
+  /**
+   * Ties the value to this node: the loader deletes it when this node disconnects or stops responding for `lease`
+   * milliseconds. Default false.
+   */
+  readonly ephemeral?: boolean | undefined
+}
+
+/** Options of `store.delete`. */
+export interface DeleteOptions extends SubmitOptions {
+  /** Delete only if the key has this version. Otherwise it rejects with `ERR_VERSION`. */
+  readonly expected?: Version | undefined
+}
+
+/** Options of `store.update`, `store.putMany` and `store.write`. */
+export interface UpdateOptions extends WriteLifetime, SubmitOptions {}
+
+/** Options of `store.expire`. */
+export interface ExpireOptions extends Pick<Lifetime, 'stale'>, SubmitOptions {}
+
+/** Options of `store.increment`. To write with a fence, use `store.update`. */
+export interface IncrementOptions extends Lifetime, Omit<SubmitOptions, 'fence'> {}
+
+/** Makes `store.increment` resolve with `{ value, expiresAt }`, which saves a rate limiter a second round trip. */
+export interface CounterOptions {
+  readonly withExpiry: true
+}
+
+export const SUBMIT_OPTIONS = ['durability', ...WAIT_OPTIONS] as const
+export const WRITE_OPTIONS = ['fence', ...SUBMIT_OPTIONS] as const
+const COMPUTE_OPTIONS = ['ttl', 'stale', 'computeTimeout', 'consistent', ...SUBMIT_OPTIONS] as const
+
+const NO_OPTIONS: SubmitOptions = Object.freeze({})
+
+/** Validates a lifetime and applies the store's defaults. For `ttl: 'keep'`, returns the lifetime of a new key. */
+export function resolveLifetime(core: StoreCore, given: WriteLifetime): Lifetime {
+  if (given.ttl === 'keep') {
+    if (given.stale !== undefined) throw new OptionError('stale', given.stale, "no `stale` with `ttl: 'keep'`")
+    return resolveLifetime(core, {})
+  }
+
+  const { ttl = core.options.ttl, stale = core.options.stale } = given
+  if (ttl !== undefined) duration(ttl, 'ttl')
+  duration(stale, 'stale')
+  return ttl === undefined || ttl === Number.POSITIVE_INFINITY ? {} : { ttl, stale }
+}
+
+/** The store's default lifetime does not apply to ephemeral values. */
+export function resolveEphemeral(core: StoreCore, { ttl, stale }: WriteLifetime): Pick<Put, 'ttl' | 'ephemeral'> {
+  core.checkEphemeral('ephemeral')
+  if (stale !== undefined) throw new OptionError('stale', stale, 'no `stale` for an ephemeral value')
+  return { ttl: ttl === undefined ? undefined : duration(ttl, 'ttl'), ephemeral: true }
+}
+
+/** Validates and returns the options that the engine needs for a write. */
+export function resolveSubmitOptions(core: StoreCore, options: SubmitOptions): SubmitOptions {
+  const { durability, fence, timeout, signal } = options
+  // Most writes set none of these.
+  if ((durability ?? fence ?? timeout ?? signal) === undefined) return NO_OPTIONS
+
+  if (durability !== undefined) checkDurability(durability, 'durability')
+  if (fence !== undefined) {
+    core.checkEphemeral('fence')
+    integer(1, Number.MAX_SAFE_INTEGER, 'the fence of a lock:')(fence, 'fence')
+  }
+  return withoutUndefined({ durability, fence, timeout, signal })
+}
+
+export function checkComputeOptions(options: ComputeOptions): void {
+  rejectUnknownOptions(options, COMPUTE_OPTIONS)
+  for (const name of ['ttl', 'stale', 'computeTimeout'] as const) {
+    if (options[name] !== undefined) duration(options[name], name)
+  }
+  if (options.durability !== undefined) checkDurability(options.durability, 'durability')
+}
+
+export function checkVersion(version: unknown): void {
+  if (!(version instanceof Version)) {
+    throw new OptionError('expected', version, "the version of an entry or, for put, 'absent'")
+  }
+}
+
+export const checkDurability = oneOf('local', 'majority', 'all')

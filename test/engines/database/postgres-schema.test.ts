@@ -1,0 +1,60 @@
+/** @module-tag long */
+import { expect, it } from 'vitest'
+import { runCommand } from '../../cli/support.ts'
+import { countStart, createOwnedDatabase } from './postgres-admin.ts'
+import { describeServer, POSTGRES } from './servers.ts'
+
+describeServer(POSTGRES, 'an installation', (server) => {
+  it('gets its own schema, which other roles can use only after a grant', async () => {
+    await using db = await createOwnedDatabase(server())
+    await db.sql.unsafe(`grant create on schema public to ${db.app}`)
+    const starts = await Promise.all([0, 1, 2].map(() => countStart(db.url)))
+    expect(starts.map(({ count }) => count).sort()).toEqual([1, 2, 3])
+    expect(starts.map(({ logs }) => logs).join()).not.toContain('error:')
+
+    await expect(countStart(db.appUrl)).rejects.toThrow(`tsunagi store schema --schema tsunagi --role ${db.app}`)
+    await db.sql.unsafe((await runCommand(['store', 'schema', '--role', db.app])).text)
+    expect(await countStart(db.appUrl)).toEqual({ count: 4, logs: expect.not.stringContaining('slower') })
+    expect(await db.schemas()).toEqual(['tsunagi'])
+  })
+
+  it('is not exposed by default privileges', async () => {
+    await using db = await createOwnedDatabase(server())
+    await db.sql.unsafe(`alter default privileges grant all on tables to public, ${db.app}`)
+    await countStart(db.url, { schema: 'public' })
+    const exposed = db.sql`select from pg_tables
+      where schemaname = 'public' and has_table_privilege(${db.app}::name, schemaname || '.' || tablename, 'select')`
+    expect(await exposed).toHaveLength(0)
+  })
+
+  it('goes into the current schema, with a warning, if the role cannot create another', async () => {
+    await using db = await createOwnedDatabase(server())
+    await db.sql.unsafe(`grant create on schema public to ${db.app}`)
+    expect((await countStart(db.appUrl)).logs).toContain('lacks CREATE on the database')
+    expect(await db.schemas()).toEqual(['public'])
+  })
+
+  it("is chosen by the schema option or the search path, but not by Prisma's schema", async () => {
+    await using db = await createOwnedDatabase(server())
+    await db.sql.unsafe(`create schema orm; create schema ${db.app}; grant all on schema ${db.app} to ${db.app}`)
+    const count = async (query: string, options = {}) => (await countStart(`${db.url}?${query}`, options)).count
+
+    expect((await countStart(db.appUrl)).count).toBe(1)
+    expect([await count(''), await count('schema=orm'), await count('search_path=orm,public')]).toEqual([1, 2, 3])
+    expect([await count('search_path=Shop'), await count('', { schema: 'shop' })]).toEqual([1, 2])
+    expect(await count('', { schema: `It's "odd"` })).toBe(1)
+    expect(await db.schemas()).toEqual([`It's "odd"`, 'shop', db.app, 'tsunagi'])
+  })
+
+  it.for([
+    ['drop table tsunagi_format, tsunagi_stores, tsunagi_entries, tsunagi_changes, tsunagi_sessions', 1, 'gone'],
+    ['truncate tsunagi_format, tsunagi_stores, tsunagi_entries, tsunagi_changes, tsunagi_sessions', 1, 'gone'],
+    ['drop sequence tsunagi_versions; drop type tsunagi_step cascade', 2, 'intact'],
+  ] as const)('is repaired at startup after: %s', async ([damage, count, outcome]) => {
+    await using db = await createOwnedDatabase(server())
+    await countStart(db.url, { schema: 'public' })
+    await db.sql.unsafe(damage)
+    expect(await countStart(db.url)).toEqual({ count, logs: expect.stringMatching(`error: .*data is ${outcome}`) })
+    expect(await db.schemas()).toEqual(['public'])
+  })
+})

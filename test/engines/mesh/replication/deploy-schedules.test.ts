@@ -1,0 +1,70 @@
+/** @module-tag long */
+import { describe, expect, it } from 'vitest'
+import { seed } from '../../../support/seed.ts'
+import { checkDeploys } from '../simulation/deploy-checker.ts'
+import { checkLifecycles } from '../simulation/lifecycle-checker.ts'
+import { ScheduleError } from '../simulation/store-checker.ts'
+
+/** Number of schedules of each kind. `npm run check:store` runs many more. */
+const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 100)
+/** A disabled rule must be detected within this number of schedules. */
+const DETECTION_RUNS = 200
+
+describe('random deploys', () => {
+  it.each([
+    ['without disks', false],
+    ['with disks', true],
+  ])('lose no acknowledged write %s', { timeout: 60_000 + RUNS * 500 }, (_name, durable) => {
+    const reports = Array.from({ length: RUNS }, (_, run) => checkDeploys({ seed: seed + run, durable }))
+    const average = (field: keyof (typeof reports)[0]): number =>
+      reports.reduce((sum, report) => sum + report[field], 0) / RUNS
+
+    // Schedules in which nothing happens would prove nothing.
+    expect(average('acknowledged')).toBeGreaterThan(80)
+    expect(average('leftDuringCopy')).toBeGreaterThan(0.5)
+    expect(average('startedBesideBusy')).toBeGreaterThan(0.05)
+  })
+
+  it('lose no write when a closing follower becomes the leader', () => {
+    expect(checkDeploys({ seed: 5107, durable: true }).acknowledged).toBeGreaterThan(0)
+  })
+
+  it.each([
+    ['nodes leave without handing over', { handsOver: false }],
+    ['a leader closes without waiting for its last writes', { seals: false }],
+    ['a node leads while its peers are busy', { awaitsPeers: false }],
+  ])('fail if %s', (_name, rules) => {
+    const check = (): void => {
+      for (let run = 0; run < DETECTION_RUNS; run++) checkDeploys({ seed: seed + run, durable: false, ...rules })
+    }
+    expect(check).toThrow(ScheduleError)
+  })
+})
+
+describe('random lifecycles', () => {
+  it.each([
+    ['without disks', false],
+    ['with disks', true],
+  ])('hand over or log every unmerged write %s', { timeout: 60_000 + RUNS * 1000 }, (_name, durable) => {
+    const reports = Array.from({ length: RUNS }, (_, run) => checkLifecycles({ seed: seed + run, durable }))
+    expect(reports.filter(({ leftUnmerged }) => leftUnmerged > 0).length).toBeGreaterThan(RUNS / 2)
+    expect(reports.filter(({ lost }) => lost > 0).length).toBeGreaterThan(RUNS / 10)
+  })
+
+  it.each([
+    ['the loader steps down and leaves during a merge', 4179],
+    ["the loader's successor starts leaving too", 4657],
+  ])('lose no write silently when %s', (_name, pinned) => {
+    expect(checkLifecycles({ seed: pinned, durable: true }).acknowledged).toBeGreaterThan(0)
+  })
+
+  it.each([
+    ['nodes close without waiting for their merge', { seals: false }],
+    ['nodes do not log what they lose', { logs: false }],
+  ])('fail if %s', (_name, rules) => {
+    const check = (): void => {
+      for (let run = 0; run < DETECTION_RUNS; run++) checkLifecycles({ seed: seed + run, durable: false, ...rules })
+    }
+    expect(check).toThrow(ScheduleError)
+  })
+})

@@ -1,0 +1,94 @@
+import { isReadMessage, ReadIndex } from '../../../../src/engines/mesh/read-index.ts'
+import type { Message } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { Version } from '../../../../src/store/engine/version.ts'
+import type { SimulatedProcess } from './simulated-process.ts'
+import type { StoreSimulation } from './store-simulation.ts'
+
+/**
+ * Runs strict reads through the real {@link ReadIndex}, and checks that each includes the writes that were acknowledged
+ * before it began. A schedule passes its observer's events on to the methods of the same names.
+ */
+export class SimulatedReads {
+  /** The number of reads that have completed. */
+  confirmed = 0
+  readonly #simulation: StoreSimulation
+  readonly #fail: (message: string) => never
+  readonly #supports: (peer: string, feature: string) => boolean
+  readonly #indexes = new Map<SimulatedProcess, ReadIndex>()
+  readonly #pending = new Set<{ readonly process: SimulatedProcess }>()
+  /** The empty writes that stand in for reads, by client and request. */
+  readonly #emptyWrites = new Map<string, Parameters<ReadIndex['add']>[2]>()
+  /** The latest version that any client has seen. */
+  #latest: Version | undefined
+
+  constructor(
+    simulation: StoreSimulation,
+    fail: (message: string) => never,
+    supports: (peer: string, feature: string) => boolean = () => true,
+  ) {
+    this.#simulation = simulation
+    this.#fail = fail
+    this.#supports = supports
+  }
+
+  read(process: SimulatedProcess): void {
+    if (process.paused) return
+    const required = this.#latest
+    const read = { process }
+    const resolve = (): void => {
+      const { lastApplied, vector } = process.replica.table
+      if (required !== undefined && !vector.covers(required)) {
+        this.#fail(`a stale read on ${process.client} has ${lastApplied}, but ${required} was seen before it began`)
+      }
+      this.#pending.delete(read)
+      this.confirmed++
+      // Without members, a read can see a write that is never acknowledged.
+      if (this.#simulation.members !== undefined) this.#seen(lastApplied)
+    }
+
+    this.#pending.add(read)
+    const result = { resolve, reject: () => void this.#pending.delete(read) }
+    this.#simulation.handle(process, () => this.#indexes.get(process)?.add(new AbortController().signal, true, result))
+  }
+
+  /** Checks that no read is stuck. Call it when the cluster has recovered. */
+  checkAnswered(): void {
+    for (const { process } of this.#pending) if (process.alive) this.#fail(`a read on ${process.client} has no answer`)
+  }
+
+  started(process: SimulatedProcess): void {
+    const { client, replica } = process
+    const index = new ReadIndex(replica, {
+      send: (to, message) => replica.send(to, message),
+      supports: this.#supports,
+      writeNothing: (_signal, result) => {
+        const request = this.#simulation.submit(process, { kind: 'write', writes: [] }, 'local')
+        this.#emptyWrites.set(`${client}/${request}`, result)
+      },
+    })
+    this.#indexes.set(process, index)
+
+    const flush = replica.flush.bind(replica)
+    replica.flush = (now) => {
+      flush(now)
+      index.advance()
+    }
+  }
+
+  delivered(process: SimulatedProcess, from: string, message: Message): void {
+    if (isReadMessage(message)) this.#indexes.get(process)?.receive(from, message)
+  }
+
+  settled({ client }: SimulatedProcess, request: number, version: Version): void {
+    this.#emptyWrites.get(`${client}/${request}`)?.resolve()
+    this.#seen(version)
+  }
+
+  refused({ client }: SimulatedProcess, request: number): void {
+    this.#emptyWrites.get(`${client}/${request}`)?.reject(undefined)
+  }
+
+  #seen(version: Version): void {
+    if (this.#latest === undefined || version.compare(this.#latest) > 0) this.#latest = version
+  }
+}

@@ -1,0 +1,214 @@
+/** @module-tag long */
+import { setTimeout as pause } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { staticNodes } from '../../src/cluster/index.ts'
+import { listNames } from '../../src/erlang/epmd/client.ts'
+import { atom } from '../../src/erlang/term/index.ts'
+import { type From, noReply, type Pid, type TsunagiNode } from '../../src/index.ts'
+import { Cluster, event } from '../support/cluster.ts'
+
+const ample = { timeout: 60_000 }
+const patient = { deadline: Number.POSITIVE_INFINITY }
+
+/** A function for a peer to call. It runs until the test releases it. */
+function slow() {
+  let finish!: (value: string) => void
+  let began!: () => void
+  const result = new Promise<string>((resolve) => {
+    finish = resolve
+  })
+  const running = new Promise<void>((resolve) => {
+    began = resolve
+  })
+  const run = (): Promise<string> => {
+    began()
+    return result
+  }
+  return { run, running, finish }
+}
+
+describe('leave', () => {
+  it('releases the name immediately, keeps links until in-flight calls finish, and then closes', async () => {
+    await using cluster = await Cluster.create()
+    // This node runs the EPMD, and stays.
+    const b = await cluster.start('b')
+    const a = await cluster.start('a')
+    const work = slow()
+    a.expose('m', { work: work.run })
+    await b.connect(a.name, ample)
+    const call = b.rpc(a.name, 'm', 'work', [], ample)
+    await work.running
+    const left = a.leave(patient)
+    expect(a.isReady()).toBe(false)
+    await expect.poll(() => names(cluster.epmdPort), ample).toEqual(['b'])
+    expect(a.nodes()).toEqual([b.name])
+    expect(a.closed).toBe(false)
+    const down = event(b, 'nodedown', a.name)
+    work.finish('done')
+    expect(await call).toBe('done')
+    await left
+    await down
+    expect(a.closed).toBe(true)
+  })
+
+  it('waits for GenServers that reply later, and for messages in their mailboxes', async () => {
+    await using cluster = await Cluster.create()
+    const [a, b] = [await cluster.start('a'), await cluster.start('b')]
+    const asked: From[] = []
+    await a.start(
+      {
+        handleCall: (request, from) => {
+          if (request === atom('last')) return asked.length
+          asked.push(from)
+          return noReply
+        },
+      },
+      { name: 'server' },
+    )
+    await b.connect(a.name, ample)
+    const server = { name: 'server', node: a.name }
+    const later = b.call(server, atom('later'), ample)
+    await expect.poll(() => asked.length, ample).toBe(1)
+    const left = a.leave(patient)
+    expect(await b.call(server, atom('last'), ample)).toBe(1)
+    asked[0]?.reply('late')
+    // A second reply to the same call changes nothing.
+    asked[0]?.reply('later')
+    expect(await later).toBe('late')
+    await left
+  })
+
+  it('loses no call while six nodes are replaced one by one, and causes no warning on the others', async () => {
+    await using cluster = await Cluster.create()
+    const caller = await cluster.start('caller')
+    const group = caller.pg()
+    const serve = async (alive: string): Promise<TsunagiNode> => {
+      const node = await cluster.start(alive)
+      const server = await node.start({ handleCall: (request) => pause(5, request) }, { name: 'server' })
+      node.pg().join('servers', server)
+      await node.connect(caller.name, ample)
+      return node
+    }
+    const alives = [...'abcdef']
+    const servers = await Promise.all(alives.map(serve))
+    const meshed = (): Promise<unknown> => Promise.all(servers.map((node) => node.ready({ nodes: 6, ...ample })))
+    await meshed()
+    await expect.poll(() => group.members('servers').length, ample).toBe(6)
+    const calls: Promise<unknown>[] = []
+    const asking = setInterval(() => {
+      for (const pid of group.members('servers')) calls.push(caller.call(pid, 'by group', ample))
+      for (const node of caller.nodes()) calls.push(caller.call({ name: 'server', node }, 'by name', ample))
+    }, 5)
+    for (const [i, alive] of alives.entries()) {
+      const down = event(caller, 'nodedown', `${alive}@127.0.0.1`)
+      await servers[i]?.leave(patient)
+      await down
+      servers[i] = await serve(alive)
+      await meshed()
+    }
+    clearInterval(asking)
+    const failed = (await Promise.allSettled(calls)).filter(({ status }) => status === 'rejected')
+    expect(failed).toEqual([])
+    expect(calls.length).toBeGreaterThan(100)
+    expect(cluster.log.filter(({ level }) => level === 'warn')).toEqual([])
+  })
+
+  it('releases global names immediately, registers no new ones, and joins no group', async () => {
+    await using cluster = await Cluster.create()
+    const [a, b] = [await cluster.start('a', { visible: true }), await cluster.start('b', { visible: true })]
+    await b.connect(a.name, ample)
+    await b.global.sync(ample)
+    const work = slow()
+    const old = await a.start({ handleCall: work.run })
+    await a.global.registerName('leader', old)
+    await b.global.sync(ample)
+    const call = b.call(b.global.whereisName('leader') as Pid, 'question', ample)
+    await work.running
+    const left = a.leave(patient)
+    await expect.poll(() => b.global.whereisName('leader'), ample).toBeUndefined()
+    expect(await b.global.registerName('leader', await b.start({}))).toBe('yes')
+    await expect(a.global.registerName('other', old)).rejects.toMatchObject({ code: 'ERR_CLOSED' })
+    a.pg().join('group', old)
+    expect(a.pg().members('group')).toEqual([])
+    work.finish('answer')
+    expect(await call).toBe('answer')
+    await left
+  })
+
+  it('waits no longer than the deadline', async () => {
+    await using cluster = await Cluster.create()
+    const [a, b] = [await cluster.start('a'), await cluster.start('b')]
+    const work = slow()
+    a.expose('m', { work: work.run })
+    await b.connect(a.name, ample)
+    const call = b.rpc(a.name, 'm', 'work', [], ample)
+    const failed = expect(call).rejects.toMatchObject({ code: expect.stringMatching(/^ERR_(CALL_EXIT|NOCONNECTION)$/) })
+    await work.running
+    await a.leave({ deadline: 50 })
+    expect(a.closed).toBe(true)
+    await failed
+  })
+
+  it('stops dialing for connectTo and topologies, and is not dialed by other Tsunagi nodes', async () => {
+    await using cluster = await Cluster.create()
+    const b = await cluster.start('b')
+    const wanted = { connectTo: ['c@127.0.0.1'], topologies: { t: { strategy: staticNodes(['d@127.0.0.1']) } } }
+    const a = await cluster.start('a', wanted)
+    const work = slow()
+    a.expose('m', { work: work.run })
+    await b.connect(a.name, ample)
+    const call = b.rpc(a.name, 'm', 'work', [], ample)
+    await work.running
+    expect(a.nodes('known').sort()).toEqual(['b@127.0.0.1', 'c@127.0.0.1', 'd@127.0.0.1'])
+    const left = a.leave(patient)
+    await expect.poll(() => a.nodes('known'), ample).toEqual([b.name])
+    await expect(a.connect('c@127.0.0.1')).rejects.toMatchObject({ code: 'ERR_CLOSED' })
+    expect(() => a.topology('t')).toThrow(expect.objectContaining({ code: 'ERR_CLOSED' }))
+    const c = await cluster.start('c', { connectTo: b.name })
+    await c.ready(ample)
+    // b reports a, which no longer listens. Only b has a link to it.
+    const failed = event(c, 'connect-failed', a.name)
+    await expect(c.connect(a.name, ample)).rejects.toMatchObject({ code: 'ERR_CONNECT_NOT_REGISTERED' })
+    await failed
+    work.finish('done')
+    await call
+    await left
+  })
+
+  it('is idempotent, resolves when the node closes, and rejects an invalid deadline', async () => {
+    await using cluster = await Cluster.create()
+    const a = await cluster.start('a')
+    await expect(a.leave({ deadline: -1 })).rejects.toMatchObject({ code: 'ERR_INVALID_OPTION', option: 'deadline' })
+    expect(a.isReady({ nodes: 0 })).toBe(true)
+    const work = slow()
+    a.expose('m', { work: work.run })
+    const call = a.rpc(a.name, 'm', 'work', [], ample).catch((error) => error)
+    await work.running
+    const left = [a.leave(patient), a.leave()]
+    await a.close()
+    await Promise.all(left)
+    expect(await call).toMatchObject({ code: expect.any(String) })
+    await a.leave()
+  })
+})
+
+describe('isReady', () => {
+  it('is true for the first node, and for later nodes once they have connected', async () => {
+    await using cluster = await Cluster.create()
+    const a = await cluster.start('a')
+    expect([a.isReady(), a.isReady({ nodes: 0 }), a.isReady({ nodes: 1 })]).toEqual([true, true, false])
+    const b = await cluster.start('b', { connectTo: a.name })
+    expect(b.isReady()).toBe(false)
+    await b.ready(ample)
+    expect([b.isReady(), b.isReady({ nodes: 1 }), b.isReady({ nodes: 2 })]).toEqual([true, true, false])
+    const c = await cluster.start('c', { connectTo: 'gone@127.0.0.1' })
+    await event(c, 'connect-failed')
+    expect(c.isReady()).toBe(true)
+    await a.close()
+    expect([a.isReady(), a.isReady({ nodes: 0 })]).toEqual([false, false])
+  })
+})
+
+async function names(port: number): Promise<string[]> {
+  return (await listNames({ port })).map(({ name }) => name)
+}

@@ -1,0 +1,144 @@
+import { describe, expect, it, vi } from 'vitest'
+import type { Term } from '../../../src/erlang/term/index.ts'
+import { HEAD } from '../../../src/store/engine/service-keys.ts'
+import { CallProcessor, type CallProcessorHost } from '../../../src/store/services/call-processor.ts'
+import type { DraftChanges } from '../../../src/store/services/draft.ts'
+import { noted, unchanged } from '../../../src/store/services/reply-wrappers.ts'
+import { ContextProbe } from '../../support/context-probe.ts'
+
+/** An instance that keeps its state in a map, and commits writes only when the test allows it. */
+function scene(handle: (processor: CallProcessor, request: Term) => unknown, stored = new Map<string, Term>()) {
+  const answers: [number, Term][] = []
+  const later: (() => void)[] = []
+  const writes: { changes: DraftChanges; done: () => void }[] = []
+  const host: CallProcessorHost = {
+    fence: 1,
+    id: 1,
+    wallClock: () => 0,
+    read: (key) => stored.get(key),
+    entries: () => stored,
+    handle: (request) => handle(processor, request),
+    recall: (note) => `recalled ${note}`,
+    toAnswer: (value, isError) => ({ isError, value: value as Term, size: 0 }),
+    answer: (_client, number, { value }) => answers.push([number, value]),
+    write: (changes, _head, done) => {
+      writes.push({ changes, done: () => done({} as never) })
+    },
+    isCurrent: () => true,
+    later: (run) => later.push(run),
+    lost: () => expect.unreachable(),
+  }
+  const processor: CallProcessor = new CallProcessor(host, 'absent')
+  return {
+    answers,
+    host,
+    stored,
+    writes,
+    call: (number: number, request: Term = '', slot = 0) => processor.receive('client', [{ slot, number, request }]),
+    /** Starts the next write. */
+    turn() {
+      for (const run of later.splice(0)) run()
+    },
+    /** Completes the oldest write. */
+    store() {
+      const { changes, done } = writes.shift() as (typeof writes)[0]
+      for (const [key, value] of changes) stored.set(key, value as Term)
+      done()
+    },
+  }
+}
+
+const count = (processor: CallProcessor): number => {
+  const next = ((processor.draft.read('count') ?? 0) as number) + 1
+  processor.draft.set('count', next)
+  return next
+}
+
+describe('the call processor', () => {
+  it('stores a replay token for a large reply, from which the next instance rebuilds the reply', () => {
+    const first = scene((processor) => noted(`long ${count(processor)}`, 'short'))
+    first.call(1)
+    first.turn()
+    first.store()
+    expect(first.answers).toEqual([[1, 'long 1']])
+    const second = scene(count, first.stored)
+    second.call(1)
+    second.turn()
+    expect([second.answers, second.stored.get('count')]).toEqual([[[1, 'recalled short']], 1])
+  })
+
+  it("rebuilds a reply outside the caller's async context", async () => {
+    using probe = new ContextProbe()
+    const first = scene((processor) => noted(count(processor), 'token'))
+    first.call(1)
+    first.turn()
+    first.store()
+    const { call, host, turn } = scene(count, first.stored)
+    host.recall = probe.none('recall')
+    probe.as('acme', () => {
+      call(1)
+      turn()
+    })
+    await probe.verify()
+  })
+
+  it('does not reply from a state that a merge has replaced, even before it is told of the change', () => {
+    const { answers, call, host, store, stored, turn } = scene((processor, request) =>
+      request === 'count' ? count(processor) : processor.draft.read('count'),
+    )
+    const lost = vi.spyOn(host, 'lost').mockImplementation(() => {})
+    call(1, 'count')
+    turn()
+    store()
+
+    stored.set(HEAD, [2, 1, 2]).set('count', 7)
+    call(2, 'read')
+    turn()
+    expect([answers, lost.mock.calls.length]).toEqual([[[1, 1]], 1])
+  })
+
+  it('does not store read-only replies, and does not delay early replies', async () => {
+    const later = { early: () => {}, late: () => {} }
+    const { answers, call, store, turn, writes } = scene((processor, request) => {
+      if (request === 'count') return count(processor)
+      const key = request as keyof typeof later
+      return new Promise((resolve) => {
+        later[key] = () => resolve(unchanged(key, { early: key === 'early' }))
+      })
+    })
+    call(1, 'early', 1)
+    call(2, 'late', 2)
+    call(3, 'count', 3)
+    later.early()
+    later.late()
+    await Promise.resolve()
+    await Promise.resolve()
+    expect(answers).toEqual([[1, 'early']])
+    turn()
+    expect([...(writes[0]?.changes.keys() ?? [])].filter((key) => key.includes('answer'))).toHaveLength(1)
+    store()
+    expect(answers).toEqual([
+      [1, 'early'],
+      [3, 1],
+      [2, 'late'],
+    ])
+  })
+
+  it('applies backpressure while the pending changes fill a write', () => {
+    const sizes: number[] = []
+    const { answers, call, store, turn, writes } = scene((processor, request) => {
+      processor.draft.set(`${request}`, '', 10 * 1024 * 1024)
+      return request
+    })
+    for (const number of [1, 2, 3, 4, 5]) call(number, number, number)
+    while (answers.length < 5) {
+      turn()
+      sizes.push([...(writes[0]?.changes.keys() ?? [])].filter((key) => /^\d$/.test(key)).length)
+      store()
+    }
+    expect([sizes, answers.map(([number]) => number)]).toEqual([
+      [2, 2, 1],
+      [1, 2, 3, 4, 5],
+    ])
+  })
+})

@@ -1,0 +1,352 @@
+/** @module-tag long */
+import { setImmediate } from 'node:timers/promises'
+import { connect } from '@nats-io/transport-node'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { type Deferred, deferred } from '../../../src/base/wait.ts'
+import { nats } from '../../../src/engines/nats/store/index.ts'
+import { type StartOptions, startNode } from '../../../src/start/tsunagi.ts'
+import type { EngineStatus, Store, StoreOptions } from '../../../src/store/index.ts'
+import { ReadBarrier } from '../../../src/store/values/read-barrier.ts'
+import { FakeClock } from '../../../src/testing/index.ts'
+import { describeEachRelease } from '../../released/build.ts'
+import { Cluster } from '../../support/cluster.ts'
+import { NatsServer } from '../../support/nats-server.ts'
+import { SlowPort } from '../../support/slow-network.ts'
+import { describeTools } from '../../support/tools.ts'
+
+const CONSISTENT = { consistent: true }
+/** Long enough that a loaded machine causes no fallback. */
+const LONG_READ_TIMEOUT = { readTimeout: 30_000 }
+const LATENCY_MS = 20
+const MEMBERS = ['loader', 'near', 'far'].map((name) => `${name}@127.0.0.1`)
+const MODES: [string, StoreOptions][] = [
+  ['without members', {}],
+  ['with members', { members: MEMBERS }],
+]
+
+interface Setup {
+  readonly options?: StoreOptions
+  readonly farOptions?: StoreOptions
+  readonly farNode?: StartOptions
+  readonly startLoader?: typeof startNode
+}
+
+/** Three stores. `far` has a slow connection to the loader, so writes are acknowledged before they reach it. */
+async function threeStores({ options, farOptions = LONG_READ_TIMEOUT, farNode, startLoader = startNode }: Setup) {
+  const cluster = await Cluster.create()
+  const loaderNode = await cluster.start('loader', {}, startLoader)
+  const network = await SlowPort.to(loaderNode.listening?.port as number, () => LATENCY_MS)
+  const near = await cluster.start('near', { connectTo: loaderNode.name })
+  const far = await cluster.start('far', { connectTo: `${loaderNode.name}:${network.port}`, ...farNode })
+
+  const shared = { heartbeat: 50, lease: 30_000, loader: loaderNode.name, ...options }
+  const stores = {
+    loader: loaderNode.store(shared),
+    near: near.store({ ...shared, ...LONG_READ_TIMEOUT }),
+    far: far.store({ ...shared, ...farOptions }),
+  }
+  await Promise.all(Object.values(stores).map((store) => store.ready({ nodes: 2 })))
+
+  return {
+    ...stores,
+    async [Symbol.asyncDispose]() {
+      await cluster[Symbol.asyncDispose]()
+      await network[Symbol.asyncDispose]()
+    },
+  }
+}
+
+async function expectEarlierWrites(writers: readonly Store[], reader: Store): Promise<void> {
+  for (const [round, writer] of [...writers, ...writers].entries()) {
+    await writer.put('user', round)
+    expect(await reader.get('user', CONSISTENT)).toBe(round)
+    await writer.delete('user')
+    expect(await reader.get('user', CONSISTENT)).toBeUndefined()
+  }
+  expect(reader.stats.fallbackReads).toBe(0)
+}
+
+async function expectOwnPendingWrites(store: Store): Promise<void> {
+  const writes = Array.from({ length: 20 }, (_, i) => store.put('own', i))
+  expect(await store.get('own', CONSISTENT)).toBe(19)
+  await Promise.all(writes)
+}
+
+describe.each(MODES)('a consistent read %s', (_mode, options) => {
+  it('returns the writes that other nodes have acknowledged', async () => {
+    await using stores = await threeStores({ options })
+    await expectEarlierWrites([stores.loader, stores.near], stores.far)
+    await expectEarlierWrites([stores.far, stores.near], stores.loader)
+  })
+
+  it("returns the node's own writes that were not awaited, even beyond its request window", async () => {
+    await using stores = await threeStores({ options, farNode: { limits: { storeRequests: 8 } } })
+    for (const store of [stores.loader, stores.near, stores.far]) await expectOwnPendingWrites(store)
+  })
+
+  it("waits for writes that did not fit into the loader's send window", async () => {
+    await using stores = await threeStores({ options })
+    const megabyte = 'x'.repeat(1024 * 1024)
+    await Promise.all(Array.from({ length: 24 }, (_, i) => stores.loader.put(`large ${i}`, megabyte)))
+    await stores.loader.put('last', true)
+
+    expect(await stores.far.get('last', CONSISTENT)).toBe(true)
+  })
+
+  it('appends nothing to the log', async () => {
+    await using stores = await threeStores({ options })
+    const { sequence } = stores.loader.status
+
+    expect(await stores.far.catchUp()).toBe(true)
+    expect(stores.loader.status.sequence).toBe(sequence)
+  })
+
+  it('falls back to a local read and counts it while there is no loader', async () => {
+    await using stores = await threeStores({ options, farOptions: {} })
+    await stores.far.put('user', 'Ada')
+    await stores.loader.close()
+    await expect.poll(() => stores.far.status.loader).toBeUndefined()
+
+    expect(await stores.far.get('user', CONSISTENT)).toBe('Ada')
+    expect(await stores.far.catchUp()).toBe(false)
+    expect(stores.far.stats.fallbackReads).toBe(2)
+  })
+
+  it('does not block its first miss until a loader is available', async () => {
+    await using stores = await threeStores({ options, farOptions: {} })
+    await stores.loader.close()
+    await expect.poll(() => stores.far.status.loader).toBeUndefined()
+
+    // `ready` gives up after more than the lease of 30 s, and so would a miss that waits for it.
+    const timeout = stores.far.ready({ timeout: 20_000 }).catch(() => 'timed out')
+    expect(await Promise.race([stores.far.get('unknown', CONSISTENT), timeout])).toBeUndefined()
+  })
+
+  it('asks the next loader after a failover', async () => {
+    await using stores = await threeStores({ options: { ...options, loader: MEMBERS.slice(0, 2), lease: 1000 } })
+    await expect.poll(() => stores.far.status.loader, { timeout: 20_000 }).toBeDefined()
+    await stores.near.put('user', 'Ada')
+    const closing = stores.loader.close()
+
+    expect(await stores.far.get('user', CONSISTENT)).toBe('Ada')
+    expect(stores.far.stats.fallbackReads).toBe(0)
+    await closing
+  })
+
+  describeEachRelease('with a loader of an earlier release', (released) => {
+    it('returns earlier writes too', async () => {
+      await using stores = await threeStores({ options, startLoader: released.startNode })
+      await expectEarlierWrites([stores.loader, stores.near], stores.far)
+      await expectOwnPendingWrites(stores.far)
+    })
+  })
+})
+
+describe('the `consistent` option', () => {
+  it('is off by default, and works with `getMany`, `compute` and namespaces', async () => {
+    await using stores = await threeStores({})
+    const [writer, reader] = [stores.loader.namespace('users'), stores.far.namespace('users')]
+
+    await writer.put('1', 'Ada', { durability: 'local' })
+    expect([await reader.get('1'), await reader.get('1', { consistent: false })]).toEqual([undefined, undefined])
+    expect(await reader.getMany(['1', '2'], CONSISTENT)).toEqual(['Ada', undefined])
+    await writer.put('1', 'Grace', { durability: 'local' })
+    expect(await reader.get('1', () => 'computed', { ttl: 1000, ...CONSISTENT })).toBe('Grace')
+  })
+
+  it('rejects invalid options, and rejects a read if the store closes during it', async () => {
+    await using stores = await threeStores({})
+    await expect(stores.far.get('user', { consistent: 'yes' } as never)).rejects.toThrow(/consistent/)
+    await expect(stores.far.get('user', { ttl: 1 } as never)).rejects.toThrow(/ttl/)
+
+    const read = expect(stores.far.get('user', CONSISTENT)).rejects.toMatchObject({ code: 'ERR_CLOSED' })
+    await setImmediate()
+    await stores.far.close()
+    await read
+  })
+})
+
+describe('the read barrier', () => {
+  /** A barrier on an engine that never catches up. */
+  function stalledBarrier() {
+    const clock = new FakeClock()
+    const status = { sequence: 0 }
+    const requests: AbortSignal[] = []
+    const engine = {
+      isRejoining: false,
+      status: () => status as EngineStatus,
+      catchUp: (signal: AbortSignal) => new Promise<void>(() => requests.push(signal)),
+    }
+    return { clock, engine, status, requests, barrier: new ReadBarrier(engine, clock, 25) }
+  }
+
+  it('sends one request for all reads of a turn, and gives up after the timeout', async () => {
+    const { barrier, clock, requests } = stalledBarrier()
+    const reads = [barrier.wait(), barrier.wait()]
+    await expect.poll(() => requests).toHaveLength(1)
+
+    clock.advance(24)
+    expect(requests[0]?.aborted).toBe(false)
+    clock.advance(1)
+    expect(await Promise.all(reads)).toEqual([false, false])
+    expect(requests.map(({ aborted }) => aborted)).toEqual([true])
+  })
+
+  it('keeps waiting while writes arrive, for up to a second', async () => {
+    const { barrier, clock, requests, status } = stalledBarrier()
+    const read = barrier.wait()
+    await expect.poll(() => requests).toHaveLength(1)
+
+    while (requests[0]?.aborted === false && clock.now() < 5000) {
+      status.sequence++
+      clock.advance(25)
+    }
+    expect([await read, clock.now()]).toEqual([false, 1000])
+  })
+
+  it('keeps waiting while the node is rejoining, for up to 30 s', async () => {
+    const { barrier, clock, engine, requests } = stalledBarrier()
+    engine.isRejoining = true
+    const read = barrier.wait()
+    await expect.poll(() => requests).toHaveLength(1)
+
+    clock.advance(29_999)
+    expect(requests[0]?.aborted).toBe(false)
+    clock.advance(250)
+    expect(await read).toBe(false)
+  })
+
+  it('waits for the writes that follow a long rejoin', async () => {
+    const { barrier, clock, engine, requests, status } = stalledBarrier()
+    engine.isRejoining = true
+    const read = barrier.wait()
+    await expect.poll(() => requests).toHaveLength(1)
+
+    clock.advance(5025)
+    engine.isRejoining = false
+    status.sequence++
+    clock.advance(250)
+    expect(requests[0]?.aborted).toBe(false)
+    clock.advance(25)
+    expect(await read).toBe(false)
+  })
+})
+
+describe('the read barrier without a `readTimeout`', () => {
+  /** A barrier on an engine whose requests the test answers. */
+  function manualBarrier() {
+    const clock = new FakeClock()
+    const requests: (Deferred<void> & { signal: AbortSignal })[] = []
+    const catchUp = (signal: AbortSignal): Promise<void> => {
+      const request = { ...deferred(), signal }
+      requests.push(request)
+      return request.promise
+    }
+    const barrier = new ReadBarrier({ catchUp, status: () => ({ sequence: 0 }) as EngineStatus }, clock, undefined)
+
+    /** The time on the fake clock after which an unanswered read falls back. */
+    const fallbackDelay = async (): Promise<number> => {
+      const [startedAt, fellBack] = [clock.now(), vi.fn()]
+      void barrier.wait().then(fellBack)
+      for (await setImmediate(); fellBack.mock.calls.length === 0; await setImmediate()) clock.advance(25)
+      return clock.now() - startedAt
+    }
+    return { barrier, clock, fallbackDelay, requests }
+  }
+
+  it('waits a second, and then only 25 ms until the loader replies, however late', async () => {
+    const { fallbackDelay, requests } = manualBarrier()
+    expect([await fallbackDelay(), await fallbackDelay(), await fallbackDelay()]).toEqual([1000, 25, 25])
+    expect(requests.map(({ signal }) => signal.aborted)).toEqual([false, true, true])
+
+    requests[0]?.resolve()
+    expect(await fallbackDelay()).toBe(1000)
+  })
+
+  it('accepts a reply that arrived while this process was blocked', async () => {
+    const { barrier, clock, requests } = manualBarrier()
+    const read = barrier.wait()
+    await setImmediate()
+
+    vi.spyOn(clock, 'now').mockReturnValue(2000)
+    clock.advance(1000)
+    requests[0]?.resolve()
+    expect(await read).toBe(true)
+  })
+
+  it("retries strict reads until each caller's own timeout, and reports the last error", async () => {
+    const { barrier, clock, requests } = manualBarrier()
+    const [brief, patient] = [barrier.waitStrictly(500), barrier.waitStrictly(5000)]
+    const cause = new Error('no quorum')
+    await setImmediate()
+    requests[0]?.reject(cause)
+    await setImmediate()
+
+    clock.advance(500)
+    await expect(brief).rejects.toMatchObject({ code: 'ERR_TIMEOUT', cause })
+    await setImmediate()
+    expect(requests.map(({ signal }) => signal.aborted)).toEqual([false, false])
+    clock.advance(4500)
+    await expect(patient).rejects.toThrow('after 5000 ms: no quorum')
+    expect(requests[1]?.signal.aborted).toBe(true)
+  })
+})
+
+describeTools('a consistent read on NATS', ['nats-server'], () => {
+  it('does not trust the state that an outdated replica reports', async () => {
+    await using server = await NatsServer.start('jetstream: { store_dir: "js" }')
+    await using cluster = await Cluster.create()
+    const connection = await connect({ servers: server.address, maxReconnectAttempts: -1 })
+    onTestFinished(() => connection.close())
+    const store = (await cluster.start('a')).store({ engine: nats({ connection }), ...LONG_READ_TIMEOUT })
+    await store.put('user', 'Ada', { timeout: 30_000 })
+
+    // Make the server look like one of three replicas.
+    const replica = { leader: 'a', hasQuorum: true }
+    const request = connection.request.bind(connection)
+    vi.spyOn(connection, 'request').mockImplementation(async (subject, ...rest) => {
+      if (subject.startsWith('$KV.') && !replica.hasQuorum) return new Promise(() => {})
+      const reply = await request(subject, ...rest)
+      if (!subject.includes('STREAM.INFO')) return reply
+      const info = reply.json<{ config: object }>()
+      const changed = { ...info, config: { ...info.config, num_replicas: 3 }, cluster: { leader: replica.leader } }
+      return Object.create(reply, { data: { value: Buffer.from(JSON.stringify(changed)) } })
+    })
+
+    expect(await store.get('user', { consistent: 'strict' })).toBe('Ada')
+    expect([[...store.keys()], store.stats.dropped]).toEqual([['user'], 0])
+    replica.hasQuorum = false
+    await expect(store.catchUp({ consistent: 'strict', timeout: 200 })).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+    replica.leader = ''
+    expect(await store.catchUp()).toBe(false)
+  })
+
+  it('returns earlier writes, and falls back while the server does not respond', async () => {
+    await using server = await NatsServer.start('jetstream: { store_dir: "js" }')
+    await using network = await SlowPort.to(server.port, () => LATENCY_MS)
+    await using nearNetwork = await SlowPort.to(server.port, () => 0)
+    await using cluster = await Cluster.create()
+    const open = async (name: string, servers: string, options: StoreOptions): Promise<Store> => {
+      const store = (await cluster.start(name)).store({ engine: nats({ servers, storage: 'memory' }), ...options })
+      await store.ready({ timeout: 30_000 })
+      return store
+    }
+    const near = await open('near', `127.0.0.1:${nearNetwork.port}`, {})
+    const far = await open('far', `127.0.0.1:${network.port}`, LONG_READ_TIMEOUT)
+
+    await expectEarlierWrites([near], far)
+    await expectOwnPendingWrites(far)
+
+    await near.put('user', 'Ada')
+    // SIGSTOP would take effect too late: the server's other threads can still reply.
+    nearNetwork.pause()
+    expect(await near.get('user', CONSISTENT)).toBe('Ada')
+    expect(near.stats.fallbackReads).toBe(1)
+    await expect(near.get('user', { consistent: 'strict', timeout: 100 })).rejects.toMatchObject({
+      code: 'ERR_TIMEOUT',
+    })
+    await far.put('user', 'Grace')
+    nearNetwork.resume()
+    expect(await near.get('user', { consistent: 'strict' })).toBe('Grace')
+  })
+})
