@@ -13,7 +13,7 @@ import { admit, dropCanceledCalls, isConnectionEvent, isStopRequest } from './ad
 import { CLEANUP, Connections } from './connections/connections.ts'
 import type { HostEnvironment } from './environment.ts'
 import type { HostedActor, HostedClass } from './hosted-class.ts'
-import { Lifetime } from './lifetime.ts'
+import { ActorLifetime } from './lifetime.ts'
 import type { ActorProblems } from './problems.ts'
 import { AGAIN, DELETE_METHOD, INTERRUPTED, REPEATED, STUCK_TURN_MS, splitAddress, WAKE_METHOD } from './protocol.ts'
 import type { ActorRecord } from './record.ts'
@@ -55,7 +55,7 @@ export class Activation implements ActorContext {
   #actor: HostedActor | undefined
   #state: ActorState | undefined
   #storage: HostedStorage | undefined
-  #lifetime: Lifetime | undefined
+  #lifetime: ActorLifetime | undefined
   /** A call that has stopped or deleted the actor. It is answered once the claim is released. */
   #stopRequest: CallTurn | undefined
   /** Turns wait, because the store has fallen behind. */
@@ -149,8 +149,8 @@ export class Activation implements ActorContext {
     return running?.isUntracked || running === currentTurn() ? running : undefined
   }
 
-  #ensureLifetime(): Lifetime {
-    this.#lifetime ??= new Lifetime(this.address)
+  #ensureLifetime(): ActorLifetime {
+    this.#lifetime ??= new ActorLifetime(this.address)
     if (this.isStopped || this.running?.name === STOP) this.#lifetime.stop()
     return this.#lifetime
   }

@@ -5,6 +5,7 @@ import { nextTurn } from '../base/turn.ts'
 import type { CallRouter } from '../calls/outgoing.ts'
 import type { PgScope } from '../erlang/kernel/pg/pg-scope.ts'
 import { type Atom, atom, type Term } from '../erlang/term/index.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { ActorNode } from './actor.ts'
 import type { ActorCall } from './actor-call.ts'
 import { ConnectionEndpoint } from './connections/endpoint.ts'
@@ -28,7 +29,7 @@ export class ActorClient implements CallRouter<ActorCall> {
   #closedError: Error | undefined
 
   constructor(node: ActorNode) {
-    const { calls, clock } = node.serviceHost
+    const { calls, clock } = internalsOf(node)
     this.#node = node
     this.scope = node.pg(HOSTS_SCOPE)
     this.scope.on('join', () => this.#hosts.clear()).on('leave', () => this.#hosts.clear())
@@ -40,7 +41,7 @@ export class ActorClient implements CallRouter<ActorCall> {
       isConnected: (name) => calls.transport.isConnected(atom(name)),
       health: calls.core.health,
     })
-    node.serviceHost.closeFirst(() => {
+    internalsOf(node).closeFirst(() => {
       this.#flush()
       this.#closedError = new TsunagiError('ERR_CLOSED', `the node ${node.name} is closed`)
       this.#router.close(this.#closedError)

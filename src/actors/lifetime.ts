@@ -8,7 +8,7 @@ import type { ActorRecord } from './record.ts'
 import { runInTurn, stoppedError, type TurnEffect } from './turn.ts'
 
 /** The work that an actor does between its turns: background functions and streams. Most actors have none. */
-export class Lifetime {
+export class ActorLifetime {
   /** Called after each turn that changed the state, and when the actor stops. */
   readonly changes = new Callbacks<[]>()
   readonly #address: string

@@ -6,6 +6,7 @@ import type { CallRouter, CallSettings } from '../calls/outgoing.ts'
 import { createProxy } from '../calls/proxy.ts'
 import { encodeValue } from '../calls/wire.ts'
 import type { Atom, Term } from '../erlang/term/index.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { Store } from '../store/store.ts'
 import type { ActorNode, ActorOptions } from './actor.ts'
 import { type ActorCall, callActor, DEFAULT_CALL_SETTINGS, resolveActorOptions } from './actor-call.ts'
@@ -43,7 +44,7 @@ export class NodeActors implements CallRouter<ActorCall> {
 
   /** See `node.actor`. */
   proxy(className: string, id: string, options: ActorOptions | undefined): object {
-    const { calls } = this.#node.serviceHost
+    const { calls } = internalsOf(this.#node)
     const address = actorAddress(className, id)
     const settings = options === undefined ? DEFAULT_CALL_SETTINGS : resolveActorOptions(options)
     return createProxy(`RemoteActor<${address}>`, (method) => {
@@ -55,7 +56,7 @@ export class NodeActors implements CallRouter<ActorCall> {
 
   /** See `node.connectActor`. The socket queues its messages while the client loads. */
   connect(className: string, id: string, socket: ActorSocket, data: unknown): void {
-    const { limits, types } = this.#node.serviceHost.calls.core.options
+    const { limits, types } = internalsOf(this.#node).calls.core.options
     checkClassName(className)
     const snapshot = encodeValue(data, types)
     const accepted = new AcceptedSocket(socket, limits)

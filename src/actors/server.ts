@@ -12,6 +12,7 @@ import { atom, isAtom, isTuple, type Term, tuple } from '../erlang/term/index.ts
 import { isList } from '../erlang/term/term.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { HandoverState } from '../node/replicated-data.ts'
 import { RECORD_PREFIX, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
 import type { Change } from '../store/engine/engine.ts'
@@ -65,12 +66,12 @@ export class ActorServer {
   #handover: HandoverState | undefined
 
   constructor(node: ActorNode, client: ActorClient, store: Store) {
-    const { serviceHost } = node
+    const internals = internalsOf(node)
     const { core } = storeInternals(store)
     this.store = store
     this.#node = node
     this.#client = client
-    this.#unknownClasses = new UnknownClasses(client, serviceHost.clock)
+    this.#unknownClasses = new UnknownClasses(client, internals.clock)
     this.#process = this.#openProcess()
     this.#host = new ActorHost(this.#createEnvironment())
     this.#hostLock = new HostLock(storeInternals(store), {
@@ -92,12 +93,12 @@ export class ActorServer {
     void this.#watch(TRASH_PREFIX, 'the list of deleted actors', createCleanup)
     watchUnhostedClasses(core, this.#host.environment, client)
 
-    const stopServing = serviceHost.calls.serve(ACTOR_SERVICE, (call) => this.#receive(call))
+    const stopServing = internals.calls.serve(ACTOR_SERVICE, (call) => this.#receive(call))
     const holder = { description: 'actors', needsQuorum: false, hasCaughtUp: true, handOver: () => this.#handOver() }
-    const unregister = serviceHost.data.add(holder)
+    const unregister = internals.data.add(holder)
     core.onClose(() => {
       stopServing()
-      serviceHost.calls.stats.removeClasses()
+      internals.calls.stats.removeClasses()
       unregister()
       this.#rebalancer?.close()
       this.#host.close()
@@ -117,7 +118,7 @@ export class ActorServer {
     if (this.store.closed) throw storeInternals(this.store).core.closedError()
 
     for (const type of types) {
-      type.methods.stats = this.#node.serviceHost.calls.stats.add(type.name, type.methods.names, true)
+      type.methods.stats = internalsOf(this.#node).calls.stats.add(type.name, type.methods.names, true)
       this.#host.add(type)
       if (this.#hasLock && added.includes(type)) this.#client.scope.join(type.name, this.#process.pid)
     }
@@ -154,12 +155,12 @@ export class ActorServer {
   }
 
   get #types(): TypeRegistry {
-    return this.#node.serviceHost.calls.core.options.types
+    return internalsOf(this.#node).calls.core.options.types
   }
 
   #createEnvironment(): HostEnvironment {
     const node = this.#node
-    const { clock, limits, logger } = node.serviceHost
+    const { clock, limits, logger } = internalsOf(node)
     const { core } = storeInternals(this.store)
     const index = new StorageIndex(core)
 
@@ -169,7 +170,7 @@ export class ActorServer {
       logger,
       limits,
       types: this.#types,
-      exceptions: node.serviceHost.calls.core.exceptions,
+      exceptions: internalsOf(node).calls.core.exceptions,
       caller: this.#client.caller,
       wallClock: () => core.wallClock(),
       later: nextTurn,
@@ -253,7 +254,7 @@ export class ActorServer {
 
   /** Reports keys, from their first colon on, to a follower. After an error, it starts over with a new follower. */
   async #watch(prefix: string, what: string, createFollower: () => Alarms | StorageCleanup): Promise<void> {
-    const { clock, logger } = this.#node.serviceHost
+    const { clock, logger } = internalsOf(this.#node)
     const follower = createFollower()
     const nameStart = prefix.indexOf(':') + 1
 
@@ -286,7 +287,7 @@ export class ActorServer {
 
   #call(address: string, method: string, args: readonly unknown[], settings = DEFAULT_CALL_SETTINGS): Promise<unknown> {
     const [className] = splitAddress(address)
-    const { calls } = this.#node.serviceHost
+    const { calls } = internalsOf(this.#node)
     return callActor(calls, this.#client, className, address, method, args, settings)
   }
 
@@ -300,7 +301,7 @@ export class ActorServer {
   }
 
   #openProcess(): ServiceProcess {
-    const process = this.#node.serviceHost.serve(ACTORS, {}, (message) => {
+    const process = internalsOf(this.#node).serve(ACTORS, {}, (message) => {
       if (isTuple(message) && message[0] === PROBE) this.#host.receiveProbe(message[1] as unknown as Probe)
     })
     process.about = 'actors'
@@ -328,7 +329,7 @@ export class ActorServer {
       if (!isPlainObject(fields)) throw new OptionError('meta', undefined, '', 'meta: expected a map')
 
       const address = actorAddress(className as string, id as string)
-      const snapshot = snapshotMeta(fields, this.#node.serviceHost.limits.callMetaBytes, this.#types)
+      const snapshot = snapshotMeta(fields, internalsOf(this.#node).limits.callMetaBytes, this.#types)
       const result = await this.#unknownClasses.guard(className as string, (signals) =>
         this.#call(address, method, args, { ...DEFAULT_CALL_SETTINGS, meta: snapshot, signals, isFromBeam: true }),
       )
@@ -342,7 +343,7 @@ export class ActorServer {
 
   /** A `GenServer.call` has a single reply, so a stream becomes a list. */
   async #collect(stream: AsyncIterableIterator<unknown>): Promise<unknown[]> {
-    const { clock, limits } = this.#node.serviceHost
+    const { clock, limits } = internalsOf(this.#node)
     const collect = (signal: AbortSignal): Promise<unknown[]> =>
       collectStream(stream, limits.mailboxBytes, signal, this.#types)
     try {

@@ -3,7 +3,7 @@ import { atom, type Pid, type Term, type Tuple, tuple } from '../erlang/term/ind
 import type { Process, TsunagiNode } from '../index.ts'
 
 /** Identifies a client or a server. */
-export interface Address {
+export interface EndpointAddress {
   readonly node: string
   /** Unique in the cluster. */
   readonly key: string
@@ -11,17 +11,17 @@ export interface Address {
 
 /** Receives an endpoint's events. Packets are JSON. */
 export interface EndpointListener {
-  request?(client: Address, pattern: string, packet: string): Promise<void>
+  request?(client: EndpointAddress, pattern: string, packet: string): Promise<void>
   reply?(packet: string): Promise<void>
   /** A server that this client has sent a request to will not reply anymore. */
-  serverDown?(server: Address): void
+  serverDown?(server: EndpointAddress): void
   status(status: 'connected' | 'disconnected'): void
   /** A message could not be handled. */
   failed(error: unknown): void
 }
 
 /** Sends and receives for one Nest client or server. */
-export interface Endpoint<A extends Address = Address> {
+export interface NestEndpoint<A extends EndpointAddress = EndpointAddress> {
   /** Offers these patterns to clients, instead of the earlier ones. */
   serve(patterns: readonly string[]): void
   /** Resolves when a new client knows the running servers. */
@@ -43,7 +43,7 @@ export async function openMeshEndpoint(
   node: TsunagiNode,
   name: string,
   listener: EndpointListener,
-): Promise<Endpoint<Pid>> {
+): Promise<NestEndpoint<Pid>> {
   const monitored = new Set<string>()
   let offered: readonly string[] = []
 

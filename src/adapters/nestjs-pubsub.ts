@@ -3,10 +3,10 @@ import { systemClock } from '../base/clock.ts'
 import { pause } from '../base/wait.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { EngineFactory, PubSub, Subscription } from '../pubsub/index.ts'
-import type { Address, Endpoint, EndpointListener } from './nestjs-endpoint.ts'
+import type { EndpointAddress, EndpointListener, NestEndpoint } from './nestjs-endpoint.ts'
 
 /** Each message is sent as JSON, so that term options cannot change it. */
-type Message = { readonly from: Address } & (
+type Message = { readonly from: EndpointAddress } & (
   | { readonly kind: 'roll-call' }
   | { readonly kind: 'serving'; readonly patterns: readonly string[] }
   | { readonly kind: 'closed' }
@@ -20,12 +20,12 @@ const DIRECTORY_TOPIC = 'directory'
 const ROLL_CALL_WINDOW_MS = 250
 
 /** An endpoint on a pub/sub engine. Servers announce their patterns, and each client keeps a directory of them. */
-export class PubSubEndpoint implements Endpoint {
+export class PubSubEndpoint implements NestEndpoint {
   readonly #pubsub: PubSub
   readonly #listener: EndpointListener
-  readonly #address: Address
+  readonly #address: EndpointAddress
   readonly #subscriptions: readonly Subscription[]
-  readonly #directory = new Map<string, { readonly address: Address; readonly patterns: ReadonlySet<string> }>()
+  readonly #directory = new Map<string, { readonly address: EndpointAddress; readonly patterns: ReadonlySet<string> }>()
   /** Undefined for a client. */
   #patterns: readonly string[] | undefined
 
@@ -57,18 +57,18 @@ export class PubSubEndpoint implements Endpoint {
     await pause(ROLL_CALL_WINDOW_MS, systemClock, new AbortController().signal, { keepAlive: true })
   }
 
-  servers(pattern: string): readonly Address[] {
+  servers(pattern: string): readonly EndpointAddress[] {
     return [...this.#directory.values()].filter(({ patterns }) => patterns.has(pattern)).map(({ address }) => address)
   }
 
   /** Every server in the directory is monitored already. */
   monitor(): void {}
 
-  request(server: Address, pattern: string, packet: string): void {
+  request(server: EndpointAddress, pattern: string, packet: string): void {
     this.#send({ kind: 'request', from: this.#address, pattern, packet }, server)
   }
 
-  async reply(client: Address, packet: string): Promise<void> {
+  async reply(client: EndpointAddress, packet: string): Promise<void> {
     if (!this.#send({ kind: 'reply', from: this.#address, packet }, client)) await this.#pubsub.drained()
   }
 
@@ -113,7 +113,7 @@ export class PubSubEndpoint implements Endpoint {
 
   readonly #nodeDown = (name: string): void => this.#forget(({ node }) => node === name)
 
-  #forget(isGone: (server: Address) => boolean): void {
+  #forget(isGone: (server: EndpointAddress) => boolean): void {
     for (const { address } of [...this.#directory.values()]) {
       if (!isGone(address)) continue
       this.#directory.delete(address.key)
@@ -122,7 +122,7 @@ export class PubSubEndpoint implements Endpoint {
   }
 
   /** Sends to one endpoint, or to all. Returns false if the sender should wait for the pub/sub to drain. */
-  #send(message: Message, to?: Address): boolean {
+  #send(message: Message, to?: EndpointAddress): boolean {
     if (this.#pubsub.closed) return true
     const json = JSON.stringify(message)
     return to ? this.#pubsub.directBroadcast(to.node, to.key, json) : this.#pubsub.broadcast(DIRECTORY_TOPIC, json)

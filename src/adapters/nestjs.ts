@@ -14,7 +14,7 @@ import { requireOptional } from '../base/optional-package.ts'
 import { yieldToEventLoop } from '../base/timers.ts'
 import type { LocalNodeEvents, TsunagiNode } from '../index.ts'
 import type { EngineFactory } from '../pubsub/index.ts'
-import { type Address, type Endpoint, type EndpointListener, openMeshEndpoint } from './nestjs-endpoint.ts'
+import { type EndpointAddress, type EndpointListener, type NestEndpoint, openMeshEndpoint } from './nestjs-endpoint.ts'
 import { PubSubEndpoint } from './nestjs-pubsub.ts'
 
 const require = createRequire(import.meta.url)
@@ -56,7 +56,7 @@ type NodeListeners = { [K in keyof LocalNodeEvents]: (...args: LocalNodeEvents[K
 /** The endpoint of a client or a server, and its node. */
 interface Running {
   readonly node: TsunagiNode
-  readonly endpoint: Endpoint
+  readonly endpoint: NestEndpoint
 }
 
 /** The context that `@Ctx()` injects into handlers. */
@@ -101,7 +101,7 @@ export class TsunagiServer extends Server<NodeListeners> {
   override async listen(callback: (error?: unknown) => void): Promise<void> {
     try {
       const node = await this.#started
-      const endpoint: Endpoint = await openEndpoint(node, this.#options, this._status$, {
+      const endpoint: NestEndpoint = await openEndpoint(node, this.#options, this._status$, {
         request: (client, pattern, packet) => this.#handle({ node, endpoint }, client, pattern, packet),
       })
       this.#running = { node, endpoint }
@@ -133,7 +133,7 @@ export class TsunagiServer extends Server<NodeListeners> {
     return this.#options.node as T
   }
 
-  async #handle({ node, endpoint }: Running, client: Address, pattern: string, text: string): Promise<void> {
+  async #handle({ node, endpoint }: Running, client: EndpointAddress, pattern: string, text: string): Promise<void> {
     const packet: Partial<IncomingRequest> & ReadPacket = await this.deserializer.deserialize(JSON.parse(text), {
       channel: pattern,
     })
@@ -164,7 +164,7 @@ export class TsunagiServer extends Server<NodeListeners> {
 }
 
 interface PendingRequest {
-  readonly server: Address
+  readonly server: EndpointAddress
   readonly callback: (reply: WritePacket) => void
 }
 
@@ -264,7 +264,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     await endpoint.discover()
   }
 
-  #prepare(packet: ReadPacket): { servers: readonly Address[]; send: (server: Address) => void } {
+  #prepare(packet: ReadPacket): { servers: readonly EndpointAddress[]; send: (server: EndpointAddress) => void } {
     if (this.#running === undefined) throw new TsunagiError('ERR_CLOSED', 'the client is closed')
     const { endpoint } = this.#running
     const pattern = this.normalizePattern(packet.pattern)
@@ -277,7 +277,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     this.#requests.get(id)?.callback({ err, response, isDisposed: isDisposed || Boolean(err) })
   }
 
-  #serverDown({ key, node }: Address): void {
+  #serverDown({ key, node }: EndpointAddress): void {
     const error = new TsunagiError('ERR_NOCONNECTION', `the microservice on ${node} stopped before it replied`)
     this.#fail((request) => request.server.key === key, error)
   }
@@ -300,7 +300,7 @@ async function openEndpoint(
   { engine, name = 'nestjs' }: TsunagiClientOptions<unknown>,
   status: { next(status: string): void },
   handlers: Pick<EndpointListener, 'request' | 'reply' | 'serverDown'>,
-): Promise<Endpoint> {
+): Promise<NestEndpoint> {
   const listener: EndpointListener = {
     ...handlers,
     status: (value) => status.next(value),

@@ -17,10 +17,10 @@ import type { TsunagiNode } from '../index.ts'
 import type { Delivery, EngineFactory, PubSub, Subscription } from '../pubsub/index.ts'
 import { ClientRecovery, type RestoredSession } from './socket-io/client-recovery.ts'
 import {
+  type AdapterMessage,
   ClusterAdapterWithHeartbeat,
   expandMessage,
   fromTerm,
-  type Message,
   MessageType,
   type SavedSession,
   SESSION,
@@ -91,7 +91,7 @@ interface Operation {
 }
 
 /** The node, pub/sub and subscriptions through which an adapter reaches its peers. */
-interface Connection {
+interface AdapterConnection {
   readonly node: TsunagiNode
   readonly pubsub: PubSub
   readonly messages: Subscription
@@ -101,7 +101,7 @@ interface Connection {
 /** The adapter of one namespace of a Socket.IO server. Usually created by {@link createAdapter}. */
 export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   /** Undefined until the node has started. */
-  #connection: Connection | undefined
+  #connection: AdapterConnection | undefined
   /** Messages buffered until the node has started. Undefined if the node failed to start. */
   #unsent: Term[] | undefined = []
   /** The node of each other server, by the server's ID. */
@@ -202,7 +202,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
 
     const data = { ...operation, opts: { rooms: [...rooms], except: [...except], flags } }
     try {
-      const offset = this.#publish({ type, uid: this.uid, nsp: this.nsp.name, data } as Message)
+      const offset = this.#publish({ type, uid: this.uid, nsp: this.nsp.name, data } as AdapterMessage)
       // Clients read the recovery offset from the event's last argument.
       if (offset !== undefined) operation.packet?.data.push(offset)
     } catch (error) {
@@ -313,12 +313,12 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   }
 
   /** Copies a message before it is buffered, because the application may modify the payload afterwards. */
-  #copy(message: Message): Message {
+  #copy(message: AdapterMessage): AdapterMessage {
     return fromTerm(this.#encode(message))
   }
 
   /** Returns the offset of an event that clients can recover. */
-  #publish(given: Message): string | undefined {
+  #publish(given: AdapterMessage): string | undefined {
     const message = this.#recovery === undefined ? given : this.#copy(given)
     const isClosed = this.#connection?.pubsub.closed === true
     if (isClosed && given.type === MessageType.BROADCAST) this.#logFailure(new Error('the node is closed'))
@@ -369,7 +369,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     }
   }
 
-  #open(node: TsunagiNode, pubsub: PubSub): Connection {
+  #open(node: TsunagiNode, pubsub: PubSub): AdapterConnection {
     const messages = pubsub.subscribe(this.nsp.name, { onMessage: this.#receive })
     const responses = pubsub.subscribe(this.uid, { onMessage: (response) => this.onResponse(fromTerm(response)) })
     // Each namespace adds listeners, so there is no sensible limit.
@@ -379,7 +379,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     return this.#connection
   }
 
-  async #connect(opened: Promise<Connection>): Promise<void> {
+  async #connect(opened: Promise<AdapterConnection>): Promise<void> {
     const limit = { timeout: DISCOVERY_TIMEOUT_MS }
     try {
       const { node, pubsub } = await opened
@@ -398,10 +398,10 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
 
   readonly #receive = (term: Term, { node = '' }: Delivery): void => {
     if (typeof term !== 'string' || !term.startsWith('[')) return this.#handleMessage(fromTerm(term), node)
-    for (const message of JSON.parse(term)) this.#handleMessage(expandMessage<Message>(message), node)
+    for (const message of JSON.parse(term)) this.#handleMessage(expandMessage<AdapterMessage>(message), node)
   }
 
-  #handleMessage(message: Message, node: string): void {
+  #handleMessage(message: AdapterMessage, node: string): void {
     const offset = this.#recovery?.record(message)
     this.#servers.set(message.uid, node)
     switch (message.type) {
@@ -421,7 +421,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
 
   /** Announces this server to the servers on a node. */
   readonly #announce = (node: string): void => {
-    const heartbeat: Message = { type: MessageType.HEARTBEAT, uid: this.uid, nsp: this.nsp.name }
+    const heartbeat: AdapterMessage = { type: MessageType.HEARTBEAT, uid: this.uid, nsp: this.nsp.name }
     this.#recovery?.record(heartbeat)
     this.#flush()
     this.#connection?.pubsub.directBroadcast(node, this.nsp.name, this.#encode(heartbeat))
@@ -433,7 +433,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     }
   }
 
-  #encode(message: Message | ClusterResponse): Term {
+  #encode(message: AdapterMessage | ClusterResponse): Term {
     try {
       return toTerm(message)
     } catch (error) {

@@ -8,6 +8,7 @@ import { type Cookie, checkCookie, createCookieFile, findCookie } from '../erlan
 import { parsePeer } from '../erlang/peers/node-options.ts'
 import type { Process } from '../erlang/process/process.ts'
 import { print, type Term } from '../erlang/term/index.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import { startNode, type TsunagiNode } from '../start/tsunagi.ts'
 import type { OutputOptions } from './output.ts'
@@ -46,7 +47,7 @@ export async function withCliNode<T>(
   reach: ConnectivityOptions = {},
 ): Promise<T> {
   const cliNode = await startCliNode(target, options, reach)
-  cliNode.serviceHost.calls.core.options.types.acceptsUnknown = true
+  internalsOf(cliNode).calls.core.options.types.acceptsUnknown = true
   try {
     await cliNode.connect(target, { timeout: options.timeout, signal: reach.signal })
     return await action(cliNode, parsePeer(target, 'node').name)

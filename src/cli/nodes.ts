@@ -2,6 +2,7 @@ import { errorMessage, TsunagiError } from '../base/errors.ts'
 import { isCliNode } from '../base/node-name.ts'
 import { atom, isAtom, print, tuple } from '../erlang/term/index.ts'
 import { isList } from '../erlang/term/term.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import { identifyBeam } from '../observe/beam-node.ts'
 import type { Report } from '../observe/report/report.ts'
@@ -87,7 +88,7 @@ async function fetchReport(cliNode: LocalNode, node: string, parts: readonly Par
     )
   } catch (error) {
     const isAbsent = error instanceof ObserveRequestError && error.state === 'absent'
-    if (isAbsent && !cliNode.serviceHost.isOurs(atom(node))) return undefined
+    if (isAbsent && !internalsOf(cliNode).isOurs(atom(node))) return undefined
     throw error
   }
 }

@@ -162,7 +162,7 @@ export function busiestLines({ mailboxes, queues, servers, topics }: Busiest, wi
 }
 
 /** The data of one update. */
-export interface Sample {
+export interface TopSample {
   /** Unix time in milliseconds. */
   readonly at: number
   readonly node: string
@@ -176,7 +176,13 @@ export interface Sample {
  *
  * @param all include the links of all other nodes
  */
-export function takeSample(observatory: Observatory, node: string, cliNode: string, all: boolean, at: number): Sample {
+export function takeSample(
+  observatory: Observatory,
+  node: string,
+  cliNode: string,
+  all: boolean,
+  at: number,
+): TopSample {
   const seen = observatory.section('nodes').nodes.find(({ name }) => name === node)
   const links = observatory
     .section('links')
@@ -185,7 +191,7 @@ export function takeSample(observatory: Observatory, node: string, cliNode: stri
 }
 
 /** Returns a summary such as `app@127.0.0.1: 2 of 3 connections are up`, or the reason why there is no data. */
-export function summary({ node, answer, links }: Sample): string {
+export function summary({ node, answer, links }: TopSample): string {
   const up = links.filter(({ state }) => state === 'connected').length
   const count = `${up} of ${links.length} ${links.length === 1 ? 'connection is' : 'connections are'} up`
   if (answer === null || answer.state === 'answers') return `${node}: ${count}`

@@ -8,7 +8,7 @@ import { SORT_COLUMNS } from './choices.ts'
 import { type CliNodeOptions, withCliNode } from './cli-node.ts'
 import { paintFor, report, truncateToWidth } from './output.ts'
 import { Screen } from './screen.ts'
-import { busiestLines, type Sample, type SortColumn, summary, table, takeSample } from './top-table.ts'
+import { busiestLines, type SortColumn, summary, type TopSample, table, takeSample } from './top-table.ts'
 import { interruptible, pause, waitForObservation } from './wait.ts'
 
 interface TopOptions extends CliNodeOptions {
@@ -23,7 +23,7 @@ export async function top(target: string, options: TopOptions): Promise<void> {
   await interruptible((signal) => {
     const show = async (cliNode: TsunagiNode, node: string): Promise<void> => {
       await using observatory = openObservatory(cliNode)
-      const sample = (): Sample => takeSample(observatory, node, cliNode.name, options.all === true, Date.now())
+      const sample = (): TopSample => takeSample(observatory, node, cliNode.name, options.all === true, Date.now())
       await waitForFirstReport(observatory, node, options, signal)
       if (process.stdout.isTTY === true && options.json !== true && options.once !== true) {
         await showOnScreen({ target, guest: cliNode, sample, options, signal })
@@ -66,7 +66,7 @@ async function waitForFirstReport(
 async function print(
   cliNode: TsunagiNode,
   node: string,
-  sample: () => Sample,
+  sample: () => TopSample,
   options: TopOptions,
   signal: AbortSignal,
 ): Promise<void> {
@@ -81,7 +81,7 @@ async function print(
   }
 }
 
-function asText(seen: Sample, { sort, all = false }: TopOptions): string {
+function asText(seen: TopSample, { sort, all = false }: TopOptions): string {
   const paint = paintFor(process.stdout)
   const width = process.stdout.isTTY === true ? process.stdout.columns : Number.POSITIVE_INFINITY
   const lines = table(seen.links, { sort, reverse: false, marked: false, from: all, width, now: seen.at, paint })
@@ -93,7 +93,7 @@ interface ScreenOptions {
   /** The node as the user entered it, possibly with a port. */
   readonly target: string
   readonly guest: TsunagiNode
-  readonly sample: () => Sample
+  readonly sample: () => TopSample
   readonly options: TopOptions
   readonly signal: AbortSignal
 }

@@ -1,4 +1,5 @@
 // Reads and prints the values of commands, in Erlang syntax or as JSON.
+
 import { errorMessage, OptionError } from '../base/errors.ts'
 import { asBuffer } from '../base/layout.ts'
 import { atom, Float, isAtom, parse, print, type Term } from '../erlang/term/index.ts'
@@ -6,6 +7,7 @@ import { OpaqueValue } from '../erlang/term/opaque-value.ts'
 import { isList } from '../erlang/term/term.ts'
 import { TokenReader } from '../erlang/term/token-reader.ts'
 import { isBytes, isPlainObject, isTermObject } from '../erlang/term/type-guards.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import { type CliNodeOptions, pretty } from './cli-node.ts'
 import { escapeControls, type OutputOptions, warn } from './output.ts'
@@ -45,7 +47,7 @@ export async function warnAboutCharlist(
   if (options.values === 'json' || !hasCharlist(text)) return
   // A node that was not found through EPMD identifies itself only after the handshake.
   await Promise.all(nodes.map((node) => cliNode.ping(node, { timeout: options.timeout })))
-  if (!nodes.some((node) => cliNode.serviceHost.isOurs(atom(node)))) return
+  if (!nodes.some((node) => internalsOf(cliNode).isOurs(atom(node)))) return
 
   const warning =
     'in Erlang syntax, "text" is a charlist, so Node.js receives a list of numbers. ' +

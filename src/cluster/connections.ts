@@ -10,7 +10,7 @@ import type { CustomFunctions } from './topology-options.ts'
 import type { FailedNode, TopologyReports } from './topology-reports.ts'
 
 /** The difference between two answers. */
-export interface Change {
+export interface ConnectionChange {
   /** All nodes to keep connected. */
   readonly nodes: ReadonlyMap<string, FoundNode>
   /** Nodes that are new or whose port has changed. */
@@ -33,9 +33,9 @@ export interface ConnectionStates {
  * Nodes are kept connected until they disappear from discovery or this object is closed. Closing it leaves existing
  * links open.
  */
-export interface Connections {
+export interface TopologyConnections {
   /** Applies a change. Rejects if the connected nodes cannot be listed. */
-  apply(change: Change, signal: AbortSignal): Promise<void>
+  apply(change: ConnectionChange, signal: AbortSignal): Promise<void>
   /** Resolves when the dials started by {@link apply} have finished, or when the signal aborts. */
   settled(signal: AbortSignal): Promise<void>
   /** Rejects if the connected nodes cannot be listed. */
@@ -46,7 +46,7 @@ export interface Connections {
 }
 
 /** Connects to nodes over this node's own links. Lost links are reconnected unless `kind` is `once`. */
-export class NodeConnections implements Connections, LinkObserver {
+export class NodeConnections implements TopologyConnections, LinkObserver {
   readonly #host: ServiceHost
   readonly #owner: string
   readonly #reports: TopologyReports
@@ -73,7 +73,7 @@ export class NodeConnections implements Connections, LinkObserver {
     host.filterLearned(this.#owner, accepts)
   }
 
-  async apply({ nodes, changed, gone, immediate }: Change): Promise<void> {
+  async apply({ nodes, changed, gone, immediate }: ConnectionChange): Promise<void> {
     for (const name of gone) {
       this.#wanted.delete(name)
       this.#finished(name)
@@ -156,7 +156,7 @@ const MAX_CONCURRENT_CONNECTS = 32
  * Connects to nodes through user-supplied functions, to support other distribution protocols. Each refresh makes one
  * attempt per unconnected node.
  */
-export class CustomConnections implements Connections {
+export class CustomConnections implements TopologyConnections {
   readonly #functions: CustomFunctions
   readonly #clock: Clock
   readonly #timeout: () => number
@@ -177,7 +177,7 @@ export class CustomConnections implements Connections {
     setMaxListeners(0, this.#closed.signal)
   }
 
-  async apply({ nodes, gone }: Change, signal: AbortSignal): Promise<void> {
+  async apply({ nodes, gone }: ConnectionChange, signal: AbortSignal): Promise<void> {
     for (const name of gone) {
       this.#errors.delete(name)
       this.#queue.delete(name)

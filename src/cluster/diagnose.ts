@@ -6,6 +6,7 @@ import { epmdDirectory, isReachableRemotely } from '../erlang/peers/epmd-directo
 import { parsePeer } from '../erlang/peers/node-options.ts'
 import { atom, isAtom, isTuple, type Term } from '../erlang/term/index.ts'
 import { isList } from '../erlang/term/term.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import { checkConnect, dialOnce, LINK_CLOSED_ADVICE } from './diagnosis/connect.ts'
 import { type Check, Checks, checkHost, checkNames, checkPort, findPort } from './diagnosis/find.ts'
@@ -46,7 +47,7 @@ export async function diagnose(
   rejectUnknownOptions(options, ['timeout', 'signal'])
   const peer = parsePeer(name, 'name')
   const { timeout = 30_000, signal } = options
-  const { clock } = node.serviceHost
+  const { clock } = internalsOf(node)
   if (node.closed) throw new TsunagiError('ERR_CLOSED', `the node ${node.name} is closed`)
 
   const checks = new Checks(clock, timeout)
@@ -67,7 +68,7 @@ async function examine(
   checks: Checks,
   signal: AbortSignal,
 ): Promise<void> {
-  const { clock } = node.serviceHost
+  const { clock } = internalsOf(node)
   const parts = { full: peer.name, alive: peer.name.slice(0, peer.name.indexOf('@')), host: peer.host }
 
   if (!checkNames(node, parts, checks)) return
@@ -148,7 +149,7 @@ const TICKS_PER_TICK_TIME = 4
  * four.
  */
 export async function checkTicks(node: LocalNode, name: string, checks: Checks, signal: AbortSignal): Promise<void> {
-  const ours = node.serviceHost.netTickTime
+  const ours = internalsOf(node).netTickTime
   let theirs: number | undefined
   try {
     theirs = parseTickTime(await node.call({ name: 'net_kernel', node: name }, atom('ticktime'), { signal }))
@@ -188,7 +189,7 @@ export async function checkMesh(node: LocalNode, name: string, checks: Checks, s
     if (node.nodes().includes(name)) checks.add({ step: 'mesh', status: 'skipped', message })
     else checks.fail('mesh', { message: 'the link closed during the diagnosis', advice: LINK_CLOSED_ADVICE })
   }
-  if (!node.serviceHost.visible) return skip('this node is hidden, so `global` ignores it')
+  if (!internalsOf(node).visible) return skip('this node is hidden, so `global` ignores it')
   if (!node.nodes('visible').includes(name)) return skip(`${name} is hidden, so \`global\` ignores it`)
 
   let theirs: string[]

@@ -1,7 +1,7 @@
 import { setLatest } from '../base/maps.ts'
 import type { ServiceHost } from '../node/service-host.ts'
 import type { SelectedNodes } from './answer.ts'
-import type { ConnectionStates, Connections } from './connections.ts'
+import type { ConnectionStates, TopologyConnections } from './connections.ts'
 import type { FoundNode } from './strategy.ts'
 import type { FailedNode, TopologyReports } from './topology-reports.ts'
 
@@ -15,13 +15,13 @@ export interface PruneResult {
 export class Membership {
   readonly #host: ServiceHost
   readonly #reports: TopologyReports
-  #connections: Connections
+  #connections: TopologyConnections
   readonly #lost: LostNodes
   #found: ReadonlyMap<string, FoundNode> = new Map()
   /** True until `#connections` has received the nodes found so far. */
   #fresh = true
 
-  constructor(host: ServiceHost, reports: TopologyReports, connections: Connections, pruneAfter: number) {
+  constructor(host: ServiceHost, reports: TopologyReports, connections: TopologyConnections, pruneAfter: number) {
     this.#host = host
     this.#reports = reports
     this.#connections = connections
@@ -45,8 +45,8 @@ export class Membership {
     this.#lost.prune(after)
   }
 
-  /** Switches to another `Connections` implementation, starting with the next answer. */
-  replace(connections: Connections): void {
+  /** Switches to another `TopologyConnections` implementation, starting with the next answer. */
+  replace(connections: TopologyConnections): void {
     this.#connections.close()
     this.#connections = connections
     this.#fresh = true

@@ -10,11 +10,11 @@ import { type Setting, Settings } from './setting.ts'
  *
  * @throws ConfigError
  */
-export function libclusterTopologies(topologies: Setting): Topologies {
+export function libclusterTopologies(topologies: Setting): LibclusterTopologies {
   return Object.fromEntries(Array.from(topologies.properties(), ([name, topology]) => [name, toTopology(topology)]))
 }
 
-function toTopology(topology: Setting): Topology {
+function toTopology(topology: Setting): LibclusterTopology {
   const settings = topology.properties()
   const strategy = settings.get('strategy')
   if (strategy === undefined) throw topology.invalid("a topology with {strategy, 'Elixir.Cluster.Strategy…'}")
@@ -77,10 +77,10 @@ function strategyName(term: Term): string {
   return isAtom(term) ? term.name : ''
 }
 
-export type Topologies = NonNullable<StartOptions['topologies']>
-export type Topology = Topologies[string]
+export type LibclusterTopologies = NonNullable<StartOptions['topologies']>
+export type LibclusterTopology = LibclusterTopologies[string]
 
-type Translation = (config: Settings) => Topology
+type Translation = (config: Settings) => LibclusterTopology
 
 /** libcluster's strategies. The defaults match, except that Tsunagi repeats lookups that libcluster runs only once. */
 export const translations: Readonly<Record<string, Translation>> = {

@@ -1,5 +1,6 @@
 import { RpcError } from '../erlang/kernel/rpc/outcome.ts'
 import { atom, ExternalFun, isAtom, isTuple, Pid, print, type Term, type Tuple } from '../erlang/term/index.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { SupervisorView } from './observatory.ts'
 import { REPORT_LIMITS } from './report/report.ts'
@@ -263,7 +264,7 @@ async function call(
   args: readonly Term[],
   options: ObserveRequestOptions,
 ): Promise<Term> {
-  if (!node.serviceHost.isConnected(atom(name))) throw new ObserveRequestError('none', 'it is not connected')
+  if (!internalsOf(node).isConnected(atom(name))) throw new ObserveRequestError('none', 'it is not connected')
   try {
     return await node.rpc(name, module, fn, args, { ...options, terms: { binaries: 'auto', maps: 'map' } })
   } catch (error) {

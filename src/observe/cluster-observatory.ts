@@ -7,6 +7,7 @@ import { withNode } from '../base/node-argument.ts'
 import { boolean, rejectUnknownOptions } from '../base/options.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import { wallClock as systemWallClock } from '../base/timers.ts'
+import { internalsOf } from '../node/internals.ts'
 import { CHART_STEP_MS, Charts } from './charts.ts'
 import { ClusterModel, OddPairDetector } from './cluster-model.ts'
 import { createNameFormatter } from './finding.ts'
@@ -125,7 +126,7 @@ class ClusterObservatory implements Observatory {
     this.#model = new ClusterModel(node.name, now)
     this.#timeline = new Timeline(now, 1000, (name) => createNameFormatter(this.#model)(name))
     this.#charts = new Charts(now)
-    this.#columnAt = node.serviceHost.clock.now()
+    this.#columnAt = internalsOf(node).clock.now()
     this.#requests = new RequestRouter(this.#model, this.#reporter)
 
     this.#poller = new NodePoller(node, () => this.#now, {
@@ -153,7 +154,7 @@ class ClusterObservatory implements Observatory {
 
     this.#stop = [
       this.#reporter.journal.follow(() => this.#updateSoon()),
-      node.serviceHost.closeFirst(() => this.close()),
+      internalsOf(node).closeFirst(() => this.close()),
     ]
 
     this.#runRound()
@@ -221,7 +222,7 @@ class ClusterObservatory implements Observatory {
   #runRound(): void {
     if (this.#closed) return
 
-    const { clock } = this.#node.serviceHost
+    const { clock } = internalsOf(this.#node)
     const now = clock.now()
     const pollMode = this.#pollMode
 
@@ -250,7 +251,7 @@ class ClusterObservatory implements Observatory {
   }
 
   #schedule(ms: number): void {
-    const { clock } = this.#node.serviceHost
+    const { clock } = internalsOf(this.#node)
     this.#nextRound?.cancel()
     this.#nextRoundAt = clock.now() + ms
     this.#nextRound = clock.after(ms, () => this.#runRound())
@@ -258,14 +259,14 @@ class ClusterObservatory implements Observatory {
 
   /** Moves the next polling round forward, because a viewer is waiting for data. */
   #pollSoon(): void {
-    if (this.#closed || this.#nextRoundAt - this.#node.serviceHost.clock.now() <= DEBOUNCE_MS) return
+    if (this.#closed || this.#nextRoundAt - internalsOf(this.#node).clock.now() <= DEBOUNCE_MS) return
     this.#schedule(DEBOUNCE_MS)
   }
 
   /** Publishes an event on this node without waiting for the next round. */
   #updateSoon(): void {
     if (this.#closed || this.#pendingUpdate !== undefined) return
-    this.#pendingUpdate = this.#node.serviceHost.clock.after(DEBOUNCE_MS, () => {
+    this.#pendingUpdate = internalsOf(this.#node).clock.after(DEBOUNCE_MS, () => {
       this.#pendingUpdate = undefined
       this.#reportSelf([])
       this.#update()
@@ -335,7 +336,7 @@ class ClusterObservatory implements Observatory {
 
   /** Adds a column to the charts, if one is due. */
   #addColumn(): ChartColumn | null {
-    const { clock } = this.#node.serviceHost
+    const { clock } = internalsOf(this.#node)
     if (clock.now() - this.#columnAt < CHART_STEP_MS * 0.95) return null
     this.#columnAt = clock.now()
     const values = new Map<string, Sample['values']>()

@@ -1,5 +1,6 @@
 import { setMaxListeners } from 'node:events'
 import { atom } from '../erlang/term/index.ts'
+import { internalsOf } from '../node/internals.ts'
 import { identifyBeam, readBeamState } from './beam-node.ts'
 import type { KnownNode } from './known-node.ts'
 import type { ObservedNode } from './report/observed-node.ts'
@@ -51,7 +52,7 @@ export class NodePoller {
   async poll(known: KnownNode, options: PollOptions): Promise<void> {
     if (known.isRequestPending || known.state !== 'connected') return
 
-    const now = this.#node.serviceHost.clock.now()
+    const now = internalsOf(this.#node).clock.now()
     const { state } = known.answer
     const isBeam = known.confirmed && known.isBeam
     const interval =
@@ -96,7 +97,7 @@ export class NodePoller {
       return true
     } catch (error) {
       if (!(error instanceof ObserveRequestError) || error.state !== 'absent') throw error
-      if (!this.#node.serviceHost.isOurs(atom(known.name))) return false
+      if (!internalsOf(this.#node).isOurs(atom(known.name))) return false
       throw new ObserveRequestError('refused', 'it does not report its state (observable: false)')
     }
   }
@@ -116,7 +117,7 @@ export class NodePoller {
 
   /** An unexpected response must not crash this node. */
   #fail(known: KnownNode, error: unknown): void {
-    this.#node.serviceHost.logger.error({ node: known.name, err: error }, `could not read the report of ${known.name}`)
+    internalsOf(this.#node).logger.error({ node: known.name, err: error }, `could not read the report of ${known.name}`)
     known.fail('invalid', 'its response could not be read')
   }
 }

@@ -2,12 +2,13 @@ import { errorMessage, TsunagiError } from '../base/errors.ts'
 import { RpcError } from '../erlang/kernel/rpc/outcome.ts'
 import { CallError } from '../erlang/process/call-error.ts'
 import { atom, isTuple, print, type Term, tuple } from '../erlang/term/index.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { ActorView, Page } from './observatory.ts'
 import { MAX_RESPONSE_LENGTH, REPORT_VERSION, type Report, reportOrigin, reportShape } from './report/report.ts'
 import { REPORTER } from './report/report-service.ts'
 import { LISTS, type PageRequest, type ReportRequest } from './report/requests.ts'
-import { count, fields, flag, list, maybe, type Shape, type Shaped, truncate } from './shape.ts'
+import { count, fields, flag, list, maybe, type ReportShape, type Shaped, truncate } from './shape.ts'
 import type { NodeAnswer } from './view.ts'
 
 /** A failed request to another node. Internal: callers of the observatory get a TsunagiError instead. */
@@ -44,7 +45,7 @@ export async function sendRequest(
   question: object,
   options: ObserveRequestOptions,
 ): Promise<unknown> {
-  if (!node.serviceHost.isConnected(atom(name))) throw new ObserveRequestError('none', 'it is not connected')
+  if (!internalsOf(node).isConnected(atom(name))) throw new ObserveRequestError('none', 'it is not connected')
 
   const request = tuple(atom(kind), REPORT_VERSION, JSON.stringify(question))
   let reply: Term
@@ -88,7 +89,7 @@ export async function requestReport(
   return report
 }
 
-/** Requests and validates one page of a list. For `ahead`, see {@link Shape}. @throws ObserveRequestError */
+/** Requests and validates one page of a list. For `ahead`, see {@link ReportShape}. @throws ObserveRequestError */
 export async function requestPage<List extends PageRequest['list']>(
   node: LocalNode,
   name: string,
@@ -97,7 +98,7 @@ export async function requestPage<List extends PageRequest['list']>(
   ahead?: number,
 ): Promise<Page<Shaped<(typeof LISTS)[List]>>> {
   const answer = await sendRequest(node, name, 'page', request, options)
-  const items = list(500, LISTS[request.list] as Shape<Shaped<(typeof LISTS)[List]>>)
+  const items = list(500, LISTS[request.list] as ReportShape<Shaped<(typeof LISTS)[List]>>)
   return parseResponse(answer, fields({ items, total: maybe(count), more: flag }), ahead)
 }
 
@@ -116,7 +117,7 @@ export async function findActor(answers: ReadonlyMap<string, Promise<Page<ActorV
 }
 
 /** Validates a response against its schema. @throws ObserveRequestError */
-export function parseResponse<T>(answer: unknown, shape: Shape<T>, ahead?: number): T {
+export function parseResponse<T>(answer: unknown, shape: ReportShape<T>, ahead?: number): T {
   try {
     return shape(answer, '', ahead)
   } catch (error) {

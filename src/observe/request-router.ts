@@ -3,6 +3,7 @@ import { OptionError, TsunagiError } from '../base/errors.ts'
 import { checkNodeName } from '../base/node-name.ts'
 import { instance, integer, oneOf, rejectUnknownOptions, string } from '../base/options.ts'
 import { print, type Term } from '../erlang/term/index.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { Subscription } from '../pubsub/subscription.ts'
 import { beamNames, beamSupervisors } from './beam-node.ts'
 import type { ClusterModel } from './cluster-model.ts'
@@ -95,7 +96,7 @@ export class RequestRouter {
     dismiss(node, peer)
     const text = `${peer} is dismissed`
     journal.add({ kind: 'action', severity: 'info', text: `${by}: dismiss ${peer}`, reason: text })
-    node.serviceHost.logger.info({ ...action, by }, `${by}: dismiss ${peer}`)
+    internalsOf(node).logger.info({ ...action, by }, `${by}: dismiss ${peer}`)
     return { ok: true, text, code: null }
   }
 
@@ -108,7 +109,7 @@ export class RequestRouter {
       throw new TsunagiError('ERR_LIMIT', `${MAX_TAILS} tails are already open, which is the limit`)
     }
 
-    const { clock } = node.serviceHost
+    const { clock } = internalsOf(node)
     let second = 0
     let shown = 0
     let skipped = 0

@@ -3,13 +3,13 @@
  * Overlong strings and lists are truncated, and unknown properties are dropped. Each `time` is converted to the local
  * clock using `ahead`, the number of milliseconds by which the sender's clock is ahead.
  */
-export type Shape<T> = (value: unknown, path: string, ahead?: number) => T
+export type ReportShape<T> = (value: unknown, path: string, ahead?: number) => T
 
 /** The type that a shape returns. */
-export type Shaped<S> = S extends Shape<infer T> ? T : never
+export type Shaped<S> = S extends ReportShape<infer T> ? T : never
 
 /** A string, truncated to `max` characters. */
-export function text(max: number): Shape<string> {
+export function text(max: number): ReportShape<string> {
   return (value, path) => {
     if (typeof value !== 'string') throw invalidValue(path, 'a string')
     return truncate(value, max)
@@ -17,7 +17,7 @@ export function text(max: number): Shape<string> {
 }
 
 /** A finite number from `min` to `max`. */
-export function number(min = -Number.MAX_VALUE, max = Number.MAX_VALUE): Shape<number> {
+export function number(min = -Number.MAX_VALUE, max = Number.MAX_VALUE): ReportShape<number> {
   return (value, path) => {
     if (typeof value !== 'number' || !(value >= min && value <= max))
       throw invalidValue(path, `a number from ${min} to ${max}`)
@@ -26,21 +26,21 @@ export function number(min = -Number.MAX_VALUE, max = Number.MAX_VALUE): Shape<n
 }
 
 /** A non-negative number. */
-export const count: Shape<number> = number(0, Number.MAX_SAFE_INTEGER)
+export const count: ReportShape<number> = number(0, Number.MAX_SAFE_INTEGER)
 
 /** Milliseconds since 1970, not corrected for clock skew. */
-export const date: Shape<number> = number(0, 8.64e15)
+export const date: ReportShape<number> = number(0, 8.64e15)
 
 /** Milliseconds since 1970 on the sender's clock, converted to the local clock. */
-export const time: Shape<number> = (value, path, ahead = 0) => date(value, path) - ahead
+export const time: ReportShape<number> = (value, path, ahead = 0) => date(value, path) - ahead
 
-export const flag: Shape<boolean> = (value, path) => {
+export const flag: ReportShape<boolean> = (value, path) => {
   if (typeof value !== 'boolean') throw invalidValue(path, 'true or false')
   return value
 }
 
 /** One of several strings. */
-export function choice<const T extends string>(...values: T[]): Shape<T> {
+export function choice<const T extends string>(...values: T[]): ReportShape<T> {
   return (value, path) => {
     if (!values.includes(value as T)) throw invalidValue(path, `one of ${values.join(', ')}`)
     return value as T
@@ -48,12 +48,12 @@ export function choice<const T extends string>(...values: T[]): Shape<T> {
 }
 
 /** An optional value; null if it is absent. */
-export function maybe<T>(shape: Shape<T>): Shape<T | null> {
+export function maybe<T>(shape: ReportShape<T>): ReportShape<T | null> {
   return (value, path, ahead) => (value === undefined || value === null ? null : shape(value, path, ahead))
 }
 
 /** An array, truncated to `max` items. */
-export function list<T>(max: number, shape: Shape<T>): Shape<readonly T[]> {
+export function list<T>(max: number, shape: ReportShape<T>): ReportShape<readonly T[]> {
   return (value, path, ahead) => {
     if (!Array.isArray(value)) throw invalidValue(path, 'an array')
     const items: T[] = []
@@ -63,7 +63,11 @@ export function list<T>(max: number, shape: Shape<T>): Shape<readonly T[]> {
 }
 
 /** An object with arbitrary keys, of which the first `max` are kept. */
-export function byName<T>(max: number, nameLength: number, shape: Shape<T>): Shape<Readonly<Record<string, T>>> {
+export function byName<T>(
+  max: number,
+  nameLength: number,
+  shape: ReportShape<T>,
+): ReportShape<Readonly<Record<string, T>>> {
   return (value, path, ahead) => {
     const found: [string, T][] = []
     for (const [name, item] of Object.entries(object(value, path))) {
@@ -78,9 +82,9 @@ export function byName<T>(max: number, nameLength: number, shape: Shape<T>): Sha
 export type Fields<S> = { readonly [K in keyof S]: Shaped<S[K]> }
 
 /** An object with the given properties. */
-export function fields<S extends Record<string, Shape<unknown>>>(
+export function fields<S extends Record<string, ReportShape<unknown>>>(
   shapes: S,
-): Shape<{ readonly [K in keyof S]: Shaped<S[K]> }> {
+): ReportShape<{ readonly [K in keyof S]: Shaped<S[K]> }> {
   const known = Object.entries(shapes)
   return (value, path, ahead) => {
     const from = object(value, path)

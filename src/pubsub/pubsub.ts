@@ -9,6 +9,7 @@ import { type Atom, atom, isAtom, Pid, type Sendable, type Term } from '../erlan
 import { fromIncomingTerm, toOutgoingTerm } from '../erlang/term/json-values.ts'
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import { typesOf } from '../erlang/term/type-registry.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import { checkBroadcast, makeBroadcast } from './channel-broadcast.ts'
 import { PHOENIX_CHANNEL } from './delivery.ts'
@@ -97,7 +98,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     this.#options = options
     this.#onClose = onClose
 
-    const { clock, limits, logger } = host.serviceHost
+    const { clock, limits, logger } = internalsOf(host)
     this.#reports = new PubSubReports({ name, self: host.name }, this, logger, clock)
     this.#subscribers = new Subscribers((kind, topic, on) => {
       if (!this.#closed) this.#engine.interest?.(kind, topic, on)
@@ -393,7 +394,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   }
 
   #context(): EngineContext {
-    const { clock, logger } = this.#host.serviceHost
+    const { clock, logger } = internalsOf(this.#host)
     return {
       name: this.name,
       host: this.#host,

@@ -1,6 +1,7 @@
 import { withoutContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { string } from '../base/options.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import { mesh } from './embedded/embedded-engine.ts'
 import type { ResolvedPubSubOptions } from './engine.ts'
@@ -18,7 +19,7 @@ export class PubSubs {
   constructor(host: LocalNode) {
     this.#host = host
     // Close before the node closes its connections, so that pending broadcasts are still sent.
-    host.serviceHost.closeFirst(() => this.close())
+    internalsOf(host).closeFirst(() => this.close())
   }
 
   /**
@@ -31,7 +32,7 @@ export class PubSubs {
     const name = normalizedName(given)
     const existing = this.#open.get(name)
     if (existing !== undefined && options === undefined) return existing
-    const resolved = resolvePubSubOptions(options ?? {}, { engine: mesh(), terms: this.#host.serviceHost.terms })
+    const resolved = resolvePubSubOptions(options ?? {}, { engine: mesh(), terms: internalsOf(this.#host).terms })
     if (existing === undefined) return this.#add(name, resolved)
     const other = existing.differingOption(resolved)
     if (other === undefined) return existing

@@ -5,6 +5,7 @@ import type { ProcessEntry } from '../erlang/process/peer.ts'
 import { ExitListener } from '../erlang/process/watchers.ts'
 import { type DecodeOptions, Pid } from '../erlang/term/index.ts'
 import { DECODE_OPTIONS, resolveTermOptions } from '../erlang/term/term.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { ServiceHost } from '../node/service-host.ts'
 import type { Delivery } from './delivery.ts'
@@ -104,7 +105,7 @@ export class SubscriptionFactory {
       rejectUnknownOptions(options, [...COMMON_OPTIONS, 'to'])
       const { to } = options
       if (to instanceof Pid && to.node === this.#host.name) {
-        return new ProcessSubscription(settings, to, this.#host.serviceHost)
+        return new ProcessSubscription(settings, to, internalsOf(this.#host))
       }
       throw new OptionError('to', to, `a pid of this node, ${this.#host.name}`)
     }
@@ -115,7 +116,7 @@ export class SubscriptionFactory {
       settings,
       checkCapacity(capacity ?? this.#options.capacity, 'capacity'),
       checkOverflow(overflow ?? this.#options.overflow, 'overflow'),
-      this.#host.serviceHost.limits.mailboxBytes,
+      internalsOf(this.#host).limits.mailboxBytes,
     )
   }
 

@@ -31,6 +31,7 @@ import {
 } from '../erlang/peers/node-options.ts'
 import type { Tracing } from '../erlang/process/call-trace.ts'
 import type { Sendable } from '../erlang/term/index.ts'
+import { internalsOf } from '../node/internals.ts'
 import { type Foundation, LocalNode } from '../node/local-node.ts'
 import type { Dashboard } from '../observe/http/dashboard.ts'
 import { type DashboardOptions, resolveDashboardOptions } from '../observe/http/dashboard-options.ts'
@@ -163,7 +164,7 @@ export class TsunagiNode extends LocalNode {
       : startNamed(cluster, nodeOptions, (named, about) => LocalNode.startAs(named, make, about)))
 
     try {
-      node.serviceHost.processes.tracer = tracer
+      internalsOf(node).processes.tracer = tracer
       for (const [name, topology] of Object.entries(topologies)) node.topology(name, topology)
       if (store !== undefined) node.store(store)
       if (dashboard !== undefined) {
@@ -181,7 +182,7 @@ export class TsunagiNode extends LocalNode {
   /** @param observable what other nodes may see and do; undefined allows nothing */
   protected constructor(foundation: Foundation, observable: Observable | undefined, storeDefaults: StoreDefaults = {}) {
     super(foundation)
-    this.#topologies = new Topologies(this.serviceHost)
+    this.#topologies = new Topologies(internalsOf(this))
     this.#pubsubs = new PubSubs(this)
     this.#stores = new Stores(this, storeDefaults, mesh())
     if (observable !== undefined) new ReportService(this, observable)
@@ -218,8 +219,8 @@ export class TsunagiNode extends LocalNode {
   async discovered(options: WaitOptions = {}): Promise<boolean> {
     rejectUnknownOptions(options, WAIT_OPTIONS)
     const timeoutError = new TsunagiError('ERR_TIMEOUT', 'the first lookup did not finish')
-    const limits = { clock: this.serviceHost.clock, ...options }
-    return await withTimeout(limits, () => timeoutError, this.serviceHost.initialDiscovery.explore()).then(
+    const limits = { clock: internalsOf(this).clock, ...options }
+    return await withTimeout(limits, () => timeoutError, internalsOf(this).initialDiscovery.explore()).then(
       () => true,
       (error: unknown) => {
         if (error === timeoutError) return false
@@ -386,11 +387,11 @@ export class TsunagiNode extends LocalNode {
 
   /** Resolves when the nodes that the first lookup found are connected, or after {@link FIRST_LOOKUP_TIMEOUT_MS}. */
   async #join(cluster: NamedCluster): Promise<void> {
-    reportOtherCheckout(this.serviceHost, cluster)
+    reportOtherCheckout(internalsOf(this), cluster)
     const otherClusters = new Set<string>()
     const topology = this.#topologies.get(`cluster:${cluster.name}`, { strategy: namedCluster(cluster, otherClusters) })
 
-    const { clock, epmd, logger } = this.serviceHost
+    const { clock, epmd, logger } = internalsOf(this)
     const until = clock.now() + FIRST_LOOKUP_TIMEOUT_MS
     await topology.refresh({ timeout: FIRST_LOOKUP_TIMEOUT_MS }).catch(() => {})
 

@@ -2,6 +2,7 @@ import { every, type Timer } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import type { ServiceProcess } from '../erlang/process/service-process.ts'
 import { type Atom, atom, isAtom, isTuple, type Term, tuple } from '../erlang/term/index.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { EngineStatus, StoreEngine } from './engine/engine.ts'
 import {
@@ -53,7 +54,7 @@ export class EngineGuard {
   }
 
   private constructor(host: LocalNode, store: string, engineName: string, engine: StoreEngine, processName: Atom) {
-    const { serviceHost } = host
+    const internals = internalsOf(host)
     this.#host = host
     this.#store = store
     this.#engineName = engineName
@@ -61,14 +62,14 @@ export class EngineGuard {
     this.#processName = processName
     this.#identity = this.#readIdentity()
 
-    this.#process = serviceHost.serve(processName.name, { binaries: 'bytes' }, (message, peer) => {
+    this.#process = internals.serve(processName.name, { binaries: 'bytes' }, (message, peer) => {
       this.#receive(message, peer)
     })
 
     const connected = (peer: Atom): void => {
-      if (serviceHost.isOurs(peer) && !this.#peers.has(peer.name)) this.#probe(peer.name)
+      if (internals.isOurs(peer) && !this.#peers.has(peer.name)) this.#probe(peer.name)
     }
-    this.#stopFollowing = serviceHost.follow({ up: connected, greeted: connected })
+    this.#stopFollowing = internals.follow({ up: connected, greeted: connected })
 
     const refresh = (): void => this.#refreshIdentity()
     this.#timer = every(IDENTITY_CHECK_INTERVAL_MS, host.clock, refresh)
@@ -137,7 +138,7 @@ export class EngineGuard {
   #announce(node: string): void {
     const message = tuple(STORE_TAG, ANNOUNCEMENT, packIdentity(this.#identity))
     try {
-      this.#host.serviceHost.linkTo(atom(node))?.send.sendToName(this.#process.pid, this.#processName, message)
+      internalsOf(this.#host).linkTo(atom(node))?.send.sendToName(this.#process.pid, this.#processName, message)
     } catch (error) {
       // A connection that cannot take this message is about to close, and the next connection starts over.
       if (!(error instanceof TsunagiError)) throw error

@@ -1,7 +1,9 @@
 // The conditions that a store raises when work has stopped or data is at risk. `tsunagi status` reports them.
+
 import { type Clock, every } from '../base/clock.ts'
 import { CONDITION_TTL_MS, type Conditions } from '../base/conditions.ts'
 import { errorMessage } from '../base/errors.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { EngineStatus } from './engine/engine.ts'
 import type { ResolvedStoreOptions } from './store-options.ts'
@@ -95,7 +97,7 @@ export function reportFallbackReads(conditions: Conditions, clock: Clock, store:
  * keeps losing them. Their work restarts without an error, so it could otherwise stall unnoticed.
  */
 export function reportLostRoles(node: LocalNode, store: string): (error: Error) => void {
-  const { clock, logger } = node.serviceHost
+  const { clock, logger } = internalsOf(node)
   let loggedAt = Number.NEGATIVE_INFINITY
 
   return ({ message: reason }) => {

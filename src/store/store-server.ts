@@ -8,6 +8,7 @@ import { type Atom, atomName } from '../erlang/term/atom.ts'
 import { atom, decode, isAtom, isTuple, Pid, type Term, type TermOptions, tuple } from '../erlang/term/index.ts'
 import { entries, isList, isMapLike } from '../erlang/term/term.ts'
 import { withTypes } from '../erlang/term/type-registry.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { Durability } from './engine/engine.ts'
 import { Version } from './engine/version.ts'
@@ -100,7 +101,7 @@ export class StoreServer {
 
     // Each watch adds a listener.
     setMaxListeners(0, this.#closing.signal)
-    this.#service = host.serviceHost.serve(name, this.#terms, () => {})
+    this.#service = internalsOf(host).serve(name, this.#terms, () => {})
     this.#service.about = 'a store'
     this.#service.callHandler = (request, from) => this.#handleCall(request, from)
 

@@ -1,5 +1,6 @@
 import { withoutContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
+import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { EngineFactory } from './engine/engine.ts'
 import { Store } from './store.ts'
@@ -27,7 +28,7 @@ export class Stores {
     this.#defaults = defaults
     this.#defaultEngine = defaultEngine
     // A loader needs its connections to hand over its role, so leave before they are closed.
-    host.serviceHost.closeFirst(() => this.leave())
+    internalsOf(host).closeFirst(() => this.leave())
   }
 
   /** @throws OptionError; TsunagiError `ERR_CLOSED`, `ERR_NAME_TAKEN`, `ERR_UNSUPPORTED`; see `node.store` */
@@ -41,7 +42,7 @@ export class Stores {
 
     const options = resolveStoreOptions(
       this.withDefaults(given ?? {}),
-      this.#host.serviceHost.terms,
+      internalsOf(this.#host).terms,
       this.#defaultEngine,
     )
     if (open === undefined) return this.#add(options)

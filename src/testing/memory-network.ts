@@ -11,7 +11,7 @@ export interface Host {
   side: number
 }
 
-interface Connection {
+interface MemoryConnection {
   readonly from: Host
   readonly to: Host
   readonly cable: MemoryCable
@@ -22,7 +22,7 @@ export class MemoryNetwork {
   /** Whether a partition stalls connections instead of resetting them. */
   isSilent = false
   readonly #listeners = new Map<string, { readonly host: Host; readonly accept: (carrier: Carrier) => void }>()
-  readonly #connections = new Set<Connection>()
+  readonly #connections = new Set<MemoryConnection>()
 
   /** Returns the network as the node on `host` sees it. */
   attach(host: Host): Network {
@@ -62,7 +62,7 @@ export class MemoryNetwork {
     return a
   }
 
-  #update(connection: Connection): void {
+  #update(connection: MemoryConnection): void {
     const { from, to, cable } = connection
     const states = [from.state, to.state]
     const isPartitioned = from.side !== to.side

@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
 import { packMessage, unpackMessage } from '../../src/engines/mesh/pack-message.ts'
-import type { Append, Hello, Message, Refused } from '../../src/engines/mesh/replication/messages.ts'
+import type { Append, Hello, Refused, ReplicaMessage } from '../../src/engines/mesh/replication/messages.ts'
 import { FUNCTION_PREFIX } from '../../src/store/engine/function-keys.ts'
 import { encodeValue, FrozenValues } from '../../src/store/engine/stored-entry.ts'
 import { Version } from '../../src/store/engine/version.ts'
@@ -27,7 +27,7 @@ class StorePeer {
   }
 
   /** The next message of the given kind. */
-  async next<M extends Message>(kind: M['kind']): Promise<M> {
+  async next<M extends ReplicaMessage>(kind: M['kind']): Promise<M> {
     for (;;) {
       const bytes = await this.#erl.evalBytes('receive {tsunagi_store, 1, Bytes} -> Bytes end')
       const message = unpackMessage(bytes, reader)

@@ -7,6 +7,7 @@ import { CallTransport } from '../../calls/transport.ts'
 import type { WireMessage } from '../../calls/wire.ts'
 import type { PgScope } from '../../erlang/kernel/pg/pg-scope.ts'
 import { type Atom, atom, type Pid, type Term } from '../../erlang/term/index.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { HandoverState } from '../../node/replicated-data.ts'
 import type { ActorNode } from '../actor.ts'
 import { ActorCall, DEFAULT_CALL_SETTINGS } from '../actor-call.ts'
@@ -45,20 +46,20 @@ export class ConnectionEndpoint implements GatewayLinks {
   #leavingSince: number | undefined
 
   constructor(node: ActorNode, client: Client) {
-    const { serviceHost } = node
+    const internals = internalsOf(node)
     this.#node = node
     this.#client = client
-    this.#transport = new CallTransport(serviceHost.calls.core, this.#receive.bind(this), PROCESS_NAME)
+    this.#transport = new CallTransport(internals.calls.core, this.#receive.bind(this), PROCESS_NAME)
     this.#gateway = new Gateway({
-      creation: serviceHost.creation,
+      creation: internals.creation,
       createId: () => randomBytes(9).toString('base64url'),
       call: (address, method, args) => withoutContext(() => this.#call(address, method, args)),
       warn: (address, reason) => this.#warnClosed(address, reason),
     })
 
     const handOver = (): HandoverState => this.#handOver()
-    serviceHost.data.add({ description: 'actor connections', needsQuorum: false, hasCaughtUp: true, handOver })
-    serviceHost.closeFirst(() => this.#gateway.close())
+    internals.data.add({ description: 'actor connections', needsQuorum: false, hasCaughtUp: true, handOver })
+    internals.closeFirst(() => this.#gateway.close())
     this.#followHosts()
   }
 
@@ -72,7 +73,7 @@ export class ConnectionEndpoint implements GatewayLinks {
   }
 
   isConnected([name, creation]: GatewayId): boolean {
-    const host = this.#node.serviceHost
+    const host = internalsOf(this.#node)
     return creation === (name === this.#node.name ? host.creation : host.linkTo(atom(name))?.peerCreation)
   }
 
@@ -91,7 +92,7 @@ export class ConnectionEndpoint implements GatewayLinks {
   flush(gateway: GatewayId): Promise<boolean> {
     return new Promise((resolve) => {
       const id = ++this.#lastFlush
-      const timer = this.#node.serviceHost.clock.after(FLUSH_TIMEOUT_MS, () => finish(false))
+      const timer = internalsOf(this.#node).clock.after(FLUSH_TIMEOUT_MS, () => finish(false))
       const finish = (isFlushed: boolean): void => {
         timer.cancel()
         this.#flushes.delete(id)
@@ -111,7 +112,15 @@ export class ConnectionEndpoint implements GatewayLinks {
   #call(address: string, method: string, args: readonly unknown[]): Promise<unknown> {
     const [className] = splitAddress(address)
     const settings = method === CONNECT_METHOD ? DEFAULT_CALL_SETTINGS : EVENT_SETTINGS
-    return new ActorCall(this.#node.serviceHost.calls, this.#client, className, address, method, args, settings).start()
+    return new ActorCall(
+      internalsOf(this.#node).calls,
+      this.#client,
+      className,
+      address,
+      method,
+      args,
+      settings,
+    ).start()
   }
 
   /** A host that has crashed or was cut off may have run any actor without this node receiving a frame from it. */
@@ -124,7 +133,7 @@ export class ConnectionEndpoint implements GatewayLinks {
     if (!scope.closed) for (const group of scope.groups()) add(scope.members(group))
     scope.on('join', (_, pids) => add(pids))
 
-    this.#node.serviceHost.follow({
+    internalsOf(this.#node).follow({
       up: ({ name }) => hosts.has(name) && this.#gateway.sync(),
       down: ({ name }, { announced }) => {
         if (announced) hosts.delete(name)
@@ -134,7 +143,7 @@ export class ConnectionEndpoint implements GatewayLinks {
   }
 
   #handOver(): HandoverState {
-    const now = this.#node.serviceHost.clock.now()
+    const now = internalsOf(this.#node).clock.now()
     if (this.#leavingSince === undefined) this.#gateway.close()
     this.#leavingSince ??= now
 
@@ -148,7 +157,7 @@ export class ConnectionEndpoint implements GatewayLinks {
   }
 
   #warn(kind: string, data: object, message: string): void {
-    const { clock, logger } = this.#node.serviceHost
+    const { clock, logger } = internalsOf(this.#node)
     if (clock.now() - (this.#loggedAt.get(kind) ?? Number.NEGATIVE_INFINITY) < LOG_INTERVAL_MS) return
     setLatest(this.#loggedAt, kind, clock.now(), MAX_REMEMBERED)
     logger.warn(data, message)

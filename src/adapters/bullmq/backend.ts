@@ -15,12 +15,12 @@ import type {
 } from 'bullmq'
 import { hasCode } from '../../base/errors.ts'
 import { checkPackage } from '../../base/optional-package.ts'
-import { type Connection, connect, type TsunagiConnection } from './connection.ts'
+import { type BackendConnection, connect, type TsunagiConnection } from './connection.ts'
 import { normalize, workerSettings } from './normalize.ts'
 import type { QueueClient } from './queue-client.ts'
 import type { Added, BulkEntry, FlowEntry } from './queues/adding.ts'
 import { QueueError, type WorkerSettings } from './queues/operation.ts'
-import { type Arguments, type OperationName, operationNames, type Result } from './queues/operations.ts'
+import { type Arguments, type OperationName, type OperationResult, operationNames } from './queues/operations.ts'
 import type { Marker } from './queues/queue.ts'
 import { checkJobSize, splitBulk } from './request-size.ts'
 
@@ -62,7 +62,7 @@ const ADAPTED_OPERATIONS = [
 ]
 type ForwardedName = Exclude<OperationName, (typeof ADAPTED_OPERATIONS)[number]>
 const Operations = EventEmitter as unknown as new () => EventEmitter & {
-  [Name in ForwardedName]: (...args: Arguments<Name>) => Promise<Result<Name>>
+  [Name in ForwardedName]: (...args: Arguments<Name>) => Promise<OperationResult<Name>>
 }
 
 /** A replacement for BullMQ's Redis backend that stores queues in the cluster. */
@@ -76,7 +76,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   closing: Promise<void> | undefined
   readonly #name: string
   readonly #prefix: string
-  readonly #connection: Connection
+  readonly #connection: BackendConnection
   readonly #ready: Promise<void>
   readonly #worker: WorkerSettings | undefined
   readonly #names = new Set<string>()
@@ -88,7 +88,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   #startEventId = '$'
 
   /** Use {@link createTsunagiBackend}. */
-  constructor(connection: Connection, name: string, prefix: string, role?: Role) {
+  constructor(connection: BackendConnection, name: string, prefix: string, role?: Role) {
     super()
     this.setMaxListeners(0)
     this.qualifiedName = `${prefix}:${name}`
@@ -117,11 +117,11 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     await client.replicated
   }
 
-  async #execute<Name extends OperationName>(name: Name, ...args: Arguments<Name>): Promise<Result<Name>> {
+  async #execute<Name extends OperationName>(name: Name, ...args: Arguments<Name>): Promise<OperationResult<Name>> {
     return await this.#send(name, normalize(name, args))
   }
 
-  #send<Name extends OperationName>(name: Name, args: Arguments<Name>): Promise<Result<Name>> {
+  #send<Name extends OperationName>(name: Name, args: Arguments<Name>): Promise<OperationResult<Name>> {
     const reply = this.#request(name, args)
     // A worker's requests have no timeout, and `Worker.close` has already waited for those that matter.
     if (this.#connection.release === undefined || this.#worker !== undefined) return reply
@@ -130,7 +130,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     return reply.finally(() => this.#inFlight.delete(reply))
   }
 
-  async #request<Name extends OperationName>(name: Name, args: Arguments<Name>): Promise<Result<Name>> {
+  async #request<Name extends OperationName>(name: Name, args: Arguments<Name>): Promise<OperationResult<Name>> {
     // BullMQ waits until the backend is ready before it reports a result, and does not renew the job's lock meanwhile.
     if (name === 'moveToActive') await (await this.#connection.client).replicated
     const client = await this.#open()

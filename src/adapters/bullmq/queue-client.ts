@@ -7,10 +7,10 @@ import type { Service, ServiceClient, Store, StoreOptions } from '../../store/in
 import { clientId } from './clients.ts'
 import { Predecessors } from './predecessors.ts'
 import { QueueError, type WorkerSettings } from './queues/operation.ts'
-import type { Arguments, OperationName, Result } from './queues/operations.ts'
+import type { Arguments, OperationName, OperationResult } from './queues/operations.ts'
 import { checkRequestSize, countFitting, type SizedRequest } from './request-size.ts'
 import { isSandbox } from './sandbox.ts'
-import { type LongPoll, QueueServer, type Reply, type Request, type ServerHost } from './server.ts'
+import { type LongPoll, type QueueReply, type QueueRequest, QueueServer, type ServerHost } from './server.ts'
 import { WorkerNames } from './worker-names.ts'
 
 /** Options for the store that holds the queues. */
@@ -45,7 +45,7 @@ const MISSING_MEMBERS_WARNING_MS = 10_000
 
 interface UnsentRequest extends SizedRequest {
   readonly isWorker: boolean
-  readonly settle: (reply: Reply) => void
+  readonly settle: (reply: QueueReply) => void
   readonly fail: (error: unknown) => void
 }
 
@@ -169,16 +169,16 @@ export class QueueClient {
       timeoutMs = REQUEST_TIMEOUT_MS,
       worker,
     }: { readonly timeoutMs?: number; readonly worker?: WorkerSettings | undefined } = {},
-  ): Promise<Result<Name>> {
+  ): Promise<OperationResult<Name>> {
     // Serialize now, so that later mutations of the arguments have no effect.
-    const request = JSON.stringify([name, queue, Date.now(), args, worker] satisfies Request)
+    const request = JSON.stringify([name, queue, Date.now(), args, worker] satisfies QueueRequest)
     checkRequestSize(name, request)
 
     const { clock } = this.#node
-    const [result, message, code] = await new Promise<Reply>((resolve, reject) => {
+    const [result, message, code] = await new Promise<QueueReply>((resolve, reject) => {
       const onTimeout = (): void => reject(this.#timeoutError(timeoutMs))
       const timer = timeoutMs === Number.POSITIVE_INFINITY ? undefined : clock.after(timeoutMs, onTimeout)
-      const settle = (reply: Reply): void => {
+      const settle = (reply: QueueReply): void => {
         timer?.cancel()
         resolve(reply)
       }
@@ -187,7 +187,7 @@ export class QueueClient {
     })
 
     if (message !== undefined) throw new QueueError(code as number, message)
-    return result as Result<Name>
+    return result as OperationResult<Name>
   }
 
   #timeoutError(timeoutMs: number): TsunagiError {
@@ -204,10 +204,10 @@ export class QueueClient {
     this.#isBatchInFlight = true
     try {
       const requests = batch.map(({ request }) => request).join()
-      const replies = JSON.parse(await this.#call(`[${requests}]`, Number.POSITIVE_INFINITY)) as Reply[]
+      const replies = JSON.parse(await this.#call(`[${requests}]`, Number.POSITIVE_INFINITY)) as QueueReply[]
 
       const settle = (workers: boolean): void => {
-        for (const [i, it] of batch.entries()) if (it.isWorker === workers) it.settle(replies[i] as Reply)
+        for (const [i, it] of batch.entries()) if (it.isWorker === workers) it.settle(replies[i] as QueueReply)
       }
       settle(false)
       // Reply to workers last, so that code that awaits `add` resumes before a worker in the same process starts the

@@ -13,15 +13,15 @@ import {
 import { ClientMonitor, clientId, clientNode } from './clients.ts'
 import type { Predecessors } from './predecessors.ts'
 import { mergeChanges } from './queues/merging.ts'
-import { Operation, QueueError, type RequestContext, type WorkerSettings } from './queues/operation.ts'
+import { QueueError, QueueOperation, type RequestContext, type WorkerSettings } from './queues/operation.ts'
 import { isReadOnly, type OperationName, run } from './queues/operations.ts'
 import { Queues } from './queues/queues.ts'
-import { runInSlices, type Steps } from './queues/steps.ts'
+import { type QueueSteps, runInSlices } from './queues/steps.ts'
 import { readEvents, waitForJob } from './queues/waiting.ts'
 import { restartJobsOf, withNext, withoutNext } from './queues/working.ts'
 
 /** An operation on a queue. `now` is the caller's time. */
-export type Request = [
+export type QueueRequest = [
   name: OperationName,
   queue: string,
   now: number,
@@ -39,10 +39,12 @@ export interface LongPoll {
 }
 
 /** A client's JSON message: a batch of requests, a long poll, or the id of a poll to cancel. */
-export type Message = readonly [client: string, content: readonly Request[] | LongPoll | string]
+export type QueueMessage = readonly [client: string, content: readonly QueueRequest[] | LongPoll | string]
 
 /** The reply to a request: its result, or an error message with BullMQ's error code. */
-export type Reply = readonly [result: unknown] | readonly [result: null, message: string, code: number | 'ERR_LIMIT']
+export type QueueReply =
+  | readonly [result: unknown]
+  | readonly [result: null, message: string, code: number | 'ERR_LIMIT']
 
 /** The log warns about memory use at this number of jobs, and again each time the number has doubled. */
 const JOB_COUNT_WARNING = 100_000
@@ -58,7 +60,7 @@ const NO_WORKER_DELAY_MS = 24_000
 const MAX_REPLY_BYTES = 96 * 1024 * 1024
 /** Replies up to this length are not counted. A message has at most 1,000 of them. */
 const SMALL_REPLY_CHARS = 8 * 1024
-const TOO_LARGE: Reply = [null, 'the replies exceed 96 MiB: fetch fewer large jobs at a time', 'ERR_LIMIT']
+const TOO_LARGE: QueueReply = [null, 'the replies exceed 96 MiB: fetch fewer large jobs at a time', 'ERR_LIMIT']
 
 /** The operations that are rejected while the store is full. Everything that drains the queues keeps working. */
 const GROWING_OPERATIONS: ReadonlySet<OperationName> = new Set([
@@ -83,13 +85,13 @@ export interface ServerHost {
 }
 
 /** Returns the part of a reply that is stored for replay. Read-only requests store nothing, since they can be rerun. */
-function toReplayRecord(name: OperationName, reply: Reply): Reply | 0 {
+function toReplayRecord(name: OperationName, reply: QueueReply): QueueReply | 0 {
   if (isReadOnly(name)) return 0
   return reply.length > 1 ? reply : [withoutNext(name, reply[0])]
 }
 
 /** A large reply that does not fit becomes an error, so that the other requests of the message succeed. */
-function stringifyReplies(replies: readonly Reply[]): string {
+function stringifyReplies(replies: readonly QueueReply[]): string {
   let total = 0
   const parts = replies.map((reply) => {
     const json = JSON.stringify(reply)
@@ -179,7 +181,7 @@ export class QueueServer implements ServiceInstance {
   }
 
   handleCall(request: Term): unknown {
-    const [client, content] = JSON.parse(request as string) as Message
+    const [client, content] = JSON.parse(request as string) as QueueMessage
     this.#clients.recordRequest(client)
     if (typeof content === 'string') {
       const end = this.#waits.get(content)
@@ -192,30 +194,32 @@ export class QueueServer implements ServiceInstance {
 
     const { full } = this.#host.store.status
     const replies = content.map(
-      (it): Reply => (full !== undefined && this.#grows(it) ? [null, full, 'ERR_LIMIT'] : this.#run(client, it)),
+      (it): QueueReply => (full !== undefined && this.#grows(it) ? [null, full, 'ERR_LIMIT'] : this.#run(client, it)),
     )
 
     this.#persist()
-    const records = content.map(([name], i) => toReplayRecord(name, replies[i] as Reply))
+    const records = content.map(([name], i) => toReplayRecord(name, replies[i] as QueueReply))
     return withReplayToken(stringifyReplies(replies), JSON.stringify(records))
   }
 
   /** Replays the replies to a retried message that this server or a previous one has already executed. */
   recall(token: Term, request: Term): string {
-    const [client, content] = JSON.parse(request as string) as readonly [string, readonly Request[]]
-    const records = JSON.parse(token as string) as (Reply | 0)[]
-    const replies = content.map((it, i): Reply => {
-      const reply = records[i] as Reply | 0
+    const [client, content] = JSON.parse(request as string) as readonly [string, readonly QueueRequest[]]
+    const records = JSON.parse(token as string) as (QueueReply | 0)[]
+    const replies = content.map((it, i): QueueReply => {
+      const reply = records[i] as QueueReply | 0
       if (reply === 0) return this.#run(client, it)
       if (reply.length > 1) return reply
       const [name, queue, now, args] = it
-      return [withNext(new Operation(this.#queues, this.#queues.get(queue), { now, client }), name, reply[0], args)]
+      return [
+        withNext(new QueueOperation(this.#queues, this.#queues.get(queue), { now, client }), name, reply[0], args),
+      ]
     })
     return stringifyReplies(replies)
   }
 
   /** Merges the changes of the losing side of a partition, job by job. */
-  *merge(changes: ReadonlyMap<string, Term | undefined>): Steps {
+  *merge(changes: ReadonlyMap<string, Term | undefined>): QueueSteps {
     const { logger } = this.#node
     const errors: unknown[] = []
     const entries = changes as ReadonlyMap<string, string | undefined>
@@ -235,12 +239,12 @@ export class QueueServer implements ServiceInstance {
   }
 
   /** Applications upsert their schedulers on every start, so only new schedulers are rejected. */
-  #grows([name, queue, , [id]]: Request): boolean {
+  #grows([name, queue, , [id]]: QueueRequest): boolean {
     if (name === 'addJobScheduler' && this.#queues.get(queue).schedulers.has(`${id}`)) return false
     return GROWING_OPERATIONS.has(name)
   }
 
-  #run(client: string, [name, queue, now, args, worker]: Request): Reply {
+  #run(client: string, [name, queue, now, args, worker]: QueueRequest): QueueReply {
     // JSON turned `undefined` arguments into `null`, so restore them.
     const given = args.map((arg) => arg ?? undefined)
     const requestContext: RequestContext = { now, client, worker }
@@ -260,7 +264,7 @@ export class QueueServer implements ServiceInstance {
    */
   #wait(client: string, { after, id, queue, timeout }: LongPoll): Promise<unknown> {
     const { clock } = this.#node
-    const op = new Operation(this.#queues, this.#queues.get(queue), { now: 0, client })
+    const op = new QueueOperation(this.#queues, this.#queues.get(queue), { now: 0, client })
 
     return new Promise((resolve) => {
       let stop = (): void => {}
@@ -297,7 +301,7 @@ export class QueueServer implements ServiceInstance {
   }
 
   /** Stores the changes of each step before the next step runs. */
-  *#persistEachStep<Result>(steps: Steps<Result>): Steps<Result> {
+  *#persistEachStep<Result>(steps: QueueSteps<Result>): QueueSteps<Result> {
     for (;;) {
       const step = steps.next()
       this.#persist()
@@ -379,7 +383,7 @@ export class QueueServer implements ServiceInstance {
         )
       } else {
         logger.info(fields, `${node} has exited, so its jobs in ${queue.key} are retried`)
-        restartJobsOf(new Operation(this.#queues, queue, { now: Date.now(), client }), client)
+        restartJobsOf(new QueueOperation(this.#queues, queue, { now: Date.now(), client }), client)
       }
     }
     this.#persist()
@@ -405,6 +409,6 @@ export class QueueServer implements ServiceInstance {
 
   /** Wakes idle workers, because a worker that was woken for a job may have left without taking it. */
   #wakeAll(): void {
-    for (const queue of this.#queues.all) new Operation(this.#queues, queue, { now: 0, client: '' }).wakeAll()
+    for (const queue of this.#queues.all) new QueueOperation(this.#queues, queue, { now: 0, client: '' }).wakeAll()
   }
 }

@@ -1,5 +1,12 @@
 import { monotonicNow } from '../../base/timers.ts'
-import { type BroadcastMessage, isEvent, type Message, MessageType, type SavedSession, SESSION } from './messages.ts'
+import {
+  type AdapterMessage,
+  type BroadcastMessage,
+  isEvent,
+  MessageType,
+  type SavedSession,
+  SESSION,
+} from './messages.ts'
 
 /** The state restored for a reconnecting client. */
 export interface RestoredSession {
@@ -63,7 +70,7 @@ export class ClientRecovery {
    * Records a message that this server sends or receives, and assigns sequence numbers to its own events. Returns the
    * offset if the message is a recoverable event.
    */
-  record(message: Message): string | undefined {
+  record(message: AdapterMessage): string | undefined {
     const now = monotonicNow()
     this.#sweep(now)
 

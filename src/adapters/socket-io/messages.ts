@@ -19,7 +19,7 @@ export const SESSION = 'session'
 export type SavedSession = Omit<Session, 'missedPackets'>
 
 /** A message between the servers of a namespace. */
-export type Message = { readonly uid: string; readonly nsp: string } & (
+export type AdapterMessage = { readonly uid: string; readonly nsp: string } & (
   | { readonly type: typeof SESSION; readonly data: SavedSession }
   | (ClusterMessage & Recoverable)
 )
@@ -43,7 +43,7 @@ const MAX_DEPTH = 200
  *
  * Most messages are events for clients. These are encoded as arrays without field names, which halves the time.
  */
-export function toTerm(message: Message | ClusterResponse): Term {
+export function toTerm(message: AdapterMessage | ClusterResponse): Term {
   try {
     if (message.type !== MessageType.BROADCAST) {
       if (!hasBytes(message)) return JSON.stringify(message)
@@ -88,7 +88,7 @@ export function fromTerm<T>(term: Term): T {
   return typeof term === 'string' ? expandMessage<T>(JSON.parse(term)) : (withBuffers(jsonTerm(term)) as T)
 }
 
-export type BroadcastMessage = Extract<Message, { readonly type: (typeof MessageType)['BROADCAST'] }>
+export type BroadcastMessage = Extract<AdapterMessage, { readonly type: (typeof MessageType)['BROADCAST'] }>
 type Options = BroadcastMessage['data']['opts']
 
 /** The compact encoding of an event that needs no acknowledgment. */

@@ -5,6 +5,7 @@ import { TsunagiError } from '../../base/errors.ts'
 import { isLongHost, isLoopbackHost, type NodeName } from '../../base/node-name.ts'
 import { withTimeout } from '../../base/wait.ts'
 import { epmdDirectory } from '../../erlang/peers/epmd-directory.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 
 /** The steps of a diagnosis, in order. */
@@ -96,7 +97,7 @@ export interface ProbeTarget {
 
 /** Checks that the two names are compatible. OTP never connects a long name to a short name, or a node to itself. */
 export function checkNames(node: LocalNode, peer: NodeName, checks: Checks): boolean {
-  const { name: self } = node.serviceHost
+  const { name: self } = internalsOf(node)
   if (self.full === peer.full) {
     const advice = 'Connect to a different node, or start this node with a different name.'
     return checks.fail('names', { message: `${peer.full} is this node itself`, advice, code: 'ERR_CONNECT_SELF' })
@@ -144,7 +145,7 @@ export async function findPort(
   checks: Checks,
   signal: AbortSignal,
 ): Promise<number | undefined> {
-  const { clock, epmd } = node.serviceHost
+  const { clock, epmd } = internalsOf(node)
   const { alive, host } = peer
   if (epmd === undefined) {
     const advice = `Specify the port, as in ${peer.full}:PORT.`

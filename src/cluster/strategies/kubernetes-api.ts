@@ -136,13 +136,13 @@ export class KubernetesApi {
   }
 }
 
-function authorization({ options }: Access): unknown {
+function authorization({ options }: ApiAccess): unknown {
   return (options.headers as Record<string, unknown> | undefined)?.authorization
 }
 
 /** Resolves as soon as the response headers arrive. */
 async function send(
-  { options, namespace }: Access,
+  { options, namespace }: ApiAccess,
   path: (namespace: string) => string,
   limit: AbortSignal,
 ): Promise<IncomingMessage> {
@@ -246,7 +246,7 @@ function parseJson(text: string): unknown {
 }
 
 /** The Kubernetes objects to list and watch. */
-export interface Resource<T> {
+export interface KubernetesResource<T> {
   /** Builds the path for list and watch requests. */
   readonly path: (namespace: string) => string
   /** Selects objects by their labels. */
@@ -278,7 +278,7 @@ const MAX_PAGES = 1000
  */
 export async function* followObjects<T>(
   api: KubernetesApi,
-  resource: Resource<T>,
+  resource: KubernetesResource<T>,
   { signal, clock }: StrategyContext,
 ): AsyncGenerator<ReadonlyMap<string, T>> {
   const backoff = new Backoff({ min: 500, max: 30_000 })
@@ -306,7 +306,7 @@ interface ListResult<T> {
 
 async function list<T>(
   api: KubernetesApi,
-  resource: Resource<T>,
+  resource: KubernetesResource<T>,
   from: 'cache' | 'pages' | 'whole',
   signal: AbortSignal,
 ): Promise<ListResult<T>> {
@@ -348,7 +348,7 @@ async function list<T>(
 /** Runs one watch. Returns the resource version to resume from, or undefined if it has expired. */
 async function* watch<T>(
   api: KubernetesApi,
-  { path, selector, read }: Resource<T>,
+  { path, selector, read }: KubernetesResource<T>,
   objects: Map<string, T>,
   from: string,
   signal: AbortSignal,
@@ -396,13 +396,13 @@ function objectKey(object: unknown): string | undefined {
 }
 
 /** The API server's address and CA, the client credentials, and the default namespace. */
-export interface Access {
+export interface ApiAccess {
   readonly options: RequestOptions
   readonly namespace: string
 }
 
 /** Called before each request, because tokens and certificates can change at any time. */
-export type AccessSource = () => Promise<Access>
+export type AccessSource = () => Promise<ApiAccess>
 
 /**
  * Reads the files that Kubernetes mounts into each pod: `token`, `ca.crt` and `namespace`. The kubelet replaces the

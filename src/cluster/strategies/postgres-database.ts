@@ -10,7 +10,7 @@ import { withoutUndefined } from '../../base/options.ts'
 export const POSTGRES_URL = /^(?:postgres|postgresql|ecto):\/\//
 
 /** A URL, or options for the `postgres` package. */
-export type Connection = string | { readonly [option: string]: unknown } | undefined
+export type PostgresTarget = string | { readonly [option: string]: unknown } | undefined
 
 /** One of the servers in a connection's host list. */
 export interface DatabaseHost {
@@ -120,7 +120,7 @@ type Settings = Map<string, string>
  *
  * @throws TsunagiError `ERR_DISCOVERY`. The message never includes values, which could contain a password
  */
-export async function readDatabase(connection: Connection, env = process.env): Promise<Database> {
+export async function readDatabase(connection: PostgresTarget, env = process.env): Promise<Database> {
   const settings = new Map([...environment(env), ...(typeof connection === 'string' ? parseUrl(connection) : [])])
   const { host, hostname, port, path, user, username, pass, password, database, db, target_session_attrs, ...own } =
     typeof connection === 'object' ? connection : {}

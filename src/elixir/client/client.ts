@@ -4,6 +4,7 @@ import { duration, findSimilar, listOf, resolveOptions, string, warnOnce } from 
 import type { NodeSelector } from '../../calls/selector.ts'
 import { RpcError } from '../../erlang/kernel/rpc/outcome.ts'
 import type { Term } from '../../erlang/term/term.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 import { decode } from './convert.ts'
 import { addDefaults } from './defaults.ts'
@@ -78,7 +79,7 @@ export function createClient<Client extends object = UntypedClient>(
 
   const rpc = (of: string, name: string, args: readonly Term[], isIdempotent: boolean): Promise<Term> => {
     const callOptions = { timeout, ...(signal && { signal }), terms: TERMS, idempotent: isIdempotent }
-    return node.serviceHost.selectors.call(selector, of, name, args, callOptions)
+    return internalsOf(node).selectors.call(selector, of, name, args, callOptions)
   }
 
   const call = async (method: string, values: readonly unknown[]): Promise<unknown> => {

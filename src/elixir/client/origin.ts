@@ -9,7 +9,7 @@ import { structModule } from './terms.ts'
 import type { Type } from './type.ts'
 
 /** The term that a value was made from. Its fields are private, so that logging the value does not reveal them. */
-export class Origin {
+export class ValueOrigin {
   readonly #term: Term
   readonly #type: Type
   readonly #meta: RecordMeta | undefined
@@ -38,11 +38,11 @@ export class Origin {
   }
 }
 
-const origins = new WeakMap<object, Origin>()
+const origins = new WeakMap<object, ValueOrigin>()
 
 /** Records the origin of a value without changing the value. A copy of the value has no origin. */
 export function remember<Value extends object>(value: Value, term: Term, type: Type): Value {
-  origins.set(value, new Origin(term, type))
+  origins.set(value, new ValueOrigin(term, type))
   return value
 }
 
@@ -50,13 +50,13 @@ export function remember<Value extends object>(value: Value, term: Term, type: T
 export function rememberStruct<Value extends object>(value: Value, term: Term, type: Type): Value {
   const meta = readMeta(term)
   if (meta !== undefined) noteRecord(meta)
-  return Object.assign(value, { [ORIGIN]: new Origin(term, type, meta) })
+  return Object.assign(value, { [ORIGIN]: new ValueOrigin(term, type, meta) })
 }
 
-export function findOrigin(value: unknown): Origin | undefined {
+export function findOrigin(value: unknown): ValueOrigin | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   const origin = (value as { [ORIGIN]?: unknown })[ORIGIN]
-  return origin instanceof Origin ? origin : origins.get(value)
+  return origin instanceof ValueOrigin ? origin : origins.get(value)
 }
 
 /**

@@ -5,20 +5,20 @@
 import { atomName } from '../../erlang/term/atom.ts'
 import { isList, isTuple, type Term } from '../../erlang/term/term.ts'
 
-export type Form =
+export type AbstractForm =
   | { readonly kind: 'atom' | 'variable'; readonly name: string }
   /** `args` is undefined for `map()` and `tuple()`. */
-  | { readonly kind: 'builtin'; readonly name: string; readonly args: readonly Form[] | undefined }
-  | { readonly kind: 'named'; readonly module: string; readonly name: string; readonly args: readonly Form[] }
+  | { readonly kind: 'builtin'; readonly name: string; readonly args: readonly AbstractForm[] | undefined }
+  | { readonly kind: 'named'; readonly module: string; readonly name: string; readonly args: readonly AbstractForm[] }
   /** `label :: type`. */
-  | { readonly kind: 'labelled'; readonly label: string; readonly type: Form }
+  | { readonly kind: 'labelled'; readonly label: string; readonly type: AbstractForm }
 
 /** One clause of a spec. */
 export interface ClauseForm {
-  readonly parameters: readonly Form[]
-  readonly result: Form
+  readonly parameters: readonly AbstractForm[]
+  readonly result: AbstractForm
   /** The types of the variables in the `when` guard. */
-  readonly guards: ReadonlyMap<string, Form>
+  readonly guards: ReadonlyMap<string, AbstractForm>
 }
 
 /** The elements of a list or a tuple, and nothing for other terms. */
@@ -31,12 +31,12 @@ export function text(term: Term): string {
   return atomName(term) ?? ''
 }
 
-const builtin = (name: string): Form => ({ kind: 'builtin', name, args: [] })
+const builtin = (name: string): AbstractForm => ({ kind: 'builtin', name, args: [] })
 
 /** @param module the module that contains the form, which local type names refer to */
-export function parseForm(term: Term, module: string): Form {
+export function parseForm(term: Term, module: string): AbstractForm {
   const [tag, , first, second] = items(term)
-  const parseAll = (list: Term): Form[] => items(list).map((item) => parseForm(item, module))
+  const parseAll = (list: Term): AbstractForm[] => items(list).map((item) => parseForm(item, module))
 
   switch (text(tag)) {
     case 'atom':

@@ -5,7 +5,7 @@ import { mapGet } from '../../erlang/term/equal.ts'
 import { atom, charlist, isTuple, type Term } from '../../erlang/term/index.ts'
 import { isList, isMapLike } from '../../erlang/term/term.ts'
 import { atomFields, field } from '../client/terms.ts'
-import { type ClauseForm, type Form, items, parseClause, parseForm, text } from './forms.ts'
+import { type AbstractForm, type ClauseForm, items, parseClause, parseForm, text } from './forms.ts'
 
 /** Calls a function on the node, like `node.rpc`. */
 export type RemoteCall = (module: string, name: string, args: readonly Term[]) => Promise<Term>
@@ -13,7 +13,7 @@ export type RemoteCall = (module: string, name: string, args: readonly Term[]) =
 export interface TypeDefinition {
   readonly isOpaque: boolean
   readonly variables: readonly string[]
-  readonly body: Form
+  readonly body: AbstractForm
 }
 
 export interface DocEntry {

@@ -3,7 +3,7 @@ import { TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { moduleAlias } from '../client/names.ts'
 import { callsOf, defaultOf } from './default-arguments.ts'
-import type { ClauseForm, Form } from './forms.ts'
+import type { AbstractForm, ClauseForm } from './forms.ts'
 import { inferClauses } from './inference/infer.ts'
 import { ValueTypes } from './inference/value-types.ts'
 import { mapInOrder } from './inference/values.ts'
@@ -165,7 +165,7 @@ function castSchema(parameter: string, result: Shape): Shape | undefined {
 }
 
 /** Where a function's head has a pattern, Elixir makes up a name such as `arg1` or `map`. The spec may know better. */
-function parameterName(head: string, form: Form | undefined): string | undefined {
+function parameterName(head: string, form: AbstractForm | undefined): string | undefined {
   if (form?.kind === 'labelled') return form.label
   const name = /^_?([a-z]\w*)(?=$| \\\\)/.exec(head)?.[1]
   if (name !== undefined && !/^(arg|map|list)\d*$/.test(name)) return name

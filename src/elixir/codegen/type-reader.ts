@@ -1,6 +1,6 @@
 // Turns the forms of typespecs into shapes, and reads the named types that they use.
 import { moduleAlias } from '../client/names.ts'
-import type { Form } from './forms.ts'
+import type { AbstractForm } from './forms.ts'
 import type { Introspection } from './introspection.ts'
 import { BUILT_IN_TYPES, KNOWN_TYPES } from './known-types.ts'
 import { keepMapKeys, readSchemaFields } from './schemas.ts'
@@ -22,15 +22,15 @@ import {
 export type Scope = ReadonlyMap<string, ScopedForm>
 
 export interface ScopedForm {
-  readonly form: Form
+  readonly form: AbstractForm
   readonly scope: Scope
 }
 
 const NO_VARIABLES: Scope = new Map()
-const ANY: Form = { kind: 'builtin', name: 'term', args: [] }
+const ANY: AbstractForm = { kind: 'builtin', name: 'term', args: [] }
 
 /** The scope for a `when` guard. A guard can refer to the others, and to itself, which is cut off as `term()`. */
-export function guardScope(guards: ReadonlyMap<string, Form>): Scope {
+export function guardScope(guards: ReadonlyMap<string, AbstractForm>): Scope {
   const without = (expanding: readonly string[]): Scope =>
     new Map(
       Array.from(guards, ([name, form]): [string, ScopedForm] => [
@@ -46,20 +46,20 @@ export function guardScope(guards: ReadonlyMap<string, Form>): Scope {
   return without([])
 }
 
-export function isAny(form: Form): boolean {
+export function isAny(form: AbstractForm): boolean {
   return form.kind === 'builtin' && (form.name === 'term' || form.name === 'any')
 }
 
-function builtinArgs(form: Form | undefined, name: string): readonly Form[] | undefined {
+function builtinArgs(form: AbstractForm | undefined, name: string): readonly AbstractForm[] | undefined {
   return form?.kind === 'builtin' && form.name === name ? form.args : undefined
 }
 
-function atomText(form: Form | undefined): string | undefined {
+function atomText(form: AbstractForm | undefined): string | undefined {
   return form?.kind === 'atom' ? form.name : undefined
 }
 
 /** `ok` for `{:ok, value}`. */
-function tupleTag(form: Form): string | undefined {
+function tupleTag(form: AbstractForm): string | undefined {
   const elements = builtinArgs(form, 'tuple') ?? []
   return elements.length > 1 ? atomText(elements[0]) : undefined
 }
@@ -78,7 +78,7 @@ export class TypeReader {
     this.#introspection = introspection
   }
 
-  async read(form: Form, scope: Scope = NO_VARIABLES): Promise<Shape> {
+  async read(form: AbstractForm, scope: Scope = NO_VARIABLES): Promise<Shape> {
     switch (form.kind) {
       case 'atom':
         return { kind: 'literal', atom: form.name }
@@ -141,13 +141,13 @@ export class TypeReader {
     return required
   }
 
-  async #readAll(forms: readonly Form[], scope: Scope): Promise<Shape[]> {
+  async #readAll(forms: readonly AbstractForm[], scope: Scope): Promise<Shape[]> {
     const shapes: Shape[] = []
     for (const form of forms) shapes.push(await this.read(form, scope))
     return shapes
   }
 
-  async #builtin(name: string, args: readonly Form[] | undefined, scope: Scope): Promise<Shape> {
+  async #builtin(name: string, args: readonly AbstractForm[] | undefined, scope: Scope): Promise<Shape> {
     switch (name) {
       case 'union':
         return await this.#union(args ?? [], scope)
@@ -167,7 +167,7 @@ export class TypeReader {
   }
 
   /** A bare `:ok` or `:error` is part of a result if the union also has the opposite outcome. */
-  async #union(forms: readonly Form[], scope: Scope): Promise<Shape> {
+  async #union(forms: readonly AbstractForm[], scope: Scope): Promise<Shape> {
     const members = await this.#members({ kind: 'builtin', name: 'union', args: forms }, scope)
     const outcomes = members.map(({ form }) => atomText(form) ?? tupleTag(form))
     const isResult = outcomes.includes('ok') && outcomes.includes('error')
@@ -179,8 +179,8 @@ export class TypeReader {
   }
 
   /** A list is a keyword list if its items are `{:key, value}` pairs, possibly with a catch-all `{atom(), value}`. */
-  async #list(item: Form, scope: Scope): Promise<Shape> {
-    const pairs: { readonly key: Form; readonly value: ScopedForm }[] = []
+  async #list(item: AbstractForm, scope: Scope): Promise<Shape> {
+    const pairs: { readonly key: AbstractForm; readonly value: ScopedForm }[] = []
     const members = await this.#members(item, scope)
     for (const member of members) {
       const [key, value, ...more] = builtinArgs(member.form, 'tuple') ?? []
@@ -207,7 +207,7 @@ export class TypeReader {
     return { kind: 'keyword', fields, ...(rest && { rest }) }
   }
 
-  async #map(pairs: readonly Form[], scope: Scope): Promise<Shape> {
+  async #map(pairs: readonly AbstractForm[], scope: Scope): Promise<Shape> {
     const forms = pairs.map((pair) => {
       const [key = ANY, value = ANY] = pair.kind === 'builtin' ? (pair.args ?? []) : []
       return { key, value, name: atomText(key), isOptional: builtinArgs(pair, 'map_field_assoc') !== undefined }
@@ -276,7 +276,7 @@ export class TypeReader {
   }
 
   /** The alternatives that a type allows, looking through unions, labels, variables and aliases. */
-  async #members(form: Form, scope: Scope, expanding: readonly string[] = []): Promise<ScopedForm[]> {
+  async #members(form: AbstractForm, scope: Scope, expanding: readonly string[] = []): Promise<ScopedForm[]> {
     if (form.kind === 'labelled') return await this.#members(form.type, scope, expanding)
     const bound = form.kind === 'variable' ? scope.get(form.name) : undefined
     if (bound !== undefined) return await this.#members(bound.form, bound.scope, expanding)

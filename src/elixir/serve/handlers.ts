@@ -4,12 +4,12 @@ import { jsonTerm } from '../../erlang/term/json-values.ts'
 import { type Term, tuple } from '../../erlang/term/term.ts'
 
 /** `[true, result]`, or `[false, name, message, stack]` for an Elixir exception. */
-export type Reply = readonly [true, unknown] | readonly [false, name: string, message: string, stack: string]
+export type HandlerReply = readonly [true, unknown] | readonly [false, name: string, message: string, stack: string]
 
 /** Elixir functions that JavaScript can call, as in `await elixir.price('tea')`. */
 export class Handlers {
   readonly #send: (call: number, body: Buffer) => void
-  readonly #replies = new Map<number, (reply: Reply) => void>()
+  readonly #replies = new Map<number, (reply: HandlerReply) => void>()
   /**
    * Holds the ID of the call that the running code belongs to. Created only if there are handlers, because
    * AsyncLocalStorage slows down promises.
@@ -35,7 +35,7 @@ export class Handlers {
     return this.#call === undefined ? run() : this.#call.run(call, run)
   }
 
-  receive(number: number, reply: Reply): void {
+  receive(number: number, reply: HandlerReply): void {
     this.#replies.get(number)?.(reply)
     this.#replies.delete(number)
   }
@@ -56,7 +56,7 @@ export class Handlers {
     const head = Buffer.alloc(5, 1)
     head.writeUInt32BE(number, 1)
     const term = encode(tuple(name, jsonTerm(args)), { keys: 'strings' })
-    const reply = await new Promise<Reply>((resolve) => {
+    const reply = await new Promise<HandlerReply>((resolve) => {
       this.#replies.set(number, resolve)
       this.#send(this.#call?.getStore() ?? 0, Buffer.concat([head, term]))
     })

@@ -4,7 +4,7 @@ import { decode } from '../../erlang/term/decode.ts'
 import { encode } from '../../erlang/term/encode.ts'
 import { jsonTerm } from '../../erlang/term/json-values.ts'
 import { isTuple, type Term, tuple } from '../../erlang/term/term.ts'
-import { Handlers, type Reply } from './handlers.ts'
+import { type HandlerReply, Handlers } from './handlers.ts'
 import { StreamArgument } from './input.ts'
 import { ModuleFolder, type ModuleNamespace } from './module-folder.ts'
 import { readFrames, writeFrame } from './pipes.ts'
@@ -31,7 +31,7 @@ export type ServedModules = Readonly<Record<string, object>>
  *
  *   {handlers, Names}          the callable Elixir functions; always the first message
  *   {memory}                   requests the memory usage; the reply is the byte 2 and an 8-byte size in bytes
- *   {reply, Id, Reply}         the result of an Elixir function; see `Reply`
+ *   {reply, Id, Reply}         the result of an Elixir function; see `HandlerReply`
  *   {item, Id, Index, Value}   an item of a stream argument
  *   {last, Id, Index}          the stream argument has no more items
  *   {taken, Id}                the reader has consumed one part of a streamed result
@@ -41,7 +41,7 @@ type Call = readonly [path: Path, args: readonly unknown[], view: Atom]
 type Message =
   | readonly [what: 'handlers', names: readonly string[]]
   | readonly [what: 'memory']
-  | readonly [what: 'reply', number: number, reply: Reply]
+  | readonly [what: 'reply', number: number, reply: HandlerReply]
   | readonly [what: 'item', call: number, index: number, value: unknown]
   | readonly [what: 'last', call: number, index: number]
   | readonly [what: 'taken', call: number]

@@ -8,7 +8,7 @@ import { LEASE_PREFIX, NODE_PREFIX, type Row, SHARED_PREFIXES } from './driver.t
 import { toEntry, toVersion } from './encoding.ts'
 import type { Reads } from './reads.ts'
 import type { Session, SessionLoss } from './session.ts'
-import type { Subscription } from './subscriptions.ts'
+import type { ServerSubscription } from './subscriptions.ts'
 
 /** A prefix whose entries this node keeps a copy of. */
 interface Mirror {
@@ -39,7 +39,7 @@ export class ChangeFeed {
   /** The mirrors that exist as long as the store is open. */
   readonly #permanent: readonly Mirror[]
   readonly #mirrors: Set<Mirror>
-  readonly #watches = new Map<Subscription, RemoteWatchOptions['onGap']>()
+  readonly #watches = new Map<ServerSubscription, RemoteWatchOptions['onGap']>()
   #lastPoll: Promise<void> | undefined
   #isReporting = false
   #loadedPages = 0
@@ -151,7 +151,7 @@ export class ChangeFeed {
     return new TsunagiError('ERR_LIMIT', `the watch has missed changes, because ${reason}`)
   }
 
-  #subscribe(prefix: string, signal: AbortSignal, ended: () => void): Subscription {
+  #subscribe(prefix: string, signal: AbortSignal, ended: () => void): ServerSubscription {
     const { subscriptions } = this.#session
     const subscription = subscriptions.add(prefix)
     addAbortCallback(signal, () => {

@@ -1,7 +1,7 @@
 import { TsunagiError } from '../../base/errors.ts'
 import type { WaitOptions } from '../../base/wait.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
-import { isWrite, REFUSED, type SessionRef, type Step } from './driver.ts'
+import { isWrite, REFUSED, type SessionRef, type WriteStep } from './driver.ts'
 import { type QueuedRequest, RequestQueue } from './request-queue.ts'
 import { isRefusal } from './server-pool.ts'
 import type { Session } from './session.ts'
@@ -10,7 +10,7 @@ const MAX_COMMAND_BYTES = 64 * 1024 * 1024
 /** A group takes no further commands once its values have this size. */
 const MAX_GROUP_BYTES = 1024 * 1024
 
-type Commit = QueuedRequest<readonly Step[], readonly string[]>
+type Commit = QueuedRequest<readonly WriteStep[], readonly string[]>
 
 /**
  * Commits a node's commands in order, each at most once. The server remembers the results of the session's last commit,
@@ -18,7 +18,7 @@ type Commit = QueuedRequest<readonly Step[], readonly string[]>
  */
 export class Commits {
   readonly #session: Session
-  readonly #queue: RequestQueue<readonly Step[], readonly string[]>
+  readonly #queue: RequestQueue<readonly WriteStep[], readonly string[]>
   /** The last unsettled command that writes each key. */
   readonly #lastWrites = new Map<string, Promise<unknown>>()
   /** The commands of a refused group. Each is sent again on its own, so that only the culprit fails. */
@@ -31,7 +31,7 @@ export class Commits {
   }
 
   /** Commits the steps of one command, and returns their results. */
-  async run(steps: readonly Step[], options: WaitOptions): Promise<readonly string[]> {
+  async run(steps: readonly WriteStep[], options: WaitOptions): Promise<readonly string[]> {
     if (sizeOf(steps) > MAX_COMMAND_BYTES) {
       throw new TsunagiError('ERR_LIMIT', `a store cannot write more than ${MAX_COMMAND_BYTES} bytes at once`)
     }
@@ -132,6 +132,6 @@ export class Commits {
   }
 }
 
-function sizeOf(steps: readonly Step[]): number {
+function sizeOf(steps: readonly WriteStep[]): number {
   return steps.reduce((bytes, { key, value }) => bytes + key.length + (value?.length ?? 0), 0)
 }

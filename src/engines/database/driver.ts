@@ -65,7 +65,7 @@ export const Op = {
 export const REFUSED = '!'
 
 /** One operation of a commit. */
-export interface Step {
+export interface WriteStep {
   readonly op: (typeof Op)[keyof typeof Op]
   readonly key: string
   readonly value?: Buffer
@@ -101,7 +101,7 @@ export interface Heartbeat {
 }
 
 /** The reply to a {@link Heartbeat}. */
-export interface SessionState {
+export interface ServerSessionState {
   /** The random ID that the store received when it was created. */
   readonly storeId: string
   /** Changes when the server restarts or fails over, either of which can lose commits. */
@@ -125,7 +125,7 @@ export interface ChangePage {
 }
 
 /** One node's connections to a server. After an error that is not a refusal, they are closed and replaced. */
-export interface Connection {
+export interface ServerConnection {
   /** False if the server cannot wake this node, which then has to poll. */
   readonly hasNotifications: boolean
   /** Whether simultaneous heartbeats share one request. */
@@ -135,14 +135,14 @@ export interface Connection {
    *
    * @returns undefined, having done nothing, if the server has rewound. This is not checked while `joined` is 0
    */
-  heartbeat(session: SessionRef, heartbeat: Heartbeat): Promise<SessionState | undefined>
+  heartbeat(session: SessionRef, heartbeat: Heartbeat): Promise<ServerSessionState | undefined>
   /**
    * Runs the steps and returns their results, separated by commas. Repeating the session's last `serial` only returns
    * the same results. Writes to shared and subscribed keys are logged, and the other sessions that follow them are woken.
    *
    * @returns undefined, having done nothing, if the session must be renewed first
    */
-  commit(session: SessionRef, serial: number, steps: readonly Step[]): Promise<string | undefined>
+  commit(session: SessionRef, serial: number, steps: readonly WriteStep[]): Promise<string | undefined>
   /** Returns the rows of those keys that exist. */
   get(store: string, keys: readonly string[]): Promise<Row[]>
   /** Returns the rows that follow the key `after`, or none at the end. A very long prefix may be truncated. */
@@ -182,12 +182,12 @@ export interface Driver {
   /** Concurrent commands are grouped into one commit until they have this many steps. */
   readonly maxGroupSteps: number
   /** @throws StoreError `ERR_STORE_REFUSED` if the server is unsuitable */
-  connect(context: ConnectContext): Promise<Connection>
+  connect(context: ConnectContext): Promise<ServerConnection>
   /** Whether an error means that the server rejected a request, and that a retry would not help. */
   isRefusal(error: unknown): boolean
 }
 
-export function isWrite({ op }: Step): boolean {
+export function isWrite({ op }: WriteStep): boolean {
   return op !== Op.begin && op !== Op.check
 }
 

@@ -3,12 +3,12 @@ import { VERSION } from '../../erlang/term/tags.ts'
 import type { Delete, Lifetime, Put } from '../../store/engine/engine.ts'
 import { encodeValue, NO_EXPIRY_MS, StoredEntry, type ValueReader } from '../../store/engine/stored-entry.ts'
 import { Version } from '../../store/engine/version.ts'
-import { Op, type Row, type Step } from './driver.ts'
+import { Op, type Row, type WriteStep } from './driver.ts'
 
 /** Keeps timestamps within the safe integers. It is longer than 250 years. */
 const MAX_LIFETIME_MS = NO_EXPIRY_MS
 
-export const BEGIN: Step = { op: Op.begin, key: '' }
+export const BEGIN: WriteStep = { op: Op.begin, key: '' }
 
 export function toVersion(sequence: number): Version {
   return new Version(0, '', sequence)
@@ -36,7 +36,7 @@ export function toStoredLifetime({ ttl, stale = 0 }: Lifetime): { ttl: number | 
   return { ttl: ttl === undefined || ttl === Number.POSITIVE_INFINITY ? undefined : round(ttl), stale: round(stale) }
 }
 
-export function checkStep(key: string, expected: Version | 'absent'): Step {
+export function checkStep(key: string, expected: Version | 'absent'): WriteStep {
   if (expected === 'absent') return { op: Op.check, key, number: 0 }
   // No key has version -1, which stands in for the versions of other engines.
   const { epoch, loader, sequence } = expected
@@ -45,7 +45,7 @@ export function checkStep(key: string, expected: Version | 'absent'): Step {
 }
 
 /** @throws EncodeError */
-export function writeStep(write: Put | Delete, terms: TermOptions): Step {
+export function writeStep(write: Put | Delete, terms: TermOptions): WriteStep {
   const { key } = write
   if (write.kind === 'delete') return { op: Op.delete, key }
 

@@ -2,7 +2,7 @@ import type { WaitOptions } from '../../base/wait.ts'
 import type { Entry, EntryPage, KeyRange } from '../../store/engine/engine.ts'
 import { FrozenValues, type ValueReader } from '../../store/engine/stored-entry.ts'
 import type { Commits } from './commits.ts'
-import type { Connection, Row } from './driver.ts'
+import type { Row, ServerConnection } from './driver.ts'
 import { toEntry } from './encoding.ts'
 import { type QueuedRequest, RequestQueue, within } from './request-queue.ts'
 import type { Session } from './session.ts'
@@ -53,7 +53,7 @@ export class Reads {
     return this.range(range.reverse ? { ...range, end: last } : { ...range, start: `${last}\0` })
   }
 
-  #page(send: (connection: Connection) => Promise<Row[]>, options: WaitOptions = {}): Promise<Row[]> {
+  #page(send: (connection: ServerConnection) => Promise<Row[]>, options: WaitOptions = {}): Promise<Row[]> {
     const session = this.#session
     return within(session, options, 'got no reply', (signal) => session.pool.retry(() => this.#request(send), signal))
   }
@@ -71,7 +71,7 @@ export class Reads {
   }
 
   /** Earlier watches are registered first. Otherwise a change between the read and the registration would be missed. */
-  async #request<T>(send: (connection: Connection) => Promise<T>): Promise<T> {
+  async #request<T>(send: (connection: ServerConnection) => Promise<T>): Promise<T> {
     const session = this.#session
     if (!session.isRegistered) await session.renew()
     return session.pool.request(send)

@@ -3,6 +3,7 @@ import { errorMessage } from '../../base/errors.ts'
 import { Callbacks } from '../../base/events.ts'
 import { until, type WaitOptions } from '../../base/wait.ts'
 import { decode } from '../../erlang/term/index.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type {
   Applied,
   Command,
@@ -105,7 +106,7 @@ class ServerEngine implements StoreEngine {
     this.#leases = new ComputeLeases(this.session, reads, this.#writes)
     this.remote =
       context.options.keep === 'none' ? remoteValues(this.#commits, reads, this.#writes, this.#feed) : undefined
-    this.#unregister = context.host.serviceHost.data.add({
+    this.#unregister = internalsOf(context.host).data.add({
       description: `store ${context.name}`,
       needsQuorum: false,
       hasCaughtUp: true,

@@ -9,7 +9,7 @@ import { redactUrlsIn } from '../../base/redact.ts'
 import { addAbortCallback, pause } from '../../base/wait.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
-import type { Connection, Driver } from './driver.ts'
+import type { Driver, ServerConnection } from './driver.ts'
 
 /** How long a request may take before its connection is presumed dead. Long enough for the largest commit. */
 const REQUEST_TIMEOUT_MS = 30_000
@@ -21,10 +21,10 @@ const pools = new WeakMap<object, Set<ServerPool>>()
 /** One attempt to connect, and the connection that it yields. */
 interface Attempt {
   readonly closer: AbortController
-  readonly connecting: Promise<Connection>
+  readonly connecting: Promise<ServerConnection>
   /** The unanswered requests. One timer watches all of them, which is cheaper than a timer for each. */
   readonly requests: Set<{ readonly deadline: number; fail(error: unknown): void }>
-  connection?: Connection
+  connection?: ServerConnection
 }
 
 /** A session that uses a {@link ServerPool}. */
@@ -69,7 +69,7 @@ export class ServerPool {
   }
 
   /** The current connection, or undefined while there is none. */
-  get connection(): Connection | undefined {
+  get connection(): ServerConnection | undefined {
     return this.#attempt?.connection
   }
 
@@ -91,7 +91,7 @@ export class ServerPool {
    *
    * @throws StoreError `ERR_STORE_REFUSED` if it was rejected, or `ERR_NO_LOADER` if its outcome is unknown
    */
-  request<T>(send: (connection: Connection) => Promise<T>, timeoutMs = REQUEST_TIMEOUT_MS): Promise<T> {
+  request<T>(send: (connection: ServerConnection) => Promise<T>, timeoutMs = REQUEST_TIMEOUT_MS): Promise<T> {
     if (this.#sessions.size === 0) return Promise.reject(this.#toStoreError(new Error('the store is closed')))
     this.#attempt ??= withoutContext(() => this.#connect())
     const attempt = this.#attempt

@@ -6,7 +6,13 @@ import { withTimeout } from '../../base/wait.ts'
 import type { EngineContext, SessionLease } from '../../store/engine/engine.ts'
 import { ownerId } from '../../store/engine/stored-entry.ts'
 import { coalesce } from './coalesce.ts'
-import { type Connection, type Driver, SESSION_RETENTION_MS, type SessionRef, type SessionState } from './driver.ts'
+import {
+  type Driver,
+  SESSION_RETENTION_MS,
+  type ServerConnection,
+  type ServerSessionState,
+  type SessionRef,
+} from './driver.ts'
 import { isRefusal, ServerPool } from './server-pool.ts'
 import { Subscriptions } from './subscriptions.ts'
 
@@ -54,7 +60,7 @@ export class Session implements SessionLease {
   /** Replaced when the server creates the session. Until the first heartbeat, `joined` is 0. */
   ref: SessionRef
   /** The reply to the last successful heartbeat. */
-  state: SessionState | undefined
+  state: ServerSessionState | undefined
   /** Sends a heartbeat now. @throws the same errors as {@link ServerPool.request} */
   readonly renew = coalesce(() => this.#heartbeat())
   readonly #listener: SessionListener
@@ -65,7 +71,7 @@ export class Session implements SessionLease {
   #floor = 0
   #lastCommitted = 0
   /** The connection of the last successful heartbeat. */
-  #verified: Connection | undefined
+  #verified: ServerConnection | undefined
   /** Whether a lost session has yet to be ended on the server. */
   #mustEnd = false
   /** The server cannot have expired and then forgotten the session before this time. */
@@ -115,7 +121,7 @@ export class Session implements SessionLease {
   }
 
   /** Whether a heartbeat has shown that a connection leads to a server that has this session's history. */
-  isVerified(connection: Connection): boolean {
+  isVerified(connection: ServerConnection): boolean {
     return connection === this.#verified
   }
 
@@ -268,7 +274,7 @@ export class Session implements SessionLease {
     this.#clockOffset = drifted < lowest ? highest : Math.min(drifted, highest)
   }
 
-  #renewed(state: SessionState): void {
+  #renewed(state: ServerSessionState): void {
     const isRestarted = state.serverRun !== this.state?.serverRun
     this.state = state
     this.#adjustClock(state.now)

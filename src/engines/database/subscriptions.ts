@@ -3,7 +3,7 @@ const MAX_PREFIXES = 64
 const MAX_PREFIX_LENGTH = 256
 
 /** A node's interest in the keys with a prefix. */
-export interface Subscription {
+export interface ServerSubscription {
   readonly prefix: string
   /** The change log is complete for the prefix after this version. Undefined until the server has confirmed that. */
   since: number | undefined
@@ -13,8 +13,8 @@ export interface Subscription {
 export class Subscriptions {
   /** The prefixes that the server has confirmed. The array is replaced whenever a subscription is confirmed. */
   registered: readonly string[] = []
-  readonly #all = new Set<Subscription>()
-  readonly #pending = new Set<Subscription>()
+  readonly #all = new Set<ServerSubscription>()
+  readonly #pending = new Set<ServerSubscription>()
   /** The prefixes in the last heartbeat. */
   #sent: readonly string[] = []
   #isChanged = false
@@ -25,7 +25,7 @@ export class Subscriptions {
     return this.#pending.size > 0
   }
 
-  add(prefix: string): Subscription {
+  add(prefix: string): ServerSubscription {
     const covers = (prefixes: readonly string[]): boolean => prefixes.some((other) => prefix.startsWith(other))
     const isCovered = covers(this.registered) && covers(this.#sent) && !this.isPending
     const subscription = { prefix, since: isCovered ? this.#registeredAt : undefined }
@@ -35,7 +35,7 @@ export class Subscriptions {
     return subscription
   }
 
-  delete(subscription: Subscription): void {
+  delete(subscription: ServerSubscription): void {
     this.#all.delete(subscription)
     this.#pending.delete(subscription)
     this.#isChanged = true

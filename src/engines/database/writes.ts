@@ -3,7 +3,7 @@ import { StoreError } from '../../store/engine/store-error.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
 import type { ChangeFeed } from './change-feed.ts'
 import type { Commits } from './commits.ts'
-import { isWrite, Op, type Step } from './driver.ts'
+import { isWrite, Op, type WriteStep } from './driver.ts'
 import { BEGIN, checkStep, toStoredLifetime, toVersion, writeStep } from './encoding.ts'
 import { within } from './request-queue.ts'
 import type { Session } from './session.ts'
@@ -25,7 +25,7 @@ export class Writes {
    *
    * @param guard a check of a key that is not written
    */
-  async submit(writes: readonly (Put | Delete)[], options: SubmitOptions, guard?: Step): Promise<Applied> {
+  async submit(writes: readonly (Put | Delete)[], options: SubmitOptions, guard?: WriteStep): Promise<Applied> {
     const { context } = this.#session
     const changes = writes.map((write) => writeStep(write, context.terms))
     const fence =
@@ -41,7 +41,7 @@ export class Writes {
     for (let i = 1; i < firstChange; i++) {
       if (results[i] === '') continue
       if (steps[i] === fence) throw lockLost(options)
-      const { key } = steps[i] as Step
+      const { key } = steps[i] as WriteStep
       const current = results[i] === '0' ? undefined : toVersion(Number(results[i]))
       throw new StoreError('ERR_VERSION', `${JSON.stringify(key)} does not have the expected version`, { key, current })
     }
@@ -58,7 +58,7 @@ export class Writes {
   }
 
   /** Commits a command, and waits until this node has applied it if it follows one of the written keys. */
-  async #run(steps: readonly Step[], options: SubmitOptions): Promise<readonly string[]> {
+  async #run(steps: readonly WriteStep[], options: SubmitOptions): Promise<readonly string[]> {
     const { clock, options: defaults } = this.#session.context
     const startedAt = clock.now()
     const results = await this.#commits.run(steps, options)
@@ -76,13 +76,13 @@ export class Writes {
   }
 
   /** A fencing token is the version of its holder's key, so a fenced write is conditional on that key. */
-  #fenceStep({ fence = 0 }: SubmitOptions): Step | undefined {
+  #fenceStep({ fence = 0 }: SubmitOptions): WriteStep | undefined {
     const key = this.#feed.fences.get(fence)
     return key === undefined ? undefined : { op: Op.check, key, number: fence }
   }
 
   /** The token may belong to a lock that another node has only just acquired. */
-  async #findFence(options: SubmitOptions): Promise<Step> {
+  async #findFence(options: SubmitOptions): Promise<WriteStep> {
     await within(this.#session, options, 'got no reply', () => this.#feed.catchUp())
     const step = this.#fenceStep(options)
     if (step === undefined) throw lockLost(options)

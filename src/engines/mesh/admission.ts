@@ -1,4 +1,5 @@
 import { errorMessage } from '../../base/errors.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { Command, Delete, EngineContext, Put } from '../../store/engine/engine.ts'
 import type { ValueReader } from '../../store/engine/stored-entry.ts'
 import type { Refused, Request } from './replication/messages.ts'
@@ -37,7 +38,7 @@ export class Admission {
   /** Checks a peer's request. Returns the rejection, or undefined if the request is allowed. */
   async checkPeerRequest({ operation }: Request, peer: string): Promise<Omit<Refused, 'kind' | 'request'> | undefined> {
     const checks = this.#checks.get(peer) ?? 0
-    if (checks >= this.#context.host.serviceHost.limits.storeRequests) {
+    if (checks >= internalsOf(this.#context.host).limits.storeRequests) {
       return { code: 'ERR_LIMIT', message: 'this node has too many pending writes' }
     }
 

@@ -1,5 +1,6 @@
 import { randomInt, randomUUID } from 'node:crypto'
 import { OptionError } from '../../base/errors.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import type { ValueReader } from '../../store/engine/stored-entry.ts'
 import { isGuarded } from './admission.ts'
@@ -17,7 +18,7 @@ const NO_LOG = { entries: 0, bytes: 0 }
 export function createReplica(context: EngineContext, reader: ValueReader, sources: DataSources): Replica {
   checkOptions(context)
   const { clock, host, options, trusts, wallClock } = context
-  const { storeRequests, storeRequestBytes, storeLeases } = host.serviceHost.limits
+  const { storeRequests, storeRequestBytes, storeLeases } = internalsOf(host).limits
   const { maxEntries, maxBytes } = options
   const wall = Math.floor(wallClock())
   const replicaOptions: ReplicaOptions = {

@@ -5,6 +5,7 @@ import { nextTick } from '../../base/timers.ts'
 import { nextTurn } from '../../base/turn.ts'
 import { deferred, type WaitOptions } from '../../base/wait.ts'
 import { atom } from '../../erlang/term/index.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { DataHolder, HandoverState } from '../../node/replicated-data.ts'
 import type {
   Applied,
@@ -32,8 +33,8 @@ import { PeerChannel } from './peer-channel.ts'
 import { PendingCalls } from './pending-calls.ts'
 import { isReadMessage, ReadIndex } from './read-index.ts'
 import { ReadyWaiters } from './ready-waiters.ts'
-import type { Action } from './replication/actions.ts'
-import type { Message, Request } from './replication/messages.ts'
+import type { ReplicaAction } from './replication/actions.ts'
+import type { ReplicaMessage, Request } from './replication/messages.ts'
 import type { Replica } from './replication/replica.ts'
 import { ValueFetcher } from './value-fetcher.ts'
 
@@ -148,7 +149,7 @@ export class EmbeddedStoreEngine implements StoreEngine, DataHolder {
     this.#fetcher = new ValueFetcher(context, replica, (to, message) => this.#channel.send(to, message))
     this.#readIndex = new ReadIndex(replica, {
       send: (to, message) => this.#channel.send(to, message),
-      supports: (peer, feature) => host.serviceHost.linkTo(atom(peer))?.supports(feature) === true,
+      supports: (peer, feature) => internalsOf(host).linkTo(atom(peer))?.supports(feature) === true,
       writeNothing: (signal, { resolve, reject }) => {
         this.#calls.submit([], { durability: 'local', signal }).then(() => resolve(), reject)
       },
@@ -167,7 +168,7 @@ export class EmbeddedStoreEngine implements StoreEngine, DataHolder {
       throw error
     }
 
-    this.#unregister = host.serviceHost.data.add(this)
+    this.#unregister = internalsOf(host).data.add(this)
   }
 
   get hasCaughtUp(): boolean {
@@ -292,7 +293,7 @@ export class EmbeddedStoreEngine implements StoreEngine, DataHolder {
   async #close(): Promise<void> {
     const { clock, host } = this.#context
     this.#unregister()
-    this.#lifecycle.close(clock.now(), host.serviceHost.data.handoverEndsAt)
+    this.#lifecycle.close(clock.now(), internalsOf(host).data.handoverEndsAt)
     if (!this.#isClosed) {
       this.#scheduleTick(0)
       await this.#waiters.closed()
@@ -321,7 +322,7 @@ export class EmbeddedStoreEngine implements StoreEngine, DataHolder {
   }
 
   #lifecycleHost(): LifecycleHost {
-    const { data, initialDiscovery } = this.#context.host.serviceHost
+    const { data, initialDiscovery } = internalsOf(this.#context.host)
     return {
       ...this.#context,
       peers: data,
@@ -421,10 +422,10 @@ export class EmbeddedStoreEngine implements StoreEngine, DataHolder {
   readonly #wake = (): void => this.#handle((now) => this.#tick(now))
 
   #tick(now: number): void {
-    this.#lifecycle.tick(now, this.#context.host.serviceHost.isAlone)
+    this.#lifecycle.tick(now, internalsOf(this.#context.host).isAlone)
   }
 
-  #receive(peer: string, message: Message): void {
+  #receive(peer: string, message: ReplicaMessage): void {
     if (message.kind === 'value-request') return this.#fetcher.answer(peer, message)
     if (message.kind === 'value-answer') return this.#fetcher.answerReceived(peer, message)
     if (isReadMessage(message)) return this.#handle(() => this.#readIndex.receive(peer, message))
@@ -466,7 +467,7 @@ export class EmbeddedStoreEngine implements StoreEngine, DataHolder {
     this.#storage?.start()
   }
 
-  #execute(action: Action): void {
+  #execute(action: ReplicaAction): void {
     switch (action.kind) {
       case 'send':
         return this.#channel.send(action.to, action.message)

@@ -8,9 +8,9 @@ import {
   type MergeEntry,
   type MergeHistoryVector,
   type MergePart,
-  type Message,
   NO_JOIN,
   type RefusalCode,
+  type ReplicaMessage,
   type Request,
 } from './replication/messages.ts'
 
@@ -154,13 +154,13 @@ const verdict = union<LeaseVerdict>('answer', {
 })
 
 /** The messages that have their own tag on the wire. */
-type WireMessage = Exclude<Message, MergeHistoryVector>
+type WireMessage = Exclude<ReplicaMessage, MergeHistoryVector>
 
-function toWire(given: Message): WireMessage {
+function toWire(given: ReplicaMessage): WireMessage {
   return given.kind === 'merge-history' ? { kind: 'merge-request', joinId: NO_JOIN, vector: given.vector } : given
 }
 
-function fromWire(given: WireMessage): Message {
+function fromWire(given: WireMessage): ReplicaMessage {
   const isHistory = given.kind === 'merge-request' && given.joinId === NO_JOIN
   return isHistory ? { kind: 'merge-history', vector: given.vector } : given
 }
@@ -309,13 +309,13 @@ const message = union<WireMessage>('message', {
 })
 
 /** @param to the packer to use. The returned bytes are valid until it is reused */
-export function packMessage(given: Message, to = new Packer()): Buffer {
+export function packMessage(given: ReplicaMessage, to = new Packer()): Buffer {
   to.reset()
   message(to, toWire(given))
   return to.finish()
 }
 
 /** @throws PackError for invalid bytes */
-export function unpackMessage(bytes: Uint8Array, reader: ValueReader): Message {
+export function unpackMessage(bytes: Uint8Array, reader: ValueReader): ReplicaMessage {
   return fromWire(new Unpacker(bytes, reader).readAll(message))
 }

@@ -2,12 +2,13 @@ import { TsunagiError } from '../../base/errors.ts'
 import { PROCESS_FEATURE, processState } from '../../base/os-process.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { type Atom, atom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { ServiceHost } from '../../node/service-host.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import { ANNOUNCEMENT, describeMismatch, MESH_IDENTITY, unpackIdentity } from '../../store/engine/engine-identity.ts'
 import { packMessage, unpackMessage } from './pack-message.ts'
 import { PackError, Packer } from './packer.ts'
-import type { Message } from './replication/messages.ts'
+import type { ReplicaMessage } from './replication/messages.ts'
 import type { Replica } from './replication/replica.ts'
 
 // A message between stores is `{tsunagi_store, 1, Bytes}`. `pack-message.ts` defines the format of `Bytes`.
@@ -27,7 +28,7 @@ const EXIT_CHECK_DELAYS_MS = [2, 10, 50, 250, 1000]
 interface ChannelListener {
   /** Runs a function that changes the replica. */
   handle(event: (now: number) => void): void
-  received(peer: string, message: Message): void
+  received(peer: string, message: ReplicaMessage): void
   noticeReceived(peer: string, notice: Uint8Array): void
 }
 
@@ -48,7 +49,7 @@ export class PeerChannel {
   /** @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED` */
   constructor(context: EngineContext, replica: Replica, listener: ChannelListener) {
     this.#context = context
-    this.#host = context.host.serviceHost
+    this.#host = internalsOf(context.host)
     this.#replica = replica
     this.#listener = listener
     this.#processName = atom(`${context.name}.mesh`)
@@ -68,7 +69,7 @@ export class PeerChannel {
     this.#process.end(SHUTDOWN)
   }
 
-  send(to: string, message: Message): void {
+  send(to: string, message: ReplicaMessage): void {
     const link = this.#host.linkTo(atom(to))
     if (link === undefined) return
 
@@ -128,7 +129,7 @@ export class PeerChannel {
       )
     }
 
-    let unpacked: Message
+    let unpacked: ReplicaMessage
     try {
       unpacked = unpackMessage(bytes, this.#replica.options.reader)
     } catch (error) {

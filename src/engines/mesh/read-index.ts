@@ -1,7 +1,7 @@
 import type { Deferred } from '../../base/wait.ts'
 import type { Version } from '../../store/engine/version.ts'
 import type { IndexQuery } from './replication/log-leader.ts'
-import type { Message, ReadIndexReply, ReadIndexRequest, VoterReadIndexRequest } from './replication/messages.ts'
+import type { ReadIndexReply, ReadIndexRequest, ReplicaMessage, VoterReadIndexRequest } from './replication/messages.ts'
 import type { Replica } from './replication/replica.ts'
 import { VoterReplica } from './replication/voter-replica.ts'
 
@@ -15,7 +15,7 @@ type ReadResult = Pick<Deferred<void>, 'resolve' | 'reject'>
 
 /** What {@link ReadIndex} needs from the engine, or from a simulation. */
 interface ReadIndexHost {
-  send(to: string, message: Message): void
+  send(to: string, message: ReplicaMessage): void
   supports(peer: string, feature: string): boolean
   /** Submits an empty write, and settles `result` when this node has applied it. */
   writeNothing(signal: AbortSignal, result: ReadResult): void
@@ -46,7 +46,7 @@ interface PeerRequests {
   latest: IndexQuery & { readonly id: number }
 }
 
-export function isReadMessage(message: Message): message is ReadMessage {
+export function isReadMessage(message: ReplicaMessage): message is ReadMessage {
   return message.kind === 'read-index' || message.kind === 'voter-read-index' || message.kind === 'read-index-reply'
 }
 

@@ -4,7 +4,7 @@ import type { EngineContext, ReadyOptions } from '../../store/engine/engine.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
 import type { StoreLifecycle } from './lifecycle.ts'
-import type { Message } from './replication/messages.ts'
+import type { ReplicaMessage } from './replication/messages.ts'
 import type { Replica } from './replication/replica.ts'
 
 /** The callers that wait for a store to open or to become ready. Closing the store ends every wait. */
@@ -40,7 +40,7 @@ export class ReadyWaiters {
   }
 
   /** Records progress if the message carries data for the initial sync. */
-  received(message: Message, now: number): void {
+  received(message: ReplicaMessage, now: number): void {
     if (this.#checks.size > 0 && !this.#replica.ready && carriesData(message)) this.#progressAt = now
   }
 
@@ -83,7 +83,7 @@ export class ReadyWaiters {
   }
 }
 
-function carriesData(message: Message): boolean {
+function carriesData(message: ReplicaMessage): boolean {
   if (message.kind === 'append') return message.entries.length > 0
   return message.kind === 'snapshot' || message.kind === 'merge-part' || message.kind === 'merge-part-received'
 }

@@ -1,9 +1,10 @@
 import { TsunagiError } from '../../base/errors.ts'
 import type { WaitOptions } from '../../base/wait.ts'
 import { atom } from '../../erlang/term/index.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
-import type { Message, ValueAnswer, ValueRequest } from './replication/messages.ts'
+import type { ReplicaMessage, ValueAnswer, ValueRequest } from './replication/messages.ts'
 import type { Replica } from './replication/replica.ts'
 import { RequestWaiters } from './request-waiters.ts'
 
@@ -30,7 +31,7 @@ interface Fetch {
 export class ValueFetcher {
   readonly #context: EngineContext
   readonly #replica: Replica
-  readonly #send: (to: string, message: Message) => void
+  readonly #send: (to: string, message: ReplicaMessage) => void
   readonly #callers: RequestWaiters<void>
   #lastCaller = 0
   readonly #fetches = new Map<string, Fetch>()
@@ -38,7 +39,7 @@ export class ValueFetcher {
   /** The size of the values that were requested, and have not arrived. */
   #requestedBytes = 0
 
-  constructor(context: EngineContext, replica: Replica, send: (to: string, message: Message) => void) {
+  constructor(context: EngineContext, replica: Replica, send: (to: string, message: ReplicaMessage) => void) {
     this.#context = context
     this.#replica = replica
     this.#send = send
@@ -118,7 +119,7 @@ export class ValueFetcher {
   /** Sends a value to another node. */
   answer(peer: string, { key, version }: ValueRequest): void {
     if (!this.#replica.nodes.includes(peer)) return
-    const queued = this.#context.host.serviceHost.linkTo(atom(peer))?.send.queuedBytes ?? 0
+    const queued = internalsOf(this.#context.host).linkTo(atom(peer))?.send.queuedBytes ?? 0
     const entry = this.#replica.table.read(key)
     const canSend = queued <= MAX_QUEUED_BYTES && entry?.missingBytes === undefined && entry?.version.equals(version)
     this.#send(peer, { kind: 'value-answer', key, version, bytes: canSend ? entry?.bytes : undefined })

@@ -126,7 +126,7 @@ function sameSource(a: ConnectionSource, b: ConnectionSource): boolean {
 }
 
 /** Callbacks of a {@link NatsClient}. They must not throw. */
-export interface SessionListener {
+export interface NatsSessionListener {
   /** Called once connected. After a reconnect, `connection` is the same object and keeps its subscriptions. */
   up(connection: NatsConnection): void
   /** Called when disconnected, and again whenever a connection attempt fails for a different reason. */
@@ -160,7 +160,7 @@ interface Stoppable {
 export class NatsClient {
   readonly #source: ConnectionSource
   readonly #clock: Clock
-  readonly #listener: SessionListener
+  readonly #listener: NatsSessionListener
   readonly #abort = new AbortController()
   readonly #backoff = new Backoff()
   #connection: NatsConnection | undefined
@@ -169,7 +169,7 @@ export class NatsClient {
   /** A permanent failure: the package is missing, or the caller-supplied connection was closed. */
   failure: TsunagiError | undefined
 
-  constructor(source: ConnectionSource, clock: Clock, listener: SessionListener) {
+  constructor(source: ConnectionSource, clock: Clock, listener: NatsSessionListener) {
     this.#source = source
     this.#clock = clock
     this.#listener = listener

@@ -56,7 +56,7 @@ export interface EpmdServerEvents {
   close: []
 }
 
-interface Connection {
+interface EpmdConnection {
   readonly socket: Socket
   /** A number for the DUMP reply, where Erlang's EPMD shows a file descriptor. */
   readonly fd: number
@@ -70,7 +70,7 @@ interface RegisteredNode extends NodeEntry {
   /** Distinguishes this run of the node from earlier ones. */
   readonly creation: number
   readonly fd: number
-  readonly connection: Connection
+  readonly connection: EpmdConnection
 }
 
 /** Timeout after which a connection that has not registered a node is closed (`packet_timeout` in epmd_srv.c). */
@@ -89,7 +89,7 @@ export class EpmdServer extends EventEmitter<EpmdServerEvents> implements AsyncD
   readonly #capacity: number
   readonly #listener: EpmdListener
   /** Connections that have not registered a node, oldest first. */
-  readonly #pendingConnections = new Set<Connection>()
+  readonly #pendingConnections = new Set<EpmdConnection>()
   readonly #nodes = new Map<string, RegisteredNode>()
   /** Nodes that are no longer registered, oldest first. */
   readonly #unused = new Map<string, Pick<RegisteredNode, 'name' | 'port' | 'fd' | 'creation'>>()
@@ -155,7 +155,7 @@ export class EpmdServer extends EventEmitter<EpmdServerEvents> implements AsyncD
   // --- Connections ------------------------------------------------------------------------------------------------
 
   #accept(socket: Socket): void {
-    const connection: Connection = {
+    const connection: EpmdConnection = {
       socket,
       fd: ++this.#accepted,
       parser: new RequestParser(),
@@ -175,10 +175,10 @@ export class EpmdServer extends EventEmitter<EpmdServerEvents> implements AsyncD
     // Clients send their request within milliseconds, so evict the oldest connection: it is the least likely to send
     // one.
     const [oldest] = this.#pendingConnections
-    this.#disconnect(oldest as Connection)
+    this.#disconnect(oldest as EpmdConnection)
   }
 
-  #read(connection: Connection, chunk: Uint8Array): void {
+  #read(connection: EpmdConnection, chunk: Uint8Array): void {
     // As with Erlang's EPMD, a node that sends anything after its request is unregistered.
     if (!this.#pendingConnections.has(connection)) return this.#disconnect(connection)
     const request = connection.parser.push(chunk)
@@ -189,7 +189,7 @@ export class EpmdServer extends EventEmitter<EpmdServerEvents> implements AsyncD
   }
 
   /** Closes a connection and unregisters its node. */
-  #disconnect(connection: Connection): void {
+  #disconnect(connection: EpmdConnection): void {
     connection.idle.cancel()
     this.#pendingConnections.delete(connection)
     if (connection.node !== undefined) this.#unregister(connection.node)
@@ -199,7 +199,7 @@ export class EpmdServer extends EventEmitter<EpmdServerEvents> implements AsyncD
   // --- Requests ---------------------------------------------------------------------------------------------------
 
   /** Most replies are sent with `socket.end()`: the connection closes after them. */
-  #handle(connection: Connection, request: EpmdRequest): void {
+  #handle(connection: EpmdConnection, request: EpmdRequest): void {
     const { socket } = connection
     // All other requests change state or reveal more, so only local clients may send them.
     const isPublic = request.type === 'port-please2' || request.type === 'names'
@@ -245,7 +245,7 @@ export class EpmdServer extends EventEmitter<EpmdServerEvents> implements AsyncD
     return [...this.#nodes.values(), ...inherited.filter(({ name }) => !this.#nodes.has(name))]
   }
 
-  #register(connection: Connection, entry: NodeEntry): void {
+  #register(connection: EpmdConnection, entry: NodeEntry): void {
     const { socket, fd } = connection
     const { name, highVersion } = entry
     if (this.#nodes.has(name) || !isListable(name)) {
@@ -297,7 +297,7 @@ export class EpmdServer extends EventEmitter<EpmdServerEvents> implements AsyncD
     else socket.end(killReply.no)
   }
 
-  #stop(connection: Connection, name: string): void {
+  #stop(connection: EpmdConnection, name: string): void {
     if (!this.#options.relaxed) return this.#disconnect(connection)
     const node = this.#nodes.get(name)
     if (node !== undefined) this.#disconnect(node.connection)

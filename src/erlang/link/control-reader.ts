@@ -161,7 +161,7 @@ export class ControlReader {
   /** Reads the receiver's pid without creating an object for it. */
   #send(token: boolean): void {
     const decoder = this.#decoder
-    let receiver: Receiver | undefined
+    let receiver: SignalReceiver | undefined
     if (decoder.bytes[decoder.position] === tag.NEW_PID) {
       decoder.u8()
       if (decoder.atom() !== this.#self) throw new ProtocolError('a message is addressed to a process of another node')
@@ -176,7 +176,7 @@ export class ControlReader {
   }
 
   /** Decodes the payload with the receiver's options. Without a receiver it is not decoded at all. */
-  #deliver(receiver: Receiver | undefined, token?: Term): void {
+  #deliver(receiver: SignalReceiver | undefined, token?: Term): void {
     if (this.#rejection !== undefined) return this.#handler.refused?.(this.#readRequestHead(), this.#rejection)
     if (receiver === undefined) return
     this.#payloadStart = this.#decoder.position
@@ -318,7 +318,7 @@ export class ControlReader {
     else this.#deliver(this.#receiver(to))
   }
 
-  #receiver(to: Pid | Atom | Reference): Receiver | undefined {
+  #receiver(to: Pid | Atom | Reference): SignalReceiver | undefined {
     if (to instanceof Pid) return this.#handler.receiverByPid(to.id, to.serial, to.creation)
     return to instanceof Reference ? this.#handler.receiverByAlias(to) : this.#handler.receiverByName(to)
   }
@@ -452,7 +452,7 @@ export class ControlReader {
 }
 
 /** The receiver of a message. It is looked up before the message is decoded, because it may set decode options. */
-export interface Receiver {
+export interface SignalReceiver {
   /** Decode options for this receiver's messages. Undefined means the node's defaults. */
   readonly terms: DecodeOptions | undefined
   /**
@@ -489,9 +489,9 @@ export interface SpawnRequest {
  * receiving pid belongs to this node.
  */
 export interface SignalHandler {
-  receiverByName(name: Atom): Receiver | undefined
-  receiverByPid(id: number, serial: number, creation: number): Receiver | undefined
-  receiverByAlias(alias: Reference): Receiver | undefined
+  receiverByName(name: Atom): SignalReceiver | undefined
+  receiverByPid(id: number, serial: number, creation: number): SignalReceiver | undefined
+  receiverByAlias(alias: Reference): SignalReceiver | undefined
   link(from: Pid, to: Pid): void
   /** An `id` of undefined means a legacy UNLINK, which is not acknowledged. */
   unlink(id: number | bigint | undefined, from: Pid, to: Pid): void

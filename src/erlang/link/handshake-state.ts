@@ -92,7 +92,7 @@ export type Decision = 'ok' | 'ok_simultaneous' | 'nok' | 'alive' | 'busy' | 'no
 export type HandshakeConfig = DialConfig | AcceptConfig
 
 /** The peer's identity and flags as received so far. */
-export interface Peer extends Identity {
+export interface HandshakePeer extends Identity {
   /** Includes implied flags; see `withImplied`. */
   readonly flags: bigint
 }
@@ -111,7 +111,7 @@ export type DialerState =
       readonly phase: 'await-ack'
       readonly own: Identity
       readonly welcome: AdmissionStatus
-      readonly peer: Peer
+      readonly peer: HandshakePeer
       readonly challenge: number
     }
 
@@ -123,7 +123,7 @@ export type AcceptorState =
 
 /** A dialing node that has been admitted but not yet authenticated. */
 export interface Accepted {
-  readonly peer: Peer
+  readonly peer: HandshakePeer
   readonly version: HandshakeVersion
   /** The flags that this node announces to it. */
   readonly ownFlags: bigint
@@ -155,7 +155,7 @@ export type HandshakeAction =
 
 /** The result of a complete handshake. */
 export interface HandshakeResult {
-  readonly peer: Peer
+  readonly peer: HandshakePeer
   /** This node's identity, which the peer may have assigned. */
   readonly own: Identity
   /** The flags that both nodes announced. They apply to both directions. */
@@ -165,27 +165,27 @@ export interface HandshakeResult {
 }
 
 /** The result of an event. */
-export interface Step {
+export interface HandshakeStep {
   readonly state: HandshakeState
   readonly actions: readonly HandshakeAction[]
 }
 
 /** Continues in `state` and restarts the timer. */
-export function proceed(state: HandshakeState, ...messages: readonly Uint8Array[]): Step {
+export function proceed(state: HandshakeState, ...messages: readonly Uint8Array[]): HandshakeStep {
   const actions: HandshakeAction[] = messages.map((message) => ({ do: 'send', message }))
   actions.push({ do: 'restart-timer' })
   return { state, actions }
 }
 
 /** Sends `messages`, then fails the handshake. */
-export function fail(error: ConnectError, ...messages: readonly Uint8Array[]): Step {
+export function fail(error: ConnectError, ...messages: readonly Uint8Array[]): HandshakeStep {
   const actions: HandshakeAction[] = messages.map((message) => ({ do: 'send', message }))
   actions.push({ do: 'fail', error })
   return { state: { phase: 'over' }, actions }
 }
 
 /** Returns an error if the peer lacks required flags. `mask` excludes the flags that the peer has not sent yet. */
-export function missingFlags(config: HandshakeConfig, peer: Peer, mask = ~0n): ConnectError | undefined {
+export function missingFlags(config: HandshakeConfig, peer: HandshakePeer, mask = ~0n): ConnectError | undefined {
   const missing = (config.required ?? MANDATORY_25) & mask & ~peer.flags
   if (missing === 0n) return undefined
   const names = flagNames(missing).join(', ')

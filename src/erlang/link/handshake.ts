@@ -22,14 +22,14 @@ import {
   type HandshakeConfig,
   type HandshakeEvent,
   type HandshakeState,
+  type HandshakeStep,
   isHidden,
   missingFlags,
   proceed,
-  type Step,
 } from './handshake-state.ts'
 
 /** Starts a handshake: the dialing node sends its name, the accepting node waits for it. */
-export function startHandshake(config: HandshakeConfig): Step {
+export function startHandshake(config: HandshakeConfig): HandshakeStep {
   if (config.role === 'acceptor') return proceed({ phase: 'await-name' })
   const { own, peerName } = config
   const refusal = validateDialTarget(own, peerName) ?? config.refuses?.(peerName)
@@ -47,14 +47,14 @@ export function startHandshake(config: HandshakeConfig): Step {
  * Returns the next step after `event`. Invalid peer data and exceptions from `config` callbacks produce a `fail` action
  * instead of throwing. After `done` or `fail`, all events are ignored.
  */
-export function advanceHandshake(config: HandshakeConfig, state: HandshakeState, event: HandshakeEvent): Step {
+export function advanceHandshake(config: HandshakeConfig, state: HandshakeState, event: HandshakeEvent): HandshakeStep {
   if (state.phase === 'over') return { state, actions: [] }
   // The type checker can't see that `state` selects its own phase.
   const phase = phases[state.phase] as Phase<HandshakeConfig, HandshakeState>
   const peerName = 'accepted' in state ? state.accepted.peer.name : 'peerName' in config ? config.peerName : undefined
   const peer = peerName ?? 'the peer'
 
-  const protocolMismatch = (what: string): Step => {
+  const protocolMismatch = (what: string): HandshakeStep => {
     const reason = `${peer} does not speak the Erlang distribution protocol: ${what}`
     return fail(new ConnectError('ERR_CONNECT_PROTOCOL', peerName, reason))
   }
@@ -116,7 +116,7 @@ function announcedFlags({ own, flags }: DialConfig): bigint {
 /** A phase in which a node waits for one message from the peer. */
 interface Phase<Config, State> {
   readonly awaits: wire.HandshakeMessage<object>
-  next(config: Config, state: State, message: object): Step
+  next(config: Config, state: State, message: object): HandshakeStep
   /** The reason to report if the peer closes the connection in this phase. */
   closed(config: Config, state: State, cause: Error | undefined): ConnectError
 }
@@ -326,7 +326,7 @@ function isReset(error: Error): boolean {
 const LOWER_32_BITS = 0xffff_ffffn
 
 /** Tells the peer that it may not connect. */
-function refuse(error: ConnectError): Step {
+function refuse(error: ConnectError): HandshakeStep {
   return fail(error, wire.status.encode({ status: 'not_allowed' }))
 }
 
@@ -348,7 +348,7 @@ function closedAfterChallenge(
 }
 
 /** Handles a dialing node that sent only its host and requests a name. */
-function handleNameRequest(config: AcceptConfig, { name: host, flags, version }: SendName): Step {
+function handleNameRequest(config: AcceptConfig, { name: host, flags, version }: SendName): HandshakeStep {
   const identity = config.nameFor?.(host)
   if (identity === undefined) {
     const reason = `a node on ${host} requested a name, and this node assigns none`
@@ -365,7 +365,7 @@ function handleNameRequest(config: AcceptConfig, { name: host, flags, version }:
   return challengePeer(config, { peer, version, ownFlags, replaces: false }, status)
 }
 
-function challengePeer(config: AcceptConfig, accepted: Accepted, ...before: readonly Uint8Array[]): Step {
+function challengePeer(config: AcceptConfig, accepted: Accepted, ...before: readonly Uint8Array[]): HandshakeStep {
   const challenge = (config.challenge ?? randomChallenge)()
   const { ownFlags, peer, version } = accepted
 

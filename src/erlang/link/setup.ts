@@ -9,7 +9,7 @@ import type {
   HandshakeEvent,
   HandshakeResult,
   HandshakeState,
-  Step,
+  HandshakeStep,
 } from './handshake-state.ts'
 
 /** A connection whose handshake is complete, with everything that a link needs to start. */
@@ -116,7 +116,7 @@ export class Setup {
     if (!this.#over) this.#applyStep(advanceHandshake(this.#handshake, this.#state, event))
   }
 
-  #applyStep({ state, actions }: Step): void {
+  #applyStep({ state, actions }: HandshakeStep): void {
     this.#state = state
     for (const action of actions) this.#perform(action)
   }

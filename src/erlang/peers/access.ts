@@ -235,7 +235,7 @@ function describeCookieProblem(cookie: string): string | undefined {
 }
 
 /** How a node can be reached. */
-export interface Exposure {
+export interface NetworkExposure {
   readonly listening: { readonly host: string; readonly port: number } | undefined
   /** Whether connections are encrypted. */
   readonly tls: boolean
@@ -253,7 +253,7 @@ const COMMON_WORDS =
  * Warns at startup if other machines can reach the node without TLS or with a guessable cookie. Neither is a risk on
  * loopback.
  */
-export function warnIfExposed(logger: Logger, { listening, tls, cookies }: Exposure): void {
+export function warnIfExposed(logger: Logger, { listening, tls, cookies }: NetworkExposure): void {
   if (listening === undefined || isLoopbackHost(listening.host)) return
   const where = `${listening.host} port ${listening.port}`
 

@@ -6,7 +6,7 @@ import { addressBlock, FailureBudget } from '../../base/failure-budget.ts'
 import type { Logger } from '../../base/logger.ts'
 import { isLoopbackHost } from '../../base/node-name.ts'
 import type { ResolvedAccess } from './dashboard-options.ts'
-import { type Refusal, type RejectionCounter, rejectionResponse } from './responses.ts'
+import { type HttpRefusal, type RejectionCounter, rejectionResponse } from './responses.ts'
 
 /** The parts of a request that decide whether it is allowed. */
 export interface IncomingRequest {
@@ -121,7 +121,7 @@ export class AccessGate {
     return unauthorized()
   }
 
-  #refuse(kind: Refusal, visit: IncomingRequest, detail: string, message: string): Response {
+  #refuse(kind: HttpRefusal, visit: IncomingRequest, detail: string, message: string): Response {
     this.#refusals.add(kind, visit.address, detail)
     return rejectionResponse(kind, message)
   }

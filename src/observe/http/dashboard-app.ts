@@ -10,16 +10,16 @@ import { SECTIONS } from '../sections.ts'
 import type { SectionName } from '../view.ts'
 import type { AccessGate, IncomingRequest } from './access-gate.ts'
 import type { ResolvedMountOptions } from './dashboard-options.ts'
-import { type Connection, type Feed, openTail, STREAM_HEADERS, type Viewers } from './feed.ts'
+import { type Feed, type FeedConnection, openTail, STREAM_HEADERS, type Viewers } from './feed.ts'
 import { type Asset, serveAsset } from './page.ts'
 import {
   addSecurityHeaders,
   errorResponse,
+  type HttpRefusal,
   hasContentType,
   jsonResponse,
   parsePath,
   parseQuery,
-  type Refusal,
   type RejectionCounter,
   readBody,
   rejectionResponse,
@@ -45,7 +45,7 @@ export interface DashboardParts {
 }
 
 interface Env {
-  readonly Bindings: { readonly visit: IncomingRequest; readonly connection: Connection }
+  readonly Bindings: { readonly visit: IncomingRequest; readonly connection: FeedConnection }
 }
 
 const ALLOWED_METHODS = ['GET', 'HEAD', 'POST']
@@ -240,7 +240,7 @@ export class DashboardApp {
     return serveAsset(asset, (name) => req.header(name))
   }
 
-  #reject(kind: Refusal, message: string, headers = {}): Response {
+  #reject(kind: HttpRefusal, message: string, headers = {}): Response {
     this.#parts.refusals.count(kind)
     return rejectionResponse(kind, message, headers)
   }

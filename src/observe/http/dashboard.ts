@@ -4,6 +4,7 @@ import type { AddressInfo, Socket } from 'node:net'
 import { getRequestListener } from '@hono/node-server'
 import { TsunagiError } from '../../base/errors.ts'
 import { isLoopbackHost } from '../../base/node-name.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { Observatory } from '../observatory.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import { AccessGate, Credentials, LoginThrottle } from './access-gate.ts'
@@ -84,7 +85,8 @@ export async function serveDashboard(
   }
 }
 
-function warnAboutMissingTls({ serviceHost: { logger } }: ObservedNode, { host, port }: Dashboard['address']): void {
+function warnAboutMissingTls(node: ObservedNode, { host, port }: Dashboard['address']): void {
+  const { logger } = internalsOf(node)
   if (isLoopbackHost(host)) return
   const text = `the dashboard listens on ${host} port ${port} without TLS: anyone who can read the traffic can read its token. Put a TLS proxy in front of it, or use it only in a trusted network`
   logger.warn({ host, port }, text)
@@ -98,7 +100,7 @@ function closeWithNode(node: ObservedNode, close: () => Promise<void>): () => Pr
     closed ??= close()
     return closed
   }
-  const unregister = node.serviceHost.closeFirst(closeOnce)
+  const unregister = internalsOf(node).closeFirst(closeOnce)
   return closeOnce
 }
 
@@ -108,7 +110,7 @@ function assemble(
   options: ResolvedMountOptions,
   internals: DashboardInternals,
 ): Omit<MountedDashboard, typeof Symbol.asyncDispose> {
-  const { clock, logger } = node.serviceHost
+  const { clock, logger } = internalsOf(node)
   const { processMetrics, readyNodes, token } = options
   const refusals = new RejectionCounter(clock, logger)
   const viewers = new Viewers(options.viewers, clock, logger)

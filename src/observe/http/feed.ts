@@ -45,7 +45,7 @@ export class Feed {
    *
    * @param cursor the last timeline event that the viewer has received; 0 for none
    */
-  open(connection: Connection, sections: ReadonlySet<SectionName>, cursor: number): ViewerStream | undefined {
+  open(connection: FeedConnection, sections: ReadonlySet<SectionName>, cursor: number): ViewerStream | undefined {
     const stream = this.#viewers.open(
       connection,
       () => this.#catchUp(viewer),
@@ -167,7 +167,7 @@ export class Feed {
 export function openTail(
   observatory: Observatory,
   viewers: Viewers,
-  connection: Connection,
+  connection: FeedConnection,
   { pubsub, topic }: { readonly pubsub: string; readonly topic: string },
 ): ViewerStream | undefined {
   let stop: (() => void) | undefined
@@ -202,7 +202,7 @@ const HEARTBEAT_INTERVAL_MS = 15_000
 /** The minimum interval between log lines about rejected viewers. */
 const LOG_INTERVAL_MS = 60_000
 
-export interface Connection {
+export interface FeedConnection {
   /** The client's address, for the log. */
   readonly address: string
   /** Closes the connection; undefined if the host's server doesn't expose it. */
@@ -214,7 +214,7 @@ export class Viewers {
   readonly #limit: number
   readonly #clock: Clock
   readonly #logger: Logger
-  readonly #open = new Map<ViewerStream, Connection>()
+  readonly #open = new Map<ViewerStream, FeedConnection>()
   #heartbeat: Timer | undefined
   #closed = false
   #loggedAt = Number.NEGATIVE_INFINITY
@@ -234,7 +234,7 @@ export class Viewers {
   }
 
   /** Returns undefined if the limit is reached. */
-  open(connection: Connection, onRoom: () => void, onEnd: () => void): ViewerStream | undefined {
+  open(connection: FeedConnection, onRoom: () => void, onEnd: () => void): ViewerStream | undefined {
     if (this.#closed || this.#open.size >= this.#limit) {
       this.#refuse(connection)
       return undefined
@@ -276,7 +276,7 @@ export class Viewers {
     if (this.#open.size > 0) this.#heartbeat = this.#clock.after(HEARTBEAT_INTERVAL_MS, () => this.#sendHeartbeats())
   }
 
-  #refuse({ address }: Connection): void {
+  #refuse({ address }: FeedConnection): void {
     this.refused++
     const now = this.#clock.now()
     if (this.#closed || now < this.#loggedAt + LOG_INTERVAL_MS) return

@@ -10,6 +10,7 @@ import type { NodeDownReason } from '../../erlang/peers/node-reports.ts'
 import type { PeerInfo } from '../../erlang/peers/peers.ts'
 import { type CallMessage, subscribeToCalls } from '../../erlang/process/call-trace.ts'
 import type { ProcessCounts } from '../../erlang/process/process-system.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { LinkInfo, LocalNodeEvents } from '../../node/local-node.ts'
 import type { PubSubStats } from '../../pubsub/pubsub-reports.ts'
 import type { EngineStatus } from '../../store/engine/engine.ts'
@@ -128,7 +129,7 @@ export class Metrics {
       pubsubs: node.pubsubs().map(({ name, stats }) => ({ name, ...stats })),
       stores: node.stores().map(({ name, stats, status }) => ({ name, ...status, ...stats })),
       actors: node.actors(),
-      methods: node.serviceHost.calls.stats.report().filter(wasCalled),
+      methods: internalsOf(node).calls.stats.report().filter(wasCalled),
       certificates: [...node.certificates().map((own) => ({ ...own, of: 'own' })), ...presented],
       viewers,
       refusals,
@@ -211,14 +212,14 @@ export interface Measurement {
 
 type Labels = Readonly<Record<string, string>>
 /** One value of a metric. */
-export type Sample = readonly [labels: Labels, value: number]
+export type MetricSample = readonly [labels: Labels, value: number]
 
 export interface MetricRow {
   readonly name: string
   readonly type: 'gauge' | 'counter'
   readonly help: string
   readonly labels: readonly string[]
-  readonly samples: (from: Measurement) => Iterable<Sample>
+  readonly samples: (from: Measurement) => Iterable<MetricSample>
 }
 
 function gauge(name: string, help: string, labels: readonly string[], samples: MetricRow['samples']): MetricRow {
@@ -229,9 +230,9 @@ function counter(name: string, help: string, labels: readonly string[], samples:
   return { name, type: 'counter', help, labels, samples }
 }
 
-const one = (value: number): Sample[] => [[{}, value]]
+const one = (value: number): MetricSample[] => [[{}, value]]
 
-function* byKey(label: string, counts: Iterable<readonly [string, number]>, more: Labels = {}): Iterable<Sample> {
+function* byKey(label: string, counts: Iterable<readonly [string, number]>, more: Labels = {}): Iterable<MetricSample> {
   for (const [key, count] of counts) yield [{ ...more, [label]: key }, count]
 }
 
@@ -245,7 +246,8 @@ function metricsPerItem<T extends { readonly name: string }>(
   rows: readonly (readonly [name: string, help: string, value: (item: T) => number])[],
 ): MetricRow[] {
   return rows.map(([name, help, value]) => {
-    const samples = (from: Measurement) => getItems(from).map((item): Sample => [{ [label]: item.name }, value(item)])
+    const samples = (from: Measurement) =>
+      getItems(from).map((item): MetricSample => [{ [label]: item.name }, value(item)])
     return { name, type: name.endsWith('_total') ? 'counter' : 'gauge', help, labels: [label], samples }
   })
 }
@@ -260,7 +262,7 @@ const NODE_METRICS: readonly MetricRow[] = [
     'Current problems in the whole cluster, as this node sees it.',
     ['kind', 'level'],
     (from) => {
-      const counts = new Map<string, Sample>()
+      const counts = new Map<string, MetricSample>()
       for (const { count, kind, level } of from.overview.verdict.problems) {
         counts.set(kind, [{ kind, level }, (counts.get(kind)?.[1] ?? 0) + count])
       }
@@ -293,13 +295,14 @@ const NODE_METRICS: readonly MetricRow[] = [
     ['tsunagi_link_queued_bytes', 'Bytes waiting to be sent over a link.', (it) => it.queuedBytes],
   ]),
   gauge('tsunagi_link_round_trip_seconds', 'Last measured round-trip time of a link.', ['peer'], ({ links }) =>
-    links.flatMap(({ name, rtt }): Sample[] => (rtt === undefined ? [] : [[{ peer: name }, rtt]])),
+    links.flatMap(({ name, rtt }): MetricSample[] => (rtt === undefined ? [] : [[{ peer: name }, rtt]])),
   ),
   gauge(
     'tsunagi_certificate_expiry_timestamp_seconds',
     'When a certificate of this node or of a peer expires, in seconds since 1970.',
     ['subject', 'of'],
-    ({ certificates }) => certificates.map(({ subject, of, expires }): Sample => [{ subject, of }, expires / 1000]),
+    ({ certificates }) =>
+      certificates.map(({ subject, of, expires }): MetricSample => [{ subject, of }, expires / 1000]),
   ),
 ]
 
@@ -318,7 +321,7 @@ const DISCOVERY_METRICS: readonly MetricRow[] = [
   ]),
   gauge('tsunagi_discovery_connected_nodes', 'Nodes found by a topology that are connected.', ['topology'], (from) => {
     const up = new Set(from.peers.filter(({ state }) => state === 'connected').map(({ node }) => node))
-    return from.topologies.map((topology): Sample => {
+    return from.topologies.map((topology): MetricSample => {
       return [{ topology: topology.name }, topology.nodes().filter((node) => up.has(node)).length]
     })
   }),
@@ -327,7 +330,7 @@ const DISCOVERY_METRICS: readonly MetricRow[] = [
     'When the last successful lookup finished, in seconds since 1970.',
     ['topology'],
     ({ topologies, now }) =>
-      topologies.flatMap((topology): Sample[] => {
+      topologies.flatMap((topology): MetricSample[] => {
         const ago = topology.schedule.refreshedAgo
         return ago === undefined ? [] : [[{ topology: topology.name }, (now - ago) / 1000]]
       }),
@@ -370,7 +373,7 @@ const STORE_METRICS: readonly MetricRow[] = [
     ['tsunagi_store_dropped_total', 'Invalid entries written by other programs.', (it) => it.dropped],
   ]),
   gauge('tsunagi_store_role', '1 for the current role of this node.', ['store', 'role'], ({ stores }) =>
-    stores.map(({ name, role }): Sample => [{ store: name, role }, 1]),
+    stores.map(({ name, role }): MetricSample => [{ store: name, role }, 1]),
   ),
 ]
 
@@ -379,7 +382,7 @@ const METHOD_CALLS = counter(
   'Calls to the modules and actors of this node.',
   ['kind', 'module', 'method', 'result'],
   ({ methods }) =>
-    methods.flatMap((it) => CALL_RESULTS.map((result): Sample => [{ ...methodLabels(it), result }, it[result]])),
+    methods.flatMap((it) => CALL_RESULTS.map((result): MetricSample => [{ ...methodLabels(it), result }, it[result]])),
 )
 
 /** An actor's id never becomes a label, because the number of ids is unbounded. */
@@ -395,7 +398,9 @@ const ACTOR_METRICS: readonly MetricRow[] = [
     ['class', 'method'],
     // The slowest actor comes last, so that its sample replaces others with the same labels.
     ({ actors }) =>
-      actors.slowest.toReversed().map((it): Sample => [{ class: it.class, method: it.method }, it.durationMs / 1000]),
+      actors.slowest
+        .toReversed()
+        .map((it): MetricSample => [{ class: it.class, method: it.method }, it.durationMs / 1000]),
   ),
 ]
 

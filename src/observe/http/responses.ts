@@ -2,7 +2,7 @@ import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
 
 /** The reason a request was rejected, as used in responses and metrics. */
-export type Refusal =
+export type HttpRefusal =
   | 'bad_request'
   | 'foreign_origin'
   | 'forbidden'
@@ -13,7 +13,7 @@ export type Refusal =
   | 'unauthorized'
   | 'unknown_host'
 
-const STATUS_BY_REFUSAL: Readonly<Record<Refusal, number>> = {
+const STATUS_BY_REFUSAL: Readonly<Record<HttpRefusal, number>> = {
   bad_request: 400,
   unauthorized: 401,
   forbidden: 403,
@@ -36,7 +36,7 @@ export function errorResponse(status: number, code: string, message: string, hea
 }
 
 export function rejectionResponse(
-  code: Refusal,
+  code: HttpRefusal,
   message: string,
   headers: Readonly<Record<string, string>> = {},
 ): Response {
@@ -83,10 +83,10 @@ const LOG_INTERVAL_MS = 60_000
 
 /** Counts rejected requests, and logs each kind at most once a minute. */
 export class RejectionCounter {
-  readonly counts = new Map<Refusal, number>()
+  readonly counts = new Map<HttpRefusal, number>()
   readonly #clock: Clock
   readonly #logger: Logger
-  readonly #loggedAt = new Map<Refusal, number>()
+  readonly #loggedAt = new Map<HttpRefusal, number>()
 
   constructor(clock: Clock, logger: Logger) {
     this.#clock = clock
@@ -94,14 +94,14 @@ export class RejectionCounter {
   }
 
   /** Counts a refusal without logging it. */
-  count(kind: Refusal): number {
+  count(kind: HttpRefusal): number {
     const count = (this.counts.get(kind) ?? 0) + 1
     this.counts.set(kind, count)
     return count
   }
 
   /** @param detail what was wrong with the request, for the log. May contain untrusted text. */
-  add(kind: Refusal, address: string, detail: string): void {
+  add(kind: HttpRefusal, address: string, detail: string): void {
     const count = this.count(kind)
     const now = this.#clock.now()
     if (now < (this.#loggedAt.get(kind) ?? Number.NEGATIVE_INFINITY) + LOG_INTERVAL_MS) return

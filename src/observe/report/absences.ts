@@ -1,6 +1,7 @@
 import { isCliNode, splitNodeName } from '../../base/node-name.ts'
 import type { ConnectError } from '../../erlang/link/errors.ts'
 import type { Atom } from '../../erlang/term/index.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 import { ReplacementTracker } from './replacements.ts'
 
@@ -21,7 +22,7 @@ export interface Departure {
 }
 
 /** A node whose incoming connection attempts are being rejected. */
-export interface Refusal {
+export interface DialRefusal {
   readonly node: string
   readonly at: number
   readonly lastAt: number
@@ -70,12 +71,12 @@ export class AbsenceTracker {
   /** Keyed by node name, oldest first. */
   readonly #departures = new Map<string, Departure>()
   readonly #replacements = new ReplacementTracker()
-  readonly #refusals = new Map<string, Refusal>()
+  readonly #refusals = new Map<string, DialRefusal>()
 
   constructor(node: LocalNode) {
     this.#node = node
-    this.#recordStart(node.serviceHost.self)
-    node.serviceHost.follow({
+    this.#recordStart(internalsOf(node).self)
+    internalsOf(node).follow({
       up: ({ name }) => {
         this.#departures.delete(name)
         this.#refusals.delete(name)
@@ -93,7 +94,7 @@ export class AbsenceTracker {
   }
 
   get #now(): number {
-    return this.#node.serviceHost.clock.now()
+    return internalsOf(this.#node).clock.now()
   }
 
   /** Newest first. */
@@ -101,7 +102,7 @@ export class AbsenceTracker {
     return Array.from(this.#departures.values(), (it) => ({ ...it, left: this.#hasLeft(it) })).reverse()
   }
 
-  get refusals(): readonly Refusal[] {
+  get refusals(): readonly DialRefusal[] {
     const since = this.#now - REFUSAL_TTL_MS
     for (const { lastAt, node } of this.#refusals.values()) if (lastAt < since) this.#refusals.delete(node)
     return [...this.#refusals.values()]
@@ -124,7 +125,7 @@ export class AbsenceTracker {
    */
   dismiss(node: string): void {
     if (splitNodeName(node) === undefined) return
-    if (node === this.#node.name) return this.#node.serviceHost.processes.failures.clear()
+    if (node === this.#node.name) return internalsOf(this.#node).processes.failures.clear()
     this.#refusals.delete(node)
     this.#recordDeparture({ node, left: true, reason: 'dismissed', ours: true, hidden: true })
   }
@@ -135,7 +136,7 @@ export class AbsenceTracker {
   }
 
   #recordStart(node: Atom): void {
-    const process = this.#node.serviceHost.autoNamedProcess(node)
+    const process = internalsOf(this.#node).autoNamedProcess(node)
     if (process !== undefined) this.#replacements.started(node.name, process)
   }
 

@@ -1,4 +1,5 @@
 import { type CallMessage, subscribeToCalls } from '../../erlang/process/call-trace.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
 import { percentile } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
@@ -50,7 +51,7 @@ export class BusyMeter {
 
   /** Returns the slowest servers first, excluding Tsunagi's internal servers. */
   servers(limit: number): ServerReport[] {
-    const now = this.#node.serviceHost.clock.now()
+    const now = internalsOf(this.#node).clock.now()
     const reports: ServerReport[] = []
     for (const [name, { durations, lastAt }] of this.#servers) {
       if (now - lastAt > SERVER_IDLE_TIMEOUT_MS) this.#servers.delete(name)
@@ -70,7 +71,7 @@ export class BusyMeter {
   /** Returns the topics that this node broadcasts to most often, in messages per second since the previous call. */
   topics(limit: number): TopicRateReport[] {
     if (this.#stop === undefined) return []
-    const now = this.#node.serviceHost.clock.now()
+    const now = internalsOf(this.#node).clock.now()
     const reports = this.#node.pubsubs().flatMap((pubsub) => {
       const seconds = (now - (this.#countedAt.get(pubsub) ?? now)) / 1000
       const counts = pubsub.countTopics(true)
@@ -90,7 +91,7 @@ export class BusyMeter {
       this.#servers.set(target, server)
     }
     server.durations.push(duration)
-    server.lastAt = this.#node.serviceHost.clock.now()
+    server.lastAt = internalsOf(this.#node).clock.now()
     if (server.durations.length > CALL_SAMPLE_SIZE) server.durations.shift()
   }
 }

@@ -4,6 +4,7 @@ import { isCliNode } from '../../base/node-name.ts'
 import type { Topology } from '../../cluster/topology.ts'
 import type { TopologyEvents } from '../../cluster/topology-reports.ts'
 import type { ConnectError } from '../../erlang/link/errors.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { LocalNodeEvents } from '../../node/local-node.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
 import type { PubSubEvents } from '../../pubsub/pubsub-reports.ts'
@@ -207,7 +208,7 @@ export class JournalWriter {
   }
 
   #pubsub(pubsub: PubSub): () => void {
-    const { clock } = this.#node.serviceHost
+    const { clock } = internalsOf(this.#node)
     const droppedAt = new Map<string, number>()
     const add = (severity: 'good' | 'warning', text: string, reason: string | null = null): void => {
       this.#journal.add({ kind: 'pubsub', severity, text: `pub/sub ${pubsub.name} ${text}`, reason })

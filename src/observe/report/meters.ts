@@ -2,6 +2,7 @@ import { type IntervalHistogram, monitorEventLoopDelay, performance } from 'node
 import type { Clock } from '../../base/clock.ts'
 import { monotonicNow } from '../../base/timers.ts'
 import { atom, tuple } from '../../erlang/term/index.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 import type { Rtt, Traffic } from '../view.ts'
 import { type LinkReport, type NodeReport, REPORT_LIMITS, type Sample } from './report.ts'
@@ -248,7 +249,7 @@ export class RoundTripMeter {
   measure(interval: number): void {
     const connected = new Set(this.#node.nodes())
     for (const name of this.#peers.keys()) if (!connected.has(name)) this.#peers.delete(name)
-    const now = this.#node.serviceHost.clock.now()
+    const now = internalsOf(this.#node).clock.now()
     for (const name of connected) {
       let peer = this.#peers.get(name)
       if (peer === undefined) {
@@ -272,12 +273,12 @@ export class RoundTripMeter {
   /** Returns how long the node has been unresponsive, in milliseconds, or undefined if it is responding. */
   silence(name: string): number | undefined {
     const since = this.#peers.get(name)?.silentSince
-    const silence = since === undefined ? 0 : this.#node.serviceHost.clock.now() - since
+    const silence = since === undefined ? 0 : internalsOf(this.#node).clock.now() - since
     return silence < UNRESPONSIVE_AFTER_MS ? undefined : silence
   }
 
   #schedulePing(name: string, peer: PingedPeer): void {
-    const { clock } = this.#node.serviceHost
+    const { clock } = internalsOf(this.#node)
     peer.isWaiting = true
     peer.pingedAt = clock.now()
 
@@ -291,7 +292,7 @@ export class RoundTripMeter {
   }
 
   async #ping(name: string, peer: PingedPeer): Promise<void> {
-    const { clock } = this.#node.serviceHost
+    const { clock } = internalsOf(this.#node)
     const sentAt = clock.now()
     peer.silentSince ??= sentAt
 

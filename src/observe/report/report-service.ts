@@ -4,6 +4,7 @@ import { boolean, instance, rejectUnknownOptions } from '../../base/options.ts'
 import type { From } from '../../erlang/process/from.ts'
 import { noReply } from '../../erlang/process/gen-server.ts'
 import { type Atom, atom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
+import { internalsOf } from '../../node/internals.ts'
 import { getAbsenceTracker } from './absences.ts'
 import type { ObservedNode } from './observed-node.ts'
 import { getVitals } from './vitals.ts'
@@ -64,14 +65,14 @@ export class ReportService {
 
   /** @throws TsunagiError `ERR_NAME_TAKEN` */
   constructor(node: ObservedNode, { actions = false }: Observable) {
-    const { serviceHost } = node
+    const internals = internalsOf(node)
     this.#node = node
     this.#actions = actions
-    this.#clock = serviceHost.clock
+    this.#clock = internals.clock
 
     const absences = getAbsenceTracker(node)
     getVitals(node)
-    const service = serviceHost.serve(REPORTER, { binaries: 'auto', maps: 'map' }, (message) => {
+    const service = internals.serve(REPORTER, { binaries: 'auto', maps: 'map' }, (message) => {
       const request = isTuple(message) && message[0] === CAST ? message[1] : undefined
       if (!isTuple(request) || request.length !== 3 || request[0] !== DISMISS || request[1] !== 1) return
       if (typeof request[2] === 'string') absences.dismiss(request[2])

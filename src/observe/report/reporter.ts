@@ -9,6 +9,7 @@ import { wallClock as systemWallClock } from '../../base/timers.ts'
 import type { Topology } from '../../cluster/topology.ts'
 import type { PeerInfo } from '../../erlang/peers/peers.ts'
 import type { ProcessInfo } from '../../erlang/process/process-info.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { LinkInfo } from '../../node/local-node.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
 import type { Store } from '../../store/store.ts'
@@ -95,7 +96,7 @@ export class Reporter {
   #closed = false
 
   constructor(node: ObservedNode, wallClock: () => number) {
-    const { clock } = node.serviceHost
+    const { clock } = internalsOf(node)
     this.node = node
     this.times = new WallTime(clock, wallClock)
     this.journal = new Journal(() => this.times.now)
@@ -104,12 +105,12 @@ export class Reporter {
     this.#busy = new BusyMeter(node)
     this.#startedAt = this.times.ago(node.age) ?? 0
     this.#requestedAt = clock.now()
-    node.serviceHost.closeFirst(() => this.close())
+    internalsOf(node).closeFirst(() => this.close())
     this.#record()
   }
 
   report({ calls, parts, run, revision, watched }: ReportRequest): Report {
-    this.#requestedAt = this.node.serviceHost.clock.now()
+    this.#requestedAt = internalsOf(this.node).clock.now()
     if (this.#timer === undefined && !this.#closed) this.#record()
     this.#journalWriter.followOpenParts()
     if (watched) {
@@ -146,7 +147,7 @@ export class Reporter {
       samples: wants('samples') ? [...this.#recorder.samples] : null,
       vitals: vitalsReport(node, times),
       actors: node.actors(),
-      calls: calls === true ? node.serviceHost.calls.stats.report() : null,
+      calls: calls === true ? internalsOf(node).calls.stats.report() : null,
     }
   }
 
@@ -192,7 +193,7 @@ export class Reporter {
   }
 
   #linkReports(): LinkReport[] {
-    const { linkHighWater } = this.node.serviceHost.limits
+    const { linkHighWater } = internalsOf(this.node).limits
     const links = new Map(this.node.links().map((link) => [link.node, link]))
     const peers = this.node.peers()
 
@@ -231,7 +232,7 @@ export class Reporter {
 
   /** Records a sample and schedules the next one. */
   #record(): void {
-    const { clock } = this.node.serviceHost
+    const { clock } = internalsOf(this.node)
     const { messages, top, whole } = this.node.survey({ top: REPORT_LIMITS.mailboxes, scan: REPORT_LIMITS.scan })
     this.#recordConditions(top)
 
@@ -258,7 +259,7 @@ export class Reporter {
   }
 
   #recordConditions(top: readonly ProcessInfo[]): void {
-    const { clock, limits } = this.node.serviceHost
+    const { clock, limits } = internalsOf(this.node)
     const conditions = (this.#eventLoop.delay?.p99 ?? 0) > SLOW_EVENT_LOOP_MS ? ['slow'] : []
     for (const { messages, process } of mailboxReports(top)) {
       if (messages >= MAILBOX_BACKLOG_THRESHOLD) conditions.push(`mailbox ${process}`)
@@ -353,7 +354,8 @@ function conditionReport(condition: ActiveCondition, times: WallTime): Condition
   }
 }
 
-function failureReports({ serviceHost: { clock, processes } }: ObservedNode, times: WallTime): FailureReport[] {
+function failureReports(node: ObservedNode, times: WallTime): FailureReport[] {
+  const { clock, processes } = internalsOf(node)
   return processes.failures
     .current(clock.now())
     .slice(0, REPORT_LIMITS.failures)

@@ -3,6 +3,7 @@ import { errorMessage, OptionError, TsunagiError } from '../../base/errors.ts'
 import type { ProcessInfo } from '../../erlang/process/process-info.ts'
 import type { Child } from '../../erlang/process/supervisor/children.ts'
 import { childKey } from '../../erlang/process/supervisor/options.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { Store } from '../../store/store.ts'
 import type {
   ActionResult,
@@ -14,7 +15,7 @@ import type {
   SearchHit,
   SupervisorView,
 } from '../observatory.ts'
-import { type Shape, truncate } from '../shape.ts'
+import { type ReportShape, truncate } from '../shape.ts'
 import type { ProcessView, TopicView } from '../view.ts'
 import type { WallTime } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
@@ -50,7 +51,7 @@ export async function handleRequest(
 }
 
 function dispatchRequest(reporter: Reporter, kind: string, json: string, peer: string): unknown {
-  const read = <T>(shape: Shape<T>): T => shape(JSON.parse(json), '')
+  const read = <T>(shape: ReportShape<T>): T => shape(JSON.parse(json), '')
   if (kind === 'report') return reporter.report(read(reportRequest))
   if (kind === 'page') return getPage(reporter.node, read(pageRequest), reporter.times)
   const request = read(actionRequest)
@@ -77,7 +78,7 @@ export async function runAction(reporter: Reporter, request: ActionRequest): Pro
     reason: result.text,
   })
 
-  node.serviceHost.logger.info({ ...request, ok: result.ok }, `${by}: ${action}: ${result.text}`)
+  internalsOf(node).logger.info({ ...request, ok: result.ok }, `${by}: ${action}: ${result.text}`)
   return result
 }
 
@@ -97,7 +98,7 @@ async function executeAction(node: ObservedNode, { action, peer, topology: name 
 
   if (peer === null) throw new TsunagiError('ERR_INVALID_OPTION', 'peer: expected the name of a node')
   if (action === 'ping') {
-    const { clock } = node.serviceHost
+    const { clock } = internalsOf(node)
     const startedAt = clock.now()
     if ((await node.ping(peer)) === 'pong') return `${peer} answered in ${(clock.now() - startedAt).toFixed(1)} ms`
     throw node.lastError(peer) ?? new TsunagiError('ERR_TIMEOUT', `${peer} did not answer`)
@@ -151,8 +152,8 @@ function findStore(node: ObservedNode, name: string | null): Store {
   throw new OptionError('store', name, `the name of a store open on ${node.name}`)
 }
 
-function supervisorPage({ serviceHost }: ObservedNode, limit: number): Page<SupervisorView> {
-  const all = [...serviceHost.processes.supervisors(REPORT_LIMITS.scan)]
+function supervisorPage(node: ObservedNode, limit: number): Page<SupervisorView> {
+  const all = [...internalsOf(node).processes.supervisors(REPORT_LIMITS.scan)]
   const items = all.slice(0, Math.min(limit, REPORT_LIMITS.supervisors)).map((info): SupervisorView => {
     const { maxRestarts, maxSeconds, name = null, pid, restarts, strategy } = info
     const children = [...info.children]

@@ -1,6 +1,7 @@
 import { cwd } from 'node:process'
 import { wallClock } from '../../base/timers.ts'
 import { atom } from '../../erlang/term/index.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { DropCause } from '../../pubsub/engine.ts'
 import type { Store } from '../../store/store.ts'
 import { ConditionStartTimes } from './condition-start-times.ts'
@@ -75,19 +76,19 @@ export class Vitals {
   clockSetAt: number
 
   constructor(node: ObservedNode) {
-    const { serviceHost } = node
-    const { clock } = serviceHost
+    const internals = internalsOf(node)
+    const { clock } = internals
     this.#node = node
     this.#offset = wallClock() - clock.now()
     this.clockSetAt = clock.now()
 
-    serviceHost.follow({
+    internals.follow({
       up: (peer) => {
         this.#lastReceived.delete(peer.name)
         this.#lastReceived.set(peer.name, { bytes: 0, at: clock.now() })
         const [oldest] = this.#lastReceived.keys()
         if (this.#lastReceived.size > MAX_TRACKED_PEERS) this.#lastReceived.delete(oldest as string)
-        this.#flapDetector.up(peer.name, serviceHost.linkTo(peer)?.peerCreation ?? 0, clock.now())
+        this.#flapDetector.up(peer.name, internals.linkTo(peer)?.peerCreation ?? 0, clock.now())
       },
       down: ({ name }, { announced, hidden, autoNamed, ours, reason }) => {
         // Hidden BEAM nodes are usually short-lived tools, so their disconnects are expected.
@@ -102,15 +103,15 @@ export class Vitals {
       timer = clock.after(CHECK_INTERVAL_MS, check)
     }
 
-    serviceHost.closeFirst(() => timer.cancel())
+    internals.closeFirst(() => timer.cancel())
   }
 
   get relapses(): readonly FlapSeries[] {
-    return this.#flapDetector.current(this.#node.serviceHost.clock.now())
+    return this.#flapDetector.current(internalsOf(this.#node).clock.now())
   }
 
   get losses(): readonly Loss[] {
-    const now = this.#node.serviceHost.clock.now()
+    const now = internalsOf(this.#node).clock.now()
     return Array.from(this.#losses.values(), ({ loss }) => loss).filter((loss): loss is Loss => {
       return loss !== undefined && loss.messages >= MIN_REPORTED_DROPS && now - loss.lastAt < LOSS_QUIET_PERIOD_MS
     })
@@ -130,7 +131,7 @@ export class Vitals {
 
   /** Returns when data was last received from a node, accurate to five seconds. */
   heardAt(node: string): number | undefined {
-    this.#updateLastReceived(this.#node.serviceHost.clock.now())
+    this.#updateLastReceived(internalsOf(this.#node).clock.now())
     return this.#lastReceived.get(node)?.at
   }
 
@@ -156,7 +157,7 @@ export class Vitals {
 
   #updateLastReceived(now: number): void {
     for (const [name, heard] of this.#lastReceived) {
-      const link = this.#node.serviceHost.linkTo(atom(name))
+      const link = internalsOf(this.#node).linkTo(atom(name))
       if (link === undefined || link.stats.bytesIn === heard.bytes) continue
       Object.assign(heard, { bytes: link.stats.bytesIn, at: now })
     }

@@ -7,11 +7,12 @@ import type { ServiceHandler, ServiceProcess } from '../../erlang/process/servic
 import { type Atom, atom, type DecodeOptions, type Pid, type Term } from '../../erlang/term/index.ts'
 import { phash2Binary } from '../../erlang/term/phash2.ts'
 import { typesOf } from '../../erlang/term/type-registry.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { Engine, EngineContext, EngineFactory, Outgoing, ReadyOptions } from '../engine.ts'
 import { shareScope, TsunagiExtension } from './extension.ts'
 import { FirstBroadcasts } from './first-broadcasts.ts'
 import { extractPayload, GroupNames, MAX_POOL_SIZE, readForward } from './messages.ts'
-import { PeerDispatchers, PubSubPeer, PubSubPeers, Sender } from './peers.ts'
+import { PeerDispatchers, PeerSender, PubSubPeer, PubSubPeers } from './peers.ts'
 
 /** Options for {@link mesh}. */
 export interface MeshOptions {
@@ -77,7 +78,7 @@ export class EmbeddedPubSubEngine implements Engine {
   readonly #peers: PubSubPeers
   readonly #workers: Workers
   readonly #extension: TsunagiExtension
-  readonly #sender: Sender
+  readonly #sender: PeerSender
   readonly #scope: PgScope
   readonly #release: () => void
   /** Pending checks of {@link EmbeddedPubSubEngine.ready}. */
@@ -110,7 +111,7 @@ export class EmbeddedPubSubEngine implements Engine {
     }
 
     this.#extension = extension
-    this.#sender = new Sender(context, this.#workers.pid)
+    this.#sender = new PeerSender(context, this.#workers.pid)
     this.#peers = new PubSubPeers(
       scope,
       names,
@@ -204,7 +205,7 @@ export class EmbeddedPubSubEngine implements Engine {
   }
 
   async #awaitNodes(): Promise<void> {
-    const { initialDiscovery } = this.#context.host.serviceHost
+    const { initialDiscovery } = internalsOf(this.#context.host)
     // Discovery rejects if this node closes or another node does not respond.
     await initialDiscovery.explore(() => this.#scope.ready({ timeout: DISCOVERY_TIMEOUT_MS })).catch(() => {})
     this.#firstBroadcasts = undefined
@@ -260,7 +261,7 @@ class Workers {
     this.#names = where.names
     this.#handler = handler
     if (context.options.publishOnly) {
-      this.#processes.push(context.host.serviceHost.serve(undefined, {}, () => {}))
+      this.#processes.push(internalsOf(context.host).serve(undefined, {}, () => {}))
       return
     }
 
@@ -309,7 +310,7 @@ class Workers {
   #serve(member: number): void {
     const group = member === 0 ? this.#names.first : this.#names.numbered(member)
     const { host, terms } = this.#context
-    const worker = host.serviceHost.serve(group.name, terms, this.#handler)
+    const worker = internalsOf(host).serve(group.name, terms, this.#handler)
     this.#processes.push(worker)
     this.#scope.join(group, worker.pid)
   }

@@ -6,6 +6,7 @@ import type { PgScope, PgScopeEvents } from '../../erlang/kernel/pg/pg-scope.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { type Atom, atom, isTuple, type Pid, type Term, tuple } from '../../erlang/term/index.ts'
 import { isList } from '../../erlang/term/term.ts'
+import { internalsOf } from '../../node/internals.ts'
 import { LOSSLESS } from '../delivery.ts'
 import type { EngineContext, PubSubHost } from '../engine.ts'
 import type { RetainedStamp } from '../retained.ts'
@@ -45,7 +46,7 @@ export class TsunagiExtension {
     const { scope, release } = shareScope(host, SCOPE)
     this.#scope = scope
     this.#release = release
-    this.#process = host.serviceHost.serve(undefined, { binaries: 'auto', maps: 'auto' }, () => {})
+    this.#process = internalsOf(host).serve(undefined, { binaries: 'auto', maps: 'auto' }, () => {})
     this.#process.callHandler = (request) => this.#handleCall(request)
 
     const joined = (group: Term, pids: readonly Pid[]): void => {
@@ -191,7 +192,7 @@ const sharedScopes = new WeakMap<PubSubHost['serviceHost'], Map<string, SharedSc
  * @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED`
  */
 export function shareScope(host: PubSubHost, name: string): { readonly scope: PgScope; release(): void } {
-  const scopes = getOrAdd(sharedScopes, host.serviceHost, () => new Map())
+  const scopes = getOrAdd(sharedScopes, internalsOf(host), () => new Map())
   let use = scopes.get(name)
   if (use === undefined || use.scope.closed) {
     // If the application opened the scope, the application is responsible for closing it.

@@ -7,6 +7,7 @@ import type { PgScope, PgScopeEvents } from '../../erlang/kernel/pg/pg-scope.ts'
 import { encodeTerm } from '../../erlang/term/encode.ts'
 import { type Atom, atom, isTuple, type Pid, type Term, type Tuple } from '../../erlang/term/index.ts'
 import { type TypeRegistry, typesOf } from '../../erlang/term/type-registry.ts'
+import { internalsOf } from '../../node/internals.ts'
 import { PHOENIX_PUBSUB } from '../delivery.ts'
 import type { DropCause, DropDetail, EngineContext, Outgoing, PubSubHost } from '../engine.ts'
 import { forward, type GroupNames } from './messages.ts'
@@ -211,7 +212,7 @@ export class PeerDispatchers {
 
   async #ask(dispatcher: Atom): Promise<boolean> {
     // Tsunagi nodes handle unknown dispatchers without an error.
-    if (this.#host.serviceHost.isOurs(this.#node)) return true
+    if (internalsOf(this.#host).isOurs(this.#node)) return true
     try {
       const { name } = this.#node
       const loaded = await this.#host.rpc(name, 'code', 'ensure_loaded', [dispatcher])
@@ -219,7 +220,7 @@ export class PeerDispatchers {
       return (await this.#host.rpc(name, 'erlang', 'function_exported', [dispatcher, atom('dispatch'), 3])) === true
     } catch {
       // Assume that an unresponsive node lacks the dispatcher, unless it has since been identified as a Tsunagi node.
-      return this.#host.serviceHost.isOurs(this.#node)
+      return internalsOf(this.#host).isOurs(this.#node)
     }
   }
 }
@@ -232,7 +233,7 @@ const MAX_HELD_BYTES = 16 * 1024 * 1024
  * Sends broadcasts to other nodes. A message is encoded at most twice, for Tsunagi and for BEAM nodes, however many
  * nodes there are.
  */
-export class Sender {
+export class PeerSender {
   readonly #context: EngineContext
   readonly #from: Pid
   readonly #losses: [cause: DropCause, detail: DropDetail][] = []
@@ -249,27 +250,27 @@ export class Sender {
    * @throws EncodeError; TsunagiError `ERR_LIMIT` if the message is too large for a node, before sending anything
    */
   send(peers: readonly PubSubPeer[], outgoing: Outgoing): boolean {
-    const { serviceHost } = this.#context.host
+    const internals = internalsOf(this.#context.host)
     const [first] = peers
     if (first !== undefined && peers.length === 1 && this.#isPlain(first, outgoing))
       return this.#sendDirect(first, outgoing)
 
     const forms = new EncodedForms(
       outgoing,
-      peers.every(({ node }) => serviceHost.linkTo(node)?.nativeRecords !== false),
+      peers.every(({ node }) => internals.linkTo(node)?.nativeRecords !== false),
       typesOf(this.#context.terms),
     )
 
     // Encode every form before sending any, so that an encoding error cannot cause a partial broadcast.
     if (first === undefined) forms.for(true)
     for (const { node } of peers) {
-      forms.for(serviceHost.isOurs(node))
-      serviceHost.linkTo(node)?.send.checkSize(forms.bytes)
+      forms.for(internals.isOurs(node))
+      internals.linkTo(node)?.send.checkSize(forms.bytes)
     }
 
     let belowHighWater = true
     for (const peer of peers) {
-      const form = forms.for(serviceHost.isOurs(peer.node))
+      const form = forms.for(internals.isOurs(peer.node))
       belowHighWater = this.#sendToPeer(peer, outgoing, form, forms.bytes) && belowHighWater
     }
 
@@ -318,7 +319,7 @@ export class Sender {
     } catch (error) {
       // The path in this error starts at the whole tuple. Encode the message alone to get the right path.
       if (hasCode(error, 'ERR_ENCODE')) {
-        const isTsunagi = this.#context.host.serviceHost.isOurs(peer.node)
+        const isTsunagi = internalsOf(this.#context.host).isOurs(peer.node)
         encodeTerm(
           message,
           { keys: stringKeys ? 'strings' : 'atoms', forTsunagi: isTsunagi },
@@ -333,8 +334,8 @@ export class Sender {
   #sendToPeer(peer: PubSubPeer, outgoing: Outgoing, form: Tuple, bytes: number): boolean {
     if (peer.held !== undefined) return this.#hold(peer, outgoing, form, bytes)
     const { dispatcher } = outgoing
-    const { serviceHost } = this.#context.host
-    if (dispatcher !== undefined && dispatcher !== PHOENIX_PUBSUB && !serviceHost.isOurs(peer.node)) {
+    const internals = internalsOf(this.#context.host)
+    if (dispatcher !== undefined && dispatcher !== PHOENIX_PUBSUB && !internals.isOurs(peer.node)) {
       const has = peer.dispatchers.has(dispatcher, () => this.flush(peer))
       if (has === undefined) return this.#hold(peer, outgoing, form, bytes)
       if (!has) {
@@ -348,7 +349,7 @@ export class Sender {
 
   #write(peer: PubSubPeer, { topic, stringKeys }: Outgoing, form: Tuple): boolean {
     const to = peer.target
-    const link = to === undefined ? undefined : this.#context.host.serviceHost.linkTo(peer.node)
+    const link = to === undefined ? undefined : internalsOf(this.#context.host).linkTo(peer.node)
 
     // The node has disconnected, and the pg scope has not reported it yet.
     if (to === undefined || link === undefined) return true

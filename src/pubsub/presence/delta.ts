@@ -10,11 +10,11 @@ import {
   inValues,
   lowerBound,
   type MutableValues,
+  type PresenceValues,
   type ReplicaSet,
   restrict,
   unionClouds,
   upperBound,
-  type Values,
 } from './entry.ts'
 import type { ReplicaKey } from './replicas.ts'
 
@@ -24,7 +24,7 @@ export interface Mergeable {
   readonly context: Context
   /** Individual tags beyond the context that have been seen. */
   readonly clouds: Clouds
-  readonly values: Values
+  readonly values: PresenceValues
 }
 
 /**

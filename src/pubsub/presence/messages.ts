@@ -5,10 +5,10 @@ import {
   addToValues,
   type Clouds,
   type Context,
-  Entry,
   type MutableClouds,
   type MutableValues,
-  type Values,
+  PresenceRecord,
+  type PresenceValues,
 } from './entry.ts'
 import { type ReplicaKey, readReplica, replicaTerm } from './replicas.ts'
 
@@ -263,7 +263,7 @@ export class StateReader {
   }
 
   /** `%{{Replica, Clock} => {Pid, Topic, Key, Meta}}` */
-  #values(term: Term): Values | undefined {
+  #values(term: Term): PresenceValues | undefined {
     if (!this.#isMap(term)) return undefined
     const values: MutableValues = new Map()
     for (const [key, value] of term) {
@@ -304,10 +304,10 @@ function readTag(term: Term): { readonly replica: ReplicaKey; readonly clock: nu
 /** Returns undefined for a key that is nested too deeply. */
 function makeEntry(
   { replica, clock }: { readonly replica: ReplicaKey; readonly clock: number },
-  tracked: ConstructorParameters<typeof Entry>[2],
-): Entry | undefined {
+  tracked: ConstructorParameters<typeof PresenceRecord>[2],
+): PresenceRecord | undefined {
   try {
-    return new Entry(replica, clock, tracked)
+    return new PresenceRecord(replica, clock, tracked)
   } catch (error) {
     if (error instanceof TsunagiError) return undefined
     throw error

@@ -10,6 +10,7 @@ import type { HasPid } from '../../erlang/process/address.ts'
 import { termKey } from '../../erlang/term/equal.ts'
 import { Pid, type Term } from '../../erlang/term/index.ts'
 import { resolveTermOptions } from '../../erlang/term/term.ts'
+import { internalsOf } from '../../node/internals.ts'
 import { checkTopic, firstDifference } from '../pubsub-options.ts'
 import { type HandleOwner, Owners, PresenceHandle, TermNormalizer } from './owners.ts'
 import {
@@ -92,8 +93,8 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
       metaOf: (entry) => this.#views.meta(entry),
     }
 
-    this.#owners = new Owners(node.serviceHost, (handles) => this.#untrack(handles))
-    const { clock } = node.serviceHost
+    this.#owners = new Owners(internalsOf(node), (handles) => this.#untrack(handles))
+    const { clock } = internalsOf(node)
     try {
       this.#shards = Array.from({ length: options.poolSize }, (_, number) => {
         const setup = { replica: replicaKey(node.name, freshVersion()), pid: this.#owners.pid, options, clock }
@@ -162,7 +163,7 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
 
     const changes = (changed: () => void): (() => void) =>
       addListeners<PresenceEvents<M>>(this, { synced: changed, nodeup: changed, closed: changed })
-    const { clock } = this.#host.node.serviceHost
+    const { clock } = internalsOf(this.#host.node)
     const what = `fewer than ${wanted} other nodes with the presence ${this.name} were synced`
     await withTimeout({ clock, ...options }, what, (signal) => until(enough, changes, signal))
   }

@@ -3,7 +3,7 @@ import { type Atom, atom, isAtom, isTuple, type Term, tuple } from '../../erlang
 import type { ResolvedPresenceOptions } from './presence-options.ts'
 
 /** The tracker of another node. */
-export interface Replica {
+export interface PresenceReplica {
   readonly key: ReplicaKey
   readonly name: string
   /** Whether the tracker has been silent for `downPeriod`. */
@@ -34,7 +34,7 @@ export class Replicas {
   readonly #broadcastPeriod: number
   readonly #downPeriod: number
   readonly #permdownPeriod: number
-  readonly #replicas = new Map<string, Replica>()
+  readonly #replicas = new Map<string, PresenceReplica>()
   #checkedAt: number | undefined
 
   constructor({ broadcastPeriod, downPeriod, permdownPeriod }: ReplicaPeriods) {
@@ -43,11 +43,11 @@ export class Replicas {
     this.#permdownPeriod = permdownPeriod
   }
 
-  get all(): Iterable<Replica> {
+  get all(): Iterable<PresenceReplica> {
     return this.#replicas.values()
   }
 
-  get(name: string): Replica | undefined {
+  get(name: string): PresenceReplica | undefined {
     return this.#replicas.get(name)
   }
 

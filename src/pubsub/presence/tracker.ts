@@ -7,7 +7,7 @@ import type { EngineCapabilities } from '../engine.ts'
 import { type BroadcastOptions, type CallbackOptions, INTERNAL_PROTOCOL } from '../pubsub-options.ts'
 import type { Subscription } from '../subscription.ts'
 import { type Delta, DeltaGenerations, extractDelta, type Mergeable } from './delta.ts'
-import { type Diff, type Entry, keepDominant, type ReplicaContext, restrict, type Tracked } from './entry.ts'
+import { type Diff, keepDominant, type PresenceRecord, type ReplicaContext, restrict, type Tracked } from './entry.ts'
 import {
   gracefulPermdown,
   heartbeat,
@@ -19,7 +19,7 @@ import {
   transferRequest,
 } from './messages.ts'
 import type { ResolvedPresenceOptions } from './presence-options.ts'
-import { type Replica, type ReplicaKey, type ReplicaStep, Replicas, replicaName } from './replicas.ts'
+import { type PresenceReplica, type ReplicaKey, type ReplicaStep, Replicas, replicaName } from './replicas.ts'
 import { PresenceState } from './state.ts'
 
 /** Why a message from another tracker was rejected. */
@@ -108,7 +108,7 @@ export class Tracker {
     return this.#state
   }
 
-  get replicas(): Iterable<Replica> {
+  get replicas(): Iterable<PresenceReplica> {
     return this.#replicas.all
   }
 
@@ -117,19 +117,19 @@ export class Tracker {
     return this.#synced.has(node)
   }
 
-  track(tracked: Tracked): Entry {
+  track(tracked: Tracked): PresenceRecord {
     const entry = this.#state.join(tracked)
     this.#changed({ joins: [entry], leaves: [] })
     return entry
   }
 
-  update(entry: Entry, meta: Term): Entry {
+  update(entry: PresenceRecord, meta: Term): PresenceRecord {
     const updated = this.#state.update(entry, meta)
     this.#changed({ joins: [updated], leaves: [entry] })
     return updated
   }
 
-  untrack(entries: readonly Entry[]): void {
+  untrack(entries: readonly PresenceRecord[]): void {
     for (const entry of entries) this.#state.leave(entry)
     this.#changed({ joins: [], leaves: entries })
   }

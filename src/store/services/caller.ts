@@ -6,7 +6,7 @@ export interface SizedCall extends ServiceCall {
   readonly size: number
 }
 
-/** How a {@link Caller} reaches the instance of a service. */
+/** How a {@link ServiceCaller} reaches the instance of a service. */
 export interface CallerHost<Address> {
   send(instance: Address, calls: readonly SizedCall[]): void
   /** Schedules `run` for the end of the current turn. */
@@ -21,7 +21,7 @@ interface PendingCall extends SizedCall {
  * Tracks one node's pending calls to a service. Calls are queued while there is no instance, and resent after a
  * failover. The {@link CallProcessor} deduplicates them by call number.
  */
-export class Caller<Address> {
+export class ServiceCaller<Address> {
   readonly #host: CallerHost<Address>
   /** Pending calls by number, in call order. */
   readonly #pending = new Map<number, PendingCall>()
@@ -40,7 +40,7 @@ export class Caller<Address> {
     return this.#pending.size === 0
   }
 
-  /** Queues a call and returns its number, which can be passed to {@link Caller.forget}. */
+  /** Queues a call and returns its number, which can be passed to {@link ServiceCaller.forget}. */
   call({ value: request, size }: Payload, answered: (answer: ServiceReply) => void): number {
     const slot = this.#freeSlots.pop() ?? this.#slots++
     const number = ++this.#lastNumber

@@ -4,7 +4,7 @@ import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { type Pid, tuple } from '../../erlang/term/index.ts'
 import type { ServiceHost } from '../../node/service-host.ts'
 import type { CheckedReply, ServiceCall } from './call-processor.ts'
-import { type CallMessage, sendInBatches } from './messages.ts'
+import { type ServiceCallMessage, sendInBatches } from './messages.ts'
 
 /** The delay before resending replies that were rejected because the connection's send buffer was full. */
 const RESEND_DELAY_MS = 100
@@ -30,7 +30,7 @@ export class ServiceEndpoint {
   constructor(host: ServiceHost, receive: (client: string, calls: readonly ServiceCall[]) => void) {
     this.#host = host
     this.process = host.serve(undefined, host.terms, (message) => {
-      const [pid, id, list] = message as CallMessage
+      const [pid, id, list] = message as ServiceCallMessage
       const calls = list.map(([slot, number, request]) => ({ slot, number, request }) as ServiceCall)
       const isValid = calls.every(({ slot, number }) => Number.isSafeInteger(slot) && Number.isSafeInteger(number))
       if (!isValid || Buffer.byteLength(id) > MAX_CLIENT_ID_BYTES) throw new TypeError('invalid call to a service')

@@ -7,7 +7,7 @@ import { decode, type Pid, type Sendable, type Term, type TermOptions, type Tupl
 import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
 
 /** A client's message: its pid, its incarnation ID, and the calls as `{slot, number, request}`. */
-export type CallMessage = Tuple & readonly [client: Pid, id: string, calls: readonly Tuple[]]
+export type ServiceCallMessage = Tuple & readonly [client: Pid, id: string, calls: readonly Tuple[]]
 /** The instance's response: a list of replies as `{number, isError, value}`. */
 export type ReplyMessage = readonly (Tuple & readonly [number: number, isError: boolean, value: Term])[]
 

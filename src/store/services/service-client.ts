@@ -7,9 +7,10 @@ import type { PgScope } from '../../erlang/kernel/pg/pg-scope.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { recordCallTimeout, TIMED_OUT_CALLS } from '../../erlang/process/timed-out-calls.ts'
 import { type Pid, type Sendable, type Term, tuple } from '../../erlang/term/index.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 import type { ServiceReply } from './call-processor.ts'
-import { Caller, type SizedCall } from './caller.ts'
+import { ServiceCaller, type SizedCall } from './caller.ts'
 import { type ReplyMessage, sendInBatches, toPayload } from './messages.ts'
 
 /** The process group scope for service instances. Each instance joins the group named after its service. */
@@ -24,7 +25,7 @@ export class ServiceClient {
   readonly #host: LocalNode
   readonly #scope: PgScope
   readonly #process: ServiceProcess
-  readonly #caller: Caller<Pid>
+  readonly #caller: ServiceCaller<Pid>
   /** The reject functions of pending calls, by call number. */
   readonly #rejecters = new Map<number, (error: unknown) => void>()
   #closed: TsunagiError | undefined
@@ -37,19 +38,21 @@ export class ServiceClient {
     this.#host = host
     // Each client adds listeners.
     this.#scope = host.pg(SERVICE_SCOPE).setMaxListeners(0)
-    this.#process = host.serviceHost.serve(undefined, { ...host.serviceHost.terms }, (message) => {
+    this.#process = internalsOf(host).serve(undefined, { ...internalsOf(host).terms }, (message) => {
       for (const [number, isError, value] of message as ReplyMessage) this.#caller.answered(number, { isError, value })
     })
 
     const { pid } = this.#process
     const id = `${host.name} ${pid}`
-    this.#caller = new Caller<Pid>({
+    this.#caller = new ServiceCaller<Pid>({
       send: (instance, calls) => {
         const send = (batch: readonly SizedCall[]): void => {
           const list = batch.map(({ slot, number, request }) => tuple(slot, number, request))
           this.#process.send(instance, tuple(pid, id, list))
         }
-        sendInBatches(calls, host.serviceHost.limits, send, ({ number }, error) => this.#rejecters.get(number)?.(error))
+        sendInBatches(calls, internalsOf(host).limits, send, ({ number }, error) =>
+          this.#rejecters.get(number)?.(error),
+        )
       },
       later: queueMicrotask,
     })
@@ -63,7 +66,7 @@ export class ServiceClient {
     })
     find()
 
-    host.serviceHost.closeFirst(() => {
+    internalsOf(host).closeFirst(() => {
       this.#closed = new TsunagiError('ERR_CLOSED', `the node ${host.name} is closed`)
       for (const reject of this.#rejecters.values()) reject(this.#closed)
       this.#process.end()
@@ -89,7 +92,7 @@ export class ServiceClient {
     options.signal?.throwIfAborted()
     if (this.#closed !== undefined) throw this.#closed
 
-    const { clock, limits, terms } = this.#host.serviceHost
+    const { clock, limits, terms } = internalsOf(this.#host)
     const payload = toPayload(request, terms, limits)
     let number = 0
     const answer = new Promise<ServiceReply>((resolve, reject) => {

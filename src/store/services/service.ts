@@ -7,6 +7,7 @@ import { pause } from '../../base/wait.ts'
 import { noReply } from '../../erlang/process/gen-server.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { atom, type Sendable, type Term, tuple } from '../../erlang/term/index.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 import type { Change, Conflict, Delete, Entry, Put } from '../engine/engine.ts'
 import { isIncomplete } from '../engine/service-history.ts'
@@ -180,8 +181,8 @@ export class Service implements AsyncDisposable {
   }
 
   #openLocalEndpoint(): ServiceProcess {
-    const { serviceHost } = this.#host
-    const endpoint = serviceHost.serve(this.name, serviceHost.terms, () => {})
+    const internals = internalsOf(this.#host)
+    const endpoint = internals.serve(this.name, internals.terms, () => {})
     endpoint.about = 'a service'
     endpoint.callHandler = (request, from) => {
       serviceClient(this.#host, this.name)
@@ -217,7 +218,7 @@ export class Service implements AsyncDisposable {
     const { fence } = handle
     const ending = new AbortController()
     const signal = AbortSignal.any([handle.signal, ending.signal])
-    const endpoint = new ServiceEndpoint(this.#host.serviceHost, (client, calls) => processor.receive(client, calls))
+    const endpoint = new ServiceEndpoint(internalsOf(this.#host), (client, calls) => processor.receive(client, calls))
     let instance: ServiceInstance | undefined
     const host: CallProcessorHost = {
       ...this.#storage(fence, () => instance === undefined),
@@ -339,7 +340,7 @@ export class Service implements AsyncDisposable {
 
   #toReply(result: unknown, isError: boolean): CheckedReply {
     const value = isError ? errorMessage(result).slice(0, MAX_ERROR_LENGTH) : (result as Sendable)
-    return { isError, ...toPayload(value, this.#core.options.terms, this.#host.serviceHost.limits) }
+    return { isError, ...toPayload(value, this.#core.options.terms, internalsOf(this.#host).limits) }
   }
 
   #mergeHost(instance: ServiceInstance | undefined): MergeHost {
@@ -371,7 +372,7 @@ export class Service implements AsyncDisposable {
 
   #logError(data: object, message: string): void {
     const [store, service] = [this.#core.options.name, this.name]
-    this.#host.serviceHost.logger.error(
+    internalsOf(this.#host).logger.error(
       { store, service, ...data },
       `store ${store}: the service ${service}: ${message}`,
     )

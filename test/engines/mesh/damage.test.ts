@@ -6,7 +6,7 @@ import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { Disk } from '../../../src/engines/mesh/disk/disk.ts'
 import { readLastVersion } from '../../../src/engines/mesh/disk/disk-reader.ts'
-import type { Meta } from '../../../src/engines/mesh/replication/actions.ts'
+import type { ReplicaMeta } from '../../../src/engines/mesh/replication/actions.ts'
 import type { LogEntry } from '../../../src/engines/mesh/replication/log.ts'
 import { runToEnd } from '../../../src/engines/mesh/sliced-task.ts'
 import type { ValueReader } from '../../../src/store/engine/stored-entry.ts'
@@ -18,7 +18,12 @@ import * as vectors from './vectors.ts'
 const RUNS = Number(process.env.TSUNAGI_DAMAGED_LOGS ?? 100)
 const PAGE_BYTES = 4096
 const reader: ValueReader = { read: () => ({ value: 1, shared: true }) }
-const meta: Meta = { currentTerm: { epoch: 2, loader: 'a@h' }, incarnation: 7, incarnations: [], recovered: true }
+const meta: ReplicaMeta = {
+  currentTerm: { epoch: 2, loader: 'a@h' },
+  incarnation: 7,
+  incarnations: [],
+  recovered: true,
+}
 
 let directory: string
 

@@ -12,7 +12,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { Disk } from '../../../src/engines/mesh/disk/disk.ts'
-import type { Meta } from '../../../src/engines/mesh/replication/actions.ts'
+import type { ReplicaMeta } from '../../../src/engines/mesh/replication/actions.ts'
 import type { LogEntry } from '../../../src/engines/mesh/replication/log.ts'
 import { Snapshot } from '../../../src/engines/mesh/replication/snapshot.ts'
 import { TableEntries } from '../../../src/engines/mesh/replication/table-entries.ts'
@@ -23,7 +23,7 @@ import * as vectors from './vectors.ts'
 
 const reader: ValueReader = { read: (bytes) => ({ value: Buffer.from(bytes).toString(), shared: true }) }
 
-function meta(epoch: number): Meta {
+function meta(epoch: number): ReplicaMeta {
   return { currentTerm: { epoch, loader: 'a@h' }, incarnation: 7, incarnations: [['b@h', 3]], recovered: true }
 }
 
@@ -52,7 +52,7 @@ function table(sequence: number): Snapshot {
   return new Snapshot(1, new Map(entries.map((each) => [each.key, each])), lastIncluded, vector, sessions, () => {})
 }
 
-function save(entries: readonly LogEntry[], state?: Snapshot, of?: Meta) {
+function save(entries: readonly LogEntry[], state?: Snapshot, of?: ReplicaMeta) {
   return { meta: of, state, entries }
 }
 

@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { packMessage } from '../../../src/engines/mesh/pack-message.ts'
 import { type LogEntry, sizeOf, type Write } from '../../../src/engines/mesh/replication/log.ts'
-import type { Message } from '../../../src/engines/mesh/replication/messages.ts'
+import type { ReplicaMessage } from '../../../src/engines/mesh/replication/messages.ts'
 import { encodeMeshMessage, MESH_NAME } from '../../../src/erlang/kernel/mesh/mesh.ts'
 import { FEATURES } from '../../../src/erlang/link/flags.ts'
 import { atom, encode, Pid, type Term, tuple } from '../../../src/erlang/term/index.ts'
@@ -65,11 +65,11 @@ class Liar implements AsyncDisposable {
     this.term(tuple(atom('tsunagi_store'), 1, packed))
   }
 
-  say(message: Message): void {
+  say(message: ReplicaMessage): void {
     this.packed(packMessage(message))
   }
 
-  hello(more: Partial<Extract<Message, { kind: 'hello' }>> = {}): void {
+  hello(more: Partial<Extract<ReplicaMessage, { kind: 'hello' }>> = {}): void {
     const { client } = this
     const rest = { openedAt: 2 ** 40, hasData: false, isLeader: false, highestTerm: 0, wantsReply: true }
     this.say({ kind: 'hello', setup: this.#setup, client, ...rest, ...more })
@@ -152,12 +152,12 @@ function count(times: number, run: (index: number) => void): void {
 }
 
 /** Valid messages that this node must not send. */
-function lies(liar: Liar, honest: string): Message[] {
+function lies(liar: Liar, honest: string): ReplicaMessage[] {
   const { name, client } = liar
   const terms = [name, honest].map((loader) => ({ epoch: 40, loader }))
   const origin = { request: 1, floor: 0, lease: undefined, all: false }
   const operation = { kind: 'write', writes: [write] } as const
-  return terms.flatMap((term): Message[] => {
+  return terms.flatMap((term): ReplicaMessage[] => {
     const version = new Version(40, term.loader, 9)
     const append = {
       kind: 'append',

@@ -1,10 +1,10 @@
-import type { Meta } from '../../../src/engines/mesh/replication/actions.ts'
+import type { ReplicaMeta } from '../../../src/engines/mesh/replication/actions.ts'
 import type { LogEntry, Operation, SessionState } from '../../../src/engines/mesh/replication/log.ts'
 import type {
   Append,
   LeaseVerdict,
-  Message,
   RefusalCode,
+  ReplicaMessage,
   Request,
 } from '../../../src/engines/mesh/replication/messages.ts'
 import { Snapshot } from '../../../src/engines/mesh/replication/snapshot.ts'
@@ -78,15 +78,15 @@ const heartbeat: Append = {
   ...{ acceptsWrites: true, termStart: 5, unanimous: false, commitIfStored: undefined, canWait: false },
 }
 const appendOf = (operation: Operation): Append => ({ ...heartbeat, entries: [entry(301, operation)] })
-const submitOf = (...requests: Partial<Request>[]): Message => ({
+const submitOf = (...requests: Partial<Request>[]): ReplicaMessage => ({
   kind: 'submit',
   requests: requests.map((request) => ({
     ...{ ...client, lease: undefined, fence: undefined, all: false, operation: write },
     ...request,
   })),
 })
-const refusal = (code: RefusalCode): Message => ({ kind: 'refused', request: 7, code, message: 'no' })
-const leaseAnswer = (answer: LeaseVerdict): Message => ({ kind: 'lease-answer', request: 7, answer })
+const refusal = (code: RefusalCode): ReplicaMessage => ({ kind: 'refused', request: 7, code, message: 'no' })
+const leaseAnswer = (answer: LeaseVerdict): ReplicaMessage => ({ kind: 'lease-answer', request: 7, answer })
 const snapshot = { kind: 'snapshot', term, joinId: 4, id: 2, lastIncluded: version } as const
 const values = [
   new StoredEntry(reader, 'k', version, bytes, times.staleAt, times.expiresAt),
@@ -94,7 +94,7 @@ const values = [
 ]
 
 /** Each message between stores. */
-export const messages: readonly Vector<Message>[] = [
+export const messages: readonly Vector<ReplicaMessage>[] = [
   [
     'hello',
     '000b5b6e756c6c2c6e756c6c5d0005614068233180d095ffbc3101000301',
@@ -286,7 +286,7 @@ export const messages: readonly Vector<Message>[] = [
   ['voter-read-index', '1c0703000361406800', { kind: 'voter-read-index', id: 7, term }],
 ]
 
-export const meta: Meta = { currentTerm: term, incarnation: 8, incarnations: [['b@h', 7]], recovered: true }
+export const meta: ReplicaMeta = { currentTerm: term, incarnation: 8, incarnations: [['b@h', 7]], recovered: true }
 
 /** A table with a value that a merge has moved to another version. */
 export const table = (): Snapshot =>

@@ -1,6 +1,6 @@
 import { defaultLimits, type Limits } from '../../../src/base/limits.ts'
 import type { Carrier } from '../../../src/erlang/link/carrier.ts'
-import type { Receiver, SignalHandler, SpawnRequest } from '../../../src/erlang/link/control-reader.ts'
+import type { SignalHandler, SignalReceiver, SpawnRequest } from '../../../src/erlang/link/control-reader.ts'
 import { DFLAG, ourFlags } from '../../../src/erlang/link/flags.ts'
 import { Link, type LinkDownReason, type LinkOptions } from '../../../src/erlang/link/link.ts'
 import { type MemoryCable, type MemoryOptions, memoryCarriers } from '../../../src/erlang/link/memory.ts'
@@ -34,20 +34,20 @@ export class Recorder implements SignalHandler {
     this.#wake?.()
   }
 
-  #receiver(kind: string, to: unknown): Receiver | undefined {
+  #receiver(kind: string, to: unknown): SignalReceiver | undefined {
     if (!this.knows(to)) return undefined
     return { terms: this.terms, deliver: (message: Term, bytes: number) => this.#note(kind, to, message, bytes) }
   }
 
-  receiverByName(name: Atom): Receiver | undefined {
+  receiverByName(name: Atom): SignalReceiver | undefined {
     return this.#receiver('name', name.name)
   }
 
-  receiverByPid(id: number, serial: number, creation: number): Receiver | undefined {
+  receiverByPid(id: number, serial: number, creation: number): SignalReceiver | undefined {
     return this.#receiver('pid', `${id}.${serial}.${creation}`)
   }
 
-  receiverByAlias(alias: Reference): Receiver | undefined {
+  receiverByAlias(alias: Reference): SignalReceiver | undefined {
     return this.#receiver('alias', alias.key)
   }
 

@@ -1,11 +1,11 @@
 import { describe, expect, it } from 'vitest'
-import { type Exposure, isWeakCookie, randomCookie, warnIfExposed } from '../../../src/erlang/peers/access.ts'
+import { type NetworkExposure, isWeakCookie, randomCookie, warnIfExposed } from '../../../src/erlang/peers/access.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { LogBook } from '../process/network.ts'
 
 const strong = 'XKQVTDWMOLJIBYTUUGPH'
 
-function warnings(exposure: Partial<Exposure>): string[] {
+function warnings(exposure: Partial<NetworkExposure>): string[] {
   const log = new LogBook()
   const listening = { host: '10.0.0.1', port: 4711 }
   warnIfExposed(log, { listening, tls: false, cookies: [strong], ...exposure })

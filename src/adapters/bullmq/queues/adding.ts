@@ -1,7 +1,7 @@
 import type { JobJson, ParentKeyOpts } from 'bullmq'
 import { deduplicate } from './deduplication.ts'
 import { isLifo, type Job } from './job.ts'
-import { checkName, type Operation, QueueError } from './operation.ts'
+import { checkName, QueueError, type QueueOperation } from './operation.ts'
 import { jobKey, release } from './parents.ts'
 
 /** A job as the caller describes it. */
@@ -10,7 +10,7 @@ export type NewJob = Omit<Partial<JobJson>, 'name' | 'data'> & Pick<JobJson, 'na
 const MISSING_PARENT = -5
 const PARENT_CONFLICT = -7
 
-export function addJob(op: Operation, json: NewJob, givenId?: string, parentOpts: ParentKeyOpts = {}): string {
+export function addJob(op: QueueOperation, json: NewJob, givenId?: string, parentOpts: ParentKeyOpts = {}): string {
   const { parentKey } = parentOpts
   const parent = parentKey ? op.find(parentKey) : undefined
   if (parentKey && parent === undefined) {
@@ -43,13 +43,13 @@ export function addJob(op: Operation, json: NewJob, givenId?: string, parentOpts
 }
 
 /** Adds a job that a scheduler or `keepLastIfActive` has produced. Its id must be free, and it is not deduplicated. */
-export function addFollowUp(op: Operation, id: string, json: NewJob): void {
+export function addFollowUp(op: QueueOperation, id: string, json: NewJob): void {
   const job = newJob(op, id, { ...json, timestamp: op.now }, undefined)
   op.queues.nextId(op.queue)
   insert(op, job, job.delay === undefined ? 'wait' : 'delayed')
 }
 
-function insert(op: Operation, job: Job, place: 'wait' | 'delayed' | 'waiting-children'): void {
+function insert(op: QueueOperation, job: Job, place: 'wait' | 'delayed' | 'waiting-children'): void {
   op.queue.jobs.set(job.id, job)
   op.saveData(job)
   op.emit('added', { jobId: job.id, name: job.name })
@@ -62,7 +62,7 @@ function insert(op: Operation, job: Job, place: 'wait' | 'delayed' | 'waiting-ch
   }
 }
 
-function newJob({ now, queues }: Operation, id: string, json: NewJob, parentKey: string | undefined): Job {
+function newJob({ now, queues }: QueueOperation, id: string, json: NewJob, parentKey: string | undefined): Job {
   const { data = '{}', name, opts = {}, parent, timestamp = now } = json
   const job: Job = { id, name, data, opts, place: 'wait', rank: 0, order: 0, timestamp, origin: queues.origins.next() }
   const repeatJobKey = json.repeatJobKey ?? opts.repeatJobKey
@@ -77,7 +77,7 @@ function newJob({ now, queues }: Operation, id: string, json: NewJob, parentKey:
 }
 
 /** Handles an existing job that is added again, this time as the child of a parent. */
-function adopt(op: Operation, job: Job, json: NewJob, parentKey: string, parentOpts: ParentKeyOpts): void {
+function adopt(op: QueueOperation, job: Job, json: NewJob, parentKey: string, parentOpts: ParentKeyOpts): void {
   const parent = op.find(parentKey)
   if (parent === undefined) return
   if (job.parentKey !== undefined && job.parentKey !== parentKey && op.find(job.parentKey) !== undefined) {
@@ -96,7 +96,7 @@ function adopt(op: Operation, job: Job, json: NewJob, parentKey: string, parentO
 }
 
 /** Frees the deduplication id of a finished job unless it has a TTL, and adds the job that was held back for it. */
-export function endDeduplication(op: Operation, job: Job): void {
+export function endDeduplication(op: QueueOperation, job: Job): void {
   const id = job.deduplicationId
   const known = id === undefined ? undefined : op.queue.deduplications.get(id)
   if (id === undefined || known === undefined) return
@@ -139,7 +139,7 @@ export interface BulkEntry {
   readonly parentKeyOpts?: ParentKeyOpts
 }
 
-export function addJobs(op: Operation, entries: readonly BulkEntry[]): Added[] {
+export function addJobs(op: QueueOperation, entries: readonly BulkEntry[]): Added[] {
   return entries.map(({ job, jobId, parentKeyOpts }) => attempt(() => addJob(op, job, jobId, parentKeyOpts)))
 }
 
@@ -152,7 +152,7 @@ export interface FlowEntry {
 }
 
 /** Adds jobs to several queues. Parents precede their children in `entries`. */
-export function addFlow(op: Operation, entries: readonly FlowEntry[]): Added[] {
+export function addFlow(op: QueueOperation, entries: readonly FlowEntry[]): Added[] {
   const operations = entries.map(({ prefix, queueName }) =>
     op.forQueue(op.queues.get(checkName(`${prefix}:${queueName}`, 'the queue name'))),
   )
@@ -160,7 +160,7 @@ export function addFlow(op: Operation, entries: readonly FlowEntry[]): Added[] {
   const added = entries.map(({ jobData, jobId, parentKeyOpts }, i) => {
     const { parentKey } = parentKeyOpts
     const options = { ...parentKeyOpts, deferParentRelease: true }
-    const result = attempt(() => addJob(operations[i] as Operation, jobData, jobId, options))
+    const result = attempt(() => addJob(operations[i] as QueueOperation, jobData, jobId, options))
     if (parentKey) isComplete.set(parentKey, isComplete.get(parentKey) !== false && 'id' in result)
     return result
   })

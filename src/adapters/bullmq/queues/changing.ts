@@ -4,16 +4,16 @@ import type { JobProgress } from 'bullmq'
 import { getOrAdd } from '../../../base/maps.ts'
 import { freeDeduplication, liveDeduplication } from './deduplication.ts'
 import { JobLog } from './job-log.ts'
-import { type Operation, QueueError } from './operation.ts'
+import { QueueError, type QueueOperation } from './operation.ts'
 
-export function updateData(op: Operation, id: string, data = '{}'): void {
+export function updateData(op: QueueOperation, id: string, data = '{}'): void {
   const job = op.job(id, 'updateData')
   const before = job.data
   job.data = data
   op.saveData(job, before)
 }
 
-export function updateProgress(op: Operation, id: string, progress?: JobProgress): void {
+export function updateProgress(op: QueueOperation, id: string, progress?: JobProgress): void {
   const job = op.job(id, 'updateProgress')
   job.progress = progress ?? 0
   op.save(job)
@@ -24,7 +24,7 @@ export function updateProgress(op: Operation, id: string, progress?: JobProgress
 const MAX_LOG_ROW_CHARS = 1024 * 1024
 
 /** Appends a row to a job's log, and returns the number of rows. */
-export function addLog(op: Operation, id: string, row: string, keep?: number): number {
+export function addLog(op: QueueOperation, id: string, row: string, keep?: number): number {
   op.job(id, 'addLog')
   if (row.length > MAX_LOG_ROW_CHARS) {
     throw new QueueError(-1, `a job log row of ${row.length} characters is too long: the limit is ${MAX_LOG_ROW_CHARS}`)
@@ -37,21 +37,21 @@ export function addLog(op: Operation, id: string, row: string, keep?: number): n
   return log.rows.length
 }
 
-export function clearLogs(op: Operation, id: string, keep = 0): void {
+export function clearLogs(op: QueueOperation, id: string, keep = 0): void {
   const { logs } = op.queue
   const parts = logs.get(id)?.trim(keep) ?? []
   if (keep === 0) logs.delete(id)
   op.saveLog(id, parts)
 }
 
-export function changeDelay(op: Operation, id: string, delay: number): void {
+export function changeDelay(op: QueueOperation, id: string, delay: number): void {
   const job = op.job(id, 'changeDelay', 'delayed')
   op.removeFromList(job)
   job.delay = delay || undefined
   op.delayUntil(job, op.now + Math.max(0, delay))
 }
 
-export function changePriority(op: Operation, id: string, priority = 0, isFirst = false): void {
+export function changePriority(op: QueueOperation, id: string, priority = 0, isFirst = false): void {
   const job = op.job(id, 'changePriority')
   job.priority = priority || undefined
   if (job.place !== 'wait' && job.place !== 'prioritized') return op.save(job)
@@ -61,14 +61,14 @@ export function changePriority(op: Operation, id: string, priority = 0, isFirst 
 }
 
 /** Moves a delayed job to the waiting list immediately. */
-export function promote(op: Operation, id: string): void {
+export function promote(op: QueueOperation, id: string): void {
   const job = op.queue.jobs.get(id)
   if (job?.place !== 'delayed') throw new QueueError(-3, `Job ${id} is not in the delayed state. promote`)
   op.promote(job)
 }
 
 /** Promotes up to `count` delayed jobs. Returns 1 if more remain. */
-export function promoteJobs(op: Operation, count = 1000): number {
+export function promoteJobs(op: QueueOperation, count = 1000): number {
   const { delayed } = op.queue.lists
   for (const job of delayed.slice(0, count - 1)) {
     op.removeFromList(job)
@@ -77,23 +77,23 @@ export function promoteJobs(op: Operation, count = 1000): number {
   return delayed.size > 0 ? 1 : 0
 }
 
-export function removeDeduplicationKey(op: Operation, id: string, jobId: string): number {
+export function removeDeduplicationKey(op: QueueOperation, id: string, jobId: string): number {
   return getDeduplicationJobId(op, id) === jobId ? deleteDeduplicationKey(op, id) : 0
 }
 
-export function deleteDeduplicationKey(op: Operation, id: string): number {
+export function deleteDeduplicationKey(op: QueueOperation, id: string): number {
   if (liveDeduplication(op, id) === undefined) return 0
   freeDeduplication(op, id)
   return 1
 }
 
-export function getDeduplicationJobId(op: Operation, id: string): string | null {
+export function getDeduplicationJobId(op: QueueOperation, id: string): string | null {
   return liveDeduplication(op, id)?.jobId ?? null
 }
 
 // --- Queue settings ---
 
-export function pause(op: Operation, isPaused: boolean): void {
+export function pause(op: QueueOperation, isPaused: boolean): void {
   const { meta } = op.queue
   if (isPaused) meta.paused = '1'
   else delete meta.paused
@@ -103,7 +103,7 @@ export function pause(op: Operation, isPaused: boolean): void {
 }
 
 /** Sets metadata fields, and returns the number of fields that did not exist before. */
-export function setQueueMeta(op: Operation, values: Readonly<Record<string, string | number>>): number {
+export function setQueueMeta(op: QueueOperation, values: Readonly<Record<string, string | number>>): number {
   const { meta } = op.queue
   const changed = Object.entries(values).filter(([name, value]) => meta[name] !== `${value}`)
   const fresh = changed.filter(([name]) => meta[name] === undefined)
@@ -113,15 +113,15 @@ export function setQueueMeta(op: Operation, values: Readonly<Record<string, stri
   return fresh.length
 }
 
-export function getQueueMeta({ queue }: Operation): Record<string, string> {
+export function getQueueMeta({ queue }: QueueOperation): Record<string, string> {
   return queue.meta
 }
 
-export function getQueueMetaFields({ queue }: Operation, fields: readonly string[]): (string | null)[] {
+export function getQueueMetaFields({ queue }: QueueOperation, fields: readonly string[]): (string | null)[] {
   return fields.map((field) => queue.meta[field] ?? null)
 }
 
-export function removeQueueMetaFields(op: Operation, fields: readonly string[]): number {
+export function removeQueueMetaFields(op: QueueOperation, fields: readonly string[]): number {
   const { meta } = op.queue
   const known = fields.filter((field) => meta[field] !== undefined)
   for (const field of known) delete meta[field]
@@ -130,10 +130,10 @@ export function removeQueueMetaFields(op: Operation, fields: readonly string[]):
   return known.length
 }
 
-export function trimEvents({ queue }: Operation, max: number): number {
+export function trimEvents({ queue }: QueueOperation, max: number): number {
   return queue.events.trim(max)
 }
 
-export function publishEvent(op: Operation, fields: Readonly<Record<string, string | number>>): string {
+export function publishEvent(op: QueueOperation, fields: Readonly<Record<string, string | number>>): string {
   return op.publish(Object.entries(fields).flatMap(([name, value]) => [name, `${value}`]))
 }

@@ -1,23 +1,23 @@
 // A deduplication id belongs to one job at a time, until that job finishes or the id's TTL expires.
 import type { DeduplicationOptions } from 'bullmq'
 import type { Job } from './job.ts'
-import { checkName, type Operation } from './operation.ts'
+import { checkName, type QueueOperation } from './operation.ts'
 import type { Deduplication } from './queue.ts'
 
 /** Returns the id's record unless it has expired. */
-export function liveDeduplication({ queue, queues }: Operation, id: string): Deduplication | undefined {
+export function liveDeduplication({ queue, queues }: QueueOperation, id: string): Deduplication | undefined {
   const known = queue.deduplications.get(id)
   return known?.until !== undefined && known.until <= queues.now() ? undefined : known
 }
 
 /** Frees an id. A job that `keepLastIfActive` has held back stays in an expired record, and is still added later. */
-export function freeDeduplication(op: Operation, id: string): void {
+export function freeDeduplication(op: QueueOperation, id: string): void {
   const known = op.queue.deduplications.get(id)
   op.setDeduplication(id, known?.next === undefined ? undefined : { ...known, until: 0 })
 }
 
 /** Frees the id of a job that is being removed, even if its TTL has not expired. */
-export function dropDeduplication(op: Operation, { id, deduplicationId }: Job): void {
+export function dropDeduplication(op: QueueOperation, { id, deduplicationId }: Job): void {
   if (deduplicationId !== undefined && liveDeduplication(op, deduplicationId)?.jobId === id) {
     op.setDeduplication(deduplicationId, undefined)
   }
@@ -33,7 +33,11 @@ interface Candidate {
 }
 
 /** Returns the id of the existing job that the candidate duplicates, or undefined if the candidate must be added. */
-export function deduplicate(op: Operation, options: DeduplicationOptions, candidate: Candidate): string | undefined {
+export function deduplicate(
+  op: QueueOperation,
+  options: DeduplicationOptions,
+  candidate: Candidate,
+): string | undefined {
   const { deduplications, jobs } = op.queue
   const { extend, keepLastIfActive, replace, reschedule } = options
   const id = checkName(`${options.id}`, 'the deduplication id')

@@ -4,12 +4,12 @@ import { endDeduplication } from './adding.ts'
 import type { Job } from './job.ts'
 import { replacementId } from './job-ids.ts'
 import { JobLog } from './job-log.ts'
-import type { Operation } from './operation.ts'
+import type { QueueOperation } from './operation.ts'
 import { childCompleted, childFailed, jobKey, release } from './parents.ts'
 import { DEFAULT_LOCK_MS } from './queues.ts'
 
 /** Adds a job in the state that it had on the other side, replacing `previous` if given. */
-export function putJob(op: Operation, job: Job, previous?: Job): void {
+export function putJob(op: QueueOperation, job: Job, previous?: Job): void {
   const { jobs, lists, locks } = op.queue
   const { id, place, rank } = job
 
@@ -48,7 +48,7 @@ export function withReplacementId(job: Job): Job {
 }
 
 /** Moves one of this side's jobs to its replacement id, and updates everything that refers to the job. */
-export function retireId(op: Operation, old: Job): void {
+export function retireId(op: QueueOperation, old: Job): void {
   const { queue } = op
   const job = withReplacementId(old)
   const rows = queue.logs.get(old.id)?.rows ?? []
@@ -85,7 +85,7 @@ export function setParent(job: Job, queueKey: string, id: string): void {
   job.parent = { ...job.parent, id, queueKey }
 }
 
-export function appendLogs(op: Operation, id: string, rows: readonly string[]): void {
+export function appendLogs(op: QueueOperation, id: string, rows: readonly string[]): void {
   if (rows.length === 0) return
 
   const log = getOrAdd(op.queue.logs, id, () => new JobLog())
@@ -93,7 +93,7 @@ export function appendLogs(op: Operation, id: string, rows: readonly string[]): 
 }
 
 /** Makes sure that a parent does not wait for a child that has finished or no longer exists. */
-export function settleDependency(op: Operation, parentKey: string, childKey: string): void {
+export function settleDependency(op: QueueOperation, parentKey: string, childKey: string): void {
   const parent = op.find(parentKey)
   if (parent === undefined) return
 

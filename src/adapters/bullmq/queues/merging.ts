@@ -9,13 +9,13 @@ import { hasAutomaticId, hasIssued, replacementId, skipPast } from './job-ids.ts
 import { JobLog } from './job-log.ts'
 import { appendLogs, putJob, retireId, setParent, settleDependency, withReplacementId } from './merge-jobs.ts'
 import { isFinished, isFurtherAlong, isNewerScheduler, isSameJob } from './merge-rules.ts'
-import { Operation } from './operation.ts'
+import { QueueOperation } from './operation.ts'
 import type { OriginVector } from './origins.ts'
 import { jobKey, waitingParent } from './parents.ts'
-import { type Child, type Deduplication, isExpired, type Scheduler } from './queue.ts'
+import { type ChildJob, type Deduplication, isExpired, type Scheduler } from './queue.ts'
 import type { Queues } from './queues.ts'
 import { SortedJobList } from './sorted-job-list.ts'
-import type { Steps } from './steps.ts'
+import type { QueueSteps } from './steps.ts'
 import { parseEntries, type StoredQueue } from './stored-queues.ts'
 
 /** The number of jobs that a merge has changed, by the kind of change. */
@@ -52,7 +52,7 @@ export function* mergeChanges(
   queues: Queues,
   changes: Iterable<readonly [key: string, json: string | undefined]>,
   onError: (error: unknown) => void,
-): Steps<MergeSummary> {
+): QueueSteps<MergeSummary> {
   const { queues: others, server } = yield* parseEntries(changes)
   const vector = server?.origins
   const summary = { added: 0, updated: 0, removed: 0, renamed: 0 }
@@ -71,12 +71,12 @@ export function* mergeChanges(
   return summary
 }
 
-function operationOn(queues: Queues, key: string): Operation {
-  return new Operation(queues, queues.get(key), { now: queues.now(), client: '' })
+function operationOn(queues: Queues, key: string): QueueOperation {
+  return new QueueOperation(queues, queues.get(key), { now: queues.now(), client: '' })
 }
 
 /** Runs one step per item. */
-function* forEach<T>({ onError }: MergeContext, items: Iterable<T>, step: (item: T) => void): Steps {
+function* forEach<T>({ onError }: MergeContext, items: Iterable<T>, step: (item: T) => void): QueueSteps {
   for (const item of items) {
     try {
       step(item)
@@ -113,12 +113,12 @@ class QueueMerge {
   }
 
   /** Looks the queue up for each step, because a sweep can replace an unused queue between two steps. */
-  get #op(): Operation {
+  get #op(): QueueOperation {
     return operationOn(this.#context.queues, this.#key)
   }
 
   /** Merges the settings and schedulers, and decides on the id of each job. */
-  *plan(): Steps {
+  *plan(): QueueSteps {
     const context = this.#context
     const other = this.#other
     // Sides with a common history use separate ids. Unrelated sides have both counted from 1.
@@ -139,7 +139,7 @@ class QueueMerge {
   }
 
   /** Merges the dependencies, and the jobs that wait for them. */
-  *mergeParents(): Steps {
+  *mergeParents(): QueueSteps {
     const context = this.#context
 
     yield* forEach(context, this.#deleted('deduplication'), (id) => this.#op.setDeduplication(id, undefined))
@@ -154,7 +154,7 @@ class QueueMerge {
     })
   }
 
-  *mergeRest(): Steps {
+  *mergeRest(): QueueSteps {
     const context = this.#context
 
     yield* forEach(context, this.#deleted('job'), (id) => this.#removeJob(id))
@@ -281,7 +281,7 @@ class QueueMerge {
     if (!this.#scheduledIds.has(id)) this.#incoming.add({ ...own, ...fields })
   }
 
-  #mergeChild(oldParentId: string, oldKey: string, child: Child | undefined): void {
+  #mergeChild(oldParentId: string, oldKey: string, child: ChildJob | undefined): void {
     const op = this.#op
     const parentId = this.#finalId(oldParentId)
     if (parentId === undefined) return
@@ -350,7 +350,7 @@ class QueueMerge {
    * Whether a job must run again because its parent will. That happens if the other side finished and removed the whole
    * flow, results included, while this side changed the parent.
    */
-  #isResultNeeded(op: Operation, job: Job): boolean {
+  #isResultNeeded(op: QueueOperation, job: Job): boolean {
     const parent = waitingParent(op, job)
     if (parent === undefined) return false
 
@@ -358,7 +358,7 @@ class QueueMerge {
     return !other?.jobs.has(parent.job.id) && !other?.deleted.get('job')?.has(parent.job.id)
   }
 
-  #discard(op: Operation, job: Job): void {
+  #discard(op: QueueOperation, job: Job): void {
     endDeduplication(op, job)
     op.remove(job)
     if (job.parentKey !== undefined) this.#context.dependencies.push([job.parentKey, jobKey(op, job.id)])

@@ -1,10 +1,10 @@
-import type { Operation } from './operation.ts'
+import type { QueueOperation } from './operation.ts'
 import { range } from './sorted-job-list.ts'
 
 const MINUTE_MS = 60_000
 
 /** Counts a finished job, if its worker has metrics enabled. */
-export function countMetric(op: Operation, type: 'completed' | 'failed'): void {
+export function countMetric(op: QueueOperation, type: 'completed' | 'failed'): void {
   const { now, queue, worker } = op
   const points = worker?.metricPoints
   if (!points) return
@@ -26,7 +26,7 @@ export function countMetric(op: Operation, type: 'completed' | 'failed'): void {
 
 /** Returns the metadata (count, timestamp and previous count), a range of per-minute counts, and the total length. */
 export function getMetrics(
-  { queue }: Operation,
+  { queue }: QueueOperation,
   type: 'completed' | 'failed',
   start = 0,
   end = -1,

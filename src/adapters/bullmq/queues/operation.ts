@@ -1,7 +1,7 @@
 import { type EntryKind, entryKey, isName } from './entries.ts'
 import type { QueueEvent } from './event-log.ts'
 import { activationFields, type Job, type ListName } from './job.ts'
-import { type Child, type Deduplication, JobChildren, type Marker, type Queue, type Scheduler } from './queue.ts'
+import { type ChildJob, type Deduplication, JobChildren, type Marker, type Queue, type Scheduler } from './queue.ts'
 import type { Queues } from './queues.ts'
 
 /** The worker options that are sent with each of a worker's requests. Durations are in milliseconds. */
@@ -26,7 +26,7 @@ export interface RequestContext {
 
 /** A job in any queue, paired with an operation bound to that queue. */
 export interface LocatedJob {
-  readonly op: Operation
+  readonly op: QueueOperation
   readonly job: Job
 }
 
@@ -60,7 +60,7 @@ const MAX_INLINE_DATA_CHARS = 1_000
 const MAX_PROMOTIONS = 1_000
 
 /** The context of one operation on a queue, and the primitives from which all operations are built. */
-export class Operation implements RequestContext {
+export class QueueOperation implements RequestContext {
   readonly queues: Queues
   readonly queue: Queue
   readonly now: number
@@ -76,8 +76,8 @@ export class Operation implements RequestContext {
   }
 
   /** Returns this operation bound to another queue. */
-  forQueue(queue: Queue): Operation {
-    return queue === this.queue ? this : new Operation(this.queues, queue, this)
+  forQueue(queue: Queue): QueueOperation {
+    return queue === this.queue ? this : new QueueOperation(this.queues, queue, this)
   }
 
   /** Finds a job by its full key, which is its queue's key followed by its id. */
@@ -142,7 +142,7 @@ export class Operation implements RequestContext {
   }
 
   /** @param to the child's new state, or undefined to remove the child from its parent */
-  setChild(parentId: string, childKey: string, to: Child | undefined): void {
+  setChild(parentId: string, childKey: string, to: ChildJob | undefined): void {
     const { children, key } = this.queue
     const all = children.get(parentId) ?? new JobChildren()
     all.set(childKey, to)

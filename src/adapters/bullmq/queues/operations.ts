@@ -1,7 +1,7 @@
 import * as adding from './adding.ts'
 import * as changing from './changing.ts'
 import { getMetrics } from './metrics.ts'
-import { checkName, Operation, QueueError, type RequestContext } from './operation.ts'
+import { checkName, QueueError, QueueOperation, type RequestContext } from './operation.ts'
 import type { Queues } from './queues.ts'
 import * as rateLimit from './rate-limit.ts'
 import * as reading from './reading.ts'
@@ -37,12 +37,12 @@ export type OperationName = keyof Operations
 export const operationNames = Object.keys(operations) as OperationName[]
 /** An operation's arguments, without the leading context. */
 export type Arguments<Name extends OperationName> = Operations[Name] extends (
-  op: Operation,
+  op: QueueOperation,
   ...args: infer A
 ) => unknown
   ? A
   : never
-export type Result<Name extends OperationName> = ReturnType<Operations[Name]>
+export type OperationResult<Name extends OperationName> = ReturnType<Operations[Name]>
 
 /** Whether an operation is read-only, and therefore safe to repeat. */
 export function isReadOnly(name: OperationName): boolean {
@@ -60,7 +60,7 @@ export function run(
   if (!Object.hasOwn(operations, name)) {
     throw new QueueError(-1, `the process that serves the queues does not support ${name}: upgrade Tsunagi on it`)
   }
-  const operation = operations[name] as (op: Operation, ...args: readonly unknown[]) => unknown
+  const operation = operations[name] as (op: QueueOperation, ...args: readonly unknown[]) => unknown
   const queue = queues.get(checkName(queueKey, 'the queue name'))
-  return operation(new Operation(queues, queue, context), ...args)
+  return operation(new QueueOperation(queues, queue, context), ...args)
 }

@@ -1,15 +1,15 @@
 // A parent job waits until its children have finished. Each child notifies its parent when it finishes.
 import { dropDeduplication } from './deduplication.ts'
 import type { Job } from './job.ts'
-import type { LocatedJob, Operation } from './operation.ts'
+import type { LocatedJob, QueueOperation } from './operation.ts'
 
 /** Returns a job's full key, which its parent uses to refer to it. */
-export function jobKey(op: Operation, id: string): string {
+export function jobKey(op: QueueOperation, id: string): string {
   return `${op.queue.key}:${id}`
 }
 
 /** Resumes a parent that has no pending children left. With `force`, resumes it even if it has some. */
-export function release(op: Operation, parentId: string, force = false): void {
+export function release(op: QueueOperation, parentId: string, force = false): void {
   const parent = op.queue.jobs.get(parentId)
   if (parent?.place !== 'waiting-children') return
   if (!force && op.queue.countChildren(parentId, 'unprocessed') > 0) return
@@ -17,7 +17,7 @@ export function release(op: Operation, parentId: string, force = false): void {
 }
 
 /** A parent goes to the front of the queue, so that a flow that has started finishes before new work begins. */
-function resume(op: Operation, parent: Job): void {
+function resume(op: QueueOperation, parent: Job): void {
   op.removeFromList(parent)
   const { delay = 0, priority } = parent
   if (delay > 0) op.delayUntil(parent, op.now + delay)
@@ -25,13 +25,13 @@ function resume(op: Operation, parent: Job): void {
 }
 
 /** Returns a job's parent if the parent still waits for this child. */
-export function waitingParent(op: Operation, job: Job, parentKey = job.parentKey): LocatedJob | undefined {
+export function waitingParent(op: QueueOperation, job: Job, parentKey = job.parentKey): LocatedJob | undefined {
   const parent = parentKey === undefined ? undefined : op.find(parentKey)
   const state = parent?.op.queue.children.get(parent.job.id)?.stateOf(jobKey(op, job.id))
   return state === 'unprocessed' ? parent : undefined
 }
 
-export function childCompleted(op: Operation, job: Job): void {
+export function childCompleted(op: QueueOperation, job: Job): void {
   const parent = waitingParent(op, job)
   if (parent === undefined) return
   parent.op.setChild(parent.job.id, jobKey(op, job.id), ['processed', job.returnvalue ?? 'null'])
@@ -39,7 +39,7 @@ export function childCompleted(op: Operation, job: Job): void {
 }
 
 /** The child's options decide what its failure means for the parent. By default, the parent keeps waiting. */
-export function childFailed(op: Operation, job: Job): void {
+export function childFailed(op: QueueOperation, job: Job): void {
   const parent = waitingParent(op, job)
   if (parent === undefined) return
 
@@ -59,7 +59,7 @@ export function childFailed(op: Operation, job: Job): void {
 }
 
 /** Marks a parent, so that it fails as soon as a worker takes it. */
-function failParent(op: Operation, parent: Job, reason: string): void {
+function failParent(op: QueueOperation, parent: Job, reason: string): void {
   if (parent.place === 'failed') return
   parent.deferredFailure = reason
   op.save(parent)
@@ -69,7 +69,7 @@ function failParent(op: Operation, parent: Job, reason: string): void {
 }
 
 /** Makes a parent wait again for a finished child that is retried, unless the parent has forgotten that child. */
-export function childRetried(op: Operation, job: Job): void {
+export function childRetried(op: QueueOperation, job: Job): void {
   const parent = job.parentKey === undefined ? undefined : op.find(job.parentKey)
   const key = jobKey(op, job.id)
   const state = parent?.op.queue.children.get(parent.job.id)?.stateOf(key)
@@ -82,7 +82,7 @@ export function childRetried(op: Operation, job: Job): void {
  *
  * @param isPurge whether the child's queue is being emptied. A parent in that queue is then removed instead
  */
-export function detach(op: Operation, job: Job, isPurge: boolean, parentKey?: string): boolean {
+export function detach(op: QueueOperation, job: Job, isPurge: boolean, parentKey?: string): boolean {
   const found = waitingParent(op, job, parentKey)
   if (found === undefined) return false
 
@@ -102,7 +102,7 @@ export function detach(op: Operation, job: Job, isPurge: boolean, parentKey?: st
 }
 
 /** Removes a job permanently, and frees its parent and its deduplication id. See {@link detach} for `isPurge`. */
-export function drop(op: Operation, job: Job, isPurge: boolean): void {
+export function drop(op: QueueOperation, job: Job, isPurge: boolean): void {
   if (op.queue.jobs.get(job.id) !== job) return
   detach(op, job, isPurge)
   dropDeduplication(op, job)

@@ -7,11 +7,11 @@ import { SortedJobList } from './sorted-job-list.ts'
 /** The state of a child job. An `ignored` child has failed without failing its parent. */
 export type ChildState = 'unprocessed' | 'processed' | 'failed' | 'ignored'
 /** A child's state, and its return value or failure reason. */
-export type Child = readonly [state: ChildState, result: string]
+export type ChildJob = readonly [state: ChildState, result: string]
 
 /** The children of one job, by their keys. */
 export class JobChildren {
-  readonly #all = new Map<string, Child>()
+  readonly #all = new Map<string, ChildJob>()
   readonly #counts = new Map<ChildState, number>()
 
   get size(): number {
@@ -26,11 +26,11 @@ export class JobChildren {
     return this.#counts.get(state) ?? 0
   }
 
-  [Symbol.iterator](): Iterator<[key: string, child: Child]> {
+  [Symbol.iterator](): Iterator<[key: string, child: ChildJob]> {
     return this.#all.entries()
   }
 
-  get(key: string): Child | undefined {
+  get(key: string): ChildJob | undefined {
     return this.#all.get(key)
   }
 
@@ -44,7 +44,7 @@ export class JobChildren {
   }
 
   /** @param to the child's new state, or undefined to remove the child */
-  set(key: string, to: Child | undefined): void {
+  set(key: string, to: ChildJob | undefined): void {
     const was = this.stateOf(key)
     if (was !== undefined) this.#counts.set(was, this.count(was) - 1)
     if (to === undefined) {
@@ -81,7 +81,7 @@ export interface Scheduler {
 }
 
 /** The number of finished jobs, in total and per minute. */
-export interface Metrics {
+export interface QueueMetrics {
   count: number
   /** When the last per-minute data point was recorded, and the value of `count` at that time. */
   time: number
@@ -130,7 +130,7 @@ export class Queue {
   readonly events = new EventLog()
   /** The settings that BullMQ keeps for the queue. */
   meta: Record<string, string> = {}
-  metrics: Partial<Record<'completed' | 'failed', Metrics>> = {}
+  metrics: Partial<Record<'completed' | 'failed', QueueMetrics>> = {}
   lastId = 0
   /** The highest reserved id. After a failover, the new server continues above it. */
   reservedIds = 0

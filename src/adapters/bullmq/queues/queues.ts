@@ -6,7 +6,7 @@ import { JobIds } from './job-ids.ts'
 import { JobLog } from './job-log.ts'
 import { Origins } from './origins.ts'
 import { isExpired, JobChildren, Queue } from './queue.ts'
-import type { Steps } from './steps.ts'
+import type { QueueSteps } from './steps.ts'
 import { StoredEvents } from './stored-events.ts'
 import { parseEntries, type ServerRecord, type StoredQueue } from './stored-queues.ts'
 
@@ -108,7 +108,7 @@ export class Queues {
   }
 
   /** Deletes expired deduplication ids, old events and unused queues. */
-  *sweep(): Steps {
+  *sweep(): QueueSteps {
     for (const queue of this.all) {
       const now = this.now()
       for (const [id, deduplication] of queue.deduplications) {
@@ -129,7 +129,7 @@ export class Queues {
   // --- Failover ---
 
   /** Loads the entries that a previous server stored. Returns that server's client id, if it recorded one. */
-  *restore(entries: Iterable<readonly [key: string, json: string]>): Steps<string | undefined> {
+  *restore(entries: Iterable<readonly [key: string, json: string]>): QueueSteps<string | undefined> {
     const { queues, server } = yield* parseEntries(entries)
     this.origins.restore(server?.origins ?? [])
 
@@ -142,7 +142,7 @@ export class Queues {
     return server?.client
   }
 
-  *#restoreJobs(queue: Queue, stored: StoredQueue): Steps {
+  *#restoreJobs(queue: Queue, stored: StoredQueue): QueueSteps {
     for (const job of queue.jobs.values()) {
       queue.lists[job.place].add(job)
       this.#order = Math.max(this.#order, Math.abs(job.order))
@@ -167,7 +167,7 @@ export class Queues {
     }
   }
 
-  *#restoreQueue(queue: Queue, stored: StoredQueue): Steps {
+  *#restoreQueue(queue: Queue, stored: StoredQueue): QueueSteps {
     if (stored.record !== undefined) queue.load(stored.record)
     if (stored.limiter !== undefined) queue.limiter = stored.limiter
 

@@ -1,11 +1,11 @@
 // Read-only operations on a queue and its jobs.
 import type { DependenciesOpts, DependencyOpts, JobJson, JobState } from 'bullmq'
 import { toJson, toListName } from './job.ts'
-import type { Operation } from './operation.ts'
+import type { QueueOperation } from './operation.ts'
 import type { ChildState } from './queue.ts'
 import { range } from './sorted-job-list.ts'
 
-export function getState({ queue }: Operation, id: string): JobState | 'unknown' {
+export function getState({ queue }: QueueOperation, id: string): JobState | 'unknown' {
   const place = queue.jobs.get(id)?.place
   return place === 'wait' ? 'waiting' : (place ?? 'unknown')
 }
@@ -14,7 +14,7 @@ export function getState({ queue }: Operation, id: string): JobState | 'unknown'
  * Returns 1 if the job completed, 2 if it failed, 0 if it has not finished, and -1 if it does not exist. With
  * `withResult`, also returns the return value or failure reason.
  */
-export function isFinished({ queue }: Operation, id: string, withResult = false): number | [number, string] {
+export function isFinished({ queue }: QueueOperation, id: string, withResult = false): number | [number, string] {
   const job = queue.jobs.get(id)
   const [status, result = ''] =
     job === undefined
@@ -27,21 +27,21 @@ export function isFinished({ queue }: Operation, id: string, withResult = false)
   return withResult ? [status, result] : status
 }
 
-export function isMaxed({ queue }: Operation): boolean {
+export function isMaxed({ queue }: QueueOperation): boolean {
   return queue.isMaxed
 }
 
-export function isJobInState({ queue }: Operation, state: string, id: string): boolean {
+export function isJobInState({ queue }: QueueOperation, state: string, id: string): boolean {
   return queue.jobs.get(id)?.place === toListName(state)
 }
 
-export function getJobData({ queue }: Operation, id: string): Partial<JobJson> | undefined {
+export function getJobData({ queue }: QueueOperation, id: string): Partial<JobJson> | undefined {
   const job = queue.jobs.get(id)
   return job && toJson(job)
 }
 
 export function getJobLogs(
-  { queue }: Operation,
+  { queue }: QueueOperation,
   id: string,
   start: number,
   end: number,
@@ -53,7 +53,7 @@ export function getJobLogs(
 }
 
 /** @param before counts only the delayed jobs that are due before this time */
-export function getCounts({ queue }: Operation, types: readonly string[], before?: number): number[] {
+export function getCounts({ queue }: QueueOperation, types: readonly string[], before?: number): number[] {
   return types.map((type) => {
     if (type === 'repeat') return queue.schedulers.size
     if (type === 'delayed' && before !== undefined) return queue.lists.delayed.countBelow(before)
@@ -61,7 +61,7 @@ export function getCounts({ queue }: Operation, types: readonly string[], before
   })
 }
 
-export function getCountsPerPriority({ queue }: Operation, priorities: readonly number[]): number[] {
+export function getCountsPerPriority({ queue }: QueueOperation, priorities: readonly number[]): number[] {
   const { prioritized, wait } = queue.lists
   return priorities.map((priority) =>
     priority === 0 ? wait.size : prioritized.countBelow(priority + 1) - prioritized.countBelow(priority),
@@ -70,7 +70,7 @@ export function getCountsPerPriority({ queue }: Operation, priorities: readonly 
 
 /** Returns job ids for each state. Waiting and active jobs are always newest first, because BullMQ reverses them. */
 export function getRanges(
-  { queue }: Operation,
+  { queue }: QueueOperation,
   types: readonly string[],
   start = 0,
   end = 1,
@@ -85,14 +85,14 @@ export function getRanges(
 
 // --- Children ---
 
-export function getDependencyCounts({ queue }: Operation, id: string, types: readonly string[]): number[] {
+export function getDependencyCounts({ queue }: QueueOperation, id: string, types: readonly string[]): number[] {
   return types.map((type) => queue.countChildren(id, type as ChildState))
 }
 
 export type Dependencies = Partial<Record<string, unknown>>
 
 /** Returns all children of a job or, if options are given, one page for each state that the options list. */
-export function getDependencies({ queue }: Operation, id: string, opts: DependenciesOpts = {}): Dependencies {
+export function getDependencies({ queue }: QueueOperation, id: string, opts: DependenciesOpts = {}): Dependencies {
   const isUnpaged = !Object.values(opts).some(Boolean)
   const found: Dependencies = {}
 
@@ -116,7 +116,7 @@ export function getDependencies({ queue }: Operation, id: string, opts: Dependen
 }
 
 /** The results of the children in a state, by their keys. */
-export function getChildren({ queue }: Operation, id: string, state: ChildState): Record<string, string> {
+export function getChildren({ queue }: QueueOperation, id: string, state: ChildState): Record<string, string> {
   return Object.fromEntries(queue.children.get(id)?.inState(state) ?? [])
 }
 
@@ -129,7 +129,7 @@ const STATES_BY_SET_NAME: Readonly<Record<string, ChildState>> = {
 }
 
 /** One page of a job's children. */
-export interface Page {
+export interface JobPage {
   cursor: string
   items: { id: string; v?: unknown }[]
   total: number
@@ -138,10 +138,10 @@ export interface Page {
 
 /** @param key the Redis key of a set: `<queue key>:<parent id>:<set name>` */
 export function paginate(
-  op: Operation,
+  op: QueueOperation,
   key: string,
   { end, fetchJobs, start }: { readonly start: number; readonly end: number; readonly fetchJobs?: boolean },
-): Page {
+): JobPage {
   const name = key.slice(op.queue.key.length + 1)
   const separator = name.lastIndexOf(':')
   const state = STATES_BY_SET_NAME[name.slice(separator + 1)] ?? 'unprocessed'

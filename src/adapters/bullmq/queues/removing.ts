@@ -1,6 +1,6 @@
 import { dropDeduplication } from './deduplication.ts'
 import { type Job, type ListName, toListName } from './job.ts'
-import { type LocatedJob, type Operation, QueueError } from './operation.ts'
+import { type LocatedJob, QueueError, type QueueOperation } from './operation.ts'
 import { detach, drop, jobKey } from './parents.ts'
 import type { ChildState } from './queue.ts'
 import { isScheduled } from './schedulers.ts'
@@ -11,7 +11,7 @@ function isRedisList(place: ListName): boolean {
 }
 
 /** Removes all waiting jobs and, optionally, the delayed jobs. */
-export function drain(op: Operation, alsoDelayed: boolean): void {
+export function drain(op: QueueOperation, alsoDelayed: boolean): void {
   const states: ListName[] = alsoDelayed ? ['wait', 'delayed', 'prioritized'] : ['wait', 'prioritized']
   for (const place of states) {
     for (const job of op.queue.lists[place].slice(0, -1, !isRedisList(place)))
@@ -19,7 +19,7 @@ export function drain(op: Operation, alsoDelayed: boolean): void {
   }
 }
 
-function isLocked({ queue, queues }: Operation, { id }: Job): boolean {
+function isLocked({ queue, queues }: QueueOperation, { id }: Job): boolean {
   return (queue.locks.get(id) ?? 0) > queues.now()
 }
 
@@ -31,7 +31,7 @@ function lastActivity(job: Job): number {
 }
 
 /** Removes the jobs that have been idle since `timestamp`, among the first `limit` of a state. Returns their ids. */
-export function cleanJobsByState(op: Operation, type: string, timestamp: number, limit = 0): string[] {
+export function cleanJobsByState(op: QueueOperation, type: string, timestamp: number, limit = 0): string[] {
   const place = toListName(type)
   const hasFinished = place === 'completed' || place === 'failed'
   // There is no list for the `paused` state: the jobs of a paused queue stay in the waiting list.
@@ -59,7 +59,7 @@ const OBLITERATION_ORDER: readonly ListName[] = [
 
 /** Deletes a queue and all its data, `count` jobs at a time. Returns 1 if more jobs remain. */
 export function obliterate(
-  op: Operation,
+  op: QueueOperation,
   { count, force }: { readonly count: number; readonly force: boolean },
 ): number {
   const { queue, queues } = op
@@ -88,20 +88,20 @@ export function removeOrphanedJobs(): number {
 // --- Individual jobs ---
 
 /** The children of a job that still exist, in any queue. */
-function childJobs(op: Operation, id: string, states: readonly ChildState[]): LocatedJob[] {
+function childJobs(op: QueueOperation, id: string, states: readonly ChildState[]): LocatedJob[] {
   const children = op.queue.children.get(id)
   return states.flatMap((state) => (children?.inState(state) ?? []).flatMap(([key]) => op.find(key) ?? []))
 }
 
 /** Whether a worker holds the lock on the job or on one of its pending descendants. */
-function isBusy(op: Operation, job: Job): boolean {
+function isBusy(op: QueueOperation, job: Job): boolean {
   return isLocked(op, job) || childJobs(op, job.id, ['unprocessed']).some((child) => isBusy(child.op, child.job))
 }
 
 /** Which descendants are removed with a job. `pending` skips descendants that are running or have finished. */
 type Descendants = 'none' | 'pending' | 'all'
 
-function removeChildren(op: Operation, id: string, descendants: Exclude<Descendants, 'none'>): void {
+function removeChildren(op: QueueOperation, id: string, descendants: Exclude<Descendants, 'none'>): void {
   const states: ChildState[] =
     descendants === 'all' ? ['processed', 'ignored', 'failed', 'unprocessed'] : ['unprocessed']
   for (const { op: childOp, job } of childJobs(op, id, states)) {
@@ -111,7 +111,7 @@ function removeChildren(op: Operation, id: string, descendants: Exclude<Descenda
   }
 }
 
-function removeTree(op: Operation, job: Job, descendants: Descendants, parentKey?: string): void {
+function removeTree(op: QueueOperation, job: Job, descendants: Descendants, parentKey?: string): void {
   detach(op, job, false, parentKey)
   if (descendants !== 'none') removeChildren(op, job.id, descendants)
 
@@ -121,7 +121,7 @@ function removeTree(op: Operation, job: Job, descendants: Descendants, parentKey
 }
 
 /** Removes a job. Returns 0 if the job is locked by a worker, and 1 otherwise. */
-export function remove(op: Operation, id: string, withChildren: boolean): number {
+export function remove(op: QueueOperation, id: string, withChildren: boolean): number {
   const job = op.queue.jobs.get(id)
   if (job === undefined) return 1
   if (isScheduled(op, job)) {
@@ -133,12 +133,12 @@ export function remove(op: Operation, id: string, withChildren: boolean): number
   return 1
 }
 
-export function removeUnprocessedChildren(op: Operation, id: string): void {
+export function removeUnprocessedChildren(op: QueueOperation, id: string): void {
   removeChildren(op, id, 'pending')
 }
 
 /** Returns whether the parent was waiting for the job. */
-export function removeChildDependency(op: Operation, id: string, parentKey?: string): boolean {
+export function removeChildDependency(op: QueueOperation, id: string, parentKey?: string): boolean {
   const job = op.job(id, 'removeChildDependency')
   if (parentKey === undefined || op.find(parentKey) === undefined) {
     throw new QueueError(-5, `Missing key for parent job ${parentKey}. removeChildDependency`)

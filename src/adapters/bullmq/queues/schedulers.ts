@@ -2,7 +2,7 @@
 import type { JobsOptions, RepeatableOptions } from 'bullmq'
 import { addFollowUp } from './adding.ts'
 import type { Job } from './job.ts'
-import { checkName, type Operation, QueueError } from './operation.ts'
+import { checkName, QueueError, type QueueOperation } from './operation.ts'
 import { drop } from './parents.ts'
 import type { Scheduler } from './queue.ts'
 import { range } from './sorted-job-list.ts'
@@ -12,20 +12,20 @@ function scheduledJobId(id: string, due: number): string {
 }
 
 /** Returns an unused job id. The regular id can belong to a job that was promoted and ran ahead of schedule. */
-function findFreeJobId({ queue }: Operation, id: string, due: number): string {
+function findFreeJobId({ queue }: QueueOperation, id: string, due: number): string {
   let jobId = scheduledJobId(id, due)
   for (let i = 2; queue.jobs.has(jobId); i++) jobId = `${scheduledJobId(id, due)}:${i}`
   return jobId
 }
 
 /** Whether a job is a scheduler's next job. Bulk removals skip these jobs. */
-export function isScheduled({ queue }: Operation, { id, repeatJobKey }: Job): boolean {
+export function isScheduled({ queue }: QueueOperation, { id, repeatJobKey }: Job): boolean {
   const scheduler = repeatJobKey === undefined ? undefined : queue.schedulers.get(repeatJobKey)
   return id === scheduler?.jobId
 }
 
 /** Returns a scheduler's next job, unless a worker has already taken it. */
-function pendingJob({ queue }: Operation, scheduler: Scheduler | undefined): Job | undefined {
+function pendingJob({ queue }: QueueOperation, scheduler: Scheduler | undefined): Job | undefined {
   const job = scheduler && queue.jobs.get(scheduler.jobId)
   return job !== undefined && ['delayed', 'wait', 'prioritized'].includes(job.place) ? job : undefined
 }
@@ -35,7 +35,7 @@ const MAX_SLOT_SCANS = 32
 
 /** Adds or changes a scheduler. Returns the id of its next job, and that job's delay. */
 export function addJobScheduler(
-  op: Operation,
+  op: QueueOperation,
   id: string,
   nextMillis: number,
   templateData: string,
@@ -105,7 +105,13 @@ function slotAfter(previous: number, now: number, every: number, offset: number)
 }
 
 /** Skips the slots whose job is running or has run. @throws QueueError */
-function freeSlot({ queue }: Operation, id: string, from: number, every: number, replaced: Job | undefined): number {
+function freeSlot(
+  { queue }: QueueOperation,
+  id: string,
+  from: number,
+  every: number,
+  replaced: Job | undefined,
+): number {
   for (let scans = 0; scans <= MAX_SLOT_SCANS; scans++) {
     const job = queue.jobs.get(scheduledJobId(id, from + scans * every))
     if (job === undefined || job === replaced) return from + scans * every
@@ -116,7 +122,7 @@ function freeSlot({ queue }: Operation, id: string, from: number, every: number,
 
 /** Adds the next job of a scheduler, and returns its id. */
 function addNext(
-  op: Operation,
+  op: QueueOperation,
   id: string,
   { fields, origin }: Pick<Scheduler, 'fields' | 'origin'>,
   due: number,
@@ -136,7 +142,7 @@ function addNext(
 
 /** Adds the next job after a worker has taken the job `producerId`. Returns the new id, or null if there is none. */
 export function updateJobSchedulerNextMillis(
-  op: Operation,
+  op: QueueOperation,
   id: string,
   nextMillis: number,
   _producerData: string,
@@ -158,7 +164,7 @@ export function updateJobSchedulerNextMillis(
 }
 
 /** Returns 1 if there is no such scheduler. */
-export function removeJobScheduler(op: Operation, id: string): number {
+export function removeJobScheduler(op: QueueOperation, id: string): number {
   const scheduler = op.queue.schedulers.get(id)
   if (scheduler === undefined) return 1
 
@@ -172,26 +178,26 @@ export function removeJobScheduler(op: Operation, id: string): number {
 }
 
 /** Returns a scheduler's fields as alternating names and values, as Redis does, and its next run time. */
-export function getJobScheduler(op: Operation, id: string): [fields: string[] | null, next: string | null] {
+export function getJobScheduler(op: QueueOperation, id: string): [fields: string[] | null, next: string | null] {
   const scheduler = op.queue.schedulers.get(id)
   return scheduler === undefined ? [null, null] : [Object.entries(scheduler.fields).flat(), `${scheduler.next}`]
 }
 
-export function isJobScheduler(op: Operation, id: string): boolean {
+export function isJobScheduler(op: QueueOperation, id: string): boolean {
   return op.queue.schedulers.has(id)
 }
 
-export function getJobSchedulerData(op: Operation, id: string): Record<string, string> {
+export function getJobSchedulerData(op: QueueOperation, id: string): Record<string, string> {
   return op.queue.schedulers.get(id)?.fields ?? {}
 }
 
 /** Returns a flat list of alternating scheduler ids and next run times. */
-export function getJobSchedulersRange(op: Operation, start: number, end: number, isAscending: boolean): string[] {
+export function getJobSchedulersRange(op: QueueOperation, start: number, end: number, isAscending: boolean): string[] {
   const all = [...op.queue.schedulers].sort(([a, x], [b, y]) => x.next - y.next || (a < b ? -1 : 1))
   if (!isAscending) all.reverse()
   return range(all, start, end).flatMap(([id, { next }]) => [id, `${next}`])
 }
 
-export function getJobSchedulersCount(op: Operation): number {
+export function getJobSchedulersCount(op: QueueOperation): number {
   return op.queue.schedulers.size
 }

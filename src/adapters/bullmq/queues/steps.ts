@@ -1,7 +1,7 @@
 import { monotonicNow, yieldToEventLoop } from '../../../base/timers.ts'
 
 /** Long-running work that yields wherever it can safely be paused. */
-export type Steps<Result = void> = Generator<undefined, Result, undefined>
+export type QueueSteps<Result = void> = Generator<undefined, Result, undefined>
 
 /** How long work may run before it yields to the event loop. */
 const SLICE_MS = 10
@@ -11,7 +11,7 @@ const SLICE_MS = 10
  *
  * @param signal abandons the work between two slices. The promise then rejects with the signal's reason
  */
-export async function runInSlices<Result>(steps: Steps<Result>, signal: AbortSignal): Promise<Result> {
+export async function runInSlices<Result>(steps: QueueSteps<Result>, signal: AbortSignal): Promise<Result> {
   for (;;) {
     signal.throwIfAborted()
 

@@ -5,8 +5,8 @@ import type { QueueEvent } from './event-log.ts'
 import type { Job } from './job.ts'
 import type { StoredRows } from './job-log.ts'
 import type { OriginVector } from './origins.ts'
-import type { Child, Deduplication, Queue, QueueRecord, Scheduler } from './queue.ts'
-import type { Steps } from './steps.ts'
+import type { ChildJob, Deduplication, Queue, QueueRecord, Scheduler } from './queue.ts'
+import type { QueueSteps } from './steps.ts'
 
 /** The value of the `server` entry, which describes the server that last wrote the state. */
 export interface ServerRecord {
@@ -23,7 +23,7 @@ export class StoredQueue {
   readonly active = new Map<string, Partial<Job>>()
   readonly logs = new Map<string, StoredRows[]>()
   /** By the parent's id, then by the child's key. */
-  readonly children = new Map<string, Map<string, Child>>()
+  readonly children = new Map<string, Map<string, ChildJob>>()
   readonly deduplications = new Map<string, Deduplication>()
   readonly schedulers = new Map<string, Scheduler>()
   readonly eventBatches = new Map<number, QueueEvent[]>()
@@ -38,7 +38,7 @@ export class StoredQueue {
     else if (kind === 'data') this.data.set(name, value as string)
     else if (kind === 'active') this.active.set(name, value as Partial<Job>)
     else if (kind === 'log') getOrAdd(this.logs, name, () => []).push(value as StoredRows)
-    else if (kind === 'child') getOrAdd(this.children, name, () => new Map()).set(part, value as Child)
+    else if (kind === 'child') getOrAdd(this.children, name, () => new Map()).set(part, value as ChildJob)
     else if (kind === 'deduplication') this.deduplications.set(name, value as Deduplication)
     else if (kind === 'scheduler') this.schedulers.set(name, value as Scheduler)
     else if (kind === 'events') this.eventBatches.set(Number(name), value as QueueEvent[])
@@ -52,7 +52,7 @@ export class StoredQueue {
   }
 
   /** Completes each job with its `data` and `active` entries. */
-  *assembleJobs(): Steps {
+  *assembleJobs(): QueueSteps {
     for (const [id, data] of this.data) {
       const job = this.jobs.get(id)
       if (job !== undefined) job.data = data
@@ -69,7 +69,7 @@ export class StoredQueue {
 /** @param entries keys with their JSON values. An undefined value is a deletion */
 export function* parseEntries(
   entries: Iterable<readonly [key: string, json: string | undefined]>,
-): Steps<{ readonly queues: Map<string, StoredQueue>; readonly server: ServerRecord | undefined }> {
+): QueueSteps<{ readonly queues: Map<string, StoredQueue>; readonly server: ServerRecord | undefined }> {
   const queues = new Map<string, StoredQueue>()
   let server: ServerRecord | undefined
 

@@ -1,6 +1,6 @@
 // Long polls: workers wait for a job, and event readers wait for an event.
 import type { QueueEvent } from './event-log.ts'
-import type { Operation } from './operation.ts'
+import type { QueueOperation } from './operation.ts'
 import type { Marker, Waiter } from './queue.ts'
 
 /** Events in the format of Redis's `XREAD`, which includes the stream key. */
@@ -16,7 +16,7 @@ function add<T>(waiters: Waiter<T>[], waiter: Waiter<T>): () => void {
 }
 
 /** Calls `end` when a job may be ready. Returns a function that cancels the wait. */
-export function waitForJob(op: Operation, end: (marker: Marker | undefined) => void): () => void {
+export function waitForJob(op: QueueOperation, end: (marker: Marker | undefined) => void): () => void {
   const { client, queue } = op
   const { nextDue } = queue
   if (queue.waitingCount > 0 && queue.isOpen) end({ member: '0', score: 0 })
@@ -28,7 +28,7 @@ export function waitForJob(op: Operation, end: (marker: Marker | undefined) => v
 }
 
 /** Calls `end` as soon as there are events after `id`. Returns a function that cancels the wait. */
-export function readEvents(op: Operation, id: string, end: (events: ReadEvents | undefined) => void): () => void {
+export function readEvents(op: QueueOperation, id: string, end: (events: ReadEvents | undefined) => void): () => void {
   const { events, key } = op.queue
   op.queues.markRead(op.queue)
   const from = id === '$' ? events.last : id
@@ -51,7 +51,7 @@ export function readEvents(op: Operation, id: string, end: (events: ReadEvents |
 }
 
 /** Returns the id from which a reader starts in order to receive all future events. */
-export function lastEvent({ queue, queues }: Operation): string {
+export function lastEvent({ queue, queues }: QueueOperation): string {
   queues.markRead(queue)
   return queue.events.last
 }

@@ -3,7 +3,7 @@ import type { JobJson, MoveToDelayedOpts, MoveToWaitingChildrenOpts, RetryJobOpt
 import { endDeduplication } from './adding.ts'
 import { isLifo, type Job, toJson } from './job.ts'
 import { countMetric } from './metrics.ts'
-import { FAILED_CHILD, type Operation, QueueError } from './operation.ts'
+import { FAILED_CHILD, QueueError, type QueueOperation } from './operation.ts'
 import { childCompleted, childFailed, childRetried, detach } from './parents.ts'
 import { DEFAULT_LOCK_MS } from './queues.ts'
 import { limitDelay, takeFromLimit } from './rate-limit.ts'
@@ -17,7 +17,7 @@ const NO_TOKEN = '0'
 const DEFAULT_MAX_STALLED = 1
 const STALLED_REASON = 'job stalled more than allowable limit'
 
-export function moveToActive(op: Operation, token: string, name = op.worker?.name): NextJob {
+export function moveToActive(op: QueueOperation, token: string, name = op.worker?.name): NextJob {
   const { client, now, queue, queues, worker } = op
   op.promoteDue()
 
@@ -60,7 +60,7 @@ export function withoutNext(name: string, result: unknown): unknown {
 }
 
 /** Restores the job that `withoutNext` stripped, if the worker still holds its lock. Otherwise, returns no job. */
-export function withNext(op: Operation, name: string, result: unknown, args: readonly unknown[]): unknown {
+export function withNext(op: QueueOperation, name: string, result: unknown, args: readonly unknown[]): unknown {
   return mapNextJob(name, result, (next) => {
     const [, id] = next
     if (!id) return next
@@ -70,7 +70,7 @@ export function withNext(op: Operation, name: string, result: unknown, args: rea
 }
 
 /** Returns an active job, after checking that `token` still holds its lock. */
-function activeJob(op: Operation, id: string, token: string | undefined, operation: string): Job {
+function activeJob(op: QueueOperation, id: string, token: string | undefined, operation: string): Job {
   const job = op.job(id, operation)
   if (token && token !== NO_TOKEN) {
     if (job.token === undefined) throw new QueueError(-2, `Missing lock for job ${id}. ${operation}`)
@@ -100,7 +100,7 @@ function failedChildError(id: string, operation: string): QueueError {
 
 /** @param result the job's return value as JSON, or its failure reason */
 export function finish(
-  op: Operation,
+  op: QueueOperation,
   id: string,
   to: 'completed' | 'failed',
   result: string,
@@ -145,7 +145,7 @@ export function finish(
 }
 
 /** Applies `removeOnComplete` or `removeOnFail`. Deduplication ids with a TTL outlive the jobs that this removes. */
-function trim(op: Operation, job: Job, keep: unknown): void {
+function trim(op: QueueOperation, job: Job, keep: unknown): void {
   const line = op.queue.lists[job.place]
   const { age, count = -1, limit = 1000 } = retention(keep)
   const evict = (old: Job): void => {
@@ -165,7 +165,7 @@ function trim(op: Operation, job: Job, keep: unknown): void {
 }
 
 export function moveToDelayed(
-  op: Operation,
+  op: QueueOperation,
   id: string,
   timestamp: number,
   delay: number,
@@ -188,7 +188,7 @@ export function moveToDelayed(
 }
 
 export function moveToWaitingChildren(
-  op: Operation,
+  op: QueueOperation,
   id: string,
   token: string,
   { child }: MoveToWaitingChildrenOpts = {},
@@ -211,7 +211,7 @@ export function moveToWaitingChildren(
 }
 
 /** Requeues an active job, and returns the time left in the rate limit window. */
-export function moveJobFromActiveToWait(op: Operation, id: string, token = NO_TOKEN): number {
+export function moveJobFromActiveToWait(op: QueueOperation, id: string, token = NO_TOKEN): number {
   const job = activeJob(op, id, token, 'moveJobFromActiveToWait')
   op.removeFromList(job)
   op.enqueue(job, true, 'active')
@@ -219,7 +219,7 @@ export function moveJobFromActiveToWait(op: Operation, id: string, token = NO_TO
 }
 
 export function retryJob(
-  op: Operation,
+  op: QueueOperation,
   id: string,
   isFirst: boolean,
   token = NO_TOKEN,
@@ -236,7 +236,7 @@ export function retryJob(
 // --- Retrying finished jobs ---
 
 /** Takes a job out of its finished state, and returns that state. */
-function reopen(op: Operation, job: Job): string {
+function reopen(op: QueueOperation, job: Job): string {
   op.removeFromList(job)
   job.finishedOn = job.processedOn = undefined
   if (job.place === 'completed') job.returnvalue = undefined
@@ -247,7 +247,12 @@ function reopen(op: Operation, job: Job): string {
   return job.place
 }
 
-export function retryFinishedJob(op: Operation, id: string, state: 'completed' | 'failed', opts?: RetryOptions): void {
+export function retryFinishedJob(
+  op: QueueOperation,
+  id: string,
+  state: 'completed' | 'failed',
+  opts?: RetryOptions,
+): void {
   const job = op.job(id, 'reprocessJob', state)
   if (opts?.resetAttemptsMade) job.attemptsMade = 0
   if (opts?.resetAttemptsStarted) job.attemptsStarted = 0
@@ -256,7 +261,7 @@ export function retryFinishedJob(op: Operation, id: string, state: 'completed' |
 
 /** Retries up to `count` jobs that finished by `timestamp`. Returns 1 if more remain. */
 export function retryFinishedJobs(
-  op: Operation,
+  op: QueueOperation,
   state: 'completed' | 'failed' = 'failed',
   count = 1000,
   timestamp = op.now,
@@ -270,7 +275,7 @@ export function retryFinishedJobs(
 
 // --- Locks ---
 
-function requeueStalled(op: Operation, job: Job, maxStalled: number): void {
+function requeueStalled(op: QueueOperation, job: Job, maxStalled: number): void {
   op.removeFromList(job)
   job.stalledCounter = (job.stalledCounter ?? 0) + 1
   const hasScheduler = job.repeatJobKey !== undefined && op.queue.schedulers.has(job.repeatJobKey)
@@ -280,7 +285,7 @@ function requeueStalled(op: Operation, job: Job, maxStalled: number): void {
 }
 
 /** Requeues the active jobs whose locks have expired, and returns their ids. */
-export function moveStalledJobsToWait(op: Operation): string[] {
+export function moveStalledJobsToWait(op: QueueOperation): string[] {
   const { locks, lists } = op.queue
   const now = op.queues.now()
   const stalled = lists.active.slice().filter(({ id }) => (locks.get(id) ?? 0) <= now)
@@ -289,13 +294,13 @@ export function moveStalledJobsToWait(op: Operation): string[] {
 }
 
 /** Requeues the active jobs of a client whose process has exited. */
-export function restartJobsOf(op: Operation, client: string): void {
+export function restartJobsOf(op: QueueOperation, client: string): void {
   for (const job of op.queue.lists.active.slice()) {
     if (job.client === client) requeueStalled(op, job, job.maxStalled ?? DEFAULT_MAX_STALLED)
   }
 }
 
-export function extendLock(op: Operation, id: string, token: string, duration: number): number {
+export function extendLock(op: QueueOperation, id: string, token: string, duration: number): number {
   const { queue, queues } = op
   const job = queue.jobs.get(id)
   if (job?.token === undefined || job.token !== token) return 0
@@ -311,7 +316,7 @@ export function extendLock(op: Operation, id: string, token: string, duration: n
 
 /** Extends several locks, and returns the ids of the jobs whose locks the worker has lost. */
 export function extendLocks(
-  op: Operation,
+  op: QueueOperation,
   ids: readonly string[],
   tokens: readonly string[],
   duration: number,

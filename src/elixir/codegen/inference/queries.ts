@@ -4,7 +4,7 @@ import { field } from '../../client/terms.ts'
 import { text } from '../forms.ts'
 import type { ValueTypes } from './value-types.ts'
 import {
-  type Fields,
+  type InferredFields,
   integer,
   join,
   leaf,
@@ -30,7 +30,7 @@ const itemsOf = (value: Value | undefined): readonly Value[] =>
   (only('tuple', value) ?? only('list', value))?.items ?? []
 const nameOf = (value: Value | undefined): string | undefined => only('atom', value)?.name
 
-function queryFields(queryable: Variant): Fields | undefined {
+function queryFields(queryable: Variant): InferredFields | undefined {
   if (queryable.kind === 'map' && queryable.module === QUERY) {
     // The builders change the other fields without being followed.
     const { from = UNKNOWN, joins = UNKNOWN, select = UNKNOWN } = queryable.fields
@@ -45,7 +45,7 @@ function queryFields(queryable: Variant): Fields | undefined {
 export function buildQuery(module: string, name: string, args: readonly Value[]): Value | undefined {
   const id = `${module}.${name}`.replace(/^Elixir\.Ecto\./, '')
   const [first = UNKNOWN, second = UNKNOWN, third = UNKNOWN] = args
-  const update = (queryable: Value, change: (query: Fields, joins?: readonly Value[]) => Value): Value =>
+  const update = (queryable: Value, change: (query: InferredFields, joins?: readonly Value[]) => Value): Value =>
     join(...queryable.map(queryFields).map((it) => (it ? change(it, only('list', it.joins)?.items) : UNKNOWN)))
 
   if (NEUTRAL_BUILDER.test(id)) return update(first, (query) => structOf(QUERY, query))

@@ -5,7 +5,7 @@ import { guardScope, keepVariables, substitute, type TypeReader } from '../type-
 import {
   atoms,
   BOOLEAN,
-  type Fields,
+  type InferredFields,
   join,
   listOf,
   mapInOrder,
@@ -30,7 +30,7 @@ export function toValue(shape: Shape, depth = 0): Value {
   switch (shape.kind) {
     case 'scalar': {
       const values = { boolean: BOOLEAN, changeset: structOf(CHANGESET), never: [], term: UNKNOWN }
-      return (values as Fields)[shape.name] ?? [{ kind: 'leaf', shape }]
+      return (values as InferredFields)[shape.name] ?? [{ kind: 'leaf', shape }]
     }
     case 'literal':
       return atoms(shape.atom)

@@ -2,7 +2,7 @@
 import { getOrAdd } from '../../../base/maps.ts'
 import { identify, type ScalarName, type Shape, scalar } from '../shape.ts'
 
-export type Fields = Readonly<Record<string, Value>>
+export type InferredFields = Readonly<Record<string, Value>>
 
 export type Variant =
   /** `role` records that `cast/4` has taken the value as its params, or as the data for a schema's fields. */
@@ -14,7 +14,7 @@ export type Variant =
   /** `items` is known for a literal. */
   | { readonly kind: 'list'; readonly item: Value; readonly items?: readonly Value[] }
   /** A map has exactly these fields. A struct has others too. */
-  | { readonly kind: 'map'; readonly module: string | undefined; readonly fields: Fields }
+  | { readonly kind: 'map'; readonly module: string | undefined; readonly fields: InferredFields }
   /** A type that inference does not look into. Queries refer to their sources by `constant` integers. */
   | { readonly kind: 'leaf'; readonly shape: Shape; readonly constant?: number }
 
@@ -32,7 +32,9 @@ export const leaf = (name: ScalarName): Value => [{ kind: 'leaf', shape: scalar(
 export const integer = (constant: number): Value => [{ kind: 'leaf', shape: scalar('integer'), constant }]
 export const listOf = (item: Value): Value => [{ kind: 'list', item }]
 export const literalList = (items: readonly Value[]): Value => [{ kind: 'list', item: join(...items), items }]
-export const structOf = (module: string | undefined, fields: Fields = {}): Value => [{ kind: 'map', module, fields }]
+export const structOf = (module: string | undefined, fields: InferredFields = {}): Value => [
+  { kind: 'map', module, fields },
+]
 export const tupleOf = (...items: Value[]): Value =>
   items.some((it) => it.length === 0) ? [] : [{ kind: 'tuple', items }]
 

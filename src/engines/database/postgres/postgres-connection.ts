@@ -6,7 +6,6 @@ import type { KeyRange } from '../../../store/engine/engine.ts'
 import {
   type ChangePage,
   type ConnectContext,
-  type Connection,
   type Heartbeat,
   isSharedKey,
   isWrite,
@@ -14,9 +13,10 @@ import {
   Op,
   PAGE_ROWS,
   type Row,
+  type ServerConnection,
+  type ServerSessionState,
   type SessionRef,
-  type SessionState,
-  type Step,
+  type WriteStep,
 } from '../driver.ts'
 import { type Installation, openInstallation, refusal } from './installation.ts'
 import { PARALLEL_SUFFIX } from './parallel-commits.ts'
@@ -51,7 +51,7 @@ interface SessionHints {
 }
 
 /** A pool of connections to the primary, and one more for notifications. */
-export class PostgresConnection implements Connection {
+export class PostgresConnection implements ServerConnection {
   readonly hasNotifications: boolean
   readonly #sql: Sql
   readonly #channel: string | null
@@ -103,7 +103,7 @@ export class PostgresConnection implements Connection {
     return new PostgresConnection(sql, await openInstallation(sql, schema, context), isDirect ? channel : undefined)
   }
 
-  async heartbeat(session: SessionRef, heartbeat: Heartbeat): Promise<SessionState | undefined> {
+  async heartbeat(session: SessionRef, heartbeat: Heartbeat): Promise<ServerSessionState | undefined> {
     const { serial, leaseMs, cursor, prefixes } = heartbeat
     const hints = this.#sessions.get(session.id)
     // A crash or a restore may have rewound the sequence before this connection. Any floor moves versions to the clock.
@@ -113,14 +113,14 @@ export class PostgresConnection implements Connection {
     const [row] = await this.#query(this.#statements.heartbeat, [...sessionParameters(session), ...request, ...nodeKey])
     if (row === undefined) return undefined
 
-    const [state, hasNodeKey] = row as [SessionState & SessionHints, boolean]
+    const [state, hasNodeKey] = row as [ServerSessionState & SessionHints, boolean]
     if (leaseMs === 0) this.#sessions.delete(session.id)
     else this.#sessions.set(session.id, { hasWatchers: state.hasWatchers, hasNodeKey })
     return state
   }
 
-  async commit(session: SessionRef, serial: number, steps: readonly Step[]): Promise<string | undefined> {
-    const put = steps[1] as Step
+  async commit(session: SessionRef, serial: number, steps: readonly WriteStep[]): Promise<string | undefined> {
+    const put = steps[1] as WriteStep
     if (steps.length === 2 && isPlainPut(put) && !this.#sessions.get(session.id)?.hasWatchers) {
       const write = [keyLock(put.key), Buffer.from(put.key), put.value, put.ttl ?? null, put.stale]
       const [row] = await this.#query(this.#statements.singlePut, [...sessionParameters(session), serial, ...write])
@@ -180,7 +180,7 @@ function sessionParameters({ store, id, joined, acknowledged }: SessionRef): unk
   return [store, id, joined, acknowledged.heartbeat, acknowledged.commit]
 }
 
-function isPlainPut({ op, key, isEphemeral }: Step): boolean {
+function isPlainPut({ op, key, isEphemeral }: WriteStep): boolean {
   return op === Op.put && !isEphemeral && !isSharedKey(key) && Buffer.byteLength(key) <= MAX_ID_BYTES
 }
 
@@ -204,7 +204,7 @@ function idArray(keys: readonly string[]): string {
 }
 
 /** Formats an element of a `tsunagi_step[]` parameter. The array and the row each double the backslash of a `bytea`. */
-function stepLiteral({ op, key, value, number, ttl, stale, isEphemeral }: Step): string {
+function stepLiteral({ op, key, value, number, ttl, stale, isEphemeral }: WriteStep): string {
   const hex = (bytes: Buffer | undefined): string => (bytes === undefined ? '' : `\\\\\\\\x${bytes.toString('hex')}`)
   const bytes = Buffer.from(key)
   const id = toId(bytes)

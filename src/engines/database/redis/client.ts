@@ -25,23 +25,23 @@ export interface Client {
   subscribe(...channels: string[]): Promise<unknown>
 }
 
-export interface Address {
+export interface RedisAddress {
   readonly host: string
   readonly port: number
 }
 
 /** The ioredis options. Only those that the driver interprets are listed. */
-export interface ClientOptions extends Partial<Address> {
+export interface RedisClientOptions extends Partial<RedisAddress> {
   readonly path?: string
   readonly family?: number | undefined
   readonly tls?: ConnectionOptions | undefined
   readonly name?: string
-  readonly sentinels?: readonly Partial<Address>[]
+  readonly sentinels?: readonly Partial<RedisAddress>[]
   readonly sentinelUsername?: string
   readonly sentinelPassword?: string
   readonly sentinelTLS?: ConnectionOptions
   readonly enableTLSForSentinelMode?: boolean
-  readonly natMap?: Readonly<Record<string, Address>> | ((address: string) => Address | null)
+  readonly natMap?: Readonly<Record<string, RedisAddress>> | ((address: string) => RedisAddress | null)
 }
 
 /**
@@ -49,10 +49,10 @@ export interface ClientOptions extends Partial<Address> {
  * process. They also provoke a second error, by shutting the socket down gracefully during a TLS handshake.
  */
 class RedisConnector {
-  readonly #options: ClientOptions & Address
+  readonly #options: RedisClientOptions & RedisAddress
   #socket: Socket | undefined
 
-  constructor(options: ClientOptions & Address) {
+  constructor(options: RedisClientOptions & RedisAddress) {
     this.#options = options
   }
 
@@ -71,7 +71,7 @@ class RedisConnector {
 }
 
 /** Opens one connection, which lasts until the signal aborts. It never reconnects. */
-export async function connect(options: ClientOptions, signal: AbortSignal, onClose: () => void): Promise<Client> {
+export async function connect(options: RedisClientOptions, signal: AbortSignal, onClose: () => void): Promise<Client> {
   const { Redis } = await loadOptional('ioredis', 'the redis engine', () => import('ioredis'))
   signal.throwIfAborted()
   const client = new (Redis as unknown as new (options: object) => Client)({

@@ -7,18 +7,18 @@ import { StoreError } from '../../../store/engine/store-error.ts'
 import {
   type ChangePage,
   type ConnectContext,
-  type Connection,
   FORMAT_VERSION,
   type Heartbeat,
   isSharedKey,
   Op,
   PAGE_ROWS,
   type Row,
+  type ServerConnection,
+  type ServerSessionState,
   type SessionRef,
-  type SessionState,
-  type Step,
+  type WriteStep,
 } from '../driver.ts'
-import { type Argument, type Client, type ClientOptions, connect, isErrorReply } from './client.ts'
+import { type Argument, type Client, connect, isErrorReply, type RedisClientOptions } from './client.ts'
 import { BEGIN_SKIPPED, SCRIPTS } from './scripts.ts'
 import { followPrimary } from './sentinel.ts'
 import { readUrl } from './url.ts'
@@ -44,11 +44,11 @@ type Script = keyof typeof SCRIPTS
 export interface RedisSettings {
   readonly url: string
   readonly prefix: string
-  readonly client: ClientOptions
+  readonly client: RedisClientOptions
 }
 
 /** One pipelined connection for commands, and one for notifications. */
-export class RedisConnection implements Connection {
+export class RedisConnection implements ServerConnection {
   readonly hasNotifications: boolean
   groupsHeartbeats = true
   readonly #heartbeats: QueuedHeartbeat[] = []
@@ -94,7 +94,7 @@ export class RedisConnection implements Connection {
     return new RedisConnection(client, settings.prefix, isSubscribed ? channel : undefined, serverRun, hashes)
   }
 
-  async heartbeat(session: SessionRef, { prefixes, ...heartbeat }: Heartbeat): Promise<SessionState | undefined> {
+  async heartbeat(session: SessionRef, { prefixes, ...heartbeat }: Heartbeat): Promise<ServerSessionState | undefined> {
     const setup = { channel: this.#channel, format: `${FORMAT_VERSION}`, newStoreId: randomUUID() }
     const request = JSON.stringify({ ...heartbeat, ...session.acknowledged, joined: session.joined, ...setup })
     const reply = await new Promise((resolve, reject) => {
@@ -110,7 +110,7 @@ export class RedisConnection implements Connection {
     return { storeId: `${reply[0]}`, serverRun: this.#serverRun, joined, subscribed, now, hasBacklog, lastChange }
   }
 
-  async commit(session: SessionRef, serial: number, steps: readonly Step[]): Promise<string | undefined> {
+  async commit(session: SessionRef, serial: number, steps: readonly WriteStep[]): Promise<string | undefined> {
     const { store, id, joined, acknowledged } = session
     const run = (script: Script, isFull = false) =>
       this.#run(script, [store], [id, joined, serial, packSteps(steps, isFull), acknowledged.commit])
@@ -210,12 +210,12 @@ async function checkServer(client: Client, context: ConnectContext): Promise<str
 }
 
 /** Whether a full server must refuse a step. The keys of roles are small, and are exempt. */
-function needsMemory({ op, key, value }: Step): boolean {
+function needsMemory({ op, key, value }: WriteStep): boolean {
   return op === Op.add || (value !== undefined && !isSharedKey(key) && !isStartupKey(key))
 }
 
 /** @param isFull whether to skip the commands that need memory */
-function packSteps(steps: readonly Step[], isFull: boolean): Buffer {
+function packSteps(steps: readonly WriteStep[], isFull: boolean): Buffer {
   let size = 0
   for (const { op, key, value } of steps) {
     size += op === Op.begin ? 1 : STEP_BYTES + Buffer.byteLength(key) + (value?.length ?? 0)

@@ -2,7 +2,7 @@ import { errorMessage } from '../../../base/errors.ts'
 import { addAbortCallback, deferred, pause, removeAbortCallback } from '../../../base/wait.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
 import type { ConnectContext } from '../driver.ts'
-import { type Address, type ClientOptions, connect, isErrorReply } from './client.ts'
+import { connect, isErrorReply, type RedisAddress, type RedisClientOptions } from './client.ts'
 
 /** The Sentinel that leads a failover announces `+switch-master` only once it has reconfigured the other replicas. */
 const ANNOUNCEMENTS = ['+promoted-slave', '+switch-master']
@@ -13,7 +13,7 @@ const SUBSCRIPTION_MS = 30_000
 const RETRY_DELAY_MS = 1000
 
 /** A Sentinel's answer. Each failover raises the configuration epoch. */
-interface Primary extends Address {
+interface Primary extends RedisAddress {
   readonly epoch: number
 }
 
@@ -22,7 +22,7 @@ interface Primary extends Address {
  * primary accepts writes for many more seconds, and a lagging Sentinel still names it. So unlike ioredis, this asks all
  * Sentinels, and trusts the highest epoch.
  */
-export async function followPrimary(options: ClientOptions, context: ConnectContext): Promise<ClientOptions> {
+export async function followPrimary(options: RedisClientOptions, context: ConnectContext): Promise<RedisClientOptions> {
   const { clock, signal } = context
   const { name, sentinels = [], natMap } = options
   if (!name || sentinels.length === 0) throw refusal('Sentinel needs `client.name` and a list of `client.sentinels`')
@@ -54,7 +54,7 @@ export async function followPrimary(options: ClientOptions, context: ConnectCont
 
 /** Reports one Sentinel's answers until the context's signal aborts. Settles with the first answer or failure. */
 function followSentinel(
-  options: ClientOptions,
+  options: RedisClientOptions,
   name: string,
   { clock, signal }: ConnectContext,
   learn: (primary: Primary) => void,

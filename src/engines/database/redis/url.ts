@@ -1,7 +1,7 @@
 import { readFile } from 'node:fs/promises'
 import { errorMessage } from '../../../base/errors.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
-import type { ClientOptions } from './client.ts'
+import type { RedisClientOptions } from './client.ts'
 
 /** The ioredis options that a URL can set. `keyPrefix` is among them because it decides where existing data is. */
 const CLIENT_PARAMETERS =
@@ -18,9 +18,9 @@ const IS_OFF = /^(false|0|no|none|cert_none)$/i
  */
 export async function readUrl(
   text: string,
-  client: ClientOptions,
+  client: RedisClientOptions,
   warn: (text: string) => void,
-): Promise<ClientOptions> {
+): Promise<RedisClientOptions> {
   const { protocol, hostname, port, pathname, username, password, searchParams } = new URL(text)
   const options: Record<string, unknown> = { ...client, keyPrefix: '' }
   const tls: Record<string, unknown> = typeof client.tls === 'string' ? { profile: client.tls } : { ...client.tls }

@@ -2,7 +2,7 @@ import { existsSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import type { StoredEntry, ValueReader } from '../../../store/engine/stored-entry.ts'
 import type { Version } from '../../../store/engine/version.ts'
-import type { Meta, Saved } from '../replication/actions.ts'
+import type { ReplicaMeta, Saved } from '../replication/actions.ts'
 import { Log, type LogEntry, noTerm } from '../replication/log.ts'
 import type { TableState } from '../replication/snapshot.ts'
 import { Table } from '../replication/table.ts'
@@ -11,7 +11,7 @@ import { type Steps, withRoots } from '../sliced-task.ts'
 import { takeMergeOrigins, takeOrigin } from './disk-origins.ts'
 import { DamagedError, type InvalidRecord, lastVersionIn, type RecordContent, readRecords } from './records.ts'
 
-export interface ReadOptions {
+export interface DiskReadOptions {
   readonly reader: ValueReader
   /** Every entry in the log is final, as in a store without members. Otherwise only the marked ones are. */
   readonly isLogCommitted?: boolean | undefined
@@ -28,7 +28,7 @@ export interface DirectoryContents {
 }
 
 /** The metadata of a directory that has no `meta` record. */
-export const noMeta: Meta = { currentTerm: noTerm, incarnation: 0, incarnations: [], recovered: false }
+export const noMeta: ReplicaMeta = { currentTerm: noTerm, incarnation: 0, incarnations: [], recovered: false }
 
 /** How much of the end of the log stays unapplied, so that a follower that is slightly behind needs no snapshot. */
 const KEPT_ENTRIES = 4096
@@ -51,7 +51,7 @@ function currentFiles(directory: string): { readonly tablePath: string | undefin
 }
 
 /** Reads a directory without changing it. @throws DamagedError if its table is damaged */
-export function* readDirectory(directory: string, options: ReadOptions): Steps<DirectoryContents> {
+export function* readDirectory(directory: string, options: DiskReadOptions): Steps<DirectoryContents> {
   const { tablePath, logs } = currentFiles(directory)
   const state = tablePath === undefined ? undefined : yield* readTable(tablePath, options)
   const tableBytes = tablePath === undefined ? 0 : statSync(tablePath).size
@@ -100,7 +100,7 @@ export function* readLastVersion(directory: string, reader: ValueReader): Steps<
   return last
 }
 
-function* readTable(path: string, { reader, shareWith }: ReadOptions): Steps<TableState> {
+function* readTable(path: string, { reader, shareWith }: DiskReadOptions): Steps<TableState> {
   const entries = new TableEntries()
   let lastIncluded: Version | undefined
   let end: Extract<RecordContent, { kind: 'end' }> | undefined
@@ -134,12 +134,12 @@ class LogReplay {
   readonly #unapplied = new Log()
   readonly #isLogCommitted: boolean
   #hasTable: boolean
-  #meta: Meta | undefined
+  #meta: ReplicaMeta | undefined
   /** The last commit mark. It can precede the entry that it names. */
   #commitMark: Version | undefined
   #commitIndex = 0
 
-  constructor(state: TableState | undefined, { reader, isLogCommitted = false }: ReadOptions) {
+  constructor(state: TableState | undefined, { reader, isLogCommitted = false }: DiskReadOptions) {
     this.#table = Table.detached(reader, state)
     this.#unapplied.reset(this.#table.lastApplied)
     this.#isLogCommitted = isLogCommitted

@@ -2,18 +2,18 @@ import { mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { type FileHandle, open, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Version } from '../../../store/engine/version.ts'
-import type { Meta } from '../replication/actions.ts'
+import type { ReplicaMeta } from '../replication/actions.ts'
 import { type LogEntry, sizeOf } from '../replication/log.ts'
 import type { Snapshot } from '../replication/snapshot.ts'
 import type { Steps } from '../sliced-task.ts'
 import { withMergeOrigins, withOrigin } from './disk-origins.ts'
-import { fileNumbers, type ReadOptions, readDirectory } from './disk-reader.ts'
+import { type DiskReadOptions, fileNumbers, readDirectory } from './disk-reader.ts'
 import { discardFiles, type Repaired, repairLog } from './disk-repair.ts'
 import { DamagedError, frameRecord, type RecordContent } from './records.ts'
 
 /** The data of one `save` action. */
 export interface Save {
-  readonly meta: Meta | undefined
+  readonly meta: ReplicaMeta | undefined
   readonly state: Snapshot | undefined
   readonly entries: readonly LogEntry[]
 }
@@ -61,7 +61,7 @@ export class Disk {
   }
 
   /** Opens and reads a directory, and repairs damaged files. `saved` is undefined if it has no usable data. */
-  static *open(directory: string, sync: boolean, options: ReadOptions): Steps<Repaired & { readonly disk: Disk }> {
+  static *open(directory: string, sync: boolean, options: DiskReadOptions): Steps<Repaired & { readonly disk: Disk }> {
     mkdirSync(directory, { recursive: true })
     let highest = 0
     for (const name of readdirSync(directory)) {
@@ -139,7 +139,7 @@ export class Disk {
    * when the table is complete, or with the error that prevented it.
    */
   async compact(
-    checkpoint: { readonly meta: Meta; readonly state: Snapshot; readonly entries: readonly LogEntry[] },
+    checkpoint: { readonly meta: ReplicaMeta; readonly state: Snapshot; readonly entries: readonly LogEntry[] },
     done: (error?: unknown) => void,
   ): Promise<void> {
     const { meta, state, entries } = checkpoint

@@ -1,7 +1,7 @@
 import { StoredEntry } from '../../../store/engine/stored-entry.ts'
 import type { TermProgress, Version } from '../../../store/engine/version.ts'
 import { bytes, type Format, flag, type Kinds, PackError, union, version } from '../packer.ts'
-import type { Meta } from '../replication/actions.ts'
+import type { ReplicaMeta } from '../replication/actions.ts'
 import type {
   Discarded,
   Increment,
@@ -48,7 +48,7 @@ const session: Format<SessionState> = (io, { client, floor, outcomes }) => ({
 
 export const sessions: Format<readonly SessionState[]> = (io, all) => io.list(all, session)
 
-export const incarnations: Format<Meta['incarnations']> = (io, all) =>
+export const incarnations: Format<ReplicaMeta['incarnations']> = (io, all) =>
   io.list(all, (io, given) => [io.name(given[0]), io.integer(given[1])])
 
 // Kinds of expected versions

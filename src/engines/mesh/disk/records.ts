@@ -3,7 +3,7 @@ import { crc32 } from 'node:zlib'
 import type { StoredEntry, ValueReader } from '../../../store/engine/stored-entry.ts'
 import type { RaftTerm, Version } from '../../../store/engine/version.ts'
 import { type Format, PackError, Packer, Unpacker, union } from '../packer.ts'
-import type { Meta } from '../replication/actions.ts'
+import type { ReplicaMeta } from '../replication/actions.ts'
 import type { LogEntry } from '../replication/log.ts'
 import type { TableState } from '../replication/snapshot.ts'
 import type { Steps } from '../sliced-task.ts'
@@ -11,7 +11,7 @@ import { entry, incarnations, sessions, stored, vector } from './log-format.ts'
 
 /** The payload of a {@link frameRecord | record}. A table file has a `position`, any number of `values`, and an `end`. */
 export type RecordContent =
-  | ({ readonly kind: 'meta' } & Meta)
+  | ({ readonly kind: 'meta' } & ReplicaMeta)
   | { readonly kind: 'entries'; readonly entries: readonly LogEntry[] }
   | { readonly kind: 'position'; readonly lastIncluded: Version }
   | { readonly kind: 'values'; readonly values: readonly StoredEntry[] }

@@ -3,12 +3,12 @@ import type { ValueReader } from '../../../store/engine/stored-entry.ts'
 import type { RaftTerm } from '../../../store/engine/version.ts'
 import type { CacheLimits } from './eviction.ts'
 import type { LogBounds, LogEntry, Outcome } from './log.ts'
-import type { LeaseVerdict, Message, RefusalCode } from './messages.ts'
+import type { LeaseVerdict, RefusalCode, ReplicaMessage } from './messages.ts'
 import type { Snapshot, TableState } from './snapshot.ts'
 import type { TableEvent } from './table.ts'
 
 /** The persistent state of a replica, apart from its log and table. */
-export interface Meta {
+export interface ReplicaMeta {
   readonly currentTerm: RaftTerm
   /** Increases each time the voter loses its state. */
   readonly incarnation: number
@@ -20,7 +20,7 @@ export interface Meta {
 
 /** The state that a replica loads from disk at startup. */
 export interface Saved {
-  readonly meta: Meta
+  readonly meta: ReplicaMeta
   readonly state: TableState | undefined
   /** The log entries that follow `state`. */
   readonly entries: readonly LogEntry[]
@@ -29,8 +29,8 @@ export interface Saved {
 /**
  * A side effect that the engine performs for a replica. Saves, and messages to the same node, must be kept in order.
  */
-export type Action =
-  | { readonly kind: 'send'; readonly to: string; readonly message: Message }
+export type ReplicaAction =
+  | { readonly kind: 'send'; readonly to: string; readonly message: ReplicaMessage }
   /**
    * The engine calls `saved(id)` once the data is on disk. Entries overwrite the log from their first index onward; a
    * state replaces everything.
@@ -38,7 +38,7 @@ export type Action =
   | {
       readonly kind: 'save'
       readonly id: number
-      readonly meta: Meta | undefined
+      readonly meta: ReplicaMeta | undefined
       readonly state: Snapshot | undefined
       readonly entries: readonly LogEntry[]
     }

@@ -1,6 +1,6 @@
 import type { Durability } from '../../../store/engine/engine.ts'
 import type { Version } from '../../../store/engine/version.ts'
-import type { Action, PeerLimits, Refusal, RequestOptions } from './actions.ts'
+import type { PeerLimits, Refusal, ReplicaAction, RequestOptions } from './actions.ts'
 import { type Increment, type LogEntry, type Operation, type Outcome, sizeOf } from './log.ts'
 import type { LeaseAnswer, LeaseLost, LeaseRequest, LeaseVerdict, Refused, Request } from './messages.ts'
 
@@ -34,7 +34,7 @@ export class ClientRequests {
   readonly #client: string
   /** Flow-control window. Writes beyond it are queued here, so that the leader does not have to reject them. */
   readonly #window: { readonly requests: number; readonly bytes: number }
-  readonly #emit: (action: Action) => void
+  readonly #emit: (action: ReplicaAction) => void
   readonly #writes = new Map<number, PendingWrite>()
   readonly #unsent = new Set<number>()
   /** Writes that were sent and have no outcome yet. */
@@ -54,7 +54,7 @@ export class ClientRequests {
   /** Orphaned leases whose values were written. */
   #leasesToRelease: number[] = []
 
-  constructor(client: string, limits: PeerLimits, emit: (action: Action) => void) {
+  constructor(client: string, limits: PeerLimits, emit: (action: ReplicaAction) => void) {
     this.#client = client
     this.#window = { requests: Math.ceil(limits.requests / 2), bytes: Math.ceil(limits.requestBytes / 2) }
     this.#emit = emit

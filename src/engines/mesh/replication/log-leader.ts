@@ -19,9 +19,9 @@ import type {
   LeaseEnd,
   LeaseLost,
   LeaseRequest,
-  Message,
   RefusalCode,
   Refused,
+  ReplicaMessage,
   Request,
   Submit,
   Used,
@@ -64,7 +64,7 @@ export interface LeaderContext {
   allIndex: number
   tooLarge(operation: Operation | Increment): string | undefined
   applyTo(index: number, source: string): void
-  send(to: string, message: Message): void
+  send(to: string, message: ReplicaMessage): void
   wakeAfter(delay: number): void
 }
 

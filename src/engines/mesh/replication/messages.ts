@@ -332,7 +332,7 @@ export interface Bye {
   readonly kind: 'bye'
 }
 
-export type Message =
+export type ReplicaMessage =
   | Hello
   | Append
   | Appended
@@ -371,7 +371,7 @@ export type Message =
 export const MAX_TERM_JUMP = 2 ** 26
 
 /** Returns the highest term number in a message that the receiver might adopt. */
-export function highestTermIn(message: Message): number {
+export function highestTermIn(message: ReplicaMessage): number {
   switch (message.kind) {
     case 'hello':
       return message.highestTerm

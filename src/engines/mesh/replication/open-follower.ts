@@ -1,10 +1,10 @@
 import type { Version } from '../../../store/engine/version.ts'
-import type { Meta, ReplicaOptions, Saved } from './actions.ts'
+import type { ReplicaMeta, ReplicaOptions, Saved } from './actions.ts'
 import { type DataSources, LeadershipGuard } from './leadership-guard.ts'
 import { type LogEntry, noTerm } from './log.ts'
 import { replaySaved } from './merge-saved.ts'
 import { MergingReplica } from './merging-replica.ts'
-import type { Append, Message } from './messages.ts'
+import type { Append, ReplicaMessage } from './messages.ts'
 import type { OpenLeader } from './open-leader.ts'
 
 /** Options of a replica without members. */
@@ -86,7 +86,7 @@ export abstract class OpenFollower extends MergingReplica {
     this.commitIndex = Math.max(this.commitIndex, Math.min(this.persistence.savedIndex, this.#commitIfStored))
   }
 
-  protected meta(): Meta {
+  protected meta(): ReplicaMeta {
     const currentTerm = { epoch: this.highestTerm, loader: this.options.self }
     return { currentTerm, incarnation: 0, incarnations: [], recovered: true }
   }
@@ -121,7 +121,7 @@ export abstract class OpenFollower extends MergingReplica {
   }
 
   /** Handles the messages that only the leader may send. */
-  protected handleFromLeader(peer: string, message: Message): void {
+  protected handleFromLeader(peer: string, message: ReplicaMessage): void {
     switch (message.kind) {
       case 'append':
         return this.#appendReceived(peer, message)

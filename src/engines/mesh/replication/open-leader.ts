@@ -1,6 +1,6 @@
 import type { TermProgress } from '../../../store/engine/version.ts'
 import { compareTerms } from '../../../store/engine/version.ts'
-import type { Action } from './actions.ts'
+import type { ReplicaAction } from './actions.ts'
 import { FollowerProgress } from './followers.ts'
 import { isConditional } from './held-requests.ts'
 import type { LeadershipClaim } from './leadership-claim.ts'
@@ -19,7 +19,7 @@ const ACK_TIMEOUT_HEARTBEATS = 0.025
 interface OpenLeaderContext extends LeaderContext {
   readonly ticks: TickScheduler
   readonly tombstones: Tombstones
-  emit(action: Action): void
+  emit(action: ReplicaAction): void
   hello(wantsReply: boolean): Hello
   startTerm(above: number): void
   sendHistory(peer: string, known: readonly TermProgress[]): void

@@ -3,7 +3,7 @@ import type { Refusal } from './actions.ts'
 import { type Candidate, hasStaleRank, holdsData, LEAVING_RANKS, pickLeader, rankWhileStale } from './leader-choice.ts'
 import { LeadershipClaim } from './leadership-claim.ts'
 import { TransferAcceptance, transferMessages } from './leadership-transfer.ts'
-import type { Hello, Message } from './messages.ts'
+import type { Hello, ReplicaMessage } from './messages.ts'
 import { OpenFollower } from './open-follower.ts'
 import { OpenLeader } from './open-leader.ts'
 import { PeerCopies } from './peer-copies.ts'
@@ -86,7 +86,7 @@ export class OpenReplica extends OpenFollower {
     return this.ready ? undefined : this.refusal()?.message
   }
 
-  override receive(peer: string, message: Message, now: number): void {
+  override receive(peer: string, message: ReplicaMessage, now: number): void {
     this.#contacts.set(peer, now)
     const wasSilent = this.#unresponsive.delete(peer)
     if (wasSilent && this.leading?.claim.isPending) this.leading.awaitData(peer)
@@ -171,7 +171,7 @@ export class OpenReplica extends OpenFollower {
     for (const peer of asked) this.send(peer, this.hello(true))
   }
 
-  protected handle(peer: string, message: Message): void {
+  protected handle(peer: string, message: ReplicaMessage): void {
     switch (message.kind) {
       case 'timeout-now':
         return this.#handoverReceived(peer)

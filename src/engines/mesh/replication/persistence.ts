@@ -1,4 +1,4 @@
-import type { Action, Meta } from './actions.ts'
+import type { ReplicaAction, ReplicaMeta } from './actions.ts'
 import type { LogEntry } from './log.ts'
 import type { Snapshot } from './snapshot.ts'
 
@@ -11,8 +11,8 @@ export class Persistence {
   /** The disk has failed, and the full state has not been rewritten yet. */
   failed = false
   readonly #durable: boolean
-  readonly #meta: () => Meta
-  readonly #emit: (action: Action) => void
+  readonly #meta: () => ReplicaMeta
+  readonly #emit: (action: ReplicaAction) => void
   readonly #saving: { readonly id: number; index: number }[] = []
   readonly #callbacks: { readonly id: number; readonly run: () => void }[] = []
   #lastId = 0
@@ -21,7 +21,7 @@ export class Persistence {
   /** The ID of the save that rewrites the full state after a failure. Undefined until that save starts. */
   #rewriteId: number | undefined
 
-  constructor(durable: boolean, meta: () => Meta, emit: (action: Action) => void) {
+  constructor(durable: boolean, meta: () => ReplicaMeta, emit: (action: ReplicaAction) => void) {
     this.#durable = durable
     this.#meta = meta
     this.#emit = emit
@@ -113,7 +113,12 @@ export class Persistence {
     return !this.failed || this.#rewriteId !== undefined
   }
 
-  #save(meta: Meta | undefined, state: Snapshot | undefined, entries: readonly LogEntry[], index: number): number {
+  #save(
+    meta: ReplicaMeta | undefined,
+    state: Snapshot | undefined,
+    entries: readonly LogEntry[],
+    index: number,
+  ): number {
     const id = ++this.#lastId
     this.#emit({ kind: 'save', id, meta, state, entries })
     this.#saving.push({ id, index })

@@ -2,7 +2,7 @@ import type { Durability } from '../../../store/engine/engine.ts'
 import { ownerId, type StoredEntry } from '../../../store/engine/stored-entry.ts'
 import type { RaftTerm, Version } from '../../../store/engine/version.ts'
 import { AckScheduler } from './ack-scheduler.ts'
-import type { Action, Meta, Refusal, ReplicaOptions, Saved } from './actions.ts'
+import type { Refusal, ReplicaAction, ReplicaMeta, ReplicaOptions, Saved } from './actions.ts'
 import { ClientRequests } from './client-requests.ts'
 import { EphemeralOwners } from './ephemeral.ts'
 import { explainOversizedWrite, ReadKeys } from './eviction.ts'
@@ -17,7 +17,7 @@ import {
   retentionBounds,
 } from './log.ts'
 import type { IndexQuery, LogLeader } from './log-leader.ts'
-import { type Hello, highestTermIn, MAX_TERM_JUMP, type Message, type SnapshotPart } from './messages.ts'
+import { type Hello, highestTermIn, MAX_TERM_JUMP, type ReplicaMessage, type SnapshotPart } from './messages.ts'
 import { OutdatedTable } from './outdated-table.ts'
 import { Persistence } from './persistence.ts'
 import { IncomingSnapshot, type Snapshot, type TableState } from './snapshot.ts'
@@ -38,7 +38,7 @@ export abstract class Replica {
   /** The owner ID of this node's ephemeral values. */
   readonly owner: number
   /** Pending side effects, in order. The engine drains this queue. */
-  actions: Action[] = []
+  actions: ReplicaAction[] = []
   /** Tells the engine when to call {@link Replica.tick} next. */
   readonly ticks: TickScheduler
   readonly options: ReplicaOptions
@@ -80,7 +80,7 @@ export abstract class Replica {
     this.options = options
     this.ticks = new TickScheduler(options.heartbeat)
 
-    const emit = (action: Action): void => this.emit(action)
+    const emit = (action: ReplicaAction): void => this.emit(action)
     this.table = new Table(reader, {
       change: (change) => this.tableChanged(change),
       replaced: (changes) => this.emit({ kind: 'replaced', changes }),
@@ -199,7 +199,7 @@ export abstract class Replica {
   /** @param known the previous hello from the same incarnation, if any */
   protected abstract helloReceived(peer: string, hello: Hello, known: Hello | undefined): void
   /** Handles the messages that {@link receive} does not. */
-  protected abstract handle(peer: string, message: Message): void
+  protected abstract handle(peer: string, message: ReplicaMessage): void
   /** Lets a follower acknowledge appends at the end of a turn. */
   protected abstract replyToLeader(): void
   protected abstract get highestTerm(): number
@@ -217,7 +217,7 @@ export abstract class Replica {
     return name === this.options.self || this.peers.has(name)
   }
 
-  protected abstract meta(): Meta
+  protected abstract meta(): ReplicaMeta
   /** Called when this follower has persisted more of the leader's log. */
   protected logStored(): void {}
   protected abstract afterDiskFailure(): void
@@ -234,7 +234,7 @@ export abstract class Replica {
   /** Checks deadlines. Called for messages as well as ticks, because I/O callbacks can run before overdue timers. */
   protected abstract checkDeadlines(): void
 
-  receive(peer: string, message: Message, now: number): void {
+  receive(peer: string, message: ReplicaMessage, now: number): void {
     this.now = now
     this.checkDeadlines()
     if (message.kind !== 'hello' && !this.peers.has(peer)) return
@@ -383,12 +383,12 @@ export abstract class Replica {
   }
 
   /** Returns the full state for a new log file, so that older files can be deleted. */
-  checkpoint(): { readonly meta: Meta; readonly state: Snapshot; readonly entries: readonly LogEntry[] } {
+  checkpoint(): { readonly meta: ReplicaMeta; readonly state: Snapshot; readonly entries: readonly LogEntry[] } {
     const state = this.table.snapshot()
     return { meta: this.meta(), state, entries: this.log.after(state.lastIncluded.sequence, Number.POSITIVE_INFINITY) }
   }
 
-  emit(action: Action): void {
+  emit(action: ReplicaAction): void {
     this.actions.push(action)
   }
 
@@ -400,7 +400,7 @@ export abstract class Replica {
     this.emit({ kind: 'wake', delay })
   }
 
-  send(to: string, message: Message): void {
+  send(to: string, message: ReplicaMessage): void {
     this.actions.push({ kind: 'send', to, message })
   }
 

@@ -2,7 +2,7 @@ import type { RaftTerm, Version } from '../../../store/engine/version.ts'
 import { compareTerms } from '../../../store/engine/version.ts'
 import type { Refusal } from './actions.ts'
 import type { LogEntry } from './log.ts'
-import type { Append, Appended, Hello, Message, SnapshotPart } from './messages.ts'
+import type { Append, Appended, Hello, ReplicaMessage, SnapshotPart } from './messages.ts'
 import { type Election, Voter } from './voter.ts'
 import { VoterLeader } from './voter-leader.ts'
 
@@ -125,7 +125,7 @@ export class VoterReplica extends Voter {
     super.close()
   }
 
-  protected handle(peer: string, message: Message): void {
+  protected handle(peer: string, message: ReplicaMessage): void {
     // Only members may send the remaining message types.
     if (!this.members.has(peer)) return
     switch (message.kind) {

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { RaftTerm } from '../../../store/engine/version.ts'
 import { compareTerms, Version } from '../../../store/engine/version.ts'
-import type { Meta, ReplicaOptions, Saved } from './actions.ts'
+import type { ReplicaMeta, ReplicaOptions, Saved } from './actions.ts'
 import { laterTerm, noTerm } from './log.ts'
 import { Members } from './members.ts'
 import type { Hello, RecoverReply, Vote, VoteRequest } from './messages.ts'
@@ -35,7 +35,7 @@ export abstract class Voter extends Replica {
   #election: Election | undefined
   #electionAt: number | undefined
   #leaderSeenAt = Number.NEGATIVE_INFINITY
-  /** See {@link Meta.incarnation}. */
+  /** See {@link ReplicaMeta.incarnation}. */
   #incarnation: number
   #recovered = false
   /**
@@ -104,7 +104,7 @@ export abstract class Voter extends Replica {
     return isDeepStrictEqual(loader, this.options.loader ?? null) && this.members.agreesWith(peer, members)
   }
 
-  protected meta(): Meta {
+  protected meta(): ReplicaMeta {
     return {
       currentTerm: this.currentTerm,
       incarnation: this.#incarnation,

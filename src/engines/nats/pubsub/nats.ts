@@ -4,6 +4,7 @@ import { OptionError, TsunagiError } from '../../../base/errors.ts'
 import { integer, string, withoutUndefined } from '../../../base/options.ts'
 import { abortable, deferred, type WaitOptions, withTimeout } from '../../../base/wait.ts'
 import { typesOf } from '../../../erlang/term/type-registry.ts'
+import { internalsOf } from '../../../node/internals.ts'
 import type {
   Engine,
   EngineCapabilities,
@@ -104,7 +105,7 @@ class NatsEngine implements Engine {
   #closed: Promise<void> | undefined
 
   constructor(context: EngineContext, setup: NatsSetup<typeof RULES>) {
-    const { limits } = context.host.serviceHost
+    const { limits } = internalsOf(context.host)
     const node = context.host.name
     const subjects = new Subjects(setup.prefix, context.name)
     this.#context = context

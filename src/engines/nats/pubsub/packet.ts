@@ -130,7 +130,7 @@ const MAX_SUBJECT_LENGTH = 1024
 const EMPTY_TOKEN = '%'
 
 /** The subject of a topic. */
-export interface Address {
+export interface PacketAddress {
   readonly subject: string
   /** Whether the packet has to contain the topic, because the subject is a hash of it. */
   readonly named: boolean
@@ -165,7 +165,7 @@ export class Subjects {
   }
 
   /** @throws URIError if the topic has lone surrogates */
-  ofTopic(topic: string): Address {
+  ofTopic(topic: string): PacketAddress {
     // A subject is never shorter than its topic, so do not escape very long topics.
     const subject =
       topic.length > MAX_SUBJECT_LENGTH ? undefined : this.#topics + topic.split(':').map(encodeToken).join('.')

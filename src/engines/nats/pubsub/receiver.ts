@@ -2,6 +2,7 @@ import type { Msg } from '@nats-io/transport-node'
 import { asBuffer } from '../../../base/layout.ts'
 import { Decoder } from '../../../erlang/term/decoder.ts'
 import { DecodeError, type DecodeOptions, type Term } from '../../../erlang/term/index.ts'
+import { internalsOf } from '../../../node/internals.ts'
 import type { EngineContext } from '../../../pubsub/engine.ts'
 import type { NatsMembers } from './members.ts'
 import { countEntries, eachEntry, MESSAGES_KIND, type Packet, readPacket, type Subjects } from './packet.ts'
@@ -31,7 +32,7 @@ export class NatsReceiver {
   constructor(options: NatsReceiverOptions) {
     const { host } = options.context
     this.#options = options
-    this.#decoder = new Decoder(host.serviceHost.terms, host.serviceHost.limits)
+    this.#decoder = new Decoder(internalsOf(host).terms, internalsOf(host).limits)
     this.#directSubject = options.subjects.ofNode(host.name)
   }
 

@@ -12,7 +12,7 @@ import { type Atom, equal, type Pid, type Term } from '../../term/index.ts'
 import {
   type ExternalName,
   GLOBAL,
-  type KnownNode,
+  type KnownGlobalNode,
   type LockId,
   lockTerm,
   NAME_SERVER,
@@ -284,7 +284,7 @@ export class KnownNodes {
   }
 
   /** Adds nodes and fills in unknown versions. Returns the newly added nodes. */
-  add(nodes: Iterable<KnownNode>): Atom[] {
+  add(nodes: Iterable<KnownGlobalNode>): Atom[] {
     const added: Atom[] = []
     for (const [node, version] of nodes) {
       if (node === this.#self) continue

@@ -71,16 +71,16 @@ export type NameEntry = FormValue<typeof nameEntry>
 
 const operation = tagged({ insert: { entry: nameEntry }, delete: { name: any } })
 /** A change to the name table. */
-export type Operation = FormValue<typeof operation>
+export type NameOperation = FormValue<typeof operation>
 
 const externalName = tupleOf({ name: any, pid, node })
 /** A name registered for a C node. It is removed when `node` is gone. */
 export type ExternalName = FormValue<typeof externalName>
 
 /** A node with its protocol version; 0 while the version is not known. */
-export type KnownNode = readonly [node: Atom, version: number]
+export type KnownGlobalNode = readonly [node: Atom, version: number]
 
-const knownNode: Form<KnownNode> = {
+const knownNode: Form<KnownGlobalNode> = {
   write: ([node, version]) => tuple(node, version),
   read(term) {
     if (isNode(term)) return [term, 0]

@@ -6,12 +6,12 @@ import { Locker } from './locks.ts'
 import {
   EXACT,
   type ExternalName,
-  type KnownNode,
+  type KnownGlobalNode,
   type LockId,
   lockTerm,
   type NameEntry,
+  type NameOperation,
   OLDEST_VERSION,
-  type Operation,
   type ServerMessage,
   VERIFIED_VERSION,
   VERSION,
@@ -242,7 +242,7 @@ export class PartitionJoin {
     const { external, node } = resolved
     const operations = [...decided.operations, ...resolved.operations]
     const theirNodes = this.#state.limitNodes(resolved.known)
-    const nodes = [[node, 0] as KnownNode, ...theirNodes].map((it) => this.#withVersion(it))
+    const nodes = [[node, 0] as KnownGlobalNode, ...theirNodes].map((it) => this.#withVersion(it))
     const others = theirNodes.map(([other]) => other)
 
     this.#syncOthers(others)
@@ -258,12 +258,12 @@ export class PartitionJoin {
     known.synced.add(node)
   }
 
-  #withVersion([node, version]: KnownNode): KnownNode {
+  #withVersion([node, version]: KnownGlobalNode): KnownGlobalNode {
     return [node, version === 0 ? this.#state.known.versionOf(node) : version]
   }
 
   /** Applies changes to the name table (`do_ops`). */
-  #apply(operations: readonly Operation[], external: readonly ExternalName[]): void {
+  #apply(operations: readonly NameOperation[], external: readonly ExternalName[]): void {
     const { names } = this.#state
     const findExternalNode = externalNodes(external)
 

@@ -5,7 +5,7 @@ import { type Atom, atom, ExternalFun, type Fun, isTuple, type Pid, type Term, t
 import { RpcError } from '../rpc/outcome.ts'
 import type { Rpc } from '../rpc/rpc.ts'
 import type { GlobalState } from './global-state.ts'
-import { compareAtoms, EXACT, type NameEntry, type Operation } from './messages.ts'
+import { compareAtoms, EXACT, type NameEntry, type NameOperation } from './messages.ts'
 
 const GLOBAL = atom('global')
 const NONE = atom('none')
@@ -91,8 +91,8 @@ function byNode(pid1: Pid, pid2: Pid): [keeps: Pid, loses: Pid] {
 
 /** The result of comparing two partitions: the changes to our name table and to the partner's. */
 export interface NameDiff {
-  readonly ours: readonly Operation[]
-  readonly theirs: readonly Operation[]
+  readonly ours: readonly NameOperation[]
+  readonly theirs: readonly NameOperation[]
 }
 
 /** Compares the names of two partitions (`exchange_names`). */
@@ -115,8 +115,8 @@ export class NameExchange {
    * @throws the signal's reason
    */
   async compare(names: readonly NameEntry[], partner: Atom, signal: AbortSignal): Promise<NameDiff> {
-    const ours: Operation[] = []
-    const theirs: Operation[] = []
+    const ours: NameOperation[] = []
+    const theirs: NameOperation[] = []
 
     for (const entry of names) {
       signal.throwIfAborted()

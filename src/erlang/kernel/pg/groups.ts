@@ -10,7 +10,7 @@ export interface PgEvent {
 }
 
 /** A group's name and members. */
-export interface Membership {
+export interface GroupMembership {
   readonly name: Term
   readonly pids: readonly Pid[]
 }
@@ -111,7 +111,7 @@ export class Groups {
   }
 
   /** The memberships of this node's own processes, with the keys of their groups. */
-  *localMemberships(): Generator<Membership & { readonly key: unknown }, void, undefined> {
+  *localMemberships(): Generator<GroupMembership & { readonly key: unknown }, void, undefined> {
     for (const [key, { group }] of this.local.parts) yield { key, name: group.name, pids: group.localMembers }
   }
 
@@ -121,7 +121,7 @@ export class Groups {
   }
 
   /** Adds members for one node. Returns the pids that fit within that node's limit. */
-  add(holder: NodeMemberships, key: unknown, { name, pids }: Membership): readonly Pid[] {
+  add(holder: NodeMemberships, key: unknown, { name, pids }: GroupMembership): readonly Pid[] {
     const added = holder.room(key, pids)
     if (added.length === 0) return added
     const part = holder.parts.get(key) ?? this.#addPart(holder, key, name)
@@ -143,7 +143,7 @@ export class Groups {
   }
 
   /** Replaces all memberships of one node. Returns the changes. */
-  replace(holder: NodeMemberships, wanted: ReadonlyMap<unknown, Membership>): PgEvent[] {
+  replace(holder: NodeMemberships, wanted: ReadonlyMap<unknown, GroupMembership>): PgEvent[] {
     const events: PgEvent[] = []
     for (const [key, part] of [...holder.parts]) {
       if (!wanted.has(key)) events.push(this.#empty(holder, part))

@@ -6,7 +6,7 @@ import { castMessage, unwrapCast } from '../../process/gen.ts'
 import { termKey } from '../../term/equal.ts'
 import { type Atom, atom, isTuple, Pid, type Reference, type Term, type Tuple, tuple } from '../../term/index.ts'
 import { entries, isList, isMapLike } from '../../term/term.ts'
-import { type Groups, type Membership, NodeMemberships, type PgEvent } from './groups.ts'
+import { type GroupMembership, type Groups, NodeMemberships, type PgEvent } from './groups.ts'
 
 /** Sends to the scope on one peer, over an existing link. Throws the link's send errors, and never dials. */
 export interface ScopeChannel {
@@ -184,7 +184,7 @@ export class PeerScope {
   }
 
   /** Sends a local join to the peer. `all` is the group's new number of local members. */
-  joined(key: unknown, membership: Membership, all: number): void {
+  joined(key: unknown, membership: GroupMembership, all: number): void {
     const { self } = this.#channel
     const scope = this.#receiver
     if (scope === undefined || this.#withheld?.has(key)) return
@@ -341,7 +341,7 @@ export class PeerScope {
     this.#withheld.add(key)
   }
 
-  #update(updates: readonly Update[]): void {
+  #update(updates: readonly ScopeUpdate[]): void {
     const { groups } = this.#state
     const events: PgEvent[] = []
     for (const { key, name, pids, type } of updates) {
@@ -384,7 +384,7 @@ const UPDATE = atom('update')
 const MAX_LEAVES = 10_000_000
 
 /** One group's part of an update. Leaves are applied before joins. */
-export interface Update extends Membership {
+export interface ScopeUpdate extends GroupMembership {
   readonly key: unknown
   readonly type: 'join' | 'leave'
 }
@@ -394,8 +394,8 @@ export type ScopeMessage =
   /** Requests a sync. */
   | { readonly kind: 'discover'; readonly scope: Pid; readonly version: Term }
   /** All members of the scope. Replaces what it sent before. */
-  | { readonly kind: 'sync'; readonly scope: Pid; readonly groups: ReadonlyMap<unknown, Membership> }
-  | { readonly kind: 'update'; readonly scope: Pid; readonly updates: readonly Update[] }
+  | { readonly kind: 'sync'; readonly scope: Pid; readonly groups: ReadonlyMap<unknown, GroupMembership> }
+  | { readonly kind: 'update'; readonly scope: Pid; readonly updates: readonly ScopeUpdate[] }
 
 /**
  * `{discover, Scope}` in protocol version 0. OTP 25 does not understand the version field that later releases append.
@@ -405,13 +405,13 @@ export function discover(scope: Pid): Tuple {
 }
 
 /** `{'$gen_cast', {sync, Scope, [{Group, [Pid]}]}}`. */
-export function sync(scope: Pid, groups: readonly Membership[]): Tuple {
+export function sync(scope: Pid, groups: readonly GroupMembership[]): Tuple {
   const members = groups.map(({ name, pids }) => tuple(name, pids))
   return castMessage(tuple(SYNC, scope, members))
 }
 
 /** `{join, Scope, Group, Pid | [Pid]}`. */
-export function join(scope: Pid, { name, pids }: Membership): Tuple {
+export function join(scope: Pid, { name, pids }: GroupMembership): Tuple {
   return tuple(JOIN, scope, name, pids.length === 1 ? pids[0] : pids)
 }
 
@@ -450,12 +450,12 @@ export function readMessage(message: Term): ScopeMessage | undefined {
       if (content.length !== 4 || !isMapLike(content[3])) return undefined
       return { kind: 'sync', scope, groups: readGroups(scope, entries(content[3])) }
     case JOIN: {
-      const updates: Update[] = []
+      const updates: ScopeUpdate[] = []
       if (content.length === 4) addUpdate(updates, 'join', content[2], readPids(scope, content[3]))
       return { kind: 'update', scope, updates }
     }
     case LEAVE: {
-      const updates: Update[] = []
+      const updates: ScopeUpdate[] = []
       const pids = readPids(scope, content[2])
       const groups = content.length === 4 && isList(content[3]) ? content[3] : []
       if (pids.length * groups.length > MAX_LEAVES) return undefined
@@ -471,8 +471,8 @@ export function readMessage(message: Term): ScopeMessage | undefined {
   }
 }
 
-function readGroups(scope: Pid, pairs: Iterable<Iterable<Term>>): Map<unknown, Membership> {
-  const groups = new Map<unknown, Membership>()
+function readGroups(scope: Pid, pairs: Iterable<Iterable<Term>>): Map<unknown, GroupMembership> {
+  const groups = new Map<unknown, GroupMembership>()
   for (const [name, members] of pairs) {
     const key = tryTermKey(name)
     const pids = readPids(scope, members)
@@ -481,8 +481,8 @@ function readGroups(scope: Pid, pairs: Iterable<Iterable<Term>>): Map<unknown, M
   return groups
 }
 
-function readUpdates(scope: Pid, list: readonly Term[]): Update[] {
-  const updates: Update[] = []
+function readUpdates(scope: Pid, list: readonly Term[]): ScopeUpdate[] {
+  const updates: ScopeUpdate[] = []
   for (const update of list) {
     if (!isTuple(update) || update.length !== 3) continue
     const [group, add, remove] = update
@@ -492,7 +492,7 @@ function readUpdates(scope: Pid, list: readonly Term[]): Update[] {
   return updates
 }
 
-function addUpdate(updates: Update[], type: Update['type'], name: Term, pids: readonly Pid[]): void {
+function addUpdate(updates: ScopeUpdate[], type: ScopeUpdate['type'], name: Term, pids: readonly Pid[]): void {
   const key = pids.length === 0 ? undefined : tryTermKey(name)
   if (key !== undefined) updates.push({ type, key: key.key, name, pids })
 }

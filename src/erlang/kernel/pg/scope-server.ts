@@ -11,7 +11,7 @@ import { ExitListener } from '../../process/watchers.ts'
 import { termKey } from '../../term/equal.ts'
 import { type Atom, atom, isTuple, Pid, Reference, type Term, tuple } from '../../term/index.ts'
 import { isList } from '../../term/term.ts'
-import { Groups, type Membership, type PgEvent, pidKey } from './groups.ts'
+import { type GroupMembership, Groups, type PgEvent, pidKey } from './groups.ts'
 import { type LeftGroup, PeerScope, readMessage, type ScopeChannel } from './peer-scope.ts'
 
 /** Fixed decoding options, so that `1` and `1.0`, or two different non-UTF-8 binaries, always name different groups. */
@@ -116,7 +116,7 @@ export class ScopeServer {
   }
 
   /** Adds local processes to a group, skipping any that have exited. Does nothing during a graceful shutdown. */
-  join(key: unknown, { name, pids }: Membership): void {
+  join(key: unknown, { name, pids }: GroupMembership): void {
     if (this.#core.peers.leaving) return
     const alive = pids.filter((pid) => this.#watch(pid, key))
     if (alive.length === 0) return

@@ -7,7 +7,7 @@ import { type Atom, atom, isTuple, Reference, type Term, tuple } from '../../ter
 import { isList } from '../../term/term.ts'
 
 /** The outcome of a call. */
-export type Outcome =
+export type RpcOutcome =
   | { readonly kind: 'return'; readonly value: Term }
   | { readonly kind: ExceptionClass; readonly reason: Term; readonly stack: readonly Term[] }
   /** An exit signal killed the process that ran the function. */
@@ -23,7 +23,7 @@ const UNDEF = atom('undef')
 export const EXPOSED_ARITIES = atom('exposed_arities')
 
 /** Converts a thrown value to an Erlang exception. `stack`: the part of the stack trace that callers may see. */
-export function thrownOutcome(thrown: unknown, stack: readonly Term[]): Outcome {
+export function thrownOutcome(thrown: unknown, stack: readonly Term[]): RpcOutcome {
   if (thrown instanceof ErlangError) return { kind: 'error', reason: thrown.reason, stack }
   if (thrown instanceof ExitError) return { kind: 'exit', reason: thrown.reason, stack: [] }
   if (thrown instanceof RpcError) {
@@ -40,7 +40,7 @@ export function thrownOutcome(thrown: unknown, stack: readonly Term[]): Outcome 
 }
 
 /** The exit reason with which `erpc:execute_call/4` returns an outcome. */
-export function erpcReply(ref: Term, outcome: Outcome): Term {
+export function erpcReply(ref: Term, outcome: RpcOutcome): Term {
   switch (outcome.kind) {
     case 'return':
       return tuple(ref, atom('return'), outcome.value)
@@ -58,7 +58,7 @@ export function erpcReply(ref: Term, outcome: Outcome): Term {
 /**
  * Parses an exit reason from `erpc:execute_call/4`. A reason without our reference means that the process was killed.
  */
-export function readErpcReply(ref: Reference, reason: Term): Outcome {
+export function readErpcReply(ref: Reference, reason: Term): RpcOutcome {
   if (!isTuple(reason) || !(reason[0] instanceof Reference) || !ref.equals(reason[0])) return { kind: 'signal', reason }
   const [, kind, value, stack] = reason
   if (reason.length === 3) {
@@ -72,14 +72,14 @@ export function readErpcReply(ref: Reference, reason: Term): Outcome {
 }
 
 /** The outcome for a result or reason that cannot be encoded. `error` gives the cause and the path to the bad value. */
-export function unencodable(error: unknown): Outcome {
+export function unencodable(error: unknown): RpcOutcome {
   const { message, path = '' } = error as Error & { readonly path?: string }
   const what = path === '' ? message : `${message.slice(0, -path.length)}result${path}`
   return { kind: 'error', reason: tuple(atom('unencodable'), what.toWellFormed()), stack: [] }
 }
 
 /** The reply of `rex`, which `rpc:call` returns. */
-export function rpcReply(outcome: Outcome): Term {
+export function rpcReply(outcome: RpcOutcome): Term {
   switch (outcome.kind) {
     case 'return':
       return outcome.value
@@ -93,7 +93,7 @@ export function rpcReply(outcome: Outcome): Term {
 }
 
 /** Reads a reply of `rex`. It does not distinguish thrown values from returned ones. */
-export function readRpcReply(reply: Term): Outcome {
+export function readRpcReply(reply: Term): RpcOutcome {
   if (!isTuple(reply) || reply.length !== 2 || reply[0] !== BADRPC) return { kind: 'return', value: reply }
   const what = reply[1]
   if (!isTuple(what) || what.length !== 2 || what[0] !== EXIT) return { kind: 'refused', reason: what }
@@ -105,7 +105,7 @@ export function readRpcReply(reply: Term): Outcome {
 }
 
 /** Returns the result of a call, or throws its error. @throws RpcError */
-export function unwrapOutcome(target: RpcTarget, outcome: Outcome): Term {
+export function unwrapOutcome(target: RpcTarget, outcome: RpcOutcome): Term {
   switch (outcome.kind) {
     case 'return':
       return outcome.value

@@ -5,7 +5,7 @@ import { NOCONNECTION } from '../../process/exit-reason.ts'
 import type { RemoteSpawn, SpawnListener } from '../../process/remote-spawn.ts'
 import { type DecodeOptions, EncodeError, type Pid, type Term } from '../../term/index.ts'
 import { checkRestored } from '../../term/opaque-value.ts'
-import { noConnection, type Outcome, type RpcTarget, readErpcReply, refused, unwrapOutcome } from './outcome.ts'
+import { noConnection, type RpcOutcome, type RpcTarget, readErpcReply, refused, unwrapOutcome } from './outcome.ts'
 
 /** A pending request to another node. It settles once; later events are ignored. */
 export abstract class PendingRequest<Result> extends Pending<Result> implements SpawnListener {
@@ -67,7 +67,7 @@ export class PendingResult extends PendingRequest<Term> {
     if (this.spawn !== undefined) this.settle(readErpcReply(this.spawn.ref, reason))
   }
 
-  settle(outcome: Outcome): void {
+  settle(outcome: RpcOutcome): void {
     try {
       this.resolve(checkRestored(unwrapOutcome(this.target, outcome)))
     } catch (error) {

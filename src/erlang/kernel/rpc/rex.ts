@@ -6,8 +6,8 @@ import { noReply } from '../../process/gen-server.ts'
 import type { ServiceProcess } from '../../process/service-process.ts'
 import { type Atom, atom, decode, encode, isAtom, isTuple, Pid, type Term, tuple } from '../../term/index.ts'
 import { LOSSLESS } from './group-leader.ts'
-import { type Outcome, rpcReply, unencodable } from './outcome.ts'
-import type { Invocation, RpcRunner, RunnerBody } from './rpc-server.ts'
+import { type RpcOutcome, rpcReply, unencodable } from './outcome.ts'
+import type { RpcInvocation, RpcRunner, RunnerBody } from './rpc-server.ts'
 import { runBody } from './rpc-server.ts'
 
 const REX = atom('rex')
@@ -89,8 +89,8 @@ export class Rex {
       this.#runner.start(application, NO_LINK_OR_MONITOR, runBody(this.#runner, application))
   }
 
-  #call(application: Invocation, reply: (reply: Term) => void): void {
-    const answer = (outcome: Outcome): void => {
+  #call(application: RpcInvocation, reply: (reply: Term) => void): void {
+    const answer = (outcome: RpcOutcome): void => {
       try {
         reply(rpcReply(outcome))
       } catch (error) {
@@ -103,7 +103,12 @@ export class Rex {
   }
 
   /** Reads `{call, Module, Function, Args, GroupLeader}` and similar requests. The group leader is ignored. */
-  #parseCall(request: Term, labels: readonly Atom[], from: Pid, caller: Atom = from.nodeAtom): Invocation | undefined {
+  #parseCall(
+    request: Term,
+    labels: readonly Atom[],
+    from: Pid,
+    caller: Atom = from.nodeAtom,
+  ): RpcInvocation | undefined {
     if (!isTuple(request) || request.length !== 5 || !labels.some((label) => label === request[0])) return undefined
     const [, module, name, given] = request
     if (!Array.isArray(given) || isTuple(given)) return undefined

@@ -10,12 +10,12 @@ import { fromIncomingTerm, toOutgoingTerm } from '../../term/json-values.ts'
 import { checkRestored } from '../../term/opaque-value.ts'
 import { isList } from '../../term/term.ts'
 import type { CallContext, ExposedEntry, ExposedRegistry } from './exposed.ts'
-import { EXPOSED_ARITIES, type ExceptionClass, type Outcome, thrownOutcome } from './outcome.ts'
+import { EXPOSED_ARITIES, type ExceptionClass, type RpcOutcome, thrownOutcome } from './outcome.ts'
 import { processFunctions } from './process-functions.ts'
 import { UnexposedModules } from './unexposed-modules.ts'
 
 /** A requested function call. The module and name come from a peer, so they can be any terms. */
-export interface Invocation {
+export interface RpcInvocation {
   /** The calling node. */
   readonly caller: string
   readonly from: Pid
@@ -37,7 +37,7 @@ interface ResolvedFunction {
 /** The link and monitor between the process that runs a function and the caller. */
 export type RunnerRelations = Pick<SpawnRelations, 'link' | 'monitor' | 'unencodable'>
 
-type Raised = Extract<Outcome, { readonly kind: ExceptionClass }>
+type Raised = Extract<RpcOutcome, { readonly kind: ExceptionClass }>
 
 /** The body of a process that runs a function. `running` is the function's `this`; `end` terminates the process. */
 export type RunnerBody = (running: RunningCall, end: (reason: Term) => void) => unknown
@@ -72,7 +72,7 @@ export class RpcRunner implements NodeService {
   }
 
   /** Runs a function for a local caller. Returns a function that abandons the call. */
-  call(application: Invocation, conclude: (outcome: Outcome) => void): () => void {
+  call(application: RpcInvocation, conclude: (outcome: RpcOutcome) => void): () => void {
     const running = new RunningCall(application)
     this.#core.processes.spawn(async (self) => {
       running.self = self
@@ -82,7 +82,7 @@ export class RpcRunner implements NodeService {
   }
 
   /** Spawns a process that runs a function for a local caller. */
-  spawn(application: Invocation): Pid {
+  spawn(application: RpcInvocation): Pid {
     return this.#core.processes.spawn(async (self) => {
       const running = new RunningCall(application)
       running.self = self
@@ -92,7 +92,7 @@ export class RpcRunner implements NodeService {
   }
 
   /** Starts a process for a remote caller. Returns undefined when the limit for that peer is reached. */
-  start(application: Invocation, ties: RunnerRelations, body: RunnerBody): Pid | undefined {
+  start(application: RpcInvocation, ties: RunnerRelations, body: RunnerBody): Pid | undefined {
     const { caller, from } = application
     const running = this.#running.get(caller) ?? 0
     if (running >= this.#core.options.limits.spawnedPerPeer) return undefined
@@ -121,7 +121,7 @@ export class RpcRunner implements NodeService {
   }
 
   /** Calls the function and resolves to the outcome. Never rejects. */
-  async apply(application: Invocation, running: RunningCall): Promise<Outcome> {
+  async apply(application: RpcInvocation, running: RunningCall): Promise<RpcOutcome> {
     const found = this.#find(application)
     if ('kind' in found) return found
 
@@ -142,7 +142,11 @@ export class RpcRunner implements NodeService {
    * Calls the function and passes the outcome to `done`, exactly once. If the process is killed first, `done` is called
    * at that point.
    */
-  async applyAndReport(application: Invocation, running: RunningCall, done: (outcome: Outcome) => void): Promise<void> {
+  async applyAndReport(
+    application: RpcInvocation,
+    running: RunningCall,
+    done: (outcome: RpcOutcome) => void,
+  ): Promise<void> {
     const { signal } = running.self
     const ended = (): void => done({ kind: 'signal', reason: signal.reason.reason })
     addAbortCallback(signal, ended)
@@ -155,7 +159,7 @@ export class RpcRunner implements NodeService {
    * Calls the function as the body of a process: rethrows anything the function throws. If there is no such function,
    * it resolves to the reason to exit with.
    */
-  async run(application: Invocation, running: RunningCall): Promise<Term> {
+  async run(application: RpcInvocation, running: RunningCall): Promise<Term> {
     const found = this.#find(application)
     if ('kind' in found) return tuple(found.reason, found.stack)
     await withoutContext(() => this.#invoke(application, found, running))
@@ -163,11 +167,11 @@ export class RpcRunner implements NodeService {
   }
 
   /** The exposed function with this name. Does not unwrap `erlang:apply`. */
-  findEntry({ module, name, args }: Pick<Invocation, 'module' | 'name' | 'args'>): ExposedEntry | undefined {
+  findEntry({ module, name, args }: Pick<RpcInvocation, 'module' | 'name' | 'args'>): ExposedEntry | undefined {
     return this.#exposed.find(module, name, args.length) ?? this.#processFunctions.find(module, name, args.length)
   }
 
-  #invoke({ caller, carrier }: Invocation, { entry, args, frame }: ResolvedFunction, running: RunningCall): unknown {
+  #invoke({ caller, carrier }: RpcInvocation, { entry, args, frame }: ResolvedFunction, running: RunningCall): unknown {
     const { processes, self } = this.#core
     const terms = entry.terms ?? this.#core.options.terms
     checkRestored(args)
@@ -183,7 +187,7 @@ export class RpcRunner implements NodeService {
    * The stack frame of a function that is not exposed with this arity. For Tsunagi callers, its location lists the
    * other arities. BEAM callers get the frame that OTP would return, because they may match on it.
    */
-  #undefinedFrame({ caller, module, name, args }: Omit<Invocation, 'from'>): Term {
+  #undefinedFrame({ caller, module, name, args }: Omit<RpcInvocation, 'from'>): Term {
     const isTsunagi = caller === this.#core.self.name || this.#core.peers.find(atom(caller))?.ours === true
     const arities = isTsunagi ? this.#exposed.aritiesOf(module, name) : []
     return tuple(module, name, args, arities.length === 0 ? [] : [tuple(EXPOSED_ARITIES, arities)])
@@ -198,7 +202,7 @@ export class RpcRunner implements NodeService {
   /**
    * Finds the exposed function, unwrapping `erlang:apply`. If there is none, returns the error that OTP would raise.
    */
-  #find(application: Invocation): ResolvedFunction | Raised {
+  #find(application: RpcInvocation): ResolvedFunction | Raised {
     let { module, name, args } = application
     // If the function was called through `apply`, the stack trace includes that frame too.
     let applyFrames: readonly Term[] = []
@@ -235,7 +239,7 @@ class UnknownFun {
 /** Reads the arguments of `erlang:apply/2,3`. */
 function parseApply(
   given: readonly Term[],
-): Pick<Invocation, 'module' | 'name' | 'args'> | UnknownFun | 'badarg' | undefined {
+): Pick<RpcInvocation, 'module' | 'name' | 'args'> | UnknownFun | 'badarg' | undefined {
   const args = given.at(-1)
   if (!isList(args)) return given.length === 3 ? 'badarg' : undefined
   if (given.length === 3) return { module: given[0], name: given[1], args }
@@ -259,7 +263,7 @@ export class RunningCall implements CallContext {
   #abandoned = false
   #controller: AbortController | undefined
 
-  constructor({ caller, from }: Invocation) {
+  constructor({ caller, from }: RpcInvocation) {
     this.caller = caller
     this.from = from
   }
@@ -285,7 +289,7 @@ export class RunningCall implements CallContext {
 }
 
 /** The body of a process that runs a function whose result is not awaited. */
-export function runBody(runner: RpcRunner, application: Invocation): RunnerBody {
+export function runBody(runner: RpcRunner, application: RpcInvocation): RunnerBody {
   return async (running, end) => {
     const reason = await runner.run(application, running)
     if (reason !== undefined) end(reason)

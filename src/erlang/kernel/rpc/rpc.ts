@@ -25,7 +25,7 @@ import { checkAtom } from './exposed.ts'
 import { GroupLeader, type InternalCall, LOSSLESS } from './group-leader.ts'
 import { type RpcTarget, readRpcReply, timedOut } from './outcome.ts'
 import { PendingPid, type PendingRequest, PendingResult } from './pending-request.ts'
-import type { Invocation, RpcRunner } from './rpc-server.ts'
+import type { RpcInvocation, RpcRunner } from './rpc-server.ts'
 
 /** Options for `node.rpc`. */
 export interface RpcOptions extends WaitOptions {
@@ -311,7 +311,7 @@ export class Rpc implements NodeService {
   }
 
   /** Describes a call that this node makes to itself. */
-  #toLocalCall({ module, name, args }: RpcRequest, trace?: OutgoingCall): Invocation {
+  #toLocalCall({ module, name, args }: RpcRequest, trace?: OutgoingCall): RpcInvocation {
     const { processes, self } = this.#core
     return { caller: self.name, from: processes.pid, module, name, args, carrier: trace?.carrier }
   }

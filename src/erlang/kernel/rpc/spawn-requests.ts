@@ -6,7 +6,7 @@ import { SPAWN_LINKED, SPAWN_MONITORED } from '../../process/remote-spawn.ts'
 import { type Atom, atom, EncodeError, isAtom, isTuple, type Pid, type Term } from '../../term/index.ts'
 import { entries, isList, isMapLike } from '../../term/term.ts'
 import { erpcReply, unencodable } from './outcome.ts'
-import { type Invocation, type RpcRunner, type RunnerBody, type RunnerRelations, runBody } from './rpc-server.ts'
+import { type RpcInvocation, type RpcRunner, type RunnerBody, type RunnerRelations, runBody } from './rpc-server.ts'
 
 const ERLANG = atom('erlang')
 const APPLY = atom('apply')
@@ -17,7 +17,7 @@ const BADOPT = atom('badopt')
 const SYSTEM_LIMIT = atom('system_limit')
 
 interface ParsedSpawn extends Pick<RunnerRelations, 'unencodable'> {
-  readonly application: Invocation
+  readonly application: RpcInvocation
   readonly body: RunnerBody
 }
 
@@ -77,7 +77,7 @@ export class SpawnRequests implements NodeService {
       return { application, body, unencodable: (error) => erpcReply(args[0], unencodable(EncodeError.of(error, 2))) }
     }
 
-    let application: Invocation
+    let application: RpcInvocation
     if (module === ERPC && name === EXECUTE_CAST && args.length === 3) {
       application = this.#parseNestedCall(caller, request, 0)
     } else {
@@ -90,7 +90,7 @@ export class SpawnRequests implements NodeService {
   /**
    * Parses a call whose module, function and arguments are nested in the request's arguments, starting at index `at`.
    */
-  #parseNestedCall(caller: string, { from, args: given, argsAs, token }: SpawnRequest, at: number): Invocation {
+  #parseNestedCall(caller: string, { from, args: given, argsAs, token }: SpawnRequest, at: number): RpcInvocation {
     const [module, name, args] = given.slice(at)
     const carrier = readTraceToken(token)
     if (!isList(args)) return { caller, from, module: ERLANG, name: APPLY, args: [module, name, args], carrier }

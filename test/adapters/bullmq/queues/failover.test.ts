@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest'
-import { Operation } from '../../../../src/adapters/bullmq/queues/operation.ts'
+import { QueueOperation } from '../../../../src/adapters/bullmq/queues/operation.ts'
 import { readEvents } from '../../../../src/adapters/bullmq/queues/waiting.ts'
 import { restartJobsOf } from '../../../../src/adapters/bullmq/queues/working.ts'
 import { World } from './world.ts'
 
 function read(world: World, after: string): string[] {
   const names: string[] = []
-  const at = new Operation(world.queues, world.queues.get('bull:mails'), { now: world.now, client: 'reader' })
+  const at = new QueueOperation(world.queues, world.queues.get('bull:mails'), { now: world.now, client: 'reader' })
   readEvents(at, after, (found) => {
     for (const [, fields] of found?.[0][1] ?? []) names.push(fields[1] as string)
   })
@@ -101,7 +101,7 @@ describe('a server after a failover', () => {
     world.now += 90
     expect(world.do('moveStalledJobsToWait')).toEqual([])
     expect(world.do('extendLock', id, 'token', 100)).toBe(1)
-    const at = new Operation(world.queues, world.queues.get('bull:mails'), { now: world.now, client: '' })
+    const at = new QueueOperation(world.queues, world.queues.get('bull:mails'), { now: world.now, client: '' })
     restartJobsOf(at, 'other')
     expect(world.state(id)).toBe('active')
     restartJobsOf(at, 'client')

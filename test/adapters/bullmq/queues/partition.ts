@@ -1,5 +1,5 @@
 import { mergeChanges } from '../../../../src/adapters/bullmq/queues/merging.ts'
-import type { Steps } from '../../../../src/adapters/bullmq/queues/steps.ts'
+import type { QueueSteps } from '../../../../src/adapters/bullmq/queues/steps.ts'
 import { World } from './world.ts'
 
 /** One side of a partition. Like the real server, it records itself for its successor. */
@@ -47,7 +47,7 @@ export class Side extends World {
     return changes
   }
 
-  *merging(changes: ReadonlyMap<string, string | undefined>): Steps {
+  *merging(changes: ReadonlyMap<string, string | undefined>): QueueSteps {
     const rethrow = (error: unknown): never => {
       throw error
     }

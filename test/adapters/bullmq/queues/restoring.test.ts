@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { Queues } from '../../../../src/adapters/bullmq/queues/queues.ts'
-import { runInSlices, type Steps } from '../../../../src/adapters/bullmq/queues/steps.ts'
+import { type QueueSteps, runInSlices } from '../../../../src/adapters/bullmq/queues/steps.ts'
 import { World } from './world.ts'
 
 describe('restoring large queues', () => {
@@ -38,7 +38,7 @@ describe('restoring large queues', () => {
   })
 
   it('lets the event loop turn, and stops when the server loses its role', async () => {
-    function* endless(): Steps {
+    function* endless(): QueueSteps {
       for (;;) yield
     }
     const controller = new AbortController()

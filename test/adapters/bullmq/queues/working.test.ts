@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { Operation } from '../../../../src/adapters/bullmq/queues/operation.ts'
+import { QueueOperation } from '../../../../src/adapters/bullmq/queues/operation.ts'
 import type { OperationName } from '../../../../src/adapters/bullmq/queues/operations.ts'
 import { withNext, withoutNext } from '../../../../src/adapters/bullmq/queues/working.ts'
 import { World } from './world.ts'
@@ -78,7 +78,7 @@ describe('a worker', () => {
 
 describe('a reply that is replayed to a worker', () => {
   const again = (world: World, name: OperationName, note: unknown, args: readonly unknown[]) => {
-    const at = new Operation(world.queues, world.queues.get('bull:mails'), { now: world.now, client: 'client' })
+    const at = new QueueOperation(world.queues, world.queues.get('bull:mails'), { now: world.now, client: 'client' })
     return JSON.parse(JSON.stringify(withNext(at, name, note, args)))
   }
 

@@ -1,8 +1,8 @@
-import { Operation, type WorkerSettings } from '../../../../src/adapters/bullmq/queues/operation.ts'
+import { QueueOperation, type WorkerSettings } from '../../../../src/adapters/bullmq/queues/operation.ts'
 import {
   type Arguments,
   type OperationName,
-  type Result,
+  type OperationResult,
   run,
 } from '../../../../src/adapters/bullmq/queues/operations.ts'
 import { Queues } from '../../../../src/adapters/bullmq/queues/queues.ts'
@@ -17,12 +17,12 @@ export class World {
   queues = new Queues(() => this.now)
 
   /** Runs an operation, and stores its changes. */
-  do<Name extends OperationName>(name: Name, ...args: Arguments<Name>): Result<Name> {
+  do<Name extends OperationName>(name: Name, ...args: Arguments<Name>): OperationResult<Name> {
     return this.as({}, name, ...args)
   }
 
   /** Runs an operation as a worker with the given options. */
-  as<Name extends OperationName>(worker: WorkerSettings, name: Name, ...args: Arguments<Name>): Result<Name> {
+  as<Name extends OperationName>(worker: WorkerSettings, name: Name, ...args: Arguments<Name>): OperationResult<Name> {
     return this.on(QUEUE, worker, name, ...args)
   }
 
@@ -31,7 +31,7 @@ export class World {
     worker: WorkerSettings,
     name: Name,
     ...args: Arguments<Name>
-  ): Result<Name> {
+  ): OperationResult<Name> {
     try {
       // Round-trip through JSON, as on the wire.
       const given = JSON.parse(JSON.stringify(args)).map((it: unknown) => it ?? undefined)
@@ -81,7 +81,7 @@ export class World {
   /** The markers that waiting workers have received. */
   wait(queue = QUEUE): unknown[] {
     const markers: unknown[] = []
-    waitForJob(new Operation(this.queues, this.queues.get(queue), { now: this.now, client: 'c' }), (it) =>
+    waitForJob(new QueueOperation(this.queues, this.queues.get(queue), { now: this.now, client: 'c' }), (it) =>
       markers.push(it),
     )
     return markers

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { hasStaleRank, rankWhileStale } from '../../../../src/engines/mesh/replication/leader-choice.ts'
-import type { Message } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
 import type { OpenReplica } from '../../../../src/engines/mesh/replication/open-replica.ts'
 import { decode } from '../../../../src/erlang/term/index.ts'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
@@ -138,7 +138,7 @@ it('a resumed follower joins the loader instead of waiting for a preferred node 
 
 it('a new loader waits for a follower whose merge is queued behind that of a frozen node', () => {
   let merged: string | undefined
-  const tamper = (message: Message, _from: string, to: string): Message => {
+  const tamper = (message: ReplicaMessage, _from: string, to: string): ReplicaMessage => {
     if (message.kind === 'merge-request' && merged === undefined) {
       merged = to
       scene.simulation.pause(scene.process(to))

@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
-import type { Message } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
 import { Version } from '../../../../src/store/engine/version.ts'
 import { seed } from '../../../support/seed.ts'
 import { checkPauses } from '../simulation/pause-checker.ts'
@@ -19,7 +19,7 @@ function countReads(runs: number, options: Kind[1]): number {
   return reads
 }
 
-function lowerIndex(message: Message): Message {
+function lowerIndex(message: ReplicaMessage): ReplicaMessage {
   if (message.kind !== 'read-index-reply') return message
   const { epoch, loader } = message.index
   return { ...message, index: new Version(epoch, loader, 0) }

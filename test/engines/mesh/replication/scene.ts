@@ -1,6 +1,6 @@
 import { expect } from 'vitest'
 import type { Outcome } from '../../../../src/engines/mesh/replication/log.ts'
-import type { LeaseVerdict, Message } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
 import type { TableConflict } from '../../../../src/engines/mesh/replication/table.ts'
 import type { Durability } from '../../../../src/store/engine/engine.ts'
 import type { SimulatedProcess, SimulationObserver, SimulationOptions } from '../simulation/simulated-process.ts'
@@ -14,7 +14,7 @@ export class Scene implements SimulationObserver {
   readonly granted: { readonly node: string; readonly verdict: LeaseVerdict }[] = []
   readonly lost: string[] = []
   readonly conflicts: TableConflict[] = []
-  readonly sentMessages: Message[] = []
+  readonly sentMessages: ReplicaMessage[] = []
 
   constructor({
     members,
@@ -86,7 +86,7 @@ export class Scene implements SimulationObserver {
     this.lost.push(process.name)
   }
   delivered(): void {}
-  sent(_process: SimulatedProcess, _to: string, message: Message): void {
+  sent(_process: SimulatedProcess, _to: string, message: ReplicaMessage): void {
     this.sentMessages.push(message)
   }
   down(): void {}

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { hasStaleRank } from '../../../../src/engines/mesh/replication/leader-choice.ts'
-import type { Message } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
 import type { OpenReplica } from '../../../../src/engines/mesh/replication/open-replica.ts'
 import { decode } from '../../../../src/erlang/term/index.ts'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
@@ -16,7 +16,7 @@ class Takeover extends Scene {
   /** This node freezes when it takes over, before it has told anyone. */
   freezesOnTakeover: SimulatedProcess | undefined
 
-  constructor(tamper = (message: Message, _from: string, _to: string): Message | undefined => message) {
+  constructor(tamper = (message: ReplicaMessage, _from: string, _to: string): ReplicaMessage | undefined => message) {
     const names = ['a', 'b', 'c']
     let awaitsPeers = (_name: string, _since: number): boolean => false
     const sources = (name: string) => ({

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import type { Action, Saved } from '../../../../src/engines/mesh/replication/actions.ts'
+import type { ReplicaAction, Saved } from '../../../../src/engines/mesh/replication/actions.ts'
 import type { Log, LogEntry } from '../../../../src/engines/mesh/replication/log.ts'
 import type { Append, Hello } from '../../../../src/engines/mesh/replication/messages.ts'
 import { VoterReplica } from '../../../../src/engines/mesh/replication/voter-replica.ts'
@@ -35,8 +35,8 @@ function voter(limits = { requests: 1000, requestBytes: 1 << 20, leases: 1000 })
 }
 
 /** Returns and removes the actions, and confirms the saves among them. */
-function act(replica: VoterReplica): Action[] {
-  const done: Action[] = []
+function act(replica: VoterReplica): ReplicaAction[] {
+  const done: ReplicaAction[] = []
   replica.flush(1)
   while (replica.actions.length > 0) {
     const { actions } = replica

@@ -1,5 +1,5 @@
 import type { Outcome } from '../../../../src/engines/mesh/replication/log.ts'
-import type { Message } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
 import type { Durability } from '../../../../src/store/engine/engine.ts'
 import { Random } from '../../../support/random.ts'
 import type { Mutation, SimulatedProcess, SimulationObserver } from './simulated-process.ts'
@@ -87,12 +87,12 @@ class Failover implements SimulationObserver {
     throw new ScheduleError(this.#seed, `the '${durability}' write ${version} is acknowledged, but only on ${names}`)
   }
 
-  sent(_process: SimulatedProcess, to: string, { kind }: Message): void {
+  sent(_process: SimulatedProcess, to: string, { kind }: ReplicaMessage): void {
     if (kind === 'snapshot') this.#excused.add(to)
   }
 
   /** A merge counts from the join, because it may be queued behind another node's. */
-  delivered({ replica }: SimulatedProcess, from: string, message: Message): void {
+  delivered({ replica }: SimulatedProcess, from: string, message: ReplicaMessage): void {
     const needsMerge = message.kind === 'join' && !replica.table.vector.coversAll(message.vector)
     if (needsMerge && replica.acceptsWrites) this.#excused.add(from)
   }

@@ -1,6 +1,6 @@
 import type { DataSources } from '../../../../src/engines/mesh/replication/leadership-guard.ts'
 import type { Outcome } from '../../../../src/engines/mesh/replication/log.ts'
-import type { Message } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
 import { decode } from '../../../../src/erlang/term/index.ts'
 import type { Version } from '../../../../src/store/engine/version.ts'
 import { Random } from '../../../support/random.ts'
@@ -187,7 +187,7 @@ class Pauses implements SimulationObserver {
     this.#reads.started(process)
   }
 
-  delivered(process: SimulatedProcess, from: string, message: Message): void {
+  delivered(process: SimulatedProcess, from: string, message: ReplicaMessage): void {
     this.#reads.delivered(process, from, message)
   }
 

@@ -1,6 +1,6 @@
 import type { Outcome } from '../../../../src/engines/mesh/replication/log.ts'
 import { LogLeader } from '../../../../src/engines/mesh/replication/log-leader.ts'
-import type { Message } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
 import type { VoterReplica } from '../../../../src/engines/mesh/replication/voter-replica.ts'
 import { Random } from '../../../support/random.ts'
 import { randomCluster, ScheduleFaults } from './schedule-faults.ts'
@@ -100,7 +100,7 @@ class ReadSchedule implements SimulationObserver {
     }
   }
 
-  delivered(process: SimulatedProcess, from: string, message: Message): void {
+  delivered(process: SimulatedProcess, from: string, message: ReplicaMessage): void {
     this.#reads.delivered(process, from, message)
   }
 

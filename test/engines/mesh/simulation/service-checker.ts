@@ -12,7 +12,7 @@ import {
   type ServiceReply,
 } from '../../../../src/store/services/call-processor.ts'
 import { MergeDelivery, STALLED_MERGE_MS } from '../../../../src/store/services/merge-delivery.ts'
-import type { CallMessage } from '../../../../src/store/services/messages.ts'
+import type { ServiceCallMessage } from '../../../../src/store/services/messages.ts'
 import type { ServiceInstance } from '../../../../src/store/services/service.ts'
 import { ServiceState } from '../../../../src/store/services/service-state.ts'
 import { FAULTS, RECOVERY, type Role, type RoleScheduleOptions, ScheduledCluster, STARTUP } from './role-checker.ts'
@@ -306,7 +306,7 @@ class ServiceSchedule extends ScheduledCluster {
     this.#unanswered.delete(number)
   }
 
-  #send(from: SimulatedProcess, number: number, [, , list]: CallMessage): void {
+  #send(from: SimulatedProcess, number: number, [, , list]: ServiceCallMessage): void {
     const to = [...this.#instances.values()].find((instance) => instance.number === number)
     if (to === undefined) return
     const calls = list.map(([slot, number, request]) => ({ slot, number, request }) as ServiceCall)

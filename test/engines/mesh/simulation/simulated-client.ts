@@ -4,7 +4,7 @@ import { Conditions } from '../../../../src/base/conditions.ts'
 import { defaultLimits } from '../../../../src/base/limits.ts'
 import { Pid, type Term } from '../../../../src/erlang/term/index.ts'
 import type { LocalNode } from '../../../../src/node/local-node.ts'
-import type { CallMessage } from '../../../../src/store/services/messages.ts'
+import type { ServiceCallMessage } from '../../../../src/store/services/messages.ts'
 import { ServiceClient } from '../../../../src/store/services/service-client.ts'
 
 /** The real {@link ServiceClient} on a node whose process group and messages the simulation controls. */
@@ -17,9 +17,9 @@ export class SimulatedClient {
   #receive: (message: Term) => void = () => {}
 
   /** @param send gets the number of an instance */
-  constructor(node: string, name: string, send: (instance: number, message: CallMessage) => void) {
+  constructor(node: string, name: string, send: (instance: number, message: ServiceCallMessage) => void) {
     this.#name = name
-    const process = { pid: pidFor(0), send: (to: Pid, message: CallMessage) => send(to.id, message) }
+    const process = { pid: pidFor(0), send: (to: Pid, message: ServiceCallMessage) => send(to.id, message) }
     const serviceHost = {
       terms: {},
       limits: defaultLimits,

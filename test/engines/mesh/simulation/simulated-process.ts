@@ -5,7 +5,7 @@ import type { Saved } from '../../../../src/engines/mesh/replication/actions.ts'
 import type { CacheLimits } from '../../../../src/engines/mesh/replication/eviction.ts'
 import type { DataSources } from '../../../../src/engines/mesh/replication/leadership-guard.ts'
 import type { LogEntry, Outcome } from '../../../../src/engines/mesh/replication/log.ts'
-import type { LeaseVerdict, Message } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
 import type { OpenOptions } from '../../../../src/engines/mesh/replication/open-follower.ts'
 import type { Replica } from '../../../../src/engines/mesh/replication/replica.ts'
 import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/table.ts'
@@ -13,7 +13,7 @@ import type { TableChange, TableConflict } from '../../../../src/engines/mesh/re
 /** Breaks a simulated cluster, to test that the checks notice it. */
 export interface Mutation {
   /** Changes a message before it is sent. Undefined: the message is lost. */
-  readonly tamper?: (message: Message, from: string, to: string) => Message | undefined
+  readonly tamper?: (message: ReplicaMessage, from: string, to: string) => ReplicaMessage | undefined
   /** Changes the contents of the disk that a restarted node reads. */
   readonly load?: (saved: Saved | undefined, name: string) => Saved | undefined
   /** Changes a save before it is written. */
@@ -59,8 +59,8 @@ export interface SimulationObserver {
   lease(process: SimulatedProcess, request: number, verdict: LeaseVerdict): void
   leaseLost(process: SimulatedProcess, request: number): void
   /** Called before the receiver handles a message. */
-  delivered(process: SimulatedProcess, from: string, message: Message): void
-  sent(process: SimulatedProcess, to: string, message: Message): void
+  delivered(process: SimulatedProcess, from: string, message: ReplicaMessage): void
+  sent(process: SimulatedProcess, to: string, message: ReplicaMessage): void
   down(process: SimulatedProcess, peer: string): void
   /** Called before the first event of a process. */
   started?(process: SimulatedProcess): void

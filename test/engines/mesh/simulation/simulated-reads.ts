@@ -1,5 +1,5 @@
 import { isReadMessage, ReadIndex } from '../../../../src/engines/mesh/read-index.ts'
-import type { Message } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
 import type { Version } from '../../../../src/store/engine/version.ts'
 import type { SimulatedProcess } from './simulated-process.ts'
 import type { StoreSimulation } from './store-simulation.ts'
@@ -75,7 +75,7 @@ export class SimulatedReads {
     }
   }
 
-  delivered(process: SimulatedProcess, from: string, message: Message): void {
+  delivered(process: SimulatedProcess, from: string, message: ReplicaMessage): void {
     if (isReadMessage(message)) this.#indexes.get(process)?.receive(from, message)
   }
 

@@ -1,5 +1,5 @@
 import type { Increment, LogEntry, Operation, Outcome, Write } from '../../../../src/engines/mesh/replication/log.ts'
-import type { LeaseVerdict, Message } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
 import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/table.ts'
 import type { VoterReplica } from '../../../../src/engines/mesh/replication/voter-replica.ts'
 import type { Version } from '../../../../src/store/engine/version.ts'
@@ -370,11 +370,11 @@ class Schedule implements SimulationObserver {
 
   leaseLost(): void {}
 
-  sent(process: SimulatedProcess, to: string, message: Message): void {
+  sent(process: SimulatedProcess, to: string, message: ReplicaMessage): void {
     this.#leases.sent(process, to, message)
   }
 
-  delivered(process: SimulatedProcess, from: string, message: Message): void {
+  delivered(process: SimulatedProcess, from: string, message: ReplicaMessage): void {
     if (message.kind === 'vote' && message.granted && !message.preVote) this.#faults.voted(from)
     this.#leases.delivered(process, from, message)
   }

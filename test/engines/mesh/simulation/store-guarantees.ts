@@ -1,6 +1,6 @@
 import { getOrAdd } from '../../../../src/base/maps.ts'
 import { type LogEntry, type Outcome, VersionVector, type Write } from '../../../../src/engines/mesh/replication/log.ts'
-import type { Message } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
 import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/table.ts'
 import { decode } from '../../../../src/erlang/term/index.ts'
 import type { StoredEntry } from '../../../../src/store/engine/stored-entry.ts'
@@ -38,7 +38,7 @@ export class LeaseWatch {
     this.#fail = fail
   }
 
-  sent(loader: SimulatedProcess, to: string, message: Message): void {
+  sent(loader: SimulatedProcess, to: string, message: ReplicaMessage): void {
     if (message.kind === 'lease-lost') this.over(loader, to, message.request)
     if (message.kind === 'leave') this.down(loader, to)
     if (message.kind !== 'lease-answer' || message.answer.kind !== 'granted') return
@@ -46,7 +46,7 @@ export class LeaseWatch {
     if (key !== undefined) this.grant(loader, to, key, message.request)
   }
 
-  delivered(loader: SimulatedProcess, from: string, message: Message): void {
+  delivered(loader: SimulatedProcess, from: string, message: ReplicaMessage): void {
     if (message.kind === 'lease-request')
       this.#requested.set(`${loader.client} ${from}/${message.request}`, message.key)
     if (message.kind === 'lease-end') this.over(loader, from, message.request)

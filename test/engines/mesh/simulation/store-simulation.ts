@@ -2,9 +2,14 @@
 // `role-checker.ts` and `service-checker.ts` run one random schedule each, and throw if a client sees what a store, a
 // role or a service must not do.
 
-import type { Action, Meta, ReplicaOptions, Saved } from '../../../../src/engines/mesh/replication/actions.ts'
+import type {
+  ReplicaAction,
+  ReplicaMeta,
+  ReplicaOptions,
+  Saved,
+} from '../../../../src/engines/mesh/replication/actions.ts'
 import { type Increment, type LogEntry, noTerm, type Operation } from '../../../../src/engines/mesh/replication/log.ts'
-import type { Message } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
 import type { OpenOptions } from '../../../../src/engines/mesh/replication/open-follower.ts'
 import { OpenReplica } from '../../../../src/engines/mesh/replication/open-replica.ts'
 import type { Replica } from '../../../../src/engines/mesh/replication/replica.ts'
@@ -23,7 +28,7 @@ import { SimulatedTime } from './simulated-time.ts'
 
 /** The contents of a node's disk. */
 interface Disk {
-  meta: Meta | undefined
+  meta: ReplicaMeta | undefined
   state: TableState | undefined
   entries: LogEntry[]
 }
@@ -315,7 +320,7 @@ export class StoreSimulation {
     }
   }
 
-  #do(process: SimulatedProcess, action: Action): void {
+  #do(process: SimulatedProcess, action: ReplicaAction): void {
     switch (action.kind) {
       case 'send':
         return this.#send(process, action.to, action.message)
@@ -345,7 +350,7 @@ export class StoreSimulation {
     }
   }
 
-  #send(process: SimulatedProcess, to: string, given: Message): void {
+  #send(process: SimulatedProcess, to: string, given: ReplicaMessage): void {
     this.#observer.sent(process, to, given)
     const { tamper } = this.options.mutation ?? {}
     const message = tamper === undefined ? given : tamper(given, process.name, to)
@@ -414,7 +419,7 @@ export class StoreSimulation {
   }
 }
 
-const emptyMeta: Meta = { currentTerm: noTerm, incarnation: 1, incarnations: [], recovered: false }
+const emptyMeta: ReplicaMeta = { currentTerm: noTerm, incarnation: 1, incarnations: [], recovered: false }
 
 function readAll(snapshot: Snapshot): TableState {
   const entries = new Map<string, StoredEntry>()

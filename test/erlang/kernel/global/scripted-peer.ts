@@ -2,12 +2,12 @@ import { Global } from '../../../../src/erlang/kernel/global/global.ts'
 import {
   comparePids,
   EXACT,
-  type KnownNode,
+  type KnownGlobalNode,
   type LockId,
   lockTerm,
   NAME_SERVER,
   type NameEntry,
-  type Operation,
+  type NameOperation,
   type ServerMessage,
   type ServerRequest,
   serverMessages,
@@ -211,12 +211,16 @@ export class ScriptedPeer {
     return { kind: 'exchange', node: this.name, names, tag }
   }
 
-  resolved(tag: Term, operations: readonly Operation[] = [], known: readonly KnownNode[] = []): ServerMessage {
+  resolved(
+    tag: Term,
+    operations: readonly NameOperation[] = [],
+    known: readonly KnownGlobalNode[] = [],
+  ): ServerMessage {
     return { kind: 'resolved', node: this.name, operations, known, external: [], tag }
   }
 
   /** Announces nodes that joined our shared partition, while holding the global lock. */
-  async newNodes(nodes: readonly KnownNode[], operations: readonly Operation[] = []): Promise<void> {
+  async newNodes(nodes: readonly KnownGlobalNode[], operations: readonly NameOperation[] = []): Promise<void> {
     const id = { resource: atom('global'), requester: ['locker'] }
     await this.lockerCalls({ kind: 'set_lock', id })
     this.cast({
@@ -238,7 +242,7 @@ export class ScriptedPeer {
   /** Performs a join like a BEAM node, up to the step `upTo`, and returns the tag for messages to our node. */
   async join(
     upTo: JoinStep = 'in_sync',
-    { names = [], known = [] }: { names?: readonly NameEntry[]; known?: readonly KnownNode[] } = {},
+    { names = [], known = [] }: { names?: readonly NameEntry[]; known?: readonly KnownGlobalNode[] } = {},
   ): Promise<number> {
     const theirs = await this.hears('init_connect')
     const tag = theirs.sender.tag as number
