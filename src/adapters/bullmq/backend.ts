@@ -15,7 +15,7 @@ import type {
 } from 'bullmq'
 import { hasCode } from '../../base/errors.ts'
 import { checkPackage } from '../../base/optional-package.ts'
-import { type BackendConnection, connect, type TsunagiConnection } from './connection.ts'
+import { type Connection, connect, type TsunagiConnection } from './connection.ts'
 import { normalize, workerSettings } from './normalize.ts'
 import type { QueueClient } from './queue-client.ts'
 import type { Added, BulkEntry, FlowEntry } from './queues/adding.ts'
@@ -76,7 +76,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   closing: Promise<void> | undefined
   readonly #name: string
   readonly #prefix: string
-  readonly #connection: BackendConnection
+  readonly #connection: Connection
   readonly #ready: Promise<void>
   readonly #worker: WorkerSettings | undefined
   readonly #names = new Set<string>()
@@ -88,7 +88,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   #startEventId = '$'
 
   /** Use {@link createTsunagiBackend}. */
-  constructor(connection: BackendConnection, name: string, prefix: string, role?: Role) {
+  constructor(connection: Connection, name: string, prefix: string, role?: Role) {
     super()
     this.setMaxListeners(0)
     this.qualifiedName = `${prefix}:${name}`

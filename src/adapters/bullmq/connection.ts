@@ -25,7 +25,7 @@ export interface ClusterConnection extends QueueStoreOptions, StartOptions {
 export type TsunagiConnection = TsunagiNode | Promise<TsunagiNode> | QueuesConnection | ClusterConnection
 
 /** A backend's handle on a node. */
-export interface BackendConnection {
+export interface Connection {
   readonly client: Promise<QueueClient>
   /** Present if the backend owns the node. Call it once. */
   readonly release?: () => Promise<void>
@@ -36,7 +36,7 @@ const nodeName: Check<string> = (value, option) => checkNodeName(value, option).
 const RULES = { directory: [string], members: [listOf(nodeName, 'node names')], serve: [boolean] } as const
 
 /** @throws OptionError */
-export function connect(given: TsunagiConnection): BackendConnection {
+export function connect(given: TsunagiConnection): Connection {
   const connection = plainObject<TsunagiConnection>(given, 'connection', EXPECTED)
   if ('isReady' in connection || 'then' in connection) return { client: opener({})(connection) }
 

@@ -116,7 +116,7 @@ class Printer {
     frame.open.length = this.#length - frame.start
   }
 
-  #shape(value: unknown): string | PrintedShape {
+  #shape(value: unknown): string | Shape {
     const name = atomName(value)
     if (name !== undefined) return quoteAtom(name)
     switch (typeof value) {
@@ -134,7 +134,7 @@ class Printer {
     }
   }
 
-  #object(value: object): string | PrintedShape {
+  #object(value: object): string | Shape {
     if (isPrintable(value)) return value[printed]()
     if (isBytes(value)) return this.#bytes(value)
     if (Array.isArray(value)) return { open: '[', close: ']', parts: commaSeparated(value) }
@@ -179,7 +179,7 @@ function* properties(value: object): Iterable<[Verbatim, unknown]> {
 }
 
 /** The JavaScript built-ins that can be sent. Like pids, they have no syntax in Erlang. */
-function builtInShape(value: object): string | PrintedShape | undefined {
+function builtInShape(value: object): string | Shape | undefined {
   if (value instanceof OpaqueValue) {
     return { open: `#${quoteAtom(value.type)}<`, close: '>', parts: commaSeparated([value.value]) }
   }
@@ -295,7 +295,7 @@ export function wrapLines(pieces: readonly Piece[], width: number, step: number)
 }
 
 /** Describes a container for the printer: its brackets and its parts. */
-export interface PrintedShape {
+export interface Shape {
   readonly open: string
   readonly close: string
   /** Each part with the separator before it. The first separator is not printed. */
@@ -310,12 +310,12 @@ export const printed = Symbol('tsunagi.printed')
 
 /** A value with its own printed form. */
 export interface Printable {
-  [printed](): string | PrintedShape
+  [printed](): string | Shape
 }
 
 /** Base class for term objects. `toString` and `inspect` format them as `print` does. */
 export abstract class TermObject implements Printable {
-  abstract [printed](): string | PrintedShape
+  abstract [printed](): string | Shape
 
   toString(): string {
     return printValue(this)

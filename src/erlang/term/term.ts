@@ -6,12 +6,12 @@ import {
   commaSeparated,
   floatText,
   type Printable,
-  type PrintedShape,
   type PrintOptions,
   paired,
   printed,
   printValue,
   type Separator,
+  type Shape,
   TermObject,
   Verbatim,
 } from './printer.ts'
@@ -163,7 +163,7 @@ export class Tuple extends Array<Term> implements Printable {
     return print(this)
   }
 
-  [printed](): PrintedShape {
+  [printed](): Shape {
     return { open: '{', close: '}', parts: commaSeparated(this) }
   }
 }
@@ -223,7 +223,7 @@ export class ImproperList extends TermObject {
     this.tail = tail
   }
 
-  override [printed](): PrintedShape {
+  override [printed](): Shape {
     return { open: '[', close: ']', parts: this.#parts() }
   }
 
@@ -332,7 +332,7 @@ export class NativeRecord extends TermObject {
     return (this.flags & 1) === 1
   }
 
-  override [printed](): PrintedShape {
+  override [printed](): Shape {
     const open = `#${quoteAtom(this.module.name)}:${quoteAtom(this.name.name)}{`
     const pairs = Array.from(this.fields, ([field, value]) => [new Verbatim(quoteAtom(field.name)), value] as const)
     return { open, close: '}', parts: paired(pairs, ' = ') }

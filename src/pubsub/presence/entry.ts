@@ -16,7 +16,7 @@ export interface Tracked {
  * An entry with its tag: the replica that tracks it, and the clock of that replica when the entry was made. An update
  * creates a new entry with a new tag. Immutable.
  */
-export class PresenceRecord implements Tracked {
+export class Entry implements Tracked {
   readonly replica: ReplicaKey
   readonly clock: number
   readonly pid: Pid
@@ -40,8 +40,8 @@ export class PresenceRecord implements Tracked {
 
 /** Entries that became visible, and entries that are no longer visible. An update is both. */
 export interface Diff {
-  readonly joins: readonly PresenceRecord[]
-  readonly leaves: readonly PresenceRecord[]
+  readonly joins: readonly Entry[]
+  readonly leaves: readonly Entry[]
 }
 
 export const noDiff: Diff = Object.freeze({ joins: Object.freeze([]), leaves: Object.freeze([]) })
@@ -107,8 +107,8 @@ export type MutableClouds = Map<ReplicaKey, Set<number>>
 export type ReplicaSet = Pick<ReadonlySet<ReplicaKey>, 'has'>
 
 /** Entries by tag: the replica, then its clock. */
-export type PresenceValues = ReadonlyMap<ReplicaKey, ReadonlyMap<number, PresenceRecord>>
-export type MutableValues = Map<ReplicaKey, Map<number, PresenceRecord>>
+export type PresenceValues = ReadonlyMap<ReplicaKey, ReadonlyMap<number, Entry>>
+export type MutableValues = Map<ReplicaKey, Map<number, Entry>>
 
 export function inClouds(clouds: Clouds, replica: ReplicaKey, clock: number): boolean {
   return clouds.get(replica)?.has(clock) === true
@@ -124,15 +124,15 @@ export function unionClouds(a: Clouds, b: Clouds): MutableClouds {
   return union
 }
 
-export function inValues(values: PresenceValues, { replica, clock }: PresenceRecord): boolean {
+export function inValues(values: PresenceValues, { replica, clock }: Entry): boolean {
   return values.get(replica)?.has(clock) === true
 }
 
-export function addToValues(values: MutableValues, entry: PresenceRecord): void {
+export function addToValues(values: MutableValues, entry: Entry): void {
   getOrAdd(values, entry.replica, () => new Map()).set(entry.clock, entry)
 }
 
-export function* allValues(values: PresenceValues): Generator<PresenceRecord, void, undefined> {
+export function* allValues(values: PresenceValues): Generator<Entry, void, undefined> {
   for (const own of values.values()) yield* own.values()
 }
 

@@ -5,9 +5,9 @@ import {
   addToValues,
   type Clouds,
   type Context,
+  Entry,
   type MutableClouds,
   type MutableValues,
-  PresenceRecord,
   type PresenceValues,
 } from './entry.ts'
 import { type ReplicaKey, readReplica, replicaTerm } from './replicas.ts'
@@ -304,10 +304,10 @@ function readTag(term: Term): { readonly replica: ReplicaKey; readonly clock: nu
 /** Returns undefined for a key that is nested too deeply. */
 function makeEntry(
   { replica, clock }: { readonly replica: ReplicaKey; readonly clock: number },
-  tracked: ConstructorParameters<typeof PresenceRecord>[2],
-): PresenceRecord | undefined {
+  tracked: ConstructorParameters<typeof Entry>[2],
+): Entry | undefined {
   try {
-    return new PresenceRecord(replica, clock, tracked)
+    return new Entry(replica, clock, tracked)
   } catch (error) {
     if (error instanceof TsunagiError) return undefined
     throw error

@@ -9,7 +9,7 @@ import type { EncodeOptions, Pid, Term } from '../../erlang/term/index.ts'
 import { isMapLike } from '../../erlang/term/term.ts'
 import type { ServiceHost } from '../../node/service-host.ts'
 import { LOSSLESS } from '../delivery.ts'
-import type { PresenceRecord } from './entry.ts'
+import type { Entry } from './entry.ts'
 import { checkKey, checkMeta, exactCopy, type Meta, PHX_REF, PHX_REF_PREV } from './present.ts'
 
 /** A process with entries. */
@@ -133,7 +133,7 @@ export class TermNormalizer {
 export interface HandleOwner {
   update(handle: PresenceHandle, meta: Meta | ((meta: Meta) => Meta)): boolean
   untrack(handle: PresenceHandle): void
-  metaOf(entry: PresenceRecord): Meta
+  metaOf(entry: Entry): Meta
 }
 
 /**
@@ -146,11 +146,11 @@ export class PresenceHandle<M extends object = Meta> implements AsyncDisposable 
   /** The process that the entry belongs to. If `track` was called without `pid`, the handle has its own process. */
   readonly pid: Pid
   /** @internal The current entry; undefined once the handle is closed. */
-  entry: PresenceRecord | undefined
+  entry: Entry | undefined
   readonly #owner: HandleOwner
 
   /** Use `presence.track`. */
-  constructor(entry: PresenceRecord, key: Term, owner: HandleOwner) {
+  constructor(entry: Entry, key: Term, owner: HandleOwner) {
     this.topic = entry.topic as string
     this.key = key
     this.pid = entry.pid

@@ -4,7 +4,7 @@ import { childLogger, type Logger } from '../../base/logger.ts'
 import { AsyncQueue, type QueueOptions } from '../../base/queue.ts'
 import { internalsOf } from '../../node/internals.ts'
 import { INTERNAL_PROTOCOL } from '../pubsub-options.ts'
-import type { Diff, PresenceRecord } from './entry.ts'
+import type { Diff, Entry } from './entry.ts'
 import type { ResolvedPresenceOptions } from './presence-options.ts'
 import { byTopic, type Meta, type PresenceDiff, type Present, presenceDiffBroadcast, type Views } from './present.ts'
 import { replicaName } from './replicas.ts'
@@ -107,7 +107,7 @@ export class PresenceReports {
   #emitPending(): void {
     if (this.#emitting) return
     this.#emitting = true
-    const view = (entry: PresenceRecord): Present => this.#views.present(entry)
+    const view = (entry: Entry): Present => this.#views.present(entry)
     // The loop includes diffs that listeners add during it.
     for (const { shard, diff } of this.#pending) {
       for (const { topic, joins, leaves } of byTopic(diff, (entry, topic) => this.#accepts(shard, entry, topic))) {
@@ -118,7 +118,7 @@ export class PresenceReports {
     this.#emitting = false
   }
 
-  #accepts(shard: number, { replica }: PresenceRecord, topic: string): boolean {
+  #accepts(shard: number, { replica }: Entry, topic: string): boolean {
     if (shardNumber(topic, this.#options.poolSize) === shard) return true
     this.#onMismatch(replicaName(replica), topic)
     return false

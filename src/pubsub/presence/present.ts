@@ -19,7 +19,7 @@ import {
 } from '../../erlang/term/index.ts'
 import { broadcastTerm } from '../channel-broadcast.ts'
 import { LOSSLESS } from '../delivery.ts'
-import type { Diff, PresenceRecord } from './entry.ts'
+import type { Diff, Entry } from './entry.ts'
 import { replicaName } from './replicas.ts'
 
 /**
@@ -58,18 +58,18 @@ export function exactCopy(term: Term, options: EncodeOptions, keepsBytes = false
 /** Converts stored terms according to a presence's decode options. Each meta is converted once, on first read. */
 export class Views {
   readonly #terms: DecodeOptions
-  readonly #metas = new WeakMap<PresenceRecord, Meta>()
+  readonly #metas = new WeakMap<Entry, Meta>()
 
   constructor(terms: DecodeOptions) {
     this.#terms = terms
   }
 
-  present(entry: PresenceRecord): Present {
+  present(entry: Entry): Present {
     return new EntryView(entry, this)
   }
 
   /** Returns the same object each time. Treat it as immutable. */
-  meta(entry: PresenceRecord): Meta {
+  meta(entry: Entry): Meta {
     return getOrAdd(this.#metas, entry, () => this.of(entry.meta) as Meta)
   }
 
@@ -87,10 +87,10 @@ export class Views {
 
 /** An entry as users see it. */
 class EntryView implements Present {
-  readonly #entry: PresenceRecord
+  readonly #entry: Entry
   readonly #views: Views
 
-  constructor(entry: PresenceRecord, views: Views) {
+  constructor(entry: Entry, views: Views) {
     this.#entry = entry
     this.#views = views
   }
@@ -165,12 +165,12 @@ export interface PresenceDiff<M extends object = Meta> {
 /** The part of a {@link Diff} that belongs to one topic. */
 export interface TopicDiff extends Diff {
   readonly topic: string
-  readonly joins: PresenceRecord[]
-  readonly leaves: PresenceRecord[]
+  readonly joins: Entry[]
+  readonly leaves: Entry[]
 }
 
 /** Groups a diff by topic. Skips entries that `accepts` rejects, and entries whose topic is not a string. */
-export function byTopic(diff: Diff, accepts: (entry: PresenceRecord, topic: string) => boolean): Iterable<TopicDiff> {
+export function byTopic(diff: Diff, accepts: (entry: Entry, topic: string) => boolean): Iterable<TopicDiff> {
   const topics = new Map<string, TopicDiff>()
   for (const kind of ['joins', 'leaves'] as const) {
     for (const entry of diff[kind]) {

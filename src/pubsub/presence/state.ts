@@ -7,12 +7,12 @@ import {
   type Context,
   countAll,
   type Diff,
+  Entry,
   inClouds,
   inValues,
   type MutableClouds,
   type MutableValues,
   noDiff,
-  PresenceRecord,
   restrict,
   type Tracked,
   unionClouds,
@@ -80,32 +80,32 @@ export class PresenceState {
     return new Map([...this.#context].filter(([replica]) => !this.#down.has(replica)))
   }
 
-  join(tracked: Tracked): PresenceRecord {
-    const entry = new PresenceRecord(this.replica, this.#tick(), tracked)
+  join(tracked: Tracked): Entry {
+    const entry = new Entry(this.replica, this.#tick(), tracked)
     this.#add(entry)
     addToValues(this.#pending.values, entry)
     return entry
   }
 
   /** Removes an entry of the local replica. */
-  leave(entry: PresenceRecord): void {
+  leave(entry: Entry): void {
     this.#remove(entry)
     this.#tick()
   }
 
   /** Replaces the metadata of an entry of the local replica. */
-  update(entry: PresenceRecord, meta: Tracked['meta']): PresenceRecord {
+  update(entry: Entry, meta: Tracked['meta']): Entry {
     this.leave(entry)
     return this.join({ pid: entry.pid, topic: entry.topic, key: entry.key, meta })
   }
 
   /** The visible entries of a topic. */
-  *ofTopic(topic: string): Generator<PresenceRecord, void, undefined> {
+  *ofTopic(topic: string): Generator<Entry, void, undefined> {
     for (const entry of this.#topics.ofTopic(topic)) if (this.#isVisible(entry)) yield entry
   }
 
   /** The visible entries of a key. @param keyId the result of `termKey` */
-  *ofKey(topic: string, keyId: unknown): Generator<PresenceRecord, void, undefined> {
+  *ofKey(topic: string, keyId: unknown): Generator<Entry, void, undefined> {
     for (const entry of this.#topics.ofKey(topic, keyId)) if (this.#isVisible(entry)) yield entry
   }
 
@@ -115,7 +115,7 @@ export class PresenceState {
   }
 
   /** All visible entries. */
-  *all(): Generator<PresenceRecord, void, undefined> {
+  *all(): Generator<Entry, void, undefined> {
     for (const entry of allValues(this.#values)) if (this.#isVisible(entry)) yield entry
   }
 
@@ -214,13 +214,13 @@ export class PresenceState {
     return clock
   }
 
-  #add(entry: PresenceRecord): void {
+  #add(entry: Entry): void {
     addToValues(this.#values, entry)
     this.#topics.add(entry)
   }
 
   /** Other replicas see the removal as a tag without an entry. */
-  #remove(entry: PresenceRecord): void {
+  #remove(entry: Entry): void {
     const { replica, clock } = entry
     const own = this.#values.get(replica)
     own?.delete(clock)
@@ -230,7 +230,7 @@ export class PresenceState {
     addToClouds(this.#pending.clouds, replica, clock)
   }
 
-  #entriesOf(replica: ReplicaKey): PresenceRecord[] {
+  #entriesOf(replica: ReplicaKey): Entry[] {
     return [...(this.#values.get(replica)?.values() ?? [])]
   }
 
@@ -242,17 +242,17 @@ export class PresenceState {
     return (this.#context.get(replica) ?? 0) >= clock || inClouds(this.#clouds, replica, clock)
   }
 
-  #isNew({ replica, clock }: PresenceRecord): boolean {
+  #isNew({ replica, clock }: Entry): boolean {
     return this.#isForeign(replica) && !this.#hasSeen(replica, clock)
   }
 
-  #isVisible({ replica }: PresenceRecord): boolean {
+  #isVisible({ replica }: Entry): boolean {
     return this.#down.size === 0 || !this.#down.has(replica)
   }
 
   /** The entries whose tags `remote` has seen, but which it no longer has. */
-  #removedBy({ context, clouds, values }: Mergeable): PresenceRecord[] {
-    const removed: PresenceRecord[] = []
+  #removedBy({ context, clouds, values }: Mergeable): Entry[] {
+    const removed: Entry[] = []
     for (const [replica, own] of this.#values) {
       if (!this.#isForeign(replica)) continue
       const kept = values.get(replica)
@@ -291,16 +291,16 @@ export class PresenceState {
 
 /** Entries by topic and key. Entries whose topic is not a string are left out, because they cannot be looked up. */
 export class TopicIndex {
-  readonly #topics = new Map<string, Map<unknown, Set<PresenceRecord>>>()
+  readonly #topics = new Map<string, Map<unknown, Set<Entry>>>()
 
-  add(entry: PresenceRecord): void {
+  add(entry: Entry): void {
     const { topic, keyId } = entry
     if (typeof topic !== 'string') return
-    const keys = getOrAdd(this.#topics, topic, () => new Map<unknown, Set<PresenceRecord>>())
+    const keys = getOrAdd(this.#topics, topic, () => new Map<unknown, Set<Entry>>())
     getOrAdd(keys, keyId, () => new Set()).add(entry)
   }
 
-  delete(entry: PresenceRecord): void {
+  delete(entry: Entry): void {
     const { topic, keyId } = entry
     if (typeof topic !== 'string') return
     const keys = this.#topics.get(topic)
@@ -310,11 +310,11 @@ export class TopicIndex {
     if (keys.size === 0) this.#topics.delete(topic)
   }
 
-  *ofTopic(topic: string): Generator<PresenceRecord, void, undefined> {
+  *ofTopic(topic: string): Generator<Entry, void, undefined> {
     for (const entries of this.#topics.get(topic)?.values() ?? []) yield* entries
   }
 
-  ofKey(topic: string, keyId: unknown): Iterable<PresenceRecord> {
+  ofKey(topic: string, keyId: unknown): Iterable<Entry> {
     return this.#topics.get(topic)?.get(keyId) ?? []
   }
 

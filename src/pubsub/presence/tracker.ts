@@ -7,7 +7,7 @@ import type { EngineCapabilities } from '../engine.ts'
 import { type BroadcastOptions, type CallbackOptions, INTERNAL_PROTOCOL } from '../pubsub-options.ts'
 import type { Subscription } from '../subscription.ts'
 import { type Delta, DeltaGenerations, extractDelta, type Mergeable } from './delta.ts'
-import { type Diff, keepDominant, type PresenceRecord, type ReplicaContext, restrict, type Tracked } from './entry.ts'
+import { type Diff, type Entry, keepDominant, type ReplicaContext, restrict, type Tracked } from './entry.ts'
 import {
   gracefulPermdown,
   heartbeat,
@@ -117,19 +117,19 @@ export class Tracker {
     return this.#synced.has(node)
   }
 
-  track(tracked: Tracked): PresenceRecord {
+  track(tracked: Tracked): Entry {
     const entry = this.#state.join(tracked)
     this.#changed({ joins: [entry], leaves: [] })
     return entry
   }
 
-  update(entry: PresenceRecord, meta: Term): PresenceRecord {
+  update(entry: Entry, meta: Term): Entry {
     const updated = this.#state.update(entry, meta)
     this.#changed({ joins: [updated], leaves: [entry] })
     return updated
   }
 
-  untrack(entries: readonly PresenceRecord[]): void {
+  untrack(entries: readonly Entry[]): void {
     for (const entry of entries) this.#state.leave(entry)
     this.#changed({ joins: [], leaves: entries })
   }

@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import type { Delta } from '../../../src/pubsub/presence/delta.ts'
-import type { PresenceRecord } from '../../../src/pubsub/presence/entry.ts'
+import type { Entry } from '../../../src/pubsub/presence/entry.ts'
 import type { PresenceState } from '../../../src/pubsub/presence/state.ts'
 import { FakeTrackers } from './fake-trackers.ts'
 import { A, B, C, connected, newPid, ref, sync } from './replica-fixtures.ts'
@@ -22,13 +22,13 @@ const command = fc.oneof(
 /** Replicas, each with the entries that it tracks and the entries that its diffs add up to. */
 class ReplicaModel {
   readonly states = connected(...replicas)
-  readonly own: PresenceRecord[][] = replicas.map(() => [])
-  readonly #visible = replicas.map(() => new Set<PresenceRecord>())
+  readonly own: Entry[][] = replicas.map(() => [])
+  readonly #visible = replicas.map(() => new Set<Entry>())
   readonly #broadcast: Delta[] = []
 
   run(step: typeof command extends fc.Arbitrary<infer T> ? T : never): void {
     const state = this.states[step.at] as PresenceState
-    const own = this.own[step.at] as PresenceRecord[]
+    const own = this.own[step.at] as Entry[]
     switch (step.do) {
       case 'join': {
         const entry = state.join({ pid: newPid(), topic: 't', key: step.key, meta: {} })
@@ -81,8 +81,8 @@ class ReplicaModel {
     }
   }
 
-  #see(at: number, { joins, leaves }: { joins: readonly PresenceRecord[]; leaves: readonly PresenceRecord[] }): void {
-    const visible = this.#visible[at] as Set<PresenceRecord>
+  #see(at: number, { joins, leaves }: { joins: readonly Entry[]; leaves: readonly Entry[] }): void {
+    const visible = this.#visible[at] as Set<Entry>
     for (const entry of leaves) if (!visible.delete(entry)) throw new Error(`${entry.key} left without having joined`)
     for (const entry of joins) {
       if (visible.has(entry)) throw new Error(`${entry.key} joined twice`)

@@ -1,6 +1,6 @@
 import { decode, encode, type Term } from '../../../src/erlang/term/index.ts'
 import { LOSSLESS } from '../../../src/pubsub/delivery.ts'
-import type { PresenceRecord } from '../../../src/pubsub/presence/entry.ts'
+import type { Entry } from '../../../src/pubsub/presence/entry.ts'
 import { type PresenceOptions, resolvePresenceOptions } from '../../../src/pubsub/presence/presence-options.ts'
 import { replicaKey } from '../../../src/pubsub/presence/replicas.ts'
 import { Tracker } from '../../../src/pubsub/presence/tracker.ts'
@@ -13,7 +13,7 @@ interface Member {
   version: number
   /** How long the node was suspended, in milliseconds. */
   still: number
-  own: PresenceRecord[]
+  own: Entry[]
   readonly events: string[]
 }
 
@@ -54,7 +54,7 @@ export class FakeTrackers {
     return this.members[index] as Member
   }
 
-  join(at: number, key: Term = `k${++this.#keys}`, topic = 't'): PresenceRecord {
+  join(at: number, key: Term = `k${++this.#keys}`, topic = 't'): Entry {
     const entry = this.at(at).tracker.track({ pid: newPid(), topic, key, meta: new Map() })
     this.at(at).own.push(entry)
     return entry
@@ -150,4 +150,4 @@ export class FakeTrackers {
   }
 }
 
-const tag = ({ replica, clock, key }: PresenceRecord): string => `${replica} ${clock} ${key}`
+const tag = ({ replica, clock, key }: Entry): string => `${replica} ${clock} ${key}`

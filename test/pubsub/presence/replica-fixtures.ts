@@ -1,5 +1,5 @@
 import { Pid, type Term } from '../../../src/erlang/term/index.ts'
-import type { PresenceRecord, Tracked } from '../../../src/pubsub/presence/entry.ts'
+import type { Entry, Tracked } from '../../../src/pubsub/presence/entry.ts'
 import { type ReplicaKey, replicaKey } from '../../../src/pubsub/presence/replicas.ts'
 import { PresenceState } from '../../../src/pubsub/presence/state.ts'
 
@@ -32,16 +32,10 @@ export function someone(key: Term, topic: Term = 'lobby', meta: Term = {}): Trac
 export const sync = (to: PresenceState, from: PresenceState) => to.merge(from.extract(to.context))
 
 /** The keys of entries, sorted. */
-export const keys = (entries: Iterable<PresenceRecord>): Term[] => Array.from(entries, ({ key }) => key).sort()
+export const keys = (entries: Iterable<Entry>): Term[] => Array.from(entries, ({ key }) => key).sort()
 
 /** The keys in a diff. */
-export const diffKeys = ({
-  joins,
-  leaves,
-}: {
-  joins: readonly PresenceRecord[]
-  leaves: readonly PresenceRecord[]
-}) => ({
+export const diffKeys = ({ joins, leaves }: { joins: readonly Entry[]; leaves: readonly Entry[] }) => ({
   joins: keys(joins),
   leaves: keys(leaves),
 })
