@@ -4,6 +4,7 @@ import { cpSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { describe, expect, it } from 'vitest'
+import * as tsunagi from '../../src/index.ts'
 import { runCommand } from '../cli/support.ts'
 import { Folder } from '../config/folder.ts'
 import { describeServer, POSTGRES, REDIS } from '../engines/database/servers.ts'
@@ -12,6 +13,7 @@ import { RedisServer } from '../support/redis-server.ts'
 import { describeTools } from '../support/tools.ts'
 import { loadReleased, openApplication, STORES, today, VALUES, WAIT, writeData } from './application.ts'
 import { describeRelease, LAST_RELEASE } from './build.ts'
+import { hostChats, LINES, MEMBER } from './chat.ts'
 
 /** Checks what `writeData` wrote, and changes it. Each build runs after the previous one has stopped. */
 async function expectData(stores: string, builds = [today, today]): Promise<void> {
@@ -45,16 +47,32 @@ async function expectData(stores: string, builds = [today, today]): Promise<void
   }
 }
 
-describe.each(['0.4.0'])(
+/** Checks what `writeChats` wrote, and adds to it. */
+async function expectChats(stores: string): Promise<void> {
+  await using cluster = await Cluster.create()
+  const chat = await hostChats(await cluster.start('reader', { stores }), tsunagi)
+
+  await chat('lobby').say('bye')
+  // The socket's node is gone, so the stored connection closes.
+  await expect.poll(() => chat('lobby').read(), WAIT).toEqual({ lines: [...LINES, 'bye'], departed: [MEMBER] })
+  expect(await chat('removed').read()).toEqual({ lines: [], departed: [] })
+}
+
+describe.each(['0.4.0', '0.5.0'])(
   'values, services, sessions, jobs and actors written by %s',
   { timeout: 120_000 },
   (version) => {
     const fixtures = fileURLToPath(new URL(`fixtures/${version}/application`, import.meta.url))
 
+    async function expectRecording(stores: string): Promise<void> {
+      await expectData(stores)
+      if (version !== '0.4.0') await expectChats(stores)
+    }
+
     it('are read from a directory', async () => {
       using copy = new Folder()
       cpSync(join(fixtures, 'directory'), copy.path, { recursive: true })
-      await expectData(`file:${copy.path}`)
+      await expectRecording(`file:${copy.path}`)
     })
 
     it('are imported from backup files', async () => {
@@ -64,13 +82,13 @@ describe.each(['0.4.0'])(
         const { code, text } = await runCommand(['store', 'import', url, join(fixtures, `backups/${store}.jsonl`)])
         expect(code, text).toBe(0)
       }
-      await expectData(url)
+      await expectRecording(url)
     })
 
     describeServer(POSTGRES, 'after a restore', (server) => {
       it('are read from the dump', async () => {
         execFileSync('psql', ['-X', '-v', 'ON_ERROR_STOP=1', '-f', join(fixtures, 'postgres.sql'), server().url])
-        await expectData(server().url)
+        await expectRecording(server().url)
       })
     })
 
@@ -79,7 +97,7 @@ describe.each(['0.4.0'])(
         using copy = new Folder()
         cpSync(join(fixtures, 'dump.rdb'), join(copy.path, 'dump.rdb'))
         await using server = await RedisServer.start({ settings: { dir: copy.path } })
-        await expectData(server.url)
+        await expectRecording(server.url)
       })
     })
   },

@@ -5,10 +5,10 @@ import { describe } from 'vitest'
 import { describeSkipped } from '../support/tools.ts'
 
 /** The last release. */
-export const LAST_RELEASE = '0.4.0'
+export const LAST_RELEASE = '0.5.0'
 
-/** The release that mixed clusters use, unless a test names one. `TSUNAGI_RELEASE=0.3.0` selects the older build. */
-const selectedRelease = process.env.TSUNAGI_RELEASE ?? LAST_RELEASE
+/** The release that mixed clusters use, unless a test names one. `TSUNAGI_RELEASE=0.4.0` selects an older build. */
+export const selectedRelease = process.env.TSUNAGI_RELEASE ?? LAST_RELEASE
 
 /** Where `scripts/released-setup.sh` keeps the build of a release. */
 export function directoryOf(version: string): string {
@@ -41,7 +41,7 @@ export function describeReleased(title: string, body: (released: Build) => void)
   describeRelease(selectedRelease, title, body)
 }
 
-/** Like {@link describeRelease}, for behavior that needs a fallback when the peer runs 0.3.0. Tests both builds. */
+/** Like {@link describeRelease}, for behavior that needs a fallback when the peer is older. Tests every build. */
 export function describeEachRelease(title: string, body: (released: Build, version: string) => void): void {
-  for (const version of ['0.3.0', LAST_RELEASE]) describeRelease(version, title, (released) => body(released, version))
+  for (const version of ['0.3.0', '0.4.0', LAST_RELEASE]) describeRelease(version, title, (released) => body(released, version))
 }

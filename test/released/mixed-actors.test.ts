@@ -4,7 +4,7 @@ import { type StartOptions, StorageActor } from '../../src/index.ts'
 import { describeServer, POSTGRES, REDIS } from '../engines/database/servers.ts'
 import { Cluster } from '../support/cluster.ts'
 import { hostRooms, type Libraries, loadReleased, today, WAIT } from './application.ts'
-import { describeRelease, LAST_RELEASE } from './build.ts'
+import { describeRelease, describeReleased } from './build.ts'
 
 /** Calls an actor on the `first` build from the `second`, which takes the actor over halfway through. */
 async function expectHandover([first, second]: readonly [Libraries, Libraries], options: StartOptions): Promise<void> {
@@ -35,7 +35,7 @@ async function expectHandover([first, second]: readonly [Libraries, Libraries], 
   expect(after.fence).toBeGreaterThan(before.fence)
 }
 
-describeRelease(LAST_RELEASE, 'actors on released and current hosts', () => {
+describeRelease('0.4.0', 'actors with storage', () => {
   it('keep their storage through a released host, which refuses to run them', async () => {
     class Room extends StorageActor {
       async add(name: string) {
@@ -44,7 +44,7 @@ describeRelease(LAST_RELEASE, 'actors on released and current hosts', () => {
       }
     }
     await using cluster = await Cluster.create()
-    const released = loadReleased(LAST_RELEASE)
+    const released = loadReleased('0.4.0')
     const old = await cluster.start('old', {}, released.startNode)
     const roomOnOld = await hostRooms(old, released)
 
@@ -58,10 +58,12 @@ describeRelease(LAST_RELEASE, 'actors on released and current hosts', () => {
       await expect(roomOnOld('lobby').join('eve')).rejects.toMatchObject({ code: 'ERR_UNSUPPORTED' })
     }
   })
+})
 
+describeReleased('actors on released and current hosts', () => {
   describe.each([
-    { title: 'an upgrade', builds: () => [loadReleased(LAST_RELEASE), today] as const },
-    { title: 'a rollback', builds: () => [today, loadReleased(LAST_RELEASE)] as const },
+    { title: 'an upgrade', builds: () => [loadReleased(), today] as const },
+    { title: 'a rollback', builds: () => [today, loadReleased()] as const },
   ])('during $title', ({ builds }) => {
     const title = 'apply each call once while they move to the other build'
     it(title, () => expectHandover(builds(), {}))

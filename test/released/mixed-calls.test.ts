@@ -3,13 +3,13 @@ import { deferred } from '../../src/base/wait.ts'
 import * as today from '../../src/index.ts'
 import { Cluster } from '../support/cluster.ts'
 import { jsValues } from '../support/js-values.ts'
-import { describeRelease, LAST_RELEASE } from './build.ts'
+import { describeReleased } from './build.ts'
 
 class SoldOut extends Error {
   sku = 'tea'
 }
 
-describeRelease(LAST_RELEASE, 'typed calls between the builds', (released) => {
+describeReleased('typed calls between the builds', (released) => {
   describe.each([
     { title: 'a released provider', providing: released, calling: today },
     { title: 'a released caller', providing: today, calling: released },

@@ -9,13 +9,15 @@ import type { Mutation, SimulationOptions } from '../engines/mesh/simulation/sim
 import { Random } from '../support/random.ts'
 import { seed } from '../support/seed.ts'
 import { describeSkipped } from '../support/tools.ts'
-import { releasedDirectory } from './build.ts'
+import { releasedDirectory, selectedRelease } from './build.ts'
 
 /** The number of random schedules. Raise it for manual runs. */
 const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 60)
 const FAULTS = 60_000
 
-const source = join(releasedDirectory, 'src/store')
+/** Before 0.5.0, the engine was part of the store's folder, and a few of its members had other names. */
+const hasOldNames = ['0.3.0', '0.4.0'].includes(selectedRelease)
+const source = join(releasedDirectory, hasOldNames ? 'src/store' : 'src/engine-embedded')
 const describeMixed = existsSync(source)
   ? describe
   : (title: string, body: () => void) => describeSkipped(title, ['the released build'], body)
@@ -24,14 +26,14 @@ const describeMixed = existsSync(source)
 describeMixed('stores of today and of the last release', async () => {
   const { OpenReplica } = await import(/* @vite-ignore */ join(source, 'replication/open-replica.ts'))
   const { packMessage: packAsReleased, unpackMessage: unpackAsReleased } = await import(
-    /* @vite-ignore */ join(source, 'mesh/pack-message.ts')
+    /* @vite-ignore */ join(source, hasOldNames ? 'mesh' : '', 'pack-message.ts')
   )
   const reader = { read: (bytes: Uint8Array) => ({ value: Buffer.from(bytes).toString(), shared: true }) }
   const isReleased = (name: string): boolean => /^[bd]/.test(name)
 
   const released: SimulationOptions['released'] = (options, saved) => {
     if (!isReleased(options.self)) return undefined
-    // The simulator uses today's names.
+    if (!hasOldNames) return new OpenReplica(options, saved)
     const replica = new OpenReplica({ ...options, mergedAtOnce: options.mergeBatchSize }, saved)
     return Object.assign(replica, { ticks: replica.punctuality, saveSnapshot: replica.saveAnew })
   }

@@ -4,13 +4,13 @@ import { describeServer, POSTGRES, REDIS } from '../engines/database/servers.ts'
 import { Workload } from '../engines/database/workload.ts'
 import { Cluster } from '../support/cluster.ts'
 import { type Libraries, loadReleased, today, WAIT } from './application.ts'
-import { describeRelease, LAST_RELEASE } from './build.ts'
+import { describeReleased } from './build.ts'
 
-describeRelease(LAST_RELEASE, 'a rolling upgrade and a rollback', () => {
+describeReleased('a rolling upgrade and a rollback', () => {
   for (const kind of [POSTGRES, REDIS]) {
     describeServer(kind, 'under load', (server) => {
       it('lose no write, even if the server restarts while both builds run', async () => {
-        const released = loadReleased(LAST_RELEASE)
+        const released = loadReleased()
         await using cluster = await Cluster.create()
         const start = async (name: string, build: Libraries) => {
           const node = await cluster.start(name, { stores: server().url }, build.startNode)
