@@ -216,6 +216,18 @@ describe('a connection', () => {
     expect(await chat.view()).toMatchObject({ names: [], log: [] })
   })
 
+  it('does not start its deleted actor again by closing', async () => {
+    const { caller, chat, host, join } = await startChat()
+    const ada = await join('ada')
+    await chat.end()
+    await eventually(() => [ada.closeCode, liveActors(host)]).toEqual([1000, 0])
+
+    ada.hangUp()
+    // A leaving node waits until the events of its sockets have been handled.
+    await caller.leave()
+    expect(liveActors(host)).toBe(0)
+  })
+
   it('survives stopActor, and is closed by deleteActor without the actor starting', async () => {
     const { caller, chat, join } = await startChat()
     const ada = await join('ada')
@@ -355,6 +367,16 @@ describe('the limits of a connection', () => {
     gate.resolve()
     await eventually(log).toContain('89')
     expect((await log()).indexOf('hello')).toBeLessThan(20)
+  })
+
+  it('count only the messages that still wait, however much a client sends over time', async () => {
+    const { join } = await startChat({ node: { limits: { connectionReceiveBytes: 4096 } } })
+    const ada = await join('ada')
+    for (const text of range(10).map(String)) {
+      ada.say(text)
+      await eventually(() => ada.closeCode ?? ada.received.at(-1)).toBeOneOf([text, 1008])
+    }
+    expect(ada).toMatchObject({ closeCode: undefined, received: range(10).map(String) })
   })
 
   it('close a client that does not read', async () => {
