@@ -38,8 +38,8 @@ export function remoteCall(node: TestNode, otp: OtpNode): RemoteCall {
 /** Generates a client that imports Tsunagi's source, like those in `fixtures/`. */
 export async function generate(call: RemoteCall, modules: readonly string[], infer = false): Promise<string> {
   return printClientFile(await readModules(call, modules, infer), infer)
-    .replace("from 'tsunagi/elixir'", "from '../../../src/elixir-client/index.ts'")
-    .replace("from 'tsunagi/term'", "from '../../../src/term/index.ts'")
+    .replace("from 'tsunagi/elixir'", "from '../../../../src/elixir/client/index.ts'")
+    .replace("from 'tsunagi/term'", "from '../../../../src/erlang/term/index.ts'")
 }
 
 /** The methods of a generated client, each on one line, sorted. */
