@@ -43,5 +43,6 @@ export function describeReleased(title: string, body: (released: Build) => void)
 
 /** Like {@link describeRelease}, for behavior that needs a fallback when the peer is older. Tests every build. */
 export function describeEachRelease(title: string, body: (released: Build, version: string) => void): void {
-  for (const version of ['0.3.0', '0.4.0', LAST_RELEASE]) describeRelease(version, title, (released) => body(released, version))
+  for (const version of ['0.3.0', '0.4.0', LAST_RELEASE])
+    describeRelease(version, title, (released) => body(released, version))
 }
