@@ -31,7 +31,7 @@ jobs:
       matrix:
         part: ${{ fromJSON(needs.parts.outputs.parts) }}
     container:
-      image: node:20-bookworm
+      image: node:24-bookworm
       # --init reaps orphaned processes, which tests would otherwise see as still running. --privileged is needed for
       # chroot and for the scenarios' network namespaces.
       options: --init --privileged
