@@ -179,7 +179,7 @@ async function compareAlarms(count, isLive) {
     pairs.push([cpu, await measureAlarms(resolve(released, '../..'), count, isLive)])
   }
   const actors = `${count.toLocaleString('en')} ${isLive ? 'live' : 'stopped'} actors`
-  print(`CPU per alarm, due at once in ${actors}, relative to 0.4.0`, pairs, 'µs', 0.6)
+  print(`CPU per alarm, due at once in ${actors}, relative to the last release`, pairs, 'µs', 0.6)
 }
 
 /** @param {string} root @param {number} count @param {boolean} isLive */

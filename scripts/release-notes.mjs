@@ -1,5 +1,6 @@
 // Prints this version's changelog section as release notes. Fails if any file specifies a different version.
-// Usage: node scripts/release-notes.mjs [TAG]. Without a tag, the section may still be marked as unreleased.
+// Usage: node scripts/release-notes.mjs [TAG]. Without a tag, or for a prerelease, the section may still be marked as
+// unreleased.
 import { readFileSync } from 'node:fs'
 
 const read = (path) => readFileSync(new URL(`../${path}`, import.meta.url), 'utf8')
@@ -15,7 +16,8 @@ const sections = new Map(
     .split(/^## /m)
     .map((section) => [/^\[(.+?)\]/.exec(section)?.[1], section.slice(section.indexOf('\n')).trim()]),
 )
-const notes = sections.get(version) ?? (tag === undefined ? sections.get('Unreleased') : undefined)
+const isFinal = tag !== undefined && !version.includes('-')
+const notes = sections.get(version) ?? (isFinal ? undefined : sections.get('Unreleased'))
 if (!notes) throw new Error(`CHANGELOG.md has no section [${version}]`)
 
 // Release notes appear on a separate page, where relative links would break.

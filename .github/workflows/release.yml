@@ -20,6 +20,9 @@ jobs:
       contents: write
       # npm's trusted publishing exchanges this identity for a short-lived token, and adds provenance.
       id-token: write
+    env:
+      # A version such as 0.6.0-rc.1 must not become npm's `latest`.
+      IS_PRERELEASE: ${{ contains(github.ref_name, '-') }}
     steps:
       - uses: actions/checkout@v7
       - uses: actions/setup-node@v7
@@ -30,8 +33,8 @@ jobs:
       - run: node scripts/release-notes.mjs "$GITHUB_REF_NAME" > "$RUNNER_TEMP/notes.md"
       - run: npm ci
       - run: npm pkg set "repository.url=git+$GITHUB_SERVER_URL/$GITHUB_REPOSITORY.git"
-      - run: npm publish --access public
-      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file "$RUNNER_TEMP/notes.md"
+      - run: npm publish --access public --tag ${{ env.IS_PRERELEASE == 'true' && 'next' || 'latest' }}
+      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --prerelease="$IS_PRERELEASE" --notes-file "$RUNNER_TEMP/notes.md"
         env:
           GH_TOKEN: ${{ github.token }}
 
