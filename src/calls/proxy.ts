@@ -14,9 +14,14 @@ class RemoteProxy {}
  * a stub like any other method.
  *
  * @param description what `console.log` shows
+ * @param declared methods that are remote even if objects or frameworks use their names, such as `toString`
  */
-export function createProxy(description: string, createStub: (method: string) => Stub): object {
-  const stubs = new Map<string | symbol, Stub>()
+export function createProxy(
+  description: string,
+  createStub: (method: string) => Stub,
+  declared: readonly string[] = [],
+): object {
+  const stubs = new Map<string | symbol, Stub>(declared.map((name) => [name, createStub(name)]))
   const target = Object.assign(new RemoteProxy(), { [inspect.custom]: () => description })
 
   const get = (_: object, name: string | symbol): unknown => {

@@ -1,6 +1,5 @@
-import { inspect } from 'node:util'
-import { getOrAdd } from '../../base/maps.ts'
 import { duration, findSimilar, listOf, resolveOptions, string, warnOnce } from '../../base/options.ts'
+import { createProxy, type Stub } from '../../calls/proxy.ts'
 import type { NodeSelector } from '../../calls/selector.ts'
 import { RpcError } from '../../erlang/kernel/rpc/outcome.ts'
 import type { Term } from '../../erlang/term/term.ts'
@@ -9,6 +8,7 @@ import type { LocalNode } from '../../node/local-node.ts'
 import { decode } from './convert.ts'
 import { addDefaults } from './defaults.ts'
 import { raisedError } from './exception.ts'
+import { decodeResult } from './mismatch.ts'
 import { moduleAlias, moduleAtomText, toSnakeCase } from './names.ts'
 import { prepareCall, type Spec, spec } from './spec.ts'
 import { term } from './type.ts'
@@ -38,9 +38,6 @@ export type UntypedClient = Record<string, (...args: unknown[]) => Promise<unkno
 /** Keeps everything that is needed to send a term back unchanged, whatever the node's own options are. */
 const TERMS = { atoms: 'atoms', binaries: 'auto', floats: 'exact', maps: 'map' } as const
 
-/** `await` and `JSON.stringify` look these up on any object. */
-const NOT_FUNCTIONS = new Set(['then', 'toJSON'])
-
 /** `getUserOrThrow` is `get_user!`. */
 function elixirName(method: string): string {
   return toSnakeCase(method.replace(/(?<=.)OrThrow$/, '!'))
@@ -51,7 +48,8 @@ function elixirName(method: string): string {
  * `fromElixir`. `listUsers` calls `list_users`, and `getUserOrThrow` calls `get_user!`.
  *
  * A method rejects with an `ElixirError` if the function raises, with an `EncodeError` if an argument does not fit its
- * spec, and otherwise with the errors of `node.rpc`.
+ * spec, and otherwise with the errors of `node.rpc`. A result that does not fit its spec is returned, with a process
+ * warning (`TSUNAGI_TYPE_MISMATCH`) once per function.
  *
  * @param module such as `MyApp.Accounts`, or `:lists` for an Erlang module
  * @param options `specs` declares the types of functions. `tsunagi types` generates them.
@@ -88,27 +86,19 @@ export function createClient<Client extends object = UntypedClient>(
     const { clause, args } = prepareCall([clauses].flat(), values)
     await addDefaults(args, (struct, name, given) => rpc(struct, name, given, true))
 
+    const called = `${moduleAlias(moduleAtom)}.${clause.name}/${args.length}`
     try {
-      return decode(await rpc(moduleAtom, clause.name, args, idempotent.includes(method)), clause.result)
+      return decodeResult(await rpc(moduleAtom, clause.name, args, idempotent.includes(method)), clause.result, called)
     } catch (error) {
       // The RpcError is not kept as the cause, because its message prints the raw exception with its redacted fields.
       const isRaised = error instanceof RpcError && error.code === 'ERR_RPC_EXCEPTION' && error.class === 'error'
-      throw isRaised ? raisedError(error.reason, error.stacktrace, decode) : error
+      throw isRaised ? raisedError(error.reason, error.stacktrace, called, decode) : error
     }
   }
 
-  const methods = new Map<string, unknown>()
-  const base = { [inspect.custom]: () => `Client<${moduleAlias(moduleAtom)} on ${target}>` }
-  const get = (_: object, name: string | symbol): unknown => {
-    if (typeof name === 'symbol') return Reflect.get(base, name)
-    if (!Object.hasOwn(specs, name) && (name in base || NOT_FUNCTIONS.has(name))) return Reflect.get(base, name)
-    return getOrAdd(
-      methods,
-      name,
-      () =>
-        (...values: unknown[]) =>
-          call(name, values),
-    )
-  }
-  return new Proxy(base, { get }) as Client
+  const createStub =
+    (method: string): Stub =>
+    (...values) =>
+      call(method, values)
+  return createProxy(`Client<${moduleAlias(moduleAtom)} on ${target}>`, createStub, Object.keys(specs)) as Client
 }

@@ -5,7 +5,7 @@ import { isMap, isPlainObject } from '../../erlang/term/type-guards.ts'
 import { needsDefaults } from './defaults.ts'
 import { findOrigin, remember, structName } from './origin.ts'
 import { field, isBareMap, present, structModule, structTerm } from './terms.ts'
-import { type Decode, defineType, type Type, term } from './type.ts'
+import { type Decode, defineType, type Part, type Type, term } from './type.ts'
 
 /** An array from JavaScript, as opposed to a raw tuple. */
 export function isArray(value: unknown): value is readonly unknown[] {
@@ -29,6 +29,7 @@ export function list(item: Type = term): Type {
     accepts: isArray,
     fields: () => item.fields?.(),
     matches: (received) => isList(received) && (received.length === 0 || item.matches(received[0])),
+    parts: (received) => (isList(received) ? received.map((element): Part => ['[]', element, item]) : undefined),
     encode(value, encoding, original) {
       const before = isList(original) ? original.map(present) : []
       // An appended item probably has the type of the first one.
@@ -52,6 +53,10 @@ export function tuple(...items: readonly Type[]): Type {
     accepts: (value) => isArray(value) && fits(value.length),
     matches: (received) =>
       isTuple(received) && fits(received.length) && items.every((item, i) => item.matches(received[i])),
+    parts: (received) =>
+      isTuple(received) && fits(received.length)
+        ? items.map((item, i): Part => [`[${i}]`, received[i], item])
+        : undefined,
     encode(value, encoding, original) {
       const before = isTuple(original) ? Array.from(original, present) : []
       return Tuple.from(value, (element, i) => encoding.encode(i, element, items[i], before[i]))
@@ -99,6 +104,10 @@ export function set(item: Type = term): Type {
     expected: 'a Set',
     accepts: types.isSet,
     matches: (received) => members(received) !== undefined,
+    parts(received) {
+      const map = members(received)
+      return map && Array.from(entries(map), ([member]): Part => ['[]', member, item])
+    },
     encode(value, encoding, original) {
       const before = receivedEntries(members(original) ?? {}, item, encoding.decode)
       const [first] = entries(members(original) ?? {})
@@ -122,6 +131,13 @@ function dictionary(key: Type, item: Type, form: 'Map' | 'object'): Type {
     accepts: (value) => isMap(value) || (form === 'object' && isBareObject(value)),
     matches: (received) =>
       isBareMap(received) && (form === 'Map' || Array.from(entries(received)).every(([name]) => key.matches(name))),
+    parts(received) {
+      if (!isBareMap(received)) return undefined
+      return Array.from(entries(received)).flatMap(([name, it]): Part[] => [
+        ['.keys()[]', name, key],
+        ['[]', it, item],
+      ])
+    },
     encode(value, encoding, original) {
       const before = receivedEntries(isBareMap(original) ? original : {}, key, encoding.decode)
       const pairs = isMap(value) ? value : definedEntries(value)

@@ -76,9 +76,17 @@ function isRawTerm(value: unknown): boolean {
 }
 
 /** Converts a term to JavaScript. A term that does not match its type is still converted, because specs can be wrong. */
-export const decode: Decode = (term, type) => {
-  const chosen = type?.matches(term) ? type : inferFromTerm(term)
-  return chosen === undefined ? term : chosen.decode(term, decode)
+export const decode: Decode = createDecode()
+
+/** Creates a {@link decode} that calls `onFallback` whenever it ignores a type that a term does not match. */
+export function createDecode(onFallback?: () => void): Decode {
+  const convert: Decode = (term, type) => {
+    if (type?.matches(term)) return type.decode(term, convert)
+    if (type !== undefined) onFallback?.()
+    const inferred = inferFromTerm(term)
+    return inferred === undefined ? term : inferred.decode(term, convert)
+  }
+  return convert
 }
 
 /** One conversion from JavaScript to Elixir. */

@@ -1,14 +1,22 @@
 // Elixir applies a struct's defaults at compile time, so a struct that arrives without a field is broken. Defaults can
 // be any term, such as Ecto's `__meta__`, and can change with a deploy, so they are read from the node when needed.
 import { getOrAdd } from '../../base/maps.ts'
+import { warnOnce } from '../../base/options.ts'
+import { atom } from '../../erlang/term/atom.ts'
 import { EncodeError } from '../../erlang/term/errors.ts'
 import { entries, type MapLike, type Term } from '../../erlang/term/term.ts'
 import { isMap } from '../../erlang/term/type-guards.ts'
 import { moduleAlias } from './names.ts'
 import { type CallElixir, type MetaFields, putMeta, rejectLostPrefixes } from './record-meta.ts'
-import { structModule } from './terms.ts'
+import { isNotLoaded, structModule } from './terms.ts'
 
 type Struct = Map<Term, Term>
+
+/**
+ * The redacted fields of each module. They are global, because a struct can also arrive where no type was declared,
+ * such as in the result of a function without a spec, or inside an exception.
+ */
+export const redactedFields: Map<string, Set<string>> = new Map()
 
 const builtInJavaScript = new WeakMap<object, MetaFields | undefined>()
 
@@ -23,6 +31,25 @@ function collect(term: Term, found: Map<string, Struct[]>): void {
   if (!isMap(term)) return
   if (builtInJavaScript.has(term)) getOrAdd(found, structModule(term) as string, () => []).push(term as Struct)
   for (const pair of term) collect(pair, found)
+}
+
+/**
+ * Redacted fields are not enumerable, so every copy drops them. A struct is a copy if it has the state of a received
+ * record or, because JSON loses that too, all the other fields.
+ */
+function warnOfLostFields(module: string, struct: Struct, defaults: Struct): void {
+  const redacted = [...(redactedFields.get(module) ?? [])]
+  const lost = redacted.filter((name) => !struct.has(atom(name)) && defaults.has(atom(name)))
+  if (lost.length === 0) return
+
+  const hidden = new Set<Term>(['__meta__', ...redacted].map((name) => atom(name)))
+  const isComplete = [...defaults].every(([key, value]) => struct.has(key) || hidden.has(key) || isNotLoaded(value))
+  if (!isComplete && builtInJavaScript.get(struct)?.state === undefined) return
+  warnOnce(
+    `a copy of a %${moduleAlias(module)}{} was sent to Elixir without its redacted fields (${lost.join(', ')}), so ` +
+      'they have their defaults there. Load the record again where it is used, or set these fields on the copy',
+    'TSUNAGI_LOST_FIELD',
+  )
 }
 
 /**
@@ -42,6 +69,7 @@ export async function addDefaults(term: Term, call: CallElixir): Promise<void> {
     for (const struct of structs) {
       const unknown = [...struct.keys()].find((key) => !defaults.has(key))
       if (unknown !== undefined) throw new EncodeError(`%${moduleAlias(module)}{} has no field ${unknown}`)
+      warnOfLostFields(module, struct, defaults)
       for (const [key, value] of defaults) if (!struct.has(key)) struct.set(key, value)
 
       const meta = builtInJavaScript.get(struct)

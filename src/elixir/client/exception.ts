@@ -49,42 +49,56 @@ export const exception: Type = defineType<Error, Term>({
 })
 
 /** The exceptions that Elixir's `rescue` makes of Erlang's errors, with the fields for the elements after the tag. */
-const ERLANG_ERRORS = new Map<string | undefined, readonly [module: string, ...fields: string[]]>([
-  ['badarg', ['ArgumentError']],
-  ['badarith', ['ArithmeticError']],
-  ['badkey', ['KeyError', 'key', 'term']],
-  ['badmap', ['BadMapError', 'term']],
-  ['badmatch', ['MatchError', 'term']],
-  ['case_clause', ['CaseClauseError', 'term']],
-  ['function_clause', ['FunctionClauseError']],
-  ['undef', ['UndefinedFunctionError']],
+const ERLANG_ERRORS = new Map<string | undefined, readonly [module: string, problem: string, ...fields: string[]]>([
+  ['badarg', ['ArgumentError', 'bad argument in']],
+  ['badarith', ['ArithmeticError', 'bad argument in an arithmetic expression in']],
+  ['badkey', ['KeyError', 'key not found in', 'key', 'term']],
+  ['badmap', ['BadMapError', 'expected a map in', 'term']],
+  ['badmatch', ['MatchError', 'no match of the right-hand side in', 'term']],
+  ['case_clause', ['CaseClauseError', 'no case clause matching in', 'term']],
+  ['function_clause', ['FunctionClauseError', 'no function clause matching in']],
+  ['undef', ['UndefinedFunctionError', 'undefined function']],
 ])
 
-function normalize(reason: Term): Term {
+/** `Module.name/arity`. The innermost frame can have the arguments instead of the arity, and they can contain secrets. */
+function functionOf(frame: Term): string {
+  const [module, name, args] = isTuple(frame) ? frame : []
+  return `${moduleAlias(String(module))}.${name}/${isList(args) ? args.length : args}`
+}
+
+/** The message says where an Erlang error happened. The terms in the error are often arguments, so it shows none. */
+function normalize(reason: Term, where: string): Term {
   if (isException(reason)) return reason
   const [tag, ...values] = isTuple(reason) ? reason : [reason]
-  const [module, ...names] = ERLANG_ERRORS.get(atomName(tag)) ?? []
-  if (module === undefined) return structTerm('Elixir.ErlangError', { __exception__: true, original: reason })
+  const [module, problem, ...names] = ERLANG_ERRORS.get(atomName(tag)) ?? []
+  if (module === undefined) {
+    const message = `${atomName(tag) ?? 'Erlang error'} in ${where}`
+    return structTerm('Elixir.ErlangError', { __exception__: true, message, original: reason })
+  }
 
   const fields = Object.fromEntries(names.map((name, i) => [name, values[i] ?? null]))
-  return structTerm(`Elixir.${module}`, {
-    __exception__: true,
-    ...(names.length === 0 && { message: String(tag) }),
-    ...fields,
-  })
+  const key = module === 'KeyError' ? atomName(values[0]) : undefined
+  const message = `${key === undefined ? problem : `key :${key} not found in`} ${where}`
+  return structTerm(`Elixir.${module}`, { __exception__: true, message, ...fields })
 }
 
-/** Formats a frame as Elixir does, but with the arity instead of the arguments, which can contain secrets. */
+/** Formats a frame as Elixir does. */
 function formatFrame(frame: Term, decode: Decode): string {
-  const [module, name, args, location] = isTuple(frame) ? frame : []
+  const location = isTuple(frame) ? frame[3] : undefined
   const file = keywordGet(location, 'file')
   const where = file === undefined ? '' : ` (${decode(file, chardata)}:${keywordGet(location, 'line')})`
-  return `\n    at ${moduleAlias(String(module))}.${name}/${isList(args) ? args.length : args}${where}`
+  return `\n    at ${functionOf(frame)}${where}`
 }
 
-/** Converts what a function raised. The error's stack starts with the Elixir frames. */
-export function raisedError(reason: Term, stacktrace: readonly Term[], decode: Decode): ElixirError {
-  const error = decode(normalize(reason), exception) as ElixirError
+/**
+ * Converts what a function raised. The error's stack starts with the Elixir frames.
+ *
+ * @param called the function that the client called, as `Module.name/arity`. A tail call leaves no frame of it.
+ */
+export function raisedError(reason: Term, stacktrace: readonly Term[], called: string, decode: Decode): ElixirError {
+  const failed = stacktrace.length === 0 ? called : functionOf(stacktrace[0])
+  const where = failed === called ? called : `${failed}, called through ${called}`
+  const error = decode(normalize(reason, where), exception) as ElixirError
   Error.captureStackTrace(error, raisedError)
   const heading = `${error.name}: ${error.message}`
   const frames = stacktrace.map((frame) => formatFrame(frame, decode)).join('')

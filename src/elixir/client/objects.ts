@@ -4,13 +4,13 @@ import { atom, atomName } from '../../erlang/term/atom.ts'
 import { isList, isTuple, type Term, type Tuple, tuple } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { definedEntries, isBareObject } from './collections.ts'
-import { needsDefaults } from './defaults.ts'
-import { keyFor, moduleAlias, moduleAtomText, propertyNames } from './names.ts'
+import { needsDefaults, redactedFields } from './defaults.ts'
+import { keyFor, moduleAlias, moduleAtomText, propertyNames, toCamelCase } from './names.ts'
 import { findOrigin, remember, rememberStruct, structName } from './origin.ts'
 import { copiedMeta, prefixedModule } from './record-meta.ts'
 import { integer } from './scalars.ts'
-import { atomFields, atomMap, isBareMap, present, structModule } from './terms.ts'
-import { type Decode, defineType, type Encoding, type Fields, type Type } from './type.ts'
+import { atomFields, atomMap, isBareMap, isNotLoaded, present, structModule } from './terms.ts'
+import { type Decode, defineType, type Encoding, type Fields, type Part, type Type } from './type.ts'
 
 /** Converts the fields of one object type. */
 class FieldConverter {
@@ -30,6 +30,13 @@ class FieldConverter {
   /** Whether each field that has a declared type matches it. */
   matches(fields: ReadonlyMap<string, Term>): boolean {
     return [...this.#types].every(([key, type]) => !fields.has(key) || type.matches(fields.get(key)))
+  }
+
+  parts(fields: ReadonlyMap<string, Term>): Part[] {
+    return [...this.#names(fields)].flatMap(([name, key]): Part[] => {
+      const [item, type] = [fields.get(key), this.#typeOf(key)]
+      return item === undefined || type === undefined || isNotLoaded(item) ? [] : [[`.${name}`, item, type]]
+    })
   }
 
   /** Declared fields come first, in the order of their declaration. */
@@ -78,6 +85,11 @@ export function object(fields?: Fields, rest?: Type): Type {
       const received = isBareMap(term) ? atomFields(term) : undefined
       return received !== undefined && converter.matches(received)
     },
+    parts(term) {
+      // A struct fits a type such as `%{id: integer}`, and is converted by its form.
+      const received = atomFields(term)
+      return received && converter.parts(received)
+    },
     encode(value, encoding, original) {
       // A struct is a map too.
       if (!isBareObject(value)) return encoding.encode('', value)
@@ -111,6 +123,7 @@ export function keyword(fields?: Fields, rest?: Type): Type {
     expected: 'an object',
     accepts: isBareObject,
     matches: isKeywordList,
+    parts: (term) => (isKeywordList(term) ? converter.parts(keywordFields(term)) : undefined),
     encode(value, encoding, original) {
       const before = isKeywordList(original) ? original : []
       const pending = converter.encode(definedEntries(value), encoding, keywordFields(before))
@@ -137,11 +150,6 @@ export interface StructOptions {
   readonly redact?: readonly string[]
 }
 
-/**
- * The redacted fields of each module. They are global, because a struct can also arrive where no type was declared,
- * such as in the result of a function without a spec, or inside an exception.
- */
-const redactedFields = new Map<string, Set<string>>()
 const declaredStructs = new Map<string, Type>()
 
 /**
@@ -172,6 +180,7 @@ export function struct(name: string, fields?: Fields, { redact = [] }: StructOpt
     accepts: (value) =>
       isPlainObject(value) && (structModule(findOrigin(value)?.term) ?? prefixedModule(value) ?? module) === module,
     matches: (term) => structModule(term) === module && atomFields(term) !== undefined,
+    parts: (term) => (type.matches(term) ? converter.parts(dataFields(term)) : undefined),
     encode(value, encoding, original) {
       const names = new Set([...Object.keys(value), ...redactedNames()].filter((it) => value[it] !== undefined))
       const properties = Array.from(names, (it): [string, unknown] => [it, value[it]])
@@ -188,7 +197,7 @@ export function struct(name: string, fields?: Fields, { redact = [] }: StructOpt
       return atomMap([...(atomFields(original) ?? NO_FIELDS), ...given])
     },
     decode(term, decode) {
-      const loaded = [...dataFields(term)].filter(([, it]) => structModule(it) !== 'Elixir.Ecto.Association.NotLoaded')
+      const loaded = [...dataFields(term)].filter(([, it]) => !isNotLoaded(it))
       const value = converter.decode(new Map(loaded), decode)
       for (const it of redactedNames()) if (it in value) Object.defineProperty(value, it, { enumerable: false })
       return rememberStruct(value, term, type)
@@ -197,6 +206,17 @@ export function struct(name: string, fields?: Fields, { redact = [] }: StructOpt
   })
   if (fields !== undefined) declaredStructs.set(module, type)
   return type
+}
+
+/**
+ * A struct in which some fields may differ from their types, such as the id of a record that is not saved. It is
+ * converted like `type`, and these fields cause no warning.
+ *
+ * @param fields Elixir names, such as `inserted_at`
+ */
+export function unchecked(type: Type, fields: readonly string[]): Type {
+  const skipped = new Set(fields.flatMap((key) => [`.${key}`, `.${toCamelCase(key)}`]))
+  return { ...type, parts: (term) => type.parts?.(term)?.filter(([step]) => !skipped.has(step)) }
 }
 
 /** The type for a struct in a place without a declared type: the module's latest declaration, if there is one. */

@@ -37,6 +37,11 @@ export function structModule(term: Term): string | undefined {
   return module === undefined ? undefined : atomName(module)
 }
 
+/** Whether a term is Ecto's placeholder for an association that is not loaded. */
+export function isNotLoaded(term: Term): boolean {
+  return structModule(term) === 'Elixir.Ecto.Association.NotLoaded'
+}
+
 /** Whether a term is a map but not a struct. */
 export function isBareMap(term: Term): term is MapLike {
   return isMapLike(term) && structModule(term) === undefined

@@ -11,6 +11,10 @@ export interface Type {
   accepts(value: unknown): boolean
   /** @internal Whether a term is of the right kind. */
   matches(term: Term): boolean
+  /** @internal The contents of a collection with their types. Undefined if the term is not this kind of collection. */
+  parts?(term: Term): readonly Part[] | undefined
+  /** @internal The types that a union or a lazy type stands for. */
+  members?(): readonly Type[]
   /**
    * @internal Converts a value that this type accepts.
    * @param original the term that was received in this position, if any; parts that did not change are copied from it
@@ -21,6 +25,9 @@ export interface Type {
   /** @internal The declared fields of this struct, or of the struct in this list or union. */
   fields?(): Fields | undefined
 }
+
+/** @internal A term inside a collection. `step` extends a JavaScript path, and never contains data such as a key. */
+export type Part = readonly [step: string, term: Term, type: Type]
 
 /** The types of fields by their Elixir names, such as `inserted_at`. */
 export type Fields = Readonly<Record<string, Type>>
@@ -44,6 +51,7 @@ export function defineType<Value, Form extends Term>(type: {
   readonly expected: string
   accepts(value: unknown): boolean
   matches(term: Term): boolean
+  parts?(term: Term): readonly Part[] | undefined
   encode(value: Value, encoding: Encoding, original: Term): Term
   decode(term: Form, decode: Decode): unknown
   fields?(): Fields | undefined

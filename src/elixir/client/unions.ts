@@ -32,6 +32,7 @@ export function union(...members: readonly Type[]): Type {
     accepts: (value) => members.some((member) => member.accepts(value)),
     fields: () => members.map((member) => member.fields?.()).find((fields) => fields !== undefined),
     matches: (received) => members.some((member) => member.matches(received)),
+    members: () => members,
     encode(value, encoding, original) {
       const candidates = members.filter((member) => member.accepts(value))
       // An array can be a list or a tuple, and an object a map or a keyword list. A received value stays what it was.
@@ -65,6 +66,7 @@ export function lazy(define: () => Type): Type {
     accepts: (value) => type().accepts(value),
     fields: () => type().fields?.(),
     matches: (received) => type().matches(received),
+    members: () => [type()],
     encode: (value, encoding, original) => type().encode(value, encoding, original),
     decode: (received, decode) => type().decode(received, decode),
   }
@@ -90,6 +92,10 @@ function variant(name: 'ok' | 'error', property: 'value' | 'error', items: reado
       if (items.length === 0) return received === tag
       const inner = unwrap(received)
       return inner !== undefined && content.matches(inner)
+    },
+    parts(received) {
+      const inner = items.length === 0 ? undefined : unwrap(received)
+      return inner === undefined ? undefined : [[`.${property}`, inner, content]]
     },
     encode(value, encoding, original) {
       if (items.length === 0) return tag

@@ -1,0 +1,85 @@
+// Reports results that do not fit their types. Results can contain secrets, so a report describes only their form.
+import { warnOnce } from '../../base/options.ts'
+import { atomName } from '../../erlang/term/atom.ts'
+import { Float, isList, isMapLike, isTuple, type Term } from '../../erlang/term/term.ts'
+import { isBytes } from '../../erlang/term/type-guards.ts'
+import { createDecode, decode } from './convert.ts'
+import { moduleAlias } from './names.ts'
+import { isInteger, structModule } from './terms.ts'
+import type { Type } from './type.ts'
+
+/** A place where a term does not fit its type. */
+export interface Mismatch {
+  /** Relative to the converted value, such as `.value.items[].price`. */
+  readonly path: string
+  readonly expected: string
+  readonly actual: string
+}
+
+function kindOf(term: Term): string {
+  if (term === null) return 'nil'
+  if (typeof term === 'boolean') return 'a boolean'
+  if (typeof term === 'string') return 'a string'
+  if (atomName(term) !== undefined) return 'an atom'
+  if (isInteger(term)) return 'an integer'
+  if (typeof term === 'number' || term instanceof Float) return 'a float'
+  if (isBytes(term)) return 'a binary'
+  if (isList(term)) return 'a list'
+  if (isTuple(term)) {
+    const tag = atomName(term[0])
+    return tag === 'ok' || tag === 'error' ? `an :${tag} tuple of ${term.length}` : `a tuple of ${term.length}`
+  }
+  const module = structModule(term)
+  if (module !== undefined) return `a %${moduleAlias(module)}{}`
+  return isMapLike(term) ? 'a map' : 'another kind of term'
+}
+
+/** The first place where a term does not fit a type. In a union, that is inside the member that comes closest. */
+export function findMismatch(term: Term, type: Type): Mismatch | undefined {
+  const parts = type.parts?.(term)
+  if (parts !== undefined) {
+    for (const [step, item, itemType] of parts) {
+      const found = findMismatch(item, itemType)
+      if (found !== undefined) return { ...found, path: step + found.path }
+    }
+    return undefined
+  }
+
+  const members = type.members?.()
+  if (members === undefined && type.matches(term)) return undefined
+  let closest: Mismatch | undefined
+  for (const member of members ?? []) {
+    const found = findMismatch(term, member)
+    if (found === undefined) return undefined
+    if (found.path.length > (closest?.path.length ?? 0)) closest = found
+  }
+  return closest ?? { path: '', expected: type.expected, actual: kindOf(term) }
+}
+
+/** The functions that have been reported. Only specs add entries, so the program's source bounds the set. */
+const reported = new Set<string>()
+
+/**
+ * Converts a function's result, and warns about the first one that does not fit its type.
+ *
+ * @param called the function, as `Module.name/arity`
+ */
+export function decodeResult(result: Term, type: Type, called: string): unknown {
+  if (reported.has(called)) return decode(result, type)
+
+  // The conversion notices a mismatch at no cost, so only a suspect result is searched.
+  let isSuspect = false
+  const value = createDecode(() => {
+    isSuspect = true
+  })(result, type)
+  const mismatch = isSuspect ? findMismatch(result, type) : undefined
+  if (mismatch === undefined) return value
+
+  reported.add(called)
+  warnOnce(
+    `the result of ${called} does not fit its type: result${mismatch.path} should be ${mismatch.expected}, but is ` +
+      `${mismatch.actual}. Correct the function's @spec or the struct's @type, and run tsunagi types again`,
+    'TSUNAGI_TYPE_MISMATCH',
+  )
+  return value
+}

@@ -1,0 +1,125 @@
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { type ClientNode, createClient, type Specs, type Type, t } from '../../../src/elixir/client/index.ts'
+import { raised } from '../../../src/erlang/kernel/rpc/outcome.ts'
+import { setRecordMeta } from '../../../src/erlang/term/ecto-records.ts'
+import { atom, type Term, tuple } from '../../../src/erlang/term/index.ts'
+
+type Client = Record<'run' | 'toString' | 'onModuleInit', (...args: unknown[]) => Promise<unknown>>
+
+let modules = 0
+
+/** A client for a module of its own, because each warning is emitted once per process. */
+function clientOf(answer: (name: string, args: readonly Term[]) => Term, specs: Specs = {}) {
+  const selectors = { call: async (_: unknown, __: string, name: string, args: readonly Term[]) => answer(name, args) }
+  const module = `Failures${++modules}`
+  const node = { serviceHost: { selectors } } as unknown as ClientNode
+  return { module, client: createClient<Client>(node, 'app@*', module, { specs }) }
+}
+
+function collectWarnings(): string[] {
+  const warnings: string[] = []
+  const spy = vi.spyOn(process, 'emitWarning').mockImplementation((warning) => void warnings.push(String(warning)))
+  onTestFinished(() => spy.mockRestore())
+  return warnings
+}
+
+describe('the proxy of a client', () => {
+  it('has no lifecycle hooks, and lets a test replace a method', async () => {
+    const { client } = clientOf(() => 1)
+    expect(client.onModuleInit).toBeUndefined()
+
+    vi.spyOn(client, 'run').mockResolvedValueOnce(2)
+    expect([await client.run(), await client.run()]).toEqual([2, 1])
+  })
+
+  it('calls every function that its specs name', async () => {
+    const specs = { toString: t.spec('to_string', []), onModuleInit: t.spec('on_module_init', []) }
+    const { client } = clientOf((name) => name, specs)
+    expect([await client.toString(), await client.onModuleInit()]).toEqual(['to_string', 'on_module_init'])
+  })
+})
+
+describe('an Erlang error', () => {
+  it.each([
+    [atom('function_clause'), 'FunctionClauseError', 'no function clause matching in'],
+    [tuple(atom('badmatch'), 'secret'), 'MatchError', 'no match of the right-hand side in'],
+    [tuple(atom('badkey'), atom('id'), { token: 'secret' }), 'KeyError', 'key :id not found in'],
+    [tuple(atom('badkey'), 'secret', {}), 'KeyError', 'key not found in'],
+    [tuple(atom('with_clause'), 'secret'), 'ErlangError', 'with_clause in'],
+  ])('names the function and none of its arguments (%#)', async (reason, name, problem) => {
+    const frame = tuple(atom('Elixir.Policy'), atom('check'), ['secret', 1], [])
+    const { client, module } = clientOf(() => {
+      throw raised({ node: 'app@host', module: atom('m'), name: atom('run'), arity: 1 }, 'error', reason, [frame])
+    })
+
+    await expect(client.run('secret')).rejects.toMatchObject({
+      name,
+      message: `${problem} Policy.check/2, called through ${module}.run/1`,
+      stack: expect.not.stringContaining('secret'),
+    })
+  })
+})
+
+describe('a result that does not fit its type', () => {
+  const item = t.struct('Failures.Item', { id: t.integer, unit_price: t.nullable(t.integer), parent: t.list() })
+  const itemOf = (fields: Record<string, Term>): Term => ({ __struct__: atom('Elixir.Failures.Item'), ...fields })
+
+  async function warningsFor(type: Type, result: Term): Promise<string[]> {
+    const warnings = collectWarnings()
+    const { client } = clientOf(() => result, { run: t.spec('run', [], type) })
+    expect(await client.run()).toEqual(await client.run())
+    return warnings
+  }
+
+  it.each<[string, Type, Term]>([
+    ['result should be an integer, but is a string', t.integer, 'secret'],
+    ["result should be 'a' or 'b', but is an atom", t.literal('a', 'b'), atom('secret')],
+    ['result.id should be an integer, but is nil', t.lazy(() => item), itemOf({ id: null })],
+    [
+      'result.value[].unitPrice should be null or an integer, but is a string',
+      t.result(t.list(item)),
+      tuple(atom('ok'), [itemOf({ id: 1 }), itemOf({ unit_price: 'secret' })]),
+    ],
+    ['result[1].a should be a string, but is a list', t.tuple(t.term, t.object({ a: t.string })), tuple(1, { a: [] })],
+    ['result[] should be a string, but is an integer', t.record(t.string, t.string), new Map([['secret', 1]])],
+    ['result.id should be', t.unchecked(item, ['unit_price']), itemOf({ id: null })],
+  ])('is returned, with one warning that %s', async (text, type, result) => {
+    const warnings = await warningsFor(type, result)
+
+    expect(warnings).toEqual([expect.stringContaining(`Failures${modules}.run/0 does not fit its type: ${text}`)])
+    expect(warnings[0]).not.toContain('secret')
+  })
+
+  it.each<[string, Type, Term]>([
+    ['an unloaded association', item, itemOf({ parent: { __struct__: atom('Elixir.Ecto.Association.NotLoaded') } })],
+    ['an unchecked field', t.unchecked(item, ['id', 'unit_price']), itemOf({ id: null, unit_price: 'a' })],
+    ['a later member of a union', t.union(t.list(t.integer), t.list(t.term)), [1, 'a']],
+    ['free-form data', t.record(t.string, t.data), new Map([['a', [1, { b: 2 }]]])],
+  ])('is not reported for %s', async (_, type, result) => {
+    expect(await warningsFor(type, result)).toEqual([])
+  })
+})
+
+describe('a struct without a redacted field', () => {
+  const meta = { __struct__: atom('Elixir.Ecto.Schema.Metadata'), state: atom('built'), source: 'users', prefix: null }
+  const record = (name: string, fields: object) =>
+    setRecordMeta(fields, [`Elixir.${name}`, 'loaded', '<<"users">>', 'nil'])
+
+  it.each<[string, number, (name: string) => object]>([
+    ['a copy that Tsunagi made', 1, (name) => record(name, { id: 1 })],
+    ['a JSON copy', 1, () => ({ id: 1, email: 'a' })],
+    ['a copy that sets the field', 0, (name) => record(name, { id: 1, passwordHash: null })],
+    ['a new struct', 0, () => ({ email: 'a' })],
+  ])('that is %s causes %i warnings', async (_, count, build) => {
+    const warnings = collectWarnings()
+    const name = `Failures.User${modules}`
+    const defaults = { __struct__: atom(`Elixir.${name}`), __meta__: meta, id: null, email: null, password_hash: null }
+    const fields = { id: t.integer, email: t.string, password_hash: t.nullable(t.string) }
+    const specs = { run: t.spec('run', [t.struct(name, fields, { redact: ['password_hash'] })]) }
+    const { client } = clientOf(() => new Map(Object.entries(defaults).map(([key, it]) => [atom(key), it])), specs)
+
+    await client.run(build(name))
+    await client.run(build(name))
+    expect(warnings).toEqual(new Array(count).fill(expect.stringContaining('redacted fields (password_hash)')))
+  })
+})
