@@ -53,9 +53,8 @@ async function expectChats(stores: string): Promise<void> {
   const chat = await hostChats(await cluster.start('reader', { stores }), tsunagi)
 
   await chat('lobby').say('bye')
-  // The socket's node is gone, so the stored connection closes.
-  await expect.poll(() => chat('lobby').read(), WAIT).toEqual({ lines: [...LINES, 'bye'], departed: [MEMBER] })
-  expect(await chat('removed').read()).toEqual({ lines: [], departed: [] })
+  expect(await chat('lobby').read()).toEqual({ lines: [...LINES, 'bye'], members: [MEMBER] })
+  expect(await chat('removed').read()).toEqual({ lines: [], members: [] })
 }
 
 describe.each(['0.4.0', '0.5.0'])(

@@ -30,7 +30,8 @@ export async function hostChats(node: tsunagi.TsunagiNode, { ConnectedActor }: B
     }
 
     async read() {
-      return { lines: [...(await this.storage.list()).values()], departed: this.state.departed }
+      const members = [...this.state.departed, ...Array.from(this.connections, ({ data }) => data)]
+      return { lines: [...(await this.storage.list()).values()], members }
     }
 
     remove() {
