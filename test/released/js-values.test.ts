@@ -34,7 +34,8 @@ describeEachRelease('JavaScript values on a released node', (released, version) 
     expect(requests[1]).toStrictEqual([{}, '', [7, { a: 1 }]])
   })
 
-  if (version === '0.3.0') return
+  // Only 0.4.0 stores these values in another form.
+  if (version !== '0.4.0') return
 
   it("include today's Buffers and Maps, which can replace the values that it has stored", async () => {
     await using cluster = await Cluster.create()
