@@ -139,7 +139,7 @@ describe('the API reference', () => {
     const { entryPoints } = JSON.parse(read('docs/typedoc.json')) as { entryPoints: string[] }
     const files = Object.values(exports).filter((it) => typeof it === 'object') as { default: { types: string } }[]
     const sources = files.map((it) => it.default.types.replace('./dist/', '../src/').replace('.d.ts', '.ts'))
-    const patterns = new Set(sources.map((it) => it.replace(/(?<=adapters\/).*/, '*.ts')))
+    const patterns = new Set(sources.map((it) => it.replace(/(?<=adapters\/)[^/]*$/, '*.ts')))
     expect([...entryPoints].sort()).toEqual([...patterns].sort())
   })
 })

@@ -98,7 +98,7 @@ describe('the protocol coverage table', () => {
     ],
     ['Messages of pg', 'pg/peer-scope.ts', ['$gen_cast']],
     ['Monitors of pg groups', 'pg/scope-server.ts', ['group', 'join', 'DOWN', 'shutdown']],
-    ['Messages of Phoenix.PubSub', '../pubsub/embedded/messages.ts', []],
+    ['Messages of Phoenix.PubSub', '../../pubsub/embedded/messages.ts', []],
   ])('has a row under %s for everything in %s, and no other', (section, path, others) => {
     expect(labels(section).sort()).toEqual(atomsOf(`src/erlang/kernel/${path}`, ...others).sort())
   })
