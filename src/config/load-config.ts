@@ -33,8 +33,8 @@ export interface Config {
   /** The absolute path of the file that was read. */
   readonly file: string | undefined
   /**
-   * Unsupported parameters that would change a BEAM node's behavior. They come from a `sys.config` or from a TLS option
-   * file, in which case they are prefixed with its path.
+   * Parameters that would change a BEAM node's behavior, but were left out. They come from a `sys.config` or from a TLS
+   * option file, in which case they are prefixed with its path.
    */
   readonly ignored: readonly string[]
 }
@@ -56,7 +56,9 @@ export async function loadConfig(options: LoadConfigOptions = {}): Promise<Confi
   const { env = process.env, cwd = process.cwd() } = options
   const fromEnvironment = environmentOptions(env)
   const file = await findFile(cwd, options.file === undefined ? env.TSUNAGI_CONFIG : string(options.file, 'file'))
-  const { options: fromFile, ignored } = file === undefined ? { options: {}, ignored: [] } : await readFile(file, cwd)
+  const hasDiscovery = fromEnvironment.cluster !== undefined || fromEnvironment.connectTo !== undefined
+  const { options: fromFile, ignored } =
+    file === undefined ? { options: {}, ignored: [] } : await readFile(file, cwd, hasDiscovery)
   // TSUNAGI_LISTEN replaces the file's whole listen address; TSUNAGI_PORTS alone replaces only the ports.
   const listen = env.TSUNAGI_LISTEN ? fromEnvironment.listen : mergeListen(fromFile.listen, fromEnvironment.listen)
 
@@ -80,9 +82,13 @@ export function override(options: StartOptions, given: StartOptions): StartOptio
   return { ...(given.name === undefined && given.sname === undefined ? options : unnamed), ...given }
 }
 
-async function readFile(file: string, cwd: string): Promise<{ options: StartOptions; ignored: string[] }> {
+async function readFile(
+  file: string,
+  cwd: string,
+  hasDiscovery: boolean,
+): Promise<{ options: StartOptions; ignored: string[] }> {
   const read = file.toLowerCase().endsWith('.config')
-    ? await readSysConfig(file, cwd)
+    ? await readSysConfig(file, cwd, hasDiscovery)
     : { options: await readConfigFile(file), ignored: [] }
   withSource(file, () => checkStartOptions(read.options))
   return read

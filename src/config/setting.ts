@@ -104,6 +104,17 @@ export class Setting {
     return found
   }
 
+  /** A map with atom keys, `#{key => Value}`. */
+  fields(): Settings {
+    const { term } = this
+    if (typeof term !== 'object' || term === null || Object.getPrototypeOf(term) !== Object.prototype) {
+      throw this.invalid('a map with atom keys')
+    }
+    return new Settings(
+      Object.entries(term).map(([key, value]) => [key, new Setting(this.source, `${this.path}.${key}`, value)]),
+    )
+  }
+
   /** `[{Key, Value}]`; if a key is repeated, the last value wins. */
   properties(): Settings {
     const what = 'a list of {Key, Value}'

@@ -6,6 +6,7 @@ import { Float, isAtom, isTuple, ParseError, parseAll, type Term } from '../erla
 import type { StartOptions } from '../start/tsunagi.ts'
 import { ConfigError } from './config-error.ts'
 import { libclusterTopologies } from './libcluster.ts'
+import { LIBRARIES, libraryDiscovery, pathsOf } from './library-discovery.ts'
 import { charlistToString, duplicate, mayBeSecret, Setting, Settings } from './setting.ts'
 
 type Applications = Map<string, Settings>
@@ -19,20 +20,37 @@ interface IncludeContext {
 const MAX_DEPTH = 10
 
 /**
- * Reads `kernel`'s distribution parameters and libcluster's topologies from an Erlang `sys.config`. The node is
- * visible, because BEAM nodes waiting for peers (`sync_nodes_mandatory`) ignore hidden ones. Other applications are
- * skipped.
+ * Reads `kernel`'s distribution parameters and the discovery settings from an Erlang `sys.config`. The node is visible,
+ * because BEAM nodes waiting for peers (`sync_nodes_mandatory`) ignore hidden ones. Other applications are skipped.
  *
+ * @param hasDiscovery whether discovery is configured elsewhere. If it is, or if the file has libcluster topologies,
+ *   the settings of gen_cluster and KantanCluster are left out.
  * @returns unchecked options, and the unsupported keys that would change the behavior of a BEAM node
  * @throws ConfigError
  */
-export async function readSysConfig(path: string, cwd: string): Promise<{ options: StartOptions; ignored: string[] }> {
+export async function readSysConfig(
+  path: string,
+  cwd: string,
+  hasDiscovery: boolean,
+): Promise<{ options: StartOptions; ignored: string[] }> {
   const applications: Applications = new Map()
   await readInto(applications, path, { cwd, depth: 0 })
-  const { options, ignored } = kernelOptions(applications.get('kernel') ?? new Settings())
-  const topologies = applications.get('libcluster')?.get('topologies')
-  const found = topologies === undefined ? {} : { topologies: libclusterTopologies(topologies) }
-  return { options: { visible: true, ...options, ...found }, ignored }
+  const { options: kernel, ignored } = kernelOptions(applications.get('kernel') ?? new Settings())
+  const setting = applications.get('libcluster')?.get('topologies')
+  const topologies = setting && libclusterTopologies(setting)
+  let options: StartOptions = { visible: true, ...kernel, ...(topologies && { topologies }) }
+
+  const usesLibraries = !hasDiscovery && Object.keys(topologies ?? {}).length === 0
+  for (const library of LIBRARIES) {
+    const section = applications.get(library) ?? new Settings()
+    const found = usesLibraries
+      ? libraryDiscovery(library, section)
+      : { options: {}, ignored: pathsOf(section.values()) }
+    const added = found.options.topologies
+    options = { ...options, ...found.options, ...(added && { topologies: { ...options.topologies, ...added } }) }
+    ignored.push(...found.ignored)
+  }
+  return { options, ignored }
 }
 
 /** As in OTP, values in a file override values from files included earlier. */
@@ -56,10 +74,20 @@ async function readInto(applications: Applications, path: string, { cwd, depth }
     seen.add(application)
 
     const known = applications.get(application) ?? new Settings()
-    // Other applications can have parameters in any format.
-    if (application !== 'kernel' && application !== 'libcluster') continue
-    for (const [key, setting] of parameters.parameters()) known.set(key, setting)
+    for (const [key, setting] of readParameters(application, parameters)) known.set(key, setting)
     applications.set(application, known)
+  }
+}
+
+function readParameters(application: string, parameters: Setting): Settings {
+  if (application === 'kernel' || application === 'libcluster') return parameters.parameters()
+  // Other applications can have parameters in any format.
+  if (!LIBRARIES.includes(application)) return new Settings()
+  try {
+    return parameters.parameters()
+  } catch {
+    // No reader takes this key, so the whole section is reported as ignored.
+    return new Settings([['', parameters]])
   }
 }
 

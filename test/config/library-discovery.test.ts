@@ -1,0 +1,91 @@
+import { describe, expect, it } from 'vitest'
+import { loadConfig } from '../../src/config/index.ts'
+import { Cluster } from '../support/cluster.ts'
+import { Folder } from './folder.ts'
+
+async function load(sections: string, env: Record<string, string> = {}) {
+  using folder = new Folder({ 'sys.config': `[${sections}].` })
+  return await loadConfig({ cwd: folder.path, file: 'sys.config', env })
+}
+
+const genCluster = (parameters: string) => load(`{gen_cluster, [${parameters}]}`)
+const STATIC = "{discovery, {static, ['a@127.0.0.1']}}"
+
+describe("gen_cluster's section of a sys.config", () => {
+  it.each([
+    ["{static, ['a@127.0.0.1']}", 'staticNodes'],
+    ["{gc_discover_static, ['a@127.0.0.1']}", 'staticNodes'],
+    ['{epmd_all, #{}}', 'localEpmd'],
+    ['{epmd_all, #{hosts => [localhost, "127.0.0.2", {127,0,0,3}]}}', 'epmd'],
+    ['{dns, #{domain => "app.test", ipv6 => true, host_type => hostname}}', 'dns'],
+    ['{dns, #{domain => "_dist._tcp.app.test", record_type => srv}}', 'dnsSrv'],
+    ['{gc_discover_dns_srv, #{domain => "_dist._tcp.app.test", lookup_timeout => infinity}}', 'dnsSrv'],
+  ])('turns %s into %s', async (discovery, name) => {
+    const { options, ignored } = await genCluster(`{discovery, ${discovery}}`)
+    expect(options.topologies).toEqual({ gen_cluster: { strategy: expect.objectContaining({ name }) } })
+    expect(ignored).toEqual([])
+  })
+
+  it('keeps its interval, and gives a lookup more time than its DNS query', async () => {
+    const discovery = '{discovery, {dns, #{domain => "app.test", lookup_timeout => 8000}}}'
+    const { options } = await genCluster(`${discovery}, {refresh_interval_ms, infinity}, {dist, {gc_dist_erl, []}}`)
+    expect(options.topologies?.gen_cluster).toMatchObject({ interval: Number.POSITIVE_INFINITY, timeout: 9000 })
+  })
+
+  it('lists the settings that it does not know, at any depth', async () => {
+    const { options, ignored } = await genCluster(
+      '{discovery, {dns, #{domain => "a.test", lookup_opts => []}}}, {x, 1}',
+    )
+    expect(options.topologies).toHaveProperty('gen_cluster')
+    expect(ignored).toEqual(['gen_cluster.discovery.lookup_opts', 'gen_cluster.x'])
+  })
+
+  it.each([
+    ['{discovery, {my_discovery, []}}', ['gen_cluster.discovery']],
+    ['{discovery, {dns, #{}}}', ['gen_cluster.discovery']],
+    ['{discovery, {dns, [{domain, "app.test"}]}}', ['gen_cluster.discovery']],
+    ['{discovery, static}', ['gen_cluster.discovery']],
+    [`${STATIC}, {dist, {my_partisan, []}}`, ['gen_cluster.discovery', 'gen_cluster.dist']],
+    [`${STATIC}, {refresh_interval_ms, 0}`, ['gen_cluster.discovery', 'gen_cluster.refresh_interval_ms']],
+    [`${STATIC}, ${STATIC}`, ['gen_cluster']],
+    ['not_a_parameter', ['gen_cluster']],
+  ])('is left out and listed if it is %s', async (parameters, ignored) => {
+    const config = await genCluster(parameters)
+    expect([config.options, config.ignored]).toEqual([{ visible: true }, ignored])
+  })
+
+  it('connects the node', async () => {
+    await using cluster = await Cluster.create()
+    const orders = await cluster.start('orders')
+    const { options } = await genCluster(`{discovery, {static, ['${orders.name}']}}`)
+    const node = await cluster.start('app', options)
+    await node.ready({ nodes: 1 })
+    expect(node.nodes()).toEqual([orders.name])
+  })
+})
+
+describe("KantanCluster's section of a sys.config", () => {
+  it.each(["'b@127.0.0.1'", "['b@127.0.0.1']"])('gives connect_to %s, but not the name or cookie', async (peers) => {
+    const config = await load(`{kantan_cluster, [{name, 'a@127.0.0.1'}, {cookie, hello}, {connect_to, ${peers}}]}`)
+    expect(config.options).toEqual({ visible: true, connectTo: ['b@127.0.0.1'] })
+    expect(config.ignored).toEqual(['kantan_cluster.name', 'kantan_cluster.cookie'])
+  })
+
+  it("adds its topologies to gen_cluster's", async () => {
+    const topologies = "{topologies, [{local, [{strategy, 'Elixir.Cluster.Strategy.LocalEpmd'}]}]}"
+    const { options } = await load(`{gen_cluster, [${STATIC}]}, {kantan_cluster, [${topologies}]}`)
+    expect(Object.keys(options.topologies ?? {})).toEqual(['gen_cluster', 'local'])
+  })
+})
+
+it.each([
+  ['libcluster', ", {libcluster, [{topologies, [{app, [{strategy, 'Elixir.Cluster.Strategy.LocalEpmd'}]}]}]}", {}],
+  ['TSUNAGI_CLUSTER', '', { TSUNAGI_CLUSTER: 'shop' }],
+  ['TSUNAGI_CONNECT_TO', '', { TSUNAGI_CONNECT_TO: 'c@127.0.0.1' }],
+])('both sections are left out and listed if %s configures discovery', async (_title, more, env) => {
+  const sections = `{gen_cluster, [${STATIC}]}, {kantan_cluster, [{connect_to, 'b@127.0.0.1'}]}${more}`
+  const { options, ignored } = await load(sections, env)
+  expect(options.topologies ?? {}).not.toHaveProperty('gen_cluster')
+  expect(options.connectTo ?? []).not.toContain('b@127.0.0.1')
+  expect(ignored).toEqual(['gen_cluster.discovery', 'kantan_cluster.connect_to'])
+})
