@@ -25,7 +25,7 @@ export const variables: Readonly<Record<string, Read>> = {
     return visible === undefined ? 'true or false' : { visible }
   },
   TSUNAGI_LISTEN: (text) => {
-    const listen = text === 'false' ? false : parseListenAddress(text)
+    const listen = text.toLowerCase() === 'false' ? false : parseListenAddress(text)
     return listen === undefined ? 'host:port, host, :port, or false' : { listen }
   },
 }

@@ -72,9 +72,16 @@ test('a failed export keeps the previous file, and a successful one makes it pri
   expect(statSync(path).mode & 0o777).toBe(0o600)
 })
 
-test('a file that is cut at any byte is reported as truncated', async () => {
+test('a file that lacks only its final newline is complete', async () => {
+  const [whole, cut] = [join(home.path, 'whole'), join(home.path, 'without-newline')]
+  writeFileSync(whole, original)
+  writeFileSync(cut, original.slice(0, -1))
+  expect(await read(cut)).toEqual(await read(whole))
+})
+
+test('a file that is cut at any other byte is reported as truncated', async () => {
   const path = join(home.path, 'cut')
-  for (let length = 1; length < original.length; length++) {
+  for (let length = 1; length < original.length - 1; length++) {
     writeFileSync(path, original.slice(0, length))
     await expect(read(path), `at ${length}`).rejects.toThrow('is truncated')
   }

@@ -173,6 +173,15 @@ describe('loadConfig', () => {
     else expect((await refused(loaded)).message).toMatch(/tsunagi\.config\.ts: Node\.js .* cannot read TypeScript/)
   })
 
+  it('accepts boolean variables in any letter case', async () => {
+    using folder = new Folder()
+    const { options } = await loadConfig({
+      cwd: folder.path,
+      env: { TSUNAGI_VISIBLE: 'True', TSUNAGI_LISTEN: 'FALSE' },
+    })
+    expect(options).toEqual({ visible: true, listen: false })
+  })
+
   it('prefers environment variables to the file', async () => {
     using folder = new Folder({
       'tsunagi.config.json': '{ "sname": "j", "cookie": "file", "visible": false, "netTickTime": 1000 }',

@@ -185,17 +185,19 @@ function checkHeader(path: string, { version, store, engine, exportedAt, fence }
 }
 
 function parseLine(path: string, line: Buffer, number: number): JsonObject {
-  if (line.at(-1) !== LF) throw backupError(`${path} is truncated: it ends within line ${number}`)
-  if (line.at(-2) === CR) {
+  const hasNewline = line.at(-1) === LF
+  if (hasNewline && line.at(-2) === CR) {
     throw backupError(`${path} has CRLF line endings, so an editor or Git has rewritten it: convert them back to LF`)
   }
 
   try {
     const record: unknown = JSON.parse(line.toString())
-    if (typeof record === 'object' && record !== null) return record as JsonObject
+    // Editors and shells strip a final newline. The checksum's line is the last, and is not part of the hash.
+    if (typeof record === 'object' && record !== null && (hasNewline || 'sha256' in record)) return record as JsonObject
   } catch {
     // The parser's message would quote stored data.
   }
+  if (!hasNewline) throw backupError(`${path} is truncated: it ends within line ${number}`)
   throw backupError(`${path} was edited or damaged: line ${number} is not a JSON object`)
 }
 
