@@ -16,6 +16,8 @@ export interface DnsOptions extends CommonDnsOptions {
    * the reverse lookup returns several names, the first in alphabetical order is used.
    */
   readonly names?: 'ip' | 'hostname'
+  /** The port that all nodes listen on (`ERL_DIST_PORT` on a BEAM node). If set, connections bypass EPMD. */
+  readonly port?: number
 }
 
 /**
@@ -41,10 +43,13 @@ export interface DnsOptions extends CommonDnsOptions {
  * dns({ query: 'my-app.internal', basename: 'my-app-*' })
  */
 export function dns(options: DnsOptions): PullStrategy {
-  const { queries, addresses, settings } = checkDnsOptions(options, ['names'])
+  const { queries, addresses, settings } = checkDnsOptions(options, ['names', 'port'])
   const names = oneOf('ip', 'hostname')(options.names ?? 'ip', 'names')
+  const port = options.port === undefined ? undefined : integer(1, 65535, 'a port')(options.port, 'port')
+  if (port !== undefined) rejectPatterns(queries, 'port')
+
   return dnsStrategy('dns', settings, async (lookup, context) => {
-    return await queryAll(queries, async ({ query, basename = context.self.alive }) => {
+    const answer = await queryAll(queries, async ({ query, basename = context.self.alive }) => {
       const found = await lookup.find(query, addresses)
       const { alive, host } = context.self
       if (queries.length === 1 && basename === alive && isIP(host) !== 0) {
@@ -56,7 +61,18 @@ export function dns(options: DnsOptions): PullStrategy {
       const named = await queryAll(found.records, (address) => reverse(lookup, address, basename, context))
       return { records: named.records, errors: [...found.errors, ...named.errors] }
     })
+    if (port === undefined) return answer
+    const nodes = answer.records.map((node) => ({ ...node, port }))
+    return { ...answer, nodes, records: nodes }
   })
+}
+
+/** Only EPMD can resolve a pattern. */
+function rejectPatterns(queries: ResolvedDnsOptions['queries'], option: string): void {
+  for (const { basename = '' } of queries) {
+    if (hasWildcard(basename))
+      throw new OptionError('basename', basename, `no pattern, because \`${option}\` bypasses EPMD`)
+  }
 }
 
 /** The time that EPMDs get even after a slow DNS lookup. Together, both stay within a topology's default `timeout`. */
@@ -122,9 +138,7 @@ export function dnsSrv(options: DnsSrvOptions): PullStrategy {
   const { queries, addresses, settings } = checkDnsOptions(options, ['names', 'ports'])
   const names = oneOf('hostname', 'ip')(options.names ?? 'hostname', 'names')
   const ports = boolean(options.ports ?? false, 'ports')
-  for (const { basename = '' } of ports ? queries : []) {
-    if (hasWildcard(basename)) throw new OptionError('basename', basename, 'no pattern, because `ports` bypasses EPMD')
-  }
+  if (ports) rejectPatterns(queries, 'ports')
 
   return dnsStrategy('dnsSrv', settings, async (lookup, context) => {
     return await queryAll(queries, async ({ query, basename = context.self.alive }) => {
