@@ -117,5 +117,11 @@ describe('README.md', () => {
     await greets('a', a)
     await using b = project.run('node hello.mjs b')
     await greets('b', b)
+
+    for (const node of [b, a]) {
+      node.kill('SIGINT')
+      expect(await node.exited).toEqual({ code: 0, signal: null })
+      expect(node.output).toEqual([expect.stringMatching(/^Hello /)])
+    }
   })
 })

@@ -23,3 +23,19 @@ it('README.md quotes the figures in docs/benchmarks.md', () => {
     expect(row).toEqual(columns.map((column) => source[allColumns.indexOf(column)]))
   }
 })
+
+it("the site's sidebar has the groups and words of the README's table of pages", () => {
+  const groups = read('docs/.vitepress/config.ts')
+    .toLowerCase()
+    .split(/^ {4}text: /m)
+  const table = read('README.md').split('## Documentation')[1]?.toLowerCase() ?? ''
+  const rows = [...table.matchAll(/^\| ([^|]+) \| (\[.*) \|$/gm)]
+  expect(rows.length).toBeGreaterThan(4)
+
+  for (const [, topic, links = ''] of rows) {
+    const group = groups.find((text) => text.startsWith(`'${topic}'`))
+    for (const [, text, page] of links.matchAll(/\[([^\]]+)\]\(docs\/([\w-]+)\.md\)/g)) {
+      expect(group, topic).toContain(`{ text: '${text}', link: '/${page}' }`)
+    }
+  }
+})
