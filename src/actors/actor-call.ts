@@ -20,7 +20,7 @@ import type { Turn } from './turn.ts'
 
 /** Longer than the failover from a frozen host, which takes about 10 s with `members`. */
 const DEFAULT_TIMEOUT_MS = 15_000
-export const DEFAULT_CALL_SETTINGS = resolveCallSettings({ timeout: DEFAULT_TIMEOUT_MS })
+export const DEFAULT_CALL_SETTINGS = resolveActorOptions({})
 
 /** A call to an actor, from the caller's side. */
 export class ActorCall extends TypedCall implements RoutedCall {
@@ -82,6 +82,6 @@ export function callActor(
 export function resolveActorOptions(options: ActorOptions): CallSettings {
   rejectUnknownOptions(options, CALL_OPTIONS)
   const settings = resolveCallSettings({ ...options, timeout: options.timeout ?? DEFAULT_TIMEOUT_MS })
-  if (settings.timeout <= MAX_TIMEOUT_MS) return settings
+  if (settings.timeout <= MAX_TIMEOUT_MS) return { ...settings, maxTimeout: MAX_TIMEOUT_MS }
   throw new OptionError('timeout', settings.timeout, `at most ${MAX_TIMEOUT_MS} ms (use background work for more)`)
 }

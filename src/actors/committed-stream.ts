@@ -83,7 +83,7 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
 
   /** The stream's producer also calls this after an error. */
   async return(): Promise<IteratorResult<unknown>> {
-    this.#reader.close()
+    void this.#reader.close()
     return this.#close()
   }
 

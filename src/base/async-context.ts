@@ -20,12 +20,13 @@ export type RunInContext = <T>(work: () => T) => T
 const createResource = (type = 'Tsunagi'): AsyncResource => new AsyncResource(type, 0)
 
 // The package itself may be loaded during a request, and Node.js has no public way to leave all contexts. So we clear
-// the symbols under which a resource holds them: one per storage before Node.js 24, and one frame for all since.
+// the symbols under which a resource holds them: one frame for all since Node.js 24. Without frames, there is one
+// symbol per storage or, in recent versions, one object for all, which the root's descendants would otherwise share.
 const root = createResource()
 const symbolsNamed = (name: string): symbol[] =>
   Object.getOwnPropertySymbols(root).filter((it) => it.description === name)
 const [frame] = symbolsNamed('context_frame')
-for (const symbol of [...symbolsNamed('kResourceStore'), ...symbolsNamed('context_frame')])
+for (const symbol of ['kResourceStore', 'kAsyncLocalStorageContext', 'context_frame'].flatMap(symbolsNamed))
   Reflect.set(root, symbol, undefined)
 
 /** On any other runtime, only public APIs are used, and the root keeps the context in which the package was loaded. */

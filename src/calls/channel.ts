@@ -3,10 +3,10 @@ import { soon } from '../base/turn.ts'
 import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import { CallDeadlines } from '../erlang/process/call-deadlines.ts'
 import { type Atom, type Term, tuple } from '../erlang/term/index.ts'
+import { type CallHandler, CallServer } from './call-server.ts'
 import { CallStats } from './call-stats.ts'
 import { FailingMethods } from './failing-methods.ts'
 import { IdMap } from './id-map.ts'
-import { type CallHandler, CallServer } from './incoming.ts'
 import { CallTransport } from './transport.ts'
 import {
   ACK,
@@ -15,6 +15,7 @@ import {
   CANCEL,
   CLOSED,
   DECLINED,
+  EXTEND,
   REFUSED,
   RESULT,
   TIME,
@@ -151,6 +152,7 @@ export class CallChannel implements NodeService {
     if (kind === CALL) return this.#server.accept(node, id, message, bytes)
     if (kind === ACK) return this.#server.find(node, id)?.acknowledge(message[2])
     if (kind === CANCEL) return this.#server.find(node, id)?.cancel()
+    if (kind === EXTEND) return this.#server.find(node, id)?.extend(message[2])
     if (kind === CLOSED) return this.#refuseAfter(node, id)
     if (kind === ASK_TIME) return this.transport.notify(node, [TIME, this.core.options.clock.now()])
     if (kind === TIME) return this.#server.receiveTime(node, id)

@@ -71,6 +71,10 @@ export interface ServedCall extends ProviderCall {
   readonly isFinished: boolean
   /** Whether the method's schema has accepted the arguments. If this is false, the method has not run. */
   hasValidArgs: boolean | undefined
+  /** Calls `callback` when the call, including its stream, has finished or is canceled. That may be immediately. */
+  onEnd(callback: () => void): void
+  /** Calls `callback` whenever `remainingMs` grows or the call finishes, until the returned function is called. */
+  watchDeadline?(callback: () => void): () => void
 }
 
 /** The async context of a call to a provider with the `context` option. */
@@ -84,7 +88,7 @@ const shared = sharedAcrossCopies('current-call.v1', () => ({
   /** The call whose code is on the stack. */
   call: undefined as ServedCall | undefined,
   /** Needs an opt-in, because before Node.js 24 a storage slows down every promise in the process. */
-  scopes: undefined as AsyncLocalStorage<CallScope> | undefined,
+  scopes: undefined as AsyncLocalStorage<CallScope | undefined> | undefined,
 }))
 
 /**
@@ -120,6 +124,22 @@ export function currentScope(): CallScope | undefined {
 export function runInScope<T>(call: ServedCall, work: () => T, isDetached = false): T {
   shared.scopes ??= new AsyncLocalStorage()
   return shared.scopes.run({ call, isDetached }, work)
+}
+
+/**
+ * Runs `work` as if no call were being handled, so that the calls it makes inherit no `meta`, deadline or cancellation.
+ * Use it to start a timer or a loop that serves all users, from a method whose provider has the `context` option.
+ *
+ * @example
+ * timer ??= outsideCall(() => setInterval(refreshPrices, 60_000))
+ */
+export function outsideCall<T>(work: () => T): T {
+  const outer = swapCurrentCall(undefined)
+  try {
+    return shared.scopes === undefined ? work() : shared.scopes.run(undefined, work)
+  } finally {
+    swapCurrentCall(outer)
+  }
 }
 
 /** Runs `work` without the deadline and the cancellation of the current call. */

@@ -1,5 +1,5 @@
 import { TsunagiError } from '../base/errors.ts'
-import { abortable, deferred } from '../base/wait.ts'
+import { abortable, addAbortCallback, deferred } from '../base/wait.ts'
 import type { CallContext } from '../erlang/kernel/rpc/exposed.ts'
 import { ErlangError } from '../erlang/process/exit-reason.ts'
 import type { CallResult, MethodStats } from './call-stats.ts'
@@ -25,6 +25,7 @@ export class ErpcCall implements ServedCall {
   readonly #context: CallContext
   readonly #methods: MethodTable
   #meta: CallMeta = {}
+  readonly #endCallbacks: (() => void)[] = []
 
   constructor(context: CallContext, methods: MethodTable, method: string, args: readonly unknown[]) {
     this.module = methods.name
@@ -49,6 +50,15 @@ export class ErpcCall implements ServedCall {
 
   get isCanceled(): boolean {
     return this.signal.aborted
+  }
+
+  onEnd(callback: () => void): void {
+    if (this.isFinished || this.isCanceled) return callback()
+    if (this.#endCallbacks.push(callback) === 1) addAbortCallback(this.signal, () => this.#end())
+  }
+
+  #end(): void {
+    for (const callback of this.#endCallbacks.splice(0)) callback()
   }
 
   /** The caller expects a single result, so a stream becomes a list. */
@@ -86,6 +96,7 @@ export class ErpcCall implements ServedCall {
       throw error
     } finally {
       this.isFinished = true
+      this.#end()
       stats.results[outcome]++
       stats.time(arrivedAt)
       limiter?.remove(ticket)

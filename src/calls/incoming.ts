@@ -2,24 +2,18 @@ import { withoutContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import { wallClock } from '../base/timers.ts'
-import type { NodeCore } from '../erlang/peers/node-core.ts'
 import { readTraceToken, serveCall, tracesIncoming } from '../erlang/process/call-trace.ts'
 import { exact } from '../erlang/term/exact.ts'
 import { type Atom, EncodeError, isTuple, type Term, tuple } from '../erlang/term/index.ts'
-import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { CallResult, MethodStats } from './call-stats.ts'
-import { CallerState } from './caller-state.ts'
+import type { CallerState } from './caller-state.ts'
 import type { CallMeta, ServedCall } from './current-call.ts'
 import { describeError, type ErrorDetails, isRegisteredError } from './errors.ts'
-import type { FailingMethods } from './failing-methods.ts'
 import type { ConcurrencyLimiter, Ticket } from './limiter.ts'
 import type { MethodTable } from './methods.ts'
 import { discardResult, isAsyncIterable, StreamProducer } from './streams.ts'
-import type { CallTransport } from './transport.ts'
 import {
-  CLOSED,
-  DECLINED,
   DELAYED,
   ERROR,
   EXPIRED,
@@ -32,121 +26,10 @@ import {
   RESULT,
   STREAM,
   SYSTEM_LIMIT,
-  snapshotMeta,
-  UNAVAILABLE,
   type WireMessage,
 } from './wire.ts'
 
-/** Handles the calls to one service, in the order of their arrival. */
-export type CallHandler = (call: IncomingCall) => void
-
 type Caller = CallerState<IncomingCall>
-
-/** The callee's side of typed calls. */
-export class CallServer {
-  readonly #core: NodeCore
-  readonly #transport: CallTransport
-  readonly #failures: FailingMethods
-  readonly #handlers = new Map<Term, CallHandler>()
-  readonly #callers = new Map<Atom, Caller>()
-  #hasServed = false
-  #isClosed = false
-
-  constructor(core: NodeCore, transport: CallTransport, failures: FailingMethods) {
-    this.#core = core
-    this.#transport = transport
-    this.#failures = failures
-  }
-
-  /** Whether any call is unfinished. */
-  get busy(): boolean {
-    for (const { calls } of this.#callers.values()) if (calls.size > 0) return true
-    return false
-  }
-
-  serve(service: Atom, handler: CallHandler): () => void {
-    this.#hasServed = true
-    for (const { peer } of this.#core.peers.links) this.greeted(peer)
-    this.#handlers.set(service, handler)
-    return () => {
-      if (this.#handlers.get(service) === handler) this.#handlers.delete(service)
-    }
-  }
-
-  /** Reads a peer's clock in advance, because even its first call may arrive late. */
-  greeted(node: Atom): void {
-    if (!this.#hasServed || this.#callers.has(node)) return
-    if (this.#transport.supportsContext(node)) this.#addCaller(node).askTime()
-  }
-
-  receiveTime(node: Atom, time: number): void {
-    this.#callers.get(node)?.receiveTime(time)
-  }
-
-  /** Handles a `call` message of `bytes` bytes. */
-  accept(node: Atom, id: number, message: WireMessage, bytes: number): void {
-    const caller = this.#callers.get(node) ?? this.#addCaller(node)
-    if (typeof message[4] !== 'string' || !Array.isArray(message[5]) || !(id > caller.lastId)) return
-    caller.lastId = id
-
-    const { clock, limits } = this.#core.options
-    const now = clock.now()
-    const call = new IncomingCall(caller, id, message, now)
-    if (caller.calls.size - caller.streams >= limits.spawnedPerPeer) return call.refuse(SYSTEM_LIMIT)
-
-    const failure = findTypeFailure(message)
-    if (failure !== undefined) return call.refuse(tuple(DECLINED, failure.code, failure.message))
-
-    caller.calls.add(id, call)
-    if (caller.hasBacklog) caller.defer(() => this.#handle(call, message[2], bytes, clock.now()))
-    else this.#handle(call, message[2], bytes, now)
-  }
-
-  #handle(call: IncomingCall, service: Term, bytes: number, now: number): void {
-    const handler = this.#isClosed ? undefined : this.#handlers.get(service)
-    if (handler === undefined) return call.refuse(UNAVAILABLE)
-    if (call.isAbandoned(now)) return call.refuse(EXPIRED)
-
-    try {
-      const { callMetaBytes } = this.#core.options.limits
-      if (bytes > callMetaBytes) snapshotMeta(call.meta, callMetaBytes, this.#core.options.types)
-      // Calls arrive in batches, and a method may set a context with `enterWith`.
-      withoutContext(() => handler(call))
-    } catch (error) {
-      call.fail(error)
-    }
-  }
-
-  find(node: Atom, id: number): IncomingCall | undefined {
-    return this.#callers.get(node)?.calls.get(id)
-  }
-
-  down(node: Atom): void {
-    const caller = this.#callers.get(node)
-    this.#callers.delete(node)
-    // A canceled stream frees its slot, which must not go to another of these calls.
-    const calls = caller?.calls.entries() ?? []
-    for (const { value: call } of calls) call.isCanceled = true
-    for (const { value: call } of calls) call.cancel()
-  }
-
-  /** Cancels all calls, and tells each peer which of its calls have not run, so that it can send them elsewhere. */
-  close(): void {
-    this.#isClosed = true
-    if (!this.#hasServed) return
-
-    for (const { peer, ours } of this.#core.peers.connectors) {
-      if (ours) this.#transport.notify(peer, [CLOSED, this.#callers.get(peer)?.lastId ?? 0])
-    }
-    for (const node of this.#callers.keys()) this.down(node)
-  }
-
-  #addCaller(node: Atom): Caller {
-    const caller: Caller = new CallerState(this.#core, this.#transport, this.#failures, node)
-    this.#callers.set(node, caller)
-    return caller
-  }
-}
 
 /** A call that has arrived. Its handler must finish it with `reply`, `fail` or `refuse`, even if it is canceled. */
 export class IncomingCall implements ServedCall {
@@ -168,6 +51,9 @@ export class IncomingCall implements ServedCall {
   #ticket: (Ticket & { readonly limiter: ConcurrencyLimiter }) | undefined
   #controller: AbortController | undefined
   #producer: StreamProducer | undefined
+  #streamFailure: { readonly error: unknown } | undefined
+  #endCallbacks: (() => void)[] | undefined
+  #deadlineWatchers: Set<() => void> | undefined
 
   constructor(caller: Caller, id: number, message: WireMessage, now: number) {
     this.args = message[5] as readonly unknown[]
@@ -225,6 +111,31 @@ export class IncomingCall implements ServedCall {
     return this.#controller.signal
   }
 
+  onEnd(callback: () => void): void {
+    if (this.isFinished || this.isCanceled) return callback()
+    this.#endCallbacks ??= []
+    this.#endCallbacks.push(callback)
+  }
+
+  watchDeadline(callback: () => void): () => void {
+    this.#deadlineWatchers ??= new Set()
+    this.#deadlineWatchers.add(callback)
+    return () => this.#deadlineWatchers?.delete(callback)
+  }
+
+  /** Handles an `extend` message. Anything but a number removes the deadline. */
+  extend(remainingMs: Term): void {
+    const { clock } = this.#caller.core.options
+    const expiresAt = typeof remainingMs === 'number' ? clock.now() + remainingMs : Number.POSITIVE_INFINITY
+    if (!(expiresAt > this.#expiresAt)) return
+    this.#expiresAt = expiresAt
+    this.#notifyDeadlineWatchers()
+  }
+
+  #notifyDeadlineWatchers(): void {
+    if (this.#deadlineWatchers !== undefined) for (const callback of this.#deadlineWatchers) callback()
+  }
+
   /** Whether the call must not start, because it is canceled or its deadline has passed. */
   isAbandoned(now: number): boolean {
     return this.isCanceled || now >= this.#expiresAt
@@ -248,8 +159,24 @@ export class IncomingCall implements ServedCall {
 
     const target = `${methods.name}:${method}/${args.length}`
     const traced = { kind: 'rpc', self: self.name, node: this.caller, target } as const
-    const apply = (): unknown => methods.apply(receiver, method, args, this, signalPositions)
-    return serveCall(processes.tracer, traced, readTraceToken(this.#message[7]), apply)
+    let result: unknown
+    // A span lasts until the promise that the tracer gets has settled.
+    void serveCall(processes.tracer, traced, readTraceToken(this.#message[7]), () => {
+      result = methods.apply(receiver, method, args, this, signalPositions)
+      if (!isPromiseLike(result)) return this.#untilStreamEnds(result)
+      // A thenable, such as a query builder, may do its work again on every `then`.
+      const promise = Promise.resolve(result)
+      result = promise
+      return promise.then((value) => this.#untilStreamEnds(value))
+    })
+    return result
+  }
+
+  #untilStreamEnds(result: unknown): unknown {
+    if (!isAsyncIterable(result)) return result
+    return new Promise<void>((resolve, reject) => {
+      this.onEnd(() => (this.#streamFailure === undefined ? resolve() : reject(this.#streamFailure.error)))
+    })
   }
 
   /** Calls the method, and finishes the call with its outcome. */
@@ -324,6 +251,7 @@ export class IncomingCall implements ServedCall {
     this.#count(this.#producer === undefined ? 'canceled' : 'ok')
     withoutContext(() => this.#controller?.abort())
     this.#producer?.stop()
+    this.#runEndCallbacks()
     if (this.#producer !== undefined || this.#ticket?.isStarted === false) this.#finish()
   }
 
@@ -332,7 +260,7 @@ export class IncomingCall implements ServedCall {
     if (stats === undefined) return
     this.stats = undefined
     stats.results[result]++
-    if (result !== 'rejected' && this.#producer === undefined) stats.time(this.#arrivedAt)
+    if (result !== 'rejected') stats.time(this.#arrivedAt)
   }
 
   #describe(error: unknown, errors: ErrorDetails | undefined): Term {
@@ -344,8 +272,7 @@ export class IncomingCall implements ServedCall {
   #stream(source: AsyncIterable<unknown>, errors: ErrorDetails | undefined): void {
     if (this.isFinished) return discardResult(source)
     const { core, failures, node, transport } = this.#caller
-    this.#expiresAt = Number.POSITIVE_INFINITY
-    this.stats?.time(this.#arrivedAt)
+    this.extend(undefined)
     this.#producer = new StreamProducer(source, {
       types: core.options.types,
       item: (value) => {
@@ -353,6 +280,7 @@ export class IncomingCall implements ServedCall {
         return this.#send(ITEM, value as unknown as Term) ?? transport.whenWritable(node)
       },
       end: (failure) => {
+        this.#streamFailure = failure
         if (failure === undefined) this.reply(undefined)
         else this.failAs(this.#describe(failure.error, errors))
       },
@@ -422,7 +350,16 @@ export class IncomingCall implements ServedCall {
     if (this.#producer !== undefined && !this.isFinished) this.#caller.streams--
     this.isFinished = true
     this.#caller.calls.delete(this.#id)
+    this.#runEndCallbacks()
+    this.#notifyDeadlineWatchers()
     this.#freeSlot()
+  }
+
+  #runEndCallbacks(): void {
+    const callbacks = this.#endCallbacks
+    if (callbacks === undefined) return
+    this.#endCallbacks = undefined
+    for (const callback of callbacks) callback()
   }
 
   #freeSlot(): void {

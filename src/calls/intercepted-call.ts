@@ -2,36 +2,56 @@ import { TsunagiError } from '../base/errors.ts'
 import { duration, instance } from '../base/options.ts'
 import { wallClock } from '../base/timers.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
-import { type CallInfo, type CallMeta, currentScope, type ProxyCall } from './current-call.ts'
+import { type CallInfo, type CallMeta, currentScope, type Interceptor, type ServedCall } from './current-call.ts'
 import { noteCallFailure } from './errors.ts'
-import { asIterable, type CallSettings } from './outgoing.ts'
-import { snapshotMeta, splitSignals } from './wire.ts'
+import { asIterable, type CallSettings, type InheritedDeadline, type OwningCall } from './outgoing.ts'
+import { discardResult, isAsyncIterable, StreamIterator } from './streams.ts'
+import { onAnyAbort, snapshotMeta, splitSignals } from './wire.ts'
 
 /** A method of a proxy. */
 export interface ProxyMethod extends Pick<CallInfo, 'module' | 'actorId' | 'method'> {
   readonly core: NodeCore
   readonly settings: CallSettings
+  /** Fields that every call's `meta` starts with. */
+  readonly meta?: CallMeta | undefined
   send(args: readonly unknown[], settings: CallSettings): Promise<unknown>
+}
+
+const TARGET = Symbol.for('tsunagi.proxy-method.v1')
+
+type MethodStub = ((...args: unknown[]) => Promise<unknown>) & { [TARGET]?: ProxyMethod }
+
+/** Returns the argument of {@link createStub}, or undefined for any other function. */
+export function targetOf(stub: unknown): ProxyMethod | undefined {
+  return (stub as MethodStub | undefined)?.[TARGET]
 }
 
 /** Returns the function that calls a method through the proxy's interceptor. That function never throws. */
 export function createStub(target: ProxyMethod): (...args: unknown[]) => Promise<unknown> {
   const { send, settings } = target
   const { intercept } = settings
+  const isPlain = intercept === undefined && target.meta === undefined
 
-  return (...args) => {
+  const stub: MethodStub = (...args) => {
     try {
-      if (intercept === undefined && currentScope() === undefined) return send(args, settings)
+      if (isPlain && currentScope() === undefined) return send(args, settings)
       const call = new InterceptedCall(target, args)
-      return asIterable(intercept === undefined ? call.send() : Promise.resolve(intercept(call, () => call.send())))
+      return asIterable(intercept === undefined ? call.send() : call.run(intercept))
     } catch (error) {
       return asIterable(Promise.reject(noteCallFailure(error)))
     }
   }
+  stub[TARGET] = target
+  return stub
 }
 
+/** The `signal` of a call that streams follows its sources for as long as the application has the stream. */
+const droppedStreams = new FinalizationRegistry<(() => void)[]>((unlinks) => {
+  for (const unlink of unlinks) unlink()
+})
+
 /** A call that has an interceptor, or inherits from an outer call. */
-class InterceptedCall implements ProxyCall {
+class InterceptedCall implements OwningCall {
   readonly module: string
   readonly actorId: string | undefined
   readonly method: string
@@ -42,8 +62,16 @@ class InterceptedCall implements ProxyCall {
   /** The signals besides those in the arguments. */
   #signals: readonly AbortSignal[]
   #combinedSignal: AbortSignal | undefined
-  /** On the node's clock. */
+  /** Each function disconnects a combined signal from its sources. */
+  readonly #unlinks: (() => void)[] = []
+  /** The call's own deadline, on the node's clock. */
   #expiresAt: number
+  /** The call whose deadline also applies while it runs. */
+  #outer: ServedCall | undefined
+  /** The streams that the interceptors have got from `next`. */
+  #streams: unknown[] | undefined
+  /** `wrapped`: the result is an interceptor's own stream, which may still read the others. */
+  #state: 'running' | 'wrapped' | 'ended' = 'running'
 
   constructor(target: ProxyMethod, args: readonly unknown[]) {
     this.module = target.module
@@ -56,9 +84,10 @@ class InterceptedCall implements ProxyCall {
     const scope = currentScope()
     const outer = scope === undefined || scope.isDetached || scope.call.isFinished ? undefined : scope.call
     const { signals, timeout } = target.settings
-    this.#meta = scope === undefined ? {} : { ...scope.call.meta }
+    this.#meta = { ...scope?.call.meta, ...target.meta }
     this.#signals = outer === undefined ? signals : [...signals, outer.signal]
-    this.#expiresAt = this.#now + Math.min(timeout, outer?.remainingMs ?? timeout)
+    this.#expiresAt = this.#now + timeout
+    this.#outer = outer
   }
 
   get meta(): CallMeta {
@@ -70,7 +99,7 @@ class InterceptedCall implements ProxyCall {
   }
 
   get signal(): AbortSignal {
-    this.#combinedSignal ??= AbortSignal.any([...this.#signals, ...(splitSignals(this.args)?.signals ?? [])])
+    this.#combinedSignal ??= this.#combine([...this.#signals, ...(splitSignals(this.args)?.signals ?? [])])
     return this.#combinedSignal
   }
 
@@ -83,30 +112,87 @@ class InterceptedCall implements ProxyCall {
   }
 
   get deadline(): number {
-    return wallClock() + Math.round(this.#expiresAt - this.#now)
+    return wallClock() + Math.round(Math.min(this.#expiresAt - this.#now, remainingMsOf(this.#outer)))
   }
 
   set deadline(deadline: number) {
     this.#expiresAt = this.#now + duration(deadline, 'deadline') - wallClock()
+    this.#outer = undefined
   }
 
   get #now(): number {
     return this.#target.core.options.clock.now()
   }
 
+  async run(intercept: Interceptor<OwningCall>): Promise<unknown> {
+    let result: unknown
+    try {
+      result = await intercept(this, () => this.adopt(this.send()))
+      return result
+    } finally {
+      this.#end(result)
+    }
+  }
+
+  adopt(result: Promise<unknown>): Promise<unknown> {
+    const adopted = result.then((value) => {
+      if (!isAsyncIterable(value)) return value
+      if (this.#state === 'running') this.#streams = [...(this.#streams ?? []), value]
+      else if (this.#state === 'ended') discardResult(value)
+      return value
+    })
+    return asIterable(adopted)
+  }
+
   send(): Promise<unknown> {
     const { core, send, settings } = this.#target
     try {
+      const now = this.#now
+      const ownMs = Math.min(settings.timeout, this.#expiresAt - now)
+      const outerMs = remainingMsOf(this.#outer)
       // Rounding lets calls share the timer for their timeout.
-      const timeout = Math.min(settings.timeout, Math.ceil(this.#expiresAt - this.#now))
+      const timeout = Math.min(settings.timeout, Math.ceil(Math.min(ownMs, outerMs)))
       if (timeout <= 0) {
         throw new TsunagiError('ERR_TIMEOUT', `${this.module}.${this.method} was not called: its deadline has passed`)
       }
 
       const meta = snapshotMeta(this.#meta, core.options.limits.callMetaBytes, core.options.types)
-      return send(this.args, { ...settings, timeout, signals: this.#signals, meta })
+      const inherited = outerMs < ownMs ? inheritDeadline(this.#outer as ServedCall, now + ownMs, core) : undefined
+      return send(this.args, { ...settings, timeout, signals: this.#signals, meta, inherited })
     } catch (error) {
       return Promise.reject(noteCallFailure(error))
     }
+  }
+
+  /** On Node.js 20, `AbortSignal.any` leaves a reference in each source for as long as that source lives. */
+  #combine(sources: readonly AbortSignal[]): AbortSignal {
+    const aborted = sources.find((source) => source.aborted)
+    if (aborted !== undefined) return AbortSignal.abort(aborted.reason)
+
+    const controller = new AbortController()
+    if (this.#state !== 'ended') this.#unlinks.push(onAnyAbort(sources, controller.abort.bind(controller)))
+    return controller.signal
+  }
+
+  #end(result: unknown): void {
+    const isStream = isAsyncIterable(result)
+    this.#state = isStream && !(result instanceof StreamIterator) ? 'wrapped' : 'ended'
+    if (this.#state === 'ended') for (const stream of this.#streams ?? []) if (stream !== result) discardResult(stream)
+    this.#streams = undefined
+
+    if (isStream) droppedStreams.register(result, this.#unlinks)
+    else for (const unlink of this.#unlinks) unlink()
+  }
+}
+
+function remainingMsOf(outer: ServedCall | undefined): number {
+  return outer === undefined || outer.isFinished ? Number.POSITIVE_INFINITY : outer.remainingMs
+}
+
+/** @param expiresAt the nested call's own deadline, on the node's clock */
+function inheritDeadline(outer: ServedCall, expiresAt: number, { options }: NodeCore): InheritedDeadline {
+  return {
+    remainingMs: () => Math.min(expiresAt - options.clock.now(), remainingMsOf(outer)),
+    watch: (moved) => outer.watchDeadline?.(moved),
   }
 }

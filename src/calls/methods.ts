@@ -4,18 +4,18 @@ import { OptionError, TsunagiError } from '../base/errors.ts'
 import { getOrAdd } from '../base/maps.ts'
 import { boolean, fn } from '../base/options.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
-import { addAbortCallback } from '../base/wait.ts'
 import { checkSchemas, type SchemaPair, validateArgs, validateResult } from '../erlang/kernel/rpc/schema.ts'
 import type { Term } from '../erlang/term/index.ts'
 import type { MethodStats } from './call-stats.ts'
 import { type Interceptor, runInScope, type ServedCall, swapCurrentCall } from './current-call.ts'
+import { resolveInterceptors } from './interceptors.ts'
 import { isAsyncIterable, openSource, toIterable } from './streams.ts'
 import { FROM_BEAM, insertSignal, splitSignals } from './wire.ts'
 
 /** The options that `node.expose` and `node.hostActors` share. */
 export interface ProviderOptions {
-  /** Runs around every call, whoever makes it, and before the schemas. */
-  readonly intercept?: Interceptor | undefined
+  /** Runs around every call, whoever makes it, and before the schemas. In a list, the first one is outermost. */
+  readonly intercept?: Interceptor | readonly Interceptor[] | undefined
   /**
    * Whether `currentCall()` works after an `await`, and nested calls inherit the deadline, the cancellation and `meta`.
    * It uses `AsyncLocalStorage`. Default false.
@@ -59,7 +59,7 @@ export class MethodTable {
   /** The signal positions of the calls whose arguments have been adapted. An actor may run a call again. */
   readonly #adapted = new WeakMap<ServedCall, readonly number[]>()
   readonly #schemas: ReadonlyMap<string, SchemaPair>
-  readonly #intercept: Interceptor | undefined
+  readonly #intercept: Interceptor<ServedCall> | undefined
   readonly #hasContext: boolean
 
   /** @param source an object, a class instance or a prototype @throws OptionError */
@@ -69,7 +69,7 @@ export class MethodTable {
     this.names = findMethods(source, base)
     this.#schemas = checkSchemas(schemas, schemasOption)
     this.actorIdOf = options.actorIdOf
-    this.#intercept = options.intercept === undefined ? undefined : fn(options.intercept, 'intercept')
+    this.#intercept = resolveInterceptors(options.intercept, bindLaterStream)
     this.adaptArgs = options.adaptArgs === undefined ? undefined : fn(options.adaptArgs, 'adaptArgs')
     this.#hasContext = boolean(options.context ?? false, 'context')
 
@@ -99,7 +99,8 @@ export class MethodTable {
     const next = (): Promise<unknown> => {
       try {
         assertAwaited(call)
-        return Promise.resolve(bindLaterStream(this.#run(receiver, method, call.args, call, signalPositions), call))
+        const result = this.#run(receiver, method, call.args, call, signalPositions)
+        return isPromiseLike(result) ? bindLaterStream(result, call) : Promise.resolve(result)
       } catch (error) {
         return Promise.reject(error)
       }
@@ -107,7 +108,7 @@ export class MethodTable {
     const intercept = this.#intercept
     if (intercept === undefined) return runInScope(call, next)
     if (!this.#hasContext) return invoke(intercept, undefined, [call, next], call)
-    return runInScope(call, () => bindLaterStream(Promise.resolve(intercept(call, next)), call))
+    return runInScope(call, () => bindLaterStream(intercept(call, next), call))
   }
 
   /** Replaces the call's arguments, and returns the positions of their signals. */
@@ -168,7 +169,11 @@ function invoke(method: unknown, receiver: unknown, given: readonly unknown[], c
   }
 }
 
-/** A generator's body runs during `next()`, so `next()` needs the call and the async context that the method had. */
+/**
+ * Makes the call the owner of a stream, so that it is closed even if an interceptor drops it, or wraps it in a generator,
+ * which cannot pass on `return` while it waits. A generator's body runs during `next()`, so `next()` also gets the call
+ * and the async context that the method had.
+ */
 function bindStream(
   source: AsyncIterable<unknown>,
   call: ServedCall,
@@ -177,9 +182,7 @@ function bindStream(
   const reader = openSource(source)
   const pull = bindContext(() => invoke(reader.next, undefined, [], call) as IteratorResult<unknown>)
   const close = bindContext(reader.close)
-  // An interceptor may wrap the stream in a generator, which cannot pass on `return` while it waits.
-  if (call.isCanceled) close()
-  else addAbortCallback(call.signal, close)
+  call.onEnd(close)
 
   const next = async (): Promise<IteratorResult<unknown>> => {
     const step = await pull()
@@ -189,8 +192,7 @@ function bindStream(
 }
 
 /** Applies {@link bindStream} to the stream that a promise may resolve to. */
-function bindLaterStream(result: unknown, call: ServedCall): unknown {
-  if (!isPromiseLike(result)) return result
+function bindLaterStream(result: unknown, call: ServedCall): Promise<unknown> {
   return Promise.resolve(result).then((value) => (isAsyncIterable(value) ? bindStream(value, call) : value))
 }
 

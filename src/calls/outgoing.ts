@@ -1,6 +1,6 @@
 import { captureContext, type RunInContext } from '../base/async-context.ts'
 import { hasCode, TsunagiError } from '../base/errors.ts'
-import { duration, fn, instance } from '../base/options.ts'
+import { duration, instance } from '../base/options.ts'
 import { Pending } from '../base/pending.ts'
 import { deferred, type WaitOptions } from '../base/wait.ts'
 import { type RpcTarget, timedOut } from '../erlang/kernel/rpc/outcome.ts'
@@ -19,6 +19,7 @@ import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
 import type { Interceptor, ProxyCall } from './current-call.ts'
 import { checkErrorClasses, type ErrorClass, restoreError, throwWithCallerStack } from './errors.ts'
+import { resolveInterceptors } from './interceptors.ts'
 import { OpenStream } from './open-stream.ts'
 import { isAsyncIterable } from './streams.ts'
 import {
@@ -28,6 +29,7 @@ import {
   DELAYED,
   ERROR,
   EXPIRED,
+  EXTEND,
   encodeValue,
   FROM_BEAM,
   onAnyAbort,
@@ -41,8 +43,8 @@ import {
 export interface TypedCallOptions extends WaitOptions {
   /** Error classes that thrown errors keep, so that `instanceof` works. Prefer the node's `types`, which survive minification. */
   readonly errors?: readonly ErrorClass[]
-  /** Runs around each call, including its retries. Use it to set `call.meta`. */
-  readonly intercept?: Interceptor<ProxyCall>
+  /** Runs around each call, including its retries. Use it to set `call.meta`. In a list, the first is outermost. */
+  readonly intercept?: Interceptor<ProxyCall> | readonly Interceptor<ProxyCall>[]
 }
 
 /** The names of {@link TypedCallOptions}. */
@@ -51,13 +53,30 @@ export const CALL_OPTIONS = ['timeout', 'signal', 'errors', 'intercept']
 /** Validated {@link TypedCallOptions}. */
 export interface CallSettings {
   readonly timeout: number
+  /** The longest timeout that `withOptions` may set. */
+  readonly maxTimeout?: number
   readonly signals: readonly AbortSignal[]
   readonly errors: readonly ErrorClass[]
-  readonly intercept: Interceptor<ProxyCall> | undefined
+  readonly intercept: Interceptor<OwningCall> | undefined
   /** From `snapshotMeta`. */
   readonly meta: Term
   /** Whether the call is forwarded for a BEAM process. */
   readonly isFromBeam?: boolean
+  /** Set if `timeout` was shortened to the deadline of an outer call. */
+  readonly inherited?: InheritedDeadline | undefined
+}
+
+/** The call that a proxy's interceptors see. */
+export interface OwningCall extends ProxyCall {
+  /** Closes the stream that `result` may resolve to, unless the interceptors pass it on. */
+  adopt(result: Promise<unknown>): Promise<unknown>
+}
+
+/** A deadline that moves when an outer call finishes or gets more time. */
+export interface InheritedDeadline {
+  remainingMs(): number
+  /** Returns a function that stops watching. */
+  watch(moved: () => void): (() => void) | undefined
 }
 
 /** Ignores other options. @throws OptionError */
@@ -68,7 +87,7 @@ export function resolveCallSettings(options: TypedCallOptions): CallSettings {
     timeout: duration(timeout, 'timeout'),
     signals: signal === undefined ? [] : [signal],
     errors: checkErrorClasses(errors, 'errors'),
-    intercept: intercept === undefined ? undefined : fn(intercept, 'intercept'),
+    intercept: resolveInterceptors<OwningCall>(intercept, (result, call) => call.adopt(result)),
     meta: undefined,
   }
 }
@@ -120,6 +139,9 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   readonly #inCallerContext: RunInContext | undefined
   #trace: OutgoingCall | undefined
   #stopWatchingSignals: (() => void) | undefined
+  #stopWatchingDeadline: (() => void) | undefined
+  /** From the start of the call to its deadline. */
+  #timeoutMs: number
   #id = 0
   /** The nodes of earlier attempts that are still running, by id. */
   #earlierAttempts: Map<number, Atom> | undefined
@@ -142,6 +164,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     this.#name = name
     this.#method = method
     this.#settings = settings
+    this.#timeoutMs = settings.timeout
     this.#inCallerContext = tracesOutgoing(channel.core.processes.tracer) ? captureContext() : undefined
 
     const copy = copyPlainData(given)
@@ -172,7 +195,9 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     else {
       if (this.#signals.length > 0) this.#stopWatchingSignals = onAnyAbort(this.#signals, (why) => this.giveUp(why))
       this.#delaysLeave = this.#channel.callStarted()
-      deadlines.add(this, this.#settings.timeout)
+      deadlines.add(this, this.#timeoutMs)
+      const { inherited } = this.#settings
+      if (inherited !== undefined) this.#stopWatchingDeadline = inherited.watch(() => this.#extend(inherited))
       this.#router.dispatch(this)
     }
     return asIterable(this.#promise)
@@ -191,7 +216,8 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     this.#id = this.#channel.track(this)
     this.delayReason = undefined
 
-    const { meta, timeout } = this.#settings
+    const { meta } = this.#settings
+    const timeout = this.#timeoutMs
     try {
       const obstacle =
         meta !== undefined && !transport.supportsContext(node)
@@ -272,7 +298,8 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     this.reject(reason)
   }
 
-  timeOut(timeoutMs: number): void {
+  timeOut(): void {
+    const timeoutMs = this.#timeoutMs
     this.#recordTimeout(timeoutMs)
     this.fail(this.#router.timeoutError?.(this, timeoutMs) ?? timedOut(this.target, timeoutMs))
   }
@@ -283,6 +310,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     }
     this.queue?.remove(this)
     this.#stopWatchingSignals?.()
+    this.#stopWatchingDeadline?.()
     if (this.#delaysLeave) this.#channel.callSettled()
     this.#router.settled?.(this)
   }
@@ -290,6 +318,20 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   /** Narrows the method's label to the one provider or actor that an attempt has gone to. */
   protected labelOn(label: string, node: Atom): string {
     return `${label} on ${node.name}`
+  }
+
+  #extend(inherited: InheritedDeadline): void {
+    const { core, deadlines, transport } = this.#channel
+    const remainingMs = Math.ceil(inherited.remainingMs())
+    const addedMs = core.options.clock.now() + remainingMs - this.deadline
+    if (!(addedMs > 0)) return
+
+    this.queue?.remove(this)
+    this.deadline = Number.POSITIVE_INFINITY
+    this.#timeoutMs = Math.round(this.#timeoutMs + addedMs)
+    deadlines.add(this, remainingMs)
+    if (this.node === undefined) return
+    transport.notify(this.node, [EXTEND, this.#id, Number.isFinite(remainingMs) ? remainingMs : undefined])
   }
 
   #recordTimeout(timeoutMs: number): void {

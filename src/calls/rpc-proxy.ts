@@ -68,7 +68,7 @@ export function createRpcProxy<Api>(
   checkAtom(module, 'module')
   const checked = checkSchemas(schemas)
 
-  return createProxy(`RemoteModule<${module} on ${nodes}>`, (name) => {
+  const proxy = createProxy(`RemoteModule<${module} on ${nodes}>`, (name) => {
     const where = `rpc to ${nodes}: ${module}:${name}`
     const pair = checked.get(name) ?? {}
     const call = async (given: readonly unknown[]): Promise<unknown> => {
@@ -77,5 +77,14 @@ export function createRpcProxy<Api>(
       return pair.result === undefined ? result : await validateResult(pair, result, where)
     }
     return (...given) => call(given).catch(rethrowFailure)
-  }) as RemoteModule<Api>
+  })
+  rpcProxies.add(proxy)
+  return proxy as RemoteModule<Api>
+}
+
+const rpcProxies = new WeakSet<object>()
+
+/** Whether a proxy calls through `erpc`, which carries neither `meta` nor a deadline. */
+export function isRpcProxy(proxy: object): boolean {
+  return rpcProxies.has(proxy)
 }

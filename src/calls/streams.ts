@@ -21,8 +21,11 @@ export function isAsyncIterable(value: unknown): value is AsyncIterable<unknown>
 /** Reads the async iterable that a method has returned. */
 export interface SourceReader {
   next(): Promise<IteratorResult<unknown>>
-  /** Stops the source early. Idempotent. The consumer is gone by then, so a failed cleanup is ignored. */
-  close(): void
+  /**
+   * Stops the source unless it is exhausted, and resolves when it has cleaned up. Idempotent. The consumer is gone by then,
+   * so a failed cleanup is ignored.
+   */
+  close(): Promise<void>
 }
 
 /**
@@ -30,23 +33,40 @@ export interface SourceReader {
  * and web streams are closed through their own methods.
  */
 export function openSource(source: AsyncIterable<unknown>): SourceReader {
+  if (source instanceof ReaderIterator) return source.reader
   const stream = source as Partial<Readable & Pick<ReadableStream, 'getReader'>>
   const reader = stream.getReader?.() as ReadableStreamDefaultReader | undefined
   const iterator = reader === undefined ? source[Symbol.asyncIterator]() : undefined
 
-  const close = async (): Promise<unknown> => {
-    if (reader !== undefined) return await reader.cancel()
-    // A file that fails to open emits its error even after it was destroyed.
-    if (stream.pipe !== undefined && stream.destroy !== undefined) return stream.on?.('error', () => {}).destroy()
-    await iterator?.return?.()
-    return await stream[Symbol.asyncDispose]?.()
+  // A Node.js stream's iterator listens for errors only between its first and last read. An error at any other time,
+  // such as a missing file's, would be an uncaught exception.
+  const isNodeStream = stream.pipe !== undefined && stream.destroy !== undefined
+  let earlyFailure: { readonly error: unknown } | undefined
+  let hasRead = false
+  if (isNodeStream) {
+    stream.on?.('error', (error) => {
+      if (!hasRead) earlyFailure ??= { error }
+    })
   }
-  let isClosed = false
+
+  const close = async (): Promise<void> => {
+    if (reader !== undefined) return await reader.cancel()
+    if (isNodeStream) return void stream.destroy?.()
+    await iterator?.return?.()
+    await stream[Symbol.asyncDispose]?.()
+  }
+  let closed: Promise<void> | undefined
   return {
-    next: () => (reader?.read() ?? iterator?.next()) as Promise<IteratorResult<unknown>>,
+    async next() {
+      hasRead = true
+      if (earlyFailure !== undefined) throw earlyFailure.error
+      const step = (await (reader?.read() ?? iterator?.next())) as IteratorResult<unknown>
+      if (step.done === true) closed ??= Promise.resolve()
+      return step
+    },
     close() {
-      if (!isClosed) close().catch(() => {})
-      isClosed = true
+      closed ??= close().catch(() => {})
+      return closed
     },
   }
 }
@@ -54,19 +74,37 @@ export function openSource(source: AsyncIterable<unknown>): SourceReader {
 /** Closes a result that will not be sent, if it is a stream. Never throws. */
 export function discardResult(result: unknown): void {
   try {
-    if (isAsyncIterable(result)) openSource(result).close()
+    if (isAsyncIterable(result)) void openSource(result).close()
   } catch {
     // The stream is locked, so another reader is responsible for it.
   }
 }
 
 /** The reverse of {@link openSource}. */
-export function toIterable({ next, close }: SourceReader): AsyncIterable<unknown> {
-  const stop = async (): Promise<IteratorResult<unknown>> => {
-    close()
+export function toIterable(reader: SourceReader): AsyncIterableIterator<unknown> {
+  return new ReaderIterator(reader)
+}
+
+class ReaderIterator implements AsyncIterableIterator<unknown> {
+  readonly reader: SourceReader
+
+  constructor(reader: SourceReader) {
+    this.reader = reader
+  }
+
+  next(): Promise<IteratorResult<unknown>> {
+    return this.reader.next()
+  }
+
+  /** Does not wait for the source, because a generator stops only at its next `yield`. */
+  async return(): Promise<IteratorResult<unknown>> {
+    void this.reader.close()
     return DONE
   }
-  return { [Symbol.asyncIterator]: () => ({ next, return: stop }) }
+
+  [Symbol.asyncIterator](): this {
+    return this
+  }
 }
 
 /** Where a {@link StreamProducer} sends its items. */
@@ -93,7 +131,7 @@ export class StreamProducer {
     this.#sink = sink
   }
 
-  /** Starts without waiting for the consumer: a Node.js stream that fails while it has no reader crashes the process. */
+  /** Starts without waiting for the consumer, which saves a round trip before the first item. */
   start(): void {
     void withoutContext(() => this.#pump())
   }
@@ -107,7 +145,7 @@ export class StreamProducer {
   stop(): void {
     if (this.#isStopped) return
     this.#isStopped = true
-    withoutContext(this.#source.close)
+    void withoutContext(this.#source.close)
   }
 
   async #pump(): Promise<void> {
@@ -236,7 +274,8 @@ export class StreamConsumer {
   }
 }
 
-class StreamIterator implements AsyncIterableIterator<unknown> {
+/** The iterator that the application gets for a remote stream. */
+export class StreamIterator implements AsyncIterableIterator<unknown> {
   readonly #consumer: StreamConsumer
 
   constructor(consumer: StreamConsumer) {
@@ -282,7 +321,7 @@ export async function collectStream(
     const limit = bytes > maxBytes ? `${maxBytes} bytes` : `${MAX_COLLECTED_ITEMS} items`
     throw new TsunagiError('ERR_LIMIT', `a stream of more than ${limit} cannot be returned as a list; use node.proxy`)
   } catch (error) {
-    reader.close()
+    void reader.close()
     throw error
   }
 }

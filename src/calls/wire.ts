@@ -5,6 +5,7 @@
 //     [call, Id, Service, Target, Method, Args, Signals, TraceToken, StartedAt, Timeout, Meta]
 //     [ack, Id, Count]       the consumer has read Count more items
 //     [cancel, Id]
+//     [extend, Id, Timeout]  the call has outlived the deadline that it inherited; nodes before 0.6.0 ignore this
 //     [time, Now]            answers `ask_time`; like StartedAt, Now is on the caller's monotonic clock
 //
 //   callee to caller
@@ -39,6 +40,7 @@ export type WireMessage = readonly Term[]
 export const CALL = atom('call')
 export const ACK = atom('ack')
 export const CANCEL = atom('cancel')
+export const EXTEND = atom('extend')
 export const RESULT = atom('result')
 export const ERROR = atom('error')
 export const REFUSED = atom('refused')

@@ -7,14 +7,14 @@ import { withoutContext } from '../../src/base/async-context.ts'
 import { ContextProbe } from '../support/context-probe.ts'
 
 /** The module depends on whether its process has ever had a context, which the test runner's may have. */
-async function runInNewProcess(program: string): Promise<string> {
+async function runInNewProcess(program: string, flags: readonly string[] = []): Promise<string> {
   const path = fileURLToPath(new URL('../../src/base/async-context.ts', import.meta.url))
   const script = `
     const storage = new (require('node:async_hooks').AsyncLocalStorage)()
     const print = () => console.log(String(storage.getStore()))
     const load = () => require(${JSON.stringify(path)})
     ${program}`
-  return (await promisify(execFile)(process.execPath, ['--require', 'tsx/cjs', '-e', script])).stdout
+  return (await promisify(execFile)(process.execPath, [...flags, '--require', 'tsx/cjs', '-e', script])).stdout
 }
 
 describe('withoutContext', () => {
@@ -44,5 +44,9 @@ describe('withoutContext', () => {
     ['a context that is newer than a bound callback', "storage.run('acme', load().bindContext(print))"],
   ])('inherits nothing from %s', async (_, program) => {
     expect(await runInNewProcess(program)).toBe('undefined\n')
+    // Since Node.js 24, this flag selects the older implementation.
+    const flag = '--no-async-context-frame'
+    if (process.allowedNodeEnvironmentFlags.has(flag))
+      expect(await runInNewProcess(program, [flag])).toBe('undefined\n')
   })
 })

@@ -1,0 +1,120 @@
+import { withoutContext } from '../base/async-context.ts'
+import type { NodeCore } from '../erlang/peers/node-core.ts'
+import { type Atom, type Term, tuple } from '../erlang/term/index.ts'
+import { findTypeFailure } from '../erlang/term/opaque-value.ts'
+import { CallerState } from './caller-state.ts'
+import type { FailingMethods } from './failing-methods.ts'
+import { IncomingCall } from './incoming.ts'
+import type { CallTransport } from './transport.ts'
+import { CLOSED, DECLINED, EXPIRED, SYSTEM_LIMIT, snapshotMeta, UNAVAILABLE, type WireMessage } from './wire.ts'
+
+/** Handles the calls to one service, in the order of their arrival. */
+export type CallHandler = (call: IncomingCall) => void
+
+type Caller = CallerState<IncomingCall>
+
+/** The callee's side of typed calls. */
+export class CallServer {
+  readonly #core: NodeCore
+  readonly #transport: CallTransport
+  readonly #failures: FailingMethods
+  readonly #handlers = new Map<Term, CallHandler>()
+  readonly #callers = new Map<Atom, Caller>()
+  #hasServed = false
+  #isClosed = false
+
+  constructor(core: NodeCore, transport: CallTransport, failures: FailingMethods) {
+    this.#core = core
+    this.#transport = transport
+    this.#failures = failures
+  }
+
+  /** Whether any call is unfinished. */
+  get busy(): boolean {
+    for (const { calls } of this.#callers.values()) if (calls.size > 0) return true
+    return false
+  }
+
+  serve(service: Atom, handler: CallHandler): () => void {
+    this.#hasServed = true
+    for (const { peer } of this.#core.peers.links) this.greeted(peer)
+    this.#handlers.set(service, handler)
+    return () => {
+      if (this.#handlers.get(service) === handler) this.#handlers.delete(service)
+    }
+  }
+
+  /** Reads a peer's clock in advance, because even its first call may arrive late. */
+  greeted(node: Atom): void {
+    if (!this.#hasServed || this.#callers.has(node)) return
+    if (this.#transport.supportsContext(node)) this.#addCaller(node).askTime()
+  }
+
+  receiveTime(node: Atom, time: number): void {
+    this.#callers.get(node)?.receiveTime(time)
+  }
+
+  /** Handles a `call` message of `bytes` bytes. */
+  accept(node: Atom, id: number, message: WireMessage, bytes: number): void {
+    const caller = this.#callers.get(node) ?? this.#addCaller(node)
+    if (typeof message[4] !== 'string' || !Array.isArray(message[5]) || !(id > caller.lastId)) return
+    caller.lastId = id
+
+    const { clock, limits } = this.#core.options
+    const now = clock.now()
+    const call = new IncomingCall(caller, id, message, now)
+    if (caller.calls.size - caller.streams >= limits.spawnedPerPeer) return call.refuse(SYSTEM_LIMIT)
+
+    const failure = findTypeFailure(message)
+    if (failure !== undefined) return call.refuse(tuple(DECLINED, failure.code, failure.message))
+
+    caller.calls.add(id, call)
+    if (caller.hasBacklog) caller.defer(() => this.#handle(call, message[2], bytes, clock.now()))
+    else this.#handle(call, message[2], bytes, now)
+  }
+
+  #handle(call: IncomingCall, service: Term, bytes: number, now: number): void {
+    const handler = this.#isClosed ? undefined : this.#handlers.get(service)
+    if (handler === undefined) return call.refuse(UNAVAILABLE)
+    if (call.isAbandoned(now)) return call.refuse(EXPIRED)
+
+    try {
+      const { callMetaBytes } = this.#core.options.limits
+      if (bytes > callMetaBytes) snapshotMeta(call.meta, callMetaBytes, this.#core.options.types)
+      // Calls arrive in batches, and a method may set a context with `enterWith`.
+      withoutContext(() => handler(call))
+    } catch (error) {
+      call.fail(error)
+    }
+  }
+
+  find(node: Atom, id: number): IncomingCall | undefined {
+    return this.#callers.get(node)?.calls.get(id)
+  }
+
+  down(node: Atom): void {
+    const caller = this.#callers.get(node)
+    this.#callers.delete(node)
+    // A canceled stream frees its slot, which must not go to another of these calls.
+    const calls = caller?.calls.entries() ?? []
+    for (const { value: call } of calls) call.isCanceled = true
+    for (const { value: call } of calls) call.cancel()
+  }
+
+  /** Cancels all calls, and tells each peer which of its calls have not run, so that it can send them elsewhere. */
+  close(): void {
+    this.#isClosed = true
+    if (!this.#hasServed) return
+
+    for (const { peer, ours } of this.#core.peers.connectors) {
+      if (ours) this.#transport.notify(peer, [CLOSED, this.#callers.get(peer)?.lastId ?? 0])
+    }
+    for (const node of this.#callers.keys()) this.down(node)
+  }
+
+  #addCaller(node: Atom): Caller {
+    const caller: Caller = new CallerState(this.#core, this.#transport, this.#failures, node)
+    this.#callers.set(node, caller)
+    return caller
+  }
+}
