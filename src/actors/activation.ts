@@ -1,9 +1,9 @@
 import { bindContext, captureContext, withoutContext } from '../base/async-context.ts'
 import { hasCode, TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
+import { encodeStoredResult } from '../calls/call-values.ts'
 import { describeError } from '../calls/errors.ts'
 import { discardResult, isAsyncIterable } from '../calls/streams.ts'
-import { encodeValue } from '../calls/wire.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
 import type { Term } from '../erlang/term/index.ts'
 import type { Version } from '../store/engine/version.ts'
@@ -453,7 +453,7 @@ export class Activation implements ActorContext {
 
     let state: EncodedTerm | undefined
     try {
-      if (turn instanceof CallTurn) turn.outcome = snapshotResult(turn.outcome, this.#host.environment)
+      if (turn instanceof CallTurn) turn.outcome = snapshotResult(turn, this.type.name, this.#host.environment)
       if (!this.#isReadOnly(turn) && !turn.deletesActor) state = this.#state?.encode(turn.label, turn.isSampled)
       this.connections?.prepare(turn)
     } catch (error) {
@@ -544,7 +544,7 @@ export class Activation implements ActorContext {
 }
 
 /** A result may be a part of the state, which later turns can change before the reply is sent. @throws EncodeError */
-function snapshotResult(result: unknown, { types }: HostEnvironment): unknown {
+function snapshotResult({ name, outcome: result }: Turn, className: string, { types }: HostEnvironment): unknown {
   const isImmutable = result === undefined || typeof result === 'number' || typeof result === 'string'
-  return isImmutable || isAsyncIterable(result) ? result : encodeValue(result, types)
+  return isImmutable || isAsyncIterable(result) ? result : encodeStoredResult(result, `${className}.${name}`, types)
 }

@@ -1,7 +1,7 @@
 import { Callbacks } from '../base/events.ts'
 import { until } from '../base/wait.ts'
+import { encodeCallValue } from '../calls/call-values.ts'
 import { openSource } from '../calls/streams.ts'
-import { encodeValue } from '../calls/wire.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import type { ActorRecord } from './record.ts'
@@ -105,7 +105,7 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
       this.#source = 'reading'
       try {
         const { done, value } = await this.#reader.next()
-        this.#add(done === true ? {} : { item: encodeValue(value, this.#types) })
+        this.#add(done === true ? {} : { item: encodeCallValue(value, this.#types) })
       } catch (error) {
         this.#add({ failure: { error } })
       }

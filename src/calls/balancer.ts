@@ -10,14 +10,18 @@ import { DECLINED, EXPIRED, INVALID, OVERLOADED, UNAVAILABLE, UNDEF } from './wi
 const MAX_PROVIDERS_COMPARED = 8
 /** Bounds the damage that an idempotent call does if it crashes every node that runs it. */
 const MAX_RERUNS = 2
-/** Ranks a node with an unanswered ping behind all others. */
-const PROBE_PENALTY = 2 ** 29
+/** Ranks a node with an unanswered ping behind the healthy ones. */
+const PROBE_PENALTY = 2 ** 28
+/** Ranks a provider that keeps failing even lower. */
+const EJECTION_PENALTY = 2 ** 29
 
 /** The nodes that can take a call. */
 export interface ProviderPool {
   /** Rotates the starting point of the search, so that equally loaded providers take turns. */
   cursor: number
   providers(): readonly { readonly nodeAtom: Atom }[]
+  /** Whether a provider keeps failing, and so is only the last resort. */
+  isEjected?(node: Atom): boolean
   /** Explains why a call has found no provider. */
   explainAbsence(): string
 }
@@ -143,7 +147,8 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     const start = ++pool.cursor
     for (let i = 0, compared = 0; i < length && compared < MAX_PROVIDERS_COMPARED && bestLoad > 0; i++) {
       const node = providers[(start + i) % length]?.nodeAtom as Atom
-      const load = refusals?.has(node) === true ? Number.POSITIVE_INFINITY : this.#loadOf(node)
+      const penalty = length > 1 && pool.isEjected?.(node) === true ? EJECTION_PENALTY : 0
+      const load = refusals?.has(node) === true ? Number.POSITIVE_INFINITY : this.#loadOf(node) + penalty
       if (load < PROBE_PENALTY) compared++
       if (load >= bestLoad) continue
       best = node

@@ -7,6 +7,7 @@ import { type CallHandler, CallServer } from './call-server.ts'
 import { CallStats } from './call-stats.ts'
 import { FailingMethods } from './failing-methods.ts'
 import { IdMap } from './id-map.ts'
+import { OutlierDetector } from './outliers.ts'
 import { CallTransport } from './transport.ts'
 import {
   ACK,
@@ -42,6 +43,7 @@ export class CallChannel implements NodeService {
   readonly deadlines: CallDeadlines
   readonly failures: FailingMethods
   readonly stats: CallStats
+  readonly outliers: OutlierDetector
   readonly #server: CallServer
   /** Outgoing attempts and open streams, by id. */
   readonly #attempts = new IdMap<TrackedCall>()
@@ -57,6 +59,7 @@ export class CallChannel implements NodeService {
     this.transport = new CallTransport(core, (node, message, bytes) => this.#receive(node, message, bytes))
     this.failures = new FailingMethods(core)
     this.stats = new CallStats(core.options.clock)
+    this.outliers = new OutlierDetector(core.options.clock)
     this.#server = new CallServer(core, this.transport, this.failures)
   }
 
@@ -129,6 +132,7 @@ export class CallChannel implements NodeService {
 
   down(peer: Atom): void {
     this.#server.down(peer)
+    this.outliers.down(peer)
     for (const { value: call } of this.#attempts.entries()) if (call.node === peer) call.disconnected()
   }
 

@@ -21,7 +21,7 @@ import type { Term } from '../erlang/term/index.ts'
 import { OpaqueValue } from '../erlang/term/opaque-value.ts'
 import { isPlainObject, isTermObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
-import { encodeValue } from './wire.ts'
+import { encodePortable } from './call-values.ts'
 
 /** What callers learn about a thrown error besides its name, message, code and cause. */
 export interface ErrorDetails {
@@ -157,7 +157,7 @@ class ErrorDescriber {
     try {
       const value = read()
       if (value === undefined) return undefined
-      const encoded = encodeValue(value, this.#types)
+      const encoded = encodePortable(value, this.#types)
       if (encoded.bytes.length > this.#bytesLeft)
         throw new Error(`an error's details are limited to ${MAX_DETAIL_BYTES} bytes`)
       this.#bytesLeft -= encoded.bytes.length
@@ -290,5 +290,5 @@ export function throwWithCallerStack(error: Error): never {
 
 /** Whether an error, as {@link describeError} returns it, has a registered type. Those are thrown on purpose. */
 export function isRegisteredError(description: Term): boolean {
-  return ((description as { types?: string[] }).types?.length ?? 0) > 0
+  return ((description as { types?: string[] } | undefined)?.types?.length ?? 0) > 0
 }

@@ -3,10 +3,11 @@ import { TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import { wallClock } from '../base/timers.ts'
 import { readTraceToken, serveCall, tracesIncoming } from '../erlang/process/call-trace.ts'
-import { exact } from '../erlang/term/exact.ts'
+import type { EncodedTerm } from '../erlang/term/encoder.ts'
 import { type Atom, EncodeError, isTuple, type Term, tuple } from '../erlang/term/index.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { CallResult, MethodStats } from './call-stats.ts'
+import { callValue, encodeCallValue, reportUnsendable } from './call-values.ts'
 import type { CallerState } from './caller-state.ts'
 import type { CallMeta, ServedCall } from './current-call.ts'
 import { describeError, type ErrorDetails, isRegisteredError } from './errors.ts'
@@ -197,12 +198,30 @@ export class IncomingCall implements ServedCall {
   reply(value: unknown, errors?: ErrorDetails): void {
     try {
       if (isAsyncIterable(value)) return this.#stream(value, errors)
-      this.#sendLast(RESULT, exact(value))
+      this.#sendResult(value)
       this.#caller.failures.succeeded(this)
       this.#count('ok')
     } catch (error) {
       this.#producer?.stop()
-      this.fail(EncodeError.of(error, 2))
+      this.fail(error)
+    }
+  }
+
+  #sendResult(value: unknown): void {
+    try {
+      this.#sendLast(RESULT, callValue(value))
+    } catch (error) {
+      if (!(error instanceof EncodeError)) throw error
+      this.#sendLast(RESULT, this.#encode(value, 'result') as unknown as Term)
+    }
+  }
+
+  #encode(value: unknown, part: 'result' | 'item'): EncodedTerm {
+    const { types } = this.#caller.core.options
+    try {
+      return encodeCallValue(value, types)
+    } catch (error) {
+      throw reportUnsendable(error, `${this.module}.${this.method}`, part, types)
     }
   }
 
@@ -274,7 +293,7 @@ export class IncomingCall implements ServedCall {
     const { core, failures, node, transport } = this.#caller
     this.extend(undefined)
     this.#producer = new StreamProducer(source, {
-      types: core.options.types,
+      encode: (value) => this.#encode(value, 'item'),
       item: (value) => {
         failures.succeeded(this)
         return this.#send(ITEM, value as unknown as Term) ?? transport.whenWritable(node)

@@ -130,6 +130,7 @@ export class ModuleDirectory {
       const send = (args: readonly unknown[], own: CallSettings): Promise<unknown> => {
         const call = new ModuleCall(this.#channel, this.#balancer, module, method, args, own)
         call.pool = pool
+        call.outliers = this.#channel.outliers
         call.isIdempotent = idempotent
         return call.start()
       }
@@ -144,12 +145,14 @@ export class ModuleDirectory {
 
     return {
       module: group,
+      name: module.name,
       cursor: randomInt(2 ** 16),
       providers: () => {
         const members = scope.members(group)
         // A leaving node has left its groups, but the calls that it is draining may still need its own modules.
         return members.length === 0 && this.#exposed.has(group) ? self : members
       },
+      isEjected: (node) => this.#channel.outliers.isEjected(module.name, node),
       explainAbsence: () =>
         `none of the ${this.#core.nodes('connected').length} connected nodes has called expose({ ${module.name} })`,
     }
@@ -241,6 +244,7 @@ function parseModules(
 
 interface ModulePool extends ProviderPool {
   readonly module: Term
+  readonly name: string
   onFirstCall?: ((node: Atom) => void) | undefined
 }
 
@@ -253,6 +257,7 @@ class ModuleCall extends TypedCall implements BalancedCall {
   attempt(node: Atom): void {
     this.pool.onFirstCall?.(node)
     this.pool.onFirstCall = undefined
+    this.outliers?.sent(this.pool.name, node)
     this.sendTo(node, SERVICE, this.pool.module)
   }
 }

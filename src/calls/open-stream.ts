@@ -5,6 +5,7 @@ import type { Atom, Term } from '../erlang/term/index.ts'
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
 import { type ErrorClass, noteCallFailure, restoreError } from './errors.ts'
+import type { OutlierDetector } from './outliers.ts'
 import { StreamConsumer, type StreamControl } from './streams.ts'
 import { ACK, CANCEL, ERROR, ITEM, onAnyAbort, RESULT } from './wire.ts'
 
@@ -28,8 +29,11 @@ export class OpenStream implements TrackedCall, StreamControl {
   readonly #channel: CallChannel
   readonly #origin: StreamOrigin
   readonly #stopWatchingSignals: () => void
+  /** Cleared by the first message. A generator opens its stream before it has run, so only that message counts. */
+  #outliers: OutlierDetector | undefined
 
-  constructor(channel: CallChannel, origin: StreamOrigin) {
+  constructor(channel: CallChannel, origin: StreamOrigin, outliers: OutlierDetector | undefined) {
+    this.#outliers = outliers
     this.node = origin.node
     this.#channel = channel
     this.#origin = origin
@@ -40,6 +44,11 @@ export class OpenStream implements TrackedCall, StreamControl {
   }
 
   receive(kind: Term, value: Term, bytes: number): void {
+    const { module, name } = this.#origin.target
+    if (kind === ERROR) this.#outliers?.failed(module.name, name.name, this.node, value)
+    else this.#outliers?.succeeded(module.name, name.name, this.node)
+    this.#outliers = undefined
+
     const failure = findTypeFailure(value)
     if (kind === RESULT) this.#end(undefined)
     else if (kind === ERROR)

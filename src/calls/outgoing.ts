@@ -16,11 +16,13 @@ import {
 import { exact } from '../erlang/term/exact.ts'
 import { type Atom, atom, EncodeError, type Term } from '../erlang/term/index.ts'
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'
+import { encodeCallValue, explainUnsendable } from './call-values.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
 import type { Interceptor, ProxyCall } from './current-call.ts'
 import { checkErrorClasses, type ErrorClass, restoreError, throwWithCallerStack } from './errors.ts'
 import { resolveInterceptors } from './interceptors.ts'
 import { OpenStream } from './open-stream.ts'
+import type { OutlierDetector } from './outliers.ts'
 import { isAsyncIterable } from './streams.ts'
 import {
   CALL,
@@ -30,7 +32,6 @@ import {
   ERROR,
   EXPIRED,
   EXTEND,
-  encodeValue,
   FROM_BEAM,
   onAnyAbort,
   REFUSED,
@@ -124,6 +125,8 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   isIdempotent = false
   /** Why the current attempt has no reply yet, if its node has said so. */
   delayReason: string | undefined = undefined
+  /** Learns the outcome, if the call has a choice of providers. */
+  outliers: OutlierDetector | undefined = undefined
   readonly #channel: CallChannel
   readonly #router: CallRouter<TypedCall>
   readonly #name: string
@@ -170,10 +173,18 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     const copy = copyPlainData(given)
     const split = copy === undefined ? splitSignals(given) : undefined
     const args = split?.args ?? given
-    this.#args = copy === undefined ? (encodeValue(args, channel.core.options.types) as unknown as Term) : exact(copy)
+    this.#args = copy === undefined ? this.#encode(args) : exact(copy)
     this.#arity = args.length
     this.#signalPositions = settings.isFromBeam ? FROM_BEAM : split?.positions
     this.#signals = split === undefined ? settings.signals : [...settings.signals, ...split.signals]
+  }
+
+  #encode(args: readonly unknown[]): Term {
+    try {
+      return encodeCallValue(args, this.#channel.core.options.types) as unknown as Term
+    } catch (error) {
+      throw explainUnsendable(error, `${this.#name}.${this.#method}`, 'arguments')
+    }
   }
 
   /** Describes the call for an `RpcError`. */
@@ -263,8 +274,12 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, this.#label)
     if (conditions.has(TIMED_OUT_PROVIDER)) conditions.clear(TIMED_OUT_PROVIDER, this.labelOn(this.#label, node))
 
-    if (kind === ERROR) return this.fail(this.restoreError(value))
     if (kind === STREAM) return this.#openStream(node)
+    if (kind === ERROR) {
+      this.outliers?.failed(this.#name, this.#method, node, value)
+      return this.fail(this.restoreError(value))
+    }
+    this.outliers?.succeeded(this.#name, this.#method, node)
 
     const failure = findTypeFailure(value)
     if (failure !== undefined) return this.fail(failure)
@@ -357,7 +372,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   #openStream(node: Atom): void {
     const { errors } = this.#settings
     const origin = { id: this.#id, node, target: this.target, signals: this.#signals, errors, trace: this.#trace }
-    const stream = new OpenStream(this.#channel, origin)
+    const stream = new OpenStream(this.#channel, origin, this.outliers)
     this.#channel.track(stream, this.#id)
     this.resolve(stream.consumer.createIterator())
   }

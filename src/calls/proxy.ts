@@ -7,7 +7,11 @@ import { NOT_REMOTE } from './methods.ts'
 export type Stub = (...args: unknown[]) => unknown
 
 /** The target of every proxy. A plain object would be sent as `{}`, whereas the encoder rejects a class instance. */
-class RemoteProxy {}
+class RemoteProxy {
+  get [Symbol.toStringTag](): string {
+    return 'RemoteProxy'
+  }
+}
 
 /**
  * Creates an object whose every property is a stub for the remote method of the same name. A test can replace

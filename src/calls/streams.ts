@@ -109,7 +109,8 @@ class ReaderIterator implements AsyncIterableIterator<unknown> {
 
 /** Where a {@link StreamProducer} sends its items. */
 export interface StreamSink {
-  readonly types?: TypeRegistry
+  /** @throws EncodeError */
+  encode(value: unknown): EncodedTerm
   /** Sends an item. Returns a promise if the connection is congested. */
   item(value: EncodedTerm): Promise<void> | undefined
   /** Called once when the source ends or fails, unless the producer was stopped. */
@@ -159,7 +160,7 @@ export class StreamProducer {
           return this.#sink.end()
         }
 
-        const item = encodeValue(value, this.#sink.types)
+        const item = this.#sink.encode(value)
         this.#sizes.push(item.bytes.length)
         this.#unackedBytes += item.bytes.length
         await this.#sink.item(item)

@@ -4,6 +4,7 @@ import { nextTurn, soon, takeTurn } from '../base/turn.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
 import { type Atom, atom, type Pid } from '../erlang/term/index.ts'
 import { findOpaque } from '../erlang/term/opaque-value.ts'
+import { AnyKeysTerm } from './call-values.ts'
 import { decodeValue, encodeValue, VALUE_TERMS, type WireMessage } from './wire.ts'
 
 const PROCESS_NAME = atom('tsunagi_calls')
@@ -46,12 +47,16 @@ export class CallTransport {
   }
 
   /**
-   * Says why a node must not get a value: version 0.4.0 would pass a registered one to the application as a plain object.
+   * Says why a node must not get a value: version 0.4.0 would pass a registered one to the application as a plain object,
+   * and version 0.5.0 an object with a long key in its encoded form.
    *
    * @throws EncodeError
    */
   explainUnsupported(node: Atom, value: unknown): string | undefined {
     const { options, peers } = this.#core
+    if (value instanceof AnyKeysTerm && peers.linkTo(node)?.supports('any-keys') === false) {
+      return `an object key that is longer than 255 characters, or not valid Unicode, needs Tsunagi 0.6.0 on ${node.name}`
+    }
     if (options.types.isEmpty || peers.linkTo(node)?.supports('types') !== false) return undefined
     const found = findOpaque(decodeValue(encodeValue(value, options.types).bytes))
     return found && `the registered type ${found.type} needs Tsunagi 0.5.0 on ${node.name}`

@@ -13,7 +13,8 @@ export type Callable = Method | (abstract new (...args: never[]) => unknown)
 export type UntypedApi = Record<string, (...args: any[]) => any>
 
 /**
- * Tells the compiler about the `types` option, so that methods and actor state can use those types.
+ * Tells the compiler about the `types` option, so that methods and actor state can use those types. With
+ * `instances: 'json'`, a method can return any instance, and its caller gets the type of the plain form.
  *
  * @example
  * declare module 'tsunagi' {
@@ -97,6 +98,38 @@ type SentArgument<T> = T extends AbortSignal
       : T
     : T
 
+/** What the `instances: 'json'` option makes of a value. */
+type PlainInstances<T> = T extends Leaf
+  ? T
+  : T extends { toJSON(...args: never[]): infer Json }
+    ? PlainInstances<Json>
+    : T extends ReadonlyMap<infer Key, infer Value>
+      ? Map<PlainInstances<Key>, PlainInstances<Value>>
+      : T extends ReadonlySet<infer Item>
+        ? Set<PlainInstances<Item>>
+        : T extends readonly (infer Item)[]
+          ? PlainInstances<Item>[]
+          : T extends Callable | PromiseLike<unknown> | AsyncIterable<unknown>
+            ? T
+            : T extends object
+              ? { [Key in keyof T as IsMethod<T[Key]> extends true ? never : Key]: PlainInstances<T[Key]> }
+              : T
+
+type IsMethod<T> = unknown extends T
+  ? false
+  : [T] extends [null | undefined]
+    ? false
+    : [NonNullable<T>] extends [Callable]
+      ? true
+      : false
+
+/** A result as it arrives. */
+type Received<T> = Register extends { readonly instances: 'json' }
+  ? IsSendable<T> extends true
+    ? T
+    : PlainInstances<T>
+  : T
+
 /** The type of the result, or of each item if the result is a stream. */
 type SentResult<Result> = Awaited<Result> extends AsyncIterable<infer Item> ? Item : Awaited<Result>
 
@@ -104,7 +137,7 @@ type SentResult<Result> = Awaited<Result> extends AsyncIterable<infer Item> ? It
 type AreSendable<Args extends readonly unknown[]> = { [I in keyof Args]: IsSendable<SentArgument<Args[I]>> }[number]
 
 type IsCallable<F> = F extends (...args: infer Args) => infer Result
-  ? false extends AreSendable<Args> | IsSendable<SentResult<Result>>
+  ? false extends AreSendable<Args> | IsSendable<Received<SentResult<Result>>>
     ? false
     : true
   : false
@@ -112,7 +145,7 @@ type IsCallable<F> = F extends (...args: infer Args) => infer Result
 type UnsendableParts<F> = F extends (...args: infer Args) => infer Result
   ?
       | { [I in keyof Args]-?: UnsendablePaths<SentArgument<Args[I]>, `args[${I}]`> }[number]
-      | UnsendablePaths<SentResult<Result>, 'result'>
+      | UnsendablePaths<Received<SentResult<Result>>, 'result'>
   : never
 
 type NeverRemote<Api> =
@@ -142,8 +175,8 @@ type RemoteResult<Result> = unknown extends Result
   : [Result] extends [never]
     ? Promise<never>
     : [Result] extends [AsyncIterable<infer Item>]
-      ? RemoteStream<Item>
-      : Promise<Result>
+      ? RemoteStream<Received<Item>>
+      : Promise<Received<Result>>
 
 type RemoteMethod<F, Name> =
   IsCallable<F> extends false

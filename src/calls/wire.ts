@@ -24,6 +24,7 @@
 // because an array is cheaper to create than a tuple.
 import { TsunagiError } from '../base/errors.ts'
 import { addAbortCallback, removeAbortCallback } from '../base/wait.ts'
+import { fitsAtom } from '../erlang/term/atom.ts'
 import { Decoder } from '../erlang/term/decoder.ts'
 import { encodeTerm } from '../erlang/term/encode.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
@@ -33,6 +34,7 @@ import { checkRestored } from '../erlang/term/opaque-value.ts'
 import { isList } from '../erlang/term/term.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
+import { encodePortable } from './call-values.ts'
 
 /** A message's kind, its id, and the elements that follow. */
 export type WireMessage = readonly Term[]
@@ -129,7 +131,7 @@ export function copyPlainData(container: object, depth = 0): object | undefined 
   const copy: Record<string, unknown> = { ...container }
   let count = 0
   for (const key in copy) {
-    if (++count > MAX_COPIED.values) return undefined
+    if (++count > MAX_COPIED.values || !fitsAtom(key)) return undefined
     if (isPrimitive(copy[key])) continue
     copy[key] = copyPlainData(copy[key] as object, depth + 1)
     if (copy[key] === undefined) return undefined
@@ -167,7 +169,7 @@ export function snapshotMeta(meta: Record<string, unknown>, maxBytes: number, ty
 
 function encodeMeta(meta: object, types: TypeRegistry | undefined): EncodedTerm {
   try {
-    return encodeValue(meta, types)
+    return encodePortable(meta, types)
   } catch (error) {
     // The encoder's message may quote the value.
     throw error instanceof EncodeError ? new EncodeError('a value cannot be sent', `meta${error.path}`) : error

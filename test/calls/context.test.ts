@@ -56,7 +56,10 @@ it('inherits nothing in outsideCall', async () => {
   const later = () => Promise.resolve().then(() => remote.meta())
   node.expose({ mirror, outer: { run: () => Promise.all([outsideCall(later), later()]) } }, { context: true })
 
-  expect(await withOptions(node.proxy<{ run(): unknown }>('outer'), { meta: { user: 'ada' } }).run()).toEqual([{}, { user: 'ada' }])
+  expect(await withOptions(node.proxy<{ run(): unknown }>('outer'), { meta: { user: 'ada' } }).run()).toEqual([
+    {},
+    { user: 'ada' },
+  ])
 })
 
 describe("the signal in a proxy's interceptor", () => {
@@ -128,7 +131,9 @@ it('runs a list of interceptors from the outside in, on both sides', async () =>
     }
   node.expose({ mirror }, { intercept: [mark('c'), mark('d')] })
 
-  expect(await node.proxy<typeof mirror>('mirror', { intercept: [mark('a'), mark('b')] }).meta()).toEqual({ path: 'abcd' })
+  expect(await node.proxy<typeof mirror>('mirror', { intercept: [mark('a'), mark('b')] }).meta()).toEqual({
+    path: 'abcd',
+  })
   expect(() => node.proxy('mirror', { intercept: [undefined as never] })).toThrow('a list of functions')
 })
 

@@ -72,3 +72,48 @@ describeRelease('0.4.0', 'a node that knows neither meta nor deadlines', (releas
     await held
   })
 })
+
+describeRelease('0.5.0', 'a node that knows only atoms as keys, and fixed deadlines', (released) => {
+  const app = { echo: (value: object) => value, long: () => ({ ['k'.repeat(256)]: 1 }) }
+
+  it('gets no long key in either direction', async () => {
+    await using cluster = await Cluster.create()
+    const old = await cluster.start('old', {}, released.startNode)
+    const node = await cluster.start('new', { connectTo: old.name })
+    old.expose({ onOld: app })
+    node.expose({ onNew: app })
+
+    const unsupported = { code: 'ERR_UNSUPPORTED', message: expect.stringContaining('0.6.0') }
+    expect(await failure(node.proxy<typeof app>('onOld').echo(app.long()))).toMatchObject(unsupported)
+    expect(await failure(old.proxy<typeof app>('onNew').long())).toMatchObject(unsupported)
+    for (const remote of [node.proxy<typeof app>('onOld'), old.proxy<typeof app>('onNew')]) {
+      expect(await remote.echo({ at: new Date(1) })).toEqual({ at: new Date(1) })
+    }
+  })
+
+  it('finishes a nested call whose deadline is extended', async () => {
+    await using cluster = await Cluster.create()
+    const old = await cluster.start('old', {}, released.startNode)
+    const node = await cluster.start('new', { connectTo: old.name })
+    const [started, release, background] = [deferred(), deferred<string>(), deferred<string>()]
+    const inner = {
+      run() {
+        started.resolve()
+        return release.promise
+      },
+    }
+    const outer = {
+      run() {
+        background.resolve(node.proxy<typeof inner>('inner', { timeout: 120_000 }).run())
+        return started.promise
+      },
+    }
+    old.expose({ inner })
+    node.expose({ outer }, { context: true })
+
+    await old.proxy<typeof outer>('outer', { timeout: 30_000 }).run()
+    await node.ping(old.name)
+    release.resolve('done')
+    expect(await background.promise).toBe('done')
+  })
+})

@@ -162,6 +162,8 @@ export const FEATURES: readonly string[] = [
   'call-context',
   // Registered values in typed calls; see `term/type-registry.ts`.
   'types',
+  // Objects in typed calls whose keys cannot be atoms; see `calls/call-values.ts`.
+  'any-keys',
   // Traces of any length. Version 0.2.0 nodes check for this feature.
   'long-traces',
   // Stores exchange messages only with nodes that list this feature. Version 0.1.0 uses a different message format.

@@ -121,6 +121,11 @@ export interface NodeOptions extends TermOptions {
    * `{ NotFound, Decimal: { is, encode, decode } }`. See `docs/data-types.md`. Default: none.
    */
   readonly types?: Types
+  /**
+   * With `'json'`, an instance of an unregistered class in a typed call's arguments or result is sent as the result of its
+   * `toJSON`, or as its own enumerable properties, including any secrets. Default `'reject'`: it fails with `ERR_ENCODE`.
+   */
+  readonly instances?: 'reject' | 'json'
   /** Limits on sizes and counts; see `docs/limits.md`. */
   readonly limits?: Partial<Limits>
   /** Default: warnings and errors on stderr. pino and similar loggers work. */
@@ -153,7 +158,7 @@ const RULES = {
 } as const
 
 /** Options that are validated separately because they depend on other options. */
-const DEPENDENT_OPTIONS = ['name', 'sname', 'listen', 'epmd', 'tls', 'types', ...TERM_OPTIONS] as const
+const DEPENDENT_OPTIONS = ['name', 'sname', 'listen', 'epmd', 'tls', 'types', 'instances', ...TERM_OPTIONS] as const
 
 /** The names of all options of a node. */
 export const NODE_OPTIONS: readonly string[] = [...Object.keys(RULES), ...DEPENDENT_OPTIONS]
@@ -191,6 +196,7 @@ export function resolveNodeOptions(options: NodeOptions, about: ClusterMetadata 
   const { epmd = {}, tls } = options
   if (epmd !== false) plainObject(epmd, 'epmd', 'an object of EPMD options, or false')
   const types = new TypeRegistry(options.types, name.full, resolved.logger)
+  types.sendsInstances = oneOf('reject', 'json')(options.instances ?? 'reject', 'instances') === 'json'
   return {
     ...resolved,
     name,

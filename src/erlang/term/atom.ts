@@ -118,8 +118,17 @@ function remember(found: Atom): Atom {
   return found
 }
 
+/** Whether {@link atom} accepts a name. */
+export function fitsAtom(name: string): boolean {
+  return !isTooLong(name) && name.isWellFormed()
+}
+
+function isTooLong(name: string): boolean {
+  return name.length > MAX_ATOM_CHARACTERS && [...name].length > MAX_ATOM_CHARACTERS
+}
+
 function createAtom(name: string): Atom {
-  if (name.length > MAX_ATOM_CHARACTERS && [...name].length > MAX_ATOM_CHARACTERS) {
+  if (isTooLong(name)) {
     throw new TsunagiError('ERR_ENCODE', `an atom has at most ${MAX_ATOM_CHARACTERS} characters, got ${name.length}`)
   }
   if (!name.isWellFormed()) {

@@ -58,6 +58,7 @@ function writeTerm(term: Term, context: EncodeContext): Buffer {
   encoder.marks = 'all'
   encoder.markBytes = false
   encoder.forBeam = false
+  encoder.anyKeys = false
   cachedContext = context
   return bytes
 }
@@ -104,6 +105,8 @@ export interface EncodedTermOptions extends EncodeOptions {
   readonly forTsunagi?: boolean
   /** The result is sent only to nodes that support native records. Default false. Not needed with `forTsunagi`. */
   readonly nativeRecords?: boolean
+  /** The result is sent only to nodes with the feature `any-keys`. Default false. */
+  readonly anyKeys?: boolean
 }
 
 /**
@@ -125,6 +128,7 @@ export function encodeTerm(value: Term, options: EncodedTermOptions = {}, regist
   encoder.markBytes = forTsunagi
   encoder.forBeam = !forTsunagi
   encoder.nativeRecords = options.nativeRecords === true
+  encoder.anyKeys = options.anyKeys === true
 
   const bytes = writeTerm(term, context)
   return new EncodedTerm(bytes, [...(refs?.atoms ?? [])], [...(refs?.keys ?? [])])
@@ -168,6 +172,7 @@ export function withErrorPath(term: unknown, error: unknown, by: Encoder): unkno
   const probe = createContext()
   probe.encoder.stringKeys = by.stringKeys
   probe.encoder.types = by.types
+  probe.encoder.anyKeys = by.anyKeys
   probe.encoder.forBeam = by.forBeam
   probe.encoder.nativeRecords = by.nativeRecords
   return new EncodeError(error.message, locate(term, '', 0, probe))

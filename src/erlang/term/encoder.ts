@@ -1,5 +1,5 @@
 import { types } from 'node:util'
-import { type Atom, AtomClass, atom, isAtom } from './atom.ts'
+import { type Atom, AtomClass, atom, fitsAtom, isAtom } from './atom.ts'
 import { ORIGIN, recordLabel, recordMeta, seenRecords } from './ecto-records.ts'
 import { EncodeError, MAX_ENCODE_DEPTH, tooDeep } from './errors.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
@@ -7,6 +7,7 @@ import {
   MARK_KEY,
   MARK_VALUE,
   nonFiniteAtom,
+  objectStruct,
   registeredStruct,
   type Struct,
   toStruct,
@@ -75,6 +76,8 @@ export class Encoder {
   forBeam = false
   /** The receiver supports native records, as OTP 29 does. Only relevant with `forBeam`. */
   nativeRecords = false
+  /** The receiver can read objects with keys that cannot be atoms; see `js-values.ts`. */
+  anyKeys = false
   /** The registered types of the node that is encoding. */
   types: TypeRegistry | undefined
   /** Set while the contents of an {@link ExactValue} are written. */
@@ -400,13 +403,13 @@ export class Encoder {
     out.raw(value)
   }
 
-  #exact({ value }: ExactValue, depth: number): void {
+  #exact({ value, minDepth }: ExactValue, depth: number): void {
     const { stringKeys } = this
     const wasExact = this.#isExact
     this.stringKeys = false
     this.#isExact = true
     try {
-      this.#term(value, depth)
+      this.#term(value, Math.max(depth, minDepth))
     } finally {
       this.stringKeys = stringKeys
       this.#isExact = wasExact
@@ -440,6 +443,7 @@ export class Encoder {
   /** MAP_EXT with atom keys (or binaries with `keys: 'strings'`, unless the object is an Elixir struct). */
   #plain(value: object, depth: number): void {
     if (seenRecords.any && this.#ectoRecord(value, depth)) return
+    if (this.anyKeys && !Object.keys(value).every(fitsAtom)) return this.#struct(objectStruct(value), depth)
     if (depth >= MAX_ENCODE_DEPTH) throw tooDeep()
     const out = this.out
     const at = out.position - out.start
@@ -605,9 +609,12 @@ export class ExactValue {
   }
 
   readonly value: unknown
+  /** The value counts as nested at least this deep, which leaves room for an envelope. */
+  readonly minDepth: number
 
-  constructor(value: unknown) {
+  constructor(value: unknown, minDepth = 0) {
     this.value = value
+    this.minDepth = minDepth
   }
 }
 

@@ -45,7 +45,9 @@ export class EncodeError extends TsunagiError {
 export const MAX_ENCODE_DEPTH = 2000
 
 export function tooDeep(): EncodeError {
-  return new EncodeError(`a value is nested deeper than ${MAX_ENCODE_DEPTH} levels, or contains itself`)
+  return new EncodeError(
+    `a value and its envelope are nested deeper than ${MAX_ENCODE_DEPTH} levels, or the value contains itself`,
+  )
 }
 
 /** Number of characters shown on each side of the error's position. */

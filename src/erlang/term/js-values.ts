@@ -8,6 +8,8 @@
 //   RegExp             %{type: "RegExp", source: _, flags: _}
 //   typed array        %{type: "Float32Array", bytes: _}
 //
+// In typed calls, an object with a key that cannot be an atom is sent as %{type: "Object", keys: _, values: _}.
+//
 // Only marked terms are converted back, so a struct that Elixir sends remains a plain object. There are two marks:
 //
 // - The wire mark is a LIST_EXT with no elements, whose tail is the term. BEAM nodes and earlier Tsunagi versions
@@ -157,6 +159,10 @@ function dateStruct(date: Date): Struct {
   }
 }
 
+export function objectStruct(object: object): Struct {
+  return { type: 'Object', keys: Object.keys(object), values: Object.values(object) }
+}
+
 /** Omits the `version` field of Elixir 1.14 and earlier, whose functions also accept sets without it. */
 export function setStruct(members: Iterable<unknown>): Struct {
   const map = new Map<unknown, Term>()
@@ -239,11 +245,19 @@ export function fromStruct(fields: Struct, charge: (parts: number) => void): unk
       return nonFiniteNumber(fields.value as Term)
     case 'Invalid Date':
       return new Date(Number.NaN)
+    case 'Object':
+      return toObject(fields)
     case 'RegExp':
       return toRegExp(fields, charge)
     default:
       return isBytes(fields.bytes) ? toView(type, fields.bytes) : undefined
   }
+}
+
+function toObject({ keys, values }: Struct): object | undefined {
+  if (!Array.isArray(keys) || !Array.isArray(values) || keys.length !== values.length) return undefined
+  if (!keys.every((key) => typeof key === 'string')) return undefined
+  return Object.fromEntries(keys.map((key, i) => [key, values[i]]))
 }
 
 function toDate(fields: Struct): Date | undefined {

@@ -67,6 +67,8 @@ export class TypeRegistry {
   readonly isEmpty: boolean
   /** Whether an unregistered type stays opaque without an error, for tools that only print values. */
   acceptsUnknown = false
+  /** Whether typed calls send the instances of unregistered classes as plain objects. */
+  sendsInstances = false
   readonly #node: string
   readonly #logger: Logger
   readonly #codecs = new Map<string, TypeCodec>()

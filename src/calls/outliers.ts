@@ -1,0 +1,117 @@
+import type { Clock } from '../base/clock.ts'
+import { getOrAdd } from '../base/maps.ts'
+import type { Atom, Term } from '../erlang/term/index.ts'
+import { isRegisteredError } from './errors.ts'
+
+const CONSECUTIVE_FAILURES_TO_EJECT = 5
+/** The wait before a trial call doubles after each failed one, between these bounds. */
+const FIRST_TRIAL_DELAY_MS = 1000
+const MAX_TRIAL_DELAY_MS = 4000
+/** The weight of the latest call in a provider's failure rate. */
+const RATE_WEIGHT = 0.1
+/** A provider that fails more often than this is no evidence against another one. */
+const MAX_HEALTHY_RATE = 0.25
+/** Below this rate, a provider's failures are forgotten. */
+const NEGLIGIBLE_RATE = 0.01
+
+/** The recent failures of one module on one provider. */
+interface FailureHistory {
+  /** An exponentially weighted moving average. */
+  rate: number
+  consecutive: number
+  /** The methods of the consecutive failures, and whether their latest call on another provider has succeeded. */
+  readonly methods: Map<string, boolean>
+  /** Set while the provider is ejected. */
+  ejection: { trialAt: number; delayMs: number } | undefined
+}
+
+/**
+ * Ejects a provider whose calls to a module keep failing while another provider answers the same method. Without this,
+ * a broken provider would attract calls, because it fails fast and so has the fewest in flight. An ejected provider gets
+ * an occasional trial call, and its first success restores it.
+ */
+export class OutlierDetector {
+  readonly #clock: Clock
+  /** By module and provider. It is empty while all calls succeed. */
+  readonly #histories = new Map<string, Map<Atom, FailureHistory>>()
+
+  constructor(clock: Clock) {
+    this.#clock = clock
+  }
+
+  /** Whether a provider is only the last resort for a module's calls. */
+  isEjected(module: string, node: Atom): boolean {
+    const ejection = this.#historiesOf(module)?.get(node)?.ejection
+    return ejection !== undefined && this.#clock.now() < ejection.trialAt
+  }
+
+  /** Notes an attempt, so that an ejected provider gets only one trial call at a time. */
+  sent(module: string, node: Atom): void {
+    const ejection = this.#historiesOf(module)?.get(node)?.ejection
+    if (ejection === undefined || this.isEjected(module, node)) return
+    ejection.delayMs = Math.min(2 * ejection.delayMs, MAX_TRIAL_DELAY_MS)
+    ejection.trialAt = this.#clock.now() + ejection.delayMs
+  }
+
+  succeeded(module: string, method: string, node: Atom): void {
+    const histories = this.#historiesOf(module)
+    if (histories === undefined) return
+
+    const own = histories.get(node)
+    if (own !== undefined) {
+      own.rate *= 1 - RATE_WEIGHT
+      own.consecutive = 0
+      own.methods.clear()
+      own.ejection = undefined
+      if (own.rate < NEGLIGIBLE_RATE) this.#forget(module, node)
+      if (own.rate > MAX_HEALTHY_RATE) return
+    }
+
+    for (const other of histories.values()) {
+      if (!other.methods.has(method)) continue
+      other.methods.set(method, true)
+      this.#judge(other)
+    }
+  }
+
+  /** @param description from `describeError` */
+  failed(module: string, method: string, node: Atom, description: Term): void {
+    if (isRegisteredError(description)) {
+      // The error says nothing about the provider, so a trial that ends this way is repeated.
+      const ejection = this.#historiesOf(module)?.get(node)?.ejection
+      if (ejection !== undefined) ejection.trialAt = this.#clock.now()
+      return
+    }
+
+    const histories = getOrAdd(this.#histories, module, () => new Map<Atom, FailureHistory>())
+    const own = getOrAdd(histories, node, () => ({ rate: 0, consecutive: 0, methods: new Map(), ejection: undefined }))
+    own.rate += (1 - own.rate) * RATE_WEIGHT
+    own.consecutive++
+    if (!own.methods.has(method)) own.methods.set(method, false)
+
+    for (const other of histories.values())
+      if (other !== own && other.methods.has(method)) other.methods.set(method, false)
+    this.#judge(own)
+  }
+
+  /** A provider that reconnects has probably restarted. */
+  down(node: Atom): void {
+    for (const module of this.#histories.keys()) this.#forget(module, node)
+  }
+
+  #historiesOf(module: string): Map<Atom, FailureHistory> | undefined {
+    return this.#histories.size === 0 ? undefined : this.#histories.get(module)
+  }
+
+  #judge(history: FailureHistory): void {
+    if (history.ejection !== undefined || history.consecutive < CONSECUTIVE_FAILURES_TO_EJECT) return
+    if (![...history.methods.values()].includes(true)) return
+    history.ejection = { trialAt: this.#clock.now() + FIRST_TRIAL_DELAY_MS, delayMs: FIRST_TRIAL_DELAY_MS }
+  }
+
+  #forget(module: string, node: Atom): void {
+    const histories = this.#histories.get(module)
+    histories?.delete(node)
+    if (histories?.size === 0) this.#histories.delete(module)
+  }
+}

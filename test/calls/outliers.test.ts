@@ -1,0 +1,74 @@
+import { describe, expect, it } from 'vitest'
+import { FakeClock } from '../../src/testing/index.ts'
+import { clusterOf, knowsProviders, toArray } from './support.ts'
+
+class SoldOut extends Error {}
+
+interface Stock {
+  count(): void
+  list(): AsyncIterable<number>
+}
+
+/** Three providers, each of which throws the error that `errorOf` returns for it, if any. */
+async function setup(errorOf: (provider: number) => Error | undefined) {
+  const clock = new FakeClock()
+  const [caller, ...providers] = (await clusterOf(4, { clock, types: { SoldOut } })).nodes
+  let reached = [0, 0, 0]
+  const exposures = providers.map((node, i) => {
+    const ping = (): void => {
+      reached[i] = (reached[i] as number) + 1
+    }
+    const count = (): void => {
+      ping()
+      const error = errorOf(i)
+      if (error !== undefined) throw error
+    }
+    async function* list() {
+      yield count()
+    }
+    return node.expose({ stock: { count, list }, other: { count: ping } })
+  })
+  await knowsProviders(caller)
+
+  /** Makes 100 calls per second, each through a new proxy, and returns how many have reached each provider. */
+  async function callFor(seconds: number, module = 'stock', method: keyof Stock = 'count'): Promise<number[]> {
+    reached = [0, 0, 0]
+    for (let i = 0; i < 100 * seconds; i++) {
+      const stock = caller.proxy<Stock>(module)
+      await Promise.allSettled([method === 'list' ? toArray(stock.list()) : stock.count()])
+      clock.advance(10)
+    }
+    return reached
+  }
+  return { callFor, exposures }
+}
+
+describe('a provider that fails every call', () => {
+  it.each(['count', 'list'] as const)('gets at most 5%% of the calls to %s() until it recovers', async (method) => {
+    let isBroken = true
+    const { callFor } = await setup((i) => (i === 0 && isBroken ? new Error('no database') : undefined))
+
+    await callFor(1, 'stock', method)
+    expect((await callFor(3, 'stock', method))[0]).toBeLessThanOrEqual(2)
+    isBroken = false
+    await callFor(4, 'stock', method)
+    expect((await callFor(1, 'stock', method))[0]).toBeGreaterThan(20)
+  })
+
+  it('keeps its share of other modules, and is the last resort', async () => {
+    const { callFor, exposures } = await setup((i) => (i === 0 ? new Error('no database') : undefined))
+
+    await callFor(0.5)
+    expect((await callFor(0.3, 'other'))[0]).toBeGreaterThan(3)
+    await Promise.all(exposures.slice(1).map((exposure) => exposure.close()))
+    expect(await callFor(0.3)).toEqual([30, 0, 0])
+  })
+})
+
+it.each([
+  ['a registered error', (i: number) => (i === 0 ? new SoldOut() : undefined)],
+  ['a failure that all providers share', () => new Error('no database')],
+])('ejects no provider for %s', async (_, errorOf) => {
+  const { callFor } = await setup(errorOf)
+  expect(Math.min(...(await callFor(1)))).toBeGreaterThan(15)
+})
