@@ -1,5 +1,5 @@
 import { withoutContext } from './async-context.ts'
-import { describe } from './errors.ts'
+import { describe, errorMessage, errorMessageWithName, TsunagiError } from './errors.ts'
 import { onRejection } from './promise-like.ts'
 import { printableLines } from './terminal-text.ts'
 
@@ -14,12 +14,32 @@ export interface Logger {
   error(data: object, message: string): void
 }
 
-/** The default logger: prints warnings and errors as single lines to stderr. */
+/** The default logger: prints warnings and errors to stderr, with the message and stack of the error in `data.err`. */
 export const stderrLogger: Logger = {
   debug() {},
   info() {},
-  warn: (_data, message) => print(message),
-  error: (_data, message) => print(message),
+  warn: (data, message) => print(isOperational(errorOf(data)) ? message : withError(message, errorOf(data))),
+  error: (data, message) => print(withError(message, errorOf(data))),
+}
+
+function errorOf(data: object | undefined): unknown {
+  return (data as { readonly err?: unknown } | undefined)?.err
+}
+
+/** A warning about the network or the system already explains its error, whose stack shows no application code. */
+function isOperational(error: unknown): boolean {
+  if (error instanceof AggregateError && Array.isArray(error.errors)) return error.errors.every(isOperational)
+  return error instanceof TsunagiError || (error instanceof Error && ('syscall' in error || 'library' in error))
+}
+
+/** Appends the parts of an error that the message lacks. */
+function withError(message: string, error: unknown): string {
+  if (error === undefined) return message
+  const text = message.includes(errorMessage(error)) ? message : `${message}: ${errorMessageWithName(error)}`
+
+  const stack = error instanceof Error && typeof error.stack === 'string' ? error.stack : ''
+  const start = stack.search(/\n +at /)
+  return start < 0 || text.includes(stack.slice(start)) ? text : text + stack.slice(start)
 }
 
 /** Escapes the message, which may contain text from a peer. */

@@ -122,6 +122,24 @@ describe('loggers', () => {
       write.mockRestore()
     }
   })
+
+  const bug = Object.assign(new TypeError('no id'), { stack: 'TypeError: no id\n    at app.js:1' })
+  const outage = Object.assign(new Error('refused'), { syscall: 'connect' })
+  it.each<['warn' | 'error', string, unknown, string]>([
+    ['error', 'it threw', bug, 'it threw: TypeError: no id\n      at app.js:1'],
+    ['warn', 'it failed: no id', bug, 'it failed: no id\n      at app.js:1'],
+    ['error', `it threw: ${bug.stack}`, bug, 'it threw: TypeError: no id\n      at app.js:1'],
+    ['error', 'it threw', 'a string', 'it threw: a string'],
+    ['warn', 'cannot connect', outage, 'cannot connect'],
+  ])('print the message and stack of an error once, except for outages: %s %j', (level, message, err, expected) => {
+    const write = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
+    try {
+      stderrLogger[level]({ err }, message)
+      expect(write.mock.calls).toEqual([[`tsunagi: ${expected}\n`]])
+    } finally {
+      write.mockRestore()
+    }
+  })
 })
 
 describe('limits', () => {
