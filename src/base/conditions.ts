@@ -1,6 +1,6 @@
 import type { Clock } from './clock.ts'
-import { getOrAdd, setLatest } from './maps.ts'
 import { duration, oneOf, required, resolveOptions, string } from './options.ts'
+import { ScanResistantMap } from './scan-resistant-map.ts'
 
 /** Something that needs an operator's attention, such as work that has stalled. See {@link Conditions.raise}. */
 export interface Condition {
@@ -14,8 +14,13 @@ export interface Condition {
   readonly reason?: string | undefined
   /** How to fix the problem, in full sentences. */
   readonly advice: string
-  /** `'alarm'` means that work has stopped, and `'warning'` that it is at risk. Default `'alarm'`. */
-  readonly level?: 'alarm' | 'warning' | undefined
+  /**
+   * `'alarm'` means that work has stopped, and `'warning'` that it is at risk. A `'notice'` may be harmless, so it is
+   * shown but does not count as a problem. Default `'alarm'`.
+   */
+  readonly level?: 'alarm' | 'warning' | 'notice' | undefined
+  /** How many milliseconds the condition has already lasted, if it is detected late. Counts toward `after`. Default 0. */
+  readonly age?: number | undefined
   /**
    * The condition is reported once it is raised again this many milliseconds after it was first raised. The default,
    * 20,000, outlasts a failover or a restart. 0 reports it immediately.
@@ -28,23 +33,30 @@ export interface Condition {
 }
 
 /** A condition that has lasted long enough to be reported. */
-export interface ActiveCondition extends Omit<Condition, 'after' | 'level' | 'ttl'> {
+export interface ActiveCondition extends Omit<Condition, 'after' | 'age' | 'level' | 'ttl'> {
   readonly level: 'alarm' | 'warning'
-  /** When the condition was first raised, on `node.clock`. */
+  /** When the condition began, on `node.clock`. */
   readonly since: number
 }
 
+/** A condition with the level `'notice'` that has lasted long enough to be shown. */
+export interface ActiveNotice extends Omit<ActiveCondition, 'level'> {
+  readonly level: 'notice'
+}
+
 interface RaisedCondition {
-  readonly condition: ActiveCondition
+  readonly condition: ActiveCondition | ActiveNotice
   readonly isActive: boolean
   readonly expiresAt: number
 }
 
 /** The default `ttl` of a condition. */
 export const CONDITION_TTL_MS = 60_000
-/** Above these limits, the condition that was raised least recently is dropped. */
+/** Above these limits, only some of the conditions are tracked. */
 const MAX_KINDS = 100
 const MAX_SUBJECTS_PER_KIND = 100
+/** Keeps the start of a condition a valid date. */
+const MAX_AGE_MS = 365 * 24 * 60 * 60_000
 
 const RULES = {
   kind: [string, required],
@@ -52,7 +64,8 @@ const RULES = {
   message: [string, required],
   reason: [(value: unknown) => String(value)],
   advice: [string, required],
-  level: [oneOf('alarm', 'warning'), 'alarm'],
+  level: [oneOf('alarm', 'warning', 'notice'), 'alarm'],
+  age: [duration, 0],
   after: [duration, 20_000],
   ttl: [duration, CONDITION_TTL_MS],
   peer: [string],
@@ -73,7 +86,11 @@ const RULES = {
 export class Conditions {
   readonly #clock: Clock
   /** By kind, and then by subject. */
-  readonly #raised = new Map<string, Map<string, RaisedCondition>>()
+  readonly #raised = new ScanResistantMap<string, ScanResistantMap<string, RaisedCondition>>(MAX_KINDS, (subjects) => {
+    subjects.prune()
+    return subjects.size === 0
+  })
+  readonly #isExpired = ({ expiresAt }: RaisedCondition): boolean => this.#clock.now() >= expiresAt
 
   /** Use `node.conditions`. */
   constructor(clock: Clock) {
@@ -82,17 +99,17 @@ export class Conditions {
 
   /** Records that a condition holds now, and replaces its earlier description. @throws OptionError */
   raise(given: Condition): void {
-    const { after, ttl, ...described } = resolveOptions(given, 'a condition', RULES)
+    const { after, age, ttl, ...described } = resolveOptions(given, 'a condition', RULES)
     const { kind, subject } = described
     const now = this.#clock.now()
 
-    const subjects = getOrAdd(this.#raised, kind, () => new Map<string, RaisedCondition>())
-    setLatest(this.#raised, kind, subjects, MAX_KINDS)
-
+    const subjects = this.#raised.get(kind) ?? new ScanResistantMap(MAX_SUBJECTS_PER_KIND, this.#isExpired)
     const before = subjects.get(subject)
-    const since = before !== undefined && now < before.expiresAt ? before.condition.since : now
+    const since =
+      before !== undefined && now < before.expiresAt ? before.condition.since : now - Math.min(age, MAX_AGE_MS)
     const raised = { condition: { ...described, since }, isActive: now - since >= after, expiresAt: now + ttl }
-    setLatest(subjects, subject, raised, MAX_SUBJECTS_PER_KIND)
+    subjects.set(subject, raised)
+    this.#raised.set(kind, subjects)
   }
 
   /** Clears a condition. Does nothing if it is not raised. */
@@ -102,16 +119,13 @@ export class Conditions {
 
     subjects.delete(subject)
     // Drop expired entries too, so that `has` becomes false again.
-    for (const [oldest, { expiresAt }] of subjects) {
-      if (this.#clock.now() < expiresAt) break
-      subjects.delete(oldest)
-    }
+    subjects.prune()
     if (subjects.size === 0) this.#raised.delete(kind)
   }
 
   /** Whether a condition of this kind may be raised. A hot path can check this before it builds a subject to clear. */
   has(kind: string): boolean {
-    return this.#raised.has(kind)
+    return this.#raised.get(kind) !== undefined
   }
 
   /** Whether a condition holds, and has lasted long enough to be reported. */
@@ -120,10 +134,19 @@ export class Conditions {
     return raised?.isActive === true && this.#clock.now() < raised.expiresAt
   }
 
-  /** The conditions that are currently reported, oldest first. */
+  /** The conditions that are currently reported as problems, oldest first. */
   list(): ActiveCondition[] {
+    return this.#active().filter((condition) => condition.level !== 'notice')
+  }
+
+  /** The notices that are currently shown, oldest first. */
+  notices(): ActiveNotice[] {
+    return this.#active().filter((condition) => condition.level === 'notice')
+  }
+
+  #active(): (ActiveCondition | ActiveNotice)[] {
     const now = this.#clock.now()
-    return Array.from(this.#raised.values(), (subjects) => [...subjects.values()])
+    return Array.from(this.#raised, ([, subjects]) => Array.from(subjects, ([, raised]) => raised))
       .flat()
       .filter(({ expiresAt, isActive }) => isActive && now < expiresAt)
       .map(({ condition }) => condition)

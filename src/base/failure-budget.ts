@@ -1,5 +1,6 @@
 import type { Clock } from './clock.ts'
 import { plainAddress } from './node-name.ts'
+import { ScanResistantMap } from './scan-resistant-map.ts'
 
 /** Options for {@link FailureBudget}. */
 export interface FailureBudgetOptions {
@@ -8,7 +9,7 @@ export interface FailureBudgetOptions {
   readonly maxFailures: number
   /** How long an empty budget takes to refill completely, in milliseconds. It refills gradually. */
   readonly refillMs: number
-  /** The maximum number of addresses to track. The least recently failed address is evicted first. Default 10,000. */
+  /** The maximum number of addresses to track. Default 10,000. */
   readonly addresses?: number
 }
 
@@ -27,8 +28,7 @@ export class FailureBudget {
   readonly #capacity: number
   readonly #refillMs: number
   readonly #maxAddresses: number
-  /** Ordered by their last failure. */
-  readonly #buckets = new Map<string, Bucket>()
+  readonly #buckets: ScanResistantMap<string, Bucket>
   /** Addresses that have succeeded, ordered by their last success. */
   readonly #succeeded = new Set<string>()
 
@@ -37,6 +37,7 @@ export class FailureBudget {
     this.#capacity = most
     this.#refillMs = per
     this.#maxAddresses = addresses
+    this.#buckets = new ScanResistantMap(addresses, (bucket) => this.#remaining(bucket) >= most)
   }
 
   /** Returns the milliseconds until an address may try again. 0 means now. */
@@ -71,9 +72,7 @@ export class FailureBudget {
     const bucket = this.#buckets.get(key) ?? { left: this.#capacity, at: this.#clock.now() }
     bucket.left = Math.max(0, this.#remaining(bucket) - 1)
     bucket.at = this.#clock.now()
-    this.#buckets.delete(key)
     this.#buckets.set(key, bucket)
-    if (this.#buckets.size > this.#maxAddresses) this.#buckets.delete(this.#buckets.keys().next().value as string)
     return Math.floor(bucket.left)
   }
 

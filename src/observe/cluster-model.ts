@@ -76,7 +76,8 @@ export class ClusterModel {
     const wanted = this.#wanted()
     const lost = new Set<string>()
     for (const { left, node, ours } of this.#departures.values()) if (!left && ours) lost.add(node)
-    for (const name of [...own.keys(), ...seen, ...wanted, ...lost]) this.#add(name, now)
+    this.#makeRoom(seen, lost)
+    for (const name of [...seen, ...lost, ...wanted, ...own.keys()]) this.#add(name, now)
 
     for (const node of [...this.#nodes.values()]) {
       if (node.isSelf) continue
@@ -111,6 +112,15 @@ export class ClusterModel {
       }
     }
     return wanted
+  }
+
+  /** Forgets nodes that have left, if they would keep running or lost nodes out of the model. */
+  #makeRoom(seen: ReadonlySet<string>, lost: ReadonlySet<string>): void {
+    const added = [...seen, ...lost].filter((name) => !this.#nodes.has(name) && !isCliNode(name)).length
+    for (const { isSelf, name, state } of this.#nodes.values()) {
+      if (this.#nodes.size + added <= MAX_NODES) return
+      if (!isSelf && state === 'down' && !seen.has(name) && !lost.has(name)) this.#nodes.delete(name)
+    }
   }
 
   #add(name: string, now: number): void {

@@ -57,6 +57,45 @@ describe('a condition', () => {
     expect(subjects()).toContain('payments')
   })
 
+  it.each(['subject', 'kind'])('is reported when ten times as many recur as a node tracks, by %s', (field) => {
+    const { clock, conditions } = setUp()
+    for (let round = 0; round < 3; round++) {
+      for (let i = 0; i < 1000; i++) conditions.raise({ ...PAYMENTS, [field]: `${i}` })
+      clock.advance(10_000)
+    }
+    expect(conditions.list()).toHaveLength(50)
+  })
+
+  it('is reported during a flood of other subjects that never recur', () => {
+    const { clock, conditions, subjects } = setUp()
+    for (let i = 0; i < 1000; i++) {
+      conditions.raise({ ...PAYMENTS, subject: `${i}` })
+      if (i > 200 && i % 10 === 0) conditions.raise(PAYMENTS)
+      clock.advance(50)
+    }
+    expect(subjects()).toEqual(['payments'])
+  })
+
+  it('takes the place of expired ones, even behind one that never expires', () => {
+    const { clock, conditions, subjects } = setUp()
+    conditions.raise({ ...PAYMENTS, ttl: Number.POSITIVE_INFINITY })
+    for (const outage of ['old', 'new']) {
+      clock.advance(60_000)
+      for (let round = 0; round < 3; round++) {
+        for (let i = 0; i < 1000; i++) conditions.raise({ ...PAYMENTS, subject: `${outage} ${i}` })
+        clock.advance(10_000)
+      }
+    }
+    expect(subjects().filter((subject) => subject.startsWith('new'))).toHaveLength(49)
+  })
+
+  it('can be a notice, and can have begun before it was detected', () => {
+    const { clock, conditions } = setUp()
+    conditions.raise({ ...PAYMENTS, level: 'notice', age: 30_000 })
+    expect(conditions.list()).toEqual([])
+    expect(conditions.notices()).toEqual([{ ...PAYMENTS, level: 'notice', since: clock.now() - 30_000 }])
+  })
+
   it('needs advice', () => {
     const { advice, ...rest } = PAYMENTS
     expect(() => setUp().conditions.raise(rest as Condition)).toThrow('advice: expected a non-empty string')

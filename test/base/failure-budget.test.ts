@@ -25,6 +25,13 @@ describe('a failure budget', () => {
     expect(budget.retryAfterMs('a')).toBe(500)
   })
 
+  it('still limits some addresses when ten times as many take turns as it can track', () => {
+    const budget = new FailureBudget({ clock: new FakeClock(), maxFailures: 2, refillMs: 1000, addresses: 10 })
+    const addresses = Array.from({ length: 100 }, (_, i) => `address ${i}`)
+    for (const address of [...addresses, ...addresses]) budget.charge(address)
+    expect(addresses.filter((address) => budget.retryAfterMs(address) > 0)).toHaveLength(5)
+  })
+
   it('forgets the address whose last failure is the oldest', () => {
     const budget = new FailureBudget({ clock: new FakeClock(), maxFailures: 1, refillMs: 1000, addresses: 2 })
     for (const address of ['a', 'b', 'a', 'c']) budget.charge(address)

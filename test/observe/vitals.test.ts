@@ -10,6 +10,16 @@ import { findControlGroup, readDisks, readMemory } from '../../src/observe/repor
 describe('a node that keeps disconnecting', () => {
   const node = 'shop@h'
 
+  it('is noticed when ten times as many nodes flap as are tracked', () => {
+    const relapses = new FlapDetector()
+    const nodes = Array.from({ length: 2000 }, (_, i) => `shop-${i}@h`)
+    for (const round of [0, 1, 2, 3]) {
+      for (const name of nodes) relapses.up(name, 1, round * 4000)
+      for (const name of nodes) relapses.down(name, false, undefined, round * 4000 + 3000)
+    }
+    expect(relapses.current(16_000).length).toBeGreaterThanOrEqual(100)
+  })
+
   it('is in a crash loop if a new process has its name each time', () => {
     const relapses = new FlapDetector()
     for (const start of [0, 1, 2, 3]) {

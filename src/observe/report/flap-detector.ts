@@ -1,3 +1,4 @@
+import { ScanResistantMap } from '../../base/scan-resistant-map.ts'
 import type { AutoNamedProcess } from '../../erlang/peers/auto-named-process.ts'
 
 /** Disconnects that are less than this far apart belong to the same series. */
@@ -46,8 +47,12 @@ interface Series {
 /** Detects crash loops and flapping connections, and distinguishes both from a one-off failure. */
 export class FlapDetector {
   readonly #running = new Map<string, Run>()
-  readonly #ended = new Map<string, EndedRun>()
-  readonly #series = { restarts: new Map<string, Series>(), flaps: new Map<string, Series>() }
+  readonly #ended = new ScanResistantMap<string, EndedRun>(MAX_SERIES, ({ endedAt }) => this.#isOld(endedAt))
+  readonly #series = {
+    restarts: new ScanResistantMap<string, Series>(MAX_SERIES, ({ lastAt }) => this.#isOld(lastAt)),
+    flaps: new ScanResistantMap<string, Series>(MAX_SERIES, ({ lastAt }) => this.#isOld(lastAt)),
+  }
+  #lastDownAt = 0
 
   /** @param creation distinguishes two processes with the same name */
   up(node: string, creation: number, now: number): void {
@@ -68,10 +73,9 @@ export class FlapDetector {
     const run = this.#running.get(node)
     this.#running.delete(node)
     if (run === undefined || isGraceful) return
+    this.#lastDownAt = now
     const counted = process && this.#count('restarts', process.program, node, process.startedAt, now)
     this.#ended.set(node, { ...run, endedAt: now, counted, isAutoNamed: process !== undefined })
-    const [oldest] = this.#ended.keys()
-    if (this.#ended.size > MAX_SERIES) this.#ended.delete(oldest as string)
   }
 
   current(now: number): FlapSeries[] {
@@ -103,15 +107,16 @@ export class FlapDetector {
     if (before !== undefined && endedAt - before.lastAt < MAX_SERIES_GAP_MS) {
       if (startedAt < before.lastAt) return undefined
       before.longest = Math.max(before.longest, endedAt - before.lastAt)
+      series.set(subject, before)
       return Object.assign(before, { times: before.times + 1, lastAt: endedAt, node })
     }
 
     const created = { times: 1, firstAt: endedAt, lastAt: endedAt, longest: 0, node }
-    series.delete(subject)
     series.set(subject, created)
-
-    const [oldest] = series.keys()
-    if (series.size > MAX_SERIES) series.delete(oldest as string)
     return created
+  }
+
+  #isOld(at: number): boolean {
+    return this.#lastDownAt - at >= MAX_SERIES_GAP_MS
   }
 }

@@ -15,8 +15,6 @@ export const REPORTER = 'tsunagi_observe'
 const MAX_COST_PER_SECOND = 20
 /** Page requests cost more because they may scan a very large list. */
 const PAGE_COST = 5
-/** The maximum number of peers whose request costs are tracked. */
-const MAX_PEERS = 1000
 
 const CAST = atom('$gen_cast')
 const DISMISS = atom('dismiss')
@@ -107,7 +105,7 @@ export class ReportService {
   #admits(peer: Atom | undefined, cost: number): boolean {
     if (peer === undefined) return true
     const second = Math.floor(this.#clock.now() / 1000)
-    if (second !== this.#second || this.#spent.size > MAX_PEERS) this.#spent.clear()
+    if (second !== this.#second) this.#spent.clear()
     this.#second = second
     const spent = (this.#spent.get(peer) ?? 0) + cost
     this.#spent.set(peer, spent)
