@@ -24,7 +24,10 @@ export function isConnectionEvent({ type }: MailboxOwner, turn: Turn): boolean {
 /** Returns whether the mailbox has room for a turn. Otherwise the turn has been rejected. */
 export function admit(activation: MailboxOwner, turn: Turn, { environment, problems }: ReportingHost): boolean {
   const error = findOverload(activation, turn, environment.limits.actorMailbox)
-  if (error === undefined) return true
+  if (error === undefined) {
+    problems.admitted(activation, turn)
+    return true
+  }
 
   problems.overloaded(activation.address)
   if (turn instanceof CallTurn) turn.refuse(refusalWithError(REJECTED, ...error))

@@ -1,4 +1,6 @@
 import { errorMessage, errorMessageWithName } from '../base/errors.ts'
+import { FailureStreak } from '../base/failure-streak.ts'
+import { getOrAdd } from '../base/maps.ts'
 import { describeError, isRegisteredError } from '../calls/errors.ts'
 import { OVERLOAD_LOG_INTERVAL_MS, OVERLOAD_TTL_MS } from '../calls/limiter.ts'
 import { FAILING_STARTS, recordFailedStart } from '../store/stalled-work.ts'
@@ -16,6 +18,17 @@ const MIN_REPORTED_ALARM_FAILURES = 3
 /** Covers the longest backoff between two attempts, 60 s, plus an attempt that fails slowly. */
 const FAILING_ALARM_TTL_MS = 120_000
 
+/** An actor is overloaded if this many calls are queued, and the first of them has waited this long. */
+const BACKLOG = { calls: 10, waitMs: 2000 }
+const BACKLOG_REPORT_INTERVAL_MS = 1000
+const OVERLOAD_ADVICE = 'Spread the work over more ids, or move slow work to runInBackground().'
+
+interface QueueingActor {
+  readonly address: string
+  readonly running: Turn | undefined
+  readonly mailbox: readonly Turn[]
+}
+
 /** A host, as the parts of an activation see it. */
 export interface ReportingHost {
   readonly environment: HostEnvironment
@@ -27,6 +40,9 @@ export class ActorProblems {
   readonly #environment: HostEnvironment
   /** By class and kind of problem. */
   readonly #loggedAt = new Map<string, number>()
+  readonly #backlogReportedAt = new WeakMap<QueueingActor, number>()
+  /** By class and hook. */
+  readonly #hookFailures = new Map<string, FailureStreak>()
 
   constructor(environment: HostEnvironment) {
     this.#environment = environment
@@ -65,6 +81,7 @@ export class ActorProblems {
       message: `actor ${address} is stuck in ${turn.label}()`,
       reason,
       advice: 'Move slow work to runInBackground(), or set `turnTimeout`. node.stopActor() frees the actor now.',
+      age: this.#environment.clock.now() - turn.startedAt,
       after: 0,
     })
   }
@@ -80,10 +97,58 @@ export class ActorProblems {
       kind: 'overloaded-actor',
       subject: address,
       message: `actor ${address} is overloaded and rejects calls`,
-      advice: 'Spread the work over more ids, or move slow work to runInBackground().',
+      advice: OVERLOAD_ADVICE,
       level: 'warning',
       ttl: OVERLOAD_TTL_MS,
     })
+  }
+
+  /** Reports an actor whose calls keep arriving faster than it finishes them. Called before a turn joins the mailbox. */
+  admitted(actor: QueueingActor, turn: Turn): void {
+    const { address, mailbox, running } = actor
+    if (mailbox.length < BACKLOG.calls) return
+
+    const { clock, node } = this.#environment
+    const now = clock.now()
+    turn.queuedAt = now
+    const waitedMs = now - (mailbox[0]?.queuedAt ?? now)
+    // If one turn explains the wait, the actor is stuck rather than overloaded.
+    if (waitedMs < BACKLOG.waitMs || running === undefined || now - running.startedAt > waitedMs / 2) return
+    if (now - (this.#backlogReportedAt.get(actor) ?? Number.NEGATIVE_INFINITY) < BACKLOG_REPORT_INTERVAL_MS) return
+
+    this.#backlogReportedAt.set(actor, now)
+    node.conditions.raise({
+      kind: 'backlogged-actor',
+      subject: address,
+      message: `actor ${address} is overloaded`,
+      reason: `${mailbox.length} calls are queued, and wait ${Math.round(waitedMs / 1000)} s`,
+      advice: `An actor runs one call at a time. ${OVERLOAD_ADVICE}`,
+      level: 'warning',
+      ttl: OVERLOAD_TTL_MS,
+    })
+  }
+
+  /** Follows the turn of a connection hook, to report a hook that fails in all actors of its class. */
+  watchHook(address: string, hook: string, turn: Turn): void {
+    turn.addEffect({
+      keep: () => {
+        if (this.#hookFailures.size > 0) this.#hookFailures.get(hookLabel(address, hook))?.end()
+        return false
+      },
+      rollBack: () => this.#hookFailed(hookLabel(address, hook), hook, turn.outcome),
+    })
+  }
+
+  #hookFailed(subject: string, hook: string, error: unknown): void {
+    const { clock, node, types } = this.#environment
+    // Throwing from onConnect() is how an actor turns a client away, so only programming errors count there.
+    const isBug = error instanceof TypeError || error instanceof ReferenceError
+    if ((hook === 'onConnect' && !isBug) || isRegisteredError(describeError(error, {}, types))) return
+
+    const message = `${subject} fails every time`
+    const advice = 'Fix the error that the hook throws. The stack trace is in the node log.'
+    const create = () => new FailureStreak(node.conditions, { kind: 'failing-hook', subject, message, advice })
+    getOrAdd(this.#hookFailures, subject, create).failed(error, clock.now())
   }
 
   alarmFailed(address: string, attempt: number, error: unknown): void {
@@ -124,4 +189,8 @@ export class ActorProblems {
     this.#loggedAt.set(key, clock.now())
     logger[level]({ ...data, actor: className, id }, `actor ${address}: ${message}`)
   }
+}
+
+function hookLabel(address: string, hook: string): string {
+  return `${splitAddress(address)[0]}.${hook}()`
 }

@@ -49,6 +49,8 @@ export interface TurnEffect {
 export abstract class Turn implements CommitWaiter {
   /** The name of the method or hook. */
   readonly name: string
+  /** Set only if the turn joined a long queue. */
+  queuedAt: number | undefined
   startedAt = 0
   isFinished = false
   isError = false

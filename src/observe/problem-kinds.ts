@@ -278,7 +278,7 @@ const ALL = {
  * - `drops`: messages are being dropped.
  * - `mailbox`: a process has many unread messages.
  * - `full`: a connection's send queue is full.
- * - `slow`: an event loop is lagging.
+ * - `slow`: an event loop is often blocked.
  * - `flaps`: a connection keeps dropping.
  * - `distant`: a connection has high latency.
  * - `clock`: a host's clock is wrong.

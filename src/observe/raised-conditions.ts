@@ -1,9 +1,13 @@
 import { isCliNode } from '../base/node-name.ts'
 import type { ClusterModel } from './cluster-model.ts'
 import { type Finding, formatList, isCurrent, type NodeNameFormatter } from './finding.ts'
+import { interleaveKinds } from './report/condition-reports.ts'
+import type { Notice } from './view.ts'
+
+const MAX_NOTICES = 10
 
 /** Other providers of the same module may be healthy, so these problems name their nodes. */
-const PROVIDER_KINDS = ['failing-method', 'overloaded-module']
+const PROVIDER_KINDS = ['failing-method', 'rising-errors', 'failing-subscriber', 'failing-hook', 'overloaded-module']
 
 /**
  * Finds the conditions that nodes have raised with `node.conditions`. Each is reported once for the whole cluster.
@@ -43,5 +47,43 @@ export function findRaisedConditions(
       })
     }
   }
-  return [...found.values()]
+  return withOverloadAdvice([...found.values()])
+}
+
+/** Calls to an overloaded actor time out, but the usual advice, a longer timeout, would only lengthen its queue. */
+function withOverloadAdvice(findings: readonly Finding[]): Finding[] {
+  const overloaded = findings.filter(({ group }) => group === 'backlogged-actor')
+  return findings.map((finding) => {
+    const { group = '', item = '' } = finding
+    if (!group.startsWith('timed-out-')) return finding
+
+    const cause = overloaded.find((it) => {
+      const address = it.item?.slice('backlogged-actor '.length) ?? ''
+      return item.endsWith(` of actor ${address}`) || item.startsWith(`timed-out-calls ${address.split(':')[0]}:`)
+    })
+    return cause?.advice === undefined ? finding : { ...finding, advice: cause.advice }
+  })
+}
+
+/** Finds the notices that nodes have raised. Each is listed once, and no kind can push another off the list. */
+export function findNotices(model: ClusterModel): Notice[] {
+  const found = new Map<string, Notice & { readonly kind: string }>()
+  for (const node of model.nodes) {
+    if (!isCurrent(node) || isCliNode(node.name)) continue
+
+    for (const { advice, kind, message, peer, reason, since, subject } of node.vitals?.notices ?? []) {
+      if (peer !== null && !model.isUp(peer)) continue
+
+      const id = `${kind} ${subject}`
+      const known = found.get(id)
+      const text = reason === null ? message : `${message}: ${reason}`
+      const nodes = [...(known?.nodes ?? []), node.name]
+      found.set(id, { id, kind, text, advice, nodes, since: Math.min(since, known?.since ?? since) })
+    }
+  }
+
+  return interleaveKinds([...found.values()])
+    .slice(0, MAX_NOTICES)
+    .map(({ kind: _, ...notice }) => notice)
+    .sort((a, b) => a.since - b.since)
 }

@@ -359,6 +359,7 @@ function buildStore(name: string, parts: readonly Part<StoreReport>[]): StoreVie
     functionCount: Math.max(functions.length, ...parts.map(({ part }) => part.functionCount)),
     roles: first?.roles ?? [],
     roleCount: first?.roleCount ?? 0,
+    queues: parts.find(({ part }) => part.queues !== null)?.part.queues ?? [],
   }
 }
 

@@ -44,13 +44,7 @@ function* processProblems(node: KnownNode, nameOf: NodeNameFormatter): Iterable<
     yield on('mailbox', process, reason, node.conditionStart(`mailbox ${process}`))
   }
 
-  const loopDelayMs = facts.eventLoop?.p99 ?? 0
-  if (loopDelayMs > SLOW_EVENT_LOOP_MS) {
-    yield {
-      ...nodeFinding(node, 'slow', nameOf, `${Math.round(loopDelayMs)} ms late`),
-      since: node.conditionStart('slow'),
-    }
-  }
+  yield* eventLoopProblems(node, nameOf)
 
   for (const topology of topologies) {
     const [reason] = topology.errors
@@ -59,6 +53,25 @@ function* processProblems(node: KnownNode, nameOf: NodeNameFormatter): Iterable<
       yield { ...on('discovery', topology.name, reason, since), subject: `${topology.name} of ${at}` }
     }
   }
+}
+
+function* eventLoopProblems(node: KnownNode, nameOf: NodeNameFormatter): Iterable<Finding> {
+  const blocking = node.vitals?.blocking ?? null
+  if (blocking === null) {
+    // Versions up to 0.5.0 report only percentiles.
+    const delayMs = node.facts.eventLoop?.p99 ?? 0
+    if (delayMs <= SLOW_EVENT_LOOP_MS) return
+    yield { ...nodeFinding(node, 'slow', nameOf, `${Math.round(delayMs)} ms late`), since: node.conditionStart('slow') }
+  } else if (blocking.since !== null) {
+    const { longestMs, share, since } = blocking
+    const reason = `blocked ${Math.round(share * 100)}% of the time, for up to ${(longestMs / 1000).toFixed(1)} s`
+    yield { ...nodeFinding(node, 'slow', nameOf, reason), since, noted: true }
+  }
+}
+
+/** The longest time that a recent ping may have waited for a node's event loop. */
+function longestLoopDelayMs(node: KnownNode | undefined): number {
+  return Math.max(node?.facts.eventLoop?.max ?? 0, node?.vitals?.blocking?.longestMs ?? 0)
 }
 
 /** Formats a failure, such as `"no database", 4 crashes in 2 s`. */
@@ -72,7 +85,7 @@ function formatOccurrences(times: number, what: string, firstAt: number, lastAt:
 }
 
 function* linkProblems(node: KnownNode, model: ClusterModel, nameOf: NodeNameFormatter): Iterable<Finding> {
-  const { facts, links, name } = node
+  const { links, name } = node
   for (const { full, rtt, state, to } of links) {
     if (isCliNode(to)) continue
 
@@ -88,7 +101,7 @@ function* linkProblems(node: KnownNode, model: ClusterModel, nameOf: NodeNameFor
       continue
 
     // A ping also waits for the event loops at both ends. Only the remainder is attributed to the network.
-    const loopDelayMs = (facts.eventLoop?.max ?? 0) + (peer?.facts.eventLoop?.max ?? 0)
+    const loopDelayMs = longestLoopDelayMs(node) + longestLoopDelayMs(peer)
     if (rtt === null || rtt.last - loopDelayMs < HIGH_LATENCY_MS) continue
 
     const reason = `round trips take ${(rtt.last / 1000).toPrecision(2)} s`
@@ -151,8 +164,9 @@ function* vitalProblems({ facts, name, vitals }: KnownNode, now: number, nameOf:
 
   const at = nameOf(name)
   for (const shortage of vitals.shortages) yield shortageFinding(shortage, name, at, facts.os?.host ?? name)
-  for (const { cause, firstAt, lastAt, messages, pubsub } of vitals.losses) {
-    const reason = `${messages.toLocaleString('en')} in ${Math.max(1, Math.round((lastAt - firstAt) / 1000))} s, ${cause}`
+  for (const { cause, firstAt, lastAt, messages, pubsub, topic } of vitals.losses) {
+    const where = cause === 'slow-subscriber' && topic !== null ? ` of ${JSON.stringify(topic)}` : ''
+    const reason = `${messages.toLocaleString('en')} in ${Math.max(1, Math.round((lastAt - firstAt) / 1000))} s, ${cause}${where}`
     const advice = ADVICE_BY_DROP_CAUSE[cause]
     yield {
       kind: 'drops',

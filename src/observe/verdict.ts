@@ -6,6 +6,7 @@ import { type Finding, formatList, isShellSafe, liveMembers } from './finding.ts
 import type { KnownNode } from './known-node.ts'
 import { PROBLEM_DEFINITIONS } from './problem-kinds.ts'
 import { findProblems } from './problems.ts'
+import { findNotices } from './raised-conditions.ts'
 import type { OddPair, Problem, ProblemKind, Verdict } from './view.ts'
 
 const MAX_PROBLEMS = 20
@@ -84,7 +85,15 @@ export class VerdictWriter {
     const since = worst?.since ?? this.#stateSince
     const level = worst?.level ?? 'good'
     const settled = confirmed.length === this.#tracked.size
-    return { level, text, since, sentence: formatSentence(level, text, since, now), problems, settled }
+    return {
+      level,
+      text,
+      since,
+      sentence: formatSentence(level, text, since, now),
+      problems,
+      notices: findNotices(model),
+      settled,
+    }
   }
 
   /** Returns the problems that started or were resolved since the last call. */

@@ -22,6 +22,7 @@ import type {
   osFields,
   processesFields,
   processFields,
+  queueFields,
   roleFields,
   rttFields,
   storeCountFields,
@@ -85,6 +86,8 @@ export interface Verdict {
   readonly since: number
   /** The problems, most severe first; at most 20. The sentence describes the first one. */
   readonly problems: readonly Problem[]
+  /** Observations that may be harmless, oldest first; at most 10. They do not affect `level`. */
+  readonly notices: readonly Notice[]
   /** False while a suspected problem has not yet persisted long enough to be reported. */
   readonly settled: boolean
 }
@@ -126,6 +129,9 @@ export interface Problem {
   /** The lost nodes that can be passed to the `dismiss` action. */
   readonly dismissible: readonly string[]
 }
+
+/** Something that may or may not need attention, such as a growing backlog behind busy workers. */
+export type Notice = Pick<Problem, 'id' | 'text' | 'advice' | 'since' | 'nodes'>
 
 /** The `overview` section: the cluster's health, size and hot spots. */
 export interface Overview {
@@ -488,7 +494,12 @@ export interface StoreView {
   /** Leaders and singletons come before locks; at most 100. */
   readonly roles: readonly RoleView[]
   readonly roleCount: number
+  /** The BullMQ queues in the store, longest first; at most 100. */
+  readonly queues: readonly QueueView[]
 }
+
+/** A BullMQ queue and the number of its jobs in each state. Finished jobs count only while they are kept. */
+export interface QueueView extends Fields<typeof queueFields> {}
 
 /** A lock, leader or singleton that a node holds. */
 export interface RoleView extends Fields<typeof roleFields> {}

@@ -1,7 +1,9 @@
 import type { EventEmitter } from 'node:events'
 import { channelWithoutContext } from '../base/async-context.ts'
 import type { Clock } from '../base/clock.ts'
+import type { Conditions } from '../base/conditions.ts'
 import { EventHub } from '../base/events.ts'
+import { FailureStreak } from '../base/failure-streak.ts'
 import { childLogger, type Logger } from '../base/logger.ts'
 import { getOrAdd } from '../base/maps.ts'
 import type { AsyncQueue } from '../base/queue.ts'
@@ -23,6 +25,8 @@ export class PubSubReports {
   readonly #hub: EventHub<PubSubEvents, PubSubEvent>
   readonly #logger: Logger
   readonly #clock: Clock
+  readonly #conditions: Conditions
+  readonly #lastDroppedTopics = new Map<DropCause, string | undefined>()
   readonly #losses = new Map<DropCause, LogThrottle>()
   readonly #subscriberFailures = new LogThrottle()
   readonly #dispatcherFailures = new LogThrottle()
@@ -37,13 +41,14 @@ export class PubSubReports {
   #hasLeft = false
 
   constructor(
-    of: { readonly name: string; readonly self: string },
+    of: { readonly name: string; readonly self: string; readonly conditions: Conditions },
     emitter: EventEmitter<PubSubEvents>,
     logger: Logger,
     clock: Clock,
   ) {
     this.#name = of.name
     this.#self = of.self
+    this.#conditions = of.conditions
     this.#hub = new EventHub(emitter)
     this.#logger = childLogger(logger, `pub/sub ${of.name}`, { pubsub: of.name })
     this.#clock = clock
@@ -54,11 +59,16 @@ export class PubSubReports {
     return Object.fromEntries(Array.from(this.#losses, ([cause, { total }]) => [cause, total]))
   }
 
+  lastDroppedTopic(cause: DropCause): string | undefined {
+    return this.#lastDroppedTopics.get(cause)
+  }
+
   events(signal?: AbortSignal): AsyncQueue<PubSubEvent> {
     return this.#hub.events(signal)
   }
 
   lost(cause: DropCause, count: number, detail: DropDetail = {}): void {
+    this.#lastDroppedTopics.set(cause, detail.topic)
     this.#logLoss(cause, count, detail)
     const dropped = { cause, count, ...detail }
     if (!this.#emitting) this.#emitDropped(dropped)
@@ -66,6 +76,13 @@ export class PubSubReports {
   }
 
   subscriberFailed(subscription: Subscription, error: unknown): void {
+    subscription.failures ??= new FailureStreak(this.#conditions, {
+      kind: 'failing-subscriber',
+      subject: `${this.#name} ${subscription.topic}`,
+      message: `a subscriber to ${formatTopic(subscription.topic)} in pub/sub ${this.#name} fails on every message`,
+      advice: 'Fix the error that its onMessage() throws. The stack trace is in the node log.',
+    })
+    if (!subscription.closed) subscription.failures.failed(error, this.#clock.now())
     this.#logFailure(subscription.topic, error, 'a subscriber', this.#subscriberFailures)
     this.#emit({ type: 'subscriber-error', error, subscription }, error, subscription)
   }

@@ -14,6 +14,7 @@ import type { LocalNode } from '../node/local-node.ts'
 import { checkBroadcast, makeBroadcast } from './channel-broadcast.ts'
 import { PHOENIX_CHANNEL } from './delivery.ts'
 import type {
+  DropCause,
   Engine,
   EngineCapabilities,
   EngineContext,
@@ -99,7 +100,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     this.#onClose = onClose
 
     const { clock, limits, logger } = internalsOf(host)
-    this.#reports = new PubSubReports({ name, self: host.name }, this, logger, clock)
+    this.#reports = new PubSubReports({ name, self: host.name, conditions: host.conditions }, this, logger, clock)
     this.#subscribers = new Subscribers((kind, topic, on) => {
       if (!this.#closed) this.#engine.interest?.(kind, topic, on)
     }, options.terms)
@@ -159,6 +160,11 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
       dropped: this.#reports.dropped,
       retained: { topics: this.#retained?.topics ?? 0, bytes: this.#retained?.bytes ?? 0 },
     }
+  }
+
+  /** @internal The topic of the latest message that was dropped for a cause, if it is known. */
+  lastDroppedTopic(cause: DropCause): string | undefined {
+    return this.#reports.lastDroppedTopic(cause)
   }
 
   /** @internal Returns this node's broadcasts per topic since the last call, and turns counting on or off. */

@@ -77,6 +77,16 @@ describe('tsunagi status', () => {
     expect([code, (await run()).code]).toEqual([1, 0])
   })
 
+  it('shows a notice with its advice, and still exits with 0', async () => {
+    const advice = 'Add workers.'
+    a.conditions.raise({ kind: 'queue', subject: 'a', message: 'a backlog', advice, level: 'notice', after: 0 })
+    const { code, output } = await run(a.name)
+    a.conditions.clear('queue', 'a')
+
+    expect(output.join('\n')).toMatch(/^✔ .*\nℹ a backlog +[\d:]+\n {2}Add workers\./)
+    expect(code).toBe(0)
+  })
+
   it('lists where services run', async () => {
     const store = a.store()
     const service = store.service('stock', () => ({ handleCall: () => 1 }))

@@ -5,7 +5,18 @@ import type { LinkOverrides } from './fake-report.ts'
 
 /** Creates healthy vitals with the given overrides. */
 const vitals = (more: Partial<VitalsReport>): VitalsReport => {
-  return { clockSetAt: 0, onsets: {}, supplies: [], shortages: [], losses: [], relapses: [], conditions: [], ...more }
+  return {
+    clockSetAt: 0,
+    onsets: {},
+    supplies: [],
+    shortages: [],
+    losses: [],
+    relapses: [],
+    conditions: [],
+    notices: [],
+    blocking: null,
+    ...more,
+  }
 }
 
 describe('the list of problems', () => {
@@ -201,7 +212,7 @@ describe('the list of problems', () => {
         { kind: 'heap', path: '', used: 1.9e9, limit: 2e9, full: false, since: 7, fullAt: null },
         { kind: 'disk', path: '/data', used: 99e9, limit: 100e9, full: false, since: 8, fullAt: null },
       ],
-      losses: [{ ...at, pubsub: 'chat', cause: 'slow-subscriber', messages: 40_000 }],
+      losses: [{ ...at, pubsub: 'chat', cause: 'slow-subscriber', topic: 'room:1', messages: 40_000 }],
       relapses: [
         { ...at, kind: 'flaps', subject: 'b@h', node: 'b@h', times: 5, until: 2e6 },
         { ...at, kind: 'restarts', subject: 'jobs', node: 'jobs-1@h', times: 4, until: 2e6 },
@@ -212,7 +223,7 @@ describe('the list of problems', () => {
       ['warning', 'jobs keeps crashing: 4 crashes in 9 s', 990_000],
       ['warning', 'a is running out of memory: 1.9 GB of 2 GB used', 7],
       ['warning', 'the disk /data on a is almost full: 1 GB of 100 GB free', 8],
-      ['warning', 'pub/sub chat on a is dropping messages: 40,000 in 9 s, slow-subscriber', 990_000],
+      ['warning', 'pub/sub chat on a is dropping messages: 40,000 in 9 s, slow-subscriber of "room:1"', 990_000],
       ['warning', 'the connection between a and b keeps dropping: 5 times in 9 s', 990_000],
     ])
     cluster.report('a@h', ['b@h'], { vitals: vitals({}) })
@@ -252,6 +263,61 @@ describe('the list of problems', () => {
     expect(look(0)).toEqual(['the network between a and b is slow: round trips take 0.80 s'])
     expect(look(150)).toEqual(['the network between a and b is slow: round trips take 0.80 s'])
     expect(look(700)).toEqual(['the event loop of b is slow: 700 ms late'])
+  })
+
+  it('blames periodic blocks on the event loop, even if the latest timers were on time', () => {
+    const rtt = { last: 1800, p50: 1, p99: 1800 }
+    const cluster = new FakeCluster()
+    cluster.full('a@h', 'b@h')
+    const { problems } = cluster.lasting(() => {
+      cluster.report('a@h', [{ to: 'b@h', rtt }])
+      cluster.report('b@h', ['a@h'], { vitals: vitals({ blocking: { longestMs: 2000, share: 0.33, since: 7 } }) })
+    })
+    const text = 'the event loop of b is slow: blocked 33% of the time, for up to 2.0 s'
+    expect(problems).toMatchObject([{ text, since: 7 }])
+  })
+
+  it('includes a new node after ten times as many have left as the model holds', () => {
+    const cluster = new FakeCluster()
+    for (let deploy = 0; deploy < 50; deploy++) {
+      const nodes = Array.from({ length: 100 }, (_, i) => `web-${deploy}-${i}@h`)
+      cluster.report('a@h', nodes)
+      cluster.report('a@h', [])
+    }
+    cluster.full('a@h', 'b@h')
+    expect(cluster.verdict().text).toBe('2 nodes, fully connected')
+  })
+
+  it('keeps notices apart from problems', () => {
+    const cluster = new FakeCluster()
+    const notice = {
+      kind: 'k',
+      subject: 's',
+      message: 'm',
+      reason: 'r',
+      advice: 'A.',
+      level: 'notice',
+      peer: null,
+      since: 7,
+    }
+    cluster.report('a@h', [], { vitals: vitals({ notices: [notice] }) })
+    const notices = [{ id: 'k s', text: 'm: r', advice: 'A.', since: 7, nodes: ['a@h'] }]
+    expect(cluster.verdict()).toMatchObject({ level: 'good', problems: [], notices })
+  })
+
+  it('does not advise a longer timeout for calls to an overloaded actor', () => {
+    const cluster = new FakeCluster()
+    const condition = (kind: string, subject: string, advice: string) => {
+      return { kind, subject, message: subject, reason: null, advice, level: 'alarm', peer: null, since: 7 }
+    }
+    const conditions = [
+      condition('backlogged-actor', 'Room:1', 'Spread.'),
+      condition('timed-out-calls', 'Room:say/1', 'Wait.'),
+      condition('timed-out-provider', 'Room:say/1 of actor Room:1', 'Wait.'),
+      condition('timed-out-provider', 'Room:say/1 of actor Room:11', 'Wait.'),
+    ]
+    cluster.report('a@h', [], { vitals: vitals({ conditions }) })
+    expect(cluster.verdict().problems.map(({ advice }) => advice)).toEqual(['Spread.', 'Spread.', 'Spread.', 'Wait.'])
   })
 
   it('reports a certificate that peers reject, although its node cannot report it', () => {

@@ -1,43 +1,12 @@
-import { setImmediate } from 'node:timers/promises'
 import { Queue, Worker } from 'bullmq'
-import { describe, expect, it, onTestFinished } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { createTsunagiBackend } from '../../src/adapters/bullmq/index.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { Actor, noReply, type TsunagiNode } from '../../src/index.ts'
 import { openObservatory } from '../../src/observe/index.ts'
-import { FakeClock, startCluster } from '../../src/testing/index.ts'
 import { Cluster } from '../support/cluster.ts'
+import { openScene, reported } from './fake-time-scene.ts'
 import { shows } from './watching.ts'
-
-const STEP_MS = 250
-const SILENT = { debug() {}, info() {}, warn() {}, error() {} }
-
-/** Two nodes on a fake clock. */
-async function openScene() {
-  const warnings: string[] = []
-  const logger = { ...SILENT, warn: (_data: object, message: string) => void warnings.push(message) }
-  const clock = new FakeClock()
-  const cluster = await startCluster(2, { clock, logger })
-  const [a, b] = cluster.nodes
-
-  /** Advances the clock, and calls `everySecond` without awaiting it. */
-  const elapse = async (seconds: number, everySecond?: () => Promise<unknown>): Promise<void> => {
-    for (let ms = 0; ms < seconds * 1000; ms += STEP_MS) {
-      if (ms % 1000 === 0) everySecond?.().catch(() => {})
-      clock.advance(STEP_MS)
-      for (let turn = 0; turn < 10; turn++) await setImmediate()
-    }
-  }
-
-  onTestFinished(async () => {
-    const closed = cluster.close()
-    await elapse(6)
-    await closed
-  })
-  return { a, b, cluster, elapse, warnings }
-}
-
-const reported = (node: TsunagiNode): string[] => node.conditions.list().map((it) => `${it.message}: ${it.reason}`)
 
 describe('stalled work', () => {
   it.each(['service', 'singleton'] as const)(

@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { expect, it } from 'vitest'
+import { Conditions } from '../../src/base/conditions.ts'
 import { LocalDelivery, Subscribers } from '../../src/pubsub/local-delivery.ts'
 import { type PubSubEvents, PubSubReports } from '../../src/pubsub/pubsub-reports.ts'
 import { CallbackSubscription } from '../../src/pubsub/subscription.ts'
@@ -8,7 +9,7 @@ import { FakeClock } from '../../src/testing/fake-clock.ts'
 it('messages that arrive during a delivery are queued up to the limits of a mailbox', () => {
   const silent = { debug: () => {}, info: () => {}, warn: () => {}, error: () => {} }
   const reports = new PubSubReports(
-    { name: 'P', self: 'n@h' },
+    { name: 'P', self: 'n@h', conditions: new Conditions(new FakeClock()) },
     new EventEmitter<PubSubEvents>(),
     silent,
     new FakeClock(),

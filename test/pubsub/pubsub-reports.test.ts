@@ -1,6 +1,7 @@
 import { EventEmitter } from 'node:events'
 import { setImmediate } from 'node:timers/promises'
 import { beforeEach, describe, expect, it } from 'vitest'
+import { Conditions } from '../../src/base/conditions.ts'
 import type { Logger } from '../../src/base/logger.ts'
 import { type PubSubEvents, PubSubReports } from '../../src/pubsub/pubsub-reports.ts'
 import type { Subscription } from '../../src/pubsub/subscription.ts'
@@ -18,7 +19,7 @@ describe('the reports of a pub/sub', () => {
     lines = []
     const log = (_data: object, text?: string): void => void lines.push(text as string)
     const logger: Logger = { debug: log, info: log, warn: log, error: log }
-    reports = new PubSubReports({ name: 'P', self: 'n@h' }, emitter, logger, clock)
+    reports = new PubSubReports({ name: 'P', self: 'n@h', conditions: new Conditions(clock) }, emitter, logger, clock)
   })
 
   it('emit every loss, and summarize them in rate-limited log lines', () => {

@@ -4,6 +4,7 @@ import { isPromiseLike } from '../../base/promise-like.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import type { HostEnvironment } from '../environment.ts'
+import type { ActorProblems } from '../problems.ts'
 import type { ActorRecord } from '../record.ts'
 import type { ActorStorage } from '../storage-actor.ts'
 import { type Invocation, LocalTurn, type Turn } from '../turn.ts'
@@ -44,6 +45,7 @@ interface Instance {
 
 interface Host {
   readonly environment: HostEnvironment
+  readonly problems: ActorProblems
   logFailure(address: string, what: string, error: unknown): void
 }
 
@@ -297,6 +299,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   #runHook(hook: Hook, connection: HostedConnection, ...args: readonly unknown[]): unknown {
     const turn = this.#turn
     turn.addEffect({ rollBack: () => this.#hookFailed(hook, connection, turn.outcome) })
+    this.#host.problems.watchHook(this.address, hook, turn)
     const result = this.#actor?.[hook](connection, ...args)
     return isPromiseLike(result) ? result.then(() => {}) : undefined
   }

@@ -12,6 +12,7 @@ import {
 } from '../../store/index.ts'
 import { ClientMonitor, clientId, clientNode } from './clients.ts'
 import type { Predecessors } from './predecessors.ts'
+import { QueueMonitor } from './queue-monitor.ts'
 import { mergeChanges } from './queues/merging.ts'
 import { QueueError, QueueOperation, type RequestContext, type WorkerSettings } from './queues/operation.ts'
 import { isReadOnly, type OperationName, run } from './queues/operations.ts'
@@ -50,11 +51,6 @@ export type QueueReply =
 const JOB_COUNT_WARNING = 100_000
 /** The interval between sweeps for expired data. */
 const SWEEP_INTERVAL_MS = 5_000
-
-/** The kind of condition for a queue whose jobs no worker takes. */
-const NO_WORKER = 'queue-without-worker'
-/** How long a queue may have no worker, which leaves time to restart its only worker. */
-const NO_WORKER_DELAY_MS = 24_000
 
 /** The replies to one message must stay below the limit of a service's reply, which would roll the call back. */
 const MAX_REPLY_BYTES = 96 * 1024 * 1024
@@ -120,6 +116,7 @@ export class QueueServer implements ServiceInstance {
   readonly #context: ServiceContext
   readonly #queues: Queues
   readonly #clients: ClientMonitor
+  readonly #monitor: QueueMonitor
   readonly #waits = new Map<string, () => void>()
   readonly #removeListeners: () => void
   #nextWarningAt = JOB_COUNT_WARNING
@@ -132,6 +129,7 @@ export class QueueServer implements ServiceInstance {
     this.#state = state
     this.#context = context
     this.#queues = queues
+    this.#monitor = new QueueMonitor(host, queues)
     this.#clients = new ClientMonitor(
       node,
       () => this.#clientsWithJobs(),
@@ -177,6 +175,7 @@ export class QueueServer implements ServiceInstance {
 
   close(): void {
     this.#removeListeners()
+    this.#monitor.close()
     for (const cancel of this.#waits.values()) cancel()
   }
 
@@ -315,7 +314,7 @@ export class QueueServer implements ServiceInstance {
     const { ids } = this.#queues
     for (;;) {
       this.#warnAboutJobCount()
-      this.#reportUnattendedQueues()
+      this.#monitor.check()
       await pause(SWEEP_INTERVAL_MS, this.#node.clock, signal)
       await runInSlices(this.#persistEachStep(this.#queues.sweep()), signal)
       if (ids.isContested) ids.isContested = await isContested()
@@ -330,27 +329,6 @@ export class QueueServer implements ServiceInstance {
     this.#nextWarningAt = jobs * 2
     const advice = 'if most of them have finished, set `removeOnComplete` and `removeOnFail`'
     this.#node.logger.warn({ jobs }, `the queues keep ${jobs} jobs in memory: ${advice}`)
-  }
-
-  #reportUnattendedQueues(): void {
-    const { conditions } = this.#node
-    for (const { isPaused, key, waitingCount } of this.#queues.all) {
-      if (waitingCount === 0 || isPaused || this.#host.workerNodes(key).length > 0) {
-        conditions.clear(NO_WORKER, key)
-        continue
-      }
-
-      conditions.raise({
-        kind: NO_WORKER,
-        subject: key,
-        message: `queue ${key.replace(/^bull:/, '')} has no worker`,
-        reason: `${waitingCount.toLocaleString('en')} ${waitingCount === 1 ? 'job is' : 'jobs are'} waiting`,
-        advice: 'Start a Worker with the same queue name and prefix, or pause the queue.',
-        after: NO_WORKER_DELAY_MS,
-        // The condition also expires when another process takes over the queues.
-        ttl: 3 * SWEEP_INTERVAL_MS,
-      })
-    }
   }
 
   // --- Client failures ---

@@ -1,4 +1,4 @@
-/** A node is reported as slow when its event loop delay exceeds this threshold. */
+/** An event loop counts as blocked when its delay exceeds this threshold. */
 export const SLOW_EVENT_LOOP_MS = 250
 /** A mailbox of this length is reported: the process either has a backlog or never reads its messages. */
 export const MAILBOX_BACKLOG_THRESHOLD = 1000

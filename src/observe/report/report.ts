@@ -36,6 +36,7 @@ export const REPORT_LIMITS = {
   stores: 20,
   functions: 100,
   roles: 100,
+  queues: 100,
   events: 200,
   samples: 120,
   departures: 200,
@@ -264,6 +265,17 @@ export const storeCountFields = {
   dropped: count,
 }
 
+/** A BullMQ queue and the number of its jobs in each state. */
+export const queueFields = {
+  name: text(255),
+  isPaused: flag,
+  waiting: count,
+  active: count,
+  delayed: count,
+  completed: count,
+  failed: count,
+}
+
 const store = fields({
   name: text(255),
   engine: text(60),
@@ -291,6 +303,8 @@ const store = fields({
   diskError: maybe(fields({ directory: reason, code: text(30) })),
   roles: list(REPORT_LIMITS.roles, fields(roleFields)),
   roleCount: count,
+  /** Null unless this node serves the store's queues. */
+  queues: maybe(list(REPORT_LIMITS.queues, fields(queueFields))),
   /** Connected nodes that have an incompatible store with the same name. Null in reports from version 0.2.0. */
   excluded: maybe(list(10, fields({ node: nodeName, reason }))),
 })
@@ -378,6 +392,17 @@ export const supplyFields = {
   limit: count,
 }
 
+const condition = fields({
+  kind: reason,
+  subject: reason,
+  message: reason,
+  reason: maybe(reason),
+  advice: reason,
+  level: text(30),
+  peer: maybe(reason),
+  since: time,
+})
+
 /** Health data that the node collects continuously about itself and its connections. See `vitals.ts`. */
 const vitals = fields({
   /** When the node's wall clock was last reset, or when the node started if it never was. */
@@ -388,7 +413,7 @@ const vitals = fields({
   shortages: list(REPORT_LIMITS.supplies, fields({ ...supplyFields, full: flag, since: time, fullAt: maybe(time) })),
   losses: list(
     REPORT_LIMITS.losses,
-    fields({ pubsub: text(255), cause: text(60), messages: count, firstAt: time, lastAt: time }),
+    fields({ pubsub: text(255), cause: text(60), topic: maybe(reason), messages: count, firstAt: time, lastAt: time }),
   ),
   relapses: list(
     REPORT_LIMITS.relapses,
@@ -403,21 +428,11 @@ const vitals = fields({
     }),
   ),
   /** See `node.conditions`. Null in reports from version 0.3.0. */
-  conditions: maybe(
-    list(
-      REPORT_LIMITS.conditions,
-      fields({
-        kind: reason,
-        subject: reason,
-        message: reason,
-        reason: maybe(reason),
-        advice: reason,
-        level: text(30),
-        peer: maybe(reason),
-        since: time,
-      }),
-    ),
-  ),
+  conditions: maybe(list(REPORT_LIMITS.conditions, condition)),
+  /** Separate from `conditions`, which versions up to 0.5.0 all treat as problems. Null in their reports. */
+  notices: maybe(list(REPORT_LIMITS.conditions, condition)),
+  /** See `Blocking`. `since` is null while the event loop is healthy. Null in reports up to version 0.5.0. */
+  blocking: maybe(fields({ longestMs: count, share: number(0, 1), since: maybe(time) })),
 })
 
 /** The metrics of the last few seconds before `at`. */

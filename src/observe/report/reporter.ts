@@ -3,8 +3,8 @@ import { arch, availableParallelism, hostname, platform, release } from 'node:os
 import { resolve } from 'node:path'
 import { cpuUsage, memoryUsage, pid, versions } from 'node:process'
 import type { Timer } from '../../base/clock.ts'
-import type { ActiveCondition } from '../../base/conditions.ts'
 import { errorMessage } from '../../base/errors.ts'
+import { queueCounters } from '../../base/queue-counts.ts'
 import { wallClock as systemWallClock } from '../../base/timers.ts'
 import type { Topology } from '../../cluster/topology.ts'
 import type { PeerInfo } from '../../erlang/peers/peers.ts'
@@ -18,6 +18,7 @@ import { version } from '../version.ts'
 import type { ProcessView, TopicView } from '../view.ts'
 import { getAbsenceTracker } from './absences.ts'
 import { BusyMeter } from './busy-meter.ts'
+import { conditionReports } from './condition-reports.ts'
 import { HIGH_LATENCY_MS, MAILBOX_BACKLOG_THRESHOLD, SLOW_EVENT_LOOP_MS } from './condition-start-times.ts'
 import { Journal, JournalWriter } from './journal.ts'
 import {
@@ -31,7 +32,6 @@ import {
 } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
 import {
-  type ConditionReport,
   type FailureReport,
   type LinkReport,
   type MailboxReport,
@@ -260,6 +260,7 @@ export class Reporter {
 
   #recordConditions(top: readonly ProcessInfo[]): void {
     const { clock, limits } = internalsOf(this.node)
+    // Observers up to version 0.5.0 judge the event loop by its delay.
     const conditions = (this.#eventLoop.delay?.p99 ?? 0) > SLOW_EVENT_LOOP_MS ? ['slow'] : []
     for (const { messages, process } of mailboxReports(top)) {
       if (messages >= MAILBOX_BACKLOG_THRESHOLD) conditions.push(`mailbox ${process}`)
@@ -305,7 +306,8 @@ function absenceReport(node: ObservedNode, times: WallTime): Pick<Report, 'depar
 }
 
 function vitalsReport(node: ObservedNode, times: WallTime): VitalsReport {
-  const { clockSetAt, losses, onsets, relapses, shortages, supplies } = getVitals(node)
+  const { blocking, clockSetAt, losses, onsets, relapses, shortages, supplies } = getVitals(node)
+  const { lastedMs, longestMs, share } = blocking
   const path = (it: ResourceUsage): string => truncate(it.path, 300)
   const period = (it: { readonly firstAt: number; readonly lastAt: number }) => {
     return { firstAt: times.at(it.firstAt), lastAt: times.at(it.lastAt) }
@@ -319,38 +321,15 @@ function vitalsReport(node: ObservedNode, times: WallTime): VitalsReport {
       const fullAt = it.fullAt === undefined ? null : times.at(it.fullAt)
       return { ...it, path: path(it), since: times.at(it.since), fullAt }
     }),
-    losses: losses.slice(0, REPORT_LIMITS.losses).map((it) => ({ ...it, ...period(it) })),
+    losses: losses.slice(0, REPORT_LIMITS.losses).map((it) => {
+      return { ...it, ...period(it), topic: it.topic === null ? null : truncateReason(it.topic) }
+    }),
     relapses: relapses.slice(0, REPORT_LIMITS.relapses).map((it) => {
       return { ...it, ...period(it), subject: truncate(it.subject, 300), until: times.at(it.until) }
     }),
-    conditions: interleaveKinds(node.conditions.list())
-      .slice(0, REPORT_LIMITS.conditions)
-      .map((it) => conditionReport(it, times)),
-  }
-}
-
-/** Lets the kinds take turns, so that many conditions of one kind cannot push another kind out of the report. */
-function interleaveKinds(conditions: readonly ActiveCondition[]): ActiveCondition[] {
-  const counts = new Map<string, number>()
-  const ranked = conditions.map((condition) => {
-    const rank = counts.get(condition.kind) ?? 0
-    counts.set(condition.kind, rank + 1)
-    return { condition, rank }
-  })
-  return ranked.sort((a, b) => a.rank - b.rank).map(({ condition }) => condition)
-}
-
-function conditionReport(condition: ActiveCondition, times: WallTime): ConditionReport {
-  const { advice, kind, level, message, peer, reason, since, subject } = condition
-  return {
-    kind: truncateReason(kind),
-    subject: truncateReason(subject),
-    message: truncateReason(message),
-    reason: reason === undefined ? null : truncateReason(reason),
-    advice: truncateReason(advice),
-    level,
-    peer: peer === undefined ? null : truncateReason(peer),
-    since: times.at(since),
+    conditions: conditionReports(node.conditions.list(), times),
+    notices: conditionReports(node.conditions.notices(), times),
+    blocking: { longestMs, share, since: times.ago(lastedMs) },
   }
 }
 
@@ -517,8 +496,17 @@ function storeReport(store: Store): StoreReport {
     diskError: diskErrorReport(store),
     roles: roles.slice(0, REPORT_LIMITS.roles).map((role) => ({ ...role, name: truncate(role.name, 255) })),
     roleCount: roles.length,
+    queues: queueReports(store),
     excluded: excluded.slice(0, 10).map(({ node, reason }) => ({ node, reason: truncateReason(reason) })),
   }
+}
+
+/** The queues with the most waiting jobs. */
+function queueReports(store: Store): StoreReport['queues'] {
+  const queues = queueCounters
+    .get(store)?.()
+    .sort((a, b) => b.waiting - a.waiting)
+  return queues?.slice(0, REPORT_LIMITS.queues).map((it) => ({ ...it, name: truncate(it.name, 255) })) ?? null
 }
 
 function diskErrorReport({ directory = '', status: { failure } }: Store): StoreReport['diskError'] {

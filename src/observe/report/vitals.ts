@@ -4,9 +4,13 @@ import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { DropCause } from '../../pubsub/engine.ts'
 import type { Store } from '../../store/store.ts'
+import { type Blocking, BlockMeter } from './block-meter.ts'
 import { ConditionStartTimes } from './condition-start-times.ts'
+import { ErrorRates } from './error-rates.ts'
 import { ExhaustionForecast } from './exhaustion-forecast.ts'
+import { checkFileDescriptors } from './file-descriptors.ts'
 import { FlapDetector, type FlapSeries } from './flap-detector.ts'
+import { HeldLocks } from './held-locks.ts'
 import type { ObservedNode } from './observed-node.ts'
 import type { VitalsReport } from './report.ts'
 import { type ResourceUsage, readDisks, readMemory } from './resource-usage.ts'
@@ -60,6 +64,9 @@ export function getVitals(node: ObservedNode): Vitals {
  */
 export class Vitals {
   readonly #node: ObservedNode
+  readonly #blocks = new BlockMeter()
+  readonly #errorRates: ErrorRates
+  readonly #heldLocks: HeldLocks
   readonly #flapDetector = new FlapDetector()
   /** The bytes received from each peer, including disconnected peers, and when that count last changed. */
   readonly #lastReceived = new Map<string, { bytes: number; at: number }>()
@@ -79,6 +86,8 @@ export class Vitals {
     const internals = internalsOf(node)
     const { clock } = internals
     this.#node = node
+    this.#errorRates = new ErrorRates(node.conditions, clock.now())
+    this.#heldLocks = new HeldLocks(node.name, node.conditions)
     this.#offset = wallClock() - clock.now()
     this.clockSetAt = clock.now()
 
@@ -86,8 +95,7 @@ export class Vitals {
       up: (peer) => {
         this.#lastReceived.delete(peer.name)
         this.#lastReceived.set(peer.name, { bytes: 0, at: clock.now() })
-        const [oldest] = this.#lastReceived.keys()
-        if (this.#lastReceived.size > MAX_TRACKED_PEERS) this.#lastReceived.delete(oldest as string)
+        if (this.#lastReceived.size > MAX_TRACKED_PEERS) this.#forgetDisconnectedPeer(peer.name)
         this.#flapDetector.up(peer.name, internals.linkTo(peer)?.peerCreation ?? 0, clock.now())
       },
       down: ({ name }, { announced, hidden, autoNamed, ours, reason }) => {
@@ -103,7 +111,14 @@ export class Vitals {
       timer = clock.after(CHECK_INTERVAL_MS, check)
     }
 
-    internals.closeFirst(() => timer.cancel())
+    internals.closeFirst(() => {
+      timer.cancel()
+      this.#blocks.close()
+    })
+  }
+
+  get blocking(): Blocking {
+    return this.#blocks.read()
   }
 
   get relapses(): readonly FlapSeries[] {
@@ -142,6 +157,11 @@ export class Vitals {
     this.#updateLastReceived(now)
     this.#countLosses(now)
 
+    const { calls, logger } = internalsOf(this.#node)
+    this.#errorRates.check(calls.stats.report(), now)
+    this.#heldLocks.check(this.#node.stores())
+    checkFileDescriptors(this.#node.name, this.#node.conditions, logger)
+
     const isUnhealthy = ({ status: { excluded, missing } }: Store): boolean => {
       return missing !== undefined || (excluded ?? []).length > 0
     }
@@ -155,6 +175,13 @@ export class Vitals {
     if (!this.#isReading) void this.#readResources(now)
   }
 
+  /** The oldest entries are usually the cluster's members, which short-lived tools must not displace. */
+  #forgetDisconnectedPeer(except: string): void {
+    const connected = new Set([except, ...this.#node.nodes()])
+    const oldest = [...this.#lastReceived.keys()].find((name) => !connected.has(name))
+    if (oldest !== undefined) this.#lastReceived.delete(oldest)
+  }
+
   #updateLastReceived(now: number): void {
     for (const [name, heard] of this.#lastReceived) {
       const link = internalsOf(this.#node).linkTo(atom(name))
@@ -164,7 +191,8 @@ export class Vitals {
   }
 
   #countLosses(now: number): void {
-    for (const { name, stats } of this.#node.pubsubs()) {
+    for (const pubsub of this.#node.pubsubs()) {
+      const { name, stats } = pubsub
       for (const [cause, total] of Object.entries(stats.dropped)) {
         if (IGNORED_DROP_CAUSES.has(cause as DropCause)) continue
         const key = `${cause} ${name}`
@@ -174,7 +202,15 @@ export class Vitals {
         if (messages === 0) continue
         const isOngoing = loss !== undefined && now - loss.lastAt < LOSS_QUIET_PERIOD_MS
         const first = isOngoing ? loss : { messages: 0, firstAt: now }
-        const sum = { pubsub: name, cause, messages: first.messages + messages, firstAt: first.firstAt, lastAt: now }
+        const topic = pubsub.lastDroppedTopic(cause as DropCause) ?? null
+        const sum = {
+          pubsub: name,
+          cause,
+          topic,
+          messages: first.messages + messages,
+          firstAt: first.firstAt,
+          lastAt: now,
+        }
         this.#losses.set(key, { total, loss: sum })
       }
     }

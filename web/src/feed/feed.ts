@@ -1,6 +1,7 @@
 import type { ChartColumn, SectionName, TimelineEvent, View } from '../../../src/observe/view.ts'
 import { ChartRings } from './chart-rings.ts'
 import { EventLog } from './event-log.ts'
+import { withRelevantVisibility } from './visibility.ts'
 
 /** Sections that the server always sends in full. */
 export type WholeSection = Exclude<SectionName, 'charts' | 'timeline'>
@@ -140,7 +141,9 @@ export class Feed {
     for (const name of WHOLE_SECTIONS) {
       this.#on(source, name, (section: View[typeof name]) => {
         if (name === 'overview') this.#checkInstance(section as View['overview'])
-        Object.assign(this.#sections, { [name]: section })
+        Object.assign(this.#sections, {
+          [name]: name === 'nodes' ? withRelevantVisibility(section as View['nodes']) : section,
+        })
         this.#notify(name)
       })
     }

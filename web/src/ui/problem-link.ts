@@ -34,6 +34,6 @@ function workHref(item: string): string | undefined {
   const [, className, id] = /^(?:\w+-actor|failing-alarm|\S+ (?:\S+ of )?actor) ([^:]+):(.+)$/s.exec(item) ?? []
   if (className !== undefined && id !== undefined) return panelHref('actors', undefined, { class: className, id })
 
-  const [, filter] = /^(?:failing-method|overloaded-module|timed-out-provider) ([^(,:]+)/.exec(item) ?? []
+  const [, filter] = /^(?:failing-method|rising-errors|overloaded-module|timed-out-provider) ([^(,:]+)/.exec(item) ?? []
   return filter === undefined ? undefined : panelHref('calls', undefined, { filter })
 }

@@ -1,4 +1,5 @@
 import type { JobJson, ParentKeyOpts } from 'bullmq'
+import { QueueActivity } from './activity.ts'
 import { EventLog } from './event-log.ts'
 import { type Job, LIST_NAMES, type ListName } from './job.ts'
 import type { JobLog } from './job-log.ts'
@@ -128,6 +129,7 @@ export class Queue {
   readonly logs = new Map<string, JobLog>()
   readonly schedulers = new Map<string, Scheduler>()
   readonly events = new EventLog()
+  readonly activity = new QueueActivity()
   /** The settings that BullMQ keeps for the queue. */
   meta: Record<string, string> = {}
   metrics: Partial<Record<'completed' | 'failed', QueueMetrics>> = {}

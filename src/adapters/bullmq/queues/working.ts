@@ -31,6 +31,7 @@ export function moveToActive(op: QueueOperation, token: string, name = op.worker
   if (job.deferredFailure === undefined) takeFromLimit(op)
 
   op.removeFromList(job)
+  queue.activity.started++
   job.processedOn = now
   job.attemptsStarted = (job.attemptsStarted ?? 0) + 1
   job.token = token
@@ -135,6 +136,8 @@ export function finish(
     op.emit('retries-exhausted', { jobId: id, attemptsMade: attempts })
   }
   countMetric(op, to)
+  if (to === 'completed') queue.activity.completed()
+  else queue.activity.failed(job, now)
 
   if (fetchNext) {
     const next = moveToActive(op, token)
@@ -175,7 +178,10 @@ export function moveToDelayed(
   const job = activeJob(op, id, token, 'moveToDelayed')
   op.removeFromList(job)
   update(job, fieldsToUpdate)
-  if (!skipAttempt) countAttempt(job)
+  if (!skipAttempt) {
+    countAttempt(job)
+    op.queue.activity.failed(job, op.now)
+  }
   job.delay = delay || undefined
   op.delayUntil(job, timestamp + Math.max(0, delay))
 
@@ -230,6 +236,7 @@ export function retryJob(
   op.removeFromList(job)
   update(job, fieldsToUpdate)
   countAttempt(job)
+  op.queue.activity.failed(job, op.now)
   op.enqueue(job, isFirst && !job.priority, 'active')
 }
 

@@ -94,11 +94,14 @@ const COLUMNS: readonly Column<NodeView>[] = [
   },
 ]
 
+const COLUMNS_WITHOUT_VISIBILITY = COLUMNS.filter(({ id }) => id !== 'visibility')
+
 export function NodesTable() {
   const nodes = useSection('nodes')
   const [filter] = useParam('filter')
   if (nodes === undefined) return <Waiting />
 
+  const hasVisibility = nodes.nodes.some(({ visibility }) => visibility !== null)
   const rows = nodes.nodes.filter((node) => matches(filter, node.name, node.state, runtimeText(node), node.visibility))
   return (
     <section class="card" aria-labelledby="nodes-title">
@@ -110,7 +113,7 @@ export function NodesTable() {
       </div>
       <Table
         caption="Nodes"
-        columns={COLUMNS}
+        columns={hasVisibility ? COLUMNS : COLUMNS_WITHOUT_VISIBILITY}
         rows={rows}
         keyOf={({ name }) => name}
         empty={<Empty title="No matching nodes" />}

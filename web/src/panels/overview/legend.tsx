@@ -1,7 +1,7 @@
 import { RuntimeMark } from '../../ui/runtime.tsx'
 
 /** Explains the symbols on the map. */
-export function Legend() {
+export function Legend({ hasHidden }: { readonly hasHidden: boolean }) {
   return (
     <ul class="legend" aria-label="Legend">
       <li>
@@ -10,9 +10,11 @@ export function Legend() {
       <li>
         <RuntimeMark runtime="erlang" hidden={false} /> BEAM
       </li>
-      <li>
-        <RuntimeMark runtime="unknown" hidden /> dashed: hidden
-      </li>
+      {hasHidden && (
+        <li>
+          <RuntimeMark runtime="unknown" hidden /> dashed: hidden
+        </li>
+      )}
       <li>
         <svg viewBox="0 0 34 10" aria-hidden="true" class="legend-line">
           <path d="M1 5h14" stroke-width="1.5" />

@@ -10,6 +10,7 @@ import { useNarrow } from '../../ui/use-narrow.ts'
 import { Busiest } from './busiest.tsx'
 import { Latest } from './latest.tsx'
 import { Legend } from './legend.tsx'
+import { ClusterNotices } from './notices.tsx'
 import { Problems } from './problems.tsx'
 import { Selected } from './selected.tsx'
 import { Tiles } from './tiles.tsx'
@@ -53,6 +54,7 @@ export function OverviewPanel() {
   return (
     <>
       <Problems title="More problems" problems={problems.slice(1)} />
+      <ClusterNotices notices={overview?.verdict.notices ?? []} />
       {!narrow && vitals}
       <div class="overview">
         <section class="card topology-card" aria-labelledby="topology-title">
@@ -78,7 +80,7 @@ export function OverviewPanel() {
                   onSelect={(name) => setSelected(name ?? '')}
                 />
               </div>
-              <Legend />
+              <Legend hasHidden={members.some(({ visibility }) => visibility === 'hidden')} />
             </>
           )}
         </section>

@@ -7,6 +7,7 @@ import { plural, shortName } from '../../ui/format.ts'
 import { Tabs } from '../../ui/tabs.tsx'
 import { FunctionTable } from './function-table.tsx'
 import { KeyTable } from './key-table.tsx'
+import { QueueTable } from './queue-table.tsx'
 import { RoleTable } from './role-table.tsx'
 import { StoreNodes } from './store-nodes.tsx'
 
@@ -37,10 +38,15 @@ export function StorePanel() {
       <Tabs
         label="Stores"
         value={current.name}
-        tabs={stores.stores.map(({ name, size }) => ({ value: name, label: name, count: size }))}
+        tabs={stores.stores.map(({ name, queues, size }) => ({
+          value: name,
+          label: name,
+          count: size || queues.length,
+        }))}
         onChange={(name) => setSelected(name === first.name ? '' : name)}
       >
         <Facts store={current} />
+        <QueueTable store={current} />
         <StoreNodes store={current} />
         <RoleTable store={current} />
         <KeyTable key={current.name} store={current.name} />
@@ -51,12 +57,13 @@ export function StorePanel() {
 }
 
 function Facts({ store }: { readonly store: StoreView }) {
-  const { engine, server, remote, loader, split, epoch, size, members } = store
+  const { engine, server, remote, loader, split, epoch, size, members, queues } = store
   return (
     <p class="badges">
       <Badge tone="indigo">engine: {engine}</Badge>
       {server !== null && <Badge tone="indigo">{server}</Badge>}
-      <Badge>{remote ? 'values stay in the server' : plural(size, 'key')}</Badge>
+      {queues.length > 0 && <Badge>{plural(queues.length, 'queue')}</Badge>}
+      {(size > 0 || queues.length === 0) && <Badge>{remote ? 'values stay in the server' : plural(size, 'key')}</Badge>}
       <Badge tone={loader === null ? 'bad' : 'good'}>
         {loader === null ? 'no loader' : `loader: ${shortName(loader)}`}
       </Badge>
