@@ -56,7 +56,8 @@ describeRelease('0.4.0', 'a PostgreSQL installation', (released) => {
       await using db = await createOwnedDatabase(server())
       await using cluster = await Cluster.create()
       const old = await open(cluster, db.url)
-      const [a, b] = [await open(cluster, db.url, startNode), await open(cluster, db.url, startNode)]
+      const patient = `${db.url}?lock_timeout=0`
+      const [a, b] = [await open(cluster, patient, startNode), await open(cluster, patient, startNode)]
       await a.store.put('first', 1)
 
       const { puts } = await db.sql.begin(async (transaction) => {

@@ -122,6 +122,8 @@ export class NotifyClient {
   readonly #server: DatabaseHost
   readonly #sockets = new Set<Socket>()
   #sql: Sql | undefined
+  /** Creates the package's client for another instance, with this one's settings. */
+  #create: ((client: NotifyClient, more: object) => Sql) | undefined
   #state: 'opening' | 'open' | 'closed' = 'opening'
 
   private constructor(server: DatabaseHost) {
@@ -149,6 +151,7 @@ export class NotifyClient {
     try {
       const sql = createClient(postgres, client.#options(options, listener))
       client.#sql = sql
+      client.#create = (other, more) => createClient(postgres, other.#options({ ...options, ...more }))
       const listening = channels.map((channel) => sql.listen(channel, (payload) => listener.onPayload(payload)))
       await abortable(Promise.all(listening), signal)
       if (mustBeWritable) {
@@ -167,6 +170,17 @@ export class NotifyClient {
   /** The client of the connections that do not listen. */
   get sql(): Sql {
     return this.#sql as Sql
+  }
+
+  /**
+   * Creates a client with one more connection to the same server, which its first query opens. The caller must close it.
+   *
+   * @param onLogin called, perhaps repeatedly, once the server has accepted the connection
+   */
+  sibling(onLogin: () => void): NotifyClient {
+    const sibling = new NotifyClient(this.#server)
+    sibling.#sql = this.#create?.(sibling, { max: 1, prepare: false, onparameter: onLogin })
+    return sibling
   }
 
   /** @throws TsunagiError */
@@ -192,7 +206,7 @@ export class NotifyClient {
     }
   }
 
-  #options(given: Database['options'], listener: NotifyListener): object {
+  #options(given: Database['options'], listener?: NotifyListener): object {
     const { host, port, path, password } = this.#server
     return {
       ...given,
@@ -206,7 +220,7 @@ export class NotifyClient {
       // By default, the package prints notices.
       onnotice: () => {},
       onclose: () => {
-        if (this.#state === 'open') listener.onClose()
+        if (this.#state === 'open') listener?.onClose()
       },
       socket: (target: unknown) => this.#connect(target, given.socket),
     }

@@ -1,7 +1,7 @@
-import { TsunagiError } from '../../base/errors.ts'
+import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import type { WaitOptions } from '../../base/wait.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
-import { isWrite, REFUSED, type SessionRef, type WriteStep } from './driver.ts'
+import { isWrite, REFUSED, type ServerConnection, type SessionRef, type WriteStep } from './driver.ts'
 import { type QueuedRequest, RequestQueue } from './request-queue.ts'
 import { isRefusal } from './server-pool.ts'
 import type { Session } from './session.ts'
@@ -9,6 +9,7 @@ import type { Session } from './session.ts'
 const MAX_COMMAND_BYTES = 64 * 1024 * 1024
 /** A group takes no further commands once its values have this size. */
 const MAX_GROUP_BYTES = 1024 * 1024
+const AS_COMMIT = { step: 'commit' } as const
 
 type Commit = QueuedRequest<readonly WriteStep[], readonly string[]>
 
@@ -70,8 +71,10 @@ export class Commits {
       if (unansweredIn !== undefined && group.every(({ isSettled }) => isSettled)) return ''
       if (!session.isRegistered) await session.renew()
       const unansweredBefore = unansweredIn
+      let used: ServerConnection | undefined
       const results = await session.pool
         .request(async (connection) => {
+          used = connection
           if (unansweredIn !== undefined && unansweredIn !== session.ref) return null
           if (!session.isVerified(connection)) return undefined
           // The group is chosen only once there is a connection, so that a write that times out earlier is never sent.
@@ -79,17 +82,19 @@ export class Commits {
           unansweredIn = session.ref
           const steps = group.length === 1 ? (group[0] as Commit).input : group.flatMap(({ input }) => input)
           return group.length === 0 ? '' : connection.commit(session.ref, serial, steps)
-        })
+        }, AS_COMMIT)
         .catch((error: unknown) => {
           if (isRefusal(error)) unansweredIn = unansweredBefore
           throw error
         })
       if (results === null) throw new Error('the server has forgotten this node')
-      if (results !== undefined) return results
+      if (results !== undefined && unansweredBefore === undefined) return results
+      if (results === undefined) unansweredIn = unansweredBefore
 
-      unansweredIn = unansweredBefore
+      // A resend may only have read the results of a commit that never reached the server's synchronous standby. A
+      // heartbeat is a later write, so once the same server has acknowledged it, the standby has the commit too.
       await session.renew()
-      return attempt()
+      return results !== undefined && session.isVerified(used as ServerConnection) ? results : attempt()
     }
 
     try {
@@ -112,7 +117,7 @@ export class Commits {
         for (const commit of group) this.#suspects.add(commit)
         return
       }
-      const message = `a write to ${session.pool.driver.address} may have taken effect: its reply was lost`
+      const message = `a write to ${session.pool.driver.address} may have taken effect: ${errorMessage(error)}`
       const reason = unansweredIn === undefined ? error : new TsunagiError('ERR_TIMEOUT', message, { cause: error })
       for (const commit of group) commit.reject(reason)
     }

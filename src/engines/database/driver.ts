@@ -124,7 +124,30 @@ export interface ChangePage {
   readonly hasMore: boolean
 }
 
-/** One node's connections to a server. After an error that is not a refusal, they are closed and replaced. */
+/**
+ * What an error says about its request, and what the node does next.
+ *
+ * | Failure | Was it applied? | Reaction |
+ * |---|---|---|
+ * | `refused` | No | The caller gets `ERR_STORE_REFUSED`. |
+ * | `busy` | Unknown | The request is sent again on the same connections. |
+ * | `lost` | Unknown | The request is sent again on new connections. |
+ * | `interrupted` | Perhaps in part | A resend could apply it twice, so the caller gets `ERR_TIMEOUT`. |
+ */
+export type Failure = 'refused' | 'busy' | 'lost' | 'interrupted'
+
+/** The step that failed. Only a `commit` changes a caller's data, so every other step can be repeated. */
+export type RequestStep = 'commit' | 'other'
+
+/** A setting that endangers the data of an installation which must nevertheless keep running. */
+export interface Hazard {
+  /** The kind of the condition in `tsunagi status`. */
+  readonly kind: string
+  readonly message: string
+  readonly advice: string
+}
+
+/** One node's connections to a server. After a `lost` request, they are closed and replaced. */
 export interface ServerConnection {
   /** False if the server cannot wake this node, which then has to poll. */
   readonly hasNotifications: boolean
@@ -158,8 +181,8 @@ export interface ConnectContext {
   readonly clock: Clock
   /** Closes the connections, even if they hang, and rejects their pending requests. */
   readonly signal: AbortSignal
-  /** Whether this node has been connected to the server before. */
-  readonly isReconnect: boolean
+  /** This node's last connection to the server, which is closed. Undefined if there has been none. */
+  readonly previous: ServerConnection | undefined
   /** Called when the change log has new rows for a session. */
   wake(sessionId: number): void
   /** Called when a connection has closed unexpectedly. */
@@ -170,6 +193,13 @@ export interface ConnectContext {
   warn(message: string): void
   /** Reports that data is gone. */
   error(message: string): void
+  /** Logs an error, and reports a problem for as long as the connection lasts. */
+  hazard(hazard: Hazard): void
+  /**
+   * Registers a function that asks the server why requests are slow. It describes what they wait for, or returns
+   * undefined if they are not waiting. Connections that wait are kept, because their replacements would wait too.
+   */
+  explainWaits(explain: (signal: AbortSignal) => Promise<string | undefined>): void
 }
 
 /** Connects to one kind of server. */
@@ -183,8 +213,8 @@ export interface Driver {
   readonly maxGroupSteps: number
   /** @throws StoreError `ERR_STORE_REFUSED` if the server is unsuitable */
   connect(context: ConnectContext): Promise<ServerConnection>
-  /** Whether an error means that the server rejected a request, and that a retry would not help. */
-  isRefusal(error: unknown): boolean
+  /** Classifies an error of the client library. When in doubt, a commit is never `refused`. */
+  classify(error: unknown, step: RequestStep): Failure
 }
 
 export function isWrite({ op }: WriteStep): boolean {

@@ -2,19 +2,23 @@ import { isDeepStrictEqual } from 'node:util'
 import { withoutContext } from '../../base/async-context.ts'
 import { Backoff } from '../../base/backoff.ts'
 import { type Clock, every } from '../../base/clock.ts'
-import { errorMessage, hasCode } from '../../base/errors.ts'
+import type { Conditions } from '../../base/conditions.ts'
+import { errorMessage, hasCode, TsunagiError } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { redactUrlsIn } from '../../base/redact.ts'
 import { addAbortCallback, pause } from '../../base/wait.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
-import type { Driver, ServerConnection } from './driver.ts'
+import type { Driver, Failure, Hazard, RequestStep, ServerConnection } from './driver.ts'
+import { WaitMonitor } from './wait-monitor.ts'
 
 /** How long a request may take before its connection is presumed dead. Long enough for the largest commit. */
 const REQUEST_TIMEOUT_MS = 30_000
 const CONNECT_TIMEOUT_MS = 10_000
 const WATCHDOG_INTERVAL_MS = 250
+/** How long the server must block a node before `tsunagi status` reports it. */
+const BLOCKED_ALARM_MS = 10_000
 
 const pools = new WeakMap<object, Set<ServerPool>>()
 
@@ -23,8 +27,14 @@ interface Attempt {
   readonly closer: AbortController
   readonly connecting: Promise<ServerConnection>
   /** The unanswered requests. One timer watches all of them, which is cheaper than a timer for each. */
-  readonly requests: Set<{ readonly deadline: number; fail(error: unknown): void }>
+  readonly requests: Set<{ readonly sentAt: number; readonly deadline: number; fail(error: unknown): void }>
+  readonly waits: WaitMonitor
   connection?: ServerConnection
+}
+
+interface RequestOptions {
+  readonly step?: RequestStep
+  readonly timeoutMs?: number
 }
 
 /** A session that uses a {@link ServerPool}. */
@@ -41,21 +51,23 @@ interface Member {
 export class ServerPool {
   readonly driver: Driver
   /** Why the last request failed, or undefined if it succeeded. */
-  failure: StoreError | undefined
+  failure: TsunagiError | undefined
   readonly #clock: Clock
   readonly #logger: Logger
+  readonly #conditions: Conditions
   readonly #siblings: Set<ServerPool>
   /** The sessions of the open stores, by ID. */
   readonly #sessions = new Map<number, Member>()
   readonly #logged = new Set<string>()
   #attempt: Attempt | undefined
-  #hasConnected = false
+  #lastConnection: ServerConnection | undefined
   #primary: string | undefined
 
-  private constructor(driver: Driver, { clock, logger }: EngineContext, siblings: Set<ServerPool>) {
+  private constructor(driver: Driver, { clock, host, logger }: EngineContext, siblings: Set<ServerPool>) {
     this.driver = driver
     this.#clock = clock
     this.#logger = logger
+    this.#conditions = host.conditions
     this.#siblings = siblings
   }
 
@@ -71,6 +83,14 @@ export class ServerPool {
   /** The current connection, or undefined while there is none. */
   get connection(): ServerConnection | undefined {
     return this.#attempt?.connection
+  }
+
+  /** What the server is making this node wait for, such as a lock. */
+  get blockage(): StoreError | undefined {
+    const wait = this.#attempt?.waits.current
+    return wait === undefined
+      ? undefined
+      : new StoreError('ERR_NO_LOADER', `${this.driver.address} is blocked: ${wait}`)
   }
 
   release(sessionId: number): void {
@@ -89,10 +109,12 @@ export class ServerPool {
   /**
    * Sends a request once.
    *
-   * @throws StoreError `ERR_STORE_REFUSED` if it was rejected, or `ERR_NO_LOADER` if its outcome is unknown
+   * @throws StoreError `ERR_STORE_REFUSED` if it was rejected, or `ERR_NO_LOADER` if its outcome is unknown;
+   *   TsunagiError `ERR_TIMEOUT` if its outcome is unknown and it must not be sent again
    */
-  request<T>(send: (connection: ServerConnection) => Promise<T>, timeoutMs = REQUEST_TIMEOUT_MS): Promise<T> {
-    if (this.#sessions.size === 0) return Promise.reject(this.#toStoreError(new Error('the store is closed')))
+  request<T>(send: (connection: ServerConnection) => Promise<T>, options?: RequestOptions): Promise<T> {
+    if (this.#sessions.size === 0) return Promise.reject(this.#toError(new Error('the store is closed'), 'lost'))
+    const { step = 'other', timeoutMs = REQUEST_TIMEOUT_MS } = options ?? {}
     this.#attempt ??= withoutContext(() => this.#connect())
     const attempt = this.#attempt
 
@@ -104,13 +126,19 @@ export class ServerPool {
       }
       const fail = (error: unknown): void => {
         if (!attempt.requests.delete(request)) return
-        const failure = this.#toStoreError(error)
-        this.failure = failure
-        if (!isRefusal(failure) || attempt.connection === undefined) this.#drop(attempt, error)
-        reject(failure)
+        const isConnected = attempt.connection !== undefined
+        // The error that closed the connections may belong to another request, and says nothing about this one.
+        const isCollateral = isConnected && attempt.closer.signal.aborted
+        const failure = isCollateral ? 'lost' : this.#classify(error, isConnected ? step : 'other')
+        const reported = this.#toError(error, failure)
+        this.failure = reported
+        if (failure === 'lost' || !isConnected) this.#drop(attempt, error)
+        else if (failure === 'busy') attempt.waits.noteBusy()
+        reject(reported)
       }
       const limitMs = attempt.connection === undefined ? Math.max(timeoutMs, CONNECT_TIMEOUT_MS) : timeoutMs
-      const request = { deadline: this.#clock.now() + limitMs, fail }
+      const sentAt = this.#clock.now()
+      const request = { sentAt, deadline: sentAt + limitMs, fail }
       attempt.requests.add(request)
       const sent = attempt.connection === undefined ? attempt.connecting.then(send) : send(attempt.connection)
       sent.then(succeed, fail)
@@ -133,7 +161,10 @@ export class ServerPool {
 
   #connect(): Attempt {
     const closer = new AbortController()
+    const waits = new WaitMonitor(this.#clock, closer.signal, (wait, isNew) => this.#reportWait(wait, isNew))
     const watchdog = every(WATCHDOG_INTERVAL_MS, this.#clock, () => {
+      const [oldest] = attempt.requests
+      if (oldest === undefined || waits.isWorthWaiting(oldest.sentAt)) return
       for (const { deadline, fail } of attempt.requests)
         if (this.#clock.now() >= deadline) fail(new Error('it does not respond'))
     })
@@ -145,7 +176,7 @@ export class ServerPool {
     const opening = this.driver.connect({
       clock: this.#clock,
       signal: closer.signal,
-      isReconnect: this.#hasConnected,
+      previous: this.#lastConnection,
       wake: (sessionId) => this.#sessions.get(sessionId)?.wake(),
       lost: () => this.#drop(attempt, new Error('the connection was closed')),
       primary: (address) => {
@@ -157,15 +188,19 @@ export class ServerPool {
       },
       warn: (message) => this.#logOnce('warn', message),
       error: (message) => this.#logOnce('error', message),
+      hazard: (hazard) => this.#reportHazard(hazard, closer.signal),
+      explainWaits: (explain) => {
+        waits.explain = explain
+      },
     })
 
     const connecting = opening.then((connection) => {
       closer.signal.throwIfAborted()
       attempt.connection = connection
-      this.#hasConnected = true
+      this.#lastConnection = connection
       return connection
     })
-    const attempt: Attempt = { closer, connecting, requests: new Set() }
+    const attempt: Attempt = { closer, connecting, requests: new Set(), waits }
     return attempt
   }
 
@@ -174,19 +209,41 @@ export class ServerPool {
     attempt?.closer.abort(reason)
   }
 
+  #reportWait(reason: string, isNew: boolean): void {
+    const server = this.driver.address
+    const message = `${server} is blocked`
+    const advice = 'End the blocking transaction, or restore the standby. Calls wait until their timeout.'
+    if (isNew) this.#logger.warn({ server }, `${message}: ${reason}. ${advice}`)
+    const timing = { after: BLOCKED_ALARM_MS, ttl: BLOCKED_ALARM_MS }
+    this.#conditions.raise({ kind: 'store-blocked', subject: server, message, reason, advice, ...timing })
+  }
+
+  #reportHazard({ kind, message, advice }: Hazard, connected: AbortSignal): void {
+    if (connected.aborted) return
+    this.#logOnce('error', `${message}. ${advice}`)
+    const subject = this.driver.address
+    const timing = { after: 0, ttl: Number.POSITIVE_INFINITY }
+    this.#conditions.raise({ kind, subject, level: 'warning', message: `${subject}: ${message}`, advice, ...timing })
+    addAbortCallback(connected, () => this.#conditions.clear(kind, subject))
+  }
+
   #logOnce(level: 'warn' | 'error', message: string): void {
     if (this.#logged.has(message)) return
     this.#logged.add(message)
     this.#logger[level]({ server: this.driver.address }, `${this.driver.address}: ${message}`)
   }
 
+  #classify(error: unknown, step: RequestStep): Failure {
+    return isRefusal(error) || hasCode(error, 'ERR_PACKAGE_MISSING') ? 'refused' : this.driver.classify(error, step)
+  }
+
   /** The error has no `cause`, because client libraries attach commands and their arguments, including passwords. */
-  #toStoreError(error: unknown): StoreError {
+  #toError(error: unknown, failure: Failure): TsunagiError {
     const { address } = this.driver
     const reason = redactUrlsIn(errorMessage(error) || String((error as NodeJS.ErrnoException).code))
-    return isRefusal(error) || hasCode(error, 'ERR_PACKAGE_MISSING') || this.driver.isRefusal(error)
-      ? new StoreError('ERR_STORE_REFUSED', `${address} cannot be used: ${reason}`)
-      : new StoreError('ERR_NO_LOADER', `${address} is unreachable: ${reason}`)
+    if (failure === 'refused') return new StoreError('ERR_STORE_REFUSED', `${address} cannot be used: ${reason}`)
+    if (failure === 'interrupted') return new TsunagiError('ERR_TIMEOUT', `${address} failed in a write: ${reason}`)
+    return new StoreError('ERR_NO_LOADER', `${address} is ${failure === 'busy' ? 'busy' : 'unreachable'}: ${reason}`)
   }
 }
 

@@ -22,6 +22,9 @@ const MIN_HEARTBEAT_TIMEOUT_MS = 2000
 const LEAVE_TIMEOUT_MS = 2000
 /** How often the change log is read if the server cannot wake this node. */
 const POLL_INTERVAL_MS = 100
+/** While nothing changes, the interval grows to this fraction of the idle time, up to the maximum. */
+const IDLE_POLL_FRACTION = 0.1
+const MAX_POLL_INTERVAL_MS = 1000
 
 /** Why a session was replaced: the server has lost data, or has not heard from this node for too long. */
 export type SessionLoss = 'rewound' | 'forgotten'
@@ -82,6 +85,9 @@ export class Session implements SessionLease {
   /** The end of the lease that the last heartbeat asked for. It moves back when an extension ends. */
   #requestedUntil = 0
   #sentAt = 0
+  #polledAt = 0
+  /** The highest version at the last tick, and when it was first seen. */
+  #activity = { version: 0, at: 0 }
   /** The server's time minus this node's monotonic time. */
   #clockOffset: number | undefined
   #lowestClockOffset = Number.POSITIVE_INFINITY
@@ -188,14 +194,25 @@ export class Session implements SessionLease {
     this.#timer = clock.after(intervalMs, () => this.#tick())
     this.pauses.tick(clock.now())
 
-    if (mustPoll) this.#listener.wake()
+    if (mustPoll) this.#pollIfDue()
     // Reconnect immediately after a connection has closed, because notifications are lost until then.
     const isDue = clock.now() >= this.#dueAt || (this.pool.connection ?? this.pool.failure) === undefined
     if (isDue && !this.#isRenewing) {
       this.renew().catch(() => {})
       this.pool.shareHeartbeat(options.heartbeat)
     }
-    if (this.state !== undefined) this.#listener.changed()
+    const { blockage } = this.pool
+    if (this.state !== undefined || blockage !== undefined) this.#listener.changed(blockage)
+  }
+
+  /** Hosted servers bill for traffic, so an idle store polls less often. */
+  #pollIfDue(): void {
+    const now = this.context.clock.now()
+    if (this.lastVersion !== this.#activity.version) this.#activity = { version: this.lastVersion, at: now }
+    const intervalMs = Math.min((now - this.#activity.at) * IDLE_POLL_FRACTION, MAX_POLL_INTERVAL_MS)
+    if (intervalMs > POLL_INTERVAL_MS && now - this.#polledAt < intervalMs) return
+    this.#polledAt = now
+    this.#listener.wake()
   }
 
   async #heartbeat(): Promise<void> {
@@ -222,13 +239,16 @@ export class Session implements SessionLease {
     const heartbeat = { serial: ++this.#serial, leaseMs, cursor: this.#listener.cursor(), prefixes, floor: this.#floor }
 
     const timeoutMs = Math.max(options.lease / 2, MIN_HEARTBEAT_TIMEOUT_MS)
-    const [connection, state] = await this.pool.request(async (connection) => {
-      this.#sentAt = clock.now()
-      this.#dueAt = this.#sentAt + options.heartbeat * 0.75
-      this.#requestedUntil = this.#sentAt + leaseMs * CLOCK_MARGIN - options.heartbeat / 4
-      this.#validUntil = Math.min(this.#validUntil, this.#requestedUntil)
-      return [connection, await connection.heartbeat(ref, heartbeat)] as const
-    }, timeoutMs)
+    const [connection, state] = await this.pool.request(
+      async (connection) => {
+        this.#sentAt = clock.now()
+        this.#dueAt = this.#sentAt + options.heartbeat * 0.75
+        this.#requestedUntil = this.#sentAt + leaseMs * CLOCK_MARGIN - options.heartbeat / 4
+        this.#validUntil = Math.min(this.#validUntil, this.#requestedUntil)
+        return [connection, await connection.heartbeat(ref, heartbeat)] as const
+      },
+      { timeoutMs },
+    )
     if (this.signal.aborted || ref !== this.ref) return
     this.#mustEnd = false
     if (isEnding) return
@@ -292,6 +312,7 @@ export class Session implements SessionLease {
       this.#listener.changed()
     }
     if (this.isValid && !isRestarted) extend()
+    this.#polledAt = this.context.clock.now()
     this.#listener
       .catchUp(state.lastChange)
       .then(extend, (error) => this.signal.aborted || this.#listener.changed(error))

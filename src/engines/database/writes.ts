@@ -1,3 +1,4 @@
+import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import type { Applied, Counter, Delete, Lifetime, Put, SubmitOptions } from '../../store/engine/engine.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
@@ -6,6 +7,7 @@ import type { Commits } from './commits.ts'
 import { isWrite, Op, type WriteStep } from './driver.ts'
 import { BEGIN, checkStep, toStoredLifetime, toVersion, writeStep } from './encoding.ts'
 import { within } from './request-queue.ts'
+import { isRefusal } from './server-pool.ts'
 import type { Session } from './session.ts'
 
 /** Translates a store's commands into steps, and their results back. */
@@ -65,7 +67,13 @@ export class Writes {
     const followed = steps.filter((step) => isWrite(step) && this.#feed.follows(step.key)).map(({ key }) => key)
     if (followed.length === 0) return results
 
-    const applied = () => this.#feed.catchUp(Number(results[0]), followed)
+    const applied = () =>
+      this.#feed.catchUp(Number(results[0]), followed).catch((cause: unknown) => {
+        // The server has refused a read. Passing that on would tell the caller that the write was not applied.
+        if (!isRefusal(cause)) throw cause
+        const message = `a write may have taken effect, but could not be read back: ${errorMessage(cause)}`
+        throw new TsunagiError('ERR_TIMEOUT', message, { cause })
+      })
     let elapsedMs = clock.now() - startedAt
     await this.#feed.whileLoading(options, () => {
       const timeout = Math.max(0, (options.timeout ?? defaultTimeout(defaults)) - elapsedMs)

@@ -24,7 +24,7 @@ describeServer(REDIS, 'with any driver', (server) => {
     const [store] = nodes.stores
     using spy = vi.spyOn(RedisConnection.prototype, 'commit')
     spy.mockImplementation(async function (this: RedisConnection, session, serial, steps) {
-      if (steps.some(({ key }) => key === 'bad')) throw Object.assign(new Error('ERR bad'), { name: 'ReplyError' })
+      if (steps.some(({ key }) => key === 'bad')) throw Object.assign(new Error('NOPERM bad'), { name: 'ReplyError' })
       return await commit.call(this, session, serial, steps)
     })
 

@@ -20,7 +20,9 @@ describe('the server engines', () => {
   })
 
   it('reject a Redis URL whose password is not percent-encoded, instead of retrying it forever', () => {
-    expect(() => redis('redis://:hunter/2@127.0.0.1')).toThrow(/^url: expected a valid URL, with a [\w -]+ password$/)
+    for (const login of [':hunter/2', ':100%', 'shop:12/34', 'shop:#2']) {
+      expect(() => redis(`redis://${login}@127.0.0.1`)).toThrow(/^url: expected a valid URL, with a [\w -]+ password$/)
+    }
   })
 
   it('are the same if their settings are', () => {

@@ -8,6 +8,9 @@ export class FaultyProxy implements AsyncDisposable {
   #isIsolated = false
   /** Whether to discard everything that the server sends to connections that listen for notifications. */
   losesNotifications = false
+  /** These replace each chunk of traffic. */
+  rewriteRequest: ((data: Buffer) => Buffer) | undefined
+  rewriteReply: ((data: Buffer) => Buffer) | undefined
   readonly #target: URL
   readonly #sockets = new Set<Socket>()
   readonly #listener = createServer((client) => this.#forward(client))
@@ -70,13 +73,13 @@ export class FaultyProxy implements AsyncDisposable {
         lost = this.#doomed.lost
         this.#doomed = undefined
       }
-      server.write(data)
+      server.write(this.rewriteRequest?.(data) ?? data)
     })
     server.on('data', (data) => {
       if (lost !== undefined) {
         client.destroy()
         lost.resolve()
-      } else if (!isListening || !this.losesNotifications) client.write(data)
+      } else if (!isListening || !this.losesNotifications) client.write(this.rewriteReply?.(data) ?? data)
     })
 
     for (const socket of [client, server]) {

@@ -73,7 +73,7 @@ describeServer(POSTGRES, 'the driver', (server) => {
   it.for([0, 5000])('delivers commits in order although a later one finishes first, %i versions apart', async (gap) => {
     await using sql = connect(server().url)
     await using nodes = await readyStores(
-      [0, 1, 2].map(() => postgres(server().url)),
+      [0, 1, 2].map(() => postgres(`${server().url}?lock_timeout=0`)),
       { keep: 'all', lease: 120_000 },
     )
     const [a, b, reader] = nodes.stores

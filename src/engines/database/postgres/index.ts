@@ -2,6 +2,7 @@ import { integer, resolveOptions } from '../../../base/options.ts'
 import type { EngineFactory } from '../../../store/engine/engine.ts'
 import { serverAddress } from '../address.ts'
 import { serverEngine } from '../server-engine.ts'
+import { classifyError } from './failures.ts'
 import { MAX_KEY_LOCKS, PostgresConnection } from './postgres-connection.ts'
 import { checkName } from './schema.ts'
 
@@ -18,14 +19,6 @@ export interface PostgresStoreOptions {
 }
 
 const RULES = { poolSize: [integer(1, 100), 3], schema: [checkName] } as const
-
-/**
- * The SQLSTATEs that a new connection or a later attempt can overcome: connection failures, rollbacks, a shutdown or
- * startup, too many connections, lock timeouts, and a primary that has become a standby.
- */
-const TRANSIENT_STATES = /^(08|40|57P|53300|55P03|25006)/
-/** The codes with which Node.js or the client rejects a server that does not meet the URL's security settings. */
-const INSECURE_SERVER = /CERT|^UNABLE_TO_VERIFY|^(SSL_NOT_SUPPORTED|AUTH_METHOD_REFUSED|CHANNEL_BINDING_REQUIRED)$/
 
 /**
  * A store engine that keeps its values in PostgreSQL 13 or later. It needs the `postgres` package, and creates its
@@ -48,10 +41,6 @@ export function postgres(url: string | undefined, options: PostgresStoreOptions 
     // A step has at most one key, so a group never has to lock the whole store.
     maxGroupSteps: MAX_KEY_LOCKS,
     connect: (context) => PostgresConnection.open(url as string, poolSize, schema, context),
-    isRefusal(error) {
-      const { code } = ((error as Error).cause ?? error) as NodeJS.ErrnoException
-      if (typeof code !== 'string') return false
-      return INSECURE_SERVER.test(code) || (/^(\d[\dA-Z]|P0|XX)[\dA-Z]{3}$/.test(code) && !TRANSIENT_STATES.test(code))
-    },
+    classify: classifyError,
   })
 }

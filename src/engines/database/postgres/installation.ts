@@ -1,8 +1,19 @@
-import type { Sql } from '../../../cluster/strategies/postgres-client.ts'
+import { isDeepStrictEqual } from 'node:util'
 import { StoreError } from '../../../store/engine/store-error.ts'
 import { type ConnectContext, FORMAT_VERSION } from '../driver.ts'
 import { PARALLEL_OBJECTS } from './parallel-commits.ts'
 import { DEFAULT_SCHEMA, identifier, OBJECTS, REQUIRED_OBJECTS, setupSql, TABLES } from './schema.ts'
+
+/** Runs a statement without parameters, and returns its rows. */
+export type Query = (text: string) => Promise<readonly (readonly unknown[])[]>
+
+/** Where the caller wants the installation. */
+export interface Location {
+  /** The `schema` option, or the schema that this node has used so far. */
+  readonly schema: string | undefined
+  /** The `search_path` that the connection settings ask for. */
+  readonly searchPath: string | undefined
+}
 
 /** The tables and functions that a connection uses. */
 export interface Installation {
@@ -56,38 +67,36 @@ const CATALOG = `
  * Finds the installation. A node's first connection also creates, extends or repairs it. Later ones never do, because
  * they would race with a restore.
  *
- * @param option the `schema` option
  * @throws StoreError `ERR_STORE_REFUSED`; Error while the installation is incomplete
  */
 export async function openInstallation(
-  sql: Sql,
-  option: string | undefined,
+  query: Query,
+  location: Location,
   context: ConnectContext,
 ): Promise<Installation> {
-  const catalog = await readCatalog(sql)
-  const schema = option ?? chooseSchema(catalog, context)
+  const isReconnect = context.previous !== undefined
+  const catalog = await readCatalog(query)
+  const schema = location.schema ?? chooseSchema(catalog, context)
+  if (location.searchPath !== undefined) checkSearchPath(location.searchPath, schema, catalog, context)
   const fix = `have an administrator run the output of: tsunagi store schema --schema ${schema} --role ${catalog.role}`
   let objects = objectsIn(catalog, schema)
 
   try {
-    const missing = await findMissing(sql, schema, objects)
+    const missing = await findMissing(query, schema, objects)
     const isRestoring = [...objects.values()].some(({ lacksKey }) => lacksKey)
     if (isRestoring) throw new Error(`the tables in the schema ${schema} lack primary keys: a restore has not finished`)
-    if (missing.length > 0 && context.isReconnect) {
+    if (missing.length > 0 && isReconnect) {
       const advice = 'finish restoring a backup, or restart a node to go on without the data'
       throw new Error(`Tsunagi's tables in the schema ${schema} have been dropped or emptied: ${advice}`)
     }
 
     const isComplete = missing.length === 0 && objects.size === Object.keys(OBJECTS).length
-    if (!context.isReconnect && !(isComplete && (catalog.hasPlaceholder || catalog.visible.includes(schema)))) {
-      await sql
-        .unsafe(setupSql(schema))
-        .values()
-        .catch((error: NodeJS.ErrnoException) => {
-          if (missing.length > 0 || error.code !== INSUFFICIENT_PRIVILEGE) throw error
-        })
+    if (!isReconnect && !(isComplete && (catalog.hasPlaceholder || catalog.visible.includes(schema)))) {
+      await query(setupSql(schema)).catch((error: NodeJS.ErrnoException) => {
+        if (missing.length > 0 || error.code !== INSUFFICIENT_PRIVILEGE) throw error
+      })
       if (missing.length > 0 && objects.size > 0) context.error(describeRepair(schema, missing))
-      objects = objectsIn(await readCatalog(sql), schema)
+      objects = objectsIn(await readCatalog(query), schema)
     }
   } catch (error) {
     const { code, message } = error as NodeJS.ErrnoException
@@ -132,21 +141,51 @@ function chooseSchema(catalog: Catalog, context: ConnectContext): string {
   return current
 }
 
+/**
+ * Some proxies drop startup parameters, so that clusters which are meant to be separate would share their tables. Tables
+ * that exist already may hold this cluster's data, so they stay in use.
+ *
+ * @throws StoreError `ERR_STORE_REFUSED`
+ */
+function checkSearchPath(wanted: string, schema: string, catalog: Catalog, context: ConnectContext): void {
+  if (isDeepStrictEqual(schemasOf(wanted), schemasOf(catalog.searchPath))) return
+  const installed = schemasOf(wanted).find((name) => objectsIn(catalog, name).size > 0)
+  const intended = installed ?? firstSchema(wanted)
+  if (intended === schema || (installed === undefined && intended === firstSchema(catalog.searchPath))) return
+
+  const cause = `search_path=${wanted} did not reach the server, probably because a proxy dropped it`
+  if (objectsIn(catalog, schema).size === 0) {
+    throw refusal(`${cause}: use the \`schema\` option of postgres(), or set the search_path of the role`)
+  }
+  context.hazard({
+    kind: 'store-wrong-schema',
+    message: `${cause}, so this node uses the schema ${schema}, which other clusters may share`,
+    advice: 'Name a schema with the `schema` option of postgres(). Choosing another one does not move any data.',
+  })
+}
+
 /** Returns the first schema that a search path names, whether or not it exists. */
 function firstSchema(searchPath: string): string {
-  const names = Array.from(searchPath.matchAll(/"((?:[^"]|"")*)"|[^\s,]+/g), ([name, quoted]) =>
+  return schemasOf(searchPath).find((name) => !/^$|^pg_|\$user$/.test(name)) ?? 'public'
+}
+
+function schemasOf(searchPath: string): string[] {
+  return Array.from(searchPath.matchAll(/"((?:[^"]|"")*)"|[^\s,]+/g), ([name, quoted]) =>
     quoted === undefined ? name.replace(/[A-Z]/g, (letter) => letter.toLowerCase()) : quoted.replaceAll('""', '"'),
   )
-  return names.find((name) => !/^$|^pg_|\$user$/.test(name)) ?? 'public'
 }
 
 /** Lists the required objects that do not exist, or all empty tables after a `TRUNCATE`. @throws StoreError */
-async function findMissing(sql: Sql, schema: string, objects: ReadonlyMap<string, CatalogObject>): Promise<string[]> {
+async function findMissing(
+  query: Query,
+  schema: string,
+  objects: ReadonlyMap<string, CatalogObject>,
+): Promise<string[]> {
   const missing = Object.keys(REQUIRED_OBJECTS).filter((name) => !objects.has(name))
   if (!objects.has('tsunagi_format')) return missing
 
   const firstRow = async (columns: string, table: string) =>
-    (await sql.unsafe(`select ${columns} from ${identifier(schema)}.${table} limit 1`).values())[0]
+    (await query(`select ${columns} from ${identifier(schema)}.${table} limit 1`))[0]
   const [version] = (await firstRow('version', 'tsunagi_format')) ?? []
   if (version === FORMAT_VERSION) return missing
   if (version !== undefined) throw refusal(`its tables have format ${version}: upgrade Tsunagi on this node`)
@@ -163,8 +202,8 @@ function describeRepair(schema: string, missing: readonly string[]): string {
   return `${cause}. ${outcome}. Keep migration tools from dropping tsunagi_*`
 }
 
-async function readCatalog(sql: Sql): Promise<Catalog> {
-  return (await sql.unsafe(CATALOG).values())[0]?.[0] as Catalog
+async function readCatalog(query: Query): Promise<Catalog> {
+  return (await query(CATALOG))[0]?.[0] as Catalog
 }
 
 function objectsIn({ objects }: Catalog, schema: string): Map<string, CatalogObject> {

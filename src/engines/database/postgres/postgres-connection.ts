@@ -1,7 +1,5 @@
-import { createHash, randomUUID } from 'node:crypto'
+import { createHash } from 'node:crypto'
 import { crc32 } from 'node:zlib'
-import { openNotifyClient, type Sql } from '../../../cluster/strategies/postgres-client.ts'
-import { readDatabase } from '../../../cluster/strategies/postgres-database.ts'
 import type { KeyRange } from '../../../store/engine/engine.ts'
 import {
   type ChangePage,
@@ -18,9 +16,11 @@ import {
   type SessionRef,
   type WriteStep,
 } from '../driver.ts'
-import { type Installation, openInstallation, refusal } from './installation.ts'
+import type { PostgresError } from './failures.ts'
+import { type Installation, openInstallation } from './installation.ts'
+import { type Link, openLink } from './link.ts'
 import { PARALLEL_SUFFIX } from './parallel-commits.ts'
-import { createStatements, REPLACED_STATE, type Statements } from './statements.ts'
+import { createStatements, HAS_TIMEOUT_STATE, REPLACED_STATE, type Statements } from './statements.ts'
 
 /** A commit with more keys locks the whole store, because the server allows for only 64 locks per connection. */
 export const MAX_KEY_LOCKS = 48
@@ -31,14 +31,7 @@ const MAX_ID_BYTES = 1024
 const DROPPED_STATES = ['3F000', '42P01', '42883', '42704', '42P10', REPLACED_STATE]
 /** The internal errors, which are never translated, for an object that is dropped while a statement waits for a lock. */
 const DROPPED_WHILE_RUNNING = /^(cache lookup failed|could not open relation)/
-/** A cancellation or a full notification queue can also strike after a procedure has committed. */
-const AMBIGUOUS_STATES = ['57014', '54000']
-/** The client's default, which is only safe on a direct connection. */
-const MAX_PIPELINED_QUERIES = 100
-
-const SETTINGS = `
-  select pg_backend_pid(), current_setting('transaction_isolation'), current_setting('fsync'),
-    current_setting('synchronous_commit')`
+const LOCK_TIMEOUT_STATE = '55P03'
 
 /** The first columns of the queries for rows. The client returns a `bigint` as a string. */
 type Columns = readonly [Buffer | null, string, Buffer | number | null, string | null, string | null, string | null]
@@ -48,21 +41,26 @@ interface SessionHints {
   /** If so, the statement for a single put would be a wasted request. */
   readonly hasWatchers: boolean
   readonly hasNodeKey: boolean
+  /** Whether the server has the channel on which to wake the session. */
+  readonly isNotified: boolean
 }
 
 /** A pool of connections to the primary, and one more for notifications. */
 export class PostgresConnection implements ServerConnection {
-  readonly hasNotifications: boolean
-  readonly #sql: Sql
-  readonly #channel: string | null
+  readonly #link: Link
+  readonly #installation: Installation
   readonly #statements: Statements
   readonly #sessions = new Map<number, SessionHints>()
+  /** The sessions whose last commit ran into the lock timeout. */
+  readonly #blocked = new Set<number>()
+  /** Undefined if the procedure is missing or unsafe. */
+  #commitAndNotify: string | undefined
 
-  private constructor(sql: Sql, installation: Installation, channel: string | undefined) {
-    this.hasNotifications = channel !== undefined
-    this.#sql = sql
-    this.#channel = installation.isParallel ? `${channel ?? ''}${PARALLEL_SUFFIX}` : (channel ?? null)
-    this.#statements = createStatements(installation)
+  private constructor(link: Link, installation: Installation) {
+    this.#link = link
+    this.#installation = installation
+    this.#statements = createStatements(installation, link.lockTimeout)
+    this.#commitAndNotify = link.hasStatementTimeout ? undefined : this.#statements.commitAndNotify
   }
 
   /** Connects, checks the server's settings, and finds or creates the tables. */
@@ -72,35 +70,20 @@ export class PostgresConnection implements ServerConnection {
     schema: string | undefined,
     context: ConnectContext,
   ): Promise<PostgresConnection> {
-    const database = await readDatabase(url).catch((error: Error) => {
-      throw refusal(error.message)
-    })
-    if (database.ignored.length > 0)
-      context.warn(`these connection settings are ignored: ${database.ignored.join(', ')}`)
-
-    const channel = `tsunagi_${randomUUID().replaceAll('-', '')}`
-    const listener = { onPayload: (id: string) => context.wake(Number(id)), onClose: () => context.lost() }
-    const { sql } = await openNotifyClient(
-      { ...database, pool: { max: poolSize, prepare: true, max_pipeline: 1 } },
-      [channel, channel + PARALLEL_SUFFIX],
-      listener,
-      context,
-    )
-
-    const settings = await sql.unsafe(SETTINGS).values()
-    const [pid, isolation, fsync, synchronousCommit] = settings[0] as [number, string, string, string]
-    if (isolation !== 'read committed') {
-      throw refusal(`default_transaction_isolation is '${isolation}': set it to 'read committed' for this role`)
+    const link = await openLink(url, poolSize, context)
+    // A running node never switches schemas, even if its new connections have another search path.
+    const previous = context.previous instanceof PostgresConnection ? context.previous.#installation : undefined
+    const location = {
+      schema: schema ?? previous?.schema,
+      searchPath: schema === undefined ? link.searchPath : undefined,
     }
-    for (const [name, value] of Object.entries({ fsync, synchronous_commit: synchronousCommit })) {
-      if (value === 'off') context.warn(`${name} is off, so a crash of the server can lose acknowledged writes`)
-    }
+    return new PostgresConnection(link, await openInstallation(link.query, location, context))
+  }
 
-    // A pooler such as PgBouncer announces a made-up process ID. It may support neither LISTEN nor named statements,
-    // and may lose the replies to pipelined queries.
-    const isDirect = pid === settings.state.pid
-    if (isDirect) sql.options.max_pipeline = MAX_PIPELINED_QUERIES
-    return new PostgresConnection(sql, await openInstallation(sql, schema, context), isDirect ? channel : undefined)
+  get hasNotifications(): boolean {
+    if (this.#link.channel === undefined) return false
+    for (const { isNotified } of this.#sessions.values()) if (!isNotified) return false
+    return true
   }
 
   async heartbeat(session: SessionRef, heartbeat: Heartbeat): Promise<ServerSessionState | undefined> {
@@ -108,34 +91,32 @@ export class PostgresConnection implements ServerConnection {
     const hints = this.#sessions.get(session.id)
     // A crash or a restore may have rewound the sequence before this connection. Any floor moves versions to the clock.
     const floor = Math.max(heartbeat.floor, hints === undefined ? 1 : 0)
-    const request = [cursor, serial, this.#channel, leaseMs, idArray(prefixes), floor]
+    const isNotified = this.#link.channel !== undefined
+    const channel = `${this.#link.channel ?? ''}${this.#installation.isParallel ? PARALLEL_SUFFIX : ''}` || null
+    const request = [cursor, serial, channel, leaseMs, idArray(prefixes), floor]
     const nodeKey = [Buffer.from(NODE_PREFIX + session.id), hints?.hasNodeKey ?? false]
     const [row] = await this.#query(this.#statements.heartbeat, [...sessionParameters(session), ...request, ...nodeKey])
     if (row === undefined) return undefined
 
     const [state, hasNodeKey] = row as [ServerSessionState & SessionHints, boolean]
     if (leaseMs === 0) this.#sessions.delete(session.id)
-    else this.#sessions.set(session.id, { hasWatchers: state.hasWatchers, hasNodeKey })
+    else this.#sessions.set(session.id, { hasWatchers: state.hasWatchers, hasNodeKey, isNotified })
     return state
   }
 
   async commit(session: SessionRef, serial: number, steps: readonly WriteStep[]): Promise<string | undefined> {
-    const put = steps[1] as WriteStep
-    if (steps.length === 2 && isPlainPut(put) && !this.#sessions.get(session.id)?.hasWatchers) {
-      const write = [keyLock(put.key), Buffer.from(put.key), put.value, put.ttl ?? null, put.stale]
-      const [row] = await this.#query(this.#statements.singlePut, [...sessionParameters(session), serial, ...write])
-      if (row !== undefined) return `${row[0]},`
+    try {
+      // A commit that waits for a row holds up the other nodes, so a retry first waits outside of the store's locks.
+      if (this.#blocked.has(session.id)) {
+        const keys = steps.filter(isWrite).map(({ key }) => key)
+        await this.#query(this.#statements.awaitRows, [session.store, idArray(keys)])
+        this.#blocked.delete(session.id)
+      }
+      return await this.#commit(session, serial, steps)
+    } catch (error) {
+      if ((error as PostgresError).code === LOCK_TIMEOUT_STATE) this.#blocked.add(session.id)
+      throw error
     }
-
-    const keyLocks = new Set(steps.flatMap(({ op, key }) => (op === Op.begin ? [] : [keyLock(key)])))
-    const locks = keyLocks.size > MAX_KEY_LOCKS ? null : `{${[...keyLocks].sort((a, b) => a - b)}}`
-    const isShared = steps.some((step) => isWrite(step) && isSharedKey(step.key))
-    const parameters = [...sessionParameters(session), serial, `{${steps.map(stepLiteral)}}`, locks, isShared]
-    const rows = await this.#query(this.#statements.commit, parameters).catch((error: NodeJS.ErrnoException) => {
-      // Without its code, the error is not a refusal. The commit is sent again, and applies once.
-      throw AMBIGUOUS_STATES.includes(error.code ?? '') ? new Error(error.message) : error
-    })
-    return (rows[0]?.[0] as string | null) ?? undefined
   }
 
   async get(store: string, keys: readonly string[]): Promise<Row[]> {
@@ -164,9 +145,40 @@ export class PostgresConnection implements ServerConnection {
     return { rows: rows[0][0] === null ? [] : rows.map(toRow), cursor: Number(last), hasMore: hasMore === true }
   }
 
+  async #commit(session: SessionRef, serial: number, steps: readonly WriteStep[]): Promise<string | undefined> {
+    const put = steps[1] as WriteStep
+    if (steps.length === 2 && isPlainPut(put) && !this.#sessions.get(session.id)?.hasWatchers) {
+      const write = [keyLock(put.key), Buffer.from(put.key), put.value, put.ttl ?? null, put.stale]
+      const [row] = await this.#query(this.#statements.singlePut, [...sessionParameters(session), serial, ...write])
+      if (row !== undefined) return `${row[0]},`
+    }
+
+    const keyLocks = new Set(steps.flatMap(({ op, key }) => (op === Op.begin ? [] : [keyLock(key)])))
+    const locks = keyLocks.size > MAX_KEY_LOCKS ? null : `{${[...keyLocks].sort((a, b) => a - b)}}`
+    const isShared = steps.some((step) => isWrite(step) && isSharedKey(step.key))
+    const parameters = [...sessionParameters(session), serial, `{${steps.map(stepLiteral)}}`, locks, isShared]
+
+    if (this.#commitAndNotify !== undefined) {
+      try {
+        const [row] = await this.#query(this.#commitAndNotify, parameters)
+        return (row?.[0] as string | null) ?? undefined
+      } catch (error) {
+        const failure = error as PostgresError
+        failure.isFromProcedure = true
+        if (failure.code !== HAS_TIMEOUT_STATE || failure.where) throw failure
+        this.#commitAndNotify = undefined
+      }
+    }
+
+    const [[results, channels, sessions] = []] = await this.#query(this.#statements.commit, parameters)
+    // The commit stands even if this fails. The other nodes then find it with their next heartbeat.
+    if (channels) await this.#query(this.#statements.notify, [channels, sessions]).catch(() => {})
+    return (results as string | null) ?? undefined
+  }
+
   async #query(text: string, parameters: readonly unknown[]): Promise<readonly (readonly unknown[])[]> {
     try {
-      return await this.#sql.unsafe(text, parameters, { prepare: this.hasNotifications }).values()
+      return await this.#link.query(text, parameters)
     } catch (error) {
       // This is not a refusal, so the pool reconnects, and calls wait until the installation is complete again.
       const { code = '', message } = error as NodeJS.ErrnoException

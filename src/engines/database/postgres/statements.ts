@@ -8,6 +8,9 @@ import { identifier, literal } from './schema.ts'
 /** Plain SQL cannot raise an error, so a statement divides by zero if a restore has replaced the tables. */
 export const REPLACED_STATE = '22012'
 
+/** The error of {@link Statements.commitAndNotify} if `statement_timeout` is set: a duration has a unit unless it is 0. */
+export const HAS_TIMEOUT_STATE = '22P02'
+
 const IS_LIVE = `coalesce(expires_at > ${NOW}, true)`
 
 /**
@@ -17,8 +20,18 @@ const IS_LIVE = `coalesce(expires_at > ${NOW}, true)`
 export interface Statements {
   /** Session, cursor, serial, channel, lease, prefixes, floor, the node's key, and whether that key existed last time. */
   readonly heartbeat: string
-  /** Session, serial, steps, key locks, and whether a key is shared. */
+  /** Session, serial, steps, key locks, and whether a key is shared. It may also return the parameters of `notify`. */
   readonly commit: string
+  /** Channels and sessions. */
+  readonly notify: string
+  /**
+   * Does the work of `commit` and `notify` in one request, if the installation has the procedure. The procedure commits
+   * while its statement is running, so a `statement_timeout` would cancel the wait for a synchronous standby, which
+   * acknowledges the commit. The statement therefore fails beforehand if there is such a timeout.
+   */
+  readonly commitAndNotify: string | undefined
+  /** Store and IDs. Waits until no transaction has locked these rows, without taking any of the store's locks. */
+  readonly awaitRows: string
   /**
    * Session, serial, key lock, key, value, TTL and stale time. The most common commit, one unconditional put that no
    * node follows, costs half as much as a plain statement. It returns the version, or no row if `commit` is needed. Its
@@ -35,7 +48,8 @@ export interface Statements {
   readonly scanSizes: string
 }
 
-export function createStatements({ schema, entriesOid, isParallel }: Installation): Statements {
+/** @param lockTimeout a value for the server's `lock_timeout` */
+export function createStatements({ schema, entriesOid, isParallel }: Installation, lockTimeout: string): Statements {
   const prefix = `${identifier(schema)}.`
   const [entries, sessions] = [`${prefix}tsunagi_entries`, `${prefix}tsunagi_sessions`]
   const searchPath = literal(identifier(schema))
@@ -44,8 +58,10 @@ export function createStatements({ schema, entriesOid, isParallel }: Installatio
   const isSameTable = `1 / (${literal(entries)}::regclass = ${entriesOid}::oid)::integer = 1`
   // `pg_restore --clean` locks the entries first. Doing the same avoids deadlocks with it.
   const oneRow = `(select) one left join ${entries} on false`
-  // The setting ends with the transaction, so it does not affect the other clients of a pooler.
-  const canCall = `${isSameTable} and set_config('search_path', ${searchPath}, true) <> ''`
+  // The settings end with the transaction, so they do not affect the other clients of a pooler.
+  const limitsWaits = `set_config('lock_timeout', ${literal(lockTimeout)}, true) <> ''`
+  const isConfigured = `${limitsWaits} and set_config('search_path', ${searchPath}, true) <> ''`
+  const canCall = `${isSameTable} and ${isConfigured}`
 
   const isSession = 's.store = $1 and s.id = $2 and s.joined = $3'
   const hasLastCommit = isParallel ? hasReceipt(prefix) : 's.last_commit >= $5'
@@ -58,7 +74,8 @@ export function createStatements({ schema, entriesOid, isParallel }: Installatio
 
   const canPut = `${isSameTable} and ${isSession} and s.heartbeat >= $4 and is_live and not has_watchers
     and server_start = pg_postmaster_start_time()
-    and pg_advisory_xact_lock_shared(hashtext($1), 0)::text || pg_advisory_xact_lock(hashtext($1), $7)::text = ''`
+    and case when ${limitsWaits}
+      then pg_advisory_xact_lock_shared(hashtext($1), 0)::text || pg_advisory_xact_lock(hashtext($1), $7)::text = '' end`
   const receipt = `last_commit = $6, last_results = (base + nextval(${literal(`${prefix}tsunagi_versions`)}))::text || ','`
   const claim = isParallel
     ? `update ${prefix}tsunagi_receipts r set ${receipt}, bucket = $6 / ${BUCKET_COMMITS}
@@ -79,9 +96,16 @@ export function createStatements({ schema, entriesOid, isParallel }: Installatio
       from ${oneRow} where ${canCall} and not exists (
         select from ${sessions} s where ${isSession} and (not (${isIntact} and ${hasCursor(prefix)}) or ${isEmptied}))`,
     commit: isParallel
-      ? `call ${prefix}tsunagi_commit_v2($1, $2, $3, $4, $5, $6, $7, $8, $9, ${entriesOid}::oid, ${searchPath}, null)`
+      ? `select reply, channels::text, sessions::text from ${prefix}tsunagi_apply_v2(
+        case when ${isConfigured} then $1::text end, $2, $3, $4, $5, $6, $7, $8, $9, ${entriesOid}::oid)`
       : `select ${prefix}tsunagi_commit($1, $2, $3, $6, $7::text::${prefix}tsunagi_step[], $8, $9)
         from ${oneRow} where ${canCall} and exists (select from ${sessions} s where ${isSession} and ${isIntact})`,
+    notify: 'select pg_notify(channel, id) from unnest($1::text::text[], $2::text::text[]) woken (channel, id)',
+    commitAndNotify: isParallel
+      ? `call ${prefix}tsunagi_commit_v2($1, $2, $3, $4, $5, $6, $7, $8, $9, ${entriesOid}::oid,
+        case when current_setting('statement_timeout')::integer = 0 and ${limitsWaits} then ${searchPath} end, null)`
+      : undefined,
+    awaitRows: `select from ${entries} where ${limitsWaits} and store = $1 and id = any($2) order by id for share`,
     singlePut: `
       with claimed as (
         ${claim} and last_commit < $6 returning rtrim(last_results, ',')::bigint as version, ${NOW} + $10 as stale_at)

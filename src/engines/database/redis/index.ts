@@ -1,10 +1,10 @@
-import { OptionError } from '../../../base/errors.ts'
 import { type Check, plainObject, resolveOptions, string } from '../../../base/options.ts'
 import type { EngineFactory } from '../../../store/engine/engine.ts'
 import { serverAddress } from '../address.ts'
 import { serverEngine } from '../server-engine.ts'
-import { isErrorReply } from './client.ts'
+import { classifyError } from './failures.ts'
 import { RedisConnection } from './redis-connection.ts'
+import { checkUrl } from './url.ts'
 
 /** Options of {@link redis}. */
 export interface RedisStoreOptions {
@@ -16,9 +16,6 @@ export interface RedisStoreOptions {
 
 const clientOptions: Check<object> = (value, option) => plainObject(value, option, 'an object of ioredis options')
 const RULES = { prefix: [string, 'tsunagi:'], client: [clientOptions, {}] } as const
-
-/** The error replies that a new connection or a later attempt can overcome. */
-const TRANSIENT_REPLIES = /^(LOADING|BUSY|READONLY|MASTERDOWN|NOREPLICAS|TRYAGAIN|NOSCRIPT|ERR max number of clients)/
 
 const MAX_GROUP_STEPS = 500
 
@@ -34,9 +31,7 @@ const MAX_GROUP_STEPS = 500
  */
 export function redis(url: string | undefined, options: RedisStoreOptions = {}): EngineFactory {
   const address = serverAddress(url, ['redis', 'rediss'])
-  if (!URL.canParse(url as string)) {
-    throw new OptionError('url', undefined, '', 'url: expected a valid URL, with a percent-encoded password')
-  }
+  checkUrl(url as string)
   const settings = { ...resolveOptions(options, 'an object of options', RULES), url: url as string }
 
   return serverEngine({
@@ -45,6 +40,6 @@ export function redis(url: string | undefined, options: RedisStoreOptions = {}):
     settings,
     maxGroupSteps: MAX_GROUP_STEPS,
     connect: (context) => RedisConnection.open(settings, context),
-    isRefusal: (error) => isErrorReply(error) && !TRANSIENT_REPLIES.test(error.message),
+    classify: classifyError,
   })
 }

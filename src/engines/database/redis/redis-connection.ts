@@ -29,6 +29,8 @@ const HEADER_BYTES = 32
 const STEP_BYTES = 34
 /** The ordinal and the key's length, which precede the key in a row of the change log. */
 const CHANGE_BYTES = 8
+/** No key has a TTL, so these policies evict nothing of a store. */
+const SAFE_EVICTION_POLICY = /^(noeviction|volatile-(lru|lfu|lrm|random|ttl))$/
 
 /** A heartbeat that waits for others to share its request. */
 interface QueuedHeartbeat {
@@ -194,9 +196,15 @@ async function checkServer(client: Client, context: ConnectContext): Promise<str
   if (info('role') === 'slave') throw new Error('it is a replica')
   // While it loads its append-only file, the server reports that it has none.
   if (info('loading') === '1') throw new Error('it is loading its data')
-  // No key has a TTL, so the volatile-* policies evict nothing of a store.
-  if (info('maxmemory_policy').startsWith('allkeys') && info('maxmemory') !== '0') {
-    throw refusal(`maxmemory-policy ${info('maxmemory_policy')} can evict a whole store: use noeviction or volatile-*`)
+
+  const policy = info('maxmemory_policy')
+  if (policy.startsWith('allkeys')) {
+    if (info('maxmemory') !== '0') {
+      throw refusal(`maxmemory-policy ${policy} can evict a whole store: use noeviction or volatile-*`)
+    }
+  } else if (policy !== '' && !SAFE_EVICTION_POLICY.test(policy)) {
+    const message = `maxmemory-policy ${policy} may evict a whole store`
+    context.hazard({ kind: 'store-evictable', message, advice: 'Turn eviction off for this database.' })
   }
 
   // Hosted servers often disable CONFIG.

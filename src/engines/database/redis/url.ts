@@ -1,5 +1,5 @@
 import { readFile } from 'node:fs/promises'
-import { errorMessage } from '../../../base/errors.ts'
+import { errorMessage, OptionError } from '../../../base/errors.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
 import type { RedisClientOptions } from './client.ts'
 
@@ -9,6 +9,24 @@ const CLIENT_PARAMETERS =
 /** The parameters with which redis-py names PEM files, and their TLS options. */
 const TLS_FILES = new Map(Object.entries({ ssl_ca_certs: 'ca', ssl_certfile: 'cert', ssl_keyfile: 'key' }))
 const IS_OFF = /^(false|0|no|none|cert_none)$/i
+
+/** Rejects a URL with which no connection could ever succeed. @throws OptionError, which never contains the URL */
+export function checkUrl(text: string): void {
+  if (!isWellFormed(text)) {
+    throw new OptionError('url', undefined, '', 'url: expected a valid URL, with a percent-encoded password')
+  }
+}
+
+function isWellFormed(text: string): boolean {
+  try {
+    const { username, password, pathname, hash } = new URL(text)
+    decodeURIComponent(`${username}:${password}`)
+    // A slash or a number sign in the password ends the host early, so that the user name would be taken for it.
+    return username !== '' || password !== '' || !`${pathname}${hash}`.includes('@')
+  } catch {
+    return false
+  }
+}
 
 /**
  * Combines a URL with the `client` option. The URL may have been written for another client, whose pool and timeout

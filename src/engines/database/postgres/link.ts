@@ -1,0 +1,95 @@
+import { randomUUID } from 'node:crypto'
+import { openNotifyClient } from '../../../cluster/strategies/postgres-client.ts'
+import { readDatabase } from '../../../cluster/strategies/postgres-database.ts'
+import type { ConnectContext } from '../driver.ts'
+import { refusal } from './installation.ts'
+import { PARALLEL_SUFFIX } from './parallel-commits.ts'
+import { explainWait } from './waits.ts'
+
+/** The client's default, which is only safe on a direct connection. */
+const MAX_PIPELINED_QUERIES = 100
+/** How long a request may wait for a lock while it holds others. The URL's `lock_timeout` replaces it. */
+const LOCK_TIMEOUT = '500ms'
+const PROBE = 'probe'
+
+/** Neon turns `fsync` off, because its storage service makes commits durable. */
+const SETTINGS = `
+  select pg_backend_pid(), current_setting('transaction_isolation'), current_setting('statement_timeout'),
+    case when current_setting('neon.timeline_id', true) is null then current_setting('fsync') end,
+    current_setting('synchronous_commit')`
+
+type Settings = [pid: number, isolation: string, statementTimeout: string, fsync: string | null, synchronous: string]
+
+/** The open connections to a server whose settings are suitable. */
+export interface Link {
+  /** The channel on which this node listens. Undefined until notifications are known to arrive. */
+  readonly channel: string | undefined
+  readonly hasStatementTimeout: boolean
+  readonly lockTimeout: string
+  /** The `search_path` that the connection settings ask for. */
+  readonly searchPath: string | undefined
+  /** Runs a statement. One with parameters is prepared, if that is safe. */
+  query(text: string, parameters?: readonly unknown[]): Promise<readonly (readonly unknown[])[]>
+}
+
+/** Connects, and finds out what the server and any proxy support. @throws StoreError `ERR_STORE_REFUSED`; Error */
+export async function openLink(url: string, poolSize: number, context: ConnectContext): Promise<Link> {
+  const database = await readDatabase(url).catch((error: Error) => {
+    throw refusal(error.message)
+  })
+  if (database.ignored.length > 0) context.warn(`these connection settings are ignored: ${database.ignored.join(', ')}`)
+
+  const channel = `tsunagi_${randomUUID().replaceAll('-', '')}`
+  let hasProbeArrived = false
+  const onPayload = (payload: string): void => {
+    if (payload === PROBE) hasProbeArrived = true
+    else context.wake(Number(payload))
+  }
+  const client = await openNotifyClient(
+    { ...database, pool: { max: poolSize, prepare: true, max_pipeline: 1 } },
+    [channel, channel + PARALLEL_SUFFIX],
+    { onPayload, onClose: () => context.lost() },
+    context,
+  )
+  const { sql } = client
+
+  const settings = await sql.unsafe(SETTINGS).values()
+  const [pid, isolation, statementTimeout, fsync, synchronousCommit] = settings[0] as Settings
+  if (isolation !== 'read committed') {
+    throw refusal(`default_transaction_isolation is '${isolation}': set it to 'read committed' for this role`)
+  }
+  for (const [name, value] of Object.entries({ fsync, synchronous_commit: synchronousCommit })) {
+    if (value === 'off') context.warn(`${name} is off, so a crash of the server can lose acknowledged writes`)
+  }
+
+  // A proxy announces a made-up process ID. It may not support named statements, and may lose the replies to pipelined
+  // queries, even if it delivers notifications.
+  const isDirect = pid === settings.state.pid
+  if (isDirect) sql.options.max_pipeline = MAX_PIPELINED_QUERIES
+
+  const tag = `/* tsunagi ${channel.slice(-12)} */`
+  const query: Link['query'] = (text, parameters) =>
+    sql.unsafe(tag + text, parameters, { prepare: isDirect && parameters !== undefined }).values()
+  context.explainWaits((signal) => explainWait(client, tag, { clock: context.clock, isPooled: !isDirect }, signal))
+
+  // The probe comes from another connection while the listener is idle, because a transaction pooler does deliver a
+  // session's own notifications. The node polls until the probe arrives, and forever if it cannot be sent.
+  if (!isDirect) await query('select pg_notify($1, $2)', [channel, PROBE]).catch(() => {})
+
+  const startup = database.options.connection as Readonly<Record<string, string | undefined>>
+  return {
+    get channel() {
+      return isDirect || hasProbeArrived ? channel : undefined
+    },
+    hasStatementTimeout: statementTimeout !== '0',
+    lockTimeout: startupSetting(startup, 'lock_timeout') ?? LOCK_TIMEOUT,
+    searchPath: startupSetting(startup, 'search_path'),
+    query,
+  }
+}
+
+/** Finds a setting among the startup parameters, or in their `options`, where a backslash escapes a space. */
+function startupSetting(startup: Readonly<Record<string, string | undefined>>, name: string): string | undefined {
+  const option = new RegExp(`(?:^|\\s)(?:-c\\s*|--)${name.replace('_', '[_-]')}=((?:\\\\.|\\S)+)`, 'g')
+  return startup[name] ?? [...(startup.options ?? '').matchAll(option)].at(-1)?.[1]?.replace(/\\(.)/g, '$1')
+}

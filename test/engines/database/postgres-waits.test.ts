@@ -1,0 +1,152 @@
+/** @module-tag long */
+import { expect, it, vi } from 'vitest'
+import { postgres } from '../../../src/engines/database/postgres/index.ts'
+import { describeTools } from '../../support/tools.ts'
+import { startPgBouncer } from './pgbouncer.ts'
+import { connect } from './postgres-admin.ts'
+import { describeServer, POSTGRES, readyStores } from './servers.ts'
+import { StatementProxy } from './statement-proxy.ts'
+import { EVENTUALLY } from './workload.ts'
+
+const PATIENT = { timeout: 100_000 }
+/** No heartbeat runs by itself, so only commits wait. */
+const QUIET = { keep: 'all', heartbeat: 200_000, lease: 600_000 } as const
+
+describeServer(POSTGRES, 'a blocked node', (server) => {
+  it('keeps its connections under a table lock, and names the blocking backend', async () => {
+    await using sql = connect(server().url)
+    await using nodes = await readyStores([postgres(`${server().url}?application_name=blocked`)])
+    const [store] = nodes.stores
+    const waiting = () =>
+      sql`select pid from pg_stat_activity where application_name = 'blocked' and wait_event = 'relation'`
+
+    await sql.begin(async (transaction) => {
+      const [[pid] = []] = await transaction`select pg_backend_pid()`.values()
+      await transaction`lock table tsunagi_entries`
+      await vi.waitUntil(() => nodes.cluster.nodes[0].conditions.list().length > 0, EVENTUALLY)
+
+      const reason = expect.stringContaining(`lock (relation) that backend ${pid} holds`)
+      expect(nodes.cluster.nodes[0].conditions.list()).toMatchObject([{ kind: 'store-blocked', reason }])
+      expect(store.status.missing).toEqual(reason)
+      await expect(store.put('k', 1, { timeout: 50 })).rejects.toMatchObject({ code: 'ERR_TIMEOUT', message: reason })
+      expect((await waiting()).length).toBeLessThanOrEqual(3)
+    })
+    await store.put('k', 2, PATIENT)
+    expect(nodes.warnings.join()).not.toContain('unreachable')
+  })
+
+  it.for(['all', 'none'] as const)(
+    'does not hold up other nodes while its row is locked, with keep %s',
+    async (keep) => {
+      await using sql = connect(server().url)
+      await using nodes = await readyStores([postgres(server().url), postgres(server().url)], { keep, lease: 120_000 })
+      const [a, b] = nodes.stores
+      await a.put('locked', 1)
+
+      const { blocked } = await sql.begin(async (transaction) => {
+        await transaction`select from tsunagi_entries where store = ${a.name} and id = 'locked' for update`
+        const blocked = a.put('locked', 2, PATIENT)
+        await vi.waitUntil(
+          () => nodes.warnings.some((text) => /lock \(transactionid\) that backend/.test(text)),
+          EVENTUALLY,
+        )
+        // A batch of this size needs the store's lock exclusively.
+        await b.putMany(
+          Array.from({ length: 100 }, (_, i) => [`k${i}`, i]),
+          { timeout: 30_000 },
+        )
+        return { blocked }
+      })
+      await blocked
+      expect(await b.get('locked', { consistent: 'strict' })).toBe(2)
+    },
+  )
+
+  describeTools('behind PgBouncer', ['pgbouncer'], () => {
+    it('keeps waiting when the pooler has no connection left for its question', async () => {
+      await using sql = connect(server().url)
+      await using pooler = await startPgBouncer(server().port)
+      await using nodes = await readyStores([0, 1, 2].map(() => postgres(pooler.url)))
+
+      await sql.begin(async (transaction) => {
+        await transaction`lock table tsunagi_entries`
+        await vi.waitUntil(() => nodes.stores.every(({ status }) => status.missing?.includes('pooler')), EVENTUALLY)
+      })
+      expect(await nodes.stores[0].increment('n', 1, PATIENT)).toBe(1)
+    })
+  })
+
+  /** To the primary, a standby that never connects looks the same as one that is cut off. */
+  async function requireStandby(sql: ReturnType<typeof connect>): Promise<AsyncDisposable> {
+    const set = async (names: string): Promise<void> => {
+      await sql.unsafe(`alter system set synchronous_standby_names = '${names}'`)
+      await sql`select pg_reload_conf()`
+    }
+    await set('standby')
+    // The checkpointer applies the setting, so only a commit that waits shows that it is in effect.
+    await vi.waitUntil(async () => {
+      await using probe = connect(server().url)
+      let isDone = false
+      const done = () => (isDone = true)
+      probe`select pg_logical_emit_message(true, 'probe', '')`.then(done, done)
+      await vi.waitUntil(
+        async () => isDone || (await sql`select from pg_stat_activity where wait_event = 'SyncRep'`).length > 0,
+        EVENTUALLY,
+      )
+      return !isDone
+    }, EVENTUALLY)
+    return { [Symbol.asyncDispose]: () => set('') }
+  }
+
+  /** Returns what happens first: the write settles, or its node reports the wait. */
+  async function firstEvent(write: Promise<unknown>, warnings: readonly string[]): Promise<string> {
+    const reported = vi.waitUntil(() => warnings.some((text) => text.includes('synchronous standby')), EVENTUALLY)
+    return await Promise.race([write.then(() => 'acknowledged'), reported.then(() => 'waiting')])
+  }
+
+  it.for(['before', 'after'])(
+    'waits for a standby despite a statement_timeout that is set %s it connects',
+    async (when) => {
+      await using sql = connect(server().url)
+      const setTimeoutTo = async (value: string): Promise<void> => {
+        await sql.unsafe(`alter system set statement_timeout = '${value}'`)
+        await sql`select pg_reload_conf()`
+        await expect.poll(async () => (await sql`show statement_timeout`.values())[0], EVENTUALLY).toEqual([value])
+      }
+      await using _reset = { [Symbol.asyncDispose]: () => setTimeoutTo('0') }
+      if (when === 'before') await setTimeoutTo('1s')
+      await using nodes = await readyStores([postgres(server().url), postgres(server().url)], QUIET)
+      await setTimeoutTo('1s')
+
+      let write: Promise<unknown>
+      {
+        await using _standby = await requireStandby(sql)
+        write = nodes.stores[0].put('k', 1, PATIENT)
+        expect(await firstEvent(write, nodes.warnings)).toBe('waiting')
+      }
+      await write
+      // No heartbeat is due, so only a notification can bring the change.
+      await expect.poll(() => nodes.stores[1].peek('k'), EVENTUALLY).toBe(1)
+    },
+  )
+
+  it('acknowledges a resend only once the standby has the commit', async () => {
+    await using sql = connect(server().url)
+    await using proxy = await StatementProxy.to(`${server().url}?application_name=resent`)
+    await using nodes = await readyStores([postgres(proxy.url)], QUIET)
+    const waiting = sql`wait_event = 'SyncRep' and application_name = 'resent'`
+
+    let write: Promise<unknown>
+    {
+      await using _standby = await requireStandby(sql)
+      // The commit becomes visible without the standby, and the node is told only that its statement has failed.
+      proxy.arm({ when: 'after', action: 'fail', error: '57014', only: /\bcall / }, 0)
+      write = nodes.stores[0].increment('n', 1, PATIENT)
+      const cancel = async () =>
+        (await sql`select pg_cancel_backend(pid) from pg_stat_activity where ${waiting}`).length
+      await vi.waitUntil(cancel, EVENTUALLY)
+      expect(await firstEvent(write, nodes.warnings)).toBe('waiting')
+    }
+    expect(await write).toBe(1)
+  })
+})
