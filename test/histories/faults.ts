@@ -11,6 +11,11 @@ type Fault = (cluster: Cluster, nodes: Nodes, random: Random) => Promise<unknown
 /** Long enough for a failover, but within the 8 s after which the default store treats a pause as a partition. */
 const MAX_PAUSE_MS = 7000
 
+const LOCK_TABLE = 'lock table tsunagi_entries'
+const LOCK_ROWS = 'select from tsunagi_entries where random() < 0.5 for update skip locked'
+const NO_TIMEOUT = 'set statement_timeout = 0'
+const RELOAD = 'select pg_reload_conf()'
+
 const FAULTS = {
   partition: blocking(({ network }, [victim, ...others]) => network.split([victim], others, 'drop')),
   reset: blocking(({ network }, [victim, ...others]) => network.split([victim], others, 'reset')),
@@ -80,6 +85,22 @@ const FAULTS = {
   },
   restoreServer: rewinding('backUp'),
   failOverServer: rewinding('replicate'),
+
+  lockTable: (cluster, _nodes, random) => holdLocks(cluster, LOCK_TABLE, random),
+  lockRows: (cluster, _nodes, random) => holdLocks(cluster, LOCK_ROWS, random),
+  async statementTimeouts(cluster, _nodes, random) {
+    await cluster.server?.sql?.(`alter system set statement_timeout = ${20 + random.below(300)}`, RELOAD)
+    await holdLocks(cluster, random.pick([LOCK_TABLE, LOCK_ROWS]), random)
+    await cluster.server?.sql?.(NO_TIMEOUT, 'alter system reset statement_timeout', RELOAD)
+  },
+  /** Some statements fail with the code that poolers use for their own errors. */
+  async poolerErrors({ server }, _nodes, random) {
+    await server?.sql?.(`create function flaky() returns trigger language plpgsql as $$ begin
+      if random() < 0.3 then raise internal_error; end if; return null; end $$`)
+    await server?.sql?.('create trigger flaky after insert or delete on tsunagi_entries execute function flaky()')
+    await sleep(3000 + random.below(6000))
+    await server?.sql?.('drop function flaky cascade')
+  },
 } satisfies Record<string, Fault>
 
 export type FaultName = keyof typeof FAULTS
@@ -125,6 +146,11 @@ function rewinding(capture: 'backUp' | 'replicate'): Fault {
     await cluster.converge()
     cluster.record({ type: 'rewind', capturingAt, capturedAt, rewindingAt, rewoundAt })
   }
+}
+
+/** Some waits end before a lease expires, and some outlast it. */
+async function holdLocks({ server }: Cluster, statement: string, random: Random): Promise<void> {
+  await server?.sql?.(NO_TIMEOUT, 'begin', statement, `select pg_sleep(${2 + random.below(8)})`, 'rollback')
 }
 
 async function restart(cluster: Cluster, nodes: readonly number[], signal: 'SIGKILL' | 'SIGTERM'): Promise<void> {

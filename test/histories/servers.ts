@@ -18,6 +18,8 @@ export interface Server {
   readonly backUp?: Capture
   /** Creates a replica that then falls behind, to be promoted at the primary's address. */
   readonly replicate?: Capture
+  /** Runs SQL commands in one session of an operator. */
+  readonly sql?: (...commands: string[]) => Promise<unknown>
   stop(): Promise<void>
   kill(): Promise<void>
   resume(): Promise<void>
@@ -37,6 +39,8 @@ export const startPostgres: StartServer = async (address, within) => {
   const login = ['-h', directory, '-p', `${port}`, '-U', 'tsunagi']
   return {
     ...serverAt(address, () => server),
+    sql: (...commands) =>
+      run('psql', [...login, '-X', '-v', 'ON_ERROR_STOP=1', ...commands.flatMap((it) => ['-c', it]), 'postgres']),
     async backUp() {
       const dump = join(directory, 'backup.dump')
       await run('pg_dump', [...login, '-Fc', '-f', dump, 'postgres'])

@@ -15,12 +15,14 @@ const PROCESS_FAULTS = ['pause', 'pauseMany', 'stutter', 'clockJump', 'kill', 'l
 const PARTITIONS = ['partition', 'reset', 'oneSidedReset', 'oneWay', 'bridge', 'longPause'] as const
 const SERVER_FAULTS = ['cutServer', 'oneSidedServerReset', 'loseServerReplies', 'killServer'] as const
 const DATABASE_FAULTS = ['restartServer', 'restoreServer', 'failOverServer'] as const
+const POSTGRES_FAULTS = ['lockTable', 'lockRows', 'statementTimeouts', 'poolerErrors'] as const
 const DURABLE_FAULTS = [...PROCESS_FAULTS, ...PARTITIONS, 'killAll'] as const
 
 const inMemory = { size: 3, workloads: ['register', 'counter', 'insert', 'list', ...ROLE_WORKLOADS] } as const
 const onDisk = { ...inMemory, hasDirectory: true }
 const linearizable = { workloads: [...KEY_WORKLOADS, ...ROLE_WORKLOADS], guarantee: 'linearizable' } as const
 const onServer = { ...linearizable, size: 3, faults: [...DURABLE_FAULTS, ...SERVER_FAULTS, ...DATABASE_FAULTS] }
+const onPostgres = { ...onServer, startServer: startPostgres, faults: [...onServer.faults, ...POSTGRES_FAULTS] }
 
 export const SETUPS: Readonly<Record<string, Setup>> = {
   'mesh-one-loader': { ...linearizable, size: 3, faults: ['shortPause', 'clockJump'] },
@@ -35,8 +37,8 @@ export const SETUPS: Readonly<Record<string, Setup>> = {
     hasDirectory: true,
     faults: [...DURABLE_FAULTS, 'wipe', 'changeMembers'],
   },
-  'server-postgres': { ...onServer, startServer: startPostgres },
-  'server-postgres-keep-none': { ...onServer, startServer: startPostgres, keep: 'none' },
+  'server-postgres': onPostgres,
+  'server-postgres-keep-none': { ...onPostgres, keep: 'none' },
   'server-redis': { ...onServer, startServer: startRedis },
   'server-redis-keep-none': { ...onServer, startServer: startRedis, keep: 'none' },
   'server-nats': {
