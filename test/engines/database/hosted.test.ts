@@ -4,13 +4,13 @@
  * @module-tag long
  */
 import { expect, it, vi } from 'vitest'
+import { silentLogger } from '../../../src/base/logger.ts'
 import { postgres } from '../../../src/engines/database/postgres/index.ts'
 import { PostgresConnection } from '../../../src/engines/database/postgres/postgres-connection.ts'
 import { redis } from '../../../src/engines/database/redis/index.ts'
 import type { Session } from '../../../src/engines/database/session.ts'
 import { type Store, storeInternals } from '../../../src/store/store.ts'
 import { FakeClock, startCluster } from '../../../src/testing/index.ts'
-import { silentLogger } from '../../../src/base/logger.ts'
 import { describeTools } from '../../support/tools.ts'
 import { FaultyProxy } from './faulty-proxy.ts'
 import { startPgBouncer } from './pgbouncer.ts'
