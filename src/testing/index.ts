@@ -8,3 +8,4 @@ export { type PubSubEngineUnderTest, pubsubEngineChecks } from './pubsub-engine-
 export { type StoreEngineUnderTest, storeEngineChecks } from './store-engine-checks.ts'
 export { type StrategyUnderTest, strategyChecks } from './strategy-checks.ts'
 export { type StrategyContextOptions, strategyContext } from './strategy-context.ts'
+export { TestSocket } from './test-socket.ts'
