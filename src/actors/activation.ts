@@ -323,7 +323,7 @@ export class Activation implements ActorContext {
   /** Queues turns ahead of all others, unless the last turn has started. */
   runNext(turns: readonly Turn[]): void {
     if (this.#phase !== 'running' && this.mailbox.length === 0) return
-    this.mailbox = [...turns, ...this.mailbox]
+    this.mailbox.unshift(...turns)
     this.#drain()
   }
 

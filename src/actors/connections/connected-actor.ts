@@ -2,7 +2,7 @@ import { rejectUnknownOptions } from '../../base/options.ts'
 import { matchAcrossCopies } from '../../base/package-copies.ts'
 import { contextOf } from '../actor.ts'
 import { StorageActor } from '../storage-actor.ts'
-import type { Connection, ConnectionMessage } from './connection.ts'
+import type { Connection, ConnectionMessage, ConnectionSelection } from './connection.ts'
 
 /**
  * An actor that WebSockets connect to, with `node.connectActor`. The sockets stay open when the actor moves or stops.
@@ -29,8 +29,16 @@ export abstract class ConnectedActor<Data = unknown> extends StorageActor {
     return (contextOf(this).connections?.list() ?? []) as Connection<Data>[]
   }
 
-  /** Like {@link Connection.send}, for all open connections. The message crosses the network once per node. */
-  protected broadcast(message: ConnectionMessage, options?: { readonly except?: Connection<Data> | undefined }): void {
+  /**
+   * Like {@link Connection.send}, for all open connections. The message crosses the network once per node.
+   *
+   * @param options `except` skips a connection, its id, or a list of either
+   * @throws OptionError; TsunagiError `ERR_LIMIT`
+   */
+  protected broadcast(
+    message: ConnectionMessage | ArrayBuffer,
+    options?: { readonly except?: ConnectionSelection | undefined },
+  ): void {
     if (options !== undefined) rejectUnknownOptions(options, ['except'])
     contextOf(this).connections?.broadcast(message, options?.except)
   }

@@ -1,6 +1,9 @@
 /** A WebSocket message: text or binary. */
 export type ConnectionMessage = string | Uint8Array
 
+/** The connections that a broadcast skips: a connection, its id, or a list of either. */
+export type ConnectionSelection = Connection | string | Iterable<Connection | string>
+
 /** The members of `ConnectedActor` that a subclass can make public. */
 export type ConnectedActorMember =
   | '~connectionData'
@@ -28,9 +31,10 @@ export interface Connection<Data = unknown> {
    *
    * @throws OptionError; TsunagiError `ERR_LIMIT` for a message larger than `limits.connectionSendBytes`
    */
-  send(message: ConnectionMessage): void
+  send(message: ConnectionMessage | ArrayBuffer): void
   /**
    * Closes the socket once the current method or hook has been committed. Its unhandled messages are discarded.
+   * Does nothing if the connection is closed.
    *
    * @param code a WebSocket close code. Default 1000.
    * @param reason at most 123 bytes
@@ -42,5 +46,5 @@ export interface Connection<Data = unknown> {
 /** What a host provides to a `ConnectedActor`. */
 export interface ConnectionList {
   list(): Connection[]
-  broadcast(message: ConnectionMessage, except: Connection | undefined): void
+  broadcast(message: ConnectionMessage | ArrayBuffer, except: ConnectionSelection | undefined): void
 }

@@ -8,14 +8,16 @@ import type { ActorProblems } from '../problems.ts'
 import type { ActorRecord } from '../record.ts'
 import type { ActorStorage } from '../storage-actor.ts'
 import { type Invocation, LocalTurn, type Turn } from '../turn.ts'
-import type { Connection, ConnectionList, ConnectionMessage } from './connection.ts'
+import type { ConnectionList, ConnectionMessage, ConnectionSelection } from './connection.ts'
 import {
   type ConnectionOwner,
   connectionId,
   HostedConnection,
   type StoredConnection,
+  selectedIds,
   snapshotMessage,
 } from './hosted-connection.ts'
+import { KeptData } from './kept-data.ts'
 import { type FrameSource, type GatewayLinks, Outlet, PendingFrames } from './outlet.ts'
 import {
   CLOSE,
@@ -30,6 +32,9 @@ import {
 /** The name of the turns that end a connection. They run none of the actor's code. */
 export const CLEANUP = '(cleanup)'
 const STORAGE_SECTION = 'c'
+const LATE_OUTPUT =
+  'it sent a message after it had stopped or moved, so the message was dropped. ' +
+  'Clear timers in onStop(), and use an alarm for a delay that is longer than idleTimeout'
 
 type Hook = 'onConnect' | 'onMessage' | 'onReattach' | 'onClose'
 
@@ -37,6 +42,7 @@ type Hook = 'onConnect' | 'onMessage' | 'onReattach' | 'onClose'
 interface Instance {
   readonly address: string
   readonly fence: number
+  readonly isStopped: boolean
   readonly running: Turn | undefined
   readonly turn: Turn | undefined
   readonly storage: { section(letter: string): ActorStorage }
@@ -66,11 +72,17 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   readonly #outlets = new Map<string, Outlet>()
   /** The connections that may differ from their snapshots. */
   readonly #touched = new Set<HostedConnection>()
+  readonly #keptData = new KeptData({
+    store: (connection, turn) => this.#store(connection, turn),
+    warnOnce: (kind, message) => this.#host.problems.warnOnce(this, kind, message),
+  })
   /** The output of the running turn. */
   #outbox: PendingFrames | undefined
   /** Set once `onStart` has succeeded. */
   #actor: Record<Hook, (...args: unknown[]) => unknown> | undefined
   #isFlushed = false
+  /** Whether code outside a turn, such as a timer, has sent something since the last sweep. */
+  #hasSentOutsideTurn = false
 
   constructor(activation: Instance, host: Host, record: ActorRecord) {
     this.links = host.environment.gateways()
@@ -117,12 +129,15 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     this.#reattach([...this.#connections.values()])
   }
 
-  /** Removes the connections of lost gateways. Returns whether the actor must stay alive to look again. */
+  /** Removes the connections of lost gateways. Returns whether the actor must stay alive, to look again or to keep sending. */
   sweep(now: number): boolean {
     if (this.#actor === undefined) return false
     const outlets = [...this.#outlets.values()]
     for (const outlet of outlets) if (!outlet.check(now)) this.#expire(this.#connectionsOf(outlet))
-    return outlets.some(({ isInDoubt }) => isInDoubt)
+
+    const isSending = this.#hasSentOutsideTurn
+    this.#hasSentOutsideTurn = false
+    return isSending || outlets.some(({ isInDoubt }) => isInDoubt)
   }
 
   /**
@@ -144,22 +159,27 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
 
   /** Stores the connections that a successful turn has changed. @throws EncodeError; TsunagiError `ERR_LIMIT` */
   prepare(turn: Turn): void {
-    if (turn.deletesActor) this.#dropAll(turn)
-    else for (const connection of this.#touched) if (!connection.isRemoved) this.#store(connection, turn)
+    if (turn.deletesActor) return this.#dropAll(turn)
+    for (const connection of this.#touched) this.#store(connection, turn)
+    this.#keptData.check(turn, this.#touched)
   }
 
   turnEnded({ isError, name }: Turn, actor: object | undefined): void {
     this.#outbox = undefined
+    if (isError) this.#keptData.subject?.rollBack()
+    this.#keptData.subject = undefined
     if (name === 'onStart' && !isError) this.#started(actor as object)
     if (this.#touched.size === 0) return
     if (isError) for (const connection of this.#touched) connection.rollBack()
     this.#touched.clear()
   }
 
-  #store(connection: HostedConnection, turn: Turn): void {
+  /** Returns whether the connection had changed. */
+  #store(connection: HostedConnection, turn: Turn): boolean {
+    if (connection.isRemoved) return false
     const previous = connection.snapshot
     const snapshot = connection.encode()
-    if (snapshot === previous) return
+    if (snapshot === previous) return false
 
     if (connection.isOpen) this.#checkSize(snapshot)
     // The turn's code has returned, but this write is still a part of the turn.
@@ -167,6 +187,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     this.#storage.put(connection.id, snapshot)
     connection.snapshot = snapshot
     turn.addEffect({ rollBack: () => (connection.snapshot = previous) })
+    return true
   }
 
   #checkSize({ bytes: { length } }: EncodedTerm): void {
@@ -192,12 +213,13 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     return [...this.#connections.values()].filter((each) => each.isOpen && (isInTurn || each.snapshot !== undefined))
   }
 
-  broadcast(message: ConnectionMessage, except: Connection | undefined): void {
-    const recipients = except === undefined ? this.list() : this.list().filter((each) => each !== except)
+  broadcast(message: ConnectionMessage | ArrayBuffer, except: ConnectionSelection | undefined): void {
+    const skipped = except === undefined || except === null ? undefined : selectedIds(except)
+    const recipients = skipped === undefined ? this.list() : this.list().filter(({ id }) => !skipped.has(id))
     this.#output(recipients, snapshotMessage(message, this.#host.environment.limits.connectionSendBytes))
   }
 
-  send(connection: HostedConnection, message: ConnectionMessage): void {
+  send(connection: HostedConnection, message: ConnectionMessage | ArrayBuffer): void {
     const snapshot = snapshotMessage(message, this.#host.environment.limits.connectionSendBytes)
     if (connection.isOpen) this.#output([connection], snapshot)
   }
@@ -205,7 +227,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   close(connection: HostedConnection, status: CloseStatus): void {
     if (this.#activation.turn === undefined) this.#runNext(CLEANUP, [connection], () => this.close(connection, status))
     else if (connection.isOpen) {
-      this.touch(connection)
+      this.#touched.add(connection)
       connection.closing = status
       this.#output([connection], status)
     }
@@ -213,14 +235,20 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
 
   touch(connection: HostedConnection): void {
     this.#touched.add(connection)
+    this.#keptData.add(connection)
   }
 
   /** Outside a turn, output waits for the commits so far, like the items of a stream. */
   #output(recipients: readonly HostedConnection[], action: Output[0]): void {
-    const { turn } = this.#activation
+    const { isStopped, turn } = this.#activation
+    if (recipients.length === 0) return
+    if (turn === undefined && isStopped) return this.#host.problems.warnOnce(this, 'late output', LATE_OUTPUT)
+
     const outbox = turn === undefined ? new PendingFrames() : this.#outboxOf(turn)
     for (const { outlet, socket } of recipients) outbox.add(outlet, socket, action)
-    if (turn === undefined) this.#record.afterCommit(outbox)
+    if (turn !== undefined) return
+    this.#hasSentOutsideTurn = true
+    this.#record.afterCommit(outbox)
   }
 
   #outboxOf(turn: Turn): PendingFrames {
@@ -250,7 +278,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     if (method !== CONNECT_METHOD || typeof creation !== 'number') throw invalidEvent()
     if (connection !== undefined) return undefined
     const added = this.#add([channel, socket, [caller, creation], null, data])
-    this.touch(added)
+    this.#touched.add(added)
     this.#outboxOf(this.#turn).frame(added.outlet)
     return this.#runHook('onConnect', added)
   }
@@ -298,6 +326,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   /** The hook's result is dropped, because it would become the reply. */
   #runHook(hook: Hook, connection: HostedConnection, ...args: readonly unknown[]): unknown {
     const turn = this.#turn
+    this.#keptData.subject = connection
     turn.addEffect({ rollBack: () => this.#hookFailed(hook, connection, turn.outcome) })
     this.#host.problems.watchHook(this.address, hook, turn)
     const result = this.#actor?.[hook](connection, ...args)
@@ -314,11 +343,22 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     else this.#runNext(CLEANUP, [connection], () => this.close(connection, CLOSE.failed))
   }
 
-  /** Runs one turn for each connection, ahead of the waiting calls. */
+  /**
+   * Runs one turn for each connection, ahead of the waiting calls. Each turn queues the next, because the turns of a
+   * large room would fill the mailbox, and the actor would reject calls.
+   */
   #runNext(name: string, connections: readonly HostedConnection[], work: (each: HostedConnection) => unknown): void {
-    const turns = connections.map((connection) => new LocalTurn(name, this.address, () => work(connection)))
-    for (const { result } of turns) result.catch(() => {})
-    this.#activation.runNext(turns)
+    const queue = (index: number): void => {
+      const connection = connections[index]
+      if (connection === undefined) return
+      const turn = new LocalTurn(name, this.address, () => {
+        queue(index + 1)
+        return work(connection)
+      })
+      turn.result.catch(() => {})
+      this.#activation.runNext([turn])
+    }
+    queue(0)
   }
 
   get #turn(): Turn {
@@ -337,6 +377,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   #remove(connection: HostedConnection): void {
     connection.isRemoved = true
     this.#connections.delete(connection.id)
+    this.#keptData.delete(connection)
     if (--connection.outlet.size === 0) this.#outlets.delete(connection.outlet.channel)
   }
 

@@ -1,8 +1,10 @@
+import { types } from 'node:util'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { decodeValue, VALUE_TERMS } from '../../calls/wire.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { snapshotState } from '../snapshot.ts'
+import { ReplacedObjects } from '../state-graph.ts'
 import type { Connection, ConnectionMessage } from './connection.ts'
 import type { Outlet } from './outlet.ts'
 import type { CloseStatus, GatewayId } from './protocol.ts'
@@ -22,7 +24,7 @@ export type StoredConnection = readonly [
 /** The actor of a {@link HostedConnection}. */
 export interface ConnectionOwner {
   readonly types: TypeRegistry | undefined
-  send(connection: HostedConnection, message: ConnectionMessage): void
+  send(connection: HostedConnection, message: ConnectionMessage | ArrayBuffer): void
   close(connection: HostedConnection, status: CloseStatus): void
   /** The connection may change, so it must be compared with its snapshot at the end of the turn. */
   touch(connection: HostedConnection): void
@@ -40,6 +42,8 @@ export class HostedConnection implements Connection {
   snapshot: EncodedTerm | undefined
   readonly #owner: ConnectionOwner
   #data: unknown
+  /** The parts of the data that rollbacks have replaced. */
+  #replaced: ReplacedObjects | undefined
 
   constructor(owner: ConnectionOwner, outlet: Outlet, [channel, socket, , closing, data]: StoredConnection) {
     this.id = connectionId(channel, socket)
@@ -64,11 +68,13 @@ export class HostedConnection implements Connection {
     return this.closing === null && !this.isRemoved
   }
 
-  send(message: ConnectionMessage): void {
+  send(message: ConnectionMessage | ArrayBuffer): void {
     this.#owner.send(this, message)
   }
 
   close(code = 1000, reason = ''): void {
+    // `onClose` may pass its code on, and codes such as 1006 cannot be sent.
+    if (!this.isOpen) return
     if (!isCloseCode(code)) throw new OptionError('code', code, 'a WebSocket close code, such as 1000 or 4000 to 4999')
     if (typeof reason !== 'string' || Buffer.byteLength(reason) > MAX_REASON_BYTES) {
       throw new OptionError('reason', reason, `a string of at most ${MAX_REASON_BYTES} bytes`)
@@ -83,11 +89,20 @@ export class HostedConnection implements Connection {
     return snapshotState(stored, this.snapshot, this.#owner.types)
   }
 
+  /** Returns the path of a replaced part of the data that the actor has written to since the last call. */
+  findLostWrite(): string | undefined {
+    return this.#replaced?.findWrite(this.#data)
+  }
+
+  /** Replaces only the objects that have changed, because the actor may refer to the others. */
   rollBack(): void {
     if (this.snapshot === undefined) return
+    // Nothing is lost if a failed turn has written to a replaced object.
+    this.findLostWrite()
     const [, , , closing, data] = decodeValue(this.snapshot.bytes, VALUE_TERMS, this.#owner.types) as StoredConnection
     this.closing = closing
-    this.#data = data
+    this.#replaced ??= new ReplacedObjects(this.#owner.types)
+    this.#data = this.#replaced.restore(this.#data, data, 'connection.data')
   }
 }
 
@@ -95,10 +110,22 @@ export function connectionId(channel: string, socket: number): string {
   return `${channel}.${socket}`
 }
 
+/** Returns the ids in a `ConnectionSelection`. @throws OptionError */
+export function selectedIds(except: unknown): Set<string> {
+  const isList = typeof except === 'object' && except !== null && Symbol.iterator in except
+  const ids = Array.from(isList ? (except as Iterable<unknown>) : [except], (each) => {
+    const id = typeof each === 'string' ? each : (each as Partial<Connection> | null | undefined)?.id
+    if (typeof id !== 'string') throw new OptionError('except', each, 'a connection, its id, or a list of either')
+    return id
+  })
+  return new Set(ids)
+}
+
 /** The actor may reuse a buffer before the message is sent. @throws OptionError; TsunagiError `ERR_LIMIT` */
-export function snapshotMessage(message: unknown, maxBytes: number): ConnectionMessage {
+export function snapshotMessage(given: unknown, maxBytes: number): ConnectionMessage {
+  const message = types.isAnyArrayBuffer(given) ? new Uint8Array(given) : given
   if (typeof message !== 'string' && !(message instanceof Uint8Array)) {
-    throw new OptionError('message', message, 'a string or a Uint8Array')
+    throw new OptionError('message', message, 'a string or a Uint8Array or ArrayBuffer')
   }
 
   const bytes = Buffer.byteLength(message)

@@ -1,0 +1,76 @@
+import { errorMessage } from '../../base/errors.ts'
+import type { Turn } from '../turn.ts'
+import type { HostedConnection } from './hosted-connection.ts'
+
+/** How many connections a sampled turn compares with their snapshots. */
+const SAMPLE_SIZE = 32
+const ADVICE = 'Keep the connection instead, and read connection.data on each use'
+
+interface KeptDataOwner {
+  /** Stores a connection as a part of a turn. Returns whether it had changed. @throws EncodeError; TsunagiError */
+  store(connection: HostedConnection, turn: Turn): boolean
+  warnOnce(kind: string, message: string): void
+}
+
+/**
+ * Finds changes that an actor makes through a reference to `connection.data` that it has kept from an earlier turn.
+ * Comparing every connection after every turn would be too slow for a large room. A hook's own connection is always
+ * compared, and the others in rotation after sampled turns, and when the actor stops.
+ */
+export class KeptData {
+  /** The connection whose hook is running. */
+  subject: HostedConnection | undefined
+  readonly #owner: KeptDataOwner
+  /** The connections whose data the actor may refer to, least recently sampled first. */
+  readonly #exposed = new Set<HostedConnection>()
+
+  constructor(owner: KeptDataOwner) {
+    this.#owner = owner
+  }
+
+  add(connection: HostedConnection): void {
+    if (!connection.isRemoved) this.#exposed.add(connection)
+  }
+
+  delete(connection: HostedConnection): void {
+    this.#exposed.delete(connection)
+  }
+
+  /** Called after a successful turn, once the connections that it has `touched` are stored. */
+  check(turn: Turn, touched: ReadonlySet<HostedConnection>): void {
+    const { subject } = this
+    for (const connection of touched) this.#reportLostWrite(connection)
+    if (subject !== undefined && this.#exposed.has(subject) && !touched.has(subject)) this.#store(subject, turn)
+    if (!turn.isSampled) return
+
+    let remaining = Math.min(this.#exposed.size, turn.name === 'onStop' ? Number.POSITIVE_INFINITY : SAMPLE_SIZE)
+    for (const connection of this.#exposed) {
+      if (remaining-- === 0) return
+      this.#exposed.delete(connection)
+      this.#exposed.add(connection)
+      if (!this.#store(connection, turn)) continue
+
+      const message = "a connection's data changed through a kept reference, so such a change can be lost"
+      this.#owner.warnOnce('kept data', `${message}. ${ADVICE}`)
+    }
+  }
+
+  /** The turn may not have made the change, so it does not fail if the change cannot be stored. */
+  #store(connection: HostedConnection, turn: Turn): boolean {
+    this.#reportLostWrite(connection)
+    try {
+      return this.#owner.store(connection, turn)
+    } catch (error) {
+      const message = `a change through a kept reference to a connection's data cannot be stored: ${errorMessage(error)}`
+      this.#owner.warnOnce('invalid data', message)
+      return false
+    }
+  }
+
+  #reportLostWrite(connection: HostedConnection): void {
+    const path = connection.findLostWrite()
+    if (path === undefined) return
+    const message = `a write went to an old copy of ${path}, which a rollback has replaced`
+    this.#owner.warnOnce('replaced data', `${message}. ${ADVICE}`)
+  }
+}
