@@ -59,7 +59,7 @@ export class NodeActors implements CallRouter<ActorCall> {
     const { limits, types } = internalsOf(this.#node).calls.core.options
     checkClassName(className)
     const snapshot = encodeValue(data, types)
-    const accepted = new AcceptedSocket(socket, limits)
+    const accepted = new AcceptedSocket(socket, limits, internalsOf(this.#node).clock)
     this.#loadClient()
       .then(({ connections }) => connections.connect(className, id, accepted, snapshot))
       .catch(() => accepted.abort(this.#node.closed ? CLOSE.leaving : CLOSE.failed))

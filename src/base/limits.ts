@@ -95,7 +95,10 @@ const defaults = {
   actorWriteBytes: 8 * MiB,
   /** The maximum size of a message from a WebSocket to an actor. Default 1 MiB. */
   connectionMessageBytes: MiB,
-  /** The maximum size of a socket's messages that wait for its actor. Each counts as at least 1 KiB. Default 4 MiB. */
+  /**
+   * The maximum size of a socket's messages that wait for its actor. Each counts as at least 1 KiB, or 64 bytes while
+   * the socket is paused, which happens at half of the limit. Default 4 MiB.
+   */
   connectionReceiveBytes: 4 * MiB,
   /** The maximum size of a message from an actor to a socket, and of a socket's unsent messages. Default 16 MiB. */
   connectionSendBytes: 16 * MiB,

@@ -1,4 +1,5 @@
 import { errorMessage } from '../../base/errors.ts'
+import type { MessageSequence } from './message-call.ts'
 import { OutgoingMessage } from './outgoing-message.ts'
 import {
   CLOSE,
@@ -23,7 +24,7 @@ const CHANNEL_WINDOW = 128
 export interface ChannelOwner {
   /** The incarnation of the gateway's node. */
   readonly creation: number
-  call(address: string, method: string, args: readonly unknown[]): Promise<unknown>
+  call(address: string, method: string, args: readonly unknown[], sequence?: MessageSequence): Promise<unknown>
   /** Calls {@link Channel.sync} soon. */
   requestSync(channel: Channel): void
   /** The channel has no sockets and no events in flight. */
@@ -31,7 +32,7 @@ export interface ChannelOwner {
   warn(address: string, reason: string): void
 }
 
-interface Member {
+interface Member extends MessageSequence {
   readonly number: number
   readonly socket: AcceptedSocket
   readonly data: unknown
@@ -65,8 +66,9 @@ export class Channel {
   }
 
   add(socket: AcceptedSocket, data: unknown): void {
-    const member: Member = { number: ++this.#lastSocket, socket, data, phase: 'unsent', inFlight: 0 }
-    this.#members.set(member.number, member)
+    const number = ++this.#lastSocket
+    const member: Member = { number, socket, data, phase: 'unsent', inFlight: 0, last: undefined, isBroken: false }
+    this.#members.set(number, member)
     socket.onChange = () => this.#pump(member)
     this.#pump(member)
   }
@@ -155,7 +157,7 @@ export class Channel {
       return true
     }
 
-    const message = socket.take()
+    const message = member.isBroken ? undefined : socket.take()
     if (message !== undefined) this.#send(member, MESSAGE_METHOD, [this.id, number, message])
     else if (socket.status !== undefined) {
       this.#members.delete(number)
@@ -176,7 +178,8 @@ export class Channel {
 
     member.inFlight++
     this.#inFlight++
-    this.#owner.call(this.address, method, args).then(settled, (error: unknown) => {
+    const sequence = method === MESSAGE_METHOD ? member : undefined
+    this.#owner.call(this.address, method, args, sequence).then(settled, (error: unknown) => {
       this.#hasFailedClose ||= method === CLOSE_METHOD
       if (method === CLOSE_METHOD) this.#owner.requestSync(this)
       else this.#fail(member, error)

@@ -13,6 +13,8 @@ import type { ActorNode } from '../actor.ts'
 import { ActorCall, DEFAULT_CALL_SETTINGS } from '../actor-call.ts'
 import { actorAddress, isValidId, splitAddress } from '../protocol.ts'
 import { Gateway } from './gateway.ts'
+import { HostWatcher } from './host-watcher.ts'
+import { MessageCall, type MessageSequence } from './message-call.ts'
 import type { GatewayLinks } from './outlet.ts'
 import { CLOSE, CONNECT_METHOD, FLUSH, FLUSHED, type GatewayId } from './protocol.ts'
 import type { AcceptedSocket } from './socket.ts'
@@ -40,6 +42,7 @@ export class ConnectionEndpoint implements GatewayLinks {
   readonly #client: Client
   readonly #transport: CallTransport
   readonly #gateway: Gateway
+  readonly #watcher: HostWatcher
   readonly #flushes = new Map<Term, (isFlushed: boolean) => void>()
   readonly #loggedAt = new Map<string, number>()
   #lastFlush = 0
@@ -53,18 +56,23 @@ export class ConnectionEndpoint implements GatewayLinks {
     this.#gateway = new Gateway({
       creation: internals.creation,
       createId: () => randomBytes(9).toString('base64url'),
-      call: (address, method, args) => withoutContext(() => this.#call(address, method, args)),
+      call: (address, method, args, sequence) => withoutContext(() => this.#call(address, method, args, sequence)),
       warn: (address, reason) => this.#warnClosed(address, reason),
     })
+    this.#watcher = new HostWatcher(this.#gateway, internals.calls.core.health, internals.clock, node.name)
 
     const handOver = (): HandoverState => this.#handOver()
     internals.data.add({ description: 'actor connections', needsQuorum: false, hasCaughtUp: true, handOver })
-    internals.closeFirst(() => this.#gateway.close())
+    internals.closeFirst(() => {
+      this.#watcher.stop()
+      this.#gateway.close()
+    })
     this.#followHosts()
   }
 
   connect(className: string, id: string, socket: AcceptedSocket, data: unknown): void {
     if (this.#node.closed) return socket.abort(CLOSE.leaving)
+    this.#watcher.start()
     if (isValidId(id)) return this.#gateway.connect(actorAddress(className, id), socket, data)
 
     // Ids often come from a URL, so throwing would let a client crash the process.
@@ -109,18 +117,11 @@ export class ConnectionEndpoint implements GatewayLinks {
     else this.#gateway.receive(node.name, message)
   }
 
-  #call(address: string, method: string, args: readonly unknown[]): Promise<unknown> {
+  #call(address: string, method: string, args: readonly unknown[], sequence?: MessageSequence): Promise<unknown> {
     const [className] = splitAddress(address)
     const settings = method === CONNECT_METHOD ? DEFAULT_CALL_SETTINGS : EVENT_SETTINGS
-    return new ActorCall(
-      internalsOf(this.#node).calls,
-      this.#client,
-      className,
-      address,
-      method,
-      args,
-      settings,
-    ).start()
+    const parts = [internalsOf(this.#node).calls, this.#client, className, address, method, args, settings] as const
+    return sequence === undefined ? new ActorCall(...parts).start() : new MessageCall(...parts).startIn(sequence)
   }
 
   /** A host that has crashed or was cut off may have run any actor without this node receiving a frame from it. */

@@ -40,6 +40,17 @@ export class Gateway {
     return [...this.#byAddress.keys()]
   }
 
+  get isEmpty(): boolean {
+    return this.#byId.size === 0
+  }
+
+  /** The nodes on which the actors of this node's sockets were last seen running. */
+  get hosts(): Set<string> {
+    const hosts = new Set<string>()
+    for (const { host } of this.#byId.values()) if (host !== undefined) hosts.add(host)
+    return hosts
+  }
+
   connect(address: string, socket: AcceptedSocket, data: unknown): void {
     if (this.#isClosed) return socket.abort(CLOSE.leaving)
     getOrAdd(this.#byAddress, address, () => this.#open(this.#environment.createId(), address)).add(socket, data)

@@ -37,7 +37,9 @@ export class OutgoingMessage {
  * rules out compression and a replaced `send`. The fields are private to `ws`, so anything unexpected disables this.
  */
 export function rawSocketOf(socket: object): Socket | undefined {
-  const { _isServer, _socket, extensions } = socket as Record<string, unknown>
+  const { _isServer, _sender, _socket, extensions } = socket as Record<string, unknown>
+  // Bun imitates the other fields, but its `send` bypasses `_socket`, so the two would reorder messages.
+  if ((_sender as { _socket?: unknown } | null | undefined)?._socket !== _socket) return undefined
   // Only the class of `ws` itself defines `setSocket`, so this excludes subclasses.
   const hasOriginalSend = !Object.hasOwn(socket, 'send') && Object.hasOwn(Object.getPrototypeOf(socket), 'setSocket')
   return _isServer === true && extensions === '' && hasOriginalSend && _socket instanceof Socket ? _socket : undefined
