@@ -101,6 +101,7 @@ export function createCommands(): Command[] {
       .option('--check', 'write nothing, and exit with 1 if the file is out of date')
       .option('--infer', 'infer types where there is no spec (default: on, unless the file was generated without)')
       .option('--no-infer', 'use only specs')
+      .option('--upgrade', 'give an existing file the newer types that change how values are converted')
       .action(lazily(async () => (await import('./types.ts')).types))
       .addHelpText('after', example('tsunagi types my_app@127.0.0.1 MyApp.Accounts --out accounts.ts --cookie secret')),
     remoteCommand('send', 'Send a message to a registered process.', { hasValues: true })

@@ -29,7 +29,8 @@ export function printConverter(shape: Shape, context: ConverterContext): Code {
 
   switch (shape.kind) {
     case 'scalar':
-      return shape.name === 'never' ? 't.term' : `t.${shape.name}`
+      if (shape.name === 'bigInteger') return 't.integer'
+      return shape.name === 'never' || shape.name === 'other' ? 't.term' : `t.${shape.name}`
     case 'dateTime':
     case 'naiveDateTime':
     case 'time':
@@ -45,6 +46,15 @@ export function printConverter(shape: Shape, context: ConverterContext): Code {
       const code = shape.items.length === 0 ? name : group(`${name}(`, printAll(shape.items), ')')
       return context.defined.has(shape.target) ? code : ['t.lazy(() => ', code, ')']
     }
+    case 'amended':
+      return call('unchecked', [
+        ...printAll(shape.items),
+        group(
+          '[',
+          shape.changes.map(({ name }) => quote(name)),
+          ']',
+        ),
+      ])
     case 'params':
       return call('params', printAll(shape.items.slice(0, 1)))
     case 'union':

@@ -4,11 +4,6 @@ import { toValue } from './inference/value-types.ts'
 import { atoms, leaf, listOf, mayOverlap, structOf, UNKNOWN, type Value } from './inference/values.ts'
 import { type ClauseShapes, type Shape, TERM, unionMembers } from './shape.ts'
 
-/** The source of a parameter's default: `[]` for `opts \\ []`. */
-export function defaultOf(head: string | undefined): string | undefined {
-  return head?.split(' \\\\ ')[1]
-}
-
 /** Only literals are recognized. */
 function readDefault(source: string): Value {
   if (/^(nil|true|false|:\w+|[A-Z]\w*(\.[A-Z]\w*)*)$/.test(source)) return atoms(moduleAtomText(source))

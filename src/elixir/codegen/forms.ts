@@ -33,6 +33,12 @@ export function text(term: Term): string {
 
 const builtin = (name: string): AbstractForm => ({ kind: 'builtin', name, args: [] })
 
+/** Whether a form is an integer or a range that goes beyond the safe integers of JavaScript. */
+export function isBigInteger(form: AbstractForm): boolean {
+  if (form.kind !== 'builtin') return false
+  return form.name === 'big_integer' || (form.name === 'range' && (form.args ?? []).some(isBigInteger))
+}
+
 /** @param module the module that contains the form, which local type names refer to */
 export function parseForm(term: Term, module: string): AbstractForm {
   const [tag, , first, second] = items(term)
@@ -45,8 +51,9 @@ export function parseForm(term: Term, module: string): AbstractForm {
       return text(first) === '_' ? builtin('term') : { kind: 'variable', name: text(first) }
     case 'integer':
     case 'char':
+      return builtin(typeof first === 'bigint' ? 'big_integer' : 'integer')
     case 'op':
-      return builtin('integer')
+      return builtin(isBigInteger(parseForm(second, module)) ? 'big_integer' : 'integer')
     case 'type':
       return { kind: 'builtin', name: text(first), args: isList(second) ? parseAll(second) : undefined }
     case 'user_type':

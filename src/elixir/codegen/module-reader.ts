@@ -1,9 +1,12 @@
 // Reads the functions of a module, and works out the ways in which each can be called.
 import { TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
+import type { Term } from '../../erlang/term/term.ts'
 import { moduleAlias } from '../client/names.ts'
-import { callsOf, defaultOf } from './default-arguments.ts'
-import type { AbstractForm, ClauseForm } from './forms.ts'
+import { callsOf } from './default-arguments.ts'
+import type { ClauseForm } from './forms.ts'
+import { defaultOf, nameFromPatterns, parameterName, splitHead } from './heads.ts'
+import { findContradictions } from './inference/contradictions.ts'
 import { inferClauses } from './inference/infer.ts'
 import { ValueTypes } from './inference/value-types.ts'
 import { mapInOrder } from './inference/values.ts'
@@ -12,6 +15,7 @@ import {
   type ClauseShapes,
   compareText,
   descendants,
+  type GeneratorOptions,
   isScalar,
   type ModuleApi,
   type Parameter,
@@ -29,19 +33,28 @@ const UNTYPED: ClauseShapes = { shapes: [], result: TERM }
 /**
  * Reads modules, given as atom text, from a node.
  *
- * @param infer whether to infer types from the code
  * @throws TsunagiError `ERR_NOT_FOUND` if a module does not exist, or if its specs were stripped
  */
-export async function readModules(call: RemoteCall, modules: readonly string[], infer: boolean): Promise<ModuleApi[]> {
+export async function readModules(
+  call: RemoteCall,
+  modules: readonly string[],
+  options: GeneratorOptions,
+): Promise<ModuleApi[]> {
   const introspection = new Introspection(call)
-  const types = new ValueTypes(introspection, new TypeReader(introspection, infer))
+  const types = new ValueTypes(introspection, new TypeReader(introspection, options))
   const apis: ModuleApi[] = []
-  for (const module of [...new Set(modules)].sort()) apis.push(await readModule(module, types, infer))
-  return apis
+  for (const module of [...new Set(modules)].sort()) apis.push(await readModule(module, types))
+  if (!options.checkSpecs) return apis
+  // This reads further types, so it comes last, where it cannot affect the client.
+  return await mapInOrder(apis, async (api) => ({
+    ...api,
+    contradictions: await findContradictions(types, api.module),
+  }))
 }
 
-async function readModule(module: string, types: ValueTypes, infer: boolean): Promise<ModuleApi> {
+async function readModule(module: string, types: ValueTypes): Promise<ModuleApi> {
   const { introspection, reader } = types
+  const { infer } = reader.options
   const exported = await introspection.exports(module)
   if (exported === undefined) throw new TsunagiError('ERR_NOT_FOUND', `the node has no module ${moduleAlias(module)}`)
   const specs = await introspection.specs(module)
@@ -61,6 +74,7 @@ async function readModule(module: string, types: ValueTypes, infer: boolean): Pr
 
   const functions = new Map<string, Signature[]>()
   const unspecified: string[] = []
+  const untypedCallees: string[] = []
   let lacksSpecs = false
   for (const { name, arity } of exported.sort((a, b) => compareText(a.name, b.name) || a.arity - b.arity)) {
     const id = `${name}/${arity}`
@@ -69,12 +83,17 @@ async function readModule(module: string, types: ValueTypes, infer: boolean): Pr
     if (GENERATED_FUNCTION.test(name) || doc?.isHidden) continue
     if (clauses === undefined && isShortened(name, arity)) continue
 
-    const inferred = async (hasDefault: readonly boolean[]) =>
-      infer ? await inferClauses(types, module, name, hasDefault) : [UNTYPED]
-    const signatures = await readSignatures(clauses, arity, doc, reader, inferred)
+    const callees = new Set<string>()
+    const inferred = async (defaults: readonly (string | undefined)[]) =>
+      infer ? await inferClauses(types, module, name, defaults, callees) : [UNTYPED]
+    const code = infer && clauses === undefined ? (await introspection.definitions(module)).get(id) : undefined
+    const signatures = await readSignatures(clauses, arity, doc, reader, inferred, code)
     getOrAdd(functions, name, () => []).push(...signatures)
     lacksSpecs ||= clauses === undefined
-    if (clauses === undefined && signatures.every(({ result }) => isScalar(result, 'term'))) unspecified.push(id)
+    if (clauses === undefined && signatures.every(({ result }) => isScalar(result, 'term'))) {
+      unspecified.push(id)
+      untypedCallees.push(...callees)
+    }
   }
 
   const schemas: Shape[] = []
@@ -84,7 +103,7 @@ async function readModule(module: string, types: ValueTypes, infer: boolean): Pr
       if (schema !== undefined) schemas.push(schema)
     }
   }
-  return { module, doc: docs.text, functions, unspecified, schemas }
+  return { module, doc: docs.text, functions, unspecified, untypedCallees, contradictions: [], schemas }
 }
 
 async function readSignatures(
@@ -92,20 +111,22 @@ async function readSignatures(
   arity: number,
   doc: DocEntry | undefined,
   reader: TypeReader,
-  infer: (hasDefault: readonly boolean[]) => Promise<ClauseShapes[]>,
+  infer: (defaults: readonly (string | undefined)[]) => Promise<ClauseShapes[]>,
+  code: readonly Term[] = [],
 ): Promise<Signature[]> {
   const heads = splitHead(doc?.head ?? '')
   const defaults = Array.from({ length: arity }, (_, i) => defaultOf(heads[i]))
   const specified = specs && (await mapInOrder(specs, (spec) => readClause(spec, reader)))
   // A spec always wins, but only the code may know the schema that a `map()` is cast to.
   const needsCode = specified?.some(({ shapes }) => shapes.some(({ kind }) => kind === 'params')) ?? true
-  const inferred = needsCode ? await infer(defaults.map((it) => it !== undefined)) : []
+  const inferred = needsCode ? await infer(defaults) : []
   const clauses = specified ?? inferred
 
   return clauses.flatMap((clause, index) => {
     const { shapes, result } = clause
     const parameter = (i: number, isOptional: boolean): Parameter => {
-      const name = parameterName(heads[i] ?? '', specs?.[index]?.parameters[i]) ?? `arg${i + 1}`
+      const written = parameterName(heads[i] ?? '', specs?.[index]?.parameters[i]) ?? `arg${i + 1}`
+      const name = (/^arg\d*$/.test(written) && nameFromPatterns(code, i)) || written
       const shape = shapes[i] ?? TERM
       if (specs === undefined || shape.kind !== 'params') return { name, shape, isOptional }
       const [schema, cast] = [castSchema(name, result), inferred[0]?.shapes[i]]
@@ -162,29 +183,4 @@ function castSchema(parameter: string, result: Shape): Shape | undefined {
 
   const [value, ...others] = returnsChangeset ? contents('ok') : outcomes(result)
   return value?.kind === 'reference' && others.length === 0 ? value : undefined
-}
-
-/** Where a function's head has a pattern, Elixir makes up a name such as `arg1` or `map`. The spec may know better. */
-function parameterName(head: string, form: AbstractForm | undefined): string | undefined {
-  if (form?.kind === 'labelled') return form.label
-  const name = /^_?([a-z]\w*)(?=$| \\\\)/.exec(head)?.[1]
-  if (name !== undefined && !/^(arg|map|list)\d*$/.test(name)) return name
-  if (form?.kind === 'variable' || (form?.kind === 'named' && form.name !== 't')) return form.name
-  return name
-}
-
-/** The parameters in a function head such as `find(id, opts \\ [a: 1, b: ","])`. */
-function splitHead(head: string): string[] {
-  const parameters = ['']
-  let depth = 0
-  // Strings and character literals are single tokens, because they can contain brackets and commas.
-  for (const [token] of head
-    .slice(head.indexOf('(') + 1, -1)
-    .matchAll(/"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])*'|(?<!\w)\?\\?.|./gs)) {
-    if ('([{'.includes(token)) depth++
-    if (')]}'.includes(token)) depth--
-    if (token === ',' && depth === 0) parameters.push('')
-    else parameters[parameters.length - 1] += token
-  }
-  return parameters.map((parameter) => parameter.trim())
 }

@@ -4,7 +4,7 @@ import type { Declaration } from './shape.ts'
 
 /** The globals and imports that generated code uses, and globals that would be confusing to shadow. */
 const RESERVED_TYPES = `Array Boolean Changeset ClientNode ClientOptions ClientTarget Date ElixirError Err Error
-  ExternalFun Fun Function Map Number Object Ok Opaque Params Partial Pid Port Promise Range ReadonlyMap ReadonlySet
+  ExternalFun Fun Function Map Number Object Ok Omit Opaque Params Partial Pid Port Promise Range ReadonlyMap ReadonlySet
   Record Reference Result Set Specs String Symbol Type Uint8Array`.split(/\s+/)
 
 const RESERVED_WORDS = new Set(

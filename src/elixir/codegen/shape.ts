@@ -4,6 +4,8 @@ import type { Precision } from '../client/calendar.ts'
 /** The types without parts, named as in `t`. */
 export type ScalarName =
   | 'atom'
+  /** An integer that can exceed 2^53. It is converted by `t.integer`. */
+  | 'bigInteger'
   | 'binary'
   | 'boolean'
   | 'bytes'
@@ -21,6 +23,8 @@ export type ScalarName =
   | 'json'
   | 'never'
   | 'number'
+  /** Any value. Unlike `term`, it does not absorb the atoms in its union, which are converted as atoms. */
+  | 'other'
   | 'pid'
   | 'port'
   | 'range'
@@ -53,6 +57,8 @@ export type Shape =
     }
   | { readonly kind: 'object' | 'keyword'; readonly fields: readonly Field[]; readonly rest?: Shape }
   | { readonly kind: 'struct'; readonly module: string; readonly fields: readonly Field[] }
+  /** The struct in `items`, with wider types for some fields. It is converted like the struct. */
+  | { readonly kind: 'amended'; readonly items: readonly Shape[]; readonly changes: readonly Field[] }
   /** A use of a named type. `items` are its type arguments. */
   | { readonly kind: 'reference'; readonly target: Declaration; readonly items: readonly Shape[] }
 
@@ -90,6 +96,15 @@ export interface Signature {
   readonly isInferred: boolean
 }
 
+export interface GeneratorOptions {
+  /** Whether to infer types from the code. */
+  readonly infer: boolean
+  /** Whether to use the types that would change how a client from version 0.5 or earlier converts values. */
+  readonly upgrade: boolean
+  /** Whether to compare specs with the code. */
+  readonly checkSpecs?: boolean
+}
+
 export interface ModuleApi {
   /** Atom text. */
   readonly module: string
@@ -98,6 +113,10 @@ export interface ModuleApi {
   readonly functions: ReadonlyMap<string, readonly Signature[]>
   /** The functions without a spec or an inferred result, such as `delete_user/1`. */
   readonly unspecified: readonly string[]
+  /** For each of those, the functions that it calls and that have no result type either. */
+  readonly untypedCallees: readonly string[]
+  /** What functions return although their specs leave it out. */
+  readonly contradictions: readonly string[]
   /** The Ecto schemas in the module's namespace, which functions without a spec may return. */
   readonly schemas: readonly Shape[]
 }

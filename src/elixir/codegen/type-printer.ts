@@ -16,6 +16,7 @@ export interface TypeContext {
 /** The members of the union for each scalar. */
 const SCALAR_TYPES: Readonly<Record<ScalarName, string>> = {
   atom: 'string',
+  bigInteger: 'number | bigint',
   binary: 'string | Uint8Array',
   boolean: 'boolean',
   bytes: 'Uint8Array',
@@ -33,6 +34,7 @@ const SCALAR_TYPES: Readonly<Record<ScalarName, string>> = {
   json: 'unknown',
   never: 'never',
   number: 'number',
+  other: '{} | null',
   pid: 'Pid',
   port: 'Port',
   range: 'Range',
@@ -55,8 +57,12 @@ export function printType(shape: Shape, context: TypeContext): Code {
 
 /** The distinct members of the TypeScript union for a shape, with `null` last. */
 function printMembers(shape: Shape, context: TypeContext): Code[] {
-  const members = withoutDuplicates(printAlternatives(shape, context))
-  return members.sort((a, b) => Number(a === 'null') - Number(b === 'null'))
+  return simplify(printAlternatives(shape, context))
+}
+
+function simplify(members: readonly Code[]): Code[] {
+  if (members.includes('unknown')) return ['unknown']
+  return withoutDuplicates(members).sort((a, b) => Number(a === 'null') - Number(b === 'null'))
 }
 
 function printAlternatives(shape: Shape, context: TypeContext): Code[] {
@@ -84,6 +90,8 @@ function printAlternatives(shape: Shape, context: TypeContext): Code[] {
       return [context.variables.get(shape.name) ?? 'unknown']
     case 'reference':
       return [generic(context.names.get(shape.target) as string, shape.items)]
+    case 'amended':
+      return [printAmended(shape, context)]
     case 'list':
       return [printArray(shape.items[0] as Shape, context)]
     case 'tuple': {
@@ -118,6 +126,12 @@ function printAlternatives(shape: Shape, context: TypeContext): Code[] {
   }
 }
 
+function printAmended({ items, changes }: Extract<Shape, { kind: 'amended' }>, context: TypeContext): Code {
+  const keys = [...propertyNames(changes.map(({ name }) => name)).keys()].map(quote).join(' | ')
+  const fields = printType({ kind: 'object', fields: changes }, context)
+  return ['Omit<', printType(items[0] as Shape, context), `, ${keys}> & `, fields]
+}
+
 /** What `{:ok, …}` carries: one value, or an array of several. */
 function content(items: readonly Shape[]): Shape {
   return items.length === 1 ? (items[0] as Shape) : { kind: 'tuple', items }
@@ -127,7 +141,7 @@ function printArray(item: Shape, context: TypeContext): Code {
   const prefix = context.position === 'argument' ? 'readonly ' : ''
   if (isScalar(item, 'never')) return `${prefix}[]`
   const members = printMembers(item, context)
-  const needsParentheses = members.length > 1 || flat(members).startsWith('readonly ')
+  const needsParentheses = members.length > 1 || item.kind === 'amended' || flat(members).startsWith('readonly ')
   return [prefix, needsParentheses ? ['(', printType(item, context), ')'] : members, '[]']
 }
 
@@ -145,7 +159,9 @@ function printUnion(items: readonly Shape[], context: TypeContext): Code[] {
   if (!isResult) return items.flatMap((item) => printAlternatives(item, context))
 
   context.imports.add('Result')
-  const args = [contents('ok'), contents('error')].map((codes) => (codes.length === 1 ? codes : alternatives(codes)))
+  const args = [contents('ok'), contents('error')]
+    .map(simplify)
+    .map((codes) => (codes.length === 1 ? codes : alternatives(codes)))
   const others = items.filter((item) => item.kind !== 'ok' && item.kind !== 'error')
   return [group('Result<', args, '>'), ...others.flatMap((item) => printAlternatives(item, context))]
 }

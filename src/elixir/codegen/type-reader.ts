@@ -1,13 +1,14 @@
 // Turns the forms of typespecs into shapes, and reads the named types that they use.
 import { moduleAlias } from '../client/names.ts'
-import type { AbstractForm } from './forms.ts'
+import { type AbstractForm, isBigInteger } from './forms.ts'
 import type { Introspection } from './introspection.ts'
 import { BUILT_IN_TYPES, KNOWN_TYPES } from './known-types.ts'
-import { keepMapKeys, readSchemaFields } from './schemas.ts'
+import { type DeclaredField, keepMapKeys, readSchemaFields } from './schemas.ts'
 import {
   compareText,
   type Declaration,
   type Field,
+  type GeneratorOptions,
   isLiteral,
   isScalar,
   mapChildren,
@@ -71,10 +72,11 @@ export class TypeReader {
   readonly #introspection: Introspection
   readonly #declarations = new Map<string, Declaration>()
   readonly #keepsMapKeys: boolean
+  readonly options: GeneratorOptions
 
-  /** @param keepsMapKeys false for the conversions of clients that were generated without inference */
-  constructor(introspection: Introspection, keepsMapKeys: boolean) {
-    this.#keepsMapKeys = keepsMapKeys
+  constructor(introspection: Introspection, options: GeneratorOptions) {
+    this.options = options
+    this.#keepsMapKeys = options.infer
     this.#introspection = introspection
   }
 
@@ -91,7 +93,7 @@ export class TypeReader {
       case 'named':
         return await this.#named(form.module, form.name, await this.#readAll(form.args, scope))
       case 'builtin':
-        return await this.#builtin(form.name, form.args, scope)
+        return isBigInteger(form) ? scalar('bigInteger') : await this.#builtin(form.name, form.args, scope)
     }
   }
 
@@ -101,8 +103,8 @@ export class TypeReader {
 
     const { text: doc } = await this.#introspection.docs(module)
     const target = await this.#declare({ module, name: 't', variables: [], isSchema: true, doc }, async () => {
-      const required = await this.#requiredFields(module)
-      const fields = await readSchemaFields(this.#introspection, module, required, (it) => this.#named(it, 't', []))
+      const declared = await this.#declaredFields(module)
+      const fields = await readSchemaFields(this.#introspection, module, declared, (it) => this.#named(it, 't', []))
       const shape: Shape = { kind: 'struct', module, fields }
       return this.#keepsMapKeys ? keepMapKeys(shape) : shape
     })
@@ -130,15 +132,19 @@ export class TypeReader {
     return { kind: 'reference', target, items: [] }
   }
 
-  /** The fields that a schema's `@type t` declares without `nil`. */
-  async #requiredFields(module: string): Promise<Set<string>> {
-    const required = new Set<string>()
+  async #declaredFields(module: string): Promise<Map<string, DeclaredField>> {
+    const declared = new Map<string, DeclaredField>()
     for (const pair of builtinArgs((await this.#introspection.type(module, 't', 0))?.body, 'map') ?? []) {
       const [key, value = ANY] = builtinArgs(pair, 'map_field_exact') ?? []
       const members = await this.#members(value, NO_VARIABLES)
-      if (!members.some(({ form }) => isAny(form) || atomText(form) === 'nil')) required.add(atomText(key) ?? '')
+      if (members.some(({ form }) => isAny(form))) continue
+      declared.set(atomText(key) ?? '', {
+        isNullable: members.some(({ form }) => atomText(form) === 'nil'),
+        isBigInteger: members.some(({ form }) => isBigInteger(form)),
+        read: this.options.upgrade ? () => this.read(value) : undefined,
+      })
     }
-    return required
+    return declared
   }
 
   async #readAll(forms: readonly AbstractForm[], scope: Scope): Promise<Shape[]> {

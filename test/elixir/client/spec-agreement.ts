@@ -21,14 +21,14 @@ function covers(inferred: Value, specified: Value): boolean {
 /** Infers each function as if it had no spec. `typed` counts those for which anything was inferred. */
 export async function compareWithSpecs(call: RemoteCall, modules: readonly string[]) {
   const introspection = new Introspection(call)
-  const types = new ValueTypes(introspection, new TypeReader(introspection, true))
+  const types = new ValueTypes(introspection, new TypeReader(introspection, { infer: true, upgrade: true }))
   const found = { typed: 0, contradictions: [] as string[] }
 
   for (const module of modules) {
     for (const [id, clauses] of (await introspection.specs(module)) ?? []) {
-      const hasDefault = clauses[0]?.parameters.map(() => false) ?? []
+      const defaults = clauses[0]?.parameters.map(() => undefined) ?? []
       const { shapes = [], result = TERM } =
-        (await inferClauses(types, module, id.replace(/\/\d+$/, ''), hasDefault)).at(-1) ?? {}
+        (await inferClauses(types, module, id.replace(/\/\d+$/, ''), defaults)).at(-1) ?? {}
       const inferred = [...shapes, result]
       if (inferred.some((shape) => !isScalar(shape, 'term'))) found.typed++
 

@@ -1,4 +1,5 @@
 import { readFileSync } from 'node:fs'
+import { basename } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { printClientFile } from '../../../src/elixir/codegen/client-file.ts'
 import type { RemoteCall } from '../../../src/elixir/codegen/introspection.ts'
@@ -14,10 +15,10 @@ export async function compileFixture(otp: OtpNode, name: string, { strip = false
     ? `File.write!(path, source)
        {:ok, module, beam} = :compile.file(String.to_charlist(path), [:binary, :debug_info])
        [{module, beam}]`
-    : `Code.compile_string(source, "${name}")`
+    : `Code.compile_string(source, "${basename(name)}")`
   await otp.eval(
     `ebin = System.fetch_env!("HOME")
-     path = Path.join(ebin, "${name}")
+     path = Path.join(ebin, "${basename(name)}")
      Code.prepend_path(ebin)
      for {module, beam} <- (${compile}) do
        beam = if ${strip}, do: elem(Mix.Release.strip_beam(beam), 1), else: beam
@@ -36,8 +37,13 @@ export function remoteCall(node: TestNode, otp: OtpNode): RemoteCall {
 }
 
 /** Generates a client that imports Tsunagi's source, like those in `fixtures/`. */
-export async function generate(call: RemoteCall, modules: readonly string[], infer = false): Promise<string> {
-  return printClientFile(await readModules(call, modules, infer), infer)
+export async function generate(
+  call: RemoteCall,
+  modules: readonly string[],
+  infer = false,
+  upgrade = false,
+): Promise<string> {
+  return printClientFile(await readModules(call, modules, { infer, upgrade }), { infer, upgrade })
     .replace("from 'tsunagi/elixir'", "from '../../../../src/elixir/client/index.ts'")
     .replace("from 'tsunagi/term'", "from '../../../../src/erlang/term/index.ts'")
 }

@@ -2,7 +2,6 @@ import { execFile } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
 import { expect, it, onTestFinished } from 'vitest'
 import { printClientFile } from '../../../src/elixir/codegen/client-file.ts'
@@ -10,6 +9,7 @@ import { readModules } from '../../../src/elixir/codegen/module-reader.ts'
 import { describeOtp } from '../../support/releases.ts'
 import { Scene } from '../../support/scene.ts'
 import { remoteCall } from '../client/support.ts'
+import { compile, top } from './compile.ts'
 
 const ELIXIR_MODULES =
   `Access Agent Application Base Calendar Code Date DateTime DynamicSupervisor Enum File Float GenServer
@@ -17,30 +17,7 @@ const ELIXIR_MODULES =
   System Task Time URI Version`.split(/\s+/)
 const MODULES = [...ELIXIR_MODULES.map((name) => `Elixir.${name}`), 'calendar', 'lists', 'maps', 'queue']
 
-const top = fileURLToPath(new URL('../../../', import.meta.url))
-
-/** Resolves to the compiler's errors. The clients use the built package, as an application would. */
-async function compile(folder: string): Promise<string> {
-  const compilerOptions = {
-    strict: true,
-    exactOptionalPropertyTypes: true,
-    noUnusedLocals: true,
-    noUnusedParameters: true,
-    verbatimModuleSyntax: true,
-    noEmit: true,
-    allowImportingTsExtensions: true,
-    skipLibCheck: true,
-    target: 'es2023',
-    module: 'nodenext',
-    typeRoots: [join(top, 'node_modules/@types')],
-    types: ['node'],
-  }
-  writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify({ compilerOptions }))
-  const compiled = promisify(execFile)(process.execPath, [join(top, 'node_modules/typescript/bin/tsc'), '-p', folder])
-  return (
-    await compiled.catch((error: { stdout: string; message: string }) => ({ stdout: error.stdout || error.message }))
-  ).stdout
-}
+const OPTIONS = { infer: true, upgrade: true }
 
 describeOtp(
   'clients for the standard library',
@@ -53,9 +30,9 @@ describeOtp(
 
       await using scene = await Scene.open(release)
       const [elixir, node] = await scene.connected('elixir')
-      const apis = await readModules(remoteCall(node, elixir), MODULES, true)
-      for (const api of apis) writeFileSync(join(folder, `${api.module}.mts`), printClientFile([api], true))
-      writeFileSync(join(folder, 'all.mts'), printClientFile(apis, true))
+      const apis = await readModules(remoteCall(node, elixir), MODULES, OPTIONS)
+      for (const api of apis) writeFileSync(join(folder, `${api.module}.mts`), printClientFile([api], OPTIONS))
+      writeFileSync(join(folder, 'all.mts'), printClientFile(apis, OPTIONS))
       writeFileSync(join(folder, 'program.mts'), PROGRAM)
 
       expect(await compile(folder)).toBe('')

@@ -1,7 +1,8 @@
 // Rules for `Ecto.Changeset` and repos, whose specs do not say which schema a result has.
 import { items, text } from '../forms.ts'
 import { rowOf, sourceSchema } from './queries.ts'
-import { CHANGESET, type ValueTypes } from './value-types.ts'
+import { applied, changesBy, changesetOf, type Draft, draftsIn, written } from './records.ts'
+import type { ValueTypes } from './value-types.ts'
 import {
   atoms,
   BOOLEAN,
@@ -12,7 +13,6 @@ import {
   NIL_VALUE,
   only,
   type Path,
-  structOf,
   tupleOf,
   UNKNOWN,
   type Value,
@@ -21,25 +21,40 @@ import {
 const KEEPS_DATA =
   /^(cast|change|add_error|optimistic_lock|(cast|put|validate|unsafe_validate)_\w+|(delete|force|update)_change|\w+_constraint)$/
 
-/** The struct that is given directly or inside a changeset. */
-function recordIn(value: Value | undefined, path: Path): Value {
-  const records = path.resolve(value).map((it) => {
-    if (it.kind !== 'map' || it.module === undefined) return UNKNOWN
-    return it.module === CHANGESET ? recordIn(it.fields.data, path) : structOf(it.module)
-  })
-  return join(...records)
+/** The fewest arguments that each of Ecto's repo functions takes. Options may follow. Other functions are the user's. */
+const REPO_ARITIES = new Map([
+  ...'all one one! exists? delete_all'.split(' ').map((name) => [name, 1] as const),
+  ...'delete insert insert_or_update update'
+    .split(' ')
+    .flatMap((name) => [[name, 1] as const, [`${name}!`, 1] as const]),
+  ...'all_by get get! get_by get_by! insert_all update_all preload'.split(' ').map((name) => [name, 2] as const),
+])
+
+export function isRepoFunction(name: string, arity: number): boolean {
+  if (name === 'aggregate') return arity >= 2 && arity <= 4
+  const required = REPO_ARITIES.get(name)
+  return required !== undefined && (arity === required || arity === required + 1)
 }
 
-function writeResult(record: Value): Value {
-  return join(tupleOf(atoms('ok'), record), tupleOf(atoms('error'), structOf(CHANGESET, { data: record })))
+function writeResult(record: Value, drafts: readonly Draft[] | undefined): Value {
+  return join(tupleOf(atoms('ok'), record), tupleOf(atoms('error'), changesetOf(drafts)))
 }
 
 /** The result of a function of `Ecto.Changeset`, or undefined if its spec is good enough. */
-export function callChangeset(name: string, [first]: readonly Value[], path: Path): Value | undefined {
-  const data = recordIn(first, path)
-  if (KEEPS_DATA.test(name)) return structOf(CHANGESET, { data })
-  if (name === 'apply_action') return writeResult(data)
-  return name === 'apply_action!' || name === 'apply_changes' ? data : undefined
+export function callChangeset(name: string, args: readonly Value[], path: Path): Value | undefined {
+  const drafts = draftsIn(args[0], path)
+  if (KEEPS_DATA.test(name)) return changesetOf(drafts, changesBy(name, args, path))
+  if (name === 'apply_action') return writeResult(applied(drafts), drafts)
+  return name === 'apply_action!' || name === 'apply_changes' ? applied(drafts) : undefined
+}
+
+/** Whether the options of an insert may include an `on_conflict` other than `:raise`. */
+function mayConflict(options: Value | undefined): boolean {
+  if (options === undefined) return false
+  const pairs = only('list', options)?.items?.map((pair) => only('tuple', pair)?.items ?? []) ?? [[]]
+  return pairs.some(([key, value]) => {
+    return (only('atom', key)?.name ?? 'on_conflict') === 'on_conflict' && only('atom', value)?.name !== 'raise'
+  })
 }
 
 /** Records what `cast/4`, called in `module`, requires of its arguments. Returns the schema that it casts to. */
@@ -54,7 +69,7 @@ export async function demandCast(
   if (columns.length > 0 && !columns.includes(undefined))
     path.demand(data, [{ kind: 'unknown', role: 'data', schema: module }])
 
-  const schema = only('map', recordIn(data, path))?.module
+  const schema = only('map', applied(draftsIn(data, path)))?.module
   path.demand(params, [{ kind: 'unknown', role: 'params', schema }])
   return schema
 }
@@ -66,6 +81,7 @@ export async function callRepo(
   path: Path,
   types: ValueTypes,
 ): Promise<Value | undefined> {
+  if (!isRepoFunction(name, args.length)) return undefined
   const [first = UNKNOWN, second] = args
   const isBang = name.endsWith('!')
   const base = isBang ? name.slice(0, -1) : name
@@ -82,8 +98,12 @@ export async function callRepo(
     case 'delete':
     case 'insert':
     case 'insert_or_update':
-    case 'update':
-      return isBang ? recordIn(first, path) : writeResult(recordIn(first, path))
+    case 'update': {
+      const drafts = draftsIn(first, path)
+      const write = (draft: Draft) => written(draft, base, mayConflict(second), types.introspection)
+      const record = drafts === undefined ? UNKNOWN : join(...(await mapInOrder(drafts, write)))
+      return isBang ? record : writeResult(record, drafts)
+    }
     case 'delete_all':
     case 'insert_all':
     case 'update_all':
@@ -93,7 +113,7 @@ export async function callRepo(
     case 'exists?':
       return BOOLEAN
     case 'preload':
-      return join(...path.resolve(first).map((it) => (it.kind === 'map' ? recordIn([it], path) : [it])))
+      return join(...path.resolve(first).map((it) => (it.kind === 'map' ? applied(draftsIn([it], path)) : [it])))
     default:
       return undefined
   }

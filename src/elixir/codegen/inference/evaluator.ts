@@ -1,5 +1,6 @@
 // An abstract interpreter: it runs a function on types instead of terms, and follows every branch and every call
 // within the function's application. Whatever it does not understand is unknown.
+import { moduleAlias } from '../../client/names.ts'
 import {
   arms,
   atomPairs,
@@ -12,12 +13,16 @@ import {
   toClause,
 } from './ast.ts'
 import { callErlang, concatenate } from './builtins.ts'
-import { callChangeset, callRepo, demandCast, hasTag, transactionResult } from './ecto.ts'
+import { callChangeset, callRepo, demandCast, hasTag, isRepoFunction, transactionResult } from './ecto.ts'
+import { demandSpecified, readOption } from './parameters.ts'
 import { Matcher } from './patterns.ts'
 import { buildQuery } from './queries.ts'
-import { CHANGESET, type ValueTypes } from './value-types.ts'
+import { CHANGESET } from './records.ts'
+import { ArgumentUses } from './uses.ts'
+import type { ValueTypes } from './value-types.ts'
 import {
   atoms,
+  BOOLEAN,
   integer,
   join,
   leaf,
@@ -41,6 +46,8 @@ const MAX_STEPS = 5000
 /** Applications whose functions never roll back a transaction. */
 const PLAIN_LIBRARIES = new Set<string | undefined>(['decimal', 'ecto', 'elixir', 'logger', 'phoenix_pubsub'])
 
+const COMPARISONS = new Set(['==', '/=', '=:=', '=/='])
+
 interface Outcome {
   readonly value: Value
   readonly path: Path
@@ -57,9 +64,12 @@ function converge(path: Path, outcomes: readonly Outcome[]): Value {
 
 /** Evaluates one function once. */
 export class Evaluator {
-  readonly matcher: Matcher
+  readonly uses: ArgumentUses
+  /** The application's own functions that were called, and have neither a spec nor an inferred result. */
+  readonly untypedCallees = new Set<string>()
   /** The params that a changeset reads although they need not be fields. */
   readonly extraParams = new Set<string>()
+  readonly #matcher: Matcher
   readonly #types: ValueTypes
   readonly #stack: { readonly module: string; readonly id: string }[] = []
   /** The schema that each argument is cast to. */
@@ -68,9 +78,10 @@ export class Evaluator {
   #rollbacks: Value = []
   #steps = 0
 
-  constructor(types: ValueTypes) {
+  constructor(types: ValueTypes, arity: number) {
     this.#types = types
-    this.matcher = new Matcher(types)
+    this.uses = new ArgumentUses(arity)
+    this.#matcher = new Matcher(types, this.uses)
   }
 
   get #module(): string {
@@ -106,7 +117,7 @@ export class Evaluator {
       case 'string':
         return leaf(form)
       case 'variable':
-        return this.matcher.inspect(path.get(name))
+        return this.uses.read(path.get(name))
       case '{}':
         return tupleOf(...(await this.#all(args, path)))
       case 'list':
@@ -118,7 +129,7 @@ export class Evaluator {
       case '<<>>':
         return await this.#binary(args, path)
       case '=':
-        return (await this.matcher.match(first, await this.#evaluate(second, path), path)).matched
+        return (await this.#matcher.match(first, await this.#evaluate(second, path), path)).matched
       case '__block__':
         return await this.#block(args, path)
       case 'case':
@@ -135,7 +146,7 @@ export class Evaluator {
       case 'remote':
         return await this.#remote(first, name, args.slice(1), path)
       default:
-        this.matcher.inspectVariables(code, path)
+        this.#matcher.inspectVariables(code, path)
         this.#rollbacks = UNKNOWN
         return UNKNOWN
     }
@@ -164,7 +175,9 @@ export class Evaluator {
     const module = only('atom', tag)?.name
     if (tag !== undefined && module === undefined) return UNKNOWN
     return join(
-      ...bases.map((it) => (it.kind === 'map' ? structOf(module ?? it.module, { ...it.fields, ...fields }) : UNKNOWN)),
+      ...bases.map((it) =>
+        it.kind === 'map' ? structOf(module ?? it.module, { ...it.fields, ...fields }, it.deviations) : UNKNOWN,
+      ),
     )
   }
 
@@ -195,7 +208,7 @@ export class Evaluator {
     let remaining = subject
     for (const { patterns, guards, body } of clauses) {
       const branch = path.fork()
-      const { matched, rest } = await this.matcher.match(expression('{}', patterns), remaining, branch, guards)
+      const { matched, rest } = await this.#matcher.match(expression('{}', patterns), remaining, branch, guards)
       remaining = rest
       if (matched.length === 0) continue
       if (variable)
@@ -206,7 +219,8 @@ export class Evaluator {
   }
 
   async #case(subject: Expression, clauses: readonly Clause[], path: Path): Promise<Value> {
-    const value = await this.#evaluate(subject, path)
+    const value =
+      subject.form === 'variable' ? this.uses.test(path.get(subject.name)) : await this.#evaluate(subject, path)
     const holder = subject.form === '=' ? subject.args[0] : subject
     const variable = holder?.form === 'variable' && holder.name !== '_' ? holder.name : undefined
     return await this.#clauses(
@@ -238,7 +252,7 @@ export class Evaluator {
 
       const before = happy.fork()
       const { patterns, guards } = toClause(step.args.slice(0, 1), OTHER)
-      const { matched, rest } = await this.matcher.match(patterns[0] ?? OTHER, value, happy, guards)
+      const { matched, rest } = await this.#matcher.match(patterns[0] ?? OTHER, value, happy, guards)
       mismatches.push({ value: rest, path: before })
       isReachable = matched.length > 0
     }
@@ -280,7 +294,7 @@ export class Evaluator {
       return listOf(await this.#closure(second, path, tupleOf(item)))
     }
     const isRepo = await this.#types.introspection.isRepo(module)
-    if (isRepo && /^transact(ion)?$/.test(name) && first.form === 'fn') {
+    if (isRepo && /^transact(ion)?$/.test(name) && code.length <= 2 && first.form === 'fn') {
       await this.#all(code.slice(1), path)
       return await this.#transaction(name, first, path)
     }
@@ -288,9 +302,18 @@ export class Evaluator {
     // Passing a variable on is not a use of it. The callee decides.
     const args = await mapInOrder(code, (it) => (it.form === 'variable' ? path.get(it.name) : this.#evaluate(it, path)))
     if (args.some((arg) => arg.length === 0)) return []
+    if (module === 'erlang' && COMPARISONS.has(name) && second.form === 'atom') {
+      this.uses.test(args[0] ?? UNKNOWN, second.name)
+      return BOOLEAN
+    }
+    const option = this.#types.reader.options.upgrade ? readOption(module, name, args, path, this.uses) : undefined
+    if (option !== undefined) return option
+    if (isRepo && isRepoFunction(name, args.length) && isRepoFunction(name, args.length - 1) && name !== 'aggregate')
+      this.uses.option(args.at(-1))
+
     const known = isRepo ? await this.#repo(name, args, path) : await this.#library(module, name, args, path)
     if (known === undefined) return await this.#follow(module, `${name}/${args.length}`, args, path, isRepo)
-    this.matcher.inspect((module === CHANGESET && name === 'cast' ? args.toSpliced(1, 1) : args).flat())
+    this.uses.read((module === CHANGESET && name === 'cast' ? args.toSpliced(1, 1) : args).flat())
     return known
   }
 
@@ -307,7 +330,7 @@ export class Evaluator {
   }
 
   async #repo(name: string, args: readonly Value[], path: Path): Promise<Value | undefined> {
-    if (name !== 'rollback') return await callRepo(name, args, path, this.#types)
+    if (name !== 'rollback' || args.length !== 1) return await callRepo(name, args, path, this.#types)
     this.#rollbacks = join(this.#rollbacks, args[0] ?? UNKNOWN)
     return []
   }
@@ -325,7 +348,7 @@ export class Evaluator {
       const schema = await demandCast(this.#module, args, path, this.#types)
       const index = only('argument', args[1])?.index ?? -1
       // No one schema describes params that are cast to several.
-      if (this.#casts.has(index) && this.#casts.get(index) !== schema) this.matcher.inspected.add(index)
+      if (this.#casts.has(index) && this.#casts.get(index) !== schema) this.uses.inspected.add(index)
       this.#casts.set(index, schema)
     }
     return callChangeset(name, args, path)
@@ -337,13 +360,17 @@ export class Evaluator {
     const isOwn = !isRepo && application === (await introspection.application(this.#module))
     const result = isOwn ? await this.enter(module, id, args, path) : undefined
     if (result === undefined) {
-      this.matcher.inspect(args.flat())
+      this.uses.read(args.flat())
       if (!PLAIN_LIBRARIES.has(application)) this.#rollbacks = UNKNOWN
     }
+
+    if (this.#types.reader.options.upgrade) demandSpecified(args, await this.#types.parameters(module, id), path)
 
     // A spec cannot say which schema a changeset or a query is for.
     if (result?.length && result.every((it) => it.kind === 'map' && it.module?.startsWith('Elixir.Ecto.')))
       return result
-    return (await this.#types.specified(module, id)) ?? result ?? UNKNOWN
+    const specified = await this.#types.specified(module, id)
+    if (specified === undefined && only('unknown', result)) this.untypedCallees.add(`${moduleAlias(module)}.${id}`)
+    return specified ?? result ?? UNKNOWN
   }
 }

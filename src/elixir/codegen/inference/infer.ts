@@ -1,7 +1,9 @@
 // Infers the types of a function that has no spec. A wrong type is worse than `unknown`, so a result covers every
 // branch, and a parameter gets a type only if the function raises for all other values.
-import { type ClauseShapes, identify, isScalar, type Shape, scalar, TERM, unionMembers } from '../shape.ts'
+import { type ClauseShapes, identify, isScalar, type Shape, scalar, TERM } from '../shape.ts'
 import { Evaluator } from './evaluator.ts'
+import { argumentShape } from './parameters.ts'
+import { MAX_OPTIONS } from './uses.ts'
 import type { ValueTypes } from './value-types.ts'
 import { mapInOrder, only, Path, structOf, UNKNOWN, type Value } from './values.ts'
 
@@ -9,24 +11,26 @@ import { mapInOrder, only, Path, structOf, UNKNOWN, type Value } from './values.
  * Returns the function's clauses. The last one holds for every call. It may be preceded by a more precise one for the
  * struct that a parameter usually is: `User.changeset(user, attrs)` suggests a `%User{}`, but does not prove it.
  *
- * @param hasDefault one entry for each parameter
+ * @param defaults the source of each parameter's default
+ * @param untypedCallees receives the called functions whose results are unknown
  */
 export async function inferClauses(
   types: ValueTypes,
   module: string,
   name: string,
-  hasDefault: readonly boolean[],
+  defaults: readonly (string | undefined)[],
+  untypedCallees = new Set<string>(),
 ): Promise<ClauseShapes[]> {
-  const general = await evaluate(
-    types,
-    module,
-    name,
-    hasDefault.map(() => UNKNOWN),
-  )
-  const likely = general.args.map((arg, i) => (hasDefault[i] ? UNKNOWN : likelyStruct(arg)))
+  const evaluate = async (assumed: readonly Value[]) => {
+    const outcome = await run(types, module, name, assumed)
+    for (const callee of outcome.evaluator.untypedCallees) untypedCallees.add(callee)
+    return await toClause(types, outcome, defaults)
+  }
+  const general = await evaluate(defaults.map(() => UNKNOWN))
+  const likely = general.args.map((arg, i) => (defaults[i] === undefined ? likelyStruct(arg) : UNKNOWN))
   if (likely.every((arg) => arg === UNKNOWN)) return [general.clause]
 
-  const { clause } = await evaluate(types, module, name, likely)
+  const { clause } = await evaluate(likely)
   const gains = ({ shapes, result }: ClauseShapes): string =>
     identify([result, shapes.filter((_, i) => likely[i] === UNKNOWN)])
   const isUseful = gains(clause) !== gains(general.clause) && !isScalar(clause.result, 'term')
@@ -43,43 +47,49 @@ function likelyStruct(arg: Value): Value {
   return others.length < arg.length && only('map', others) ? others : UNKNOWN
 }
 
-async function evaluate(
+interface Run {
+  readonly evaluator: Evaluator
+  readonly path: Path
+  /** Undefined if the function's code is not available. */
+  readonly value: Value | undefined
+}
+
+async function run(types: ValueTypes, module: string, name: string, assumed: readonly Value[]): Promise<Run> {
+  const evaluator = new Evaluator(types, assumed.length)
+  const path = new Path([...assumed, ...new Array<Value>(MAX_OPTIONS).fill(UNKNOWN)])
+  const args = assumed.map((_, index): Value => [{ kind: 'argument', index }])
+  return { evaluator, path, value: await evaluator.enter(module, `${name}/${args.length}`, args, path) }
+}
+
+/** What a function's code returns for arguments of these types, whatever its spec says. */
+export async function inferResult(
   types: ValueTypes,
   module: string,
   name: string,
-  assumed: readonly Value[],
+  args: readonly Value[],
+): Promise<Value> {
+  const { path, value } = await run(types, module, name, args)
+  return path.resolve(value)
+}
+
+async function toClause(
+  types: ValueTypes,
+  { evaluator, path, value }: Run,
+  defaults: readonly (string | undefined)[],
 ): Promise<{ clause: ClauseShapes; args: readonly Value[] }> {
-  const [evaluator, path] = [new Evaluator(types), new Path(assumed)]
-  const args = assumed.map((_, index): Value => [{ kind: 'argument', index }])
-  const value = await evaluator.enter(module, `${name}/${args.length}`, args, path)
+  const args = path.args.slice(0, defaults.length)
   // A function that always raises is usually a stub that a NIF replaces.
   if (!value?.length) return { clause: { shapes: args.map(() => TERM), result: TERM }, args: [] }
 
-  const shapes = await mapInOrder(path.args, async (arg, i): Promise<Shape> => {
+  const shapes = await mapInOrder(args, async (arg, i): Promise<Shape> => {
     const { role, schema } = only('unknown', arg) ?? {}
-    if (role !== 'params') return parameterShape(await types.toShape(arg, path))
+    if (role !== 'params') return await argumentShape(i, defaults[i], path, evaluator.uses, types)
     // Code that reads `attrs.email` or adds a key may depend on atom keys.
-    if (evaluator.matcher.inspected.has(i)) return TERM
+    if (evaluator.uses.inspected.has(i)) return TERM
     const target = schema === undefined ? undefined : await types.reader.schema(schema)
     const fields = Array.from(evaluator.extraParams, (key) => ({ name: key, shape: scalar('term'), isOptional: true }))
     const extra: Shape[] = fields.length === 0 ? [] : [{ kind: 'object', fields }]
     return { kind: 'params', items: target === undefined ? [] : [target, ...extra] }
   })
-  return { clause: { shapes, result: await types.toShape(value, path) }, args: path.args }
-}
-
-/**
- * A parameter's type also decides how the argument is converted, so it is dropped if a JavaScript value could stand
- * for several terms: a string for an atom or a binary, and an array or an object for a list.
- */
-function parameterShape(shape: Shape): Shape {
-  const members = unionMembers(shape)
-  if (members.some(({ kind }) => ['list', 'tuple', 'ok', 'error'].includes(kind))) return TERM
-  const meanings = members.flatMap((it) => {
-    if (it.kind === 'literal') return ['nil', 'true', 'false'].includes(it.atom) ? [] : ['atom']
-    const name = it.kind === 'scalar' ? it.name : it.kind
-    if (name === 'string') return ['binary']
-    return ['atom', 'binary', 'date', 'decimal', 'naiveDateTime', 'time', 'uri'].includes(name) ? [name] : []
-  })
-  return new Set(meanings).size > 1 ? TERM : shape
+  return { clause: { shapes, result: await types.toShape(value, path) }, args }
 }

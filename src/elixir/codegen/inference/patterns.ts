@@ -1,8 +1,10 @@
 // Matches values against patterns and guards. A variant is ruled out only if it provably cannot match, and is kept
 // for later clauses unless it provably must.
 import { atomPairs, type Expression, OTHER, variablesIn } from './ast.ts'
+import type { ArgumentUses } from './uses.ts'
 import type { ValueTypes } from './value-types.ts'
 import {
+  ANY_FIELD,
   atoms,
   BOOLEAN,
   join,
@@ -10,6 +12,7 @@ import {
   listOf,
   mapInOrder,
   mayOverlap,
+  NIL_VALUE,
   type Path,
   structOf,
   tupleOf,
@@ -50,21 +53,16 @@ function narrow(variant: Variant, type: Value): Split {
 }
 
 export class Matcher {
-  /** The arguments that the code reads or passes on, other than to `cast/4`. */
-  readonly inspected = new Set<number>()
   readonly #types: ValueTypes
+  readonly #uses: ArgumentUses
 
-  constructor(types: ValueTypes) {
+  constructor(types: ValueTypes, uses: ArgumentUses) {
     this.#types = types
-  }
-
-  inspect(value: Value): Value {
-    for (const variant of value) if (variant.kind === 'argument') this.inspected.add(variant.index)
-    return value
+    this.#uses = uses
   }
 
   inspectVariables(expression: Expression, path: Path): void {
-    for (const name of variablesIn(expression)) this.inspect(path.get(name))
+    for (const name of variablesIn(expression)) this.#uses.read(path.get(name))
   }
 
   /** Updates `path` to what holds after a successful match. */
@@ -117,12 +115,15 @@ export class Matcher {
       return { matched: inner.matched, rest: join(outer.rest, inner.rest) }
     }
 
-    if (form !== '%{}' || args.length > 0) this.inspect(value)
+    if (form === 'atom') this.#uses.test(value, name)
+    else if (form !== '%{}' || args.length > 0) this.#uses.read(value)
     this.inspectVariables(pattern, path)
-    return await this.#test(variant, path, (known, branch) => this.#destructure(pattern, known, branch))
+    return await this.#test(variant, path, (known, branch) =>
+      this.#destructure(pattern, known, branch, variant.kind === 'argument'),
+    )
   }
 
-  async #destructure(pattern: Expression, variant: Variant, path: Path): Promise<Split> {
+  async #destructure(pattern: Expression, variant: Variant, path: Path, isArgument: boolean): Promise<Split> {
     const { form, name, args } = pattern
     const [first = OTHER, second = OTHER] = args
     if (form === 'atom') return narrow(variant, atoms(name))
@@ -130,7 +131,9 @@ export class Matcher {
     if (form === 'list') return await this.#list(args, variant, path)
     if (form === '%{}') return await this.#fields(pattern, variant, [variant], path)
     if (form === '%' && first.form === 'atom') {
-      return await this.#fields(second, variant, narrow(variant, structOf(first.name)).matched, path)
+      // The compiler checks the fields of an argument. A struct from anywhere else may not have been saved.
+      const struct = structOf(first.name, {}, isArgument ? {} : { [ANY_FIELD]: NIL_VALUE })
+      return await this.#fields(second, variant, narrow(variant, struct).matched, path)
     }
     return { matched: narrow(variant, TESTS.get(form) ?? UNKNOWN).matched, rest: [variant] }
   }
@@ -189,8 +192,9 @@ export class Matcher {
       return (['never', 'maybe'] as const).find((it) => verdicts.includes(it)) ?? 'always'
     }
 
-    if (name !== 'is_map' || left.form !== 'variable') this.inspectVariables(guard, path)
     const isComparison = (name === '=:=' || name === '==') && right.form === 'atom'
+    if (isComparison && left.form === 'variable') this.#uses.test(path.get(left.name), right.name)
+    else if (name !== 'is_map' || left.form !== 'variable') this.inspectVariables(guard, path)
     const type = isComparison ? atoms(right.name) : name.startsWith('is_') && TESTS.get(name)
     if (!type || left.form !== 'variable') return 'maybe'
 

@@ -4,6 +4,8 @@ import { field } from '../../client/terms.ts'
 import { text } from '../forms.ts'
 import type { ValueTypes } from './value-types.ts'
 import {
+  ANY_FIELD,
+  atoms,
   type InferredFields,
   integer,
   join,
@@ -30,15 +32,31 @@ const itemsOf = (value: Value | undefined): readonly Value[] =>
   (only('tuple', value) ?? only('list', value))?.items ?? []
 const nameOf = (value: Value | undefined): string | undefined => only('atom', value)?.name
 
+/** Not a field of Ecto's: whether any column of a row may be nil, whatever its schema says. */
+const PADDED = '__padded__'
+
+function hasFragment(value: Value = []): boolean {
+  return value.some((it) => {
+    if (it.kind === 'map') return hasFragment(it.fields.expr)
+    if (it.kind === 'tuple' || it.kind === 'list') return it.items?.some((item) => hasFragment(item)) ?? true
+    return it.kind === 'atom' && it.name === 'fragment'
+  })
+}
+
+/** A union or a CTE can supply any rows, and grouping by a fragment such as `ROLLUP` adds rows with nulls. */
+function isPadded({ combinations, group_bys, with_ctes }: InferredFields): boolean {
+  return only('list', combinations)?.items?.length !== 0 || nameOf(with_ctes) !== 'nil' || hasFragment(group_bys)
+}
+
 function queryFields(queryable: Variant): InferredFields | undefined {
   if (queryable.kind === 'map' && queryable.module === QUERY) {
     // The builders change the other fields without being followed.
     const { from = UNKNOWN, joins = UNKNOWN, select = UNKNOWN } = queryable.fields
-    return { from, joins, select }
+    return { from, joins, select, [PADDED]: queryable.fields[PADDED] ?? atoms(String(isPadded(queryable.fields))) }
   }
   if (queryable.kind !== 'atom') return undefined
   const from = structOf(`${QUERY}.FromExpr`, { source: tupleOf(UNKNOWN, [queryable]) })
-  return { from, joins: literalList([]), select: NIL_VALUE }
+  return { from, joins: literalList([]), select: NIL_VALUE, [PADDED]: atoms('false') }
 }
 
 /** The result of a function that builds a query, or undefined for other functions. */
@@ -47,6 +65,15 @@ export function buildQuery(module: string, name: string, args: readonly Value[])
   const [first = UNKNOWN, second = UNKNOWN, third = UNKNOWN] = args
   const update = (queryable: Value, change: (query: InferredFields, joins?: readonly Value[]) => Value): Value =>
     join(...queryable.map(queryFields).map((it) => (it ? change(it, only('list', it.joins)?.items) : UNKNOWN)))
+
+  // The fields that `group_by!` gets at run time can be dynamic expressions.
+  const groupsByFields = only('list', second)?.item.every((it) => it.kind === 'atom') || nameOf(second) !== undefined
+  if (
+    id === 'Query.Builder.GroupBy.apply'
+      ? hasFragment(second)
+      : id === 'Query.Builder.GroupBy.group_by!' && !groupsByFields
+  )
+    return update(first, (query) => structOf(QUERY, { ...query, [PADDED]: atoms('true') }))
 
   if (NEUTRAL_BUILDER.test(id)) return update(first, (query) => structOf(QUERY, query))
   switch (id) {
@@ -74,12 +101,17 @@ interface Source {
   readonly schema: string | undefined
   /** `nil` after a left join, and otherwise empty. */
   readonly missing: Value
+  /** Whether any column may be nil, even in a record that is not missing. */
+  readonly isPadded?: boolean
 }
 
 export async function rowOf(queryable: Value, types: ValueTypes): Promise<Value> {
   const rows = await mapInOrder(queryable, async (variant) => {
-    const { joins, select } = queryFields(variant) ?? {}
-    const sources = await readSources(sourceSchema([variant]), only('list', joins)?.items, types)
+    const { joins, select, [PADDED]: padded } = queryFields(variant) ?? {}
+    const found = await readSources(sourceSchema([variant]), only('list', joins)?.items, types)
+    // Ecto loads a joined record whose columns are all null as nil.
+    const pad = (source: Source, i: number): Source => ({ ...source, isPadded: true, missing: i > 0 ? NIL_VALUE : [] })
+    const sources = nameOf(padded) === 'true' ? found.map(pad) : found
     if (nameOf(select) === 'nil') return await recordOf(sources[0], types)
     // `take` lists the fields of `map(p, [:id])` and of partly loaded structs.
     const take = only('map', fieldOf(select, 'take'))
@@ -116,7 +148,7 @@ function sourceAt(position: Value | undefined, sources: readonly Source[]): Sour
 
 async function recordOf(source: Source | undefined, types: ValueTypes): Promise<Value> {
   if (source?.schema === undefined || !(await types.introspection.isSchema(source.schema))) return UNKNOWN
-  return join(structOf(source.schema), source.missing)
+  return join(structOf(source.schema, {}, source.isPadded ? { [ANY_FIELD]: NIL_VALUE } : {}), source.missing)
 }
 
 /** A select expression is quoted: `{:&, [], [0]}` is the first source, and `{{:., [], [source, :id]}, [], []}` its field. */
@@ -127,7 +159,7 @@ async function selected(quoted: Value | undefined, sources: readonly Source[], t
     case '&':
       return await recordOf(sourceAt(args[0], sources), types)
     case 'count':
-      return leaf('integer')
+      return join(leaf('integer'), sources[0]?.isPadded ? NIL_VALUE : [])
     case '{}':
       return tupleOf(...(await mapInOrder(args, (arg) => selected(arg, sources, types))))
     case '%{}':
@@ -137,7 +169,10 @@ async function selected(quoted: Value | undefined, sources: readonly Source[], t
   const [binding, column] = nameOf(itemsOf(head)[0]) === '.' ? itemsOf(itemsOf(head)[2]) : []
   const [tag, , position] = itemsOf(binding)
   const source = nameOf(tag) === '&' ? sourceAt(itemsOf(position)[0], sources) : undefined
-  return join((await types.column(source?.schema, nameOf(column))) ?? UNKNOWN, source?.missing ?? [])
+  return join(
+    (await types.column(source?.schema, nameOf(column))) ?? UNKNOWN,
+    source?.isPadded ? NIL_VALUE : (source?.missing ?? []),
+  )
 }
 
 /** `%{key: value}` or `%{source | key: value}`. */
@@ -148,5 +183,5 @@ async function selectedMap(args: readonly Value[], sources: readonly Source[], t
   if (base === undefined || pairs.some(([key]) => nameOf(key) === undefined)) return UNKNOWN
 
   const fields = await mapInOrder(pairs, async ([key, value]) => [nameOf(key), await selected(value, sources, types)])
-  return structOf(base.module, { ...base.fields, ...Object.fromEntries(fields) })
+  return structOf(base.module, { ...base.fields, ...Object.fromEntries(fields) }, base.deviations)
 }

@@ -4,6 +4,9 @@ import { identify, type ScalarName, type Shape, scalar } from '../shape.ts'
 
 export type InferredFields = Readonly<Record<string, Value>>
 
+/** The key of a deviation that applies to every field. */
+export const ANY_FIELD = '*'
+
 export type Variant =
   /** `role` records that `cast/4` has taken the value as its params, or as the data for a schema's fields. */
   | { readonly kind: 'unknown'; readonly role?: 'params' | 'data'; readonly schema?: string | undefined }
@@ -13,8 +16,16 @@ export type Variant =
   | { readonly kind: 'tuple'; readonly items: readonly Value[] }
   /** `items` is known for a literal. */
   | { readonly kind: 'list'; readonly item: Value; readonly items?: readonly Value[] }
-  /** A map has exactly these fields. A struct has others too. */
-  | { readonly kind: 'map'; readonly module: string | undefined; readonly fields: InferredFields }
+  /**
+   * A map has exactly these fields. A struct has others too, which hold values of their declared types or their
+   * `deviations`, such as nil for the id of a record that is not saved. A changeset's deviations are its changes.
+   */
+  | {
+      readonly kind: 'map'
+      readonly module: string | undefined
+      readonly fields: InferredFields
+      readonly deviations?: InferredFields
+    }
   /** A type that inference does not look into. Queries refer to their sources by `constant` integers. */
   | { readonly kind: 'leaf'; readonly shape: Shape; readonly constant?: number }
 
@@ -32,9 +43,11 @@ export const leaf = (name: ScalarName): Value => [{ kind: 'leaf', shape: scalar(
 export const integer = (constant: number): Value => [{ kind: 'leaf', shape: scalar('integer'), constant }]
 export const listOf = (item: Value): Value => [{ kind: 'list', item }]
 export const literalList = (items: readonly Value[]): Value => [{ kind: 'list', item: join(...items), items }]
-export const structOf = (module: string | undefined, fields: InferredFields = {}): Value => [
-  { kind: 'map', module, fields },
-]
+export const structOf = (
+  module: string | undefined,
+  fields: InferredFields = {},
+  deviations: InferredFields = {},
+): Value => [{ kind: 'map', module, fields, ...(Object.keys(deviations).length > 0 && { deviations }) }]
 export const tupleOf = (...items: Value[]): Value =>
   items.some((it) => it.length === 0) ? [] : [{ kind: 'tuple', items }]
 
@@ -75,7 +88,7 @@ const CATEGORIES = new Map(
     fun: 'fun',
     list: 'charlist keyword',
     map: 'date dateTime decimal exception naiveDateTime range record set time uri',
-    number: 'float integer number',
+    number: 'bigInteger float integer number',
     pid: 'pid',
   }).flatMap(([category, names]) => names.split(' ').map((name) => [name, category])),
 )

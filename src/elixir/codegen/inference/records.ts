@@ -1,0 +1,133 @@
+// Follows the fields of an Ecto struct through changesets and writes. A schema's type describes a loaded row: it has an
+// id and timestamps, and each column holds a value of its type. Any other struct has to earn these facts.
+import { items, text } from '../forms.ts'
+import type { Introspection } from '../introspection.ts'
+import {
+  ANY_FIELD,
+  type InferredFields,
+  join,
+  NIL_VALUE,
+  only,
+  type Path,
+  structOf,
+  UNKNOWN,
+  type Value,
+} from './values.ts'
+
+export const CHANGESET = 'Elixir.Ecto.Changeset'
+
+/** A struct, and the changes that a changeset holds for it. */
+export interface Draft {
+  readonly module: string
+  /** What the struct's fields may hold besides the values of their types. */
+  readonly data: InferredFields
+  readonly changes: InferredFields
+}
+
+/** The fields of all the arguments, each with every value that it has in any of them. */
+export function mergeFields(...all: readonly (InferredFields | undefined)[]): InferredFields {
+  const merged = new Map<string, Value>()
+  for (const [name, value] of all.flatMap((it) => Object.entries(it ?? {})))
+    merged.set(name, join(merged.get(name) ?? [], value))
+  return Object.fromEntries(merged)
+}
+
+/** One draft for each schema among the structs and changesets in a value. Undefined if it may be anything else. */
+export function draftsIn(value: Value | undefined, path: Path): Draft[] | undefined {
+  const drafts = new Map<string, Draft>()
+  for (const variant of path.resolve(value)) {
+    if (variant.kind !== 'map' || variant.module === undefined) return undefined
+    const { module, fields, deviations } = variant
+    const found =
+      module === CHANGESET
+        ? draftsIn(fields.data, path)?.map((it) => ({ ...it, changes: changesOf(fields, deviations) }))
+        : [{ module, data: { ...deviations, ...fields }, changes: {} }]
+    if (found === undefined) return undefined
+
+    for (const { module, data, changes } of found) {
+      const other = drafts.get(module)
+      drafts.set(module, {
+        module,
+        data: mergeFields(other?.data, data),
+        changes: mergeFields(other?.changes, changes),
+      })
+    }
+  }
+  return [...drafts.values()]
+}
+
+/** Code that sets `changes` itself can change any field. */
+function changesOf(fields: InferredFields, tracked: InferredFields = {}): InferredFields {
+  return Object.hasOwn(fields, 'changes') ? { [ANY_FIELD]: UNKNOWN } : tracked
+}
+
+/** The struct with its changes applied, and with no database to check them. */
+export function applied(drafts: readonly Draft[] | undefined): Value {
+  return drafts?.flatMap((it) => structOf(it.module, {}, mergeFields(it.data, it.changes))) ?? UNKNOWN
+}
+
+export function changesetOf(drafts: readonly Draft[] | undefined, added: InferredFields = {}): Value {
+  const data = drafts?.flatMap((it) => structOf(it.module, {}, it.data)) ?? UNKNOWN
+  return structOf(CHANGESET, { data }, mergeFields(...(drafts ?? []).map((it) => it.changes), added))
+}
+
+/** What a function of `Ecto.Changeset` may put into fields, other than values of their types. */
+export function changesBy(name: string, [, second, third]: readonly Value[], path: Path): InferredFields {
+  const change = (key: Value | undefined, value: Value): InferredFields =>
+    mergeFields(...path.resolve(key).map((it) => ({ [it.kind === 'atom' ? it.name : ANY_FIELD]: value })))
+
+  switch (name) {
+    case 'cast':
+      return change(only('list', third)?.item, NIL_VALUE)
+    case 'change': {
+      const map = only('map', second)
+      if (second === undefined || (map && map.module === undefined)) return map?.fields ?? {}
+      const pairs = only('list', second)?.items?.map((pair) => only('tuple', pair)?.items ?? []) ?? [[]]
+      return mergeFields(...pairs.map(([key, value = UNKNOWN]) => change(key, value)))
+    }
+    case 'put_change':
+    case 'force_change':
+      return change(second, third ?? UNKNOWN)
+    case 'update_change':
+    case 'cast_assoc':
+    case 'cast_embed':
+    case 'put_assoc':
+    case 'put_embed':
+      return change(second, UNKNOWN)
+    default:
+      return {}
+  }
+}
+
+/**
+ * The struct that a repo returns from a write. Ecto checks the type of each column that it writes, which is all of them
+ * for an insert, and only the changed ones for an update. It never checks a virtual field.
+ *
+ * @param mayConflict whether the database may skip an insert, and then returns no primary key
+ */
+export async function written(
+  { module, data, changes }: Draft,
+  operation: string,
+  mayConflict: boolean,
+  introspection: Introspection,
+): Promise<Value> {
+  if (operation === 'delete' || !(await introspection.isSchema(module))) return applied([{ module, data, changes }])
+  const names = async (list: string): Promise<string[]> => items(await introspection.schema(module, list)).map(text)
+  const [virtual, keys] = [await names('virtual_fields'), await names('primary_key')]
+  const generated = [...keys, ...(await introspection.autogenerated(module))]
+
+  // Only a struct literal sets `__meta__`, and `insert_or_update` inserts such a struct.
+  const isInsert = operation === 'insert' || (operation === 'insert_or_update' && Object.hasOwn(data, '__meta__'))
+  const kept = Object.entries(data).flatMap(([name, value]): [string, Value][] => {
+    if (!isInsert || virtual.includes(name)) return [[name, value]]
+    if (name === ANY_FIELD) return virtual.map((it) => [it, value])
+    // Ecto does not read back the database's default for a column that it leaves out.
+    const isLeftOut = !generated.includes(name) && !Object.hasOwn(changes, name) && !Object.hasOwn(changes, ANY_FIELD)
+    return isLeftOut && value.some((it) => it.kind === 'atom' && it.name === 'nil') ? [[name, NIL_VALUE]] : []
+  })
+
+  const unchecked = virtual.map((name) => [name, join(changes[name] ?? [], changes[ANY_FIELD] ?? [])] as const)
+  const missing = mayConflict && operation !== 'update' ? keys.map((name) => [name, NIL_VALUE] as const) : []
+  const deviations = [...kept, ...unchecked, ...missing].filter(([, value]) => value.length > 0)
+  return structOf(module, {}, mergeFields(...deviations.map(([name, value]) => ({ [name]: value }))))
+}

@@ -1,0 +1,115 @@
+// Checks inferred types against what the functions in `corpus/` returned when they ran on Ecto and PostgreSQL.
+//
+// To update the recording, compile a Mix project that depends on ecto_sql, postgrex and jason, and set
+// TSUNAGI_RECORD_LIBRARIES to its `_build/dev/lib`.
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { type ClientNode, fromElixir, t, type UntypedClient } from '../../../src/elixir/client/index.ts'
+import { text } from '../../../src/elixir/codegen/forms.ts'
+import type { RemoteCall } from '../../../src/elixir/codegen/introspection.ts'
+import { nameMethods } from '../../../src/elixir/codegen/naming.ts'
+import { atom, type Term } from '../../../src/erlang/term/index.ts'
+import { PostgresServer } from '../../support/postgres-server.ts'
+import { Scene } from '../../support/scene.ts'
+import { Recording } from '../client/recording.ts'
+import { compileFixture, generate, signaturesIn } from '../client/support.ts'
+import { compile, top } from './compile.ts'
+
+const TITLE = 'corpus'
+const CONTEXTS = ['Logic', 'Queries', 'Writes']
+const moduleOf = (context: string): string => `Elixir.MyApp.Shop.${context}`
+const { TSUNAGI_RECORD_LIBRARIES: libraries } = process.env
+let call: RemoteCall = (Recording.all(TITLE)[0] ?? new Recording(TITLE)).replay
+
+if (libraries !== undefined) {
+  const recording = new Recording(TITLE)
+  let scene: Scene
+  beforeAll(async () => {
+    scene = await Scene.open()
+    const { url } = scene.own(await PostgresServer.start())
+    const [elixir, node] = await scene.connected('elixir')
+    await elixir.eval(`
+      :ok = :code.add_pathsa(:filelib.wildcard(~c"${libraries}/*/ebin"))
+      for app <- [:ecto_sql, :postgrex, :jason], do: {:ok, _} = Application.ensure_all_started(app)`)
+    for (const name of ['schemas', ...CONTEXTS])
+      await compileFixture(elixir, `../../codegen/corpus/${name.toLowerCase()}.ex`)
+    await elixir.eval(`{:ok, repo} = MyApp.Repo.start_link(url: "${url}", log: false, pool_size: 1, prepare: :unnamed)
+      Process.unlink(repo)`)
+    call = recording.record(node, elixir.name, { keepsDocs: false })
+  }, 600_000)
+  afterAll(async () => {
+    recording.save()
+    await scene[Symbol.asyncDispose]()
+  })
+}
+
+/** The TypeScript source of a converted value. */
+function literal(value: unknown): string {
+  if (value instanceof Date) return 'new Date()'
+  if (value instanceof Uint8Array) return 'new Uint8Array()'
+  if (value instanceof Map) return `new Map(${literal([...value])})`
+  if (Array.isArray(value)) return `[${value.map(literal).join(', ')}]`
+  if (typeof value === 'bigint') return `${value}n`
+  if (typeof value !== 'object' || value === null) return JSON.stringify(value) ?? 'undefined'
+  return `{ ${Object.entries(value).map(([key, item]) => `${JSON.stringify(key)}: ${literal(item)}`)} }`
+}
+
+/** Makes each recorded call through a generated client. Returns statements that compile if the results fit. */
+async function replay(context: string, file: string): Promise<string[]> {
+  const calls = (await call('Elixir.MyApp.Calls', 'run', [atom(moduleOf(context))])) as unknown as [
+    Term,
+    Term[],
+    Term,
+  ][]
+  const methods = nameMethods([...new Set(calls.map(([name]) => text(name)))])
+  const generated = await import(file)
+  const argument = t.union(generated.itemType, t.keyword())
+  const create = generated[`create${context}Client`] as (node: ClientNode, target: string) => UntypedClient
+
+  const statements: string[] = []
+  for (const [name, args, result] of calls) {
+    const node = { serviceHost: { selectors: { call: async () => result } } } as unknown as ClientNode
+    const method = methods.get(text(name)) as string
+    const value = await create(node, 'my_app@*')[method]?.(...args.map((arg) => fromElixir(arg, argument)))
+    statements.push(`fits<Awaited<ReturnType<all.${context}Client['${method}']>>>(${literal(value)})`)
+  }
+  return statements
+}
+
+it('infers no type that a returned value contradicts', { timeout: 240_000 }, async () => {
+  const folder = mkdtempSync(join(tmpdir(), 'tsunagi-corpus-'))
+  const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+  onTestFinished(() => {
+    warn.mockRestore()
+    rmSync(folder, { recursive: true })
+  })
+
+  const source = await generate(call, CONTEXTS.map(moduleOf), true, true)
+  const file = join(folder, 'client.mts')
+  writeFileSync(file, source.replaceAll('../../../../', top.replaceAll('\\', '/')))
+  const statements: string[] = []
+  for (const context of CONTEXTS) statements.push(...(await replay(context, file)))
+
+  const lines = [
+    "import type * as all from './client.mts'",
+    'declare function fits<Type>(value: Type): void',
+    ...statements,
+  ]
+  writeFileSync(join(folder, 'results.mts'), lines.join('\n'))
+  const errors = (await compile(folder, 'es2024')).replace(
+    /results\.mts\((\d+),\d+\)/g,
+    (_, line) => `${lines[line - 1]}`,
+  )
+  expect(errors).toBe('')
+  expect(warn.mock.calls).toEqual([])
+  expect(new Set(statements.map((it) => it.split('>>>')[0])).size).toBeGreaterThan(150)
+})
+
+it('infers the committed signatures', { timeout: 240_000 }, async () => {
+  const lines: string[] = []
+  for (const context of CONTEXTS)
+    lines.push(`# ${context}`, ...signaturesIn(await generate(call, [moduleOf(context)], true, true)))
+  await expect(`${lines.join('\n')}\n`).toMatchFileSnapshot('corpus/signatures.txt')
+})
