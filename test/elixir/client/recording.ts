@@ -4,10 +4,11 @@ import { createHash } from 'node:crypto'
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename } from 'node:path'
 import { deflateSync, inflateSync } from 'node:zlib'
+import { items, text } from '../../../src/elixir/codegen/forms.ts'
 import type { RemoteCall } from '../../../src/elixir/codegen/introspection.ts'
 import { RpcError, raised, undefinedFunction } from '../../../src/erlang/kernel/rpc/outcome.ts'
 import { atom, charlist, decode, encode, print, type Term, tuple } from '../../../src/erlang/term/index.ts'
-import { entries, isMapLike, isTuple, type Tuple } from '../../../src/erlang/term/term.ts'
+import { entries, isList, isMapLike, isTuple, type Tuple } from '../../../src/erlang/term/term.ts'
 import type { TsunagiNode } from '../../../src/start/tsunagi.ts'
 
 const folder = new URL('recorded/', import.meta.url)
@@ -55,10 +56,26 @@ function withoutLibraryCode(reply: Term): Term {
   return hasCode && !print(module).includes('Elixir.MyApp.') ? atom('error') : reply
 }
 
+const pack = (tag: string, term: Term): string => deflateSync(encode(tuple(atom(tag), term))).toString('base64')
+const unpack = (reply: string): Tuple => decode(inflateSync(Buffer.from(reply, 'base64')), TERMS) as Tuple
+
+function atomsIn(term: Term): string[] {
+  if (Array.isArray(term)) return Array.from(term).flatMap(atomsIn)
+  return isMapLike(term) ? Array.from(entries(term)).flatMap(atomsIn) : [text(term)]
+}
+
+/** The name in `{{Name, Arity}, _}` for a spec, `{Kind, {Name, _, _}}` for a type, or `{{Kind, Name, Arity}, …}` for docs. */
+function declaredName(entry: Term): string {
+  const [first, second] = items(entry)
+  return text(isTuple(first) ? first.at(-2) : items(second)[0])
+}
+
 export class Recording {
   readonly title: string
   /** Each reply is `{ok, Result}`, `{error, Reason}` or `{undef, []}`, in the external format, deflated, in base64. */
   readonly #replies: Map<string, string>
+  /** The keys of the requests for a library's specs, types or docs. */
+  readonly #declarations = new Set<string>()
 
   constructor(title: string, replies: Readonly<Record<string, string>> = {}) {
     this.title = title
@@ -74,10 +91,9 @@ export class Recording {
   record(node: TsunagiNode, peer: string, { keepsDocs = true } = {}): RemoteCall {
     return async (module, name, args) => {
       const note = (tag: string, term: Term): void => {
-        this.#replies.set(
-          requestKey(module, name, args),
-          deflateSync(encode(tuple(atom(tag), term))).toString('base64'),
-        )
+        const key = requestKey(module, name, args)
+        this.#replies.set(key, pack(tag, term))
+        if (name.startsWith('fetch_') && !/^Elixir\.(MyApp|Oban)\./.test(text(args[0]))) this.#declarations.add(key)
       }
 
       try {
@@ -97,10 +113,28 @@ export class Recording {
     const reply = this.#replies.get(requestKey(module, name, args))
     if (reply === undefined) throw new Error(`${this.title} has no reply for ${module}:${name} with ${print(args)}`)
 
-    const [tag, term] = decode(inflateSync(Buffer.from(reply, 'base64')), TERMS) as Tuple
+    const [tag, term] = unpack(reply)
     const target = { node: 'my_app@127.0.0.1', module: atom(module), name: atom(name), arity: args.length }
     if (tag === atom('ok')) return term
     throw tag === atom('undef') ? undefinedFunction(target, []) : raised(target, 'error', term, [])
+  }
+
+  /** Keeps only those specs, types and docs of libraries whose names the application's code leads to. */
+  dropUnusedDeclarations(): void {
+    const code = [...this.#replies].filter(([key]) => /^beam_lib:|:fetch_/.test(key) && !this.#declarations.has(key))
+    const used = new Set(['t', ...code.flatMap(([, reply]) => atomsIn(unpack(reply)))])
+    // Each reply is a tuple that ends with the list of declarations.
+    const replies = Array.from(
+      this.#declarations,
+      (key) => [key, items(unpack(this.#replies.get(key) as string)[1])] as const,
+    )
+    const kept = (reply: readonly Term[]): Term[] => items(reply.at(-1)).filter((it) => used.has(declaredName(it)))
+    for (let size = 0; size < used.size; ) {
+      size = used.size
+      for (const [, reply] of replies) for (const name of atomsIn(kept(reply))) used.add(name)
+    }
+    for (const [key, reply] of replies)
+      if (isList(reply.at(-1))) this.#replies.set(key, pack('ok', tuple(...reply.with(-1, kept(reply)))))
   }
 
   save(): void {

@@ -1,49 +1,20 @@
 // Checks inferred types against what the functions in `corpus/` returned when they ran on Ecto and PostgreSQL.
-//
-// To update the recording, compile a Mix project that depends on ecto_sql, postgrex and jason, and set
-// TSUNAGI_RECORD_LIBRARIES to its `_build/dev/lib`.
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { type ClientNode, fromElixir, t, type UntypedClient } from '../../../src/elixir/client/index.ts'
 import { text } from '../../../src/elixir/codegen/forms.ts'
-import type { RemoteCall } from '../../../src/elixir/codegen/introspection.ts'
 import { nameMethods } from '../../../src/elixir/codegen/naming.ts'
 import { atom, type Term } from '../../../src/erlang/term/index.ts'
-import { PostgresServer } from '../../support/postgres-server.ts'
-import { Scene } from '../../support/scene.ts'
-import { Recording } from '../client/recording.ts'
-import { compileFixture, generate, signaturesIn } from '../client/support.ts'
+import { recordedApp } from '../client/recorded-app.ts'
+import { generate, signaturesIn } from '../client/support.ts'
 import { compile, top } from './compile.ts'
 
-const TITLE = 'corpus'
 const CONTEXTS = ['Logic', 'Queries', 'Writes']
 const moduleOf = (context: string): string => `Elixir.MyApp.Shop.${context}`
-const { TSUNAGI_RECORD_LIBRARIES: libraries } = process.env
-let call: RemoteCall = (Recording.all(TITLE)[0] ?? new Recording(TITLE)).replay
-
-if (libraries !== undefined) {
-  const recording = new Recording(TITLE)
-  let scene: Scene
-  beforeAll(async () => {
-    scene = await Scene.open()
-    const { url } = scene.own(await PostgresServer.start())
-    const [elixir, node] = await scene.connected('elixir')
-    await elixir.eval(`
-      :ok = :code.add_pathsa(:filelib.wildcard(~c"${libraries}/*/ebin"))
-      for app <- [:ecto_sql, :postgrex, :jason], do: {:ok, _} = Application.ensure_all_started(app)`)
-    for (const name of ['schemas', ...CONTEXTS])
-      await compileFixture(elixir, `../../codegen/corpus/${name.toLowerCase()}.ex`)
-    await elixir.eval(`{:ok, repo} = MyApp.Repo.start_link(url: "${url}", log: false, pool_size: 1, prepare: :unnamed)
-      Process.unlink(repo)`)
-    call = recording.record(node, elixir.name, { keepsDocs: false })
-  }, 600_000)
-  afterAll(async () => {
-    recording.save()
-    await scene[Symbol.asyncDispose]()
-  })
-}
+const sources = ['schemas', ...CONTEXTS].map((name) => `../../codegen/corpus/${name.toLowerCase()}.ex`)
+const call = recordedApp('corpus', sources)
 
 /** The TypeScript source of a converted value. */
 function literal(value: unknown): string {

@@ -1,4 +1,4 @@
-# The schemas and the data of the corpus. `corpus.test.ts` explains how to run it.
+# The schemas and the data of the corpus. `corpus.test.ts` runs it.
 defmodule MyApp.Repo do
   use Ecto.Repo, otp_app: :my_app, adapter: Ecto.Adapters.Postgres
 
