@@ -33,11 +33,19 @@ export interface ExposeModulesOptions<Modules> extends ProviderOptions, Concurre
 }
 
 /** Accepts modules only if they are objects, and the arguments and results of all their methods can be sent. */
-export type CheckedModules<Modules> = {
+type CheckedModules<Modules> = {
   readonly [Name in keyof Modules]: Modules[Name] extends Callable
     ? 'a module is an object or an instance, as in expose({ pricing })'
     : object & CheckedMethods<Modules[Name]>
 }
+
+/**
+ * `unknown` if all modules pass the check. The condition keeps the check out of the argument's contextual type, where it
+ * would disturb the inference of a generic call such as `app.get(Orders)`, or of a method's return type.
+ */
+export type ModuleErrors<Modules> = [Modules] extends [CheckedModules<Modules>]
+  ? unknown
+  : NoInfer<CheckedModules<Modules>>
 
 /** Options for `node.proxy(module)`. They apply to each call. `timeout` includes the wait for a provider. */
 export interface ModuleProxyOptions<Api> extends TypedCallOptions {

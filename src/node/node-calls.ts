@@ -1,6 +1,6 @@
 import { TsunagiError } from '../base/errors.ts'
 import type { WaitOptions } from '../base/wait.ts'
-import type { CheckedModules, ExposeModulesOptions, ModuleProxyOptions, ModulesExposure } from '../calls/modules.ts'
+import type { ExposeModulesOptions, ModuleErrors, ModuleProxyOptions, ModulesExposure } from '../calls/modules.ts'
 import { createNodeProxy, type ProxyOptions, type RemoteModule } from '../calls/rpc-proxy.ts'
 import type { NodeSelector, SelectorProxyOptions } from '../calls/selector.ts'
 import type { Remote, UntypedApi } from '../calls/types.ts'
@@ -17,18 +17,6 @@ export abstract class NodeCalls extends NodeProcesses {
   abstract get closed(): boolean
 
   /**
-   * Lets any node call the methods of these objects through `proxy(name)`, until the returned object is closed. They
-   * can also be called through `rpc` and `erpc`. Only `#name` hides a method: `private` does not.
-   *
-   * @throws TsunagiError `ERR_NAME_TAKEN` when one of the modules is already exposed, `ERR_CLOSED`; OptionError
-   * @example
-   * node.expose({ pricing, orders: new Orders(db) })
-   */
-  expose<Modules extends object>(
-    modules: Modules & NoInfer<CheckedModules<Modules>>,
-    options?: NoInfer<ExposeModulesOptions<Modules>>,
-  ): ModulesExposure
-  /**
    * Lets peers call these functions under a module name (`'Elixir.Math'` for an Elixir module), until the returned
    * object is closed. Peers cannot call any other functions. The arity of a function is its `length`; for functions
    * with default or rest parameters, see {@link ExposedWithArity}.
@@ -38,6 +26,19 @@ export abstract class NodeCalls extends NodeProcesses {
    * node.expose('Elixir.Math', { add: (a, b) => a + b })
    */
   expose(module: string, functions: ExposedFunctions, options?: ExposeOptions): Exposure
+  /**
+   * Lets any node call the methods of these objects through `proxy(name)`, until the returned object is closed. They
+   * can also be called through `rpc` and `erpc`. Only `#name` hides a method: `private` does not.
+   *
+   * @throws TsunagiError `ERR_NAME_TAKEN` when one of the modules is already exposed, `ERR_CLOSED`; OptionError
+   * @example
+   * node.expose({ pricing, orders: new Orders(db) })
+   */
+  expose<Modules extends object>(
+    modules: Modules & ModuleErrors<Modules>,
+    options?: NoInfer<ExposeModulesOptions<Modules>>,
+  ): ModulesExposure
+  // The most common form comes last, here and in `proxy`: TypeScript 7 explains only why the last overload has failed.
   expose(module: string | object, second?: object, options?: ExposeOptions): Exposure | ModulesExposure {
     this.assertOpen()
     if (typeof module === 'object') return this.services.modules.expose(module, second)
@@ -95,17 +96,6 @@ export abstract class NodeCalls extends NodeProcesses {
   }
 
   /**
-   * Returns a proxy for a module that other nodes, or this one, have passed to `expose({ name: object })`. Each call
-   * goes to the least loaded of them, and waits until there is one.
-   *
-   * @throws OptionError; TsunagiError `ERR_CLOSED`. Calls reject with the method's error; RpcError `ERR_TIMEOUT`,
-   *   `ERR_NOCONNECTION`, `ERR_RPC_UNDEF`, `ERR_RPC_REFUSED`; SchemaError; or TsunagiError `ERR_ENCODE`, `ERR_CLOSED`
-   * @example
-   * const prices = node.proxy<typeof pricing>('pricing')
-   * await prices.quote('tea')
-   */
-  proxy<Api extends object = UntypedApi>(module: string, options?: ModuleProxyOptions<Api>): Remote<Api>
-  /**
    * Returns a proxy for a module on any connected node that matches a pattern. Use it for BEAM nodes, which do not
    * announce their modules.
    *
@@ -129,6 +119,17 @@ export abstract class NodeCalls extends NodeProcesses {
    * await math.add(1, 2) // 3
    */
   proxy<Api extends object = UntypedApi>(name: string, module: string, options?: ProxyOptions<Api>): RemoteModule<Api>
+  /**
+   * Returns a proxy for a module that other nodes, or this one, have passed to `expose({ name: object })`. Each call
+   * goes to the least loaded of them, and waits until there is one.
+   *
+   * @throws OptionError; TsunagiError `ERR_CLOSED`. Calls reject with the method's error; RpcError `ERR_TIMEOUT`,
+   *   `ERR_NOCONNECTION`, `ERR_RPC_UNDEF`, `ERR_RPC_REFUSED`; SchemaError; or TsunagiError `ERR_ENCODE`, `ERR_CLOSED`
+   * @example
+   * const prices = node.proxy<typeof pricing>('pricing')
+   * await prices.quote('tea')
+   */
+  proxy<Api extends object = UntypedApi>(module: string, options?: ModuleProxyOptions<Api>): Remote<Api>
   proxy(first: string | NodeSelector, second?: string | object, options?: object): object {
     if (typeof first === 'object') return this.services.host.selectors.proxy(first, second as string, options)
     if (typeof second !== 'string') return this.services.modules.proxy(first, second)

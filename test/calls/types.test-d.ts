@@ -66,6 +66,8 @@ const prices = node.proxy<typeof pricing>('pricing')
 
 it('a proxy has the methods of an object or class, with promises and streams as results', () => {
   node.expose({ pricing, rooms: new Rooms() })
+  const inject = <Input, Result = Input>(Class: new () => Input) => new Class() as unknown as Result
+  node.expose({ rooms: inject(Rooms), inline: { find: () => ({ id: 1 }) } })
 
   expectTypeOf(rooms.join(player)).toEqualTypeOf<Promise<number>>()
   expectTypeOf(rooms.players()).toEqualTypeOf<Promise<Map<string, Player>>>()
