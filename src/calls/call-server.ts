@@ -69,6 +69,7 @@ export class CallServer {
     if (failure !== undefined) return call.refuse(tuple(DECLINED, failure.code, failure.message))
 
     caller.calls.add(id, call)
+    if (Array.isArray(message[11])) call.openUploads(message[11])
     if (caller.hasBacklog) caller.defer(() => this.#handle(call, message[2], bytes, clock.now()))
     else this.#handle(call, message[2], bytes, now)
   }

@@ -14,6 +14,7 @@ import {
   ASK_TIME,
   CALL,
   CANCEL,
+  CHUNK,
   CLOSED,
   DECLINED,
   EXTEND,
@@ -21,6 +22,7 @@ import {
   RESULT,
   TIME,
   UNAVAILABLE,
+  UPLOADED,
   type WireMessage,
 } from './wire.ts'
 
@@ -157,6 +159,8 @@ export class CallChannel implements NodeService {
     if (kind === ACK) return this.#server.find(node, id)?.acknowledge(message[2])
     if (kind === CANCEL) return this.#server.find(node, id)?.cancel()
     if (kind === EXTEND) return this.#server.find(node, id)?.extend(message[2])
+    if (kind === CHUNK) return this.#server.find(node, id)?.uploads?.push(message[2], message[3], bytes)
+    if (kind === UPLOADED) return this.#server.find(node, id)?.uploads?.end(message[2])
     if (kind === CLOSED) return this.#refuseAfter(node, id)
     if (kind === ASK_TIME) return this.transport.notify(node, [TIME, this.core.options.clock.now()])
     if (kind === TIME) return this.#server.receiveTime(node, id)

@@ -11,6 +11,7 @@ import { callValue, encodeCallValue, reportUnsendable } from './call-values.ts'
 import type { CallerState } from './caller-state.ts'
 import type { CallMeta, ServedCall } from './current-call.ts'
 import { describeError, type ErrorDetails, isRegisteredError } from './errors.ts'
+import { IncomingUploads } from './incoming-uploads.ts'
 import type { ConcurrencyLimiter, Ticket } from './limiter.ts'
 import type { MethodTable } from './methods.ts'
 import { discardResult, isAsyncIterable, StreamProducer } from './streams.ts'
@@ -22,6 +23,7 @@ import {
   INVALID,
   ITEM,
   OVERLOADED,
+  PULL,
   REFUSED,
   REJECTED,
   RESULT,
@@ -41,6 +43,7 @@ export class IncomingCall implements ServedCall {
   isFinished = false
   /** Set by the handler once it has found the method, and cleared when the call has been counted. */
   stats: MethodStats | undefined = undefined
+  uploads: IncomingUploads | undefined = undefined
   readonly #caller: Caller
   readonly #id: number
   readonly #message: WireMessage
@@ -122,6 +125,19 @@ export class IncomingCall implements ServedCall {
     this.#deadlineWatchers ??= new Set()
     this.#deadlineWatchers.add(callback)
     return () => this.#deadlineWatchers?.delete(callback)
+  }
+
+  /** Puts a stream in place of each argument that the caller uploads. */
+  openUploads(headers: readonly Term[]): void {
+    const { core, node, transport } = this.#caller
+    const uploads = new IncomingUploads(this.args, headers, core.options.clock, (index, count) => {
+      // From now on, the caller's timeout limits inactivity, and the caller cancels the call when it expires.
+      this.extend(undefined)
+      transport.notify(node, [PULL, this.#id, [index, count]])
+    })
+    this.uploads = uploads
+    this.args = uploads.args
+    this.onEnd(() => uploads.close())
   }
 
   /** Handles an `extend` message. Anything but a number removes the deadline. */
@@ -228,7 +244,8 @@ export class IncomingCall implements ServedCall {
   fail(error: unknown, errors?: ErrorDetails): void {
     const description = this.#describe(error, errors)
     const { node, transport } = this.#caller
-    if (this.hasValidArgs === false && transport.supportsContext(node)) this.refuse(tuple(INVALID, description))
+    const canGoElsewhere = this.hasValidArgs === false && this.uploads?.isRead !== true
+    if (canGoElsewhere && transport.supportsContext(node)) this.refuse(tuple(INVALID, description))
     else this.failAs(description)
   }
 

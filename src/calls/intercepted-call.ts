@@ -5,7 +5,8 @@ import type { NodeCore } from '../erlang/peers/node-core.ts'
 import { type CallInfo, type CallMeta, currentScope, type Interceptor, type ServedCall } from './current-call.ts'
 import { noteCallFailure } from './errors.ts'
 import { asIterable, type CallSettings, type InheritedDeadline, type OwningCall } from './outgoing.ts'
-import { discardResult, isAsyncIterable, StreamIterator } from './streams.ts'
+import { isUpload } from './outgoing-uploads.ts'
+import { discardResult, holdErrors, isAsyncIterable, StreamIterator } from './streams.ts'
 import { onAnyAbort, snapshotMeta, splitSignals } from './wire.ts'
 
 /** A method of a proxy. */
@@ -70,6 +71,8 @@ class InterceptedCall implements OwningCall {
   #outer: ServedCall | undefined
   /** The streams that the interceptors have got from `next`. */
   #streams: unknown[] | undefined
+  /** The streams among the arguments, and whether they have been sent. Until then, this call must close them. */
+  #uploads: Map<unknown, boolean> | undefined
   /** `wrapped`: the result is an interceptor's own stream, which may still read the others. */
   #state: 'running' | 'wrapped' | 'ended' = 'running'
 
@@ -88,6 +91,7 @@ class InterceptedCall implements OwningCall {
     this.#signals = outer === undefined ? signals : [...signals, outer.signal]
     this.#expiresAt = this.#now + timeout
     this.#outer = outer
+    this.#adoptUploads()
   }
 
   get meta(): CallMeta {
@@ -146,6 +150,7 @@ class InterceptedCall implements OwningCall {
 
   send(): Promise<unknown> {
     const { core, send, settings } = this.#target
+    this.#adoptUploads()
     try {
       const now = this.#now
       const ownMs = Math.min(settings.timeout, this.#expiresAt - now)
@@ -158,10 +163,30 @@ class InterceptedCall implements OwningCall {
 
       const meta = snapshotMeta(this.#meta, core.options.limits.callMetaBytes, core.options.types)
       const inherited = outerMs < ownMs ? inheritDeadline(this.#outer as ServedCall, now + ownMs, core) : undefined
+      this.#handOverUploads()
       return send(this.args, { ...settings, timeout, signals: this.#signals, meta, inherited })
     } catch (error) {
+      if (settings.intercept === undefined) this.#end(undefined)
       return Promise.reject(noteCallFailure(error))
     }
+  }
+
+  #adoptUploads(): void {
+    for (const arg of this.args) {
+      if (!isAsyncIterable(arg) || this.#uploads?.has(arg) || !isUpload(arg, this.#target.core.options.types)) continue
+      holdErrors(arg)
+      this.#uploads = (this.#uploads ?? new Map()).set(arg, false)
+    }
+  }
+
+  #handOverUploads(): void {
+    const uploads = this.#uploads
+    if (uploads === undefined) return
+    if (this.args.some((arg) => uploads.get(arg) === true)) {
+      const why = 'a stream in its arguments has already been sent'
+      throw new TsunagiError('ERR_UNSUPPORTED', `${this.module}.${this.method} was not called again: ${why}`)
+    }
+    for (const arg of this.args) if (uploads.has(arg)) uploads.set(arg, true)
   }
 
   /** On Node.js 20, `AbortSignal.any` leaves a reference in each source for as long as that source lives. */
@@ -179,6 +204,8 @@ class InterceptedCall implements OwningCall {
     this.#state = isStream && !(result instanceof StreamIterator) ? 'wrapped' : 'ended'
     if (this.#state === 'ended') for (const stream of this.#streams ?? []) if (stream !== result) discardResult(stream)
     this.#streams = undefined
+    // If the result is a stream, an argument that was not sent may feed one that an interceptor has put in its place.
+    if (!isStream) for (const [upload, isSent] of this.#uploads ?? []) if (!isSent) discardResult(upload)
 
     if (isStream) droppedStreams.register(result, this.#unlinks)
     else for (const unlink of this.#unlinks) unlink()

@@ -126,7 +126,7 @@ export class ModuleDirectory {
   proxy<Api>(module: string, options: ModuleProxyOptions<Api> = {}): Remote<Api> {
     checkAtom(module, 'module')
     rejectUnknownOptions(options, [...CALL_OPTIONS, 'idempotent'])
-    const settings = resolveCallSettings(options)
+    const settings = { ...resolveCallSettings(options), allowsUploads: true }
     const isIdempotent = resolveIdempotent(options.idempotent)
     const pool = this.#createPool(atom(module))
     const listed = options.idempotent
@@ -139,7 +139,7 @@ export class ModuleDirectory {
         const call = new ModuleCall(this.#channel, this.#balancer, module, method, args, own)
         call.pool = pool
         call.outliers = this.#channel.outliers
-        call.isIdempotent = idempotent
+        call.isIdempotent = idempotent && !call.hasUploads
         return call.start()
       }
       return createStub({ core: this.#core, module, actorId: undefined, method, settings, send })

@@ -5,9 +5,10 @@ import type { Atom, Term } from '../erlang/term/index.ts'
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
 import { type ErrorClass, noteCallFailure, restoreError } from './errors.ts'
+import type { OutgoingUploads } from './outgoing-uploads.ts'
 import type { OutlierDetector } from './outliers.ts'
 import { StreamConsumer, type StreamControl } from './streams.ts'
-import { ACK, CANCEL, ERROR, ITEM, onAnyAbort, RESULT } from './wire.ts'
+import { ACK, CANCEL, ERROR, ITEM, onAnyAbort, PULL, RESULT } from './wire.ts'
 
 /** What a stream inherits from the call that opened it. */
 export interface StreamOrigin {
@@ -17,6 +18,7 @@ export interface StreamOrigin {
   readonly signals: readonly AbortSignal[]
   readonly errors: readonly ErrorClass[]
   readonly trace: OutgoingCall | undefined
+  readonly uploads: OutgoingUploads | undefined
 }
 
 /**
@@ -37,6 +39,7 @@ export class OpenStream implements TrackedCall, StreamControl {
     this.node = origin.node
     this.#channel = channel
     this.#origin = origin
+    if (origin.uploads !== undefined) origin.uploads.owner = { failed: (error) => this.fail(error) }
     this.#stopWatchingSignals = onAnyAbort(origin.signals, (error) => {
       this.consumer.abort({ error })
       this.cancel({ error })
@@ -44,6 +47,7 @@ export class OpenStream implements TrackedCall, StreamControl {
   }
 
   receive(kind: Term, value: Term, bytes: number): void {
+    if (kind === PULL) return this.#origin.uploads?.pull(this.node, this.#origin.id, value)
     const { module, name } = this.#origin.target
     if (kind === ERROR) this.#outliers?.failed(module.name, name.name, this.node, value)
     else this.#outliers?.succeeded(module.name, name.name, this.node)
@@ -81,6 +85,7 @@ export class OpenStream implements TrackedCall, StreamControl {
     noteCallFailure(failure?.error)
     this.#channel.untrack(this.#origin.id)
     this.#stopWatchingSignals()
+    this.#origin.uploads?.close()
     this.#origin.trace?.end(failure)
     this.consumer.end(failure)
   }

@@ -3,7 +3,7 @@ import { hasCode, TsunagiError } from '../base/errors.ts'
 import { duration, instance } from '../base/options.ts'
 import { Pending } from '../base/pending.ts'
 import { deferred, type WaitOptions } from '../base/wait.ts'
-import { type RpcTarget, timedOut } from '../erlang/kernel/rpc/outcome.ts'
+import { type RpcTarget, refused, timedOut } from '../erlang/kernel/rpc/outcome.ts'
 import type { DeadlineQueue, Expiring } from '../erlang/process/call-deadlines.ts'
 import { OutgoingCall, type TracedCall, tracesOutgoing } from '../erlang/process/call-trace.ts'
 import {
@@ -22,6 +22,7 @@ import type { Interceptor, ProxyCall } from './current-call.ts'
 import { checkErrorClasses, type ErrorClass, restoreError, throwWithCallerStack } from './errors.ts'
 import { resolveInterceptors } from './interceptors.ts'
 import { OpenStream } from './open-stream.ts'
+import { isUpload, OutgoingUploads } from './outgoing-uploads.ts'
 import type { OutlierDetector } from './outliers.ts'
 import { isAsyncIterable } from './streams.ts'
 import {
@@ -34,6 +35,7 @@ import {
   EXTEND,
   FROM_BEAM,
   onAnyAbort,
+  PULL,
   REFUSED,
   RESULT,
   STREAM,
@@ -63,6 +65,8 @@ export interface CallSettings {
   readonly meta: Term
   /** Whether the call is forwarded for a BEAM process. */
   readonly isFromBeam?: boolean
+  /** Whether an argument can be a stream. */
+  readonly allowsUploads?: boolean
   /** Set if `timeout` was shortened to the deadline of an outer call. */
   readonly inherited?: InheritedDeadline | undefined
 }
@@ -141,6 +145,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   /** The caller's async context, which holds the parent span. */
   readonly #inCallerContext: RunInContext | undefined
   #trace: OutgoingCall | undefined
+  #uploads: OutgoingUploads | undefined
   #stopWatchingSignals: (() => void) | undefined
   #stopWatchingDeadline: (() => void) | undefined
   /** From the start of the call to its deadline. */
@@ -180,11 +185,26 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   }
 
   #encode(args: readonly unknown[]): Term {
+    const { core, transport } = this.#channel
+    const { types } = core.options
     try {
-      return encodeCallValue(args, this.#channel.core.options.types) as unknown as Term
+      if (args.some((arg) => isUpload(arg, types))) {
+        const owner = { progressed: () => this.#restartTimeout(), failed: (error: unknown) => this.giveUp(error) }
+        this.#uploads = new OutgoingUploads(args, transport, types, owner)
+        if (this.#settings.allowsUploads !== true) {
+          const why = 'only the methods of a module can take a stream or a Blob as an argument'
+          throw new TsunagiError('ERR_UNSUPPORTED', `${this.#name}.${this.#method} was not called: ${why}`)
+        }
+      }
+      return encodeCallValue(this.#uploads?.args ?? args, types) as unknown as Term
     } catch (error) {
+      this.#uploads?.close()
       throw explainUnsendable(error, `${this.#name}.${this.#method}`, 'arguments')
     }
+  }
+
+  get hasUploads(): boolean {
+    return this.#uploads !== undefined
   }
 
   /** Describes the call for an `RpcError`. */
@@ -230,17 +250,14 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     const { meta } = this.#settings
     const timeout = this.#timeoutMs
     try {
-      const obstacle =
-        meta !== undefined && !transport.supportsContext(node)
-          ? 'the call has meta, which needs Tsunagi 0.5.0 on that node'
-          : transport.explainUnsupported(node, this.#args)
+      const obstacle = this.#explainUnsupported(node)
       if (obstacle !== undefined) {
         this.#channel.refuseUnsupported(node, this.#id, `${this.#label} was not sent to ${node.name}: ${obstacle}`)
         return true
       }
 
       const hasDeadline = timeout !== Number.POSITIVE_INFINITY
-      transport.send(node, [
+      const message = [
         CALL,
         this.#id,
         service,
@@ -253,7 +270,9 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
         hasDeadline ? Math.ceil(this.deadline - timeout) : undefined,
         hasDeadline ? timeout : undefined,
         meta ?? 0,
-      ])
+      ]
+      if (this.#uploads !== undefined) message.push(exact(this.#uploads.headers))
+      transport.send(node, message)
     } catch (error) {
       this.#endAttempt(false)
       this.fail(EncodeError.of(error, 5))
@@ -261,13 +280,26 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     return true
   }
 
+  #explainUnsupported(node: Atom): string | undefined {
+    const { transport } = this.#channel
+    if (this.#settings.meta !== undefined && !transport.supportsContext(node)) {
+      return 'the call has meta, which needs Tsunagi 0.5.0 on that node'
+    }
+    if (this.#uploads !== undefined && !transport.supportsUploads(node)) {
+      return 'the call has an upload, which needs Tsunagi 0.6.0 on that node'
+    }
+    return transport.explainUnsupported(node, this.#args)
+  }
+
   /** Handles a message from the node of the current attempt. */
   receive(kind: Term, value: Term): void {
+    if (kind === PULL) return this.#uploads?.pull(this.node as Atom, this.#id, value)
     if (kind === DELAYED && typeof value === 'string') this.delayReason = value
     // The call's own timer is about to report the timeout.
     if (kind === REFUSED && value === EXPIRED && this.#channel.core.options.clock.now() >= this.deadline) return
     if (kind !== RESULT && kind !== ERROR && kind !== REFUSED && kind !== STREAM) return
     const node = this.#endAttempt(true)
+    if (kind === REFUSED && this.#uploads?.isRead === true) return this.fail(refused(this.target, value))
     if (kind === REFUSED) return this.#router.refused(this, node, value)
 
     const { conditions } = this.#channel.core.processes
@@ -326,6 +358,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     this.queue?.remove(this)
     this.#stopWatchingSignals?.()
     this.#stopWatchingDeadline?.()
+    this.#uploads?.close()
     if (this.#delaysLeave) this.#channel.callSettled()
     this.#router.settled?.(this)
   }
@@ -333,6 +366,13 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   /** Narrows the method's label to the one provider or actor that an attempt has gone to. */
   protected labelOn(label: string, node: Atom): string {
     return `${label} on ${node.name}`
+  }
+
+  /** While a call uploads, its timeout limits inactivity. */
+  #restartTimeout(): void {
+    if (this.queue === undefined) return
+    this.queue.remove(this)
+    this.#channel.deadlines.add(this, this.#timeoutMs)
   }
 
   #extend(inherited: InheritedDeadline): void {
@@ -372,7 +412,9 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   #openStream(node: Atom): void {
     const { errors } = this.#settings
     const origin = { id: this.#id, node, target: this.target, signals: this.#signals, errors, trace: this.#trace }
-    const stream = new OpenStream(this.#channel, origin, this.outliers)
+    // A method can keep reading an upload while it streams its result.
+    const stream = new OpenStream(this.#channel, { ...origin, uploads: this.#uploads }, this.outliers)
+    this.#uploads = undefined
     this.#channel.track(stream, this.#id)
     this.resolve(stream.consumer.createIterator())
   }

@@ -1,6 +1,7 @@
 // Streams use window-based flow control. The producer stops when a window's worth of items or bytes is unacknowledged,
 // and the consumer acknowledges whenever it has read half a window. The consumer counts whole messages and the producer
 // only their values, so a consumer that has read everything always owes a blocked producer an acknowledgement.
+import type { IncomingMessage } from 'node:http'
 import type { Readable } from 'node:stream'
 import { withoutContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
@@ -51,7 +52,7 @@ export function openSource(source: AsyncIterable<unknown>): SourceReader {
 
   const close = async (): Promise<void> => {
     if (reader !== undefined) return await reader.cancel()
-    if (isNodeStream) return void stream.destroy?.()
+    if (isNodeStream) return destroy(stream as Readable)
     await iterator?.return?.()
     await stream[Symbol.asyncDispose]?.()
   }
@@ -69,6 +70,18 @@ export function openSource(source: AsyncIterable<unknown>): SourceReader {
       return closed
     },
   }
+}
+
+/** Destroying an HTTP server's request would close its socket before the response, so it is detached, as in `pipeline`. */
+function destroy(stream: Readable & Partial<Pick<IncomingMessage, 'httpVersion' | 'method'>>): void {
+  if (typeof stream.method === 'string' && stream.httpVersion !== undefined) Reflect.set(stream, 'socket', null)
+  stream.destroy()
+}
+
+/** Keeps the error of a Node.js stream from being uncaught while the stream waits for its reader, which then gets it. */
+export function holdErrors(source: object): void {
+  const stream = source as Partial<Readable>
+  if (stream.pipe !== undefined) stream.on?.('error', () => {})
 }
 
 /** Closes a result that will not be sent, if it is a stream. Never throws. */

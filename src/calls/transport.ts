@@ -46,6 +46,10 @@ export class CallTransport {
     return node === this.#core.self || this.#core.peers.linkTo(node)?.supports('call-context') === true
   }
 
+  supportsUploads(node: Atom): boolean {
+    return node === this.#core.self || this.#core.peers.linkTo(node)?.supports('uploads') === true
+  }
+
   /**
    * Says why a node must not get a value: version 0.4.0 would pass a registered one to the application as a plain object,
    * and version 0.5.0 an object with a long key in its encoded form.

@@ -1,6 +1,7 @@
 import type { EventEmitter } from 'node:events'
 import type { StandardSchemaV1 } from '../erlang/kernel/rpc/schema.ts'
 import type { Term } from '../erlang/term/index.ts'
+import type { UploadedFile } from './incoming-uploads.ts'
 import type { NotRemote } from './methods.ts'
 
 type Method = (...args: never[]) => unknown
@@ -98,6 +99,13 @@ type SentArgument<T> = T extends AbortSignal
       : T
     : T
 
+/** Like {@link SentArgument}, but an upload is sent item by item. */
+type SentItems<T> = T extends AsyncIterable<infer Item> ? Item : SentArgument<T>
+
+/** A caller passes a `Blob` or `File` where the method gets an {@link UploadedFile}. */
+type GivenArguments<Args extends readonly unknown[]> = { [I in keyof Args]: GivenArgument<Args[I]> }
+type GivenArgument<T> = unknown extends T ? T : T extends UploadedFile ? Blob : T
+
 /** What the `instances: 'json'` option makes of a value. */
 type PlainInstances<T> = T extends Leaf
   ? T
@@ -134,7 +142,7 @@ type Received<T> = Register extends { readonly instances: 'json' }
 type SentResult<Result> = Awaited<Result> extends AsyncIterable<infer Item> ? Item : Awaited<Result>
 
 /** Each argument is checked separately, because one of type `unknown` would absorb the others in a union. */
-type AreSendable<Args extends readonly unknown[]> = { [I in keyof Args]: IsSendable<SentArgument<Args[I]>> }[number]
+type AreSendable<Args extends readonly unknown[]> = { [I in keyof Args]: IsSendable<SentItems<Args[I]>> }[number]
 
 type IsCallable<F> = F extends (...args: infer Args) => infer Result
   ? false extends AreSendable<Args> | IsSendable<Received<SentResult<Result>>>
@@ -144,7 +152,7 @@ type IsCallable<F> = F extends (...args: infer Args) => infer Result
 
 type UnsendableParts<F> = F extends (...args: infer Args) => infer Result
   ?
-      | { [I in keyof Args]-?: UnsendablePaths<SentArgument<Args[I]>, `args[${I}]`> }[number]
+      | { [I in keyof Args]-?: UnsendablePaths<SentItems<Args[I]>, `args[${I}]`> }[number]
       | UnsendablePaths<Received<SentResult<Result>>, 'result'>
   : never
 
@@ -182,7 +190,9 @@ type RemoteMethod<F, Name> =
   IsCallable<F> extends false
     ? CannotBeSent<Name, `${UnsendableParts<F> & string}`>
     : F extends (...args: infer Args) => infer Result
-      ? (...args: Args) => RemoteResult<Awaited<Result>>
+      ? (
+          ...args: [Extract<Args[number], UploadedFile>] extends [never] ? Args : GivenArguments<Args>
+        ) => RemoteResult<Awaited<Result>>
       : never
 
 /** A proxy for the public methods of `Api`, except those named by `Hidden`. Each returns a promise or a stream. */

@@ -2,7 +2,9 @@
 // stay in order. The caller chooses the id, which increases with every attempt.
 //
 //   caller to callee
-//     [call, Id, Service, Target, Method, Args, Signals, TraceToken, StartedAt, Timeout, Meta]
+//     [call, Id, Service, Target, Method, Args, Signals, TraceToken, StartedAt, Timeout, Meta, Uploads]
+//     [chunk, Id, Index, Value]  an item of the upload in the argument with that index
+//     [uploaded, Id, Index]  ends that upload; if its source fails, the call is canceled instead
 //     [ack, Id, Count]       the consumer has read Count more items
 //     [cancel, Id]
 //     [extend, Id, Timeout]  the call has outlived the deadline that it inherited; nodes before 0.6.0 ignore this
@@ -14,11 +16,13 @@
 //     [refused, Id, Reason]  the method did not run
 //     [stream, Id]           the result is a stream
 //     [item, Id, Value]
+//     [pull, Id, [Index, Count]]  starts an upload, or acknowledges Count items; without a Count, it stops the upload
 //     [closed, Id]           the node is closing, and will not run any call with a higher id
 //     [delayed, Id, Reason]  why there is no reply yet, for the error if the call times out
 //     [ask_time, 0]          see caller-state.ts
 //
 // Only nodes that list the feature `call-context` know StartedAt, Timeout, Meta, `time`, `ask_time` and `delayed`.
+// Only nodes that list `uploads` know Uploads, `chunk`, `uploaded` and `pull`.
 //
 // Receivers ignore unknown messages and additional elements, so later versions can add both. Messages are lists
 // because an array is cheaper to create than a tuple.
@@ -52,6 +56,21 @@ export const CLOSED = atom('closed')
 export const DELAYED = atom('delayed')
 export const ASK_TIME = atom('ask_time')
 export const TIME = atom('time')
+export const CHUNK = atom('chunk')
+export const UPLOADED = atom('uploaded')
+export const PULL = atom('pull')
+
+/** An element of a call's Uploads. */
+export interface UploadHeader {
+  /** The position of the argument. */
+  readonly index: number
+  /** `bytes` and `objects` are the two modes of a Node.js stream. */
+  readonly kind: 'iterable' | 'bytes' | 'objects' | 'web' | 'file'
+  readonly file?: Partial<Pick<File, 'name' | 'lastModified' | 'size' | 'type'>>
+}
+
+/** Bounds the streams that one message makes its receiver create. */
+export const MAX_UPLOADS = 16
 
 /** In place of a call's Signals: the arguments come from a BEAM process. Older nodes read it as no signals. */
 export const FROM_BEAM = atom('beam')
@@ -127,7 +146,7 @@ export function copyPlainData(container: object, depth = 0): object | undefined 
     return copy
   }
 
-  if (prototype !== Object.prototype) return undefined
+  if (prototype !== Object.prototype || Symbol.asyncIterator in container) return undefined
   const copy: Record<string, unknown> = { ...container }
   let count = 0
   for (const key in copy) {

@@ -125,8 +125,8 @@ it('a value that cannot be sent does not compile', () => {
   node.expose({ bad: { all: () => new Map([['a', Symbol()]]) } })
   // @ts-expect-error a stream of values that cannot be sent
   node.expose({ bad: { all: (): AsyncIterable<Money> => ({}) as never } })
-  // @ts-expect-error a stream as an argument
-  node.expose({ bad: { upload: (_chunks: AsyncIterable<string>) => 1 } })
+  // @ts-expect-error an upload of values that cannot be sent
+  node.expose({ bad: { upload: (_chunks: AsyncIterable<Money>) => 1 } })
   // @ts-expect-error a class instead of an instance
   node.expose({ Rooms })
   // @ts-expect-error a function instead of a module

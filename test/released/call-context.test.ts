@@ -91,6 +91,16 @@ describeRelease('0.5.0', 'a node that knows only atoms as keys, and fixed deadli
     }
   })
 
+  it('gets no upload', async () => {
+    await using cluster = await Cluster.create()
+    const old = await cluster.start('old', {}, released.startNode)
+    const node = await cluster.start('new', { connectTo: old.name })
+    old.expose({ app })
+
+    const error = await failure(node.proxy<typeof app>('app').echo(new Blob(['a'])))
+    expect(error).toMatchObject({ code: 'ERR_UNSUPPORTED', message: expect.stringContaining('has an upload') })
+  })
+
   it('finishes a nested call whose deadline is extended', async () => {
     await using cluster = await Cluster.create()
     const old = await cluster.start('old', {}, released.startNode)

@@ -164,6 +164,8 @@ export const FEATURES: readonly string[] = [
   'types',
   // Objects in typed calls whose keys cannot be atoms; see `calls/call-values.ts`.
   'any-keys',
+  // Streams as arguments of typed calls; see `calls/outgoing-uploads.ts`.
+  'uploads',
   // Traces of any length. Version 0.2.0 nodes check for this feature.
   'long-traces',
   // Stores exchange messages only with nodes that list this feature. Version 0.1.0 uses a different message format.

@@ -1,0 +1,118 @@
+// The caller's side of the arguments that are streams. Each uses the flow control of `streams.ts` in the other direction.
+// A source is not read until the method asks for it, so a call that is refused can still go to another provider.
+import type { Readable } from 'node:stream'
+import { TsunagiError } from '../base/errors.ts'
+import { isPromiseLike } from '../base/promise-like.ts'
+import type { Atom, Term } from '../erlang/term/index.ts'
+import type { TypeRegistry } from '../erlang/term/type-registry.ts'
+import { encodeCallValue } from './call-values.ts'
+import { discardResult, isAsyncIterable, StreamProducer } from './streams.ts'
+import type { CallTransport } from './transport.ts'
+import { CHUNK, MAX_UPLOADS, UPLOADED, type UploadHeader } from './wire.ts'
+
+const BLOB_CHUNK_BYTES = 128 * 1024
+
+/** Whether an argument is uploaded. A proxy's promise is async iterable too, but passing one is a forgotten `await`. */
+export function isUpload(arg: unknown, types: TypeRegistry): arg is AsyncIterable<unknown> | Blob {
+  if (typeof arg !== 'object' || arg === null) return false
+  const isSource = isAsyncIterable(arg) ? !isPromiseLike(arg) : arg instanceof Blob
+  return isSource && types.encode(arg) === undefined
+}
+
+/** The call, or the stream of its result, that the uploads belong to. */
+export interface UploadOwner {
+  /** Data has been sent or read. */
+  progressed?(): void
+  /** A source has failed, or an item could not be sent. */
+  failed(error: unknown): void
+}
+
+/** The uploads of one call. Its owner must close it, however the call ends. */
+export class OutgoingUploads {
+  readonly headers: UploadHeader[] = []
+  /** The arguments, with `undefined` in place of each upload. */
+  readonly args: readonly unknown[]
+  owner: UploadOwner
+  readonly #transport: CallTransport
+  /** By the index of the argument. */
+  readonly #producers = new Map<Term, StreamProducer>()
+  /** The attempt that is reading the sources. */
+  #reader: { readonly node: Atom; readonly id: number } | undefined
+
+  /** @throws TsunagiError `ERR_LIMIT`; TypeError if a web stream is locked */
+  constructor(args: readonly unknown[], transport: CallTransport, types: TypeRegistry, owner: UploadOwner) {
+    this.#transport = transport
+    this.owner = owner
+    try {
+      this.args = args.map((arg, index) => (isUpload(arg, types) ? this.#add(arg, index, types) : arg))
+    } catch (error) {
+      this.close()
+      for (const arg of args) if (isUpload(arg, types)) discardResult(arg)
+      throw error
+    }
+  }
+
+  /** Whether a provider has started to read, after which the call cannot be sent again. */
+  get isRead(): boolean {
+    return this.#reader !== undefined
+  }
+
+  /** Handles a `pull` message for an attempt. */
+  pull(node: Atom, id: number, request: Term): void {
+    const [index, count] = Array.isArray(request) ? request : []
+    const producer = this.#producers.get(index)
+    if (producer === undefined) return
+
+    this.#reader ??= { node, id }
+    this.owner.progressed?.()
+    if (typeof count === 'number') producer.acknowledge(count)
+    else producer.stop()
+  }
+
+  close(): void {
+    for (const producer of this.#producers.values()) producer.stop()
+  }
+
+  #add(source: AsyncIterable<unknown> | Blob, index: number, types: TypeRegistry): undefined {
+    if (this.headers.length === MAX_UPLOADS) {
+      throw new TsunagiError('ERR_LIMIT', `a call can upload at most ${MAX_UPLOADS} arguments`)
+    }
+    const producer = new StreamProducer(isAsyncIterable(source) ? source : readBlob(source), {
+      encode: (value) => encodeCallValue(value, types),
+      item: (value) => this.#send(index, value as unknown as Term),
+      end: (failure) => {
+        if (failure !== undefined) return this.owner.failed(failure.error)
+        if (this.#reader !== undefined) this.#transport.notify(this.#reader.node, [UPLOADED, this.#reader.id, index])
+      },
+    })
+    this.#producers.set(index, producer)
+    this.headers.push(describeUpload(source, index))
+  }
+
+  #send(index: number, value: Term): Promise<void> | undefined {
+    const { id, node } = this.#reader as { readonly node: Atom; readonly id: number }
+    this.#transport.send(node, [CHUNK, id, index, value])
+    this.owner.progressed?.()
+    return this.#transport.whenWritable(node)
+  }
+}
+
+function describeUpload(source: AsyncIterable<unknown> | Blob, index: number): UploadHeader {
+  if (!isAsyncIterable(source)) {
+    const { name, lastModified, size, type } = source as File
+    return { index, kind: 'file', file: { name, lastModified, size, type } }
+  }
+
+  const stream = source as Partial<Readable & Pick<ReadableStream, 'getReader'>>
+  if (stream.getReader !== undefined) return { index, kind: 'web' }
+  if (stream.pipe === undefined) return { index, kind: 'iterable' }
+  // A stream with an encoding emits strings, which only object mode preserves.
+  return { index, kind: stream.readableObjectMode === true || stream.readableEncoding ? 'objects' : 'bytes' }
+}
+
+/** `blob.stream()` would emit each part of the blob as one chunk, whatever its size. */
+async function* readBlob(blob: Blob): AsyncGenerator<Uint8Array> {
+  for (let start = 0; start < blob.size; start += BLOB_CHUNK_BYTES) {
+    yield new Uint8Array(await blob.slice(start, Math.min(start + BLOB_CHUNK_BYTES, blob.size)).arrayBuffer())
+  }
+}
