@@ -337,8 +337,14 @@ function remember(found) {
 	table.recent.set(found.name, found);
 	return found;
 }
+function fitsAtom(name) {
+	return !isTooLong(name) && name.isWellFormed();
+}
+function isTooLong(name) {
+	return name.length > 255 && [...name].length > 255;
+}
 function createAtom(name) {
-	if (name.length > 255 && [...name].length > 255) throw new TsunagiError("ERR_ENCODE", `an atom has at most 255 characters, got ${name.length}`);
+	if (isTooLong(name)) throw new TsunagiError("ERR_ENCODE", `an atom has at most 255 characters, got ${name.length}`);
 	if (!name.isWellFormed()) throw new TsunagiError("ERR_ENCODE", `an atom must be well-formed Unicode, got ${JSON.stringify(name)}`);
 	const created = new table.AtomClass(name, table.nextId++);
 	table.atoms.set(name, new WeakRef(created));
@@ -577,7 +583,7 @@ var EncodeError = class EncodeError extends TsunagiError {
 };
 var MAX_ENCODE_DEPTH = 2e3;
 function tooDeep() {
-	return new EncodeError(`a value is nested deeper than ${MAX_ENCODE_DEPTH} levels, or contains itself`);
+	return new EncodeError(`a value and its envelope are nested deeper than ${MAX_ENCODE_DEPTH} levels, or the value contains itself`);
 }
 var CONTEXT_CHARS = 40;
 (class ParseError extends TsunagiError {
@@ -1198,6 +1204,13 @@ function dateStruct(date) {
 		std_offset: 0
 	};
 }
+function objectStruct(object) {
+	return {
+		type: "Object",
+		keys: Object.keys(object),
+		values: Object.values(object)
+	};
+}
 function setStruct(members) {
 	const map = new Map();
 	for (const member of members) map.set(member, []);
@@ -1261,9 +1274,15 @@ function fromStruct(fields, charge) {
 		case void 0: return;
 		case "Number": return nonFiniteNumber(fields.value);
 		case "Invalid Date": return new Date(NaN);
+		case "Object": return toObject(fields);
 		case "RegExp": return toRegExp(fields, charge);
 		default: return isBytes(fields.bytes) ? toView(type, fields.bytes) : void 0;
 	}
+}
+function toObject({ keys, values }) {
+	if (!Array.isArray(keys) || !Array.isArray(values) || keys.length !== values.length) return void 0;
+	if (!keys.every((key) => typeof key === "string")) return void 0;
+	return Object.fromEntries(keys.map((key, i) => [key, values[i]]));
 }
 function toDate(fields) {
 	const { year, month, day, hour, minute, second, microsecond } = fields;
@@ -2302,6 +2321,7 @@ var Encoder = class {
 	marks = "all";
 	forBeam = false;
 	nativeRecords = false;
+	anyKeys = false;
 	types;
 	#isExact = false;
 	#marksWritten = 0;
@@ -2569,13 +2589,13 @@ var Encoder = class {
 		}
 		out.raw(value);
 	}
-	#exact({ value }, depth) {
+	#exact({ value, minDepth }, depth) {
 		const { stringKeys } = this;
 		const wasExact = this.#isExact;
 		this.stringKeys = false;
 		this.#isExact = true;
 		try {
-			this.#term(value, depth);
+			this.#term(value, Math.max(depth, minDepth));
 		} finally {
 			this.stringKeys = stringKeys;
 			this.#isExact = wasExact;
@@ -2603,6 +2623,7 @@ var Encoder = class {
 	}
 	#plain(value, depth) {
 		if (seenRecords.any && this.#ectoRecord(value, depth)) return;
+		if (this.anyKeys && !Object.keys(value).every(fitsAtom)) return this.#struct(objectStruct(value), depth);
 		if (depth >= 2e3) throw tooDeep();
 		const out = this.out;
 		const at = out.position - out.start;
@@ -2727,8 +2748,10 @@ var ExactValue = class ExactValue {
 		brandClass(ExactValue, "ExactValue");
 	}
 	value;
-	constructor(value) {
+	minDepth;
+	constructor(value, minDepth = 0) {
 		this.value = value;
+		this.minDepth = minDepth;
 	}
 };
 var EncodedTerm = class {
@@ -2964,6 +2987,7 @@ function writeTerm(term, context) {
 	encoder.marks = "all";
 	encoder.markBytes = false;
 	encoder.forBeam = false;
+	encoder.anyKeys = false;
 	cachedContext = context;
 	return bytes;
 }
@@ -3000,6 +3024,7 @@ function withErrorPath(term, error, by) {
 	const probe = createContext();
 	probe.encoder.stringKeys = by.stringKeys;
 	probe.encoder.types = by.types;
+	probe.encoder.anyKeys = by.anyKeys;
 	probe.encoder.forBeam = by.forBeam;
 	probe.encoder.nativeRecords = by.nativeRecords;
 	return new EncodeError(error.message, locate(term, "", 0, probe));
