@@ -6,7 +6,7 @@ import type { ActorClient } from './client.ts'
 import type { HostEnvironment } from './environment.ts'
 import type { ActorHost } from './host.ts'
 import { splitAddress } from './protocol.ts'
-import { ALARM_PREFIX, ownerOf, summarizeRecord } from './record.ts'
+import { ALARM_PREFIX, ownerOf, summarizeRecord } from './record-format.ts'
 
 const UNHOSTED_CLASS = 'unhosted-class'
 /** Leaves time for the hosts of other classes to start or restart. */

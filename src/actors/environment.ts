@@ -22,7 +22,6 @@ export interface HostEnvironment extends CommitterHost {
     Limits,
     'actors' | 'actorMailbox' | 'actorStateBytes' | 'actorWriteBytes' | 'connectionDataBytes' | 'connectionSendBytes'
   >
-  wallClock(): number
   /** Names this host's lock. Undefined while the host has none, or cannot be sure of it at the time `now`. */
   hostLock(now: number): string | undefined
   /** Resolves with the node that holds a lock, or with undefined if the lock has ended. */

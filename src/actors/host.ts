@@ -44,6 +44,8 @@ export class ActorHost implements ActivationHost {
   readonly problems: ActorProblems
   readonly #live = new Map<string, Activation>()
   readonly #releasing = new WeakMap<Activation, () => void>()
+  /** By address. See `record-merge.ts`. */
+  readonly #repairs = new Map<string, Promise<unknown>>()
   readonly #committer: Committer
   readonly #slowTurns = new SlowTurns()
   /** The number of actors that are claimed or being claimed. */
@@ -144,6 +146,14 @@ export class ActorHost implements ActivationHost {
     this.#live.get(address)?.abort()
   }
 
+  /** Keeps an actor from starting until `repair` has resolved. */
+  holdBack(address: string, repair: Promise<void>): void {
+    const repairs = Promise.all([this.#repairs.get(address), repair]).then(() => {
+      if (this.#repairs.get(address) === repairs) this.#repairs.delete(address)
+    })
+    this.#repairs.set(address, repairs)
+  }
+
   /** Drops all actors without a commit, because the lock is lost. */
   evictAll(): Promise<void> {
     return this.#forEach((activation) => activation.abort())
@@ -232,6 +242,8 @@ export class ActorHost implements ActivationHost {
     const { environment } = this
     const { address, type } = activation
     const self = environment.node.name
+    while (this.#repairs.has(address)) await this.#repairs.get(address)
+
     const record = new ActorRecord(
       address,
       await environment.read(RECORD_PREFIX + address),

@@ -1,42 +1,20 @@
-// An actor has up to two keys in the store, besides its storage (see `store/engine/actor-keys.ts`):
-//
-//   actor:Class:Id   [Format, Owner, Alarm, [] | [State], [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]],
-//                     AlarmFailures, StorageId]. The last two are optional.
-//   alarm:Class:Id   Alarm, in milliseconds since 1970. Hosts watch these keys, so they need not read every record.
-//
 // A record is written only by compare-and-set, and an instance claims it with such a write before it runs any code.
 // So when two hosts both believe that they run an actor, only the one with the later claim can commit. That holds
 // whatever their clocks say. Host locks only keep hosts from claiming an actor that is live elsewhere.
-import { hasCode, TsunagiError } from '../base/errors.ts'
-import { asBuffer } from '../base/layout.ts'
-import { decodeValue, encodeValue } from '../calls/wire.ts'
+import { hasCode, type TsunagiError } from '../base/errors.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
-import { exact } from '../erlang/term/exact.ts'
 import type { Term } from '../erlang/term/index.ts'
-import { RECORD_PREFIX, STORAGE_FORMAT, storagePrefix, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
+import { storagePrefix, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
 import type { Delete, Entry, Put } from '../store/engine/engine.ts'
 import type { Version } from '../store/engine/version.ts'
 import { AGAIN, REJECTED, refusalWithError } from './protocol.ts'
-import { REPLY_TTL_MS, ReplyCache, type StoredReplies } from './reply-cache.ts'
+import { alarmWrite, hasData, type Origin, parseRecord, recordWrite } from './record-format.ts'
+import { ReplyCache } from './reply-cache.ts'
 import type { WriteBuffer } from './write-buffer.ts'
 
-export const ALARM_PREFIX = 'alarm:'
-
-const FORMAT = 1
 /** Limits on one store write. A single record may be larger. */
 const MAX_BATCH_RECORDS = 500
 const MAX_BATCH_BYTES = 1024 * 1024
-
-type StoredRecord = readonly [
-  format: number,
-  owner: string | null,
-  alarm: number | null,
-  /** Empty while the actor has its initial state. A list, because a state can be `undefined`. */
-  state: readonly unknown[],
-  replies: readonly StoredReplies[],
-  alarmFailures?: number,
-  storageId?: string | undefined,
-]
 
 /** Waits until everything that an actor has done so far is committed. */
 export interface CommitWaiter {
@@ -68,6 +46,8 @@ export class ActorRecord {
   readonly #address: string
   readonly #committer: Committer
   readonly #activation: { readonly isStopped: boolean; abort(reason: Term): void }
+  /** Undefined until the actor has had data. */
+  #origin: Origin | undefined
   /** The value of the alarm key, or undefined if it must be written regardless. */
   #indexedAlarm: number | null | undefined = null
   /** The waiters for the write in flight. */
@@ -88,13 +68,13 @@ export class ActorRecord {
     committer: Committer,
     activation: { readonly isStopped: boolean; abort(reason: Term): void },
   ) {
-    const [, owner = null, alarm = null, state = [], replies = [], alarmFailures = 0, storageId] =
-      entry === undefined ? [] : parse(address, entry)
+    const { owner, alarm, state, replies, alarmFailures, storageId, origin } = parseRecord(address, entry)
     this.owner = owner
     this.alarm = alarm
     this.alarmFailures = alarmFailures
     this.storageId = storageId
-    this.state = state.length === 0 ? undefined : encodeValue(state[0])
+    this.state = state
+    this.#origin = origin
     this.replies = new ReplyCache(replies)
     this.version = entry?.version
     this.#address = address
@@ -102,9 +82,9 @@ export class ActorRecord {
     this.#activation = activation
   }
 
-  /** A record without data expires, so that ids that were only read, or were deleted, leave nothing behind. */
+  /** See {@link hasData}. */
   get expires(): boolean {
-    return this.state === undefined && this.alarm === null && this.storageId === undefined
+    return !hasData(this)
   }
 
   get isCommitted(): boolean {
@@ -128,6 +108,8 @@ export class ActorRecord {
 
   /** Deletes the state and the storage. */
   clear(): void {
+    const [createdAt, deletions] = this.#origin ?? [this.#committer.wallClock(), 0]
+    this.#origin = [createdAt, deletions + 1]
     this.state = undefined
     this.#deletedStorageId = this.storageId
     this.storageId = undefined
@@ -182,18 +164,21 @@ export class ActorRecord {
     this.#writingKeys = keys
     this.#queuedKeys = undefined
 
-    const { alarm, alarmFailures, storageId } = this
-    const format = storageId === undefined ? FORMAT : STORAGE_FORMAT
-    const state = this.state === undefined ? [] : [this.state]
-    const fields = [format, this.owner, alarm, state, this.replies.toStored()] satisfies StoredRecord
-    const value = exact(format === FORMAT && alarmFailures === 0 ? fields : [...fields, alarmFailures, storageId])
-    const expected = this.version ?? 'absent'
-    const ttl = this.expires ? REPLY_TTL_MS : undefined
-    const writes: (Put | Delete)[] = [{ kind: 'put', key: RECORD_PREFIX + this.#address, value, expected, ttl }]
+    const { owner, alarm, state, alarmFailures, storageId } = this
+    if (hasData(this)) this.#origin ??= [this.#committer.wallClock(), 0]
+    const fields = {
+      owner,
+      alarm,
+      state,
+      replies: this.replies.toStored(),
+      alarmFailures,
+      storageId,
+      origin: this.#origin,
+    }
+    const writes: (Put | Delete)[] = [recordWrite(this.#address, fields, this.version)]
 
     if (alarm !== this.#indexedAlarm) {
-      const key = ALARM_PREFIX + this.#address
-      writes.push(alarm === null ? { kind: 'delete', key } : { kind: 'put', key, value: alarm })
+      writes.push(alarmWrite(this.#address, alarm))
       this.#indexedAlarm = alarm
     }
     if (this.#deletedStorageId !== undefined) {
@@ -219,32 +204,6 @@ export class ActorRecord {
   }
 }
 
-/** A stored value without the version byte of the External Term Format. */
-export function valueBytes({ bytes }: Pick<Entry, 'bytes'>): Buffer {
-  return asBuffer(bytes).subarray(1)
-}
-
-/** See {@link ActorRecord.owner}. */
-export function ownerOf(record: Entry | undefined): string | null {
-  return record === undefined ? null : (decodeValue(valueBytes(record)) as StoredRecord)[1]
-}
-
-/** The parts of a record that operators may see. */
-export function summarizeRecord(address: string, entry: Entry) {
-  const [, owner, alarm, , , alarmFailures = 0] = parse(address, entry)
-  return { owner, alarm, alarmFailures }
-}
-
-function parse(address: string, entry: Pick<Entry, 'bytes'>): StoredRecord {
-  const term = decodeValue(valueBytes(entry))
-  const [format, , , , , , storageId] = Array.isArray(term) ? term : []
-  if (format === (storageId === undefined ? FORMAT : STORAGE_FORMAT)) return term as unknown as StoredRecord
-  throw new TsunagiError(
-    'ERR_UNSUPPORTED',
-    `the key ${RECORD_PREFIX}${address} is not in a format that this version reads`,
-  )
-}
-
 /** Whether the store refused a write, and would refuse it again. */
 function isRejection(error: unknown): error is TsunagiError {
   return hasCode(error, 'ERR_LIMIT') || hasCode(error, 'ERR_STORE_REFUSED')
@@ -256,6 +215,7 @@ export interface CommitterHost {
   submit(writes: readonly (Put | Delete)[]): Promise<Version>
   /** Schedules `run` for the end of this event loop turn. */
   later(run: () => void): void
+  wallClock(): number
 }
 
 /** Group commit: while one batch is in flight, the changes of all actors collect for the next one. */
@@ -266,6 +226,10 @@ export class Committer {
 
   constructor(host: CommitterHost) {
     this.#host = host
+  }
+
+  wallClock(): number {
+    return Math.floor(this.#host.wallClock())
   }
 
   add(record: ActorRecord): void {

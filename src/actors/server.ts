@@ -15,7 +15,7 @@ import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { HandoverState } from '../node/replicated-data.ts'
 import { RECORD_PREFIX, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
-import type { Change } from '../store/engine/engine.ts'
+import type { Change, Conflict } from '../store/engine/engine.ts'
 import { pickOwner } from '../store/locks/rendezvous-hash.ts'
 import { type Store, storeInternals } from '../store/store.ts'
 import type { ActorNode } from './actor.ts'
@@ -40,15 +40,22 @@ import {
   WAKE_METHOD,
 } from './protocol.ts'
 import { ageGroup, hostsStartedAfter, Rebalancer } from './rebalancer.ts'
-import { ALARM_PREFIX } from './record.ts'
+import { ALARM_PREFIX } from './record-format.ts'
+import { MERGE_PREFIX, RecordMerges } from './record-merge.ts'
 import type { ActorsReport } from './report.ts'
-import { mergeStorage, StorageCleanup } from './storage-cleanup.ts'
+import { StorageCleanup } from './storage-cleanup.ts'
 import { StorageIndex } from './storage-index.ts'
 import { UnknownClasses } from './unknown-classes.ts'
 
 const WATCH_RETRY_DELAY_MS = 1000
 const MANAGEMENT_METHODS = [LIST_METHOD, STOP_METHOD, DELETE_METHOD]
 const PROBE = atom('probe')
+
+interface KeyFollower {
+  /** `value` is undefined if the key was deleted. */
+  changed(name: string, value: unknown): void
+  close?(): void
+}
 
 /** Connects an {@link ActorHost} to a node and its store. */
 export class ActorServer {
@@ -65,7 +72,8 @@ export class ActorServer {
   #rebalancer: Rebalancer | undefined
   #handover: HandoverState | undefined
 
-  constructor(node: ActorNode, client: ActorClient, store: Store) {
+  /** @param conflicts those that the store has reported since it was opened */
+  constructor(node: ActorNode, client: ActorClient, store: Store, conflicts: readonly Conflict[]) {
     const internals = internalsOf(node)
     const { core } = storeInternals(store)
     this.store = store
@@ -84,10 +92,10 @@ export class ActorServer {
       const isReplaced = (cause === 'merge' || cause === 'resync') && key.startsWith(RECORD_PREFIX)
       if (isReplaced) queueMicrotask(() => this.#host.evict(key.slice(RECORD_PREFIX.length)))
     })
-    store.on('conflict', (conflict) => {
-      const hasStorage = conflict.key.startsWith(RECORD_PREFIX) && mergeStorage(conflict, this.#host.environment)
-      if (hasStorage) this.#host.problems.storageMerged(conflict.key.slice(RECORD_PREFIX.length))
-    })
+    const merges = new RecordMerges(this.#host, this.#closing.signal)
+    store.on('conflict', (conflict) => merges.conflict(conflict))
+    for (const conflict of conflicts) merges.conflict(conflict)
+    void this.#watch(MERGE_PREFIX, 'the list of merged actors', () => merges)
 
     const createCleanup = () => new StorageCleanup(this.#host.environment, (address) => this.#isResponsible(address))
     void this.#watch(TRASH_PREFIX, 'the list of deleted actors', createCleanup)
@@ -253,7 +261,7 @@ export class ActorServer {
   }
 
   /** Reports keys, from their first colon on, to a follower. After an error, it starts over with a new follower. */
-  async #watch(prefix: string, what: string, createFollower: () => Alarms | StorageCleanup): Promise<void> {
+  async #watch(prefix: string, what: string, createFollower: () => KeyFollower): Promise<void> {
     const { clock, logger } = internalsOf(this.#node)
     const follower = createFollower()
     const nameStart = prefix.indexOf(':') + 1
@@ -281,7 +289,7 @@ export class ActorServer {
       logger.warn({ err: error }, `${what} cannot be read: ${errorMessage(error)}`)
       clock.after(WATCH_RETRY_DELAY_MS, () => void this.#watch(prefix, what, createFollower))
     } finally {
-      follower.close()
+      follower.close?.()
     }
   }
 

@@ -1,5 +1,5 @@
 import { LAST_CHARACTER, RECORD_PREFIX, storageIdOf, storagePrefix, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
-import type { Conflict, KeyRange } from '../store/engine/engine.ts'
+import type { KeyRange } from '../store/engine/engine.ts'
 import type { HostEnvironment } from './environment.ts'
 import { rangeAfter } from './key-order.ts'
 
@@ -56,13 +56,4 @@ export class StorageCleanup {
     }
     await submit([{ kind: 'delete', key: TRASH_PREFIX + storageId }])
   }
-}
-
-/** Handles a conflict between two records. Returns whether either has storage, and marks storage that was orphaned. */
-export function mergeStorage({ key, discarded, kept }: Conflict, { submit }: HostEnvironment): boolean {
-  const [discardedId, keptId] = [storageIdOf(discarded), storageIdOf(kept)]
-  if (discardedId !== undefined && discardedId !== keptId) {
-    submit([{ kind: 'put', key: TRASH_PREFIX + discardedId, value: key.slice(RECORD_PREFIX.length) }]).catch(() => {})
-  }
-  return (discardedId ?? keptId) !== undefined
 }

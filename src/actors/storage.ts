@@ -1,11 +1,11 @@
-import { randomBytes } from 'node:crypto'
 import { TsunagiError } from '../base/errors.ts'
 import { LAST_CHARACTER, storagePrefix } from '../store/engine/actor-keys.ts'
 import type { KeyRange } from '../store/engine/engine.ts'
 import type { StorageBackend } from './actor.ts'
 import type { HostEnvironment } from './environment.ts'
 import { isInRange, rangeAfter, selectRange } from './key-order.ts'
-import { type ActorRecord, valueBytes } from './record.ts'
+import type { ActorRecord } from './record.ts'
+import { newStorageId, valueBytes } from './record-format.ts'
 import { type ActorStorage, StorageSection } from './storage-actor.ts'
 import { stoppedError, type Turn, type TurnEffect } from './turn.ts'
 import { WriteBuffer } from './write-buffer.ts'
@@ -67,7 +67,7 @@ export class HostedStorage implements StorageBackend, TurnEffect {
   }
 
   keep(): boolean {
-    this.#record.storageId ??= randomBytes(9).toString('base64url')
+    this.#record.storageId ??= newStorageId()
     this.#record.addWrites(this.#writes as WriteBuffer)
     this.#writes = undefined
     return true

@@ -172,8 +172,8 @@ describe("an actor's storage", () => {
 
     await expect.poll(() => shelf(host, 'old').keys(), EVENTUALLY).toEqual(['0', '1', 'before'])
     await expect.poll(() => logged.join('\n'), EVENTUALLY).toMatch(/actor Shelf:.* may combine keys/)
-    await expect.poll(() => countKeys(host, STORAGE_PREFIX), EVENTUALLY).toBe(4)
-    expect(await shelf(host, 'new').keys()).toHaveLength(1)
+    await expect.poll(() => countKeys(host, STORAGE_PREFIX), EVENTUALLY).toBe(5)
+    expect(await shelf(host, 'new').keys()).toEqual(['0', '1'])
   })
 })
 

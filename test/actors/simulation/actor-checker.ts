@@ -1,5 +1,5 @@
 import { STOP_METHOD } from '../../../src/actors/protocol.ts'
-import { ALARM_PREFIX, valueBytes } from '../../../src/actors/record.ts'
+import { ALARM_PREFIX, valueBytes } from '../../../src/actors/record-format.ts'
 import { errorMessage } from '../../../src/base/errors.ts'
 import { decodeValue } from '../../../src/calls/wire.ts'
 import {

@@ -1,0 +1,111 @@
+// An actor has up to two keys in the store, besides its storage (see `store/engine/actor-keys.ts`):
+//
+//   actor:Class:Id   [Format, Owner, Alarm, [] | [State], [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]],
+//                     AlarmFailures, StorageId, [CreatedAt, Deletions]]. The last three are optional.
+//   alarm:Class:Id   Alarm, in milliseconds since 1970. Hosts watch these keys, so they need not read every record.
+import { randomBytes } from 'node:crypto'
+import { TsunagiError } from '../base/errors.ts'
+import { asBuffer } from '../base/layout.ts'
+import { decodeValue, encodeValue } from '../calls/wire.ts'
+import type { EncodedTerm } from '../erlang/term/encoder.ts'
+import { exact } from '../erlang/term/exact.ts'
+import { RECORD_PREFIX, STORAGE_FORMAT } from '../store/engine/actor-keys.ts'
+import type { Delete, Entry, Put } from '../store/engine/engine.ts'
+import type { Version } from '../store/engine/version.ts'
+import { REPLY_TTL_MS, type StoredReplies } from './reply-cache.ts'
+
+export const ALARM_PREFIX = 'alarm:'
+
+const FORMAT = 1
+
+/**
+ * When a record first had data, in milliseconds since 1970, and how often the actor has been deleted since. A merge
+ * uses it to tell an older actor from a new one with the same address, and a deleted actor from an empty one.
+ */
+export type Origin = readonly [createdAt: number, deletions: number]
+
+/** Hosts before 0.6.0 ignore the origin and do not write it back. Their actors count as the oldest. */
+const UNKNOWN_ORIGIN: Origin = [0, 0]
+
+type StoredRecord = readonly [
+  format: number,
+  owner: string | null,
+  alarm: number | null,
+  /** Empty while the actor has its initial state. A list, because a state can be `undefined`. */
+  state: readonly unknown[],
+  replies: readonly StoredReplies[],
+  alarmFailures?: number,
+  storageId?: string | undefined,
+  origin?: Origin | undefined,
+]
+
+/** The contents of a record. `ActorRecord` describes the fields. */
+export interface RecordFields {
+  readonly owner: string | null
+  readonly alarm: number | null
+  readonly state: EncodedTerm | undefined
+  readonly replies: readonly StoredReplies[]
+  readonly alarmFailures: number
+  readonly storageId: string | undefined
+  readonly origin: Origin | undefined
+}
+
+/** A record without data expires, so that ids that were only read, or were deleted, leave nothing behind. */
+export function hasData({ state, alarm, storageId }: Pick<RecordFields, 'state' | 'alarm' | 'storageId'>): boolean {
+  return state !== undefined || alarm !== null || storageId !== undefined
+}
+
+export function newStorageId(): string {
+  return randomBytes(9).toString('base64url')
+}
+
+/** A missing record is an empty one. @throws TsunagiError `ERR_UNSUPPORTED` for an unknown format */
+export function parseRecord(address: string, entry: Pick<Entry, 'bytes'> | undefined): RecordFields {
+  const [, owner = null, alarm = null, stored = [], replies = [], alarmFailures = 0, storageId, known] =
+    entry === undefined ? [] : parse(address, entry)
+  const state = stored.length === 0 ? undefined : encodeValue(stored[0])
+  const origin = known ?? (hasData({ state, alarm, storageId }) ? UNKNOWN_ORIGIN : undefined)
+  return { owner, alarm, state, replies, alarmFailures, storageId, origin }
+}
+
+/** The write that replaces the record with version `expected`, or creates it. */
+export function recordWrite(address: string, fields: RecordFields, expected: Version | undefined): Put {
+  const { owner, alarm, state, replies, alarmFailures, storageId, origin } = fields
+  const format = storageId === undefined ? FORMAT : STORAGE_FORMAT
+  const required = [format, owner, alarm, state === undefined ? [] : [state], replies] satisfies StoredRecord
+  const isShort = format === FORMAT && alarmFailures === 0 && origin === undefined
+  const value = exact(isShort ? required : [...required, alarmFailures, storageId, origin])
+  const ttl = hasData(fields) ? undefined : REPLY_TTL_MS
+  return { kind: 'put', key: RECORD_PREFIX + address, value, expected: expected ?? 'absent', ttl }
+}
+
+export function alarmWrite(address: string, alarm: number | null): Put | Delete {
+  const key = ALARM_PREFIX + address
+  return alarm === null ? { kind: 'delete', key } : { kind: 'put', key, value: alarm }
+}
+
+/** A stored value without the version byte of the External Term Format. */
+export function valueBytes({ bytes }: Pick<Entry, 'bytes'>): Buffer {
+  return asBuffer(bytes).subarray(1)
+}
+
+/** See `ActorRecord.owner`. */
+export function ownerOf(record: Entry | undefined): string | null {
+  return record === undefined ? null : (decodeValue(valueBytes(record)) as StoredRecord)[1]
+}
+
+/** The parts of a record that operators may see. */
+export function summarizeRecord(address: string, entry: Entry) {
+  const [, owner, alarm, , , alarmFailures = 0] = parse(address, entry)
+  return { owner, alarm, alarmFailures }
+}
+
+function parse(address: string, entry: Pick<Entry, 'bytes'>): StoredRecord {
+  const term = decodeValue(valueBytes(entry))
+  const [format, , , , , , storageId] = Array.isArray(term) ? term : []
+  if (format === (storageId === undefined ? FORMAT : STORAGE_FORMAT)) return term as unknown as StoredRecord
+  throw new TsunagiError(
+    'ERR_UNSUPPORTED',
+    `the key ${RECORD_PREFIX}${address} is not in a format that this version reads`,
+  )
+}
