@@ -1,4 +1,4 @@
-import { bindContext, captureContext, withoutContext } from '../base/async-context.ts'
+import { captureContext, withoutContext } from '../base/async-context.ts'
 import { hasCode, TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import { encodeStoredResult } from '../calls/call-values.ts'
@@ -9,26 +9,34 @@ import type { Term } from '../erlang/term/index.ts'
 import type { Version } from '../store/engine/version.ts'
 import { toFencingToken } from '../store/engine/version.ts'
 import { type ActorContext, type ActorNode, createActor } from './actor.ts'
-import { admit, dropCanceledCalls, isConnectionEvent, isStopRequest } from './admission.ts'
+import {
+  admit,
+  dropCanceledCalls,
+  isConnectionEvent,
+  isStopRequest,
+  needsInstance,
+  shedLateCalls,
+} from './admission.ts'
+import { BackgroundTask, type TaskHost } from './background.ts'
 import { CLEANUP, Connections } from './connections/connections.ts'
 import type { HostEnvironment } from './environment.ts'
 import type { HostedActor, HostedClass } from './hosted-class.ts'
 import { ActorLifetime } from './lifetime.ts'
-import type { ActorProblems } from './problems.ts'
 import { AGAIN, DELETE_METHOD, INTERRUPTED, REPEATED, STUCK_TURN_MS, splitAddress, WAKE_METHOD } from './protocol.ts'
 import type { ActorRecord } from './record.ts'
-import { REPLY_TTL_MS } from './reply-cache.ts'
+import { isLargeOutcome, REPLY_TTL_MS } from './reply-cache.ts'
 import { ActorState } from './state.ts'
 import { HostedStorage } from './storage.ts'
 import { CallTurn, currentTurn, LocalTurn, runInTurn, stoppedError, type Turn } from './turn.ts'
 
 const START = 'onStart'
 const STOP = 'onStop'
+const EXCLUSIVE = 'runExclusive'
+/** These turns may have no caller that would see their error. */
+const LOGGED_TURNS = ['onAlarm', START, STOP, EXCLUSIVE]
 
 /** The host of an {@link Activation}. */
-export interface ActivationHost {
-  readonly environment: HostEnvironment
-  readonly problems: ActorProblems
+export interface ActivationHost extends TaskHost {
   /** Returns the current time. */
   turnFinished(activation: Activation, turn: Turn): number
   remove(activation: Activation, hasStarted: boolean): void
@@ -47,6 +55,8 @@ export class Activation implements ActorContext {
   alarm: number | null = null
   mailbox: Turn[] = []
   running: Turn | undefined
+  /** While the actor stops: calls from other turns that wait for the running turn, so that probes can follow them. */
+  parked: CallTurn[] | undefined
   connections: Connections | undefined
   readonly #host: ActivationHost
   #phase: 'claiming' | 'running' | 'stopping' | 'stopped' = 'claiming'
@@ -60,6 +70,11 @@ export class Activation implements ActorContext {
   #stopRequest: CallTurn | undefined
   /** Turns wait, because the store has fallen behind. */
   #isPaused = false
+  /**
+   * The actor has no data, and no turn has needed an instance yet. It may have been deleted, so a late wake-up, a close
+   * event or a repeated call must not run `onStart`, which could store it again.
+   */
+  #isDormant = false
   #isDeleted = false
   #hasIdledOut = false
   #usedAt = 0
@@ -75,13 +90,19 @@ export class Activation implements ActorContext {
     return this.#phase === 'stopped'
   }
 
+  /** Whether the actor takes no more calls, but is still running a turn. */
+  get isFinishing(): boolean {
+    return this.#phase === 'stopping' && this.running !== undefined
+  }
+
   /** Whether the actor can be dropped without running or committing anything. */
   get isAtRest(): boolean {
     const needsCleanup = this.type.hasStopHook || this.#lifetime !== undefined || this.connections?.isEmpty === false
-    return this.#phase === 'running' && this.#isIdle && !needsCleanup && this.#record.isCommitted
+    const mayBeEmpty = this.#storage?.hasDeleted === true && this.#record.state === undefined
+    return this.#phase === 'running' && this.isIdle && !needsCleanup && !mayBeEmpty && this.#record.isCommitted
   }
 
-  get #isIdle(): boolean {
+  get isIdle(): boolean {
     return this.running === undefined && this.mailbox.length === 0 && this.#lifetime?.isBusy !== true
   }
 
@@ -119,23 +140,15 @@ export class Activation implements ActorContext {
 
   runExclusive<T>(work: () => T): Promise<Awaited<T>> {
     if (this.turn !== undefined) this.turn.mayAwait = 'runExclusive'
-    const turn = new LocalTurn('runExclusive', this.address, work, captureContext())
+    const turn = new LocalTurn(EXCLUSIVE, this.address, work, captureContext())
+    // A failure is logged. If a timer ignores the promise, it must not end the process, and then the next host's too.
+    turn.result.catch(() => {})
     this.enqueue(turn)
     return turn.result as Promise<Awaited<T>>
   }
 
   runInBackground(work: (signal: AbortSignal) => unknown): AbortController {
-    const controller = new AbortController()
-    const start = (): void => {
-      this.#ensureLifetime()
-        .run(work, controller)
-        .catch((error: unknown) => this.#host.logFailure(this.address, 'background work', error))
-    }
-
-    const { turn } = this
-    if (turn === undefined) start()
-    else turn.addEffect(this.#ensureLifetime().startOnCommit(bindContext(start)))
-    return controller
+    return new BackgroundTask(this.#host, this, this.#ensureLifetime(), work, this.turn).controller
   }
 
   waitForState(condition: () => boolean, signal: AbortSignal | undefined): Promise<void> {
@@ -173,10 +186,16 @@ export class Activation implements ActorContext {
     this.alarm = record.alarm
     if (isStopRequest(this.mailbox[0])) return this.#stopWithoutHook()
 
+    this.#isDormant = record.expires
+    if (this.#isDormant) this.#drain()
+    else this.runNext([this.#createStartTurn()])
+  }
+
+  #createStartTurn(): LocalTurn {
+    this.#isDormant = false
     const turn = new LocalTurn(START, this.address, () => this.#construct().onStart())
     turn.result.catch(() => {})
-    this.mailbox = [turn, ...this.mailbox]
-    this.#drain()
+    return turn
   }
 
   #construct(): HostedActor {
@@ -230,8 +249,9 @@ export class Activation implements ActorContext {
     else this.#stopWatching(this.running)
     this.running?.abandoned(undefined)
     this.#stopRequest?.abandoned(undefined)
-    this.#lifetime?.stop()
+    this.#lifetime?.end()
     for (const turn of this.mailbox.splice(0)) turn.refuse(reason)
+    this.#unpark()
   }
 
   /** Called periodically. `now` is on the monotonic clock. */
@@ -241,7 +261,7 @@ export class Activation implements ActorContext {
     this.#record.replies.expire(wallTime)
 
     if (this.mailbox.length > 0) dropCanceledCalls(this)
-    if (this.connections?.sweep(now) || !this.#isIdle) this.#usedAt = now
+    if (this.connections?.sweep(now) || !this.isIdle) this.#usedAt = now
     else this.#hasIdledOut = now - this.#usedAt >= this.type.idleTimeout
     if (this.#hasIdledOut) return this.stop()
 
@@ -316,8 +336,17 @@ export class Activation implements ActorContext {
 
     const isFree = this.#phase === 'running' && this.running === undefined && !this.#isPaused
     if (isFree && this.mailbox.length === 0) this.#take(turn)
-    else this.mailbox.push(turn)
+    else {
+      if (turn instanceof CallTurn) turn.queuedAt = this.#host.environment.clock.now()
+      this.mailbox.push(turn)
+    }
     if (isFree) this.#drain()
+  }
+
+  #unpark(): void {
+    const { parked } = this
+    this.parked = undefined
+    if (parked !== undefined) for (const turn of parked) turn.refuse(AGAIN)
   }
 
   /** Queues turns ahead of all others, unless the last turn has started. */
@@ -328,12 +357,13 @@ export class Activation implements ActorContext {
   }
 
   #drain(): void {
-    if (this.mailbox.length === 0) return
+    if (this.mailbox.length === 0 && !this.#isDormant) return
     while (this.running === undefined && !this.#isPaused && this.mailbox.length > 0) {
       this.#take(this.mailbox.shift() as Turn)
     }
     // An emptied array keeps its capacity, which adds up over many actors.
     if (this.mailbox.length === 0) this.mailbox = []
+    if (this.#isDormant && this.isIdle) this.stop()
   }
 
   #take(turn: Turn): void {
@@ -343,8 +373,17 @@ export class Activation implements ActorContext {
     // A turn that only reads commits nothing, so only the lock shows that no other host has changed the state.
     if (environment.hostLock(turn.startedAt) !== this.#record.owner) {
       turn.refuse(AGAIN)
-      this.abort()
-    } else if (!(turn instanceof CallTurn) || this.#mustRun(turn)) this.#run(turn as CallTurn | LocalTurn)
+      return this.abort()
+    }
+    if (turn instanceof CallTurn && turn.queuedAt !== undefined) {
+      shedLateCalls(this, turn, this.#record.replies, this.#host)
+      if (turn.isShed) return this.#record.replies.skip(turn.header, environment.wallClock())
+    }
+    if (turn instanceof CallTurn && !this.#mustRun(turn)) return
+
+    const mustStart = this.#isDormant && needsInstance(this, turn, this.#record.wasDeleted)
+    if (mustStart) this.mailbox.unshift(this.#createStartTurn(), turn)
+    else this.#run(turn as CallTurn | LocalTurn)
   }
 
   /** Returns whether a call must run. Otherwise it has been refused, or given the reply from its earlier run. */
@@ -365,6 +404,8 @@ export class Activation implements ActorContext {
 
   #run(turn: CallTurn | LocalTurn): void {
     this.running = turn
+    turn.isBlocking = this.type.times.isSlow(turn.name)
+    if (turn.isBlocking) this.#host.environment.later(() => (turn.isBlocking = false))
     if (!this.#isReadOnly(turn))
       turn.isSampled = this.#state?.checkBetweenTurns(turn.startedAt, turn.name === STOP) === true
 
@@ -425,6 +466,7 @@ export class Activation implements ActorContext {
     const hasStaleFields = !isError && turn.isError && hasCode(turn.outcome, 'ERR_ACTOR_STATE')
 
     this.running = undefined
+    this.#unpark()
     this.#usedAt = this.#host.turnFinished(this, turn)
     if (turn instanceof CallTurn) this.#saveReply(turn, isChange)
     else this.#record.afterCommit(turn)
@@ -433,8 +475,10 @@ export class Activation implements ActorContext {
     if (turn instanceof LocalTurn && turn.name === STOP) void this.#release()
     if (isChange) this.#lifetime?.changes.call()
     if (this.#isDeleted || hasStaleFields || turn === this.#stopRequest) this.stop()
+
+    const mustYield = this.type.mustYieldAfter(turn, this.#usedAt - turn.startedAt)
     if (this.#record.isBacklogged) void this.#pauseUntil(this.#record.flush())
-    else if (this.type.slice?.take() === false) void this.#pauseUntil(new Promise<void>(this.#host.environment.later))
+    else if (mustYield) void this.#pauseUntil(new Promise<void>(this.#host.environment.later))
   }
 
   async #pauseUntil(event: Promise<unknown>): Promise<void> {
@@ -498,9 +542,7 @@ export class Activation implements ActorContext {
       this.#record.save()
     }
 
-    // A hook may have no caller that would see its error.
-    const hook = turn.label
-    if (hook === 'onAlarm' || hook === START || hook === STOP) this.#host.logFailure(this.address, hook, turn.outcome)
+    if (LOGGED_TURNS.includes(turn.label)) this.#host.logFailure(this.address, turn.label, turn.outcome)
   }
 
   #saveReply(turn: CallTurn, isChange: boolean): void {
@@ -525,8 +567,19 @@ export class Activation implements ActorContext {
       record.replies.add(turn.header, true, describeError(stoppedError(this.address)), isStored, now)
     } else record.replies.add(turn.header, turn.isError, turn.outcome as Term, isStored, now)
 
+    if (isLargeOutcome(turn.outcome)) this.#awaitReceipt(turn.call.caller, turn.header.caller)
+
     if (isStopRequest(turn)) this.#stopRequest = turn
     else record.afterCommit(turn)
+  }
+
+  #awaitReceipt(node: string, caller: number): void {
+    this.#record.awaitReceipt(caller, () => this.#host.environment.requestReceipt(node, this.address, caller))
+  }
+
+  /** See `ReplyCache.acknowledge`. */
+  acknowledge(caller: number, oldest: number): void {
+    if (this.#phase !== 'claiming' && !this.isStopped) this.#record.replies.acknowledge(caller, oldest)
   }
 
   /** After a failed start, the waiting calls fail, and the claim is released so that another host can try. */

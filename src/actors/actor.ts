@@ -168,6 +168,7 @@ export abstract class Actor {
   /**
    * Starts `work` once the current method has been committed. It keeps the actor from stopping when idle, and does not
    * block methods. It must change the state only through {@link Actor.runExclusive}. An error is logged.
+   * If the actor is stopping by then, the work still starts, and has up to 5 s.
    *
    * @param work receives a signal that aborts when the actor stops or the returned controller is aborted
    */
@@ -177,7 +178,8 @@ export abstract class Actor {
 
   /**
    * Queues `work` like a method call, and resolves with its result once its changes are committed. Use it in background
-   * work, streams, timers and listeners. A method that awaits it would wait for itself.
+   * work, streams, timers and listeners. A method that awaits it would wait for itself. An error is logged, and never
+   * becomes an unhandled rejection, but code that awaits the promise must catch it.
    *
    * @throws any error from `work`; TsunagiError `ERR_ACTOR_STOPPED`, `ERR_LIMIT`
    */

@@ -1,10 +1,14 @@
 // Decides which turns may wait in an actor's mailbox.
 import { TsunagiError } from '../base/errors.ts'
-import { CONNECTION_METHODS } from './connections/protocol.ts'
+import { CONNECT_METHOD, CONNECTION_METHODS } from './connections/protocol.ts'
 import type { HostedClass } from './hosted-class.ts'
 import type { ReportingHost } from './problems.ts'
-import { AGAIN, DELETE_METHOD, REJECTED, refusalWithError, STOP_METHOD } from './protocol.ts'
+import { AGAIN, DELETE_METHOD, REJECTED, REPEATED, refusalWithError, STOP_METHOD, WAKE_METHOD } from './protocol.ts'
+import type { ReplyCache } from './reply-cache.ts'
 import { CallTurn, type Turn } from './turn.ts'
+
+/** The share of a call's wait that is set aside for its commit and its reply. */
+const REPLY_SHARE = 0.05
 
 interface MailboxOwner {
   readonly address: string
@@ -21,6 +25,13 @@ export function isConnectionEvent({ type }: MailboxOwner, turn: Turn): boolean {
   return type.takesConnections && CONNECTION_METHODS.has(turn.name)
 }
 
+/** Whether a turn must start an actor that has no data, and therefore no alarm and no connections. */
+export function needsInstance(activation: MailboxOwner, turn: Turn, wasDeleted: boolean): boolean {
+  if (!(turn instanceof CallTurn) || isStopRequest(turn)) return false
+  if (turn.name === WAKE_METHOD) return turn.call.args[0] === true && !wasDeleted
+  return turn.name === CONNECT_METHOD || !isConnectionEvent(activation, turn)
+}
+
 /** Returns whether the mailbox has room for a turn. Otherwise the turn has been rejected. */
 export function admit(activation: MailboxOwner, turn: Turn, { environment, problems }: ReportingHost): boolean {
   const error = findOverload(activation, turn, environment.limits.actorMailbox)
@@ -29,15 +40,52 @@ export function admit(activation: MailboxOwner, turn: Turn, { environment, probl
     return true
   }
 
-  problems.overloaded(activation.address)
+  problems.overloaded(activation.address, 'its mailbox is full')
   if (turn instanceof CallTurn) turn.refuse(refusalWithError(REJECTED, ...error))
   else turn.abandoned(new TsunagiError(...error))
   return false
 }
 
+/**
+ * Called before a queued call runs. Under sustained overload, each call would start just before its deadline, and none
+ * would be answered. So this rejects the call if it cannot finish in time, or else the next calls that cannot.
+ *
+ * The estimates can be wrong. A call is therefore rejected only after half of its timeout, and only if another call
+ * waits behind it and can use the time.
+ */
+export function shedLateCalls(
+  activation: MailboxOwner,
+  next: CallTurn,
+  replies: ReplyCache,
+  host: ReportingHost,
+): void {
+  const { address, mailbox, type } = activation
+  const shedIfLate = (turn: Turn | undefined, startsIn: number): boolean => {
+    if (!(turn instanceof CallTurn) || !type.methods.has(turn.name)) return false
+    if (turn.isShed) return true
+
+    const waited = next.startedAt + startsIn - (turn.queuedAt ?? next.startedAt)
+    const left = (turn.call.remainingMs ?? Number.POSITIVE_INFINITY) - startsIn
+    if (left >= waited || left >= type.times.estimate(turn.name) + REPLY_SHARE * waited) return false
+    // The rejection promises that the call has not run.
+    if ((turn.header.flags & REPEATED) !== 0 || turn.call.isCanceled || replies.hasPassed(turn.header)) return false
+
+    const reason = 'its waiting calls cannot finish within their timeouts'
+    host.problems.overloaded(address, reason)
+    turn.refuse(refusalWithError(REJECTED, 'ERR_OVERLOADED', `the actor ${address} is overloaded: ${reason}`))
+    turn.isShed = true
+    return true
+  }
+
+  if (mailbox.length === 0 || shedIfLate(next, 0)) return
+  // These calls would time out before their own turn came to reject them.
+  const startsIn = type.times.estimate(next.name)
+  for (let i = 0; i < mailbox.length - 1 && shedIfLate(mailbox[i], startsIn); i++);
+}
+
 /** Behind a method that hangs, calls that have timed out would use up their node's `limits.spawnedPerPeer`. */
 export function dropCanceledCalls(activation: MailboxOwner): void {
-  const isCanceled = (turn: Turn): boolean => turn instanceof CallTurn && turn.call.isCanceled
+  const isCanceled = (turn: Turn): boolean => turn instanceof CallTurn && turn.call.isCanceled && !turn.isShed
   const canceled = activation.mailbox.filter(isCanceled)
   activation.mailbox = activation.mailbox.filter((turn) => !isCanceled(turn))
   for (const turn of canceled) turn.refuse(AGAIN)

@@ -3,13 +3,15 @@ import { withoutContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { nextTurn } from '../base/turn.ts'
 import type { CallRouter } from '../calls/outgoing.ts'
+import { CallTransport } from '../calls/transport.ts'
+import type { WireMessage } from '../calls/wire.ts'
 import type { PgScope } from '../erlang/kernel/pg/pg-scope.ts'
 import { type Atom, atom, type Term } from '../erlang/term/index.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { ActorNode } from './actor.ts'
 import type { ActorCall } from './actor-call.ts'
 import { ConnectionEndpoint } from './connections/endpoint.ts'
-import { HOSTS_SCOPE } from './protocol.ts'
+import { HOSTS_SCOPE, RECEIPTS } from './protocol.ts'
 import { ActorRouter } from './router.ts'
 import { currentTurn } from './turn.ts'
 
@@ -19,7 +21,10 @@ export class ActorClient implements CallRouter<ActorCall> {
   readonly caller = randomInt(2 ** 48 - 1)
   /** Each host joins the groups that are named after its classes. */
   readonly scope: PgScope
+  /** Set on a host. Receives the answers to {@link ActorClient.requestReceipt}. */
+  onReceipt: ((address: string, caller: number, oldest: number) => void) | undefined
   readonly #node: ActorNode
+  readonly #receipts: CallTransport
   readonly #router: ActorRouter
   /** A cache of the groups' members. */
   readonly #hosts = new Map<string, readonly string[]>()
@@ -31,6 +36,7 @@ export class ActorClient implements CallRouter<ActorCall> {
   constructor(node: ActorNode) {
     const { calls, clock } = internalsOf(node)
     this.#node = node
+    this.#receipts = new CallTransport(calls.core, (from, message) => this.#receiveReceipt(from, message), RECEIPTS)
     this.scope = node.pg(HOSTS_SCOPE)
     this.scope.on('join', () => this.#hosts.clear()).on('leave', () => this.#hosts.clear())
 
@@ -79,6 +85,24 @@ export class ActorClient implements CallRouter<ActorCall> {
   #flush(): void {
     this.#lastBatchSize = this.#batch.length
     for (const call of this.#batch.splice(0)) if (!call.isSettled) this.#router.dispatch(call)
+  }
+
+  requestReceipt(node: string, address: string, caller: number): void {
+    this.#sendReceipt(atom(node), [address, caller])
+  }
+
+  #receiveReceipt(from: Atom, [address, caller, oldest]: WireMessage): void {
+    if (typeof address !== 'string' || typeof caller !== 'number') return
+    if (typeof oldest === 'number') this.onReceipt?.(address, caller, oldest)
+    else if (caller === this.caller) this.#sendReceipt(from, [address, caller, this.#router.oldestUnsettled(address)])
+  }
+
+  #sendReceipt(node: Atom, message: WireMessage): void {
+    try {
+      this.#receipts.send(node, message)
+    } catch {
+      // The connection is full. The host asks again after its next commit.
+    }
   }
 
   refused(call: ActorCall, node: Atom, reason: Term): void {

@@ -31,6 +31,8 @@ export interface HostEnvironment extends CommitterHost {
   /** Like `read`, for the first page of a range within one actor's storage. */
   range(range: KeyRange): Promise<readonly (readonly [key: string, entry: Pick<Entry, 'bytes'>])[]>
   gateways(): GatewayLinks
+  /** Asks a calling node which of its calls to an actor are settled. See `RECEIPTS`. */
+  requestReceipt(node: string, address: string, caller: number): void
   sendProbe(node: string, probe: Probe): void
   /** Called when an actor has started, or has failed to. */
   started(address: string, failure: { readonly error: unknown } | undefined): void

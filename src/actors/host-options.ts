@@ -40,6 +40,11 @@ export interface HostActorsOptions<Classes extends ActorClasses = ActorClasses> 
    */
   readonly turnTimeout?: number
   /**
+   * Milliseconds for which `node.leave()` lets background work finish, before its own deadline starts. Actors with such
+   * work keep answering calls in the meantime. Default 0, and at most a day.
+   */
+  readonly gracePeriod?: number
+  /**
    * Synchronous functions by class. At each start, one receives the stored state before the initial state's fields are
    * added, and returns the state to use.
    */
@@ -80,6 +85,7 @@ export function parseHostOptions(
     'rebalance',
     'queue',
     'turnTimeout',
+    'gracePeriod',
     'migrate',
     'schemas',
     'errors',

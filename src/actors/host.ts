@@ -1,9 +1,11 @@
 import { every, type Timer } from '../base/clock.ts'
 import { errorMessage, hasCode } from '../base/errors.ts'
+import { pause } from '../base/wait.ts'
 import { UNAVAILABLE } from '../calls/wire.ts'
 import { type Term, tuple } from '../erlang/term/index.ts'
 import { RECORD_PREFIX } from '../store/engine/actor-keys.ts'
 import { Activation, type ActivationHost } from './activation.ts'
+import type { BackgroundTask } from './background.ts'
 import { CONNECTION_METHODS } from './connections/protocol.ts'
 import { receiveProbe, startProbe } from './cycles.ts'
 import type { HostEnvironment } from './environment.ts'
@@ -35,6 +37,7 @@ const MIN_SWEEP_INTERVAL_MS = 10
 const MAX_SWEEP_INTERVAL_MS = 5000
 /** How long a pass over all actors may occupy one turn of the event loop. */
 const SLICE_MS = 10
+const GRACE_POLL_MS = 20
 const BUILT_IN_METHODS = [WAKE_METHOD, STOP_METHOD, DELETE_METHOD]
 
 /** The live actors of one node. It claims an actor when a call arrives for it, unless another host has it. */
@@ -42,6 +45,8 @@ export class ActorHost implements ActivationHost {
   readonly environment: HostEnvironment
   readonly classes = new Map<string, HostedClass>()
   readonly problems: ActorProblems
+  readonly tasks = new Set<BackgroundTask>()
+  isLeaving = false
   readonly #live = new Map<string, Activation>()
   readonly #releasing = new WeakMap<Activation, () => void>()
   /** By address. See `record-merge.ts`. */
@@ -52,6 +57,8 @@ export class ActorHost implements ActivationHost {
   #claims = 0
   #sweepTimer: Timer | undefined
   #isSweeping = false
+  /** Set during a grace period: whether another host can take the actors of a class. */
+  #hasSuccessor: ((className: string) => boolean) | undefined
   /** Set once the host is leaving: the actors that it still waits for. */
   #stopping: Set<Activation> | undefined
   #onStopped: (() => void) | undefined
@@ -79,13 +86,17 @@ export class ActorHost implements ActivationHost {
     if (header === undefined) return call.refuse(refusalWithError(REJECTED, 'ERR_PROTOCOL', 'invalid call to an actor'))
 
     const known = this.#live.get(header.address)
-    if (this.#stopping !== undefined) {
-      if (known !== undefined) this.#stopForLeave(known)
-      return call.refuse(UNAVAILABLE)
+    if (known !== undefined && this.#stopping !== undefined) this.#stopForLeave(known)
+    if (known !== undefined && (header.flags & FROM_TURN) !== 0 && known.isFinishing) {
+      known.parked ??= []
+      known.parked.push(new CallTurn(call, header, known.type.errors))
+      startProbe(known, this.environment)
+      return
     }
+    if (this.#stopping !== undefined) return call.refuse(UNAVAILABLE)
 
     const type = known?.type ?? this.#findClass(header.address)
-    if (type === undefined) return call.refuse(UNAVAILABLE)
+    if (type === undefined || this.#passesOn(type, known)) return call.refuse(UNAVAILABLE)
     call.stats = type.methods.stats.get(call.method)
     if (call.stats === undefined && !accepts(type, call.method)) {
       if (type !== this.classes.get(type.name)) return call.refuse(AGAIN)
@@ -107,7 +118,8 @@ export class ActorHost implements ActivationHost {
   /** See `AlarmEnvironment.wake`. The actor usually belongs on this host, so `call` is only the fallback. */
   wake(address: string, call: (address: string) => Promise<unknown>): Promise<unknown> {
     const type = this.#stopping === undefined ? this.#findClass(address) : undefined
-    const activation = type && (this.#live.get(address) ?? this.#activate(type, address))
+    const known = this.#live.get(address)
+    const activation = type && !this.#passesOn(type, known) ? (known ?? this.#activate(type, address)) : undefined
     if (activation === undefined) return call(address)
 
     const turn = new WakeTurn(address, () => activation.fireAlarm(), call)
@@ -160,6 +172,31 @@ export class ActorHost implements ActivationHost {
   }
 
   /**
+   * Waits for the background work of the classes that have a `gracePeriod`, and for the running turns, which may queue
+   * some. Meanwhile the other actors move as their calls arrive, so that new work starts on the hosts that stay.
+   * Rejects if the host closes first.
+   */
+  async finishWork(hasSuccessor: (className: string) => boolean, closing: AbortSignal): Promise<void> {
+    const { clock } = this.environment
+    const startedAt = clock.now()
+    const hasTime = ({ gracePeriod }: HostedClass): boolean => clock.now() - startedAt < gracePeriod
+    const turns = [...this.#live.values()].flatMap((each) => (each.running ? [[each, each.running] as const] : []))
+    const isBusy = (): boolean =>
+      turns.some(
+        ([activation, turn]) => activation.running === turn && !activation.isStopped && hasTime(activation.type),
+      ) || [...this.tasks].some(({ owner }) => hasTime(owner.type))
+
+    this.#hasSuccessor = hasSuccessor
+    while (isBusy()) await pause(GRACE_POLL_MS, clock, closing, { keepAlive: true })
+
+    this.isLeaving = true
+    for (const task of this.tasks) {
+      const { gracePeriod } = task.owner.type
+      if (gracePeriod > 0 && task.isStarted) task.cutShort(`it outlasted the \`gracePeriod\` of ${gracePeriod} ms`)
+    }
+  }
+
+  /**
    * Stops taking calls, and resolves when the lock can be released. That frees all actors with a single write, so only
    * those that are busy, have an `onStop` hook, or get a call in the meantime are stopped individually.
    */
@@ -180,6 +217,7 @@ export class ActorHost implements ActivationHost {
     this.#stopping ??= new Set()
     this.#sweepTimer?.cancel()
     void this.evictAll()
+    for (const task of this.tasks) if (task.isLate) task.cutShort('its node closed')
   }
 
   report(): ActorsReport {
@@ -217,6 +255,13 @@ export class ActorHost implements ActivationHost {
 
   logFailure(address: string, what: string, error: unknown): void {
     this.problems.failed(address, what, error)
+  }
+
+  /** During a grace period, returns whether another host should take an actor, and stops the actor if it is live. */
+  #passesOn(type: HostedClass, live: Activation | undefined): boolean {
+    if (this.#hasSuccessor?.(type.name) !== true || live?.isIdle === false) return false
+    live?.stop()
+    return true
   }
 
   #findClass(address: string): HostedClass | undefined {

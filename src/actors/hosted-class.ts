@@ -1,17 +1,19 @@
 import { types } from 'node:util'
 import { OptionError } from '../base/errors.ts'
-import { boolean, duration, fn, listOf, string } from '../base/options.ts'
+import { boolean, duration, fn, integer, listOf, string } from '../base/options.ts'
 import { TimeSlice } from '../base/time-slice.ts'
 import type { ErrorDetails } from '../calls/errors.ts'
 import { MethodTable, type ProviderOptions } from '../calls/methods.ts'
 import { Actor } from './actor.ts'
 import { ConnectedActor } from './connections/connected-actor.ts'
 import { checkClassName, decodeHeader, splitAddress } from './protocol.ts'
+import { SLOW_MS, TurnTimes } from './turn-times.ts'
 
 /** Checking a state for mistakes costs more than a turn, so a class checks its first turns and then a sample. */
 const SAMPLE_BURST_MS = 100_000
 const MIN_SAMPLE_INTERVAL_MS = 1000
 const SAMPLED_BYTES_PER_MS = 100
+const MAX_GRACE_PERIOD_MS = 86_400_000
 const HOOKS = ['onStart', 'onAlarm', 'onStop', 'onConnect', 'onMessage', 'onReattach', 'onClose']
 
 /** An actor as its host sees it, including the hooks, which are `protected`. */
@@ -25,6 +27,7 @@ export interface ClassSettings extends ProviderOptions {
   readonly schemas?: unknown
   readonly migrate?: unknown
   readonly turnTimeout?: number
+  readonly gracePeriod?: number
   readonly rebalance?: boolean
 }
 
@@ -37,9 +40,9 @@ export class HostedClass {
   readonly idleTimeout: number
   readonly errors: ErrorDetails
   readonly queue: number
-  /** With a `queue`, synchronous methods must yield, or their calls would wait in the sockets instead. */
-  readonly slice: TimeSlice | undefined
+  readonly times = new TurnTimes()
   readonly turnTimeout: number
+  readonly gracePeriod: number
   readonly migrate: ((stored: unknown, id: string) => unknown) | undefined
   readonly emptyAlarmHook = (Actor.prototype as unknown as HostedActor).onAlarm
   readonly hasStopHook: boolean
@@ -51,6 +54,7 @@ export class HostedClass {
   actors = 0
   /** The number of turns that have run. */
   turns = 0
+  readonly #slice: TimeSlice | undefined
   #nextSampleAt = Number.NEGATIVE_INFINITY
 
   /** @throws OptionError */
@@ -68,6 +72,7 @@ export class HostedClass {
       migrate,
       rebalance,
       turnTimeout,
+      gracePeriod,
     }: ClassSettings,
   ) {
     this.name = checkClassName(name)
@@ -89,12 +94,13 @@ export class HostedClass {
       adaptArgs,
       actorIdOf: (target) => splitAddress(decodeHeader(target)?.address ?? '')[1],
     })
-    this.slice = queue === undefined ? undefined : new TimeSlice()
+    this.#slice = queue === undefined ? undefined : new TimeSlice()
     this.queue = queue ?? Number.POSITIVE_INFINITY
     this.readOnly = new Set(listOf(string)((Class as typeof Actor).readOnly, `${name}.readOnly`))
     this.idleTimeout = idleTimeout
     this.errors = errors
     this.turnTimeout = duration(turnTimeout ?? Number.POSITIVE_INFINITY, 'turnTimeout')
+    this.gracePeriod = integer(0, MAX_GRACE_PERIOD_MS, 'a number of milliseconds')(gracePeriod ?? 0, 'gracePeriod')
     this.migrate = migrate === undefined ? undefined : fn(migrate, `migrate.${name}`)
     this.hasStopHook = prototype.onStop !== (Actor.prototype as unknown as HostedActor).onStop
 
@@ -108,6 +114,15 @@ export class HostedClass {
     for (const method of this.readOnly) {
       if (!this.methods.has(method)) throw new OptionError(`${name}.readOnly`, method, `only methods of ${name}`)
     }
+  }
+
+  /**
+   * Records a finished turn, and returns whether the actor must yield to the event loop. Otherwise the calls of a
+   * synchronous method would wait in the sockets, where they can be neither counted nor rejected in time.
+   */
+  mustYieldAfter({ name, isBlocking }: { readonly name: string; readonly isBlocking: boolean }, ms: number): boolean {
+    this.times.add(name, ms)
+    return (isBlocking && ms >= SLOW_MS) || this.#slice?.take() === false
   }
 
   /** Whether a state of this size may be checked for mistakes now. */

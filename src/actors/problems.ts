@@ -52,6 +52,11 @@ export class ActorProblems {
     this.#log('error', address, what, LOG_INTERVAL_MS, `${what} failed: ${errorMessageWithName(error)}`, { err: error })
   }
 
+  /** Reports background work that a committed turn has queued, and that has not run to its end. */
+  workLost(address: string, work: string, outcome: string): void {
+    this.#log('warn', address, work, LOG_INTERVAL_MS, `${work} ${outcome}`)
+  }
+
   /** Reports a mistake in a class's code, once for each `kind`. */
   warnOnce({ address }: { readonly address: string }, kind: string, message: string): void {
     this.#log('warn', address, kind, Number.POSITIVE_INFINITY, message)
@@ -90,9 +95,9 @@ export class ActorProblems {
     this.#environment.node.conditions.clear(STUCK_ACTOR, address)
   }
 
-  /** Called for each call that finds the mailbox full. */
-  overloaded(address: string): void {
-    this.#log('warn', address, 'overload', OVERLOAD_LOG_INTERVAL_MS, 'its mailbox is full, so it rejects calls')
+  /** Called for each call that is rejected. */
+  overloaded(address: string, reason: string): void {
+    this.#log('warn', address, 'overload', OVERLOAD_LOG_INTERVAL_MS, `${reason}, so it rejects calls`)
     this.#environment.node.conditions.raise({
       kind: 'overloaded-actor',
       subject: address,

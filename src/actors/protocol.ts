@@ -27,7 +27,10 @@ export const INTERRUPTED = atom('interrupted')
 export const DECLINED = atom('declined')
 export { REJECTED }
 
-/** Asks an actor to run `onAlarm` if its alarm is due. It is not an identifier, so no method is likely to have it. */
+/**
+ * Asks an actor to run `onAlarm` if its alarm is due. It is not an identifier, so no method is likely to have it. The
+ * argument `true` marks a move, which also starts an actor that has no data.
+ */
 export const WAKE_METHOD = '(alarm)'
 /** Stop or delete an actor without starting it. A 0.4.0 host declines these calls like any unknown method. */
 export const STOP_METHOD = '(stop)'
@@ -88,6 +91,13 @@ export type Probe = readonly [
   /** The actors that the probe has passed. */
   path: readonly string[],
 ]
+
+/**
+ * Every commit rewrites the stored replies, and normally only a caller's next call shows that it has its last reply.
+ * So after storing a large reply, a host sends `[Address, Caller]` to this process on the calling node, which answers
+ * with `[Address, Caller, Oldest]`. Before 0.6.0, nodes have no such process, and their replies stay.
+ */
+export const RECEIPTS = atom('tsunagi_actor_receipts')
 
 /** A refusal that becomes the caller's error. */
 export function refusalWithError(kind: typeof DECLINED | typeof REJECTED, code: ErrorCode, message: string): Term {

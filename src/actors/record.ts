@@ -59,6 +59,8 @@ export class ActorRecord {
   #queuedKeys: WriteBuffer | undefined
   /** The storage that the next commit marks for cleanup. */
   #deletedStorageId: string | undefined
+  /** By caller. See {@link ActorRecord.awaitReceipt}. */
+  #receiptRequests: Map<number, () => void> | undefined
   #isClosed = false
 
   /** @param activation aborted when a commit fails @throws TsunagiError `ERR_UNSUPPORTED` for an unknown format */
@@ -85,6 +87,10 @@ export class ActorRecord {
   /** See {@link hasData}. */
   get expires(): boolean {
     return !hasData(this)
+  }
+
+  get wasDeleted(): boolean {
+    return (this.#origin?.[1] ?? 0) > 0
   }
 
   get isCommitted(): boolean {
@@ -128,6 +134,12 @@ export class ActorRecord {
   repairAlarm(): void {
     this.#indexedAlarm = undefined
     this.save()
+  }
+
+  /** Calls `request` after each commit that has stored a large reply for `caller`, until the reply is dropped. */
+  awaitReceipt(caller: number, request: () => void): void {
+    this.#receiptRequests ??= new Map()
+    this.#receiptRequests.set(caller, request)
   }
 
   afterCommit(waiter: CommitWaiter): void {
@@ -195,6 +207,12 @@ export class ActorRecord {
     this.#writingKeys = undefined
     this.#writing = undefined
     for (const waiter of waiters) waiter.committed()
+
+    if (this.#receiptRequests === undefined) return
+    for (const [caller, request] of this.#receiptRequests) {
+      if (this.replies.storesLargeReply(caller)) request()
+      else this.#receiptRequests.delete(caller)
+    }
   }
 
   /** After a failed write, the stored version is unknown, so the actor must start again from the store. */

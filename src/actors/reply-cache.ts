@@ -1,8 +1,16 @@
+import { EncodedTerm } from '../erlang/term/encoder.ts'
 import type { Term } from '../erlang/term/index.ts'
 import { type CallHeader, MAX_TIMEOUT_MS } from './protocol.ts'
 
 /** How long a caller's replies are kept. The margin beyond the longest timeout allows for clock skew between hosts. */
 export const REPLY_TTL_MS = 2 * MAX_TIMEOUT_MS
+
+const LARGE_REPLY_BYTES = 4096
+
+export function isLargeOutcome(outcome: unknown): boolean {
+  const { length } = outcome instanceof EncodedTerm ? outcome.bytes : typeof outcome === 'string' ? outcome : ''
+  return length >= LARGE_REPLY_BYTES
+}
 
 /** The outcome of a call that its caller may send again. */
 export type SavedReply = readonly [number: number, isError: boolean, outcome: Term]
@@ -77,6 +85,32 @@ export class ReplyCache {
     entry.usedAt = now
     entry.last = number
     if (isStored) entry.lastStored = number
+  }
+
+  /** Whether this call or a later one has run. */
+  hasPassed({ caller, number }: CallHeader): boolean {
+    return number <= (this.#find(caller)?.last ?? 0)
+  }
+
+  /** Lets the calls after a rejected one run. The rejected call itself is out of order from now on. */
+  skip(header: CallHeader, now: number): void {
+    if (this.check(header) !== 'run') return
+    const { caller, number } = header
+    const entry = this.#find(caller)
+    if (entry !== undefined) entry.last = number
+    else this.#callers = this.#callers.concat({ caller, usedAt: now, last: number, lastStored: 0, replies: [] })
+  }
+
+  /** Drops the replies to a caller's calls before `oldest`, which it will never send again. */
+  acknowledge(caller: number, oldest: number): void {
+    const entry = this.#find(caller)
+    if (entry !== undefined) entry.replies = entry.replies.filter(([number]) => number >= oldest)
+  }
+
+  /** Whether commits include a reply to this caller that is too large to be rewritten with each of them. */
+  storesLargeReply(caller: number): boolean {
+    const entry = this.#find(caller)
+    return entry?.replies.some(([number, , outcome]) => number <= entry.lastStored && isLargeOutcome(outcome)) === true
   }
 
   /** Includes a saved reply in the next commit. Returns false if it was included already. */

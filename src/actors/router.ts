@@ -164,6 +164,11 @@ export class ActorRouter {
     }
   }
 
+  /** No call to the actor with a lower number will be sent again. */
+  oldestUnsettled(address: string): number {
+    return this.#routes.get(address)?.calls[0]?.number ?? this.#lastNumber + 1
+  }
+
   /** Explains why a call has no reply yet. */
   describeDelay({ address, declined, host }: RoutedCall): string {
     if (host !== undefined) return `it is waiting on ${host}`

@@ -50,6 +50,7 @@ import { UnknownClasses } from './unknown-classes.ts'
 const WATCH_RETRY_DELAY_MS = 1000
 const MANAGEMENT_METHODS = [LIST_METHOD, STOP_METHOD, DELETE_METHOD]
 const PROBE = atom('probe')
+const IN_GRACE_PERIOD = tuple(atom('grace_period'))
 
 interface KeyFollower {
   /** `value` is undefined if the key was deleted. */
@@ -97,13 +98,20 @@ export class ActorServer {
     for (const conflict of conflicts) merges.conflict(conflict)
     void this.#watch(MERGE_PREFIX, 'the list of merged actors', () => merges)
 
+    client.onReceipt = (address, caller, oldest) => this.#host.find(address)?.acknowledge(caller, oldest)
+
     const createCleanup = () => new StorageCleanup(this.#host.environment, (address) => this.#isResponsible(address))
     void this.#watch(TRASH_PREFIX, 'the list of deleted actors', createCleanup)
     watchUnhostedClasses(core, this.#host.environment, client)
 
     const stopServing = internals.calls.serve(ACTOR_SERVICE, (call) => this.#receive(call))
-    const holder = { description: 'actors', needsQuorum: false, hasCaughtUp: true, handOver: () => this.#handOver() }
-    const unregister = internals.data.add(holder)
+    const unregister = internals.data.add({
+      description: 'actors',
+      needsQuorum: false,
+      hasCaughtUp: true,
+      finishWork: () => this.#finishWork(),
+      handOver: () => this.#handOver(),
+    })
     core.onClose(() => {
       stopServing()
       internals.calls.stats.removeClasses()
@@ -188,6 +196,7 @@ export class ActorServer {
       range: (range) => index.range(range),
       submit: async (writes) => (await core.engine.submit({ kind: 'batch', writes })).version,
       gateways: () => this.#client.connections,
+      requestReceipt: (to, address, caller) => this.#client.requestReceipt(to, address, caller),
       sendProbe: (to, probe) => this.#sendProbe(to, probe),
       started: (address, failure) => this.#host.problems.started(address, failure),
     }
@@ -217,13 +226,27 @@ export class ActorServer {
       actors: () => this.#host.movableActors(),
       release: (address) => this.#host.release(address),
       restart: async (address) => {
-        await this.#call(address, WAKE_METHOD, [])
+        await this.#call(address, WAKE_METHOD, [true])
         if (this.#host.isRunning(address)) throw new TsunagiError('ERR_LIMIT', 'that host is full or unresponsive')
       },
     })
     scope.on('join', () => rebalancer.hostsChanged()).on('leave', () => rebalancer.hostsChanged())
     scope.join(ageGroup(startedAt), this.#process.pid)
     return rebalancer
+  }
+
+  #finishWork(): Promise<void> | undefined {
+    this.#host.isLeaving = [...this.#host.classes.values()].every(({ gracePeriod }) => gracePeriod === 0)
+    if (this.#host.isLeaving) return undefined
+    this.#rebalancer?.close()
+
+    // Hosts that leave at the same time must not pass actors to each other.
+    const { scope } = this.#client
+    if (!scope.closed && !this.#process.ended) scope.join(IN_GRACE_PERIOD, this.#process.pid)
+    const isStaying = (host: string): boolean =>
+      host !== this.#node.name && !scope.members(IN_GRACE_PERIOD).some(({ node }) => node === host)
+    const hasSuccessor = (className: string): boolean => !scope.closed && this.#client.hosts(className).some(isStaying)
+    return this.#host.finishWork(hasSuccessor, this.#closing.signal).catch(() => {})
   }
 
   /** Called repeatedly while the node is leaving. */

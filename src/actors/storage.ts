@@ -25,6 +25,8 @@ interface StorageOwner {
  * are committed in the record's batch, so its compare-and-set fences them too. Reads overlay the buffers on the store.
  */
 export class HostedStorage implements StorageBackend, TurnEffect {
+  /** Whether this instance may have emptied the storage. */
+  hasDeleted = false
   readonly #activation: StorageOwner
   readonly #record: ActorRecord
   readonly #environment: HostEnvironment
@@ -63,6 +65,7 @@ export class HostedStorage implements StorageBackend, TurnEffect {
 
     if (this.#writes === undefined) turn.addEffect(this)
     this.#writes = writes
+    this.hasDeleted ||= bytes === undefined
     writes.set(key, bytes)
   }
 

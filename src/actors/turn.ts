@@ -25,7 +25,7 @@ export type Invocation = Pick<
   | 'refuse'
   | 'explainDelay'
 > &
-  Partial<Pick<IncomingCall, 'stats'>>
+  Partial<Pick<IncomingCall, 'stats' | 'remainingMs'>>
 
 /** An unanswered call that a turn has made to an actor. */
 export interface AwaitedCall {
@@ -57,6 +57,8 @@ export abstract class Turn implements CommitWaiter {
   deletesActor = false
   firesAlarm = false
   isStuck = false
+  /** The method is known to be slow, and the event loop has not advanced since it started. */
+  isBlocking = false
   /** Whether the state is checked for mistakes around this turn. */
   isSampled = false
   /** A function that the turn has called, and whose result may need a later turn. */
@@ -109,6 +111,10 @@ export abstract class Turn implements CommitWaiter {
 export class CallTurn extends Turn {
   readonly call: Invocation
   readonly header: CallHeader
+  /** When the call began to wait in a mailbox. */
+  queuedAt: number | undefined
+  /** The call has been rejected, and stays in the mailbox only to mark its place among its caller's calls. */
+  isShed = false
   readonly #errors: ErrorDetails
 
   /** @param errors what the caller learns about an error that ends a stream */
@@ -125,7 +131,7 @@ export class CallTurn extends Turn {
 
   refuse(reason: Term): void {
     discardResult(this.outcome)
-    this.call.refuse(reason)
+    if (!this.isShed) this.call.refuse(reason)
   }
 
   protected deliver(): void {

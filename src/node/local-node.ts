@@ -401,6 +401,7 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
    * `members`. Then it closes. If it has to give up on the data, it logs an error. Idempotent.
    *
    * @param options `deadline`: milliseconds in total, or `Infinity`. By default, calls get 5 s and a running copy 25 s.
+   *   The `gracePeriod` of `hostActors` comes on top.
    * @throws OptionError
    */
   async leave(options: { readonly deadline?: number } = {}): Promise<void> {
@@ -442,6 +443,9 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
   }
 
   async #leave(deadlineMs: number, handoverMs: number): Promise<void> {
+    const unfinished = this.closed ? [] : this.services.host.data.finishWork()
+    if (unfinished.length > 0) await Promise.all(unfinished)
+
     if (!this.closed) {
       const { clock } = this.core.options
       const startedAt = clock.now()

@@ -22,6 +22,8 @@ export interface DataHolder {
   readonly needsQuorum: boolean
   /** Whether the holder has caught up with the cluster at least once. Never reverts to false. */
   readonly hasCaughtUp: boolean
+  /** Called first when the node leaves. The node works as usual, and no deadline runs, until the promise resolves. */
+  finishWork?(): Promise<void> | undefined
   /** Called repeatedly while the node is leaving, with the time that is left for the handover. */
   handOver(leftMs: number): HandoverState
 }
@@ -74,6 +76,11 @@ export class ReplicatedData implements NodeService {
         program === undefined ? peer.name.startsWith(prefix) : autoNamed?.program === program,
       )
       .map(({ peer }) => peer.name)
+  }
+
+  /** See {@link DataHolder.finishWork}. */
+  finishWork(): Promise<void>[] {
+    return [...this.#holders].flatMap((holder) => holder.finishWork?.() ?? [])
   }
 
   isHandingOver(elapsedMs: number, deadlineMs: number, leftMs: number): boolean {

@@ -12,7 +12,7 @@ export async function startObservedHost(
   more: TestClusterOptions = {},
 ) {
   const logged: string[] = []
-  const clock = new FakeClock()
+  const clock = more.clock instanceof FakeClock ? more.clock : new FakeClock()
   const logger = createLogger((level, data, message) => level !== 'debug' && 'actor' in data && logged.push(message))
 
   async function pass(ms: number): Promise<void> {

@@ -324,6 +324,11 @@ export class SimulatedNode implements CallingNode {
         this.#askStore(() => store.read(key, key.startsWith(RECORD_PREFIX) && world.isFaulty && random.chance(0.1))),
       range: (range) => this.#askStore(() => store.range(range)),
       submit: (writes) => this.#askStore(() => store.apply(writes)),
+      requestReceipt: (to, address, caller) =>
+        this.#send(to, (node) => {
+          const oldest = node.#router.oldestUnsettled(address)
+          if (node.#caller === caller) node.#send(this.name, () => this.host.find(address)?.acknowledge(caller, oldest))
+        }),
       sendProbe: () => {},
       started: (_, failure) => failure && world.violated(`a start failed: ${failure.error}`),
     }

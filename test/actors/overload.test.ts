@@ -1,0 +1,74 @@
+import { describe, expect, it } from 'vitest'
+import { Actor } from '../../src/index.ts'
+import { FakeClock } from '../../src/testing/fake-clock.ts'
+import { range } from './hosts.ts'
+import { startObservedHost } from './observed-host.ts'
+
+const METHOD_MS = 200
+
+async function start() {
+  const clock = new FakeClock()
+  const ran: number[] = []
+  class Ledger extends Actor {
+    override state = { entries: 0 }
+
+    async post(number: number): Promise<void> {
+      await new Promise<void>((resolve) => clock.after(METHOD_MS, resolve))
+      ran.push(number)
+      this.state.entries++
+    }
+  }
+  const { node, logged, pass, passUntil } = await startObservedHost({ Ledger }, {}, { clock })
+  const ledger = node.actor<Ledger>('Ledger', 'a')
+  const post = (number: number): Promise<unknown> =>
+    ledger.post(number).then(
+      () => 'ok',
+      (error: NodeJS.ErrnoException) => error.code,
+    )
+  return { post, ran, logged, pass, passUntil }
+}
+
+describe('an actor with default options', () => {
+  it('keeps answering in order at twice its capacity, and does not run the calls that it rejects', async () => {
+    const { post, ran, logged, pass, passUntil } = await start()
+    const calls: Promise<unknown>[] = []
+    for (const number of range(900)) {
+      calls.push(post(number))
+      await pass(METHOD_MS / 2)
+    }
+    const outcomes = await passUntil(Promise.all(calls))
+
+    expect(new Set(outcomes)).toEqual(new Set(['ok', 'ERR_OVERLOADED']))
+    expect(ran).toEqual(range(900).filter((number) => outcomes[number] === 'ok'))
+    // The actor has time for half of these calls, which arrive long after the backlog has reached the timeout.
+    expect(outcomes.slice(500, 800).filter((outcome) => outcome === 'ok').length).toBeGreaterThanOrEqual(135)
+    expect(logged[0]).toContain('cannot finish within their timeouts')
+  })
+
+  it('sends the replies of a slow synchronous method while its other calls wait', async () => {
+    const clock = new FakeClock()
+    let ran = 0
+    class Renderer extends Actor {
+      render(): void {
+        ran++
+        clock.advance(20)
+      }
+    }
+    const { node, passUntil } = await startObservedHost({ Renderer }, {}, { clock })
+    const renderer = node.actor<Renderer>('Renderer', 'a')
+    await passUntil(renderer.render())
+
+    const ranBeforeReply = await Promise.all(range(30).map(() => renderer.render().then(() => ran)))
+
+    expect(ranBeforeReply[5]).toBeLessThan(15)
+  })
+
+  it('runs a burst that it can finish within the timeout', async () => {
+    const { post, ran, passUntil } = await start()
+
+    const outcomes = await passUntil(Promise.all(range(68).map(post)))
+
+    expect(new Set(outcomes)).toEqual(new Set(['ok']))
+    expect(ran).toEqual(range(68))
+  })
+})
