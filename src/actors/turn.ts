@@ -49,7 +49,7 @@ export interface TurnEffect {
 export abstract class Turn implements CommitWaiter {
   /** The name of the method or hook. */
   readonly name: string
-  /** Set only if the turn joined a long queue. */
+  /** When the turn began to wait. Set for calls that wait, and for other turns that join a long queue. */
   queuedAt: number | undefined
   startedAt = 0
   isFinished = false
@@ -111,8 +111,6 @@ export abstract class Turn implements CommitWaiter {
 export class CallTurn extends Turn {
   readonly call: Invocation
   readonly header: CallHeader
-  /** When the call began to wait in a mailbox. */
-  queuedAt: number | undefined
   /** The call has been rejected, and stays in the mailbox only to mark its place among its caller's calls. */
   isShed = false
   readonly #errors: ErrorDetails
