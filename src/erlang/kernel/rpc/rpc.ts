@@ -22,6 +22,7 @@ import {
 import { TERM_OPTIONS } from '../../term/term.ts'
 import { ElixirTracing, TRACED_EXECUTE_CALL } from './elixir-tracing.ts'
 import { checkAtom } from './exposed.ts'
+import { reportFailures } from './failing-calls.ts'
 import { GroupLeader, type InternalCall, LOSSLESS } from './group-leader.ts'
 import { type RpcTarget, readRpcReply, timedOut } from './outcome.ts'
 import { PendingPid, type PendingRequest, PendingResult } from './pending-request.ts'
@@ -84,9 +85,12 @@ export class Rpc implements NodeService {
     options: RpcOptions = {},
     wrapper?: Atom,
   ): Promise<Term> {
-    rejectUnknownOptions(options, [...WAIT_OPTIONS, 'terms'])
-    warnAboutUnknownOptions(options.terms, TERM_OPTIONS, 'terms')
-    return await this.#call({ ...checkRequest(node, module, name, args), wrapper }, options, true)
+    checkCallOptions(options)
+    const rpcRequest = { ...checkRequest(node, module, name, args), wrapper }
+    const { peers, processes } = this.#core
+    const isForeign = peers.linkTo(rpcRequest.peer) !== undefined && peers.find(rpcRequest.peer)?.ours !== true
+    const result = this.#call(rpcRequest, options, true)
+    return await (isForeign ? reportFailures(processes.conditions, formatTarget(rpcRequest), node, result) : result)
   }
 
   /** Makes an untraced call on Tsunagi's own behalf, which waits for as long as the connection lasts. */
@@ -137,7 +141,13 @@ export class Rpc implements NodeService {
   ): Promise<PromiseSettledResult<Term>[]> {
     if (!Array.isArray(nodes)) throw new OptionError('nodes', nodes, 'a list of node names')
     for (const node of nodes) checkRequest(node, module, name, args)
-    return await Promise.allSettled(nodes.map((node) => this.call(node, module, name, args, options)))
+
+    // Failures are not reported, because only some of the nodes may be meant to have the function.
+    const call = async (node: string): Promise<Term> => {
+      checkCallOptions(options)
+      return await this.#call(checkRequest(node, module, name, args), options, true)
+    }
+    return await Promise.allSettled(nodes.map(call))
   }
 
   /**
@@ -343,4 +353,9 @@ function formatTarget({ arity, module, name, node }: RpcTarget): string {
 /** Whether the peer accepts spawn requests. */
 export function supportsSpawn(link: Link): boolean {
   return (link.flags & DFLAG.SPAWN) !== 0n
+}
+
+function checkCallOptions(options: RpcOptions): void {
+  rejectUnknownOptions(options, [...WAIT_OPTIONS, 'terms'])
+  warnAboutUnknownOptions(options.terms, TERM_OPTIONS, 'terms')
 }
