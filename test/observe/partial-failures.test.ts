@@ -57,7 +57,7 @@ describe('status names', () => {
 
     isBroken = false
     fixed.resolve()
-    idle.worker.resume()
+    void idle.worker.resume()
     await elapse(15, add)
     expect(shown(a, b)).toEqual([])
   })

@@ -1,0 +1,37 @@
+/** @module-tag long */
+import { Queue } from 'bullmq'
+import { expect, it } from 'vitest'
+import { createTsunagiBackend } from '../../src/adapters/bullmq/index.ts'
+import { openDashboard } from '../../src/observe/index.ts'
+import { startCluster } from '../../src/testing/cluster.ts'
+import { describeTools } from '../support/tools.ts'
+import { launchBrowser, Viewer } from './viewer.ts'
+
+describeTools('the dashboard of a cluster without BEAM nodes', ['chromium'], () => {
+  it('shows notices and job counts, and calls no node hidden', { timeout: 180_000 }, async () => {
+    await using cluster = await startCluster(1)
+    const [node] = cluster.nodes
+    const queue = new Queue('emails', { connection: node }, createTsunagiBackend)
+    await queue.add('later', {}, { delay: 3_600_000 })
+    const notice = { kind: 'queue', subject: 'a', message: 'a backlog', advice: 'Add workers.' }
+    node.conditions.raise({ ...notice, level: 'notice', after: 0, ttl: Number.POSITIVE_INFINITY })
+
+    await using dashboard = await openDashboard(node)
+    await using browser = await launchBrowser()
+    await using viewer = await Viewer.open(browser, dashboard.url)
+
+    await viewer.goTo('')
+    await viewer.main.getByRole('region', { name: 'Notices' }).getByText('Add workers.').waitFor()
+    expect(await viewer.main.textContent()).not.toContain('hidden')
+
+    await viewer.goTo('store')
+    const cells = () =>
+      viewer
+        .row(/^Queues of/, 'emails')
+        .getByRole('cell')
+        .allTextContents()
+    await expect.poll(cells, { timeout: 45_000 }).toEqual(['0', '0', '1', '0', '0'])
+    expect(await viewer.main.textContent()).not.toContain('0 keys')
+    await queue.close()
+  })
+})
