@@ -191,7 +191,7 @@ const MUTATIONS: readonly Mutation[] = [
   {
     without: 'the lease check before each turn',
     violation: /stale/,
-    firstSeed: 1476,
+    firstSeed: 2782,
     apply: () =>
       wrap(SimulatedNode.prototype, 'thaw', function (thaw) {
         this.expiredLease = undefined
