@@ -88,6 +88,7 @@ describe('a damaged log', () => {
     expect(opened.damage).toEqual({
       message: expect.stringContaining(`The writes up to version 2.${kept}@a@h were kept`),
       droppedBytes: damaged.length - (ends[kept] as number),
+      isDataLoss: true,
       copies: [`${path}.damaged`],
     })
     expect(readFileSync(`${path}.damaged`).equals(damaged)).toBe(true)

@@ -12,6 +12,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { Disk } from '../../../src/engines/mesh/disk/disk.ts'
+import { frameRecord } from '../../../src/engines/mesh/disk/records.ts'
 import type { ReplicaMeta } from '../../../src/engines/mesh/replication/actions.ts'
 import type { LogEntry } from '../../../src/engines/mesh/replication/log.ts'
 import { Snapshot } from '../../../src/engines/mesh/replication/snapshot.ts'
@@ -121,13 +122,15 @@ describe('a disk', () => {
     expect(saved?.entries[0]?.operation).toEqual(merge.operation)
   })
 
-  it('has the same files as in version 0.2.0', async () => {
+  it('has the same files as in version 0.2.0, plus commit marks, which that version ignores', async () => {
     const { disk } = open()
     const { meta, entries } = vectors
     await disk.write([{ meta, state: vectors.table(), entries }])
     await disk.close()
     const written = readdirSync(directory).map((name) => [name, readFileSync(join(directory, name), 'hex')])
-    expect(Object.fromEntries(written)).toEqual(Object.fromEntries(vectors.files))
+    const mark = frameRecord({ kind: 'position', lastIncluded: vectors.table().lastIncluded }).toString('hex')
+    const expected = vectors.files.map(([name, hex]) => [name, name.endsWith('.log') ? mark + hex + mark : hex])
+    expect(Object.fromEntries(written)).toEqual(Object.fromEntries(expected))
   })
 
   it('reads the files of version 0.2.0', () => {

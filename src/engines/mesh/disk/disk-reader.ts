@@ -9,6 +9,7 @@ import { Table } from '../replication/table.ts'
 import { TableEntries } from '../replication/table-entries.ts'
 import { type Steps, withRoots } from '../sliced-task.ts'
 import { takeMergeOrigins, takeOrigin } from './disk-origins.ts'
+import { type Gap, GapDetector } from './gap-detector.ts'
 import { DamagedError, type InvalidRecord, lastVersionIn, type RecordContent, readRecords } from './records.ts'
 
 export interface DiskReadOptions {
@@ -19,10 +20,12 @@ export interface DiskReadOptions {
   readonly shareWith?: ReadonlyMap<string, StoredEntry> | undefined
 }
 
-/** The contents of a directory, up to the first invalid record of its logs. */
+/** The contents of a directory, up to the first invalid record or gap in its logs. */
 export interface DirectoryContents {
   readonly saved: Saved | undefined
   readonly invalid: (InvalidRecord & { readonly logNumber: number }) | undefined
+  /** Precedes `invalid` if both are set. */
+  readonly gap: Gap | undefined
   readonly tableBytes: number
   readonly logBytes: number
 }
@@ -42,9 +45,14 @@ export function fileNumbers(directory: string, kind: 'table' | 'log'): number[] 
 }
 
 /** The latest table and the logs that follow it. */
-function currentFiles(directory: string): { readonly tablePath: string | undefined; readonly logs: number[] } {
+function currentFiles(directory: string): {
+  readonly table: number | undefined
+  readonly tablePath: string | undefined
+  readonly logs: number[]
+} {
   const table = fileNumbers(directory, 'table').at(-1)
   return {
+    table,
     tablePath: table === undefined ? undefined : join(directory, `${table}.table`),
     logs: fileNumbers(directory, 'log').filter((number) => number >= (table ?? 0)),
   }
@@ -52,25 +60,28 @@ function currentFiles(directory: string): { readonly tablePath: string | undefin
 
 /** Reads a directory without changing it. @throws DamagedError if its table is damaged */
 export function* readDirectory(directory: string, options: DiskReadOptions): Steps<DirectoryContents> {
-  const { tablePath, logs } = currentFiles(directory)
+  const { table, tablePath, logs } = currentFiles(directory)
   const state = tablePath === undefined ? undefined : yield* readTable(tablePath, options)
   const tableBytes = tablePath === undefined ? 0 : statSync(tablePath).size
 
   const replay = new LogReplay(state, options)
+  const gaps = new GapDetector(table)
   let invalid: DirectoryContents['invalid']
   let logBytes = 0
   for (const logNumber of logs) {
     const path = join(directory, `${logNumber}.log`)
-    const found = yield* withRoots(
-      [replay],
-      readRecords(path, options.reader, (record) => replay.add(record)),
-    )
+    gaps.startLog(logNumber)
+    const reading = readRecords(path, options.reader, (record, offset) => {
+      gaps.add(record, offset, replay.lastIndex)
+      replay.add(record)
+    })
+    const found = yield* withRoots([replay], reading)
     logBytes += found?.offset ?? statSync(path).size
     invalid = found && { ...found, logNumber }
     if (invalid !== undefined) break
   }
 
-  return { saved: replay.finish(), invalid, tableBytes, logBytes }
+  return { saved: replay.finish(), invalid, gap: gaps.gap, tableBytes, logBytes }
 }
 
 /** The version of a directory's last entry, usually found at the end of its last log. Keeps no values in memory. */
@@ -146,6 +157,10 @@ class LogReplay {
     this.#hasTable = state !== undefined
   }
 
+  get lastIndex(): number {
+    return this.#unapplied.last.sequence
+  }
+
   add(record: RecordContent): void {
     if (record.kind === 'meta') {
       const { kind, ...meta } = record
@@ -167,7 +182,7 @@ class LogReplay {
     const log = this.#unapplied
     const entries = all.filter(({ version }) => version.sequence > log.base.sequence)
     const start = entries[0]?.version.sequence
-    // After a gap, the entries follow a table that was never completed.
+    // Entries after a gap cannot be applied. `GapDetector` decides whether the gap is damage.
     if (start === undefined || start > log.last.sequence + 1) return
 
     if (start <= log.last.sequence) log.truncate(start - 1)

@@ -22,7 +22,9 @@ export interface Damage {
   /** Describes the damage, what was kept and what was dropped. */
   readonly message: string
   readonly droppedBytes: number
-  /** The paths at which the original files are kept. Empty for an interrupted write, which was never acknowledged. */
+  /** False if only an interrupted write was dropped, which was never acknowledged. */
+  readonly isDataLoss: boolean
+  /** The paths at which the original files are kept. */
   readonly copies: readonly string[]
 }
 
@@ -35,27 +37,30 @@ export interface Repaired {
 const COPY_CHUNK_BYTES = 1024 * 1024
 
 /**
- * Truncates the log at its first invalid record, so that the directory holds exactly what was read from it.
+ * Truncates the log at its first invalid record or gap, so that the directory holds exactly what was read from it.
  *
  * With `sync`, an incomplete record at the very end is a write that a crash interrupted before it was acknowledged.
  * Anything else may have been acknowledged. Then the original files are kept, and the log ends with a `meta` record
  * that makes a member recover before it votes again.
  */
-export function* repairLog(directory: string, { saved, invalid }: DirectoryContents, sync: boolean): Steps<Repaired> {
-  if (invalid === undefined) return { saved, damage: undefined }
+export function* repairLog(directory: string, contents: DirectoryContents, sync: boolean): Steps<Repaired> {
+  const { saved, invalid, gap } = contents
+  const end = gap ?? invalid
+  if (end === undefined) return { saved, damage: undefined }
 
-  const { logNumber, offset, reason, isIncomplete } = invalid
+  const { logNumber, offset } = end
   const path = join(directory, `${logNumber}.log`)
+  if (!existsSync(path)) writeFileSync(path, '')
   const laterPaths = listFiles(directory, 'log', logNumber + 1)
   const droppedBytes = totalSize([path, ...laterPaths]) - offset
 
-  if (isIncomplete && sync && laterPaths.length === 0) {
+  if (gap === undefined && invalid?.isIncomplete && sync && laterPaths.length === 0) {
     truncateSync(path, offset)
     const message = `${path} ends with an interrupted write. Its ${droppedBytes} bytes were dropped`
-    return { saved, damage: { message, droppedBytes, copies: [] } }
+    return { saved, damage: { message, droppedBytes, isDataLoss: false, copies: [] } }
   }
 
-  const copies = [yield* copyAside(path)]
+  const copies = statSync(path).size === 0 ? [] : [yield* copyAside(path)]
   const meta = { ...(saved?.meta ?? noMeta), incarnation: 0, recovered: false }
   const file = openSync(path, 'r+')
   try {
@@ -74,13 +79,22 @@ export function* repairLog(directory: string, { saved, invalid }: DirectoryConte
 
   const last = saved?.entries.at(-1)?.version ?? saved?.state?.lastIncluded
   const kept = last === undefined ? 'No write precedes it' : `The writes up to version ${last} were kept`
-  const message =
-    `${path} is damaged at byte ${offset}: ${reason}. ${kept}, and the remaining ${droppedBytes} bytes were ` +
-    `dropped. ${describeCopies(copies)}`
+  const dropped =
+    copies.length === 0 ? '' : `, and the remaining ${droppedBytes} bytes were dropped. ${describeCopies(copies)}`
+  const message = `${describeLogDamage(directory, contents)}. ${kept}${dropped}`
   return {
     saved: { meta, state: saved?.state, entries: saved?.entries ?? [] },
-    damage: { message, droppedBytes, copies },
+    damage: { message, droppedBytes, isDataLoss: true, copies },
   }
+}
+
+/** Says where and why the logs of a directory end early. Returns undefined if they are complete. */
+export function describeLogDamage(directory: string, { gap, invalid }: DirectoryContents): string | undefined {
+  // A table's log that is invalid from the start also looks empty.
+  const isUnreadable = invalid?.offset === 0 && invalid.logNumber === gap?.logNumber
+  if (gap !== undefined && !isUnreadable) return `${directory} is incomplete: ${gap.reason}`
+  if (invalid === undefined) return undefined
+  return `${join(directory, `${invalid.logNumber}.log`)} is damaged at byte ${invalid.offset}: ${invalid.reason}`
 }
 
 /** Sets all files aside. A part of a table is useless, because a merge would treat its missing keys as deleted. */
@@ -91,7 +105,7 @@ export function discardFiles(directory: string, error: DamagedError): Repaired {
   const copies = paths.map(moveAside)
 
   const message = `${error.message}. All ${droppedBytes} bytes in the directory were dropped. ${describeCopies(copies)}`
-  return { saved: undefined, damage: { message, droppedBytes, copies } }
+  return { saved: undefined, damage: { message, droppedBytes, isDataLoss: true, copies } }
 }
 
 function describeCopies(copies: readonly string[]): string {

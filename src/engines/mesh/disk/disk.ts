@@ -36,6 +36,10 @@ const COMMIT_MARK_INTERVAL_BYTES = 1024 * 1024
  *
  * A `position` record in a log is a commit mark: the entries up to that version will never be replaced, so a member can
  * apply them while it reads the log. Versions up to 0.3.0 ignore these records.
+ *
+ * A table's log also has a commit mark for that table, so that a missing table is noticed even if no entry follows it.
+ * A snapshot that replaces the data writes the mark twice: at the very start of its log, and once the table is complete.
+ * `GapDetector` tells an interrupted snapshot from a lost table by the second one.
  */
 export class Disk {
   readonly #directory: string
@@ -112,6 +116,7 @@ export class Disk {
         await this.#compacting
         await this.#startLog()
         this.#incomplete = this.#number
+        records.push(commitMark(state.lastIncluded))
       }
 
       if (meta !== undefined) records.push(frameRecord({ kind: 'meta', ...meta }))
@@ -124,11 +129,12 @@ export class Disk {
       records = []
       await this.#writeTable(this.#number, state)
       this.#incomplete = undefined
+      await this.#append([commitMark(state.lastIncluded)])
       await this.#deleteBefore(this.#number)
     }
 
     if (committed !== undefined && this.#bytesSinceCommitMark >= COMMIT_MARK_INTERVAL_BYTES) {
-      records.push(frameRecord({ kind: 'position', lastIncluded: committed }))
+      records.push(commitMark(committed))
       this.#bytesSinceCommitMark = 0
     }
     await this.#append(records)
@@ -145,7 +151,11 @@ export class Disk {
     const { meta, state, entries } = checkpoint
     try {
       await this.#startLog()
-      await this.write([{ meta, state: undefined, entries }])
+      await this.#append([
+        frameRecord({ kind: 'meta', ...meta }),
+        commitMark(state.lastIncluded),
+        ...entryRecords(entries),
+      ])
     } catch (error) {
       state.close()
       throw error
@@ -246,6 +256,10 @@ export class Disk {
       if (match !== null && Number(match[1]) < number) await rm(join(this.#directory, name), { force: true })
     }
   }
+}
+
+function commitMark(lastIncluded: Version): Buffer {
+  return frameRecord({ kind: 'position', lastIncluded })
 }
 
 /** Splits entries into records that can each be read in one step, and stay far below the reader's size limit. */

@@ -119,7 +119,7 @@ export interface InvalidRecord {
 export function* readRecords(
   path: string,
   reader: ValueReader,
-  take: (content: RecordContent) => void,
+  take: (content: RecordContent, offset: number) => void,
 ): Steps<InvalidRecord | undefined> {
   const file = new ChunkedFile(path)
   try {
@@ -137,7 +137,7 @@ export function* readRecords(
 
       const record = parse(payload, header.readUInt32LE(4), reader)
       if (typeof record === 'string') return { offset, reason: record, isIncomplete: false }
-      take(record)
+      take(record, offset)
 
       offset += HEADER_BYTES + length
       if (offset - yieldedAt < CHUNK_BYTES && offset < file.size) continue

@@ -233,10 +233,10 @@ export class Storage {
     this.#timer = this.#context.clock.after(OPEN_RETRY_MS, () => this.#attempt(true))
   }
 
-  #logDamage(directory: string, { message, ...details }: Damage): void {
+  #logDamage(directory: string, { message, isDataLoss, ...details }: Damage): void {
     const { logger, name, options } = this.#context
     const data = { store: name, directory, ...details }
-    if (details.copies.length === 0) return logger.info(data, `store ${name}: ${message}`)
+    if (!isDataLoss) return logger.info(data, `store ${name}: ${message}`)
 
     const outlook =
       options.members === undefined
