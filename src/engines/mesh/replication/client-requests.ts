@@ -15,6 +15,8 @@ interface PendingWrite {
   /** Cleared when the leader changes. From then on, only the expected versions guard the write. */
   lease: number | undefined
   sent: boolean
+  /** An earlier leader may have applied the write. */
+  isResent: boolean
   outcome: Outcome | undefined
   /** The value written by an increment. */
   written: Uint8Array | undefined
@@ -89,6 +91,7 @@ export class ClientRequests {
     const rest = {
       lease: isOrphaned ? undefined : lease,
       sent: false,
+      isResent: false,
       outcome: undefined,
       written: undefined,
       index: 0,
@@ -137,6 +140,7 @@ export class ClientRequests {
     this.#unsent.clear()
 
     for (const [request, write] of this.#writes) {
+      write.isResent ||= write.sent
       write.sent = false
       write.lease = undefined
       if (write.outcome === undefined) this.#unsent.add(request)
@@ -243,7 +247,8 @@ export class ClientRequests {
     else if (this.#heldLeases.delete(message.request)) this.#emit({ kind: 'lease-lost', request: message.request })
   }
 
-  #refuse(request: number, { code, message }: Refusal): void {
+  #refuse(request: number, refusal: Refusal): void {
+    const { code, message } = this.#writes.get(request)?.isResent ? toUnknownOutcome(refusal) : refusal
     if (this.#writes.has(request)) this.forget(request)
     else if (!this.#waitingLeases.delete(request)) return
     this.#unsentLeases.delete(request)
@@ -273,6 +278,19 @@ export class ClientRequests {
     write.sent = false
     this.#inFlight.requests--
     this.#inFlight.bytes -= write.bytes
+  }
+}
+
+/**
+ * A leader's refusal covers only its own copy of a resent write. An earlier leader's copy can still be merged or
+ * committed, so the caller must not get a code that means "not applied".
+ */
+function toUnknownOutcome(refusal: Refusal): Refusal {
+  const { code, message } = refusal
+  if (code === 'ERR_NO_LOADER' || code === 'ERR_NO_QUORUM' || code === 'ERR_STORE_DISK') return refusal
+  return {
+    code: 'ERR_NO_LOADER',
+    message: `the previous loader may have applied the write, and the current one rejected it: ${message}`,
   }
 }
 

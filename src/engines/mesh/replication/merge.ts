@@ -30,8 +30,8 @@ const MAX_OPERATION_BYTES = 1024 * 1024
  *   the version of the original write. Judged by its new version alone, a value would look new to a side that has
  *   already deleted it.
  * - A resent request does not override later writes. A client that loses its leader resends unanswered requests to the
- *   next leader, so both sides may apply the same write under different versions. The client sessions reveal this. They
- *   arrive with the last part, so conflicts are resolved only then.
+ *   next leader, so both sides may apply the same write under different versions. The client sessions reveal this. If one
+ *   side has finished the request and no longer has the key, the other side's copy is dropped, whichever side leads.
  *
  * The caller must apply the returned operations to the table before the next call.
  */
@@ -56,7 +56,9 @@ export class Merge {
   readonly #undecided: MergeEntry[] = []
   /** This side's sessions, before the other side's were merged in. */
   #ownSessions: readonly SessionState[] = []
-  #applied: { readonly here: AppliedRequests; readonly there: AppliedRequests } | undefined
+  #ownRequests: AppliedRequests | undefined
+  /** Known once all parts have arrived. */
+  #theirRequests = new AppliedRequests([])
   /** The parts that have arrived but have not been merged. */
   readonly #parts: MergePart[] = []
   #nextPart = 0
@@ -107,6 +109,7 @@ export class Merge {
     this.#nextPart++
     this.#parts.push(part)
     this.#isComplete = part.last !== undefined
+    if (part.last !== undefined) this.#theirRequests = new AppliedRequests(part.last.sessions)
     return true
   }
 
@@ -142,7 +145,10 @@ export class Merge {
     if (own === undefined) {
       const deletion = this.#tombstones.get(key)?.version
       if (isSeenHere) return
-      if (deletion !== undefined && !this.#theirs.covers(deletion)) this.#undecided.push(entry)
+      // A value that expired or was evicted leaves no tombstone, so the sessions are consulted too.
+      const id = this.#theirRequests.requestOf(origin)
+      const isResent = id !== undefined && this.#table.isOver(id.client, id.request)
+      if (isResent || (deletion !== undefined && !this.#theirs.covers(deletion))) this.#undecided.push(entry)
       else {
         this.#theirKeys.set(key, true)
         merged.take(entry)
@@ -233,7 +239,11 @@ export class Merge {
    * than a repetition, and the earlier leader's sum must not replace it.
    */
   #includesUnseenIncrements(own: StoredEntry, theirs: MergeEntry): boolean {
-    if (!isIntegerTag(own.bytes[1] ?? 0) || own.origin.compare(theirs.origin) < 0) return false
+    return own.origin.compare(theirs.origin) >= 0 && this.#isSumOfUnseenWrites(own)
+  }
+
+  #isSumOfUnseenWrites(own: StoredEntry): boolean {
+    if (!isIntegerTag(own.bytes[1] ?? 0)) return false
     const { here, there } = this.#requests
     for (let base = here.baseOf(own.origin); base && !this.#theirs.covers(base); base = here.baseOf(base)) {
       if (!there.isOver(here.requestOf(base))) return true
@@ -243,11 +253,14 @@ export class Merge {
 
   /** The requests that each side has applied. Valid only after all parts have arrived. */
   get #requests(): { readonly here: AppliedRequests; readonly there: AppliedRequests } {
-    this.#applied ??= {
-      here: new AppliedRequests(this.#ownSessions),
-      there: new AppliedRequests(this.#last?.sessions ?? []),
-    }
-    return this.#applied
+    this.#ownRequests ??= new AppliedRequests(this.#ownSessions)
+    return { here: this.#ownRequests, there: this.#theirRequests }
+  }
+
+  /** Whether a value that the other side lacks is the copy of a resent request, which that side has since undone. */
+  #isUndoneThere(own: StoredEntry): boolean {
+    const { here, there } = this.#requests
+    return here.isOutdated(own.origin, undefined, there) && !this.#isSumOfUnseenWrites(own)
   }
 
   /** Deletes a batch of the keys that the other side deleted. Returns the merge's final operation when done. */
@@ -263,7 +276,7 @@ export class Merge {
 
       const isAdded = this.#theirKeys.get(key)
       if (isAdded !== undefined) {
-        // This side may have deleted the value without keeping a tombstone.
+        // The request may have been resent to this side after the value was added.
         const { here, there } = this.#requests
         if (isAdded && there.isOutdated(own.origin, undefined, here)) merged.delete(key, own)
         else if (this.#needsNewToken(own)) merged.keep(own)
@@ -272,6 +285,7 @@ export class Merge {
 
       const isSeenThere = this.#theirs.covers(own.version) || this.#theirs.covers(own.origin)
       if (isSeenThere && this.#trusts(key)) merged.delete(key)
+      else if (this.#isUndoneThere(own) && this.#trusts(key)) merged.delete(key, own)
       else if (this.#needsNewToken(own)) merged.keep(own)
     }
     return undefined

@@ -1,7 +1,7 @@
 import { expect } from 'vitest'
 import type { Outcome } from '../../../../src/engines/mesh/replication/log.ts'
 import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
-import type { TableConflict } from '../../../../src/engines/mesh/replication/table.ts'
+import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/table.ts'
 import type { Durability } from '../../../../src/store/engine/engine.ts'
 import type { SimulatedProcess, SimulationObserver, SimulationOptions } from '../simulation/simulated-process.ts'
 import { StoreSimulation } from '../simulation/store-simulation.ts'
@@ -69,7 +69,7 @@ export class Scene implements SimulationObserver {
   }
 
   applied(): void {}
-  change(): void {}
+  change(_process: SimulatedProcess, _change: TableChange): void {}
   conflict(_process: SimulatedProcess, conflict: TableConflict): void {
     this.conflicts.push(conflict)
   }

@@ -4,6 +4,7 @@ import type { TableChange, TableConflict } from '../../../../src/engines/mesh/re
 import type { VoterReplica } from '../../../../src/engines/mesh/replication/voter-replica.ts'
 import type { Version } from '../../../../src/store/engine/version.ts'
 import { Random } from '../../../support/random.ts'
+import { ResentWrites } from './resent-writes.ts'
 import { type FaultOptions, ScheduleFaults } from './schedule-faults.ts'
 import type { Mutation, SimulatedProcess, SimulationObserver } from './simulated-process.ts'
 import { CounterWatch, LeaseWatch, OwnKeys, SHORTEST_HOLD, StoreHistory, ValueFates } from './store-guarantees.ts'
@@ -75,7 +76,7 @@ const LAST_WRITES = 10_000
  *   apply the same operations at the same indexes. An operation comes after all that were acknowledged before it was
  *   requested. It is applied once, with the reported outcome. The version of a key that a node shows never goes back.
  * - Without members: in the end, all nodes have the same values. Each value is among them, was overwritten, or is in a
- *   conflict event.
+ *   conflict event. A resent write does not return after it was replaced.
  * - Always: an acknowledged write is undone only by another write of the same key. A loader grants one lease per key at
  *   a time. An increment adds to the value that its key has, once, and returns the sum. In the end, all nodes can
  *   write.
@@ -101,6 +102,7 @@ class Schedule implements SimulationObserver {
   readonly #faults: ScheduleFaults
   readonly #fates: ValueFates
   readonly #own: OwnKeys
+  readonly #resent: ResentWrites
   readonly #leaseKeys = new Map<string, string>()
   readonly #epochs = new Set<string>()
   /** The writes that were requested after the faults. */
@@ -145,6 +147,7 @@ class Schedule implements SimulationObserver {
     this.#history = new StoreHistory(fail)
     this.#fates = new ValueFates(fail)
     this.#own = new OwnKeys(fail)
+    this.#resent = new ResentWrites(fail)
   }
 
   run(): ScheduleReport {
@@ -283,6 +286,7 @@ class Schedule implements SimulationObserver {
   applied(process: SimulatedProcess, entry: LogEntry): void {
     this.#epochs.add(`${entry.version.epoch} ${entry.version.loader}`)
     this.#counter.applied(process, entry)
+    this.#resent.applied(entry)
     if (this.#members === undefined) return
     this.#history.applied(process, entry)
   }
@@ -302,6 +306,7 @@ class Schedule implements SimulationObserver {
     this.#own.change(process, change)
     if (this.#members === undefined && key === COUNTER) this.#counter.change(process, change)
     if (this.#members === undefined && hasFate(key)) this.#fates.change(process, change)
+    if (hasFate(key)) this.#resent.change(process, change)
   }
 
   conflict(_process: SimulatedProcess, conflict: TableConflict): void {
