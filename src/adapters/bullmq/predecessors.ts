@@ -4,7 +4,7 @@ import type { TsunagiNode } from '../../index.ts'
 import { clientNode, probeClient } from './clients.ts'
 
 /** The `pg` scope in which each running service instance is a member of the group with its service's name. */
-const SERVICE_SCOPE = 'tsunagi_service'
+export const SERVICE_SCOPE = 'tsunagi_service'
 /** The number of previous servers to remember. */
 const MAX_SERVERS = 100
 

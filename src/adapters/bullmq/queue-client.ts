@@ -5,6 +5,7 @@ import { setImmediate } from '../../base/timers.ts'
 import type { PgScope, TsunagiNode } from '../../index.ts'
 import type { Service, ServiceClient, Store, StoreOptions } from '../../store/index.ts'
 import { clientId } from './clients.ts'
+import { MergeWatch } from './merge-watch.ts'
 import { Predecessors } from './predecessors.ts'
 import { QueueError, type WorkerSettings } from './queues/operation.ts'
 import type { Arguments, OperationName, OperationResult } from './queues/operations.ts'
@@ -62,6 +63,7 @@ export class QueueClient {
   readonly #id: string
   readonly #node: TsunagiNode
   readonly #service: ServiceClient
+  readonly #merges: MergeWatch
   readonly #options: QueueStoreOptions
   readonly #storeOptions: StoreOptions
   #pending: UnsentRequest[] = []
@@ -84,6 +86,7 @@ export class QueueClient {
     this.#id = clientId(node)
     this.#node = node
     this.#service = node.service(SERVICE_NAME)
+    this.#merges = new MergeWatch(node, SERVICE_NAME)
     this.#options = options
     const own = withoutUndefined({ directory: options.directory, members: options.members })
     this.#storeOptions = node.withStoreDefaults({ name: STORE_NAME, ...own })
@@ -174,20 +177,24 @@ export class QueueClient {
     const request = JSON.stringify([name, queue, Date.now(), args, worker] satisfies QueueRequest)
     checkRequestSize(name, request)
 
+    const submit = (): Promise<QueueReply> => this.#submit(name, request, timeoutMs, worker !== undefined)
+    const [result, message, code] = await (worker === undefined ? submit() : this.#merges.send(submit))
+    if (message !== undefined) throw new QueueError(code as number, message)
+    return result as OperationResult<Name>
+  }
+
+  #submit(name: OperationName, request: string, timeoutMs: number, isWorker: boolean): Promise<QueueReply> {
     const { clock } = this.#node
-    const [result, message, code] = await new Promise<QueueReply>((resolve, reject) => {
+    return new Promise((resolve, reject) => {
       const onTimeout = (): void => reject(this.#timeoutError(timeoutMs))
       const timer = timeoutMs === Number.POSITIVE_INFINITY ? undefined : clock.after(timeoutMs, onTimeout)
       const settle = (reply: QueueReply): void => {
         timer?.cancel()
         resolve(reply)
       }
-      const pending = { name, request, isWorker: worker !== undefined, settle, fail: reject }
+      const pending = { name, request, isWorker, settle, fail: reject }
       if (this.#pending.push(pending) === 1) setImmediate(() => this.#sendPending())
     })
-
-    if (message !== undefined) throw new QueueError(code as number, message)
-    return result as OperationResult<Name>
   }
 
   #timeoutError(timeoutMs: number): TsunagiError {

@@ -42,10 +42,10 @@ export interface LongPoll {
 /** A client's JSON message: a batch of requests, a long poll, or the id of a poll to cancel. */
 export type QueueMessage = readonly [client: string, content: readonly QueueRequest[] | LongPoll | string]
 
-/** The reply to a request: its result, or an error message with BullMQ's error code. */
+/** The reply to a request: its result, or an error message with BullMQ's error code. See `MergeWatch` for `isMerging`. */
 export type QueueReply =
   | readonly [result: unknown]
-  | readonly [result: null, message: string, code: number | 'ERR_LIMIT']
+  | readonly [result: null, message: string, code: number | 'ERR_LIMIT', isMerging?: boolean]
 
 /** The log warns about memory use at this number of jobs, and again each time the number has doubled. */
 const JOB_COUNT_WARNING = 100_000
@@ -251,7 +251,7 @@ export class QueueServer implements ServiceInstance {
       return [run(this.#queues, queue, name, given, requestContext)]
     } catch (error) {
       // Fail only this request, not the rest of the batch.
-      if (error instanceof QueueError) return [null, error.message, error.code]
+      if (error instanceof QueueError) return [null, error.message, error.code, this.#context.isMerging()]
       this.#node.logger.error({ err: error, queue }, `${name} failed on the queue ${queue}: ${errorMessage(error)}`)
       return [null, errorMessage(error), -1]
     }

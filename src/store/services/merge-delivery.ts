@@ -60,6 +60,8 @@ export class MergeDelivery {
   /** While set, unsealed change sets are also delivered. */
   #isStalled = false
   #isWatching = false
+  /** Changes have been set aside that the last search did not deliver. */
+  #hasUndelivered = false
   /** Counts the changes that were set aside. */
   #additions = 0
   #hasEnded = false
@@ -68,6 +70,11 @@ export class MergeDelivery {
     this.#host = host
     this.#processor = processor
     this.#prefix = setAsidePrefix(host.service)
+  }
+
+  /** Whether there may be changes that the instance has not merged yet. */
+  get isPending(): boolean {
+    return this.#steps !== undefined || this.#hasUndelivered
   }
 
   /** Delivers the changes that were set aside. For a small store, this completes synchronously. */
@@ -82,6 +89,7 @@ export class MergeDelivery {
   added(storeKey: string): void {
     if (!storeKey.startsWith(this.#prefix)) return
     this.#additions++
+    this.#hasUndelivered = true
     if (storeKey === sealKeyFor(storeKey, this.#prefix)) this.#host.later(() => this.start())
     else this.#watchForStall()
   }
@@ -106,13 +114,17 @@ export class MergeDelivery {
   *#run(): Steps {
     while (this.#isSearchDue) {
       this.#isSearchDue = false
+      this.#hasUndelivered = false
       const changeSets = yield* this.#search()
 
       // An unsealed change set is still being written, unless a later set has already been sealed.
       const seals = [...changeSets.keys()].sort()
       const count = this.#isStalled ? seals.length : seals.findLastIndex((seal) => this.#host.readBytes(seal)) + 1
       this.#isStalled = false
-      if (count < seals.length) this.#watchForStall()
+      if (count < seals.length) {
+        this.#hasUndelivered = true
+        this.#watchForStall()
+      }
 
       for (const seal of seals.slice(0, count)) {
         yield* this.#deliver(changeSets.get(seal) ?? [])

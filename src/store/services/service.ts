@@ -78,6 +78,11 @@ export interface ServiceContext extends LockHandle {
    * accepting calls, sends its pending replies, and then fails with `reason`.
    */
   restart(reason: Error): void
+  /**
+   * Whether `state` may still lack changes from the other side of a partition that has healed. A caller from that side
+   * can then refer to something that `merge` has not added yet. Also true briefly after the instance has started.
+   */
+  isMerging(): boolean
 }
 
 /** Creates a service instance with the state left by earlier instances. The instance runs until `signal` aborts. */
@@ -237,11 +242,12 @@ export class Service implements AsyncDisposable {
       this.#merges?.end()
       processor.drain(() => withoutContext(() => ending.abort(reason)))
     }
+    const isMerging = (): boolean => this.#merges?.isPending === true || this.#core.engine.status().role === 'joining'
     this.#processor = processor
 
     try {
       await this.#roles.whileStarting(handle, async () => {
-        if (!signal.aborted) instance = await this.#start(state, { fence, signal, restart })
+        if (!signal.aborted) instance = await this.#start(state, { fence, signal, restart, isMerging })
       })
       if (!signal.aborted) this.#serve(instance, processor, endpoint)
       await aborted(signal)
@@ -258,7 +264,9 @@ export class Service implements AsyncDisposable {
       endpoint.close()
       await instance?.close?.()
     }
-    if (!handle.signal.aborted && !isTakenOver(signal.reason)) throw signal.reason
+    if (handle.signal.aborted || isTakenOver(signal.reason)) return
+    // A write that was resent after the role was lost has an unknown outcome, and fails with `ERR_NO_LOADER`.
+    if (!hasCode(signal.reason, 'ERR_NO_LOADER') || host.isCurrent()) throw signal.reason
   }
 
   #serve(instance: ServiceInstance | undefined, processor: CallProcessor, endpoint: ServiceEndpoint): void {

@@ -1,6 +1,8 @@
 /** @module-tag long */
-import type { Job } from 'bullmq'
+import { once } from 'node:events'
+import { type Job, Worker } from 'bullmq'
 import { describe, expect, it } from 'vitest'
+import { createTsunagiBackend } from '../../../src/adapters/bullmq/index.ts'
 import { type QueueNode, QueueNodes, WAIT } from './queue-nodes.ts'
 
 /** Without this option, sending to a disconnected node would end the partition. */
@@ -53,6 +55,37 @@ describe('after a partition', () => {
     })
     for (const job of added) expect(await nameOf(b, job?.id)).toBe(job?.name)
     expect(nodes.cluster.lines('error', '')).toEqual([])
+  })
+
+  it('jobs that finish while the queues are merging are completed, with their progress', async () => {
+    await using nodes = await QueueNodes.create()
+    const a = await nodes.start('a', [], ISOLATED)
+    const b = await nodes.start('b', [a], ISOLATED)
+    await partition(a, b)
+
+    const errors: Error[] = []
+    const started: string[] = []
+    for (const { node, queue } of [a, b]) {
+      // A client turns to the other side's server as soon as it sees it, which is before any merge.
+      const reconnected = once(node.pg('tsunagi_service'), 'join')
+      const processor = async (job: Job): Promise<void> => {
+        started.push(job.name)
+        await reconnected
+        if (job.name === 'reporting') await job.updateProgress(50)
+      }
+      const worker = nodes.track(
+        new Worker('jobs', processor, { connection: node, concurrency: 2 }, createTsunagiBackend),
+      )
+      worker.on('error', (error) => errors.push(error)).on('failed', (_, error) => errors.push(error))
+      for (const name of ['plain', 'reporting']) await queue.add(name, {})
+    }
+    await expect.poll(() => started, WAIT).toHaveLength(4)
+    await heal(nodes, a, b)
+
+    await expect.poll(async () => errors.length > 0 || (await a.queue.getCompletedCount()) === 4, WAIT).toBe(true)
+    expect(errors).toEqual([])
+    expect((await b.queue.getCompleted()).map(({ progress }) => progress).sort()).toEqual([0, 0, 50, 50])
+    expect(started).toHaveLength(4)
   })
 
   it('an id that two unrelated clusters have both used resolves to neither job', async () => {

@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import type { Term } from '../../../src/erlang/term/index.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
-import type { Conflict, StartService } from '../../../src/store/index.ts'
+import type { Conflict, ServiceContext, StartService } from '../../../src/store/index.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { heal, keyValues, POLL, split, takeAll, write } from './service-partition.ts'
 
@@ -39,6 +39,23 @@ describe('after a partition, a service', { timeout: 120_000 }, () => {
     expect(received).toStrictEqual([{ both: 'b', deleted: undefined, [longKey]: { nested: [1] } }])
     expect(await write(b)).toEqual({ same: 0, both: 'a', deleted: 0, rewritten: 'a' })
     expect(cluster.lines('error', '')).toEqual([])
+  })
+
+  it('can tell that it is merging', async () => {
+    await using cluster = await Cluster.create()
+    const contexts: ServiceContext[] = []
+    const seen: boolean[] = []
+    const [a, b] = await openPartitioned(cluster, (state, context) => {
+      contexts.push(context)
+      return keyValues(() => ({ merge: () => void seen.push(context.isMerging()) }))(state, context)
+    })
+    await Promise.all([write(a, { a: 1 }), write(b, { b: 1 })])
+    await heal(a, b)
+
+    await expect.poll(() => seen, POLL).toEqual([true])
+    await expect
+      .poll(() => contexts.filter(({ signal }) => !signal.aborted).map((it) => it.isMerging()), POLL)
+      .toEqual([false])
   })
 
   it('continues with the state of the only side that changed it, without a merge', async () => {
