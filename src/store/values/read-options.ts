@@ -1,5 +1,5 @@
 import { OptionError } from '../../base/errors.ts'
-import { duration } from '../../base/options.ts'
+import { duration, warnOnce } from '../../base/options.ts'
 import { WAIT_OPTIONS, type WaitOptions } from '../../base/wait.ts'
 import type { StoreCore } from './store-core.ts'
 
@@ -23,6 +23,13 @@ export function checkReadOptions({ consistent, timeout }: ReadOptions): boolean 
   const level = consistent ?? false
   if (typeof level === 'boolean' || level === 'strict') return level
   throw new OptionError('consistent', level, "true, false or 'strict'")
+}
+
+/** Warns once if a synchronous read is asked to be consistent. Other arguments, such as an index from `map`, are fine. */
+export function warnIfConsistent(given: unknown, method: string, alternative: string): void {
+  if (!(given as ReadOptions | null)?.consistent) return
+  const advice = `use ${alternative}(), or await catchUp() first`
+  warnOnce(`store.${method}() reads this node's copy, and ignores the \`consistent\` option: ${advice}`)
 }
 
 /** Catches up before a consistent read, and returns the options for the rest of the call. */

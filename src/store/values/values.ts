@@ -10,7 +10,7 @@ import { submitKeepingExpiry } from './conditional-writes.ts'
 import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys, scanNamespace } from './keys.ts'
 import { Lookups } from './lookups.ts'
 import { type ChangeOrDelete, type ChangeValue, deleteKey, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
-import { catchUpForRead, checkReadOptions, READ_OPTIONS, type ReadOptions } from './read-options.ts'
+import { catchUpForRead, checkReadOptions, READ_OPTIONS, type ReadOptions, warnIfConsistent } from './read-options.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 import { StoreWatch, type WatchOptions } from './store-watch.ts'
 import type { Updates } from './updates.ts'
@@ -64,13 +64,17 @@ export class Values {
    * @throws OptionError for an invalid key; TsunagiError `ERR_UNSUPPORTED` with `keep: 'none'`, like all synchronous
    *   reads
    */
-  peek<T extends Sendable = Term>(key: Key): T | undefined {
+  peek<T extends Sendable = Term>(key: Key): T | undefined
+  peek<T extends Sendable = Term>(key: Key, ignored?: unknown): T | undefined {
+    if (ignored !== undefined) warnIfConsistent(ignored, 'peek', 'get')
     this.#core.checkLocalRead('peek', 'get')
     return this.#core.liveNow(this.#engineKey(key))?.value as T | undefined
   }
 
   /** Whether the key has a value, even if that is `undefined`. @throws OptionError for an invalid key */
-  has(key: Key): boolean {
+  has(key: Key): boolean
+  has(key: Key, ignored?: unknown): boolean {
+    if (ignored !== undefined) warnIfConsistent(ignored, 'has', 'getEntry')
     this.#core.checkLocalRead('has', 'getEntry')
     return this.#core.liveNow(this.#engineKey(key)) !== undefined
   }
@@ -81,7 +85,9 @@ export class Values {
    *
    * @throws OptionError for an invalid key
    */
-  entry<T extends Sendable = Term>(key: Key): StoreEntry<T> | undefined {
+  entry<T extends Sendable = Term>(key: Key): StoreEntry<T> | undefined
+  entry<T extends Sendable = Term>(key: Key, ignored?: unknown): StoreEntry<T> | undefined {
+    if (ignored !== undefined) warnIfConsistent(ignored, 'entry', 'getEntry')
     this.#core.checkLocalRead('entry', 'getEntry')
     const entry = this.#core.liveNow(this.#engineKey(key))
     return entry === undefined || entry.missingBytes !== undefined ? undefined : toStoreEntry<T>(entry)

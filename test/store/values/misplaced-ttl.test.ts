@@ -41,6 +41,20 @@ it("rejects a TTL for a service's state, which cannot expire", async () => {
   for (const ttl of [200, { ttl: 200 }]) await expect(node.service('cache').call(ttl)).rejects.toThrow(/cannot expire/)
 })
 
+it.each(['peek', 'has', 'entry'] as const)('warns once that %s ignores `consistent`', async (method) => {
+  await using cluster = await startCluster(1)
+  const store = (cluster.nodes[0] as TsunagiNode).store()
+
+  using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+  for (const harmless of [1, null, { consistent: false }]) Reflect.apply(store[method], store, ['key', harmless])
+  expect(warn).not.toHaveBeenCalled()
+
+  for (const consistent of [true, 'strict']) Reflect.apply(store[method], store, ['key', { consistent }])
+  expect(warn.mock.calls).toEqual([
+    [expect.stringContaining(`store.${method}() reads this node's copy`), expect.anything()],
+  ])
+})
+
 it('warns once about a number that cannot be a TTL', async () => {
   await using cluster = await startCluster(1)
   const store = (cluster.nodes[0] as TsunagiNode).store()
