@@ -1,10 +1,12 @@
 /** @module-tag long */
 import { setTimeout as pause } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
+import { silentLogger } from '../../src/base/logger.ts'
 import { staticNodes } from '../../src/cluster/index.ts'
 import { listNames } from '../../src/erlang/epmd/client.ts'
 import { atom } from '../../src/erlang/term/index.ts'
 import { type From, noReply, type Pid, type TsunagiNode } from '../../src/index.ts'
+import { startCluster } from '../../src/testing/index.ts'
 import { Cluster, event } from '../support/cluster.ts'
 
 const ample = { timeout: 60_000 }
@@ -28,6 +30,23 @@ function slow() {
 }
 
 describe('leave', () => {
+  it('names a frozen peer that it waits for', async () => {
+    const warnings: string[] = []
+    const logger = { ...silentLogger, warn: (_: unknown, message: string) => void warnings.push(message) }
+    await using cluster = await startCluster(2, { logger })
+    const [leaving, frozen] = cluster.nodes
+    await Promise.all(cluster.nodes.map((node) => node.store().ready({ nodes: 1, ...ample })))
+    cluster.pause(frozen)
+    await leaving.store().put('key', 1, { durability: 'local' })
+
+    const left = leaving.leave(patient)
+
+    await expect.poll(() => warnings, ample).toContainEqual(expect.stringContaining(`${frozen.name} does not respond`))
+    cluster.resume(frozen)
+    await left
+    expect(warnings.filter((text) => text.includes('leave() is still waiting'))).toHaveLength(1)
+  })
+
   it('releases the name immediately, keeps links until in-flight calls finish, and then closes', async () => {
     await using cluster = await Cluster.create()
     // This node runs the EPMD, and stays.

@@ -26,6 +26,8 @@ import { Peers, type Transport } from './peers.ts'
 const FLUSH_TIMEOUT_MS = 1000
 /** How often a leaving node checks whether calls are still running. */
 const DRAIN_POLL_INTERVAL_MS = 20
+/** How often a leaving node looks for unresponsive peers. */
+const SLOW_LEAVE_CHECK_MS = 1500
 
 /** The resources that a node is built on, available once its name is registered. */
 export interface NodeResources {
@@ -244,6 +246,7 @@ export class NodeCore {
     const left = (limitMs: number): number => Math.max(0, limitMs - elapsed())
     const wait = (ms: number) => pause(ms, clock, this.#closing.signal, { keepAlive: true })
 
+    const stopWatching = this.#reportSilentPeers()
     let unusedMs: number | undefined
     try {
       // An unresponsive EPMD must not delay the shutdown.
@@ -261,8 +264,27 @@ export class NodeCore {
       }
     } catch (error) {
       if (!this.#closing.signal.aborted) throw error
+    } finally {
+      stopWatching()
     }
     return Math.min(unusedMs ?? left(deadlineMs), left(handoverMs))
+  }
+
+  /** Names each unresponsive peer once if leaving takes long, until the returned function is called. */
+  #reportSilentPeers(): () => void {
+    const { clock, logger } = this.options
+    const reported = new Set<string>()
+    const check = (): void => {
+      for (const peer of Array.from(this.peers.links, (link) => link.peer.name)) {
+        this.health.probe(peer)
+        if (!this.health.isSuspect(peer) || reported.has(peer)) continue
+        reported.add(peer)
+        logger.warn({ peer }, `leave() is still waiting, and ${peer} does not respond: it may be frozen or overloaded`)
+      }
+      timer = clock.after(SLOW_LEAVE_CHECK_MS, check)
+    }
+    let timer = clock.after(SLOW_LEAVE_CHECK_MS, check)
+    return () => timer.cancel()
   }
 
   /** Resolves once the peers know that this node is leaving and everything they sent earlier has arrived. */
