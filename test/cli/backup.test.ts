@@ -172,7 +172,7 @@ describe('exporting and importing through nodes', () => {
 
   it('respects the access option', async () => {
     await open('old', { access: 'read' })
-    expect(await succeed('export', OLD)).toContain('The store is empty')
+    expect(await succeed('export', OLD)).toContain('The store is empty. Its name (--store) may be wrong.')
     expect(await fail('import', OLD)).toContain("has access: 'read'")
   })
 

@@ -1,13 +1,14 @@
 import { randomUUID } from 'node:crypto'
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { printable } from '../../base/terminal-text.ts'
+import { POSTGRES_URL } from '../../cluster/strategies/postgres-database.ts'
 import { type BackupEntry, backupError, isFunctionKey, isHeadKey, paginate } from '../../store/backup/backup-entry.ts'
 import type { BackupSteps } from '../../store/backup/backup-steps.ts'
 import { count, report } from '../output.ts'
 import { onInterrupt } from '../wait.ts'
 import { BackupFile, writeBackupFile } from './backup-file.ts'
 import { Progress } from './progress.ts'
-import { type TargetOptions, withTarget } from './target.ts'
+import { REDIS_URL, type TargetOptions, withTarget } from './target.ts'
 
 interface ImportOptions extends Omit<TargetOptions, 'store'> {
   readonly store?: string
@@ -31,9 +32,16 @@ export async function exportStore(source: string, file: string, options: TargetO
     }),
   )
 
-  const hint = keys === 0 ? '\nThe store is empty. Check its name with --store.' : ''
+  const hint = keys === 0 ? `\n${emptyStoreHint(source)}` : ''
   const text = printable(`exported ${count(keys, 'key')} of ${store} from ${location} to ${file}`)
   report(options, { store, source: location, file, keys }, text + hint)
+}
+
+/** Opening a store that does not exist creates it, so a wrong name looks like an empty store. */
+function emptyStoreHint(source: string): string {
+  const hint = 'The store is empty. Its name (--store)'
+  if (REDIS_URL.test(source)) return `${hint} or prefix (--prefix) may be wrong.`
+  return POSTGRES_URL.test(source) ? `${hint} or schema (--schema) may be wrong.` : `${hint} may be wrong.`
 }
 
 async function* readPages(

@@ -18,6 +18,8 @@ import { type CliNodeOptions, inProcess, withCliNode } from '../cli-node.ts'
 import { UsageError } from '../usage-error.ts'
 import { checkDirectoryIsFree, copyStoreFiles, findStoreDirectory } from './store-directory.ts'
 
+export const REDIS_URL = /^rediss?:/
+
 /** The store that a command exports or imports. */
 export interface TargetOptions extends CliNodeOptions {
   readonly store: string
@@ -40,7 +42,7 @@ export async function withTarget<T>(target: string, options: TargetOptions, acti
   if (!/[@:]/.test(target)) {
     throw new UsageError(`${target} is neither a node name nor a URL`, `For a directory, write file:${target}`)
   }
-  if (prefix !== undefined && !/^rediss?:/.test(target)) {
+  if (prefix !== undefined && !REDIS_URL.test(target)) {
     throw new UsageError(
       '--prefix applies only to a Redis URL',
       'It is the `prefix` option of redis(), not a key filter',
