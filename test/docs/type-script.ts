@@ -11,8 +11,8 @@ interface Line {
   readonly untyped?: boolean
 }
 
-/** Errors that JavaScript cannot avoid: implicit `any` types, and values of type `unknown`. */
-const UNTYPED = /^TS70(05|06|31|34):|'unknown'/
+/** Errors that JavaScript cannot avoid: implicit `any` types, values of type `unknown`, and a missing `override`. */
+const UNTYPED = /^TS70(05|06|31|34):|^TS4114:|'unknown'/
 
 /**
  * Joins a page's blocks into one program, in reading order. Each block sees the names declared above it, and may shadow
@@ -92,6 +92,7 @@ export class Programs {
       '@opentelemetry',
       '@nats-io/transport-node',
       'hono',
+      '@hono',
       'pino',
       'keyv',
       'node-cron',
