@@ -8,8 +8,9 @@ export type Stub = (...args: unknown[]) => unknown
 
 /** The target of every proxy. A plain object would be sent as `{}`, whereas the encoder rejects a class instance. */
 class RemoteProxy {
+  /** Having a tag keeps `instances: 'json'` from copying a proxy. This value leaves `String(proxy)` as usual. */
   get [Symbol.toStringTag](): string {
-    return 'RemoteProxy'
+    return 'Object'
   }
 }
 
