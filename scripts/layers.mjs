@@ -43,10 +43,10 @@ const LAYERS = {
   'store/backup': { layers: [...UP_TO_LOCKS, 'store/functions'] },
   store: { layers: UP_TO_STORE },
   'engines/mesh': { layers: [...UP_TO_NODE, 'store/engine'] },
-  'engines/nats': { layers: [...UP_TO_ENGINE, 'pubsub'], packages: ['@nats-io/*'] },
+  'engines/nats': { layers: [...UP_TO_ENGINE, 'pubsub'], files: ['node/internals.ts'], packages: ['@nats-io/*'] },
   'engines/database': {
     layers: UP_TO_ENGINE,
-    files: ['cluster/strategies/postgres-{database,client}.ts'],
+    files: ['node/internals.ts', 'cluster/strategies/postgres-{database,client}.ts'],
     packages: ['ioredis'],
   },
   actors: { layers: [...UP_TO_STORE, 'calls', 'pubsub'] },

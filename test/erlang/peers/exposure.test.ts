@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { type NetworkExposure, isWeakCookie, randomCookie, warnIfExposed } from '../../../src/erlang/peers/access.ts'
+import { isWeakCookie, type NetworkExposure, randomCookie, warnIfExposed } from '../../../src/erlang/peers/access.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { LogBook } from '../process/network.ts'
 
