@@ -7,12 +7,12 @@ const node = await startNode({
   cookie: 'hello',
   connectTo: loader,
 })
-process.once('SIGINT', () => node.leave())
 
 // A node runs functions only from the nodes that it lists in `from`.
 const from = [loader, 'app2@127.0.0.1', 'app3@127.0.0.1']
 const store = node.store({ loader, functions: { from } })
 await store.ready({ timeout: Infinity })
+process.once('SIGINT', () => node.leave())
 
 console.log(await store.get('hello', () => `world, from ${node.name}`))
 console.log(await store.call('sum', [1, 4], () => (a, b) => a + b))

@@ -1,6 +1,7 @@
 // The discovery settings of gen_cluster and KantanCluster. Unlike libcluster's, they are read leniently: a setting that
-// cannot be used is reported as ignored, because files with such settings have always loaded.
+// cannot be used is logged and listed as ignored, because files with such settings have always loaded.
 import { OptionError } from '../base/errors.ts'
+import { stderrLogger } from '../base/logger.ts'
 import { dns, dnsSrv, epmd, localEpmd, staticNodes } from '../cluster/index.ts'
 import { isAtom, isTuple, type Term } from '../erlang/term/index.ts'
 import type { StartOptions } from '../start/tsunagi.ts'
@@ -17,6 +18,9 @@ const READERS: Readonly<Record<string, Reader>> = { gen_cluster: readGenCluster,
 /** The applications whose sections {@link libraryDiscovery} reads. */
 export const LIBRARIES: readonly string[] = Object.keys(READERS)
 
+/** Not `gen_cluster`, which a program may have given to a topology of its own. */
+const TOPOLOGY_NAME = 'sys.config'
+
 /** How much longer than its DNS query a lookup may take, as with the defaults of `dns` and of a topology. */
 const LOOKUP_MARGIN_MS = 1000
 
@@ -32,6 +36,8 @@ export function libraryDiscovery(library: string, section: Settings): { options:
     return { options, ignored: pathsOf([...unused, ...settings.values()]) }
   } catch (error) {
     if (!(error instanceof ConfigError || error instanceof OptionError)) throw error
+    // Nobody may read `ignored`, and a node without discovery would wait for its peers in silence.
+    stderrLogger.warn({ library }, `the settings of ${library} were ignored, so they find no nodes: ${error.message}`)
     return { options: {}, ignored: pathsOf(section.values()) }
   }
 }
@@ -60,7 +66,7 @@ function readGenCluster(settings: Settings, unused: Setting[]): StartOptions {
   if (discovery === undefined) return {}
   const interval = settings.take('refresh_interval_ms')?.time('milliseconds')
   const topology = { ...toTopology(discovery, unused), ...(interval !== undefined && { interval }) }
-  return { topologies: { gen_cluster: topology } }
+  return { topologies: { [TOPOLOGY_NAME]: topology } }
 }
 
 function toTopology(discovery: Setting, unused: Setting[]): TopologyOptions {

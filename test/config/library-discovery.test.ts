@@ -1,7 +1,14 @@
-import { describe, expect, it } from 'vitest'
+/** @module-tag isolated */
+import { beforeEach, describe, expect, it, vi } from 'vitest'
+import { stderrLogger } from '../../src/base/logger.ts'
+import { dns, dnsSrv } from '../../src/cluster/strategies/dns.ts'
 import { loadConfig } from '../../src/config/index.ts'
 import { Cluster } from '../support/cluster.ts'
 import { Folder } from './folder.ts'
+
+vi.mock(import('../../src/cluster/strategies/dns.ts'), { spy: true })
+const warn = vi.spyOn(stderrLogger, 'warn').mockImplementation(() => {})
+beforeEach(() => void vi.clearAllMocks())
 
 async function load(sections: string, env: Record<string, string> = {}) {
   using folder = new Folder({ 'sys.config': `[${sections}].` })
@@ -22,21 +29,36 @@ describe("gen_cluster's section of a sys.config", () => {
     ['{gc_discover_dns_srv, #{domain => "_dist._tcp.app.test", lookup_timeout => infinity}}', 'dnsSrv'],
   ])('turns %s into %s', async (discovery, name) => {
     const { options, ignored } = await genCluster(`{discovery, ${discovery}}`)
-    expect(options.topologies).toEqual({ gen_cluster: { strategy: expect.objectContaining({ name }) } })
+    expect(options.topologies).toEqual({ 'sys.config': { strategy: expect.objectContaining({ name }) } })
     expect(ignored).toEqual([])
+  })
+
+  it('passes the address type and the kind of host name to the strategy', async () => {
+    await genCluster('{discovery, {dns, #{domain => "app.test", ipv6 => true, host_type => hostname}}}')
+    expect(dns).toHaveBeenCalledWith({ query: 'app.test', types: ['AAAA'], names: 'hostname' })
+    await genCluster('{discovery, {dns, #{domain => "app.test", record_type => srv}}}')
+    expect(dnsSrv).toHaveBeenCalledWith({ query: 'app.test', types: ['A'] })
+  })
+
+  it('logs why it is left out', async () => {
+    await genCluster(`${STATIC}, {refresh_interval_ms, soon}`)
+    expect(warn).toHaveBeenCalledWith(
+      { library: 'gen_cluster' },
+      expect.stringContaining('refresh_interval_ms: expected'),
+    )
   })
 
   it('keeps its interval, and gives a lookup more time than its DNS query', async () => {
     const discovery = '{discovery, {dns, #{domain => "app.test", lookup_timeout => 8000}}}'
     const { options } = await genCluster(`${discovery}, {refresh_interval_ms, infinity}, {dist, {gc_dist_erl, []}}`)
-    expect(options.topologies?.gen_cluster).toMatchObject({ interval: Number.POSITIVE_INFINITY, timeout: 9000 })
+    expect(options.topologies?.['sys.config']).toMatchObject({ interval: Number.POSITIVE_INFINITY, timeout: 9000 })
   })
 
   it('lists the settings that it does not know, at any depth', async () => {
     const { options, ignored } = await genCluster(
       '{discovery, {dns, #{domain => "a.test", lookup_opts => []}}}, {x, 1}',
     )
-    expect(options.topologies).toHaveProperty('gen_cluster')
+    expect(options.topologies).toHaveProperty(['sys.config'])
     expect(ignored).toEqual(['gen_cluster.discovery.lookup_opts', 'gen_cluster.x'])
   })
 
@@ -74,7 +96,7 @@ describe("KantanCluster's section of a sys.config", () => {
   it("adds its topologies to gen_cluster's", async () => {
     const topologies = "{topologies, [{local, [{strategy, 'Elixir.Cluster.Strategy.LocalEpmd'}]}]}"
     const { options } = await load(`{gen_cluster, [${STATIC}]}, {kantan_cluster, [${topologies}]}`)
-    expect(Object.keys(options.topologies ?? {})).toEqual(['gen_cluster', 'local'])
+    expect(Object.keys(options.topologies ?? {})).toEqual(['sys.config', 'local'])
   })
 })
 
@@ -85,7 +107,7 @@ it.each([
 ])('both sections are left out and listed if %s configures discovery', async (_title, more, env) => {
   const sections = `{gen_cluster, [${STATIC}]}, {kantan_cluster, [{connect_to, 'b@127.0.0.1'}]}${more}`
   const { options, ignored } = await load(sections, env)
-  expect(options.topologies ?? {}).not.toHaveProperty('gen_cluster')
+  expect(options.topologies ?? {}).not.toHaveProperty(['sys.config'])
   expect(options.connectTo ?? []).not.toContain('b@127.0.0.1')
   expect(ignored).toEqual(['gen_cluster.discovery', 'kantan_cluster.connect_to'])
 })

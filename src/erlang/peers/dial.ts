@@ -102,7 +102,7 @@ export async function findPeer(
 ): Promise<{ readonly port: number; readonly ours: boolean }> {
   const { host, alive } = splitNodeName(peerName) as NodeName
   if (epmdPort === undefined) {
-    const reason = `${peerName} has no port, and this node does not use EPMD: specify it as ${peerName}:PORT`
+    const reason = `${peerName} has no port, and this node does not use EPMD: specify it as ${peerName}:PORT, or set the strategy's \`port\` option`
     throw new ConnectError('ERR_CONNECT_EPMD', peerName, reason, { permanent: true })
   }
 
