@@ -64,9 +64,10 @@ export function shedLateCalls(
     if (!(turn instanceof CallTurn) || !type.methods.has(turn.name)) return false
     if (turn.isShed) return true
 
-    const waited = next.startedAt + startsIn - (turn.queuedAt ?? next.startedAt)
-    const left = (turn.call.remainingMs ?? Number.POSITIVE_INFINITY) - startsIn
-    if (left >= waited || left >= type.times.estimate(turn.name) + REPLY_SHARE * waited) return false
+    const waited = next.startedAt - (turn.queuedAt ?? next.startedAt)
+    const left = turn.call.remainingMs ?? Number.POSITIVE_INFINITY
+    const needed = startsIn + type.times.estimate(turn.name) + REPLY_SHARE * (waited + startsIn)
+    if (left >= waited || left >= needed) return false
     // The rejection promises that the call has not run.
     if ((turn.header.flags & REPEATED) !== 0 || turn.call.isCanceled || replies.hasPassed(turn.header)) return false
 

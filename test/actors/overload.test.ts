@@ -63,6 +63,22 @@ describe('an actor with default options', () => {
     expect(ranBeforeReply[5]).toBeLessThan(15)
   })
 
+  it('answers a burst after one slow call to another actor of its class', async () => {
+    const clock = new FakeClock()
+    class Account extends Actor {
+      lookUp(ms: number): Promise<void> {
+        return new Promise((resolve) => clock.after(ms, resolve))
+      }
+    }
+    const { node, passUntil } = await startObservedHost({ Account }, {}, { clock })
+    await passUntil(node.actor<Account>('Account', 'unlucky', { timeout: 60_000 }).lookUp(20_000))
+
+    const healthy = node.actor<Account>('Account', 'healthy')
+    const outcomes = await passUntil(Promise.allSettled(range(10).map(() => healthy.lookUp(1))))
+
+    expect(outcomes.filter(({ status }) => status === 'rejected')).toEqual([])
+  })
+
   it('runs a burst that it can finish within the timeout', async () => {
     const { post, ran, passUntil } = await start()
 
