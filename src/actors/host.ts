@@ -172,18 +172,20 @@ export class ActorHost implements ActivationHost {
   }
 
   /**
-   * Waits for the background work of the classes that have a `gracePeriod`, and for the running turns, which may queue
-   * some. Meanwhile the other actors move as their calls arrive, so that new work starts on the hosts that stay.
-   * Rejects if the host closes first.
+   * Waits for the background work of the classes that have a `gracePeriod`, and for the turns that are running or
+   * queued now, which may start some. Meanwhile the other actors move as their calls arrive, so that new work starts on
+   * the hosts that stay. Rejects if the host closes first.
    */
   async finishWork(hasSuccessor: (className: string) => boolean, closing: AbortSignal): Promise<void> {
     const { clock } = this.environment
     const startedAt = clock.now()
     const hasTime = ({ gracePeriod }: HostedClass): boolean => clock.now() - startedAt < gracePeriod
-    const turns = [...this.#live.values()].flatMap((each) => (each.running ? [[each, each.running] as const] : []))
+    const turnsOf = ({ running, mailbox }: Activation): Turn[] => (running ? [running, ...mailbox] : mailbox)
+    const actors = [...this.#live.values()].filter(({ isIdle, type }) => !isIdle && hasTime(type))
+    const accepted = new Set(actors.flatMap(turnsOf))
     const isBusy = (): boolean =>
-      turns.some(
-        ([activation, turn]) => activation.running === turn && !activation.isStopped && hasTime(activation.type),
+      actors.some(
+        (each) => !each.isStopped && hasTime(each.type) && turnsOf(each).some((turn) => accepted.has(turn)),
       ) || [...this.tasks].some(({ owner }) => hasTime(owner.type))
 
     this.#hasSuccessor = hasSuccessor

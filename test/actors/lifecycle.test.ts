@@ -5,6 +5,7 @@ import { createLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { Actor, StorageActor, type TsunagiNode } from '../../src/index.ts'
 import { type Store, storeInternals } from '../../src/store/store.ts'
+import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { EVENTUALLY, Log, liveActors, range, startHosts } from './hosts.ts'
 import { collect, startObservedHost } from './observed-host.ts'
 
@@ -107,6 +108,33 @@ describe('a grace period', () => {
     await leaving
 
     expect(await order.read()).toEqual(['shipped', next.name])
+  })
+
+  it('waits for the work of a call that is still queued when it begins', async () => {
+    const clock = new FakeClock()
+    const sleep = (): Promise<void> => new Promise((resolve) => clock.after(1000, resolve))
+    const starting = deferred()
+    let isDone = false
+    class Chat extends Actor {
+      protected override onStart(): Promise<void> {
+        starting.resolve()
+        return sleep()
+      }
+      async ask(): Promise<void> {
+        await sleep()
+        this.runInBackground(async () => {
+          await sleep()
+          await this.runExclusive(() => (isDone = true))
+        })
+      }
+    }
+    const { node, logged, passUntil } = await startObservedHost({ Chat }, { gracePeriod: 20_000 }, { clock })
+    const asking = node.actor<Chat>('Chat', 'a').ask()
+    await passUntil(starting.promise)
+
+    await passUntil(Promise.all([asking, node.leave()]))
+
+    expect([isDone, logged]).toEqual([true, []])
   })
 
   it('still starts actors if no host stays', async () => {
