@@ -1,7 +1,7 @@
 // An actor has up to two keys in the store, besides its storage (see `store/engine/actor-keys.ts`):
 //
 //   actor:Class:Id   [Format, Owner, Alarm, [] | [State], [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]],
-//                     AlarmFailures, StorageId, [CreatedAt, Deletions]]. The last three are optional.
+//                     AlarmFailures, StorageId, [CreatedAt, Deletions, FirstVersion?]]. The last three are optional.
 //   alarm:Class:Id   Alarm, in milliseconds since 1970. Hosts watch these keys, so they need not read every record.
 import { randomBytes } from 'node:crypto'
 import { TsunagiError } from '../base/errors.ts'
@@ -21,8 +21,9 @@ const FORMAT = 1
 /**
  * When a record first had data, in milliseconds since 1970, and how often the actor has been deleted since. A merge
  * uses it to tell an older actor from a new one with the same address, and a deleted actor from an empty one.
+ * The second commit adds the version of the first, which tells whether another side has seen the actor: see `succeeds`.
  */
-export type Origin = readonly [createdAt: number, deletions: number]
+export type Origin = readonly [createdAt: number, deletions: number, firstVersion?: string]
 
 /** Hosts before 0.6.0 ignore the origin and do not write it back. Their actors count as the oldest. */
 const UNKNOWN_ORIGIN: Origin = [0, 0]

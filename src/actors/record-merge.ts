@@ -6,6 +6,8 @@
 //   - The loser's keys move into the winner's storage, where they never replace a key.
 //   - Only if the winner has deleted the loser are the loser's keys dropped.
 //
+// The store itself drops a deleted actor's record in favor of a successor with another origin: see `succeeds`.
+//
 // Every host that learns of the conflict does this, so that no single failure prevents it. Each step is a
 // compare-and-set on the record, which makes the hosts' attempts idempotent and fences any live instance. A marker
 // lasts until the last key has moved, so any host can resume, and no host starts the actor in the meantime.

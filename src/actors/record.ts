@@ -114,8 +114,8 @@ export class ActorRecord {
 
   /** Deletes the state and the storage. */
   clear(): void {
-    const [createdAt, deletions] = this.#origin ?? [this.#committer.wallClock(), 0]
-    this.#origin = [createdAt, deletions + 1]
+    const [createdAt, deletions, ...rest]: Origin = this.#origin ?? [this.#committer.wallClock(), 0]
+    this.#origin = [createdAt, deletions + 1, ...rest]
     this.state = undefined
     this.#deletedStorageId = this.storageId
     this.storageId = undefined
@@ -177,6 +177,9 @@ export class ActorRecord {
     this.#queuedKeys = undefined
 
     const { owner, alarm, state, alarmFailures, storageId } = this
+    if (this.#origin?.length === 2 && this.version !== undefined) {
+      this.#origin = [this.#origin[0], this.#origin[1], this.version.toString()]
+    }
     if (hasData(this)) this.#origin ??= [this.#committer.wallClock(), 0]
     const fields = {
       owner,

@@ -138,6 +138,28 @@ describe("a conflict between an actor's records", () => {
     await expect.poll(() => channel.read(), EVENTUALLY).toEqual({ topic: 'kept', values: { own: 'yes', moved: 'yes' } })
   })
 
+  it.each([0, 1])('keeps the successor on side %i of a deleted actor whose record has expired', async (side) => {
+    await using cluster = await startCluster(2, { logger: silentLogger })
+    const [live, stale] = [cluster.nodes[side], cluster.nodes[1 - side]] as [TsunagiNode, TsunagiNode]
+    const channelOn = (node: TsunagiNode) => node.actor<Channel>('Channel', 'a')
+    for (const node of cluster.nodes) await node.hostActors({ Channel })
+    await channelOn(live).write('deleted')
+    await live.stopActor('Channel', 'a')
+    for (const node of cluster.nodes) await coreOf(node).catchUp()
+
+    cluster.partition([stale])
+    await live.deleteActor('Channel', 'a')
+    await live.stores()[0]?.delete(KEY)
+    await channelOn(live).write('successor')
+    expect((await channelOn(stale).read()).topic).toBe('deleted')
+    for (const node of cluster.nodes) await node.stores()[0]?.put(node.name, true)
+    await cluster.heal()
+
+    await expect.poll(() => live.stores()[0]?.peek(stale.name), EVENTUALLY).toBe(true)
+    await expect.poll(() => stale.stores()[0]?.peek(live.name), EVENTUALLY).toBe(true)
+    for (const node of cluster.nodes) expect((await channelOn(node).read()).topic).toBe('successor')
+  })
+
   it('loses nothing when an empty node starts before the node with the data', { tags: ['long'] }, async () => {
     const root = mkdtempSync(join(tmpdir(), 'tsunagi-actors-'))
     onTestFinished(() => rmSync(root, { recursive: true, force: true }))

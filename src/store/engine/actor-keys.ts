@@ -1,5 +1,6 @@
-// The keys of the actors' store, which backups must also understand. `docs/internals/formats.md` describes the values.
+// The keys of the actors' store, which backups and merges must also understand. `docs/internals/formats.md` describes the values.
 import { decode } from '../../erlang/term/index.ts'
+import { Version } from './version.ts'
 
 /** Prefix of actors' records. The actor's address follows. */
 export const RECORD_PREFIX = 'actor:'
@@ -21,4 +22,26 @@ export function storagePrefix(storageId: string): string {
 export function storageIdOf(record: { readonly bytes: Uint8Array } | undefined): string | undefined {
   const term = record === undefined || record.bytes.length === 0 ? undefined : decode(record.bytes)
   return Array.isArray(term) && term[0] === STORAGE_FORMAT && typeof term[6] === 'string' ? term[6] : undefined
+}
+
+/**
+ * Whether `record` belongs to an actor that was created after the actor in `other` had been deleted. A deleted record
+ * expires, so the only lasting evidence is that the side with the newer actor has seen the older one.
+ *
+ * @param seen the version vector of the side that has `record`
+ */
+export function succeeds(record: Uint8Array, other: Uint8Array, seen: { covers(version: Version): boolean }): boolean {
+  const [[createdAt], [otherCreatedAt, , firstVersion]] = [originOf(record), originOf(other)]
+  const version = typeof firstVersion === 'string' ? Version.parse(firstVersion) : undefined
+  return version !== undefined && Number(createdAt) > Number(otherCreatedAt) && seen.covers(version)
+}
+
+/** Empty unless the value is a record with an origin. Other stores may use the same keys for any value. */
+function originOf(bytes: Uint8Array): readonly unknown[] {
+  try {
+    const term = decode(bytes)
+    return Array.isArray(term) && Array.isArray(term[7]) ? term[7] : []
+  } catch {
+    return []
+  }
 }

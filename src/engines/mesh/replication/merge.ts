@@ -1,5 +1,6 @@
 import { getOrAdd } from '../../../base/maps.ts'
 import { isIntegerTag } from '../../../erlang/term/decoder.ts'
+import { RECORD_PREFIX, succeeds } from '../../../store/engine/actor-keys.ts'
 import { serviceHeadKey } from '../../../store/engine/service-keys.ts'
 import { extractOwnerId, type StoredEntry } from '../../../store/engine/stored-entry.ts'
 import type { Version } from '../../../store/engine/version.ts'
@@ -160,6 +161,9 @@ export class Merge {
     if (this.#theirs.covers(own.version) || (isSeenThere && !isSeenHere)) merged.take(entry)
     // If only one side has seen the other's value, that side overwrote it, so there is no conflict.
     else if (isSeenHere !== isSeenThere) merged.keep(own)
+    // Nor is there one with an actor that has been deleted. The hosts would resolve it in favor of the older actor.
+    else if (key.startsWith(RECORD_PREFIX) && succeeds(own.bytes, bytes, vector)) merged.keep(own)
+    else if (key.startsWith(RECORD_PREFIX) && succeeds(bytes, own.bytes, this.#theirs)) merged.take(entry)
     else this.#undecided.push(entry)
   }
 
