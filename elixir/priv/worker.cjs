@@ -2311,6 +2311,7 @@ var FALSE = atom("false");
 var NIL_ATOM = atom("nil");
 var UNDEFINED = atom("undefined");
 var REGISTERED = atom("registered");
+var ANY_KEYS_EXTRA_DEPTH = 6;
 var hasOwn = Object.prototype.hasOwnProperty;
 var float = new DataView(new ArrayBuffer(8));
 var Encoder = class {
@@ -2623,7 +2624,7 @@ var Encoder = class {
 	}
 	#plain(value, depth) {
 		if (seenRecords.any && this.#ectoRecord(value, depth)) return;
-		if (this.anyKeys && !Object.keys(value).every(fitsAtom)) return this.#struct(objectStruct(value), depth);
+		if (this.anyKeys && !Object.keys(value).every(fitsAtom)) return this.#struct(objectStruct(value), depth + ANY_KEYS_EXTRA_DEPTH);
 		if (depth >= 2e3) throw tooDeep();
 		const out = this.out;
 		const at = out.position - out.start;

@@ -31,28 +31,18 @@ export function encodePortable(value: unknown, types: TypeRegistry | undefined):
 /** Takes a snapshot of a value, whose objects can have any keys. @throws EncodeError */
 export function encodeCallValue(value: unknown, types: TypeRegistry | undefined): EncodedTerm {
   if (value instanceof EncodedTerm) return value
-  return withPlainInstances(value, types, (plain) => {
-    try {
-      return encodePortable(plain, types)
-    } catch (error) {
-      if (!(error instanceof EncodeError)) throw error
-      return new AnyKeysTerm(encodeTerm(callValue(plain), ANY_KEYS, types).bytes, [], [])
-    }
-  })
+  const plain = withPlainInstances(value, types)
+  try {
+    return encodePortable(plain, types)
+  } catch (error) {
+    if (!(error instanceof EncodeError)) throw error
+    return new AnyKeysTerm(encodeTerm(callValue(plain), ANY_KEYS, types).bytes, [], [])
+  }
 }
 
-/** Applies the `instances` option, but only to a value that cannot be sent without it. */
-function withPlainInstances(
-  value: unknown,
-  types: TypeRegistry | undefined,
-  encode: (value: unknown) => EncodedTerm,
-): EncodedTerm {
-  try {
-    return encode(value)
-  } catch (error) {
-    if (!(error instanceof EncodeError) || types?.sendsInstances !== true) throw error
-    return encode(toPlainInstances(value, types))
-  }
+/** Applies the `instances` option. Even a value that could be sent is converted, since its `toJSON` may hide a secret. */
+function withPlainInstances(value: unknown, types: TypeRegistry | undefined): unknown {
+  return types?.sendsInstances === true ? toPlainInstances(value, types) : value
 }
 
 const OUTCOMES = {
@@ -90,7 +80,7 @@ export function reportUnsendable(
 /** Takes a snapshot of an actor's result, which is stored in case the call is repeated. @throws EncodeError */
 export function encodeStoredResult(result: unknown, method: string, types: TypeRegistry | undefined): EncodedTerm {
   try {
-    return withPlainInstances(result, types, (plain) => encodePortable(plain, types))
+    return encodePortable(withPlainInstances(result, types), types)
   } catch (error) {
     throw reportUnsendable(error, method, 'result', types)
   }

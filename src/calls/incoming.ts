@@ -225,11 +225,11 @@ export class IncomingCall implements ServedCall {
 
   #sendResult(value: unknown): void {
     try {
-      this.#sendLast(RESULT, callValue(value))
+      if (this.#caller.core.options.types?.sendsInstances !== true) return this.#sendLast(RESULT, callValue(value))
     } catch (error) {
       if (!(error instanceof EncodeError)) throw error
-      this.#sendLast(RESULT, this.#encode(value, 'result') as unknown as Term)
     }
+    this.#sendLast(RESULT, this.#encode(value, 'result') as unknown as Term)
   }
 
   #encode(value: unknown, part: 'result' | 'item'): EncodedTerm {

@@ -1,3 +1,4 @@
+import { bindContext } from '../base/async-context.ts'
 import { OptionError } from '../base/errors.ts'
 import { fn, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import type { Interceptor } from './current-call.ts'
@@ -69,7 +70,10 @@ function guardStream(source: AsyncIterable<unknown>, guard: CallGuard): AsyncIte
     if (step.done === true) await end()
     return step
   }
-  return toIterable({ next, close: () => end().then(ignore, ignore) })
+  const close = (): Promise<void> => end().then(ignore, ignore)
+  // The interceptor may drop this stream, or wrap it in a generator that never starts.
+  reader.onCallEnd?.(bindContext(close))
+  return toIterable({ next, close, onCallEnd: reader.onCallEnd })
 }
 
 function ignore(): void {}

@@ -188,7 +188,7 @@ function bindStream(
     const step = await pull()
     return step.done === true || validate === undefined ? step : { value: await validate(step.value) }
   }
-  return toIterable({ next, close })
+  return toIterable({ next, close, onCallEnd: (callback) => call.onEnd(callback) })
 }
 
 /** Applies {@link bindStream} to the stream that a promise may resolve to. */

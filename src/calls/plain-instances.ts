@@ -1,5 +1,5 @@
-// The `instances: 'json'` option. Unlike `jsonTerm`, this leaves alone every value that can be sent as it is, such as a
-// `Date` or a registered type, so that the option changes nothing that works without it.
+// The `instances: 'json'` option. Unlike `jsonTerm`, this leaves alone the values that have an encoding of their own,
+// such as a `Date` or a registered type.
 import { setProperty } from '../erlang/term/decoder.ts'
 import { EncodeError, MAX_ENCODE_DEPTH } from '../erlang/term/errors.ts'
 import type { Term } from '../erlang/term/index.ts'

@@ -27,6 +27,8 @@ export interface SourceReader {
    * so a failed cleanup is ignored.
    */
   close(): Promise<void>
+  /** Calls `callback` when the call that owns the stream ends, whether or not anyone has read the stream. */
+  readonly onCallEnd?: ((callback: () => void) => void) | undefined
 }
 
 /**
@@ -52,7 +54,8 @@ export function openSource(source: AsyncIterable<unknown>): SourceReader {
 
   const close = async (): Promise<void> => {
     if (reader !== undefined) return await reader.cancel()
-    if (isNodeStream) return destroy(stream as Readable)
+    if (isServerRequest(stream) && iterator !== undefined) return void drain(iterator)
+    if (isNodeStream) return void stream.destroy?.()
     await iterator?.return?.()
     await stream[Symbol.asyncDispose]?.()
   }
@@ -72,10 +75,21 @@ export function openSource(source: AsyncIterable<unknown>): SourceReader {
   }
 }
 
-/** Destroying an HTTP server's request would close its socket before the response, so it is detached, as in `pipeline`. */
-function destroy(stream: Readable & Partial<Pick<IncomingMessage, 'httpVersion' | 'method'>>): void {
-  if (typeof stream.method === 'string' && stream.httpVersion !== undefined) Reflect.set(stream, 'socket', null)
-  stream.destroy()
+function isServerRequest(source: object): boolean {
+  const { method, httpVersion } = source as Partial<IncomingMessage>
+  return typeof method === 'string' && httpVersion !== undefined
+}
+
+/**
+ * Discards the rest of a request's body, as Node.js does with one that nobody reads. Destroying the request would break
+ * its connection, on which the response and later requests depend. The server's `requestTimeout` limits the time.
+ */
+async function drain(body: AsyncIterator<unknown>): Promise<void> {
+  try {
+    while ((await body.next()).done !== true);
+  } catch {
+    // The client has disconnected.
+  }
 }
 
 /** Keeps the error of a Node.js stream from being uncaught while the stream waits for its reader, which then gets it. */

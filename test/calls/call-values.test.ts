@@ -139,3 +139,27 @@ it('sends no long key to a node that lacks the feature', async () => {
     await expect(send({ ['k'.repeat(256)]: 1 })).rejects.toMatchObject({ code: 'ERR_UNSUPPORTED' })
   }
 })
+
+describe.each(ROUTES)('in the untrusted values of a %s call', (route) => {
+  it("instances: 'json' honors the toJSON of a value that could be sent without it", async () => {
+    class Users extends Array<{ name: string; hash: string }> {
+      toJSON() {
+        return Array.from(this, ({ name }) => ({ name }))
+      }
+    }
+    const hidden = Object.defineProperty({ hash: 'secret' }, 'toJSON', { value: () => 'hidden' })
+    const { asArgument, asItem, asResult } = await setup(route, { instances: 'json' })
+    for (const send of [asArgument, asItem, asResult]) {
+      expect(await send(Users.from([{ name: 'ada', hash: 'secret' }]))).toEqual([{ name: 'ada' }])
+      expect(await send({ hidden })).toEqual({ hidden: 'hidden' })
+    }
+  })
+
+  it('objects with keys that cannot be atoms fail on the sender before they can overflow the receiver', async () => {
+    const nested = (levels: number): unknown =>
+      JSON.parse(`${`{"${'k'.repeat(300)}":`.repeat(levels)}1${'}'.repeat(levels)}`)
+    const { asArgument } = await setup(route)
+    expect(await asArgument(nested(240))).toEqual(nested(240))
+    await expect(asArgument(nested(250))).rejects.toMatchObject({ code: 'ERR_ENCODE' })
+  })
+})

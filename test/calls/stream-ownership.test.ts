@@ -206,3 +206,18 @@ it("ends a provider's span when the stream ends, with its error", async () => {
   await failure(stream.next())
   expect(await reported.promise).toMatchObject({ message: 'late' })
 })
+
+it('guardCall cleans up if its own interceptor then drops the stream', async () => {
+  const cluster = await clusterOf(1)
+  const [node] = cluster.nodes
+  const cleanup = vi.fn()
+  const intercept: Interceptor = async (_call, next) => {
+    await guardCall(next, { cleanup })
+    throw new Error('the audit failed')
+  }
+  const db = { rows: () => Readable.from([1, 2, 3]) }
+  node.expose({ db }, { intercept })
+
+  await expect(toArray(node.proxy<typeof db>('db').rows())).rejects.toThrow('the audit failed')
+  await vi.waitFor(() => expect(cleanup).toHaveBeenCalledOnce())
+})

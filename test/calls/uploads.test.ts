@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { createReadStream } from 'node:fs'
-import { createServer, type IncomingMessage, request } from 'node:http'
+import { Agent, createServer, type IncomingMessage, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { PassThrough, Readable } from 'node:stream'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
@@ -174,6 +174,22 @@ describe('an upload', () => {
     const [response] = (await once(client, 'response')) as [IncomingMessage]
     client.on('error', () => {}).destroy()
     expect(response.statusCode).toBe(413)
+  })
+
+  it("leaves an HTTP client's connection usable for its next request", async () => {
+    const { remote } = await setup()
+    const server = createServer((req, res) => void remote.first(req).then(() => res.end()))
+    const agent = new Agent({ keepAlive: true, maxSockets: 1 })
+    onTestFinished(() => server.close().closeAllConnections())
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+
+    const target = { host: '127.0.0.1', port: (server.address() as AddressInfo).port, method: 'POST', agent }
+    const requests = [Buffer.alloc(4_000_000), 'next'].map((body) => request(target).end(body))
+    for (const client of requests) {
+      const [response] = (await once(client, 'response')) as [IncomingMessage]
+      await once(response.resume(), 'end')
+    }
+    expect(requests[1]?.socket).toBe(requests[0]?.socket)
   })
 
   it('is rejected by an actor', async () => {

@@ -52,6 +52,9 @@ const UNDEFINED = atom('undefined')
 /** Makes version 0.4.0 treat a registered value as a struct, whose keys stay atoms. */
 const REGISTERED = atom('registered')
 
+/** Decoding an object with any keys takes more stack than its two levels suggest, so it counts as eight. */
+const ANY_KEYS_EXTRA_DEPTH = 6
+
 const hasOwn = Object.prototype.hasOwnProperty
 
 const float = new DataView(new ArrayBuffer(8))
@@ -443,7 +446,9 @@ export class Encoder {
   /** MAP_EXT with atom keys (or binaries with `keys: 'strings'`, unless the object is an Elixir struct). */
   #plain(value: object, depth: number): void {
     if (seenRecords.any && this.#ectoRecord(value, depth)) return
-    if (this.anyKeys && !Object.keys(value).every(fitsAtom)) return this.#struct(objectStruct(value), depth)
+    if (this.anyKeys && !Object.keys(value).every(fitsAtom)) {
+      return this.#struct(objectStruct(value), depth + ANY_KEYS_EXTRA_DEPTH)
+    }
     if (depth >= MAX_ENCODE_DEPTH) throw tooDeep()
     const out = this.out
     const at = out.position - out.start
