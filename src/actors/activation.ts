@@ -13,6 +13,7 @@ import {
   admit,
   dropCanceledCalls,
   isConnectionEvent,
+  isExpiredMethodCall,
   isStopRequest,
   needsInstance,
   shedLateCalls,
@@ -391,8 +392,10 @@ export class Activation implements ActorContext {
     const verdict = turn.call.isAbandoned(turn.startedAt) ? 'out-of-order' : this.#record.replies.check(turn.header)
     if (verdict === 'run') return true
 
-    if (verdict === 'out-of-order') turn.refuse(AGAIN)
-    else {
+    if (verdict === 'out-of-order') {
+      if (isExpiredMethodCall(this, turn)) this.#record.replies.skip(turn.header, this.#host.environment.wallClock())
+      turn.refuse(AGAIN)
+    } else {
       turn.isError = verdict[1]
       turn.outcome = verdict[2]
       // Only a commit proves that no attempt on another host has had, or will have, a different outcome.

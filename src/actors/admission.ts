@@ -3,7 +3,16 @@ import { TsunagiError } from '../base/errors.ts'
 import { CONNECT_METHOD, CONNECTION_METHODS } from './connections/protocol.ts'
 import type { HostedClass } from './hosted-class.ts'
 import type { ReportingHost } from './problems.ts'
-import { AGAIN, DELETE_METHOD, REJECTED, REPEATED, refusalWithError, STOP_METHOD, WAKE_METHOD } from './protocol.ts'
+import {
+  AGAIN,
+  type CallHeader,
+  DELETE_METHOD,
+  REJECTED,
+  REPEATED,
+  refusalWithError,
+  STOP_METHOD,
+  WAKE_METHOD,
+} from './protocol.ts'
 import type { ReplyCache } from './reply-cache.ts'
 import { CallTurn, type Turn } from './turn.ts'
 
@@ -84,10 +93,32 @@ export function shedLateCalls(
   for (let i = 0; i < mailbox.length - 1 && shedIfLate(mailbox[i], startsIn); i++);
 }
 
+/**
+ * Whether its caller's later calls may run without this one. Refusing them would send them to the back of the mailbox,
+ * where under overload the oldest expires again, and their node starves.
+ *
+ * A cancellation alone is not enough, because the call is sent again after a lost connection. Connection events never
+ * qualify, because a connection's messages must have no holes.
+ */
+export function isExpiredMethodCall({ type }: MailboxOwner, { call, name }: CallTurn): boolean {
+  return type.methods.has(name) && (call.remainingMs ?? Number.POSITIVE_INFINITY) <= 0
+}
+
 /** Behind a method that hangs, calls that have timed out would use up their node's `limits.spawnedPerPeer`. */
 export function dropCanceledCalls(activation: MailboxOwner): void {
   const isCanceled = (turn: Turn): boolean => turn instanceof CallTurn && turn.call.isCanceled && !turn.isShed
   const canceled = activation.mailbox.filter(isCanceled)
+  if (canceled.length === 0) return
+
+  // The call after an expired one inherits its predecessor, as it would if its caller sent it again.
+  const lastExpired = new Map<number, CallHeader>()
+  for (const turn of activation.mailbox) {
+    if (!(turn instanceof CallTurn)) continue
+    const expired = lastExpired.get(turn.header.caller)
+    if (expired?.number === turn.header.previous) turn.header = { ...turn.header, previous: expired.previous }
+    if (isCanceled(turn) && isExpiredMethodCall(activation, turn)) lastExpired.set(turn.header.caller, turn.header)
+  }
+
   activation.mailbox = activation.mailbox.filter((turn) => !isCanceled(turn))
   for (const turn of canceled) turn.refuse(AGAIN)
 }

@@ -110,7 +110,7 @@ export abstract class Turn implements CommitWaiter {
 /** A turn for a call from a node. Its outcome is a snapshot, and an error is in its described form. */
 export class CallTurn extends Turn {
   readonly call: Invocation
-  readonly header: CallHeader
+  header: CallHeader
   /** The call has been rejected, and stays in the mailbox only to mark its place among its caller's calls. */
   isShed = false
   readonly #errors: ErrorDetails

@@ -79,6 +79,31 @@ describe('an actor with default options', () => {
     expect(outcomes.filter(({ status }) => status === 'rejected')).toEqual([])
   })
 
+  // During the longer wait, a sweep removes the expired calls from the mailbox.
+  it.each([300, 6000])('keeps the place of a call behind calls that expire during a wait of %i ms', async (ms) => {
+    const clock = new FakeClock()
+    const ran: string[] = []
+    class Desk extends Actor {
+      async hold(): Promise<void> {
+        await new Promise<void>((resolve) => clock.after(ms, resolve))
+        void this.runExclusive(() => ran.push('later'))
+      }
+      note(name: string): void {
+        ran.push(name)
+      }
+    }
+    const { node, passUntil } = await startObservedHost({ Desk }, {}, { clock })
+    const desk = node.actor<Desk>('Desk', 'a')
+    const hasty = node.actor<Desk>('Desk', 'a', { timeout: 150 })
+    await passUntil(desk.note('first'))
+
+    await passUntil(
+      Promise.allSettled([desk.hold(), hasty.note('expired'), hasty.note('expired'), desk.note('queued')]),
+    )
+
+    expect(ran).toEqual(['first', 'queued', 'later'])
+  })
+
   it('runs a burst that it can finish within the timeout', async () => {
     const { post, ran, passUntil } = await start()
 
