@@ -56,7 +56,7 @@ export class BackgroundTask implements TurnEffect {
     this.#start = bindContext(() => void this.#run(work))
 
     if (turn !== undefined) turn.addEffect(this)
-    else if (lifetime.signal.aborted) this.#abort()
+    else if (lifetime.signal.aborted) this.cutShort('the actor has stopped')
     else {
       this.keep()
       this.committed()

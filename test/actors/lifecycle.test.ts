@@ -76,6 +76,22 @@ describe('background work of a stopping actor', () => {
     expect(logged).toEqual(['actor Order:a: the background work of pay() was aborted, because its node closed'])
   })
 
+  it('is reported if it cannot start, because late work has asked for it', async () => {
+    const asked = deferred<AbortController>()
+    class Order extends Actor {
+      cancel(): void {
+        this.runInBackground(() => asked.resolve(this.runInBackground(() => {})))
+        this.deleteSelf()
+      }
+    }
+    const { node, logged, passUntil } = await startObservedHost({ Order })
+
+    await passUntil(Promise.all([node.actor<Order>('Order', 'a').cancel(), asked.promise]))
+
+    expect((await asked.promise).signal.aborted).toBe(true)
+    expect(logged).toEqual(['actor Order:a: background work did not start, because the actor has stopped'])
+  })
+
   it('is reported if it cannot start, because the outcome of its commit is unknown', async () => {
     const { Order, entered, proceed } = defineOrder()
     const { logged, logger } = collectLogs()
