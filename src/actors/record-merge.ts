@@ -3,6 +3,7 @@
 // hosts repair the result:
 //
 //   - If the records have different origins, the older actor's record wins, provided that it has data.
+//   - If one side has deleted an actor with storage, the deletion wins, because its keys are already gone.
 //   - The loser's keys move into the winner's storage, where they never replace a key.
 //   - Only if the winner has deleted the loser are the loser's keys dropped.
 //
@@ -110,7 +111,11 @@ export class RecordMerges {
     const orphan = hasOtherStorage(loser, winner) ? loser.storageId : undefined
 
     if (orphan !== undefined && hasDeleted(winner, loser)) {
-      await submit([{ kind: 'put', key: TRASH_PREFIX + orphan, value: address }])
+      const restored = [recordWrite(address, { ...winner, owner: null }, version), alarmWrite(address, winner.alarm)]
+      await submit([
+        ...(winner === current ? [] : restored),
+        { kind: 'put', key: TRASH_PREFIX + orphan, value: address },
+      ])
       return
     }
 
@@ -165,8 +170,13 @@ export class RecordMerges {
   }
 }
 
-/** Whether a record must replace the one that the store has kept. Between versions of one actor, the store decides. */
+/**
+ * Whether a record must replace the one that the store has kept. Between versions of one actor, the store decides,
+ * unless the kept record has storage that the other side has deleted: the merge applies the deletion of those keys.
+ */
 function prevails(record: RecordFields, kept: RecordFields): boolean {
+  if (kept.storageId !== undefined && hasDeleted(record, kept)) return true
+
   const [createdAt, keptCreatedAt] = [record.origin?.[0] ?? 0, kept.origin?.[0]]
   if (!hasData(record) || createdAt === keptCreatedAt) return false
   return !hasData(kept) || createdAt < (keptCreatedAt ?? 0)

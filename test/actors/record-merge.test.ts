@@ -126,6 +126,26 @@ describe("a conflict between an actor's records", () => {
     await expect.poll(() => countKeys(host, STORAGE_PREFIX), EVENTUALLY).toBe(Object.keys(values).length)
   })
 
+  it.each([{}, { next: 'new' }])(
+    'completes a deletion that the store has discarded, followed by %o',
+    async (values) => {
+      const { caller, host, channel, snapshot, replaceRecord, discard } = await start()
+      await channel.write('old', { key: 'old' })
+      const before = await snapshot()
+      await caller.deleteActor('Channel', 'a')
+      await channel.write('', values)
+      const deleted = await snapshot()
+      await expect.poll(() => countKeys(host, 'actor-trash:'), EVENTUALLY).toBe(0)
+      await replaceRecord(before)
+      await channel.write('other side', { added: 'other side' })
+
+      await discard(deleted)
+
+      expect(await channel.read()).toEqual({ topic: '', values })
+      await expect.poll(() => countKeys(host, STORAGE_PREFIX), EVENTUALLY).toBe(Object.keys(values).length)
+    },
+  )
+
   it('is finished by hosts that find only the marker', async () => {
     const { host, channel, snapshot, replaceRecord } = await start()
     await channel.write('lost', { moved: 'yes' })
