@@ -133,7 +133,7 @@ const MAX_COPIED = { values: 32, depth: 3 }
  */
 export function copyPlainData(container: object, depth = 0): object | undefined {
   const prototype: unknown = Object.getPrototypeOf(container)
-  if (depth > MAX_COPIED.depth || 'toJSON' in container) return undefined
+  if (depth > MAX_COPIED.depth || (container as { toJSON?: unknown }).toJSON !== undefined) return undefined
 
   if (prototype === Array.prototype) {
     if ((container as unknown[]).length > MAX_COPIED.values) return undefined
