@@ -52,7 +52,7 @@ export class ActorProblems {
     this.#log('error', address, what, LOG_INTERVAL_MS, `${what} failed: ${errorMessageWithName(error)}`, { err: error })
   }
 
-  /** Reports background work that a committed turn has queued, and that has not run to its end. */
+  /** Reports background work that a committed turn has queued, and that has not finished. */
   workLost(address: string, work: string, outcome: string): void {
     this.#log('warn', address, work, LOG_INTERVAL_MS, `${work} ${outcome}`)
   }

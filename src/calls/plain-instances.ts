@@ -1,4 +1,4 @@
-// The `instances: 'json'` option. Unlike `jsonTerm`, this leaves alone the values that have an encoding of their own,
+// The `instances: 'json'` option. Unlike `jsonTerm`, this leaves alone the values that have a dedicated encoding,
 // such as a `Date` or a registered type.
 import { setProperty } from '../erlang/term/decoder.ts'
 import { EncodeError, MAX_ENCODE_DEPTH } from '../erlang/term/errors.ts'

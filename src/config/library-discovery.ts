@@ -18,7 +18,7 @@ const READERS: Readonly<Record<string, Reader>> = { gen_cluster: readGenCluster,
 /** The applications whose sections {@link libraryDiscovery} reads. */
 export const LIBRARIES: readonly string[] = Object.keys(READERS)
 
-/** Not `gen_cluster`, which a program may have given to a topology of its own. */
+/** Not `gen_cluster`, which a program may already use as a topology name. */
 const TOPOLOGY_NAME = 'sys.config'
 
 /** How much longer than its DNS query a lookup may take, as with the defaults of `dns` and of a topology. */

@@ -33,7 +33,7 @@ export function text(term: Term): string {
 
 const builtin = (name: string): AbstractForm => ({ kind: 'builtin', name, args: [] })
 
-/** Whether a form is an integer or a range that goes beyond the safe integers of JavaScript. */
+/** Whether a form is an integer or a range that goes beyond JavaScript's safe integers. */
 export function isBigInteger(form: AbstractForm): boolean {
   if (form.kind !== 'builtin') return false
   return form.name === 'big_integer' || (form.name === 'range' && (form.args ?? []).some(isBigInteger))

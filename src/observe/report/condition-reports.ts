@@ -12,7 +12,7 @@ export function conditionReports(
     .map((it) => conditionReport(it, times))
 }
 
-/** Lets the kinds take turns, so that many conditions of one kind cannot push another kind out of the report. */
+/** Lets the kinds take turns, so that one kind with many conditions cannot push the others out of the report. */
 export function interleaveKinds<T extends { readonly kind: string }>(conditions: readonly T[]): T[] {
   const counts = new Map<string, number>()
   const ranked = conditions.map((condition) => {

@@ -8,7 +8,7 @@ type Client = Record<'run' | 'toString' | 'onModuleInit', (...args: unknown[]) =
 
 let modules = 0
 
-/** A client for a module of its own, because each warning is emitted once per process. */
+/** A client for a separate module, because each warning is emitted once per process. */
 function clientOf(answer: (name: string, args: readonly Term[]) => Term, specs: Specs = {}) {
   const selectors = { call: async (_: unknown, __: string, name: string, args: readonly Term[]) => answer(name, args) }
   const module = `Failures${++modules}`

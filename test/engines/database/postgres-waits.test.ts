@@ -9,7 +9,7 @@ import { StatementProxy } from './statement-proxy.ts'
 import { EVENTUALLY } from './workload.ts'
 
 const PATIENT = { timeout: 100_000 }
-/** No heartbeat runs by itself, so only commits wait. */
+/** No heartbeat runs automatically, so only commits wait. */
 const QUIET = { keep: 'all', heartbeat: 200_000, lease: 600_000 } as const
 
 describeServer(POSTGRES, 'a blocked node', (server) => {

@@ -37,7 +37,7 @@ export async function findContradictions(types: ValueTypes, module: string): Pro
     const [specified = [], parameters] = [await types.specified(module, id), await types.parameters(module, id)]
     const inferred = await inferResult(types, module, name, parameters ?? [])
 
-    // Inference takes any field of a struct for nullable, so nil counts only beside a struct, as from `Repo.get/2`.
+    // Inference takes any field of a struct for nullable, so nil counts only alongside a struct, as from `Repo.get/2`.
     const isLookup = inferred.every((it) => it.kind === 'atom' || it.kind === 'map')
     const certain = inferred.filter((it) => isLookup || it.kind !== 'atom' || it.name !== 'nil')
     const missing = new Set(join(certain).flatMap((it) => (allows(specified, it) ? [] : (describe(it) ?? []))))

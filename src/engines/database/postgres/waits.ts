@@ -29,7 +29,7 @@ export async function explainWait(
   const queued = deferred<string>()
   let timer: Timer | undefined
   const sibling = client.sibling(() => {
-    // A pooler accepts a login by itself, and then queues the query until it has a free connection.
+    // A pooler handles the login itself, and then queues the query until it has a free connection.
     if (isPooled) timer ??= clock.after(POOLER_QUEUE_MS, () => queued.resolve('its pooler has no free connection'))
   })
 
