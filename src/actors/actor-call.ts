@@ -1,14 +1,9 @@
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { rejectUnknownOptions } from '../base/options.ts'
+import { asIterable } from '../calls/call-promise.ts'
+import { CALL_OPTIONS, type CallSettings, resolveCallSettings } from '../calls/call-settings.ts'
 import type { CallChannel } from '../calls/channel.ts'
-import {
-  asIterable,
-  CALL_OPTIONS,
-  type CallRouter,
-  type CallSettings,
-  resolveCallSettings,
-  TypedCall,
-} from '../calls/outgoing.ts'
+import { type CallRouter, TypedCall } from '../calls/outgoing.ts'
 import { UNAVAILABLE } from '../calls/wire.ts'
 import { checkAtom } from '../erlang/kernel/rpc/exposed.ts'
 import { atom, type Term } from '../erlang/term/index.ts'

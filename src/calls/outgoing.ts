@@ -1,8 +1,7 @@
 import { captureContext, type RunInContext } from '../base/async-context.ts'
 import { hasCode, TsunagiError } from '../base/errors.ts'
-import { duration, instance } from '../base/options.ts'
 import { Pending } from '../base/pending.ts'
-import { deferred, type WaitOptions } from '../base/wait.ts'
+import { deferred } from '../base/wait.ts'
 import { type RpcTarget, refused, timedOut } from '../erlang/kernel/rpc/outcome.ts'
 import type { DeadlineQueue, Expiring } from '../erlang/process/call-deadlines.ts'
 import { OutgoingCall, type TracedCall, tracesOutgoing } from '../erlang/process/call-trace.ts'
@@ -16,15 +15,14 @@ import {
 import { exact } from '../erlang/term/exact.ts'
 import { type Atom, atom, EncodeError, type Term } from '../erlang/term/index.ts'
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'
+import { asIterable, rejectWithCallerStack } from './call-promise.ts'
+import type { CallSettings, InheritedDeadline } from './call-settings.ts'
 import { encodeCallValue, explainUnsendable } from './call-values.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
-import type { Interceptor, ProxyCall } from './current-call.ts'
-import { checkErrorClasses, type ErrorClass, restoreError, throwWithCallerStack } from './errors.ts'
-import { resolveInterceptors } from './interceptors.ts'
+import { restoreError } from './errors.ts'
 import { OpenStream } from './open-stream.ts'
 import { isUpload, OutgoingUploads } from './outgoing-uploads.ts'
 import type { OutlierDetector } from './outliers.ts'
-import { isAsyncIterable } from './streams.ts'
 import {
   CALL,
   CANCEL,
@@ -41,61 +39,6 @@ import {
   STREAM,
   splitSignals,
 } from './wire.ts'
-
-/** The options that all typed proxies have. They apply to each call. */
-export interface TypedCallOptions extends WaitOptions {
-  /** Error classes that thrown errors keep, so that `instanceof` works. Prefer the node's `types`, which survive minification. */
-  readonly errors?: readonly ErrorClass[]
-  /** Runs around each call, including its retries. Use it to set `call.meta`. In a list, the first is outermost. */
-  readonly intercept?: Interceptor<ProxyCall> | readonly Interceptor<ProxyCall>[]
-}
-
-/** The names of {@link TypedCallOptions}. */
-export const CALL_OPTIONS = ['timeout', 'signal', 'errors', 'intercept']
-
-/** Validated {@link TypedCallOptions}. */
-export interface CallSettings {
-  readonly timeout: number
-  /** The longest timeout that `withOptions` may set. */
-  readonly maxTimeout?: number
-  readonly signals: readonly AbortSignal[]
-  readonly errors: readonly ErrorClass[]
-  readonly intercept: Interceptor<OwningCall> | undefined
-  /** From `snapshotMeta`. */
-  readonly meta: Term
-  /** Whether the call is forwarded for a BEAM process. */
-  readonly isFromBeam?: boolean
-  /** Whether an argument can be a stream. */
-  readonly allowsUploads?: boolean
-  /** Set if `timeout` was shortened to the deadline of an outer call. */
-  readonly inherited?: InheritedDeadline | undefined
-}
-
-/** The call that a proxy's interceptors see. */
-export interface OwningCall extends ProxyCall {
-  /** Closes the stream that `result` may resolve to, unless the interceptors pass it on. */
-  adopt(result: Promise<unknown>): Promise<unknown>
-}
-
-/** A deadline that moves when an outer call finishes or gets more time. */
-export interface InheritedDeadline {
-  remainingMs(): number
-  /** Returns a function that stops watching. */
-  watch(moved: () => void): (() => void) | undefined
-}
-
-/** Ignores other options. @throws OptionError */
-export function resolveCallSettings(options: TypedCallOptions): CallSettings {
-  const { timeout = 5000, signal, errors = [], intercept } = options
-  if (signal !== undefined) instance(signal, 'signal', 'an AbortSignal', (given) => 'aborted' in given)
-  return {
-    timeout: duration(timeout, 'timeout'),
-    signals: signal === undefined ? [] : [signal],
-    errors: checkErrorClasses(errors, 'errors'),
-    intercept: resolveInterceptors<OwningCall>(intercept, (result, call) => call.adopt(result)),
-    meta: undefined,
-  }
-}
 
 /** Decides where a call goes, and what happens when an attempt fails. Its methods must not throw. */
 export interface CallRouter<Call> {
@@ -474,36 +417,5 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     const { processes, self } = this.#channel.core
     const describe = (): TracedCall => ({ kind: 'rpc', self: self.name, node: node.name, target: this.#label })
     this.#trace = this.#inCallerContext?.(() => OutgoingCall.begin(processes.tracer, describe))
-  }
-}
-
-/**
- * Returns a promise that rejects two microtasks later. By then the call's promise has adopted it, so V8 can find the
- * functions that await the call. Unlike a `catch` handler on every call, this costs nothing when calls succeed.
- */
-function rejectWithCallerStack(error: Error): Promise<never> {
-  return Promise.resolve(error).then().then(throwWithCallerStack)
-}
-
-/** Lets `for await` iterate over the promise of a stream. */
-export function asIterable(promise: Promise<unknown>): Promise<unknown> {
-  ;(promise as Promise<unknown> & AsyncIterable<unknown>)[Symbol.asyncIterator] = iterateResult
-  return promise
-}
-
-function iterateResult(this: Promise<unknown>): AsyncIterableIterator<unknown> {
-  const opened = this.then((result) => {
-    if (isAsyncIterable(result)) return result[Symbol.asyncIterator]()
-    throw new TypeError('the remote method did not return an async iterable')
-  })
-  // The error is reported by `next()`, which may be called later.
-  opened.catch(() => {})
-
-  return {
-    next: () => opened.then((stream) => stream.next()),
-    return: async () => (await opened).return?.() ?? { done: true, value: undefined },
-    [Symbol.asyncIterator]() {
-      return this
-    },
   }
 }

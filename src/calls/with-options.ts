@@ -1,8 +1,9 @@
 import { OptionError } from '../base/errors.ts'
 import { instance, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import { asIterable } from './call-promise.ts'
+import { resolveCallSettings } from './call-settings.ts'
 import type { CallMeta } from './current-call.ts'
 import { createStub, targetOf } from './intercepted-call.ts'
-import { asIterable, resolveCallSettings } from './outgoing.ts'
 import { createProxy, type Stub } from './proxy.ts'
 import { isRpcProxy } from './rpc-proxy.ts'
 

@@ -1,0 +1,62 @@
+// The options of a typed proxy, and their validated form, which each outgoing call carries.
+import { duration, instance } from '../base/options.ts'
+import type { WaitOptions } from '../base/wait.ts'
+import type { Term } from '../erlang/term/index.ts'
+import type { Interceptor, ProxyCall } from './current-call.ts'
+import { checkErrorClasses, type ErrorClass } from './errors.ts'
+import { resolveInterceptors } from './interceptors.ts'
+
+/** The options that all typed proxies have. They apply to each call. */
+export interface TypedCallOptions extends WaitOptions {
+  /** Error classes that thrown errors keep, so that `instanceof` works. Prefer the node's `types`, which survive minification. */
+  readonly errors?: readonly ErrorClass[]
+  /** Runs around each call, including its retries. Use it to set `call.meta`. In a list, the first is outermost. */
+  readonly intercept?: Interceptor<ProxyCall> | readonly Interceptor<ProxyCall>[]
+}
+
+/** The names of {@link TypedCallOptions}. */
+export const CALL_OPTIONS = ['timeout', 'signal', 'errors', 'intercept']
+
+/** Validated {@link TypedCallOptions}. */
+export interface CallSettings {
+  readonly timeout: number
+  /** The longest timeout that `withOptions` may set. */
+  readonly maxTimeout?: number
+  readonly signals: readonly AbortSignal[]
+  readonly errors: readonly ErrorClass[]
+  readonly intercept: Interceptor<OwningCall> | undefined
+  /** From `snapshotMeta`. */
+  readonly meta: Term
+  /** Whether the call is forwarded for a BEAM process. */
+  readonly isFromBeam?: boolean
+  /** Whether an argument can be a stream. */
+  readonly allowsUploads?: boolean
+  /** Set if `timeout` was shortened to the deadline of an outer call. */
+  readonly inherited?: InheritedDeadline | undefined
+}
+
+/** The call that a proxy's interceptors see. */
+export interface OwningCall extends ProxyCall {
+  /** Closes the stream that `result` may resolve to, unless the interceptors pass it on. */
+  adopt(result: Promise<unknown>): Promise<unknown>
+}
+
+/** A deadline that moves when an outer call finishes or gets more time. */
+export interface InheritedDeadline {
+  remainingMs(): number
+  /** Returns a function that stops watching. */
+  watch(moved: () => void): (() => void) | undefined
+}
+
+/** Ignores other options. @throws OptionError */
+export function resolveCallSettings(options: TypedCallOptions): CallSettings {
+  const { timeout = 5000, signal, errors = [], intercept } = options
+  if (signal !== undefined) instance(signal, 'signal', 'an AbortSignal', (given) => 'aborted' in given)
+  return {
+    timeout: duration(timeout, 'timeout'),
+    signals: signal === undefined ? [] : [signal],
+    errors: checkErrorClasses(errors, 'errors'),
+    intercept: resolveInterceptors<OwningCall>(intercept, (result, call) => call.adopt(result)),
+    meta: undefined,
+  }
+}
