@@ -1,12 +1,12 @@
 // Finds the actors that a store has records of.
 import type { Timer } from '../base/clock.ts'
-import { RECORD_PREFIX } from '../store/engine/actor-keys.ts'
+import { ALARM_PREFIX, RECORD_PREFIX } from '../store/engine/actor-keys.ts'
 import type { StoreCore } from '../store/values/store-core.ts'
 import type { ActorClient } from './client.ts'
 import type { HostEnvironment } from './environment.ts'
 import type { ActorHost } from './host.ts'
 import { splitAddress } from './protocol.ts'
-import { ALARM_PREFIX, ownerOf, summarizeRecord } from './record-format.ts'
+import { ownerOf, summarizeRecord } from './record-format.ts'
 
 const UNHOSTED_CLASS = 'unhosted-class'
 /** Leaves time for the hosts of other classes to start or restart. */

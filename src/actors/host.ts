@@ -49,7 +49,7 @@ export class ActorHost implements ActivationHost {
   isLeaving = false
   readonly #live = new Map<string, Activation>()
   readonly #releasing = new WeakMap<Activation, () => void>()
-  /** By address. See `record-merge.ts`. */
+  /** By address. See `storage-moves.ts`. */
   readonly #repairs = new Map<string, Promise<unknown>>()
   readonly #committer: Committer
   readonly #slowTurns = new SlowTurns()

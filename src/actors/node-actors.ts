@@ -8,7 +8,6 @@ import { createProxy } from '../calls/proxy.ts'
 import { encodeValue } from '../calls/wire.ts'
 import type { Atom, Term } from '../erlang/term/index.ts'
 import { internalsOf } from '../node/internals.ts'
-import type { Conflict } from '../store/engine/engine.ts'
 import type { Store } from '../store/store.ts'
 import type { ActorNode, ActorOptions } from './actor.ts'
 import { type ActorCall, callActor, DEFAULT_CALL_SETTINGS, resolveActorOptions } from './actor-call.ts'
@@ -90,9 +89,9 @@ export class NodeActors implements CallRouter<ActorCall> {
     ])
     const { types, store } = parseHostOptions(this.#node, classes, options, this.#store)
     this.#store = store
-    const conflicts = this.#server === undefined ? await waitUntilWritable(store) : []
+    if (this.#server === undefined) await waitUntilWritable(store)
 
-    this.#server ??= new ActorServer(this.#node, client, store, conflicts)
+    this.#server ??= new ActorServer(this.#node, client, store)
     servers.set(this.#node, this.#server)
     await this.#server.add(types, options.replace === true)
   }
@@ -136,24 +135,14 @@ export class NodeActors implements CallRouter<ActorCall> {
   }
 }
 
-/**
- * Outlasts an outage, but rejects if the store's server refuses this node, as it does for a wrong password. Resolves
- * with the conflicts that occurred in the meantime, when this node's stored data was merged.
- */
-async function waitUntilWritable(store: Store): Promise<Conflict[]> {
-  const conflicts: Conflict[] = []
-  const collect = (conflict: Conflict): void => void conflicts.push(conflict)
-  store.on('conflict', collect)
-  try {
-    while (true) {
-      try {
-        await store.ready()
-        return conflicts
-      } catch (error) {
-        if (!hasCode(error, 'ERR_TIMEOUT')) throw error
-      }
+/** Outlasts an outage, but rejects if the store's server refuses this node, as it does for a wrong password. */
+async function waitUntilWritable(store: Store): Promise<void> {
+  while (true) {
+    try {
+      await store.ready()
+      return
+    } catch (error) {
+      if (!hasCode(error, 'ERR_TIMEOUT')) throw error
     }
-  } finally {
-    store.off('conflict', collect)
   }
 }

@@ -9,19 +9,15 @@ import { asBuffer } from '../base/layout.ts'
 import { decodeValue, encodeValue } from '../calls/wire.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
 import { exact } from '../erlang/term/exact.ts'
-import { RECORD_PREFIX, STORAGE_FORMAT } from '../store/engine/actor-keys.ts'
+import { ALARM_PREFIX, RECORD_FORMAT, RECORD_PREFIX, STORAGE_FORMAT } from '../store/engine/actor-keys.ts'
 import type { Delete, Entry, Put } from '../store/engine/engine.ts'
 import type { Version } from '../store/engine/version.ts'
 import { REPLY_TTL_MS, type StoredReplies } from './reply-cache.ts'
 
-export const ALARM_PREFIX = 'alarm:'
-
-const FORMAT = 1
-
 /**
  * When a record first had data, in milliseconds since 1970, and how often the actor has been deleted since. A merge
  * uses it to tell an older actor from a new one with the same address, and a deleted actor from an empty one.
- * The second commit adds the version of the first, which tells whether another side has seen the actor: see `succeeds`.
+ * The second commit with data adds the version of the first, which tells whether another side has seen this actor.
  */
 export type Origin = readonly [createdAt: number, deletions: number, firstVersion?: string]
 
@@ -72,9 +68,9 @@ export function parseRecord(address: string, entry: Pick<Entry, 'bytes'> | undef
 /** The write that replaces the record with version `expected`, or creates it. */
 export function recordWrite(address: string, fields: RecordFields, expected: Version | undefined): Put {
   const { owner, alarm, state, replies, alarmFailures, storageId, origin } = fields
-  const format = storageId === undefined ? FORMAT : STORAGE_FORMAT
+  const format = storageId === undefined ? RECORD_FORMAT : STORAGE_FORMAT
   const required = [format, owner, alarm, state === undefined ? [] : [state], replies] satisfies StoredRecord
-  const isShort = format === FORMAT && alarmFailures === 0 && origin === undefined
+  const isShort = format === RECORD_FORMAT && alarmFailures === 0 && origin === undefined
   const value = exact(isShort ? required : [...required, alarmFailures, storageId, origin])
   const ttl = hasData(fields) ? undefined : REPLY_TTL_MS
   return { kind: 'put', key: RECORD_PREFIX + address, value, expected: expected ?? 'absent', ttl }
@@ -104,7 +100,7 @@ export function summarizeRecord(address: string, entry: Entry) {
 function parse(address: string, entry: Pick<Entry, 'bytes'>): StoredRecord {
   const term = decodeValue(valueBytes(entry))
   const [format, , , , , , storageId] = Array.isArray(term) ? term : []
-  if (format === (storageId === undefined ? FORMAT : STORAGE_FORMAT)) return term as unknown as StoredRecord
+  if (format === (storageId === undefined ? RECORD_FORMAT : STORAGE_FORMAT)) return term as unknown as StoredRecord
   throw new TsunagiError(
     'ERR_UNSUPPORTED',
     `the key ${RECORD_PREFIX}${address} is not in a format that this version reads`,

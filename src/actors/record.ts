@@ -48,6 +48,8 @@ export class ActorRecord {
   readonly #activation: { readonly isStopped: boolean; abort(reason: Term): void }
   /** Undefined until the actor has had data. */
   #origin: Origin | undefined
+  /** Whether the last commit had data, and the actor has not been deleted since. */
+  #hadData: boolean
   /** The value of the alarm key, or undefined if it must be written regardless. */
   #indexedAlarm: number | null | undefined = null
   /** The waiters for the write in flight. */
@@ -77,6 +79,7 @@ export class ActorRecord {
     this.storageId = storageId
     this.state = state
     this.#origin = origin
+    this.#hadData = hasData(this)
     this.replies = new ReplyCache(replies)
     this.version = entry?.version
     this.#address = address
@@ -114,8 +117,9 @@ export class ActorRecord {
 
   /** Deletes the state and the storage. */
   clear(): void {
-    const [createdAt, deletions, ...rest]: Origin = this.#origin ?? [this.#committer.wallClock(), 0]
-    this.#origin = [createdAt, deletions + 1, ...rest]
+    const [createdAt, deletions]: Origin = this.#origin ?? [this.#committer.wallClock(), 0]
+    this.#origin = [createdAt, deletions + 1]
+    this.#hadData = false
     this.state = undefined
     this.#deletedStorageId = this.storageId
     this.storageId = undefined
@@ -177,10 +181,7 @@ export class ActorRecord {
     this.#queuedKeys = undefined
 
     const { owner, alarm, state, alarmFailures, storageId } = this
-    if (this.#origin?.length === 2 && this.version !== undefined) {
-      this.#origin = [this.#origin[0], this.#origin[1], this.version.toString()]
-    }
-    if (hasData(this)) this.#origin ??= [this.#committer.wallClock(), 0]
+    this.#updateOrigin()
     const fields = {
       owner,
       alarm,
@@ -202,6 +203,17 @@ export class ActorRecord {
     }
     if (keys !== undefined) for (const write of keys.toWrites(storagePrefix(storageId as string))) writes.push(write)
     return { record: this, writes, bytes: (this.state?.bytes.length ?? 0) + (keys?.bytes ?? 0) }
+  }
+
+  /** The first version must be one with data: a side that has only seen a record expire has not deleted the actor. */
+  #updateOrigin(): void {
+    const [origin, hadData] = [this.#origin, this.#hadData]
+    this.#hadData = hasData(this)
+    if (!this.#hadData) this.#origin = origin && [origin[0], origin[1]]
+    else if (origin === undefined) this.#origin = [this.#committer.wallClock(), 0]
+    else if (origin.length === 2 && hadData && this.version !== undefined) {
+      this.#origin = [origin[0], origin[1], this.version.toString()]
+    }
   }
 
   written(version: Version): void {

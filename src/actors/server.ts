@@ -14,8 +14,8 @@ import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { HandoverState } from '../node/replicated-data.ts'
-import { RECORD_PREFIX, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
-import type { Change, Conflict } from '../store/engine/engine.ts'
+import { ALARM_PREFIX, MERGE_PREFIX, RECORD_PREFIX, summarize, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
+import type { Change } from '../store/engine/engine.ts'
 import { pickOwner } from '../store/locks/rendezvous-hash.ts'
 import { type Store, storeInternals } from '../store/store.ts'
 import type { ActorNode } from './actor.ts'
@@ -40,11 +40,10 @@ import {
   WAKE_METHOD,
 } from './protocol.ts'
 import { ageGroup, hostsStartedAfter, Rebalancer } from './rebalancer.ts'
-import { ALARM_PREFIX } from './record-format.ts'
-import { MERGE_PREFIX, RecordMerges } from './record-merge.ts'
 import type { ActorsReport } from './report.ts'
 import { StorageCleanup } from './storage-cleanup.ts'
 import { StorageIndex } from './storage-index.ts'
+import { StorageMoves } from './storage-moves.ts'
 import { UnknownClasses } from './unknown-classes.ts'
 
 const WATCH_RETRY_DELAY_MS = 1000
@@ -73,8 +72,7 @@ export class ActorServer {
   #rebalancer: Rebalancer | undefined
   #handover: HandoverState | undefined
 
-  /** @param conflicts those that the store has reported since it was opened */
-  constructor(node: ActorNode, client: ActorClient, store: Store, conflicts: readonly Conflict[]) {
+  constructor(node: ActorNode, client: ActorClient, store: Store) {
     const internals = internalsOf(node)
     const { core } = storeInternals(store)
     this.store = store
@@ -93,10 +91,13 @@ export class ActorServer {
       const isReplaced = (cause === 'merge' || cause === 'resync') && key.startsWith(RECORD_PREFIX)
       if (isReplaced) queueMicrotask(() => this.#host.evict(key.slice(RECORD_PREFIX.length)))
     })
-    const merges = new RecordMerges(this.#host, this.#closing.signal)
-    store.on('conflict', (conflict) => merges.conflict(conflict))
-    for (const conflict of conflicts) merges.conflict(conflict)
-    void this.#watch(MERGE_PREFIX, 'the list of merged actors', () => merges)
+    store.on('conflict', ({ key, discarded, kept }) => {
+      const hasStorage =
+        key.startsWith(RECORD_PREFIX) && [discarded, kept].some((each) => summarize(each?.bytes)?.storageId)
+      if (hasStorage) this.#host.problems.storageMerged(key.slice(RECORD_PREFIX.length))
+    })
+    const moves = new StorageMoves(this.#host, this.#closing.signal)
+    void this.#watch(MERGE_PREFIX, 'the list of merged actors', () => moves)
 
     client.onReceipt = (address, caller, oldest) => this.#host.find(address)?.acknowledge(caller, oldest)
 

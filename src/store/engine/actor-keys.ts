@@ -4,10 +4,16 @@ import { Version } from './version.ts'
 
 /** Prefix of actors' records. The actor's address follows. */
 export const RECORD_PREFIX = 'actor:'
+/** Prefix of the keys that repeat the alarm of a record. The actor's address follows. */
+export const ALARM_PREFIX = 'alarm:'
 /** Prefix of the keys in actors' storage. */
 export const STORAGE_PREFIX = '\0storage\0'
 /** Prefix of the markers for storage that must be cleaned up. The storage ID follows, and the value is the address. */
 export const TRASH_PREFIX = 'actor-trash:'
+/** Prefix of the markers for storage whose keys must move. The storage ID follows, and the value is the address. */
+export const MERGE_PREFIX = 'actor-merge:'
+/** The format of a record without storage. */
+export const RECORD_FORMAT = 1
 /** The format of a record with storage. 0.4.0 would drop the storage ID, so it must reject such a record. */
 export const STORAGE_FORMAT = 2
 /** The last code point. Storage keys cannot contain it, so appending it to a prefix gives the end of its range. */
@@ -24,23 +30,47 @@ export function storageIdOf(record: { readonly bytes: Uint8Array } | undefined):
   return Array.isArray(term) && term[0] === STORAGE_FORMAT && typeof term[6] === 'string' ? term[6] : undefined
 }
 
-/**
- * Whether `record` belongs to an actor that was created after the actor in `other` had been deleted. A deleted record
- * expires, so the only lasting evidence is that the side with the newer actor has seen the older one.
- *
- * @param seen the version vector of the side that has `record`
- */
-export function succeeds(record: Uint8Array, other: Uint8Array, seen: { covers(version: Version): boolean }): boolean {
-  const [[createdAt], [otherCreatedAt, , firstVersion]] = [originOf(record), originOf(other)]
-  const version = typeof firstVersion === 'string' ? Version.parse(firstVersion) : undefined
-  return version !== undefined && Number(createdAt) > Number(otherCreatedAt) && seen.covers(version)
+/** The ID of the storage that a key belongs to, if any. */
+export function storageIdOfKey(key: string): string | undefined {
+  if (!key.startsWith(STORAGE_PREFIX)) return undefined
+  return key.slice(STORAGE_PREFIX.length, key.indexOf('\0', STORAGE_PREFIX.length))
 }
 
-/** Empty unless the value is a record with an origin. Other stores may use the same keys for any value. */
-function originOf(bytes: Uint8Array): readonly unknown[] {
+/** What a merge needs to know about a record. `actors/record-format.ts` describes the fields. */
+export interface RecordSummary {
+  readonly hasData: boolean
+  readonly alarm: number | undefined
+  readonly storageId: string | undefined
+  /** Undefined if the actor has never had data, and 0 if a host before 0.6.0 wrote the record. */
+  readonly createdAt: number | undefined
+  readonly deletions: number
+  readonly firstVersion: Version | undefined
+}
+
+/** Undefined unless the value is a record. Other stores may use the same keys for any value. */
+export function summarize(bytes: Uint8Array | undefined): RecordSummary | undefined {
+  const [format, owner, time, state, replies, , id, origin] = decodeList(bytes)
+  const storageId = typeof id === 'string' ? id : undefined
+  if (format !== (storageId === undefined ? RECORD_FORMAT : STORAGE_FORMAT)) return undefined
+  if ((owner !== null && typeof owner !== 'string') || (time !== null && typeof time !== 'number')) return undefined
+  if (!Array.isArray(state) || state.length > 1 || !Array.isArray(replies)) return undefined
+
+  const hasData = state.length > 0 || time !== null || storageId !== undefined
+  const [createdAt, deletions, first]: readonly unknown[] = Array.isArray(origin) ? origin : hasData ? [0] : []
+  return {
+    hasData,
+    alarm: time ?? undefined,
+    storageId,
+    createdAt: typeof createdAt === 'number' ? createdAt : undefined,
+    deletions: typeof deletions === 'number' ? deletions : 0,
+    firstVersion: typeof first === 'string' ? Version.parse(first) : undefined,
+  }
+}
+
+function decodeList(bytes: Uint8Array | undefined): readonly unknown[] {
   try {
-    const term = decode(bytes)
-    return Array.isArray(term) && Array.isArray(term[7]) ? term[7] : []
+    const value = bytes && decode(bytes)
+    return Array.isArray(value) ? value : []
   } catch {
     return []
   }

@@ -1,8 +1,9 @@
 import { STOP_METHOD } from '../../../src/actors/protocol.ts'
-import { ALARM_PREFIX, valueBytes } from '../../../src/actors/record-format.ts'
+import { valueBytes } from '../../../src/actors/record-format.ts'
 import { errorMessage } from '../../../src/base/errors.ts'
 import { decodeValue } from '../../../src/calls/wire.ts'
 import {
+  ALARM_PREFIX,
   RECORD_PREFIX,
   STORAGE_PREFIX,
   storageIdOf,

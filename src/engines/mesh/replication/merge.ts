@@ -1,19 +1,16 @@
 import { getOrAdd } from '../../../base/maps.ts'
 import { isIntegerTag } from '../../../erlang/term/decoder.ts'
-import { RECORD_PREFIX, succeeds } from '../../../store/engine/actor-keys.ts'
 import { serviceHeadKey } from '../../../store/engine/service-keys.ts'
-import { extractOwnerId, type StoredEntry } from '../../../store/engine/stored-entry.ts'
+import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
 import type { Version } from '../../../store/engine/version.ts'
-import { type Discarded, type MergedWrite, type Operation, type SessionState, VersionVector } from './log.ts'
+import { type Discarded, type Operation, type SessionState, VersionVector } from './log.ts'
+import { type ActorConflict, ActorMerge } from './merge-actors.ts'
 import type { Tombstones } from './merge-history.ts'
 import { type MergeSteps, mergeServices } from './merge-service.ts'
+import { MergedValues } from './merged-values.ts'
 import type { Join, MergeEntry, MergePart } from './messages.ts'
 import { MERGE_BATCH_ENTRIES } from './state-upload.ts'
 import type { Table } from './table.ts'
-
-/** Limits on one merge operation. The byte limit applies to values only. */
-const MAX_OPERATION_WRITES = 1000
-const MAX_OPERATION_BYTES = 1024 * 1024
 
 /**
  * Merges another node's state into the leader's table after a partition, in a store without members.
@@ -33,6 +30,7 @@ const MAX_OPERATION_BYTES = 1024 * 1024
  * - A resent request does not override later writes. A client that loses its leader resends unanswered requests to the
  *   next leader, so both sides may apply the same write under different versions. The client sessions reveal this. If one
  *   side has finished the request and no longer has the key, the other side's copy is dropped, whichever side leads.
+ * - Services and actors have their own rules: see `merge-service.ts` and `merge-actors.ts`.
  *
  * The caller must apply the returned operations to the table before the next call.
  */
@@ -53,6 +51,7 @@ export class Merge {
   /** The entries of each service, by head key: see {@link serviceHeadKey}. */
   readonly #services = new Map<string, Map<string, MergeEntry>>()
   #serviceSteps: MergeSteps | undefined
+  readonly #actors: ActorMerge
   /** Values whose versions do not show which side should win. */
   readonly #undecided: MergeEntry[] = []
   /** This side's sessions, before the other side's were merged in. */
@@ -87,6 +86,7 @@ export class Merge {
     this.#theirs = VersionVector.of(join.vector)
     this.#trusts = trusts
     this.#batchSize = batchSize
+    this.#actors = new ActorMerge(table, this.#theirs, this.#theirKeys)
     this.highestTerm = this.#theirs.highest
   }
 
@@ -120,6 +120,7 @@ export class Merge {
       const head = serviceHeadKey(entry.key)
       if (head === undefined) {
         this.#theirKeys.set(entry.key, false)
+        this.#actors.observe(entry)
         this.#compare(entry, merged)
         continue
       }
@@ -145,7 +146,7 @@ export class Merge {
     const own = this.#table.read(key)
     if (own === undefined) {
       const deletion = this.#tombstones.get(key)?.version
-      if (isSeenHere) return
+      if (isSeenHere || this.#actors.defer(entry)) return
       // A value that expired or was evicted leaves no tombstone, so the sessions are consulted too.
       const id = this.#theirRequests.requestOf(origin)
       const isResent = id !== undefined && this.#table.isOver(id.client, id.request)
@@ -161,10 +162,7 @@ export class Merge {
     if (this.#theirs.covers(own.version) || (isSeenThere && !isSeenHere)) merged.take(entry)
     // If only one side has seen the other's value, that side overwrote it, so there is no conflict.
     else if (isSeenHere !== isSeenThere) merged.keep(own)
-    // Nor is there one with an actor that has been deleted. The hosts would resolve it in favor of the older actor.
-    else if (key.startsWith(RECORD_PREFIX) && succeeds(own.bytes, bytes, vector)) merged.keep(own)
-    else if (key.startsWith(RECORD_PREFIX) && succeeds(bytes, own.bytes, this.#theirs)) merged.take(entry)
-    else this.#undecided.push(entry)
+    else if (!this.#actors.defer(entry)) this.#undecided.push(entry)
   }
 
   /** Does one turn's work on the services, and adds the results to `operations`. Returns whether they are merged. */
@@ -195,11 +193,17 @@ export class Merge {
     const merged = new MergedValues()
     if (!this.#isDecided) {
       const operations: Operation[] = []
-      if (!this.#mergeServices(operations)) return { operations, discarded: [], done: false }
+      const isPrepared = this.#mergeServices(operations) && this.#actors.scan(this.#trusts)
+      if (!isPrepared) return { operations, discarded: [], done: false }
 
-      for (const entry of this.#undecided.splice(0, this.#batchSize)) this.#resolveConflict(entry, merged)
-      operations.push(...merged.operations())
+      for (const entry of this.#undecided.splice(0, this.#batchSize)) {
+        if (!this.#actors.decidesAlarm(entry.key)) this.#resolveConflict(entry, merged)
+      }
       if (this.#undecided.length === 0) {
+        for (const conflict of this.#actors.take(this.#batchSize)) this.#resolveActor(conflict, merged)
+      }
+      operations.push(...merged.operations())
+      if (this.#undecided.length === 0 && this.#actors.isDone) {
         this.#isDecided = true
         operations.push({ kind: 'merge', writes: [], discarded: [], vector: [], sessions: this.#last?.sessions ?? [] })
       }
@@ -211,8 +215,8 @@ export class Merge {
     return { operations, discarded: merged.discarded, done: end !== undefined }
   }
 
-  /** Resolves concurrent writes to a key. This side's value wins, unless it came from a resent request. */
-  #resolveConflict(theirs: MergeEntry, merged: MergedValues): void {
+  /** Resolves concurrent writes to a key, and returns the winner. This side wins, unless it applied a resent request. */
+  #resolveConflict(theirs: MergeEntry, merged: MergedValues): 'own' | 'theirs' {
     const { key } = theirs
     const own = this.#table.read(key)
     const { here, there } = this.#requests
@@ -220,12 +224,30 @@ export class Merge {
       const takesTheirs = this.#prefersTheirs(own, theirs) && !this.#includesUnseenIncrements(own, theirs)
       if (takesTheirs) merged.take(theirs, isDuplicate(own, theirs, here, there) ? undefined : own)
       else merged.keep(own, isDuplicate(theirs, own, there, here) ? undefined : theirs)
-      return
+      return takesTheirs ? 'theirs' : 'own'
     }
 
     const deletion = this.#tombstones.get(key)?.version
-    if (there.isOutdated(theirs.origin, deletion, here)) merged.delete(key, theirs)
-    else merged.take(theirs, deletion && { key, version: deletion, bytes: undefined })
+    if (there.isOutdated(theirs.origin, deletion, here)) {
+      merged.delete(key, theirs)
+      return 'own'
+    }
+    const isConcurrent = deletion !== undefined && !this.#theirs.covers(deletion)
+    merged.take(theirs, isConcurrent ? { key, version: deletion, bytes: undefined } : undefined)
+    return 'theirs'
+  }
+
+  #resolveActor({ key, theirs, winner, writesFor }: ActorConflict, merged: MergedValues): void {
+    const own = this.#table.read(key)
+    if (winner === undefined && theirs !== undefined) {
+      merged.attach(writesFor(this.#resolveConflict(theirs, merged)))
+      return
+    }
+
+    if (winner === 'own' && own !== undefined) merged.keep(own, theirs)
+    else if (winner === 'theirs' && theirs !== undefined) merged.take(theirs, own)
+    else merged.delete(key, own ?? theirs)
+    merged.attach(writesFor(winner ?? 'theirs'))
   }
 
   /** Whether the other side's value wins because this side's value came from a resent request. */
@@ -317,58 +339,6 @@ function isDuplicate(lost: Value, kept: Value, loser: AppliedRequests, winner: A
   if (!winner.isOver(loser.requestOf(lost.origin))) return false
   // The sum that a resent increment wrote can include increments that only the losing side has applied.
   return !isIntegerTag(lost.bytes[1] ?? 0) || loser.isSubsetOf(winner)
-}
-
-/** The merge result for a batch of keys: their new state, and the values that were discarded. */
-class MergedValues {
-  readonly discarded: Discarded[] = []
-  readonly #writes: MergedWrite[] = []
-
-  /** Takes the other side's value. */
-  take({ key, bytes, staleAt, expiresAt, origin }: MergeEntry, lost?: Discarded): void {
-    this.#add({ key, bytes, staleAt, expiresAt, origin }, lost)
-  }
-
-  /** Keeps this side's value under a new version, because versions must also increase on the other side. */
-  keep({ key, bytes, lifetime, origin }: StoredEntry, lost?: Discarded): void {
-    this.#add({ key, bytes, ...lifetime, origin }, lost)
-  }
-
-  delete(key: string, lost?: Discarded): void {
-    this.#add({ key, bytes: undefined, staleAt: undefined, expiresAt: undefined, origin: undefined }, lost)
-  }
-
-  #add(write: MergedWrite, lost: Discarded | undefined): void {
-    this.#writes.push(write)
-    if (lost === undefined) return
-    const { key, version, bytes } = lost
-    this.discarded.push({ key, version, bytes })
-  }
-
-  *operations(): Generator<Operation, void, undefined> {
-    const writes = this.#writes
-    const lost = new Map(this.discarded.map((each) => [each.key, each]))
-    for (let at = 0; at < writes.length; ) {
-      const start = at
-      let isEphemeral = false
-      for (
-        let bytes = 0;
-        at < writes.length && at - start < MAX_OPERATION_WRITES && bytes < MAX_OPERATION_BYTES;
-        at++
-      ) {
-        const write = writes[at] as MergedWrite
-        bytes += (write.bytes?.length ?? 0) + (lost.get(write.key)?.bytes?.length ?? 0)
-        isEphemeral = extractOwnerId(write.staleAt, write.expiresAt) !== undefined
-        // Each ephemeral value needs a distinct version, because the version is its fencing token.
-        if (isEphemeral) break
-      }
-
-      if (isEphemeral) at++
-      const chunk = writes.slice(start, at)
-      const conflicts = chunk.flatMap(({ key }) => lost.get(key) ?? [])
-      yield { kind: 'merge', writes: chunk, discarded: conflicts, vector: [], sessions: [] }
-    }
-  }
 }
 
 interface RequestId {

@@ -1,0 +1,196 @@
+import { encode } from '../../../erlang/term/index.ts'
+import {
+  ALARM_PREFIX,
+  MERGE_PREFIX,
+  RECORD_PREFIX,
+  type RecordSummary,
+  storageIdOfKey,
+  summarize,
+  TRASH_PREFIX,
+} from '../../../store/engine/actor-keys.ts'
+import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
+import type { MergedWrite, VersionVector } from './log.ts'
+import type { MergeEntry } from './messages.ts'
+import type { Table } from './table.ts'
+
+/** The scan does almost nothing for most keys, and requests wait for it, so its turns are long. */
+const SCANNED_KEYS_PER_TURN = 65_536
+
+/** One side's view of an actor. */
+interface Side {
+  /** Undefined if the side has no record. */
+  readonly record: RecordSummary | undefined
+  readonly vector: VersionVector
+  /** Whether the other side has deleted keys from the record's storage, or is about to. */
+  readonly hasLostKeys: boolean
+}
+
+/** An actor whose record differs between the sides. */
+export interface ActorConflict {
+  readonly key: string
+  /** Undefined if the joining node has no record. */
+  readonly theirs: MergeEntry | undefined
+  /** Undefined if the records are equally good, so that the rule for ordinary keys applies. */
+  readonly winner: 'own' | 'theirs' | undefined
+  /** The writes that must be applied atomically with the record, or the lack of one, that is kept. */
+  writesFor(kept: 'own' | 'theirs'): MergedWrite[]
+}
+
+/**
+ * Chooses between two records of an actor. Versions cannot tell a year-old actor from one that an empty node has just
+ * started, so the merge looks into the records. It does so on any node, whether or not that node hosts actors.
+ *
+ * - If one side has deleted an actor with storage, the deletion wins, because the keys are already gone. The loser's
+ *   remaining keys are marked for cleanup.
+ * - An actor that was created after its side had deleted the other one wins too.
+ * - Otherwise the older actor wins, provided that it has data. The loser's keys are marked, and the hosts move them into
+ *   the winner's storage: see `actors/storage-moves.ts`.
+ *
+ * Records are merged after all other keys, so that no host starts an actor whose keys have not arrived yet.
+ */
+export class ActorMerge {
+  readonly #table: Table
+  readonly #theirs: VersionVector
+  readonly #theirKeys: ReadonlyMap<string, unknown>
+  /** The records to decide on, with the joining node's record if it has one. */
+  readonly #pending = new Map<string, readonly [MergeEntry, RecordSummary] | undefined>()
+  /** The IDs of the storage from which each side has deleted keys that the other side still has. */
+  readonly #deletedHere = new Set<string>()
+  readonly #deletedThere = new Set<string>()
+  /** The keys of the leader's records that the joining node lacks. */
+  readonly #ownOnly: string[] = []
+  #unscanned: Iterator<readonly [string, StoredEntry]> | undefined
+
+  /** @param theirKeys the joining node's keys, which must be complete by the first call of `scan` */
+  constructor(table: Table, theirs: VersionVector, theirKeys: ReadonlyMap<string, unknown>) {
+    this.#table = table
+    this.#theirs = theirs
+    this.#theirKeys = theirKeys
+  }
+
+  get isDone(): boolean {
+    return this.#pending.size === 0
+  }
+
+  /** Called for each of the joining node's entries, before it is merged. */
+  observe({ key, version, origin }: MergeEntry): void {
+    const { vector } = this.#table
+    const storageId = storageIdOfKey(key)
+    if (storageId === undefined || !(vector.covers(version) || vector.covers(origin))) return
+    if (this.#table.read(key) === undefined) this.#deletedHere.add(storageId)
+  }
+
+  /** Takes over an entry that the leader has not seen, and returns true, if it is an actor's record. */
+  defer(entry: MergeEntry): boolean {
+    const record = entry.key.startsWith(RECORD_PREFIX) ? summarize(entry.bytes) : undefined
+    if (record !== undefined) this.#pending.set(entry.key, [entry, record])
+    return record !== undefined
+  }
+
+  /** Whether a key holds the alarm of a deferred record. It then follows that record. */
+  decidesAlarm(key: string): boolean {
+    return key.startsWith(ALARM_PREFIX) && this.#pending.has(RECORD_PREFIX + key.slice(ALARM_PREFIX.length))
+  }
+
+  /**
+   * Does one turn of the search for actors that the joining node has deleted, and returns whether it is over. A deleted
+   * record expires, so the only lasting evidence is that the node has seen storage keys and no longer has them.
+   */
+  scan(trusts: (key: string) => boolean): boolean {
+    this.#unscanned ??= this.#table.entries()
+    for (let scanned = 0; scanned < SCANNED_KEYS_PER_TURN; scanned++) {
+      const next = this.#unscanned.next()
+      if (next.done) {
+        for (const key of this.#ownOnly.splice(0)) {
+          if (this.#ownSide(key).hasLostKeys && trusts(key)) this.#pending.set(key, undefined)
+        }
+        return true
+      }
+
+      const [key, own] = next.value
+      const storageId = storageIdOfKey(key)
+      if ((storageId === undefined && !key.startsWith(RECORD_PREFIX)) || this.#theirKeys.has(key)) continue
+      const isSeenThere = this.#theirs.covers(own.version) || this.#theirs.covers(own.origin)
+      if (storageId === undefined && !isSeenThere) this.#ownOnly.push(key)
+      else if (storageId !== undefined && isSeenThere && trusts(key)) this.#deletedThere.add(storageId)
+    }
+    return false
+  }
+
+  /** Yields the next conflicts. Call it only after the scan. */
+  *take(limit: number): Generator<ActorConflict, void, undefined> {
+    let left = limit
+    for (const [key, [entry, record] = []] of this.#pending) {
+      if (left-- === 0) return
+      this.#pending.delete(key)
+
+      const [own, theirs] = [this.#ownSide(key), this.#theirSide(record)]
+      const [ownRank, theirRank] = [rank(own, theirs), rank(theirs, own)]
+      const address = key.slice(RECORD_PREFIX.length)
+      yield {
+        key,
+        theirs: entry,
+        winner: ownRank === theirRank ? undefined : ownRank > theirRank ? 'own' : 'theirs',
+        writesFor: (kept) => (kept === 'own' ? this.#writes(address, own, theirs) : this.#writes(address, theirs, own)),
+      }
+    }
+  }
+
+  #ownSide(key: string): Side {
+    const record = summarize(this.#table.read(key)?.bytes)
+    const id = record?.storageId
+    const hasLostKeys = id !== undefined && (this.#deletedThere.has(id) || this.#theirKeys.has(TRASH_PREFIX + id))
+    return { record, vector: this.#table.vector, hasLostKeys }
+  }
+
+  #theirSide(record: RecordSummary | undefined): Side {
+    const id = record?.storageId
+    const hasLostKeys = id !== undefined && (this.#deletedHere.has(id) || this.#has(TRASH_PREFIX + id))
+    return { record, vector: this.#theirs, hasLostKeys }
+  }
+
+  /** The winner's alarm, and the marker that tells the hosts what to do with the loser's storage. */
+  #writes(address: string, winner: Side, loser: Side): MergedWrite[] {
+    const writes: MergedWrite[] = []
+    const alarm = winner.record?.alarm
+    if (alarm !== undefined || this.#has(ALARM_PREFIX + address)) writes.push(toWrite(ALARM_PREFIX + address, alarm))
+
+    const orphan = loser.record?.storageId
+    if (orphan === undefined || orphan === winner.record?.storageId) return writes
+    const isDeleted = !winner.record?.hasData || hasDeleted(winner, loser) || succeeds(winner, loser)
+    return [...writes, toWrite((isDeleted ? TRASH_PREFIX : MERGE_PREFIX) + orphan, address)]
+  }
+
+  #has(key: string): boolean {
+    return this.#table.read(key) !== undefined
+  }
+}
+
+/** The strongest reason for `side` to win, as a number. The side with the higher rank wins. */
+function rank(side: Side, other: Side): number {
+  const [record, rival] = [side.record, other.record]
+  if ((rival?.storageId !== undefined && hasDeleted(side, other)) || succeeds(side, other)) return 3
+  // Between versions that share their storage, missing keys are just keys that the actor has deleted.
+  if (other.hasLostKeys && !side.hasLostKeys && record?.storageId !== rival?.storageId) return 2
+  if (record?.hasData !== true || rival === undefined || record.createdAt === rival.createdAt) return 0
+  return !rival.hasData || (record.createdAt ?? 0) < (rival.createdAt ?? 0) ? 1 : 0
+}
+
+/** Whether the side's record descends from the other's, and has been deleted since. */
+function hasDeleted({ record }: Side, { record: rival }: Side): boolean {
+  return record?.createdAt !== undefined && record.createdAt === rival?.createdAt && record.deletions > rival.deletions
+}
+
+/** Whether the side created its actor after it had deleted the other one, whose deleted record had expired by then. */
+function succeeds({ record, vector }: Side, { record: rival, hasLostKeys }: Side): boolean {
+  if (record?.createdAt === undefined || rival?.createdAt === undefined) return false
+  // A host before 0.6.0 drops the origin, so shared storage may be the only sign that the records are of one actor.
+  const isSameActor = rival.storageId !== undefined && record.storageId === rival.storageId
+  if (isSameActor || record.createdAt <= rival.createdAt) return false
+  return hasLostKeys || (rival.firstVersion !== undefined && vector.covers(rival.firstVersion))
+}
+
+function toWrite(key: string, value: string | number | undefined): MergedWrite {
+  const bytes = value === undefined ? undefined : encode(value)
+  return { key, bytes, staleAt: undefined, expiresAt: undefined, origin: undefined }
+}

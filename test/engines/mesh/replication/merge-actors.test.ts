@@ -1,0 +1,120 @@
+import { describe, expect, it } from 'vitest'
+import type { Saved } from '../../../../src/engines/mesh/replication/actions.ts'
+import { type LogEntry, noTerm } from '../../../../src/engines/mesh/replication/log.ts'
+import { mergeSaved } from '../../../../src/engines/mesh/replication/merge-saved.ts'
+import { runToEnd } from '../../../../src/engines/mesh/sliced-task.ts'
+import { decode, encode, type Term } from '../../../../src/erlang/term/index.ts'
+import { storagePrefix } from '../../../../src/store/engine/actor-keys.ts'
+import { Version } from '../../../../src/store/engine/version.ts'
+
+/** The writes of one commit. `undefined` deletes a key. */
+type Commit = Record<string, unknown>
+
+const RECORD = 'actor:Room:a'
+const ALARM = 'alarm:Room:a'
+const SHARED_VERSION = `${new Version(1, 'shared', 1)}`
+const reader = { read: () => ({ value: 1, shared: true }) }
+const keyIn = (storageId: string, name = 'key'): string => storagePrefix(storageId) + name
+
+function record(state: string | undefined, origin?: unknown[], storageId?: string, alarm?: number): Commit {
+  const fields = [storageId ? 2 : 1, null, alarm ?? null, state ? [state] : [], [], 0, storageId ?? null]
+  return { [RECORD]: origin ? [...fields, origin] : fields, ...(alarm && { [ALARM]: alarm }) }
+}
+
+function saved(shared: readonly Commit[], own: readonly Commit[], loader: string): Saved {
+  const entries = [...shared, ...own].map((commit, i): LogEntry => {
+    const writes = Object.entries(commit).map(([key, value]) => {
+      const bytes = value === undefined ? undefined : encode(value as Term)
+      return { key, bytes, ttl: undefined, stale: 0, expected: undefined }
+    })
+    const version = i < shared.length ? new Version(1, 'shared', i + 1) : new Version(2, loader, i + 1)
+    return { version, at: 0, client: '', request: 0, floor: 0, operation: { kind: 'write', writes } }
+  })
+  return { meta: { currentTerm: noTerm, incarnation: 1, incarnations: [], recovered: true }, state: undefined, entries }
+}
+
+describe.each(['left', 'right'])("a merge of an actor's records that the %s side leads", (leader) => {
+  function merge(shared: readonly Commit[], left: readonly Commit[], right: readonly Commit[]): Commit {
+    const sides = [saved(shared, left, 'left'), saved(shared, right, 'right')]
+    const [first, second] = (leader === 'left' ? sides : sides.reverse()) as [Saved, Saved]
+    const { state } = runToEnd(mergeSaved(first, second, 'merge', reader, () => {}))
+    return Object.fromEntries([...(state?.entries.values() ?? [])].map(({ key, bytes }) => [key, decode(bytes)]))
+  }
+
+  it.each([
+    ['an origin', [1, 0]],
+    ['no origin, as 0.5.0 writes it', undefined],
+  ])("keeps an older actor with %s, and marks the newer one's storage", (_, origin) => {
+    const older = { ...record('old', origin, 'A', 100), [keyIn('A')]: 1 }
+    const newer = { ...record('new', [5, 0], 'B', 900), [keyIn('B')]: 2 }
+
+    expect(merge([], [older], [newer])).toEqual({ ...older, [keyIn('B')]: 2, 'actor-merge:B': 'Room:a' })
+  })
+
+  it("drops the newer actor's alarm", () => {
+    expect(merge([], [record('old', [1, 0])], [record('new', [5, 0], undefined, 900)])).toEqual(record('old', [1, 0]))
+  })
+
+  it('keeps an actor that an empty node has only read', () => {
+    const older = record('old', [1, 0], undefined, 100)
+
+    expect(merge([], [older], [record(undefined)])).toEqual(older)
+  })
+
+  const created = { ...record('old', [1, 0], 'A'), [keyIn('A')]: 1 }
+  const changed = { ...record('changed', [1, 0], 'A', 100), [keyIn('A', 'added')]: 2 }
+  const deleted = { ...record(undefined, [1, 1]), 'actor-trash:A': 'Room:a' }
+  const cleaned = { [keyIn('A')]: undefined, 'actor-trash:A': undefined }
+  const expired = { [RECORD]: undefined, [ALARM]: undefined }
+
+  it.each<[string, Commit[], Commit]>([
+    ['its cleanup', [deleted, cleaned], record(undefined, [1, 1])],
+    ['a new start', [deleted, cleaned, record('next', [1, 1])], record('next', [1, 1])],
+    ['its expiry', [deleted, cleaned, expired], {}],
+    ['its expiry without a cleanup', [deleted, expired], { [keyIn('A')]: 1 }],
+    ['its expiry and a read', [deleted, cleaned, expired, record(undefined)], record(undefined)],
+    ['its expiry and a new start', [deleted, cleaned, expired, record('next', [9, 0])], record('next', [9, 0])],
+  ])('lets a deletion win after %s', (_, commits, left) => {
+    const trash = { [keyIn('A', 'added')]: 2, 'actor-trash:A': 'Room:a' }
+
+    expect(merge([created], commits, [changed])).toEqual({ ...left, ...trash })
+  })
+
+  it('keeps the successor of a deleted actor without storage', () => {
+    const [successor, stale] = [record('next', [9, 0]), record('changed', [1, 0, SHARED_VERSION])]
+
+    expect(merge([record('old', [1, 0])], [expired, successor], [stale])).toEqual(successor)
+  })
+
+  it('does not take a deleted key for a deleted actor', () => {
+    const result = merge([created], [{ ...record('changed', [1, 0], 'A', 100), [keyIn('A')]: undefined }], [changed])
+
+    expect(result).toEqual(changed)
+  })
+
+  it('keeps storage that the side without a record has never seen', () => {
+    const stored = { ...record('changed', [1, 0, SHARED_VERSION], 'A'), [keyIn('A')]: 1 }
+
+    expect(merge([record(undefined, [1, 0], undefined, 100)], [expired], [stored])).toEqual(stored)
+  })
+
+  it('marks storage again if a third side has written to it after its keys were moved', () => {
+    const newer = { ...record('new', [5, 0], 'B'), [keyIn('B')]: 2 }
+    const moved = { ...record('old', [1, 0], 'A'), [keyIn('A')]: 2 }
+    const late = { ...record('late', [5, 0, SHARED_VERSION], 'B'), [keyIn('B', 'late')]: 3 }
+
+    const result = merge([newer], [{ ...moved, [keyIn('B')]: undefined }], [late])
+
+    expect(result).toEqual({ ...moved, [keyIn('B', 'late')]: 3, 'actor-merge:B': 'Room:a' })
+  })
+
+  it("treats an application's values under the same keys as ordinary values", () => {
+    const result = merge(
+      [],
+      [{ [RECORD]: [1, 'left'], [ALARM]: 'left' }],
+      [{ [RECORD]: [1, 'right'], [ALARM]: 'right' }],
+    )
+
+    expect(result).toEqual({ [RECORD]: [1, leader], [ALARM]: leader })
+  })
+})
