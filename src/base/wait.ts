@@ -78,36 +78,45 @@ export async function withTimeout<T>(
   onTimeout: string | (() => Error),
   work: Work<T>,
 ): Promise<T> {
-  const limit = new AbortController()
-  const onAbort = (): void => limit.abort(signal?.reason)
-  const expire = (): void => {
-    limit.abort(
-      typeof onTimeout === 'function'
-        ? onTimeout()
-        : new TsunagiError('ERR_TIMEOUT', `${onTimeout} within ${Math.round(timeout)} ms`),
-    )
+  const isValid = typeof timeout === 'number' && timeout >= 0
+  if (signal?.aborted || !isValid) {
+    abandon(work)
+    throw signal?.aborted ? signal.reason : new OptionError('timeout', timeout, 'milliseconds')
   }
 
-  let timer: Timer | undefined
-  if (signal?.aborted) onAbort()
-  else if (typeof timeout !== 'number' || !(timeout >= 0)) {
-    limit.abort(new OptionError('timeout', timeout, 'milliseconds'))
-  } else if (timeout !== Number.POSITIVE_INFINITY) timer = clock.after(timeout, expire, { keepAlive: true })
-  addAbortCallback(signal, onAbort)
+  const stopped = deferred<never>()
+  // A signal is costly to create, so it exists only for work that can use it.
+  const limit = typeof work === 'function' ? new AbortController() : undefined
+  const stop = (reason: unknown): void => {
+    stopped.reject(reason)
+    limit?.abort(reason)
+  }
+  const onAbort = (): void => stop(signal?.reason)
+  const expire = (): void => {
+    if (typeof onTimeout === 'function') stop(onTimeout())
+    else stop(new TsunagiError('ERR_TIMEOUT', `${onTimeout} within ${Math.round(timeout)} ms`))
+  }
 
+  const timer = timeout === Number.POSITIVE_INFINITY ? undefined : clock.after(timeout, expire, { keepAlive: true })
+  addAbortCallback(signal, onAbort)
   try {
-    return await abortable(work, limit.signal)
+    const running = typeof work === 'function' ? work((limit as AbortController).signal) : work
+    return await Promise.race([running, stopped.promise])
   } finally {
     timer?.cancel()
     removeAbortCallback(signal, onAbort)
   }
 }
 
+/** Without this, a promise that rejects later would be an unhandled rejection. */
+function abandon(work: Work<unknown>): void {
+  if (typeof work !== 'function') work.catch(() => {})
+}
+
 /** Settles as `work` does, or rejects with the signal's reason as soon as it aborts. */
 export async function abortable<T>(work: Work<T>, signal: AbortSignal): Promise<T> {
   if (signal.aborted) {
-    // Without this, a promise that rejects later would be an unhandled rejection.
-    if (typeof work !== 'function') work.catch(() => {})
+    abandon(work)
     throw signal.reason
   }
 

@@ -13,7 +13,7 @@ export class EventLog {
   }
 
   get last(): string {
-    return this.#last.join('-')
+    return `${this.#last[0]}-${this.#last[1]}`
   }
 
   /** Appends an event. Ids always increase, even if the clock moves backward. */

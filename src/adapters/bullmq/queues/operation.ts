@@ -155,7 +155,7 @@ export class QueueOperation implements RequestContext {
 
   emit(event: string, fields: Readonly<Record<string, string | number | undefined>> = {}): void {
     const list = ['event', event]
-    for (const [name, value] of Object.entries(fields)) if (value !== undefined) list.push(name, `${value}`)
+    for (const name in fields) if (fields[name] !== undefined) list.push(name, `${fields[name]}`)
     this.publish(list)
   }
 
@@ -165,7 +165,7 @@ export class QueueOperation implements RequestContext {
     const event: QueueEvent = events.add(this.queues.now(), fields)
     events.trimAmortized(Number(meta['opts.maxLenEvents'] ?? DEFAULT_MAX_EVENTS))
     this.queues.recordEvent(this.queue, event)
-    for (const { end } of readers.splice(0)) end(event[0])
+    if (readers.length > 0) for (const { end } of readers.splice(0)) end(event[0])
     return event[0]
   }
 
