@@ -8,8 +8,9 @@
  * over all processes.
  *
  * - `memory`: one process holds the queues, and Redis has no persistence.
- * - `copies`: three processes hold replicas.
- * - `disks`: three members with a `directory`, and Redis with `appendfsync always`.
+ * - `copies`: three processes hold replicas. Redis runs alone, and then with two replicas. It replicates
+ *   asynchronously, whereas Tsunagi replies only when another node has the change.
+ * - `disks`: three members with a `directory`, and both Redis setups with `appendfsync always`.
  * - `killed`: the time until a killed worker's job is retried, even if that process served the queues. With Redis, this
  * takes a minute.
  */
@@ -33,6 +34,8 @@ if (process.send === undefined) await measure()
 else await run(JSON.parse(/** @type {string} */ (process.argv[2])))
 
 /** @typedef {{ name: string, names: string[], epmd: number, redis?: number, members?: string[], directory?: string, serve?: boolean }} Part */
+
+/** @typedef {'redis' | 'replicated' | 'tsunagi'} Kind */
 
 /** One process: `serve…`, `add` or `work…`. @param {Part} part */
 async function run({ name, names, epmd, redis, members, directory, serve = name.startsWith('serve') }) {
@@ -112,40 +115,43 @@ function cpuOf(pid) {
   return (Number(fields[11]) + Number(fields[12])) * 10
 }
 
-/** @param {string} directory @param {boolean} isDurable */
-async function startRedis(directory, isDurable) {
-  const at = port()
-  const durable = ['--appendonly', 'yes', '--appendfsync', 'always']
-  const words = [
-    '--port',
-    `${at}`,
-    '--bind',
-    '127.0.0.1',
-    '--save',
-    '',
-    '--dir',
-    directory,
-    ...(isDurable ? durable : []),
-  ]
-  const server = spawn('redis-server', words, { stdio: 'ignore' })
-  for (;;) {
-    const socket = connect(at, '127.0.0.1')
-    const isUp = await Promise.race([
-      once(socket, 'connect').then(() => true),
-      once(socket, 'error').then(() => false),
-    ]).catch(() => false)
-    socket.destroy()
-    if (isUp) return { port: at, server }
-    await after(50)
-  }
+/** Resolves with the reply to an inline command, or with undefined if nothing listens. @param {number} at @param {string} command */
+async function askRedis(at, command) {
+  const socket = connect(at, '127.0.0.1')
+  socket.write(`${command}\r\n`)
+  const [reply] = await once(socket, 'data').catch(() => [])
+  socket.destroy()
+  return reply?.toString()
 }
 
-/** One round of one participant. @param {'redis' | 'tsunagi'} kind @param {string} mode @param {number} workers @param {number} jobs */
+/**
+ * Starts a primary and its replicas, and waits until they are in sync.
+ *
+ * @param {string} directory
+ * @param {{ isDurable?: boolean, replicas?: number }} [options]
+ */
+async function startRedis(directory, { isDurable = false, replicas = 0 } = {}) {
+  const primary = port()
+  const servers = Array.from({ length: 1 + replicas }, (_, i) => {
+    const words = ['--port', `${primary + i}`, '--bind', '127.0.0.1', '--save', '', '--repl-diskless-sync-delay', '0']
+    words.push('--dir', mkdtempSync(join(directory, 'redis-')))
+    if (isDurable) words.push('--appendonly', 'yes', '--appendfsync', 'always')
+    if (i > 0) words.push('--replicaof', '127.0.0.1', `${primary}`)
+    return spawn('redis-server', words, { stdio: 'ignore' })
+  })
+  while ((await askRedis(primary, 'INFO replication'))?.split('state=online').length !== 1 + replicas) await after(50)
+
+  const stop = () => Promise.all(servers.map((server) => server.kill() && once(server, 'exit')))
+  return { port: primary, pids: servers.map(({ pid }) => pid), stop }
+}
+
+/** One round of one participant. @param {Kind} kind @param {string} mode @param {number} workers @param {number} jobs */
 async function round(kind, mode, workers, jobs) {
   const directory = mkdtempSync(join(tmpdir(), 'bench-bullmq-'))
-  const redis = kind === 'redis' ? await startRedis(directory, mode === 'disks') : undefined
+  const options = { isDurable: mode === 'disks', replicas: kind === 'replicated' ? 2 : 0 }
+  const redis = kind === 'tsunagi' ? undefined : await startRedis(directory, options)
   const serving =
-    kind === 'redis' ? [] : Array.from({ length: mode === 'memory' ? 1 : 3 }, (_, i) => `serve${i}@127.0.0.1`)
+    kind !== 'tsunagi' ? [] : Array.from({ length: mode === 'memory' ? 1 : 3 }, (_, i) => `serve${i}@127.0.0.1`)
   const names = [...serving, 'add@127.0.0.1', ...Array.from({ length: workers }, (_, i) => `work${i}@127.0.0.1`)]
   const common = { names, epmd: port(), redis: redis?.port }
   const members = mode === 'disks' && kind === 'tsunagi' ? serving : undefined
@@ -169,7 +175,7 @@ async function round(kind, mode, workers, jobs) {
     child.send([step, count])
     return (await once(child, 'message'))[0]
   }
-  const pids = [...children.map(({ pid }) => pid), ...(redis === undefined ? [] : [redis.server.pid])]
+  const pids = [...children.map(({ pid }) => pid), ...(redis?.pids ?? [])]
   const cpu = () => pids.map(cpuOf).reduce((sum, ms) => sum + ms, 0)
   const until = async (/** @type {number} */ count) => {
     for (;;) {
@@ -208,10 +214,7 @@ async function round(kind, mode, workers, jobs) {
   const ended = children.map((child) => once(child, 'exit'))
   for (const child of children) child.disconnect()
   await Promise.all(ended)
-  if (redis !== undefined) {
-    redis.server.kill()
-    await once(redis.server, 'exit')
-  }
+  await redis?.stop()
   rmSync(directory, { recursive: true, force: true })
   return result
 }
@@ -224,7 +227,7 @@ async function round(kind, mode, workers, jobs) {
  */
 async function killed(kind, serves) {
   const directory = mkdtempSync(join(tmpdir(), 'bench-bullmq-'))
-  const redis = kind === 'redis' ? await startRedis(directory, false) : undefined
+  const redis = kind === 'redis' ? await startRedis(directory) : undefined
   const names = ['work0', 'add', 'work1'].map((name) => `${name}@127.0.0.1`)
   const common = { names, epmd: port(), redis: redis?.port }
   const start = async (/** @type {string} */ name) => {
@@ -260,7 +263,7 @@ async function killed(kind, serves) {
     child.disconnect()
     await once(child, 'exit')
   }
-  redis?.server.kill()
+  await redis?.stop()
   rmSync(directory, { recursive: true, force: true })
   return result
 }
@@ -287,22 +290,22 @@ async function measure() {
       continue
     }
     for (const workers of (values.workers ?? '1,2').split(',').map(Number)) {
-      /** @type {Record<'redis' | 'tsunagi', Record<string, number>[]>} */
-      const rounds = { redis: [], tsunagi: [] }
+      /** @type {Kind[]} */
+      const kinds = mode === 'memory' ? ['tsunagi', 'redis'] : ['tsunagi', 'redis', 'replicated']
+      /** @type {Record<Kind, Record<string, number>[]>} */
+      const rounds = { tsunagi: [], redis: [], replicated: [] }
       for (let i = 0; i < Number(values.rounds ?? 3); i++) {
-        for (const kind of /** @type {const} */ (['redis', 'tsunagi'])) {
-          rounds[kind].push(await round(kind, mode, workers, Number(values.jobs ?? 10_000)))
-        }
+        for (const kind of kinds) rounds[kind].push(await round(kind, mode, workers, Number(values.jobs ?? 10_000)))
       }
+
       console.log(`\n${mode}, ${workers} worker(s)`)
       for (const field of Object.keys(rounds.redis[0] ?? {})) {
-        const [redis, ours] = [rounds.redis, rounds.tsunagi].map((all) =>
-          median(all.map((it) => it[field] ?? Number.NaN)),
-        )
-        const [a, b] = [Number(redis), Number(ours)]
-        console.log(
-          `${field.padEnd(12)} redis ${a.toFixed(1).padStart(9)}  tsunagi ${b.toFixed(1).padStart(9)}  ${(b / a).toFixed(2)} x`,
-        )
+        const figure = (/** @type {Kind} */ kind) => median(rounds[kind].map((it) => it[field] ?? Number.NaN))
+        const cells = kinds.map((kind) => {
+          const ratio = kind === 'tsunagi' ? '' : ` (${(figure('tsunagi') / figure(kind)).toFixed(2)} x)`
+          return `${kind} ${figure(kind).toFixed(1).padStart(9)}${ratio}`
+        })
+        console.log(field.padEnd(12), cells.join('  '))
       }
     }
   }
