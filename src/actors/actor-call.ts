@@ -8,7 +8,7 @@ import { UNAVAILABLE } from '../calls/wire.ts'
 import { checkAtom } from '../erlang/kernel/rpc/exposed.ts'
 import { atom, type Term } from '../erlang/term/index.ts'
 import type { ActorOptions } from './actor.ts'
-import { CONNECTION_METHODS } from './connections/protocol.ts'
+import { CONNECTION_METHODS, SYNC_METHOD } from './connections/protocol.ts'
 import { ACTOR_SERVICE, MAX_TIMEOUT_MS } from './protocol.ts'
 import type { RoutedCall } from './router.ts'
 import type { Turn } from './turn.ts'
@@ -44,6 +44,10 @@ export class ActorCall extends TypedCall implements RoutedCall {
   attempt(host: string, header: Term): void {
     const node = atom(host)
     if (!this.sendTo(node, ACTOR_SERVICE, header)) this.#router.refused(this, node, UNAVAILABLE)
+  }
+
+  protected override targetKind(method: string): 'actor' | undefined {
+    return method === SYNC_METHOD ? undefined : 'actor'
   }
 
   protected override labelOn(label: string): string {

@@ -1,17 +1,10 @@
 import type { Clock } from '../base/clock.ts'
+import { type Latencies, LatencyHistogram } from '../base/latency-histogram.ts'
 import { getOrAdd } from '../base/maps.ts'
 
 /** The number of methods that get their own statistics during a node's life. Later ones share the name `(other)`. */
 export const MAX_MEASURED_METHODS = 1000
 const OTHER = '(other)'
-
-/** The upper bounds of the latency buckets, except for the last, which has none. Reports depend on these values. */
-export const LATENCY_BOUNDS_MS = [0.25, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 30_000, 300_000]
-
-/** Reading the clock is the main cost of measuring, so a busy method times only a sample of its calls. */
-const FULLY_TIMED_CALLS_PER_SECOND = 100
-/** A prime, so that the sample does not follow the period of a batch. */
-const SAMPLE_INTERVAL = 17
 
 /**
  * How a call ends on its provider. `expected`: an error of a registered type, or arguments that a schema rejects.
@@ -21,15 +14,11 @@ export const CALL_RESULTS = ['ok', 'expected', 'error', 'rejected', 'canceled'] 
 export type CallResult = (typeof CALL_RESULTS)[number]
 
 /** The counters of one method on one node. They never decrease. */
-export interface MethodCounts extends Readonly<Record<CallResult, number>> {
+export interface MethodCounts extends Readonly<Record<CallResult, number>>, Latencies {
   /** The name of the module or actor class. */
   readonly module: string
   readonly method: string
   readonly isActor: boolean
-  /** The estimated number of calls in each latency bucket, without trailing zeros. */
-  readonly latency: readonly number[]
-  /** The estimated total latency of those calls. */
-  readonly totalMs: number
 }
 
 type MethodName = Pick<MethodCounts, 'module' | 'method' | 'isActor'>
@@ -43,41 +32,20 @@ export function methodKey({ module, method, isActor }: MethodName): string {
 export class MethodStats {
   readonly results: Record<CallResult, number> = { ok: 0, expected: 0, error: 0, rejected: 0, canceled: 0 }
   readonly #name: MethodName
-  readonly #clock: Clock
-  readonly #latency: number[] = []
-  #totalMs = 0
-  #secondEndsAt = Number.NEGATIVE_INFINITY
-  #callsThisSecond = 0
+  readonly #latencies: LatencyHistogram
 
   constructor(name: MethodName, clock: Clock) {
     this.#name = name
-    this.#clock = clock
+    this.#latencies = new LatencyHistogram(clock)
   }
 
   get counts(): MethodCounts {
-    return { ...this.#name, ...this.results, latency: [...this.#latency], totalMs: this.#totalMs }
+    return { ...this.#name, ...this.results, ...this.#latencies.read() }
   }
 
-  /** Records the latency of a call that ends now. A sampled call also stands for those that were skipped. */
+  /** Records the latency of a call that ends now. */
   time(arrivedAt: number): void {
-    if (arrivedAt >= this.#secondEndsAt) {
-      this.#secondEndsAt = arrivedAt + 1000
-      this.#callsThisSecond = 0
-    }
-
-    const excess = ++this.#callsThisSecond - FULLY_TIMED_CALLS_PER_SECOND
-    if (excess <= 0) this.#addSample(arrivedAt, 1)
-    else if (excess % SAMPLE_INTERVAL === 0) this.#addSample(arrivedAt, SAMPLE_INTERVAL)
-  }
-
-  #addSample(arrivedAt: number, weight: number): void {
-    const ms = this.#clock.now() - arrivedAt
-    let bucket = 0
-    while (ms > (LATENCY_BOUNDS_MS[bucket] ?? ms)) bucket++
-
-    while (this.#latency.length <= bucket) this.#latency.push(0)
-    this.#latency[bucket] = (this.#latency[bucket] as number) + weight
-    this.#totalMs += ms * weight
+    this.#latencies.sample(arrivedAt)
   }
 }
 

@@ -168,6 +168,18 @@ export class IncomingCall implements ServedCall {
 
   /** Calls the method, which `methods` must have, and traces it. Returns the method's result or a promise. */
   run(methods: MethodTable, receiver: object): unknown {
+    const { served } = this.#caller.core.processes.durations
+    if (!served.isEnabled) return this.#run(methods, receiver)
+    const describe = (): string => `${methods.name}:${this.method}/${this.args.length}`
+    return served.run(
+      'rpc',
+      describe,
+      () => this.#run(methods, receiver),
+      (result) => this.#untilStreamEnds(result),
+    )
+  }
+
+  #run(methods: MethodTable, receiver: object): unknown {
     this.#methods = methods
     const { args, method } = this
     const { processes, self } = this.#caller.core

@@ -3,8 +3,10 @@ import { hasCode, TsunagiError } from '../base/errors.ts'
 import { Pending } from '../base/pending.ts'
 import { deferred } from '../base/wait.ts'
 import { type RpcTarget, refused, timedOut } from '../erlang/kernel/rpc/outcome.ts'
+import { SchemaError } from '../erlang/kernel/rpc/schema.ts'
 import type { DeadlineQueue, Expiring } from '../erlang/process/call-deadlines.ts'
-import { OutgoingCall, type TracedCall, tracesOutgoing } from '../erlang/process/call-trace.ts'
+import { OutgoingCall, tracesOutgoing } from '../erlang/process/call-trace.ts'
+import { outcomeOf, type TargetKind } from '../erlang/process/response-times.ts'
 import {
   recordCallTimeout,
   recordMissingMethod,
@@ -93,6 +95,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   #stopWatchingDeadline: (() => void) | undefined
   /** From the start of the call to its deadline. */
   #timeoutMs: number
+  #startedAt = Number.NaN
   #id = 0
   /** The nodes of earlier attempts that are still running, by id. */
   #earlierAttempts: Map<number, Atom> | undefined
@@ -170,6 +173,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
       if (this.#signals.length > 0) this.#stopWatchingSignals = onAnyAbort(this.#signals, (why) => this.giveUp(why))
       this.#delaysLeave = this.#channel.callStarted()
       deadlines.add(this, this.#timeoutMs)
+      this.#startedAt = core.processes.responseTimes.startOf(this, this.#timeoutMs)
       const { inherited } = this.#settings
       if (inherited !== undefined) this.#stopWatchingDeadline = inherited.watch(() => this.#extend(inherited))
       this.#router.dispatch(this)
@@ -259,6 +263,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     const failure = findTypeFailure(value)
     if (failure !== undefined) return this.fail(failure)
     this.#trace?.end()
+    this.#countSuccess()
     this.resolve(value)
   }
 
@@ -276,7 +281,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   fail(error: unknown): void {
     if (this.isSettled) return
     if (hasCode(error, 'ERR_RPC_UNDEF')) recordMissingMethod(this.#channel.core.processes.conditions, this.#label)
-    this.#abandon(error)
+    this.#abandon(error, false)
     if (error instanceof Error) this.resolve(rejectWithCallerStack(error))
     else this.reject(error)
   }
@@ -284,7 +289,10 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   /** Fails the call with a signal's reason, which belongs to the application and is passed on unchanged. */
   override giveUp(reason: unknown): void {
     if (this.isSettled) return
-    this.#abandon(reason)
+    this.#abandon(
+      reason,
+      this.#signals.some((signal) => signal.aborted),
+    )
     this.reject(reason)
   }
 
@@ -304,6 +312,11 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     this.#uploads?.close()
     if (this.#delaysLeave) this.#channel.callSettled()
     this.#router.settled?.(this)
+  }
+
+  /** The kind under which the call's response time is recorded, or undefined if Tsunagi makes it on its own behalf. */
+  protected targetKind(_method: string): TargetKind | undefined {
+    return 'module'
   }
 
   /** Narrows the method's label to the one provider or actor that an attempt has gone to. */
@@ -359,10 +372,29 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     const stream = new OpenStream(this.#channel, { ...origin, uploads: this.#uploads }, this.outliers)
     this.#uploads = undefined
     this.#channel.track(stream, this.#id)
+    this.#countSuccess()
     this.resolve(stream.consumer.createIterator())
   }
 
-  #abandon(error: unknown): void {
+  #countSuccess(): void {
+    const kind = this.targetKind(this.#method)
+    if (kind !== undefined)
+      this.#channel.core.processes.responseTimes.succeeded(kind, this.#name, this.#method, this.#startedAt)
+  }
+
+  #countFailure(error: unknown, isAborted: boolean): void {
+    const kind = this.targetKind(this.#method)
+    // A call can fail before it starts, if an upload breaks.
+    if (kind === undefined || Number.isNaN(this.#startedAt)) return
+    const { options, processes } = this.#channel.core
+    const isInvalid = error instanceof SchemaError && error.of === 'args'
+    const isExpected = isInvalid || (error instanceof Error && options.types.errorTypes(error).length > 0)
+    const outcome = isExpected && !isAborted ? 'expected' : outcomeOf(error, isAborted)
+    processes.responseTimes.failed(kind, this.#name, this.#method, this.#startedAt, outcome, error)
+  }
+
+  #abandon(error: unknown, isAborted: boolean): void {
+    this.#countFailure(error, isAborted)
     this.#cancelAttempt()
     // A call that never found a node is reported too.
     if (this.lastNode === undefined) this.#startTrace(this.#channel.core.self)
@@ -415,7 +447,9 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
 
   #startTrace(node: Atom): void {
     const { processes, self } = this.#channel.core
-    const describe = (): TracedCall => ({ kind: 'rpc', self: self.name, node: node.name, target: this.#label })
-    this.#trace = this.#inCallerContext?.(() => OutgoingCall.begin(processes.tracer, describe))
+    const describe = () => ({ self: self.name, node: node.name, target: this.#label })
+    this.#trace =
+      this.#inCallerContext?.(() => OutgoingCall.begin(processes, 'rpc', describe)) ??
+      OutgoingCall.untraced(processes, 'rpc')
   }
 }

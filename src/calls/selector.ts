@@ -208,6 +208,12 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
   }
 
   start(argumentSignals: readonly AbortSignal[]): Promise<Term> {
+    const { module, name } = this.target
+    const signals = [this.#options.signal, ...argumentSignals]
+    return this.#calls.rpc.measure(module.name, name.name, signals, () => this.#dispatch(argumentSignals))
+  }
+
+  #dispatch(argumentSignals: readonly AbortSignal[]): Promise<Term> {
     const { balancer, core } = this.#calls
     const settings = resolveCallSettings(this.#options)
     const { timeout } = settings

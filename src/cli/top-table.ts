@@ -1,6 +1,6 @@
 import { printable } from '../base/terminal-text.ts'
 import type { Observatory } from '../observe/observatory.ts'
-import type { Busiest, LinkView, NodeView } from '../observe/view.ts'
+import type { Busiest, LinkView, NodeView, ResponseView } from '../observe/view.ts'
 import type { SORT_COLUMNS } from './choices.ts'
 import { type Paint, truncateToWidth, wrap } from './output.ts'
 
@@ -149,16 +149,28 @@ function errorText({ error, to }: LinkView): string {
   return text.startsWith(`${to}: `) ? text.slice(to.length + 2) : text
 }
 
-/** Formats one line each for the busiest mailboxes, servers, topics and queues, as on the dashboard. */
-export function busiestLines({ mailboxes, queues, servers, topics }: Busiest, width: number): readonly string[] {
+/** Formats one line each for the busiest mailboxes, calls, servers, topics and queues, as on the dashboard. */
+export function busiestLines({ calls, mailboxes, queues, servers, topics }: Busiest, width: number): readonly string[] {
+  const unmeasured = servers.filter(({ hasResponseTime }) => !hasResponseTime)
   const lists: readonly (readonly [title: string, items: readonly string[]])[] = [
     ['UNREAD', mailboxes.map(({ messages, node, process }) => `${process} on ${node} ${messages}`)],
-    ['SLOWEST, P99', servers.map(({ node, p99, server }) => `${server} on ${node} ${p99} ms`)],
+    ['RESPONSE TIME', calls.map(describeResponses)],
+    ['SLOWEST, P99', unmeasured.map(({ node, p99, server }) => `${server} on ${node} ${p99} ms`)],
     ['TOP TOPICS', topics.map(({ node, rate, topic }) => `${topic} from ${node} ${rate}/s`)],
     ['QUEUES', queues.map((queue) => `${queue.from} to ${queue.to} ${bytes(queue.bytes, '')}`)],
   ]
   const shown = lists.filter(([, items]) => items.length > 0)
   return shown.map(([title, items]) => truncateToWidth(`${title.padEnd(14)}${items.map(printable).join(', ')}`, width))
+}
+
+/** Such as `pricing.quote 12 ms (p99 ≤ 50 ms, 3% timeouts)`. */
+function describeResponses({ errors, meanMs, name, p99Ms, timeouts }: ResponseView): string {
+  const time = (ms: number): string =>
+    ms < 1000 ? `${Number(ms.toPrecision(3))} ms` : `${Number((ms / 1000).toPrecision(3))} s`
+  const failures = Object.entries({ errors, timeouts })
+    .filter(([, share]) => share > 0)
+    .map(([title, share]) => `, ${Number((share * 100).toPrecision(2))}% ${title}`)
+  return `${name} ${time(meanMs)} (p99 ≤ ${time(p99Ms)}${failures.join('')})`
 }
 
 /** The data of one update. */

@@ -137,7 +137,7 @@ export abstract class NodeCalls extends NodeProcesses {
   }
 
   #rpc(name: string, module: string, fn: string, args?: readonly Sendable[], options?: RpcOptions): Promise<Term> {
-    const ask = () => this.services.rpc.call(name, module, fn, this.#toOutgoingArgs(args), options)
+    const ask = () => this.services.rpc.measuredCall(name, module, fn, this.#toOutgoingArgs(args), options)
     return fromCallResult(ask, options?.terms ?? this.core.options.terms)
   }
 

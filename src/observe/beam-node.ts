@@ -1,4 +1,5 @@
 import { RpcError } from '../erlang/kernel/rpc/outcome.ts'
+import { asInternalCall } from '../erlang/process/response-times.ts'
 import { atom, ExternalFun, isAtom, isTuple, Pid, print, type Term, type Tuple } from '../erlang/term/index.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
@@ -266,7 +267,8 @@ async function call(
 ): Promise<Term> {
   if (!internalsOf(node).isConnected(atom(name))) throw new ObserveRequestError('none', 'it is not connected')
   try {
-    return await node.rpc(name, module, fn, args, { ...options, terms: { binaries: 'auto', maps: 'map' } })
+    const terms = { binaries: 'auto', maps: 'map' } as const
+    return await asInternalCall(() => node.rpc(name, module, fn, args, { ...options, terms }))
   } catch (error) {
     const isMissing = error instanceof RpcError && error.code === 'ERR_RPC_UNDEF'
     throw isMissing ? new ObserveRequestError('absent', `it has no ${module}:${fn}`) : toRequestError(error)

@@ -1,11 +1,35 @@
-/** The typed calls of the whole cluster during the last minute or so, as their providers measure them. */
+/** The calls of the whole cluster during the last minute or so. */
 export interface CallsView {
-  /** By name; at most 500. */
+  /** What callers experience, by name; at most 500, preferring those that callers spend the most time on. */
+  readonly responses: readonly ResponseView[]
+  /** The nodes whose calls are missing from `responses`, because they run Tsunagi 0.5.0 or earlier. */
+  readonly unmeasuredCallers: readonly string[]
+  /** Typed calls as their providers measure them, by name; at most 500. */
   readonly modules: readonly ModuleView[]
   /** The number of modules before the limit is applied. */
   readonly total: number
-  /** The nodes whose calls are missing, because they run Tsunagi 0.4.0 or earlier. */
+  /** The nodes that are missing from `modules`, because they run Tsunagi 0.4.0 or earlier. */
   readonly unmeasured: readonly string[]
+}
+
+/** The calls to one target, measured where the callers wait. Shares range from 0 to 1. */
+export interface ResponseView {
+  /** `module`, `actor`, `rpc` for a function on a named node, or `server` for a GenServer. */
+  readonly kind: string
+  /** Such as `pricing.quote`, or a GenServer's name. */
+  readonly name: string
+  /** The number of nodes that have made these calls. */
+  readonly callers: number
+  /** Calls per second. */
+  readonly rate: number
+  /** The share of calls that failed, except for timeouts, aborts, errors of a registered type and invalid arguments. */
+  readonly errors: number
+  /** The share of calls that timed out. */
+  readonly timeouts: number
+  /** The mean response time: from the call to its result, error or timeout, or to the start of its stream. */
+  readonly meanMs: number
+  /** The upper bound of the histogram bucket that holds the 99th percentile, capped at five minutes. */
+  readonly p99Ms: number
 }
 
 /** The load on a module or a method. Shares range from 0 to 1. Shares and latencies are null if there were no calls. */

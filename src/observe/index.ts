@@ -7,7 +7,7 @@ export type {
   Tracing,
 } from '../erlang/process/call-trace.ts'
 export type { ActorClassView, ActorHostView, ActorLoad, ActorsView, SlowActorView } from './actors-view.ts'
-export type { CallLoad, CallsView, ModuleView } from './calls-view.ts'
+export type { CallLoad, CallsView, ModuleView, ResponseView } from './calls-view.ts'
 export { type ObservatoryOptions, openObservatory } from './cluster-observatory.ts'
 export { mountDashboard, openDashboard } from './dashboard.ts'
 export type { Dashboard, MountedDashboard } from './http/dashboard.ts'

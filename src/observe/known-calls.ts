@@ -1,6 +1,6 @@
 import { setLatest } from '../base/maps.ts'
 import { CALL_RESULTS, MAX_MEASURED_METHODS, type MethodCounts, methodKey } from '../calls/call-stats.ts'
-import type { Report } from './report/report.ts'
+import type { Report, ResponsesReport } from './report/report.ts'
 
 /** Long enough to give a rarely called method an error share and a latency. */
 const WINDOW_MS = 60_000
@@ -11,11 +11,14 @@ export class KnownCalls {
   /** How much each counter has grown during {@link KnownCalls.seconds}. Undefined if the node has reported none. */
   methods: readonly MethodCounts[] | undefined
   seconds = 0
+  /** The calls that the node has made. Undefined if it does not measure them. */
+  responses: ResponsesReport | undefined
   #run: string | undefined
   /** Earlier counters, oldest first. */
   #baselines: { readonly at: number; readonly counts: Map<string, MethodCounts> }[] = []
 
-  apply({ at, calls, run }: Pick<Report, 'at' | 'calls' | 'run'>): void {
+  apply({ at, calls, responses, run }: Pick<Report, 'at' | 'calls' | 'responses' | 'run'>): void {
+    this.responses = responses ?? undefined
     if (run !== this.#run) this.methods = undefined
     if (run !== this.#run || at < (this.#baselines.at(-1)?.at ?? at)) this.#baselines = []
     this.#run = run

@@ -1,6 +1,7 @@
 import { errorMessage, TsunagiError } from '../base/errors.ts'
 import { RpcError } from '../erlang/kernel/rpc/outcome.ts'
 import { CallError } from '../erlang/process/call-error.ts'
+import { asInternalCall } from '../erlang/process/response-times.ts'
 import { atom, isTuple, print, type Term, tuple } from '../erlang/term/index.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
@@ -50,7 +51,8 @@ export async function sendRequest(
   const request = tuple(atom(kind), REPORT_VERSION, JSON.stringify(question))
   let reply: Term
   try {
-    reply = await node.call({ name: REPORTER, node: name }, request, { ...options, terms: { binaries: 'auto' } })
+    const to = { name: REPORTER, node: name }
+    reply = await asInternalCall(() => node.call(to, request, { ...options, terms: { binaries: 'auto' } }))
   } catch (error) {
     throw toRequestError(error)
   }

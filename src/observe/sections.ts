@@ -1,6 +1,6 @@
 import { isCliNode } from '../base/node-name.ts'
 import { buildActors, countActors } from './actors-section.ts'
-import { buildCalls } from './calls-section.ts'
+import { buildCalls, buildResponses } from './calls-section.ts'
 import type { Charts } from './charts.ts'
 import type { ClusterModel, OddPairDetector } from './cluster-model.ts'
 import type { KnownNode, KnownPubSub } from './known-node.ts'
@@ -151,7 +151,11 @@ function findBusiest(model: ClusterModel): Busiest {
     return items.sort((a, b) => value(b) - value(a)).slice(0, MAX_BUSIEST)
   }
 
+  const responses = buildResponses(model).sort((a, b) => b.p99Ms - a.p99Ms || b.meanMs - a.meanMs)
+  const measured = new Set(responses.map(({ name }) => name))
+
   return {
+    calls: responses.slice(0, MAX_BUSIEST),
     mailboxes: top(
       ({ mailboxes, name }) => mailboxes.map(({ messages, process }) => ({ node: name, process, messages })),
       ({ messages }) => messages,
@@ -162,7 +166,10 @@ function findBusiest(model: ClusterModel): Busiest {
       ({ bytes }) => bytes,
       1000,
     ),
-    servers: top(describeServers, ({ p99 }) => p99),
+    servers: top(
+      (node) => describeServers(node, measured),
+      ({ p99 }) => p99,
+    ),
     topics: top(
       ({ name, topicRates }) => topicRates.map((it) => ({ node: name, ...it, rate: rounded(it.rate) })),
       ({ rate }) => rate,
@@ -170,10 +177,17 @@ function findBusiest(model: ClusterModel): Busiest {
   }
 }
 
-function describeServers({ calls, name, servers }: KnownNode): Busiest['servers'] {
+function describeServers({ calls, name, servers }: KnownNode, measured: ReadonlySet<string>): Busiest['servers'] {
   return servers.map(({ p99, server }) => {
     const typed = calls.methods?.find(({ method, module }) => server.startsWith(`${module}:${method}/`))
-    return { node: name, server, p99: rounded(p99), ...(typed && { method: `${typed.module}.${typed.method}` }) }
+    const hasResponseTime = measured.has(server.replace(/:(.+)\/\d+$/, '.$1'))
+    return {
+      node: name,
+      server,
+      p99: rounded(p99),
+      ...(typed && { method: `${typed.module}.${typed.method}` }),
+      ...(hasResponseTime && { hasResponseTime }),
+    }
   })
 }
 

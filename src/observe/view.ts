@@ -11,6 +11,7 @@
  * can contain any character: render it as text, never as HTML.
  */
 import type { ActorsView } from './actors-view.ts'
+import type { Busiest } from './busiest-view.ts'
 import type { CallsView } from './calls-view.ts'
 import type { ProblemKind } from './problem-kinds.ts'
 import type {
@@ -35,7 +36,8 @@ import type { topicViewFields } from './report/requests.ts'
 import type { Fields } from './shape.ts'
 
 export type { ActorClassView, ActorHostView, ActorLoad, ActorsView, SlowActorView } from './actors-view.ts'
-export type { CallLoad, CallsView, ModuleView } from './calls-view.ts'
+export type { Busiest } from './busiest-view.ts'
+export type { CallLoad, CallsView, ModuleView, ResponseView } from './calls-view.ts'
 export type { ProblemKind } from './problem-kinds.ts'
 
 /**
@@ -167,28 +169,6 @@ export interface Overview {
   readonly busiest: Busiest
   /** The current polling interval in milliseconds. */
   readonly interval: number
-}
-
-/** The highest values across all Tsunagi nodes, at most five per category. */
-export interface Busiest {
-  readonly mailboxes: readonly { readonly node: string; readonly process: string; readonly messages: number }[]
-  /** Bytes queued for sending. */
-  readonly queues: readonly { readonly from: string; readonly to: string; readonly bytes: number }[]
-  /** The 99th percentile latency of a server's or function's last 200 calls, in milliseconds. */
-  readonly servers: readonly {
-    readonly node: string
-    readonly server: string
-    readonly p99: number
-    /** Its name in the `calls` section, such as `pricing.quote`, if it is known to be there. */
-    readonly method?: string
-  }[]
-  /** Broadcasts per second. */
-  readonly topics: readonly {
-    readonly node: string
-    readonly pubsub: string
-    readonly topic: string
-    readonly rate: number
-  }[]
 }
 
 /** The language that a node runs. All Tsunagi nodes are `typescript`. */

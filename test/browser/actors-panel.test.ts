@@ -75,6 +75,9 @@ describeTools("the dashboard's actors and calls panels", ['chromium'], () => {
     for (const node of [observer, host]) await observer.rpc(node.name, 'payments', 'charge', []).catch(() => {})
     await viewer.row('Providers', 'payments').filter({ hasText: name }).getByText('100 %').waitFor()
     expect((await cells('Methods', 'payments.charge'))[0]).toBe('2')
+    await expect
+      .poll(() => cells('Response times', 'payments.charge'), POLL_OPTIONS)
+      .toEqual(['1', expect.any(String), '50 %', '0 %', expect.stringMatching(/s$/), expect.stringMatching(/^≤/)])
     expect(await viewer.row('Methods', 'Room.save').count()).toBe(0)
     expect(await viewer.violations()).toEqual([])
     expect(viewer.errors).toEqual([])

@@ -5,10 +5,11 @@ import { describe, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { currentCall } from '../../src/calls/current-call.ts'
 import { SchemaError } from '../../src/erlang/kernel/rpc/schema.ts'
-import { type CallMessage, subscribeToCalls } from '../../src/erlang/process/call-trace.ts'
+import type { CallMessage } from '../../src/erlang/process/call-trace.ts'
 import { atom } from '../../src/erlang/term/index.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { failure } from '../erlang/kernel/rpc/failure.ts'
+import { subscribeToCalls } from '../support/call-channels.ts'
 import { clusterOf, roundTrip, schema, toArray } from './support.ts'
 
 describe.each(['another node', 'the same node'])('a module on %s', (where) => {

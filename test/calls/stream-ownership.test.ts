@@ -5,10 +5,10 @@ import { Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
-import { subscribeToCalls } from '../../src/erlang/process/call-trace.ts'
 import { Actor, currentCall, guardCall, type Interceptor, type ProxyCall } from '../../src/index.ts'
 import { startHosts } from '../actors/hosts.ts'
 import { failure } from '../erlang/kernel/rpc/failure.ts'
+import { subscribeToCalls } from '../support/call-channels.ts'
 import { clusterOf, knowsProviders, toArray } from './support.ts'
 
 const KINDS = ['value', 'generator', 'Node.js stream', 'web stream'] as const

@@ -163,7 +163,7 @@ describe('the table', () => {
   it('is followed by the busiest mailboxes, servers, topics and queues', () => {
     const mailboxes = [{ node: 'b@h', process: 'orders\u001b[2J', messages: 60_000 }]
     const servers = [{ node: 'b@h', server: 'bank', p99: 28 }]
-    expect(busiestLines({ mailboxes, servers, topics: [], queues: [] }, 38)).toEqual([
+    expect(busiestLines({ calls: [], mailboxes, servers, topics: [], queues: [] }, 38)).toEqual([
       'UNREAD        orders·[2J on b@h 60000',
       'SLOWEST, P99  bank on b@h 28 ms',
     ])

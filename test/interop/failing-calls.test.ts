@@ -22,3 +22,29 @@ describeOtp('a function on a BEAM node', (release) => {
     expect(reported()).toEqual([missing])
   })
 })
+
+describeOtp('a GenServer on a BEAM node', (release) => {
+  it('is reported by its caller while every call fails, except for multicalls', async () => {
+    await using scene = await Scene.open(release)
+    const [erl, node] = [await scene.erl(), await scene.node()]
+    await node.connect(erl.name)
+    const raise = node.conditions.raise.bind(node.conditions)
+    vi.spyOn(node.conditions, 'raise').mockImplementation((it) => raise({ ...it, after: 0, ttl: 60_000 }))
+    const reported = () => node.conditions.list().map(({ message, reason }) => `${message}: ${reason}`)
+    const call = () => node.call({ name: 'billing', node: erl.name }, 'charge')
+    const start = (onCall: string) =>
+      erl.eval(`register(billing, spawn(fun() -> receive {'$gen_call', _From, _} -> ${onCall} end end))`)
+
+    await node.multiCall([erl.name], 'optional', 'flush')
+    await expect(call()).rejects.toMatchObject({ code: 'ERR_NOPROC' })
+    expect(reported()).toEqual([`calls to billing on ${erl.name} keep failing: there is no such process`])
+
+    await start('exit(crashed)')
+    await expect(call()).rejects.toMatchObject({ code: 'ERR_CALL_EXIT' })
+    expect(reported()).toEqual([`calls to billing on ${erl.name} keep failing: it exits before it replies`])
+
+    await start('gen_server:reply(_From, ok)')
+    await call()
+    expect(reported()).toEqual([])
+  })
+})

@@ -48,6 +48,7 @@ export function makeReport(
     vitals: null,
     actors: null,
     calls: null,
+    responses: null,
     ...more,
   }
 }

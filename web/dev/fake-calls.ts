@@ -1,4 +1,30 @@
-import type { CallsView, ModuleView } from '../../src/observe/view.ts'
+import type { CallsView, ModuleView, ResponseView } from '../../src/observe/view.ts'
+
+/** The slowest target comes first. */
+export const FAKE_RESPONSES: readonly ResponseView[] = [
+  {
+    kind: 'module',
+    name: 'payments.charge',
+    callers: 3,
+    rate: 12,
+    errors: 0.08,
+    timeouts: 0.02,
+    meanMs: 289,
+    p99Ms: 5000,
+  },
+  {
+    kind: 'rpc',
+    name: 'Elixir.Shop.Accounts.get_user',
+    callers: 2,
+    rate: 48,
+    errors: 0,
+    timeouts: 0,
+    meanMs: 6.2,
+    p99Ms: 25,
+  },
+  { kind: 'actor', name: 'Room.join', callers: 3, rate: 210, errors: 0, timeouts: 0, meanMs: 2.1, p99Ms: 10 },
+  { kind: 'module', name: 'pricing.quote', callers: 3, rate: 1830, errors: 0, timeouts: 0, meanMs: 0.7, p99Ms: 2.5 },
+]
 
 /** Modules and an actor class on the given providers. */
 export function fakeCalls(nodes: readonly string[]): CallsView {
@@ -17,5 +43,5 @@ export function fakeCalls(nodes: readonly string[]): CallsView {
     fakeModule('payments', ['charge'], 12, 500, 0.08),
     fakeModule('pricing', ['quote'], 1830, 1),
   ]
-  return { modules, total: modules.length, unmeasured: [] }
+  return { responses: FAKE_RESPONSES, unmeasuredCallers: [], modules, total: modules.length, unmeasured: [] }
 }

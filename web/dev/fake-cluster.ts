@@ -9,7 +9,7 @@ import type {
   View,
 } from '../../src/observe/view.ts'
 import { fakeActors } from './fake-actors.ts'
-import { fakeCalls } from './fake-calls.ts'
+import { FAKE_RESPONSES, fakeCalls } from './fake-calls.ts'
 import { NAMES, SCENES, type Scene } from './scenes.ts'
 
 const startedAt = Date.now() - 47 * 60_000
@@ -263,6 +263,7 @@ export function fakeView(shown: Scene): View {
       },
       traffic: traffic(SELF),
       busiest: {
+        calls: FAKE_RESPONSES,
         mailboxes: [{ node: HARU, process: 'orders', messages: 212 }],
         queues: [{ from: SELF, to: HARU, bytes: 18_400 }],
         servers: [{ node: HARU, server: 'payments', p99: 41 }],

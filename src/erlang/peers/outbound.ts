@@ -46,6 +46,10 @@ export class Outbound implements Router {
     return true
   }
 
+  isForeign(node: Atom): boolean {
+    return this.#peers.linkTo(node) !== undefined && this.#peers.find(node)?.ours !== true
+  }
+
   bareCall(from: Pid, node: Atom, to: Pid | Atom, ref: Reference, request: Term): boolean {
     const link = this.#peers.linkTo(node)
     if (link?.supportsBareCalls !== true || isStale(to, link)) return false

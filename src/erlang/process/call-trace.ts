@@ -1,10 +1,11 @@
-import { channel, subscribe, unsubscribe } from 'node:diagnostics_channel'
-import { captureContext } from '../../base/async-context.ts'
+import { channel } from 'node:diagnostics_channel'
+import { captureContext, type RunInContext } from '../../base/async-context.ts'
 import { onCompletion } from '../../base/promise-like.ts'
 import { monotonicNow } from '../../base/timers.ts'
 import { atom } from '../term/atom.ts'
 import type { Pid } from '../term/identifiers.ts'
 import { isTuple, type Term, tuple } from '../term/term.ts'
+import type { CallDurations } from './call-durations.ts'
 
 /** A call, as reported by the caller's node or the server's node. */
 export interface TracedCall {
@@ -57,39 +58,49 @@ const createChannels = (kind: string) => ({
 })
 type Channels = ReturnType<typeof createChannels>
 
-/**
- * Invokes `listener` for every completed call that a node in this Node.js process makes (`call`) or handles (`serve`).
- * Returns a function that unsubscribes. Subscribing adds a small overhead to each call.
- */
-export function subscribeToCalls(kind: 'call' | 'serve', listener: (call: CallMessage) => void): () => void {
-  const channels = [`tsunagi:${kind}:ok`, `tsunagi:${kind}:error`]
-  for (const channel of channels) subscribe(channel, listener as (message: unknown) => void)
-  return () => {
-    for (const channel of channels) unsubscribe(channel, listener as (message: unknown) => void)
-  }
-}
-
 const outgoingChannels = createChannels('call')
 const incomingChannels = createChannels('serve')
 
-/** An outgoing call that is reported to a tracer, to the diagnostics channels, or both. */
+/** What observes the calls of a node, besides the diagnostics channels. */
+interface CallObservers {
+  readonly tracer: CallTracer | undefined
+  readonly durations: { readonly outgoing: CallDurations }
+}
+
+/** An outgoing call that is reported to a tracer, to the diagnostics channels, or to the metrics. */
 export class OutgoingCall {
-  readonly #call: TracedCall
+  readonly #kind: TracedCall['kind']
+  readonly #durations: CallDurations
+  /** Undefined if the call is only timed. */
+  readonly #call: TracedCall | undefined
   readonly #span: CallSpan | undefined
   readonly #startedAt = monotonicNow()
-  readonly #inCallerContext = captureContext()
+  readonly #inCallerContext: RunInContext | undefined
 
-  private constructor(call: TracedCall, span: CallSpan | undefined) {
+  private constructor(kind: TracedCall['kind'], durations: CallDurations, call?: TracedCall, span?: CallSpan) {
+    this.#kind = kind
+    this.#durations = durations
     this.#call = call
     this.#span = span
+    this.#inCallerContext = call === undefined ? undefined : captureContext()
   }
 
-  /** Returns undefined if there is no tracer and no channel subscriber. That check is cheap. */
-  static begin(tracer: CallTracer | undefined, describe: () => TracedCall): OutgoingCall | undefined {
-    if (!tracesOutgoing(tracer)) return undefined
-    const call = describe()
+  /** Returns undefined if nothing observes the call. That check is cheap. */
+  static begin(
+    observers: CallObservers,
+    kind: TracedCall['kind'],
+    describe: () => Omit<TracedCall, 'kind'>,
+  ): OutgoingCall | undefined {
+    const { tracer } = observers
+    if (!tracesOutgoing(tracer)) return OutgoingCall.untraced(observers, kind)
+    const call = { kind, ...describe() }
     outgoingChannels.start.publish(call)
-    return new OutgoingCall(call, tracer?.call(call))
+    return new OutgoingCall(kind, observers.durations.outgoing, call, tracer?.call(call))
+  }
+
+  /** Like `begin`, for a call that is reported only to the metrics. */
+  static untraced({ durations: { outgoing } }: CallObservers, kind: TracedCall['kind']): OutgoingCall | undefined {
+    return outgoing.isEnabled ? new OutgoingCall(kind, outgoing) : undefined
   }
 
   /** The trace token for a Tsunagi node. */
@@ -116,9 +127,13 @@ export class OutgoingCall {
   }
 
   end(failure?: { readonly error: unknown }): void {
-    this.#inCallerContext(() => {
+    if (this.#durations.isEnabled) this.#durations.record(this.#kind, this.#startedAt, failure)
+    const call = this.#call
+    if (call === undefined) return
+
+    this.#inCallerContext?.(() => {
       this.#span?.end(failure)
-      publishEnd(outgoingChannels, this.#call, this.#startedAt, failure)
+      publishEnd(outgoingChannels, call, this.#startedAt, failure)
     })
   }
 }

@@ -17,10 +17,12 @@ import {
 import type { DeadlineQueue, Expiring } from './call-deadlines.ts'
 import { CallError, callErrorFromExit, formatTarget, timeoutError } from './call-error.ts'
 import { attachCarrier, OutgoingCall } from './call-trace.ts'
-import { type ExitSource, NOPROC } from './exit-reason.ts'
+import { type ExitSource, NOCONNECTION, NOPROC } from './exit-reason.ts'
+import { FAILING_SERVER, recordServerFailure } from './failing-servers.ts'
 import { callMessage, castMessage, GEN_CALL, isReply } from './gen.ts'
 import type { ProcessTable } from './process-table.ts'
 import type { ReferenceUse } from './references.ts'
+import { isApplicationCall, outcomeOf } from './response-times.ts'
 import type { MessageReceiver } from './router.ts'
 import { type Sender, sendMessage } from './send.ts'
 import { recordCallTimeout, TIMED_OUT_CALLS } from './timed-out-calls.ts'
@@ -29,6 +31,10 @@ import type { Watchable, Watcher, Watchers } from './watchers.ts'
 const DEFAULT_TIMEOUT_MS = 5_000
 const CALL_OPTIONS = ['timeout', 'signal', 'terms']
 const CALLING_SELF = atom('calling_self')
+/** Tsunagi calls these servers of Erlang's kernel application on its own behalf. */
+const KERNEL_SERVERS: ReadonlySet<string> = new Set(['net_kernel', 'rex', 'global_name_server'])
+/** The name under which all calls to pids are measured. */
+const UNNAMED = '(pid)'
 
 /** A process that makes calls and tracks the pending ones. */
 export interface Caller extends Sender, Pick<MessageReceiver, 'terms' | 'receiveExit'> {
@@ -47,6 +53,7 @@ export function call(
   request: Term,
   options?: CallOptions,
   label: Atom = GEN_CALL,
+  reportsFailures = true,
 ): Promise<Term> {
   const { table } = caller
   const { timeout = DEFAULT_TIMEOUT_MS, signal, terms } = options ?? {}
@@ -61,6 +68,7 @@ export function call(
 
     const pending = new PendingCall(table, caller, target, terms ?? caller.terms)
     table.deadlines.add(pending, timeout)
+    if (label === GEN_CALL && isApplicationCall()) pending.measure(timeout, reportsFailures)
     pending.abortOn(signal)
     pending.send(label, request)
     return pending.reply
@@ -106,6 +114,10 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   /** Set if the monitor was piggybacked on the request. That node removes the monitor automatically when it replies. */
   #piggybackNode: Atom | undefined
   #outgoing: OutgoingCall | undefined
+  /** The server's name in the response times. Undefined if the call is not the application's. */
+  #measuredAs: string | undefined
+  #startedAt = Number.NaN
+  #reportsFailures = false
 
   constructor(table: ProcessTable, caller: Caller, to: Pid | RegisteredName, terms: DecodeOptions | undefined) {
     let resolve!: (reply: Term | Promise<never>) => void
@@ -134,14 +146,22 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     return this
   }
 
+  /** Makes the call count toward the response times. Call it right after the deadline is set. */
+  measure(timeoutMs: number, reportsFailures: boolean): void {
+    const name = this.#to instanceof Pid ? UNNAMED : this.#to.name.name
+    if (KERNEL_SERVERS.has(name)) return
+    this.#measuredAs = name
+    this.#startedAt = this.#table.responseTimes.startOf(this, timeoutMs)
+    this.#reportsFailures = reportsFailures
+  }
+
   /** Monitors the server, then sends the request. */
   send(label: Atom, request: Term): void {
     try {
       const to = this.#to
       const node = nodeOf(to)
-      const { router, tracer } = this.#table
-      this.#outgoing = OutgoingCall.begin(tracer, () => ({
-        kind: 'call',
+      const { router } = this.#table
+      this.#outgoing = OutgoingCall.begin(this.#table, 'call', () => ({
         self: router.nodeAtom.name,
         node: node.name,
         target: to instanceof Pid ? String(to) : to.name.name,
@@ -217,7 +237,9 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   deliverReply(reply: Term, peer?: Atom): void {
     if (peer !== undefined && peer === this.#piggybackNode) this.#hasRemoteMonitor = false
     this.#outgoing?.end()
-    const { conditions } = this.#table
+    const { conditions, responseTimes } = this.#table
+    if (this.#measuredAs !== undefined) responseTimes.succeeded('server', this.#measuredAs, '', this.#startedAt)
+    if (conditions.has(FAILING_SERVER)) conditions.clear(FAILING_SERVER, formatTarget(this.#to))
     if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, formatTarget(this.#to))
     this.resolve(reply)
   }
@@ -234,17 +256,26 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
 
   down(reason: Term): void {
     this.#target = undefined
+    const { conditions, router } = this.#table
+    const node = nodeOf(this.#to)
+    if (this.#reportsFailures && reason !== NOCONNECTION && router.isForeign?.(node)) {
+      recordServerFailure(conditions, formatTarget(this.#to), node.name, reason === NOPROC)
+    }
     this.fail(callErrorFromExit(this.#to, reason))
   }
 
-  fail(error: unknown): void {
+  fail(error: unknown, isAborted = false): void {
     if (this.isSettled) return
     this.#outgoing?.end({ error })
+    if (this.#measuredAs !== undefined) {
+      const outcome = outcomeOf(error, isAborted)
+      this.#table.responseTimes.failed('server', this.#measuredAs, '', this.#startedAt, outcome, error)
+    }
     this.reject(error)
   }
 
   override giveUp(reason: unknown): void {
-    this.fail(reason)
+    this.fail(reason, true)
   }
 
   /**
@@ -253,7 +284,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
    */
   callerEnded(error: Error): void {
     this.reply.catch(() => {})
-    this.fail(error)
+    this.fail(error, true)
   }
 
   /** Removes the alias and the monitor. */
@@ -291,7 +322,8 @@ export async function multiCall(
 ): Promise<MultiCallResult> {
   checkName(name)
   const uniqueNodes = [...new Set(nodes)]
-  const calls = uniqueNodes.map((node) => call(caller, { name, node }, request, options))
+  // Failures are not reported, because only some of the nodes may be meant to have the server.
+  const calls = uniqueNodes.map((node) => call(caller, { name, node }, request, options, GEN_CALL, false))
 
   const replies = new Map<string, Term>()
   const badNodes: string[] = []

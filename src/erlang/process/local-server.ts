@@ -11,14 +11,7 @@ import { fromCallResult, fromIncomingTerm, toOutgoingTerm } from '../term/json-v
 import { isTuple, type Term, type Tuple, tuple } from '../term/term.ts'
 import type { CallOptions } from './address.ts'
 import { call } from './call.ts'
-import {
-  attachCarrier,
-  getCarrier,
-  readTraceToken,
-  serveCall,
-  type TraceCarrier,
-  tracesIncoming,
-} from './call-trace.ts'
+import { attachCarrier, getCarrier, readTraceToken, serveCall, tracesIncoming } from './call-trace.ts'
 import { EXIT, ExitError, isCleanExit, NORMAL, SHUTDOWN, toExitReason } from './exit-reason.ts'
 import { From } from './from.ts'
 import { GEN_CALL, GEN_CAST, isFromTuple, SYSTEM } from './gen.ts'
@@ -297,19 +290,28 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     const request = fromIncomingTerm(message[2], this.valueOptions)
     if (this.#handlers.handleCall === undefined) throw new ExitError(tuple(atom('bad_call'), request))
 
-    const reply = tracesIncoming(this.table.tracer)
-      ? this.#handleTraced(from, request, getCarrier(message))
-      : this.#handlers.handleCall(request, from, this)
+    const { served } = this.table.durations
+    const reply = served.isEnabled
+      ? served.run(
+          'call',
+          () => this.#label,
+          () => this.#runCallHandler(from, request, message),
+        )
+      : this.#runCallHandler(from, request, message)
     if (isPromiseLike(reply)) return reply.then((value) => sendReply(from, value))
     sendReply(from, reply)
     return undefined
   }
 
-  #handleTraced(from: From, request: Term, carrier: TraceCarrier | undefined) {
+  #runCallHandler(from: From, request: Term, message: Tuple) {
     const { tracer, router } = this.table
-    const target = this.name ?? String(this.pid)
-    const call = { kind: 'call', self: router.nodeAtom.name, node: from.pid.node, target } as const
-    return serveCall(tracer, call, carrier, () => this.#handlers.handleCall?.(request, from, this))
+    if (!tracesIncoming(tracer)) return this.#handlers.handleCall?.(request, from, this)
+    const call = { kind: 'call', self: router.nodeAtom.name, node: from.pid.node, target: this.#label } as const
+    return serveCall(tracer, call, getCarrier(message), () => this.#handlers.handleCall?.(request, from, this))
+  }
+
+  get #label(): string {
+    return this.name ?? String(this.pid)
   }
 
   #handleCast(content: Term): PromiseLike<void> | undefined {

@@ -90,6 +90,16 @@ export class ProcessSystem {
     this.#table.tracer = tracer
   }
 
+  /** How long the application waits for its calls. */
+  get responseTimes(): ProcessTable['responseTimes'] {
+    return this.#table.responseTimes
+  }
+
+  /** The durations of all calls that this node sends and handles. */
+  get durations(): ProcessTable['durations'] {
+    return this.#table.durations
+  }
+
   /** The recent failures of supervised processes on this node. */
   get failures(): ChildFailureLog {
     return this.#table.failures

@@ -9,9 +9,11 @@ import { Pid } from '../term/identifiers.ts'
 import type { TermOptions } from '../term/term.ts'
 import type { RegisteredName } from './address.ts'
 import { CallDeadlines } from './call-deadlines.ts'
+import { CallDurations } from './call-durations.ts'
 import type { CallTracer } from './call-trace.ts'
 import { Peer, type ProcessEntry } from './peer.ts'
 import { References } from './references.ts'
+import { ResponseTimes } from './response-times.ts'
 import type { Router } from './router.ts'
 import { ChildFailureLog } from './supervisor/failures.ts'
 
@@ -38,6 +40,8 @@ export class ProcessTable {
   readonly names = new NameRegistry()
   /** Traces calls, if set. */
   tracer: CallTracer | undefined
+  readonly responseTimes: ResponseTimes
+  readonly durations = { outgoing: new CallDurations(), served: new CallDurations() }
   readonly references: References
   readonly failures = new ChildFailureLog()
   readonly conditions: Conditions
@@ -54,6 +58,7 @@ export class ProcessTable {
     this.router = router
     this.clock = options.clock
     this.deadlines = new CallDeadlines(options.clock)
+    this.responseTimes = new ResponseTimes(options.clock)
     this.conditions = new Conditions(options.clock)
     this.logger = options.logger
     this.limits = options.limits

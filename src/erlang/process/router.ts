@@ -34,6 +34,8 @@ export interface Router {
   readonly nodeAtom: Atom
   /** The node's incarnation number, part of every pid and reference created here. It never changes. */
   readonly creation: number
+  /** Whether a node is connected, and is not a Tsunagi node. */
+  isForeign?(node: Atom): boolean
 
   /**
    * Sends SEND_SENDER (22), or SEND (2) if the peer doesn't support it.

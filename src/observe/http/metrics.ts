@@ -1,15 +1,14 @@
-import { Counter, collectDefaultMetrics, Gauge, Histogram, Registry } from 'prom-client'
+import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client'
 import type { ActorsReport } from '../../actors/report.ts'
-import { TsunagiError } from '../../base/errors.ts'
 import { addListeners } from '../../base/events.ts'
 import { wallClock } from '../../base/timers.ts'
-import { CALL_RESULTS, type MethodCounts } from '../../calls/call-stats.ts'
+import { CALL_RESULTS } from '../../calls/call-stats.ts'
 import type { Topology } from '../../cluster/topology.ts'
 import type { AcceptCounts } from '../../erlang/link/listener.ts'
 import type { NodeDownReason } from '../../erlang/peers/node-reports.ts'
 import type { PeerInfo } from '../../erlang/peers/peers.ts'
-import { type CallMessage, subscribeToCalls } from '../../erlang/process/call-trace.ts'
 import type { ProcessCounts } from '../../erlang/process/process-system.ts'
+import { CALL_OUTCOMES } from '../../erlang/process/response-times.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { LinkInfo, LocalNodeEvents } from '../../node/local-node.ts'
 import type { PubSubStats } from '../../pubsub/pubsub-reports.ts'
@@ -18,8 +17,8 @@ import type { StoreStats } from '../../store/values/store-core.ts'
 import type { Observatory } from '../observatory.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import type { LinkView, Overview, Traffic } from '../view.ts'
+import { type MeasuredCalls, methodLabels, registerHistograms, targetLabels, wasCalled } from './call-metrics.ts'
 import type { Viewers } from './feed.ts'
-import { methodLabels, registerMethodDurations, wasCalled } from './method-metrics.ts'
 import { errorResponse, type RejectionCounter } from './responses.ts'
 
 /** The maximum number of mailboxes to read for one scrape. */
@@ -54,21 +53,22 @@ export class Metrics {
   readonly #links = new MeasuredLinks()
   readonly #registry = new Registry()
   #measurement: Measurement | undefined
-  /** Created by the first scrape, because measuring calls slows them down. */
-  #calls: CallDurations | undefined
+  /** Set by the first scrape, so that a node that nobody scrapes does not time every call. */
+  #stopTimingCalls: readonly (() => void)[] | undefined
   #closed = false
 
   constructor(options: MetricsOptions) {
     this.#options = options
     this.#events = new EventCounts(options.node)
     for (const row of METRIC_ROWS) this.#register(row)
-    registerMethodDurations(this.#registry, () => this.#measurement?.methods ?? [])
+    registerHistograms(this.#registry, () => this.#measurement)
   }
 
   /** Responds in the text format of Prometheus, version 0.0.4. */
   async answer(): Promise<Response> {
     if (this.#closed) return errorResponse(503, 'ERR_CLOSED', 'the dashboard is closed')
-    this.#calls ??= new CallDurations(this.#options.node.name, this.#registry)
+    const { outgoing, served } = internalsOf(this.#options.node).calls.core.processes.durations
+    this.#stopTimingCalls ??= [outgoing.enable(), served.enable()]
     this.#measurement = this.#measure()
     const texts = [await this.#registry.metrics()]
     if (this.#options.processMetrics) texts.push(await getProcessRegistry().metrics())
@@ -78,7 +78,7 @@ export class Metrics {
 
   close(): void {
     this.#closed = true
-    this.#calls?.close()
+    for (const stop of this.#stopTimingCalls ?? []) stop()
     this.#events.close()
     this.#registry.clear()
   }
@@ -110,6 +110,8 @@ export class Metrics {
   #measure(): Measurement {
     const { node, observatory, readyNodes, refusals, viewers } = this.#options
     const views = observatory.section('links').links.filter(({ from }) => from === observatory.self)
+    const { calls } = internalsOf(node)
+    const { durations, responseTimes } = calls.core.processes
     const links = node.links()
     const presented = links
       .slice(0, MAX_CERTIFICATES)
@@ -129,7 +131,10 @@ export class Metrics {
       pubsubs: node.pubsubs().map(({ name, stats }) => ({ name, ...stats })),
       stores: node.stores().map(({ name, stats, status }) => ({ name, ...status, ...stats })),
       actors: node.actors(),
-      methods: internalsOf(node).calls.stats.report().filter(wasCalled),
+      methods: calls.stats.report().filter(wasCalled),
+      responses: responseTimes.report(),
+      outgoing: durations.outgoing.report(),
+      served: durations.served.report(),
       certificates: [...node.certificates().map((own) => ({ ...own, of: 'own' })), ...presented],
       viewers,
       refusals,
@@ -138,56 +143,8 @@ export class Metrics {
   }
 }
 
-/** In seconds. */
-const DURATION_BUCKETS_SECONDS = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10]
-
-type DurationHistogram = Histogram<'kind' | 'result'>
-
-/** Measures the duration of a node's outgoing and incoming calls. */
-class CallDurations {
-  readonly #self: string
-  /** Stops measuring. */
-  readonly close: () => void
-
-  /** @param self the node's name, since the diagnostics channels carry the calls of all nodes in this process */
-  constructor(self: string, registry: Registry) {
-    this.#self = self
-    const shape = { labelNames: ['kind', 'result'] as const, buckets: DURATION_BUCKETS_SECONDS, registers: [registry] }
-    const outgoing = new Histogram({
-      ...shape,
-      name: 'tsunagi_call_duration_seconds',
-      help: 'Duration of calls from this node, by call or rpc.',
-    })
-
-    const incoming = new Histogram({
-      ...shape,
-      name: 'tsunagi_served_call_duration_seconds',
-      help: 'Duration of calls to this node.',
-    })
-
-    const stops = [
-      subscribeToCalls('call', (call) => this.#count(outgoing, call)),
-      subscribeToCalls('serve', (call) => this.#count(incoming, call)),
-    ]
-
-    this.close = () => {
-      for (const stop of stops) stop()
-    }
-  }
-
-  #count(times: DurationHistogram, { self, kind, duration = 0, ...rest }: CallMessage): void {
-    if (self !== this.#self) return
-    times.observe({ kind, result: 'error' in rest ? resultLabel(rest.error) : 'ok' }, duration / 1000)
-  }
-}
-
-/** Only Tsunagi's error codes become label values, which keeps the cardinality bounded. */
-function resultLabel(error: unknown): string {
-  return error instanceof TsunagiError ? error.code : 'error'
-}
-
 /** All values of a scrape, read at the same moment. */
-export interface Measurement {
+export interface Measurement extends MeasuredCalls {
   readonly overview: Overview
   readonly ready: boolean
   readonly nodes: { readonly visible: number; readonly hidden: number }
@@ -201,7 +158,6 @@ export interface Measurement {
   readonly pubsubs: readonly ({ readonly name: string } & PubSubStats)[]
   readonly stores: readonly ({ readonly name: string } & EngineStatus & StoreStats)[]
   readonly actors: ActorsReport
-  readonly methods: readonly MethodCounts[]
   /** `of`: `own`, or the peer that presented it. */
   readonly certificates: readonly { readonly subject: string; readonly of: string; readonly expires: number }[]
   readonly viewers: Viewers
@@ -385,6 +341,16 @@ const METHOD_CALLS = counter(
     methods.flatMap((it) => CALL_RESULTS.map((result): MetricSample => [{ ...methodLabels(it), result }, it[result]])),
 )
 
+const RESPONSES = counter(
+  'tsunagi_responses_total',
+  'Calls from this node, by how they ended for the caller.',
+  ['kind', 'module', 'method', 'result'],
+  ({ responses }) =>
+    responses.flatMap((it) =>
+      CALL_OUTCOMES.map((result): MetricSample => [{ ...targetLabels(it), result }, it[result]]),
+    ),
+)
+
 /** An actor's id never becomes a label, because the number of ids is unbounded. */
 const ACTOR_METRICS: readonly MetricRow[] = [
   ...metricsPerItem('class', ({ actors }) => actors.classes, [
@@ -426,6 +392,7 @@ export const METRIC_ROWS: readonly MetricRow[] = [
   ...DISCOVERY_METRICS,
   ...PUBSUB_METRICS,
   ...STORE_METRICS,
+  RESPONSES,
   METHOD_CALLS,
   ...ACTOR_METRICS,
   ...DASHBOARD_METRICS,

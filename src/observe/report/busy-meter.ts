@@ -1,11 +1,10 @@
-import { type CallMessage, subscribeToCalls } from '../../erlang/process/call-trace.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
 import { percentile } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
 import type { ServerReport, TopicRateReport } from './report.ts'
 
-/** The number of recent calls per server from which the percentile is computed. */
+/** The number of recently timed calls per server from which the percentile is computed. */
 const CALL_SAMPLE_SIZE = 200
 const MAX_SERVERS = 200
 /** A server that has handled no call for this long is dropped from the report. */
@@ -36,7 +35,8 @@ export class BusyMeter {
   }
 
   start(): void {
-    this.#stop ??= subscribeToCalls('serve', (call) => this.#onCall(call))
+    const { served } = internalsOf(this.#node).calls.core.processes.durations
+    this.#stop ??= served.enable((target, durationMs) => this.#onCall(target, durationMs))
   }
 
   /** Idempotent. */
@@ -82,15 +82,14 @@ export class BusyMeter {
     return reports.sort((a, b) => b.rate - a.rate).slice(0, limit)
   }
 
-  #onCall({ duration = 0, self, target }: CallMessage): void {
-    if (self !== this.#node.name) return
+  #onCall(target: string, durationMs: number): void {
     let server = this.#servers.get(target)
     if (server === undefined) {
       if (this.#servers.size >= MAX_SERVERS) return
       server = { durations: [], lastAt: 0 }
       this.#servers.set(target, server)
     }
-    server.durations.push(duration)
+    server.durations.push(durationMs)
     server.lastAt = internalsOf(this.#node).clock.now()
     if (server.durations.length > CALL_SAMPLE_SIZE) server.durations.shift()
   }

@@ -1,4 +1,5 @@
-import { LATENCY_BOUNDS_MS, MAX_MEASURED_METHODS } from '../../calls/call-stats.ts'
+import { LATENCY_BOUNDS_MS } from '../../base/latency-histogram.ts'
+import { MAX_MEASURED_METHODS } from '../../calls/call-stats.ts'
 import {
   byName,
   choice,
@@ -50,6 +51,7 @@ export const REPORT_LIMITS = {
   conditions: 50,
   actorClasses: 100,
   slowActors: 10,
+  callTargets: 500,
   supervisors: 200,
   children: 100,
   /** The number of processes or topics scanned to find the top entries. */
@@ -468,6 +470,26 @@ const methodCounts = fields({
   totalMs: count,
 })
 
+/** The calls that the node has made during the last `seconds`. See `ResponseCounts`. */
+const responses = fields({
+  seconds: count,
+  targets: list(
+    REPORT_LIMITS.callTargets,
+    fields({
+      kind: text(30),
+      module: text(255),
+      method: text(255),
+      ok: count,
+      expected: count,
+      error: count,
+      timeout: count,
+      canceled: count,
+      latency: list(LATENCY_BOUNDS_MS.length + 1, count),
+      totalMs: count,
+    }),
+  ),
+})
+
 /** The report header. It is parsed first, because the clock offset is needed to parse the rest. */
 export const reportOrigin = fields(origin)
 
@@ -498,6 +520,8 @@ export const reportShape = fields({
   vitals: maybe(vitals),
   actors: maybe(actors),
   calls: maybe(list(MAX_MEASURED_METHODS + 1, methodCounts)),
+  /** Null in reports up to version 0.5.0. */
+  responses: maybe(responses),
 })
 
 export type Report = Shaped<typeof reportShape>
@@ -514,6 +538,7 @@ export type RefusalReport = Shaped<typeof refusal>
 export type FailureReport = Shaped<typeof failure>
 export type MailboxReport = Shaped<typeof mailbox>
 export type ServerReport = Shaped<typeof server>
+export type ResponsesReport = Shaped<typeof responses>
 export type VitalsReport = Shaped<typeof vitals>
 export type TopicRateReport = Shaped<typeof topicRate>
 export type ConditionReport = NonNullable<VitalsReport['conditions']>[number]

@@ -148,6 +148,7 @@ export class Reporter {
       vitals: vitalsReport(node, times),
       actors: node.actors(),
       calls: calls === true ? internalsOf(node).calls.stats.report() : null,
+      responses: getVitals(node).responses.report(),
     }
   }
 

@@ -12,6 +12,7 @@ import { checkFileDescriptors } from './file-descriptors.ts'
 import { FlapDetector, type FlapSeries } from './flap-detector.ts'
 import { HeldLocks } from './held-locks.ts'
 import type { ObservedNode } from './observed-node.ts'
+import { RecentResponses } from './recent-responses.ts'
 import type { VitalsReport } from './report.ts'
 import { type ResourceUsage, readDisks, readMemory } from './resource-usage.ts'
 
@@ -79,6 +80,7 @@ export class Vitals {
    * Condition start times. This class records `store NAME` for blocked or divided stores; the reporter adds the rest.
    */
   readonly onsets = new ConditionStartTimes()
+  readonly responses: RecentResponses
   /** When the wall clock was last reset, or when the node started if it never was. */
   clockSetAt: number
 
@@ -88,6 +90,7 @@ export class Vitals {
     this.#node = node
     this.#errorRates = new ErrorRates(node.conditions, clock.now())
     this.#heldLocks = new HeldLocks(node.name, node.conditions)
+    this.responses = new RecentResponses(internals.calls.core.processes.responseTimes, clock)
     this.#offset = wallClock() - clock.now()
     this.clockSetAt = clock.now()
 
@@ -159,6 +162,7 @@ export class Vitals {
 
     const { calls, logger } = internalsOf(this.#node)
     this.#errorRates.check(calls.stats.report(), now)
+    this.responses.advance()
     this.#heldLocks.check(this.#node.stores())
     checkFileDescriptors(this.#node.name, this.#node.conditions, logger)
 

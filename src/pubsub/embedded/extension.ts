@@ -3,6 +3,7 @@ import { addListeners } from '../../base/events.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import type { WaitOptions } from '../../base/wait.ts'
 import type { PgScope, PgScopeEvents } from '../../erlang/kernel/pg/pg-scope.ts'
+import { asInternalCall } from '../../erlang/process/response-times.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { type Atom, atom, isTuple, type Pid, type Term, tuple } from '../../erlang/term/index.ts'
 import { isList } from '../../erlang/term/term.ts'
@@ -65,7 +66,7 @@ export class TsunagiExtension {
     // Nodes that have just connected may not be in the scope yet.
     await this.#scope.ready(options).catch(() => {})
     const asked = Array.from(this.#byNode, async ([node, pid]) => {
-      const count = await this.#context.host.call(pid, tuple(COUNT, topic), options)
+      const count = await asInternalCall(() => this.#context.host.call(pid, tuple(COUNT, topic), options))
       return [node.name, count] as const
     })
 
@@ -160,7 +161,8 @@ export class TsunagiExtension {
       const pid = this.#byNode.get(node)
       if (pid === undefined) return
       const digest = Array.from(retained.all(), ({ topic, stamp }) => tuple(topic, stamp.time, stamp.node))
-      const answer = await host.call(pid, tuple(RETAINED, digest), { terms: LOSSLESS, signal: this.#closing.signal })
+      const options = { terms: LOSSLESS, signal: this.#closing.signal }
+      const answer = await asInternalCall(() => host.call(pid, tuple(RETAINED, digest), options))
       if (!isTuple(answer) || answer.length !== 2 || !isList(answer[1])) return
       let restoredCount = 0
       for (const value of answer[1]) if (this.#restore(value)) restoredCount++

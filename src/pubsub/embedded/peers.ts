@@ -4,6 +4,7 @@ import { addListeners } from '../../base/events.ts'
 import { setLatest } from '../../base/maps.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import type { PgScope, PgScopeEvents } from '../../erlang/kernel/pg/pg-scope.ts'
+import { asInternalCall } from '../../erlang/process/response-times.ts'
 import { encodeTerm } from '../../erlang/term/encode.ts'
 import { type Atom, atom, isTuple, type Pid, type Term, type Tuple } from '../../erlang/term/index.ts'
 import { type TypeRegistry, typesOf } from '../../erlang/term/type-registry.ts'
@@ -215,9 +216,10 @@ export class PeerDispatchers {
     if (internalsOf(this.#host).isOurs(this.#node)) return true
     try {
       const { name } = this.#node
-      const loaded = await this.#host.rpc(name, 'code', 'ensure_loaded', [dispatcher])
+      const loaded = await asInternalCall(() => this.#host.rpc(name, 'code', 'ensure_loaded', [dispatcher]))
       if (!isTuple(loaded) || loaded[0] !== atom('module')) return false
-      return (await this.#host.rpc(name, 'erlang', 'function_exported', [dispatcher, atom('dispatch'), 3])) === true
+      const args = [dispatcher, atom('dispatch'), 3]
+      return (await asInternalCall(() => this.#host.rpc(name, 'erlang', 'function_exported', args))) === true
     } catch {
       // Assume that an unresponsive node lacks the dispatcher, unless it has since been identified as a Tsunagi node.
       return internalsOf(this.#host).isOurs(this.#node)

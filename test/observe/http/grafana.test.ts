@@ -8,6 +8,7 @@ const read = (name: string): string => readFileSync(new URL(name, docs), 'utf8')
 const HISTOGRAM_LABELS = {
   tsunagi_call_duration_seconds: ['kind', 'result'],
   tsunagi_served_call_duration_seconds: ['kind', 'result'],
+  tsunagi_response_time_seconds: ['kind', 'module', 'method'],
   tsunagi_method_duration_seconds: ['kind', 'module', 'method'],
 }
 const HISTOGRAMS = Object.keys(HISTOGRAM_LABELS)

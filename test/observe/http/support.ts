@@ -1,6 +1,7 @@
 import { EventEmitter, once } from 'node:events'
 import { createServer, type RequestListener } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
+import { CallDurations } from '../../../src/erlang/process/call-durations.ts'
 import { type ReadinessOptions, unreadyReason } from '../../../src/node/readiness.ts'
 import type { ServiceHost } from '../../../src/node/service-host.ts'
 import {
@@ -65,7 +66,15 @@ export class FakeNode extends EventEmitter {
   readonly serviceHost = {
     clock: this.clock,
     logger: this.log,
-    calls: { stats: { report: () => [] } },
+    calls: {
+      stats: { report: () => [] },
+      core: {
+        processes: {
+          responseTimes: { report: () => [] },
+          durations: { outgoing: new CallDurations(), served: new CallDurations() },
+        },
+      },
+    },
     closeFirst: (closer: () => Promise<void> | void) => {
       this.closers.add(closer)
       return () => this.closers.delete(closer)

@@ -115,3 +115,8 @@ export function hostOf(node: string): string {
 export function plural(count: number, one: string, many = `${one}s`): string {
   return `${formatCount(count)} ${count === 1 ? one : many}`
 }
+
+/** Formats the upper bound of a latency bucket, such as `≤ 2.5 s`. */
+export function formatBound(ms: number): string {
+  return ms < SECOND_MS ? `≤ ${ms} ms` : `≤ ${ms / SECOND_MS} s`
+}

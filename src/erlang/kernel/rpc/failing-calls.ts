@@ -1,9 +1,8 @@
 import type { Conditions } from '../../../base/conditions.ts'
 import { hasCode } from '../../../base/errors.ts'
+import { MAX_FAILURE_GAP_MS } from '../../process/failing-servers.ts'
 
 const FAILING_RPC = 'failing-rpc'
-/** Failures must keep coming at this rate, so that a few bad requests are not reported. */
-const MAX_GAP_MS = 8000
 
 /**
  * Follows a call to a BEAM node, and reports its function if all calls to it fail. A Tsunagi node reports its failing
@@ -34,7 +33,7 @@ export async function reportFailures<T>(
       advice: isMissing
         ? 'Check the name and arity, and that the module is deployed on that node.'
         : 'Check the errors that its callers get. For expected failures, return an error tuple instead of raising.',
-      ttl: MAX_GAP_MS,
+      ttl: MAX_FAILURE_GAP_MS,
       peer,
     })
     throw error

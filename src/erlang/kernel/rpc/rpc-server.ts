@@ -177,10 +177,13 @@ export class RpcRunner implements NodeService {
     checkRestored(args)
     const invoke = (): unknown => entry.call.apply(running, [...(fromIncomingTerm(args, terms) as readonly Term[])])
 
-    if (!tracesIncoming(processes.tracer)) return invoke()
     const [module, name, arity] = frame as Tuple
-    const target = `${atomName(module)}:${atomName(name)}/${arity}`
-    return serveCall(processes.tracer, { kind: 'rpc', self: self.name, node: caller, target }, carrier, invoke)
+    const describe = (): string => `${atomName(module)}:${atomName(name)}/${arity}`
+    const { durations, tracer } = processes
+    const handle = tracesIncoming(tracer)
+      ? () => serveCall(tracer, { kind: 'rpc', self: self.name, node: caller, target: describe() }, carrier, invoke)
+      : invoke
+    return durations.served.isEnabled ? durations.served.run('rpc', describe, handle) : handle()
   }
 
   /**

@@ -8,6 +8,7 @@ import type { NodeCore, NodeService } from '../../peers/node-core.ts'
 import { OutgoingCall } from '../../process/call-trace.ts'
 import { NOCONNECTION } from '../../process/exit-reason.ts'
 import type { RemoteSpawn } from '../../process/remote-spawn.ts'
+import { isApplicationCall, outcomeOf } from '../../process/response-times.ts'
 import { recordCallTimeout, TIMED_OUT_CALLS } from '../../process/timed-out-calls.ts'
 import {
   type Atom,
@@ -93,6 +94,40 @@ export class Rpc implements NodeService {
     return await (isForeign ? reportFailures(processes.conditions, formatTarget(rpcRequest), node, result) : result)
   }
 
+  /** Like {@link Rpc.call}, and counts toward the response times. */
+  measuredCall(
+    node: string,
+    module: string,
+    name: string,
+    args?: readonly Term[],
+    options?: RpcOptions,
+  ): Promise<Term> {
+    const call = () => this.call(node, module, name, args, options)
+    return isApplicationCall() ? this.measure(module, name, [options?.signal], call) : call()
+  }
+
+  /** Records the response time of `call`. @param signals those with which the caller can abort it */
+  async measure(
+    module: string,
+    name: string,
+    signals: readonly (AbortSignal | undefined)[],
+    call: () => Promise<Term>,
+  ): Promise<Term> {
+    const { options, processes } = this.#core
+    const startedAt = options.clock.now()
+    try {
+      const result = await call()
+      processes.responseTimes.succeeded('rpc', module, name, startedAt)
+      return result
+    } catch (error) {
+      // No call was made, and the names may not even be strings.
+      if (error instanceof OptionError) throw error
+      const isAborted = signals.some((signal) => signal?.aborted === true && signal.reason === error)
+      processes.responseTimes.failed('rpc', module, name, startedAt, outcomeOf(error, isAborted), error)
+      throw error
+    }
+  }
+
   /** Makes an untraced call on Tsunagi's own behalf, which waits for as long as the connection lasts. */
   probe(node: string, module: string, name: string, args: readonly Term[]): Promise<Term> {
     const options = { timeout: Number.POSITIVE_INFINITY, terms: LOSSLESS }
@@ -145,7 +180,8 @@ export class Rpc implements NodeService {
     // Failures are not reported, because only some of the nodes may be meant to have the function.
     const call = async (node: string): Promise<Term> => {
       checkCallOptions(options)
-      return await this.#call(checkRequest(node, module, name, args), options, true)
+      const send = () => this.#call(checkRequest(node, module, name, args), options, true)
+      return await this.measure(module, name, [options.signal], send)
     }
     return await Promise.allSettled(nodes.map(call))
   }
@@ -317,7 +353,7 @@ export class Rpc implements NodeService {
   #startTrace({ node, module, name, arity }: RpcRequest): OutgoingCall | undefined {
     const { processes, self } = this.#core
     const target = () => `${module.name}:${name.name}/${arity}`
-    return OutgoingCall.begin(processes.tracer, () => ({ kind: 'rpc', self: self.name, node, target: target() }))
+    return OutgoingCall.begin(processes, 'rpc', () => ({ self: self.name, node, target: target() }))
   }
 
   /** Describes a call that this node makes to itself. */

@@ -1,36 +1,40 @@
-import type { CallLoad, ModuleView } from '../../../../src/observe/view.ts'
+import type { CallLoad, CallsView, ModuleView, ResponseView } from '../../../../src/observe/view.ts'
 import { useSection } from '../../feed/use-feed.ts'
 import { useParam } from '../../route/route.ts'
 import { Badge, type Tone } from '../../ui/badge.tsx'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { FilterField, matches } from '../../ui/filter-field.tsx'
-import { formatCount, formatMs, formatPercent, orUnknown, plural, shortName } from '../../ui/format.ts'
+import { formatBound, formatCount, formatMs, formatPercent, orUnknown, plural, shortName } from '../../ui/format.ts'
 import { NodeName } from '../../ui/node-name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 
 const MIN_HIGHLIGHTED_SHARE = 0.05
 
+const KIND_BADGES: Readonly<Record<string, string>> = { actor: 'actor', rpc: 'RPC', server: 'GenServer' }
+
 interface Named {
   readonly name: string
-  readonly isActor: boolean
+  readonly kind: string
 }
 
+type Figures<Key extends string> = Readonly<Record<Key, number | null>>
+
 function nameColumn(id: string, label: string): Column<Named> {
-  const cell = ({ isActor, name }: Named) => (
+  const cell = ({ kind, name }: Named) => (
     <>
-      <code class="wrap-anywhere">{name}</code> {isActor && <Badge>actor</Badge>}
+      <code class="wrap-anywhere">{name}</code> {Object.hasOwn(KIND_BADGES, kind) && <Badge>{KIND_BADGES[kind]}</Badge>}
     </>
   )
   return { id, label, cell, value: ({ name }) => name }
 }
 
-function loadColumn(id: keyof CallLoad, label: string, hint: string, format: (value: number) => string) {
-  const value = (row: CallLoad) => row[id]
-  return { id, label, hint, numeric: true, cell: (row: CallLoad) => orUnknown(value(row), format), value }
+function numberColumn<Key extends string>(id: Key, label: string, hint: string, format: (value: number) => string) {
+  const value = (row: Figures<Key>): number | null => row[id]
+  return { id, label, hint, numeric: true, cell: (row: Figures<Key>) => orUnknown(value(row), format), value }
 }
 
-function shareColumn(id: keyof CallLoad, label: string, hint: string, tone: Tone): Column<CallLoad> {
-  const { cell, ...column } = loadColumn(id, label, hint, (share) => (share === 0 ? '0 %' : formatPercent(share)))
+function shareColumn<Key extends string>(id: Key, label: string, hint: string, tone: Tone): Column<Figures<Key>> {
+  const { cell, ...column } = numberColumn(id, label, hint, (share) => (share === 0 ? '0 %' : formatPercent(share)))
   return {
     ...column,
     cell: (row) => ((row[id] ?? 0) < MIN_HIGHLIGHTED_SHARE ? cell(row) : <Badge tone={tone}>{cell(row)}</Badge>),
@@ -38,26 +42,29 @@ function shareColumn(id: keyof CallLoad, label: string, hint: string, tone: Tone
 }
 
 const formatRate = (rate: number): string => (rate > 0 && rate < 0.1 ? '< 0.1' : formatCount(rate))
-const formatBound = (ms: number): string => (ms < 1000 ? `≤ ${ms} ms` : `≤ ${ms / 1000} s`)
+const RATE_COLUMN = numberColumn('rate', 'Calls/s', 'Calls per second', formatRate)
+
+const RESPONSE_COLUMNS: readonly Column<ResponseView>[] = [
+  nameColumn('target', 'Target'),
+  { ...numberColumn('callers', 'Callers', 'Nodes that make these calls', String), minor: true },
+  { ...RATE_COLUMN, minor: true },
+  shareColumn('errors', 'Errors', 'Calls that threw, were rejected or lost their connection', 'bad'),
+  shareColumn('timeouts', 'Timeouts', 'Calls that got no reply in time', 'bad'),
+  numberColumn('meanMs', 'Response time', 'Mean time that callers wait, including queues and timeouts', formatMs),
+  { ...numberColumn('p99Ms', 'p99', '99% of the calls ended within this time', formatBound), minor: true },
+]
 
 const LOAD_COLUMNS: readonly Column<CallLoad>[] = [
-  loadColumn('rate', 'Calls/s', 'Calls per second', formatRate),
+  RATE_COLUMN,
   shareColumn('errors', 'Errors', 'Calls that threw, or were rejected because of overload or a limit', 'bad'),
   { ...shareColumn('canceled', 'Canceled', 'The caller timed out, aborted or disconnected', 'warn'), minor: true },
-  { ...loadColumn('meanMs', 'Mean', 'Mean time from arrival to reply, including queues', formatMs), minor: true },
-  { ...loadColumn('p99Ms', 'p99', '99% of the calls were answered within this time', formatBound), minor: true },
+  { ...numberColumn('meanMs', 'Time on provider', 'Mean time from arrival to reply', formatMs), minor: true },
+  { ...numberColumn('p99Ms', 'p99', '99% of the calls were answered within this time', formatBound), minor: true },
 ]
 
 const METHOD_COLUMNS: readonly Column<ModuleView['methods'][number] & Named>[] = [
   nameColumn('method', 'Method'),
-  {
-    id: 'providers',
-    label: 'Providers',
-    numeric: true,
-    minor: true,
-    cell: ({ providers }) => providers,
-    value: ({ providers }) => providers,
-  },
+  { ...numberColumn('providers', 'Providers', 'Nodes that have the method', String), minor: true },
   ...LOAD_COLUMNS,
 ]
 
@@ -67,17 +74,13 @@ const PROVIDER_COLUMNS: readonly Column<ModuleView['providers'][number] & Named>
   ...LOAD_COLUMNS.map((column) => ({ ...column, minor: column.id !== 'errors' })),
 ]
 
-/** The load on each method, and on each provider of a module or an actor class. */
+/** The response times that callers experience, followed by the load on the providers. */
 export function CallsPanel() {
   const view = useSection('calls')
   const [filter] = useParam('filter')
   if (view === undefined) return <Waiting />
 
-  const { modules, total, unmeasured } = view
-  const findMethods = ({ isActor, methods, name }: ModuleView) =>
-    methods.map((it) => ({ ...it, isActor, name: `${name}.${it.name}` })).filter((it) => matches(filter, it.name))
-  const shown = modules.filter((module) => findMethods(module).length > 0)
-
+  const { responses, unmeasuredCallers } = view
   return (
     <section class="card" aria-labelledby="calls-title">
       <div class="panel-head">
@@ -85,24 +88,60 @@ export function CallsPanel() {
         <span class="spread">
           <FilterField label="Filter methods" />
         </span>
-        <p class="about">The last minute, measured by the providers. Errors of a registered type are not failures.</p>
+        <p class="about">The last minute, measured where callers wait. Errors of a registered type are not failures.</p>
       </div>
       <Table
-        caption="Methods"
-        columns={METHOD_COLUMNS}
-        rows={shown.flatMap(findMethods)}
-        keyOf={({ isActor, name }) => `${isActor} ${name}`}
-        initialSort="method"
+        caption="Response times"
+        columns={RESPONSE_COLUMNS}
+        rows={responses.filter(({ name }) => matches(filter, name))}
+        keyOf={({ kind, name }) => `${kind} ${name}`}
+        initialSort="target"
+        param="sortResponses"
         empty={
-          <Empty title={total === 0 ? 'No modules' : 'No matching methods'}>
-            Provide methods with <code>{'node.expose({ pricing })'}</code> or <code>node.hostActors()</code>
+          <Empty title={responses.length === 0 ? 'No recent calls' : 'No matching calls'}>
+            Calls that BEAM nodes make are measured only by their providers.
           </Empty>
         }
       />
-      {total > modules.length && <p class="soft">{plural(total - modules.length, 'more module')}.</p>}
-      {unmeasured.length > 0 && (
-        <p class="soft">Nodes older than 0.5.0 do not measure calls: {unmeasured.map(shortName).join(', ')}.</p>
+      {unmeasuredCallers.length > 0 && (
+        <p class="soft">
+          Nodes older than 0.6.0 do not measure response times: {unmeasuredCallers.map(shortName).join(', ')}.
+        </p>
       )}
+      <Providers view={view} filter={filter} />
+    </section>
+  )
+}
+
+/** The load on each method, and on each provider of a module or an actor class. */
+function Providers({ view, filter }: { readonly view: CallsView; readonly filter: Parameters<typeof matches>[0] }) {
+  const { total, unmeasured } = view
+  const modules = view.modules.map((module) => ({ ...module, kind: module.isActor ? 'actor' : 'module' }))
+  const findMethods = ({ kind, methods, name }: ModuleView & Named) =>
+    methods.map((it) => ({ ...it, kind, name: `${name}.${it.name}` })).filter((it) => matches(filter, it.name))
+  const shown = modules.filter((module) => findMethods(module).length > 0)
+
+  return (
+    <>
+      <section class="block" aria-labelledby="methods-title">
+        <h3 id="methods-title">Methods, measured by their providers</h3>
+        <Table
+          caption="Methods"
+          columns={METHOD_COLUMNS}
+          rows={shown.flatMap(findMethods)}
+          keyOf={({ kind, name }) => `${kind} ${name}`}
+          initialSort="method"
+          empty={
+            <Empty title={total === 0 ? 'No modules' : 'No matching methods'}>
+              Provide methods with <code>{'node.expose({ pricing })'}</code> or <code>node.hostActors()</code>
+            </Empty>
+          }
+        />
+        {total > modules.length && <p class="soft">{plural(total - modules.length, 'more module')}.</p>}
+        {unmeasured.length > 0 && (
+          <p class="soft">Nodes older than 0.5.0 do not measure calls: {unmeasured.map(shortName).join(', ')}.</p>
+        )}
+      </section>
 
       {shown.length > 0 && (
         <section class="block" aria-labelledby="providers-title">
@@ -110,13 +149,13 @@ export function CallsPanel() {
           <Table
             caption="Providers"
             columns={PROVIDER_COLUMNS}
-            rows={shown.flatMap(({ isActor, name, providers }) => providers.map((it) => ({ ...it, isActor, name })))}
-            keyOf={({ isActor, name, node }) => `${isActor} ${node} ${name}`}
+            rows={shown.flatMap(({ kind, name, providers }) => providers.map((it) => ({ ...it, kind, name })))}
+            keyOf={({ kind, name, node }) => `${kind} ${node} ${name}`}
             initialSort="module"
             param="sortProviders"
           />
         </section>
       )}
-    </section>
+    </>
   )
 }

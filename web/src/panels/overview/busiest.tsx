@@ -1,7 +1,7 @@
 import type { ComponentChildren } from 'preact'
 import type { Busiest as BusiestView } from '../../../../src/observe/view.ts'
 import { panelHref } from '../../route/route.ts'
-import { formatBytes, formatCount, formatMs, shortName } from '../../ui/format.ts'
+import { formatBound, formatBytes, formatCount, formatMs, shortName } from '../../ui/format.ts'
 
 interface Row {
   readonly name: string
@@ -12,13 +12,21 @@ interface Row {
 
 /** The cluster's current hot spots. */
 export function Busiest({ busiest }: { readonly busiest: BusiestView }) {
-  const { mailboxes, queues, servers, topics } = busiest
+  const { calls, mailboxes, queues, topics } = busiest
+  const servers = busiest.servers.filter(({ hasResponseTime }) => !hasResponseTime)
   const lists: readonly (readonly [title: string, rows: readonly Row[]])[] = [
     [
       'Unread messages',
       mailboxes.map(({ messages, node, process }) => {
         const href = panelHref('processes', undefined, { node, filter: process })
         return { name: process, where: shortName(node), value: formatCount(messages), href }
+      }),
+    ],
+    [
+      'Longest response times',
+      calls.map(({ meanMs, name, p99Ms }) => {
+        const href = panelHref('calls', undefined, { filter: name })
+        return { name, where: `p99 ${formatBound(p99Ms)}`, value: formatMs(meanMs), href }
       }),
     ],
     [
@@ -53,8 +61,8 @@ export function Busiest({ busiest }: { readonly busiest: BusiestView }) {
       <div class="busiest">
         {shown.map(([title, rows]) => (
           <List key={title} title={title}>
-            {rows.map(({ href, name, value, where }) => (
-              <li key={`${name} ${where}`}>
+            {rows.map(({ href, name, value, where }, at) => (
+              <li key={`${at} ${name}`}>
                 <a href={href} class="wrap-anywhere">
                   {name}
                 </a>

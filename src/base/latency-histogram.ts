@@ -1,0 +1,75 @@
+import type { Clock } from './clock.ts'
+
+/** The upper bounds of the latency buckets, except for the last, which has none. Reports depend on these values. */
+export const LATENCY_BOUNDS_MS = [0.25, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 30_000, 300_000]
+
+/** Reading the clock is the main cost of measuring, so a busy histogram times only a sample of its calls. */
+const FULLY_TIMED_CALLS_PER_SECOND = 100
+/** A prime, so that the sample does not follow the period of a batch. */
+const SAMPLE_INTERVAL = 17
+
+/** The contents of a {@link LatencyHistogram}. The values never decrease. */
+export interface Latencies {
+  /** The estimated number of calls in each bucket, without trailing zeros. Their sum is exact. */
+  readonly latency: readonly number[]
+  /** The estimated total latency of those calls. */
+  readonly totalMs: number
+}
+
+/** Counts calls by latency. A call that is not timed is counted with the latency of a neighboring call. */
+export class LatencyHistogram {
+  readonly #clock: Pick<Clock, 'now'>
+  readonly #boundsMs: readonly number[]
+  readonly #buckets: number[] = []
+  #totalMs = 0
+  #secondEndsAt = Number.NEGATIVE_INFINITY
+  #callsThisSecond = 0
+  #untimedCalls = 0
+  #lastMs = 0
+
+  constructor(clock: Pick<Clock, 'now'>, boundsMs: readonly number[] = LATENCY_BOUNDS_MS) {
+    this.#clock = clock
+    this.#boundsMs = boundsMs
+  }
+
+  read(): Latencies {
+    this.#countUntimed()
+    return { latency: [...this.#buckets], totalMs: this.#totalMs }
+  }
+
+  /** Counts a call that ends now. Returns its latency if it is part of the sample. */
+  sample(startedAt: number): number | undefined {
+    if (startedAt >= this.#secondEndsAt) {
+      this.#countUntimed()
+      this.#secondEndsAt = startedAt + 1000
+      this.#callsThisSecond = 0
+    }
+
+    this.#untimedCalls++
+    const excess = ++this.#callsThisSecond - FULLY_TIMED_CALLS_PER_SECOND
+    if (excess > 0 && excess % SAMPLE_INTERVAL !== 0) return undefined
+
+    this.#lastMs = this.#clock.now() - startedAt
+    this.#countUntimed()
+    return this.#lastMs
+  }
+
+  /** Counts a call that ends now, and always times it. */
+  time(startedAt: number): void {
+    this.#add(this.#clock.now() - startedAt, 1)
+  }
+
+  #countUntimed(): void {
+    if (this.#untimedCalls > 0) this.#add(this.#lastMs, this.#untimedCalls)
+    this.#untimedCalls = 0
+  }
+
+  #add(ms: number, calls: number): void {
+    let bucket = 0
+    while (ms > (this.#boundsMs[bucket] ?? ms)) bucket++
+
+    while (this.#buckets.length <= bucket) this.#buckets.push(0)
+    this.#buckets[bucket] = (this.#buckets[bucket] as number) + calls
+    this.#totalMs += ms * calls
+  }
+}
