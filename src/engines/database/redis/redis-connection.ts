@@ -198,11 +198,11 @@ async function checkServer(client: Client, context: ConnectContext): Promise<str
   if (info('loading') === '1') throw new Error('it is loading its data')
 
   const policy = info('maxmemory_policy')
-  if (policy.startsWith('allkeys')) {
-    if (info('maxmemory') !== '0') {
-      throw refusal(`maxmemory-policy ${policy} can evict a whole store: use noeviction or volatile-*`)
-    }
-  } else if (policy !== '' && !SAFE_EVICTION_POLICY.test(policy)) {
+  if (policy.startsWith('allkeys') && info('maxmemory') !== '0') {
+    throw refusal(`maxmemory-policy ${policy} can evict a whole store: use noeviction or volatile-*`)
+  }
+  // A `maxmemory` of 0 proves nothing: it can be set at any time, and a hosted server may enforce its own limit.
+  if (policy !== '' && !SAFE_EVICTION_POLICY.test(policy)) {
     const message = `maxmemory-policy ${policy} may evict a whole store`
     context.hazard({ kind: 'store-evictable', message, advice: 'Turn eviction off for this database.' })
   }
