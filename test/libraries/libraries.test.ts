@@ -124,6 +124,14 @@ describeTools('with other software, Tsunagi', ['nats-server', 'openssl', 'psql']
       expect(await run(`node ${program}.mjs`, project, { ...environment, ERL_EPMD_PORT })).not.toMatch(/Error/)
     })
 
+    // The suite itself runs these tests with the newest clients.
+    if (age === 'oldest') {
+      it('the database clients, whose errors decide the outcome of a write', { timeout: 600_000 }, async () => {
+        const vitest = 'npx vitest run test/engines/database/outcomes --typecheck.enabled=false'
+        await run(vitest, top, { TSUNAGI_TEST_CLIENTS: project, TSUNAGI_OTP: 'none', TSUNAGI_TEST_REPORT: undefined })
+      })
+    }
+
     for (const kind of [POSTGRES, REDIS]) {
       describeServer(kind, 'its client', (server) => {
         it('passes the engine conformance suite', { timeout: 300_000 }, async () => {

@@ -1,14 +1,31 @@
 /**
  * Disrupts each statement of each write in turn, and compares the outcome that the caller sees with the data.
  *
+ * `TSUNAGI_TEST_CLIENTS` names a project whose `postgres` and `ioredis` packages are used instead of ours.
+ *
  * @module-tag long
  */
-import { expect, it } from 'vitest'
+import { createRequire } from 'node:module'
+import { join } from 'node:path'
+import { afterAll, expect, it, vi } from 'vitest'
 import { redis } from '../../../src/engines/database/redis/index.ts'
 import type { Store } from '../../../src/store/index.ts'
 import type { RedisServer } from '../../support/redis-server.ts'
 import { describeServer, POSTGRES, REDIS, readyStores } from './servers.ts'
 import { DELAY_MS, type StatementFault, StatementProxy } from './statement-proxy.ts'
+
+const project = process.env.TSUNAGI_TEST_CLIENTS
+if (project !== undefined) {
+  const load = createRequire(join(project, 'package.json'))
+  const loadPostgres = vi.fn(() => ({ default: load('postgres') }))
+  const loadRedis = vi.fn(() => ({ Redis: load('ioredis').Redis }))
+  vi.doMock('postgres', loadPostgres)
+  vi.doMock('ioredis', loadRedis)
+  afterAll(() => {
+    expect(loadPostgres).toHaveBeenCalled()
+    expect(loadRedis).toHaveBeenCalled()
+  })
+}
 
 type Options = { readonly timeout: number }
 
