@@ -35,6 +35,8 @@ export interface Database {
   readonly isTlsOptional: boolean
   /** Whether a primary whose transactions are read-only is skipped. */
   readonly mustBeWritable: boolean
+  /** The `lock_timeout` setting. It is not sent at startup, where PgBouncer would reject it. */
+  readonly lockTimeout: string | undefined
   /** Names of settings that are ignored. */
   readonly ignored: readonly string[]
   /** Settings for the connections that do not listen. By default there is one, without prepared statements. */
@@ -152,6 +154,7 @@ export async function readDatabase(connection: PostgresTarget, env = process.env
   const { ssl, isOptional } = await resolveTls(settings)
   const idle = seconds(settings, 'keepalives_idle')
   const keepAlive = seconds(settings, 'keep_alive') ?? idle ?? 60
+  const lockTimeout = take(settings, 'lock_timeout')
   const ignored = IGNORED_SETTINGS.filter((name) => settings.delete(name))
   if (passwords === undefined) ignored.push(`${file} (readable by other users)`)
 
@@ -178,6 +181,7 @@ export async function readDatabase(connection: PostgresTarget, env = process.env
     },
     isTlsOptional: 'ssl' in own ? own.ssl === 'prefer' : isOptional,
     mustBeWritable: target === 'read-write',
+    lockTimeout,
     ignored,
   }
 }

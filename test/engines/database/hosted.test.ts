@@ -47,6 +47,11 @@ describeServer(POSTGRES, 'behind a proxy', (server) => {
   })
 
   describeTools('in transaction mode', ['pgbouncer'], () => {
+    it('accepts a lock_timeout in the URL', async () => {
+      await using pooler = await startPgBouncer(server().port)
+      expect((await countStart(`${pooler.url}?lock_timeout=2s`)).count).toBe(1)
+    })
+
     it('polls, less often while the store is idle', async () => {
       await using pooler = await startPgBouncer(server().port)
       const clock = new FakeClock()
@@ -112,18 +117,20 @@ describeServer(POSTGRES, 'behind a proxy', (server) => {
 })
 
 describeServer(REDIS, 'behind a proxy', (server) => {
-  it('reports an eviction policy that is not known to be safe, until it is changed', async () => {
-    await using proxy = await FaultyProxy.to(server().url)
-    proxy.rewriteReply = replacing('policy:noeviction', 'policy:optimistic')
-    await using nodes = await readyStores([redis(proxy.url)])
-    const { conditions } = nodes.cluster.nodes[0]
-    expect(conditions.list()).toMatchObject([
-      { kind: 'store-evictable', message: expect.stringContaining('optimistic') },
-    ])
+  it.for(['optimistic', 'allkeys-lr'])(
+    'reports the policy %s with maxmemory 0, until it is changed',
+    async (policy) => {
+      await using proxy = await FaultyProxy.to(server().url)
+      // The replacement must have the same length.
+      proxy.rewriteReply = replacing('policy:noeviction', `policy:${policy}`)
+      await using nodes = await readyStores([redis(proxy.url)])
+      const { conditions } = nodes.cluster.nodes[0]
+      expect(conditions.list()).toMatchObject([{ kind: 'store-evictable', message: expect.stringContaining(policy) }])
 
-    proxy.rewriteReply = undefined
-    proxy.cut()
-    await nodes.stores[0].put('k', 1, { timeout: 60_000 })
-    expect(conditions.list()).toEqual([])
-  })
+      proxy.rewriteReply = undefined
+      proxy.cut()
+      await nodes.stores[0].put('k', 1, { timeout: 60_000 })
+      expect(conditions.list()).toEqual([])
+    },
+  )
 })

@@ -68,7 +68,7 @@ describeServer(POSTGRES, 'a rewind', (server) => {
       const waiting = () => db.sql`select from pg_locks where not granted and mode = 'RowExclusiveLock'`
       await expect.poll(waiting, EVENTUALLY).toHaveLength(1)
       await transaction.unsafe(
-        `drop routine tsunagi.tsunagi_apply_v2, tsunagi.tsunagi_commit_v2; ${setupSql('tsunagi')}`,
+        `drop routine tsunagi.tsunagi_apply_v3, tsunagi.tsunagi_commit_v3; ${setupSql('tsunagi')}`,
       )
       return { put }
     })

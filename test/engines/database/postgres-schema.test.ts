@@ -40,10 +40,37 @@ describeServer(POSTGRES, 'an installation', (server) => {
     const count = async (query: string, options = {}) => (await countStart(`${db.url}?${query}`, options)).count
 
     expect((await countStart(db.appUrl)).count).toBe(1)
-    expect([await count(''), await count('schema=orm'), await count('search_path=orm,public')]).toEqual([1, 2, 3])
+    expect([await count(''), await count('schema=orm')]).toEqual([1, 2])
     expect([await count('search_path=Shop'), await count('', { schema: 'shop' })]).toEqual([1, 2])
     expect(await count('', { schema: `It's "odd"` })).toBe(1)
     expect(await db.schemas()).toEqual([`It's "odd"`, 'shop', db.app, 'tsunagi'])
+  })
+
+  it('is not shared silently with a search path that starts with another schema', async () => {
+    await using db = await createOwnedDatabase(server())
+    const staging = `${db.url}?search_path=staging,public`
+    await countStart(db.url)
+    await expect(countStart(staging)).rejects.toThrow(/starts with staging.*`schema` option/)
+    const quiet = expect.not.stringContaining('error:')
+    expect(await countStart(`${db.url}?search_path=$user,public`)).toEqual({ count: 2, logs: quiet })
+
+    // An installation from 0.5.0 may hold the data of the cluster with that path.
+    await db.sql`alter table tsunagi.tsunagi_format drop column guards_path`
+    expect(await countStart(staging)).toEqual({ count: 3, logs: expect.stringMatching(/error: .*starts with staging/) })
+    expect(await countStart(staging, { schema: 'tsunagi' })).toEqual({ count: 4, logs: quiet })
+    expect(await countStart(staging, { schema: 'staging' })).toEqual({ count: 1, logs: quiet })
+    expect(await countStart(staging)).toEqual({ count: 2, logs: quiet })
+  })
+
+  it('works without the functions of 0.6.0, until a role that may add them starts', async () => {
+    await using db = await createOwnedDatabase(server())
+    await countStart(db.url)
+    await db.sql.unsafe((await runCommand(['store', 'schema', '--role', db.app])).text)
+    await db.sql`drop routine tsunagi.tsunagi_apply_v3, tsunagi.tsunagi_commit_v3, tsunagi.tsunagi_heartbeat_v3`
+
+    expect(await countStart(db.appUrl)).toEqual({ count: 2, logs: expect.stringContaining('functions of 0.5.0') })
+    expect((await countStart(db.url)).logs).not.toContain('error:')
+    expect(await countStart(db.appUrl)).toEqual({ count: 4, logs: expect.not.stringContaining('0.5.0') })
   })
 
   it.for([

@@ -2,6 +2,7 @@
 import { expect, it, vi } from 'vitest'
 import { postgres } from '../../../src/engines/database/postgres/index.ts'
 import { describeTools } from '../../support/tools.ts'
+import { FaultyProxy } from './faulty-proxy.ts'
 import { startPgBouncer } from './pgbouncer.ts'
 import { connect } from './postgres-admin.ts'
 import { describeServer, POSTGRES, readyStores } from './servers.ts'
@@ -61,6 +62,61 @@ describeServer(POSTGRES, 'a blocked node', (server) => {
       expect(await b.get('locked', { consistent: 'strict' })).toBe(2)
     },
   )
+
+  it.for(['all', 'none'] as const)('holds no lock while it waits for a row, with keep %s', async (keep) => {
+    await using sql = connect(server().url)
+    await using nodes = await readyStores([postgres(server().url)], { ...QUIET, keep })
+    const [store] = nodes.stores
+    await store.putMany(Object.entries({ free: 1, locked: 1 }))
+    // The lock timeout would end a wait after 500 ms, so a wait that is this old is a long one.
+    const longWaiter = sql`select pid from pg_stat_activity
+      where wait_event = 'transactionid' and clock_timestamp() - query_start > '250 ms'`
+
+    for (const write of [
+      () => store.put('locked', 2, PATIENT),
+      () => store.putMany(Object.entries({ free: 3, locked: 3 }), PATIENT),
+    ]) {
+      const { blocked } = await sql.begin(async (transaction) => {
+        await transaction`select from tsunagi_entries where store = ${store.name} and id = 'locked' for update`
+        const blocked = write()
+        const locks = await vi.waitUntil(
+          async () => {
+            const rows = await sql`select locktype from pg_locks where pid in (${longWaiter})`.values()
+            return rows.length > 0 && rows.flat()
+          },
+          { ...EVENTUALLY, interval: 10 },
+        )
+        expect(locks).not.toContain('advisory')
+        await transaction`select from tsunagi_entries where store = ${store.name} and id = 'free' for update nowait`
+        return { blocked }
+      })
+      await blocked
+    }
+    expect(await store.get('locked')).toBe(3)
+  })
+
+  it('removes the other expired and orphaned keys while some are locked, and those afterwards', async () => {
+    await using sql = connect(server().url)
+    await using proxy = await FaultyProxy.to(server().url)
+    await using nodes = await readyStores([postgres(proxy.url), postgres(server().url)], { lease: 3000 })
+    const [owner, survivor] = nodes.stores
+    const stored = async () => {
+      const rows = sql`select encode(id, 'escape') from tsunagi_entries
+        where store = ${owner.name} and id like 'k:%' order by id`
+      return (await rows.values()).flat()
+    }
+    for (const key of ['k:owned', 'k:owned-locked']) await owner.put(key, 1, { ephemeral: true })
+    for (const key of ['k:ttl', 'k:ttl-locked']) await owner.put(key, 1, { ttl: 2000 })
+
+    await sql.begin(async (transaction) => {
+      await transaction`select from tsunagi_entries where store = ${owner.name} and id like 'k:%-locked' for update`
+      await proxy[Symbol.asyncDispose]()
+      await expect.poll(stored, EVENTUALLY).toEqual(['k:owned-locked', 'k:ttl-locked'])
+      expect(await survivor.lock('job', () => survivor.increment('n'))).toBe(1)
+    })
+    await expect.poll(stored, EVENTUALLY).toEqual([])
+    await expect.poll(() => survivor.has('k:owned-locked'), EVENTUALLY).toBe(false)
+  })
 
   describeTools('behind PgBouncer', ['pgbouncer'], () => {
     it('keeps waiting when the pooler has no connection left for its question', async () => {

@@ -33,6 +33,6 @@ export function classifyError(error: unknown, step: RequestStep): Failure {
 
   // An error that ends the session, or that comes from a proxy, does not show that the transaction was rolled back.
   if (severity === 'FATAL' || severity === 'PANIC') return 'lost'
-  const mayHaveCommitted = isFromProcedure && SYSTEM_STATES.test(code) && !where?.includes('tsunagi_apply_v2')
+  const mayHaveCommitted = isFromProcedure && SYSTEM_STATES.test(code) && !where?.includes('tsunagi_apply_v')
   return mayHaveCommitted ? 'busy' : 'refused'
 }

@@ -131,7 +131,21 @@ begin
   return result;
 end $$;`
 
-export const HEARTBEAT_FUNCTION = `create function tsunagi_heartbeat(
+/** The parts of a heartbeat function that decide what happens to rows that another program has locked. */
+interface Removal {
+  /** The locking clause of the queries for rows to remove. */
+  readonly locking: string
+  /** A condition on the session `s`: it has expired, but an earlier heartbeat could not remove all its rows. */
+  readonly hasLeftovers: string
+  /** Statements that follow the removal. */
+  readonly check: string
+}
+
+/** Returns the statement that creates a heartbeat function. */
+export const heartbeatFunction = (
+  name: string,
+  { locking, hasLeftovers, check }: Removal,
+): string => `create function ${name}(
   p_store text, p_session bigint, p_serial bigint, p_channel text, p_lease_ms bigint, p_cursor bigint,
   p_prefixes bytea[], p_floor bigint
 ) returns json language plpgsql ${FUNCTION_SETTINGS} as $$
@@ -144,7 +158,7 @@ begin
   is_exclusive := p_floor > 0 or p_lease_ms = 0
     or not exists (select from tsunagi_sessions where store = p_store
       and id = p_session and is_live and prefixes = p_prefixes and server_start = pg_postmaster_start_time())
-    or exists (select from tsunagi_sessions where store = p_store and deadline <= now_ms)
+    or exists (select from tsunagi_sessions s where store = p_store and (deadline <= now_ms or ${hasLeftovers}))
     or exists (select from tsunagi_entries where store = p_store and expires_at <= now_ms - 250);
 
   if is_exclusive then
@@ -171,15 +185,15 @@ begin
   if not found then raise serialization_failure using message = 'the session changed concurrently'; end if;
 
   if is_exclusive then
-    delete from tsunagi_sessions where store = p_store and deadline <= now_ms and not is_live;
+    delete from tsunagi_sessions s where store = p_store and deadline <= now_ms and not is_live and not ${hasLeftovers};
     with updated as (
-      update tsunagi_sessions set is_live = false, deadline = now_ms + ${SESSION_RETENTION_MS}
-      where store = p_store and deadline <= now_ms returning id)
+      update tsunagi_sessions s set is_live = false, deadline = now_ms + ${SESSION_RETENTION_MS}
+      where store = p_store and (deadline <= now_ms or ${hasLeftovers}) returning id)
     select array(select id from updated) into ended;
     if p_lease_ms = 0 then delete from tsunagi_sessions where store = p_store and id = p_session; end if;
 
     expired := array(select id from tsunagi_entries where store = p_store and expires_at <= now_ms
-      order by expires_at limit ${PAGE_ROWS});
+      order by expires_at limit ${PAGE_ROWS} ${locking});
     is_watched := exists (select from tsunagi_sessions where store = p_store and prefixes <> '{}');
     update tsunagi_sessions s set base = t.base, server_start = t.server_start, has_watchers = is_watched
     from tsunagi_stores t where s.store = p_store and t.store = p_store
@@ -188,7 +202,8 @@ begin
     next_version := nextval('tsunagi_versions') + (select base from tsunagi_stores where store = p_store);
     with removed as (
       delete from tsunagi_entries where store = p_store
-        and id = any(expired || array(select id from tsunagi_entries where store = p_store and owner = any(ended)))
+        and id = any(expired || array(
+          select id from tsunagi_entries where store = p_store and owner = any(ended) ${locking}))
       returning id, long_key, expires_at, owner)
     insert into tsunagi_changes (store, version, ordinal, id, long_key, expires_at)
     select p_store, next_version, row_number() over (), id, long_key, case when expires_at <= now_ms then expires_at end
@@ -197,7 +212,7 @@ begin
     if found then
       perform pg_notify(channel, id::text) from tsunagi_sessions
       where store = p_store and channel is not null and (ended <> '{}' or prefixes <> '{}');
-    end if;
+    end if;${check}
   end if;
 
   if pg_try_advisory_xact_lock(store_lock, 2) then
@@ -210,3 +225,9 @@ begin
     'hasBacklog', cardinality(expired) = ${PAGE_ROWS})
     from tsunagi_sessions s join tsunagi_stores t using (store) where store = p_store and s.id = p_session);
 end $$;`
+
+export const HEARTBEAT_FUNCTION = heartbeatFunction('tsunagi_heartbeat', {
+  locking: '',
+  hasLeftovers: 'false',
+  check: '',
+})

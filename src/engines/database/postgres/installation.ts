@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { StoreError } from '../../../store/engine/store-error.ts'
 import { type ConnectContext, FORMAT_VERSION } from '../driver.ts'
+import { LOCKED_ROW_OBJECTS } from './locked-rows.ts'
 import { PARALLEL_OBJECTS } from './parallel-commits.ts'
 import { DEFAULT_SCHEMA, identifier, OBJECTS, REQUIRED_OBJECTS, setupSql, TABLES } from './schema.ts'
 
@@ -22,6 +23,8 @@ export interface Installation {
   readonly entriesOid: number
   /** Whether this role can use the objects of `parallel-commits.ts`. */
   readonly isParallel: boolean
+  /** Whether this role can also use the objects of `locked-rows.ts`. */
+  readonly avoidsLockedRows: boolean
 }
 
 interface CatalogObject {
@@ -30,6 +33,7 @@ interface CatalogObject {
   /** A restore adds primary keys after it has loaded the data. */
   readonly lacksKey: boolean
   readonly hasInstalledAt: boolean
+  readonly guardsPath: boolean
 }
 
 interface Catalog {
@@ -44,7 +48,7 @@ interface Catalog {
   readonly objects: readonly (CatalogObject & { readonly schema: string; readonly name: string })[]
 }
 
-const INSUFFICIENT_PRIVILEGE = '42501'
+export const INSUFFICIENT_PRIVILEGE = '42501'
 
 const CATALOG = `
   select json_build_object('role', current_user, 'canCreateSchema', has_database_privilege(current_database(), 'create'),
@@ -55,11 +59,12 @@ const CATALOG = `
     select nspname as schema, relname as name, c.oid::bigint,
       (select bool_and(has_table_privilege(c.oid, p)) from unnest('{select,insert,update,delete}'::text[]) p) as "isUsable",
       relkind = 'r' and not exists (select from pg_index where indrelid = c.oid and indisprimary) as "lacksKey",
-      exists (select from pg_attribute where attrelid = c.oid and attname = 'installed_at') as "hasInstalledAt"
+      exists (select from pg_attribute where attrelid = c.oid and attname = 'installed_at') as "hasInstalledAt",
+      exists (select from pg_attribute where attrelid = c.oid and attname = 'guards_path') as "guardsPath"
     from pg_class c join pg_namespace n on n.oid = relnamespace
     where relname = any('{${Object.keys(OBJECTS)}}') and (relname, relkind) <> ('tsunagi_format', 'c')
     union all
-    select nspname, proname, p.oid::bigint, has_function_privilege(p.oid, 'execute'), false, false
+    select nspname, proname, p.oid::bigint, has_function_privilege(p.oid, 'execute'), false, false, false
     from pg_proc p join pg_namespace n on n.oid = pronamespace where proname = any('{${Object.keys(OBJECTS)}}')
   ) objects`
 
@@ -104,9 +109,14 @@ export async function openInstallation(
     throw refusal(`${message}: ${objects.size === 0 ? 'grant the role CREATE on the database, or ' : ''}${fix}`)
   }
 
-  const isParallel = Object.keys(PARALLEL_OBJECTS).every((name) => objects.get(name)?.isUsable)
+  const canUse = (group: object): boolean => Object.keys(group).every((name) => objects.get(name)?.isUsable)
+  const isParallel = canUse(PARALLEL_OBJECTS)
+  const avoidsLockedRows = isParallel && canUse(LOCKED_ROW_OBJECTS)
   if (!isParallel) context.warn(`writes are slower, because this role can use only the SQL functions of 0.4.0: ${fix}`)
-  return { schema, entriesOid: objects.get('tsunagi_entries')?.oid ?? 0, isParallel }
+  else if (!avoidsLockedRows) {
+    context.warn(`a locked row can delay all nodes, because this role can use only the SQL functions of 0.5.0: ${fix}`)
+  }
+  return { schema, entriesOid: objects.get('tsunagi_entries')?.oid ?? 0, isParallel, avoidsLockedRows }
 }
 
 export function refusal(message: string): StoreError {
@@ -148,7 +158,10 @@ function chooseSchema(catalog: Catalog, context: ConnectContext): string {
  * @throws StoreError `ERR_STORE_REFUSED`
  */
 function checkSearchPath(wanted: string, schema: string, catalog: Catalog, context: ConnectContext): void {
-  if (isDeepStrictEqual(schemasOf(wanted), schemasOf(catalog.searchPath))) return
+  if (isDeepStrictEqual(schemasOf(wanted), schemasOf(catalog.searchPath))) {
+    checkFirstSchema(wanted, schema, catalog, context)
+    return
+  }
   const installed = schemasOf(wanted).find((name) => objectsIn(catalog, name).size > 0)
   const intended = installed ?? firstSchema(wanted)
   if (intended === schema || (installed === undefined && intended === firstSchema(catalog.searchPath))) return
@@ -157,6 +170,34 @@ function checkSearchPath(wanted: string, schema: string, catalog: Catalog, conte
   if (objectsIn(catalog, schema).size === 0) {
     throw refusal(`${cause}: use the \`schema\` option of postgres(), or set the search_path of the role`)
   }
+  reportWrongSchema(cause, schema, context)
+}
+
+/**
+ * A path such as `staging,public` leads past its first schema to tables that may belong to production. Before 0.6.0, a
+ * cluster could have put its own data there, so only a newer default installation turns the node away. Using the first
+ * schema instead could silently split a cluster.
+ *
+ * @throws StoreError `ERR_STORE_REFUSED`
+ */
+function checkFirstSchema(path: string, schema: string, catalog: Catalog, context: ConnectContext): void {
+  const first = firstSchema(path)
+  const isUserSchema = schema === catalog.role && schemasOf(path)[0] === '$user'
+  const objects = objectsIn(catalog, schema)
+  if (first === schema || first === 'public' || isUserSchema || objects.size === 0) return
+
+  const cause = `search_path=${path} starts with ${first}, but leads to existing tables elsewhere`
+  const isGuarded = objects.get('tsunagi_format')?.guardsPath && !schemasOf(path).includes(schema)
+  if (isGuarded && context.previous === undefined) {
+    throw refusal(
+      `${cause}: set the \`schema\` option of postgres() or the search_path to ${first} for separate data, ` +
+        `or to ${schema} to share it`,
+    )
+  }
+  reportWrongSchema(cause, schema, context)
+}
+
+function reportWrongSchema(cause: string, schema: string, context: ConnectContext): void {
   context.hazard({
     kind: 'store-wrong-schema',
     message: `${cause}, so this node uses the schema ${schema}, which other clusters may share`,

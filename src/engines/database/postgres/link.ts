@@ -8,8 +8,6 @@ import { explainWait } from './waits.ts'
 
 /** The client's default, which is only safe on a direct connection. */
 const MAX_PIPELINED_QUERIES = 100
-/** How long a request may wait for a lock while it holds others. The URL's `lock_timeout` replaces it. */
-const LOCK_TIMEOUT = '500ms'
 const PROBE = 'probe'
 
 /** Neon turns `fsync` off, because its storage service makes commits durable. */
@@ -25,7 +23,8 @@ export interface Link {
   /** The channel on which this node listens. Undefined until notifications are known to arrive. */
   readonly channel: string | undefined
   readonly hasStatementTimeout: boolean
-  readonly lockTimeout: string
+  /** The `lock_timeout` that the connection settings ask for. */
+  readonly lockTimeout: string | undefined
   /** The `search_path` that the connection settings ask for. */
   readonly searchPath: string | undefined
   /** Runs a statement. One with parameters is prepared, if that is safe. */
@@ -82,7 +81,7 @@ export async function openLink(url: string, poolSize: number, context: ConnectCo
       return isDirect || hasProbeArrived ? channel : undefined
     },
     hasStatementTimeout: statementTimeout !== '0',
-    lockTimeout: startupSetting(startup, 'lock_timeout') ?? LOCK_TIMEOUT,
+    lockTimeout: database.lockTimeout ?? startupSetting(startup, 'lock_timeout'),
     searchPath: startupSetting(startup, 'search_path'),
     query,
   }

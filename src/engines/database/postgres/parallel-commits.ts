@@ -35,7 +35,7 @@ export const hasReceipt = (prefix: string): string =>
 const versionLock = (version: string): string => `store_lock, (-2 - ${version} % ${2 ** 30})::integer`
 
 /** Rolling back a block releases its locks. Unlike session locks, they cannot leak if the statement is canceled. */
-const waitFor = (locks: string): string =>
+export const waitFor = (locks: string): string =>
   `begin perform ${locks}; raise no_data_found; exception when no_data_found then null; end;`
 
 const SESSION_PARAMETERS =
@@ -43,15 +43,15 @@ const SESSION_PARAMETERS =
 const COMMIT_PARAMETERS = `${SESSION_PARAMETERS},
   p_serial bigint, p_steps_text text, p_key_locks integer[], p_is_shared boolean, p_entries oid`
 
-/** The statements that create the objects, by name. */
-export const PARALLEL_OBJECTS = {
-  tsunagi_receipts: `create table tsunagi_receipts (
-  store text collate "C", joined bigint, bucket bigint, last_commit bigint not null, last_results text,
-  primary key (store, joined, bucket)
-) with (fillfactor = 20);`,
+const LIMIT_ROW_WAITS = `
+  ignored := set_config('lock_timeout', p_row_timeout, true);`
 
-  tsunagi_apply_v2: `create function tsunagi_apply_v2(
-  ${COMMIT_PARAMETERS},
+/** Version 3 differs only in its timeout for rows: see `locked-rows.ts`. */
+type Version = 'v2' | 'v3'
+
+/** Returns the statement that creates the function which applies a commit. */
+export const applyFunction = (version: Version): string => `create function tsunagi_apply_${version}(
+  ${COMMIT_PARAMETERS}${version === 'v3' ? ', p_row_timeout text' : ''},
   out reply text, out channels text[], out sessions bigint[]
 ) language plpgsql ${FUNCTION_SETTINGS} as $$
 declare
@@ -111,24 +111,25 @@ begin
       continue when not pg_try_advisory_xact_lock(${versionLock('first_version')});
       exit when first_version = state.base + pg_sequence_last_value('tsunagi_versions');
     end loop;
-  end if;
+  end if;${version === 'v3' ? LIMIT_ROW_WAITS : ''}
   ${runSteps(`coalesce(case when next_version is null then first_version end, ${NEXT_VERSION})`)}
 
   reply := array_to_string(results, ',');
   -- The session may have abandoned this commit, and the next one has run in parallel if it has other keys.
   update tsunagi_receipts r set bucket = p_serial / ${BUCKET_COMMITS}, last_commit = p_serial, last_results = reply
   where ${IS_RECEIPT} and last_commit < p_serial;
-end $$;`,
+end $$;`
 
-  tsunagi_commit_v2: `create procedure tsunagi_commit_v2(
-  ${COMMIT_PARAMETERS},
+/** Returns the statement that creates the procedure which applies a commit, and then notifies. */
+export const commitProcedure = (version: Version): string => `create procedure tsunagi_commit_${version}(
+  ${COMMIT_PARAMETERS}${version === 'v3' ? ', p_row_timeout text' : ''},
   p_search_path text, inout reply text
 ) language plpgsql as $$
 declare
   ignored text := set_config('search_path', p_search_path, true);
   outcome record;
 begin
-  outcome := tsunagi_apply_v2($1, $2, $3, $4, $5, $6, $7, $8, $9, $10);
+  outcome := tsunagi_apply_${version}($1, $2, $3, $4, $5, $6, $7, $8, $9, $10${version === 'v3' ? ', $11' : ''});
   reply := outcome.reply;
   if outcome.channels is null then return; end if;
 
@@ -137,7 +138,17 @@ begin
   for i in 1..cardinality(outcome.channels) loop
     ignored := pg_notify(outcome.channels[i], outcome.sessions[i]::text);
   end loop;
-end $$;`,
+end $$;`
+
+/** The statements that create the objects, by name. */
+export const PARALLEL_OBJECTS = {
+  tsunagi_receipts: `create table tsunagi_receipts (
+  store text collate "C", joined bigint, bucket bigint, last_commit bigint not null, last_results text,
+  primary key (store, joined, bucket)
+) with (fillfactor = 20);`,
+
+  tsunagi_apply_v2: applyFunction('v2'),
+  tsunagi_commit_v2: commitProcedure('v2'),
 
   tsunagi_changes_v2: `create function tsunagi_changes_v2(
   ${SESSION_PARAMETERS},

@@ -17,7 +17,7 @@ import {
   type WriteStep,
 } from '../driver.ts'
 import type { PostgresError } from './failures.ts'
-import { type Installation, openInstallation } from './installation.ts'
+import { INSUFFICIENT_PRIVILEGE, type Installation, openInstallation } from './installation.ts'
 import { type Link, openLink } from './link.ts'
 import { PARALLEL_SUFFIX } from './parallel-commits.ts'
 import { createStatements, HAS_TIMEOUT_STATE, REPLACED_STATE, type Statements } from './statements.ts'
@@ -108,8 +108,11 @@ export class PostgresConnection implements ServerConnection {
     try {
       // A commit that waits for a row holds up the other nodes, so a retry first waits outside of the store's locks.
       if (this.#blocked.has(session.id)) {
-        const keys = steps.filter(isWrite).map(({ key }) => key)
-        await this.#query(this.#statements.awaitRows, [session.store, idArray(keys)])
+        const ids = steps.filter(isWrite).map(({ key }) => toId(Buffer.from(key)))
+        await this.#query(this.#statements.awaitRows(session.store, ids)).catch((error: PostgresError) => {
+          // A role that may not run PL/pgSQL blocks just retries the commit.
+          if (error.code !== INSUFFICIENT_PRIVILEGE) throw error
+        })
         this.#blocked.delete(session.id)
       }
       return await this.#commit(session, serial, steps)
@@ -176,7 +179,7 @@ export class PostgresConnection implements ServerConnection {
     return (results as string | null) ?? undefined
   }
 
-  async #query(text: string, parameters: readonly unknown[]): Promise<readonly (readonly unknown[])[]> {
+  async #query(text: string, parameters?: readonly unknown[]): Promise<readonly (readonly unknown[])[]> {
     try {
       return await this.#link.query(text, parameters)
     } catch (error) {

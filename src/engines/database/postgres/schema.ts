@@ -1,13 +1,18 @@
 import { OptionError } from '../../../base/errors.ts'
 import { FORMAT_VERSION } from '../driver.ts'
 import { COMMIT_FUNCTION, HEARTBEAT_FUNCTION } from './functions.ts'
+import { LOCKED_ROW_OBJECTS } from './locked-rows.ts'
 import { PARALLEL_OBJECTS } from './parallel-commits.ts'
 
 export const DEFAULT_SCHEMA = 'tsunagi'
 
-/** The statements that create the tables of format 1, by name. Only installations since 0.5.0 have `installed_at`. */
+/**
+ * The statements that create the tables of format 1, by name. Only installations since 0.5.0 have `installed_at`, and only
+ * those since 0.6.0 have `guards_path`.
+ */
 export const TABLES = {
-  tsunagi_format: 'create table tsunagi_format (version integer primary key, installed_at timestamptz default now());',
+  tsunagi_format: `create table tsunagi_format (
+  version integer primary key, installed_at timestamptz default now(), guards_path boolean default true);`,
   tsunagi_stores: `create table tsunagi_stores (
   store text collate "C" primary key, id uuid not null default gen_random_uuid(), base bigint not null,
   server_start timestamptz not null);`,
@@ -38,7 +43,7 @@ export const REQUIRED_OBJECTS = {
   tsunagi_heartbeat: HEARTBEAT_FUNCTION,
 }
 
-export const OBJECTS = { ...REQUIRED_OBJECTS, ...PARALLEL_OBJECTS }
+export const OBJECTS = { ...REQUIRED_OBJECTS, ...PARALLEL_OBJECTS, ...LOCKED_ROW_OBJECTS }
 
 const TABLE_PRIVILEGES = 'select, insert, update, delete'
 const GRANTEE = `case item.grantee when 0 then 'public' else item.grantee::regrole::text end`

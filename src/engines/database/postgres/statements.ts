@@ -2,6 +2,7 @@ import { PAGE_BYTES } from '../driver.ts'
 import { hasCursor, pageEnd, pageRows } from './change-log.ts'
 import { NOW } from './functions.ts'
 import type { Installation } from './installation.ts'
+import { awaitRowsBlock } from './locked-rows.ts'
 import { BUCKET_COMMITS, hasReceipt, IS_RECEIPT } from './parallel-commits.ts'
 import { identifier, literal } from './schema.ts'
 
@@ -10,6 +11,11 @@ export const REPLACED_STATE = '22012'
 
 /** The error of {@link Statements.commitAndNotify} if `statement_timeout` is set: a duration has a unit unless it is 0. */
 export const HAS_TIMEOUT_STATE = '22P02'
+
+/** How long a request may wait for a lock while it holds others. */
+const LOCK_TIMEOUT = '500ms'
+/** How long a commit may wait for a row. It already has the locks of its keys, so only another program can hold the row. */
+const ROW_TIMEOUT = '5ms'
 
 const IS_LIVE = `coalesce(expires_at > ${NOW}, true)`
 
@@ -30,8 +36,8 @@ export interface Statements {
    * acknowledges the commit. The statement therefore fails beforehand if there is such a timeout.
    */
   readonly commitAndNotify: string | undefined
-  /** Store and IDs. Waits until no transaction has locked these rows, without taking any of the store's locks. */
-  readonly awaitRows: string
+  /** Returns a statement that waits until these rows are unlocked, without taking any of the store's locks. */
+  awaitRows(store: string, ids: readonly Buffer[]): string
   /**
    * Session, serial, key lock, key, value, TTL and stale time. The most common commit, one unconditional put that no
    * node follows, costs half as much as a plain statement. It returns the version, or no row if `commit` is needed. Its
@@ -48,8 +54,9 @@ export interface Statements {
   readonly scanSizes: string
 }
 
-/** @param lockTimeout a value for the server's `lock_timeout` */
-export function createStatements({ schema, entriesOid, isParallel }: Installation, lockTimeout: string): Statements {
+/** @param lockTimeout a value for the server's `lock_timeout`, which replaces both default timeouts */
+export function createStatements(installation: Installation, lockTimeout: string | undefined): Statements {
+  const { schema, entriesOid, isParallel, avoidsLockedRows } = installation
   const prefix = `${identifier(schema)}.`
   const [entries, sessions] = [`${prefix}tsunagi_entries`, `${prefix}tsunagi_sessions`]
   const searchPath = literal(identifier(schema))
@@ -59,9 +66,14 @@ export function createStatements({ schema, entriesOid, isParallel }: Installatio
   // `pg_restore --clean` locks the entries first. Doing the same avoids deadlocks with it.
   const oneRow = `(select) one left join ${entries} on false`
   // The settings end with the transaction, so they do not affect the other clients of a pooler.
-  const limitsWaits = `set_config('lock_timeout', ${literal(lockTimeout)}, true) <> ''`
+  const limitsWaits = `set_config('lock_timeout', ${literal(lockTimeout ?? LOCK_TIMEOUT)}, true) <> ''`
+  const rowTimeout = literal(lockTimeout ?? ROW_TIMEOUT)
   const isConfigured = `${limitsWaits} and set_config('search_path', ${searchPath}, true) <> ''`
   const canCall = `${isSameTable} and ${isConfigured}`
+
+  const version = avoidsLockedRows ? 'v3' : 'v2'
+  const constants = `${entriesOid}::oid${avoidsLockedRows ? `, ${rowTimeout}` : ''}`
+  const heartbeat = avoidsLockedRows ? 'tsunagi_heartbeat_v3' : 'tsunagi_heartbeat'
 
   const isSession = 's.store = $1 and s.id = $2 and s.joined = $3'
   const hasLastCommit = isParallel ? hasReceipt(prefix) : 's.last_commit >= $5'
@@ -70,7 +82,8 @@ export function createStatements({ schema, entriesOid, isParallel }: Installatio
   // A node's key is only deleted when its session expires. Otherwise, someone has emptied the table.
   const isEmptied = `$13 and s.is_live and s.heartbeat = $4 and not ${hasNodeKey}`
   // The snapshot predates the heartbeat, so it can show a key that has expired since.
-  const keepsNodeKey = `${hasNodeKey} and exists (select from ${sessions} s where ${isSession} and deadline > ${NOW})`
+  const keepsNodeKey = `${hasNodeKey} and exists (
+    select from ${sessions} s where ${isSession} and is_live and deadline > ${NOW})`
 
   const canPut = `${isSameTable} and ${isSession} and s.heartbeat >= $4 and is_live and not has_watchers
     and server_start = pg_postmaster_start_time()
@@ -91,25 +104,26 @@ export function createStatements({ schema, entriesOid, isParallel }: Installatio
 
   return {
     heartbeat: `
-      select ${prefix}tsunagi_heartbeat($1, $2, $7, $8, $9, $6, $10, $11),
+      select ${prefix}${heartbeat}($1, $2, $7, $8, $9, $6, $10, $11),
         ${keepsNodeKey}
       from ${oneRow} where ${canCall} and not exists (
         select from ${sessions} s where ${isSession} and (not (${isIntact} and ${hasCursor(prefix)}) or ${isEmptied}))`,
     commit: isParallel
-      ? `select reply, channels::text, sessions::text from ${prefix}tsunagi_apply_v2(
-        case when ${isConfigured} then $1::text end, $2, $3, $4, $5, $6, $7, $8, $9, ${entriesOid}::oid)`
+      ? `select reply, channels::text, sessions::text from ${prefix}tsunagi_apply_${version}(
+        case when ${isConfigured} then $1::text end, $2, $3, $4, $5, $6, $7, $8, $9, ${constants})`
       : `select ${prefix}tsunagi_commit($1, $2, $3, $6, $7::text::${prefix}tsunagi_step[], $8, $9)
         from ${oneRow} where ${canCall} and exists (select from ${sessions} s where ${isSession} and ${isIntact})`,
     notify: 'select pg_notify(channel, id) from unnest($1::text::text[], $2::text::text[]) woken (channel, id)',
     commitAndNotify: isParallel
-      ? `call ${prefix}tsunagi_commit_v2($1, $2, $3, $4, $5, $6, $7, $8, $9, ${entriesOid}::oid,
+      ? `call ${prefix}tsunagi_commit_${version}($1, $2, $3, $4, $5, $6, $7, $8, $9, ${constants},
         case when current_setting('statement_timeout')::integer = 0 and ${limitsWaits} then ${searchPath} end, null)`
       : undefined,
-    awaitRows: `select from ${entries} where ${limitsWaits} and store = $1 and id = any($2) order by id for share`,
+    awaitRows: (store, ids) => `do ${literal(awaitRowsBlock(entries, limitsWaits, store, ids))}`,
     singlePut: `
       with claimed as (
         ${claim} and last_commit < $6 returning rtrim(last_results, ',')::bigint as version, ${NOW} + $10 as stale_at)
       insert into ${entries} select $1, $8, null, version, $9, stale_at, stale_at + $11 from claimed
+      where set_config('lock_timeout', ${rowTimeout}, true) <> ''
       on conflict (store, id) do update set version = excluded.version, value = excluded.value,
         stale_at = excluded.stale_at, expires_at = excluded.expires_at, owner = null
       returning version`,
