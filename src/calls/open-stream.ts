@@ -14,6 +14,7 @@ import { ACK, CANCEL, ERROR, ITEM, onAnyAbort, PULL, RESULT } from './wire.ts'
 export interface StreamOrigin {
   readonly id: number
   readonly node: Atom
+  readonly sentAt: number
   readonly target: RpcTarget
   readonly signals: readonly AbortSignal[]
   readonly errors: readonly ErrorClass[]
@@ -50,7 +51,7 @@ export class OpenStream implements TrackedCall, StreamControl {
     if (kind === PULL) return this.#origin.uploads?.pull(this.node, this.#origin.id, value)
     const { module, name } = this.#origin.target
     if (kind === ERROR) this.#outliers?.failed(module.name, name.name, this.node, value)
-    else this.#outliers?.succeeded(module.name, name.name, this.node)
+    else this.#outliers?.succeeded(module.name, name.name, this.node, this.#origin.sentAt)
     this.#outliers = undefined
 
     const failure = findTypeFailure(value)

@@ -97,6 +97,8 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   #timeoutMs: number
   #startedAt = Number.NaN
   #id = 0
+  /** When the latest attempt was sent, on the node's clock. Set only for `outliers`. */
+  #sentAt = 0
   /** The nodes of earlier attempts that are still running, by id. */
   #earlierAttempts: Map<number, Atom> | undefined
   #delaysLeave = false
@@ -193,6 +195,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     this.lastNode = node
     this.#id = this.#channel.track(this)
     this.delayReason = undefined
+    if (this.outliers !== undefined) this.#sentAt = this.#channel.core.options.clock.now()
 
     const { meta } = this.#settings
     const timeout = this.#timeoutMs
@@ -258,7 +261,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
       this.outliers?.failed(this.#name, this.#method, node, value)
       return this.fail(this.restoreError(value))
     }
-    this.outliers?.succeeded(this.#name, this.#method, node)
+    this.outliers?.succeeded(this.#name, this.#method, node, this.#sentAt)
 
     const failure = findTypeFailure(value)
     if (failure !== undefined) return this.fail(failure)
@@ -299,6 +302,10 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   timeOut(): void {
     const timeoutMs = this.#timeoutMs
     this.#recordTimeout(timeoutMs)
+    // Once an upload is being read, its source may be what has stalled.
+    if (this.node !== undefined && this.#uploads?.isRead !== true) {
+      this.outliers?.timedOut(this.#name, this.#method, this.node, this.#sentAt)
+    }
     this.fail(this.#router.timeoutError?.(this, timeoutMs) ?? timedOut(this.target, timeoutMs))
   }
 
@@ -369,7 +376,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     const { errors } = this.#settings
     const origin = { id: this.#id, node, target: this.target, signals: this.#signals, errors, trace: this.#trace }
     // A method can keep reading an upload while it streams its result.
-    const stream = new OpenStream(this.#channel, { ...origin, uploads: this.#uploads }, this.outliers)
+    const stream = new OpenStream(this.#channel, { ...origin, sentAt: this.#sentAt, uploads: this.#uploads }, this.outliers)
     this.#uploads = undefined
     this.#channel.track(stream, this.#id)
     this.#countSuccess()

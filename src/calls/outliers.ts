@@ -13,22 +13,31 @@ const RATE_WEIGHT = 0.1
 const MAX_HEALTHY_RATE = 0.25
 /** Below this rate, a provider's failures are forgotten. */
 const NEGLIGIBLE_RATE = 0.01
+/** A timeout counts only if it is this many times as long as another provider takes. A shorter one is the caller's fault. */
+const TIMEOUT_MARGIN = 2
+
+/** The failures of one method since the provider's last success. */
+interface MethodFailures {
+  errors: number
+  /** How long the provider had for the calls that timed out. Only the longest few are kept. */
+  timeoutsMs: number[]
+  /** The duration of the method's latest call on another provider, if that call has succeeded. */
+  elsewhereMs: number | undefined
+}
 
 /** The recent failures of one module on one provider. */
 interface FailureHistory {
   /** An exponentially weighted moving average. */
   rate: number
-  consecutive: number
-  /** The methods of the consecutive failures, and whether their latest call on another provider has succeeded. */
-  readonly methods: Map<string, boolean>
+  readonly methods: Map<string, MethodFailures>
   /** Set while the provider is ejected. */
-  ejection: { trialAt: number; delayMs: number } | undefined
+  ejection: { trialAt: number; delayMs: number; triedAt: number } | undefined
 }
 
 /**
  * Ejects a provider whose calls to a module keep failing while another provider answers the same method. Without this,
  * a broken provider would attract calls, because it fails fast and so has the fewest in flight. An ejected provider gets
- * an occasional trial call, and its first success restores it.
+ * an occasional trial call, and its first success restores it. Times are on the node's clock.
  */
 export class OutlierDetector {
   readonly #clock: Clock
@@ -50,17 +59,17 @@ export class OutlierDetector {
     const ejection = this.#historiesOf(module)?.get(node)?.ejection
     if (ejection === undefined || this.isEjected(module, node)) return
     ejection.delayMs = Math.min(2 * ejection.delayMs, MAX_TRIAL_DELAY_MS)
-    ejection.trialAt = this.#clock.now() + ejection.delayMs
+    ejection.triedAt = this.#clock.now()
+    ejection.trialAt = ejection.triedAt + ejection.delayMs
   }
 
-  succeeded(module: string, method: string, node: Atom): void {
+  succeeded(module: string, method: string, node: Atom, sentAt: number): void {
     const histories = this.#historiesOf(module)
     if (histories === undefined) return
 
     const own = histories.get(node)
     if (own !== undefined) {
       own.rate *= 1 - RATE_WEIGHT
-      own.consecutive = 0
       own.methods.clear()
       own.ejection = undefined
       if (own.rate < NEGLIGIBLE_RATE) this.#forget(module, node)
@@ -68,8 +77,9 @@ export class OutlierDetector {
     }
 
     for (const other of histories.values()) {
-      if (!other.methods.has(method)) continue
-      other.methods.set(method, true)
+      const failures = other.methods.get(method)
+      if (failures === undefined) continue
+      failures.elsewhereMs = this.#clock.now() - sentAt
       this.#judge(other)
     }
   }
@@ -83,15 +93,19 @@ export class OutlierDetector {
       return
     }
 
-    const histories = getOrAdd(this.#histories, module, () => new Map<Atom, FailureHistory>())
-    const own = getOrAdd(histories, node, () => ({ rate: 0, consecutive: 0, methods: new Map(), ejection: undefined }))
-    own.rate += (1 - own.rate) * RATE_WEIGHT
-    own.consecutive++
-    if (!own.methods.has(method)) own.methods.set(method, false)
+    this.#record(module, method, node, (failures) => failures.errors++)
+  }
 
-    for (const other of histories.values())
-      if (other !== own && other.methods.has(method)) other.methods.set(method, false)
-    this.#judge(own)
+  timedOut(module: string, method: string, node: Atom, sentAt: number): void {
+    const now = this.#clock.now()
+    // A trial can hang for longer than the delay, so the wait for the next one starts again.
+    const ejection = this.#historiesOf(module)?.get(node)?.ejection
+    if (ejection !== undefined && sentAt >= ejection.triedAt) ejection.trialAt = now + ejection.delayMs
+
+    this.#record(module, method, node, (failures) => {
+      const longestFirst = [...failures.timeoutsMs, now - sentAt].sort((a, b) => b - a)
+      failures.timeoutsMs = longestFirst.slice(0, CONSECUTIVE_FAILURES_TO_EJECT)
+    })
   }
 
   /** A provider that reconnects has probably restarted. */
@@ -103,10 +117,32 @@ export class OutlierDetector {
     return this.#histories.size === 0 ? undefined : this.#histories.get(module)
   }
 
+  #record(module: string, method: string, node: Atom, count: (failures: MethodFailures) => void): void {
+    const histories = getOrAdd(this.#histories, module, () => new Map<Atom, FailureHistory>())
+    const own = getOrAdd(histories, node, (): FailureHistory => ({ rate: 0, methods: new Map(), ejection: undefined }))
+    own.rate += (1 - own.rate) * RATE_WEIGHT
+    count(getOrAdd(own.methods, method, () => ({ errors: 0, timeoutsMs: [], elsewhereMs: undefined })))
+
+    for (const other of histories.values()) {
+      const failures = other.methods.get(method)
+      if (other !== own && failures !== undefined) failures.elsewhereMs = undefined
+    }
+    this.#judge(own)
+  }
+
   #judge(history: FailureHistory): void {
-    if (history.ejection !== undefined || history.consecutive < CONSECUTIVE_FAILURES_TO_EJECT) return
-    if (![...history.methods.values()].includes(true)) return
-    history.ejection = { trialAt: this.#clock.now() + FIRST_TRIAL_DELAY_MS, delayMs: FIRST_TRIAL_DELAY_MS }
+    if (history.ejection !== undefined) return
+    let count = 0
+    let worksElsewhere = false
+    for (const { elsewhereMs, errors, timeoutsMs } of history.methods.values()) {
+      const fairTimeouts = timeoutsMs.filter((ms) => elsewhereMs !== undefined && ms >= TIMEOUT_MARGIN * elsewhereMs)
+      count += errors + fairTimeouts.length
+      worksElsewhere ||= elsewhereMs !== undefined && errors + fairTimeouts.length > 0
+    }
+    if (!worksElsewhere || count < CONSECUTIVE_FAILURES_TO_EJECT) return
+
+    const now = this.#clock.now()
+    history.ejection = { trialAt: now + FIRST_TRIAL_DELAY_MS, delayMs: FIRST_TRIAL_DELAY_MS, triedAt: now }
   }
 
   #forget(module: string, node: Atom): void {

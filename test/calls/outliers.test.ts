@@ -1,6 +1,8 @@
 import { describe, expect, it } from 'vitest'
+import { OutlierDetector } from '../../src/calls/outliers.ts'
+import { atom } from '../../src/index.ts'
 import { FakeClock } from '../../src/testing/index.ts'
-import { clusterOf, knowsProviders, toArray } from './support.ts'
+import { clusterOf, knowsProviders, roundTrip, toArray } from './support.ts'
 
 class SoldOut extends Error {}
 
@@ -71,4 +73,67 @@ it.each([
 ])('ejects no provider for %s', async (_, errorOf) => {
   const { callFor } = await setup(errorOf)
   expect(Math.min(...(await callFor(1)))).toBeGreaterThan(15)
+})
+
+describe('timeouts', () => {
+  const HANGS = Number.POSITIVE_INFINITY
+
+  /** Two providers, each of which answers after the time that `msOf` returns for it. */
+  async function setupSlow(msOf: (provider: number) => number) {
+    const clock = new FakeClock()
+    const [caller, ...providers] = (await clusterOf(3, { clock })).nodes
+    let latest = { provider: 0, answer() {} }
+    for (const [provider, node] of providers.entries()) {
+      const count = () => new Promise<void>((answer) => (latest = { provider, answer }))
+      node.expose({ stock: { count } })
+    }
+    await knowsProviders(caller)
+
+    /** Makes calls one after another, and returns how many have reached the first provider. */
+    return async (calls: number, timeout: number): Promise<number> => {
+      const stock = caller.proxy<Stock>('stock', { timeout })
+      let reached = 0
+      for (let i = 0; i < calls; i++) {
+        const settled = Promise.allSettled([stock.count()])
+        await roundTrip(caller)
+        if (latest.provider === 0) reached++
+        clock.advance(Math.min(timeout, msOf(latest.provider)))
+        latest.answer()
+        await settled
+        await roundTrip(caller)
+      }
+      return reached
+    }
+  }
+
+  it('eject a provider that hangs, until it recovers', async () => {
+    let ms = HANGS
+    const call = await setupSlow((i) => (i === 0 ? ms : 100))
+    expect(await call(18, 5000)).toBe(5)
+    // Each trial outlasts the delay between trials.
+    expect(await call(30, 5000)).toBe(2)
+    ms = 100
+    await call(40, 5000)
+    expect(await call(10, 5000)).toBeGreaterThan(3)
+  })
+
+  it('eject no provider if all of them hang', async () => {
+    const call = await setupSlow(() => HANGS)
+    expect(await call(30, 20)).toBeGreaterThan(12)
+  })
+
+  it('eject no provider if they are too short for all of them', () => {
+    const clock = new FakeClock()
+    const outliers = new OutlierDetector(clock)
+    const [unlucky, other] = [atom('a@host'), atom('b@host')]
+    const timeOutFiveCalls = (ms: number): void => {
+      for (let i = 0; i < 5; i++) outliers.timedOut('stock', 'count', unlucky, clock.now() - ms)
+      outliers.succeeded('stock', 'count', other, clock.now() - 20)
+    }
+
+    timeOutFiveCalls(39)
+    expect(outliers.isEjected('stock', unlucky)).toBe(false)
+    timeOutFiveCalls(40)
+    expect(outliers.isEjected('stock', unlucky)).toBe(true)
+  })
 })
