@@ -59,6 +59,7 @@ export class CallChannel implements NodeService {
     this.core = core
     this.deadlines = new CallDeadlines(core.options.clock)
     this.transport = new CallTransport(core, (node, message, bytes) => this.#receive(node, message, bytes))
+    this.transport.onDiscarded((node, head, why) => this.#failDiscarded(node, head, why))
     this.failures = new FailingMethods(core)
     this.stats = new CallStats(core.options.clock)
     this.outliers = new OutlierDetector(core.options.clock)
@@ -167,6 +168,21 @@ export class CallChannel implements NodeService {
 
     const call = this.#attempts.get(id)
     if (call?.node === node) call.receive(kind, message[2], bytes)
+  }
+
+  /** Fails the one call whose message has exceeded this node's limits. */
+  #failDiscarded(node: Atom, [kind, id]: WireMessage, why: string): void {
+    if (typeof id !== 'number') return
+    const explain = (what: string): string => `${this.core.self.name} has discarded ${what}: ${why}`
+    if (kind === CALL) {
+      return this.transport.notify(node, [REFUSED, id, tuple(DECLINED, 'ERR_LIMIT', explain('the call'))])
+    }
+    if (kind === CHUNK) {
+      return this.#server.find(node, id)?.uploads?.fail(new TsunagiError('ERR_LIMIT', explain('an uploaded item')))
+    }
+
+    const call = this.#attempts.get(id)
+    if (call?.node === node) call.fail(new TsunagiError('ERR_LIMIT', explain(`a reply from ${node.name}`)))
   }
 
   /** Handles a `closed` message: the attempts after `lastId` did not run. */

@@ -54,11 +54,17 @@ export class IncomingUploads {
     if (consumer === undefined) return
     const failure = findTypeFailure(value)
     if (failure === undefined && consumer.push(value, bytes)) return
+    this.#stop(index, failure ?? new TsunagiError('ERR_PROTOCOL', 'the caller uploaded more than was requested'))
+  }
 
+  /** Fails all uploads, because one of them has lost an item. */
+  fail(error: Error): void {
+    for (const index of this.#consumers.keys()) this.#stop(index, error)
+  }
+
+  #stop(index: Term, error: Error): void {
+    this.#consumers.get(index)?.abort({ error })
     this.#consumers.delete(index)
-    consumer.abort({
-      error: failure ?? new TsunagiError('ERR_PROTOCOL', 'the caller uploaded more than was requested'),
-    })
     this.#pull(index as number)
   }
 

@@ -1,5 +1,5 @@
 import { withoutContext } from '../base/async-context.ts'
-import { TsunagiError } from '../base/errors.ts'
+import { hasCode, TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import { wallClock } from '../base/timers.ts'
 import { readTraceToken, serveCall, tracesIncoming } from '../erlang/process/call-trace.ts'
@@ -388,9 +388,15 @@ export class IncomingCall implements ServedCall {
     }
   }
 
-  /** The caller accepts only very small messages, or floods this node without reading. The call times out. */
+  /** The reply is too large for the caller, or the caller floods this node without reading and so times out. */
   #dropReply(err: unknown): void {
-    this.#caller.core.options.logger.debug({ node: this.caller, err }, 'could not reply to a call')
+    const { core, node, transport } = this.#caller
+    core.options.logger.debug({ node: node.name, err }, 'could not reply to a call')
+    try {
+      if (hasCode(err, 'ERR_LIMIT')) transport.send(node, [ERROR, this.#id, describeError(err)])
+    } catch {
+      // Not even this error fits.
+    }
     this.#finish()
   }
 

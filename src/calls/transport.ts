@@ -2,6 +2,9 @@ import { withoutContext } from '../base/async-context.ts'
 import { hasCode } from '../base/errors.ts'
 import { nextTurn, soon, takeTurn } from '../base/turn.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
+import type { ServiceProcess } from '../erlang/process/service-process.ts'
+import { Decoder } from '../erlang/term/decoder.ts'
+import { TermLimitError } from '../erlang/term/errors.ts'
 import { type Atom, atom, type Pid } from '../erlang/term/index.ts'
 import { findOpaque } from '../erlang/term/opaque-value.ts'
 import { AnyKeysTerm } from './call-values.ts'
@@ -25,6 +28,7 @@ export class CallTransport {
   readonly #name: Atom
   readonly #core: NodeCore
   readonly #receive: Receiver
+  readonly #process: ServiceProcess
   #localQueue: Buffer[] = []
 
   /** @param name the receiving process on each node, for a protocol other than typed calls */
@@ -32,9 +36,21 @@ export class CallTransport {
     this.#name = name
     this.#core = core
     this.#receive = receive
-    this.pid = core.processes.standIn(name.name, VALUE_TERMS, (message, peer, bytes) => {
+    this.#process = core.processes.standIn(name.name, VALUE_TERMS, (message, peer, bytes) => {
       if (peer !== undefined && Array.isArray(message)) this.#receive(peer, message, bytes)
-    }).pid
+    })
+    this.pid = this.#process.pid
+  }
+
+  /** Reports the kind and the id of each message that exceeds this node's limits. Otherwise its connection is closed. */
+  onDiscarded(report: (node: Atom, head: WireMessage, why: string) => void): void {
+    this.#process.onDiscarded = (node, head, why) => {
+      try {
+        report(node, head, why)
+      } catch (error) {
+        this.#core.options.logger.error({ node: node.name, err: error }, 'failed to handle a discarded message')
+      }
+    }
   }
 
   isConnected(node: Atom): boolean {
@@ -56,9 +72,10 @@ export class CallTransport {
    *
    * @throws EncodeError
    */
-  explainUnsupported(node: Atom, value: unknown): string | undefined {
+  explainUnsupported(node: Atom, value: unknown, meta?: unknown): string | undefined {
     const { options, peers } = this.#core
-    if (value instanceof AnyKeysTerm && peers.linkTo(node)?.supports('any-keys') === false) {
+    const hasAnyKeys = value instanceof AnyKeysTerm || meta instanceof AnyKeysTerm
+    if (hasAnyKeys && peers.linkTo(node)?.supports('any-keys') === false) {
       return `an object key that is longer than 255 characters, or not valid Unicode, needs Tsunagi 0.6.0 on ${node.name}`
     }
     if (options.types.isEmpty || peers.linkTo(node)?.supports('types') !== false) return undefined
@@ -106,17 +123,27 @@ export class CallTransport {
     })
   }
 
+  #receiveLocal(bytes: Buffer): void {
+    const { options, self } = this.#core
+    let message: WireMessage
+    try {
+      message = decodeValue(bytes, VALUE_TERMS, options.types) as WireMessage
+    } catch (error) {
+      if (!(error instanceof TermLimitError) || this.#process.onDiscarded === undefined) throw error
+      const decoder = new Decoder()
+      decoder.reset(bytes, 0, bytes.length)
+      return this.#process.onDiscarded(self, decoder.readListHead(0), error.reason)
+    }
+    this.#receive(self, message, bytes.length)
+  }
+
   readonly #deliverLocal = (): void => {
     const queue = this.#localQueue
     this.#localQueue = []
     withoutContext(() => {
       for (const bytes of queue) {
         try {
-          this.#receive(
-            this.#core.self,
-            decodeValue(bytes, VALUE_TERMS, this.#core.options.types) as WireMessage,
-            bytes.length,
-          )
+          this.#receiveLocal(bytes)
         } catch (error) {
           this.#core.options.logger.error({ err: error }, 'failed to handle a local call')
         }

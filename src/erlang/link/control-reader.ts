@@ -1,6 +1,7 @@
 import type { TsunagiError } from '../../base/errors.ts'
 import { atomName } from '../term/atom.ts'
 import type { Decoder } from '../term/decoder.ts'
+import { TermLimitError } from '../term/errors.ts'
 import {
   type Atom,
   type AtomValue,
@@ -177,10 +178,26 @@ export class ControlReader {
 
   /** Decodes the payload with the receiver's options. Without a receiver it is not decoded at all. */
   #deliver(receiver: SignalReceiver | undefined, token?: Term): void {
-    if (this.#rejection !== undefined) return this.#handler.refused?.(this.#readRequestHead(), this.#rejection)
-    if (receiver === undefined) return
     this.#payloadStart = this.#decoder.position
-    receiver.deliver(this.#payloadAs(receiver.terms), this.#size, this.#peer, this.#decodeAgain, token)
+    if (this.#rejection !== undefined) {
+      this.#handler.refused?.(this.#readRequestHead(), this.#rejection)
+      return this.#reportDiscarded(receiver, this.#rejection.message)
+    }
+    if (receiver === undefined) return
+
+    let message: Term
+    try {
+      message = this.#payloadAs(receiver.terms)
+    } catch (error) {
+      if (!(error instanceof TermLimitError) || receiver.onDiscarded === undefined) throw error
+      return this.#reportDiscarded(receiver, error.reason)
+    }
+    receiver.deliver(message, this.#size, this.#peer, this.#decodeAgain, token)
+  }
+
+  #reportDiscarded(receiver: SignalReceiver | undefined, why: string): void {
+    const start = this.#payloadStart + (this.#hasVersionBytes ? 1 : 0)
+    receiver?.onDiscarded?.(this.#peer, this.#decoder.readListHead(start), why)
   }
 
   /**
@@ -466,6 +483,12 @@ export interface SignalReceiver {
   deliver(message: Term, bytes: number, peer: Atom, as: (terms: DecodeOptions) => Term, token?: Term): void
   /** Delivers a reply without its tag. Only pending calls implement it. Must not throw. */
   deliverReply?(reply: Term, peer: Atom): void
+  /**
+   * If set, a message that exceeds this node's limits is discarded instead of closing the link. Must not throw.
+   *
+   * @param head the first two elements, if the message is a list
+   */
+  readonly onDiscarded?: ((peer: Atom, head: readonly Term[], why: string) => void) | undefined
 }
 
 /** A peer's request to spawn a function on this node. Each one must be answered with a SPAWN_REPLY. */

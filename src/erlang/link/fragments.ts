@@ -18,7 +18,7 @@ import type { Outbox, Slab } from './outbox.ts'
  * - Atom cache updates reach the peer in the order in which they were encoded. Only the first fragment has an atom
  *   header, so a message that uses the cache queues that fragment immediately. A message that may have to wait is
  *   encoded without the cache.
- * - The peer's reassembly limits are respected, on the assumption that they equal this node's. A message that would
+ * - The peer's reassembly limits are respected, as announced or else assumed to equal this node's. A message that would
  *   exceed them is parked until others finish. One message is always allowed to proceed, so the link cannot stall.
  *
  * The receiver does not trust the announced fragment count: it enforces its limits on the bytes that actually arrive.
@@ -42,6 +42,11 @@ export const FRAGMENT_THRESHOLD_BYTES = FRAGMENT_BYTES + 1024
  */
 const RESERVED_BYTES = 2 * 1024 * 1024
 const RESERVE_FACTOR = 8
+
+/** The size of the largest message that a node accepts. A frame limit that leaves no room for a fragment lowers it. */
+export function largestMessage({ fragmentedBytes, frameBytes }: Limits): number {
+  return frameBytes < FRAGMENT_THRESHOLD_BYTES ? Math.min(frameBytes, fragmentedBytes) : fragmentedBytes
+}
 
 /** Creates the error for a message that exceeds the receiver's size limit. `by` names the receiving node. */
 export function messageTooLarge(bytes: number, limit: number, by: string): TsunagiError {
@@ -195,7 +200,8 @@ export class IncomingFragments {
     const { fragmentedBytes } = this.#limits
     const bytes = sequence.bytes + data.length
     if (!sequence.discarded) {
-      const cost = Math.max(data.length, MIN_FRAGMENT_COST_BYTES)
+      // The last fragment is usually short, and must not push a message that fits over the limit.
+      const cost = left === 1n ? data.length : Math.max(data.length, MIN_FRAGMENT_COST_BYTES)
       sequence.cost += cost
       this.#cost += cost
       if (this.#cost > fragmentedBytes) {
@@ -297,9 +303,10 @@ const ATOM_HEADER_OFFSET = 6
  * equal this node's, and holds back messages that would exceed them.
  */
 export class FragmentScheduler {
+  /** The peer's `fragmentedBytes`. */
+  peerBytes: number
   readonly #outbox: Outbox
   readonly #maxStreams: number
-  readonly #maxBytes: number
   readonly #senders = new Map<string, Sender>()
   readonly #streams = new Set<Stream>()
   readonly #parked = new Set<Stream>()
@@ -311,8 +318,12 @@ export class FragmentScheduler {
   constructor(outbox: Outbox, limits: Pick<Limits, 'fragmentedBytes' | 'fragmentSequences'>) {
     this.#outbox = outbox
     this.#maxStreams = Math.ceil(limits.fragmentSequences / 2)
-    // Leave headroom for the first fragments of parked messages and for the peer's minimum charge per fragment.
-    this.#maxBytes = limits.fragmentedBytes * 0.9
+    this.peerBytes = limits.fragmentedBytes
+  }
+
+  /** Leaves headroom for the first fragments of parked messages and for the peer's minimum charge per fragment. */
+  get #maxBytes(): number {
+    return this.peerBytes * 0.9
   }
 
   /** Whether a message is being sent. */

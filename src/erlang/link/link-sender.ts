@@ -124,6 +124,7 @@ export class LinkSender {
   set maxMessageBytes(bytes: number) {
     this.#maxMessageBytes = bytes
     this.#mainWriter.maxMessageBytes = bytes
+    this.#fragments.peerBytes = bytes
   }
 
   /** @throws TsunagiError `ERR_LIMIT` if the peer rejects messages of this size, in bytes. */
@@ -542,7 +543,7 @@ export class MessageWriter extends Encoder {
       }
     }
 
-    const bytes = out.position - out.start
+    const bytes = out.position - out.start + this.#neededHeaderBytes - this.#reservedHeaderBytes
     if (bytes > this.maxMessageBytes) throw messageTooLarge(bytes, this.maxMessageBytes, 'the other node')
   }
 
@@ -551,7 +552,7 @@ export class MessageWriter extends Encoder {
    */
   end(): number {
     const { out } = this
-    const needed = this.#header ? 2 + (this.#cache?.headerBytes ?? 1) : 1
+    const needed = this.#neededHeaderBytes
     if (needed !== this.#reservedHeaderBytes) this.#shift(needed - this.#reservedHeaderBytes)
     this.#headerBytes = needed
 
@@ -573,6 +574,10 @@ export class MessageWriter extends Encoder {
     bytes[start + 2] = length >>> 8
     bytes[start + 3] = length
     return size
+  }
+
+  get #neededHeaderBytes(): number {
+    return this.#header ? 2 + (this.#cache?.headerBytes ?? 1) : 1
   }
 
   #shift(by: number): void {

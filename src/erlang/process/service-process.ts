@@ -38,6 +38,8 @@ export class ServiceProcess extends LocalProcess {
   handler: ServiceHandler = () => {}
   /** Handles calls. If unset, every call is rejected. */
   callHandler: ServiceCallHandler | undefined
+  /** See `SignalReceiver.onDiscarded`. */
+  onDiscarded: ((peer: Atom, head: readonly Term[], why: string) => void) | undefined
   about: string | undefined
 
   override deliver(message: Term, bytes: number, peer?: Atom, as?: (terms: DecodeOptions) => Term): void {

@@ -2,7 +2,7 @@ import { asBuffer } from '../../base/layout.ts'
 import { defaultLimits, type Limits } from '../../base/limits.ts'
 import { type Atom, AtomClass, atom, atomFromUtf8, atomName } from './atom.ts'
 import { restoreRecord } from './ecto-records.ts'
-import { DecodeError } from './errors.ts'
+import { DecodeError, TermLimitError } from './errors.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
 import { text as fieldText, fromStruct, MARK_KEY, MARK_VALUE, nonFiniteNumber, UnmarkedMaps } from './js-values.ts'
 import { OpaqueValue } from './opaque-value.ts'
@@ -93,13 +93,23 @@ export class Decoder {
     try {
       return this.#term(0)
     } catch (error) {
-      if (error instanceof RangeError) throw this.fail('the term is too deeply nested or too large for this process')
-      throw error
+      if (!(error instanceof RangeError)) throw error
+      throw this.#exceeds('termDepth', 'the term is too deeply nested or too large for this process')
     }
+  }
+
+  /** Reads the first two elements of a list at `position` that cannot be read whole. Returns none for another term. */
+  readListHead(position: number): readonly Term[] {
+    this.reset(this.bytes, position, this.end)
+    return this.u8() === tag.LIST && this.u32() >= 2 ? [this.read(), this.read()] : []
   }
 
   fail(message: string): DecodeError {
     return new DecodeError(message, this.position)
+  }
+
+  #exceeds(limit: 'termDepth' | 'termCount', message: string): TermLimitError {
+    return new TermLimitError(message, this.position, limit)
   }
 
   #consume(count: number): number {
@@ -259,13 +269,13 @@ export class Decoder {
    */
   #checkCount(count: number, minBytesEach: number, depth: number): void {
     if (count * minBytesEach > this.end - this.position) throw this.fail(`the input is too short for ${count} elements`)
-    if (depth >= this.#maxDepth) throw this.fail(`the term nests deeper than ${this.#maxDepth} levels`)
+    if (depth >= this.#maxDepth) throw this.#exceeds('termDepth', `the term nests deeper than ${this.#maxDepth} levels`)
     this.#countParts(count)
   }
 
   #countParts(count: number): void {
     this.#count += count
-    if (this.#count > this.#maxCount) throw this.fail(`the term has more than ${this.#maxCount} parts`)
+    if (this.#count > this.#maxCount) throw this.#exceeds('termCount', `the term has more than ${this.#maxCount} parts`)
   }
 
   #tuple(arity: number, depth: number): Tuple {

@@ -15,6 +15,17 @@ export class DecodeError extends TsunagiError {
   }
 }
 
+/** A term that may well be valid, but exceeds a limit of the decoder. */
+export class TermLimitError extends DecodeError {
+  /** Says which limit, without the position. */
+  readonly reason: string
+
+  constructor(message: string, offset: number, limit: 'termDepth' | 'termCount') {
+    super(message, offset)
+    this.reason = `${message} (limits.${limit})`
+  }
+}
+
 /** A value that cannot be encoded as an Erlang term. `code` is `ERR_ENCODE`. */
 export class EncodeError extends TsunagiError {
   /** The path to the value, such as `.rows[3].createdAt`. Empty for the value itself. */
@@ -44,10 +55,10 @@ export class EncodeError extends TsunagiError {
 /** Maximum nesting depth. A deeper value probably contains itself. */
 export const MAX_ENCODE_DEPTH = 2000
 
+export const TOO_DEEP = `a value and its envelope are nested deeper than ${MAX_ENCODE_DEPTH} levels, or the value contains itself`
+
 export function tooDeep(): EncodeError {
-  return new EncodeError(
-    `a value and its envelope are nested deeper than ${MAX_ENCODE_DEPTH} levels, or the value contains itself`,
-  )
+  return new EncodeError(TOO_DEEP)
 }
 
 /** Number of characters shown on each side of the error's position. */

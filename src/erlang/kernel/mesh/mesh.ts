@@ -3,6 +3,7 @@ import { hasCode } from '../../../base/errors.ts'
 import { splitNodeName } from '../../../base/node-name.ts'
 import { PROCESS_FEATURE, processIdentity } from '../../../base/os-process.ts'
 import { FEATURES, LARGEST_MESSAGE_FEATURE, ourFlags } from '../../link/flags.ts'
+import { largestMessage } from '../../link/fragments.ts'
 import type { Link, LinkDownReason } from '../../link/link.ts'
 import { type AutoNamedProcess, encodeProgramFeature, parseProgramFeature } from '../../peers/auto-named-process.ts'
 import type { Connector } from '../../peers/connector.ts'
@@ -105,7 +106,7 @@ export class Mesh implements NodeService {
     const listening = listen !== false && epmd !== false
     const features = [
       ...FEATURES,
-      `${LARGEST_MESSAGE_FEATURE}${limits.fragmentedBytes}`,
+      `${LARGEST_MESSAGE_FEATURE}${largestMessage(limits)}`,
       `${PROCESS_FEATURE}${processIdentity()}`,
       ...options.features,
     ]
