@@ -1,14 +1,17 @@
 import { bindContext } from '../base/async-context.ts'
 import { OptionError } from '../base/errors.ts'
 import { fn, plainObject, rejectUnknownOptions } from '../base/options.ts'
-import type { Interceptor } from './current-call.ts'
+import { type Interceptor, runDetached } from './current-call.ts'
 import { isAsyncIterable, openSource, toIterable } from './streams.ts'
 
 /** What {@link guardCall} does when a call ends. */
 export interface CallGuard {
   /** Returns the error that the caller gets instead of `error`. */
   mapError?(error: unknown): unknown
-  /** Runs once, however the call ends. Like a `finally` block, it is awaited, and its error replaces the outcome. */
+  /**
+   * Runs once, however the call ends. Like a `finally` block, it is awaited, and its error replaces the outcome. The
+   * calls that it makes inherit `meta`, but not the deadline or the cancellation.
+   */
   cleanup?(): unknown
 }
 
@@ -37,8 +40,12 @@ export async function guardCall<Result>(next: () => Promise<Result>, guard: Call
   } catch (error) {
     throw await mapError(error, guard)
   } finally {
-    if (!isStream) await guard.cleanup?.()
+    if (!isStream) await cleanUp(guard)
   }
+}
+
+function cleanUp(guard: CallGuard): unknown {
+  return runDetached(() => guard.cleanup?.())
 }
 
 async function mapError(error: unknown, guard: CallGuard): Promise<unknown> {
@@ -50,7 +57,7 @@ function guardStream(source: AsyncIterable<unknown>, guard: CallGuard): AsyncIte
   const reader = openSource(source)
   let ended: Promise<unknown> | undefined
   const end = (): Promise<unknown> => {
-    ended ??= reader.close().then(() => guard.cleanup?.())
+    ended ??= reader.close().then(() => cleanUp(guard))
     return ended
   }
 

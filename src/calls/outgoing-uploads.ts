@@ -4,6 +4,7 @@ import type { Readable } from 'node:stream'
 import { TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import type { Atom, Term } from '../erlang/term/index.ts'
+import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import { encodeCallValue } from './call-values.ts'
 import { discardResult, isAsyncIterable, StreamProducer } from './streams.ts'
@@ -98,7 +99,7 @@ export class OutgoingUploads {
 }
 
 function describeUpload(source: AsyncIterable<unknown> | Blob, index: number): UploadHeader {
-  if (!isAsyncIterable(source)) {
+  if (!isAsyncIterable(source) || isUploadedFile(source)) {
     const { name, lastModified, size, type } = source as File
     return { index, kind: 'file', file: { name, lastModified, size, type } }
   }
@@ -108,6 +109,11 @@ function describeUpload(source: AsyncIterable<unknown> | Blob, index: number): U
   if (stream.pipe === undefined) return { index, kind: 'iterable' }
   // A stream with an encoding emits strings, which only object mode preserves.
   return { index, kind: stream.readableObjectMode === true || stream.readableEncoding ? 'objects' : 'bytes' }
+}
+
+/** Recognizes an `UploadedFile` that a method passes on, or a copy with other fields. */
+function isUploadedFile(source: object): boolean {
+  return isPlainObject(source) && typeof source.size === 'number' && typeof source.type === 'string'
 }
 
 /** `blob.stream()` would emit each part of the blob as one chunk, whatever its size. */

@@ -102,9 +102,9 @@ type SentArgument<T> = T extends AbortSignal
 /** Like {@link SentArgument}, but an upload is sent item by item. */
 type SentItems<T> = T extends AsyncIterable<infer Item> ? Item : SentArgument<T>
 
-/** A caller passes a `Blob` or `File` where the method gets an {@link UploadedFile}. */
+/** A caller can also pass a `Blob` or `File` where the method gets an {@link UploadedFile}. */
 type GivenArguments<Args extends readonly unknown[]> = { [I in keyof Args]: GivenArgument<Args[I]> }
-type GivenArgument<T> = unknown extends T ? T : T extends UploadedFile ? Blob : T
+type GivenArgument<T> = unknown extends T ? T : T extends UploadedFile ? Blob | UploadedFile : T
 
 /** What the `instances: 'json'` option makes of a value. */
 type PlainInstances<T> = T extends Leaf

@@ -1,7 +1,7 @@
 /** @module-tag isolated */
 import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
-import { Actor, currentCall, type Interceptor, outsideCall, type ProxyCall, withOptions } from '../../src/index.ts'
+import { Actor, currentCall, guardCall, type Interceptor, outsideCall, type ProxyCall, withOptions } from '../../src/index.ts'
 import { FakeClock, withCurrentCall } from '../../src/testing/index.ts'
 import { startHosts } from '../actors/hosts.ts'
 import { failure } from '../erlang/kernel/rpc/failure.ts'
@@ -141,4 +141,31 @@ it('gives currentCall() a value in a unit test, even after an await', async () =
   const meta = withCurrentCall({ meta: { user: 'ada' } }, () => Promise.resolve().then(mirror.meta))
   expect(await meta).toEqual({ user: 'ada' })
   expect(currentCall).toThrow('currentCall()')
+})
+
+it.each(['result', 'stream'])("a call in a guard's cleanup outlives the cancellation of a %s", async (kind) => {
+  const [caller, provider] = (await clusterOf(2)).nodes
+  const [started, released] = [deferred(), deferred<unknown>()]
+  const quota = { release: () => currentCall().meta.user }
+  const canceled = (): Promise<unknown> => {
+    started.resolve()
+    return new Promise((resolve) => currentCall().signal.addEventListener('abort', resolve))
+  }
+  async function* stream() {
+    yield await canceled()
+  }
+  const cleanup = (): void => released.resolve(provider.proxy<typeof quota>('quota').release())
+  caller.expose({ quota })
+  provider.expose(
+    { job: { run: kind === 'stream' ? stream : canceled } },
+    { context: true, intercept: (_, next) => guardCall(next, { cleanup }) },
+  )
+
+  const controller = new AbortController()
+  const job = withOptions(caller.proxy<{ run(): void }>('job'), { signal: controller.signal, meta: { user: 'ada' } })
+  const outcome = Promise.allSettled([job.run()])
+  await started.promise
+  controller.abort()
+  await outcome
+  expect(await released.promise).toBe('ada')
 })

@@ -199,3 +199,12 @@ describe('an upload', () => {
     expect(source.destroyed).toBe(true)
   })
 })
+
+it('a file that a method passes on keeps its name, type and size', async () => {
+  const [caller, provider] = (await clusterOf(2)).nodes
+  const gateway = { forward: (file: UploadedFile) => caller.proxy<typeof files>('files').describe('inbox', file) }
+  provider.expose({ files, gateway })
+
+  const file = new File(['abc'], 'a.txt', { type: 'text/plain' })
+  expect(await caller.proxy<typeof gateway>('gateway').forward(file)).toEqual(['a.txt', 'text/plain', 3, 3, 1])
+})
