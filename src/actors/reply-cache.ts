@@ -1,3 +1,7 @@
+import { TsunagiError } from '../base/errors.ts'
+import { asBuffer } from '../base/layout.ts'
+import { AnyKeysTerm } from '../calls/call-values.ts'
+import { describeError } from '../calls/errors.ts'
 import { EncodedTerm } from '../erlang/term/encoder.ts'
 import type { Term } from '../erlang/term/index.ts'
 import { type CallHeader, MAX_TIMEOUT_MS } from './protocol.ts'
@@ -13,7 +17,23 @@ export function isLargeOutcome(outcome: unknown): boolean {
 }
 
 /** The outcome of a call that its caller may send again. */
-export type SavedReply = readonly [number: number, isError: boolean, outcome: Term]
+export type SavedReply = readonly [number: number, isError: boolean, outcome: Term, packed?: Uint8Array]
+
+/** Hosts before 0.6.0 cannot read a result with a key that is not an atom. They keep its bytes, and repeat an error. */
+function pack(reply: SavedReply): SavedReply {
+  const [number, , outcome] = reply
+  if (!(outcome instanceof AnyKeysTerm)) return reply
+  const error = new TsunagiError(
+    'ERR_UNSUPPORTED',
+    'the method has run, but its result needs Tsunagi 0.6.0 on the host',
+  )
+  return [number, true, describeError(error), outcome.bytes]
+}
+
+function unpack(reply: SavedReply): SavedReply {
+  const [number, , , packed] = reply
+  return packed === undefined ? reply : [number, false, new AnyKeysTerm(asBuffer(packed), [], []) as unknown as Term]
+}
 
 /** The stored form of a caller's replies. */
 export type StoredReplies = readonly [
@@ -51,7 +71,7 @@ export class ReplyCache {
       usedAt: usedAtSeconds * 1000,
       last: lastStored,
       lastStored,
-      replies: [...replies],
+      replies: replies.map(unpack),
     }))
   }
 
@@ -132,7 +152,7 @@ export class ReplyCache {
     const stored: StoredReplies[] = []
     for (const { caller, usedAt, lastStored, replies } of this.#callers) {
       if (lastStored === 0) continue
-      const needed = replies.filter((reply) => reply[0] <= lastStored)
+      const needed = replies.filter((reply) => reply[0] <= lastStored).map(pack)
       stored.push([caller, Math.ceil(usedAt / 1000), lastStored, needed])
     }
     return stored

@@ -2,6 +2,7 @@
 // they either arrive or fail their own call on the sender.
 import { encodeTerm } from '../erlang/term/encode.ts'
 import { EncodedTerm, ExactValue } from '../erlang/term/encoder.ts'
+import { TOO_DEEP } from '../erlang/term/errors.ts'
 import { EncodeError, type Term } from '../erlang/term/index.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import { toPlainInstances } from './plain-instances.ts'
@@ -18,25 +19,47 @@ const ANY_KEYS = { forTsunagi: true, anyKeys: true }
 /** A snapshot with an object key that cannot be an atom. Only nodes with the feature `any-keys` can read it. */
 export class AnyKeysTerm extends EncodedTerm {}
 
-/** Wraps a value that is sent without a snapshot. */
+/** Wraps a value that is sent without a snapshot. If that fails, {@link encodeCallValue} sends it or says why it cannot. */
 export function callValue(value: unknown): Term {
-  return new ExactValue(value, ENVELOPE_DEPTH) as unknown as Term
-}
-
-/** Takes a snapshot of a value that every node can read, and that may be stored. @throws EncodeError */
-export function encodePortable(value: unknown, types: TypeRegistry | undefined): EncodedTerm {
-  return encodeTerm(callValue(value), ATOM_KEYS, types)
+  return (value instanceof EncodedTerm ? value : new ExactValue(value, ENVELOPE_DEPTH, true)) as unknown as Term
 }
 
 /** Takes a snapshot of a value, whose objects can have any keys. @throws EncodeError */
+export function encodeAnyKeys(value: unknown, types: TypeRegistry | undefined): EncodedTerm {
+  try {
+    return encodeTerm(callValue(value), ATOM_KEYS, types)
+  } catch (error) {
+    if (!(error instanceof EncodeError) || error.message === TOO_DEEP) throw error
+    const exact = new ExactValue(value, ENVELOPE_DEPTH) as unknown as Term
+    return new AnyKeysTerm(encodeTerm(exact, ANY_KEYS, types).bytes, [], [])
+  }
+}
+
+/** Like {@link encodeAnyKeys}, with the `instances` option. @throws EncodeError */
 export function encodeCallValue(value: unknown, types: TypeRegistry | undefined): EncodedTerm {
   if (value instanceof EncodedTerm) return value
-  const plain = withPlainInstances(value, types)
   try {
-    return encodePortable(plain, types)
+    return encodeAnyKeys(withPlainInstances(value, types), types)
   } catch (error) {
-    if (!(error instanceof EncodeError)) throw error
-    return new AnyKeysTerm(encodeTerm(callValue(plain), ANY_KEYS, types).bytes, [], [])
+    if (!(error instanceof EncodeError) || !error.message.startsWith('an instance of ')) throw error
+    throw Object.assign(new EncodeError(`${error.message}. ${adviceFor(error, value, types)}`), { path: error.path })
+  }
+}
+
+function adviceFor(error: EncodeError, value: unknown, types: TypeRegistry | undefined): string {
+  if (error.message.startsWith('an instance of Promise ')) return 'Is an `await` missing?'
+  if (types !== undefined && !types.sendsInstances && isSendableAsPlain(value, types)) {
+    return "To send instances as plain objects, use startNode({ instances: 'json' }). To keep the class, register it in `types`."
+  }
+  return 'Convert it to plain data, or register its class in `types`.'
+}
+
+function isSendableAsPlain(value: unknown, types: TypeRegistry): boolean {
+  try {
+    encodeTerm(callValue(toPlainInstances(value, types)), ANY_KEYS, types)
+    return true
+  } catch {
+    return false
   }
 }
 
@@ -51,9 +74,6 @@ const OUTCOMES = {
   item: 'has run, but an item of its stream cannot be sent',
 }
 
-const INSTANCE_FIX =
-  "To send instances as plain objects, use startNode({ instances: 'json' }). To keep the class, register it in `types`."
-
 /**
  * Adds the method, and whether it has run, to an encoder's error. Other errors are returned unchanged.
  *
@@ -61,8 +81,7 @@ const INSTANCE_FIX =
  */
 export function explainUnsendable(error: unknown, method: string, part: keyof typeof OUTCOMES): unknown {
   if (!(error instanceof EncodeError)) return error
-  const fix = error.message.startsWith('an instance of ') ? `. ${INSTANCE_FIX}` : ''
-  return Object.assign(new EncodeError(`${method} ${OUTCOMES[part]}: ${error.message}${fix}`), { path: error.path })
+  return Object.assign(new EncodeError(`${method} ${OUTCOMES[part]}: ${error.message}`), { path: error.path })
 }
 
 /** Like {@link explainUnsendable}, for a provider. It also logs the error, because the caller cannot fix the method. */
@@ -80,7 +99,7 @@ export function reportUnsendable(
 /** Takes a snapshot of an actor's result, which is stored in case the call is repeated. @throws EncodeError */
 export function encodeStoredResult(result: unknown, method: string, types: TypeRegistry | undefined): EncodedTerm {
   try {
-    return encodePortable(withPlainInstances(result, types), types)
+    return encodeCallValue(result, types)
   } catch (error) {
     throw reportUnsendable(error, method, 'result', types)
   }

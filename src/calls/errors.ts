@@ -1,11 +1,15 @@
 // Carries thrown values from a callee to its caller. An error travels as a map:
 //
-//   #{classes, name, message, code, cause, errors, fields, stack, types, encoded, isBare}
+//   #{classes, name, message, code, cause, errors, fields, stack, types, encoded, isBare, packed}
 //
 // `classes` names the error's class and its superclasses, and `types` their registrations. `encoded` is the error as its
 // registered codec sends it. `fields` is a list of maps, and `isBare` says that the error has fields but none was sent.
-// Version 0.4.0 knows neither `errors` nor the last three. A thrown value that is not an object travels as `#{value}`.
+// Version 0.4.0 knows neither `errors` nor the last four. A thrown value that is not an object travels as `#{value}`.
+//
+// A description can be stored, or reach any node. So a field with a key that cannot be an atom is a binary that holds its
+// map, and `packed` is such a binary in place of `encoded` or `value`. Nodes before 0.6.0 ignore both.
 import { errorMessage, OptionError, TsunagiError } from '../base/errors.ts'
+import { asBuffer } from '../base/layout.ts'
 import { boolean, listOf, plainObject, rejectUnknownOptions, string } from '../base/options.ts'
 import { RpcError } from '../erlang/kernel/rpc/outcome.ts'
 import { SchemaError } from '../erlang/kernel/rpc/schema.ts'
@@ -19,9 +23,10 @@ import {
 } from '../erlang/term/error-values.ts'
 import type { Term } from '../erlang/term/index.ts'
 import { OpaqueValue } from '../erlang/term/opaque-value.ts'
-import { isPlainObject, isTermObject } from '../erlang/term/type-guards.ts'
+import { isBytes, isPlainObject, isTermObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
-import { encodePortable } from './call-values.ts'
+import { AnyKeysTerm, encodeAnyKeys } from './call-values.ts'
+import { decodeValue, VALUE_TERMS } from './wire.ts'
 
 /** What callers learn about a thrown error besides its name, message, code and cause. */
 export interface ErrorDetails {
@@ -111,7 +116,10 @@ class ErrorDescriber {
 
   describe(value: unknown, depth: number): Fields {
     if (typeof value === 'string') return { value: truncate(value) }
-    if (typeof value !== 'object' || value === null || isTermObject(value)) return { value: this.#admit(() => value) }
+    if (typeof value !== 'object' || value === null || isTermObject(value)) {
+      const admitted = this.#admit(() => value)
+      return isBytes(admitted) ? { packed: admitted } : { value: admitted }
+    }
 
     // Any other object is treated like an error, because its fields are just as likely to hold secrets.
     const error = value as Fields
@@ -133,7 +141,8 @@ class ErrorDescriber {
       cause: error.cause === undefined || depth === MAX_CAUSES ? undefined : this.describe(error.cause, depth + 1),
       errors: errors && Array.from(errors, (each) => this.describe(each, depth + 1)),
       types,
-      encoded,
+      encoded: isBytes(encoded) ? undefined : encoded,
+      ...(isBytes(encoded) && { packed: encoded }),
       isBare: fields.length === 0 && fieldNames(error, true).length > 0,
     }
   }
@@ -157,11 +166,11 @@ class ErrorDescriber {
     try {
       const value = read()
       if (value === undefined) return undefined
-      const encoded = encodePortable(value, this.#types)
+      const encoded = encodeAnyKeys(value, this.#types)
       if (encoded.bytes.length > this.#bytesLeft)
         throw new Error(`an error's details are limited to ${MAX_DETAIL_BYTES} bytes`)
       this.#bytesLeft -= encoded.bytes.length
-      return encoded
+      return encoded instanceof AnyKeysTerm ? encoded.bytes : encoded
     } catch (error) {
       if (promised !== undefined) this.#types?.warnOnce(`${promised} was not sent: ${errorMessage(error)}`, promised)
       return undefined
@@ -199,10 +208,12 @@ function classNames(error: object): string[] {
  * registered, listed or built in.
  */
 export function restoreError(description: Term, listed: readonly ErrorClass[], types?: TypeRegistry): unknown {
+  const unpack = (part: unknown): unknown => (isBytes(part) ? decodePacked(part, types) : part)
   const restore = (described: unknown, depth: number): unknown => {
     const parts = (described ?? {}) as Fields
-    if (typeof parts.name !== 'string') return parts.value
-    if (parts.encoded !== undefined && !(parts.encoded instanceof OpaqueValue)) return parts.encoded
+    if (typeof parts.name !== 'string') return unpack(parts.packed) ?? parts.value
+    const encoded = parts.encoded ?? unpack(parts.packed)
+    if (encoded !== undefined && !(encoded instanceof OpaqueValue)) return encoded
 
     const nested = (it: unknown): unknown =>
       it === undefined || depth === MAX_CAUSES ? undefined : restore(it, depth + 1)
@@ -210,7 +221,7 @@ export function restoreError(description: Term, listed: readonly ErrorClass[], t
       ...parts,
       cause: nested(parts.cause),
       errors: toList(parts.errors).map(nested),
-      fields: Object.fromEntries(toList(parts.fields).filter(isPlainObject).flatMap(Object.entries)),
+      fields: Object.fromEntries(toList(parts.fields).map(unpack).filter(isPlainObject).flatMap(Object.entries)),
     })
     if (typeof parts.stack === 'string') error.stack = parts.stack
     restoredErrors.set(error, typeof parts.stack === 'string')
@@ -221,6 +232,15 @@ export function restoreError(description: Term, listed: readonly ErrorClass[], t
   const error = restore(description, 0)
   const isNested = error instanceof TsunagiError && error.name === 'RpcError' && error.code !== 'ERR_RPC_EXCEPTION'
   return isNested ? nestedFailure(error) : error
+}
+
+/** Returns undefined if a peer's bytes are not a term. */
+function decodePacked(bytes: Uint8Array, types: TypeRegistry | undefined): unknown {
+  try {
+    return decodeValue(asBuffer(bytes), VALUE_TERMS, types)
+  } catch {
+    return undefined
+  }
 }
 
 function toList(value: unknown): readonly unknown[] {

@@ -238,7 +238,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     if (this.#uploads !== undefined && !transport.supportsUploads(node)) {
       return 'the call has an upload, which needs Tsunagi 0.6.0 on that node'
     }
-    return transport.explainUnsupported(node, this.#args)
+    return transport.explainUnsupported(node, this.#args, this.#settings.meta)
   }
 
   /** Handles a message from the node of the current attempt. */
@@ -376,7 +376,11 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     const { errors } = this.#settings
     const origin = { id: this.#id, node, target: this.target, signals: this.#signals, errors, trace: this.#trace }
     // A method can keep reading an upload while it streams its result.
-    const stream = new OpenStream(this.#channel, { ...origin, sentAt: this.#sentAt, uploads: this.#uploads }, this.outliers)
+    const stream = new OpenStream(
+      this.#channel,
+      { ...origin, sentAt: this.#sentAt, uploads: this.#uploads },
+      this.outliers,
+    )
     this.#uploads = undefined
     this.#channel.track(stream, this.#id)
     this.#countSuccess()

@@ -1,15 +1,16 @@
 // The `instances: 'json'` option. Unlike `jsonTerm`, this leaves alone the values that have a dedicated encoding,
 // such as a `Date` or a registered type.
+import { types as nodeTypes } from 'node:util'
 import { setProperty } from '../erlang/term/decoder.ts'
 import { EncodeError, MAX_ENCODE_DEPTH } from '../erlang/term/errors.ts'
 import type { Term } from '../erlang/term/index.ts'
 import { toStruct } from '../erlang/term/js-values.ts'
-import { isBytes, isMap, isTermObject } from '../erlang/term/type-guards.ts'
+import { isBytes, isMap, isPlainObject, isTermObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 
 /**
- * Replaces each unregistered instance with the result of its `toJSON`, or with its own enumerable properties. Properties
- * that are functions are left out.
+ * Replaces each unregistered instance with the result of its `toJSON`, or with its own enumerable properties. Its
+ * functions are left out, but those of a plain object are callbacks, which the encoder rejects.
  *
  * @throws EncodeError if an object contains itself; whatever a `toJSON` or a getter throws
  */
@@ -27,13 +28,16 @@ export function toPlainInstances(root: unknown, types: TypeRegistry): unknown {
     ancestors.add(value)
     const { toJSON } = value as { toJSON?: unknown }
     const view: unknown = typeof toJSON === 'function' ? toJSON.call(value, key) : value
-    const result = typeof view !== 'object' || view === null || isSentWhole(view, types) ? view : copy(view)
+    const keepsFunctions = typeof toJSON !== 'function' && isPlainObject(value)
+    const result =
+      typeof view !== 'object' || view === null || isSentWhole(view, types) ? view : copy(view, keepsFunctions)
     ancestors.delete(value)
     path.pop()
     return result
   }
 
-  function copy(value: object): unknown {
+  function copy(value: object, keepsFunctions: boolean): unknown {
+    if (nodeTypes.isBoxedPrimitive(value)) return value.valueOf()
     const visitItem = (item: unknown, i: number): unknown => visit(item, String(i), `[${i}]`)
     if (Array.isArray(value)) return Array.prototype.map.call(value, visitItem)
     if (value instanceof Set) return new Set(Array.from(value, visitItem))
@@ -43,7 +47,7 @@ export function toPlainInstances(root: unknown, types: TypeRegistry): unknown {
 
     const result: Record<string, Term> = {}
     for (const [key, field] of Object.entries(value)) {
-      if (typeof field !== 'function') setProperty(result, key, visit(field, key, `.${key}`) as Term)
+      if (keepsFunctions || typeof field !== 'function') setProperty(result, key, visit(field, key, `.${key}`) as Term)
     }
     return result
   }

@@ -38,7 +38,7 @@ import { checkRestored } from '../erlang/term/opaque-value.ts'
 import { isList } from '../erlang/term/term.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
-import { encodePortable } from './call-values.ts'
+import { encodeAnyKeys } from './call-values.ts'
 
 /** A message's kind, its id, and the elements that follow. */
 export type WireMessage = readonly Term[]
@@ -175,6 +175,7 @@ export function snapshotMeta(meta: Record<string, unknown>, maxBytes: number, ty
     const isSmall = value === undefined || typeof value === 'number' || typeof value === 'boolean'
     const length = typeof value === 'string' ? value.length : isSmall ? 0 : maxBytes
     bound += FIELD_OVERHEAD_BYTES + 3 * (key.length + length)
+    if (!fitsAtom(key)) bound += maxBytes
     if (value !== undefined) isEmpty = false
   }
   if (isEmpty) return undefined
@@ -188,7 +189,7 @@ export function snapshotMeta(meta: Record<string, unknown>, maxBytes: number, ty
 
 function encodeMeta(meta: object, types: TypeRegistry | undefined): EncodedTerm {
   try {
-    return encodePortable(meta, types)
+    return encodeAnyKeys(meta, types)
   } catch (error) {
     // The encoder's message may quote the value.
     throw error instanceof EncodeError ? new EncodeError('a value cannot be sent', `meta${error.path}`) : error

@@ -1,6 +1,11 @@
+import { Readable } from 'node:stream'
 import { describe, expect, it, vi } from 'vitest'
+import { ReplyCache, type StoredReplies } from '../../src/actors/reply-cache.ts'
+import type { CallHeader } from '../../src/actors/protocol.ts'
+import { encodeCallValue } from '../../src/calls/call-values.ts'
+import { decodeValue, encodeValue } from '../../src/calls/wire.ts'
 import type { Link } from '../../src/erlang/link/link.ts'
-import { Actor, atom, silentLogger, withOptions } from '../../src/index.ts'
+import { Actor, atom, currentCall, silentLogger, withOptions } from '../../src/index.ts'
 import { internalsOf } from '../../src/node/internals.ts'
 import type { TestClusterOptions } from '../../src/testing/cluster.ts'
 import { startHosts } from '../actors/hosts.ts'
@@ -11,6 +16,9 @@ interface Carrier {
   take(value: unknown): void
   give(): unknown
   stream(): AsyncIterable<unknown>
+  takeMeta(): void
+  takeUpload(items: AsyncIterable<unknown>): void
+  raise(): void
 }
 
 const ROUTES = ['remote', 'local', 'actor'] as const
@@ -28,13 +36,20 @@ async function setup(route: (typeof ROUTES)[number], node: TestClusterOptions = 
     async *stream() {
       yield held
     }
+    takeMeta(): void {
+      held = currentCall().meta.value
+    }
+    raise(): void {
+      throw Object.assign(new Error('raised'), { value: held })
+    }
     keep(): void {
       this.state = held
     }
   }
-  const { caller, host } = await startHosts({ Box }, { node })
-  const { give, stream, take } = Box.prototype
-  host.expose({ Box: { give, stream, take } })
+  const { caller, host } = await startHosts({ Box }, { node, errors: { fields: true } })
+  const { give, raise, stream, take, takeMeta } = Box.prototype
+  const takeUpload = async (items: AsyncIterable<unknown>) => take((await toArray(items))[0])
+  host.expose({ Box: { give, raise, stream, take, takeMeta, takeUpload } }, { errors: { fields: true } })
   await knowsProviders(caller)
   const from = route === 'local' ? host : caller
   const box = (route === 'actor' ? caller.actor<Box>('Box', 'a') : from.proxy<Carrier>('Box')) as never as Carrier
@@ -52,6 +67,13 @@ async function setup(route: (typeof ROUTES)[number], node: TestClusterOptions = 
     asArgument: (value: unknown) => Promise.resolve(box.take(value)).then(() => held),
     asResult: holding(() => box.give()),
     asItem: holding(async () => (await toArray(box.stream()))[0]),
+    asMeta: (value: unknown) => Promise.resolve(withOptions(box, { meta: { value } }).takeMeta()).then(() => held),
+    asUpload: (value: unknown) => Promise.resolve(box.takeUpload(Readable.from([value]))).then(() => held),
+    asErrorField: holding(async () => {
+      const error = await failure(Promise.resolve(box.raise()))
+      if (error.message !== 'raised') throw error
+      return Reflect.get(error, 'value')
+    }),
     asState: holding(() => caller.actor<Box>('Box', 'a').keep()),
   }
 }
@@ -64,20 +86,22 @@ class User {
 
 describe.each(ROUTES)('in a %s call', (route) => {
   it('an object can have any key', async () => {
-    const { asArgument, asItem, asResult } = await setup(route)
-    for (const length of [255, 256, 70_000]) {
+    const { asArgument, asErrorField, asItem, asMeta, asResult, asUpload, box } = await setup(route)
+    for (const length of [255, 256, 15_000]) {
       const body = JSON.parse(`{"a":[{"${'k'.repeat(length)}":1,"__proto__":{"b":2}}]}`)
-      for (const send of route === 'actor' ? [asArgument, asItem] : [asArgument, asItem, asResult]) {
+      for (const send of [asArgument, asItem, asMeta, asResult, ...(route === 'actor' ? [] : [asUpload])]) {
         expect(JSON.stringify(await send(body))).toBe(JSON.stringify(body))
       }
+      expect(await asErrorField({ ['k'.repeat(length)]: 1 })).toEqual({ ['k'.repeat(length)]: 1 })
     }
+    await withOptions(box, { meta: { ['k'.repeat(256)]: 1 } }).take(0)
+    expect(await asResult({ ['k'.repeat(70_000)]: 1 })).toEqual({ ['k'.repeat(70_000)]: 1 })
     expect(await asArgument({ '\ud800': 1 })).toEqual({ '\ufffd': 1 })
   })
 
   it('excess depth fails on the sender, and keeps the connection', async () => {
-    const { asArgument, asItem, asResult, box, caller, host } = await setup(route, { limits: { callMetaBytes: 1e6 } })
+    const { asArgument, asItem, asMeta, asResult, caller, host } = await setup(route, { limits: { callMetaBytes: 1e6 } })
     const link = internalsOf(caller).linkTo(atom(host.name))
-    const asMeta = async (deep: unknown) => await withOptions(box, { meta: { deep } }).take(0)
 
     for (const wrap of [(it: unknown) => [it], (it: unknown) => ({ it })]) {
       const nested = (depth: number): unknown => Array.from({ length: depth }).reduce(wrap, 'x')
@@ -119,10 +143,11 @@ describe.each(ROUTES)('in a %s call', (route) => {
 
     const plain = [{ owners: new Set([{ name: 'ada', since: new Date(1) }]), balance: 1n }]
     for (const send of [asArgument, asResult, asItem]) expect(await send([new Account()])).toStrictEqual(plain)
+    expect(await asResult([Object(3), Object('a'), Object(false), Object(1n)])).toStrictEqual([3, 'a', false, 1n])
     const circular = Object.assign(new User(), { friends: [] as unknown[] })
     circular.friends.push(circular)
     await expect(asResult(circular)).rejects.toThrow('contains itself, at .friends[0]')
-    for (const mistake of [Promise.resolve(), box, () => {}]) {
+    for (const mistake of [Promise.resolve(), box, () => {}, { onItem() {} }]) {
       await expect(asArgument([mistake])).rejects.toMatchObject({ code: 'ERR_ENCODE' })
     }
     await expect(asState(new Account())).rejects.toMatchObject({ code: 'ERR_ENCODE' })
@@ -130,12 +155,12 @@ describe.each(ROUTES)('in a %s call', (route) => {
 })
 
 it('sends no long key to a node that lacks the feature', async () => {
-  const { asArgument, asItem, asResult, caller, host } = await setup('remote')
+  const { asArgument, asItem, asMeta, asResult, caller, host } = await setup('remote')
   for (const link of [internalsOf(caller).linkTo(atom(host.name)), internalsOf(host).linkTo(atom(caller.name))]) {
     vi.spyOn(link as Link, 'supports').mockImplementation((feature) => feature !== 'any-keys')
   }
 
-  for (const send of [asArgument, asResult, asItem]) {
+  for (const send of [asArgument, asResult, asItem, asMeta]) {
     await expect(send({ ['k'.repeat(256)]: 1 })).rejects.toMatchObject({ code: 'ERR_UNSUPPORTED' })
   }
 })
@@ -161,5 +186,98 @@ describe.each(ROUTES)('in the untrusted values of a %s call', (route) => {
     const { asArgument } = await setup(route)
     expect(await asArgument(nested(240))).toEqual(nested(240))
     await expect(asArgument(nested(250))).rejects.toMatchObject({ code: 'ERR_ENCODE' })
+  })
+})
+
+describe.each(['remote', 'actor'] as const)("at the receiver's limit, a %s call", (route) => {
+  const text = (length: number): unknown => 'x'.repeat(length)
+
+  // The last column is the most that an envelope takes of the limit.
+  it.each([
+    ['termDepth', 100, (depth: number): unknown => Array.from({ length: depth }).reduce((it) => [it], 'x'), 8],
+    ['termCount', 5000, (length: number): unknown => new Array(length).fill(1), 64],
+    ['frameBytes', 20_000, text, 512],
+    // A message of this size ends with a short fragment.
+    ['fragmentedBytes', 2 * 65_536 + 200, text, 512],
+  ] as const)('arrives or fails alone: %s', async (name, limit, valueOfSize, envelope) => {
+    const { asArgument, asErrorField, asItem, asMeta, asResult, asUpload, caller, host } = await setup(route, {
+      limits: { [name]: limit, callMetaBytes: 1e6 },
+    })
+    const link = internalsOf(caller).linkTo(atom(host.name))
+    const envelopes = [asArgument, asItem, asMeta, asResult]
+    if (route === 'remote') envelopes.push(asUpload)
+    // An error's fields have a lower limit of their own.
+    if (name !== 'fragmentedBytes') envelopes.push(asErrorField)
+
+    for (const send of envelopes) {
+      let [fits, exceeds] = [limit - envelope - 1, limit + 1]
+      while (exceeds - fits > 1) {
+        const size = (fits + exceeds) >> 1
+        const outcome = await send(valueOfSize(size)).catch((error: unknown) => error)
+        if (outcome instanceof Error) expect(outcome).toMatchObject({ code: 'ERR_LIMIT' })
+        else expect(JSON.stringify(outcome) === JSON.stringify(valueOfSize(size))).toBe(true)
+        ;[fits, exceeds] = outcome instanceof Error ? [fits, size] : [size, exceeds]
+      }
+      expect(fits).toBeGreaterThanOrEqual(limit - envelope)
+      expect(fits).toBeLessThan(limit)
+    }
+    expect(internalsOf(caller).linkTo(atom(host.name))).toBe(link)
+  })
+})
+
+it('a local call with too many terms fails instead of timing out', async () => {
+  const { asArgument, asResult } = await setup('local')
+  // Each character counts as ten terms.
+  const costly = new RegExp('a'.repeat(1_600_001))
+  for (const send of [asArgument, asResult]) await expect(send(costly)).rejects.toThrow('limits.termCount')
+})
+
+it("an actor's stored result keeps its long keys, and is an error for an older host", () => {
+  const header = { caller: 1, number: 1, previous: 0, oldest: 1 } as CallHeader
+  const result = encodeCallValue({ ['k'.repeat(256)]: 1 }, undefined)
+  const cache = new ReplyCache([])
+  cache.add(header, false, result as never, true, 0)
+
+  const stored = decodeValue(encodeValue(cache.toStored()).bytes) as StoredReplies[]
+  expect(stored[0]?.[3][0]?.slice(0, 3)).toMatchObject([1, true, { code: 'ERR_UNSUPPORTED' }])
+  expect(new ReplyCache(stored).check(header)).toStrictEqual([1, false, result])
+})
+
+it('the error for an instance advises the `instances` option only if that helps', async () => {
+  const { asArgument } = await setup('local')
+  await expect(asArgument(Promise.resolve())).rejects.toThrow(/Is an `await` missing\?$/)
+  for (const value of [new Headers(), new Error('failed', { cause: new User() })]) {
+    await expect(asArgument(value)).rejects.toThrow(/register its class in `types`.$/)
+  }
+})
+
+describe('the work for a request body is bounded', () => {
+  /** Returns how often encoding reads the innermost part of a value. */
+  function readsOf(levels: number, wrap: (inner: unknown) => unknown, last: unknown = 1): number {
+    let reads = 0
+    const innermost = {
+      get counted() {
+        return ++reads
+      },
+      last,
+    }
+    try {
+      encodeCallValue(Array.from({ length: levels }).reduce(wrap, innermost), undefined)
+    } catch (error) {
+      expect(error).toMatchObject({ code: 'ERR_ENCODE' })
+    }
+    return reads
+  }
+
+  it('if it is too deep, or has a long key', () => {
+    const deep = Array.from({ length: 2100 }).reduce((it) => [it], 1)
+    expect(readsOf(90, (it) => [it], deep)).toBe(1)
+    expect(readsOf(90, (it) => [it], { ['k'.repeat(256)]: 1 })).toBe(2)
+  })
+
+  it('if it nests sets', () => {
+    expect(readsOf(200, (it) => new Set([it]))).toBe(1)
+    expect(readsOf(200, (it) => new Set([it, new Set([1, 2])]))).toBeLessThan(20)
+    expect(readsOf(20, (it) => new Set([it, {}, {}]))).toBeLessThan(100)
   })
 })

@@ -3,7 +3,7 @@ import { TsunagiError } from '../../base/errors.ts'
 import { warnAboutUnknownOptions } from '../../base/options.ts'
 import type { Atom } from './atom.ts'
 import { type AtomRefs, EncodedTerm, Encoder, ExactValue } from './encoder.ts'
-import { EncodeError } from './errors.ts'
+import { EncodeError, TOO_DEEP } from './errors.ts'
 import { toOutgoingTerm } from './json-values.ts'
 import { OpaqueValue } from './opaque-value.ts'
 import { COMPRESSED, VERSION } from './tags.ts'
@@ -167,7 +167,7 @@ export function withErrorPath(term: unknown, error: unknown, by: Encoder): unkno
   if (error instanceof RangeError)
     return new EncodeError('a value is nested too deeply for the stack, or contains itself')
   if (!(error instanceof TsunagiError) || error.code !== 'ERR_ENCODE') return error
-  if (error instanceof EncodeError && error.path !== '') return error
+  if (error instanceof EncodeError && (error.path !== '' || error.message === TOO_DEEP)) return error
 
   const probe = createContext()
   probe.encoder.stringKeys = by.stringKeys
@@ -180,6 +180,7 @@ export function withErrorPath(term: unknown, error: unknown, by: Encoder): unkno
 
 function locate(value: unknown, path: string, depth: number, probe: EncodeContext): string | undefined {
   if (depth > 100) return undefined
+  if (value instanceof ExactValue && value.isTentative) return path
   probe.writer.position = 0
   try {
     probe.encoder.write(value as Term)

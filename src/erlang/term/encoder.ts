@@ -55,6 +55,9 @@ const REGISTERED = atom('registered')
 /** Decoding an object with any keys takes more stack than its two levels suggest, so it counts as eight. */
 const ANY_KEYS_EXTRA_DEPTH = 6
 
+/** A set with equal members is written twice, so nested ones grow exponentially. This allows six of them. */
+const EQUAL_MEMBERS_EXTRA_DEPTH = 300
+
 const hasOwn = Object.prototype.hasOwnProperty
 
 const float = new DataView(new ArrayBuffer(8))
@@ -354,7 +357,8 @@ export class Encoder {
     if (isAtom(value)) return this.atom(atom(value.name))
 
     const struct = types.isSet(value) ? distinctSetStruct(value, this.types) : toStruct(value)
-    if (struct !== undefined) return this.#struct(struct, depth)
+    if (struct !== undefined)
+      return this.#struct(struct, 'members' in struct ? depth + EQUAL_MEMBERS_EXTRA_DEPTH : depth)
     throw new EncodeError(`an instance of ${value.constructor?.name ?? 'an unknown class'} has no Erlang form`)
   }
 
@@ -491,14 +495,16 @@ export class Encoder {
     const out = this.out
     out.tag32(tag.MAP, value.size)
     const seen = value.size > 1 ? new Set<unknown>() : undefined
-    let hasMarkedKey = false
+    let needsComparison = false
     for (const [key, element] of value) {
       const from = out.position - out.start
       const marksWritten = this.#marksWritten
       this.#term(key, depth + 1)
-      hasMarkedKey ||= this.#marksWritten !== marksWritten
-      if (seen !== undefined) {
-        const asWritten = !this.forBeam || (Array.isArray(key) && !hasOtherEncoding(key))
+      // Keys that differ only in a wire mark are equal for nodes that ignore the mark.
+      needsComparison ||= this.#marksWritten !== marksWritten
+      if (this.forBeam && typeof key === 'object' && hasOtherEncoding(key)) needsComparison = true
+      else if (seen !== undefined) {
+        const asWritten = !this.forBeam || Array.isArray(key)
         const same = asWritten ? out.bytes.toString('latin1', out.start + from, out.position) : mapKey(key, this.types)
         if (seen.has(same)) throw duplicateKey(this.forBeam)
         seen.add(same)
@@ -506,8 +512,7 @@ export class Encoder {
       this.#term(element, depth + 1)
     }
 
-    // Keys that differ only in a wire mark are equal for nodes that ignore the mark.
-    if (hasMarkedKey && distinct(value.keys(), this.types).length < value.size) throw duplicateKey(this.forBeam)
+    if (needsComparison && distinct(value.keys(), this.types).length < value.size) throw duplicateKey(this.forBeam)
   }
 
   /** NEW_PID_EXT: node, id u32, serial u32, creation u32. */
@@ -616,10 +621,13 @@ export class ExactValue {
   readonly value: unknown
   /** The value counts as nested at least this deep, which leaves room for an envelope. */
   readonly minDepth: number
+  /** The value is encoded another way if this attempt fails, so the slow search for its invalid part is skipped. */
+  readonly isTentative: boolean
 
-  constructor(value: unknown, minDepth = 0) {
+  constructor(value: unknown, minDepth = 0, isTentative = false) {
     this.value = value
     this.minDepth = minDepth
+    this.isTentative = isTentative
   }
 }
 

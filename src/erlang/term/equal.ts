@@ -184,25 +184,36 @@ export function floatValue(value: unknown): number | undefined {
  * @throws TsunagiError `ERR_LIMIT` for a term that is nested deeper than 2000 levels or contains itself.
  */
 export function termKey(term: Term): unknown {
-  return computeKey(term, false)
+  return computeKey(term, STRICT)
 }
 
 /**
  * Like {@link termKey}, but also the same for terms that some OTP release treats as one map key: 0.0 and −0.0 (until
  * OTP 26), and references that differ only in trailing zeros.
+ *
+ * @param maxDepth deeper parts are ignored, so equal results then prove nothing
+ * @param convert replaces each part before it is compared
  */
-export function beamKey(term: Term): unknown {
-  return computeKey(term, true)
+export function beamKey(term: Term, maxDepth: number, convert: (part: Term) => Term): unknown {
+  return computeKey(term, { loose: true, maxDepth, convert })
 }
 
-function computeKey(value: Term, loose: boolean): unknown {
-  const term = beamTerm(value)
+interface KeyRules {
+  readonly loose: boolean
+  readonly maxDepth: number
+  readonly convert: (part: Term) => Term
+}
+
+const STRICT: KeyRules = { loose: false, maxDepth: Number.POSITIVE_INFINITY, convert: (part) => part }
+
+function computeKey(value: Term, rules: KeyRules): unknown {
+  const term = beamTerm(rules.convert(value))
   if (typeof term === 'number' && floatValue(term) === undefined) return term
   if (typeof term === 'bigint') return Number.isSafeInteger(Number(term)) ? Number(term) : term
   const name = atomName(term)
   if (name !== undefined) return isAtom(term) ? term.value : term
   try {
-    return keyText(term, 0, loose)
+    return keyText(term, 0, rules)
   } catch (error) {
     // The stack was almost full before this call.
     if (error instanceof RangeError) checkDepth(Number.POSITIVE_INFINITY)
@@ -220,37 +231,38 @@ export function checkDepth(depth: number): void {
 }
 
 /** Serializes a term to a string that is unique to it. Each part is length-prefixed, so the result is unambiguous. */
-function keyText(value: Term, depth: number, loose: boolean): string {
+function keyText(value: Term, depth: number, rules: KeyRules): string {
+  if (depth > rules.maxDepth) return ''
   checkDepth(depth)
 
-  const term = beamTerm(value)
+  const term = beamTerm(rules.convert(value))
   const name = atomName(term)
   if (name !== undefined) return stringKey('a', name)
   const float = floatValue(term)
-  if (float !== undefined) return `f${Object.is(float, -0) && !loose ? '-0' : float};`
+  if (float !== undefined) return `f${Object.is(float, -0) && !rules.loose ? '-0' : float};`
   if (typeof term === 'number' || typeof term === 'bigint') return `i${term};`
   if (typeof term === 'string') return stringKey('s', term.toWellFormed())
   if (isBytes(term)) return bytesKey(term)
 
-  if (term instanceof Tuple) return sequenceKey('t', term, depth, loose)
-  if (Array.isArray(term)) return sequenceKey('l', term, depth, loose)
-  if (term instanceof ImproperList) return sequenceKey('h', [...term.elements, term.tail], depth, loose)
+  if (term instanceof Tuple) return sequenceKey('t', term, depth, rules)
+  if (Array.isArray(term)) return sequenceKey('l', term, depth, rules)
+  if (term instanceof ImproperList) return sequenceKey('h', [...term.elements, term.tail], depth, rules)
 
   if (term instanceof Pid) return stringKey('p', term.key)
   if (term instanceof Port) return stringKey('o', term.key)
-  if (term instanceof Reference) return stringKey('r', loose ? trimTrailingZeros(term).key : term.key)
+  if (term instanceof Reference) return stringKey('r', rules.loose ? trimTrailingZeros(term).key : term.key)
   if (term instanceof Bitstring) return stringKey(`x${term.bits}.`, latin1(term.bytes))
-  if (term instanceof ExternalFun) return sequenceKey('e', [term.module, term.function, term.arity], depth, loose)
-  if (term instanceof Fun) return sequenceKey('u', funParts(term), depth, loose)
-  if (term instanceof NativeRecord) return sequenceKey('n', recordParts(term), depth, loose)
+  if (term instanceof ExternalFun) return sequenceKey('e', [term.module, term.function, term.arity], depth, rules)
+  if (term instanceof Fun) return sequenceKey('u', funParts(term), depth, rules)
+  if (term instanceof NativeRecord) return sequenceKey('n', recordParts(term), depth, rules)
 
-  const pairs = Array.from(entries(term as MapLike), (pair) => sequenceKey('k', pair, depth, loose))
+  const pairs = Array.from(entries(term as MapLike), (pair) => sequenceKey('k', pair, depth, rules))
   return `m${pairs.length}:${pairs.sort().join('')}`
 }
 
-function sequenceKey(kind: string, terms: readonly Term[], depth: number, loose: boolean): string {
+function sequenceKey(kind: string, terms: readonly Term[], depth: number, rules: KeyRules): string {
   let result = `${kind}${terms.length}:`
-  for (const term of terms) result += keyText(term, depth + 1, loose)
+  for (const term of terms) result += keyText(term, depth + 1, rules)
   return result
 }
 

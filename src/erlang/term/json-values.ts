@@ -115,7 +115,7 @@ export function fromCallResult(call: () => Promise<Term>, options: Pick<DecodeOp
 }
 
 /** Applies `replace` to the objects inside lists, tuples, maps and sets. Only containers that change are copied. */
-export function replaceDeep(value: unknown, replace: (part: object) => unknown): unknown {
+function replaceDeep(value: unknown, replace: (part: object) => unknown): unknown {
   if (typeof value !== 'object' || value === null) return value
 
   if (Array.isArray(value)) {

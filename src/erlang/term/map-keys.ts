@@ -1,13 +1,14 @@
 // The encoder's rules for map keys. A BEAM node closes the connection when it receives a map with two equal keys.
 import { hasCode } from '../../base/errors.ts'
+import { getOrAdd } from '../../base/maps.ts'
 import { type Atom, AtomClass, atom, atomName } from './atom.ts'
 import { beamKey } from './equal.ts'
 import { EncodeError, tooDeep } from './errors.ts'
 import { Pid } from './identifiers.ts'
 import { type Struct, setStruct } from './js-values.ts'
-import { replaceDeep } from './json-values.ts'
 import { OpaqueValue } from './opaque-value.ts'
 import type { Term } from './term.ts'
+import { isPlainObject } from './type-guards.ts'
 import type { TypeRegistry } from './type-registry.ts'
 
 /**
@@ -29,26 +30,35 @@ export function keyAtom(key: string, position: number): Atom {
 }
 
 /** Like `beamKey`, but compares registered values by their encoded form. */
-export function mapKey(value: unknown, types: TypeRegistry | undefined): unknown {
-  return beamKey((types?.isEmpty === false ? encodeRegistered(value, types) : value) as Term)
-}
-
-function encodeRegistered(value: unknown, types: TypeRegistry): unknown {
-  return replaceDeep(value, (part) => {
+export function mapKey(value: unknown, types: TypeRegistry | undefined, maxDepth = Number.POSITIVE_INFINITY): unknown {
+  return beamKey(value as Term, maxDepth, (part) => {
+    if (types?.isEmpty !== false || typeof part !== 'object' || part === null) return part
+    if (Array.isArray(part) || isPlainObject(part)) return part
     const encoded = part instanceof OpaqueValue ? part : types.encode(part)
-    return encoded === undefined ? part : { __type__: encoded.type, value: encodeRegistered(encoded.value, types) }
+    return encoded === undefined ? part : ({ __type__: encoded.type, value: encoded.value } as Term)
   })
 }
 
-/** Removes the values that are the same Erlang term as another one. */
+/** Each level of nested sets compares its members, so comparing them in full would take cubic time. */
+const COMPARED_DEPTHS = [4, 16, 64, 256]
+
+/** Removes the values that are the same Erlang term as another one. Looks only as deep as it takes to tell them apart. */
 export function distinct(values: Iterable<unknown>, types: TypeRegistry | undefined): unknown[] {
-  const byKey = new Map<unknown, unknown>()
+  const all = [...values]
+  const result: unknown[] = []
+  const split = (similar: readonly unknown[], round: number): void => {
+    if (similar.length === 1 || round > COMPARED_DEPTHS.length) return void result.push(similar.at(-1))
+    const groups = new Map<unknown, unknown[]>()
+    for (const value of similar) getOrAdd(groups, mapKey(value, types, COMPARED_DEPTHS[round]), () => []).push(value)
+    for (const group of groups.values()) split(group, round + 1)
+  }
+
   try {
-    for (const value of values) byKey.set(mapKey(value, types), value)
+    split(all, 0)
   } catch (error) {
     throw hasCode(error, 'ERR_LIMIT') ? tooDeep() : error
   }
-  return [...byKey.values()]
+  return result
 }
 
 /** A `Set` can hold several equal objects, but a `MapSet` cannot. Such a set also lists all of its members. */
