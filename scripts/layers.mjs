@@ -71,7 +71,7 @@ const LAYERS = {
     ],
   },
   'adapters/bullmq': { layers: ['base', TERM, 'start'], files: PUBLIC_ENTRIES, packages: ['bullmq'] },
-  testing: { layers: [...CORE, 'observe', 'start'], files: ['index.ts'] },
+  testing: { layers: [...CORE, 'actors', 'observe', 'start'], files: ['index.ts'] },
   config: { layers: ['base', TERM, 'cluster', 'start'], files: ['index.ts'] },
   cli: {
     layers: [...CORE, 'observe', 'testing', 'config', 'elixir/serve', 'elixir/client', 'elixir/codegen', 'start'],

@@ -18,7 +18,7 @@ import {
   needsInstance,
   shedLateCalls,
 } from './admission.ts'
-import { BackgroundTask, type TaskHost } from './background.ts'
+import { type BackgroundHost, BackgroundWork } from './background.ts'
 import { CLEANUP, Connections } from './connections/connections.ts'
 import type { HostEnvironment } from './environment.ts'
 import type { HostedActor, HostedClass } from './hosted-class.ts'
@@ -28,6 +28,7 @@ import type { ActorRecord } from './record.ts'
 import { isLargeOutcome, REPLY_TTL_MS } from './reply-cache.ts'
 import { ActorState } from './state.ts'
 import { HostedStorage } from './storage.ts'
+import { HostedTasks } from './tasks/hosted-tasks.ts'
 import { CallTurn, currentTurn, LocalTurn, runInTurn, stoppedError, type Turn } from './turn.ts'
 
 const START = 'onStart'
@@ -37,7 +38,7 @@ const EXCLUSIVE = 'runExclusive'
 const LOGGED_TURNS = ['onAlarm', START, STOP, EXCLUSIVE]
 
 /** The host of an {@link Activation}. */
-export interface ActivationHost extends TaskHost {
+export interface ActivationHost extends BackgroundHost {
   /** Returns the current time. */
   turnFinished(activation: Activation, turn: Turn): number
   remove(activation: Activation, hasStarted: boolean): void
@@ -66,6 +67,7 @@ export class Activation implements ActorContext {
   #actor: HostedActor | undefined
   #state: ActorState | undefined
   #storage: HostedStorage | undefined
+  #tasks: HostedTasks | undefined
   #lifetime: ActorLifetime | undefined
   /** A call that has stopped or deleted the actor. It is answered once the claim is released. */
   #stopRequest: CallTurn | undefined
@@ -91,6 +93,19 @@ export class Activation implements ActorContext {
     return this.#phase === 'stopped'
   }
 
+  get isRunning(): boolean {
+    return this.#phase === 'running'
+  }
+
+  /** Whether `onStart` has succeeded. */
+  get hasStarted(): boolean {
+    return this.isRunning && this.#actor !== undefined && this.running?.name !== START
+  }
+
+  get isDeleted(): boolean {
+    return this.#isDeleted
+  }
+
   /** Whether the actor takes no more calls, but is still running a turn. */
   get isFinishing(): boolean {
     return this.#phase === 'stopping' && this.running !== undefined
@@ -104,7 +119,8 @@ export class Activation implements ActorContext {
   }
 
   get isIdle(): boolean {
-    return this.running === undefined && this.mailbox.length === 0 && this.#lifetime?.isBusy !== true
+    const hasWork = this.#lifetime?.isBusy === true || this.#tasks?.isBusy === true
+    return this.running === undefined && this.mailbox.length === 0 && !hasWork
   }
 
   // The actor's context
@@ -126,6 +142,11 @@ export class Activation implements ActorContext {
     return this.#storage
   }
 
+  get tasks(): HostedTasks {
+    this.#tasks ??= new HostedTasks(this, this.#host, this.#record)
+    return this.#tasks
+  }
+
   setAlarm(time: number | null): void {
     if (time !== null && this.#actor?.onAlarm === this.type.emptyAlarmHook) {
       this.#host.problems.warnOnce(this, 'alarm', 'setAlarm() has no effect, because the class has no onAlarm() method')
@@ -135,8 +156,9 @@ export class Activation implements ActorContext {
   }
 
   deleteSelf(): void {
-    if (this.turn !== undefined) this.turn.deletesActor = true
-    else void this.runExclusive(() => this.deleteSelf())
+    if (this.turn === undefined) return void this.runExclusive(() => this.deleteSelf())
+    this.#tasks?.checkDeletion()
+    this.turn.deletesActor = true
   }
 
   runExclusive<T>(work: () => T): Promise<Awaited<T>> {
@@ -149,7 +171,7 @@ export class Activation implements ActorContext {
   }
 
   runInBackground(work: (signal: AbortSignal) => unknown): AbortController {
-    return new BackgroundTask(this.#host, this, this.#ensureLifetime(), work, this.turn).controller
+    return new BackgroundWork(this.#host, this, this.#ensureLifetime(), work, this.turn).controller
   }
 
   waitForState(condition: () => boolean, signal: AbortSignal | undefined): Promise<void> {
@@ -246,6 +268,7 @@ export class Activation implements ActorContext {
 
     if (!wasClaiming) this.#record.close()
     this.connections?.stopped(staysStopped)
+    this.#tasks?.close()
     if (this.running === undefined) this.#state?.checkBetweenTurns(this.#host.environment.clock.now(), false)
     else this.#stopWatching(this.running)
     this.running?.abandoned(undefined)
@@ -588,7 +611,7 @@ export class Activation implements ActorContext {
   /** After a failed start, the waiting calls fail, and the claim is released so that another host can try. */
   #started({ isError, outcome }: Turn): void {
     this.#host.environment.started(this.address, isError ? { error: outcome } : undefined)
-    if (!isError) return
+    if (!isError) return this.#tasks?.started()
 
     const description = describeError(outcome, this.type.errors, this.#host.environment.types)
     this.#stopWithoutHook((turn) => {

@@ -13,6 +13,7 @@ import type { KeyRange } from '../store/engine/engine.ts'
 import type { Store } from '../store/store.ts'
 import type { StoreOptions } from '../store/store-options.ts'
 import type { ConnectedActorMember, ConnectionList } from './connections/connection.ts'
+import { MemoryTasks, type TaskBackend } from './tasks/backend.ts'
 
 /** How often an actor without a host checks the condition of `waitForState`. */
 const DETACHED_POLL_MS = 5
@@ -61,6 +62,8 @@ export interface ActorContext {
   readonly alarm: number | null
   readonly connections?: ConnectionList | undefined
   readonly storage?: StorageBackend
+  /** Missing if an older copy of the package hosts the actor. */
+  readonly tasks?: TaskBackend
   setAlarm(time: number | null): void
   deleteSelf(): void
   runExclusive<T>(work: () => T): Promise<Awaited<T>>
@@ -160,7 +163,12 @@ export abstract class Actor {
     this.#context.setAlarm(at)
   }
 
-  /** Deletes the state and the alarm when the current method succeeds. A later call starts from the initial state. */
+  /**
+   * Deletes the state, the alarm and all tasks when the current method succeeds. A later call starts from the initial
+   * state.
+   *
+   * @throws TsunagiError `ERR_UNSUPPORTED` if the method has scheduled a task
+   */
   protected deleteSelf(): void {
     this.#context.deleteSelf()
   }
@@ -217,11 +225,12 @@ export abstract class Actor {
   }
 }
 
-/** Lets an actor run without a host. Nothing is stored, and alarms do not fire. */
+/** Lets an actor run without a host. Nothing is stored, and alarms and tasks do not fire. */
 class DetachedContext implements ActorContext {
   readonly id: string
   readonly fence = 0
   readonly signal = new AbortController().signal
+  readonly tasks = new MemoryTasks()
   alarm: number | null = null
 
   constructor(id: string) {
@@ -238,6 +247,7 @@ class DetachedContext implements ActorContext {
 
   deleteSelf(): void {
     this.alarm = null
+    this.tasks.scheduled.clear()
   }
 
   async runExclusive<T>(work: () => T): Promise<Awaited<T>> {

@@ -14,7 +14,7 @@ import {
   WAKE_METHOD,
 } from './protocol.ts'
 import type { ReplyCache } from './reply-cache.ts'
-import { CallTurn, type Turn } from './turn.ts'
+import { CallTurn, TaskTurn, type Turn } from './turn.ts'
 
 /** The share of a call's wait that is set aside for its commit and its reply. */
 const REPLY_SHARE = 0.05
@@ -132,7 +132,7 @@ function findOverload(
   if (mailbox.length < Math.min(limit, type.queue)) return undefined
   // Gateways limit their own events, and rejecting one would leave a hole in a connection's messages. A stop request
   // must reach a stuck actor, whose mailbox is often full.
-  if (isConnectionEvent(activation, turn) || isStopRequest(turn)) return undefined
+  if (isConnectionEvent(activation, turn) || isStopRequest(turn) || turn instanceof TaskTurn) return undefined
   if (mailbox.length >= limit)
     return ['ERR_LIMIT', `the actor ${address} has ${limit} calls waiting (limits.actorMailbox)`]
   if (!(turn instanceof CallTurn)) return undefined

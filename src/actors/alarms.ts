@@ -17,6 +17,8 @@ const STALLED_WAKES_MS = 15_000
 /** Everything that {@link Alarms} needs from its host. */
 export interface AlarmEnvironment {
   readonly clock: Clock
+  /** The longest delay between two wakes for one alarm. Default 60,000. */
+  readonly maxRetryDelayMs?: number
   wallClock(): number
   /** Whether this host is the first to try firing an actor's alarm. */
   isResponsible(address: string): boolean
@@ -63,6 +65,18 @@ export class Alarms {
 
     this.#alarms.set(address, { address, time, dueAt: time, attempts: 0, postponements: 0 })
     this.#scheduleScan(time)
+  }
+
+  /** Treats the alarms that are overdue as if they had just become due. */
+  retryNow(): void {
+    const now = this.#environment.wallClock()
+    for (const alarm of this.#alarms.values()) {
+      if (alarm.time > now) continue
+      alarm.attempts = 0
+      if (alarm.dueAt === Number.POSITIVE_INFINITY) continue
+      alarm.dueAt = alarm.time
+      this.#scheduleScan(now)
+    }
   }
 
   close(): void {
@@ -121,12 +135,12 @@ export class Alarms {
   }
 
   #wake(alarm: Alarm): void {
-    const { wake, wallClock } = this.#environment
+    const { maxRetryDelayMs = MAX_RETRY_DELAY_MS, wake, wallClock } = this.#environment
     const ended = (nextTime: unknown): void => {
       if (nextTime !== undefined) alarm.attempts = 0
       // An alarm that was set again for the same time leaves its key unchanged.
       const delay = nextTime === alarm.time ? 0 : MIN_RETRY_DELAY_MS * 2 ** alarm.attempts++
-      alarm.dueAt = wallClock() + Math.min(MAX_RETRY_DELAY_MS, delay)
+      alarm.dueAt = wallClock() + Math.min(maxRetryDelayMs, delay)
       if (this.#alarms.get(alarm.address) === alarm) this.#scheduleScan(alarm.dueAt)
 
       this.#waking.delete(alarm)

@@ -11,15 +11,17 @@ import { runInTurn, stoppedError, type Turn, type TurnEffect } from './turn.ts'
 /** How long work may run if its actor was already stopping when it started. A longer `gracePeriod` replaces this. */
 const LATE_WORK_MS = 5000
 
-/** The host of a {@link BackgroundTask}. */
-export interface TaskHost extends ReportingHost {
+/** The host of a {@link BackgroundWork}. */
+export interface BackgroundHost extends ReportingHost {
   /** The tasks that wait for a commit, or are running with a live signal. They can outlast their actors. */
-  readonly tasks: Set<BackgroundTask>
+  readonly tasks: Set<BackgroundWork>
   /** Whether all actors are about to stop. */
   readonly isLeaving: boolean
+  /** Whether the host is leaving, so that new work of a class should start on another host. */
+  isHandingOver(className: string): boolean
 }
 
-interface TaskOwner {
+interface WorkOwner {
   readonly address: string
   readonly type: HostedClass
 }
@@ -28,12 +30,12 @@ interface TaskOwner {
  * One call of `runInBackground`. Once its turn is committed, the application relies on the work, so it starts even if
  * the actor is stopping by then. Such late work does not delay the stop: it continues without its actor for a while.
  */
-export class BackgroundTask implements TurnEffect {
+export class BackgroundWork implements TurnEffect {
   readonly controller = new AbortController()
-  readonly owner: TaskOwner
+  readonly owner: WorkOwner
   isStarted = false
   isLate = false
-  readonly #host: TaskHost
+  readonly #host: BackgroundHost
   readonly #lifetime: ActorLifetime
   readonly #name: string
   readonly #start: () => void
@@ -43,8 +45,8 @@ export class BackgroundTask implements TurnEffect {
 
   /** @param turn the turn that must be committed first */
   constructor(
-    host: TaskHost,
-    owner: TaskOwner,
+    host: BackgroundHost,
+    owner: WorkOwner,
     lifetime: ActorLifetime,
     work: (signal: AbortSignal) => unknown,
     turn: Turn | undefined,

@@ -1,6 +1,6 @@
 // Finds the actors that a store has records of.
 import type { Timer } from '../base/clock.ts'
-import { ALARM_PREFIX, RECORD_PREFIX } from '../store/engine/actor-keys.ts'
+import { ALARM_PREFIX, RECORD_PREFIX, TASKS_PREFIX } from '../store/engine/actor-keys.ts'
 import type { StoreCore } from '../store/values/store-core.ts'
 import type { ActorClient } from './client.ts'
 import type { HostEnvironment } from './environment.ts'
@@ -66,24 +66,25 @@ export function watchUnhostedClasses(
         `the actor class ${name} has stored actors, but no connected node hosts it, so their alarms do not fire. ` +
           `If the class was renamed, keep its old name with hostActors({ ${name}: NewClass })`,
       )
-      await reportAlarms(name)
+      if (!(await reportWaiting(name, ALARM_PREFIX, 'alarms'))) await reportWaiting(name, TASKS_PREFIX, 'tasks')
     }
   }
 
-  /** Without alarms, the class may be retired, and otherwise its callers report it. */
-  async function reportAlarms(name: string): Promise<void> {
-    for await (const _ of core.scan(`${ALARM_PREFIX}${name}:`, false)) {
-      if (client.hosts(name).length > 0 || core.closed) return
+  /** Without alarms or tasks, the class may be retired, and otherwise its callers report it. */
+  async function reportWaiting(name: string, prefix: string, what: string): Promise<boolean> {
+    for await (const _ of core.scan(`${prefix}${name}:`, false)) {
+      if (client.hosts(name).length > 0 || core.closed) return true
       node.conditions.raise({
         kind: UNHOSTED_CLASS,
         subject: name,
-        message: `actor class ${name} has alarms, but no host`,
+        message: `actor class ${name} has ${what}, but no host`,
         advice: 'Host the class under this name. To retire it, first delete its actors with node.deleteActor().',
         after: 0,
         ttl: Number.POSITIVE_INFINITY,
       })
-      return
+      return true
     }
+    return false
   }
 
   function forget(name: unknown): void {

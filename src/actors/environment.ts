@@ -20,7 +20,13 @@ export interface HostEnvironment extends CommitterHost {
   readonly exceptions?: { report(method: string, error: unknown): void }
   readonly limits: Pick<
     Limits,
-    'actors' | 'actorMailbox' | 'actorStateBytes' | 'actorWriteBytes' | 'connectionDataBytes' | 'connectionSendBytes'
+    | 'actors'
+    | 'actorBackgroundTasks'
+    | 'actorMailbox'
+    | 'actorStateBytes'
+    | 'actorWriteBytes'
+    | 'connectionDataBytes'
+    | 'connectionSendBytes'
   >
   /** Names this host's lock. Undefined while the host has none, or cannot be sure of it at the time `now`. */
   hostLock(now: number): string | undefined

@@ -5,7 +5,7 @@ import { UNAVAILABLE } from '../calls/wire.ts'
 import { type Term, tuple } from '../erlang/term/index.ts'
 import { RECORD_PREFIX } from '../store/engine/actor-keys.ts'
 import { Activation, type ActivationHost } from './activation.ts'
-import type { BackgroundTask } from './background.ts'
+import type { BackgroundWork } from './background.ts'
 import { CONNECTION_METHODS } from './connections/protocol.ts'
 import { receiveProbe, startProbe } from './cycles.ts'
 import type { HostEnvironment } from './environment.ts'
@@ -30,7 +30,7 @@ import {
 } from './protocol.ts'
 import { ActorRecord, Committer } from './record.ts'
 import { type ActorsReport, SlowTurns } from './report.ts'
-import { CallTurn, type Invocation, type Turn, WakeTurn } from './turn.ts'
+import { CallTurn, type Invocation, TaskTurn, type Turn, WakeTurn } from './turn.ts'
 
 /** Bounds on the time between two searches for idle actors. */
 const MIN_SWEEP_INTERVAL_MS = 10
@@ -45,7 +45,7 @@ export class ActorHost implements ActivationHost {
   readonly environment: HostEnvironment
   readonly classes = new Map<string, HostedClass>()
   readonly problems: ActorProblems
-  readonly tasks = new Set<BackgroundTask>()
+  readonly tasks = new Set<BackgroundWork>()
   isLeaving = false
   readonly #live = new Map<string, Activation>()
   readonly #releasing = new WeakMap<Activation, () => void>()
@@ -125,6 +125,23 @@ export class ActorHost implements ActivationHost {
     const turn = new WakeTurn(address, () => activation.fireAlarm(), call)
     activation.enqueue(turn)
     return turn.result
+  }
+
+  /**
+   * Starts an actor for its tasks, unless another host has it. That host watches the same key, or runs 0.5.0 and knows
+   * no tasks, so a call would be of no use.
+   */
+  async wakeTasks(address: string): Promise<void> {
+    const type = this.#findClass(address)
+    if (type === undefined || this.isHandingOver(type.name)) return
+
+    const activation = this.#live.get(address) ?? this.#activate(type, address)
+    if (activation === undefined) return
+    if (activation.hasStarted) return activation.tasks.wake()
+
+    const turn = new TaskTurn('(tasks)', address, () => activation.tasks.wake())
+    activation.enqueue(turn)
+    await turn.result
   }
 
   find(address: string): Activation | undefined {
@@ -253,6 +270,10 @@ export class ActorHost implements ActivationHost {
       activation.type.actors--
     }
     if (this.#stopping?.delete(activation) && this.#stopping.size === 0) this.#onStopped?.()
+  }
+
+  isHandingOver(className: string): boolean {
+    return this.isLeaving || this.#stopping !== undefined || this.#hasSuccessor?.(className) === true
   }
 
   logFailure(address: string, what: string, error: unknown): void {

@@ -11,6 +11,7 @@ import type { Turn } from './turn.ts'
 const STUCK_ACTOR = 'stuck-actor'
 const FAILING_ACTOR_START = 'failing-actor-start'
 const FAILING_ALARM = 'failing-alarm'
+const FAILING_TASK = 'failing-task'
 
 /** A problem that repeats, such as a failing alarm handler, is logged once per class in this time. */
 const LOG_INTERVAL_MS = 1000
@@ -171,6 +172,24 @@ export class ActorProblems {
 
   alarmRecovered(address: string): void {
     this.#environment.node.conditions.clear(FAILING_ALARM, address)
+  }
+
+  taskFailed(address: string, name: string, attempt: number, error: unknown): void {
+    this.failed(address, `task ${name}`, error)
+    if (attempt < MIN_REPORTED_ALARM_FAILURES) return
+    this.#environment.node.conditions.raise({
+      kind: FAILING_TASK,
+      subject: `${name} of actor ${address}`,
+      message: `the task ${name} of actor ${address} keeps failing`,
+      reason: `attempt ${attempt}: ${errorMessage(error)}`,
+      advice: 'Fix the error that the task throws, or cancel the task. The stack trace is in the node log.',
+      after: 0,
+      ttl: FAILING_ALARM_TTL_MS,
+    })
+  }
+
+  taskRecovered(address: string, name: string): void {
+    this.#environment.node.conditions.clear(FAILING_TASK, `${name} of actor ${address}`)
   }
 
   storageMerged(address: string): void {

@@ -1,4 +1,4 @@
-// An actor has up to two keys in the store, besides its storage (see `store/engine/actor-keys.ts`):
+// An actor has up to two keys in the store, besides its storage (`store/engine/actor-keys.ts`) and tasks (`tasks/format.ts`):
 //
 //   actor:Class:Id   [Format, Owner, Alarm, [] | [State], [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]],
 //                     AlarmFailures, StorageId, [CreatedAt, Deletions, FirstVersion?]]. The last three are optional.

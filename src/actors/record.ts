@@ -10,6 +10,7 @@ import type { Version } from '../store/engine/version.ts'
 import { AGAIN, REJECTED, refusalWithError } from './protocol.ts'
 import { alarmWrite, hasData, type Origin, parseRecord, recordWrite } from './record-format.ts'
 import { ReplyCache } from './reply-cache.ts'
+import { wakeTimeWrite } from './tasks/format.ts'
 import type { WriteBuffer } from './write-buffer.ts'
 
 /** Limits on one store write. A single record may be larger. */
@@ -52,6 +53,8 @@ export class ActorRecord {
   #hadData: boolean
   /** The value of the alarm key, or undefined if it must be written regardless. */
   #indexedAlarm: number | null | undefined = null
+  /** The value that the next commit gives the key of the actor's tasks. Undefined leaves the key as it is. */
+  #wakeTime: number | null | undefined
   /** The waiters for the write in flight. */
   #writing: CommitWaiter[] | undefined
   /** The waiters for the next write. Defined while there are unwritten changes. */
@@ -115,12 +118,13 @@ export class ActorRecord {
     else for (const [key, value] of writes.values) this.#queuedKeys.set(key, value)
   }
 
-  /** Deletes the state and the storage. */
+  /** Deletes the state and the storage, which includes the tasks. */
   clear(): void {
     const [createdAt, deletions]: Origin = this.#origin ?? [this.#committer.wallClock(), 0]
     this.#origin = [createdAt, deletions + 1]
     this.#hadData = false
     this.state = undefined
+    if (this.storageId !== undefined) this.#wakeTime = null
     this.#deletedStorageId = this.storageId
     this.storageId = undefined
     this.#writingKeys = undefined
@@ -137,6 +141,12 @@ export class ActorRecord {
   /** Rewrites the alarm key, which can disagree with the record after a partition has healed. */
   repairAlarm(): void {
     this.#indexedAlarm = undefined
+    this.save()
+  }
+
+  /** Schedules a commit of the time at which hosts wake the actor for its tasks. */
+  setWakeTime(time: number | null): void {
+    this.#wakeTime = time
     this.save()
   }
 
@@ -196,6 +206,10 @@ export class ActorRecord {
     if (alarm !== this.#indexedAlarm) {
       writes.push(alarmWrite(this.#address, alarm))
       this.#indexedAlarm = alarm
+    }
+    if (this.#wakeTime !== undefined) {
+      writes.push(wakeTimeWrite(this.#address, this.#wakeTime))
+      this.#wakeTime = undefined
     }
     if (this.#deletedStorageId !== undefined) {
       writes.push({ kind: 'put', key: TRASH_PREFIX + this.#deletedStorageId, value: this.#address })

@@ -14,7 +14,7 @@ import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { HandoverState } from '../node/replicated-data.ts'
-import { ALARM_PREFIX, MERGE_PREFIX, RECORD_PREFIX, summarize, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
+import { ALARM_PREFIX, MERGE_PREFIX, RECORD_PREFIX, summarize, TASKS_PREFIX, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
 import type { Change } from '../store/engine/engine.ts'
 import { pickOwner } from '../store/locks/rendezvous-hash.ts'
 import { type Store, storeInternals } from '../store/store.ts'
@@ -44,6 +44,7 @@ import type { ActorsReport } from './report.ts'
 import { StorageCleanup } from './storage-cleanup.ts'
 import { StorageIndex } from './storage-index.ts'
 import { StorageMoves } from './storage-moves.ts'
+import { TaskWakes } from './tasks/task-wakes.ts'
 import { UnknownClasses } from './unknown-classes.ts'
 
 const WATCH_RETRY_DELAY_MS = 1000
@@ -66,6 +67,7 @@ export class ActorServer {
   readonly #host: ActorHost
   readonly #hostLock: HostLock
   readonly #unknownClasses: UnknownClasses
+  readonly #taskWakes: TaskWakes
   readonly #ready = deferred()
   readonly #closing = new AbortController()
   #hasLock = false
@@ -98,6 +100,10 @@ export class ActorServer {
     })
     const moves = new StorageMoves(this.#host, this.#closing.signal)
     void this.#watch(MERGE_PREFIX, 'the list of merged actors', () => moves)
+
+    this.#taskWakes = new TaskWakes(this.#host, (address) => this.#isResponsible(address), this.#closing.signal)
+    store.on('conflict', (conflict) => this.#taskWakes.conflict(conflict))
+    client.scope.on('leave', (group) => this.#taskWakes.hostLeft(group))
 
     client.onReceipt = (address, caller, oldest) => this.#host.find(address)?.acknowledge(caller, oldest)
 
@@ -140,7 +146,12 @@ export class ActorServer {
       if (this.#hasLock && added.includes(type)) this.#client.scope.join(type.name, this.#process.pid)
     }
     await this.#ready.promise
-    if (!this.store.closed) for (const { name } of added) void this.#watchAlarms(name)
+    for (const { name } of this.store.closed ? [] : added) {
+      void this.#watchAlarms(name)
+      void this.#watch(`${TASKS_PREFIX}${name}:`, `the tasks of the actor class ${name}`, () =>
+        this.#taskWakes.follow(name),
+      )
+    }
   }
 
   describe(address: string): ReturnType<typeof describeActor> {

@@ -12,7 +12,7 @@ import { WriteBuffer } from './write-buffer.ts'
 
 const FIRST_KEY: KeyRange = { start: '', end: LAST_CHARACTER, reverse: false, limit: 1 }
 
-interface StorageOwner {
+export interface StorageOwner {
   readonly address: string
   readonly isStopped: boolean
   /** The running turn, if the calling code is a part of it. */

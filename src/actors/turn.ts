@@ -172,6 +172,9 @@ export class LocalTurn extends Turn {
   }
 }
 
+/** A turn for a task. An actor has at most one at a time, so it needs no room in the mailbox. */
+export class TaskTurn extends LocalTurn {}
+
 /** A turn in which a host fires an alarm without a call. If the actor cannot run it there, the host calls the actor. */
 export class WakeTurn extends LocalTurn {
   readonly #call: () => Promise<unknown>

@@ -93,6 +93,8 @@ const defaults = {
   actorStateBytes: MiB,
   /** The maximum size of one turn's writes to an actor's storage. Each key counts 512 bytes extra. Default 8 MiB. */
   actorWriteBytes: 8 * MiB,
+  /** The maximum number of background tasks that one actor runs at a time. Others wait. Default 32. */
+  actorBackgroundTasks: 32,
   /** The maximum size of a message from a WebSocket to an actor. Default 1 MiB. */
   connectionMessageBytes: MiB,
   /**

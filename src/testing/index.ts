@@ -1,5 +1,6 @@
 export type { Clock, Timer } from '../base/clock.ts'
 export { type MemoryCable, type MemoryOptions, type MemoryPair, memoryCarriers } from '../erlang/link/memory.ts'
+export { runTasks, type ScheduledTask, scheduledTasks } from './actor-tasks.ts'
 export { type PartitionOptions, startCluster, type TestCluster, type TestClusterOptions } from './cluster.ts'
 export type { ConformanceCheck, EngineUnderTest } from './conformance.ts'
 export { withCurrentCall } from './current-call.ts'

@@ -55,6 +55,7 @@ const crossings: { readonly [limit in keyof Limits]: Proof } = {
   actors: ['actors/limits', 'starts actors on other hosts when one is full, and fails when all are'],
   actorMailbox: ['actors/limits', 'rejects calls beyond the mailbox limit, and runs the others in order'],
   actorWriteBytes: ['actors/storage', 'rejects invalid keys, writes outside a turn, and too many writes in one turn'],
+  actorBackgroundTasks: ['actors/tasks', 'wait for a free slot, without holding up foreground tasks'],
   actorStateBytes: ['actors/limits', 'rolls back a change that makes the state too large'],
   connectionMessageBytes: ['actors/connections/connections', 'close a client that sends too large a message'],
   connectionReceiveBytes: [

@@ -14,6 +14,8 @@ export const TRASH_PREFIX = 'actor-trash:'
 export const MERGE_PREFIX = 'actor-merge:'
 /** The format of a record without storage. */
 export const RECORD_FORMAT = 1
+/** Prefix of the keys that tell hosts when an actor's next task is due. The actor's address follows. */
+export const TASKS_PREFIX = 'tasks:'
 /** The format of a record with storage. 0.4.0 would drop the storage ID, so it must reject such a record. */
 export const STORAGE_FORMAT = 2
 /** The last code point. Storage keys cannot contain it, so appending it to a prefix gives the end of its range. */

@@ -11,7 +11,7 @@ const SECRET_NAME = /sess|token|secret/i
 /** A run of characters that is long enough to be a random credential. */
 const LONG_ID = /([\w+=-]{6})[\w+/=-]{14,}/g
 /** These keys name an actor's class and id, which the operator needs in full. */
-const ACTOR_KEY = /^(actor|alarm):/
+const ACTOR_KEY = /^(actor|alarm|tasks):/
 
 /** A write that a merge has discarded. */
 export interface DiscardedWrite {

@@ -1,0 +1,57 @@
+import { wallClock } from '../../base/timers.ts'
+import { taskId } from './format.ts'
+
+/** Describes one attempt to run a task. */
+export interface TaskRun {
+  /** The key that the task was scheduled with. It is the same for each attempt, so use it to detect duplicates. */
+  readonly key: string
+  /** 1 at first, and one more after each attempt that has thrown. An interrupted attempt keeps its number. */
+  readonly attempt: number
+  /** Aborts when the actor stops. In the background, it also aborts when the task is replaced or canceled. */
+  readonly signal: AbortSignal
+}
+
+/** The arguments of one call of `defineTask`. */
+export interface TaskDefinition {
+  readonly name: string
+  readonly isBackground: boolean
+  readonly run: (data: unknown, task: TaskRun) => unknown
+}
+
+/** Holds the tasks of one instance. Its arguments have been validated. */
+export interface TaskBackend {
+  /** By name. */
+  readonly definitions: Map<string, TaskDefinition>
+  /** The wall clock. */
+  now(): number
+  schedule(definition: TaskDefinition, key: string, data: unknown, dueAt: number): void
+  cancel(name: string, key: string): void
+}
+
+interface MemoryTask {
+  readonly definition: TaskDefinition
+  readonly key: string
+  readonly data: unknown
+  readonly dueAt: number
+  failures: number
+}
+
+/** The tasks of an actor without a host. They run only when a test asks for it. */
+export class MemoryTasks implements TaskBackend {
+  readonly definitions = new Map<string, TaskDefinition>()
+  /** By id, in the order in which they were scheduled. */
+  readonly scheduled = new Map<string, MemoryTask>()
+
+  now(): number {
+    return wallClock()
+  }
+
+  schedule(definition: TaskDefinition, key: string, data: unknown, dueAt: number): void {
+    this.cancel(definition.name, key)
+    this.scheduled.set(taskId(definition.name, key), { definition, key, data, dueAt, failures: 0 })
+  }
+
+  cancel(name: string, key: string): void {
+    this.scheduled.delete(taskId(name, key))
+  }
+}

@@ -1,0 +1,370 @@
+import { withoutContext } from '../../base/async-context.ts'
+import type { Timer } from '../../base/clock.ts'
+import { TsunagiError } from '../../base/errors.ts'
+import { encodeValue, restoreValue } from '../../calls/wire.ts'
+import type { BackgroundHost } from '../background.ts'
+import type { ActorRecord } from '../record.ts'
+import type { HostedStorage, StorageOwner } from '../storage.ts'
+import { stoppedError, TaskTurn, type Turn, type TurnEffect } from '../turn.ts'
+import type { TaskBackend, TaskDefinition } from './backend.ts'
+import { BACKGROUND, FOREGROUND, type Queue, splitTaskId, taskId } from './format.ts'
+import { type LoadedTask, TaskStore } from './task-store.ts'
+
+/** The most tasks that a pass loads from one queue. */
+const BATCH_TASKS = 32
+/** After running foreground tasks for this long, a pass ends, so that the next one can start background tasks. */
+const MAX_PASS_MS = 250
+/** The delay of a pass that only tidies up, or that follows a failed one. */
+const LAZY_PASS_MS = 1000
+/** The longest timer, because the wall clock can jump. */
+const MAX_TIMER_MS = 10_000
+const MIN_RETRY_DELAY_MS = 1000
+const MAX_RETRY_DELAY_MS = 60_000
+const NEVER = Number.POSITIVE_INFINITY
+
+/** The parts of an `Activation` that its tasks use. */
+interface Instance extends StorageOwner {
+  readonly type: { readonly name: string }
+  readonly fence: number
+  readonly signal: AbortSignal
+  readonly storage: HostedStorage
+  readonly isDeleted: boolean
+  /** False once the actor has begun to stop. */
+  readonly isRunning: boolean
+  enqueue(turn: Turn): void
+  runInBackground(work: (signal: AbortSignal) => unknown): AbortController
+  stopUnlessBusy(): Promise<boolean>
+}
+
+/** What has changed since a pass began to read. */
+interface Pass {
+  readonly changedIds: Set<string>
+  earliest: number
+}
+
+interface BackgroundRun {
+  readonly controller: AbortController
+  /** The task has been replaced or canceled, so this run's outcome does not count. */
+  isOutdated: boolean
+}
+
+/**
+ * The tasks of a live actor. It holds only running tasks in memory. A *pass* reads the front of both queues, corrects
+ * the wake time, waits until everything that it has seen is committed, and runs the tasks that are due. Passes run
+ * outside turns, one at a time, so their reads do not block methods.
+ */
+export class HostedTasks implements TaskBackend {
+  readonly definitions = new Map<string, TaskDefinition>()
+  readonly #activation: Instance
+  readonly #host: BackgroundHost
+  readonly #record: ActorRecord
+  readonly #store: TaskStore
+  /** By id. */
+  readonly #running = new Map<string, BackgroundRun>()
+  /** The running turn's changes: the new due time by id, or `NEVER` for a cancellation. */
+  #changes: Map<string, number> | undefined
+  /** No task is due before this time. Undefined until the first pass has read the queues. */
+  #wakeAt: number | undefined
+  #pass: Pass | undefined
+  #nextPassAt = NEVER
+  #timer: Timer | undefined
+  /** Stale entries tend to come in runs, so after finding one, the next pass checks a whole batch. */
+  #hasFoundStale = false
+
+  constructor(activation: Instance, host: BackgroundHost, record: ActorRecord) {
+    this.#activation = activation
+    this.#host = host
+    this.#record = record
+    this.#store = new TaskStore(activation, record, host.environment)
+    this.#wakeAt = record.storageId === undefined ? NEVER : undefined
+  }
+
+  /** Whether a pass is running or about to start. */
+  get isBusy(): boolean {
+    return this.#pass !== undefined || (this.#nextPassAt !== NEVER && this.#nextPassAt <= this.now())
+  }
+
+  now(): number {
+    return this.#host.environment.wallClock()
+  }
+
+  // What turns call
+
+  schedule({ name, isBackground }: TaskDefinition, key: string, value: unknown, dueAt: number): void {
+    const [turn, changes] = this.#joinTurn()
+    if (turn.deletesActor || this.#activation.isDeleted) throw this.#deletionError()
+
+    const id = taskId(name, key)
+    const data = encodeValue(value, this.#host.environment.types).bytes
+    this.#store.put(this.#store.inTurn, isBackground ? BACKGROUND : FOREGROUND, { id, dueAt, failures: 0, data })
+    changes.set(id, dueAt)
+  }
+
+  cancel(name: string, key: string): void {
+    const [, changes] = this.#joinTurn()
+    const id = taskId(name, key)
+    if (this.#record.storageId === undefined && !changes.has(id)) return
+    this.#store.delete(this.#store.inTurn, id)
+    changes.set(id, NEVER)
+  }
+
+  /** Called before the running turn asks to delete the actor. @throws TsunagiError `ERR_UNSUPPORTED` */
+  checkDeletion(): void {
+    for (const dueAt of this.#changes?.values() ?? []) if (dueAt !== NEVER) throw this.#deletionError()
+  }
+
+  #deletionError(): TsunagiError {
+    const message = `${this.#activation.address} cannot both schedule a task and be deleted, which deletes its tasks`
+    return new TsunagiError('ERR_UNSUPPORTED', `${message}. Call deleteSelf() at the end of the task instead`)
+  }
+
+  #joinTurn(): [Turn, Map<string, number>] {
+    const { address, isStopped, turn } = this.#activation
+    if (isStopped) throw stoppedError(address)
+    if (turn === undefined) {
+      const message = `the tasks of ${address} can change only while a method or a hook runs`
+      throw new TsunagiError('ERR_UNSUPPORTED', `${message}: use runExclusive() in timers, streams and background work`)
+    }
+
+    if (this.#changes === undefined) {
+      this.#changes = new Map()
+      turn.addEffect(this.#effectOf(this.#changes))
+    }
+    return [turn, this.#changes]
+  }
+
+  #effectOf(changes: ReadonlyMap<string, number>): TurnEffect {
+    const outdated: BackgroundRun[] = []
+    return {
+      keep: () => {
+        this.#changes = undefined
+        for (const [id, dueAt] of changes) {
+          const run = this.#running.get(id)
+          if (run !== undefined) {
+            run.isOutdated = true
+            outdated.push(run)
+          }
+          this.#changed(id, dueAt)
+          // The task may have been the earliest one, which would leave the wake time too early.
+          this.#requestPass(Math.min(dueAt, this.now() + LAZY_PASS_MS))
+        }
+        return false
+      },
+      rollBack: () => (this.#changes = undefined),
+      // Abort listeners are the application's code, which must not run in the middle of a commit's replies.
+      committed: () => {
+        for (const { controller } of outdated) this.#later(() => controller.abort())
+      },
+    }
+  }
+
+  /** Each change rewrites the wake time. If both sides of a partition change tasks, the merge therefore reports it. */
+  #changed(id: string, dueAt: number): void {
+    if (this.#pass !== undefined) {
+      this.#pass.changedIds.add(id)
+      this.#pass.earliest = Math.min(this.#pass.earliest, dueAt)
+    }
+    this.#setWakeTime(Math.min(this.#wakeAt ?? 0, dueAt))
+  }
+
+  #setWakeTime(time: number): void {
+    this.#wakeAt = time
+    this.#record.setWakeTime(time === NEVER ? null : time)
+  }
+
+  // Passes
+
+  /** Called after `onStart`. The wake time would do, but a restored backup or a merged directory may lack it. */
+  started(): void {
+    if (this.#record.storageId !== undefined) this.#requestPass(0)
+  }
+
+  /** Called when a host has seen that the wake time has come. */
+  wake(): void {
+    if (this.#record.storageId === undefined) this.#setWakeTime(NEVER)
+    else this.#requestPass(0)
+  }
+
+  close(): void {
+    this.#timer?.cancel()
+  }
+
+  #requestPass(time: number): void {
+    if (time >= this.#nextPassAt) return
+    this.#nextPassAt = time
+    if (this.#pass === undefined) this.#wait()
+  }
+
+  #wait(): void {
+    this.#timer?.cancel()
+    if (this.#nextPassAt === NEVER || this.#activation.isStopped) return
+
+    const check = (): void => {
+      if (!this.#activation.isRunning || this.#pass !== undefined) return
+      if (this.#nextPassAt > this.now()) this.#wait()
+      else void this.#runPass()
+    }
+    const delay = Math.min(MAX_TIMER_MS, this.#nextPassAt - this.now())
+    if (delay <= 0) this.#later(check)
+    else this.#timer = withoutContext(() => this.#host.environment.clock.after(delay, check))
+  }
+
+  #later(work: () => void): void {
+    this.#host.environment.later(() => withoutContext(work))
+  }
+
+  async #runPass(): Promise<void> {
+    const pass: Pass = { changedIds: new Set(), earliest: NEVER }
+    this.#pass = pass
+    this.#nextPassAt = NEVER
+    try {
+      const tasks = await this.#findDueTasks(pass)
+      if (await this.#record.flush()) await this.#runAll(tasks, pass)
+    } catch (error) {
+      if (this.#activation.isRunning) this.#host.problems.failed(this.#activation.address, 'reading its tasks', error)
+      this.#nextPassAt = this.now() + LAZY_PASS_MS
+    }
+    this.#pass = undefined
+    this.#wait()
+  }
+
+  async #findDueTasks(pass: Pass): Promise<LoadedTask[]> {
+    const lookahead = this.#hasFoundStale ? BATCH_TASKS : 1
+    const freeSlots = this.#host.environment.limits.actorBackgroundTasks - this.#running.size
+    this.#hasFoundStale = false
+
+    // The stored wake time must reflect all changes before this pass.
+    await this.#record.flush()
+    const [stored, background, foreground] = await Promise.all([
+      this.#store.readWakeTime(),
+      this.#readQueue(BACKGROUND, Math.min(BATCH_TASKS, freeSlots), lookahead),
+      this.#readQueue(FOREGROUND, BATCH_TASKS, lookahead),
+    ])
+    if (!this.#activation.isRunning) return []
+
+    const time = Math.min(background.earliest, foreground.earliest, pass.earliest)
+    if (pass.changedIds.size === 0 && time === (stored ?? NEVER)) this.#wakeAt = time
+    else this.#setWakeTime(time)
+    return [...background.due, ...foreground.due]
+  }
+
+  /** Loads up to `count` due tasks, deletes stale entries, and requests a pass for the entries that it leaves. */
+  async #readQueue(queue: Queue, count: number, lookahead: number): Promise<{ earliest: number; due: LoadedTask[] }> {
+    const all = await this.#store.list(queue, this.#running.size + BATCH_TASKS + 1)
+    const now = this.now()
+    // A task that has replaced a running one waits for it. The end of each background run requests a pass.
+    const waiting = all.filter(({ id }) => !this.#running.has(id))
+    const due = waiting.filter(({ dueAt }) => dueAt <= now).slice(0, count)
+    const later = waiting.filter(({ dueAt }) => dueAt > now).slice(0, lookahead)
+    const entries = [...due, ...later]
+    const tasks = await Promise.all(entries.map((entry) => this.#store.load(entry)))
+
+    for (const [index, { position }] of entries.entries()) {
+      if (tasks[index] !== undefined || !this.#activation.isRunning) continue
+      this.#store.outsideTurn(position, undefined)
+      this.#hasFoundStale = true
+      this.#requestPass(0)
+    }
+    this.#requestPass(due.length === BATCH_TASKS ? 0 : (later[0]?.dueAt ?? NEVER))
+    return { earliest: all[0]?.dueAt ?? NEVER, due: tasks.slice(0, due.length).filter((task) => task !== undefined) }
+  }
+
+  // Running tasks
+
+  async #runAll(tasks: readonly LoadedTask[], pass: Pass): Promise<void> {
+    const { clock } = this.#host.environment
+    const endsAt = clock.now() + MAX_PASS_MS
+    for (const task of tasks) {
+      if (!this.#activation.isRunning) return
+      if (pass.changedIds.has(task.id) || clock.now() > endsAt) this.#requestPass(0)
+      else if (this.#definitionOf(task)?.isBackground === false) await this.#runInTurn(task, pass)
+      else this.#runInBackground(task)
+    }
+  }
+
+  /** Resolves when the turn has ended, without waiting for its commit. Methods can run between two tasks. */
+  #runInTurn(task: LoadedTask, pass: Pass): Promise<void> {
+    return new Promise((resolve) => {
+      const ended = (): boolean => {
+        this.#requestPass(0)
+        resolve()
+        return false
+      }
+      const turn: TaskTurn = new TaskTurn(`task ${splitTaskId(task.id)[0]}`, this.#activation.address, () => {
+        if (pass.changedIds.has(task.id)) return ended()
+        turn.addEffect({
+          keep: () => {
+            this.#succeeded(task)
+            return ended()
+          },
+          rollBack: () => {
+            this.#failed(task, turn.outcome)
+            ended()
+          },
+        })
+        // The task is deleted first, so that it can schedule itself again under the same key.
+        this.#store.finish(this.#store.inTurn, task)
+        return this.#call(task, this.#activation.signal)
+      })
+      turn.result.catch(ended)
+      this.#activation.enqueue(turn)
+    })
+  }
+
+  #runInBackground(task: LoadedTask): void {
+    if (this.#running.size >= this.#host.environment.limits.actorBackgroundTasks) return
+    if (this.#host.isHandingOver(this.#activation.type.name)) {
+      // The next host can finish the task, whereas this one might have to abort it.
+      void this.#activation.stopUnlessBusy()
+      return this.#requestPass(this.now() + LAZY_PASS_MS)
+    }
+
+    const controller = this.#activation.runInBackground(async (signal) => {
+      // An aborted task may return early, so it has not succeeded.
+      const counts = (): boolean => !run.isOutdated && !signal.aborted && this.#activation.isRunning
+      try {
+        if (counts()) await this.#call(task, signal)
+        if (!counts()) return
+        this.#store.finish(this.#store.outsideTurn, task)
+        this.#succeeded(task)
+      } catch (error) {
+        if (counts()) this.#failed(task, error)
+      } finally {
+        this.#running.delete(task.id)
+        // A pass that is reading may have seen the task before it ended.
+        this.#pass?.changedIds.add(task.id)
+        this.#requestPass(0)
+      }
+    })
+    const run: BackgroundRun = { controller, isOutdated: false }
+    this.#running.set(task.id, run)
+  }
+
+  #definitionOf({ id }: LoadedTask): TaskDefinition | undefined {
+    return this.definitions.get(splitTaskId(id)[0])
+  }
+
+  #call(task: LoadedTask, signal: AbortSignal): unknown {
+    const [name, key] = splitTaskId(task.id)
+    const run = this.#definitionOf(task)?.run
+    if (run === undefined) {
+      const message = `the class defines no task ${name}. To discard such tasks, define it with an empty function`
+      throw new TsunagiError('ERR_NOT_FOUND', message)
+    }
+    return run(restoreValue(task.data, this.#host.environment.types), { key, attempt: task.failures + 1, signal })
+  }
+
+  #succeeded({ id, failures }: LoadedTask): void {
+    this.#changed(id, NEVER)
+    if (failures > 0) this.#host.problems.taskRecovered(this.#activation.address, splitTaskId(id)[0])
+  }
+
+  #failed(task: LoadedTask, error: unknown): void {
+    const failures = task.failures + 1
+    const dueAt = Math.ceil(this.now()) + Math.min(MAX_RETRY_DELAY_MS, MIN_RETRY_DELAY_MS * 2 ** task.failures)
+    this.#store.finish(this.#store.outsideTurn, task)
+    this.#store.put(this.#store.outsideTurn, task.position[0] as Queue, { ...task, dueAt, failures })
+    this.#changed(task.id, dueAt)
+    this.#host.problems.taskFailed(this.#activation.address, splitTaskId(task.id)[0], failures, error)
+  }
+}

@@ -1,0 +1,110 @@
+import { setLatest } from '../../base/maps.ts'
+import { decodeValue, encodeValue } from '../../calls/wire.ts'
+import { LAST_CHARACTER, TASKS_PREFIX } from '../../store/engine/actor-keys.ts'
+import type { HostEnvironment } from '../environment.ts'
+import type { ActorRecord } from '../record.ts'
+import { valueBytes } from '../record-format.ts'
+import { HostedStorage, type StorageOwner } from '../storage.ts'
+import { WriteBuffer } from '../write-buffer.ts'
+import { formatPosition, parsePosition, type Queue, type QueueEntry, type StoredTask, TASK_SECTION } from './format.ts'
+
+/** An instance remembers this many positions, so that replacing a task seldom leaves a stale entry. */
+const MAX_REMEMBERED_POSITIONS = 1000
+const ENTRY = encodeValue(true).bytes
+
+/** A queue entry, with the task that names it. */
+export interface LoadedTask extends QueueEntry {
+  readonly failures: number
+  readonly data: Buffer
+}
+
+/** Without `bytes`, deletes the key. */
+export type Write = (key: string, bytes: Buffer | undefined) => void
+
+interface StoreOwner extends StorageOwner {
+  readonly fence: number
+  readonly storage: HostedStorage
+}
+
+/** Reads and writes the keys in `format.ts`, for one instance. */
+export class TaskStore {
+  readonly #activation: StoreOwner
+  readonly #record: ActorRecord
+  readonly #environment: HostEnvironment
+  /** A view that never includes the writes of the running turn, which may be rolled back. */
+  readonly #kept: HostedStorage
+  /** By id. A wrong position is harmless, because it is deleted only along with its task. */
+  readonly #positions = new Map<string, string>()
+  #count = 0
+
+  constructor(activation: StoreOwner, record: ActorRecord, environment: HostEnvironment) {
+    this.#activation = activation
+    this.#record = record
+    this.#environment = environment
+    this.#kept = new HostedStorage(activation, record, environment)
+  }
+
+  /** Writes as a part of the running turn. @throws TsunagiError `ERR_LIMIT` */
+  readonly inTurn: Write = (key, bytes) => this.#activation.storage.write(key, bytes)
+
+  /** Writes with the next commit, whatever becomes of the running turn. That turn's own writes come later, and win. */
+  readonly outsideTurn: Write = (key, bytes) => {
+    const writes = new WriteBuffer()
+    writes.set(key, bytes)
+    this.#activation.storage.hasDeleted = true
+    this.#record.addWrites(writes)
+    this.#record.save()
+  }
+
+  /** If a write throws, the task is unchanged, and at most a stale entry is added. */
+  put(write: Write, queue: Queue, { id, dueAt, failures, data }: Omit<LoadedTask, 'position'>): void {
+    const position = formatPosition(queue, dueAt, this.#activation.fence, this.#count++, id)
+    write(position, ENTRY)
+    write(TASK_SECTION + id, encodeValue([position, failures, data] satisfies StoredTask).bytes)
+    this.#dropPosition(write, id)
+    setLatest(this.#positions, id, position, MAX_REMEMBERED_POSITIONS)
+  }
+
+  delete(write: Write, id: string): void {
+    write(TASK_SECTION + id, undefined)
+    this.#dropPosition(write, id)
+  }
+
+  /** Deletes a task that has been loaded, and has not changed since. */
+  finish(write: Write, { id, position }: LoadedTask): void {
+    write(TASK_SECTION + id, undefined)
+    write(position, undefined)
+    this.#positions.delete(id)
+  }
+
+  #dropPosition(write: Write, id: string): void {
+    const position = this.#positions.get(id)
+    this.#positions.delete(id)
+    try {
+      if (position !== undefined) write(position, undefined)
+    } catch {
+      // The turn has reached its limit on writes, so the entry stays as a stale one.
+    }
+  }
+
+  /** The first entries of a queue. */
+  async list(queue: Queue, limit: number): Promise<QueueEntry[]> {
+    const entries = await this.#kept.list({ start: queue, end: queue + LAST_CHARACTER, reverse: false, limit })
+    return entries.map(([position]) => parsePosition(position))
+  }
+
+  /** Resolves with undefined if the entry is stale. */
+  async load(entry: QueueEntry): Promise<LoadedTask | undefined> {
+    const bytes = await this.#kept.read(TASK_SECTION + entry.id)
+    const [position, failures, data] = bytes === undefined ? [] : (decodeValue(bytes) as StoredTask)
+    if (position !== entry.position) return undefined
+
+    if (!this.#positions.has(entry.id)) setLatest(this.#positions, entry.id, position, MAX_REMEMBERED_POSITIONS)
+    return { ...entry, failures: failures as number, data: data as Buffer }
+  }
+
+  async readWakeTime(): Promise<unknown> {
+    const entry = await this.#environment.read(TASKS_PREFIX + this.#activation.address)
+    return entry === undefined ? null : decodeValue(valueBytes(entry))
+  }
+}

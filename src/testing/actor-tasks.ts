@@ -1,0 +1,61 @@
+import type { Actor } from '../actors/actor.ts'
+import { MemoryTasks } from '../actors/tasks/backend.ts'
+import { taskId } from '../actors/tasks/format.ts'
+import { tasksOf } from '../actors/tasks/task.ts'
+import { OptionError } from '../base/errors.ts'
+
+/** A task that waits to run. Returned by {@link scheduledTasks}. */
+export interface ScheduledTask {
+  readonly name: string
+  readonly key: string
+  readonly data: unknown
+  /** When the task is due, in milliseconds since 1970. */
+  readonly at: number
+}
+
+/**
+ * Lists the tasks of an actor that was created with `new`, in the order in which they are due.
+ *
+ * @throws OptionError
+ */
+export function scheduledTasks(actor: Actor): ScheduledTask[] {
+  return inOrder(memoryTasksOf(actor)).map(({ definition: { name }, key, data, dueAt }) => {
+    return { name, key, data, at: dueAt }
+  })
+}
+
+/**
+ * Runs the tasks of an actor that was created with `new`, one at a time, without waiting until they are due. Tasks that
+ * they schedule wait for the next call. If a task throws, the promise rejects, and the next call retries the task.
+ *
+ * @example
+ * const trial = new Trial('ada')
+ * trial.start('ada@example.com')
+ * await runTasks(trial)
+ */
+export async function runTasks(actor: Actor): Promise<void> {
+  const tasks = memoryTasksOf(actor)
+  for (const task of inOrder(tasks)) {
+    const { definition, key, data, failures } = task
+    const id = taskId(definition.name, key)
+    if (tasks.scheduled.get(id) !== task) continue
+
+    try {
+      await definition.run(data, { key, attempt: failures + 1, signal: new AbortController().signal })
+    } catch (error) {
+      task.failures++
+      throw error
+    }
+    if (tasks.scheduled.get(id) === task) tasks.scheduled.delete(id)
+  }
+}
+
+function memoryTasksOf(actor: Actor): MemoryTasks {
+  const tasks = tasksOf(actor)
+  if (tasks instanceof MemoryTasks) return tasks
+  throw new OptionError('actor', actor, 'an actor that was created with `new`, because a host runs tasks itself')
+}
+
+function inOrder({ scheduled }: MemoryTasks) {
+  return [...scheduled.values()].sort((a, b) => a.dueAt - b.dueAt)
+}
