@@ -101,8 +101,7 @@ export class ActorServer {
     const moves = new StorageMoves(this.#host, this.#closing.signal)
     void this.#watch(MERGE_PREFIX, 'the list of merged actors', () => moves)
 
-    this.#taskWakes = new TaskWakes(this.#host, (address) => this.#isResponsible(address), this.#closing.signal)
-    store.on('conflict', (conflict) => this.#taskWakes.conflict(conflict))
+    this.#taskWakes = new TaskWakes(this.#host, (address) => this.#isResponsible(address))
     client.scope.on('leave', (group) => this.#taskWakes.hostLeft(group))
 
     client.onReceipt = (address, caller, oldest) => this.#host.find(address)?.acknowledge(caller, oldest)

@@ -158,7 +158,7 @@ export class HostedTasks implements TaskBackend {
     }
   }
 
-  /** Each change rewrites the wake time. If both sides of a partition change tasks, the merge therefore reports it. */
+  /** Each change rewrites the wake time, so that a merge keeps the key even if the other side has deleted it. */
   #changed(id: string, dueAt: number): void {
     if (this.#pass !== undefined) {
       this.#pass.changedIds.add(id)
@@ -174,7 +174,7 @@ export class HostedTasks implements TaskBackend {
 
   // Passes
 
-  /** Called after `onStart`. The wake time would do, but a restored backup or a merged directory may lack it. */
+  /** Called after `onStart`. The wake time would do, but it can be late after a merge or a restored backup. */
   started(): void {
     if (this.#record.storageId !== undefined) this.#requestPass(0)
   }

@@ -6,6 +6,7 @@ import {
   type RecordSummary,
   storageIdOfKey,
   summarize,
+  TASKS_PREFIX,
   TRASH_PREFIX,
 } from '../../../store/engine/actor-keys.ts'
 import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
@@ -87,8 +88,12 @@ export class ActorMerge {
     return record !== undefined
   }
 
-  /** Whether a key holds the alarm of a deferred record. It then follows that record. */
+  /** Whether a key holds the alarm or the wake time of a deferred record. It is then written with that record. */
   decidesAlarm(key: string): boolean {
+    if (key.startsWith(TASKS_PREFIX)) {
+      const recordKey = RECORD_PREFIX + key.slice(TASKS_PREFIX.length)
+      return this.#pending.get(recordKey) !== undefined && this.#ownSide(recordKey).record !== undefined
+    }
     return key.startsWith(ALARM_PREFIX) && this.#pending.has(RECORD_PREFIX + key.slice(ALARM_PREFIX.length))
   }
 
@@ -149,11 +154,16 @@ export class ActorMerge {
     return { record, vector: this.#theirs, hasLostKeys }
   }
 
-  /** The winner's alarm, and the marker that tells the hosts what to do with the loser's storage. */
+  /** The winner's alarm and wake time, and the marker that tells the hosts what to do with the loser's storage. */
   #writes(address: string, winner: Side, loser: Side): MergedWrite[] {
     const writes: MergedWrite[] = []
     const alarm = winner.record?.alarm
     if (alarm !== undefined || this.#has(ALARM_PREFIX + address)) writes.push(toWrite(ALARM_PREFIX + address, alarm))
+
+    // The actor gets the tasks of both sides, so either side's wake time may be too late. Its host corrects it.
+    const tasksKey = TASKS_PREFIX + address
+    const hasTasks = this.#has(tasksKey) || this.#theirKeys.has(tasksKey)
+    if (hasTasks && winner.record !== undefined && loser.record !== undefined) writes.push(toWrite(tasksKey, 0))
 
     const orphan = loser.record?.storageId
     if (orphan === undefined || orphan === winner.record?.storageId) return writes
