@@ -1,7 +1,7 @@
 import { Readable } from 'node:stream'
 import { describe, expect, it, vi } from 'vitest'
-import { ReplyCache, type StoredReplies } from '../../src/actors/reply-cache.ts'
 import type { CallHeader } from '../../src/actors/protocol.ts'
+import { ReplyCache, type StoredReplies } from '../../src/actors/reply-cache.ts'
 import { encodeCallValue } from '../../src/calls/call-values.ts'
 import { decodeValue, encodeValue } from '../../src/calls/wire.ts'
 import type { Link } from '../../src/erlang/link/link.ts'
@@ -100,7 +100,9 @@ describe.each(ROUTES)('in a %s call', (route) => {
   })
 
   it('excess depth fails on the sender, and keeps the connection', async () => {
-    const { asArgument, asItem, asMeta, asResult, caller, host } = await setup(route, { limits: { callMetaBytes: 1e6 } })
+    const { asArgument, asItem, asMeta, asResult, caller, host } = await setup(route, {
+      limits: { callMetaBytes: 1e6 },
+    })
     const link = internalsOf(caller).linkTo(atom(host.name))
 
     for (const wrap of [(it: unknown) => [it], (it: unknown) => ({ it })]) {
@@ -143,7 +145,7 @@ describe.each(ROUTES)('in a %s call', (route) => {
 
     const plain = [{ owners: new Set([{ name: 'ada', since: new Date(1) }]), balance: 1n }]
     for (const send of [asArgument, asResult, asItem]) expect(await send([new Account()])).toStrictEqual(plain)
-    expect(await asResult([Object(3), Object('a'), Object(false), Object(1n)])).toStrictEqual([3, 'a', false, 1n])
+    expect(await asResult([3, 'a', false, 1n].map(Object))).toStrictEqual([3, 'a', false, 1n])
     const circular = Object.assign(new User(), { friends: [] as unknown[] })
     circular.friends.push(circular)
     await expect(asResult(circular)).rejects.toThrow('contains itself, at .friends[0]')

@@ -1,7 +1,15 @@
 /** @module-tag isolated */
 import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
-import { Actor, currentCall, guardCall, type Interceptor, outsideCall, type ProxyCall, withOptions } from '../../src/index.ts'
+import {
+  Actor,
+  currentCall,
+  guardCall,
+  type Interceptor,
+  outsideCall,
+  type ProxyCall,
+  withOptions,
+} from '../../src/index.ts'
 import { FakeClock, withCurrentCall } from '../../src/testing/index.ts'
 import { startHosts } from '../actors/hosts.ts'
 import { failure } from '../erlang/kernel/rpc/failure.ts'
