@@ -10,7 +10,7 @@ import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 
 /**
  * Replaces each unregistered instance with the result of its `toJSON`, or with its own enumerable properties. Its
- * functions are left out, but those of a plain object are callbacks, which the encoder rejects.
+ * functions are left out, but a plain object has only callbacks, which the encoder rejects.
  *
  * @throws EncodeError if an object contains itself; whatever a `toJSON` or a getter throws
  */
