@@ -42,7 +42,8 @@ export class StorageCleanup {
 
   async #clean(storageId: string, address: string): Promise<void> {
     const { range, read, submit } = this.#environment
-    if (!this.#marked.has(storageId)) return
+    const marker = this.#marked.has(storageId) ? await read(TRASH_PREFIX + storageId) : undefined
+    if (marker === undefined) return
 
     // After a partition, the record of a side that has not deleted the actor may have won.
     const isInUse = storageIdOf(await read(RECORD_PREFIX + address)) === storageId
@@ -54,6 +55,7 @@ export class StorageCleanup {
       await submit(keys.map((key) => ({ kind: 'delete', key })))
       rest = rangeAfter(rest, keys.at(-1) as string, 0)
     }
-    await submit([{ kind: 'delete', key: TRASH_PREFIX + storageId }])
+    // A merge may have brought more keys, and renewed the marker.
+    await submit([{ kind: 'delete', key: TRASH_PREFIX + storageId, expected: marker.version }])
   }
 }

@@ -66,10 +66,11 @@ export class StorageMoves {
   /** Returns whether there may be more keys. */
   async #moveBatch(address: string, source: string): Promise<boolean> {
     const { range, read, submit } = this.#host.environment
-    const entry = await read(RECORD_PREFIX + address)
+    // The marker is read first, so that its version vouches for all later reads.
     const marker = await read(MERGE_PREFIX + source)
     if (marker === undefined) return false
 
+    const entry = await read(RECORD_PREFIX + address)
     const record = parseRecord(address, entry)
     const start = storagePrefix(source)
     // Without data, the actor was deleted on a host that did not know of the marker.

@@ -26,6 +26,9 @@ interface Side {
   readonly hasLostKeys: boolean
 }
 
+/** Whether the joining node's record wins against an equally good one. */
+type TieBreaker = (own: StoredEntry, theirs: MergeEntry) => boolean
+
 /** An actor whose record differs between the sides. */
 export interface ActorConflict {
   readonly key: string
@@ -47,7 +50,7 @@ export interface ActorConflict {
  * - Otherwise the older actor wins, provided that it has data. The loser's keys are marked, and the hosts move them into
  *   the winner's storage: see `actors/storage-moves.ts`.
  *
- * Records are merged after all other keys, so that no host starts an actor whose keys have not arrived yet.
+ * Records and markers are merged after all other keys, so that no host acts on storage whose keys have not arrived yet.
  */
 export class ActorMerge {
   readonly #table: Table
@@ -60,6 +63,11 @@ export class ActorMerge {
   readonly #deletedThere = new Set<string>()
   /** The keys of the leader's records that the joining node lacks. */
   readonly #ownOnly: string[] = []
+  /** The joining node's markers. They follow the records, because a host drops the marker of storage that is in use. */
+  readonly #markers: MergeEntry[] = []
+  /** The side whose record wins, for each storage that both records name. */
+  readonly #winners = new Map<string, 'own' | 'theirs'>()
+  #isScanned = false
   #unscanned: Iterator<readonly [string, StoredEntry]> | undefined
 
   /** @param theirKeys the joining node's keys, which must be complete by the first call of `scan` */
@@ -70,7 +78,7 @@ export class ActorMerge {
   }
 
   get isDone(): boolean {
-    return this.#pending.size === 0
+    return this.#pending.size === 0 && this.#markers.length === 0
   }
 
   /** Called for each of the joining node's entries, before it is merged. */
@@ -81,8 +89,9 @@ export class ActorMerge {
     if (this.#table.read(key) === undefined) this.#deletedHere.add(storageId)
   }
 
-  /** Takes over an entry that the leader has not seen, and returns true, if it is an actor's record. */
+  /** Takes over an entry that the leader has not seen, and returns true, if it is a record or a marker. */
   defer(entry: MergeEntry): boolean {
+    if (entry.key.startsWith(MERGE_PREFIX) || entry.key.startsWith(TRASH_PREFIX)) return this.#markers.push(entry) > 0
     const record = entry.key.startsWith(RECORD_PREFIX) ? summarize(entry.bytes) : undefined
     if (record !== undefined) this.#pending.set(entry.key, [entry, record])
     return record !== undefined
@@ -98,10 +107,21 @@ export class ActorMerge {
   }
 
   /**
+   * Whether a key must stay although the other side has finished the request that wrote it, and lacks the key. That side
+   * may have rejected the commit, which expects a version of the record. So the keys stay unless their record loses.
+   */
+  protects(side: 'own' | 'theirs', { key, bytes }: Pick<MergeEntry, 'key' | 'bytes'>): boolean {
+    const storageId = storageIdOfKey(key)
+    if (storageId !== undefined) return (this.#winners.get(storageId) ?? side) === side
+    return key.startsWith(RECORD_PREFIX) && summarize(bytes)?.hasData === true
+  }
+
+  /**
    * Does one turn of the search for actors that the joining node has deleted, and returns whether it is over. A deleted
    * record expires, so the only lasting evidence is that the node has seen storage keys and no longer has them.
    */
-  scan(trusts: (key: string) => boolean): boolean {
+  scan(trusts: (key: string) => boolean, breakTie: TieBreaker): boolean {
+    if (this.#isScanned) return true
     this.#unscanned ??= this.#table.entries()
     for (let scanned = 0; scanned < SCANNED_KEYS_PER_TURN; scanned++) {
       const next = this.#unscanned.next()
@@ -109,6 +129,8 @@ export class ActorMerge {
         for (const key of this.#ownOnly.splice(0)) {
           if (this.#ownSide(key).hasLostKeys && trusts(key)) this.#pending.set(key, undefined)
         }
+        this.#findWinners(breakTie)
+        this.#isScanned = true
         return true
       }
 
@@ -130,14 +152,29 @@ export class ActorMerge {
       this.#pending.delete(key)
 
       const [own, theirs] = [this.#ownSide(key), this.#theirSide(record)]
-      const [ownRank, theirRank] = [rank(own, theirs), rank(theirs, own)]
       const address = key.slice(RECORD_PREFIX.length)
       yield {
         key,
         theirs: entry,
-        winner: ownRank === theirRank ? undefined : ownRank > theirRank ? 'own' : 'theirs',
+        winner: choose(own, theirs),
         writesFor: (kept) => (kept === 'own' ? this.#writes(address, own, theirs) : this.#writes(address, theirs, own)),
       }
+    }
+  }
+
+  /** Returns the next markers, once no conflicts are left. */
+  takeMarkers(limit: number): MergeEntry[] {
+    return this.#pending.size === 0 ? this.#markers.splice(0, limit) : []
+  }
+
+  #findWinners(breakTie: TieBreaker): void {
+    for (const [key, [entry, record] = []] of this.#pending) {
+      const stored = this.#table.read(key)
+      if (stored === undefined || entry === undefined || record?.storageId === undefined) continue
+      const own = this.#ownSide(key)
+      if (own.record?.storageId !== record.storageId) continue
+      const winner = choose(own, this.#theirSide(record)) ?? (breakTie(stored, entry) ? 'theirs' : 'own')
+      this.#winners.set(record.storageId, winner)
     }
   }
 
@@ -176,14 +213,19 @@ export class ActorMerge {
   }
 }
 
+function choose(own: Side, theirs: Side): 'own' | 'theirs' | undefined {
+  const lead = rank(own, theirs) - rank(theirs, own)
+  return lead === 0 ? undefined : lead > 0 ? 'own' : 'theirs'
+}
+
 /** The strongest reason for `side` to win, as a number. The side with the higher rank wins. */
 function rank(side: Side, other: Side): number {
   const [record, rival] = [side.record, other.record]
   if ((rival?.storageId !== undefined && hasDeleted(side, other)) || succeeds(side, other)) return 3
   // Between versions that share their storage, missing keys are just keys that the actor has deleted.
   if (other.hasLostKeys && !side.hasLostKeys && record?.storageId !== rival?.storageId) return 2
-  if (record?.hasData !== true || rival === undefined || record.createdAt === rival.createdAt) return 0
-  return !rival.hasData || (record.createdAt ?? 0) < (rival.createdAt ?? 0) ? 1 : 0
+  if (record?.hasData !== true || record.createdAt === rival?.createdAt) return 0
+  return !rival?.hasData || (record.createdAt ?? 0) < (rival.createdAt ?? 0) ? 1 : 0
 }
 
 /** Whether the side's record descends from the other's, and has been deleted since. */

@@ -193,13 +193,17 @@ export class Merge {
     const merged = new MergedValues()
     if (!this.#isDecided) {
       const operations: Operation[] = []
-      const isPrepared = this.#mergeServices(operations) && this.#actors.scan(this.#trusts)
+      const isPrepared =
+        this.#mergeServices(operations) &&
+        this.#actors.scan(this.#trusts, (own, theirs) => this.#prefersTheirs(own, theirs))
       if (!isPrepared) return { operations, discarded: [], done: false }
 
       for (const entry of this.#undecided.splice(0, this.#batchSize)) {
         if (!this.#actors.decidesAlarm(entry.key)) this.#resolveConflict(entry, merged)
       }
       if (this.#undecided.length === 0) {
+        // Markers wait for the next turn, in which the table has the markers that this merge has written.
+        for (const marker of this.#actors.takeMarkers(this.#batchSize)) this.#resolveConflict(marker, merged)
         for (const conflict of this.#actors.take(this.#batchSize)) this.#resolveActor(conflict, merged)
       }
       operations.push(...merged.operations())
@@ -228,7 +232,7 @@ export class Merge {
     }
 
     const deletion = this.#tombstones.get(key)?.version
-    if (there.isOutdated(theirs.origin, deletion, here)) {
+    if (there.isOutdated(theirs.origin, deletion, here) && !this.#actors.protects('theirs', theirs)) {
       merged.delete(key, theirs)
       return 'own'
     }
@@ -286,7 +290,11 @@ export class Merge {
   /** Whether a value that the other side lacks is the copy of a resent request, which that side has since undone. */
   #isUndoneThere(own: StoredEntry): boolean {
     const { here, there } = this.#requests
-    return here.isOutdated(own.origin, undefined, there) && !this.#isSumOfUnseenWrites(own)
+    return (
+      here.isOutdated(own.origin, undefined, there) &&
+      !this.#isSumOfUnseenWrites(own) &&
+      !this.#actors.protects('own', own)
+    )
   }
 
   /** Deletes a batch of the keys that the other side deleted. Returns the merge's final operation when done. */
@@ -304,7 +312,8 @@ export class Merge {
       if (isAdded !== undefined) {
         // The request may have been resent to this side after the value was added.
         const { here, there } = this.#requests
-        if (isAdded && there.isOutdated(own.origin, undefined, here)) merged.delete(key, own)
+        const isUndone = isAdded && there.isOutdated(own.origin, undefined, here)
+        if (isUndone && !this.#actors.protects('theirs', own)) merged.delete(key, own)
         else if (this.#needsNewToken(own)) merged.keep(own)
         continue
       }
