@@ -3,6 +3,7 @@ import { systemClock } from '../../../../src/base/clock.ts'
 import { Conditions } from '../../../../src/base/conditions.ts'
 import { defaultLimits } from '../../../../src/base/limits.ts'
 import { Pid, type Term } from '../../../../src/erlang/term/index.ts'
+import type { PgScope } from '../../../../src/index.ts'
 import type { LocalNode } from '../../../../src/node/local-node.ts'
 import type { ServiceCallMessage } from '../../../../src/store/services/messages.ts'
 import { ServiceClient } from '../../../../src/store/services/service-client.ts'
@@ -10,6 +11,8 @@ import { ServiceClient } from '../../../../src/store/services/service-client.ts'
 /** The real {@link ServiceClient} on a node whose process group and messages the simulation controls. */
 export class SimulatedClient {
   readonly service: ServiceClient
+  /** The node's `pg` scope of services. */
+  readonly scope: PgScope
   readonly #name: string
   readonly #scope = new EventEmitter()
   /** The numbers of the instances in the group, in the order in which they joined. */
@@ -30,6 +33,7 @@ export class SimulatedClient {
       },
     }
     const scope = Object.assign(this.#scope, { members: () => this.#members.map(pidFor) })
+    this.scope = scope as unknown as PgScope
     const host = { name: node, serviceHost, conditions: new Conditions(systemClock), pg: () => scope }
     this.service = new ServiceClient(host as unknown as LocalNode, name)
   }

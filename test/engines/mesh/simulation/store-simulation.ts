@@ -1,7 +1,7 @@
-// This folder simulates clusters of stores. `schedule-faults.ts` breaks them at random; `store-checker.ts`,
-// `role-checker.ts` and `service-checker.ts` run one random schedule each, and throw if a client sees what a store, a
-// role or a service must not do.
+// This folder simulates clusters of stores. `schedule-faults.ts` breaks them at random. Each checker runs one random
+// schedule, and throws if a client sees what a store, a role, a service, a queue or an actor must not do.
 
+import type { Clock, Timer } from '../../../../src/base/clock.ts'
 import type {
   ReplicaAction,
   ReplicaMeta,
@@ -68,6 +68,20 @@ export class StoreSimulation {
   /** The time on a node's own clock. */
   clock(process: SimulatedProcess): number {
     return process.offset + this.now * process.rate
+  }
+
+  /** A clock whose timers fire in a process, unless it has ended. */
+  clockOf(process: SimulatedProcess): Clock {
+    const after = (delay: number, run: () => void): Timer => {
+      let isCanceled = false
+      this.at(delay, () => this.handle(process, () => isCanceled || run()))
+      return {
+        cancel() {
+          isCanceled = true
+        },
+      }
+    }
+    return { now: () => this.clock(process), after }
   }
 
   get now(): number {
