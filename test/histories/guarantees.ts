@@ -94,8 +94,8 @@ function* checkLosses(
     return Number(outcome?.result) > Number(final) || sums.lastIndexOf(Number(outcome?.result)) !== index
   })
 
-  // Only a write to the same key can displace a write, and an inserted key has no other.
-  const mayDiscard = guarantee === 'convergent' && workloadOf(key) !== 'insert'
+  // Only a write to the same key can displace a write, and an inserted key has no other. That includes storage keys.
+  const mayDiscard = guarantee === 'convergent' && !['insert', 'actor-storage'].includes(workloadOf(key))
   const wrong = mayDiscard ? lost.filter((operation) => !reports.some((event) => isReportOf(operation, event))) : lost
   if (wrong.length > 0) yield `${mayDiscard ? 'lost silently' : 'lost'}: ${key} lacks ${wrong.map(({ id }) => id)}`
 }
