@@ -5,7 +5,8 @@ import * as sessions from '../../src/adapters/express-session.ts'
 import * as tsunagi from '../../src/index.ts'
 import { requireReleased } from './build.ts'
 
-export const today = { ...bullmq, ...backend, ...sessions, Actor: tsunagi.Actor, startNode: tsunagi.startNode }
+const { Actor, StorageActor, startNode } = tsunagi
+export const today = { ...bullmq, ...backend, ...sessions, Actor, StorageActor, startNode }
 export type Libraries = typeof today
 
 /** Loads the given release, or else the one that `describeReleased` uses. */
