@@ -22,6 +22,15 @@ describe('in random schedules, a merge', () => {
     expect(Math.min(seen.moved, seen.trashed)).toBeGreaterThan(0)
   })
 
+  it.each([
+    [38, 'a merge renews a marker that a host is about to delete'],
+    [39, 'the other side rejects a resent commit'],
+    [40, 'a merge brings more keys during a cleanup'],
+    [98, 'the other side deletes an actor that a resent commit has created'],
+  ])('keeps storage consistent with seed %i, in which %s', OPTIONS, async (seed) => {
+    expect((await checkStorage({ seed })).commits).toBeGreaterThan(0)
+  })
+
   it('does not fail a BullMQ job that succeeds in the meantime', OPTIONS, async () => {
     let rejected = 0
     for (let run = 0; run < RUNS; run++) rejected += (await checkQueues({ seed: seed + run })).rejected
