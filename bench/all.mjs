@@ -22,6 +22,7 @@ const COMMANDS = {
   'server-recovery': 'node server-recovery.mjs',
   'consistent-reads': 'node consistent-reads.mjs --seconds 1',
   'large-store': 'node large-store.mjs',
+  rejoin: 'node rejoin.mjs',
   bullmq: 'node bullmq.mjs --only memory,copies,disks --workers 1',
   'large-queue': 'node large-queue.mjs',
   elixir: 'elixir elixir.exs 3',

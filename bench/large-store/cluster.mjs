@@ -4,23 +4,28 @@ import { createServer } from 'node:net'
 
 /** @typedef {typeof import('./process.mjs').commands} Commands */
 
+/** @typedef {import('./process.mjs').Setup} Setup */
+
 /** The processes of one scenario, which share a private EPMD port. */
 export class Cluster {
   #epmdPort
+  #setup
   /** @type {StoreProcess[]} */
   #processes = []
 
-  /** @param {number} epmdPort */
-  constructor(epmdPort) {
+  /** @param {number} epmdPort @param {Setup} setup */
+  constructor(epmdPort, setup) {
+    this.#setup = setup
     this.#epmdPort = epmdPort
   }
 
-  static async create() {
+  /** @param {Setup} setup */
+  static async create(setup = {}) {
     const server = createServer().listen(0, '127.0.0.1')
     await once(server, 'listening')
     const { port } = /** @type {import('node:net').AddressInfo} */ (server.address())
     await once(server.close(), 'close')
-    return new Cluster(port)
+    return new Cluster(port, setup)
   }
 
   /** @param {string} name */
@@ -33,7 +38,8 @@ export class Cluster {
     const connectTo = this.#processes.filter(({ isRunning }) => isRunning).map((other) => other.name)
     const started = new StoreProcess(Cluster.nodeName(name))
     this.#processes.push(started)
-    await started.call('start', { name: started.name, cookie: 'bench', epmd: { port: this.#epmdPort }, connectTo })
+    const options = { name: started.name, cookie: 'bench', epmd: { port: this.#epmdPort }, connectTo }
+    await started.call('start', options, this.#setup)
     return started
   }
 

@@ -1,7 +1,6 @@
-/** One process of `large-store.mjs`. It runs the commands that its parent sends, and measures itself. */
+/** One process of `large-store.mjs` or `rejoin.mjs`. It runs the commands that its parent sends, and measures itself. */
 import { existsSync, openSync, readSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { startNode } from '../../dist/index.js'
 
 const SESSION_TTL_MS = 86_400_000
 const TIMEOUT_MS = 240_000
@@ -9,6 +8,7 @@ const MAX_EXPIRY_WAIT_MS = 20_000
 const BATCH_KEYS = 500
 
 /**
+ * @typedef {{ entry?: string, timesTurns?: boolean }} Setup the URL of another build, and whether to time each turn
  * @typedef {{ wallMs: number, cpuMs: number }} Times
  * @typedef {Times & { longestTurn: Times, rssBytes: number, peakRssBytes: number, size: number, role: string }} Measurement
  */
@@ -22,11 +22,12 @@ const cpuMs = createCpuClock()
 let phaseStart = now()
 let turnStart = phaseStart
 let longestTurn = { wallMs: 0, cpuMs: 0 }
-setInterval(endTurn, 2)
 
 export const commands = {
-  /** @param {import('../../dist/index.js').NodeOptions} options */
-  async start(options) {
+  /** @param {import('../../dist/index.js').NodeOptions} options @param {Setup} setup */
+  async start(options, { entry, timesTurns = true }) {
+    if (timesTurns) setInterval(endTurn, 2)
+    const { startNode } = await (entry === undefined ? import('../../dist/index.js') : import(entry))
     // Killed peers are expected, so only errors are worth printing.
     const logger = { debug() {}, info() {}, warn() {}, error: console.error }
     node = await startNode({ ...options, logger })
@@ -42,6 +43,47 @@ export const commands = {
   /** @param {number} count @param {number} bytes */
   fill(count, bytes) {
     return write(count, (i) => `${i}`.padEnd(bytes, 'x'), SESSION_TTL_MS)
+  },
+
+  /** Waits until all nodes have stored the earlier writes. */
+  async awaitAll() {
+    await store.delete('probe', { durability: 'all', timeout: TIMEOUT_MS })
+  },
+
+  /** Deletes a range of the keys that `fill` has written. @param {number} first @param {number} count */
+  async remove(first, count) {
+    await Promise.all(Array.from({ length: count }, (_, i) => store.delete(keyOf(first + i), { timeout: TIMEOUT_MS })))
+  },
+
+  /**
+   * Overwrites random keys among the first `count` until the process exits.
+   *
+   * @param {number} count @param {number} bytes @param {number} intervalMs
+   */
+  writeSteadily(count, bytes, intervalMs) {
+    const options = { ttl: SESSION_TTL_MS, timeout: TIMEOUT_MS }
+    setInterval(() => store.put(keyOf(Math.floor(Math.random() * count)), 'y'.repeat(bytes), options), intervalMs)
+  },
+
+  /** Disconnects from all peers for a while. @param {number} durationMs */
+  async cutLinks(durationMs) {
+    const peers = node.links().map((link) => link.node)
+    await Promise.all(peers.map((peer) => node.disconnect(peer)))
+    await sleep(durationMs)
+    await node.connect(peers, { timeout: TIMEOUT_MS })
+  },
+
+  /** Returns the loader once the store is ready. */
+  async loader() {
+    await store.ready({ timeout: TIMEOUT_MS })
+    return store.status.loader
+  },
+
+  /** The CPU time of all threads, and the traffic of the current links in both directions. */
+  usage() {
+    const { user, system } = process.cpuUsage()
+    const bytes = node.links().reduce((sum, { bytesIn, bytesOut }) => sum + bytesIn + bytesOut, 0)
+    return { cpuMs: (user + system) / 1000, bytes, storeBytes: store.status.bytes ?? 0 }
   },
 
   /** Keeps writing for `durationMs` after the first write has succeeded. @param {number} durationMs */
@@ -105,10 +147,15 @@ async function write(count, value, ttl, expiresAt = 0) {
   for (let first = 0; first < count; first += BATCH_KEYS) {
     const indexes = Array.from({ length: Math.min(BATCH_KEYS, count - first) }, (_, i) => first + i)
     await store.putMany(
-      indexes.map((i) => [`${i}`.padStart(32, 's'), value(i)]),
+      indexes.map((i) => [keyOf(i), value(i)]),
       { ttl: ttl ?? Math.max(1, Math.round(expiresAt - performance.now())), timeout: TIMEOUT_MS },
     )
   }
+}
+
+/** @param {number} index */
+function keyOf(index) {
+  return `${index}`.padStart(32, 's')
 }
 
 function startPhase() {

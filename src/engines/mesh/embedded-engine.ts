@@ -28,6 +28,7 @@ import { Capacity } from './capacity.ts'
 import { ChangeQueue } from './change-queue.ts'
 import { createReplica } from './create-replica.ts'
 import { Storage } from './disk/storage.ts'
+import { logFullTransfer } from './full-transfer.ts'
 import { type LifecycleHost, StoreLifecycle } from './lifecycle.ts'
 import { PeerChannel } from './peer-channel.ts'
 import { PendingCalls } from './pending-calls.ts'
@@ -492,6 +493,8 @@ export class EmbeddedStoreEngine implements StoreEngine, DataHolder {
       case 'wake':
         this.#context.clock.after(action.delay, this.#wake)
         return
+      case 'full-transfer':
+        return logFullTransfer(this.#context, action, this.#replica.table.bytes)
       case 'incompatible':
         this.#channel.exclude(action.peer, action.reason)
     }

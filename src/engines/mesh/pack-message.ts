@@ -1,9 +1,12 @@
+import { asBuffer } from '../../base/layout.ts'
 import type { ValueReader } from '../../store/engine/stored-entry.ts'
 import { entry, incarnations, keyVersion, requested, sessions, stored, vector } from './disk/log-format.ts'
 import { bytes, type Format, key, PackError, Packer, term, text, Unpacker, union, version } from './packer.ts'
 import type { LogEntry } from './replication/log.ts'
 import {
   type Append,
+  type CompareStep,
+  FULL_TRANSFER_REASONS,
   type LeaseVerdict,
   type MergeEntry,
   type MergeHistoryVector,
@@ -12,6 +15,7 @@ import {
   type RefusalCode,
   type ReplicaMessage,
   type Request,
+  type SnapshotPart,
 } from './replication/messages.ts'
 
 const NO_BYTES = new Uint8Array()
@@ -103,6 +107,51 @@ const mergeEntry: Format<MergeEntry> = (io, given) => {
 const last: Format<NonNullable<MergePart['last']>> = (io, given) => ({
   vector: vector(io, given.vector),
   sessions: sessions(io, given.sessions),
+})
+
+const snapshotPart: Format<Omit<SnapshotPart, 'kind'>> = (io, given) => ({
+  term: io.term(given.term),
+  joinId: io.integer(given.joinId),
+  id: io.integer(given.id),
+  index: io.integer(given.index),
+  lastIncluded: io.version(given.lastIncluded),
+  entries: io.list(given.entries, stored),
+  last: io.maybe(given.last, last),
+})
+
+/** 32-bit words, as little-endian `bytes`. */
+const words: Format<Int32Array> = (io, given) => {
+  if (io.reader === undefined) {
+    const packed = Buffer.allocUnsafe(given.byteLength)
+    for (let i = 0; i < given.length; i++) packed.writeInt32LE(given[i] as number, 4 * i)
+    io.bytes(packed)
+    return given
+  }
+
+  const packed = asBuffer(io.bytes(NO_BYTES))
+  if (packed.length % 4 !== 0) throw new PackError('a word is incomplete')
+  return new Int32Array(packed.length / 4).map((_, i) => packed.readInt32LE(4 * i))
+}
+
+const compareStep = union<CompareStep>('step', {
+  start: (io, given) => ({
+    kind: 'start',
+    vector: vector(io, given.vector),
+    seed: io.integer(given.seed),
+    isForMerge: io.flag(given.isForMerge),
+  }),
+  accept: (io, given) => ({ kind: 'accept', vector: vector(io, given.vector), clients: io.list(given.clients, text) }),
+  counted: (io, { seen, unseen }) => ({ kind: 'counted', seen: io.integer(seen), unseen: io.integer(unseen) }),
+  'sketch-request': (io, { capacity }) => ({ kind: 'sketch-request', capacity: io.integer(capacity) }),
+  sketch: (io, given) => ({ kind: 'sketch', words: words(io, given.words) }),
+  select: (io, { prefixes }) => ({ kind: 'select', prefixes: words(io, prefixes) }),
+  selected: (io, { checksum }) => ({ kind: 'selected', checksum: io.integer(checksum) }),
+  alive: () => ({ kind: 'alive' }),
+  abandon(io, given) {
+    const reason = FULL_TRANSFER_REASONS[io.u8(FULL_TRANSFER_REASONS.indexOf(given.reason))]
+    if (reason === undefined) throw new PackError('an unknown reason')
+    return { kind: 'abandon', reason }
+  },
 })
 
 // Flags of a request
@@ -216,16 +265,7 @@ const message = union<WireMessage>('message', {
     leaderLast: io.maybe(given.leaderLast, version),
   }),
   'timeout-now': (io, { term }) => ({ kind: 'timeout-now', term: io.term(term) }),
-  snapshot: (io, given) => ({
-    kind: 'snapshot',
-    term: io.term(given.term),
-    joinId: io.integer(given.joinId),
-    id: io.integer(given.id),
-    index: io.integer(given.index),
-    lastIncluded: io.version(given.lastIncluded),
-    entries: io.list(given.entries, stored),
-    last: io.maybe(given.last, last),
-  }),
+  snapshot: (io, given) => ({ kind: 'snapshot', ...snapshotPart(io, given) }),
   'snapshot-received': (io, { id, index }) => ({
     kind: 'snapshot-received',
     id: io.integer(id),
@@ -306,6 +346,19 @@ const message = union<WireMessage>('message', {
     index: io.version(index),
   }),
   'voter-read-index': (io, { id, term }) => ({ kind: 'voter-read-index', id: io.integer(id), term: io.term(term) }),
+  compare: (io, given) => ({
+    kind: 'compare',
+    term: io.term(given.term),
+    joinId: io.integer(given.joinId),
+    id: io.integer(given.id),
+    step: io.part(given.step, compareStep),
+  }),
+  'compare-reply': (io, { id, step }) => ({
+    kind: 'compare-reply',
+    id: io.integer(id),
+    step: io.part(step, compareStep),
+  }),
+  differences: (io, given) => ({ kind: 'differences', ...snapshotPart(io, given) }),
 })
 
 /** @param to the packer to use. The returned bytes are valid until it is reused */

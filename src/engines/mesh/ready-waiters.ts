@@ -7,6 +7,15 @@ import type { StoreLifecycle } from './lifecycle.ts'
 import type { ReplicaMessage } from './replication/messages.ts'
 import type { Replica } from './replication/replica.ts'
 
+const TRANSFER_KINDS: ReadonlySet<ReplicaMessage['kind']> = new Set([
+  'compare',
+  'compare-reply',
+  'differences',
+  'snapshot',
+  'merge-part',
+  'merge-part-received',
+])
+
 /** The callers that wait for a store to open or to become ready. Closing the store ends every wait. */
 export class ReadyWaiters {
   readonly #context: EngineContext
@@ -85,5 +94,5 @@ export class ReadyWaiters {
 
 function carriesData(message: ReplicaMessage): boolean {
   if (message.kind === 'append') return message.entries.length > 0
-  return message.kind === 'snapshot' || message.kind === 'merge-part' || message.kind === 'merge-part-received'
+  return TRANSFER_KINDS.has(message.kind)
 }

@@ -174,6 +174,8 @@ export const FEATURES: readonly string[] = [
   'store-read-index',
   // The store message `voter-read-index`. With members, the loader confirms each read index with a majority.
   'store-quorum-reads',
+  // The store messages `compare`, `compare-reply` and `differences`.
+  'store-differences',
 ]
 
 /** Prefix of a feature that carries a value: the size of the largest message that the node accepts, in bytes. */

@@ -17,8 +17,8 @@ describe('a message', () => {
 
   it('has a test vector for each kind', () => {
     const kinds = new Set(messages.map(([, hex]) => Number.parseInt(hex.slice(0, 2), 16)))
-    expect([...kinds].sort((a, b) => a - b)).toEqual(Array.from({ length: 29 }, (_, kind) => kind))
-    expect(() => unpackMessage(Uint8Array.of(29), reader)).toThrow('an unknown message')
+    expect([...kinds].sort((a, b) => a - b)).toEqual(Array.from({ length: 32 }, (_, kind) => kind))
+    expect(() => unpackMessage(Uint8Array.of(32), reader)).toThrow('an unknown message')
   })
 
   it.each(messages)('is refused if it is incomplete: %s', (_title, hex) => {

@@ -2,6 +2,7 @@ import type { ReplicaMeta } from '../../../src/engines/mesh/replication/actions.
 import type { LogEntry, Operation, SessionState } from '../../../src/engines/mesh/replication/log.ts'
 import type {
   Append,
+  CompareStep,
   LeaseVerdict,
   RefusalCode,
   ReplicaMessage,
@@ -87,6 +88,8 @@ const submitOf = (...requests: Partial<Request>[]): ReplicaMessage => ({
 })
 const refusal = (code: RefusalCode): ReplicaMessage => ({ kind: 'refused', request: 7, code, message: 'no' })
 const leaseAnswer = (answer: LeaseVerdict): ReplicaMessage => ({ kind: 'lease-answer', request: 7, answer })
+const compare = (step: CompareStep): ReplicaMessage => ({ kind: 'compare', term, joinId: 4, id: 2, step })
+const compareReply = (step: CompareStep): ReplicaMessage => ({ kind: 'compare-reply', id: 2, step })
 const snapshot = { kind: 'snapshot', term, joinId: 4, id: 2, lastIncluded: version } as const
 const values = [
   new StoredEntry(reader, 'k', version, bytes, times.staleAt, times.expiresAt),
@@ -284,6 +287,32 @@ export const messages: readonly Vector<ReplicaMessage>[] = [
   ['read-index', '1a07', { kind: 'read-index', id: 7 }],
   ['read-index-reply', '1b07030003614068ac02', { kind: 'read-index-reply', id: 7, index: version }],
   ['voter-read-index', '1c0703000361406800', { kind: 'voter-read-index', id: 7, term }],
+  [
+    'compare, start',
+    '1d03000361406800040200020301ac02020003624068140901',
+    compare({ kind: 'start', vector, seed: 9, isForMerge: true }),
+  ],
+  ['compare, sketch-request', '1d0300036140680004020310', compare({ kind: 'sketch-request', capacity: 16 })],
+  ['compare, select', '1d030003614068000402050401000000', compare({ kind: 'select', prefixes: Int32Array.of(1) })],
+  ['compare, alive', '1d03000361406800040207', compare({ kind: 'alive' })],
+  [
+    'compare-reply, accept',
+    '1e020102030003614068ac0202000362406814010162',
+    compareReply({ kind: 'accept', vector, clients: ['b'] }),
+  ],
+  ['compare-reply, counted', '1e02020501', compareReply({ kind: 'counted', seen: 5, unseen: 1 })],
+  [
+    'compare-reply, sketch',
+    '1e02040802010000feffffff',
+    compareReply({ kind: 'sketch', words: Int32Array.of(258, -2) }),
+  ],
+  ['compare-reply, selected', '1e0206ac02', compareReply({ kind: 'selected', checksum: 300 })],
+  ['compare-reply, abandon', '1e020803', compareReply({ kind: 'abandon', reason: 'checksum' })],
+  [
+    'differences',
+    '1f030003614068000402000301ac020000',
+    { ...snapshot, kind: 'differences', index: 0, entries: [], last: undefined },
+  ],
 ]
 
 export const meta: ReplicaMeta = { currentTerm: term, incarnation: 8, incarnations: [['b@h', 7]], recovered: true }

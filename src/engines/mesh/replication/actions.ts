@@ -3,7 +3,7 @@ import type { ValueReader } from '../../../store/engine/stored-entry.ts'
 import type { RaftTerm } from '../../../store/engine/version.ts'
 import type { CacheLimits } from './eviction.ts'
 import type { LogBounds, LogEntry, Outcome } from './log.ts'
-import type { LeaseVerdict, RefusalCode, ReplicaMessage } from './messages.ts'
+import type { FullTransferReason, LeaseVerdict, RefusalCode, ReplicaMessage } from './messages.ts'
 import type { Snapshot, TableState } from './snapshot.ts'
 import type { TableEvent } from './table.ts'
 
@@ -58,8 +58,17 @@ export type ReplicaAction =
   | { readonly kind: 'leader'; readonly name: string | undefined }
   /** Requests an extra `tick` after `delay` milliseconds. */
   | { readonly kind: 'wake'; readonly delay: number }
+  | ({ readonly kind: 'full-transfer' } & FullTransfer)
   /** The peer cannot join the store, because its options differ or its messages are invalid. */
   | { readonly kind: 'incompatible'; readonly peer: string; readonly reason: string }
+
+/** A transfer of a whole table between this leader and a peer, although the table is large enough to be compared. */
+export interface FullTransfer {
+  readonly peer: string
+  /** The peer lists its keys for a merge. Otherwise it receives a snapshot. */
+  readonly isForMerge: boolean
+  readonly reason: FullTransferReason
+}
 
 /** The reason a request was rejected. */
 export interface Refusal {
@@ -95,9 +104,13 @@ export interface ReplicaOptions {
   /** Undefined if the store has no size limits. */
   readonly cache?: CacheLimits | undefined
   /**
-   * Maximum number of entries per merge step. Defaults to 4,096; simulations lower it because their stores are small.
+   * Maximum number of entries per step of a merge or a comparison. Simulations set it because their stores are small.
    */
   readonly mergeBatchSize?: number | undefined
+  /** The size from which a table is compared before it is transferred. A smaller one is not worth the round trips. */
+  readonly minComparedBytes: number
+  /** Whether the peer's version knows the messages of a `Comparison`. */
+  readonly canCompare: (peer: string) => boolean
   /** Whether a merge may accept the peer's state for this key. */
   readonly trusts: (key: string, peer: string) => boolean
   /** The initial incarnation of a voter without saved state. If it is too low, the voter picks a higher one. */

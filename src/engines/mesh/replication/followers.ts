@@ -1,7 +1,8 @@
 import type { RaftTerm, Version } from '../../../store/engine/version.ts'
+import type { LeaderComparison } from './comparison.ts'
 import { HeldRequests } from './held-requests.ts'
 import { type Log, sizeOf } from './log.ts'
-import { type Append, NO_JOIN, type SnapshotPart } from './messages.ts'
+import { type Append, type DifferencesPart, NO_JOIN, type SnapshotPart } from './messages.ts'
 import type { Snapshot } from './snapshot.ts'
 
 /** Maximum size of the keys and values in one message. */
@@ -22,8 +23,18 @@ interface SentEntries {
   readonly bytes: number
 }
 
-interface SnapshotTransfer {
+/** A snapshot for a follower. */
+export interface Copy {
   readonly snapshot: Snapshot
+  /** Finds the entries that the follower lacks. Without it, all entries are sent. */
+  readonly comparison?: LeaderComparison | undefined
+}
+
+interface SnapshotTransfer {
+  snapshot: Snapshot
+  /** Undefined once the parts can be sent. */
+  comparison: LeaderComparison | undefined
+  kind: 'snapshot' | 'differences'
   nextPart: number
   acknowledgedPart: number
 }
@@ -55,6 +66,7 @@ export class FollowerProgress {
    */
   hasReplied = false
   readonly held: HeldRequests
+  readonly joinId: number
   /** For the next append: see {@link Append.commitIfStored}. */
   commitIfStored: number | undefined
   /** When the follower last missed its reply deadline. */
@@ -81,7 +93,6 @@ export class FollowerProgress {
   readonly #requested: { commit: number; all: number }
   /** When the last message was sent, by the leader's clock. */
   #sentAt = Number.NEGATIVE_INFINITY
-  readonly #joinId: number
   #nextIndex: number
   /** The matching index is not known yet. */
   #isProbing: boolean
@@ -103,7 +114,7 @@ export class FollowerProgress {
    * @param held requests already received on this connection, which the follower will not resend
    */
   constructor(nextIndex: number, probe: boolean, joinId = NO_JOIN, held: HeldRequests = new HeldRequests()) {
-    this.#joinId = joinId
+    this.joinId = joinId
     this.held = held
     this.#nextIndex = nextIndex
     this.#isProbing = probe
@@ -150,6 +161,11 @@ export class FollowerProgress {
     return this.#transfer !== undefined
   }
 
+  /** The comparison that the snapshot is waiting for. */
+  get comparison(): LeaderComparison | undefined {
+    return this.#transfer?.comparison
+  }
+
   /** The number of snapshot parts that the follower has acknowledged. */
   get partsReceived(): number {
     return (this.#transfer?.acknowledgedPart ?? -1) + 1
@@ -166,9 +182,9 @@ export class FollowerProgress {
   }
 
   /** Sends a snapshot instead of entries. */
-  sendSnapshot(snapshot: Snapshot): void {
+  sendSnapshot({ snapshot, comparison }: Copy): void {
     this.close()
-    this.#transfer = { snapshot, nextPart: 0, acknowledgedPart: -1 }
+    this.#transfer = { snapshot, comparison, kind: 'snapshot', nextPart: 0, acknowledgedPart: -1 }
     this.requested(snapshot.lastIncluded.sequence, true)
     this.#resetWindow()
   }
@@ -260,8 +276,8 @@ export class FollowerProgress {
     log: Log,
     head: AppendHead,
     heartbeat: boolean,
-    takeSnapshot: () => Snapshot,
-  ): Generator<Append | SnapshotPart, void, undefined> {
+    takeSnapshot: () => Copy,
+  ): Generator<Append | SnapshotPart | DifferencesPart, void, undefined> {
     if (this.#transfer === undefined && (this.#diverged || log.at(this.#nextIndex - 1) === undefined)) {
       this.#diverged = false
       this.sendSnapshot(takeSnapshot())
@@ -300,8 +316,20 @@ export class FollowerProgress {
     yield this.#append(head, previous, [], mustReply)
   }
 
-  *#nextParts(transfer: SnapshotTransfer, term: RaftTerm): Generator<SnapshotPart, void, undefined> {
-    const { snapshot } = transfer
+  *#nextParts(transfer: SnapshotTransfer, term: RaftTerm): Generator<SnapshotPart | DifferencesPart, void, undefined> {
+    if (transfer.comparison !== undefined) {
+      transfer.comparison.advance()
+      const { result } = transfer.comparison
+      if (result === undefined) return
+
+      transfer.comparison = undefined
+      if (typeof result !== 'string') {
+        transfer.snapshot = transfer.snapshot.narrow(result)
+        transfer.kind = 'differences'
+      }
+    }
+
+    const { kind, snapshot } = transfer
     const { id, lastIncluded, vector, sessions } = snapshot
     const window = this.isThrottled ? 1 : MAX_PARTS_IN_FLIGHT
     const end = Math.min(transfer.acknowledgedPart + window, transfer.nextPart + PARTS_PER_TURN - 1)
@@ -309,7 +337,7 @@ export class FollowerProgress {
       const entries = snapshot.next(MAX_PART_ENTRIES, MAX_PART_BYTES)
       const last = snapshot.done ? { vector, sessions } : undefined
       const index = transfer.nextPart++
-      yield { kind: 'snapshot', term, joinId: this.#joinId, id, index, lastIncluded, entries, last }
+      yield { kind, term, joinId: this.joinId, id, index, lastIncluded, entries, last }
       if (last === undefined) continue
 
       this.close()
@@ -344,7 +372,7 @@ export class FollowerProgress {
 
   /** Only followers of a store without members join their leader. */
   get #storeHasMembers(): boolean {
-    return this.#joinId === NO_JOIN
+    return this.joinId === NO_JOIN
   }
 
   get #knownCommit(): number {
@@ -398,6 +426,12 @@ export class Followers extends Map<string, FollowerProgress> {
     let pinned = Number.POSITIVE_INFINITY
     for (const follower of this.values()) pinned = Math.min(pinned, follower.pinnedIndex)
     return pinned
+  }
+
+  /** Whether a comparison has work left for the next turn. */
+  get busy(): boolean {
+    for (const follower of this.values()) if (follower.comparison?.busy) return true
+    return false
   }
 
   /** The highest index that has been sent to every follower. */

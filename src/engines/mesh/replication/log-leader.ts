@@ -1,12 +1,13 @@
 import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
 import type { RaftTerm } from '../../../store/engine/version.ts'
 import { compareTerms, Version } from '../../../store/engine/version.ts'
-import type { Refusal, ReplicaOptions } from './actions.ts'
+import type { Refusal, ReplicaAction, ReplicaOptions } from './actions.ts'
 import { Backlog, type ClientRequests } from './client-requests.ts'
+import { LeaderComparison } from './comparison.ts'
 import { ComputeLeaseTable } from './compute-leases.ts'
 import type { EphemeralOwners } from './ephemeral.ts'
 import { LruIndex } from './eviction.ts'
-import { type AppendHead, type FollowerProgress, Followers } from './followers.ts'
+import { type AppendHead, type Copy, type FollowerProgress, Followers } from './followers.ts'
 import { HeldRequests, isLagExempt } from './held-requests.ts'
 import { incrementToWrite } from './increment.ts'
 import { keepExpiries } from './keep-expiry.ts'
@@ -14,6 +15,7 @@ import { LeaderExpiries, REMOVED_PER_ENTRY } from './leader-expiries.ts'
 import { type Increment, type Log, type LogEntry, NO_WRITE, type Operation, type Origin } from './log.ts'
 import type {
   Appended,
+  CompareReply,
   Hello,
   LeaseAnswer,
   LeaseEnd,
@@ -27,7 +29,6 @@ import type {
   Used,
 } from './messages.ts'
 import type { Persistence } from './persistence.ts'
-import type { Snapshot } from './snapshot.ts'
 import { SpeculativeTable } from './speculative-table.ts'
 import { liveAt, type Table, type TableChange } from './table.ts'
 
@@ -65,6 +66,7 @@ export interface LeaderContext {
   tooLarge(operation: Operation | Increment): string | undefined
   applyTo(index: number, source: string): void
   send(to: string, message: ReplicaMessage): void
+  emit(action: ReplicaAction): void
   wakeAfter(delay: number): void
 }
 
@@ -146,6 +148,7 @@ export abstract class LogLeader {
 
   /** Whether work is left for the next turn. */
   get busy(): boolean {
+    if (this.followers.busy) return true
     if (!this.acceptsWrites) return false
     return this.#unindexed !== undefined || this.#evictions?.isDue === true || this.#hasExpiryBacklog
   }
@@ -458,7 +461,7 @@ export abstract class LogLeader {
         this.replica.wakeAfter(delayMs)
         continue
       }
-      for (const message of follower.nextMessages(log, head, heartbeat, () => this.snapshotFor(peer))) {
+      for (const message of follower.nextMessages(log, head, heartbeat, () => this.snapshotFor(peer, follower))) {
         this.replica.send(peer, message)
       }
     }
@@ -467,8 +470,15 @@ export abstract class LogLeader {
   }
 
   /** Takes a snapshot for a follower that has diverged, or that needs entries which have been trimmed. */
-  protected snapshotFor(_peer: string): Snapshot {
-    return this.replica.table.snapshot()
+  protected snapshotFor(peer: string, { joinId, sentIndex }: FollowerProgress): Copy {
+    const snapshot = this.replica.table.snapshot()
+    const other = { peer, joinId, isForMerge: false, isEmpty: sentIndex === 0 }
+    return { snapshot, comparison: LeaderComparison.start(this.replica, snapshot.id, other) }
+  }
+
+  compareReplyReceived(peer: string, { id, step }: CompareReply): void {
+    const comparison = this.followers.get(peer)?.comparison
+    if (comparison?.id === id) comparison.receive(step)
   }
 
   protected awaitAllReplies(): void {

@@ -55,7 +55,7 @@ export interface ActorConflict {
 export class ActorMerge {
   readonly #table: Table
   readonly #theirs: VersionVector
-  readonly #theirKeys: ReadonlyMap<string, unknown>
+  readonly #theirKeys: Pick<ReadonlySet<string>, 'has'>
   /** The records to decide on, with the joining node's record if it has one. */
   readonly #pending = new Map<string, readonly [MergeEntry, RecordSummary] | undefined>()
   /** The IDs of the storage from which each side has deleted keys that the other side still has. */
@@ -71,7 +71,7 @@ export class ActorMerge {
   #unscanned: Iterator<readonly [string, StoredEntry]> | undefined
 
   /** @param theirKeys the joining node's keys, which must be complete by the first call of `scan` */
-  constructor(table: Table, theirs: VersionVector, theirKeys: ReadonlyMap<string, unknown>) {
+  constructor(table: Table, theirs: VersionVector, theirKeys: Pick<ReadonlySet<string>, 'has'>) {
     this.#table = table
     this.#theirs = theirs
     this.#theirKeys = theirKeys

@@ -9,6 +9,7 @@ import type { Tombstones } from './merge-history.ts'
 import { type MergeSteps, mergeServices } from './merge-service.ts'
 import { MergedValues } from './merged-values.ts'
 import type { Join, MergeEntry, MergePart } from './messages.ts'
+import type { SharedEntries } from './shared-entries.ts'
 import { MERGE_BATCH_ENTRIES } from './state-upload.ts'
 import type { Table } from './table.ts'
 
@@ -40,13 +41,15 @@ export class Merge {
   /** The highest term number that the other side knows. */
   readonly highestTerm: number
   lastContact: number
+  /** The entries that the other side's parts omit. Undefined if they list every key. */
+  shared: SharedEntries | undefined
   readonly #table: Table
   readonly #tombstones: Tombstones
   /** The other side's version vector. */
   readonly #theirs: VersionVector
   readonly #trusts: (key: string) => boolean
   readonly #batchSize: number
-  /** The other side's keys. The value is true if the merge added the key to this side. */
+  /** The other side's keys, except for shared ones. The value is true if the merge added the key to this side. */
   readonly #theirKeys = new Map<string, boolean>()
   /** The entries of each service, by head key: see {@link serviceHeadKey}. */
   readonly #services = new Map<string, Map<string, MergeEntry>>()
@@ -86,7 +89,7 @@ export class Merge {
     this.#theirs = VersionVector.of(join.vector)
     this.#trusts = trusts
     this.#batchSize = batchSize
-    this.#actors = new ActorMerge(table, this.#theirs, this.#theirKeys)
+    this.#actors = new ActorMerge(table, this.#theirs, { has: (key) => this.#hasKeyThere(key) })
     this.highestTerm = this.#theirs.highest
   }
 
@@ -114,7 +117,11 @@ export class Merge {
     return true
   }
 
-  #mergePart(part: MergePart): Operation[] {
+  #hasKeyThere(key: string): boolean {
+    return this.#theirKeys.has(key) || this.shared?.has(key) === true
+  }
+
+  #mergePart(part: Pick<MergePart, 'entries' | 'last'>): Operation[] {
     const merged = new MergedValues()
     for (const entry of part.entries) {
       const head = serviceHeadKey(entry.key)
@@ -187,7 +194,7 @@ export class Merge {
    * time. The last operation carries the other side's version vector.
    */
   finish(): { readonly operations: Operation[]; readonly discarded: readonly Discarded[]; readonly done: boolean } {
-    const part = this.#parts.shift()
+    const part = this.shared?.nextPart(this.#batchSize) ?? this.#parts.shift()
     if (part !== undefined) return { operations: this.#mergePart(part), discarded: [], done: false }
 
     const merged = new MergedValues()
@@ -309,7 +316,7 @@ export class Merge {
       if (serviceHeadKey(key) !== undefined) continue
 
       const isAdded = this.#theirKeys.get(key)
-      if (isAdded !== undefined) {
+      if (isAdded !== undefined || this.shared?.has(key)) {
         // The request may have been resent to this side after the value was added.
         const { here, there } = this.#requests
         const isUndone = isAdded && there.isOutdated(own.origin, undefined, here)

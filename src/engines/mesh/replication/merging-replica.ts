@@ -118,9 +118,9 @@ export abstract class MergingReplica extends Replica {
     return super.isTransferringState || (this.isUploading && !this.ready)
   }
 
-  /** The leader has asked for this node's state in the current join. */
+  /** The leader has asked for this node's state in the current join, or is comparing tables in order to. */
   protected get isUploading(): boolean {
-    return this.#upload !== undefined
+    return this.#upload !== undefined || this.comparison?.isForMerge === true
   }
 
   protected startUpload(leader: string, request: MergeRequest): void {
@@ -128,7 +128,7 @@ export abstract class MergingReplica extends Replica {
     this.#history.add(request.vector)
     this.sendHistory(leader, request.vector)
     this.#uploadedVector = VersionVector.of(this.table.vector.copy())
-    this.#upload = new StateUpload(this.table, request, this.options.mergeBatchSize)
+    this.#upload = new StateUpload(this.table, request, this.options.mergeBatchSize, this.takeDifferences())
     for (const part of this.#upload.nextParts()) this.send(leader, part)
   }
 

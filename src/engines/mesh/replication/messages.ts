@@ -144,6 +144,59 @@ export interface SnapshotPart extends TablePart {
   readonly joinId: number
 }
 
+/** A part of a snapshot that has only the entries which the comparison with the same `id` found the follower to lack. */
+export interface DifferencesPart extends Omit<SnapshotPart, 'kind'> {
+  readonly kind: 'differences'
+}
+
+/** Why a whole table is transferred. The wire format has the index in this list. */
+export const FULL_TRANSFER_REASONS = [
+  'empty',
+  'different',
+  'unrelated',
+  'checksum',
+  'interrupted',
+  'unsupported',
+] as const
+
+export type FullTransferReason = (typeof FULL_TRANSFER_REASONS)[number]
+
+/** A step of a `Comparison`. */
+export type CompareStep =
+  | {
+      readonly kind: 'start'
+      readonly vector: readonly TermProgress[]
+      readonly seed: number
+      readonly isForMerge: boolean
+    }
+  /** `clients` are those of the sender's latest sessions. */
+  | { readonly kind: 'accept'; readonly vector: readonly TermProgress[]; readonly clients: readonly string[] }
+  /** How many of the sender's entries the leader's vector covers, and how many it does not. */
+  | { readonly kind: 'counted'; readonly seen: number; readonly unseen: number }
+  /** Asks for a sketch that can list `capacity` differences. */
+  | { readonly kind: 'sketch-request'; readonly capacity: number }
+  | { readonly kind: 'sketch'; readonly words: Int32Array }
+  /** The first word of each fingerprint that only one side has. */
+  | { readonly kind: 'select'; readonly prefixes: Int32Array }
+  /** The checksum of the entries that are not among the sender's differences. */
+  | { readonly kind: 'selected'; readonly checksum: number }
+  /** Sent by the leader once per heartbeat, and echoed. */
+  | { readonly kind: 'alive' }
+  | { readonly kind: 'abandon'; readonly reason: FullTransferReason }
+
+/** The leader's step in a comparison of tables, which precedes a snapshot or a {@link MergeRequest}. */
+export interface Compare extends Pick<SnapshotPart, 'term' | 'joinId' | 'id'> {
+  readonly kind: 'compare'
+  readonly step: CompareStep
+}
+
+/** The other node's step in the comparison. */
+export interface CompareReply {
+  readonly kind: 'compare-reply'
+  readonly id: number
+  readonly step: CompareStep
+}
+
 export interface SnapshotReceived {
   readonly kind: 'snapshot-received'
   readonly id: number
@@ -185,7 +238,10 @@ export interface MergeHistoryVector {
   readonly vector: readonly TermProgress[]
 }
 
-/** One batch of a joining node's state. Every key is listed, but only values that the leader lacks are included. */
+/**
+ * One batch of a joining node's state. Every key is listed, unless a comparison has shown that the leader has the same
+ * entry. Only values that the leader has not seen are included.
+ */
 export interface MergePart {
   readonly kind: 'merge-part'
   readonly joinId: number
@@ -342,6 +398,9 @@ export type ReplicaMessage =
   | RecoverReply
   | TimeoutNow
   | SnapshotPart
+  | DifferencesPart
+  | Compare
+  | CompareReply
   | SnapshotReceived
   | Join
   | Leave
@@ -377,6 +436,7 @@ export function highestTermIn(message: ReplicaMessage): number {
       return message.highestTerm
     case 'append':
     case 'timeout-now':
+    case 'compare':
       return message.term.epoch
     case 'appended':
     case 'vote':
@@ -386,6 +446,7 @@ export function highestTermIn(message: ReplicaMessage): number {
     case 'recover-reply':
       return Math.max(message.currentTerm.epoch, message.leaderLast?.epoch ?? 0)
     case 'snapshot':
+    case 'differences':
       return Math.max(message.term.epoch, message.lastIncluded.epoch, highestEpoch(message.last?.vector))
     case 'join':
       return Math.max(message.lastApplied.epoch, highestEpoch(message.vector))

@@ -125,7 +125,12 @@ export abstract class OpenFollower extends MergingReplica {
     switch (message.kind) {
       case 'append':
         return this.#appendReceived(peer, message)
+      case 'compare':
+        if (message.joinId !== this.joinId) return
+        this.#leaderContact = this.now
+        return this.receiveCompare(peer, message)
       case 'snapshot':
+      case 'differences':
         if (message.joinId !== this.joinId) return
         this.#leaderContact = this.now
         return this.receivePart(peer, message)
@@ -217,6 +222,10 @@ export abstract class OpenFollower extends MergingReplica {
   /** Keeps nothing: the whole log is already applied, and its order may differ from the leader's. */
   protected entriesToKeep(): readonly LogEntry[] {
     return []
+  }
+
+  protected override differencesRejected(leader: string): void {
+    this.join(leader)
   }
 
   protected snapshotInstalled(lastIncluded: Version, from: string): void {

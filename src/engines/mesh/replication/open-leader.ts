@@ -1,14 +1,15 @@
 import type { TermProgress } from '../../../store/engine/version.ts'
 import { compareTerms } from '../../../store/engine/version.ts'
-import type { ReplicaAction } from './actions.ts'
-import { FollowerProgress } from './followers.ts'
+import { LeaderComparison } from './comparison.ts'
+import { type Copy, FollowerProgress } from './followers.ts'
 import { isConditional } from './held-requests.ts'
 import type { LeadershipClaim } from './leadership-claim.ts'
 import { LeadershipTransfer, transferMessages } from './leadership-transfer.ts'
 import { type LeaderContext, LogLeader } from './log-leader.ts'
 import { Merge } from './merge.ts'
 import type { Tombstones } from './merge-history.ts'
-import type { Appended, Hello, Join, MergePart, Request } from './messages.ts'
+import type { Appended, CompareReply, Hello, Join, MergePart, Request } from './messages.ts'
+import { SharedEntries } from './shared-entries.ts'
 import type { Snapshot } from './snapshot.ts'
 import type { TickScheduler } from './tick-scheduler.ts'
 
@@ -19,7 +20,6 @@ const ACK_TIMEOUT_HEARTBEATS = 0.025
 interface OpenLeaderContext extends LeaderContext {
   readonly ticks: TickScheduler
   readonly tombstones: Tombstones
-  emit(action: ReplicaAction): void
   hello(wantsReply: boolean): Hello
   startTerm(above: number): void
   sendHistory(peer: string, known: readonly TermProgress[]): void
@@ -45,6 +45,10 @@ export class OpenLeader extends LogLeader {
   /** Nodes that wait to be accepted as followers. */
   readonly #joins = new Map<string, Join>()
   #merge: Merge | undefined
+  /** The table at the start of the merge, from which the merge reads the entries that both sides share. */
+  #mergeBase: Snapshot | undefined
+  /** The comparison that the merge is waiting for. */
+  #comparison: LeaderComparison | undefined
   /** The log index that each follower must reach before this leader may leave. */
   readonly #handoverTargets = new WeakMap<FollowerProgress, number>()
 
@@ -70,7 +74,12 @@ export class OpenLeader extends LogLeader {
 
   /** A merge is spread over several turns. */
   override get busy(): boolean {
-    return super.busy || this.#merge?.isComplete === true
+    return super.busy || this.#comparison?.busy === true || this.#merge?.isComplete === true
+  }
+
+  override end(): void {
+    super.end()
+    this.#endMerge()
   }
 
   protected hasHeardFromAll(since: number): boolean {
@@ -200,6 +209,7 @@ export class OpenLeader extends LogLeader {
   }
 
   replicate(): void {
+    this.#continueComparison()
     this.#continueMerge()
     this.advanceCommit()
     const indexes = this.#matchIndexes()
@@ -219,9 +229,9 @@ export class OpenLeader extends LogLeader {
   }
 
   /** The trimmed entries may include merges, from which the follower would have learned the vectors of their sides. */
-  protected override snapshotFor(peer: string): Snapshot {
+  protected override snapshotFor(peer: string, follower: FollowerProgress): Copy {
     this.replica.sendHistory(peer, [])
-    return super.snapshotFor(peer)
+    return super.snapshotFor(peer, follower)
   }
 
   replyReceived(peer: string, { term, matchIndex, hint, recovered }: Appended): void {
@@ -369,36 +379,75 @@ export class OpenLeader extends LogLeader {
   /** Forgets a joining node. If all of its state has arrived, the merge continues. Otherwise nothing is merged. */
   #removeJoin(peer: string): void {
     this.#joins.delete(peer)
-    if (this.#merge?.peer === peer && !this.#merge.isComplete) this.#merge = undefined
+    if (this.#merge?.peer === peer && !this.#merge.isComplete) this.#endMerge()
   }
 
   /** Accepts the joining nodes that need no merge, and starts merging one of the remaining nodes. */
   #processJoins(): void {
     if (this.claim.isPending) return
-    const { options, table, tombstones } = this.replica
+    const { table } = this.replica
     for (const [peer, join] of [...this.#joins]) {
       if (this.#merge?.peer === peer) continue
       if (table.vector.coversAll(join.vector)) {
         this.#joins.delete(peer)
         this.replica.sendHistory(peer, join.vector)
         this.#accept(peer, join)
-      } else if (this.#merge === undefined) {
-        const trusts = (key: string): boolean => options.trusts(key, peer)
-        this.#merge = new Merge(peer, join, table, tombstones, trusts, this.replica.now, options.mergeBatchSize)
-        this.replica.send(peer, { kind: 'merge-request', joinId: join.joinId, vector: table.vector.copy() })
-      }
+      } else if (this.#merge === undefined) this.#startMerge(peer, join)
     }
+  }
+
+  #startMerge(peer: string, join: Join): void {
+    const { now, options, table, tombstones } = this.replica
+    const trusts = (key: string): boolean => options.trusts(key, peer)
+    this.#merge = new Merge(peer, join, table, tombstones, trusts, now, options.mergeBatchSize)
+    this.#mergeBase = table.snapshot()
+
+    const other = { peer, joinId: join.joinId, isForMerge: true, isEmpty: false }
+    this.#comparison = LeaderComparison.start(this.replica, this.#mergeBase.id, other)
+    if (this.#comparison === undefined) this.#requestUpload(this.#merge, undefined)
+    else this.#continueComparison()
+  }
+
+  override compareReplyReceived(peer: string, reply: CompareReply): void {
+    if (this.#merge?.peer !== peer || this.#comparison?.id !== reply.id) return super.compareReplyReceived(peer, reply)
+    this.#merge.contacted(this.replica.now)
+    this.#comparison.receive(reply.step)
+  }
+
+  #continueComparison(): void {
+    this.#comparison?.advance()
+    const result = this.#comparison?.result
+    if (result === undefined) return
+
+    this.#comparison = undefined
+    const shared = typeof result === 'string' ? undefined : new SharedEntries(this.#mergeBase as Snapshot, result)
+    this.#requestUpload(this.#merge as Merge, shared)
+  }
+
+  #requestUpload(merge: Merge, shared: SharedEntries | undefined): void {
+    if (shared === undefined) this.#mergeBase?.close()
+    merge.shared = shared
+    const { joinId, peer } = merge
+    this.replica.send(peer, { kind: 'merge-request', joinId, vector: this.replica.table.vector.copy() })
+  }
+
+  #endMerge(): void {
+    this.#mergeBase?.close()
+    this.#merge = undefined
+    this.#mergeBase = undefined
+    this.#comparison = undefined
   }
 
   /** Accepts a joining node as a follower. The leader must already cover all of the node's writes. */
   #accept(peer: string, { lastApplied, joinId }: Join): void {
-    const { log, table } = this.replica
+    const { log } = this.replica
     const follower = new FollowerProgress(lastApplied.sequence + 1, false, joinId)
     follower.requested(log.last.sequence, true)
     follower.contacted(this.replica.now)
     this.#awaited.delete(peer)
     this.followers.set(peer, follower)
-    if (log.at(lastApplied.sequence)?.equals(lastApplied) !== true) follower.sendSnapshot(table.snapshot())
+    const isInLog = log.at(lastApplied.sequence)?.equals(lastApplied) === true
+    if (!isInLog) follower.sendSnapshot(super.snapshotFor(peer, follower))
     follower.countsTowardQuorum = true
     // Announce the leader to the new follower, even if there is nothing else to send.
     this.heartbeatDue = true
@@ -407,7 +456,7 @@ export class OpenLeader extends LogLeader {
   mergePartReceived(peer: string, part: MergePart): void {
     const merge = this.#merge
     const { joinId, index } = part
-    if (merge?.peer !== peer || merge.joinId !== joinId) return
+    if (merge?.peer !== peer || merge.joinId !== joinId || this.#comparison !== undefined) return
 
     merge.contacted(this.replica.now)
     // All later writes must have higher versions than the other side's writes.
@@ -433,7 +482,7 @@ export class OpenLeader extends LogLeader {
     // The sessions go out with the last part's values. A successor that had only the values would repeat their requests.
     if (!wasResolving && this.#isResolvingConflicts) return this.#continueMerge()
     if (!done) return
-    this.#merge = undefined
+    this.#endMerge()
     this.#processJoins()
   }
 }

@@ -32,7 +32,8 @@ import { PeerCopies } from './peer-copies.ts'
  * **Partitions.** A joining replica sends its version vector. If the leader does not cover it, the replica uploads its
  * state, and the leader merges it (see `Merge`) in a term higher than either side's. The replica then installs the
  * leader's snapshot. The same happens when a leader dies and its followers have received different amounts of its log,
- * so a write survives if any follower has it.
+ * so a write survives if any follower has it. For a large table, both transfers have only the differences: see
+ * `Comparison`.
  *
  * **Timeouts.** A leader or follower that is unresponsive for `lease` is treated as disconnected until it responds
  * again. Halfway through a leader's timeout, its followers probe all other nodes, so that they do not lose another

@@ -4,6 +4,7 @@ import type { RaftTerm, Version } from '../../../store/engine/version.ts'
 import { AckScheduler } from './ack-scheduler.ts'
 import type { Refusal, ReplicaAction, ReplicaMeta, ReplicaOptions, Saved } from './actions.ts'
 import { ClientRequests } from './client-requests.ts'
+import { type Differences, FollowerComparison } from './comparison.ts'
 import { EphemeralOwners } from './ephemeral.ts'
 import { explainOversizedWrite, ReadKeys } from './eviction.ts'
 import { addsData } from './growth.ts'
@@ -17,7 +18,15 @@ import {
   retentionBounds,
 } from './log.ts'
 import type { IndexQuery, LogLeader } from './log-leader.ts'
-import { type Hello, highestTermIn, MAX_TERM_JUMP, type ReplicaMessage, type SnapshotPart } from './messages.ts'
+import {
+  type Compare,
+  type DifferencesPart,
+  type Hello,
+  highestTermIn,
+  MAX_TERM_JUMP,
+  type ReplicaMessage,
+  type SnapshotPart,
+} from './messages.ts'
 import { OutdatedTable } from './outdated-table.ts'
 import { Persistence } from './persistence.ts'
 import { IncomingSnapshot, type Snapshot, type TableState } from './snapshot.ts'
@@ -69,6 +78,8 @@ export abstract class Replica {
   protected leading: LogLeader | undefined
   /** Decides when this node acknowledges the leader's appends. */
   protected readonly replies = new AckScheduler()
+  /** The leader's comparison with this node's table, until the transfer that follows it has used its result. */
+  protected comparison: FollowerComparison | undefined
   readonly #readKeys: ReadKeys | undefined
   /** The time of the extra tick requested by {@link wakeAfter}. */
   #wakesAt = Number.NEGATIVE_INFINITY
@@ -107,7 +118,7 @@ export abstract class Replica {
 
   /** {@link flush} has more to do, and must be called again. */
   get busy(): boolean {
-    return this.leading?.busy === true
+    return this.leading?.busy === true || this.comparison?.busy === true
   }
 
   /**
@@ -129,7 +140,7 @@ export abstract class Replica {
   abstract get missing(): string | undefined
   abstract get role(): 'loader' | 'follower' | 'recovering' | 'joining' | 'alone'
 
-  /** Whether the full state is being transferred from or to the leader, because the log cannot bridge the gap. */
+  /** Whether the state is being transferred from or to the leader, because the log cannot bridge the gap. */
   get isTransferringState(): boolean {
     return this.isReceivingSnapshot
   }
@@ -230,6 +241,8 @@ export abstract class Replica {
   protected abstract entriesToKeep(lastIncluded: Version): readonly LogEntry[]
   /** A stale snapshot was received. */
   protected snapshotSkipped(_lastIncluded: Version): void {}
+  /** The leader's differences cannot be applied, because the table has changed since the comparison. */
+  protected differencesRejected(_leader: string): void {}
 
   /** Checks deadlines. Called for messages as well as ticks, because I/O callbacks can run before overdue timers. */
   protected abstract checkDeadlines(): void
@@ -264,6 +277,8 @@ export abstract class Replica {
         return this.leading?.receive(peer, message)
       case 'appended':
         return this.leading?.replyReceived(peer, message)
+      case 'compare-reply':
+        return this.leading?.compareReplyReceived(peer, message)
       case 'snapshot-received':
         return this.leading?.followers.get(peer)?.partReceived(message.id, message.index)
       default:
@@ -364,6 +379,8 @@ export abstract class Replica {
     this.now = now
     this.checkDeadlines()
     this.#sendRequests()
+    this.comparison?.advance()
+    if (this.comparison?.isVoid) this.comparison = undefined
 
     const after = (index: number): readonly LogEntry[] => this.log.after(index, Number.POSITIVE_INFINITY)
     if (this.persistence.saveLog(this.log.last.sequence, after)) this.#logSaved()
@@ -504,12 +521,31 @@ export abstract class Replica {
     return durability === 'majority' ? this.commitIndex : this.table.lastApplied.sequence
   }
 
+  /** @param hasDiverged whether this node is known to have applied entries of another history */
+  protected receiveCompare(peer: string, { id, step }: Compare, hasDiverged = false): void {
+    if (step.kind === 'start') {
+      this.#incoming = undefined
+      this.comparison = new FollowerComparison(this, peer, id, step, hasDiverged)
+    } else if (this.comparison?.id === id) this.comparison.receive(step)
+    else if (step.kind !== 'abandon') {
+      this.send(peer, { kind: 'compare-reply', id, step: { kind: 'abandon', reason: 'interrupted' } })
+    }
+  }
+
+  /** Ends the comparison, and returns this node's differences if it has succeeded and the table is unchanged. */
+  protected takeDifferences(): Differences | undefined {
+    const differences = this.comparison?.differences
+    this.comparison = undefined
+    return differences
+  }
+
   /** Adds a part of the leader's snapshot, and installs the snapshot when it is complete. */
-  protected receivePart(peer: string, part: SnapshotPart): void {
+  protected receivePart(peer: string, part: SnapshotPart | DifferencesPart): void {
     if (part.index === 0) {
       this.#incoming = new IncomingSnapshot(peer, part.id, (key) => this.table.read(key))
       this.table.source = peer
-      if (!this.persistence.hasSaved) this.outdated.copyStarted()
+      if (part.kind === 'snapshot' || part.id !== this.comparison?.id) this.comparison = undefined
+      if (part.kind === 'snapshot' && !this.persistence.hasSaved) this.outdated.copyStarted()
     }
 
     if (!this.#incoming?.isNext(peer, part)) return
@@ -518,26 +554,31 @@ export abstract class Replica {
     if (state === undefined) return
 
     this.#incoming = undefined
+    const unshared = this.takeDifferences()
     if (this.isStale(state.lastIncluded)) return this.snapshotSkipped(state.lastIncluded)
-    this.#install(state, peer)
+    if (part.kind === 'differences' && unshared === undefined) return this.differencesRejected(peer)
+    this.#install(state, unshared, peer)
   }
 
   protected get isReceivingSnapshot(): boolean {
-    return this.#incoming !== undefined
+    return this.#incoming !== undefined || this.comparison?.isForMerge === false
   }
 
-  /** Drops an incomplete snapshot. */
+  /** Drops an incomplete snapshot, and the comparison that precedes a transfer. */
   protected dropIncomingSnapshot(): void {
+    this.comparison = undefined
     this.#incoming = undefined
     this.outdated.copyAborted()
   }
 
-  #install(state: TableState, from: string): void {
+  /** @param unshared this node's differences, if `state` has only the leader's */
+  #install(state: TableState, unshared: Differences | undefined, from: string): void {
     this.table.source = from
     const { lastIncluded } = state
     const entries = this.entriesToKeep(lastIncluded)
     this.beforeSnapshot()
-    this.table.install(state)
+    if (unshared === undefined) this.table.install(state)
+    else this.table.patch(state, unshared)
     this.outdated.copyInstalled()
     this.log.reset(lastIncluded)
     for (const entry of entries) this.log.append(entry)

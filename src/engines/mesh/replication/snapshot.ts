@@ -71,6 +71,11 @@ export class Snapshot {
     return preserved === undefined ? this.#entries.has(key) : preserved.entry !== undefined
   }
 
+  /** Whether the key has been written or deleted since the snapshot was taken. */
+  hasChanged(key: string): boolean {
+    return this.#preserved.has(key)
+  }
+
   /** Returns up to `limit` more entries, stopping once their total size reaches `bytes`. */
   next(limit: number, bytes: number): StoredEntry[] {
     const entries: StoredEntry[] = []
@@ -81,6 +86,12 @@ export class Snapshot {
       entries.push(entry)
     }
     return entries
+  }
+
+  /** Closes this snapshot, and returns one of the same moment that has only these of its entries. */
+  narrow(entries: ReadonlyMap<string, StoredEntry>): Snapshot {
+    this.close()
+    return new Snapshot(this.id, entries, this.lastIncluded, this.vector, this.sessions, () => {})
   }
 
   /** Called by the table before it changes a key. `entry` is the key's current value. */

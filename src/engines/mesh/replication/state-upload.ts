@@ -1,6 +1,7 @@
 import { getOrAdd } from '../../../base/maps.ts'
 import { isHistoryKey, serviceHeadKey } from '../../../store/engine/service-keys.ts'
 import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
+import type { Differences } from './comparison.ts'
 import { VersionVector } from './log.ts'
 import type { MergeEntry, MergePart, MergeRequest } from './messages.ts'
 import type { Table } from './table.ts'
@@ -37,12 +38,18 @@ export class StateUpload {
   #acknowledgedPart = -1
   #done = false
 
-  constructor(table: Table, { joinId, vector }: MergeRequest, batchSize = MERGE_BATCH_ENTRIES) {
+  /** @param differences if given, the leader knows all other entries from a comparison */
+  constructor(
+    table: Table,
+    { joinId, vector }: MergeRequest,
+    batchSize = MERGE_BATCH_ENTRIES,
+    differences?: Differences,
+  ) {
     this.joinId = joinId
     this.#batchSize = batchSize
     this.#table = table
     this.known = VersionVector.of(vector)
-    this.#unsent = table.entries()
+    this.#unsent = (differences ?? table).entries()
     this.#outcomes = new Set(
       table.sessions().flatMap(({ outcomes }) => outcomes.map(([, { version }]) => `${version}`)),
     )

@@ -103,6 +103,20 @@ export class Table {
     return this.#entries.entries()
   }
 
+  /** Returns the entries as they are now. Copying the references takes about 10 ms per million. */
+  values(): StoredEntry[] {
+    return Array.from(this.#entries.values())
+  }
+
+  hasClient(client: string): boolean {
+    return this.#sessions.has(client)
+  }
+
+  /** The clients of the most recently created sessions. */
+  latestClients(count: number): string[] {
+    return [...this.#sessions.keys()].slice(-count)
+  }
+
   /** The outcome of a request, if it was applied and the session still has it. */
   outcome(client: string, request: number): Outcome | undefined {
     return this.#sessions.get(client)?.outcomes.get(request)
@@ -169,11 +183,42 @@ export class Table {
     this.#listener.replaced(differences(before, this.snapshot(), this.source))
   }
 
+  /**
+   * Has the same result as {@link Table.install} and reports the same changes, but needs only the differences.
+   *
+   * @param state a snapshot with only the entries that this table lacks
+   * @param unshared the entries of this table that the snapshot lacks
+   */
+  patch(state: TableState, unshared: ReadonlyMap<string, StoredEntry>): void {
+    const { entries, lastIncluded } = state
+    const { source } = this
+    const changes: TableChange[] = []
+    const change = (key: string, entry: StoredEntry | undefined): void => {
+      const previous = this.#entries.get(key)
+      const version = entry?.version ?? lastIncluded
+      if (entry !== undefined && version.equals(previous?.version)) return
+
+      for (const snapshot of this.#snapshots) snapshot.beforeChange(key, previous, entry === undefined)
+      this.#entries.replace(key, previous, entry)
+      changes.push({ key, entry, previous, version, cause: 'resync', source })
+    }
+
+    for (const [key, entry] of entries) change(key, entry)
+    for (const key of unshared.keys()) if (!entries.has(key)) change(key, undefined)
+    this.#loadPosition(state)
+    this.#listener.replaced(changes.values())
+  }
+
   /** Replaces the table with a snapshot, without reporting changes. */
   load(state: TableState): void {
     // Open snapshots read the old map, which no longer changes.
     this.#snapshots.clear()
     this.#entries = TableEntries.of(state.entries)
+    this.#loadPosition(state)
+  }
+
+  /** Loads everything from a snapshot except for its entries. */
+  #loadPosition(state: TableState): void {
     this.#sessions = new Map()
     for (const session of state.sessions) this.#mergeSession(session)
     this.lastApplied = state.lastIncluded

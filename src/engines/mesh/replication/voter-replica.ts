@@ -2,7 +2,7 @@ import type { RaftTerm, Version } from '../../../store/engine/version.ts'
 import { compareTerms } from '../../../store/engine/version.ts'
 import type { Refusal } from './actions.ts'
 import type { LogEntry } from './log.ts'
-import type { Append, Appended, Hello, ReplicaMessage, SnapshotPart } from './messages.ts'
+import type { Append, Appended, Hello, ReplicaMessage } from './messages.ts'
 import { type Election, Voter } from './voter.ts'
 import { VoterLeader } from './voter-leader.ts'
 
@@ -131,8 +131,13 @@ export class VoterReplica extends Voter {
     switch (message.kind) {
       case 'append':
         return this.#appendReceived(peer, message)
+      case 'compare':
+        if (this.#follows(peer, message.term)) this.receiveCompare(peer, message, this.#diverged)
+        return
       case 'snapshot':
-        return this.#partReceived(peer, message)
+      case 'differences':
+        if (this.#follows(peer, message.term)) this.receivePart(peer, message)
+        return
       case 'vote-request':
         if (this.members.includesSelf) this.voteRequested(peer, message)
         return
@@ -308,10 +313,6 @@ export class VoterReplica extends Voter {
     const applied = this.table.lastApplied.sequence
     const hint = previous.sequence > this.log.last.sequence ? this.log.last.sequence : applied
     this.send(peer, { ...this.#buildReply(term, sentAt), matchIndex: undefined, hint })
-  }
-
-  #partReceived(peer: string, part: SnapshotPart): void {
-    if (this.#follows(peer, part.term)) this.receivePart(peer, part)
   }
 
   protected isStale(lastIncluded: Version): boolean {

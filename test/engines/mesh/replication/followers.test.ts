@@ -10,7 +10,7 @@ it('a stale rejection does not cause a snapshot to be resent', () => {
   const log = new Log()
   log.reset(at(50))
   let snapshots = 0
-  const snapshot = () => new Snapshot(++snapshots, new Map(), at(50), [], [], () => {})
+  const snapshot = () => ({ snapshot: new Snapshot(++snapshots, new Map(), at(50), [], [], () => {}) })
   const fill = (follower: FollowerProgress, sentAt: number, heartbeat: boolean) => {
     const head = {
       ...{ term: at(0), commitIndex: 50, allIndex: 0, acceptsWrites: true, termStart: 1, unanimous: false, sentAt },

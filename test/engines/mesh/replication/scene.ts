@@ -1,4 +1,5 @@
 import { expect } from 'vitest'
+import type { FullTransfer } from '../../../../src/engines/mesh/replication/actions.ts'
 import type { Outcome } from '../../../../src/engines/mesh/replication/log.ts'
 import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
 import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/table.ts'
@@ -15,6 +16,7 @@ export class Scene implements SimulationObserver {
   readonly lost: string[] = []
   readonly conflicts: TableConflict[] = []
   readonly sentMessages: ReplicaMessage[] = []
+  readonly fullTransfers: FullTransfer[] = []
 
   constructor({
     members,
@@ -90,4 +92,7 @@ export class Scene implements SimulationObserver {
     this.sentMessages.push(message)
   }
   down(): void {}
+  fullTransfer(_process: SimulatedProcess, transfer: FullTransfer): void {
+    this.fullTransfers.push(transfer)
+  }
 }

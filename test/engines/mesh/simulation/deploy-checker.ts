@@ -86,9 +86,10 @@ export class Deploys implements SimulationObserver {
         awaitsPeers && this.simulation.processes.get(name)?.lifecycle?.awaitsPeers(since) === true,
       awaitsDirectories: () => false,
     })
+    const compares = seed % 2 === 0
     const [latency, logEntries] = [this.random.pick([5, 50, 300]), 20]
     const cluster = { names: [], members: undefined, loader: undefined }
-    this.simulation = new StoreSimulation({ ...cluster, seed, durable, latency, logEntries, sources }, this)
+    this.simulation = new StoreSimulation({ ...cluster, seed, durable, latency, logEntries, sources, compares }, this)
   }
 
   run(): DeployReport {

@@ -70,9 +70,10 @@ class Pauses implements SimulationObserver {
     this.#random = new Random(options.seed ^ 0x1b873593)
     const names = Array.from({ length: this.#random.pick([2, 3, 3, 4, 5]) }, (_, i) => `n${i}`)
     const cluster = { names, members: undefined, loader: options.listsLoaders ? names : undefined }
+    const compares = options.seed % 2 === 0
     const [latency, logEntries] = [this.#random.pick([2, 50]), this.#random.pick([20, 1000])]
     const sources = (name: string): DataSources => this.#sources(name)
-    this.#simulation = new StoreSimulation({ ...options, ...cluster, latency, logEntries, sources }, this)
+    this.#simulation = new StoreSimulation({ ...options, ...cluster, latency, logEntries, sources, compares }, this)
     this.#reads = new SimulatedReads(this.#simulation, (message) => this.#fail(message))
   }
 

@@ -1,7 +1,7 @@
 import { ChangeQueue } from '../../../../src/engines/mesh/change-queue.ts'
 import type { Save } from '../../../../src/engines/mesh/disk/disk.ts'
 import type { StoreLifecycle } from '../../../../src/engines/mesh/lifecycle.ts'
-import type { Saved } from '../../../../src/engines/mesh/replication/actions.ts'
+import type { FullTransfer, Saved } from '../../../../src/engines/mesh/replication/actions.ts'
 import type { CacheLimits } from '../../../../src/engines/mesh/replication/eviction.ts'
 import type { DataSources } from '../../../../src/engines/mesh/replication/leadership-guard.ts'
 import type { LogEntry, Outcome } from '../../../../src/engines/mesh/replication/log.ts'
@@ -45,6 +45,8 @@ export interface SimulationOptions {
   readonly sources?: ((name: string) => DataSources) | undefined
   /** The limits of the store. Default: none. */
   readonly cache?: CacheLimits
+  /** Whether tables of any size are compared before they are transferred. Default: they never are. */
+  readonly compares?: boolean
   /** Entries that a log keeps. With few of them, snapshots are needed more often. */
   readonly logEntries: number
 }
@@ -62,6 +64,7 @@ export interface SimulationObserver {
   delivered(process: SimulatedProcess, from: string, message: ReplicaMessage): void
   sent(process: SimulatedProcess, to: string, message: ReplicaMessage): void
   down(process: SimulatedProcess, peer: string): void
+  fullTransfer?(process: SimulatedProcess, transfer: FullTransfer): void
   /** Called before the first event of a process. */
   started?(process: SimulatedProcess): void
   /** Another node accepts writes; undefined: none is known. */

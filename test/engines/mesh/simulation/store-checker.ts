@@ -132,6 +132,7 @@ class Schedule implements SimulationObserver {
         durable: options.durable,
         lag: options.lag ?? (options.seed % 3 === 0 ? 10 : 0),
         mutation: options.mutation,
+        compares: [1, 2].includes(options.seed % 4),
         logEntries: random.pick([20, 100, 1000]),
       },
       this,

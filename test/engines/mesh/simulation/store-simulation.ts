@@ -18,6 +18,7 @@ import { VoterReplica } from '../../../../src/engines/mesh/replication/voter-rep
 import type { StoredEntry } from '../../../../src/store/engine/stored-entry.ts'
 import { Random } from '../../../support/random.ts'
 import { type LinksHost, SimulatedLinks } from '../../../support/simulated-links.ts'
+import { PatchedTables } from './patched-tables.ts'
 import {
   type PendingSave,
   SimulatedProcess,
@@ -46,6 +47,9 @@ export class StoreSimulation {
   readonly links: SimulatedLinks
   /** The `members` option for nodes that start from now on. */
   members: readonly string[] | undefined
+  /** Set to false to make the nodes treat each other like version 0.5.0, which cannot compare tables. */
+  canCompare = true
+  readonly #patched = new PatchedTables()
   readonly #observer: SimulationObserver
   readonly #time = new SimulatedTime()
   readonly #disks = new Map<string, Disk>()
@@ -131,6 +135,8 @@ export class StoreSimulation {
       bounds: { entries: logEntries, bytes: 1 << 30 },
       limits: { requests: 1000, requestBytes: 1 << 30, leases: 1000 },
       mergeBatchSize: 5,
+      minComparedBytes: this.options.compares ? 0 : Number.POSITIVE_INFINITY,
+      canCompare: () => this.canCompare,
       cache: this.options.cache,
       reader: { read: (bytes) => ({ value: Buffer.from(bytes).toString(), shared: true }) },
       trusts: () => true,
@@ -158,6 +164,8 @@ export class StoreSimulation {
       this.#observer.applied(process, entry)
       return apply(entry)
     }
+
+    if (this.options.compares) this.#patched.watch(process)
 
     this.processes.set(name, process)
     this.#observer.started?.(process)
@@ -359,6 +367,8 @@ export class StoreSimulation {
         return this.at(action.delay / process.rate, () => {
           if (process.alive) this.handle(process, (now) => process.replica.tick(now))
         })
+      case 'full-transfer':
+        return this.#observer.fullTransfer?.(process, action)
       case 'incompatible':
         throw new Error(`${process.name} excludes ${action.peer}: ${action.reason}`)
     }
@@ -376,6 +386,7 @@ export class StoreSimulation {
       const receive = (now: number): void => {
         this.#observer.delivered(receiver, process.name, message)
         receiver.replica.receive(process.name, message, now)
+        this.#patched.check(process, receiver, message)
       }
       this.handle(receiver, receive, process.name)
     })

@@ -1,0 +1,25 @@
+import type { EngineContext } from '../../store/engine/engine.ts'
+import type { FullTransfer } from './replication/actions.ts'
+import type { FullTransferReason } from './replication/messages.ts'
+
+/** A smaller store is transferred too quickly to be of interest. */
+const MIN_LOGGED_BYTES = 8 * 1024 * 1024
+
+const explanations: Record<FullTransferReason, string> = {
+  empty: 'that node has no data',
+  different: 'the two copies differ too much',
+  unrelated: 'that node has data from before the members lost theirs',
+  checksum: 'the checksums of the keys that both nodes should share do not match',
+  interrupted: 'the comparison of the two copies was interrupted',
+  unsupported: 'that node runs a version before 0.6.0',
+}
+
+/** Logs why the loader and a peer exchange more than their differences. @param bytes the size of the store */
+export function logFullTransfer({ logger, name }: EngineContext, transfer: FullTransfer, bytes: number): void {
+  if (bytes < MIN_LOGGED_BYTES) return
+  const { isForMerge, peer, reason } = transfer
+  const what = isForMerge
+    ? `asks ${peer} for all of its keys to merge them`
+    : `sends all of its ${Math.round(bytes / 2 ** 20)} MiB to ${peer}`
+  logger.info({ store: name, node: peer, reason, bytes }, `store ${name} ${what}, because ${explanations[reason]}`)
+}

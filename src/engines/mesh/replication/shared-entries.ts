@@ -1,0 +1,45 @@
+import { isHistoryKey, serviceHeadKey } from '../../../store/engine/service-keys.ts'
+import type { Differences } from './comparison.ts'
+import type { MergeEntry, MergePart } from './messages.ts'
+import type { Snapshot } from './snapshot.ts'
+
+/**
+ * The entries that a joining node leaves out of its upload, because a comparison has shown that the leader had them
+ * too. They tell a merge exactly what the full upload would have.
+ */
+export class SharedEntries {
+  readonly #snapshot: Snapshot
+  readonly #differences: Differences
+
+  /**
+   * @param snapshot the leader's table when the comparison began. It must stay open until the merge ends
+   * @param differences the entries of that snapshot that the joining node lacks
+   */
+  constructor(snapshot: Snapshot, differences: Differences) {
+    this.#snapshot = snapshot
+    this.#differences = differences
+  }
+
+  has(key: string): boolean {
+    return !this.#differences.has(key) && this.#snapshot.has(key)
+  }
+
+  /**
+   * Visits up to `limit` more entries, and returns those that the merge must see as the full upload lists them: the
+   * entries of services, and those that the leader has changed since. For the rest, {@link SharedEntries.has} is enough.
+   *
+   * @returns undefined once all entries have been visited
+   */
+  nextPart(limit: number): Pick<MergePart, 'entries' | 'last'> | undefined {
+    if (this.#snapshot.done) return undefined
+
+    const entries: MergeEntry[] = []
+    for (const entry of this.#snapshot.next(limit, Number.POSITIVE_INFINITY)) {
+      const { key, version, origin } = entry
+      const isNeeded = serviceHeadKey(key) !== undefined || this.#snapshot.hasChanged(key)
+      if (!isNeeded || this.#differences.has(key)) continue
+      entries.push({ key, version, bytes: isHistoryKey(key) ? entry.bytes : undefined, ...entry.lifetime, origin })
+    }
+    return { entries, last: undefined }
+  }
+}
