@@ -40,10 +40,11 @@ describe('status names', () => {
     const failing = async () => {
       if (isBroken) throw new Error('mail refused')
     }
-    const idle = openQueue(b, 'idle', async () => {})
-    const queues = [idle, openQueue(b, 'invoices', failing), openQueue(b, 'videos', () => fixed.promise)]
+    const idle = openQueue(b, 'idle', async () => {}, { autorun: false })
+    const paused = openQueue(b, 'paused', async () => {})
+    const queues = [idle, paused, openQueue(b, 'invoices', failing), openQueue(b, 'videos', () => fixed.promise)]
     await elapse(5)
-    await Promise.all([idle.worker.pause(true), elapse(1)])
+    await Promise.all([paused.worker.pause(true), elapse(1)])
     const add = () => Promise.all(queues.map(({ queue }) => queue.add('job', {})))
 
     await elapse(15, add)
@@ -52,12 +53,14 @@ describe('status names', () => {
     expect(shown(a, b)).toEqual([
       'alarm: queue idle has workers that take no jobs',
       'alarm: queue invoices completes no jobs',
+      'notice: queue paused has only paused workers',
       'notice: queue videos has a growing backlog',
     ])
 
     isBroken = false
     fixed.resolve()
-    void idle.worker.resume()
+    void idle.worker.run()
+    void paused.worker.resume()
     await elapse(15, add)
     expect(shown(a, b)).toEqual([])
   })
@@ -124,6 +127,7 @@ describe('status names', () => {
     const batch = write('import', 80)
     await elapse(35, () => write('lobby', 4))
     expect(shown(a, b)).toEqual(['warning: actor Room:lobby is overloaded'])
+    expect(a.conditions.list().find(({ kind }) => kind === 'backlogged-actor')?.advice).toContain('over more ids')
     await Promise.all([batch, elapse(40)])
     expect(shown(a, b)).toEqual([])
   })
@@ -183,16 +187,18 @@ it('a busy but healthy application has no problems: expected errors, long jobs a
   const limited = openQueue(a, 'limited', async () => {}, { limiter: { max: 1, duration: 600_000 } })
   const exports = openQueue(a, 'exports', () => sleep(a, 50_000))
   const poisoned = openQueue(a, 'poisoned', () => Promise.reject(new Error('bad job')))
+  const maintenance = openQueue(a, 'maintenance', async () => {})
   const emails = new Queue('emails', { connection: a }, createTsunagiBackend)
   onTestFinished(() => void emails.close().catch(() => {}))
   let [node, running] = [b, provide(b)]
   await Promise.all([poisoned.queue.add('job', {}, { attempts: 50 }), elapse(5)])
+  await elapseUntil(maintenance.worker.pause())
 
   const problems = new Set<string>()
   const load = async () => {
     for (const { conditions } of [a, node]) for (const { message } of conditions.list()) problems.add(message)
     a.pubsub('Shop').broadcast('orders', 1)
-    const jobs = [emails, limited.queue, exports.queue].map((queue) => queue.add('job', {}))
+    const jobs = [emails, limited.queue, exports.queue, maintenance.queue].map((queue) => queue.add('job', {}))
     await Promise.allSettled([...jobs, ...range(5).map(() => a.proxy('users').logIn?.())])
   }
   for (const _ of range(2)) {

@@ -23,6 +23,7 @@ import { QueueError, type WorkerSettings } from './queues/operation.ts'
 import { type Arguments, type OperationName, type OperationResult, operationNames } from './queues/operations.ts'
 import type { Marker } from './queues/queue.ts'
 import { checkJobSize, splitBulk } from './request-size.ts'
+import { pausedName } from './worker-names.ts'
 
 checkPackage('bullmq', 'tsunagi/bullmq')
 
@@ -49,11 +50,20 @@ type TsunagiBackendFactory = BackendFactory<RedisQueueBackend> & BackendFactory<
  * @example
  * const emails = new Queue<Email>('emails', { connection: { cluster: 'shop' } }, createTsunagiBackend)
  */
-export const createTsunagiBackend = ((name, opts, kind = {}) => {
+export const createTsunagiBackend = function (this: unknown, name, opts, kind = {}) {
   const given = opts as FactoryOptions
   const role = kind.blocking ? 'reader' : kind.withBlockingConnection ? workerSettings(given) : undefined
-  return new TsunagiBackend(connect(given.connection), name, given.prefix ?? 'bull', role)
-}) satisfies BackendFactory<TsunagiBackend, TsunagiConnection> as TsunagiBackendFactory
+  const backend = new TsunagiBackend(connect(given.connection), name, given.prefix ?? 'bull', role)
+
+  // BullMQ does not tell a backend that its worker is paused, but it calls the factory as a method of the worker.
+  if (this instanceof EventEmitter && kind.withBlockingConnection) {
+    this.on('paused', () => backend.emit(WORKER_PAUSED, true))
+    this.on('resumed', () => backend.emit(WORKER_PAUSED, false))
+  }
+  return backend
+} satisfies BackendFactory<TsunagiBackend, TsunagiConnection> as TsunagiBackendFactory
+
+const WORKER_PAUSED = Symbol('worker paused')
 
 /** Operations that BullMQ calls by a different name or with different arguments. The rest are forwarded as is. */
 const ADAPTED_OPERATIONS = [
@@ -96,6 +106,8 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     this.#prefix = prefix
     this.#connection = connection
     if (role !== 'reader') this.#worker = role
+    // A backend that is closed, or whose node has failed to start, has nothing to announce.
+    this.on(WORKER_PAUSED, (isPaused: boolean) => this.#announcePause(isPaused).catch(() => {}))
     this.#ready = this.#prepare(role)
     this.#ready.then(
       () => this.emit('ready'),
@@ -200,6 +212,13 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   }
 
   async reconnectBlocking(): Promise<void> {}
+
+  async #announcePause(isPaused: boolean): Promise<void> {
+    const name = pausedName(this.qualifiedName)
+    if (isPaused) return await this.setName(name)
+    const { names } = await this.#open()
+    if (this.#names.delete(name)) names.delete(name)
+  }
 
   async setName(name: string): Promise<void> {
     const { names } = await this.#open()

@@ -117,6 +117,7 @@ export class QueueClient {
       isDurable: isOnServer || store.directory !== undefined,
       predecessors: isOnServer || store.members.length > 0 ? undefined : new Predecessors(this.#node, SERVICE_NAME),
       workerNodes: (queueKey) => this.names.workerNodes(queueKey),
+      countPausedWorkers: (queueKey) => this.names.countPausedWorkers(queueKey),
     }
     const service = store.service(SERVICE_NAME, (state, context) => QueueServer.start(host, state, context))
     return { service, store }

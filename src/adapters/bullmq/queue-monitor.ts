@@ -5,9 +5,10 @@ import type { Queues } from './queues/queues.ts'
 
 const NO_WORKER = 'queue-without-worker'
 const IDLE_WORKERS = 'queue-with-idle-workers'
+const PAUSED_WORKERS = 'queue-with-paused-workers'
 const FAILING_JOBS = 'failing-queue'
 const BACKLOG = 'queue-backlog'
-const KINDS = [NO_WORKER, IDLE_WORKERS, FAILING_JOBS, BACKLOG]
+const KINDS = [NO_WORKER, IDLE_WORKERS, PAUSED_WORKERS, FAILING_JOBS, BACKLOG]
 
 /** How long jobs may go unattended, which leaves time to restart a queue's only worker. */
 const UNATTENDED_DELAY_MS = 24_000
@@ -23,6 +24,7 @@ interface QueueMonitorHost {
   readonly node: { readonly conditions: Conditions }
   readonly store: object
   workerNodes(queueKey: string): readonly string[]
+  countPausedWorkers(queueKey: string): number
 }
 
 /** A queue at the previous check. */
@@ -92,7 +94,7 @@ export class QueueMonitor {
     const { base, peak } = before?.backlog ?? { base: waitingCount, peak: waitingCount }
     const isGrowing = waitingCount > base && waitingCount >= DRAINING_SHARE * peak
     const kind = this.#explainWaiting(queue, before, isGrowing)
-    const others = [NO_WORKER, IDLE_WORKERS, BACKLOG].filter((it) => it !== kind)
+    const others = [NO_WORKER, IDLE_WORKERS, PAUSED_WORKERS, BACKLOG].filter((it) => it !== kind)
     this.#clear(key, others)
 
     const reason = `${waitingCount.toLocaleString('en')} ${waitingCount === 1 ? 'job is' : 'jobs are'} waiting`
@@ -100,8 +102,16 @@ export class QueueMonitor {
       const advice = 'Start a Worker with the same queue name and prefix, or pause the queue.'
       this.#raise(queue, kind, 'has no worker', { reason, advice, after: UNATTENDED_DELAY_MS })
     } else if (kind === IDLE_WORKERS) {
-      const advice = 'Check that its workers are running and not paused, or pause the queue.'
+      const advice = 'Check that its workers are running, or pause the queue.'
       this.#raise(queue, kind, 'has workers that take no jobs', { reason, advice, after: UNATTENDED_DELAY_MS })
+    } else if (kind === PAUSED_WORKERS) {
+      const advice = 'Its jobs wait until a worker is resumed or started.'
+      this.#raise(queue, kind, 'has only paused workers', {
+        reason,
+        advice,
+        level: 'notice',
+        after: UNATTENDED_DELAY_MS,
+      })
     } else if (kind === BACKLOG) {
       const advice = 'Its workers are busy. Check for a job that hangs, add workers, or raise their `concurrency`.'
       this.#raise(queue, kind, 'has a growing backlog', { reason, advice, level: 'notice', after: TREND_DELAY_MS })
@@ -113,7 +123,9 @@ export class QueueMonitor {
   #explainWaiting(queue: Queue, before: Sample | undefined, isGrowing: boolean): string | undefined {
     const { activity, isPaused, key, limiter, lists, waitingCount } = queue
     if (waitingCount === 0 || isPaused) return undefined
-    if (this.#host.workerNodes(key).length === 0) return NO_WORKER
+    const workers = this.#host.workerNodes(key).length
+    if (workers === 0) return NO_WORKER
+    if (this.#host.countPausedWorkers(key) >= workers) return PAUSED_WORKERS
     // The server does not keep a worker's limit, so any open rate limit window may be what holds the jobs back.
     if (limiter.until > this.#queues.now()) return undefined
     if (lists.active.size > 0) return isGrowing ? BACKLOG : undefined

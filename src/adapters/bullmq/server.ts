@@ -78,6 +78,7 @@ export interface ServerHost {
   readonly predecessors: Predecessors | undefined
   /** The nodes that run a worker for a queue. */
   workerNodes(queueKey: string): readonly string[]
+  countPausedWorkers(queueKey: string): number
 }
 
 /** Returns the part of a reply that is stored for replay. Read-only requests store nothing, since they can be rerun. */

@@ -2,6 +2,13 @@ import type { Pid } from '../../erlang/term/index.ts'
 import type { PgScope, TsunagiNode } from '../../index.ts'
 
 const SCOPE = 'bullmq_workers'
+/** Followed by a queue's key, names the group that each of its paused workers joins. */
+const PAUSED_PREFIX = 'paused worker of '
+
+/** The name to add while a worker of a queue is paused. */
+export function pausedName(queueKey: string): string {
+  return PAUSED_PREFIX + queueKey
+}
 
 /**
  * Tracks the names of all workers and event readers in the cluster. Each name is a `pg` group, so a node's entries
@@ -37,10 +44,15 @@ export class WorkerNames {
       .flatMap((name) => this.#scope.members(name).map(({ node }) => node))
   }
 
+  countPausedWorkers(queueKey: string): number {
+    return this.#scope.members(pausedName(queueKey)).length
+  }
+
   /** The names in the format of Redis's `CLIENT LIST`, which BullMQ parses. */
   get list(): string {
     const members = this.#scope
       .groups()
+      .filter((name) => !String(name).startsWith(PAUSED_PREFIX))
       .flatMap((name) => this.#scope.members(name).map(({ node }) => ({ node, name })))
     return members.map(({ name, node }, i) => `id=${i + 1} addr=${node} name=${name}`).join('\n')
   }
