@@ -171,18 +171,18 @@ describe('the log', () => {
     const pricing = node.proxy('pricing', { errors: [UnknownSku, PricingError] })
     for (let i = 0; i < 8; i++) await pricing.quote?.(i).catch(() => {})
 
-    expect(lines).toEqual([
+    expect(lines.filter((line) => !line.startsWith('pricing.quote threw'))).toEqual([
       expect.stringContaining('UnknownSku was restored without its fields'),
       expect.stringContaining('x lost its class'),
     ])
   })
 
-  it('has the stack of the first unexpected exception of each method', async () => {
+  it('has the stack of the first error of each method', async () => {
     const { lines, node } = await loggingNode()
     const shop = {
       bug: () => Promise.reject(new TypeError('oops')),
       io: () => Promise.reject(Object.assign(new Error('reset'), { syscall: 'read' })),
-      expected: () => Promise.reject(new PricingError()),
+      quote: () => Promise.reject(new PricingError()),
       async *items() {
         yield await Promise.reject(new ReferenceError('x'))
       },
@@ -197,14 +197,15 @@ describe('the log', () => {
     const remote = node.proxy<typeof shop>('shop')
     const calls = () => [
       remote.bug(),
-      remote.expected(),
+      remote.quote(),
       toArray(remote.items()),
       node.rpc(node.name, 'shop', 'io'),
       node.actor<Cart>('Cart', '1').add(),
     ]
     await Promise.allSettled([...calls(), ...calls()])
 
-    expect(lines.map((line) => line.split(' ')[0]).sort()).toEqual(['Cart.add', 'shop.bug', 'shop.io', 'shop.items'])
+    const methods = lines.map((line) => line.split(' ')[0])
+    expect(methods.sort()).toEqual(['Cart.add', 'shop.bug', 'shop.io', 'shop.items', 'shop.quote'])
     for (const line of lines) expect(line).toContain('errors.test.ts')
   })
 })

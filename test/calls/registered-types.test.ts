@@ -36,7 +36,8 @@ class Account extends StorageActor {
 /** Starts a provider with the backend's types, and a caller with `options`. */
 async function pair(options: TestClusterOptions = {}, provided: Types = types) {
   const warnings: string[] = []
-  const logger = createLogger((level, _, message) => level === 'warn' && warnings.push(message))
+  // Entries with a `method` are the errors that it has thrown.
+  const logger = createLogger((level, data, text) => level === 'warn' && !('method' in data) && warnings.push(text))
   const cluster = await clusterOf(1, { logger, types: provided })
   const [provider] = cluster.nodes
   provider.expose({ service })

@@ -1,9 +1,14 @@
 import type { Clock } from '../../base/clock.ts'
+import { TsunagiError } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
-import { getOrAdd } from '../../base/maps.ts'
+import { setLatest } from '../../base/maps.ts'
 import type { TypeRegistry } from '../term/type-registry.ts'
 
-const LOG_INTERVAL_MS = 60_000
+/** An error that keeps recurring is logged at doubling intervals, which leaves room in the log for rarer ones. */
+const REPEAT_INTERVAL_MS = { first: 60_000, max: 3_600_000 }
+/** Applies to each log level, so that ordinary errors cannot crowd out bugs. */
+const MAX_ENTRIES_PER_MINUTE = 20
+const MAX_TRACKED_ERRORS = 1000
 
 interface ExceptionLogOptions {
   readonly clock: Clock
@@ -11,35 +16,77 @@ interface ExceptionLogOptions {
   readonly types: TypeRegistry
 }
 
+interface Repeats {
+  readonly loggedAt: number
+  readonly intervalMs: number
+  skipped: number
+}
+
 /**
- * Logs the exceptions of exposed methods that point to a bug or an outage. Callers get no stack by default, so nobody
- * could find the cause otherwise. Each method is logged at most once a minute.
+ * Logs the errors that exposed methods throw. Callers get no stack by default, so nobody could find the cause
+ * otherwise. Errors count as the same if one method throws them with the same name from the same place.
  */
 export class ExceptionLog {
   readonly #options: ExceptionLogOptions
-  readonly #methods = new Map<string, { notBefore: number; skipped: number }>()
+  readonly #repeats = new Map<string, Repeats>()
+  #minuteEndsAt = Number.NEGATIVE_INFINITY
+  #entriesThisMinute = { warn: 0, error: 0 }
 
   constructor(options: ExceptionLogOptions) {
     this.#options = options
   }
 
-  /** @param method an exposed method, such as `pricing.quote` */
+  /** Never throws. @param method an exposed method, such as `pricing.quote` */
   report(method: string, error: unknown): void {
-    const { clock, logger, types } = this.#options
-    if (!isUnexpected(error) || types.errorTypes(error).length > 0) return
+    try {
+      if (error instanceof Error && !this.#isExplained(error)) this.#log(method, error)
+    } catch {
+      // One of the error's getters threw, which its caller is told.
+    }
+  }
 
-    const now = clock.now()
-    const state = getOrAdd(this.#methods, method, () => ({ notBefore: now, skipped: 0 }))
-    if (now < state.notBefore) return void state.skipped++
+  /**
+   * Whether the error needs no entry: it is an answer to the caller, results from a cancellation, or is one of
+   * Tsunagi's own, which name their cause and have their own reports.
+   */
+  #isExplained(error: Error): boolean {
+    if (this.#options.types.errorTypes(error).length > 0) return true
+    return !isUnexpected(error) && (error instanceof TsunagiError || error.name === 'AbortError')
+  }
 
-    const others = state.skipped === 0 ? '' : ` (and ${state.skipped} more since the last report)`
-    state.notBefore = now + LOG_INTERVAL_MS
-    state.skipped = 0
-    logger.error({ err: error, method }, `${method} threw an unexpected exception${others}: ${error.stack}`)
+  #log(method: string, error: Error): void {
+    const now = this.#options.clock.now()
+    const stack = String(error.stack ?? error)
+    const key = `${method} ${error.name} ${/\n +at .*/.exec(stack)?.[0]}`
+    const before = this.#repeats.get(key)
+    const level = isUnexpected(error) ? 'error' : 'warn'
+    const isDue = before === undefined || now - before.loggedAt >= before.intervalMs
+    if (!isDue || !this.#takeEntry(level, now)) {
+      if (before !== undefined) before.skipped++
+      return
+    }
+
+    const skipped = before?.skipped ?? 0
+    const { first, max } = REPEAT_INTERVAL_MS
+    const intervalMs = before === undefined || skipped === 0 ? first : Math.min(2 * before.intervalMs, max)
+    setLatest(this.#repeats, key, { loggedAt: now, intervalMs, skipped: 0 }, MAX_TRACKED_ERRORS)
+
+    const what = level === 'error' ? 'an unexpected exception' : 'an error of an unregistered type'
+    const others = skipped === 0 ? '' : ` (and ${skipped} more since the last report)`
+    this.#options.logger[level]({ err: error, method }, `${method} threw ${what}${others}: ${stack}`)
+  }
+
+  #takeEntry(level: 'warn' | 'error', now: number): boolean {
+    if (now >= this.#minuteEndsAt) {
+      this.#minuteEndsAt = now + 60_000
+      this.#entriesThisMinute = { warn: 0, error: 0 }
+    }
+    return this.#entriesThisMinute[level]++ < MAX_ENTRIES_PER_MINUTE
   }
 }
 
-function isUnexpected(error: unknown): error is Error {
+/** Whether the error points to a bug or an outage. */
+function isUnexpected(error: Error): boolean {
   // Connecting to a host with several addresses fails with one system error for each.
   if (error instanceof AggregateError) return Array.isArray(error.errors) && error.errors.some(isSystemError)
   return error instanceof TypeError || error instanceof ReferenceError || isSystemError(error)

@@ -88,7 +88,7 @@ async function startQuiz(players: number, setup: Parameters<typeof startHosts>[1
   for (const socket of sockets) started.caller.connectActor<Quiz>('Quiz', 'a', socket, { score: 0 })
   await Promise.all(sockets.map((socket) => socket.next()))
 
-  const warnings = (): string[] => logged.filter((message) => message.includes('Quiz'))
+  const warnings = (): string[] => logged.filter((message) => /Quiz(?!\.fail)/.test(message))
   const quiz = started.caller.actor<Quiz>('Quiz', 'a')
   return { ...started, ada: sockets[0] as TestSocket, quiz, sockets, warnings }
 }
