@@ -1,7 +1,10 @@
 /**
- * `node bench/observe.mjs`: measures the cost of a dashboard to its node, in a cluster of twenty. Reports the process's
- * CPU time without a dashboard, with an unwatched one, and with five viewers. The other nodes and the viewers run in a
- * separate process. Run `npm run build` first.
+ * Measures the cost of monitoring. Run `npm run build` first.
+ *
+ * - `node bench/observe.mjs calls [ROUNDS]`: the CPU time that monitoring adds to a call. Exits with 1 above 3%.
+ * - `node bench/observe.mjs [SECONDS]`: the cost of a dashboard to its node, in a cluster of twenty. Reports the
+ *   process's CPU time without a dashboard, with an unwatched one, and with five viewers. The other nodes and the
+ *   viewers run in a separate process.
  */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
@@ -9,12 +12,14 @@ import { setTimeout as after } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { startNode } from '../dist/index.js'
 import { openDashboard } from '../dist/observe/index.js'
+import { measureCalls } from './observe-calls.mjs'
 
 const OTHER_NODES = 19
 const SECONDS = Number(process.argv[2] ?? 20)
 const SECTIONS = process.argv[3]
 
 if (process.argv[2] === 'crowd') await crowd(Number(process.argv[3]))
+else if (process.argv[2] === 'calls') await measureCalls(Number(process.argv[3] ?? 300))
 else await measure()
 
 /** @param {number} port the EPMD port */

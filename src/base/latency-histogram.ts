@@ -4,7 +4,7 @@ import type { Clock } from './clock.ts'
 export const LATENCY_BOUNDS_MS = [0.25, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 1000, 2500, 5000, 10_000, 30_000, 300_000]
 
 /** Reading the clock is the main cost of measuring, so a busy histogram times only a sample of its calls. */
-const FULLY_TIMED_CALLS_PER_SECOND = 100
+export const FULLY_TIMED_CALLS_PER_SECOND = 100
 /** A prime, so that the sample does not follow the period of a batch. */
 const SAMPLE_INTERVAL = 17
 
@@ -37,8 +37,8 @@ export class LatencyHistogram {
     return { latency: [...this.#buckets], totalMs: this.#totalMs }
   }
 
-  /** Counts a call that ends now. Returns its latency if it is part of the sample. */
-  sample(startedAt: number): number | undefined {
+  /** Counts a call that ends now, and times it if it is part of the sample. */
+  sample(startedAt: number): void {
     if (startedAt >= this.#secondEndsAt) {
       this.#countUntimed()
       this.#secondEndsAt = startedAt + 1000
@@ -47,24 +47,24 @@ export class LatencyHistogram {
 
     this.#untimedCalls++
     const excess = ++this.#callsThisSecond - FULLY_TIMED_CALLS_PER_SECOND
-    if (excess > 0 && excess % SAMPLE_INTERVAL !== 0) return undefined
+    if (excess > 0 && excess % SAMPLE_INTERVAL !== 0) return
 
     this.#lastMs = this.#clock.now() - startedAt
     this.#countUntimed()
-    return this.#lastMs
   }
 
   /** Counts a call that ends now, and always times it. */
   time(startedAt: number): void {
-    this.#add(this.#clock.now() - startedAt, 1)
+    this.add(this.#clock.now() - startedAt)
   }
 
   #countUntimed(): void {
-    if (this.#untimedCalls > 0) this.#add(this.#lastMs, this.#untimedCalls)
+    if (this.#untimedCalls > 0) this.add(this.#lastMs, this.#untimedCalls)
     this.#untimedCalls = 0
   }
 
-  #add(ms: number, calls: number): void {
+  /** Counts calls whose latency is known. */
+  add(ms: number, calls = 1): void {
     let bucket = 0
     while (ms > (this.#boundsMs[bucket] ?? ms)) bucket++
 

@@ -51,6 +51,8 @@ export class IncomingCall implements ServedCall {
   /** On the node's clock. */
   #expiresAt = Number.POSITIVE_INFINITY
   #methods: MethodTable | undefined
+  /** Whether the method runs outside the sample that the duration metric times, and has yet to be counted. */
+  #isUntimed = false
   #meta: CallMeta | undefined
   #ticket: (Ticket & { readonly limiter: ConcurrencyLimiter }) | undefined
   #controller: AbortController | undefined
@@ -169,7 +171,12 @@ export class IncomingCall implements ServedCall {
   /** Calls the method, which `methods` must have, and traces it. Returns the method's result or a promise. */
   run(methods: MethodTable, receiver: object): unknown {
     const { served } = this.#caller.core.processes.durations
-    if (!served.isEnabled) return this.#run(methods, receiver)
+    this.#isUntimed = served.isEnabled && !served.takesSample()
+    return served.isEnabled && !this.#isUntimed ? this.#runTimed(methods, receiver) : this.#run(methods, receiver)
+  }
+
+  #runTimed(methods: MethodTable, receiver: object): unknown {
+    const { served } = this.#caller.core.processes.durations
     const describe = (): string => `${methods.name}:${this.method}/${this.args.length}`
     return served.run(
       'rpc',
@@ -313,6 +320,7 @@ export class IncomingCall implements ServedCall {
 
   #describe(error: unknown, errors: ErrorDetails | undefined): Term {
     const { exceptions, options } = this.#caller.core
+    this.#countUntimed({ error })
     if (this.#methods !== undefined) exceptions.report(`${this.module}.${this.method}`, error)
     return describeError(error, errors, options.types)
   }
@@ -400,7 +408,13 @@ export class IncomingCall implements ServedCall {
     this.#finish()
   }
 
+  #countUntimed(failure?: { readonly error: unknown }): void {
+    if (this.#isUntimed) this.#caller.core.processes.durations.served.count('rpc', failure)
+    this.#isUntimed = false
+  }
+
   #finish(): void {
+    this.#countUntimed()
     if (this.#producer !== undefined && !this.isFinished) this.#caller.streams--
     this.isFinished = true
     this.#caller.calls.delete(this.#id)

@@ -18,7 +18,7 @@ export interface StreamOrigin {
   readonly target: RpcTarget
   readonly signals: readonly AbortSignal[]
   readonly errors: readonly ErrorClass[]
-  readonly trace: OutgoingCall | undefined
+  readonly trace: Pick<OutgoingCall, 'end'> | undefined
   readonly uploads: OutgoingUploads | undefined
 }
 

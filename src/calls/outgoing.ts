@@ -5,7 +5,7 @@ import { deferred } from '../base/wait.ts'
 import { type RpcTarget, refused, timedOut } from '../erlang/kernel/rpc/outcome.ts'
 import { SchemaError } from '../erlang/kernel/rpc/schema.ts'
 import type { DeadlineQueue, Expiring } from '../erlang/process/call-deadlines.ts'
-import { OutgoingCall, tracesOutgoing } from '../erlang/process/call-trace.ts'
+import { OutgoingCall, type TracedCall, tracesOutgoing } from '../erlang/process/call-trace.ts'
 import { outcomeOf, type TargetKind } from '../erlang/process/response-times.ts'
 import {
   recordCallTimeout,
@@ -265,7 +265,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
 
     const failure = findTypeFailure(value)
     if (failure !== undefined) return this.fail(failure)
-    this.#trace?.end()
+    this.#end()
     this.#countSuccess()
     this.resolve(value)
   }
@@ -374,7 +374,8 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
 
   #openStream(node: Atom): void {
     const { errors } = this.#settings
-    const origin = { id: this.#id, node, target: this.target, signals: this.#signals, errors, trace: this.#trace }
+    const trace = { end: (failure?: { readonly error: unknown }) => this.#end(failure) }
+    const origin = { id: this.#id, node, target: this.target, signals: this.#signals, errors, trace }
     // A method can keep reading an upload while it streams its result.
     const stream = new OpenStream(
       this.#channel,
@@ -385,6 +386,13 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     this.#channel.track(stream, this.#id)
     this.#countSuccess()
     this.resolve(stream.consumer.createIterator())
+  }
+
+  /** Ends the call for the tracer and the duration metric. A stream lasts until its last item. */
+  #end(failure?: { readonly error: unknown }): void {
+    this.#trace?.end(failure)
+    const { outgoing } = this.#channel.core.processes.durations
+    if (!Number.isNaN(this.#startedAt)) outgoing.record('rpc', this.#startedAt, failure)
   }
 
   #countSuccess(): void {
@@ -409,7 +417,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     this.#cancelAttempt()
     // A call that never found a node is reported too.
     if (this.lastNode === undefined) this.#startTrace(this.#channel.core.self)
-    this.#trace?.end({ error })
+    this.#end({ error })
   }
 
   #setAttemptAside(): void {
@@ -458,9 +466,7 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
 
   #startTrace(node: Atom): void {
     const { processes, self } = this.#channel.core
-    const describe = () => ({ self: self.name, node: node.name, target: this.#label })
-    this.#trace =
-      this.#inCallerContext?.(() => OutgoingCall.begin(processes, 'rpc', describe)) ??
-      OutgoingCall.untraced(processes, 'rpc')
+    const describe = (): TracedCall => ({ kind: 'rpc', self: self.name, node: node.name, target: this.#label })
+    this.#trace = this.#inCallerContext?.(() => OutgoingCall.begin(processes.tracer, describe))
   }
 }

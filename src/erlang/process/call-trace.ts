@@ -1,11 +1,10 @@
 import { channel } from 'node:diagnostics_channel'
-import { captureContext, type RunInContext } from '../../base/async-context.ts'
+import { captureContext } from '../../base/async-context.ts'
 import { onCompletion } from '../../base/promise-like.ts'
 import { monotonicNow } from '../../base/timers.ts'
 import { atom } from '../term/atom.ts'
 import type { Pid } from '../term/identifiers.ts'
 import { isTuple, type Term, tuple } from '../term/term.ts'
-import type { CallDurations } from './call-durations.ts'
 
 /** A call, as reported by the caller's node or the server's node. */
 export interface TracedCall {
@@ -61,46 +60,24 @@ type Channels = ReturnType<typeof createChannels>
 const outgoingChannels = createChannels('call')
 const incomingChannels = createChannels('serve')
 
-/** What observes the calls of a node, besides the diagnostics channels. */
-interface CallObservers {
-  readonly tracer: CallTracer | undefined
-  readonly durations: { readonly outgoing: CallDurations }
-}
-
-/** An outgoing call that is reported to a tracer, to the diagnostics channels, or to the metrics. */
+/** An outgoing call that is reported to a tracer, to the diagnostics channels, or both. */
 export class OutgoingCall {
-  readonly #kind: TracedCall['kind']
-  readonly #durations: CallDurations
-  /** Undefined if the call is only timed. */
-  readonly #call: TracedCall | undefined
+  readonly #call: TracedCall
   readonly #span: CallSpan | undefined
   readonly #startedAt = monotonicNow()
-  readonly #inCallerContext: RunInContext | undefined
+  readonly #inCallerContext = captureContext()
 
-  private constructor(kind: TracedCall['kind'], durations: CallDurations, call?: TracedCall, span?: CallSpan) {
-    this.#kind = kind
-    this.#durations = durations
+  private constructor(call: TracedCall, span: CallSpan | undefined) {
     this.#call = call
     this.#span = span
-    this.#inCallerContext = call === undefined ? undefined : captureContext()
   }
 
-  /** Returns undefined if nothing observes the call. That check is cheap. */
-  static begin(
-    observers: CallObservers,
-    kind: TracedCall['kind'],
-    describe: () => Omit<TracedCall, 'kind'>,
-  ): OutgoingCall | undefined {
-    const { tracer } = observers
-    if (!tracesOutgoing(tracer)) return OutgoingCall.untraced(observers, kind)
-    const call = { kind, ...describe() }
+  /** Returns undefined if there is no tracer and no channel subscriber. That check is cheap. */
+  static begin(tracer: CallTracer | undefined, describe: () => TracedCall): OutgoingCall | undefined {
+    if (!tracesOutgoing(tracer)) return undefined
+    const call = describe()
     outgoingChannels.start.publish(call)
-    return new OutgoingCall(kind, observers.durations.outgoing, call, tracer?.call(call))
-  }
-
-  /** Like `begin`, for a call that is reported only to the metrics. */
-  static untraced({ durations: { outgoing } }: CallObservers, kind: TracedCall['kind']): OutgoingCall | undefined {
-    return outgoing.isEnabled ? new OutgoingCall(kind, outgoing) : undefined
+    return new OutgoingCall(call, tracer?.call(call))
   }
 
   /** The trace token for a Tsunagi node. */
@@ -127,13 +104,9 @@ export class OutgoingCall {
   }
 
   end(failure?: { readonly error: unknown }): void {
-    if (this.#durations.isEnabled) this.#durations.record(this.#kind, this.#startedAt, failure)
-    const call = this.#call
-    if (call === undefined) return
-
-    this.#inCallerContext?.(() => {
+    this.#inCallerContext(() => {
       this.#span?.end(failure)
-      publishEnd(outgoingChannels, call, this.#startedAt, failure)
+      publishEnd(outgoingChannels, this.#call, this.#startedAt, failure)
     })
   }
 }

@@ -68,7 +68,8 @@ export function call(
 
     const pending = new PendingCall(table, caller, target, terms ?? caller.terms)
     table.deadlines.add(pending, timeout)
-    if (label === GEN_CALL && isApplicationCall()) pending.measure(timeout, reportsFailures)
+    pending.startedAt = table.responseTimes.startOf(pending, timeout)
+    if (label === GEN_CALL && isApplicationCall()) pending.measure(reportsFailures)
     pending.abortOn(signal)
     pending.send(label, request)
     return pending.reply
@@ -101,6 +102,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   readonly ref: Reference
   /** This call's index in the caller's list of pending calls. */
   index = -1
+  startedAt = Number.NaN
   readonly #table: ProcessTable
   readonly #caller: Caller
   readonly #to: Pid | RegisteredName
@@ -116,7 +118,6 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   #outgoing: OutgoingCall | undefined
   /** The server's name in the response times. Undefined if the call is not the application's. */
   #measuredAs: string | undefined
-  #startedAt = Number.NaN
   #reportsFailures = false
 
   constructor(table: ProcessTable, caller: Caller, to: Pid | RegisteredName, terms: DecodeOptions | undefined) {
@@ -146,12 +147,11 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     return this
   }
 
-  /** Makes the call count toward the response times. Call it right after the deadline is set. */
-  measure(timeoutMs: number, reportsFailures: boolean): void {
+  /** Makes the call count toward the response times. */
+  measure(reportsFailures: boolean): void {
     const name = this.#to instanceof Pid ? UNNAMED : this.#to.name.name
     if (KERNEL_SERVERS.has(name)) return
     this.#measuredAs = name
-    this.#startedAt = this.#table.responseTimes.startOf(this, timeoutMs)
     this.#reportsFailures = reportsFailures
   }
 
@@ -160,8 +160,9 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     try {
       const to = this.#to
       const node = nodeOf(to)
-      const { router } = this.#table
-      this.#outgoing = OutgoingCall.begin(this.#table, 'call', () => ({
+      const { router, tracer } = this.#table
+      this.#outgoing = OutgoingCall.begin(tracer, () => ({
+        kind: 'call',
         self: router.nodeAtom.name,
         node: node.name,
         target: to instanceof Pid ? String(to) : to.name.name,
@@ -237,8 +238,9 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   deliverReply(reply: Term, peer?: Atom): void {
     if (peer !== undefined && peer === this.#piggybackNode) this.#hasRemoteMonitor = false
     this.#outgoing?.end()
-    const { conditions, responseTimes } = this.#table
-    if (this.#measuredAs !== undefined) responseTimes.succeeded('server', this.#measuredAs, '', this.#startedAt)
+    const { conditions, durations, responseTimes } = this.#table
+    durations.outgoing.record('call', this.startedAt)
+    if (this.#measuredAs !== undefined) responseTimes.succeeded('server', this.#measuredAs, '', this.startedAt)
     if (conditions.has(FAILING_SERVER)) conditions.clear(FAILING_SERVER, formatTarget(this.#to))
     if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, formatTarget(this.#to))
     this.resolve(reply)
@@ -267,9 +269,10 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   fail(error: unknown, isAborted = false): void {
     if (this.isSettled) return
     this.#outgoing?.end({ error })
+    this.#table.durations.outgoing.record('call', this.startedAt, { error })
     if (this.#measuredAs !== undefined) {
       const outcome = outcomeOf(error, isAborted)
-      this.#table.responseTimes.failed('server', this.#measuredAs, '', this.#startedAt, outcome, error)
+      this.#table.responseTimes.failed('server', this.#measuredAs, '', this.startedAt, outcome, error)
     }
     this.reject(error)
   }

@@ -292,15 +292,18 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
 
     const { served } = this.table.durations
     const reply = served.isEnabled
-      ? served.run(
-          'call',
-          () => this.#label,
-          () => this.#runCallHandler(from, request, message),
-        )
+      ? this.#measureCall(from, request, message)
       : this.#runCallHandler(from, request, message)
     if (isPromiseLike(reply)) return reply.then((value) => sendReply(from, value))
     sendReply(from, reply)
     return undefined
+  }
+
+  #measureCall(from: From, request: Term, message: Tuple) {
+    const { served } = this.table.durations
+    const describe = (): string => this.#label
+    const handle = () => this.#runCallHandler(from, request, message)
+    return served.takesSample() ? served.run('call', describe, handle) : served.runUntimed('call', handle)
   }
 
   #runCallHandler(from: From, request: Term, message: Tuple) {

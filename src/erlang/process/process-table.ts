@@ -41,7 +41,7 @@ export class ProcessTable {
   /** Traces calls, if set. */
   tracer: CallTracer | undefined
   readonly responseTimes: ResponseTimes
-  readonly durations = { outgoing: new CallDurations(), served: new CallDurations() }
+  readonly durations: { readonly outgoing: CallDurations; readonly served: CallDurations }
   readonly references: References
   readonly failures = new ChildFailureLog()
   readonly conditions: Conditions
@@ -59,6 +59,7 @@ export class ProcessTable {
     this.clock = options.clock
     this.deadlines = new CallDeadlines(options.clock)
     this.responseTimes = new ResponseTimes(options.clock)
+    this.durations = { outgoing: new CallDurations(options.clock), served: new CallDurations(options.clock) }
     this.conditions = new Conditions(options.clock)
     this.logger = options.logger
     this.limits = options.limits

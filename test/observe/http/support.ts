@@ -71,7 +71,7 @@ export class FakeNode extends EventEmitter {
       core: {
         processes: {
           responseTimes: { report: () => [] },
-          durations: { outgoing: new CallDurations(), served: new CallDurations() },
+          durations: { outgoing: new CallDurations(this.clock), served: new CallDurations(this.clock) },
         },
       },
     },

@@ -138,6 +138,8 @@ export class Rpc implements NodeService {
     const pending = new PendingResult(rpcRequest, options.terms)
     this.#track(pending, options)
     const trace = isTraced ? this.#startTrace(rpcRequest) : undefined
+    const { outgoing } = this.#core.processes.durations
+    const startedAt = isTraced && outgoing.isEnabled ? outgoing.clock.now() : undefined
 
     if (rpcRequest.peer === this.#core.self) {
       pending.try(() => {
@@ -154,9 +156,11 @@ export class Rpc implements NodeService {
     try {
       const result = await pending.result
       trace?.end()
+      if (startedAt !== undefined) outgoing.record('rpc', startedAt)
       return result
     } catch (error) {
       trace?.end({ error })
+      if (startedAt !== undefined) outgoing.record('rpc', startedAt, { error })
       throw error
     }
   }
@@ -353,7 +357,7 @@ export class Rpc implements NodeService {
   #startTrace({ node, module, name, arity }: RpcRequest): OutgoingCall | undefined {
     const { processes, self } = this.#core
     const target = () => `${module.name}:${name.name}/${arity}`
-    return OutgoingCall.begin(processes, 'rpc', () => ({ self: self.name, node, target: target() }))
+    return OutgoingCall.begin(processes.tracer, () => ({ kind: 'rpc', self: self.name, node, target: target() }))
   }
 
   /** Describes a call that this node makes to itself. */
