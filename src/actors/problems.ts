@@ -1,6 +1,6 @@
 import { errorMessage, errorMessageWithName } from '../base/errors.ts'
 import { FailureStreak } from '../base/failure-streak.ts'
-import { getOrAdd } from '../base/maps.ts'
+import { getOrAdd, setLatest } from '../base/maps.ts'
 import { describeError, isRegisteredError } from '../calls/errors.ts'
 import { OVERLOAD_LOG_INTERVAL_MS, OVERLOAD_TTL_MS } from '../calls/limiter.ts'
 import { FAILING_STARTS, recordFailedStart } from '../store/stalled-work.ts'
@@ -18,6 +18,7 @@ const LOG_INTERVAL_MS = 1000
 const MIN_REPORTED_ALARM_FAILURES = 3
 /** Covers the longest backoff between two attempts, 60 s, plus an attempt that fails slowly. */
 const FAILING_ALARM_TTL_MS = 120_000
+const MAX_FAILING_ALARMS = 1000
 
 /** An actor is overloaded if this many calls are queued, and the first of them has waited this long. */
 const BACKLOG = { calls: 10, waitMs: 2000 }
@@ -44,6 +45,8 @@ export class ActorProblems {
   readonly #backlogReportedAt = new WeakMap<QueueingActor, number>()
   /** By class and hook. */
   readonly #hookFailures = new Map<string, FailureStreak>()
+  /** When each actor's alarm first failed. */
+  readonly #alarmFailedAt = new Map<string, number>()
 
   constructor(environment: HostEnvironment) {
     this.#environment = environment
@@ -158,6 +161,10 @@ export class ActorProblems {
   }
 
   alarmFailed(address: string, attempt: number, error: unknown): void {
+    const now = this.#environment.clock.now()
+    const firstAt = attempt === 1 ? now : (this.#alarmFailedAt.get(address) ?? now)
+    setLatest(this.#alarmFailedAt, address, firstAt, MAX_FAILING_ALARMS)
+
     if (attempt < MIN_REPORTED_ALARM_FAILURES) return
     this.#environment.node.conditions.raise({
       kind: FAILING_ALARM,
@@ -165,12 +172,14 @@ export class ActorProblems {
       message: `the alarm of actor ${address} keeps failing`,
       reason: `attempt ${attempt}: ${errorMessage(error)}`,
       advice: 'Fix the error that onAlarm() throws. The stack trace is in the node log.',
+      age: now - firstAt,
       after: 0,
       ttl: FAILING_ALARM_TTL_MS,
     })
   }
 
   alarmRecovered(address: string): void {
+    this.#alarmFailedAt.delete(address)
     this.#environment.node.conditions.clear(FAILING_ALARM, address)
   }
 

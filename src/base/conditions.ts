@@ -50,6 +50,8 @@ interface RaisedCondition {
   readonly expiresAt: number
 }
 
+/** The default `after` of a condition. */
+export const CONDITION_DELAY_MS = 20_000
 /** The default `ttl` of a condition. */
 export const CONDITION_TTL_MS = 60_000
 /** Above these limits, only some of the conditions are tracked. */
@@ -66,7 +68,7 @@ const RULES = {
   advice: [string, required],
   level: [oneOf('alarm', 'warning', 'notice'), 'alarm'],
   age: [duration, 0],
-  after: [duration, 20_000],
+  after: [duration, CONDITION_DELAY_MS],
   ttl: [duration, CONDITION_TTL_MS],
   peer: [string],
 } as const

@@ -17,7 +17,10 @@ const MAX_SCORES_PER_METHOD = 1000
 export class FailingMethods {
   readonly #core: NodeCore
   /** By method name first, so that a healthy method costs one lookup, and then by the subject of the condition. */
-  readonly #scores = new Map<string, Map<string, { score: number; readonly failedAt: number }>>()
+  readonly #scores = new Map<
+    string,
+    Map<string, { score: number; readonly firstAt: number; readonly failedAt: number }>
+  >()
 
   constructor(core: NodeCore) {
     this.#core = core
@@ -34,8 +37,9 @@ export class FailingMethods {
     // A class that fails as a whole is not reported again for each actor.
     const [subject] = subjectsOf(call).filter((each) => {
       const known = scores.get(each)
-      const score = known === undefined || now - known.failedAt > CONDITION_TTL_MS ? 1 : known.score + 1
-      setLatest(scores, each, { score: Math.min(score, MAX_SCORE), failedAt: now }, MAX_SCORES_PER_METHOD)
+      const isNew = known === undefined || now - known.failedAt > CONDITION_TTL_MS
+      const [score, firstAt] = isNew ? [1, now] : [known.score + 1, known.firstAt]
+      setLatest(scores, each, { score: Math.min(score, MAX_SCORE), firstAt, failedAt: now }, MAX_SCORES_PER_METHOD)
       return score >= MIN_REPORTED_SCORE
     })
     if (subject === undefined) return
@@ -48,6 +52,7 @@ export class FailingMethods {
       reason: `it throws ${name}${code === undefined ? '' : ` (${code})`}`,
       advice:
         "Check the errors that its callers get. If they are intended, register their class in the node's `types`.",
+      age: now - (scores.get(subject)?.firstAt ?? now),
     })
   }
 

@@ -66,8 +66,8 @@ describe('healthy work does not hide', () => {
 
     expect(await callFor(24, ['unknown'])).toEqual([])
     expect(await callFor(24, ['corrupt', 'slow', ''])).toEqual([
-      'actor Cart:corrupt fails at every start',
       'calls to Cart:add/0 of actor Cart:slow keep timing out',
+      'actor Cart:corrupt fails at every start',
     ])
     isBroken = false
     expect(await callFor(2, ['corrupt', 'slow'])).toEqual([])

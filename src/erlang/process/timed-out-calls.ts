@@ -1,4 +1,4 @@
-import { CONDITION_TTL_MS, type Conditions } from '../../base/conditions.ts'
+import { CONDITION_DELAY_MS, CONDITION_TTL_MS, type Conditions } from '../../base/conditions.ts'
 
 /** The kind of condition for a target whose calls time out. Clear it, with the target as its subject, on a reply. */
 export const TIMED_OUT_CALLS = 'timed-out-calls'
@@ -25,8 +25,7 @@ export function recordCallTimeout(
     message: `calls to ${target} keep timing out`,
     reason: `no reply within ${Math.round(timeoutMs)} ms`,
     advice: 'Check that the handler is running and replies. If it needs more time, raise the `timeout` of the calls.',
-    // A caller that retries sequentially cannot fail more often than once per timeout.
-    ttl: timeoutMs + CONDITION_TTL_MS / 2,
+    ...timing(timeoutMs),
     peer,
   })
   return conditions.isReported(kind, target)
@@ -49,6 +48,14 @@ export function recordMissingProvider(conditions: Conditions, target: string, ti
     subject: target,
     message: `calls to ${target} find no provider`,
     advice: 'Check the name, and that a connected node passes it to expose() or hostActors().',
-    ttl: timeoutMs + CONDITION_TTL_MS / 2,
+    ...timing(timeoutMs),
   })
+}
+
+/**
+ * The problem began when the call was made, but a single long timeout must not report it. A caller that retries
+ * sequentially cannot fail more often than once per timeout.
+ */
+function timing(timeoutMs: number): { age: number; after: number; ttl: number } {
+  return { age: timeoutMs, after: timeoutMs + CONDITION_DELAY_MS, ttl: timeoutMs + CONDITION_TTL_MS / 2 }
 }

@@ -17,9 +17,10 @@ import { truncate } from '../shape.ts'
 import { version } from '../version.ts'
 import type { ProcessView, TopicView } from '../view.ts'
 import { getAbsenceTracker } from './absences.ts'
+import { findBacklogs, formatPid, mailboxReports } from './backlogs.ts'
 import { BusyMeter } from './busy-meter.ts'
 import { conditionReports } from './condition-reports.ts'
-import { HIGH_LATENCY_MS, MAILBOX_BACKLOG_THRESHOLD, SLOW_EVENT_LOOP_MS } from './condition-start-times.ts'
+import { HIGH_LATENCY_MS, SLOW_EVENT_LOOP_MS } from './condition-start-times.ts'
 import { Journal, JournalWriter } from './journal.ts'
 import {
   EventLoopMeter,
@@ -34,7 +35,6 @@ import type { ObservedNode } from './observed-node.ts'
 import {
   type FailureReport,
   type LinkReport,
-  type MailboxReport,
   type NodeReport,
   type ProcessesReport,
   type PubSubReport,
@@ -260,14 +260,11 @@ export class Reporter {
   }
 
   #recordConditions(top: readonly ProcessInfo[]): void {
-    const { clock, limits } = internalsOf(this.node)
+    const { clock } = internalsOf(this.node)
     // Observers up to version 0.5.0 judge the event loop by its delay.
     const conditions = (this.#eventLoop.delay?.p99 ?? 0) > SLOW_EVENT_LOOP_MS ? ['slow'] : []
-    for (const { messages, process } of mailboxReports(top)) {
-      if (messages >= MAILBOX_BACKLOG_THRESHOLD) conditions.push(`mailbox ${process}`)
-    }
-    for (const { node, queuedBytes } of this.node.links()) {
-      if (queuedBytes > limits.linkHighWater) conditions.push(`full ${node}`)
+    conditions.push(...findBacklogs(this.node, top))
+    for (const { node } of this.node.links()) {
       if ((this.#roundTrips.of(node)?.last ?? 0) > HIGH_LATENCY_MS) conditions.push(`distant ${node}`)
     }
     getVitals(this.node).onsets.note(conditions, clock.now())
@@ -347,13 +344,6 @@ function failureReports(node: ObservedNode, times: WallTime): FailureReport[] {
     }))
 }
 
-function mailboxReports(top: readonly ProcessInfo[]): MailboxReport[] {
-  return top
-    .filter(({ mailboxLength }) => mailboxLength > 0)
-    .slice(0, REPORT_LIMITS.mailboxes)
-    .map(({ mailboxLength, name, pid }) => ({ process: name ?? formatPid(pid), messages: mailboxLength }))
-}
-
 function tlsReport(link: LinkInfo | undefined): LinkReport['tls'] {
   if (link?.tls === undefined) return null
   const { cipher, peer, protocol } = link.tls
@@ -431,11 +421,6 @@ export function processReport(info: ProcessInfo, times: WallTime): ProcessView {
     startedAt: Math.round((times.ago(age * 1000) ?? 0) / 1000) * 1000,
     trapExit,
   }
-}
-
-/** Formats a pid the way its own node prints it. */
-export function formatPid({ id, serial }: ProcessInfo['pid']): string {
-  return `<0.${id}.${serial}>`
 }
 
 function pubsubReport(pubsub: PubSub): PubSubReport {

@@ -17,10 +17,11 @@ import type {
 } from '../observatory.ts'
 import { type ReportShape, truncate } from '../shape.ts'
 import type { ProcessView, TopicView } from '../view.ts'
+import { formatPid } from './backlogs.ts'
 import type { WallTime } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
 import { MAX_RESPONSE_LENGTH, REPORT_LIMITS, truncateReason } from './report.ts'
-import { formatPid, getReporter, processReport, type Reporter, topTopics } from './reporter.ts'
+import { getReporter, processReport, type Reporter, topTopics } from './reporter.ts'
 import {
   type ActionRequest,
   actionRequest,

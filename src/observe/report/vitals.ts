@@ -4,6 +4,7 @@ import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { DropCause } from '../../pubsub/engine.ts'
 import type { Store } from '../../store/store.ts'
+import { findBacklogs } from './backlogs.ts'
 import { type Blocking, BlockMeter } from './block-meter.ts'
 import { ConditionStartTimes } from './condition-start-times.ts'
 import { ErrorRates } from './error-rates.ts'
@@ -13,7 +14,7 @@ import { FlapDetector, type FlapSeries } from './flap-detector.ts'
 import { HeldLocks } from './held-locks.ts'
 import type { ObservedNode } from './observed-node.ts'
 import { RecentResponses } from './recent-responses.ts'
-import type { VitalsReport } from './report.ts'
+import { REPORT_LIMITS, type VitalsReport } from './report.ts'
 import { type ResourceUsage, readDisks, readMemory } from './resource-usage.ts'
 
 /** The interval between health checks. */
@@ -77,7 +78,7 @@ export class Vitals {
   #isReading = false
   #offset: number
   /**
-   * Condition start times. This class records `store NAME` for blocked or divided stores; the reporter adds the rest.
+   * Condition start times. The reporter adds `slow` and `distant NODE`, which are measured only for an observer.
    */
   readonly onsets = new ConditionStartTimes()
   readonly responses: RecentResponses
@@ -171,10 +172,8 @@ export class Vitals {
     }
     const unhealthy = this.#node.stores().filter(isUnhealthy)
 
-    this.onsets.note(
-      unhealthy.map(({ name }) => `store ${name}`),
-      now,
-    )
+    const { top } = this.#node.survey({ top: REPORT_LIMITS.mailboxes, scan: REPORT_LIMITS.scan })
+    this.onsets.note([...unhealthy.map(({ name }) => `store ${name}`), ...findBacklogs(this.#node, top)], now)
 
     if (!this.#isReading) void this.#readResources(now)
   }

@@ -1,0 +1,25 @@
+import type { ProcessInfo } from '../../erlang/process/process-info.ts'
+import { internalsOf } from '../../node/internals.ts'
+import { MAILBOX_BACKLOG_THRESHOLD } from './condition-start-times.ts'
+import type { ObservedNode } from './observed-node.ts'
+import { type MailboxReport, REPORT_LIMITS } from './report.ts'
+
+/** Names a node's long mailboxes and full send queues, for `ConditionStartTimes`. @param top from `node.survey` */
+export function findBacklogs(node: ObservedNode, top: readonly ProcessInfo[]): string[] {
+  const { linkHighWater } = internalsOf(node).limits
+  const mailboxes = mailboxReports(top).filter(({ messages }) => messages >= MAILBOX_BACKLOG_THRESHOLD)
+  const links = node.links().filter(({ queuedBytes }) => queuedBytes > linkHighWater)
+  return [...mailboxes.map(({ process }) => `mailbox ${process}`), ...links.map((link) => `full ${link.node}`)]
+}
+
+export function mailboxReports(top: readonly ProcessInfo[]): MailboxReport[] {
+  return top
+    .filter(({ mailboxLength }) => mailboxLength > 0)
+    .slice(0, REPORT_LIMITS.mailboxes)
+    .map(({ mailboxLength, name, pid }) => ({ process: name ?? formatPid(pid), messages: mailboxLength }))
+}
+
+/** Formats a pid the way its own node prints it. */
+export function formatPid({ id, serial }: ProcessInfo['pid']): string {
+  return `<0.${id}.${serial}>`
+}

@@ -1,0 +1,39 @@
+import { describe, expect, it } from 'vitest'
+import { Conditions } from '../../src/base/conditions.ts'
+import { TsunagiError } from '../../src/base/errors.ts'
+import { reportFailures } from '../../src/erlang/kernel/rpc/failing-calls.ts'
+import { recordServerFailure } from '../../src/erlang/process/failing-servers.ts'
+import { FakeClock } from '../../src/testing/fake-clock.ts'
+
+const TARGET = 'billing on app@host'
+const raised = new TsunagiError('ERR_RPC_EXCEPTION', 'badarg')
+
+describe.each<[string, string, (conditions: Conditions) => unknown]>([
+  [
+    'RPCs',
+    'it raises an exception',
+    (it) => reportFailures(it, TARGET, 'app@host', Promise.reject(raised)).catch(() => {}),
+  ],
+  ['GenServer calls', 'there is no such process', (it) => recordServerFailure(it, TARGET, 'app@host', true)],
+])('%s to a BEAM node', (_title, reason, fail) => {
+  async function failEvery(intervalMs: number, durationMs: number) {
+    const clock = new FakeClock()
+    const conditions = new Conditions(clock)
+    const since = clock.now()
+    for (let ms = 0; ms < durationMs; ms += intervalMs) {
+      if (ms > 0) clock.advance(intervalMs)
+      await fail(conditions)
+    }
+    return { reported: conditions.list(), since }
+  }
+
+  it('are reported within 45 s if they keep failing', async () => {
+    const { reported, since } = await failEvery(5000, 30_000)
+    expect(reported).toMatchObject([{ message: `calls to ${TARGET} keep failing`, reason, since }])
+  })
+
+  it('are not reported for a restart, or for an occasional bad request', async () => {
+    expect((await failEvery(100, 15_000)).reported).toEqual([])
+    expect((await failEvery(10_000, 120_000)).reported).toEqual([])
+  })
+})
