@@ -29,7 +29,7 @@ export async function measureCalls(rounds) {
   }
   openObservatory(caller).follow(() => {})
 
-  const proxy = /** @type {typeof bench} */ (caller.proxy('bench'))
+  const proxy = /** @type {typeof bench} */ (/** @type {unknown} */ (caller.proxy('bench')))
   const server = { name: 'echo', node: provider.name }
   const workloads = { 'typed call': () => proxy.echo(PAYLOAD), 'GenServer call': () => caller.call(server, PAYLOAD) }
   const setMode = createSwitch(caller, provider)

@@ -1,5 +1,5 @@
-import { hasSubscribers } from 'node:diagnostics_channel'
 import { describe, expect, it } from 'vitest'
+import { internalsOf } from '../../src/node/internals.ts'
 import { openObservatory } from '../../src/observe/cluster-observatory.ts'
 import { Reporter } from '../../src/observe/report/reporter.ts'
 import { startNode, type TsunagiNode } from '../../src/start/tsunagi.ts'
@@ -45,13 +45,13 @@ describe('the history of a node', () => {
     const { clock, node } = await startSingleNode()
     const reporter = new Reporter(node, () => 5_000_000)
     reporter.report({ ...request, watched: true })
-    expect(hasSubscribers('tsunagi:serve:ok')).toBe(true)
+    expect(internalsOf(node).calls.core.processes.durations.served.isEnabled).toBe(true)
     // An observatory without listeners polls every five seconds.
     for (let i = 0; i < 12; i++) {
       clock.advance(5000)
       reporter.report(request)
     }
-    expect(hasSubscribers('tsunagi:serve:ok')).toBe(false)
+    expect(internalsOf(node).calls.core.processes.durations.served.isEnabled).toBe(false)
     await node.close()
   })
 
