@@ -90,7 +90,7 @@ class StorageSchedule extends ScheduledCluster {
   }
 
   applied(process: SimulatedProcess, { operation, version }: LogEntry): void {
-    if (this.options.log !== undefined && process.replica.leading !== undefined && 'writes' in operation) {
+    if (this.options.log !== undefined && process.replica.acceptsWrites && 'writes' in operation) {
       for (const { key, bytes } of operation.writes) {
         const value = bytes && JSON.stringify(decode(bytes))
         this.log(`${version} ${operation.kind} ${JSON.stringify(key)} ${value ?? 'deleted'}`)
