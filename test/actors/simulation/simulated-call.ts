@@ -3,6 +3,7 @@ import type { RoutedCall } from '../../../src/actors/router.ts'
 import type { Invocation } from '../../../src/actors/turn.ts'
 import type { TsunagiError } from '../../../src/base/errors.ts'
 import type { MethodTable } from '../../../src/calls/methods.ts'
+import { isAsyncIterable } from '../../../src/calls/streams.ts'
 import { decodeValue, encodeValue } from '../../../src/calls/wire.ts'
 import type { Term } from '../../../src/erlang/term/index.ts'
 
@@ -12,6 +13,7 @@ export type CallEnd = 'returned' | 'threw' | 'failed'
 /** The node that makes a {@link SimulatedCall}. */
 export interface CallingNode {
   readonly name: string
+  readonly now: number
   sendCall(host: string, attempt: SimulatedAttempt): void
   sendCancel(host: string, attempt: SimulatedAttempt): void
   refused(call: SimulatedCall, host: string, reason: Term): void
@@ -30,6 +32,12 @@ export class SimulatedCall implements RoutedCall {
   mayHaveRun = false
   declined: Map<string, TsunagiError> | undefined
   current: SimulatedAttempt | undefined
+  /** When hosts consider the call expired, on the simulated clock. */
+  deadline = Number.POSITIVE_INFINITY
+  /** Reads the stream that the method returns. It runs on the host, because the links do not carry streams. */
+  consume: ((stream: AsyncIterableIterator<unknown>) => void) | undefined
+  /** Runs before the router learns that the call has failed. */
+  beforeFailure: (() => void) | undefined
   readonly #earlier: SimulatedAttempt[] = []
   readonly #node: CallingNode
 
@@ -39,6 +47,10 @@ export class SimulatedCall implements RoutedCall {
     this.method = method
     this.args = args
     this.caller = node.name
+  }
+
+  get remainingMs(): number {
+    return this.deadline - this.#node.now
   }
 
   attempt(host: string, header: Term): void {
@@ -55,6 +67,7 @@ export class SimulatedCall implements RoutedCall {
   }
 
   fail(error: unknown): void {
+    if (!this.isSettled) this.beforeFailure?.()
     this.#setAside()
     this.#settle('failed', error)
   }
@@ -97,8 +110,12 @@ export class SimulatedAttempt implements Invocation {
     return decodeValue(encodeValue(this.call.args).bytes) as unknown[]
   }
 
+  get remainingMs(): number {
+    return this.call.remainingMs
+  }
+
   isAbandoned(): boolean {
-    return this.isCanceled
+    return this.isCanceled || this.remainingMs <= 0
   }
 
   run(methods: MethodTable, receiver: object): unknown {
@@ -106,7 +123,9 @@ export class SimulatedAttempt implements Invocation {
   }
 
   reply(value: unknown): void {
-    this.#finish('returned', decodeValue(encodeValue(value).bytes))
+    const isStream = isAsyncIterable(value)
+    if (isStream) this.call.consume?.(value as AsyncIterableIterator<unknown>)
+    this.#finish('returned', isStream ? undefined : decodeValue(encodeValue(value).bytes))
   }
 
   explainDelay(): void {}

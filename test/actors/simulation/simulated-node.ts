@@ -1,10 +1,12 @@
 import type { ActorNode } from '../../../src/actors/actor.ts'
 import { Alarms } from '../../../src/actors/alarms.ts'
 import { Gateway } from '../../../src/actors/connections/gateway.ts'
+import { HostWatcher } from '../../../src/actors/connections/host-watcher.ts'
+import type { MessageSequence } from '../../../src/actors/connections/message-call.ts'
 import type { GatewayLinks } from '../../../src/actors/connections/outlet.ts'
 import type { HostEnvironment } from '../../../src/actors/environment.ts'
 import { ActorHost } from '../../../src/actors/host.ts'
-import { HostedClass } from '../../../src/actors/hosted-class.ts'
+import type { HostedClass } from '../../../src/actors/hosted-class.ts'
 import { WAKE_METHOD } from '../../../src/actors/protocol.ts'
 import { ActorRouter } from '../../../src/actors/router.ts'
 import { StorageCleanup } from '../../../src/actors/storage-cleanup.ts'
@@ -12,19 +14,20 @@ import type { Clock } from '../../../src/base/clock.ts'
 import { Conditions } from '../../../src/base/conditions.ts'
 import { TsunagiError } from '../../../src/base/errors.ts'
 import { defaultLimits } from '../../../src/base/limits.ts'
-import { silentLogger } from '../../../src/base/logger.ts'
+import { type Logger, silentLogger } from '../../../src/base/logger.ts'
 import { PeerHealth } from '../../../src/base/peer-health.ts'
 import { decodeValue, encodeValue, type WireMessage } from '../../../src/calls/wire.ts'
 import type { Term } from '../../../src/erlang/term/index.ts'
 import { RECORD_PREFIX } from '../../../src/store/engine/actor-keys.ts'
+import type { Delete, Put } from '../../../src/store/engine/engine.ts'
 import { pickOwner } from '../../../src/store/locks/rendezvous-hash.ts'
 import type { Random } from '../../support/random.ts'
 import type { SimulatedLinks } from '../../support/simulated-links.ts'
-import { Ledger, type LedgerWorld } from './ledger.ts'
 import type { ModelStore } from './model-store.ts'
-import { createRoomClass } from './room.ts'
 import { type CallEnd, type CallingNode, type SimulatedAttempt, SimulatedCall } from './simulated-call.ts'
 
+/** The earliest wall clock of any node when a simulation starts. */
+export const EPOCH_MS = 1_700_000_000_000
 const WAKE_TIMEOUT_MS = 5000
 const EVENT_TIMEOUT_MS = 60_000
 const FLUSH_TIMEOUT_MS = 3000
@@ -39,9 +42,17 @@ export interface World {
   /** Whether the store may be slow, return old values and lose replies. */
   readonly isFaulty: boolean
   at(delay: number, run: () => void): void
-  started(id: string, fence: number): void
-  readStorage(found: readonly unknown[], expected: readonly unknown[]): void
   violated(message: string): void
+}
+
+/** What differs between the nodes of different tests. */
+export interface NodeSetup {
+  classes(node: SimulatedNode): HostedClass[]
+  readonly logger?: Logger
+  /** Whether hosts know the deadlines of calls. Otherwise only a cancellation, which can be late, ends a call there. */
+  readonly sendsDeadlines?: boolean
+  /** Called when the host submits writes. The result is called if the store applies them. */
+  submitted?(node: SimulatedNode, writes: readonly (Put | Delete)[]): () => void
 }
 
 /** One run of a process with the real host, router and alarms, on a simulated clock, network and store. */
@@ -51,7 +62,9 @@ export class SimulatedNode implements CallingNode {
   readonly host: ActorHost
   readonly alarms: Alarms
   readonly gateway: Gateway
+  readonly watcher: HostWatcher
   readonly cleanup: StorageCleanup
+  readonly clock: Clock
   isAlive = true
   isLeaving = false
   /** The lease that this node believes it holds. */
@@ -59,6 +72,7 @@ export class SimulatedNode implements CallingNode {
   /** A lease that this node can tell has expired, by looking at its clock. */
   expiredLease: string | undefined
   readonly #world: World
+  readonly #setup: NodeSetup
   readonly #caller: number
   readonly #router: ActorRouter
   readonly #wallOffset: number
@@ -67,38 +81,41 @@ export class SimulatedNode implements CallingNode {
   #hosts: string[] = []
   readonly #outgoing = new Map<SimulatedCall, (end: CallEnd, value: unknown) => void>()
   readonly #incoming = new Map<SimulatedAttempt, string>()
+  readonly #lastMessages = new WeakMap<MessageSequence, SimulatedCall>()
   readonly #pings = new Map<string, () => void>()
   /** Defined while the process is frozen: the events that have come due. */
   #backlog: (() => void)[] | undefined
   #leases = 0
   #channels = 0
 
-  constructor(world: World, name: string, incarnation: number, idleTimeout: number) {
+  constructor(world: World, name: string, incarnation: number, setup: NodeSetup) {
     this.#world = world
+    this.#setup = setup
     this.name = name
     this.incarnation = `${name}#${incarnation}`
     this.#caller = incarnation
-    this.#wallOffset = 1_700_000_000_000 + world.random.below(2000)
+    this.#wallOffset = EPOCH_MS + world.random.below(2000)
 
     const clock = this.#createClock()
+    this.clock = clock
     const environment = this.#createEnvironment(clock)
     this.host = new ActorHost(environment)
-    this.host.add(new HostedClass('Ledger', this.#createClass(), { idleTimeout, errors: {} }))
-    const Room = createRoomClass(world, () => this.#pause())
-    this.host.add(new HostedClass('Room', Room, { idleTimeout, errors: {} }))
+    for (const type of setup.classes(this)) this.host.add(type)
     this.gateway = this.#createGateway()
 
+    const health = new PeerHealth(clock, (peer) => {
+      return new Promise<void>((resolve) => {
+        this.#pings.set(peer, resolve)
+        this.#send(peer, (node) => node.#send(name, () => resolve()))
+      })
+    })
+    this.watcher = new HostWatcher(this.gateway, health, clock, name)
     this.#router = new ActorRouter({
       caller: this.#caller,
       clock,
       hosts: () => this.#hosts,
       isConnected: (peer) => peer === name || this.#peers.has(peer),
-      health: new PeerHealth(clock, (peer) => {
-        return new Promise<void>((resolve) => {
-          this.#pings.set(peer, resolve)
-          this.#send(peer, (node) => node.#send(name, () => resolve()))
-        })
-      }),
+      health,
     })
     const isResponsible = (address: string): boolean => pickOwner(this.#hosts, address) === name
     const callWake = (address: string): Promise<unknown> =>
@@ -112,6 +129,14 @@ export class SimulatedNode implements CallingNode {
       isResponsible,
       wake: (address, isTakeover) => (isTakeover ? callWake(address) : this.host.wake(address, callWake)),
     })
+  }
+
+  get now(): number {
+    return this.#world.now
+  }
+
+  wallClock(): number {
+    return this.#wallOffset + this.now
   }
 
   /** Runs an event in this process: now, when it thaws, or never. */
@@ -156,6 +181,11 @@ export class SimulatedNode implements CallingNode {
     this.#announce()
     this.#world.at(this.#world.random.below(300), () => this.#world.store.leases.delete(lease))
     this.after(this.#world.random.below(500), () => this.acquireLease())
+  }
+
+  /** Whether this node knows of another host. */
+  get hasSuccessor(): boolean {
+    return this.#hosts.some((host) => host !== this.name)
   }
 
   async leave(): Promise<void> {
@@ -220,8 +250,11 @@ export class SimulatedNode implements CallingNode {
     args: readonly unknown[],
     timeout: number,
     done: (end: CallEnd, value: unknown) => void,
+    prepare?: (call: SimulatedCall) => void,
   ): void {
     const call = new SimulatedCall(this, address, method, args)
+    if (this.#setup.sendsDeadlines) call.deadline = this.now + timeout
+    prepare?.(call)
     this.#outgoing.set(call, done)
     this.after(timeout, () => call.isSettled || call.fail(undefined))
     this.#router.dispatch(call)
@@ -263,13 +296,24 @@ export class SimulatedNode implements CallingNode {
       creation: this.#caller,
       createId: () => `${this.incarnation}-${++this.#channels}`,
       warn: () => {},
-      call: (address, method, args) =>
+      call: (address, method, args, sequence) =>
         new Promise((resolve, reject) => {
-          this.call(address, method, args, EVENT_TIMEOUT_MS, (end, value) =>
-            (end === 'returned' ? resolve : reject)(value),
-          )
+          const done = (end: CallEnd, value: unknown): void => (end === 'returned' ? resolve : reject)(value)
+          this.call(address, method, args, EVENT_TIMEOUT_MS, done, (call) => sequence && this.#chain(call, sequence))
         }),
     })
+  }
+
+  /** Stands in for `MessageCall`, which needs a real node: a failed message first fails its socket's later ones. */
+  #chain(call: SimulatedCall, sequence: MessageSequence): void {
+    const previous = this.#lastMessages.get(sequence)
+    this.#lastMessages.set(sequence, call)
+    call.beforeFailure = () => (sequence.isBroken = true)
+    if (previous === undefined) return
+    previous.beforeFailure = () => {
+      sequence.isBroken = true
+      call.fail(undefined)
+    }
   }
 
   #createGatewayLinks(): GatewayLinks {
@@ -312,10 +356,10 @@ export class SimulatedNode implements CallingNode {
       node: { name: this.name, conditions: new Conditions(clock) } as ActorNode,
       caller: this.#caller,
       clock,
-      logger: silentLogger,
+      logger: this.#setup.logger ?? silentLogger,
       gateways: () => this.#createGatewayLinks(),
       limits: { ...defaultLimits, actors: 100, actorMailbox: 1000, actorStateBytes: 100_000, actorWriteBytes: 100_000 },
-      wallClock: () => this.#wallOffset + world.now,
+      wallClock: () => this.wallClock(),
       later: (run) => this.after(0, run),
       hostLock: () => (this.lease === this.expiredLease ? undefined : this.lease),
       locate: (lease) => this.#askStore(() => store.leases.get(lease)),
@@ -323,7 +367,14 @@ export class SimulatedNode implements CallingNode {
       read: (key) =>
         this.#askStore(() => store.read(key, key.startsWith(RECORD_PREFIX) && world.isFaulty && random.chance(0.1))),
       range: (range) => this.#askStore(() => store.range(range)),
-      submit: (writes) => this.#askStore(() => store.apply(writes)),
+      submit: (writes) => {
+        const applied = this.#setup.submitted?.(this, writes)
+        return this.#askStore(() => {
+          const version = store.apply(writes)
+          applied?.()
+          return version
+        })
+      },
       requestReceipt: (to, address, caller) =>
         this.#send(to, (node) => {
           const oldest = node.#router.oldestUnsettled(address)
@@ -354,21 +405,5 @@ export class SimulatedNode implements CallingNode {
         }
       })
     })
-  }
-
-  #pause(): Promise<void> {
-    return new Promise((resolve) => this.after(this.#world.random.next() ** 3 * 200, resolve))
-  }
-
-  #createClass(): new () => Ledger {
-    const world: LedgerWorld = {
-      pause: () => this.#pause(),
-      wallClock: () => this.#wallOffset + this.#world.now,
-      started: (id, fence) => this.#world.started(id, fence),
-      readStorage: (found, expected) => this.#world.readStorage(found, expected),
-    }
-    return class extends Ledger {
-      protected readonly world = world
-    }
   }
 }
