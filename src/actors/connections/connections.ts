@@ -74,6 +74,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   readonly #touched = new Set<HostedConnection>()
   readonly #keptData = new KeptData({
     store: (connection, turn) => this.#store(connection, turn),
+    encode: (connection) => this.#encode(connection),
     warnOnce: (kind, message) => this.#host.problems.warnOnce(this, kind, message),
   })
   /** The output of the running turn. */
@@ -166,22 +167,19 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
 
   turnEnded({ isError, name }: Turn, actor: object | undefined): void {
     this.#outbox = undefined
-    if (isError) this.#keptData.subject?.rollBack()
-    this.#keptData.subject = undefined
+    if (isError) this.#keptData.rollBack(this.#touched)
+    else if (this.#touched.size > 0) this.#touched.clear()
+    this.#keptData.turnEnded()
     if (name === 'onStart' && !isError) this.#started(actor as object)
-    if (this.#touched.size === 0) return
-    if (isError) for (const connection of this.#touched) connection.rollBack()
-    this.#touched.clear()
   }
 
   /** Returns whether the connection had changed. */
   #store(connection: HostedConnection, turn: Turn): boolean {
     if (connection.isRemoved) return false
     const previous = connection.snapshot
-    const snapshot = connection.encode()
+    const snapshot = this.#encode(connection)
     if (snapshot === previous) return false
 
-    if (connection.isOpen) this.#checkSize(snapshot)
     // The turn's code has returned, but this write is still a part of the turn.
     turn.isUntracked = true
     this.#storage.put(connection.id, snapshot)
@@ -190,9 +188,12 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     return true
   }
 
-  #checkSize({ bytes: { length } }: EncodedTerm): void {
+  /** @throws EncodeError; TsunagiError `ERR_LIMIT` */
+  #encode(connection: HostedConnection): EncodedTerm {
+    const encoded = connection.encode()
+    const { length } = encoded.bytes
     const { connectionDataBytes } = this.#host.environment.limits
-    if (length <= connectionDataBytes) return
+    if (encoded === connection.snapshot || !connection.isOpen || length <= connectionDataBytes) return encoded
     const message = `a connection of ${this.address} would store ${length} bytes, and the limit is ${connectionDataBytes}`
     throw new TsunagiError('ERR_LIMIT', `${message} (limits.connectionDataBytes)`)
   }
@@ -227,6 +228,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   close(connection: HostedConnection, status: CloseStatus): void {
     if (this.#activation.turn === undefined) this.#runNext(CLEANUP, [connection], () => this.close(connection, status))
     else if (connection.isOpen) {
+      this.#keptData.checkpoint(connection)
       this.#touched.add(connection)
       connection.closing = status
       this.#output([connection], status)
@@ -234,6 +236,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   }
 
   touch(connection: HostedConnection): void {
+    if (this.#activation.running !== undefined) this.#keptData.checkpoint(connection)
     this.#touched.add(connection)
     this.#keptData.add(connection)
   }
@@ -327,6 +330,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   #runHook(hook: Hook, connection: HostedConnection, ...args: readonly unknown[]): unknown {
     const turn = this.#turn
     this.#keptData.subject = connection
+    this.#keptData.checkpoint(connection)
     turn.addEffect({ rollBack: () => this.#hookFailed(hook, connection, turn.outcome) })
     this.#host.problems.watchHook(this.address, hook, turn)
     const result = this.#actor?.[hook](connection, ...args)

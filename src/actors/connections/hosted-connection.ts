@@ -94,12 +94,11 @@ export class HostedConnection implements Connection {
     return this.#replaced?.findWrite(this.#data)
   }
 
-  /** Replaces only the objects that have changed, because the actor may refer to the others. */
-  rollBack(): void {
-    if (this.snapshot === undefined) return
+  /** Returns to a stored form. Only the objects that have changed are replaced, because the actor may refer to the others. */
+  rollBack({ bytes }: EncodedTerm): void {
     // Nothing is lost if a failed turn has written to a replaced object.
     this.findLostWrite()
-    const [, , , closing, data] = decodeValue(this.snapshot.bytes, VALUE_TERMS, this.#owner.types) as StoredConnection
+    const [, , , closing, data] = decodeValue(bytes, VALUE_TERMS, this.#owner.types) as StoredConnection
     this.closing = closing
     this.#replaced ??= new ReplacedObjects(this.#owner.types)
     this.#data = this.#replaced.restore(this.#data, data, 'connection.data')

@@ -52,6 +52,10 @@ class Quiz extends ConnectedActor<Player> {
     throw new Error('failed')
   }
 
+  changeDirectly(changes: readonly Player[]): void {
+    for (const [i, { data }] of this.connections.entries()) Object.assign(data, changes[i])
+  }
+
   where(): string {
     return this.node.name
   }
@@ -124,6 +128,25 @@ describe('a change through a kept reference to connection.data', () => {
     ada.say('')
     await ada.next()
     expect([await quiz.scores(), warnings()]).toEqual([[1], [expect.stringContaining('old copy of connection.data')]])
+  })
+
+  it.for([0, 5])('is not undone by a later method that adds %i and fails', async (change) => {
+    const { caller, quiz, warnings } = await startQuiz(1)
+    // Only a class's first turns are all sampled.
+    await Promise.all(range(200).map(() => quiz.where()))
+    await quiz.reward()
+    await expect(quiz.fail(change)).rejects.toThrow('failed')
+
+    expect(warnings()).toEqual([expect.stringContaining('changed through a kept reference')])
+    await caller.stopActor('Quiz', 'a')
+    expect(await quiz.scores()).toEqual([10])
+  })
+
+  it('is not undone by a failing method if a timer has made it, unless it cannot be stored', async () => {
+    const { quiz } = await startQuiz(2)
+    lastInstance.changeDirectly([{ score: 1 }, { score: 1, extra: () => {} }])
+    await expect(quiz.fail(5)).rejects.toThrow('failed')
+    expect(await quiz.scores()).toEqual([1, 0])
   })
 
   it('is reported without failing the hook if it cannot be stored', async () => {
