@@ -29,6 +29,9 @@ export class TestSocket implements ActorSocket {
   readonly closed: Promise<{ code: number; reason: string }>
   readonly #listeners: [type: string, listener: (event: object) => void][] = []
   readonly #closing = deferred<{ code: number; reason: string }>()
+  /** The events that the node has not read yet, because it has paused the socket. */
+  readonly #unread: [type: string, event: object][] = []
+  #isPaused = false
   #changed = deferred()
   #lastRead = -1
 
@@ -36,11 +39,11 @@ export class TestSocket implements ActorSocket {
     this.closed = this.#closing.promise
   }
 
-  /** Sends messages as the client. Like a WebSocket, it discards them if the socket is closed. */
+  /** Sends messages as the client. As with `ws`, they wait while the socket is paused, and are discarded if it is closed. */
   say(...messages: (ConnectionMessage | ArrayBuffer)[]): void {
     for (const message of messages) {
       const data = typeof message === 'string' ? message : Buffer.from(new Uint8Array(message))
-      if (this.readyState === OPEN) this.#emit('message', { data })
+      if (this.readyState === OPEN) this.#deliver('message', { data })
     }
   }
 
@@ -77,7 +80,18 @@ export class TestSocket implements ActorSocket {
     this.readyState = CLOSED
     this.#closing.resolve({ code, reason })
     this.#notify()
-    queueMicrotask(() => this.#emit('close', { code, reason }))
+    queueMicrotask(() => this.#deliver('close', { code, reason }))
+  }
+
+  /** Called by the node, to stop reading from a client that is faster than its actor. */
+  pause(): void {
+    this.#isPaused = true
+  }
+
+  /** Called by the node, to continue reading. */
+  resume(): void {
+    this.#isPaused = false
+    this.#flush()
   }
 
   /** Called by the node, to listen to the client. */
@@ -85,8 +99,16 @@ export class TestSocket implements ActorSocket {
     this.#listeners.push([type, listener])
   }
 
-  #emit(type: string, event: object): void {
-    for (const [each, listener] of this.#listeners) if (each === type) listener(event)
+  #deliver(type: string, event: object): void {
+    this.#unread.push([type, event])
+    this.#flush()
+  }
+
+  #flush(): void {
+    while (!this.#isPaused && this.#unread.length > 0) {
+      const [type, event] = this.#unread.shift() as [string, object]
+      for (const [each, listener] of this.#listeners) if (each === type) listener(event)
+    }
   }
 
   #notify(): void {
