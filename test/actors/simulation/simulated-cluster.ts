@@ -78,7 +78,7 @@ export abstract class SimulatedCluster implements World {
     if (this.#violation !== undefined) throw new Error(`seed ${this.#seed}, at ${this.now} ms: ${this.#violation}`)
   }
 
-  protected check(check: () => void): void {
+  check(check: () => void): void {
     try {
       check()
     } catch (error) {

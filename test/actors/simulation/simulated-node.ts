@@ -12,7 +12,7 @@ import { ActorRouter } from '../../../src/actors/router.ts'
 import { StorageCleanup } from '../../../src/actors/storage-cleanup.ts'
 import type { Clock } from '../../../src/base/clock.ts'
 import { Conditions } from '../../../src/base/conditions.ts'
-import { TsunagiError } from '../../../src/base/errors.ts'
+import { hasCode, TsunagiError } from '../../../src/base/errors.ts'
 import { defaultLimits } from '../../../src/base/limits.ts'
 import { type Logger, silentLogger } from '../../../src/base/logger.ts'
 import { PeerHealth } from '../../../src/base/peer-health.ts'
@@ -104,6 +104,7 @@ export class SimulatedNode implements CallingNode {
     this.gateway = this.#createGateway()
 
     const health = new PeerHealth(clock, (peer) => {
+      if (peer !== name && !this.#peers.has(peer)) return undefined
       return new Promise<void>((resolve) => {
         this.#pings.set(peer, resolve)
         this.#send(peer, (node) => node.#send(name, () => resolve()))
@@ -381,7 +382,10 @@ export class SimulatedNode implements CallingNode {
           if (node.#caller === caller) node.#send(this.name, () => this.host.find(address)?.acknowledge(caller, oldest))
         }),
       sendProbe: () => {},
-      started: (_, failure) => failure && world.violated(`a start failed: ${failure.error}`),
+      started: (_, failure) => {
+        // A freeze can make `onStart` outlast `turnTimeout`.
+        if (failure && !hasCode(failure.error, 'ERR_TIMEOUT')) world.violated(`a start failed: ${failure.error}`)
+      },
     }
   }
 

@@ -1,0 +1,92 @@
+import { afterEach, describe, expect, it, vi } from 'vitest'
+import { BackgroundTask } from '../../../src/actors/background.ts'
+import { Connections } from '../../../src/actors/connections/connections.ts'
+import { HostWatcher } from '../../../src/actors/connections/host-watcher.ts'
+import { KeptData } from '../../../src/actors/connections/kept-data.ts'
+import { ActorRecord } from '../../../src/actors/record.ts'
+import { ReplyCache } from '../../../src/actors/reply-cache.ts'
+import { ActorState } from '../../../src/actors/state.ts'
+import { HostedStorage } from '../../../src/actors/storage.ts'
+import { TurnTimes } from '../../../src/actors/turn-times.ts'
+import { seed } from '../../support/seed.ts'
+import type { ModelTurn } from './model.ts'
+import { checkProgram } from './run-program.ts'
+
+/** The number of programs. `npm run check:actors` runs many more. */
+const RUNS = Number(process.env.TSUNAGI_MODEL_RUNS ?? 40)
+
+afterEach(() => void vi.restoreAllMocks())
+
+describe('random actor programs', () => {
+  it('behave like the model of the manual', { timeout: 60_000 + RUNS * 1000 }, async () => {
+    const committed = new Map<string, number>()
+    for (let run = 0; run < RUNS; run++) {
+      for (const { cause, isCommitted, script } of await checkProgram(seed + run)) {
+        const kinds = isCommitted ? [cause.kind, ...script.map(([kind]) => kind)] : []
+        for (const kind of kinds) committed.set(kind, (committed.get(kind) ?? 0) + 1)
+      }
+    }
+
+    const seen = Object.fromEntries(committed)
+    process.stdout.write(`Actor model, ${RUNS} programs from seed ${seed}: ${JSON.stringify(seen)}\n`)
+    // Programs in which nothing happens would prove nothing.
+    const expected = [
+      'call',
+      'onMessage',
+      'onReattach',
+      'onAlarm',
+      'runExclusive',
+      'put',
+      'read',
+      'background',
+      'delete',
+    ]
+    expect(expected.filter((kind) => (seen[kind] ?? 0) < RUNS / 4)).toEqual([])
+  })
+
+  it('do the same for the same seed', async () => {
+    const summarize = (turns: readonly ModelTurn[]) => turns.map(({ cause, data, outcome }) => [cause, data, outcome])
+    expect(summarize(await checkProgram(seed))).toEqual(summarize(await checkProgram(seed)))
+  })
+})
+
+function disable<T extends object>(prototype: T, method: keyof T & string, result?: unknown): void {
+  vi.spyOn(prototype as Record<string, () => unknown>, method as string).mockReturnValue(result)
+}
+
+const MUTATIONS: readonly [without: string, violation: RegExp, apply: () => void][] = [
+  ['the rollback of the state', /saw the state/, () => disable(ActorState.prototype, 'rollBack')],
+  ['the deletion of data', /saw the (state|storage)/, () => disable(ActorRecord.prototype, 'clear')],
+  ['the rollback of storage writes', /saw the storage/, () => disable(HostedStorage.prototype, 'rollBack')],
+  ['stored replies', /changed the data after/, () => disable(ReplyCache.prototype, 'toStored', [])],
+  ['background work', /dropped silently/, () => disable(BackgroundTask.prototype, 'committed')],
+  ['the check of kept data', /saw the data of/, () => disable(KeptData.prototype, 'check')],
+  ['receipts for large replies', /still being written/, () => disable(ReplyCache.prototype, 'acknowledge')],
+  ['estimates of durations', /overloaded/, () => disable(TurnTimes.prototype, 'estimate', 0)],
+  ['the watch on frozen hosts', /hears no ticks/, () => disable(HostWatcher.prototype, 'start')],
+  ['the sweep of connections', /hears no ticks/, () => disable(Connections.prototype, 'sweep', false)],
+  [
+    'the memory of deletions',
+    /came back/,
+    () => void vi.spyOn(ActorRecord.prototype, 'expires', 'get').mockReturnValue(false),
+  ],
+]
+
+describe('the model', { tags: ['long'], timeout: 300_000 }, () => {
+  it.for(MUTATIONS)('finds a violation without %s', async ([, violation, apply]) => {
+    apply()
+
+    let found = ''
+    for (let run = 0; run < 2000 && !violation.test(found); run++) {
+      found = await checkProgram(run).then(
+        () => '',
+        (error: Error) => error.message,
+      )
+      // Spies remember their calls.
+      vi.clearAllMocks()
+    }
+
+    expect(found).toMatch(violation)
+    expect(found).toMatch(/The program of seed \d+:\n\{"conditions"/)
+  })
+})

@@ -1,0 +1,159 @@
+// Compares what one actor's instances do and see with the model.
+import { isDeepStrictEqual } from 'node:util'
+import { RECORD_PREFIX } from '../../../src/store/engine/actor-keys.ts'
+import type { Put } from '../../../src/store/engine/engine.ts'
+import { EPOCH_MS, type SimulatedNode, type World } from '../simulation/simulated-node.ts'
+import { type Cause, type Data, ModelActor, type ModelInstance, ModelTurn } from './model.ts'
+import type { Script } from './program.ts'
+
+/** A host logs each kind of problem at most once in this time. */
+const LOG_INTERVAL_MS = 1000
+
+/** The `data` of a connection. */
+export interface ClientData {
+  readonly client: string
+  handled: number
+}
+
+export interface ObservedWorld extends World {
+  /** All turns so far. A turn's id is its position, from 1. */
+  readonly turns: ModelTurn[]
+  check(check: () => void): void
+}
+
+/** The model of one actor, and what the application has asked of it. */
+export class ActorObserver {
+  readonly address: string
+  readonly model = new ModelActor()
+  readonly instances: InstanceObserver[] = []
+  /** The calls and clients that have no answer yet, and may therefore start the actor. */
+  readonly requests = new Set<number | string>()
+  /** The number of unanswered `deleteActor` calls. */
+  deleteRequests = 0
+  /** How many commits have left the record without data. */
+  emptyCommits = 0
+  /** Called after each commit of an instance. */
+  onCommit = (_instance: InstanceObserver): void => {}
+  readonly #world: ObservedWorld
+  /** A write is submitted again if another record has failed its batch. */
+  readonly #commits = new WeakMap<Put, () => void>()
+
+  constructor(world: ObservedWorld, address: string) {
+    this.#world = world
+    this.address = address
+  }
+
+  get record(): Uint8Array | undefined {
+    return this.#world.store.read(RECORD_PREFIX + this.address, false)?.bytes
+  }
+
+  start(node: SimulatedNode, fence: number): InstanceObserver {
+    const { applied, handled, isDeleted } = this.model
+    const isWanted = (request: number | string) => !applied.has(request as number) && !handled.has(request as string)
+    // "Alarms and closing sockets never start a deleted actor."
+    if (isDeleted && ![...this.requests].some(isWanted)) this.#world.violated(`the deleted ${this.address} came back`)
+    if (fence <= (this.instances.at(-1)?.fence ?? 0)) this.#world.violated(`the fence ${fence} is not new`)
+
+    const instance = new InstanceObserver(this.#world, node, fence, this.model.start())
+    this.instances.push(instance)
+    return instance
+  }
+
+  /** A write of the record must contain every turn that has ended. Returns what happens if the store applies it. */
+  submitted(node: SimulatedNode, write: Put): () => void {
+    const fence = node.host.find(this.address)?.fence
+    const instance = this.instances.findLast((each) => each.fence === fence)
+    const count = instance?.model.changes.length ?? 0
+    const commit = this.#commits.get(write) ?? (() => this.#committed(instance, count, write.ttl !== undefined))
+    this.#commits.set(write, commit)
+    return commit
+  }
+
+  #committed(instance: InstanceObserver | undefined, count: number, expires: boolean): void {
+    const { model } = this
+    if (instance !== undefined) this.#world.check(() => model.commit(instance.model, count))
+    if (instance !== undefined) this.onCommit(instance)
+    if (!expires) return
+
+    this.emptyCommits++
+    if (model.isEmpty) return
+    if (this.deleteRequests > 0) model.delete(instance?.model)
+    else this.#world.violated(`${this.address} has data, but its record expires`)
+  }
+}
+
+/** The model of one instance. */
+export class InstanceObserver {
+  readonly node: SimulatedNode
+  readonly fence: number
+  readonly model: ModelInstance
+  readonly turns: ModelTurn[] = []
+  /** The id of the last turn that has succeeded. */
+  lastTurnId = -1
+  readonly #world: ObservedWorld
+  /** The turns whose background work has not started, with the time at which each ended. */
+  readonly #waitingWork = new Map<ModelTurn, number>()
+  #running: ModelTurn | undefined
+
+  constructor(world: ObservedWorld, node: SimulatedNode, fence: number, model: ModelInstance) {
+    this.#world = world
+    this.node = node
+    this.fence = fence
+    this.model = model
+  }
+
+  /** Whether the instance is live, and has a turn or a commit in progress. */
+  isBusy(address: string): boolean {
+    const isLive = this.node.isAlive && this.node.host.find(address)?.fence === this.fence
+    return isLive && (this.#running !== undefined || this.model.committed < this.model.changes.length)
+  }
+
+  began(cause: Cause, script: Script): ModelTurn {
+    const world = this.#world
+    const turn = new ModelTurn(world.turns.length + 1, this.model, cause, script)
+    world.turns.push(turn)
+    this.turns.push(turn)
+
+    const isDue = EPOCH_MS + (turn.before.alarm ?? Number.POSITIVE_INFINITY) <= this.node.wallClock()
+    if (cause.kind === 'onAlarm' && !isDue) world.violated(`onAlarm ran with the alarm at ${turn.before.alarm}`)
+    if (this.#running !== undefined) world.violated(`turn ${turn.id} started during turn ${this.#running.id}`)
+    if (this.model.isDeleted && cause.kind !== 'onStop') world.violated(`${cause.kind} ran after the deletion`)
+    this.#running = turn
+    return turn
+  }
+
+  saw(turn: ModelTurn, seen: Partial<Data>, connections: readonly ClientData[]): void {
+    // The manual does not say what `onStop` sees after a deletion, which may be one that is not committed yet.
+    const actual = this.model.isDeleted ? {} : turn.cause.kind === 'onStop' ? { state: seen.state } : seen
+    const compare = (what: string, found: unknown, expected: unknown): void => {
+      if (isDeepStrictEqual(found, expected)) return
+      const difference = `${JSON.stringify(found)} instead of ${JSON.stringify(expected)}`
+      this.#world.violated(`turn ${turn.id} (${turn.cause.kind}) saw the ${what} ${difference}`)
+    }
+
+    for (const [part, value] of Object.entries(actual)) compare(part, value, turn.data[part as keyof Data])
+    for (const { client, handled } of connections) compare(`data of ${client}`, handled, turn.data.connections[client])
+  }
+
+  ended(turn: ModelTurn, outcome: 'succeeded' | 'failed'): void {
+    turn.end(outcome)
+    this.#running = undefined
+    if (outcome === 'failed') return
+    this.lastTurnId = turn.id
+    if (turn.has('background')) this.#waitingWork.set(turn, this.#world.now)
+  }
+
+  /** "Background work starts once its method has been committed", and then with a live signal. */
+  workStarted(turn: ModelTurn, signal: AbortSignal): void {
+    const isFirst = this.#waitingWork.delete(turn)
+    if (!isFirst || !turn.isCommitted) this.#world.violated(`the work of turn ${turn.id} started twice or too early`)
+    if (signal.aborted && this.node.isAlive) this.#world.violated(`the work of turn ${turn.id} started aborted`)
+  }
+
+  /** "The host logs a warning if any work cannot start." @param warnedAt when the host last warned about such work */
+  findDroppedWork(warnedAt: number): ModelTurn | undefined {
+    return [...this.#waitingWork].find(
+      ([turn, endedAt]) => turn.isCommitted && warnedAt < endedAt - LOG_INTERVAL_MS,
+    )?.[0]
+  }
+}

@@ -1,0 +1,181 @@
+import { hasCode } from '../../../src/base/errors.ts'
+import { ConnectedActor, type Connection } from '../../../src/index.ts'
+import { EPOCH_MS, type SimulatedNode } from '../simulation/simulated-node.ts'
+import type { Cause, ModelTurn } from './model.ts'
+import type { ClientData, InstanceObserver } from './observer.ts'
+import { type Program, type Script, SLOW_MS, type Step, WORK_MS } from './program.ts'
+
+const TICK_MS = 1000
+const LARGE_REPLY_BYTES = 5000
+const STREAM_ITEMS = 3
+
+type Client = Connection<ClientData>
+
+/** The end of a large reply, which can be found in a stored record. */
+export function largeReplyMarker(turnId: number): string {
+  return `large reply of turn ${turnId}.`
+}
+
+/** An actor that runs a program's scripts, and reports what it does and sees. */
+export abstract class ScriptedActor extends ConnectedActor<ClientData> {
+  override state = { changes: [] as number[] }
+  protected abstract readonly program: Program
+  protected abstract readonly host: SimulatedNode
+  protected abstract readonly observer: InstanceObserver
+  readonly #keptData = new Map<string, ClientData>()
+  #isTicking = false
+
+  /** Replies with the id of its turn. */
+  run(caller: string, number: number, script: Script, reply: 'small' | 'large'): unknown {
+    const toReply = (id: number) => [id, reply === 'large' ? largeReplyMarker(id).padStart(LARGE_REPLY_BYTES) : '']
+    const id = this.#turn({ kind: 'call', caller, number }, script)
+    return typeof id === 'number' ? toReply(id) : id.then(toReply)
+  }
+
+  /** A method of its own, because hosts estimate durations by method. */
+  async work(caller: string, number: number): Promise<unknown> {
+    return await this.run(caller, number, [['sleep', WORK_MS], ['change']], 'small')
+  }
+
+  /** Yields the id of the last successful turn after each of the next few changes, and then 0. */
+  async *watch(): AsyncGenerator<number> {
+    for (let item = 0; item < STREAM_ITEMS; item++) {
+      const { length } = this.state.changes
+      await this.waitForState(() => this.state.changes.length > length)
+      yield this.observer.lastTurnId
+    }
+    yield 0
+  }
+
+  override onStart(): unknown {
+    this.#isTicking = this.program.ticks
+    this.#tick()
+    return this.#turn({ kind: 'onStart' }, this.program.hooks.onStart)
+  }
+
+  override onStop(): unknown {
+    this.#isTicking = false
+    return this.#turn({ kind: 'onStop' }, this.program.hooks.onStop)
+  }
+
+  /** Only the first attempt fails or is slow, so that the alarm is eventually done. */
+  override onAlarm(attempt?: number): unknown {
+    const mayFail = ([kind, ms]: Step): boolean => kind === 'throw' || (kind === 'sleep' && ms >= SLOW_MS)
+    const script = this.program.hooks.onAlarm.filter((step) => attempt === 1 || !mayFail(step))
+    return this.#turn({ kind: 'onAlarm' }, script)
+  }
+
+  override onConnect(connection: Client): unknown {
+    return this.#turn({ kind: 'onConnect', client: this.#dataOf(connection).client }, [])
+  }
+
+  override onReattach(connection: Client): unknown {
+    return this.#turn({ kind: 'onReattach', client: connection.data.client }, [], [connection.data])
+  }
+
+  override onMessage(connection: Client, message: string): unknown {
+    const [number, script] = JSON.parse(message) as [number, Script]
+    const data = this.#dataOf(connection)
+    data.handled++
+    return this.#turn({ kind: 'onMessage', client: data.client, number }, script, [data])
+  }
+
+  override onClose({ data }: Client): unknown {
+    return this.#turn({ kind: 'onClose', client: data.client }, this.program.hooks.onClose)
+  }
+
+  #dataOf(connection: Client): ClientData {
+    const data = this.#keptData.get(connection.id) ?? connection.data
+    if (this.program.keepsData) this.#keptData.set(connection.id, data)
+    return data
+  }
+
+  #tick(): void {
+    if (!this.#isTicking) return
+    const { signal } = this
+    this.host.after(TICK_MS, () => {
+      if (signal.aborted || !this.#isTicking) return
+      this.broadcast(`tick ${this.observer.lastTurnId}`)
+      this.#tick()
+    })
+  }
+
+  /** Runs a script, synchronously if it can, and returns the id of the turn. */
+  #turn(cause: Cause, script: Script, connections: readonly ClientData[] = []): number | Promise<number> {
+    const turn = this.observer.began(cause, script)
+    const alarm = this.alarm === null ? null : this.alarm - EPOCH_MS
+    this.observer.saw(turn, { state: this.state.changes, alarm }, connections)
+    return this.#continue(turn, 0)
+  }
+
+  #continue(turn: ModelTurn, index: number): number | Promise<number> {
+    const step = turn.script[index]
+    if (step === undefined) {
+      this.observer.ended(turn, 'succeeded')
+      return turn.id
+    }
+    if (step[0] === 'throw') this.#fail(turn, new RangeError(`turn ${turn.id} throws`))
+
+    turn.step(step)
+    const waiting = this.#step(turn, step)
+    if (waiting === undefined) return this.#continue(turn, index + 1)
+
+    // An interrupted turn has failed, although its code could continue.
+    const { signal } = this
+    return waiting.then(() => (signal.aborted ? this.#fail(turn, signal.reason) : this.#continue(turn, index + 1)))
+  }
+
+  #fail(turn: ModelTurn, error: unknown): never {
+    // The rollback replaces the objects that the turn has changed.
+    this.#keptData.clear()
+    this.observer.ended(turn, 'failed')
+    throw error
+  }
+
+  #step(turn: ModelTurn, step: Step): Promise<void> | void {
+    switch (step[0]) {
+      case 'change':
+        return void this.state.changes.push(turn.id)
+      case 'put':
+        return this.storage.put(step[1], turn.id)
+      case 'remove':
+        return this.storage.delete(step[1])
+      case 'alarm':
+        return this.setAlarm(step[1] === null ? null : EPOCH_MS + step[1])
+      case 'delete':
+        return this.deleteSelf()
+      case 'broadcast':
+        return this.broadcast(`turn ${turn.id}`)
+      case 'read':
+        return this.#read(turn)
+      case 'sleep':
+        return this.#sleep(step[1])
+      case 'timer':
+        return this.host.after(step[1], () => void this.#runLater(step[2]))
+      case 'background':
+        return void this.runInBackground(async (signal) => {
+          this.observer.workStarted(turn, signal)
+          await this.#sleep(step[1])
+          await this.#runLater(step[2])
+        })
+    }
+  }
+
+  async #read(turn: ModelTurn): Promise<void> {
+    const connections = this.connections.map(({ data }) => data)
+    try {
+      const storage = Object.fromEntries(await this.storage.list<number>())
+      this.observer.saw(turn, { storage }, connections)
+    } catch (error) {
+      if (!hasCode(error, 'ERR_TIMEOUT') && !hasCode(error, 'ERR_ACTOR_STOPPED')) throw error
+    }
+  }
+
+  #runLater(script: Script): Promise<number> {
+    return this.runExclusive(() => this.#turn({ kind: 'runExclusive' }, script))
+  }
+
+  #sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => this.host.after(ms, resolve))
+  }
+}
