@@ -1,5 +1,5 @@
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { BackgroundTask } from '../../../src/actors/background.ts'
+import { BackgroundWork } from '../../../src/actors/background.ts'
 import { Connections } from '../../../src/actors/connections/connections.ts'
 import { HostWatcher } from '../../../src/actors/connections/host-watcher.ts'
 import { KeptData } from '../../../src/actors/connections/kept-data.ts'
@@ -7,6 +7,8 @@ import { ActorRecord } from '../../../src/actors/record.ts'
 import { ReplyCache } from '../../../src/actors/reply-cache.ts'
 import { ActorState } from '../../../src/actors/state.ts'
 import { HostedStorage } from '../../../src/actors/storage.ts'
+import { ActorHost } from '../../../src/actors/host.ts'
+import { TaskStore } from '../../../src/actors/tasks/task-store.ts'
 import { TurnTimes } from '../../../src/actors/turn-times.ts'
 import { seed } from '../../support/seed.ts'
 import type { ModelTurn } from './model.ts'
@@ -35,7 +37,7 @@ describe('random actor programs', () => {
       'onMessage',
       'onReattach',
       'onAlarm',
-      'runExclusive',
+      'runExclusive', 'task',
       'put',
       'read',
       'background',
@@ -59,7 +61,9 @@ const MUTATIONS: readonly [without: string, violation: RegExp, apply: () => void
   ['the deletion of data', /saw the (state|storage)/, () => disable(ActorRecord.prototype, 'clear')],
   ['the rollback of storage writes', /saw the storage/, () => disable(HostedStorage.prototype, 'rollBack')],
   ['stored replies', /changed the data after/, () => disable(ReplyCache.prototype, 'toStored', [])],
-  ['background work', /dropped silently/, () => disable(BackgroundTask.prototype, 'committed')],
+  ['background work', /dropped silently/, () => disable(BackgroundWork.prototype, 'committed')],
+  ['the cancellation of tasks', /after it was gone/, () => disable(TaskStore.prototype, 'delete')],
+  ['wakes for tasks', /has not run/, () => disable(ActorHost.prototype, 'wakeTasks', Promise.resolve())],
   ['the check of kept data', /saw the data of/, () => disable(KeptData.prototype, 'check')],
   ['receipts for large replies', /still being written/, () => disable(ReplyCache.prototype, 'acknowledge')],
   ['estimates of durations', /overloaded/, () => disable(TurnTimes.prototype, 'estimate', 0)],

@@ -3,22 +3,30 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Script, Step } from './program.ts'
 
+interface Task {
+  readonly scheduledBy: number
+  readonly at: number
+}
+
 /** Everything that outlives an instance. Each value that a turn writes is that turn's id. */
 export interface Data {
   readonly state: readonly number[]
   readonly storage: Readonly<Record<string, number>>
   readonly alarm: number | null
+  /** By key. A background task stays here after it has finished, because no turn completes it. */
+  readonly tasks: Readonly<Record<string, Task>>
   /** The number of handled messages by client, which the actor keeps in `connection.data`. */
   readonly connections: Readonly<Record<string, number>>
 }
 
-const INITIAL: Data = { state: [], storage: {}, alarm: null, connections: {} }
+const INITIAL: Data = { state: [], storage: {}, alarm: null, tasks: {}, connections: {} }
 
 /** Why a turn runs. */
 export type Cause =
   | { readonly kind: 'call'; readonly caller: string; readonly number: number }
   | { readonly kind: 'onMessage'; readonly client: string; readonly number: number }
   | { readonly kind: 'onConnect' | 'onReattach' | 'onClose'; readonly client: string }
+  | { readonly kind: 'task'; readonly key: string }
   | { readonly kind: 'onStart' | 'onStop' | 'onAlarm' | 'runExclusive' }
 
 /** The effect of a hook itself, before the actor's code runs. */
@@ -27,6 +35,8 @@ function enter(data: Data, cause: Cause): Data {
   switch (cause.kind) {
     case 'onAlarm':
       return { ...data, alarm: null }
+    case 'task':
+      return { ...data, tasks: without(data.tasks, cause.key) }
     case 'onConnect':
       return { ...data, connections: { ...connections, [cause.client]: 0 } }
     case 'onMessage':
@@ -48,6 +58,10 @@ function apply(data: Data, step: Step, id: number): Data {
       return { ...data, storage: without(data.storage, step[1]) }
     case 'alarm':
       return { ...data, alarm: step[1] }
+    case 'schedule':
+      return { ...data, tasks: { ...data.tasks, [step[1]]: { scheduledBy: id, at: step[2] } } }
+    case 'cancel':
+      return { ...data, tasks: without(data.tasks, step[1]) }
     default:
       return data
   }
@@ -130,13 +144,22 @@ export class ModelActor {
   readonly applied = new Map<number, ModelTurn>()
   /** How many messages were handled by client, even if the client has gone. */
   readonly handled = new Map<string, number>()
+  /** The turns whose background tasks have succeeded at least once. */
+  readonly finishedTasks = new Set<number>()
   readonly #lastCalls = new Map<string, number>()
 
-  get isEmpty(): boolean {
-    return isDeepStrictEqual(this.data, INITIAL)
+  /** The keys of the tasks that must still run. */
+  get pendingTasks(): string[] {
+    return Object.entries(this.data.tasks).flatMap(([key, task]) => (this.finishedTasks.has(task.scheduledBy) ? [] : key))
   }
 
-  start(): ModelInstance {
+  get isEmpty(): boolean {
+    return this.pendingTasks.length === 0 && isDeepStrictEqual({ ...this.data, tasks: {} }, INITIAL)
+  }
+
+  /** @param hasData false if the actor is known to have forgotten its finished tasks too */
+  start(hasData: boolean): ModelInstance {
+    if (!hasData && this.isEmpty) this.data = INITIAL
     return { data: this.data, isDeleted: false, changes: [], committed: 0 }
   }
 

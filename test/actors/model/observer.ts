@@ -37,6 +37,7 @@ export class ActorObserver {
   readonly #world: ObservedWorld
   /** A write is submitted again if another record has failed its batch. */
   readonly #commits = new WeakMap<Put, () => void>()
+  #expires = true
 
   constructor(world: ObservedWorld, address: string) {
     this.#world = world
@@ -54,7 +55,7 @@ export class ActorObserver {
     if (isDeleted && ![...this.requests].some(isWanted)) this.#world.violated(`the deleted ${this.address} came back`)
     if (fence <= (this.instances.at(-1)?.fence ?? 0)) this.#world.violated(`the fence ${fence} is not new`)
 
-    const instance = new InstanceObserver(this.#world, node, fence, this.model.start())
+    const instance = new InstanceObserver(this.#world, node, fence, this.model, this.model.start(!this.#expires))
     this.instances.push(instance)
     return instance
   }
@@ -73,6 +74,7 @@ export class ActorObserver {
     const { model } = this
     if (instance !== undefined) this.#world.check(() => model.commit(instance.model, count))
     if (instance !== undefined) this.onCommit(instance)
+    this.#expires = expires
     if (!expires) return
 
     this.emptyCommits++
@@ -91,12 +93,16 @@ export class InstanceObserver {
   /** The id of the last turn that has succeeded. */
   lastTurnId = -1
   readonly #world: ObservedWorld
+  readonly #actor: ModelActor
+  readonly #runningTasks = new Set<string>()
+  readonly #finishedTasks = new Set<number>()
   /** The turns whose background work has not started, with the time at which each ended. */
   readonly #waitingWork = new Map<ModelTurn, number>()
   #running: ModelTurn | undefined
 
-  constructor(world: ObservedWorld, node: SimulatedNode, fence: number, model: ModelInstance) {
+  constructor(world: ObservedWorld, node: SimulatedNode, fence: number, actor: ModelActor, model: ModelInstance) {
     this.#world = world
+    this.#actor = actor
     this.node = node
     this.fence = fence
     this.model = model
@@ -141,6 +147,24 @@ export class InstanceObserver {
     if (outcome === 'failed') return
     this.lastTurnId = turn.id
     if (turn.has('background')) this.#waitingWork.set(turn, this.#world.now)
+  }
+
+  /** A task runs only if it is committed and due, and has not been replaced, canceled or completed. */
+  taskStarted(key: string, scheduledBy: number): void {
+    const violated = (what: string): void => this.#world.violated(`the task of turn ${scheduledBy} ran ${what}`)
+    const task = this.model.data.tasks[key]
+    if (task?.scheduledBy !== scheduledBy || this.#finishedTasks.has(scheduledBy)) violated('after it was gone')
+    else if (EPOCH_MS + task.at > this.node.wallClock()) violated('too early')
+    if (!this.#world.turns[scheduledBy - 1]?.isCommitted) violated('before it was committed')
+    if (this.#runningTasks.has(key)) violated('before the task that it replaced had returned')
+    if (key.startsWith('background')) this.#runningTasks.add(key)
+  }
+
+  backgroundTaskEnded(key: string, scheduledBy: number, hasSucceeded: boolean): void {
+    this.#runningTasks.delete(key)
+    if (!hasSucceeded) return
+    this.#finishedTasks.add(scheduledBy)
+    this.#actor.finishedTasks.add(scheduledBy)
   }
 
   /** "Background work starts once its method has been committed", and then with a live signal. */

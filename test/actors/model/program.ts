@@ -14,15 +14,18 @@ export const PATIENT_MS = 300_000
 /** About as long as a socket's event may wait. */
 const STALL_MS = 60_000
 const KEYS = ['x', 'y', 'z']
+const TASK_KEYS = ['foreground 1', 'foreground 2', 'background 1', 'background 2']
 
 /** Something that an actor does in a turn. */
 export type Step =
   | readonly ['change' | 'read' | 'broadcast' | 'throw' | 'delete']
-  | readonly ['put' | 'remove', key: string]
+  | readonly ['put' | 'remove' | 'cancel', key: string]
   | readonly ['alarm', atMs: number | null]
   | readonly ['sleep', ms: number]
   /** Runs the script with `runExclusive` after a delay. Background work awaits it, and a timer does not. */
   | readonly ['background' | 'timer', delayMs: number, Script]
+  /** A task that runs the script. The key's first word says how. */
+  | readonly ['schedule', key: string, atMs: number, Script]
 
 export type Script = readonly Step[]
 
@@ -51,7 +54,7 @@ export interface Program {
 type StepKind = Step[0]
 
 const BASIC: readonly StepKind[] = ['change', 'put', 'remove', 'broadcast']
-const OPTIONAL: readonly StepKind[] = ['read', 'alarm', 'sleep', 'background', 'timer', 'throw', 'delete']
+const OPTIONAL: readonly StepKind[] = ['read', 'alarm', 'sleep', 'background', 'timer', 'schedule', 'cancel', 'throw', 'delete']
 
 /**
  * Each program uses a random subset of the features, because one feature can hide the faults of another. For example,
@@ -69,20 +72,24 @@ export function generateProgram(random: Random): Program {
     if (kind === 'alarm') return [kind, random.chance(0.2) ? null : random.below(ACTIVE_MS + 4000)]
     if (kind === 'sleep') return [kind, Math.floor(random.next() ** 2 * 600)]
     if (kind === 'background' || kind === 'timer') return [kind, random.below(1500), script([...without, kind])]
+    if (kind === 'cancel') return [kind, random.pick(TASK_KEYS)]
+    if (kind === 'schedule') return [kind, random.pick(TASK_KEYS), random.below(ACTIVE_MS), script([...without, kind])]
     return [kind]
   }
   const script = (without: readonly StepKind[] = []): Script => {
     const chosen = new Set(times(1 + random.below(4), () => random.pick(kinds)))
+    // A turn that did both would throw.
+    if (chosen.has('schedule')) chosen.delete('delete')
     const isKept = (kind: StepKind): boolean =>
       !without.includes(kind) && ((kind !== 'throw' && kind !== 'delete') || random.chance(0.5))
     return [...chosen].filter(isKept).map((kind) => step(kind, without))
   }
 
-  // A hook that always threw, or always set the alarm, would keep the program from ending.
+  // A hook that always threw, or always caused another start, would keep the program from ending.
   const hook = (...without: StepKind[]): Script => (random.chance(0.6) ? script(['alarm', ...without]) : [])
   const hooks = {
-    onStart: hook('throw', 'delete'),
-    onStop: hook('sleep', 'read'),
+    onStart: hook('throw', 'delete', 'schedule'),
+    onStop: hook('sleep', 'read', 'schedule', 'cancel'),
     onAlarm: [...(random.chance(0.15) ? [['sleep', SLOW_MS] as const] : []), ...hook()],
     onClose: hook('throw'),
   }

@@ -133,6 +133,7 @@ class ProgramRun extends SimulatedCluster implements ObservedWorld {
     for (const { clients, observer } of this.#subjects.values()) {
       const { address, instances, model } = observer
       if (model.data.alarm !== null) return `the alarm of ${address} has not fired`
+      if (model.pendingTasks.length > 0) return `the task ${model.pendingTasks[0]} of ${address} has not run`
       if (instances.some((instance) => instance.isBusy(address))) return `${address} is still busy`
       const unfinished = clients.unfinished()
       if (unfinished !== undefined) return unfinished

@@ -1,5 +1,5 @@
 import { hasCode } from '../../../src/base/errors.ts'
-import { ConnectedActor, type Connection } from '../../../src/index.ts'
+import { type ActorTask, ConnectedActor, type Connection, defineTask, type TaskRun } from '../../../src/index.ts'
 import { EPOCH_MS, type SimulatedNode } from '../simulation/simulated-node.ts'
 import type { Cause, ModelTurn } from './model.ts'
 import type { ClientData, InstanceObserver } from './observer.ts'
@@ -8,12 +8,20 @@ import { type Program, type Script, SLOW_MS, type Step, WORK_MS } from './progra
 const TICK_MS = 1000
 const LARGE_REPLY_BYTES = 5000
 const STREAM_ITEMS = 3
+const BACKGROUND_TASK_MS = 400
 
 type Client = Connection<ClientData>
+type TaskData = readonly [scheduledBy: number, script: string]
 
 /** The end of a large reply, which can be found in a stored record. */
 export function largeReplyMarker(turnId: number): string {
   return `large reply of turn ${turnId}.`
+}
+
+/** Only a first attempt fails or is slow, so that alarms and tasks are eventually done. */
+function forAttempt(script: Script, attempt: number | undefined): Script {
+  const mayFail = ([kind, ms]: Step): boolean => kind === 'throw' || (kind === 'sleep' && ms >= SLOW_MS)
+  return script.filter((step) => attempt === 1 || !mayFail(step))
 }
 
 /** An actor that runs a program's scripts, and reports what it does and sees. */
@@ -23,6 +31,10 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
   protected abstract readonly host: SimulatedNode
   protected abstract readonly observer: InstanceObserver
   readonly #keptData = new Map<string, ClientData>()
+  readonly #foreground = defineTask(this, 'foreground', (data: TaskData, run) => this.#runTask(data, run))
+  readonly #background = defineTask(this, 'background', (data: TaskData, run) => this.#runBackgroundTask(data, run), {
+    background: true,
+  })
   #isTicking = false
 
   /** Replies with the id of its turn. */
@@ -58,11 +70,8 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
     return this.#turn({ kind: 'onStop' }, this.program.hooks.onStop)
   }
 
-  /** Only the first attempt fails or is slow, so that the alarm is eventually done. */
   override onAlarm(attempt?: number): unknown {
-    const mayFail = ([kind, ms]: Step): boolean => kind === 'throw' || (kind === 'sleep' && ms >= SLOW_MS)
-    const script = this.program.hooks.onAlarm.filter((step) => attempt === 1 || !mayFail(step))
-    return this.#turn({ kind: 'onAlarm' }, script)
+    return this.#turn({ kind: 'onAlarm' }, forAttempt(this.program.hooks.onAlarm, attempt))
   }
 
   override onConnect(connection: Client): unknown {
@@ -82,6 +91,28 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
 
   override onClose({ data }: Client): unknown {
     return this.#turn({ kind: 'onClose', client: data.client }, this.program.hooks.onClose)
+  }
+
+  #runTask([scheduledBy, script]: TaskData, { attempt, key }: TaskRun): unknown {
+    this.observer.taskStarted(key, scheduledBy)
+    return this.#turn({ kind: 'task', key }, forAttempt(JSON.parse(script), attempt))
+  }
+
+  async #runBackgroundTask([scheduledBy, script]: TaskData, { attempt, key, signal }: TaskRun): Promise<void> {
+    let hasSucceeded = false
+    this.observer.taskStarted(key, scheduledBy)
+    try {
+      await this.#sleep(BACKGROUND_TASK_MS)
+      if (signal.aborted) return
+      await this.#runLater(forAttempt(JSON.parse(script), attempt))
+      hasSucceeded = true
+    } finally {
+      this.observer.backgroundTaskEnded(key, scheduledBy, hasSucceeded)
+    }
+  }
+
+  #taskOf(key: string): ActorTask<TaskData> {
+    return key.startsWith('background') ? this.#background : this.#foreground
   }
 
   #dataOf(connection: Client): ClientData {
@@ -142,6 +173,10 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
         return this.storage.delete(step[1])
       case 'alarm':
         return this.setAlarm(step[1] === null ? null : EPOCH_MS + step[1])
+      case 'schedule':
+        return void this.#taskOf(step[1]).schedule([turn.id, JSON.stringify(step[3])], { key: step[1], at: EPOCH_MS + step[2] })
+      case 'cancel':
+        return this.#taskOf(step[1]).cancel(step[1])
       case 'delete':
         return this.deleteSelf()
       case 'broadcast':

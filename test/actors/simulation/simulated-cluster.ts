@@ -1,7 +1,7 @@
 import { valueBytes } from '../../../src/actors/record-format.ts'
 import { errorMessage } from '../../../src/base/errors.ts'
 import { decodeValue } from '../../../src/calls/wire.ts'
-import { ALARM_PREFIX, TRASH_PREFIX } from '../../../src/store/engine/actor-keys.ts'
+import { ALARM_PREFIX, TASKS_PREFIX, TRASH_PREFIX } from '../../../src/store/engine/actor-keys.ts'
 import { SimulatedTime } from '../../engines/mesh/simulation/simulated-time.ts'
 import { Random } from '../../support/random.ts'
 import { SimulatedLinks } from '../../support/simulated-links.ts'
@@ -28,7 +28,8 @@ export abstract class SimulatedCluster implements World {
   protected abstract readonly isGraceful: boolean
   readonly #seed: number
   readonly #time = new SimulatedTime()
-  readonly #alarms = new Map<string, number | undefined>()
+  /** The alarms and the wake times of tasks, by key. */
+  readonly #times = new Map<string, number | undefined>()
   #violation: string | undefined
   #incarnations = 0
   #hasRunEvent = false
@@ -87,7 +88,7 @@ export abstract class SimulatedCluster implements World {
   }
 
   protected written(key: string, bytes: Buffer | undefined): void {
-    if (!key.startsWith(TRASH_PREFIX) && !key.startsWith(ALARM_PREFIX)) return
+    if (![TRASH_PREFIX, ALARM_PREFIX, TASKS_PREFIX].some((prefix) => key.startsWith(prefix))) return
     const value = bytes && decodeValue(bytes.subarray(1))
     if (key.startsWith(TRASH_PREFIX)) {
       for (const node of this.nodes.values())
@@ -95,11 +96,13 @@ export abstract class SimulatedCluster implements World {
       return
     }
 
-    const address = key.slice(ALARM_PREFIX.length)
-    this.#alarms.set(address, value as number | undefined)
-    for (const node of this.nodes.values()) {
-      node.after(this.random.below(50), () => node.alarms.changed(address, this.#alarms.get(address)))
-    }
+    this.#times.set(key, value as number | undefined)
+    for (const node of this.nodes.values()) node.after(this.random.below(50), () => this.#reportTime(node, key))
+  }
+
+  #reportTime(node: SimulatedNode, key: string): void {
+    const follower = key.startsWith(ALARM_PREFIX) ? node.alarms : node.taskWakes
+    follower.changed(key.slice(key.indexOf(':') + 1), this.#times.get(key))
   }
 
   // Nodes
@@ -110,7 +113,7 @@ export abstract class SimulatedCluster implements World {
     const node = new SimulatedNode(this, name, ++this.#incarnations, this.createSetup())
     this.nodes.set(name, node)
     for (const other of this.nodes.keys()) if (other !== name) this.links.connect(name, other)
-    for (const [address, time] of this.#alarms) node.alarms.changed(address, time)
+    for (const key of this.#times.keys()) this.#reportTime(node, key)
     for (const [key, entry] of this.store.withPrefix(TRASH_PREFIX)) {
       node.cleanup.changed(key.slice(TRASH_PREFIX.length), decodeValue(valueBytes(entry)))
     }

@@ -10,6 +10,7 @@ import type { HostedClass } from '../../../src/actors/hosted-class.ts'
 import { WAKE_METHOD } from '../../../src/actors/protocol.ts'
 import { ActorRouter } from '../../../src/actors/router.ts'
 import { StorageCleanup } from '../../../src/actors/storage-cleanup.ts'
+import { TaskWakes } from '../../../src/actors/tasks/task-wakes.ts'
 import type { Clock } from '../../../src/base/clock.ts'
 import { Conditions } from '../../../src/base/conditions.ts'
 import { hasCode, TsunagiError } from '../../../src/base/errors.ts'
@@ -61,6 +62,8 @@ export class SimulatedNode implements CallingNode {
   readonly incarnation: string
   readonly host: ActorHost
   readonly alarms: Alarms
+  /** Follows the wake times of all classes' tasks. */
+  readonly taskWakes: Alarms
   readonly gateway: Gateway
   readonly watcher: HostWatcher
   readonly cleanup: StorageCleanup
@@ -124,6 +127,7 @@ export class SimulatedNode implements CallingNode {
     // A host that has seen a marker has also seen the record that was written with it.
     const read = (key: string) => this.#askStore(() => world.store.read(key, false))
     this.cleanup = new StorageCleanup({ ...environment, read }, isResponsible)
+    this.taskWakes = new TaskWakes(this.host, isResponsible).follow('')
     this.alarms = new Alarms({
       clock,
       wallClock: environment.wallClock,
@@ -211,6 +215,7 @@ export class SimulatedNode implements CallingNode {
   down(peer: string): void {
     this.#peers.delete(peer)
     this.#hosts = this.#hosts.filter((host) => host !== peer)
+    this.taskWakes.retryNow()
     this.#pings.get(peer)?.()
     for (const [attempt, from] of this.#incoming) if (from === peer) attempt.isCanceled = true
 
