@@ -519,7 +519,12 @@ export class Activation implements ActorContext {
    * either cannot be encoded, the turn fails instead. Returns whether anything has changed.
    */
   #keepChanges(turn: Turn): boolean {
-    if (turn.isError || this.#isDeleted) return false
+    if (turn.isError) return false
+    if (this.#isDeleted) {
+      // What `onStop` changes after a deletion is discarded, but its background work still waits for the commit.
+      for (const effect of turn.effects ?? []) if (effect instanceof BackgroundWork) effect.keep()
+      return false
+    }
 
     let state: EncodedTerm | undefined
     try {

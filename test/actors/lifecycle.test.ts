@@ -105,6 +105,29 @@ describe('background work of a stopping actor', () => {
 
     expect(logged).toEqual([expect.stringContaining('the background work of pay() did not start')])
   })
+
+  it('is also reported if onStop has queued it after a deletion', async () => {
+    const loseCommit = vi.fn()
+    class Order extends Actor {
+      cancel(): void {
+        loseCommit()
+        this.deleteSelf()
+      }
+
+      override onStop(): void {
+        this.runInBackground(() => {})
+      }
+    }
+    const { logged, logger } = collectLogs()
+    const { caller, host } = await startHosts({ Order }, { node: { logger } })
+    loseCommit.mockImplementationOnce(() => {
+      vi.spyOn(coreOf(host).engine, 'submit').mockRejectedValueOnce(new TsunagiError('ERR_TIMEOUT', 'no reply'))
+    })
+
+    await caller.actor<Order>('Order', 'a').cancel()
+
+    expect(logged).toEqual([expect.stringContaining('the background work of onStop() did not start')])
+  })
 })
 
 describe('a grace period', () => {
