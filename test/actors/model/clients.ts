@@ -70,10 +70,11 @@ export class Clients {
 
   /** Sockets "follow the actor after its failover, even if they only listen", and a timer's messages keep it running. */
   checkTicks(lastFaultAt: number): void {
-    for (const { heardAt, name, node } of this.#program.ticks ? this.#open() : []) {
-      const isSilent = this.#world.now - Math.max(heardAt, lastFaultAt) > MAX_SILENCE_MS
-      const isListening = !node.isFrozen && name in this.#actor.model.data.connections
-      if (isSilent && isListening && !isStalling(this.#program)) this.#world.violated(`${name} hears no ticks`)
+    for (const client of this.#program.ticks ? this.#open() : []) {
+      const { name, node } = client
+      if (node.isFrozen || !(name in this.#actor.model.data.connections)) client.heardAt = this.#world.now
+      const isSilent = this.#world.now - Math.max(client.heardAt, lastFaultAt) > MAX_SILENCE_MS
+      if (isSilent && !isStalling(this.#program)) this.#world.violated(`${name} hears no ticks`)
     }
   }
 

@@ -3,11 +3,11 @@ import { BackgroundWork } from '../../../src/actors/background.ts'
 import { Connections } from '../../../src/actors/connections/connections.ts'
 import { HostWatcher } from '../../../src/actors/connections/host-watcher.ts'
 import { KeptData } from '../../../src/actors/connections/kept-data.ts'
+import { ActorHost } from '../../../src/actors/host.ts'
 import { ActorRecord } from '../../../src/actors/record.ts'
 import { ReplyCache } from '../../../src/actors/reply-cache.ts'
 import { ActorState } from '../../../src/actors/state.ts'
 import { HostedStorage } from '../../../src/actors/storage.ts'
-import { ActorHost } from '../../../src/actors/host.ts'
 import { TaskStore } from '../../../src/actors/tasks/task-store.ts'
 import { TurnTimes } from '../../../src/actors/turn-times.ts'
 import { seed } from '../../support/seed.ts'
@@ -37,7 +37,8 @@ describe('random actor programs', () => {
       'onMessage',
       'onReattach',
       'onAlarm',
-      'runExclusive', 'task',
+      'runExclusive',
+      'task',
       'put',
       'read',
       'background',

@@ -150,7 +150,9 @@ export class ModelActor {
 
   /** The keys of the tasks that must still run. */
   get pendingTasks(): string[] {
-    return Object.entries(this.data.tasks).flatMap(([key, task]) => (this.finishedTasks.has(task.scheduledBy) ? [] : key))
+    return Object.entries(this.data.tasks).flatMap(([key, task]) =>
+      this.finishedTasks.has(task.scheduledBy) ? [] : key,
+    )
   }
 
   get isEmpty(): boolean {

@@ -99,6 +99,7 @@ export class InstanceObserver {
   /** The turns whose background work has not started, with the time at which each ended. */
   readonly #waitingWork = new Map<ModelTurn, number>()
   #running: ModelTurn | undefined
+  #lastEnded: { readonly turn: ModelTurn; readonly at: number } | undefined
 
   constructor(world: ObservedWorld, node: SimulatedNode, fence: number, actor: ModelActor, model: ModelInstance) {
     this.#world = world
@@ -146,14 +147,18 @@ export class InstanceObserver {
     this.#running = undefined
     if (outcome === 'failed') return
     this.lastTurnId = turn.id
+    this.#lastEnded = { turn, at: this.#world.now }
     if (turn.has('background')) this.#waitingWork.set(turn, this.#world.now)
   }
 
   /** A task runs only if it is committed and due, and has not been replaced, canceled or completed. */
   taskStarted(key: string, scheduledBy: number): void {
     const violated = (what: string): void => this.#world.violated(`the task of turn ${scheduledBy} ran ${what}`)
-    const task = this.model.data.tasks[key]
-    if (task?.scheduledBy !== scheduledBy || this.#finishedTasks.has(scheduledBy)) violated('after it was gone')
+    // The host sees an async turn end a few microtasks after the model does, and background tasks do not wait for turns.
+    const isRace = key.startsWith('background') && this.#lastEnded?.at === this.#world.now
+    const candidates = [this.model.data, isRace ? this.#lastEnded?.turn.before : undefined]
+    const task = candidates.map((data) => data?.tasks[key]).find((each) => each?.scheduledBy === scheduledBy)
+    if (task === undefined || this.#finishedTasks.has(scheduledBy)) violated('after it was gone')
     else if (EPOCH_MS + task.at > this.node.wallClock()) violated('too early')
     if (!this.#world.turns[scheduledBy - 1]?.isCommitted) violated('before it was committed')
     if (this.#runningTasks.has(key)) violated('before the task that it replaced had returned')

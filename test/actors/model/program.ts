@@ -54,7 +54,17 @@ export interface Program {
 type StepKind = Step[0]
 
 const BASIC: readonly StepKind[] = ['change', 'put', 'remove', 'broadcast']
-const OPTIONAL: readonly StepKind[] = ['read', 'alarm', 'sleep', 'background', 'timer', 'schedule', 'cancel', 'throw', 'delete']
+const OPTIONAL: readonly StepKind[] = [
+  'read',
+  'alarm',
+  'sleep',
+  'background',
+  'timer',
+  'schedule',
+  'cancel',
+  'throw',
+  'delete',
+]
 
 /**
  * Each program uses a random subset of the features, because one feature can hide the faults of another. For example,

@@ -66,7 +66,7 @@ class ProgramRun extends SimulatedCluster implements ObservedWorld {
   protected readonly isGraceful: boolean
   readonly #program: Program
   readonly #subjects = new Map<string, Subject>()
-  /** When each node last warned about background work. A crash needs no warning. */
+  /** When each node last warned about lost work. Its warnings about one method share a rate limit. A crash needs none. */
   readonly #warnedAt = new Map<SimulatedNode, number>()
 
   constructor(seed: number, program: Program) {
@@ -209,7 +209,8 @@ class ProgramRun extends SimulatedCluster implements ObservedWorld {
         return [new HostedClass(CLASS_NAME, Scripted, { ...program.options, errors: {} })]
       },
       logger: createLogger((_level, _data, message) => {
-        if (/did not start/.test(message) && host.isAlive) this.#warnedAt.set(host, this.now)
+        if (/background work.* (did not start|was aborted|could not finish|failed after)/.test(message) && host.isAlive)
+          this.#warnedAt.set(host, this.now)
         if (/outside a turn|old copy|kept reference|TypeError/.test(message)) this.violated(`a host logged: ${message}`)
       }),
       submitted: (node, writes) => {

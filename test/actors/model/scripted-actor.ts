@@ -174,7 +174,10 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
       case 'alarm':
         return this.setAlarm(step[1] === null ? null : EPOCH_MS + step[1])
       case 'schedule':
-        return void this.#taskOf(step[1]).schedule([turn.id, JSON.stringify(step[3])], { key: step[1], at: EPOCH_MS + step[2] })
+        return void this.#taskOf(step[1]).schedule([turn.id, JSON.stringify(step[3])], {
+          key: step[1],
+          at: EPOCH_MS + step[2],
+        })
       case 'cancel':
         return this.#taskOf(step[1]).cancel(step[1])
       case 'delete':
