@@ -240,7 +240,8 @@ export class ActorRecord {
     if (this.#receiptRequests === undefined) return
     for (const [caller, request] of this.#receiptRequests) {
       if (this.replies.storesLargeReply(caller)) request()
-      else this.#receiptRequests.delete(caller)
+      // A reply that changed nothing is stored only once a later call from its caller makes a change.
+      else if (!this.replies.hasLargeReply(caller)) this.#receiptRequests.delete(caller)
     }
   }
 

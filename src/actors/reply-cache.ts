@@ -127,6 +127,10 @@ export class ReplyCache {
     if (entry !== undefined) entry.replies = entry.replies.filter(([number]) => number >= oldest)
   }
 
+  hasLargeReply(caller: number): boolean {
+    return this.#find(caller)?.replies.some(([, , outcome]) => isLargeOutcome(outcome)) === true
+  }
+
   /** Whether commits include a reply to this caller that is too large to be rewritten with each of them. */
   storesLargeReply(caller: number): boolean {
     const entry = this.#find(caller)

@@ -47,6 +47,10 @@ describe('random actor programs', () => {
     expect(expected.filter((kind) => (seen[kind] ?? 0) < RUNS / 4)).toEqual([])
   })
 
+  it('drop a large reply that is stored only because of a later call', async () => {
+    await expect(checkProgram(20_260_995)).resolves.toBeDefined()
+  })
+
   it('do the same for the same seed', async () => {
     const summarize = (turns: readonly ModelTurn[]) => turns.map(({ cause, data, outcome }) => [cause, data, outcome])
     expect(summarize(await checkProgram(seed))).toEqual(summarize(await checkProgram(seed)))
