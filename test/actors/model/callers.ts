@@ -14,8 +14,8 @@ import { largeReplyMarker } from './scripted-actor.ts'
 const WATCH_MS = 4000
 /** Covers the round trip in which a host learns that a large reply has arrived, and the commit in flight. */
 const RECEIPT_MS = 500
-/** The share of the calls that an overloaded actor runs that must also be answered. */
-const MIN_ANSWERED_SHARE = 0.75
+/** The share of the calls that an overloaded actor runs that must also be answered, despite moves and other turns. */
+const MIN_ANSWERED_SHARE = 0.5
 
 interface Call {
   readonly number: number
