@@ -44,7 +44,7 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
     return typeof id === 'number' ? toReply(id) : id.then(toReply)
   }
 
-  /** A method of its own, because hosts estimate durations by method. */
+  /** A separate method, because hosts estimate durations by method. */
   async work(caller: string, number: number): Promise<unknown> {
     return await this.run(caller, number, [['sleep', WORK_MS], ['change']], 'small')
   }
