@@ -1,4 +1,5 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { HostedClass } from '../../../src/actors/hosted-class.ts'
 import { createLogger } from '../../../src/base/logger.ts'
 import { ConnectedActor, type Connection, type ConnectionMessage } from '../../../src/index.ts'
 import { TestSocket } from '../../../src/testing/index.ts'
@@ -132,8 +133,9 @@ describe('a change through a kept reference to connection.data', () => {
 
   it.for([0, 5])('is not undone by a later method that adds %i and fails', async (change) => {
     const { caller, quiz, warnings } = await startQuiz(1)
-    // Only a class's first turns are all sampled.
-    await Promise.all(range(200).map(() => quiz.where()))
+    // After a class's first turns, few are sampled.
+    const sampling = vi.spyOn(HostedClass.prototype, 'takeSample').mockReturnValue(false)
+    onTestFinished(() => sampling.mockRestore())
     await quiz.reward()
     await expect(quiz.fail(change)).rejects.toThrow('failed')
 
