@@ -394,7 +394,8 @@ export abstract class ScheduledCluster implements RoleObserver {
     const random = new Random(seed ^ salt)
     const cluster = randomCluster(random, voters)
     this.random = random
-    this.cluster = new RoleCluster({ seed, mutation, compares: seed % 4 === 0, ...cluster }, this, random.chance(0.5))
+    const compares = [3, 4, 5].includes(seed % 8)
+    this.cluster = new RoleCluster({ seed, mutation, compares, ...cluster }, this, random.chance(0.5))
     const { simulation } = this.cluster
     this.faults = new ScheduleFaults({ simulation, random, basicFaults, ...cluster })
     for (const name of cluster.names) simulation.at(random.below(2000), () => this.cluster.start(name))
