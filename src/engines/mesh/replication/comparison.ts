@@ -66,7 +66,7 @@ interface ComparedPeer extends Omit<FullTransfer, 'reason'> {
  * then, so either side can send `abandon` at any point, and the leader falls back to a full transfer.
  */
 abstract class Comparison {
-  /** Identifies the comparison among those of its leader. */
+  /** Distinguishes the comparisons of one leader. */
   readonly id: number
   /** This side's differences, or why there must be a full transfer. Undefined until the comparison is over. */
   result: Differences | FullTransferReason | undefined

@@ -113,7 +113,7 @@ export class Fingerprints {
     }
   }
 
-  /** Adds the fingerprints to a sketch. A fingerprint that the sketch already has cancels out. */
+  /** Adds the fingerprints to a sketch, in which the shared ones cancel out. */
   addTo(sketch: Sketch): Turns {
     const words = this.#words
     return this.#inBatches(this.seen, (start, end) => {
@@ -177,7 +177,7 @@ export class Sketch {
     this.#rowCells = words.length / (3 * CELL_WORDS)
   }
 
-  /** Adds a fingerprint, or removes it if it is there. */
+  /** Adds a fingerprint, or removes it if the sketch already has it. */
   toggle(high: number, low: number): void {
     const check = checkWord(high, low)
     this.#xor(this.#cell(0, high), high, low, check)
@@ -196,7 +196,7 @@ export class Sketch {
       const check = checkWord(high, low)
       // The check word matches only if the cell holds a single fingerprint.
       if (words[at + 2] !== check) continue
-      // Each removal empties a cell for good, unless the sketch is malformed.
+      // Each removal empties a cell permanently, unless the sketch is malformed.
       if (prefixes.push(high) > words.length / CELL_WORDS) return undefined
       this.toggle(high, low)
       pending.push(this.#cell(0, high), this.#cell(1, low), this.#cell(2, check))
