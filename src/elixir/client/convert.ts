@@ -78,14 +78,15 @@ function isRawTerm(value: unknown): boolean {
 /** Converts a term to JavaScript. A term that does not match its type is still converted, because specs can be wrong. */
 export const decode: Decode = createDecode()
 
-/** Creates a {@link decode} that calls `onFallback` whenever it ignores a type that a term does not match. */
-export function createDecode(onFallback?: () => void): Decode {
-  const convert: Decode = (term, type) => {
+/** Creates a {@link decode} that calls `onSuspect` whenever a term may not fit its type. */
+export function createDecode(onSuspect?: () => void): Decode {
+  const convert = (term: Term, type?: Type): unknown => {
     if (type?.matches(term)) return type.decode(term, convert)
-    if (type !== undefined) onFallback?.()
+    if (type !== undefined) onSuspect?.()
     const inferred = inferFromTerm(term)
     return inferred === undefined ? term : inferred.decode(term, convert)
   }
+  convert.onSuspect = onSuspect
   return convert
 }
 

@@ -2,6 +2,7 @@ import { inspect, types } from 'node:util'
 import { TsunagiError } from '../../base/errors.ts'
 import { atomName } from '../../erlang/term/atom.ts'
 import { isList, isTuple, type Term } from '../../erlang/term/term.ts'
+import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { moduleAlias } from './names.ts'
 import { struct } from './objects.ts'
 import { findOrigin, remember } from './origin.ts'
@@ -30,6 +31,17 @@ function isException(term: Term): boolean {
   return field(term, '__exception__') === true && structModule(term) !== undefined && atomFields(term) !== undefined
 }
 
+/** Some exceptions compute their message in a callback, which only Elixir can run. */
+function describeFields(name: string, fields: Readonly<Record<string, unknown>>): string {
+  const { postgres, protocol, action, changeset } = fields
+  // The `detail` of a database error can contain a whole row.
+  if (name === 'Postgrex.Error' && isPlainObject(postgres)) return `${postgres.message} (${postgres.code})`
+  if (name === 'Protocol.UndefinedError') return `the value does not implement ${moduleAlias(String(protocol))}`
+  if (name === 'Ecto.InvalidChangesetError' && isPlainObject(changeset))
+    return `cannot ${action} an invalid changeset: ${JSON.stringify(changeset.errors)}`
+  return inspect(fields, { depth: 3, compact: true, breakLength: Infinity })
+}
+
 /** `Exception.t()`: an {@link ElixirError}. Any other `Error` is sent as a `RuntimeError`. */
 export const exception: Type = defineType<Error, Term>({
   expected: 'an Error',
@@ -41,9 +53,7 @@ export const exception: Type = defineType<Error, Term>({
     const module = structModule(term) as string
     const { message, ...rest } = decode(term, struct(module)) as Record<string, unknown>
     const fields = Object.fromEntries(Object.entries(rest))
-    // Some exceptions compute their message in a callback, which only Elixir can run.
-    const text =
-      typeof message === 'string' ? message : inspect(fields, { depth: 3, compact: true, breakLength: Infinity })
+    const text = typeof message === 'string' ? message : describeFields(moduleAlias(module), fields)
     return remember(new ElixirError(moduleAlias(module), text, fields), term, exception)
   },
 })

@@ -16,7 +16,10 @@ export interface Mismatch {
   readonly actual: string
 }
 
+const BIG_INTEGER = 'a bigint, beyond 2^53'
+
 function kindOf(term: Term): string {
+  if (typeof term === 'bigint') return BIG_INTEGER
   if (term === null) return 'nil'
   if (typeof term === 'boolean') return 'a boolean'
   if (typeof term === 'string') return 'a string'
@@ -39,6 +42,8 @@ export function findMismatch(term: Term, type: Type): Mismatch | undefined {
   const parts = type.parts?.(term)
   if (parts !== undefined) {
     for (const [step, item, itemType] of parts) {
+      if (item === undefined && step.startsWith('.'))
+        return { path: step, expected: itemType.expected, actual: 'missing' }
       const found = findMismatch(item, itemType)
       if (found !== undefined) return { ...found, path: step + found.path }
     }
@@ -46,7 +51,7 @@ export function findMismatch(term: Term, type: Type): Mismatch | undefined {
   }
 
   const members = type.members?.()
-  if (members === undefined && type.matches(term)) return undefined
+  if (members === undefined && type.matches(term) && (type.fits?.(term) ?? true)) return undefined
   let closest: Mismatch | undefined
   for (const member of members ?? []) {
     const found = findMismatch(term, member)
@@ -76,9 +81,10 @@ export function decodeResult(result: Term, type: Type, called: string): unknown 
   if (mismatch === undefined) return value
 
   reported.add(called)
+  const hint = mismatch.actual === BIG_INTEGER ? ' with a range such as 0..9_223_372_036_854_775_807' : ''
   warnOnce(
     `the result of ${called} does not fit its type: result${mismatch.path} should be ${mismatch.expected}, but is ` +
-      `${mismatch.actual}. Correct the function's @spec or the struct's @type, and run tsunagi types again`,
+      `${mismatch.actual}. Correct the function's @spec or the struct's @type${hint}, and run tsunagi types again`,
     'TSUNAGI_TYPE_MISMATCH',
   )
   return value

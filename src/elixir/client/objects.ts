@@ -10,7 +10,7 @@ import { findOrigin, remember, rememberStruct, structName } from './origin.ts'
 import { copiedMeta, prefixedModule } from './record-meta.ts'
 import { integer } from './scalars.ts'
 import { atomFields, atomMap, isBareMap, isNotLoaded, present, structModule } from './terms.ts'
-import { type Decode, defineType, type Encoding, type Fields, type Part, type Type } from './type.ts'
+import { term as anyTerm, type Decode, defineType, type Encoding, type Fields, type Part, type Type } from './type.ts'
 
 /** Converts the fields of one object type. */
 class FieldConverter {
@@ -69,6 +69,13 @@ class FieldConverter {
   }
 }
 
+/** A part without a term for each of these keys that a map lacks. */
+function missingParts(keys: readonly string[], fields: ReadonlyMap<string, Term>): Part[] {
+  return keys.filter((key) => !fields.has(key)).map((key) => [`.${toCamelCase(key)}`, undefined, PRESENT])
+}
+
+const PRESENT: Type = { ...anyTerm, expected: 'present' }
+
 const NO_FIELDS: ReadonlyMap<string, Term> = new Map()
 
 /**
@@ -99,6 +106,23 @@ export function object(fields?: Fields, rest?: Type): Type {
     decode: (term, decode) => remember(converter.decode(atomFields(term) ?? NO_FIELDS, decode), term, type),
   })
   return type
+}
+
+/**
+ * An {@link object} that always has these keys. It is converted like `type`, and a result without one causes a warning.
+ *
+ * @param keys Elixir names, such as `page_size`
+ */
+export function required(type: Type, keys: readonly string[]): Type {
+  const missing = (term: Term): Part[] => missingParts(keys, atomFields(term) ?? NO_FIELDS)
+  return {
+    ...type,
+    parts: (term) => type.parts?.(term)?.concat(missing(term)),
+    decode(term, decode) {
+      if (decode.onSuspect && missing(term).length > 0) decode.onSuspect()
+      return type.decode(term, decode)
+    },
+  }
 }
 
 function isKeywordList(term: Term): term is readonly Tuple[] {
@@ -172,6 +196,8 @@ function dataFields(term: Term): Map<string, Term> {
 export function struct(name: string, fields?: Fields, { redact = [] }: StructOptions = {}): Type {
   const module = moduleAtomText(name)
   const converter = new FieldConverter(fields)
+  // The fields that `dataFields` hides are not checked.
+  const keys = Object.keys(fields ?? {}).filter((key) => !key.startsWith('__'))
   for (const key of redact) getOrAdd(redactedFields, module, () => new Set<string>()).add(key)
   const redactedNames = (): string[] => [...propertyNames([...(redactedFields.get(module) ?? [])]).keys()]
 
@@ -180,7 +206,10 @@ export function struct(name: string, fields?: Fields, { redact = [] }: StructOpt
     accepts: (value) =>
       isPlainObject(value) && (structModule(findOrigin(value)?.term) ?? prefixedModule(value) ?? module) === module,
     matches: (term) => structModule(term) === module && atomFields(term) !== undefined,
-    parts: (term) => (type.matches(term) ? converter.parts(dataFields(term)) : undefined),
+    parts(term) {
+      const received = type.matches(term) ? dataFields(term) : undefined
+      return received && [...converter.parts(received), ...missingParts(keys, received)]
+    },
     encode(value, encoding, original) {
       const names = new Set([...Object.keys(value), ...redactedNames()].filter((it) => value[it] !== undefined))
       const properties = Array.from(names, (it): [string, unknown] => [it, value[it]])
@@ -197,7 +226,9 @@ export function struct(name: string, fields?: Fields, { redact = [] }: StructOpt
       return atomMap([...(atomFields(original) ?? NO_FIELDS), ...given])
     },
     decode(term, decode) {
-      const loaded = [...dataFields(term)].filter(([, it]) => !isNotLoaded(it))
+      const received = dataFields(term)
+      if (keys.some((key) => !received.has(key))) decode.onSuspect?.()
+      const loaded = [...received].filter(([, it]) => !isNotLoaded(it))
       const value = converter.decode(new Map(loaded), decode)
       for (const it of redactedNames()) if (it in value) Object.defineProperty(value, it, { enumerable: false })
       return rememberStruct(value, term, type)

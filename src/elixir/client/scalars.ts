@@ -46,8 +46,8 @@ export const reference: Type = unchanged('a Reference', (value) => value instanc
 /** An Elixir function. A JavaScript function cannot be sent. */
 export const fun: Type = unchanged('a Fun or an ExternalFun', (it) => it instanceof Fun || it instanceof ExternalFun)
 
-/** `integer()`: a number, or a `bigint` beyond `Number.MAX_SAFE_INTEGER`. */
-export const integer: Type = defineType<number | bigint, number | bigint>({
+/** An integer that can exceed 2^53: a number, or a `bigint` beyond `Number.MAX_SAFE_INTEGER`. */
+export const bigInteger: Type = defineType<number | bigint, number | bigint>({
   expected: 'an integer',
   accepts: isInteger,
   matches: isInteger,
@@ -55,6 +55,21 @@ export const integer: Type = defineType<number | bigint, number | bigint>({
   encode: (value) => (value === 0 ? 0 : value),
   decode: (term) => term,
 })
+
+/** Makes a type report a `bigint`, which it still converts, as a mismatch. */
+function withoutBigints(type: Type): Type {
+  return {
+    ...type,
+    fits: (term) => typeof term !== 'bigint',
+    decode(term, decode) {
+      if (typeof term === 'bigint') decode.onSuspect?.()
+      return type.decode(term, decode)
+    },
+  }
+}
+
+/** `integer()`: a number. A result beyond `Number.MAX_SAFE_INTEGER` is a `bigint`, and causes a warning. */
+export const integer: Type = withoutBigints(bigInteger)
 
 /** `float()`: `1` is sent as `1.0`. */
 export const float: Type = defineType<number, number | Float>({
@@ -66,13 +81,15 @@ export const float: Type = defineType<number, number | Float>({
 })
 
 /** `number()`: a whole number is sent as an integer. */
-export const number: Type = defineType<number | bigint, number | bigint | Float>({
-  expected: 'a finite number',
-  accepts: (value) => Number.isFinite(value) || typeof value === 'bigint',
-  matches: (term) => isInteger(term) || float.matches(term),
-  encode: (value, _, original) => (isFloat(original) && typeof value === 'number' ? new Float(value) : value),
-  decode: (term) => (term instanceof Float ? term.value : term),
-})
+export const number: Type = withoutBigints(
+  defineType<number | bigint, number | bigint | Float>({
+    expected: 'a finite number',
+    accepts: (value) => Number.isFinite(value) || typeof value === 'bigint',
+    matches: (term) => isInteger(term) || float.matches(term),
+    encode: (value, _, original) => (isFloat(original) && typeof value === 'number' ? new Float(value) : value),
+    decode: (term) => (term instanceof Float ? term.value : term),
+  }),
+)
 
 /** A binary that is always a `Uint8Array`, even if it is valid UTF-8. */
 export const bytes: Type = defineType<Uint8Array, string | Uint8Array>({

@@ -4,10 +4,11 @@ export { changeset } from './changeset.ts'
 export { list, map, record, set, tuple } from './collections.ts'
 export { decimal } from './decimal.ts'
 export { exception } from './exception.ts'
-export { keyword, object, range, struct, unchecked } from './objects.ts'
+export { keyword, object, range, required, struct, unchecked } from './objects.ts'
 export { data, json, params } from './params.ts'
 export {
   atom,
+  bigInteger,
   binary,
   boolean,
   bytes,

@@ -11,6 +11,8 @@ export interface Type {
   accepts(value: unknown): boolean
   /** @internal Whether a term is of the right kind. */
   matches(term: Term): boolean
+  /** @internal Whether a term that matches also fits the TypeScript type. Default: it does. */
+  fits?(term: Term): boolean
   /** @internal The contents of a collection with their types. Undefined if the term is not this kind of collection. */
   parts?(term: Term): readonly Part[] | undefined
   /** @internal The types that a union or a lazy type stands for. */
@@ -26,14 +28,21 @@ export interface Type {
   fields?(): Fields | undefined
 }
 
-/** @internal A term inside a collection. `step` extends a JavaScript path, and never contains data such as a key. */
+/**
+ * @internal A term inside a collection. `step` extends a JavaScript path, and never contains data such as a key.
+ * The term of a missing key is undefined.
+ */
 export type Part = readonly [step: string, term: Term, type: Type]
 
 /** The types of fields by their Elixir names, such as `inserted_at`. */
 export type Fields = Readonly<Record<string, Type>>
 
 /** @internal Converts a nested term. Without a type, or if the type does not match, the term's own form decides. */
-export type Decode = (term: Term, type?: Type) => unknown
+export interface Decode {
+  (term: Term, type?: Type): unknown
+  /** Called when a term may not fit its type. */
+  readonly onSuspect?: (() => void) | undefined
+}
 
 /** @internal One conversion to Elixir, as the types of collections see it. */
 export interface Encoding {
@@ -51,6 +60,7 @@ export function defineType<Value, Form extends Term>(type: {
   readonly expected: string
   accepts(value: unknown): boolean
   matches(term: Term): boolean
+  fits?(term: Term): boolean
   parts?(term: Term): readonly Part[] | undefined
   encode(value: Value, encoding: Encoding, original: Term): Term
   decode(term: Form, decode: Decode): unknown

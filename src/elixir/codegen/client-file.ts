@@ -105,6 +105,7 @@ class ClientFile {
       ...this.#apis.flatMap((api, i) => [this.#clientInterface(api), this.#factory(api, specNames[i] as string)]),
       '// The rest of this file tells the client how to convert each value.',
       ...this.#declarations.map((declaration, i) => this.#converter(declaration, i)),
+      ...this.#redactions(),
       ...this.#apis.map((api, i) => this.#specs(api, specNames[i] as string)),
     ]
     return `${[this.#header(), ...sections].map(render).join('\n\n')}\n`
@@ -114,7 +115,8 @@ class ClientFile {
     const [runtime = [], terms = []] = Object.values(IMPORTABLE_TYPES).map((names) =>
       names.split(' ').filter((name) => this.#imports.has(name)),
     )
-    const usesConverters = this.#declarations.length > 0 || this.#apis.some((api) => api.functions.size > 0)
+    const usesConverters =
+      this.#declarations.length > 0 || this.#apis.some((api) => api.functions.size + api.redacted.size > 0)
     const values = usesConverters ? ['createClient', 't'] : ['createClient']
     return [
       group('import {', [...values, ...runtime.map((name) => `type ${name}`)], "} from 'tsunagi/elixir'"),
@@ -217,6 +219,18 @@ class ClientFile {
     const name = this.#constants.get(declaration)
     if (parameters.length === 0) return [`export const ${name}: Type = `, code]
     return [`export const ${name} = (${parameters.map((it) => `${it}: Type`).join(', ')}): Type => `, code]
+  }
+
+  /** Hides the redacted fields of the schemas that have no converter in this file. */
+  #redactions(): Code[] {
+    const redacted = new Map(this.#apis.flatMap((api) => [...api.redacted]))
+    for (const { module, isSchema } of this.#declarations) if (isSchema) redacted.delete(module)
+    const lines = Array.from(
+      redacted,
+      ([module, fields]) =>
+        `t.struct(${quote(moduleAlias(module))}, undefined, { redact: [${fields.map(quote).join(', ')}] })`,
+    )
+    return lines.length === 0 ? [] : [lines.join('\n')]
   }
 
   #specs(api: ModuleApi, constant: string): Code {

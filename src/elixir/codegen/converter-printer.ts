@@ -29,7 +29,6 @@ export function printConverter(shape: Shape, context: ConverterContext): Code {
 
   switch (shape.kind) {
     case 'scalar':
-      if (shape.name === 'bigInteger') return 't.integer'
       return shape.name === 'never' || shape.name === 'other' ? 't.term' : `t.${shape.name}`
     case 'dateTime':
     case 'naiveDateTime':
@@ -60,10 +59,16 @@ export function printConverter(shape: Shape, context: ConverterContext): Code {
     case 'union':
       return printUnion(shape.items, context)
     case 'object':
-    case 'keyword':
+    case 'keyword': {
       if (shape.fields.length === 0 && shape.rest !== undefined && isScalar(shape.rest, 'term'))
         return `t.${shape.kind}()`
-      return call(shape.kind, [printFields(shape.fields), ...printAll(shape.rest === undefined ? [] : [shape.rest])])
+      const code = call(shape.kind, [
+        printFields(shape.fields),
+        ...printAll(shape.rest === undefined ? [] : [shape.rest]),
+      ])
+      const keys = shape.fields.filter((field) => !field.isOptional).map((field) => quote(field.name))
+      return keys.length === 0 || shape.kind === 'keyword' ? code : call('required', [code, group('[', keys, ']')])
+    }
     case 'struct': {
       const redacted = shape.fields.filter((field) => field.isRedacted).map((field) => quote(field.name))
       const options = redacted.length === 0 ? '' : `, { redact: [${redacted.join(', ')}] }`

@@ -11,6 +11,7 @@ import { inferClauses } from './inference/infer.ts'
 import { ValueTypes } from './inference/value-types.ts'
 import { mapInOrder } from './inference/values.ts'
 import { type DocEntry, Introspection, type RemoteCall } from './introspection.ts'
+import { readRedactedFields } from './schemas.ts'
 import {
   type ClauseShapes,
   compareText,
@@ -103,7 +104,8 @@ async function readModule(module: string, types: ValueTypes): Promise<ModuleApi>
       if (schema !== undefined) schemas.push(schema)
     }
   }
-  return { module, doc: docs.text, functions, unspecified, untypedCallees, contradictions: [], schemas }
+  const redacted = module.startsWith('Elixir.') ? await readRedactedFields(introspection) : new Map()
+  return { module, doc: docs.text, functions, unspecified, untypedCallees, contradictions: [], schemas, redacted }
 }
 
 async function readSignatures(

@@ -4,7 +4,7 @@ import type { Precision } from '../client/calendar.ts'
 /** The types without parts, named as in `t`. */
 export type ScalarName =
   | 'atom'
-  /** An integer that can exceed 2^53. It is converted by `t.integer`. */
+  /** An integer that can exceed 2^53. */
   | 'bigInteger'
   | 'binary'
   | 'boolean'
@@ -119,6 +119,8 @@ export interface ModuleApi {
   readonly contradictions: readonly string[]
   /** The Ecto schemas in the module's namespace, which functions without a spec may return. */
   readonly schemas: readonly Shape[]
+  /** The redacted fields of each schema that a result or an exception may contain. */
+  readonly redacted: ReadonlyMap<string, readonly string[]>
 }
 
 export function scalar(name: ScalarName): Shape {

@@ -140,11 +140,25 @@ export class TypeReader {
       if (members.some(({ form }) => isAny(form))) continue
       declared.set(atomText(key) ?? '', {
         isNullable: members.some(({ form }) => atomText(form) === 'nil'),
+        hasNullableItems: await this.#containsNil(members),
         isBigInteger: members.some(({ form }) => isBigInteger(form)),
         read: this.options.upgrade ? () => this.read(value) : undefined,
       })
     }
     return declared
+  }
+
+  /** Whether a list or a map among these types allows nil inside it. */
+  async #containsNil(types: readonly ScopedForm[]): Promise<boolean> {
+    for (const { form, scope } of types) {
+      if (form.kind !== 'builtin' || !/^(list|nonempty_list|map|map_field_\w+)$/.test(form.name)) continue
+      for (const part of form.args?.length ? form.args : [ANY]) {
+        const members = await this.#members(part, scope)
+        if (members.some((it) => isAny(it.form) || atomText(it.form) === 'nil')) return true
+        if (form.name === 'map' && (await this.#containsNil(members))) return true
+      }
+    }
+    return false
   }
 
   async #readAll(forms: readonly AbstractForm[], scope: Scope): Promise<Shape[]> {

@@ -136,6 +136,7 @@ function testAccounts(call: RemoteCall): void {
     expect(raised).toBeInstanceOf(ElixirError)
     expect(raised).toMatchObject({
       name: 'Ecto.InvalidChangesetError',
+      message: expect.stringMatching(/^cannot insert an invalid changeset: .*"email":\["has invalid format"/),
       fields: { changeset: { errors: { email: ['has invalid format'] } } },
     })
   })
@@ -159,7 +160,9 @@ describeOtp(
       call = recording.record(node, elixir.name)
     })
     afterAll(() => {
-      if (process.env.TSUNAGI_RECORD === '1') recording.save()
+      if (process.env.TSUNAGI_RECORD !== '1') return
+      recording.dropUnusedDeclarations()
+      recording.save()
     })
 
     testAccounts((...request) => call(...request))

@@ -1,5 +1,12 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { type ClientNode, createClient, type Specs, type Type, t } from '../../../src/elixir/client/index.ts'
+import {
+  type ClientNode,
+  createClient,
+  fromElixir,
+  type Specs,
+  type Type,
+  t,
+} from '../../../src/elixir/client/index.ts'
 import { raised } from '../../../src/erlang/kernel/rpc/outcome.ts'
 import { setRecordMeta } from '../../../src/erlang/term/ecto-records.ts'
 import { atom, type Term, tuple } from '../../../src/erlang/term/index.ts'
@@ -60,9 +67,29 @@ describe('an Erlang error', () => {
   })
 })
 
+describe('an exception without a message', () => {
+  const postgres = { code: atom('not_null_violation'), message: 'null in name', detail: 'secret' }
+
+  it.each<[string, Record<string, Term>, string]>([
+    ['Postgrex.Error', { message: null, postgres }, 'null in name (not_null_violation)'],
+    [
+      'Protocol.UndefinedError',
+      { protocol: atom('Elixir.Size'), value: 'secret' },
+      'the value does not implement Size',
+    ],
+    ['Failures.Custom', { status: 7 }, '{ status: 7 }'],
+  ])('is described for %s', (name, fields, message) => {
+    expect(fromElixir({ __struct__: atom(`Elixir.${name}`), __exception__: true, ...fields })).toMatchObject({
+      message,
+    })
+  })
+})
+
 describe('a result that does not fit its type', () => {
   const item = t.struct('Failures.Item', { id: t.integer, unit_price: t.nullable(t.integer), parent: t.list() })
-  const itemOf = (fields: Record<string, Term>): Term => ({ __struct__: atom('Elixir.Failures.Item'), ...fields })
+  const bare = { __struct__: atom('Elixir.Failures.Item'), id: 1, parent: [] }
+  const itemOf = (fields: Record<string, Term>): Term => ({ ...bare, unit_price: null, ...fields })
+  const page = t.required(t.object({ page_size: t.term, next: t.string }), ['page_size'])
 
   async function warningsFor(type: Type, result: Term): Promise<string[]> {
     const warnings = collectWarnings()
@@ -82,6 +109,10 @@ describe('a result that does not fit its type', () => {
     ],
     ['result[1].a should be a string, but is a list', t.tuple(t.term, t.object({ a: t.string })), tuple(1, { a: [] })],
     ['result[] should be a string, but is an integer', t.record(t.string, t.string), new Map([['secret', 1]])],
+    ['result.unitPrice should be present, but is missing', item, bare],
+    ['result[].pageSize should be present, but is missing', t.list(t.lazy(() => page)), [{ page_size: 1 }, {}]],
+    ['result.id should be an integer, but is a bigint', item, itemOf({ id: 2n ** 53n })],
+    ['result should be null or a finite number, but is a bigint', t.nullable(t.number), -(2n ** 60n)],
     ['result.id should be', t.unchecked(item, ['unit_price']), itemOf({ id: null })],
   ])('is returned, with one warning that %s', async (text, type, result) => {
     const warnings = await warningsFor(type, result)
@@ -94,6 +125,11 @@ describe('a result that does not fit its type', () => {
     ['an unloaded association', item, itemOf({ parent: { __struct__: atom('Elixir.Ecto.Association.NotLoaded') } })],
     ['an unchecked field', t.unchecked(item, ['id', 'unit_price']), itemOf({ id: null, unit_price: 'a' })],
     ['a later member of a union', t.union(t.list(t.integer), t.list(t.term)), [1, 'a']],
+    ['a missing optional key', page, { page_size: 1 }],
+    ['a missing unchecked field', t.unchecked(item, ['unit_price']), bare],
+    ['the keys of another member of a union', t.union(page, t.object({ next: t.string })), { next: 'a' }],
+    ['a declared big integer', t.bigInteger, 2n ** 53n],
+    ['a big integer in free-form data', t.record(t.string, t.json), new Map([['a', [2n ** 53n]]])],
     ['free-form data', t.record(t.string, t.data), new Map([['a', [1, { b: 2 }]]])],
   ])('is not reported for %s', async (_, type, result) => {
     expect(await warningsFor(type, result)).toEqual([])

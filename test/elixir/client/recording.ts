@@ -45,7 +45,9 @@ function requestKey(module: string, name: string, args: readonly Term[]): string
 /** The list of all modules is long, and has the paths of the machine that recorded it. */
 function applicationModules(modules: Term): Term {
   const names = (modules as Tuple[]).map(([name]) => name as number[])
-  return names.filter((name) => charlist(name).startsWith('Elixir.MyApp.')).map((name) => tuple(name, [], true))
+  return names
+    .filter((name) => /^Elixir\.(Inspect\.)?MyApp\./.test(charlist(name)))
+    .map((name) => tuple(name, [], true))
 }
 
 /** Debug info is a module's source code, so libraries are recorded as if they had none. */

@@ -5,7 +5,9 @@ import { join } from 'node:path'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { type ClientNode, fromElixir, t, type UntypedClient } from '../../../src/elixir/client/index.ts'
 import { text } from '../../../src/elixir/codegen/forms.ts'
+import { readModules } from '../../../src/elixir/codegen/module-reader.ts'
 import { nameMethods } from '../../../src/elixir/codegen/naming.ts'
+import { summarize } from '../../../src/elixir/codegen/summary.ts'
 import { atom, type Term } from '../../../src/erlang/term/index.ts'
 import { recordedApp } from '../client/recorded-app.ts'
 import { generate, signaturesIn } from '../client/support.ts'
@@ -75,6 +77,8 @@ it('infers no type that a returned value contradicts', { timeout: 240_000 }, asy
   )
   expect(errors).toBe('')
   expect(warn.mock.calls).toEqual([])
+  const secret = fromElixir({ __struct__: atom('Elixir.MyApp.Vault.Secret'), id: 1, hash: 'secret' })
+  expect(JSON.stringify(secret)).toBe('{"id":1}')
   expect(new Set(statements.map((it) => it.split('>>>')[0])).size).toBeGreaterThan(150)
 })
 
@@ -83,4 +87,13 @@ it('infers the committed signatures', { timeout: 240_000 }, async () => {
   for (const context of CONTEXTS)
     lines.push(`# ${context}`, ...signaturesIn(await generate(call, [moduleOf(context)], true, true)))
   await expect(`${lines.join('\n')}\n`).toMatchFileSnapshot('corpus/signatures.txt')
+})
+
+it('reports the nil of a lookup but not of a field, and suggests only specs that help twice', async () => {
+  const apis = await readModules(call, [moduleOf('Specified')], { infer: true, upgrade: true, checkSpecs: true })
+
+  expect(summarize(apis, true).filter((line) => /can return|called by/.test(line))).toEqual([
+    '  MyApp.Shop.Specified.find/1 can return nil',
+    '  MyApp.Shop.Specified.shared/1 (called by 2 of them)',
+  ])
 })

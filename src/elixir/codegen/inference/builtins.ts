@@ -1,6 +1,7 @@
-// The results of the Erlang functions that Elixir's operators and inlined functions expand to.
-import { isScalar } from '../shape.ts'
-import { BOOLEAN, integer, leaf, only, UNKNOWN, type Value } from './values.ts'
+// The results of the Erlang functions that Elixir's operators and inlined functions expand to, and
+// corrections to the specs of Elixir's own functions.
+import { isScalar, type ScalarName } from '../shape.ts'
+import { BOOLEAN, integer, join, leaf, listOf, literalList, only, UNKNOWN, type Value, type Variant } from './values.ts'
 
 const results = (module: string, names: string, result: Value): [string, Value][] =>
   names.split(' ').map((name) => [`${module}:${name}`, result])
@@ -19,15 +20,57 @@ const RESULTS = new Map([
   ...results('maps', 'is_key/2', BOOLEAN),
 ])
 
+const isLeaf = (variant: Variant, name: ScalarName): boolean => variant.kind === 'leaf' && isScalar(variant.shape, name)
+
+function append([first, second]: readonly Value[]): Value {
+  const [left, right] = [only('list', first), only('list', second)]
+  if (left === undefined || right === undefined) return UNKNOWN
+  return left.items && right.items ? literalList([...left.items, ...right.items]) : listOf(join(left.item, right.item))
+}
+
 export function callErlang(module: string, name: string, args: readonly Value[]): Value {
   const [left, right] = args.map((arg) => only('leaf', arg)?.constant)
   const id = `${module}:${name}/${args.length}`
   // Ecto computes the positions of joins.
   if (id === 'erlang:+/2' && left !== undefined && right !== undefined) return integer(left + right)
-  return module === 'erlang' && name.startsWith('is_') ? BOOLEAN : (RESULTS.get(id) ?? UNKNOWN)
+  if (id === 'erlang:++/2') return append(args)
+  if (module === 'erlang' && name.startsWith('is_')) return BOOLEAN
+
+  const result = RESULTS.get(id) ?? UNKNOWN
+  const isArithmetic = result.some((it) => isLeaf(it, 'integer') || isLeaf(it, 'number'))
+  return isArithmetic && args.flat().some((it) => isLeaf(it, 'bigInteger')) ? UNKNOWN : result
+}
+
+/** The functions whose last argument is a time unit. Without it, the clocks in `System` count nanoseconds. */
+const COUNTS_TIME =
+  /^Elixir\.(System\.((monotonic|os|system)_time\/[01]|convert_time_unit\/3)|DateTime\.to_unix\/2|(Naive)?DateTime\.diff\/3)$/
+const COARSE_UNITS = new Set(['day', 'hour', 'minute', 'second', 'millisecond', 'microsecond'])
+
+/** The modules whose functions copy bytes from their arguments into what their specs call a string. */
+const COPIES_BYTES = new Set(['Elixir.Enum', 'Elixir.String'])
+
+const holdsBytes = (value: Value): boolean =>
+  value.some((it) => (it.kind === 'list' ? holdsBytes(it.item) : isLeaf(it, 'bytes')))
+
+/** Whether `to_string/1` gives valid UTF-8. It returns a binary unchanged. */
+function isPrintable(variant: Variant): boolean {
+  if (variant.kind !== 'leaf') return variant.kind === 'atom' || variant.kind === 'map'
+  return !(['binary', 'bytes', 'iodata'] as const).some((name) => isLeaf(variant, name))
+}
+
+/** Widens a result where the function's spec promises more than JavaScript gets. */
+export function correctSpecified(module: string, id: string, args: readonly Value[], result: Value): Value {
+  if (COUNTS_TIME.test(`${module}.${id}`))
+    return args.at(-1)?.every((it) => it.kind === 'atom' && COARSE_UNITS.has(it.name)) ? result : leaf('bigInteger')
+  if (module === 'Elixir.String.Chars' && id === 'to_string/1')
+    return args[0]?.every(isPrintable) ? result : leaf('binary')
+  if (!COPIES_BYTES.has(module) || !args.some(holdsBytes)) return result
+  const widen = (it: Variant): Value =>
+    it.kind === 'list' ? listOf(join(...it.item.map(widen))) : isLeaf(it, 'string') ? leaf('binary') : [it]
+  return join(...result.map(widen))
 }
 
 /** The result of `<>` or an interpolation. */
 export function concatenate(parts: Value): Value {
-  return leaf(parts.every((it) => it.kind === 'leaf' && isScalar(it.shape, 'string')) ? 'string' : 'binary')
+  return leaf(parts.every((it) => isLeaf(it, 'string')) ? 'string' : 'binary')
 }

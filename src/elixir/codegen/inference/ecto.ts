@@ -1,7 +1,7 @@
 // Rules for `Ecto.Changeset` and repos, whose specs do not say which schema a result has.
 import { items, text } from '../forms.ts'
-import { rowOf, sourceSchema } from './queries.ts'
-import { applied, changesBy, changesetOf, type Draft, draftsIn, written } from './records.ts'
+import { preloadedFields, rowOf, sourceSchema } from './queries.ts'
+import { applied, changed, changesetOf, type Draft, draftsIn, pairsIn, written } from './records.ts'
 import type { ValueTypes } from './value-types.ts'
 import {
   atoms,
@@ -19,7 +19,13 @@ import {
 } from './values.ts'
 
 const KEEPS_DATA =
-  /^(cast|change|add_error|optimistic_lock|(cast|put|validate|unsafe_validate)_\w+|(delete|force|update)_change|\w+_constraint)$/
+  /^(cast|change|add_error|optimistic_lock|(cast|put)_(assoc|embed)|(unsafe_)?validate_\w+|(delete|force|put|update)_change|\w+_constraint)$/
+
+/** The options of a write that do not affect the type of its result. */
+const NEUTRAL_OPTIONS = new Set<string | undefined>([
+  ...'conflict_target force log mode prefix returning stale_error_field stale_error_message'.split(' '),
+  ...'telemetry_event telemetry_options timeout'.split(' '),
+])
 
 /** The fewest arguments that each of Ecto's repo functions takes. Options may follow. Other functions are the user's. */
 const REPO_ARITIES = new Map([
@@ -43,17 +49,17 @@ function writeResult(record: Value, drafts: readonly Draft[] | undefined): Value
 /** The result of a function of `Ecto.Changeset`, or undefined if its spec is good enough. */
 export function callChangeset(name: string, args: readonly Value[], path: Path): Value | undefined {
   const drafts = draftsIn(args[0], path)
-  if (KEEPS_DATA.test(name)) return changesetOf(drafts, changesBy(name, args, path))
+  if (KEEPS_DATA.test(name)) return changesetOf(drafts?.map((it) => changed(it, name, args, path)))
   if (name === 'apply_action') return writeResult(applied(drafts), drafts)
   return name === 'apply_action!' || name === 'apply_changes' ? applied(drafts) : undefined
 }
 
-/** Whether the options of an insert may include an `on_conflict` other than `:raise`. */
-function mayConflict(options: Value | undefined): boolean {
+/** Whether a write may succeed without a row, as with `on_conflict`, `allow_stale` or an option that we do not know. */
+function maySkip(options: Value | undefined): boolean {
   if (options === undefined) return false
-  const pairs = only('list', options)?.items?.map((pair) => only('tuple', pair)?.items ?? []) ?? [[]]
-  return pairs.some(([key, value]) => {
-    return (only('atom', key)?.name ?? 'on_conflict') === 'on_conflict' && only('atom', value)?.name !== 'raise'
+  return pairsIn(options).some(([key, value]) => {
+    const name = only('atom', key)?.name
+    return name === 'on_conflict' ? only('atom', value)?.name !== 'raise' : !NEUTRAL_OPTIONS.has(name)
   })
 }
 
@@ -100,7 +106,7 @@ export async function callRepo(
     case 'insert_or_update':
     case 'update': {
       const drafts = draftsIn(first, path)
-      const write = (draft: Draft) => written(draft, base, mayConflict(second), types.introspection)
+      const write = (draft: Draft) => written(draft, base, maySkip(second), types.introspection)
       const record = drafts === undefined ? UNKNOWN : join(...(await mapInOrder(drafts, write)))
       return isBang ? record : writeResult(record, drafts)
     }
@@ -113,10 +119,21 @@ export async function callRepo(
     case 'exists?':
       return BOOLEAN
     case 'preload':
-      return join(...path.resolve(first).map((it) => (it.kind === 'map' ? applied(draftsIn([it], path)) : [it])))
+      return await preload(path.resolve(first), path.resolve(second), path, types)
     default:
       return undefined
   }
+}
+
+/** `Repo.preload/2` takes a struct, a list of them, or nil. */
+async function preload(records: Value, preloads: Value, path: Path, types: ValueTypes): Promise<Value> {
+  const results = await mapInOrder(records, async (variant): Promise<Value> => {
+    if (variant.kind === 'atom') return [variant]
+    if (variant.kind === 'list') return listOf(await preload(path.resolve(variant.item), preloads, path, types))
+    const [draft] = draftsIn([variant], path) ?? []
+    return applied(draft && [{ ...draft, changes: await preloadedFields(draft.module, preloads, types) }])
+  })
+  return join(...results)
 }
 
 /** Ecto casts the values that it looks up, so `"7"` is a valid integer id. A custom type may accept anything. */

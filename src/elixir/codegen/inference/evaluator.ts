@@ -12,7 +12,7 @@ import {
   parseFunctionClause,
   toClause,
 } from './ast.ts'
-import { callErlang, concatenate } from './builtins.ts'
+import { callErlang, concatenate, correctSpecified } from './builtins.ts'
 import { callChangeset, callRepo, demandCast, hasTag, isRepoFunction, transactionResult } from './ecto.ts'
 import { demandSpecified, readOption } from './parameters.ts'
 import { Matcher } from './patterns.ts'
@@ -371,6 +371,7 @@ export class Evaluator {
       return result
     const specified = await this.#types.specified(module, id)
     if (specified === undefined && only('unknown', result)) this.untypedCallees.add(`${moduleAlias(module)}.${id}`)
-    return specified ?? result ?? UNKNOWN
+    const resolved = args.map((arg) => path.resolve(arg))
+    return specified === undefined ? (result ?? UNKNOWN) : correctSpecified(module, id, resolved, specified)
   }
 }

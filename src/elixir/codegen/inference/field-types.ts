@@ -3,7 +3,7 @@ import { moduleAlias } from '../../client/names.ts'
 import { KNOWN_TYPES } from '../known-types.ts'
 import { type Field, isLiteral, isScalar, NIL, type Shape, TERM, union } from '../shape.ts'
 import { substitute } from '../type-reader.ts'
-import { ANY_FIELD, join, type Value, type Variant } from './values.ts'
+import { ANY_FIELD, isNotLoaded, join, type Value, type Variant } from './values.ts'
 
 type MapVariant = Extract<Variant, { kind: 'map' }>
 
@@ -88,7 +88,7 @@ export function changedFields(struct: MapVariant, declared: readonly Field[], re
     const given = possibleValues(struct, field.name).filter((it) => {
       if (!isAssociation) return true
       if (it.kind === 'atom' && it.name === 'nil') return Object.hasOwn(struct.fields, field.name)
-      return it.kind !== 'map' || it.module !== 'Elixir.Ecto.Association.NotLoaded'
+      return !isNotLoaded(it)
     })
     if (fits(given, field.shape, resolve)) return []
     const nullable = union([field.shape, NIL])

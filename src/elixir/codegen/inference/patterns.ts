@@ -1,5 +1,6 @@
 // Matches values against patterns and guards. A variant is ruled out only if it provably cannot match, and is kept
 // for later clauses unless it provably must.
+import { TERM } from '../shape.ts'
 import { atomPairs, type Expression, OTHER, variablesIn } from './ast.ts'
 import type { ArgumentUses } from './uses.ts'
 import type { ValueTypes } from './value-types.ts'
@@ -50,6 +51,13 @@ function narrow(variant: Variant, type: Value): Split {
   if (variant.kind === 'unknown') return { matched: type, rest: [variant] }
   const matched = type.some((it) => mayOverlap(it, variant)) ? [variant] : []
   return { matched, rest: matched.length > 0 && variant.kind === 'atom' ? [] : [variant] }
+}
+
+/** The keyword list that a pattern such as `[audit: data]` matches. With several keys, their order would matter. */
+function singleOption(patterns: readonly Expression[]): Value | undefined {
+  const name = patterns.length === 1 && patterns[0]?.args.length === 2 ? atomPairs(patterns)?.[0]?.[0] : undefined
+  if (name === undefined || name === 'ok' || name === 'error') return undefined
+  return [{ kind: 'leaf', shape: { kind: 'keyword', fields: [{ name, shape: TERM, isOptional: false }] } }]
 }
 
 export class Matcher {
@@ -128,7 +136,11 @@ export class Matcher {
     const [first = OTHER, second = OTHER] = args
     if (form === 'atom') return narrow(variant, atoms(name))
     if (form === '{}') return await this.#tuple(args, variant, path)
-    if (form === 'list') return await this.#list(args, variant, path)
+    if (form === 'list') {
+      const split = await this.#list(args, variant, path)
+      const isOpen = isArgument && variant.kind === 'unknown' && this.#types.reader.options.upgrade
+      return { ...split, matched: (isOpen && singleOption(args)) || split.matched }
+    }
     if (form === '%{}') return await this.#fields(pattern, variant, [variant], path)
     if (form === '%' && first.form === 'atom') {
       // The compiler checks the fields of an argument. A struct from anywhere else may not have been saved.

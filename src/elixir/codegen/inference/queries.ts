@@ -1,7 +1,9 @@
 // Works out the rows of an Ecto query. The query macros expand to `%Ecto.Query{}` literals and to calls of
-// `Ecto.Query.Builder`, so a query is an ordinary struct value, of which `from`, `joins` and `select` matter.
+// `Ecto.Query.Builder`, so a query is an ordinary struct value, of which only a few fields matter.
 import { field } from '../../client/terms.ts'
 import { text } from '../forms.ts'
+import { preloaded } from './preloads.ts'
+import { mergeFields } from './records.ts'
 import type { ValueTypes } from './value-types.ts'
 import {
   ANY_FIELD,
@@ -10,6 +12,7 @@ import {
   integer,
   join,
   leaf,
+  listOf,
   literalList,
   mapInOrder,
   NIL_VALUE,
@@ -25,7 +28,7 @@ const QUERY = 'Elixir.Ecto.Query'
 
 /** The builders that do not affect the type of a row. */
 const NEUTRAL_BUILDER =
-  /^(Queryable\.to_query|Query\.(first|last)|Query\.Builder\.(Distinct|Filter|From|GroupBy|LimitOffset|Lock|OrderBy|Preload)\.(apply|distinct!|group_by!|order_by!|preload!))$/
+  /^(Queryable\.to_query|Query\.(first|last)|Query\.Builder\.(Distinct|Filter|From|GroupBy|LimitOffset|Lock|OrderBy)\.(apply|distinct!|group_by!|order_by!))$/
 
 const fieldOf = (value: Value | undefined, name: string): Value | undefined => only('map', value)?.fields[name]
 const itemsOf = (value: Value | undefined): readonly Value[] =>
@@ -51,12 +54,14 @@ function isPadded({ combinations, group_bys, with_ctes }: InferredFields): boole
 function queryFields(queryable: Variant): InferredFields | undefined {
   if (queryable.kind === 'map' && queryable.module === QUERY) {
     // The builders change the other fields without being followed.
-    const { from = UNKNOWN, joins = UNKNOWN, select = UNKNOWN } = queryable.fields
-    return { from, joins, select, [PADDED]: queryable.fields[PADDED] ?? atoms(String(isPadded(queryable.fields))) }
+    const { from = UNKNOWN, joins = UNKNOWN, select = UNKNOWN, preloads = UNKNOWN, assocs = UNKNOWN } = queryable.fields
+    const padded = queryable.fields[PADDED] ?? atoms(String(isPadded(queryable.fields)))
+    return { from, joins, select, preloads, assocs, [PADDED]: padded }
   }
   if (queryable.kind !== 'atom') return undefined
   const from = structOf(`${QUERY}.FromExpr`, { source: tupleOf(UNKNOWN, [queryable]) })
-  return { from, joins: literalList([]), select: NIL_VALUE, [PADDED]: atoms('false') }
+  const none = literalList([])
+  return { from, joins: none, preloads: none, assocs: none, select: NIL_VALUE, [PADDED]: atoms('false') }
 }
 
 /** The result of a function that builds a query, or undefined for other functions. */
@@ -81,6 +86,15 @@ export function buildQuery(module: string, name: string, args: readonly Value[])
       return args.length === 7 ? update(third, (query) => structOf(QUERY, query)) : UNKNOWN
     case 'Query.Builder.Select.apply':
       return update(first, (query) => structOf(QUERY, { ...query, select: second }))
+    case 'Query.Builder.Preload.apply':
+    case 'Query.Builder.Preload.preload!':
+      return update(first, ({ preloads = UNKNOWN, assocs = UNKNOWN, ...query }) =>
+        structOf(QUERY, {
+          ...query,
+          preloads: listOf(join(preloads, second)),
+          assocs: args.length === 3 ? listOf(join(assocs, third)) : assocs,
+        }),
+      )
     case 'Query.Builder.Join.apply':
       return update(first, (query, joins) =>
         joins ? structOf(QUERY, { ...query, joins: literalList([...joins, second]) }) : UNKNOWN,
@@ -103,15 +117,46 @@ interface Source {
   readonly missing: Value
   /** Whether any column may be nil, even in a record that is not missing. */
   readonly isPadded?: boolean
+  /** What preloads put into its associations. */
+  readonly loaded?: InferredFields
+}
+
+/** What `Repo.preload/2`, or the `preload` of a query, puts into the associations of a schema. */
+export function preloadedFields(module: string, preloads: Value, types: ValueTypes): Promise<InferredFields> {
+  return preloaded(module, preloads, types.introspection, async (source) => {
+    if (source.every((it) => it.kind === 'list')) return undefined
+    return source.every((it) => it.kind === 'map') ? await rowOf(source, types) : UNKNOWN
+  })
+}
+
+/** Each join that is preloaded is `{name, {position, nested}}`, and need not have the association's schema. */
+function joinedFields(
+  module: string,
+  assocs: Value,
+  sources: readonly Source[],
+  types: ValueTypes,
+): Promise<InferredFields> {
+  return preloaded(module, assocs, types.introspection, async (joined) => {
+    const [position, nested = UNKNOWN] = itemsOf(joined)
+    const source = sourceAt(position, sources)
+    if (source?.schema === undefined) return UNKNOWN
+    const loaded = await joinedFields(source.schema, nested, sources, types)
+    return await recordOf({ ...source, missing: [], loaded }, types)
+  })
 }
 
 export async function rowOf(queryable: Value, types: ValueTypes): Promise<Value> {
   const rows = await mapInOrder(queryable, async (variant) => {
-    const { joins, select, [PADDED]: padded } = queryFields(variant) ?? {}
+    const { joins, select, preloads = UNKNOWN, assocs = UNKNOWN, [PADDED]: padded } = queryFields(variant) ?? {}
     const found = await readSources(sourceSchema([variant]), only('list', joins)?.items, types)
     // Ecto loads a joined record whose columns are all null as nil.
     const pad = (source: Source, i: number): Source => ({ ...source, isPadded: true, missing: i > 0 ? NIL_VALUE : [] })
     const sources = nameOf(padded) === 'true' ? found.map(pad) : found
+    const [main] = sources
+    if (main?.schema !== undefined) {
+      const joined = await joinedFields(main.schema, assocs, sources, types)
+      sources[0] = { ...main, loaded: mergeFields(joined, await preloadedFields(main.schema, preloads, types)) }
+    }
     if (nameOf(select) === 'nil') return await recordOf(sources[0], types)
     // `take` lists the fields of `map(p, [:id])` and of partly loaded structs.
     const take = only('map', fieldOf(select, 'take'))
@@ -148,7 +193,8 @@ function sourceAt(position: Value | undefined, sources: readonly Source[]): Sour
 
 async function recordOf(source: Source | undefined, types: ValueTypes): Promise<Value> {
   if (source?.schema === undefined || !(await types.introspection.isSchema(source.schema))) return UNKNOWN
-  return join(structOf(source.schema, {}, source.isPadded ? { [ANY_FIELD]: NIL_VALUE } : {}), source.missing)
+  const deviations = { ...source.loaded, ...(source.isPadded && { [ANY_FIELD]: NIL_VALUE }) }
+  return join(structOf(source.schema, {}, deviations), source.missing)
 }
 
 /** A select expression is quoted: `{:&, [], [0]}` is the first source, and `{{:., [], [source, :id]}, [], []}` its field. */

@@ -1,11 +1,15 @@
 // Follows the fields of an Ecto struct through changesets and writes. A schema's type describes a loaded row: it has an
 // id and timestamps, and each column holds a value of its type. Any other struct has to earn these facts.
+import { field } from '../../client/terms.ts'
 import { items, text } from '../forms.ts'
 import type { Introspection } from '../introspection.ts'
 import {
   ANY_FIELD,
+  atoms,
   type InferredFields,
+  isNotLoaded,
   join,
+  mayOverlap,
   NIL_VALUE,
   only,
   type Path,
@@ -16,12 +20,17 @@ import {
 
 export const CHANGESET = 'Elixir.Ecto.Changeset'
 
+/** Not a field of Ecto's: a changeset's {@link Draft.present}. */
+const PRESENT = '__present__'
+
 /** A struct, and the changes that a changeset holds for it. */
 export interface Draft {
   readonly module: string
   /** What the struct's fields may hold besides the values of their types. */
   readonly data: InferredFields
   readonly changes: InferredFields
+  /** The fields that are not nil if the changeset is valid. */
+  readonly present: readonly string[]
 }
 
 /** The fields of all the arguments, each with every value that it has in any of them. */
@@ -40,16 +49,17 @@ export function draftsIn(value: Value | undefined, path: Path): Draft[] | undefi
     const { module, fields, deviations } = variant
     const found =
       module === CHANGESET
-        ? draftsIn(fields.data, path)?.map((it) => ({ ...it, changes: changesOf(fields, deviations) }))
-        : [{ module, data: { ...deviations, ...fields }, changes: {} }]
+        ? draftsIn(fields.data, path)?.map((it) => ({ ...it, ...changesOf(fields, deviations) }))
+        : [{ module, data: { ...deviations, ...fields }, changes: {}, present: [] }]
     if (found === undefined) return undefined
 
-    for (const { module, data, changes } of found) {
+    for (const { module, data, changes, present } of found) {
       const other = drafts.get(module)
       drafts.set(module, {
         module,
         data: mergeFields(other?.data, data),
         changes: mergeFields(other?.changes, changes),
+        present: present.filter((name) => other?.present.includes(name) ?? true),
       })
     }
   }
@@ -57,8 +67,11 @@ export function draftsIn(value: Value | undefined, path: Path): Draft[] | undefi
 }
 
 /** Code that sets `changes` itself can change any field. */
-function changesOf(fields: InferredFields, tracked: InferredFields = {}): InferredFields {
-  return Object.hasOwn(fields, 'changes') ? { [ANY_FIELD]: UNKNOWN } : tracked
+function changesOf(fields: InferredFields, tracked: InferredFields = {}): Pick<Draft, 'changes' | 'present'> {
+  if (Object.hasOwn(fields, 'changes')) return { changes: { [ANY_FIELD]: UNKNOWN }, present: [] }
+  // Code that sets `valid?` itself can undo a validation.
+  const present = Object.hasOwn(fields, 'valid?') ? [] : (fields[PRESENT] ?? [])
+  return { changes: tracked, present: present.flatMap((it) => (it.kind === 'atom' ? it.name : [])) }
 }
 
 /** The struct with its changes applied, and with no database to check them. */
@@ -66,13 +79,20 @@ export function applied(drafts: readonly Draft[] | undefined): Value {
   return drafts?.flatMap((it) => structOf(it.module, {}, mergeFields(it.data, it.changes))) ?? UNKNOWN
 }
 
-export function changesetOf(drafts: readonly Draft[] | undefined, added: InferredFields = {}): Value {
+export function changesetOf(drafts: readonly Draft[] | undefined): Value {
   const data = drafts?.flatMap((it) => structOf(it.module, {}, it.data)) ?? UNKNOWN
-  return structOf(CHANGESET, { data }, mergeFields(...(drafts ?? []).map((it) => it.changes), added))
+  const present = drafts?.[0]?.present.filter((name) => drafts.every((it) => it.present.includes(name))) ?? []
+  const changes = mergeFields(...(drafts ?? []).map((it) => it.changes))
+  return structOf(CHANGESET, { data, [PRESENT]: atoms(...new Set(present.toSorted())) }, changes)
+}
+
+/** The keys and values of a literal keyword list. Anything else is one pair, of which nothing is known. */
+export function pairsIn(list: Value | undefined): (readonly Value[])[] {
+  return only('list', list)?.items?.map((pair) => only('tuple', pair)?.items ?? []) ?? [[]]
 }
 
 /** What a function of `Ecto.Changeset` may put into fields, other than values of their types. */
-export function changesBy(name: string, [, second, third]: readonly Value[], path: Path): InferredFields {
+function changesBy(name: string, [, second, third]: readonly Value[], path: Path): InferredFields {
   const change = (key: Value | undefined, value: Value): InferredFields =>
     mergeFields(...path.resolve(key).map((it) => ({ [it.kind === 'atom' ? it.name : ANY_FIELD]: value })))
 
@@ -82,12 +102,13 @@ export function changesBy(name: string, [, second, third]: readonly Value[], pat
     case 'change': {
       const map = only('map', second)
       if (second === undefined || (map && map.module === undefined)) return map?.fields ?? {}
-      const pairs = only('list', second)?.items?.map((pair) => only('tuple', pair)?.items ?? []) ?? [[]]
-      return mergeFields(...pairs.map(([key, value = UNKNOWN]) => change(key, value)))
+      return mergeFields(...pairsIn(second).map(([key, value = UNKNOWN]) => change(key, value)))
     }
     case 'put_change':
     case 'force_change':
       return change(second, third ?? UNKNOWN)
+    case 'delete_change':
+      return change(second, NIL_VALUE)
     case 'update_change':
     case 'cast_assoc':
     case 'cast_embed':
@@ -99,35 +120,79 @@ export function changesBy(name: string, [, second, third]: readonly Value[], pat
   }
 }
 
+const mayBeNil = (value: Value = []): boolean => value.some((it) => mayOverlap(it, { kind: 'atom', name: 'nil' }))
+
+/** The draft after a function of `Ecto.Changeset`. */
+export function changed(draft: Draft, name: string, args: readonly Value[], path: Path): Draft {
+  const added = changesBy(name, args, path)
+  const isSet = (key: string): boolean => key !== ANY_FIELD && !mayBeNil(path.resolve(added[key]))
+  const keys = name === 'validate_required' ? (only('list', args[1])?.items ?? args.slice(1, 2)) : []
+  // A key that depends on a branch sets only one of its fields.
+  const isCertain = name === 'change' ? !pairsIn(args[1]).some(([key = []]) => key.length > 1) : args[1]?.length === 1
+  const present = [
+    ...draft.present.filter((key) => !Object.hasOwn(added, ANY_FIELD) && (!Object.hasOwn(added, key) || isSet(key))),
+    ...keys.flatMap((key) => only('atom', key)?.name ?? []),
+    ...(isCertain ? Object.keys(added).filter(isSet) : []),
+  ]
+  return { ...draft, changes: mergeFields(draft.changes, added), present }
+}
+
+/** The fields that have a value after an insert although the struct had none. */
+async function filledOnInsert(module: string, introspection: Introspection): Promise<string[]> {
+  // {Field, Source, Type}
+  const id = items(await introspection.schema(module, 'autogenerate_id')).slice(0, 1)
+  const readBack = items(await introspection.schema(module, 'read_after_writes'))
+  return [...[...id, ...readBack].map(text), ...(await introspection.autogenerated(module))]
+}
+
+/** Whether the records of an association, which a write may insert too, all get their primary key. */
+async function fillsKeys(module: string, association: string, introspection: Introspection): Promise<boolean> {
+  const reflection = await introspection.schema(module, 'association', association)
+  const related = field(reflection, 'related')
+  if (related === undefined) return false
+  const filled = await filledOnInsert(text(related), introspection)
+  // A child gets its foreign key from its parent.
+  if (text(field(reflection, 'relationship')) === 'child') filled.push(text(field(reflection, 'related_key')))
+  return items(await introspection.schema(text(related), 'primary_key')).every((key) => filled.includes(text(key)))
+}
+
 /**
  * The struct that a repo returns from a write. Ecto checks the type of each column that it writes, which is all of them
- * for an insert, and only the changed ones for an update. It never checks a virtual field.
+ * for an insert, and only the changed ones for an update. It allows nil for any column, and never checks a virtual field.
  *
- * @param mayConflict whether the database may skip an insert, and then returns no primary key
+ * @param maySkip whether the database may skip an insert, and then returns none of the values that it generates
  */
 export async function written(
-  { module, data, changes }: Draft,
+  draft: Draft,
   operation: string,
-  mayConflict: boolean,
+  maySkip: boolean,
   introspection: Introspection,
 ): Promise<Value> {
-  if (operation === 'delete' || !(await introspection.isSchema(module))) return applied([{ module, data, changes }])
+  const { module, data, changes, present } = draft
+  if (operation === 'delete' || !(await introspection.isSchema(module))) return applied([draft])
   const names = async (list: string): Promise<string[]> => items(await introspection.schema(module, list)).map(text)
   const [virtual, keys] = [await names('virtual_fields'), await names('primary_key')]
-  const generated = [...keys, ...(await introspection.autogenerated(module))]
+  const valuesOf = (fields: InferredFields, name: string): Value => join(fields[name] ?? [], fields[ANY_FIELD] ?? [])
 
   // Only a struct literal sets `__meta__`, and `insert_or_update` inserts such a struct.
   const isInsert = operation === 'insert' || (operation === 'insert_or_update' && Object.hasOwn(data, '__meta__'))
-  const kept = Object.entries(data).flatMap(([name, value]): [string, Value][] => {
-    if (!isInsert || virtual.includes(name)) return [[name, value]]
-    if (name === ANY_FIELD) return virtual.map((it) => [it, value])
-    // Ecto does not read back the database's default for a column that it leaves out.
-    const isLeftOut = !generated.includes(name) && !Object.hasOwn(changes, name) && !Object.hasOwn(changes, ANY_FIELD)
-    return isLeftOut && value.some((it) => it.kind === 'atom' && it.name === 'nil') ? [[name, NIL_VALUE]] : []
-  })
+  const filled = isInsert ? await filledOnInsert(module, introspection) : keys
+  const skipped = maySkip && operation !== 'update' ? [...keys, ...(await names('read_after_writes'))] : []
+  const [embeds, deviations] = [await names('embeds'), isInsert ? [] : [data]]
 
-  const unchecked = virtual.map((name) => [name, join(changes[name] ?? [], changes[ANY_FIELD] ?? [])] as const)
-  const missing = mayConflict && operation !== 'update' ? keys.map((name) => [name, NIL_VALUE] as const) : []
-  const deviations = [...kept, ...unchecked, ...missing].filter(([, value]) => value.length > 0)
-  return structOf(module, {}, mergeFields(...deviations.map(([name, value]) => ({ [name]: value }))))
+  for (const name of await names('fields')) {
+    // Ecto does not read back the database's default for a column that it leaves out.
+    const isLeftOut = isInsert && mayBeNil(valuesOf(data, name))
+    const mayLack = (isLeftOut || mayBeNil(valuesOf(changes, name))) && !embeds.includes(name)
+    if (skipped.includes(name) || (mayLack && !filled.includes(name) && !present.includes(name)))
+      deviations.push({ [name]: NIL_VALUE })
+  }
+  for (const name of virtual) deviations.push({ [name]: join(valuesOf(data, name), valuesOf(changes, name)) })
+  for (const name of await names('associations')) {
+    const isGiven = Object.hasOwn(changes, name) || (isInsert && data[name]?.some((it) => !isNotLoaded(it)))
+    if (isGiven && !(await fillsKeys(module, name, introspection))) deviations.push({ [name]: UNKNOWN })
+  }
+
+  const possible = Object.entries(mergeFields(...deviations)).filter(([, value]) => value.length > 0)
+  return structOf(module, {}, Object.fromEntries(possible))
 }

@@ -81,6 +81,9 @@ export function only<Kind extends Variant['kind']>(
   return value?.length === 1 && value[0]?.kind === kind ? (value[0] as Extract<Variant, { kind: Kind }>) : undefined
 }
 
+export const isNotLoaded = (variant: Variant): boolean =>
+  variant.kind === 'map' && variant.module === 'Elixir.Ecto.Association.NotLoaded'
+
 const CATEGORIES = new Map(
   Object.entries({
     atom: 'atom',

@@ -39,6 +39,13 @@ defmodule MyApp.Shop.Logic do
   @calls @items
   def first_tag(%Item{tags: [tag | _]}), do: tag
   def first_tag(_), do: nil
+  @calls [[@tea]]
+  def interpolated(%Item{} = item), do: "#{item.name} (#{item.stock})"
+  def interpolated_bytes, do: "hash #{:crypto.hash(:md5, "a")}"
+  def joined_bytes, do: Enum.join([:crypto.hash(:md5, "a")], ",")
+  def nanoseconds, do: DateTime.to_unix(~U[2026-01-01 00:00:00Z], :nanosecond)
+  def milliseconds, do: DateTime.to_unix(~U[2026-01-01 00:00:00Z], :millisecond)
+  def later, do: nanoseconds() + 1
   def names, do: Enum.map(Repo.all(Item), & &1.name)
   def names_by_id, do: Map.new(Repo.all(Item), &{&1.id, &1.name})
   def comprehension, do: for(item <- Repo.all(Item), do: item.stock)
@@ -62,6 +69,8 @@ defmodule MyApp.Shop.Logic do
   def accessed(opts \\ []), do: if(opts[:dry_run], do: :skipped, else: :done)
   @calls [[[name: "tea"]]]
   def required(opts), do: Keyword.fetch!(opts, :name)
+  @calls [[[audit: "me"]]]
+  def audited(audit: _data), do: :ok
   @calls [[], [[log: false]]]
   def forwarded(opts \\ []), do: Repo.all(Item, opts)
   @calls [[], [[1, 2]]]
@@ -70,4 +79,19 @@ defmodule MyApp.Shop.Logic do
   def lower(text), do: String.downcase(text)
   @calls [[~D[2026-01-01]]]
   def next_day(date), do: Date.add(date, 1)
+end
+
+defmodule MyApp.Shop.Specified do
+  alias MyApp.{Repo, Shop.Item}
+
+  @spec find(integer) :: Item.t()
+  def find(id), do: Repo.get(Item, id)
+  @spec name(integer) :: String.t()
+  def name(id), do: Repo.get!(Item, id).name
+
+  def first, do: shared(:first)
+  def second, do: shared(:second)
+  def third, do: single(:third)
+  defp shared(key), do: Process.get(key)
+  defp single(key), do: Process.get(key)
 end

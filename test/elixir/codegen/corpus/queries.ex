@@ -1,7 +1,7 @@
 defmodule MyApp.Shop.Queries do
   use MyApp.Calls
   import Ecto.Query
-  alias MyApp.{Repo, Shop.Item, Shop.Maker}
+  alias MyApp.{Repo, Shop.Coupon, Shop.Item, Shop.Maker}
 
   def all, do: Repo.all(Item)
   def makers, do: Repo.all(Maker)
@@ -45,6 +45,17 @@ defmodule MyApp.Shop.Queries do
   def preload_nil, do: Item |> Repo.get(9) |> Repo.preload(:maker)
   def preload_built, do: Repo.preload(%Item{name: "pot"}, :maker)
   def preload_changed, do: Repo.preload(%{Repo.get!(Item, 1) | name: nil}, :maker)
+  def preload_titles, do: Repo.all(from m in Maker, preload: [items: ^from(i in Item, select: i.name)])
+  def preload_partial, do: Maker |> Repo.all() |> Repo.preload(items: from(i in Item, select: [:name]))
+  def preload_piped, do: Maker |> where([m], m.id > 0) |> preload(items: ^names()) |> Repo.all()
+  def preload_pinned, do: Maker |> preload(^[items: names()]) |> Repo.all()
+  def preload_ordered, do: Repo.preload(Repo.get!(Maker, 1), items: from(i in Item, order_by: i.name))
+  def preload_nested, do: Repo.preload(Repo.get!(Item, 1), maker: [items: names()])
+  def preload_names, do: Repo.preload(Repo.get!(Item, 1), maker: [:coupons, items: :maker])
+  def preload_function, do: Repo.preload(Repo.get!(Maker, 1), items: fn ids -> Enum.map(ids, &{&1, %{n: 1}}) end)
+  def preload_unknown, do: Repo.preload(Repo.get!(Maker, 1), Enum.to_list(items: names()))
+  def preload_other_join, do: Repo.all(from i in Item, join: c in Coupon, on: true, preload: [maker: c])
+  def coupons, do: Repo.all(Coupon)
 
   def ids, do: Repo.all(from i in Item, select: i.id)
   def digests, do: Repo.all(from i in Item, select: i.digest)
@@ -95,6 +106,7 @@ defmodule MyApp.Shop.Queries do
   def rollup, do: Repo.all(from i in Item, group_by: fragment("ROLLUP(?)", i.name), select: {i.name, count()})
   def rollup_piped, do: Item |> group_by([i], fragment("ROLLUP(?)", i.id)) |> select([i], i.id) |> Repo.all()
   def rollup_dynamic, do: Item |> group_by(^[dynamic([i], fragment("CUBE(?)", i.id))]) |> select([i], i.id) |> Repo.all()
+  def rollup_joined, do: Repo.all(from i in Item, join: m in assoc(i, :maker), group_by: fragment("ROLLUP((?, ?, ?, ?))", m.id, m.name, m.code, m.turnover), select: m)
   def united, do: Repo.all(from i in Item, select: i.id, union: ^stocks())
   def united_all, do: Repo.all(from i in Item, select: count(), union_all: ^stocks())
   def united_piped, do: Item |> select([i], i.id) |> union(^stocks()) |> Repo.all()
@@ -104,6 +116,7 @@ defmodule MyApp.Shop.Queries do
   def delete_all, do: Repo.delete_all(from i in Item, select: i.id)
   def insert_all, do: Repo.insert_all(Maker, [%{name: "Bo"}], returning: true)
 
+  defp names, do: from(i in Item, select: i.name)
   defp stocks, do: from(i in Item, select: i.stock)
   defp stock_ids, do: from(i in Item, select: %{id: i.stock})
 end

@@ -37,6 +37,7 @@ defmodule MyApp.Shop.Maker do
     field :code, MyApp.Shop.Code
     field :turnover, :integer
     has_many :items, MyApp.Shop.Item
+    has_many :coupons, MyApp.Shop.Coupon
   end
 end
 
@@ -74,6 +75,29 @@ defmodule MyApp.Shop.Note do
   end
 end
 
+defmodule MyApp.Shop.Coupon do
+  use Ecto.Schema
+
+  @type t :: %__MODULE__{codes: [String.t()] | nil}
+
+  @primary_key {:id, :binary_id, autogenerate: false}
+  schema "coupons" do
+    field :token, Ecto.UUID, autogenerate: true
+    field :codes, {:array, :string}
+    field :limits, {:map, :integer}
+    field :maker_id, :id
+  end
+end
+
+# No function's type leads to this schema.
+defmodule MyApp.Vault.Secret do
+  use Ecto.Schema
+
+  embedded_schema do
+    field :hash, :string, redact: true
+  end
+end
+
 defmodule MyApp.Shop.Total do
   defstruct count: 0, label: nil
 
@@ -85,11 +109,13 @@ defmodule MyApp.Calls do
   alias MyApp.Repo
 
   @setup """
-  DROP TABLE IF EXISTS items, makers, notes;
+  DROP TABLE IF EXISTS items, makers, notes, coupons;
+  CREATE TABLE coupons (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), token uuid, codes text[], limits jsonb, maker_id int);
+  INSERT INTO coupons (limits) VALUES ('{"a": null}');
   CREATE TABLE makers (id serial PRIMARY KEY, name text, code int, turnover bigint);
   CREATE TABLE notes (id serial PRIMARY KEY, kind text NOT NULL DEFAULT 'plain');
   CREATE TABLE items (id serial PRIMARY KEY, name text NOT NULL, stock int, price numeric, state text, tags text[],
-    digest bytea, labels jsonb, maker_id int, inserted_at timestamp(0) NOT NULL, updated_at timestamp(0) NOT NULL);
+    digest bytea, labels jsonb, maker_id int, inserted_at timestamp(0), updated_at timestamp(0) NOT NULL);
   CREATE UNIQUE INDEX items_name_index ON items (name);
   INSERT INTO makers (name, code, turnover) VALUES ('Acme', 7, 9007199254740993), (NULL, NULL, NULL);
   INSERT INTO items (name, stock, price, state, tags, digest, maker_id, inserted_at, updated_at) VALUES

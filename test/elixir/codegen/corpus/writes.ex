@@ -2,7 +2,7 @@ defmodule MyApp.Shop.Writes do
   use MyApp.Calls
   import Ecto.Changeset
   alias MyApp.Repo
-  alias MyApp.Shop.{Item, Label, Maker, Note, Total}
+  alias MyApp.Shop.{Coupon, Item, Label, Maker, Note, Total}
 
   @tea {:load, Item, 1}
   @attrs [[%{"name" => "pot"}], [%{"name" => "tea"}], [%{"name" => nil}]]
@@ -92,6 +92,28 @@ defmodule MyApp.Shop.Writes do
   def create_or_skip(attrs), do: %Item{} |> Item.changeset(attrs) |> Repo.insert(on_conflict: :nothing)
   @calls [[[]], [[on_conflict: :nothing]]]
   def create_with(opts), do: Repo.insert!(%Item{name: if(opts == [], do: "pot", else: "tea")}, opts)
+  def create_with_database_key, do: Repo.insert!(%Coupon{})
+  def create_nested_key, do: Repo.insert!(%Maker{coupons: [%Coupon{}]})
+  def create_nested, do: Repo.insert!(%Maker{items: [%Item{name: "pot"}]})
+  @calls [[%{}]]
+  def create_cast_default(attrs), do: %Note{} |> cast(attrs, [:kind]) |> Repo.insert!()
+  @calls [[%{"kind" => "memo"}]]
+  def create_required(attrs), do: %Note{} |> cast(attrs, [:kind] ++ [:id]) |> validate_required(:kind) |> Repo.insert!()
+  def create_undone, do: %Note{} |> change(kind: "memo") |> delete_change(:kind) |> Repo.insert!()
+  @calls [[true], [false]]
+  def create_in_branch(set?), do: Repo.insert!(if(set?, do: change(%Note{}, kind: "memo"), else: change(%Note{})))
+  def create_stale, do: Repo.insert!(%Item{name: "pot"}, allow_stale: true)
+  def create_with_nil_item, do: Repo.insert!(%Item{name: "pot", tags: ["a", nil]})
+  def embed_without_id do
+    Repo.query!(~s(UPDATE items SET labels = '[{"text": "old"}]'))
+    Repo.get!(Item, 1)
+  end
+  @calls [[@tea]]
+  def clear_timestamp(%Item{} = item), do: item |> change(inserted_at: nil) |> Repo.update!()
+  @calls [[@tea]]
+  def preview_replaced(%Item{} = item), do: apply_changes(%{change(item) | changes: %{stock: "many"}})
+  @calls [[@tea]]
+  def delete_changed(%Item{} = item), do: item |> change(stock: "many") |> Repo.delete!()
   def create_returning, do: Repo.insert!(%Item{name: "pot"}, returning: true)
   def upsert, do: Repo.insert!(%Item{name: "tea"}, on_conflict: [inc: [stock: 1]], conflict_target: :name)
   @calls @updates

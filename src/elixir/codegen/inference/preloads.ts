@@ -1,0 +1,49 @@
+// Works out what preloads put into a struct's associations. A name loads the association's own records, whereas a query
+// can select anything, and a function can return anything.
+import { field } from '../../client/terms.ts'
+import { items, text } from '../forms.ts'
+import type { Introspection } from '../introspection.ts'
+import { mergeFields } from './records.ts'
+import { type InferredFields, join, listOf, mapInOrder, only, structOf, UNKNOWN, type Value } from './values.ts'
+
+/** The records that a query or a join supplies to the association of a schema. Undefined for nested preloads. */
+type ReadSource = (source: Value) => Promise<Value | undefined>
+
+/** What the associations of `module` may hold after `preloads`, besides the values of their types. */
+export async function preloaded(
+  module: string,
+  preloads: Value,
+  introspection: Introspection,
+  readSource: ReadSource,
+): Promise<InferredFields> {
+  if (!(await introspection.isSchema(module))) return {}
+  const anything = async (): Promise<InferredFields> =>
+    Object.fromEntries(items(await introspection.schema(module, 'associations')).map((it) => [text(it), UNKNOWN]))
+
+  const found = await mapInOrder(preloads, async (variant): Promise<InferredFields> => {
+    if (namesOnly([variant])) return {}
+    if (variant.kind === 'list') return await preloaded(module, variant.item, introspection, readSource)
+    const [key, source = UNKNOWN] = only('tuple', [variant])?.items ?? []
+    const name = only('atom', key)?.name
+    if (name === undefined) return await anything()
+
+    // An embed has no association, and a `:through` association also fills the associations that it goes through.
+    const association = await introspection.schema(module, 'association', name)
+    const related = field(association, 'related')
+    if (related === undefined) return { ...(await anything()), [name]: UNKNOWN }
+
+    const nested = async () =>
+      structOf(text(related), {}, await preloaded(text(related), source, introspection, readSource))
+    const record = (await readSource(source)) ?? (await nested())
+    return { [name]: text(field(association, 'cardinality')) === 'many' ? listOf(record) : record }
+  })
+  return mergeFields(...found)
+}
+
+/** Whether preloads consist of names alone, as in `[:maker, items: [:notes]]`. */
+function namesOnly(preloads: Value): boolean {
+  return preloads.every((it) => {
+    if (it.kind === 'list') return namesOnly(it.item)
+    return it.kind === 'tuple' ? namesOnly(join(...it.items)) : it.kind === 'atom'
+  })
+}
