@@ -94,6 +94,7 @@ const sidebar = [
       { text: 'CLI', link: '/cli' },
       { text: 'Error codes', link: '/errors' },
       { text: 'Limits', link: '/limits' },
+      { text: 'Value conversions', link: '/conversions' },
       { text: 'Metrics', link: '/metrics' },
       { text: 'Upgrading', link: '/upgrading' },
       { text: 'Changelog', link: '/changelog' },
