@@ -95,6 +95,7 @@ const sidebar = [
       { text: 'Error codes', link: '/errors' },
       { text: 'Limits', link: '/limits' },
       { text: 'Value conversions', link: '/conversions' },
+      { text: 'BullMQ reference', link: '/bullmq-reference' },
       { text: 'Metrics', link: '/metrics' },
       { text: 'Upgrading', link: '/upgrading' },
       { text: 'Changelog', link: '/changelog' },
