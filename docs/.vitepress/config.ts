@@ -96,6 +96,7 @@ const sidebar = [
       { text: 'Limits', link: '/limits' },
       { text: 'Value conversions', link: '/conversions' },
       { text: 'BullMQ reference', link: '/bullmq-reference' },
+      { text: 'Database engines', link: '/database-engines' },
       { text: 'Metrics', link: '/metrics' },
       { text: 'Upgrading', link: '/upgrading' },
       { text: 'Changelog', link: '/changelog' },
