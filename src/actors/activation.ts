@@ -13,7 +13,7 @@ import {
   admit,
   dropCanceledCalls,
   isConnectionEvent,
-  isExpiredMethodCall,
+  isGivenUp,
   isStopRequest,
   needsInstance,
   shedLateCalls,
@@ -29,11 +29,8 @@ import { isLargeOutcome, REPLY_TTL_MS } from './reply-cache.ts'
 import { ActorState } from './state.ts'
 import { HostedStorage } from './storage.ts'
 import { HostedTasks } from './tasks/hosted-tasks.ts'
-import { CallTurn, currentTurn, LocalTurn, runInTurn, stoppedError, type Turn } from './turn.ts'
+import { CallTurn, currentTurn, EXCLUSIVE, LocalTurn, runInTurn, START, STOP, stoppedError, type Turn } from './turn.ts'
 
-const START = 'onStart'
-const STOP = 'onStop'
-const EXCLUSIVE = 'runExclusive'
 /** These turns may have no caller that would see their error. */
 const LOGGED_TURNS = ['onAlarm', START, STOP, EXCLUSIVE]
 
@@ -163,6 +160,8 @@ export class Activation implements ActorContext {
 
   runExclusive<T>(work: () => T): Promise<Awaited<T>> {
     if (this.turn !== undefined) this.turn.mayAwait = 'runExclusive'
+    // Background work that is still winding down has reports of its own.
+    if (this.isStopped && this.#lifetime?.isBusy !== true) this.#host.problems.usedAfterStop(this)
     const turn = new LocalTurn(EXCLUSIVE, this.address, work, captureContext())
     // A failure is logged. If a timer ignores the promise, it must not end the process, and then the next host's too.
     turn.result.catch(() => {})
@@ -416,7 +415,7 @@ export class Activation implements ActorContext {
     if (verdict === 'run') return true
 
     if (verdict === 'out-of-order') {
-      if (isExpiredMethodCall(this, turn)) this.#record.replies.skip(turn.header, this.#host.environment.wallClock())
+      if (isGivenUp(this, turn)) this.#record.replies.skip(turn.header, this.#host.environment.wallClock())
       turn.refuse(AGAIN)
     } else {
       turn.isError = verdict[1]
@@ -555,9 +554,17 @@ export class Activation implements ActorContext {
       record.alarmFailures = 0
       this.#host.problems.alarmRecovered(this.address)
     }
+    if (turn.name === START && this.#skipsDueAlarm()) this.#host.problems.alarmPostponed(this)
     record.alarm = this.alarm
     record.save()
     return true
+  }
+
+  /** Whether a due alarm has moved past the next idle stop, so that the next start will find it due again. */
+  #skipsDueAlarm(): boolean {
+    const now = this.#host.environment.wallClock()
+    const wasDue = this.#record.alarm !== null && this.#record.alarm <= now
+    return wasDue && this.alarm !== null && this.alarm - now >= this.type.idleTimeout
   }
 
   #isReadOnly(turn: Turn): boolean {
@@ -610,7 +617,12 @@ export class Activation implements ActorContext {
 
   /** See `ReplyCache.acknowledge`. */
   acknowledge(caller: number, oldest: number): void {
-    if (this.#phase !== 'claiming' && !this.isStopped) this.#record.replies.acknowledge(caller, oldest)
+    if (this.#phase === 'claiming' || this.isStopped) return
+    const { replies } = this.#record
+    const wasLarge = replies.storesLargeReply(caller)
+    replies.acknowledge(caller, oldest)
+    // Otherwise the next instance would load the reply, and have no node to ask for a receipt.
+    if (wasLarge && this.isRunning && !replies.storesLargeReply(caller)) this.#record.save()
   }
 
   /** After a failed start, the waiting calls fail, and the claim is released so that another host can try. */

@@ -5,6 +5,7 @@ import type { HostedClass } from './hosted-class.ts'
 import type { ReportingHost } from './problems.ts'
 import {
   AGAIN,
+  CANCELS_FOR_GOOD,
   type CallHeader,
   DELETE_METHOD,
   REJECTED,
@@ -97,11 +98,12 @@ export function shedLateCalls(
  * Whether its caller's later calls may run without this one. Refusing them would send them to the back of the mailbox,
  * where under overload the oldest expires again, and their node starves.
  *
- * A cancellation alone is not enough, because the call is sent again after a lost connection. Connection events never
+ * A lost connection also cancels a call, but that call is sent again. Connection events never
  * qualify, because a connection's messages must have no holes.
  */
-export function isExpiredMethodCall({ type }: MailboxOwner, { call, name }: CallTurn): boolean {
-  return type.methods.has(name) && (call.remainingMs ?? Number.POSITIVE_INFINITY) <= 0
+export function isGivenUp({ type }: MailboxOwner, { call, header, name }: CallTurn): boolean {
+  const isAborted = call.isWithdrawn === true && (header.flags & CANCELS_FOR_GOOD) !== 0
+  return type.methods.has(name) && (isAborted || (call.remainingMs ?? Number.POSITIVE_INFINITY) <= 0)
 }
 
 /** Behind a method that hangs, calls that have timed out would use up their node's `limits.spawnedPerPeer`. */
@@ -110,13 +112,13 @@ export function dropCanceledCalls(activation: MailboxOwner): void {
   const canceled = activation.mailbox.filter(isCanceled)
   if (canceled.length === 0) return
 
-  // The call after an expired one inherits its predecessor, as it would if its caller sent it again.
-  const lastExpired = new Map<number, CallHeader>()
+  // The call after one that was given up inherits its predecessor, as it would if its caller sent it again.
+  const lastGivenUp = new Map<number, CallHeader>()
   for (const turn of activation.mailbox) {
     if (!(turn instanceof CallTurn)) continue
-    const expired = lastExpired.get(turn.header.caller)
-    if (expired?.number === turn.header.previous) turn.header = { ...turn.header, previous: expired.previous }
-    if (isCanceled(turn) && isExpiredMethodCall(activation, turn)) lastExpired.set(turn.header.caller, turn.header)
+    const givenUp = lastGivenUp.get(turn.header.caller)
+    if (givenUp?.number === turn.header.previous) turn.header = { ...turn.header, previous: givenUp.previous }
+    if (isCanceled(turn) && isGivenUp(activation, turn)) lastGivenUp.set(turn.header.caller, turn.header)
   }
 
   activation.mailbox = activation.mailbox.filter((turn) => !isCanceled(turn))

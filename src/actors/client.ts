@@ -93,8 +93,13 @@ export class ActorClient implements CallRouter<ActorCall> {
 
   #receiveReceipt(from: Atom, [address, caller, oldest]: WireMessage): void {
     if (typeof address !== 'string' || typeof caller !== 'number') return
-    if (typeof oldest === 'number') this.onReceipt?.(address, caller, oldest)
-    else if (caller === this.caller) this.#sendReceipt(from, [address, caller, this.#router.oldestUnsettled(address)])
+    if (typeof oldest === 'number') return this.onReceipt?.(address, caller, oldest)
+    if (caller !== this.caller) return
+
+    const answer = (): void => this.#sendReceipt(from, [address, caller, this.#router.oldestUnsettled(address)])
+    answer()
+    // The request can overtake a reply that is sent in fragments.
+    this.#router.whenSettled(address, answer)
   }
 
   #sendReceipt(node: Atom, message: WireMessage): void {

@@ -1,6 +1,5 @@
 import { every, type Timer } from '../base/clock.ts'
 import { errorMessage, hasCode } from '../base/errors.ts'
-import { pause } from '../base/wait.ts'
 import { UNAVAILABLE } from '../calls/wire.ts'
 import { type Term, tuple } from '../erlang/term/index.ts'
 import { RECORD_PREFIX } from '../store/engine/actor-keys.ts'
@@ -9,6 +8,7 @@ import type { BackgroundWork } from './background.ts'
 import { CONNECTION_METHODS } from './connections/protocol.ts'
 import { receiveProbe, startProbe } from './cycles.ts'
 import type { HostEnvironment } from './environment.ts'
+import { GracePeriod } from './grace-period.ts'
 import type { HostedClass } from './hosted-class.ts'
 import { ActorProblems } from './problems.ts'
 import {
@@ -37,7 +37,6 @@ const MIN_SWEEP_INTERVAL_MS = 10
 const MAX_SWEEP_INTERVAL_MS = 5000
 /** How long a pass over all actors may occupy one turn of the event loop. */
 const SLICE_MS = 10
-const GRACE_POLL_MS = 20
 const BUILT_IN_METHODS = [WAKE_METHOD, STOP_METHOD, DELETE_METHOD]
 
 /** The live actors of one node. It claims an actor when a call arrives for it, unless another host has it. */
@@ -59,6 +58,7 @@ export class ActorHost implements ActivationHost {
   #isSweeping = false
   /** Set during a grace period: whether another host can take the actors of a class. */
   #hasSuccessor: ((className: string) => boolean) | undefined
+  #grace: GracePeriod | undefined
   /** Set once the host is leaving: the actors that it still waits for. */
   #stopping: Set<Activation> | undefined
   #onStopped: (() => void) | undefined
@@ -97,6 +97,7 @@ export class ActorHost implements ActivationHost {
 
     const type = known?.type ?? this.#findClass(header.address)
     if (type === undefined || this.#passesOn(type, known)) return call.refuse(UNAVAILABLE)
+    if (this.#grace?.turnsAway(type, header)) return call.refuse(UNAVAILABLE)
     call.stats = type.methods.stats.get(call.method)
     if (call.stats === undefined && !accepts(type, call.method)) {
       if (type !== this.classes.get(type.name)) return call.refuse(AGAIN)
@@ -111,6 +112,7 @@ export class ActorHost implements ActivationHost {
     if (activation === undefined) return call.refuse(UNAVAILABLE)
 
     const turn = new CallTurn(call, header, type.errors)
+    this.#grace?.accepted(activation, turn)
     activation.enqueue(turn)
     if ((header.flags & FROM_TURN) !== 0 && activation.mailbox.at(-1) === turn) startProbe(activation, this.environment)
   }
@@ -123,6 +125,7 @@ export class ActorHost implements ActivationHost {
     if (activation === undefined) return call(address)
 
     const turn = new WakeTurn(address, () => activation.fireAlarm(), call)
+    this.#grace?.accepted(activation, turn)
     activation.enqueue(turn)
     return turn.result
   }
@@ -189,24 +192,13 @@ export class ActorHost implements ActivationHost {
   }
 
   /**
-   * Waits for the background work of the classes that have a `gracePeriod`, and for the turns that are running or
-   * queued now, which may start some. Meanwhile the other actors move as their calls arrive, so that new work starts on
-   * the hosts that stay. Rejects if the host closes first.
+   * Waits for the background work of the classes that have a `gracePeriod`. Meanwhile the other actors move as their
+   * calls arrive, so that new work starts on the hosts that stay. Rejects if the host closes first.
    */
   async finishWork(hasSuccessor: (className: string) => boolean, closing: AbortSignal): Promise<void> {
-    const { clock } = this.environment
-    const startedAt = clock.now()
-    const hasTime = ({ gracePeriod }: HostedClass): boolean => clock.now() - startedAt < gracePeriod
-    const turnsOf = ({ running, mailbox }: Activation): Turn[] => (running ? [running, ...mailbox] : mailbox)
-    const actors = [...this.#live.values()].filter(({ isIdle, type }) => !isIdle && hasTime(type))
-    const accepted = new Set(actors.flatMap(turnsOf))
-    const isBusy = (): boolean =>
-      actors.some(
-        (each) => !each.isStopped && hasTime(each.type) && turnsOf(each).some((turn) => accepted.has(turn)),
-      ) || [...this.tasks].some(({ owner }) => hasTime(owner.type))
-
     this.#hasSuccessor = hasSuccessor
-    while (isBusy()) await pause(GRACE_POLL_MS, clock, closing, { keepAlive: true })
+    this.#grace = new GracePeriod(this.environment.clock, this.tasks, this.#live.values())
+    await this.#grace.end(closing)
 
     this.isLeaving = true
     for (const task of this.tasks) {

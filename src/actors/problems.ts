@@ -6,7 +6,7 @@ import { OVERLOAD_LOG_INTERVAL_MS, OVERLOAD_TTL_MS } from '../calls/limiter.ts'
 import { FAILING_STARTS, recordFailedStart } from '../store/stalled-work.ts'
 import type { HostEnvironment } from './environment.ts'
 import { splitAddress } from './protocol.ts'
-import type { Turn } from './turn.ts'
+import { EXCLUSIVE, type Turn } from './turn.ts'
 
 const STUCK_ACTOR = 'stuck-actor'
 const FAILING_ACTOR_START = 'failing-actor-start'
@@ -45,6 +45,8 @@ export class ActorProblems {
   readonly #backlogReportedAt = new WeakMap<QueueingActor, number>()
   /** By class and hook. */
   readonly #hookFailures = new Map<string, FailureStreak>()
+  /** Errors of `runExclusive`, which are likely to fail the work that awaits it too. */
+  readonly #exclusiveErrors = new WeakSet<object>()
   /** When each actor's alarm first failed. */
   readonly #alarmFailedAt = new Map<string, number>()
 
@@ -53,6 +55,10 @@ export class ActorProblems {
   }
 
   failed(address: string, what: string, error: unknown): void {
+    if (typeof error === 'object' && error !== null) {
+      if (what === EXCLUSIVE) this.#exclusiveErrors.add(error)
+      else if (this.#exclusiveErrors.delete(error)) return
+    }
     this.#log('error', address, what, LOG_INTERVAL_MS, `${what} failed: ${errorMessageWithName(error)}`, { err: error })
   }
 
@@ -176,6 +182,16 @@ export class ActorProblems {
       after: 0,
       ttl: FAILING_ALARM_TTL_MS,
     })
+  }
+
+  alarmPostponed(actor: { readonly address: string }): void {
+    const message = 'onStart() postponed an alarm that was due. If it does so at each start, onAlarm() never runs'
+    this.warnOnce(actor, 'postponed', `${message}. Set the alarm there only if this.alarm is null`)
+  }
+
+  usedAfterStop(actor: { readonly address: string }): void {
+    const message = 'runExclusive() was called after this instance had stopped or moved, so its function did not run'
+    this.warnOnce(actor, 'stopped', `${message}. Clear timers when this.signal aborts, and use a task for a long delay`)
   }
 
   alarmRecovered(address: string): void {

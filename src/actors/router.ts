@@ -6,6 +6,7 @@ import { UNAVAILABLE } from '../calls/wire.ts'
 import { isTuple, type Term } from '../erlang/term/index.ts'
 import { pickOwner } from '../store/locks/rendezvous-hash.ts'
 import {
+  CANCELS_FOR_GOOD,
   DECLINED,
   encodeHeader,
   FROM_TURN,
@@ -63,6 +64,8 @@ interface Route {
   /** The hosts that have turned these calls away since the last reply. */
   avoided: Set<string> | undefined
   timer: Timer | undefined
+  /** See {@link ActorRouter.whenSettled}. */
+  waiter: { readonly lastNumber: number; notify(): void } | undefined
 }
 
 /**
@@ -109,6 +112,7 @@ export class ActorRouter {
       retries: 0,
       avoided: undefined,
       timer: undefined,
+      waiter: undefined,
     }
     this.#routes.set(address, route)
     this.#resume(route)
@@ -154,6 +158,12 @@ export class ActorRouter {
     if (route.calls[0] === call) route.calls.shift()
     else route.calls.splice(route.calls.indexOf(call), 1)
 
+    const { waiter } = route
+    if (waiter !== undefined && this.oldestUnsettled(call.address) > waiter.lastNumber) {
+      route.waiter = undefined
+      waiter.notify()
+    }
+
     if (route.calls.length === 0 && route.host === undefined) {
       route.timer?.cancel()
       this.#routes.delete(call.address)
@@ -167,6 +177,13 @@ export class ActorRouter {
   /** No call to the actor with a lower number will be sent again. */
   oldestUnsettled(address: string): number {
     return this.#routes.get(address)?.calls[0]?.number ?? this.#lastNumber + 1
+  }
+
+  /** Calls `notify` once the current calls to an actor have settled, if there are any. It replaces an earlier callback. */
+  whenSettled(address: string, notify: () => void): void {
+    const route = this.#routes.get(address)
+    const last = route?.calls.at(-1)
+    if (route !== undefined && last !== undefined) route.waiter = { lastNumber: last.number, notify }
   }
 
   /** Explains why a call has no reply yet. */
@@ -197,7 +214,7 @@ export class ActorRouter {
     const { caller } = this.#environment
     const oldest = (route.calls[0] as RoutedCall).number
     const flags =
-      (turn === undefined ? 0 : FROM_TURN) | (route.isRedirected ? REDIRECTED : 0) | (call.mayHaveRun ? REPEATED : 0)
+      CANCELS_FOR_GOOD | (turn === undefined ? 0 : FROM_TURN) | (route.isRedirected ? REDIRECTED : 0) | (call.mayHaveRun ? REPEATED : 0)
 
     call.host = route.host
     route.inFlight++

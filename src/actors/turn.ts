@@ -10,6 +10,11 @@ import type { Term } from '../erlang/term/index.ts'
 import { type CallHeader, INTERRUPTED, REJECTED, refusalWithError, WAKE_METHOD } from './protocol.ts'
 import type { CommitWaiter } from './record.ts'
 
+/** The names of the turns for two hooks, and for `runExclusive`. */
+export const START = 'onStart'
+export const STOP = 'onStop'
+export const EXCLUSIVE = 'runExclusive'
+
 /** The part of an incoming typed call that actors use. */
 export type Invocation = Pick<
   IncomingCall,
@@ -25,7 +30,7 @@ export type Invocation = Pick<
   | 'refuse'
   | 'explainDelay'
 > &
-  Partial<Pick<IncomingCall, 'stats' | 'remainingMs'>>
+  Partial<Pick<IncomingCall, 'stats' | 'remainingMs' | 'isWithdrawn'>>
 
 /** An unanswered call that a turn has made to an actor. */
 export interface AwaitedCall {

@@ -158,7 +158,7 @@ export class CallChannel implements NodeService {
 
     if (kind === CALL) return this.#server.accept(node, id, message, bytes)
     if (kind === ACK) return this.#server.find(node, id)?.acknowledge(message[2])
-    if (kind === CANCEL) return this.#server.find(node, id)?.cancel()
+    if (kind === CANCEL) return this.#server.find(node, id)?.cancel(true)
     if (kind === EXTEND) return this.#server.find(node, id)?.extend(message[2])
     if (kind === CHUNK) return this.#server.find(node, id)?.uploads?.push(message[2], message[3], bytes)
     if (kind === UPLOADED) return this.#server.find(node, id)?.uploads?.end(message[2])

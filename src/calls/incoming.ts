@@ -40,6 +40,8 @@ export class IncomingCall implements ServedCall {
   hasValidArgs: boolean | undefined = undefined
   /** Whether the caller has stopped waiting. */
   isCanceled = false
+  /** Whether the caller itself has canceled the call, rather than a lost connection. */
+  isWithdrawn = false
   isFinished = false
   /** Set by the handler once it has found the method, and cleared when the call has been counted. */
   stats: MethodStats | undefined = undefined
@@ -300,7 +302,8 @@ export class IncomingCall implements ServedCall {
   }
 
   /** Called when the caller gives up or disconnects. */
-  cancel(): void {
+  cancel(isWithdrawn = false): void {
+    this.isWithdrawn ||= isWithdrawn
     this.isCanceled = true
     // A method that hangs never finishes, so its call is counted now. For a stream, this is a normal end.
     this.#count(this.#producer === undefined ? 'canceled' : 'ok')

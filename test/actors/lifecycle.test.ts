@@ -176,6 +176,35 @@ describe('a grace period', () => {
     expect([isDone, logged]).toEqual([true, []])
   })
 
+  it('waits for the work of a call that it accepts later, but not for an endless flow of calls', async () => {
+    const clock = new FakeClock()
+    const sleep = (ms: number): Promise<void> => new Promise((resolve) => clock.after(ms, resolve))
+    const done: number[] = []
+    class Chat extends Actor {
+      async ask(ms: number): Promise<void> {
+        await sleep(ms)
+        this.runInBackground(async () => {
+          await sleep(1000)
+          await this.runExclusive(() => done.push(ms))
+        })
+      }
+      poll(): Promise<void> {
+        return sleep(200)
+      }
+    }
+    const { node, logged, pass, passUntil } = await startObservedHost({ Chat }, { gracePeriod: 60_000 }, { clock })
+    const chat = node.actor<Chat>('Chat', 'a')
+    await passUntil(chat.ask(0))
+
+    const [leaving, startedAt] = [node.leave(), clock.now()]
+    await pass(200)
+    const poll = (): Promise<unknown> => chat.poll().then(poll, () => {})
+    await passUntil(Promise.all([chat.ask(2000), leaving, poll(), poll()]))
+
+    expect([done, logged]).toEqual([[0, 2000], []])
+    expect(clock.now() - startedAt).toBeLessThan(30_000)
+  })
+
   it('still starts actors if no host stays', async () => {
     const { Order, proceed, finish } = defineOrder()
     const { caller, hosts } = await startHosts({ Order, Log }, { hosts: 2, gracePeriod: 60_000 })
@@ -256,6 +285,64 @@ describe("an actor's lifecycle", () => {
     await expect(ticks[0]).rejects.toThrow('bad move')
   })
 
+  it('logs a failure of runExclusive() once if background work awaits it', async () => {
+    class Arena extends Actor {
+      tick(): void {
+        this.runInBackground(() => this.runExclusive(() => Promise.reject(new Error('bad move'))))
+      }
+    }
+    const { node, logged, pass, passUntil } = await startObservedHost({ Arena })
+
+    await passUntil(node.actor<Arena>('Arena', 'a').tick())
+    await pass(500)
+
+    expect(logged).toEqual(['actor Arena:a: runExclusive failed: Error: bad move'])
+  })
+
+  it('warns once if a timer uses a stopped instance, but not if background work winds down', async () => {
+    const release = deferred()
+    let tick = (): Promise<unknown> => Promise.resolve()
+    class Arena extends Actor {
+      open(): void {
+        tick = () => this.runExclusive(() => {})
+        this.runInBackground(() => release.promise.then(tick))
+      }
+    }
+    const { node, logged, pass, passUntil } = await startObservedHost({ Arena })
+    await passUntil(node.actor<Arena>('Arena', 'a').open())
+    await passUntil(node.stopActor('Arena', 'a'))
+    release.resolve()
+    await pass(100)
+    expect(logged).toEqual([])
+
+    for (const _ of range(2)) await expect(tick()).rejects.toMatchObject({ code: 'ERR_ACTOR_STOPPED' })
+    expect(logged).toEqual([expect.stringContaining('Arena:a: runExclusive() was called after this instance had')])
+  })
+
+  it.each([
+    { delay: 3_600_000, warnings: [expect.stringContaining('onStart() postponed an alarm that was due')] },
+    { delay: 10_000, warnings: [] },
+  ])('warns only if onStart keeps postponing its alarm (by $delay ms)', async ({ delay, warnings }) => {
+    class Report extends Actor {
+      protected override onStart(): void {
+        this.setAlarm(Date.now() + delay)
+      }
+      protected override onAlarm(): void {}
+      protected override onStop(): void {
+        this.setAlarm(1)
+      }
+      touch(): void {}
+    }
+    const { node, logged, passUntil } = await startObservedHost({ Report })
+
+    for (const _ of range(3)) {
+      await passUntil(node.actor<Report>('Report', 'a').touch())
+      await passUntil(node.stopActor('Report', 'a'))
+    }
+
+    expect(logged).toEqual(warnings)
+  })
+
   it.each(['stopActor', 'leave'])('detects a cycle through onStop during %s', async (how) => {
     const outcome = deferred<unknown>()
     class Member extends Actor {
@@ -294,8 +381,11 @@ describe("an actor's lifecycle", () => {
     await caller.actor<Archive>('Archive', 'a').export()
     await host.ping(caller.name)
 
-    for (const item of range(3)) await host.actor<Archive>('Archive', 'a').add(item)
+    // Without another call, so that a host that takes over finds the small record.
+    const storedBytes = async () => (await coreOf(host).read('actor:Archive:a'))?.bytes.length
+    await expect.poll(storedBytes, EVENTUALLY).toBeLessThan(1000)
 
-    expect((await coreOf(host).read('actor:Archive:a'))?.bytes.length).toBeLessThan(1000)
+    for (const item of range(3)) await host.actor<Archive>('Archive', 'a').add(item)
+    expect(await storedBytes()).toBeLessThan(1000)
   })
 })

@@ -104,6 +104,30 @@ describe('an actor with default options', () => {
     expect(ran).toEqual(['first', 'queued', 'later'])
   })
 
+  it.each([300, 6000])('keeps the place of a call behind one that is aborted during a wait of %i ms', async (ms) => {
+    const clock = new FakeClock()
+    const ran: string[] = []
+    const controller = new AbortController()
+    class Desk extends Actor {
+      async hold(): Promise<void> {
+        clock.after(150, () => controller.abort())
+        await new Promise<void>((resolve) => clock.after(ms, resolve))
+        void this.runExclusive(() => ran.push('later'))
+      }
+      note(name: string): void {
+        ran.push(name)
+      }
+    }
+    const { node, passUntil } = await startObservedHost({ Desk }, {}, { clock })
+    const desk = node.actor<Desk>('Desk', 'a')
+    const fickle = node.actor<Desk>('Desk', 'a', { signal: controller.signal })
+    await passUntil(desk.note('first'))
+
+    await passUntil(Promise.allSettled([desk.hold(), fickle.note('aborted'), desk.note('queued')]))
+
+    expect(ran).toEqual(['first', 'queued', 'later'])
+  })
+
   it('runs a burst that it can finish within the timeout', async () => {
     const { post, ran, passUntil } = await start()
 
