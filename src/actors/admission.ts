@@ -20,7 +20,7 @@ import { CallTurn, TaskTurn, type Turn } from './turn.ts'
 /** The share of a call's wait that is set aside for its commit and its reply. */
 const REPLY_SHARE = 0.05
 
-interface MailboxOwner {
+export interface MailboxOwner {
   readonly address: string
   readonly type: HostedClass
   readonly running: Turn | undefined

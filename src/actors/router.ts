@@ -214,7 +214,10 @@ export class ActorRouter {
     const { caller } = this.#environment
     const oldest = (route.calls[0] as RoutedCall).number
     const flags =
-      CANCELS_FOR_GOOD | (turn === undefined ? 0 : FROM_TURN) | (route.isRedirected ? REDIRECTED : 0) | (call.mayHaveRun ? REPEATED : 0)
+      CANCELS_FOR_GOOD |
+      (turn === undefined ? 0 : FROM_TURN) |
+      (route.isRedirected ? REDIRECTED : 0) |
+      (call.mayHaveRun ? REPEATED : 0)
 
     call.host = route.host
     route.inFlight++

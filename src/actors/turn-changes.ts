@@ -1,0 +1,103 @@
+// The end of a turn: its changes to the state, the alarm and its effects pass to the record together, or are all undone.
+import { encodeStoredResult } from '../calls/call-values.ts'
+import { discardResult, isAsyncIterable } from '../calls/streams.ts'
+import type { EncodedTerm } from '../erlang/term/encoder.ts'
+import { isStopRequest } from './admission.ts'
+import { BackgroundWork } from './background.ts'
+import type { HostEnvironment } from './environment.ts'
+import type { HostedClass } from './hosted-class.ts'
+import type { ReportingHost } from './problems.ts'
+import type { ActorRecord } from './record.ts'
+import type { ActorState } from './state.ts'
+import { CallTurn, EXCLUSIVE, START, STOP, type Turn } from './turn.ts'
+
+/** These turns may have no caller that would see their error. */
+const LOGGED_TURNS = ['onAlarm', START, STOP, EXCLUSIVE]
+
+/** The parts of an `Activation` that a turn can change. */
+interface Instance {
+  readonly address: string
+  readonly type: HostedClass
+  readonly host: ReportingHost
+  readonly record: ActorRecord
+  readonly connections: { prepare(turn: Turn): void } | undefined
+  state: ActorState | undefined
+  alarm: number | null
+  isDeleted: boolean
+}
+
+export function isReadOnly({ readOnly }: HostedClass, turn: Turn): boolean {
+  return turn instanceof CallTurn && (readOnly.has(turn.name) || isStopRequest(turn))
+}
+
+/**
+ * Snapshots the result and the state after a successful turn, and schedules a commit if anything has changed. If either
+ * cannot be encoded, the turn fails instead. Returns whether anything has changed.
+ */
+export function keepChanges(activation: Instance, turn: Turn): boolean {
+  if (activation.isDeleted) {
+    // What `onStop` changes after a deletion is discarded, but its background work still waits for the commit.
+    for (const effect of turn.effects ?? []) if (effect instanceof BackgroundWork) effect.keep()
+    return false
+  }
+
+  const { host, record, type } = activation
+  let state: EncodedTerm | undefined
+  try {
+    if (turn instanceof CallTurn) turn.outcome = snapshotResult(turn, type.name, host.environment)
+    if (!isReadOnly(type, turn) && !turn.deletesActor) state = activation.state?.encode(turn.label, turn.isSampled)
+    activation.connections?.prepare(turn)
+  } catch (error) {
+    if (turn instanceof CallTurn) discardResult(turn.outcome)
+    turn.isError = true
+    turn.outcome = error
+    return false
+  }
+
+  let hasWrites = false
+  if (turn.effects !== undefined) for (const effect of turn.effects) if (effect.keep?.()) hasWrites = true
+
+  if (turn.deletesActor) {
+    activation.isDeleted = true
+    activation.state = undefined
+    record.clear()
+    activation.alarm = null
+  } else if (state !== undefined && activation.state?.keep(state)) {
+    record.state = state
+  } else if (activation.alarm === record.alarm && !hasWrites && !turn.firesAlarm) return false
+
+  if (record.alarmFailures > 0 && (turn.firesAlarm || activation.alarm !== record.alarm)) {
+    record.alarmFailures = 0
+    host.problems.alarmRecovered(activation.address)
+  }
+  if (turn.name === START && skipsDueAlarm(activation)) host.problems.alarmPostponed(activation)
+  record.alarm = activation.alarm
+  record.save()
+  return true
+}
+
+/** Undoes a failed turn. */
+export function rollBack(activation: Instance, turn: Turn): void {
+  const { address, host, record, type } = activation
+  for (const effect of turn.effects?.toReversed() ?? []) effect.rollBack?.()
+  activation.alarm = record.alarm
+  if (!isReadOnly(type, turn)) activation.state?.rollBack()
+  if (turn.firesAlarm) {
+    host.problems.alarmFailed(address, ++record.alarmFailures, turn.outcome)
+    record.save()
+  }
+
+  if (LOGGED_TURNS.includes(turn.label)) host.problems.failed(address, turn.label, turn.outcome)
+}
+
+/** Whether a due alarm has moved past the next idle stop, so that the next start will find it due again. */
+function skipsDueAlarm({ alarm, host, record, type }: Instance): boolean {
+  const now = host.environment.wallClock()
+  return record.alarm !== null && record.alarm <= now && alarm !== null && alarm - now >= type.idleTimeout
+}
+
+/** A result may be a part of the state, which later turns can change before the reply is sent. @throws EncodeError */
+function snapshotResult({ name, outcome: result }: Turn, className: string, { types }: HostEnvironment): unknown {
+  const isImmutable = result === undefined || typeof result === 'number' || typeof result === 'string'
+  return isImmutable || isAsyncIterable(result) ? result : encodeStoredResult(result, `${className}.${name}`, types)
+}
