@@ -311,6 +311,13 @@ describe('background tasks', () => {
     expect(runs.map(({ data }) => data)).toEqual([0, 1, 2])
   })
 
+  it('fill all slots, however many there are', async () => {
+    const { started, work } = heldWork()
+    const { agenda } = await start({ node: { limits: { actorBackgroundTasks: 70 } } }, work)
+    await Promise.all(range(80).map((i) => agenda.work(i)))
+    await started(70)
+  })
+
   it('run again if they return because their actor has stopped', async () => {
     const { runs, started, work } = heldWork()
     const { agenda, caller } = await start({}, work)

@@ -248,7 +248,7 @@ export class HostedTasks implements TaskBackend {
     return [...background.due, ...foreground.due]
   }
 
-  /** Loads up to `count` due tasks, deletes stale entries, and requests a pass for the entries that it leaves. */
+  /** Loads up to `count` due tasks, deletes stale entries, and requests a pass for the first task that is not due. */
   async #readQueue(queue: Queue, count: number, lookahead: number): Promise<{ earliest: number; due: LoadedTask[] }> {
     const all = await this.#store.list(queue, this.#running.size + BATCH_TASKS + 1)
     const now = this.now()
@@ -265,7 +265,7 @@ export class HostedTasks implements TaskBackend {
       this.#hasFoundStale = true
       this.#requestPass(0)
     }
-    this.#requestPass(due.length === BATCH_TASKS ? 0 : (later[0]?.dueAt ?? NEVER))
+    this.#requestPass(later[0]?.dueAt ?? NEVER)
     return { earliest: all[0]?.dueAt ?? NEVER, due: tasks.slice(0, due.length).filter((task) => task !== undefined) }
   }
 
@@ -274,12 +274,15 @@ export class HostedTasks implements TaskBackend {
   async #runAll(tasks: readonly LoadedTask[], pass: Pass): Promise<void> {
     const { clock } = this.#host.environment
     const endsAt = clock.now() + MAX_PASS_MS
+    const wereRunning = this.#running.size
     for (const task of tasks) {
       if (!this.#activation.isRunning) return
       if (pass.changedIds.has(task.id) || clock.now() > endsAt) this.#requestPass(0)
       else if (this.#definitionOf(task)?.isBackground === false) await this.#runInTurn(task, pass)
       else this.#runInBackground(task)
     }
+    // More tasks may be due than a batch holds, and free slots must not wait for a run to end.
+    if (tasks.length >= BATCH_TASKS && this.#running.size > wereRunning) this.#requestPass(0)
   }
 
   /** Resolves when the turn has ended, without waiting for its commit. Methods can run between two tasks. */
