@@ -93,6 +93,7 @@ export class Programs {
       '@nats-io/transport-node',
       'hono',
       '@hono',
+      'partysocket',
       'pino',
       'keyv',
       'node-cron',
