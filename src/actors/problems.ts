@@ -47,8 +47,8 @@ export class ActorProblems {
   readonly #hookFailures = new Map<string, FailureStreak>()
   /** Errors of `runExclusive`, which are likely to fail the work that awaits it too. */
   readonly #exclusiveErrors = new WeakSet<object>()
-  /** When each actor's alarm first failed. */
-  readonly #alarmFailedAt = new Map<string, number>()
+  /** When each alarm or task first failed, by the subject of its condition. */
+  readonly #firstFailedAt = new Map<string, number>()
 
   constructor(environment: HostEnvironment) {
     this.#environment = environment
@@ -167,10 +167,7 @@ export class ActorProblems {
   }
 
   alarmFailed(address: string, attempt: number, error: unknown): void {
-    const now = this.#environment.clock.now()
-    const firstAt = attempt === 1 ? now : (this.#alarmFailedAt.get(address) ?? now)
-    setLatest(this.#alarmFailedAt, address, firstAt, MAX_FAILING_ALARMS)
-
+    const age = this.#failingFor(address, attempt)
     if (attempt < MIN_REPORTED_ALARM_FAILURES) return
     this.#environment.node.conditions.raise({
       kind: FAILING_ALARM,
@@ -178,7 +175,7 @@ export class ActorProblems {
       message: `the alarm of actor ${address} keeps failing`,
       reason: `attempt ${attempt}: ${errorMessage(error)}`,
       advice: 'Fix the error that onAlarm() throws. The stack trace is in the node log.',
-      age: now - firstAt,
+      age,
       after: 0,
       ttl: FAILING_ALARM_TTL_MS,
     })
@@ -195,26 +192,38 @@ export class ActorProblems {
   }
 
   alarmRecovered(address: string): void {
-    this.#alarmFailedAt.delete(address)
+    this.#firstFailedAt.delete(address)
     this.#environment.node.conditions.clear(FAILING_ALARM, address)
   }
 
   taskFailed(address: string, name: string, attempt: number, error: unknown): void {
+    const subject = taskLabel(address, name)
+    const age = this.#failingFor(subject, attempt)
     this.failed(address, `task ${name}`, error)
     if (attempt < MIN_REPORTED_ALARM_FAILURES) return
     this.#environment.node.conditions.raise({
       kind: FAILING_TASK,
-      subject: `${name} of actor ${address}`,
-      message: `the task ${name} of actor ${address} keeps failing`,
+      subject,
+      message: `the task ${subject} keeps failing`,
       reason: `attempt ${attempt}: ${errorMessage(error)}`,
       advice: 'Fix the error that the task throws, or cancel the task. The stack trace is in the node log.',
+      age,
       after: 0,
       ttl: FAILING_ALARM_TTL_MS,
     })
   }
 
   taskRecovered(address: string, name: string): void {
-    this.#environment.node.conditions.clear(FAILING_TASK, `${name} of actor ${address}`)
+    this.#firstFailedAt.delete(taskLabel(address, name))
+    this.#environment.node.conditions.clear(FAILING_TASK, taskLabel(address, name))
+  }
+
+  /** Records a failure, and returns the time since the first one. */
+  #failingFor(subject: string, attempt: number): number {
+    const now = this.#environment.clock.now()
+    const firstAt = attempt === 1 ? now : (this.#firstFailedAt.get(subject) ?? now)
+    setLatest(this.#firstFailedAt, subject, firstAt, MAX_FAILING_ALARMS)
+    return now - firstAt
   }
 
   storageMerged(address: string): void {
@@ -238,6 +247,10 @@ export class ActorProblems {
     this.#loggedAt.set(key, clock.now())
     logger[level]({ ...data, actor: className, id }, `actor ${address}: ${message}`)
   }
+}
+
+function taskLabel(address: string, name: string): string {
+  return `${name} of actor ${address}`
 }
 
 function hookLabel(address: string, hook: string): string {

@@ -282,6 +282,15 @@ describe('background tasks', () => {
     ])
   })
 
+  it('are reported as a problem while they keep failing', { tags: ['long'] }, async () => {
+    const { agenda, host } = await start({}, (_, { attempt }) => attempt <= 3 && Promise.reject(new Error('down')))
+    const problems = () => host.conditions.list().map(({ message }) => message)
+    await agenda.work(1)
+
+    await expect.poll(problems, EVENTUALLY).toEqual(['the task work of actor Agenda:a keeps failing'])
+    await expect.poll(problems, EVENTUALLY).toEqual([])
+  })
+
   it('are aborted when they are replaced, and their replacement waits for them', async () => {
     const { runs, started, work } = heldWork()
     const { agenda, hasRun, host } = await start({}, work)
