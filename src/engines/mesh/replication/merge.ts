@@ -316,7 +316,7 @@ export class Merge {
       if (serviceHeadKey(key) !== undefined) continue
 
       const isAdded = this.#theirKeys.get(key)
-      if (isAdded !== undefined || this.shared?.has(key)) {
+      if (isAdded !== undefined || this.shared?.hasExisting(key)) {
         // The request may have been resent to this side after the value was added.
         const { here, there } = this.#requests
         const isUndone = isAdded && there.isOutdated(own.origin, undefined, here)

@@ -24,6 +24,11 @@ export class SharedEntries {
     return !this.#differences.has(key) && this.#snapshot.has(key)
   }
 
+  /** Like {@link SharedEntries.has}, for a key that is in the leader's table. It saves a lookup in that large map. */
+  hasExisting(key: string): boolean {
+    return this.#snapshot.hasChanged(key) ? this.has(key) : !this.#differences.has(key)
+  }
+
   /**
    * Visits up to `limit` more entries, and returns those that the merge must see as the full upload lists them: the
    * entries of services, and those that the leader has changed since. For the rest, {@link SharedEntries.has} is enough.
