@@ -306,7 +306,8 @@ export class VoterReplica extends Voter {
     const own = stored < this.#termStart ? 0 : Math.min(stored, commitIfStored)
     this.commitTo(Math.min(Math.max(commitIndex, own), match))
     const isOfTerm = compareTerms(this.table.lastApplied, this.leaderTerm) === 0
-    if (isOfTerm && match >= commitIndex) this.#isUpToDate = true
+    // Until the first match, the leader's commit index is unknown, and the table may be an old one from the disk.
+    if (isOfTerm && this.#matchIndex !== undefined && match >= commitIndex) this.#isUpToDate = true
   }
 
   #reject(peer: string, { term, sentAt, previous }: Append): void {

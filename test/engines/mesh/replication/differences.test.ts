@@ -195,3 +195,18 @@ it('a comparison that takes longer than the lease is not restarted', { tags: ['l
   expect(steps.filter((kind) => kind === 'alive').length).toBeGreaterThan(20)
   expect(scene.process('c').replica.ready).toBe(true)
 })
+
+it("a member that restarts from its directory within the leader's term is not ready before it has caught up", () => {
+  const scene = filled({ members: names, durable: true })
+  const { simulation } = scene
+  simulation.handle(scene.process('c'), (now) => scene.process('c').replica.saveSnapshot(now))
+  scene.run(500)
+  simulation.kill(scene.process('c'))
+  change(scene)
+
+  const { replica } = simulation.start('c')
+  for (let ms = 0; ms < 10_000 && !replica.ready; ms++) scene.run(1)
+
+  expect(replica.ready).toBe(true)
+  expect(replica.table.size).toBe(KEYS - 5)
+})
