@@ -12,7 +12,7 @@ import { seed } from '../../../support/seed.ts'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 
-const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 30)
+const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 60)
 const KEYS = 40
 const names = ['a', 'b', 'c']
 
@@ -48,7 +48,7 @@ class Partitions extends Scene {
     this.#partition(this.#random.pick(['b', 'c']))
 
     // These writes reach the leader after it has taken stock of its table, and before the other side's keys do.
-    const late = [this.#plainWrite(), ...this.#actorWrites('a', this.#plainWrite())].slice(this.#random.below(4))
+    const late = [this.#plainWrite(), ...this.#actorWrites('a', { ...this.#plainWrite(), bytes: undefined })]
     this.onMergeStart = () => this.simulation.at(0, () => this.#submit('a', late))
     this.events = []
     this.sentMessages.length = 0
@@ -108,16 +108,15 @@ class Partitions extends Scene {
     ]
   }
 
-  /** Writes a key of an actor's storage together with its record, or deletes both. */
+  /** Writes an actor's record, and a key of its storage if it is new. Or deletes both. */
   #actorWrites(name: string, write: Write): Write[] {
-    const key = `actor:${this.#random.below(3)}`
+    const key = `actor:${this.#random.below(2)}`
     const bytes = this.process(name).replica.table.read(key)?.bytes
     const { storageId = `id${++this.#writes}`, createdAt = this.#writes } = summarize(bytes) ?? {}
     const record = encode([STORAGE_FORMAT, null, null, [++this.#writes], [], null, storageId, [createdAt, 0]])
-    return [
-      { ...write, key: `${storagePrefix(storageId)}key` },
-      { ...write, key, bytes: write.bytes && record },
-    ]
+    const recordWrite = { ...write, key, bytes: write.bytes && record }
+    if (bytes !== undefined && write.bytes !== undefined) return [recordWrite]
+    return [{ ...write, key: `${storagePrefix(storageId)}key` }, recordWrite]
   }
 
   #submit(name: string, writes: Write[]): void {
