@@ -5,6 +5,9 @@ import { compareTerms, Version } from '../../../store/engine/version.ts'
 /** Sorts before every real term. */
 export const noTerm: RaftTerm = Object.freeze({ epoch: 0, loader: '' })
 
+/** Sorts before every real version, and is covered by every vector. */
+export const NO_VERSION = new Version(0, '', 0)
+
 export function laterTerm(a: RaftTerm, b: RaftTerm): RaftTerm {
   return compareTerms(a, b) >= 0 ? a : b
 }
@@ -208,12 +211,18 @@ export interface Outcome {
   readonly refused: { readonly key: string; readonly current: Version | undefined } | undefined
   /** The version that the first write expected. It is not sent or saved, so only nodes that applied the entry know it. */
   readonly expected?: Write['expected']
+  /**
+   * The latest origin among the values that the writes replaced, or {@link NO_VERSION} if the keys were absent. It is not
+   * saved, and is sent only for a merge: see `replacementEntries`.
+   */
+  readonly replaced?: Version
 }
 
 /** The applied requests of one client. */
 export interface SessionState {
   readonly client: string
   readonly floor: number
+  /** An outcome with {@link NO_VERSION} is below the floor, and shows only whether the request was applied or refused. */
   readonly outcomes: readonly (readonly [request: number, outcome: Outcome])[]
 }
 

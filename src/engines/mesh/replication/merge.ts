@@ -3,6 +3,7 @@ import { isIntegerTag } from '../../../erlang/term/decoder.ts'
 import { serviceHeadKey } from '../../../store/engine/service-keys.ts'
 import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
 import type { Version } from '../../../store/engine/version.ts'
+import { AppliedRequests } from './applied-requests.ts'
 import { type Discarded, type Operation, type SessionState, VersionVector } from './log.ts'
 import { type ActorConflict, ActorMerge } from './merge-actors.ts'
 import type { Tombstones } from './merge-history.ts'
@@ -30,7 +31,8 @@ import type { Table } from './table.ts'
  *   already deleted it.
  * - A resent request does not override later writes. A client that loses its leader resends unanswered requests to the
  *   next leader, so both sides may apply the same write under different versions. The client sessions reveal this. If one
- *   side has finished the request and no longer has the key, the other side's copy is dropped, whichever side leads.
+ *   side has finished the request and no longer has the key, the other side's copy is dropped, whichever side leads,
+ *   unless it may be all that is left of an earlier write: see {@link AppliedRequests.isUndone}.
  * - Services and actors have their own rules: see `merge-service.ts` and `merge-actors.ts`.
  *
  * The caller must apply the returned operations to the table before the next call.
@@ -61,7 +63,7 @@ export class Merge {
   #ownSessions: readonly SessionState[] = []
   #ownRequests: AppliedRequests | undefined
   /** Known once all parts have arrived. */
-  #theirRequests = new AppliedRequests([])
+  #theirRequests = new AppliedRequests([], new VersionVector())
   /** The parts that have arrived but have not been merged. */
   readonly #parts: MergePart[] = []
   #nextPart = 0
@@ -113,7 +115,8 @@ export class Merge {
     this.#nextPart++
     this.#parts.push(part)
     this.#isComplete = part.last !== undefined
-    if (part.last !== undefined) this.#theirRequests = new AppliedRequests(part.last.sessions)
+    if (part.last !== undefined)
+      this.#theirRequests = new AppliedRequests(part.last.sessions, this.#theirs, part.entries)
     return true
   }
 
@@ -239,7 +242,7 @@ export class Merge {
     }
 
     const deletion = this.#tombstones.get(key)?.version
-    if (there.isOutdated(theirs.origin, deletion, here) && !this.#actors.protects('theirs', theirs)) {
+    if (this.#isUndone('theirs', theirs, deletion)) {
       merged.delete(key, theirs)
       return 'own'
     }
@@ -276,32 +279,22 @@ export class Merge {
    * than a repetition, and the earlier leader's sum must not replace it.
    */
   #includesUnseenIncrements(own: StoredEntry, theirs: MergeEntry): boolean {
-    return own.origin.compare(theirs.origin) >= 0 && this.#isSumOfUnseenWrites(own)
-  }
-
-  #isSumOfUnseenWrites(own: StoredEntry): boolean {
-    if (!isIntegerTag(own.bytes[1] ?? 0)) return false
     const { here, there } = this.#requests
-    for (let base = here.baseOf(own.origin); base && !this.#theirs.covers(base); base = here.baseOf(base)) {
-      if (!there.isOver(here.requestOf(base))) return true
-    }
-    return false
+    const isSum = own.origin.compare(theirs.origin) >= 0 && isIntegerTag(own.bytes[1] ?? 0)
+    return isSum && here.dependsOnUnseen(own.origin, there)
   }
 
   /** The requests that each side has applied. Valid only after all parts have arrived. */
   get #requests(): { readonly here: AppliedRequests; readonly there: AppliedRequests } {
-    this.#ownRequests ??= new AppliedRequests(this.#ownSessions)
+    this.#ownRequests ??= new AppliedRequests(this.#ownSessions, this.#table.vector)
     return { here: this.#ownRequests, there: this.#theirRequests }
   }
 
-  /** Whether a value that the other side lacks is the copy of a resent request, which that side has since undone. */
-  #isUndoneThere(own: StoredEntry): boolean {
+  /** Whether one side's value is the copy of a resent request, which the side that lacks the key has since undone. */
+  #isUndone(side: 'own' | 'theirs', value: Value, deletion?: Version): boolean {
     const { here, there } = this.#requests
-    return (
-      here.isOutdated(own.origin, undefined, there) &&
-      !this.#isSumOfUnseenWrites(own) &&
-      !this.#actors.protects('own', own)
-    )
+    const isUndone = side === 'own' ? here.isUndone(value, there, deletion) : there.isUndone(value, here, deletion)
+    return isUndone && !this.#actors.protects(side, value)
   }
 
   /** Deletes a batch of the keys that the other side deleted. Returns the merge's final operation when done. */
@@ -318,16 +311,14 @@ export class Merge {
       const isAdded = this.#theirKeys.get(key)
       if (isAdded !== undefined || this.shared?.hasExisting(key)) {
         // The request may have been resent to this side after the value was added.
-        const { here, there } = this.#requests
-        const isUndone = isAdded && there.isOutdated(own.origin, undefined, here)
-        if (isUndone && !this.#actors.protects('theirs', own)) merged.delete(key, own)
+        if (isAdded && this.#isUndone('theirs', own)) merged.delete(key, own)
         else if (this.#needsNewToken(own)) merged.keep(own)
         continue
       }
 
       const isSeenThere = this.#theirs.covers(own.version) || this.#theirs.covers(own.origin)
       if (isSeenThere && this.#trusts(key)) merged.delete(key)
-      else if (this.#isUndoneThere(own) && this.#trusts(key)) merged.delete(key, own)
+      else if (this.#isUndone('own', own) && this.#trusts(key)) merged.delete(key, own)
       else if (this.#needsNewToken(own)) merged.keep(own)
     }
     return undefined
@@ -355,61 +346,4 @@ function isDuplicate(lost: Value, kept: Value, loser: AppliedRequests, winner: A
   if (!winner.isOver(loser.requestOf(lost.origin))) return false
   // The sum that a resent increment wrote can include increments that only the losing side has applied.
   return !isIntegerTag(lost.bytes[1] ?? 0) || loser.isSubsetOf(winner)
-}
-
-interface RequestId {
-  readonly client: string
-  readonly request: number
-}
-
-/** The requests that one side has applied. */
-class AppliedRequests {
-  readonly #sessions: ReadonlyMap<string, SessionState>
-  readonly #ids = new Map<string, RequestId>()
-  readonly #bases = new Map<string, Version>()
-  #isSubset: boolean | undefined
-
-  constructor(sessions: readonly SessionState[]) {
-    this.#sessions = new Map(sessions.map((session) => [session.client, session]))
-    for (const { client, outcomes } of sessions) {
-      for (const [request, { version, expected }] of outcomes) {
-        this.#ids.set(`${version}`, { client, request })
-        if (typeof expected === 'object' && expected.compare(version) < 0) this.#bases.set(`${version}`, expected)
-      }
-    }
-  }
-
-  /** Returns the request that wrote a version, if its session still has the outcome. */
-  requestOf(version: Version): RequestId | undefined {
-    return this.#ids.get(`${version}`)
-  }
-
-  /** Returns the earlier version that a conditional write replaced, if it is known. */
-  baseOf(version: Version): Version | undefined {
-    return this.#bases.get(`${version}`)
-  }
-
-  /** Whether a request was applied, or abandoned by its client. */
-  isOver(id: RequestId | undefined): boolean {
-    const session = id && this.#sessions.get(id.client)
-    if (session === undefined || id === undefined) return false
-    return id.request < session.floor || session.outcomes.some(([request]) => request === id.request)
-  }
-
-  /** Whether the other side has finished all of these requests. A session always has its client's latest one. */
-  isSubsetOf(there: AppliedRequests): boolean {
-    this.#isSubset ??= [...this.#ids.values()].every((id) => there.isOver(id))
-    return this.#isSubset
-  }
-
-  /**
-   * Whether a write on this side is superseded: the other side has already finished the same request, or has a later
-   * write from the same client.
-   */
-  isOutdated(version: Version, other: Version | undefined, there: AppliedRequests): boolean {
-    const id = this.requestOf(version)
-    if (id === undefined) return false
-    const later = other && there.requestOf(other)
-    return there.isOver(id) || (later?.client === id.client && later.request > id.request)
-  }
 }

@@ -1,6 +1,7 @@
 import { getOrAdd } from '../../../base/maps.ts'
 import { isHistoryKey, serviceHeadKey } from '../../../store/engine/service-keys.ts'
 import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
+import { replacementEntries } from './applied-requests.ts'
 import type { Differences } from './comparison.ts'
 import { VersionVector } from './log.ts'
 import type { MergeEntry, MergePart, MergeRequest } from './messages.ts'
@@ -65,6 +66,7 @@ export class StateUpload {
     while (!this.#done && this.#nextPart - this.#acknowledgedPart <= MAX_PARTS_IN_FLIGHT) {
       const entries = this.#nextEntries()
       const last = this.#done ? { vector: this.#table.vector.copy(), sessions: this.#table.sessions() } : undefined
+      for (const entry of replacementEntries(last?.sessions ?? [], this.known)) entries.push(entry)
       yield { kind: 'merge-part', joinId: this.joinId, index: this.#nextPart++, entries, last }
     }
   }

@@ -1,6 +1,14 @@
 import { StoredEntry, type ValueReader } from '../../../store/engine/stored-entry.ts'
-import { Version } from '../../../store/engine/version.ts'
-import { type LogEntry, type MergedWrite, type Outcome, type SessionState, VersionVector, type Write } from './log.ts'
+import { compareTerms, Version } from '../../../store/engine/version.ts'
+import {
+  type LogEntry,
+  type MergedWrite,
+  NO_VERSION,
+  type Outcome,
+  type SessionState,
+  VersionVector,
+  type Write,
+} from './log.ts'
 import { Snapshot, type TableState } from './snapshot.ts'
 import { TableEntries } from './table-entries.ts'
 
@@ -42,9 +50,19 @@ const MAX_SESSIONS = 10_000
 /** Maximum number of outcomes kept per session, regardless of the client's `floor`. */
 const MAX_OUTCOMES = 1_000_000
 
+/** Maximum number of outcomes that a session keeps below its `floor`. The oldest is dropped first. */
+const MAX_RESENT_OUTCOMES = 256
+
 interface Session {
   floor: number
   readonly outcomes: Map<number, Outcome>
+  /** The client's first entry in the latest term. A client resends its requests together, so they all have this floor. */
+  termStart?: Pick<LogEntry, 'version' | 'floor'>
+  /**
+   * The outcomes of requests that may have been resent. They outlive the floor, because an earlier leader may have applied
+   * the request, and a merge must know whether this side has applied it too.
+   */
+  resent?: Map<number, Outcome>
 }
 
 /**
@@ -139,6 +157,9 @@ export class Table {
     if (client === '') return this.#execute(entry)
 
     const session = this.#session(client)
+    if (session.termStart === undefined || compareTerms(session.termStart.version, version) !== 0) {
+      session.termStart = { version, floor: entry.floor }
+    }
     if (entry.floor > session.floor) {
       session.floor = entry.floor
       // Outcomes are nearly always in the order of their requests, so this visits little more than it deletes.
@@ -154,6 +175,7 @@ export class Table {
 
     const outcome = this.#execute(entry)
     session.outcomes.set(entry.request, outcome)
+    if (entry.floor === session.termStart.floor) keepResent(session, entry.request, outcome)
 
     if (session.outcomes.size > MAX_OUTCOMES) {
       const [first = 0] = session.outcomes.keys()
@@ -173,7 +195,10 @@ export class Table {
   }
 
   sessions(): SessionState[] {
-    return Array.from(this.#sessions, ([client, { floor, outcomes }]) => ({ client, floor, outcomes: [...outcomes] }))
+    return Array.from(this.#sessions, ([client, { floor, outcomes, resent }]) => {
+      const earlier = [...(resent ?? [])].filter(([request]) => request < floor && !outcomes.has(request))
+      return { client, floor, outcomes: [...earlier, ...outcomes] }
+    })
   }
 
   /** Replaces the table with a snapshot, and reports the differences. */
@@ -244,8 +269,14 @@ export class Table {
       case 'write': {
         const refused = refusedBy(operation.writes, (key) => this.#entries.get(key), entry.at)
         if (refused !== undefined) return { version, changed: [], refused }
-        const changed = operation.writes.map((write) => this.#write(write, entry))
-        return { version, changed, refused: undefined, expected: operation.writes[0]?.expected }
+        let replaced = NO_VERSION
+        const changed = operation.writes.map((write) => {
+          const previous = this.live(write.key, entry.at)
+          if (previous !== undefined && previous.origin.compare(replaced) > 0) replaced = previous.origin
+          // Deleting a value that has expired but has not been removed yet is not reported as a change.
+          return this.#write(write, entry) && (write.bytes !== undefined || previous !== undefined)
+        })
+        return { version, changed, refused: undefined, expected: operation.writes[0]?.expected, replaced }
       }
       case 'expire':
         for (const { key, version: expected } of operation.expired) {
@@ -270,9 +301,7 @@ export class Table {
   #write(write: Write, entry: LogEntry): boolean {
     const { key, bytes } = write
     if (bytes !== undefined) return this.#set(key, this.createEntry(write, entry), entry.version, 'put')
-    // Deleting a value that has expired but has not been removed yet is not reported as a change.
-    const wasLive = this.live(key, entry.at) !== undefined
-    return this.#set(key, undefined, entry.version, 'delete') && wasLive
+    return this.#set(key, undefined, entry.version, 'delete')
   }
 
   /** Creates the entry that a write stores. */
@@ -323,10 +352,22 @@ export class Table {
     const session = this.#session(state.client)
     session.floor = Math.max(session.floor, state.floor)
     for (const [request, outcome] of state.outcomes) {
+      // A session's state does not show which of its latest requests were resent.
+      keepResent(session, request, outcome)
+      if (outcome.version.equals(NO_VERSION)) continue
       const known = session.outcomes.get(request)
       if (known === undefined || outcome.version.compare(known.version) < 0) session.outcomes.set(request, outcome)
     }
   }
+}
+
+/** Keeps an outcome without its version, so that it identifies no value. If any leader applied the request, that counts. */
+function keepResent(session: Session, request: number, { refused }: Outcome): void {
+  session.resent ??= new Map()
+  if (refused !== undefined && session.resent.has(request)) return
+  session.resent.set(request, { version: NO_VERSION, changed: [], refused })
+  const [oldest = 0] = session.resent.keys()
+  if (session.resent.size > MAX_RESENT_OUTCOMES) session.resent.delete(oldest)
 }
 
 /** Returns the entry, unless it has expired at `time`. */

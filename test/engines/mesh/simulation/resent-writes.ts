@@ -1,11 +1,12 @@
 import { getOrAdd } from '../../../../src/base/maps.ts'
-import type { LogEntry } from '../../../../src/engines/mesh/replication/log.ts'
-import type { TableChange } from '../../../../src/engines/mesh/replication/table.ts'
+import type { LogEntry, Outcome } from '../../../../src/engines/mesh/replication/log.ts'
+import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/table.ts'
 import type { SimulatedProcess } from './simulated-process.ts'
 
 /**
  * Checks that the copy of a resent write which a former loader has applied never returns to its writer, once the writer
- * has seen its own copy overwritten or deleted. Each value must be written by only one request.
+ * has seen its own copy overwritten or deleted. Conversely, a merge must not drop the values of a batch that the next
+ * loader has refused, because the values that they replaced would be lost too. Each value must be written by only one request.
  */
 export class ResentWrites {
   readonly #fail: (message: string) => never
@@ -13,15 +14,39 @@ export class ResentWrites {
   readonly #writers = new Map<string, string>()
   /** For each value, the origins of the copies that its writer has seen replaced. */
   readonly #replaced = new Map<string, Set<string>>()
+  /** The request that has written each value of a batch. */
+  readonly #batches = new Map<string, number>()
+  /** The key for which each request was refused, by client and request. */
+  readonly #refused = new Map<string, string>()
+  /** The latest request in which each client has deleted each key. */
+  readonly #deletions = new Map<string, number>()
 
   constructor(fail: (message: string) => never) {
     this.#fail = fail
   }
 
-  applied({ client, operation }: LogEntry): void {
-    for (const { bytes } of operation.kind === 'write' ? operation.writes : []) {
-      if (bytes !== undefined) this.#writers.set(Buffer.from(bytes).toString(), client)
+  applied({ client, request, operation }: LogEntry): void {
+    const writes = operation.kind === 'write' ? operation.writes : []
+    for (const { key, bytes } of writes) {
+      const place = `${client} ${key}`
+      if (bytes === undefined) this.#deletions.set(place, Math.max(request, this.#deletions.get(place) ?? 0))
+      else this.#writers.set(Buffer.from(bytes).toString(), client)
+      if (bytes !== undefined && writes.length > 1) this.#batches.set(Buffer.from(bytes).toString(), request)
     }
+  }
+
+  settled({ client }: SimulatedProcess, request: number, { refused }: Outcome): void {
+    if (refused !== undefined) this.#refused.set(`${client}/${request}`, refused.key)
+  }
+
+  conflict({ replica }: SimulatedProcess, { key, discarded, kept }: TableConflict): void {
+    // A joining node reports its conflicts later, when a client may have deleted the value that was kept.
+    if (discarded === undefined || kept !== undefined || !replica.acceptsWrites) return
+    const value = Buffer.from(discarded.bytes).toString()
+    const [client, request = 0] = [this.#writers.get(value), this.#batches.get(value)]
+    if ((this.#refused.get(`${client}/${request}`) ?? key) === key) return
+    if ((this.#deletions.get(`${client} ${key}`) ?? 0) > request) return
+    this.#fail(`a merge deletes ${key}, although the other side has refused the write of ${value}`)
   }
 
   change({ client }: SimulatedProcess, { key, previous, entry, cause }: TableChange): void {

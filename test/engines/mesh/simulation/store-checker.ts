@@ -76,7 +76,7 @@ const LAST_WRITES = 10_000
  *   apply the same operations at the same indexes. An operation comes after all that were acknowledged before it was
  *   requested. It is applied once, with the reported outcome. The version of a key that a node shows never goes back.
  * - Without members: in the end, all nodes have the same values. Each value is among them, was overwritten, or is in a
- *   conflict event. A resent write does not return after it was replaced.
+ *   conflict event. A resent write does not return after it was replaced, and a refused one does not delete its keys.
  * - Always: an acknowledged write is undone only by another write of the same key. A loader grants one lease per key at
  *   a time. An increment adds to the value that its key has, once, and returns the sum. In the end, all nodes can
  *   write.
@@ -310,7 +310,8 @@ class Schedule implements SimulationObserver {
     if (hasFate(key)) this.#resent.change(process, change)
   }
 
-  conflict(_process: SimulatedProcess, conflict: TableConflict): void {
+  conflict(process: SimulatedProcess, conflict: TableConflict): void {
+    if (hasFate(conflict.key)) this.#resent.conflict(process, conflict)
     if (conflict.key === COUNTER) this.#counter.conflict(conflict)
     if (hasFate(conflict.key)) this.#fates.conflict(conflict)
   }
@@ -321,6 +322,7 @@ class Schedule implements SimulationObserver {
     this.#counter.settled(id, outcome, written)
     this.#settled.set(id, outcome)
     this.#own.settled(process.client, request)
+    this.#resent.settled(process, request, outcome)
 
     const pending = this.#pending.get(id)
     this.#pending.delete(id)
