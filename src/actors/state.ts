@@ -1,6 +1,7 @@
-import { OptionError, TsunagiError } from '../base/errors.ts'
+import { hasCode, OptionError, TsunagiError } from '../base/errors.ts'
 import { decodeValue, restoreValue, VALUE_TERMS } from '../calls/wire.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
+import { EncodeError } from '../erlang/term/errors.ts'
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
@@ -32,11 +33,22 @@ export class ActorState {
     this.#host = host
     this.#activation = activation
     this.#actor = actor
-    this.#snapshot = stored === undefined ? snapshotState(actor.state, NO_STATE, this.#types) : this.#load(stored)
+    this.#snapshot = stored === undefined ? this.#takeSnapshot(actor.state, NO_STATE) : this.#load(stored)
   }
 
   get #types(): TypeRegistry | undefined {
     return this.#host.environment.types
+  }
+
+  #takeSnapshot(state: unknown, previous: EncodedTerm): EncodedTerm {
+    try {
+      return snapshotState(state, previous, this.#types)
+    } catch (error) {
+      if (!hasCode(error, 'ERR_ENCODE')) throw error
+      const { message, path = '' } = error as Partial<EncodeError>
+      const explained = new EncodeError(`the state of ${this.#activation.address} cannot be stored: ${message}`)
+      throw Object.assign(explained, { path })
+    }
   }
 
   #load(stored: EncodedTerm): EncodedTerm {
@@ -54,8 +66,8 @@ export class ActorState {
     this.#replaced.addInitial(initial, state)
 
     // A migration counts as a change of the first turn, so that its result is committed. Added defaults do not.
-    const isMigrated = type.migrate !== undefined && snapshotState(migrated, stored, this.#types) !== stored
-    return isMigrated ? stored : snapshotState(state, stored, this.#types)
+    const isMigrated = type.migrate !== undefined && this.#takeSnapshot(migrated, stored) !== stored
+    return isMigrated ? stored : this.#takeSnapshot(state, stored)
   }
 
   /** Called between turns. Returns whether this was a thorough check, which also encodes the state. */
@@ -79,7 +91,7 @@ export class ActorState {
   encode(turnName: string, isThorough: boolean): EncodedTerm {
     const { state } = this.#actor
     const { address } = this.#activation
-    const encoded = snapshotState(state, this.#snapshot, this.#types)
+    const encoded = this.#takeSnapshot(state, this.#snapshot)
     const path = this.#replaced?.findWrite(state)
     if (path !== undefined) this.#fail(turnName, new TsunagiError('ERR_ACTOR_STATE', describeLostWrite(path)))
 

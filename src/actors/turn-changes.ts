@@ -1,6 +1,6 @@
 // The end of a turn: its changes to the state, the alarm and its effects pass to the record together, or are all undone.
 import { encodeStoredResult } from '../calls/call-values.ts'
-import { discardResult, isAsyncIterable } from '../calls/streams.ts'
+import { discardResult, isAsyncIterable, openSource, toIterable } from '../calls/streams.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
 import { isStopRequest } from './admission.ts'
 import { BackgroundWork } from './background.ts'
@@ -98,6 +98,8 @@ function skipsDueAlarm({ alarm, host, record, type }: Instance): boolean {
 
 /** A result may be a part of the state, which later turns can change before the reply is sent. @throws EncodeError */
 function snapshotResult({ name, outcome: result }: Turn, className: string, { types }: HostEnvironment): unknown {
+  // A stream that cannot be opened must fail its turn.
+  if (isAsyncIterable(result)) return toIterable(openSource(result))
   const isImmutable = result === undefined || typeof result === 'number' || typeof result === 'string'
-  return isImmutable || isAsyncIterable(result) ? result : encodeStoredResult(result, `${className}.${name}`, types)
+  return isImmutable ? result : encodeStoredResult(result, `${className}.${name}`, types)
 }

@@ -64,7 +64,7 @@ function isSendableAsPlain(value: unknown, types: TypeRegistry): boolean {
 }
 
 /** Applies the `instances` option. Even a value that could be sent is converted, since its `toJSON` may hide a secret. */
-function withPlainInstances(value: unknown, types: TypeRegistry | undefined): unknown {
+export function withPlainInstances(value: unknown, types: TypeRegistry | undefined): unknown {
   return types?.sendsInstances === true ? toPlainInstances(value, types) : value
 }
 

@@ -3,6 +3,7 @@ import { abortable, addAbortCallback, deferred } from '../base/wait.ts'
 import type { CallContext } from '../erlang/kernel/rpc/exposed.ts'
 import { ErlangError } from '../erlang/process/exit-reason.ts'
 import type { CallResult, MethodStats } from './call-stats.ts'
+import { withPlainInstances } from './call-values.ts'
 import type { CallChannel } from './channel.ts'
 import type { CallMeta, ServedCall } from './current-call.ts'
 import { describeError, isRegisteredError } from './errors.ts'
@@ -83,7 +84,7 @@ export class ErpcCall implements ServedCall {
       const result = await this.#methods.apply(receiver, this.method, this.args, this, FROM_BEAM)
       const value = isAsyncIterable(result)
         ? await collectStream(result, limits.mailboxBytes, this.signal, types)
-        : result
+        : withPlainInstances(result, types)
       channel.failures.succeeded(this)
       return value
     } catch (error) {

@@ -4,6 +4,7 @@ import { TsunagiError } from '../base/errors.ts'
 import type { Term } from '../erlang/term/index.ts'
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
+import { alreadyRead } from './source-guards.ts'
 import { type SourceReader, StreamConsumer, toIterable } from './streams.ts'
 import { MAX_UPLOADS, type UploadHeader } from './wire.ts'
 
@@ -89,18 +90,27 @@ export class IncomingUploads {
     this.#consumers.set(index, consumer)
 
     let reportedAt = Number.NEGATIVE_INFINITY
-    const next = (): Promise<IteratorResult<unknown>> => {
+    // Unlike a generator, an interrupted upload fails every read, so that a second loop does not find it complete.
+    let failure: { readonly error: unknown } | undefined
+    const next = async (): Promise<IteratorResult<unknown>> => {
+      if (failure !== undefined) throw failure.error
       const now = this.#clock.now()
       if (!this.#isClosed && now - reportedAt >= PROGRESS_INTERVAL_MS) {
         reportedAt = now
         this.isRead = true
         this.#pull(index, 0)
       }
-      return consumer.read(this)
+      try {
+        return await consumer.read(this)
+      } catch (error) {
+        failure ??= { error }
+        throw error
+      }
     }
     const close = async (): Promise<void> => {
       this.isRead = true
       this.#consumers.delete(index)
+      failure ??= { error: alreadyRead() }
       consumer.cancel()
     }
     return { next, close }
@@ -116,7 +126,11 @@ function createArgument({ file, kind }: UploadHeader, reader: SourceReader): unk
   const iterator = toIterable(reader)
   if (kind === 'file') {
     const { name, lastModified, size = 0, type = '' } = file ?? {}
-    return { name, lastModified, size, type, [Symbol.asyncIterator]: () => iterator }
+    const open = (): AsyncIterator<unknown> => {
+      if (iterator.isUsed) throw alreadyRead()
+      return iterator
+    }
+    return { name, lastModified, size, type, [Symbol.asyncIterator]: open }
   }
   if (kind === 'web') {
     const pull = async (out: ReadableStreamDefaultController): Promise<void> => {

@@ -14,7 +14,7 @@ import { describeError, type ErrorDetails, isRegisteredError } from './errors.ts
 import { IncomingUploads } from './incoming-uploads.ts'
 import type { ConcurrencyLimiter, Ticket } from './limiter.ts'
 import type { MethodTable } from './methods.ts'
-import { discardResult, isAsyncIterable, StreamProducer } from './streams.ts'
+import { discardResult, isAsyncIterable, openSource, StreamProducer } from './streams.ts'
 import {
   DELAYED,
   ERROR,
@@ -332,7 +332,7 @@ export class IncomingCall implements ServedCall {
     if (this.isFinished) return discardResult(source)
     const { core, failures, node, transport } = this.#caller
     this.extend(undefined)
-    this.#producer = new StreamProducer(source, {
+    this.#producer = new StreamProducer(openSource(source), {
       encode: (value) => this.#encode(value, 'item'),
       item: (value) => {
         failures.succeeded(this)

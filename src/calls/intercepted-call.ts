@@ -7,7 +7,8 @@ import type { CallSettings, InheritedDeadline, OwningCall } from './call-setting
 import { type CallInfo, type CallMeta, currentScope, type Interceptor, type ServedCall } from './current-call.ts'
 import { noteCallFailure } from './errors.ts'
 import { isUpload } from './outgoing-uploads.ts'
-import { discardResult, holdErrors, isAsyncIterable, StreamIterator } from './streams.ts'
+import { holdStream, isNodeStream } from './source-guards.ts'
+import { discardResult, isAsyncIterable, StreamIterator } from './streams.ts'
 import { onAnyAbort, snapshotMeta, splitSignals } from './wire.ts'
 
 /** A method of a proxy. */
@@ -175,7 +176,7 @@ class InterceptedCall implements OwningCall {
   #adoptUploads(): void {
     for (const arg of this.args) {
       if (!isAsyncIterable(arg) || this.#uploads?.has(arg) || !isUpload(arg, this.#target.core.options.types)) continue
-      holdErrors(arg)
+      if (isNodeStream(arg)) holdStream(arg)
       this.#uploads = (this.#uploads ?? new Map()).set(arg, false)
     }
   }

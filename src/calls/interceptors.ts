@@ -22,9 +22,10 @@ export interface CallGuard {
  *
  * @throws OptionError
  * @example
+ * const connections = new WeakMap<ProviderCall, Connection>()
  * const lendConnection: Interceptor = async (call, next) => {
  *   const db = await pool.connect()
- *   call.meta.db = db
+ *   connections.set(call, db)
  *   return guardCall(next, { cleanup: () => db.release() })
  * }
  */

@@ -1,13 +1,14 @@
 // The caller's side of the arguments that are streams. Each uses the flow control of `streams.ts` in the other direction.
 // A source is not read until the method asks for it, so a call that is refused can still go to another provider.
 import type { Readable } from 'node:stream'
+import { bindContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import type { Atom, Term } from '../erlang/term/index.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import { encodeCallValue } from './call-values.ts'
-import { discardResult, isAsyncIterable, StreamProducer } from './streams.ts'
+import { discardResult, isAsyncIterable, openSource, type SourceReader, StreamProducer } from './streams.ts'
 import type { CallTransport } from './transport.ts'
 import { CHUNK, MAX_UPLOADS, UPLOADED, type UploadHeader } from './wire.ts'
 
@@ -39,8 +40,9 @@ export class OutgoingUploads {
   readonly #producers = new Map<Term, StreamProducer>()
   /** The attempt that is reading the sources. */
   #reader: { readonly node: Atom; readonly id: number } | undefined
+  #pendingReads = 0
 
-  /** @throws TsunagiError `ERR_LIMIT`; TypeError if a web stream is locked */
+  /** @throws TsunagiError `ERR_LIMIT`, or `ERR_CLOSED` if a source has been read; TypeError if a web stream is locked */
   constructor(args: readonly unknown[], transport: CallTransport, types: TypeRegistry, owner: UploadOwner) {
     this.#transport = transport
     this.owner = owner
@@ -56,6 +58,11 @@ export class OutgoingUploads {
   /** Whether a provider has started to read, after which the call cannot be sent again. */
   get isRead(): boolean {
     return this.#reader !== undefined
+  }
+
+  /** Whether the provider has asked for an item that a source has yet to produce. */
+  get isWaitingForSource(): boolean {
+    return this.#pendingReads > 0
   }
 
   /** Handles a `pull` message for an attempt. */
@@ -78,7 +85,7 @@ export class OutgoingUploads {
     if (this.headers.length === MAX_UPLOADS) {
       throw new TsunagiError('ERR_LIMIT', `a call can upload at most ${MAX_UPLOADS} arguments`)
     }
-    const producer = new StreamProducer(isAsyncIterable(source) ? source : readBlob(source), {
+    const producer = new StreamProducer(this.#open(isAsyncIterable(source) ? source : readBlob(source)), {
       encode: (value) => encodeCallValue(value, types),
       item: (value) => this.#send(index, value as unknown as Term),
       end: (failure) => {
@@ -88,6 +95,20 @@ export class OutgoingUploads {
     })
     this.#producers.set(index, producer)
     this.headers.push(describeUpload(source, index))
+  }
+
+  /** A generator's body runs during `next` and `close`, so both get the caller's async context. */
+  #open(source: AsyncIterable<unknown>): SourceReader {
+    const reader = openSource(source, 'upload')
+    const next = async (): Promise<IteratorResult<unknown>> => {
+      this.#pendingReads++
+      try {
+        return await reader.next()
+      } finally {
+        this.#pendingReads--
+      }
+    }
+    return { next: bindContext(next), close: bindContext(reader.close) }
   }
 
   #send(index: number, value: Term): Promise<void> | undefined {

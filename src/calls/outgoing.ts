@@ -302,8 +302,8 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   timeOut(): void {
     const timeoutMs = this.#timeoutMs
     this.#recordTimeout(timeoutMs)
-    // Once an upload is being read, its source may be what has stalled.
-    if (this.node !== undefined && this.#uploads?.isRead !== true) {
+    // A source that has stalled is not the provider's fault.
+    if (this.node !== undefined && this.#uploads?.isWaitingForSource !== true) {
       this.outliers?.timedOut(this.#name, this.#method, this.node, this.#sentAt)
     }
     this.fail(this.#router.timeoutError?.(this, timeoutMs) ?? timedOut(this.target, timeoutMs))

@@ -39,7 +39,7 @@ export function toPlainInstances(root: unknown, types: TypeRegistry): unknown {
   function copy(value: object, keepsFunctions: boolean): unknown {
     if (nodeTypes.isBoxedPrimitive(value)) return value.valueOf()
     const visitItem = (item: unknown, i: number): unknown => visit(item, String(i), `[${i}]`)
-    if (Array.isArray(value)) return Array.prototype.map.call(value, visitItem)
+    if (Array.isArray(value)) return Array.from(value, visitItem)
     if (value instanceof Set) return new Set(Array.from(value, visitItem))
     if (isMap(value)) return new Map(Array.from(value, visitItem) as [unknown, unknown][])
     // A promise, a stream or a proxy is a mistake, which must not arrive as a meaningless object.

@@ -20,6 +20,7 @@ import { type BeamApplication, BeamApplications } from './beam-applications.ts'
 import { resolveCallSettings } from './call-settings.ts'
 import type { IdempotentTypos } from './idempotent-typos.ts'
 import { resolveIdempotent } from './proxy.ts'
+import { withPlainInstances } from './call-values.ts'
 import { createRpcProxy, PROXY_OPTIONS, type ProxyOptions, type RemoteModule } from './rpc-proxy.ts'
 import { decodeValue, onAnyAbort, splitSignals, UNAVAILABLE } from './wire.ts'
 
@@ -80,12 +81,12 @@ export class SelectorCalls {
     rejectUnknownOptions(options, [...PROXY_OPTIONS, 'idempotent'])
     const pool = new NodePool(this, selector, module)
     const isIdempotent = resolveIdempotent(options.idempotent)
-    const { terms } = this.core.options
+    const { terms, types } = this.core.options
     let unchecked = Array.isArray(options.idempotent) ? options.idempotent : undefined
 
     return createRpcProxy(pool.description, module, options.schemas, async (name, given) => {
       const { args = given, signals = [] } = splitSignals(given) ?? {}
-      const sent = args.map((arg) => toOutgoingTerm(arg, terms))
+      const sent = args.map((arg) => toOutgoingTerm(withPlainInstances(arg, types), terms))
       const call = new SelectorCall(this, pool, module, name, sent, { ...options, idempotent: isIdempotent(name) })
       const result = await call.start(signals)
       if (unchecked !== undefined) this.#reportTypos(atom(call.target.node), module, unchecked)

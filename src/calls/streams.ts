@@ -1,13 +1,14 @@
 // Streams use window-based flow control. The producer stops when a window's worth of items or bytes is unacknowledged,
 // and the consumer acknowledges whenever it has read half a window. The consumer counts whole messages and the producer
 // only their values, so a consumer that has read everything always owes a blocked producer an acknowledgement.
-import type { IncomingMessage } from 'node:http'
-import type { Readable } from 'node:stream'
+import { types as nodeTypes } from 'node:util'
 import { withoutContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { abortable, type Deferred, deferred } from '../base/wait.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
+import { withPlainInstances } from './call-values.ts'
+import { alreadyRead, hasLostItems, isNodeStream, isServerRequest, readExclusively } from './source-guards.ts'
 import { encodeValue } from './wire.ts'
 
 const WINDOW_ITEMS = 64
@@ -31,40 +32,56 @@ export interface SourceReader {
   readonly onCallEnd?: ((callback: () => void) => void) | undefined
 }
 
+/** The Node.js streams and the iterators that a call has opened. A second call would get only some of their items. */
+const opened = new WeakSet<object>()
+
 /**
- * An iterator's `return` waits behind a pending `next`, which takes forever if the source is idle. So Node.js streams
- * and web streams are closed through their own methods.
+ * Takes over a source, which keeps its items until they are read. An upload must be untouched, whereas a method may
+ * return the rest of a stream that it has started to read, or share an iterator of its own class among its callers.
+ *
+ * @throws TsunagiError `ERR_CLOSED` if items are missing; TypeError if a web stream is locked
  */
-export function openSource(source: AsyncIterable<unknown>): SourceReader {
+export function openSource(source: AsyncIterable<unknown>, role: 'result' | 'upload' = 'result'): SourceReader {
+  const isUpload = role === 'upload'
+  const isIncomplete = hasLostItems(source, !isUpload) || (isUpload && source instanceof CallIterator && source.isUsed)
+  const reader = claimSource(source, isUpload)
+  if (!isIncomplete) return reader
+  void reader.close()
+  throw alreadyRead()
+}
+
+function claimSource(source: AsyncIterable<unknown>, isUpload: boolean): SourceReader {
+  const web = (source as Partial<ReadableStream>).getReader?.() as ReadableStreamDefaultReader | undefined
+  if (web !== undefined)
+    return createReader(
+      () => web.read() as Promise<IteratorResult<unknown>>,
+      () => web.cancel(),
+    )
+
+  const iterator = source[Symbol.asyncIterator]()
+  const state = isNodeStream(source) ? source : iterator
+  if (opened.has(state) && (isUpload || isNodeStream(source) || nodeTypes.isGeneratorObject(state))) throw alreadyRead()
+  opened.add(state)
   if (source instanceof ReaderIterator) return source.reader
-  const stream = source as Partial<Readable & Pick<ReadableStream, 'getReader'>>
-  const reader = stream.getReader?.() as ReadableStreamDefaultReader | undefined
-  const iterator = reader === undefined ? source[Symbol.asyncIterator]() : undefined
 
-  // A Node.js stream's iterator listens for errors only between its first and last read. An error at any other time,
-  // such as a missing file's, would be an uncaught exception.
-  const isNodeStream = stream.pipe !== undefined && stream.destroy !== undefined
-  let earlyFailure: { readonly error: unknown } | undefined
-  let hasRead = false
-  if (isNodeStream) {
-    stream.on?.('error', (error) => {
-      if (!hasRead) earlyFailure ??= { error }
-    })
+  // An iterator's `return` waits behind a pending `next`, which takes forever if the source is idle. So Node.js streams
+  // and web streams are closed through their own methods.
+  if (isNodeStream(source)) {
+    const close = async (): Promise<void> => void (isServerRequest(source) ? drain(iterator) : source.destroy())
+    return createReader(readExclusively(source, iterator), close)
   }
-
   const close = async (): Promise<void> => {
-    if (reader !== undefined) return await reader.cancel()
-    if (isServerRequest(stream) && iterator !== undefined) return void drain(iterator)
-    if (isNodeStream) return void stream.destroy?.()
-    await iterator?.return?.()
-    await stream[Symbol.asyncDispose]?.()
+    await iterator.return?.()
+    await (source as Partial<AsyncDisposable>)[Symbol.asyncDispose]?.()
   }
+  return createReader(() => iterator.next(), close)
+}
+
+function createReader(read: SourceReader['next'], close: SourceReader['close']): SourceReader {
   let closed: Promise<void> | undefined
   return {
     async next() {
-      hasRead = true
-      if (earlyFailure !== undefined) throw earlyFailure.error
-      const step = (await (reader?.read() ?? iterator?.next())) as IteratorResult<unknown>
+      const step = await read()
       if (step.done === true) closed ??= Promise.resolve()
       return step
     },
@@ -73,11 +90,6 @@ export function openSource(source: AsyncIterable<unknown>): SourceReader {
       return closed
     },
   }
-}
-
-function isServerRequest(source: object): boolean {
-  const { method, httpVersion } = source as Partial<IncomingMessage>
-  return typeof method === 'string' && httpVersion !== undefined
 }
 
 /**
@@ -92,45 +104,59 @@ async function drain(body: AsyncIterator<unknown>): Promise<void> {
   }
 }
 
-/** Keeps the error of a Node.js stream from being uncaught while the stream waits for its reader, which then gets it. */
-export function holdErrors(source: object): void {
-  const stream = source as Partial<Readable>
-  if (stream.pipe !== undefined) stream.on?.('error', () => {})
-}
-
 /** Closes a result that will not be sent, if it is a stream. Never throws. */
 export function discardResult(result: unknown): void {
   try {
-    if (isAsyncIterable(result)) void openSource(result).close()
+    if (isAsyncIterable(result)) void claimSource(result, false).close()
   } catch {
-    // The stream is locked, so another reader is responsible for it.
+    // The stream is locked or belongs to a call, so another reader is responsible for it.
   }
 }
 
 /** The reverse of {@link openSource}. */
-export function toIterable(reader: SourceReader): AsyncIterableIterator<unknown> {
+export function toIterable(reader: SourceReader): CallIterator {
   return new ReaderIterator(reader)
 }
 
-class ReaderIterator implements AsyncIterableIterator<unknown> {
-  readonly reader: SourceReader
-
-  constructor(reader: SourceReader) {
-    this.reader = reader
-  }
+/** An iterator that a call gives to the application. */
+export abstract class CallIterator implements AsyncIterableIterator<unknown> {
+  /** Whether it has been read or closed. */
+  isUsed = false
 
   next(): Promise<IteratorResult<unknown>> {
-    return this.reader.next()
+    this.isUsed = true
+    return this.read()
   }
 
-  /** Does not wait for the source, because a generator stops only at its next `yield`. */
   async return(): Promise<IteratorResult<unknown>> {
-    void this.reader.close()
+    this.isUsed = true
+    this.close()
     return DONE
   }
 
   [Symbol.asyncIterator](): this {
     return this
+  }
+
+  protected abstract read(): Promise<IteratorResult<unknown>>
+  protected abstract close(): void
+}
+
+class ReaderIterator extends CallIterator {
+  readonly reader: SourceReader
+
+  constructor(reader: SourceReader) {
+    super()
+    this.reader = reader
+  }
+
+  protected read(): Promise<IteratorResult<unknown>> {
+    return this.reader.next()
+  }
+
+  /** Does not wait for the source, because a generator stops only at its next `yield`. */
+  protected close(): void {
+    void this.reader.close()
   }
 }
 
@@ -154,8 +180,8 @@ export class StreamProducer {
   #isPumping = false
   #isStopped = false
 
-  constructor(source: AsyncIterable<unknown>, sink: StreamSink) {
-    this.#source = openSource(source)
+  constructor(source: SourceReader, sink: StreamSink) {
+    this.#source = source
     this.#sink = sink
   }
 
@@ -303,24 +329,20 @@ export class StreamConsumer {
 }
 
 /** The iterator that the application gets for a remote stream. */
-export class StreamIterator implements AsyncIterableIterator<unknown> {
+export class StreamIterator extends CallIterator {
   readonly #consumer: StreamConsumer
 
   constructor(consumer: StreamConsumer) {
+    super()
     this.#consumer = consumer
   }
 
-  next(): Promise<IteratorResult<unknown>> {
+  protected read(): Promise<IteratorResult<unknown>> {
     return this.#consumer.read(this)
   }
 
-  async return(): Promise<IteratorResult<unknown>> {
+  protected close(): void {
     this.#consumer.cancel()
-    return DONE
-  }
-
-  [Symbol.asyncIterator](): this {
-    return this
   }
 }
 
@@ -343,8 +365,9 @@ export async function collectStream(
     while (items.length <= MAX_COLLECTED_ITEMS && bytes <= maxBytes) {
       const { done, value } = await abortable(reader.next, signal)
       if (done === true) return items
-      bytes += encodeValue(value, types).bytes.length
-      items.push(value)
+      const item = withPlainInstances(value, types)
+      bytes += encodeValue(item, types).bytes.length
+      items.push(item)
     }
     const limit = bytes > maxBytes ? `${maxBytes} bytes` : `${MAX_COLLECTED_ITEMS} items`
     throw new TsunagiError('ERR_LIMIT', `a stream of more than ${limit} cannot be returned as a list; use node.proxy`)

@@ -1,6 +1,7 @@
 import { TsunagiError } from '../base/errors.ts'
 import type { WaitOptions } from '../base/wait.ts'
 import type { ExposeModulesOptions, ModuleErrors, ModuleProxyOptions, ModulesExposure } from '../calls/modules.ts'
+import { withPlainInstances } from '../calls/call-values.ts'
 import { createNodeProxy, type ProxyOptions, type RemoteModule } from '../calls/rpc-proxy.ts'
 import type { NodeSelector, SelectorProxyOptions } from '../calls/selector.ts'
 import type { Remote, UntypedApi } from '../calls/types.ts'
@@ -133,7 +134,13 @@ export abstract class NodeCalls extends NodeProcesses {
   proxy(first: string | NodeSelector, second?: string | object, options?: object): object {
     if (typeof first === 'object') return this.services.host.selectors.proxy(first, second as string, options)
     if (typeof second !== 'string') return this.services.modules.proxy(first, second)
-    return createNodeProxy((...call) => this.#rpc(...call), first, second, options)
+    const toPlain = (arg: Term): Term => withPlainInstances(arg, this.core.options.types) as Term
+    return createNodeProxy(
+      (node, module, fn, args, settings) => this.#rpc(node, module, fn, args.map(toPlain), settings),
+      first,
+      second,
+      options,
+    )
   }
 
   #rpc(name: string, module: string, fn: string, args?: readonly Sendable[], options?: RpcOptions): Promise<Term> {

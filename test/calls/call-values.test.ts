@@ -283,3 +283,48 @@ describe('the work for a request body is bounded', () => {
     expect(readsOf(20, (it) => new Set([it, {}, {}]))).toBeLessThan(100)
   })
 })
+
+describe("instances: 'json'", () => {
+  it('sends an Array subclass that has its own constructor', async () => {
+    class Page extends Array<number> {
+      constructor(items: number[]) {
+        super(...items)
+      }
+    }
+    const { asArgument } = await setup('local', { instances: 'json' })
+    expect(await asArgument(new Page([1, 2]))).toStrictEqual([1, 2])
+  })
+
+  it('applies to proxies for a named or a selected node', async () => {
+    class Account {
+      password = 'secret'
+      toJSON() {
+        return { id: 1 }
+      }
+    }
+    const accounts = {
+      echo: (value: unknown) => [value, new Account()],
+      async *list(): AsyncIterable<unknown> {
+        yield new Account()
+      },
+    }
+    const { caller, host } = await setup('remote', { instances: 'json' })
+    host.expose({ accounts })
+    type Api = { echo(value: unknown): unknown; list(): unknown }
+    for (const proxy of [
+      caller.proxy<Api>(host.name, 'accounts'),
+      caller.proxy<Api>({ nodes: [host.name] }, 'accounts'),
+    ]) {
+      expect(await proxy.echo(new Account())).toEqual([{ id: 1 }, { id: 1 }])
+      expect(await proxy.list()).toEqual([{ id: 1 }])
+    }
+  })
+})
+
+it('the error for a state that cannot be stored names its actor', async () => {
+  const { asState } = await setup('actor')
+  await expect(asState({ ['k'.repeat(300)]: 1 })).rejects.toMatchObject({
+    code: 'ERR_ENCODE',
+    message: expect.stringMatching(/^the state of Box.a cannot be stored: .*255 characters/),
+  })
+})

@@ -177,3 +177,47 @@ it.each(['result', 'stream'])("a call in a guard's cleanup outlives the cancella
   await outcome
   expect(await released.promise).toBe('ada')
 })
+
+it("an uploaded generator runs in its caller's context, including its cleanup", async () => {
+  const [node] = (await clusterOf(1)).nodes
+  const cleanedUp = deferred<unknown>()
+  async function* rows() {
+    try {
+      for (;;) yield await node.proxy<typeof mirror>('mirror').meta()
+    } finally {
+      cleanedUp.resolve(Promise.resolve().then(() => currentCall().meta))
+    }
+  }
+  const archive = { first: async (items: AsyncIterable<unknown>) => (await items[Symbol.asyncIterator]().next()).value }
+  const outer = { run: () => node.proxy<typeof archive>('archive').first(rows()) }
+  node.expose({ archive, mirror, outer }, { context: true })
+
+  const meta = { tenant: 'acme' }
+  expect(await withOptions(node.proxy<typeof outer>('outer'), { meta }).run()).toEqual(meta)
+  expect(await cleanedUp.promise).toEqual(meta)
+})
+
+it('a method finds what an interceptor has stored under its call, and nested calls do not get it', async () => {
+  const [node] = (await clusterOf(1)).nodes
+  const connections = new WeakMap<object, () => string>()
+  const intercept: Interceptor = (call, next) => {
+    connections.set(call, () => 'row')
+    return guardCall(next, {})
+  }
+  const run = async () => [await node.proxy<typeof mirror>('mirror').meta(), connections.get(currentCall())?.()]
+  node.expose({ mirror, outer: { run } }, { context: true, intercept })
+  expect(await node.proxy<{ run: typeof run }>('outer').run()).toEqual([{}, 'row'])
+})
+
+it("withOptions adds its signal to the proxy's", async () => {
+  const [node] = (await clusterOf(1)).nodes
+  node.expose({ mirror })
+  const [live, aborted] = [new AbortController().signal, AbortSignal.abort('enough')]
+  for (const [own, added] of [
+    [aborted, live],
+    [live, aborted],
+  ]) {
+    const proxy = node.proxy<typeof mirror>('mirror', { signal: own })
+    await expect(withOptions(proxy, { signal: added }).meta()).rejects.toBe('enough')
+  }
+})

@@ -1,4 +1,6 @@
-import { describe, expect, it } from 'vitest'
+import { PassThrough } from 'node:stream'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { deferred } from '../../src/base/wait.ts'
 import { OutlierDetector } from '../../src/calls/outliers.ts'
 import { atom } from '../../src/index.ts'
 import { FakeClock } from '../../src/testing/index.ts'
@@ -136,4 +138,42 @@ describe('timeouts', () => {
     timeOutFiveCalls(40)
     expect(outliers.isEjected('stock', unlucky)).toBe(true)
   })
+})
+
+it('a success of a provider that mostly fails is no evidence against another one', () => {
+  const clock = new FakeClock()
+  const outliers = new OutlierDetector(clock)
+  const [broken, flaky] = [atom('a@host'), atom('b@host')]
+  for (let i = 0; i < 5; i++) for (const node of [broken, flaky]) outliers.failed('stock', 'count', node, {})
+
+  outliers.succeeded('stock', 'count', flaky, clock.now())
+  expect(outliers.isEjected('stock', broken)).toBe(false)
+  for (let i = 0; i < 5; i++) outliers.succeeded('stock', 'count', flaky, clock.now())
+  expect(outliers.isEjected('stock', broken)).toBe(true)
+})
+
+it.each([
+  ['counts against a provider that hangs', 1, (source: PassThrough) => source.end('ab')],
+  ['does not count if its source has stalled', 0, (source: PassThrough) => source.write('ab')],
+])("an upload's timeout %s", async (_, count, feed) => {
+  const clock = new FakeClock()
+  const [caller, provider] = (await clusterOf(2, { clock })).nodes
+  const hasRead = deferred()
+  async function save(data: AsyncIterable<unknown>): Promise<void> {
+    for await (const _ of data) hasRead.resolve()
+    await deferred().promise
+  }
+  provider.expose({ files: { save } })
+  await knowsProviders(caller)
+  const timedOut = vi.spyOn(OutlierDetector.prototype, 'timedOut')
+  onTestFinished(() => timedOut.mockRestore())
+
+  const source = new PassThrough()
+  feed(source)
+  const call = caller.proxy<{ save: typeof save }>('files', { timeout: 1000 }).save(source)
+  await hasRead.promise
+  await roundTrip(caller)
+  clock.advance(1001)
+  await expect(call).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+  expect(timedOut).toHaveBeenCalledTimes(count)
 })

@@ -5,6 +5,8 @@ import type { AddressInfo } from 'node:net'
 import { PassThrough, Readable } from 'node:stream'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
+import type { IncomingCall } from '../../src/calls/incoming.ts'
+import { OVERLOADED } from '../../src/calls/wire.ts'
 import { type Interceptor, type ProxyCall, type UploadedFile, withOptions } from '../../src/index.ts'
 import { FakeClock } from '../../src/testing/index.ts'
 import { Log, startHosts } from '../actors/hosts.ts'
@@ -161,6 +163,24 @@ describe('an upload', () => {
     const { caller, remote } = await setup()
     caller.expose({ files: { other() {} } })
     for (let i = 0; i < 2; i++) expect((await remote.read(generate())).items).toEqual(numbers)
+  })
+
+  it('is not sent again if a provider refuses the call after it has started to read', async () => {
+    const { caller, provider } = await setup()
+    const read = vi.fn(async (items: AsyncIterable<unknown>) => {
+      await items[Symbol.asyncIterator]().next()
+    })
+    // No provider of this version refuses so late.
+    const intercept: Interceptor = async (call, next) => {
+      const result = await next()
+      ;(call as IncomingCall).refuse(OVERLOADED)
+      return result
+    }
+    for (const node of [caller, provider]) node.expose({ disk: { read } }, { intercept })
+    await knowsProviders(caller)
+
+    await expect(caller.proxy<typeof files>('disk').read(generate())).rejects.toMatchObject({ code: 'ERR_RPC_REFUSED' })
+    expect(read).toHaveBeenCalledOnce()
   })
 
   it('leaves an HTTP server able to respond if the method does not read the whole request', async () => {

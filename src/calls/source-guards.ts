@@ -1,0 +1,107 @@
+// A call reads its source later than a local method would, and whoever gets the items cannot see the source. These
+// guards keep the items until then, and recognize a source whose items have gone elsewhere.
+import type { IncomingMessage } from 'node:http'
+import type { Readable } from 'node:stream'
+import { TsunagiError } from '../base/errors.ts'
+
+/** A stream that waits for its call's reader. */
+interface Hold {
+  /** Whether the reader has taken over, after which the stream never flows again. */
+  isFinal: boolean
+  failure?: { readonly error: unknown }
+}
+
+const holds = new WeakMap<object, Hold>()
+
+const nodeStreams = () => process.getBuiltinModule('node:stream')
+
+export function isNodeStream(source: object): source is Readable {
+  const { destroy, on, pipe } = source as Partial<Readable>
+  return pipe !== undefined && destroy !== undefined && on !== undefined
+}
+
+export function isServerRequest(source: object): boolean {
+  const { method, httpVersion } = source as Partial<IncomingMessage>
+  return typeof method === 'string' && httpVersion !== undefined
+}
+
+/** Some streams, such as Mongoose's cursors, have an iterator that bypasses their buffer. */
+function iteratesBuffer(stream: Readable): boolean {
+  return stream[Symbol.asyncIterator] === nodeStreams().Readable.prototype[Symbol.asyncIterator]
+}
+
+/**
+ * Keeps the chunks and the error of a Node.js stream until it is read. Without a `readable` listener, a `data` listener,
+ * a pipe or the exit of a child process makes the stream flow. With one, the listeners get each chunk as it is read.
+ */
+export function holdStream(stream: Readable): Hold {
+  const known = holds.get(stream)
+  if (known !== undefined) return known
+
+  const hold: Hold = { isFinal: false }
+  holds.set(stream, hold)
+  stream.on('error', (error) => {
+    hold.failure ??= { error }
+  })
+  if (!iteratesBuffer(stream) && stream.readableFlowing !== true) return hold
+
+  const keepPaused = (): void => {}
+  stream.on('readable', keepPaused)
+  // Node.js discards the body of a request that has never been asked for data when its response ends.
+  if (isServerRequest(stream)) stream._read?.(0)
+
+  // An interceptor may pipe the stream instead of sending it.
+  const release = (): void => {
+    if (hold.isFinal || holds.get(stream) !== hold) return
+    holds.delete(stream)
+    stream.off('readable', keepPaused)
+  }
+  stream.on('newListener', (event) => {
+    if (event === 'data') process.nextTick(release)
+  })
+  return hold
+}
+
+/** Returns a function that reads a Node.js stream, and fails if another reader has taken a chunk. */
+export function readExclusively(
+  stream: Readable,
+  iterator: AsyncIterator<unknown>,
+): () => Promise<IteratorResult<unknown>> {
+  const hold = holdStream(stream)
+  hold.isFinal = true
+  let [reads, chunks] = [0, 0]
+  if (iteratesBuffer(stream)) stream.on('data', () => chunks++)
+
+  return async () => {
+    // The iterator listens for errors only from its first read on.
+    if (reads === 0 && hold.failure !== undefined) throw hold.failure.error
+    reads++
+    const step = await iterator.next()
+    if (chunks > (step.done === true ? reads - 1 : reads)) throw alreadyRead()
+    return step
+  }
+}
+
+/**
+ * Whether a Node.js or web stream has given items to another reader. A stream that has failed reports its own error.
+ *
+ * @param allowsRest accepts a stream that is open and paused, as it is after a method has read a header from it
+ */
+export function hasLostItems(source: object, allowsRest: boolean): boolean {
+  if (isNodeStream(source)) {
+    if (source.errored) return false
+    // Node.js discards the body of a request without emitting it.
+    if ((source as { _dumped?: boolean })._dumped === true) return true
+    if (source.readableDidRead !== true) return false
+    return !allowsRest || source.readableEnded || source.readableFlowing === true || source.listenerCount('data') > 0
+  }
+  if (!('getReader' in source)) return false
+
+  const { isErrored, isReadable, Readable } = nodeStreams()
+  const stream = source as never
+  return Readable.isDisturbed(stream) && !isErrored(stream) && !(allowsRest && isReadable(stream))
+}
+
+export function alreadyRead(): TsunagiError {
+  return new TsunagiError('ERR_CLOSED', 'the stream has already been read or closed, so it would be incomplete')
+}
