@@ -97,6 +97,7 @@ const sidebar = [
       { text: 'Value conversions', link: '/conversions' },
       { text: 'BullMQ reference', link: '/bullmq-reference' },
       { text: 'Database engines', link: '/database-engines' },
+      { text: 'WebSocket reference', link: '/websocket-reference' },
       { text: 'Metrics', link: '/metrics' },
       { text: 'Upgrading', link: '/upgrading' },
       { text: 'Changelog', link: '/changelog' },
