@@ -98,6 +98,7 @@ const sidebar = [
       { text: 'BullMQ reference', link: '/bullmq-reference' },
       { text: 'Database engines', link: '/database-engines' },
       { text: 'WebSocket reference', link: '/websocket-reference' },
+      { text: 'Actor reference', link: '/actor-reference' },
       { text: 'Metrics', link: '/metrics' },
       { text: 'Upgrading', link: '/upgrading' },
       { text: 'Changelog', link: '/changelog' },
