@@ -99,6 +99,7 @@ const sidebar = [
       { text: 'Database engines', link: '/database-engines' },
       { text: 'WebSocket reference', link: '/websocket-reference' },
       { text: 'Actor reference', link: '/actor-reference' },
+      { text: 'Elixir types', link: '/elixir-types' },
       { text: 'Metrics', link: '/metrics' },
       { text: 'Upgrading', link: '/upgrading' },
       { text: 'Changelog', link: '/changelog' },
