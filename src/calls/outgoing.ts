@@ -374,7 +374,8 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
 
   #openStream(node: Atom): void {
     const { errors } = this.#settings
-    const trace = { end: (failure?: { readonly error: unknown }) => this.#end(failure) }
+    // The stream must not reference this call, whose promise would keep a dropped iterator alive.
+    const trace = { end: endCall.bind(undefined, this.#channel, this.#trace, this.#startedAt) }
     const origin = { id: this.#id, node, target: this.target, signals: this.#signals, errors, trace }
     // A method can keep reading an upload while it streams its result.
     const stream = new OpenStream(
@@ -388,11 +389,8 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     this.resolve(stream.consumer.createIterator())
   }
 
-  /** Ends the call for the tracer and the duration metric. A stream lasts until its last item. */
   #end(failure?: { readonly error: unknown }): void {
-    this.#trace?.end(failure)
-    const { outgoing } = this.#channel.core.processes.durations
-    if (!Number.isNaN(this.#startedAt)) outgoing.record('rpc', this.#startedAt, failure)
+    endCall(this.#channel, this.#trace, this.#startedAt, failure)
   }
 
   #countSuccess(): void {
@@ -469,4 +467,15 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
     const describe = (): TracedCall => ({ kind: 'rpc', self: self.name, node: node.name, target: this.#label })
     this.#trace = this.#inCallerContext?.(() => OutgoingCall.begin(processes.tracer, describe))
   }
+}
+
+/** Ends a call for the tracer and the duration metric. A stream lasts until its last item. */
+function endCall(
+  channel: CallChannel,
+  trace: OutgoingCall | undefined,
+  startedAt: number,
+  failure?: { readonly error: unknown },
+): void {
+  trace?.end(failure)
+  if (!Number.isNaN(startedAt)) channel.core.processes.durations.outgoing.record('rpc', startedAt, failure)
 }
