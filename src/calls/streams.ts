@@ -37,7 +37,7 @@ const opened = new WeakSet<object>()
 
 /**
  * Takes over a source, which keeps its items until they are read. An upload must be untouched, whereas a method may
- * return the rest of a stream that it has started to read, or share an iterator of its own class among its callers.
+ * return the rest of a stream that it has started to read, or share a custom iterator among its callers.
  *
  * @throws TsunagiError `ERR_CLOSED` if items are missing; TypeError if a web stream is locked
  */

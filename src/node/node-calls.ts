@@ -1,7 +1,7 @@
 import { TsunagiError } from '../base/errors.ts'
 import type { WaitOptions } from '../base/wait.ts'
-import type { ExposeModulesOptions, ModuleErrors, ModuleProxyOptions, ModulesExposure } from '../calls/modules.ts'
 import { withPlainInstances } from '../calls/call-values.ts'
+import type { ExposeModulesOptions, ModuleErrors, ModuleProxyOptions, ModulesExposure } from '../calls/modules.ts'
 import { createNodeProxy, type ProxyOptions, type RemoteModule } from '../calls/rpc-proxy.ts'
 import type { NodeSelector, SelectorProxyOptions } from '../calls/selector.ts'
 import type { Remote, UntypedApi } from '../calls/types.ts'

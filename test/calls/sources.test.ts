@@ -22,7 +22,7 @@ async function* generate() {
   yield* ['ab', 'cd', 'ef']
 }
 
-/** Its iterator bypasses its buffer, like that of a Mongoose cursor. */
+/** Its iterator bypasses its buffer, as a Mongoose cursor's does. */
 function cursor(): Readable {
   const rows = generate()
   const stream: Readable = new Readable({
@@ -137,8 +137,12 @@ describe.each(ROUTES)('%s', (route) => {
     const locked = webLetters()
     locked.getReader()
     await expect(send(() => locked)).rejects.toThrow('locked')
+    if (!route.includes('upload')) await expect(send(() => new Blob(['ab']) as never)).rejects.toThrow('cannot be sent')
     await expect(send(() => letters().destroy())).rejects.toThrow('Premature close')
     await expect(send(() => letters().destroy(new Error('reset')))).rejects.toThrow('reset')
+    const aborted = await incomingRequest('ab')
+    aborted.client.destroy()
+    await expect(send(() => aborted.req)).rejects.toThrow('aborted')
     expect(await send(letters)).toBe('abcdef')
   })
 
