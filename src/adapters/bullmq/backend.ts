@@ -16,9 +16,11 @@ import type {
 import { hasCode } from '../../base/errors.ts'
 import { checkPackage } from '../../base/optional-package.ts'
 import { type Connection, connect, type TsunagiConnection } from './connection.ts'
+import { identifyJobsOf, SEND_FOR_JOB } from './job-identity.ts'
 import { normalize, workerSettings } from './normalize.ts'
 import type { QueueClient } from './queue-client.ts'
 import type { Added, BulkEntry, FlowEntry } from './queues/adding.ts'
+import type { JobIdentity } from './queues/job-ids.ts'
 import { QueueError, type WorkerSettings } from './queues/operation.ts'
 import { type Arguments, type OperationName, type OperationResult, operationNames } from './queues/operations.ts'
 import type { Marker } from './queues/queue.ts'
@@ -54,6 +56,8 @@ export const createTsunagiBackend = function (this: unknown, name, opts, kind = 
   const given = opts as FactoryOptions
   const role = kind.blocking ? 'reader' : kind.withBlockingConnection ? workerSettings(given) : undefined
   const backend = new TsunagiBackend(connect(given.connection), name, given.prefix ?? 'bull', role)
+
+  if (this instanceof EventEmitter) identifyJobsOf(this)
 
   // BullMQ does not tell a backend that its worker is paused, but it calls the factory as a method of the worker.
   if (this instanceof EventEmitter && kind.withBlockingConnection) {
@@ -96,6 +100,8 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   #isClosed = false
   /** The event id from which an event reader starts. */
   #startEventId = '$'
+  /** The job whose method is making a request at this moment. */
+  #caller: JobIdentity | undefined
 
   /** Use {@link createTsunagiBackend}. */
   constructor(connection: Connection, name: string, prefix: string, role?: Role) {
@@ -129,6 +135,16 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     await client.replicated
   }
 
+  /** @internal */
+  [SEND_FOR_JOB]<Result>(identity: JobIdentity | undefined, send: () => Result): Result {
+    this.#caller = identity
+    try {
+      return send()
+    } finally {
+      this.#caller = undefined
+    }
+  }
+
   async #execute<Name extends OperationName>(name: Name, ...args: Arguments<Name>): Promise<OperationResult<Name>> {
     return await this.#send(name, normalize(name, args))
   }
@@ -143,6 +159,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   }
 
   async #request<Name extends OperationName>(name: Name, args: Arguments<Name>): Promise<OperationResult<Name>> {
+    const job = this.#caller
     // BullMQ waits until the backend is ready before it reports a result, and does not renew the job's lock meanwhile.
     if (name === 'moveToActive') await (await this.#connection.client).replicated
     const client = await this.#open()
@@ -150,7 +167,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     // Worker requests never time out, so that job results are not lost.
     const options = this.#worker && { worker: this.#worker, timeoutMs: Number.POSITIVE_INFINITY }
     try {
-      return await client.send(name, this.qualifiedName, args, options)
+      return await client.send(name, this.qualifiedName, args, { ...options, job })
     } catch (error) {
       throw toConnectionError(error)
     }

@@ -14,7 +14,8 @@ const MAX_WAIT_MS = 60_000
  * From the moment that the sides reconnect until their queues are merged, a request can reach a server that does not
  * have the worker's job yet. BullMQ would treat the rejection as an error of the processor, and mark the job as failed.
  * A rejection is therefore final only if there is one server, and that server has nothing left to merge. Retrying is
- * safe, because a rejected request changes nothing.
+ * safe, because a rejected request changes nothing. The same goes for a request that succeeds without its job, such as a
+ * read of its children's results.
  */
 export class MergeWatch {
   readonly #node: TsunagiNode

@@ -7,6 +7,7 @@ import type { Service, ServiceClient, Store, StoreOptions } from '../../store/in
 import { clientId } from './clients.ts'
 import { MergeWatch } from './merge-watch.ts'
 import { Predecessors } from './predecessors.ts'
+import type { JobIdentity } from './queues/job-ids.ts'
 import { QueueError, type WorkerSettings } from './queues/operation.ts'
 import type { Arguments, OperationName, OperationResult } from './queues/operations.ts'
 import { checkRequestSize, countFitting, type SizedRequest } from './request-size.ts'
@@ -48,6 +49,14 @@ interface UnsentRequest extends SizedRequest {
   readonly isWorker: boolean
   readonly settle: (reply: QueueReply) => void
   readonly fail: (error: unknown) => void
+}
+
+interface SendOptions {
+  /** The request timeout, in milliseconds. */
+  readonly timeoutMs?: number
+  readonly worker?: WorkerSettings | undefined
+  /** The job that the request is about, if a `Job` object makes it. */
+  readonly job?: JobIdentity | undefined
 }
 
 const clients = new WeakMap<TsunagiNode, QueueClient>()
@@ -162,25 +171,21 @@ export class QueueClient {
   /**
    * Runs an operation on a queue, on whichever process currently serves the queues.
    *
-   * @param timeoutMs the request timeout, in milliseconds
    * @throws QueueError; TsunagiError `ERR_TIMEOUT` (the operation may still take effect) or `ERR_CLOSED`
    */
   async send<Name extends OperationName>(
     name: Name,
     queue: string,
     args: Arguments<Name>,
-    {
-      timeoutMs = REQUEST_TIMEOUT_MS,
-      worker,
-    }: { readonly timeoutMs?: number; readonly worker?: WorkerSettings | undefined } = {},
+    { timeoutMs = REQUEST_TIMEOUT_MS, worker, job }: SendOptions = {},
   ): Promise<OperationResult<Name>> {
     // Serialize now, so that later mutations of the arguments have no effect.
-    const request = JSON.stringify([name, queue, Date.now(), args, worker] satisfies QueueRequest)
+    const request = JSON.stringify([name, queue, Date.now(), args, worker, job] satisfies QueueRequest)
     checkRequestSize(name, request)
 
     const submit = (): Promise<QueueReply> => this.#submit(name, request, timeoutMs, worker !== undefined)
     const [result, message, code] = await (worker === undefined ? submit() : this.#merges.send(submit))
-    if (message !== undefined) throw new QueueError(code as number, message)
+    if (typeof message === 'string') throw new QueueError(code as number, message)
     return result as OperationResult<Name>
   }
 

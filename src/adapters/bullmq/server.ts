@@ -13,6 +13,7 @@ import {
 import { ClientMonitor, clientId, clientNode } from './clients.ts'
 import type { Predecessors } from './predecessors.ts'
 import { QueueMonitor } from './queue-monitor.ts'
+import { hasIdentity, type JobIdentity } from './queues/job-ids.ts'
 import { mergeChanges } from './queues/merging.ts'
 import { QueueError, QueueOperation, type RequestContext, type WorkerSettings } from './queues/operation.ts'
 import { isReadOnly, type OperationName, run } from './queues/operations.ts'
@@ -28,6 +29,8 @@ export type QueueRequest = [
   now: number,
   args: readonly unknown[],
   worker?: WorkerSettings | undefined,
+  /** Servers before 0.6.0 ignore it. */
+  job?: JobIdentity | undefined,
 ]
 
 /** A long poll for a job or an event. `timeout` is in milliseconds, and `id` is used to cancel the poll. */
@@ -46,6 +49,8 @@ export type QueueMessage = readonly [client: string, content: readonly QueueRequ
 export type QueueReply =
   | readonly [result: unknown]
   | readonly [result: null, message: string, code: number | 'ERR_LIMIT', isMerging?: boolean]
+  // The result for a `Job` object whose job is missing. Like a rejection, it can be provisional.
+  | readonly [result: unknown, message: null, code: -1, isMerging: boolean]
 
 /** The log warns about memory use at this number of jobs, and again each time the number has doubled. */
 const JOB_COUNT_WARNING = 100_000
@@ -244,12 +249,20 @@ export class QueueServer implements ServiceInstance {
     return GROWING_OPERATIONS.has(name)
   }
 
-  #run(client: string, [name, queue, now, args, worker]: QueueRequest): QueueReply {
+  #run(client: string, [name, queue, now, args, worker, identity]: QueueRequest): QueueReply {
     // JSON turned `undefined` arguments into `null`, so restore them.
     const given = args.map((arg) => arg ?? undefined)
     const requestContext: RequestContext = { now, client, worker }
     try {
-      return [run(this.#queues, queue, name, given, requestContext)]
+      const job = identity && this.#queues.get(queue).jobs.get(identity[0])
+      if (!identity || (job && hasIdentity(job, identity)))
+        return [run(this.#queues, queue, name, given, requestContext)]
+      // A deduplication key can outlive its job.
+      if (!job && name === 'removeDeduplicationKey') return [run(this.#queues, queue, name, given, requestContext)]
+
+      // If another job has the id, empty queues give each operation's usual answer for a missing job.
+      const queues = job ? new Queues(this.#queues.now) : this.#queues
+      return [run(queues, queue, name, given, requestContext), null, -1, this.#context.isMerging()]
     } catch (error) {
       // Fail only this request, not the rest of the batch.
       if (error instanceof QueueError) return [null, error.message, error.code, this.#context.isMerging()]

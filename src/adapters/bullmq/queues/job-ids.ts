@@ -47,7 +47,14 @@ export class JobIds {
   }
 }
 
-export function hasAutomaticId({ id, opts }: Job): boolean {
+/** What a `Job` object knows about the job that it stands for. */
+export type JobIdentity = readonly [id: string, timestamp: number, name: string]
+
+export function hasIdentity(job: Job, [, timestamp, name]: JobIdentity): boolean {
+  return job.timestamp === timestamp && (job.name ?? '') === name
+}
+
+export function hasAutomaticId({ id, opts }: Pick<Job, 'id' | 'opts'>): boolean {
   return !opts.jobId && /^[1-9]\d*$/.test(id)
 }
 
