@@ -1,7 +1,7 @@
 // An actor has up to two keys in the store, besides its storage (`store/engine/actor-keys.ts`) and tasks (`tasks/format.ts`):
 //
 //   actor:Class:Id   [Format, Owner, Alarm, [] | [State], [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]],
-//                     AlarmFailures, StorageId, [CreatedAt, Deletions, FirstVersion?]]. The last three are optional.
+//                     AlarmFailures, StorageId, [CreatedAt, Deletions, FirstVersion?], LastChanges]. The last four are optional.
 //   alarm:Class:Id   Alarm, in milliseconds since 1970. Hosts watch these keys, so they need not read every record.
 import { randomBytes } from 'node:crypto'
 import { TsunagiError } from '../base/errors.ts'
@@ -9,7 +9,7 @@ import { asBuffer } from '../base/layout.ts'
 import { decodeValue, encodeValue } from '../calls/wire.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
 import { exact } from '../erlang/term/exact.ts'
-import { ALARM_PREFIX, RECORD_FORMAT, RECORD_PREFIX, STORAGE_FORMAT } from '../store/engine/actor-keys.ts'
+import { ALARM_PREFIX, ChangeWeight, RECORD_FORMAT, RECORD_PREFIX, STORAGE_FORMAT } from '../store/engine/actor-keys.ts'
 import type { Delete, Entry, Put } from '../store/engine/engine.ts'
 import type { Version } from '../store/engine/version.ts'
 import { REPLY_TTL_MS, type StoredReplies } from './reply-cache.ts'
@@ -20,6 +20,19 @@ import { REPLY_TTL_MS, type StoredReplies } from './reply-cache.ts'
  * The second commit with data adds the version of the first, which tells whether another side has seen this actor.
  */
 export type Origin = readonly [createdAt: number, deletions: number, firstVersion?: string]
+
+/**
+ * The versions of the last commits with at least the {@link ChangeWeight} `state`, `alarm` and `incidental`. A commit does
+ * not know its own version, so it omits the items that refer to itself. A merge uses the list to tell a side that has
+ * changed an actor from one that has only started it.
+ */
+export type LastChanges = readonly string[]
+
+/** The list for a commit that replaces the record with the list `previous` and the given version. */
+export function nextLastChanges(previous: LastChanges, version: Version | undefined, weight: number): LastChanges {
+  if (version === undefined || weight === ChangeWeight.state) return []
+  return Array.from({ length: ChangeWeight.state - weight }, (_, i) => previous[i] ?? version.toString())
+}
 
 /** Hosts before 0.6.0 ignore the origin and do not write it back. Their actors count as the oldest. */
 const UNKNOWN_ORIGIN: Origin = [0, 0]
@@ -34,6 +47,7 @@ type StoredRecord = readonly [
   alarmFailures?: number,
   storageId?: string | undefined,
   origin?: Origin | undefined,
+  lastChanges?: LastChanges,
 ]
 
 /** The contents of a record. `ActorRecord` describes the fields. */
@@ -45,6 +59,7 @@ export interface RecordFields {
   readonly alarmFailures: number
   readonly storageId: string | undefined
   readonly origin: Origin | undefined
+  readonly lastChanges?: LastChanges
 }
 
 /** A record without data expires, so that ids that were only read, or were deleted, leave nothing behind. */
@@ -57,21 +72,31 @@ export function newStorageId(): string {
 }
 
 /** A missing record is an empty one. @throws TsunagiError `ERR_UNSUPPORTED` for an unknown format */
-export function parseRecord(address: string, entry: Pick<Entry, 'bytes'> | undefined): RecordFields {
-  const [, owner = null, alarm = null, stored = [], replies = [], alarmFailures = 0, storageId, known] =
-    entry === undefined ? [] : parse(address, entry)
+export function parseRecord(address: string, entry: Pick<Entry, 'bytes'> | undefined): Required<RecordFields> {
+  const [
+    ,
+    owner = null,
+    alarm = null,
+    stored = [],
+    replies = [],
+    alarmFailures = 0,
+    storageId,
+    known,
+    lastChanges = [],
+  ] = entry === undefined ? [] : parse(address, entry)
   const state = stored.length === 0 ? undefined : encodeValue(stored[0])
   const origin = known ?? (hasData({ state, alarm, storageId }) ? UNKNOWN_ORIGIN : undefined)
-  return { owner, alarm, state, replies, alarmFailures, storageId, origin }
+  return { owner, alarm, state, replies, alarmFailures, storageId, origin, lastChanges }
 }
 
 /** The write that replaces the record with version `expected`, or creates it. */
 export function recordWrite(address: string, fields: RecordFields, expected: Version | undefined): Put {
-  const { owner, alarm, state, replies, alarmFailures, storageId, origin } = fields
+  const { owner, alarm, state, replies, alarmFailures, storageId, origin, lastChanges = [] } = fields
   const format = storageId === undefined ? RECORD_FORMAT : STORAGE_FORMAT
   const required = [format, owner, alarm, state === undefined ? [] : [state], replies] satisfies StoredRecord
   const isShort = format === RECORD_FORMAT && alarmFailures === 0 && origin === undefined
-  const value = exact(isShort ? required : [...required, alarmFailures, storageId, origin])
+  const changes = lastChanges.length === 0 || origin === undefined ? [] : [lastChanges]
+  const value = exact(isShort ? required : [...required, alarmFailures, storageId, origin, ...changes])
   const ttl = hasData(fields) ? undefined : REPLY_TTL_MS
   return { kind: 'put', key: RECORD_PREFIX + address, value, expected: expected ?? 'absent', ttl }
 }

@@ -4,11 +4,19 @@
 import { hasCode, type TsunagiError } from '../base/errors.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
 import type { Term } from '../erlang/term/index.ts'
-import { storagePrefix, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
+import { ChangeWeight, storagePrefix, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
 import type { Delete, Entry, Put } from '../store/engine/engine.ts'
 import type { Version } from '../store/engine/version.ts'
 import { AGAIN, REJECTED, refusalWithError } from './protocol.ts'
-import { alarmWrite, hasData, type Origin, parseRecord, recordWrite } from './record-format.ts'
+import {
+  alarmWrite,
+  hasData,
+  type LastChanges,
+  nextLastChanges,
+  type Origin,
+  parseRecord,
+  recordWrite,
+} from './record-format.ts'
 import { ReplyCache } from './reply-cache.ts'
 import { wakeTimeWrite } from './tasks/format.ts'
 import type { WriteBuffer } from './write-buffer.ts'
@@ -49,6 +57,9 @@ export class ActorRecord {
   readonly #activation: { readonly isStopped: boolean; abort(reason: Term): void }
   /** Undefined until the actor has had data. */
   #origin: Origin | undefined
+  #lastChanges: LastChanges
+  /** The {@link ChangeWeight} of the next commit. */
+  #weight: number = ChangeWeight.none
   /** Whether the last commit had data, and the actor has not been deleted since. */
   #hadData: boolean
   /** The value of the alarm key, or undefined if it must be written regardless. */
@@ -75,13 +86,14 @@ export class ActorRecord {
     committer: Committer,
     activation: { readonly isStopped: boolean; abort(reason: Term): void },
   ) {
-    const { owner, alarm, state, replies, alarmFailures, storageId, origin } = parseRecord(address, entry)
+    const { owner, alarm, state, replies, alarmFailures, storageId, origin, lastChanges } = parseRecord(address, entry)
     this.owner = owner
     this.alarm = alarm
     this.alarmFailures = alarmFailures
     this.storageId = storageId
     this.state = state
     this.#origin = origin
+    this.#lastChanges = lastChanges
     this.#hadData = hasData(this)
     this.replies = new ReplyCache(replies)
     this.version = entry?.version
@@ -113,7 +125,13 @@ export class ActorRecord {
     return (this.#queuedKeys?.bytes ?? 0) >= MAX_BATCH_BYTES
   }
 
+  /** Raises the {@link ChangeWeight} of the next commit. */
+  noteChange(weight: number): void {
+    this.#weight = Math.max(this.#weight, weight)
+  }
+
   addWrites(writes: WriteBuffer): void {
+    this.noteChange(ChangeWeight.incidental)
     if (this.#queuedKeys === undefined) this.#queuedKeys = writes
     else for (const [key, value] of writes.values) this.#queuedKeys.set(key, value)
   }
@@ -192,6 +210,8 @@ export class ActorRecord {
 
     const { owner, alarm, state, alarmFailures, storageId } = this
     this.#updateOrigin()
+    this.#lastChanges = nextLastChanges(this.#lastChanges, this.version, this.#weight)
+    this.#weight = ChangeWeight.none
     const fields = {
       owner,
       alarm,
@@ -200,6 +220,7 @@ export class ActorRecord {
       alarmFailures,
       storageId,
       origin: this.#origin,
+      lastChanges: this.#lastChanges,
     }
     const writes: (Put | Delete)[] = [recordWrite(this.#address, fields, this.version)]
 

@@ -8,11 +8,18 @@ import { hasCode } from '../base/errors.ts'
 import { pause } from '../base/wait.ts'
 import { EncodedTerm } from '../erlang/term/encoder.ts'
 import type { Term } from '../erlang/term/index.ts'
-import { LAST_CHARACTER, MERGE_PREFIX, RECORD_PREFIX, storagePrefix, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
+import {
+  ChangeWeight,
+  LAST_CHARACTER,
+  MERGE_PREFIX,
+  RECORD_PREFIX,
+  storagePrefix,
+  TRASH_PREFIX,
+} from '../store/engine/actor-keys.ts'
 import type { Delete, Put } from '../store/engine/engine.ts'
 import type { HostEnvironment } from './environment.ts'
 import type { ActorProblems } from './problems.ts'
-import { hasData, newStorageId, parseRecord, recordWrite, valueBytes } from './record-format.ts'
+import { hasData, newStorageId, nextLastChanges, parseRecord, recordWrite, valueBytes } from './record-format.ts'
 
 const MOVES_PER_BATCH = 200
 const MAX_BATCH_BYTES = 1024 * 1024
@@ -87,7 +94,9 @@ export class StorageMoves {
     }
 
     const storageId = record.storageId ?? newStorageId()
-    const writes: (Put | Delete)[] = [recordWrite(address, { ...record, owner: null, storageId }, entry?.version)]
+    const lastChanges = nextLastChanges(record.lastChanges, entry?.version, ChangeWeight.incidental)
+    const moved = { ...record, owner: null, storageId, lastChanges }
+    const writes: (Put | Delete)[] = [recordWrite(address, moved, entry?.version)]
     let bytes = 0
     for (const [sourceKey, stored] of page) {
       const key = storagePrefix(storageId) + sourceKey.slice(start.length)

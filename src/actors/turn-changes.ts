@@ -2,6 +2,7 @@
 import { encodeStoredResult } from '../calls/call-values.ts'
 import { discardResult, isAsyncIterable, openSource, toIterable } from '../calls/streams.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
+import { ChangeWeight } from '../store/engine/actor-keys.ts'
 import { isStopRequest } from './admission.ts'
 import { BackgroundWork } from './background.ts'
 import type { HostEnvironment } from './environment.ts'
@@ -57,12 +58,15 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
   let hasWrites = false
   if (turn.effects !== undefined) for (const effect of turn.effects) if (effect.keep?.()) hasWrites = true
 
+  let weight: number = activation.alarm === record.alarm ? ChangeWeight.incidental : ChangeWeight.alarm
   if (turn.deletesActor) {
+    weight = ChangeWeight.state
     activation.isDeleted = true
     activation.state = undefined
     record.clear()
     activation.alarm = null
   } else if (state !== undefined && activation.state?.keep(state)) {
+    weight = ChangeWeight.state
     record.state = state
   } else if (activation.alarm === record.alarm && !hasWrites && !turn.firesAlarm) return false
 
@@ -72,6 +76,8 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
   }
   if (turn.name === START && skipsDueAlarm(activation)) host.problems.alarmPostponed(activation)
   record.alarm = activation.alarm
+  // These turns run on both sides of a partition, without anyone asking for a change.
+  record.noteChange(turn.firesAlarm || turn.name === START || turn.name === STOP ? ChangeWeight.incidental : weight)
   record.save()
   return true
 }

@@ -1,6 +1,7 @@
 import { describe, hasCode } from '../../base/errors.ts'
 import { EncodedTerm } from '../../erlang/term/encoder.ts'
 import { decode, type Term } from '../../erlang/term/index.ts'
+import { RECORD_PREFIX, withoutLastChanges } from '../engine/actor-keys.ts'
 import type { Applied, Delete, Put } from '../engine/engine.ts'
 import { INCOMPLETE_HEAD, isIncomplete } from '../engine/service-history.ts'
 import { SERVICE_PREFIX, splitStateKey } from '../engine/service-keys.ts'
@@ -196,7 +197,8 @@ export class StoreImport {
 /** A value that is already stale keeps the rest of its stale period. */
 function toPut(entry: BackupEntry, now: number): Put {
   const { key, staleAt, expiresAt } = entry
-  const put = { kind: 'put', key, value: verbatim(entryBytes(entry)) } as const
+  const bytes = key.startsWith(RECORD_PREFIX) ? withoutLastChanges(entryBytes(entry)) : entryBytes(entry)
+  const put = { kind: 'put', key, value: verbatim(bytes) } as const
   if (staleAt === undefined || expiresAt === undefined) return put
   return { ...put, ttl: Math.max(0, staleAt - now), stale: expiresAt - Math.max(staleAt, now) }
 }

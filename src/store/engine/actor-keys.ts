@@ -1,5 +1,5 @@
 // The keys of the actors' store, which backups and merges must also understand. `docs/internals/formats.md` describes the values.
-import { decode } from '../../erlang/term/index.ts'
+import { decode, encode } from '../../erlang/term/index.ts'
 import { Version } from './version.ts'
 
 /** Prefix of actors' records. The actor's address follows. */
@@ -38,6 +38,17 @@ export function storageIdOfKey(key: string): string | undefined {
   return key.slice(STORAGE_PREFIX.length, key.indexOf('\0', STORAGE_PREFIX.length))
 }
 
+/** How much a commit has changed an actor. A merge prefers the side with the weightier change. */
+export const ChangeWeight = {
+  /** A claim, a release or a stored reply. */
+  none: 0,
+  /** A write to the storage, whose keys merge individually, or anything that `onStart`, `onStop` or `onAlarm` does. */
+  incidental: 1,
+  alarm: 2,
+  /** A change of the state, or a deletion. */
+  state: 3,
+} as const
+
 /** What a merge needs to know about a record. `actors/record-format.ts` describes the fields. */
 export interface RecordSummary {
   readonly hasData: boolean
@@ -47,11 +58,13 @@ export interface RecordSummary {
   readonly createdAt: number | undefined
   readonly deletions: number
   readonly firstVersion: Version | undefined
+  /** See `LastChanges` in `actors/record-format.ts`. */
+  readonly lastChanges: readonly (Version | undefined)[]
 }
 
 /** Undefined unless the value is a record. Other stores may use the same keys for any value. */
 export function summarize(bytes: Uint8Array | undefined): RecordSummary | undefined {
-  const [format, owner, time, state, replies, , id, origin] = decodeList(bytes)
+  const [format, owner, time, state, replies, , id, origin, changes] = decodeList(bytes)
   const storageId = typeof id === 'string' ? id : undefined
   if (format !== (storageId === undefined ? RECORD_FORMAT : STORAGE_FORMAT)) return undefined
   if ((owner !== null && typeof owner !== 'string') || (time !== null && typeof time !== 'number')) return undefined
@@ -66,7 +79,23 @@ export function summarize(bytes: Uint8Array | undefined): RecordSummary | undefi
     createdAt: typeof createdAt === 'number' ? createdAt : undefined,
     deletions: typeof deletions === 'number' ? deletions : 0,
     firstVersion: typeof first === 'string' ? Version.parse(first) : undefined,
+    lastChanges: Array.isArray(changes) ? changes.map((it) => Version.parse(String(it))) : [],
   }
+}
+
+/**
+ * A record without its list of last changes, so that a merge takes it for a change. The other fields are not encoded
+ * again, because a state may not survive that. Any other value is returned as it is.
+ */
+export function withoutLastChanges(bytes: Uint8Array): Uint8Array {
+  const fields = decodeList(bytes)
+  if (fields.length !== 9 || !summarize(bytes)?.lastChanges.length) return bytes
+
+  // A list is a tag, a 32-bit length, the items and an end marker.
+  const size = encode(fields[8] as string[]).length - 1
+  const shortened = Buffer.concat([bytes.subarray(0, -size - 1), bytes.subarray(-1)])
+  shortened.writeUInt32BE(fields.length - 1, 2)
+  return summarize(shortened) === undefined ? bytes : shortened
 }
 
 function decodeList(bytes: Uint8Array | undefined): readonly unknown[] {

@@ -1,6 +1,7 @@
 import { encode } from '../../../erlang/term/index.ts'
 import {
   ALARM_PREFIX,
+  ChangeWeight,
   MERGE_PREFIX,
   RECORD_PREFIX,
   type RecordSummary,
@@ -44,9 +45,11 @@ export interface ActorConflict {
  * Chooses between two records of an actor. Versions cannot tell a year-old actor from one that an empty node has just
  * started, so the merge looks into the records. It does so on any node, whether or not that node hosts actors.
  *
+ * - A side that has only read an actor loses against any change, including a deletion.
  * - If one side has deleted an actor with storage, the deletion wins, because the keys are already gone. The loser's
  *   remaining keys are marked for cleanup.
  * - An actor that was created after its side had deleted the other one wins too.
+ * - Between two versions of one actor, the weightier change wins: see {@link ChangeWeight}.
  * - Otherwise the older actor wins, provided that it has data. The loser's keys are marked, and the hosts move them into
  *   the winner's storage: see `actors/storage-moves.ts`.
  *
@@ -127,7 +130,9 @@ export class ActorMerge {
       const next = this.#unscanned.next()
       if (next.done) {
         for (const key of this.#ownOnly.splice(0)) {
-          if (this.#ownSide(key).hasLostKeys && trusts(key)) this.#pending.set(key, undefined)
+          const own = this.#ownSide(key)
+          const isDeleted = own.hasLostKeys || isSuperseded(own, this.#theirSide(undefined))
+          if (isDeleted && trusts(key)) this.#pending.set(key, undefined)
         }
         this.#findWinners(breakTie)
         this.#isScanned = true
@@ -214,18 +219,49 @@ export class ActorMerge {
 }
 
 function choose(own: Side, theirs: Side): 'own' | 'theirs' | undefined {
-  const lead = rank(own, theirs) - rank(theirs, own)
+  const lead = rank(own, theirs) - rank(theirs, own) || compareVersions(own, theirs)
   return lead === 0 ? undefined : lead > 0 ? 'own' : 'theirs'
 }
 
 /** The strongest reason for `side` to win, as a number. The side with the higher rank wins. */
 function rank(side: Side, other: Side): number {
   const [record, rival] = [side.record, other.record]
+  if (isSuperseded(other, side)) return 4
   if ((rival?.storageId !== undefined && hasDeleted(side, other)) || succeeds(side, other)) return 3
+  // An actor also gives up its storage when that has become empty, for example after its last task.
+  if (isEmptied(side, other)) return 0
+  if (isEmptied(other, side) && record?.storageId !== undefined) return 1
   // Between versions that share their storage, missing keys are just keys that the actor has deleted.
   if (other.hasLostKeys && !side.hasLostKeys && record?.storageId !== rival?.storageId) return 2
   if (record?.hasData !== true || record.createdAt === rival?.createdAt) return 0
   return !rival?.hasData || (record.createdAt ?? 0) < (rival.createdAt ?? 0) ? 1 : 0
+}
+
+/** Positive if `own` is the better version of an actor that both sides share, and negative if `theirs` is. */
+function compareVersions(own: Side, theirs: Side): number {
+  if (own.record?.createdAt === undefined || own.record.createdAt !== theirs.record?.createdAt) return 0
+  const lead = unseenChange(own, theirs) - unseenChange(theirs, own)
+  return lead || Number(isEmptied(theirs, own)) - Number(isEmptied(own, theirs))
+}
+
+/** The {@link ChangeWeight} of what the side has done to its actor without the other side's knowledge. */
+function unseenChange({ record }: Side, { vector }: Side): number {
+  if (record === undefined) return ChangeWeight.none
+  const seen = record.lastChanges.findLastIndex((version) => version !== undefined && vector.covers(version)) + 1
+  return Math.max(ChangeWeight.none, ChangeWeight.state - seen)
+}
+
+/** Whether the other side has seen all changes to the side's actor, and has changed or deleted the actor since. */
+function isSuperseded(side: Side, other: Side): boolean {
+  if (side.record === undefined || unseenChange(side, other) !== ChangeWeight.none) return false
+  return unseenChange(other, side) !== ChangeWeight.none || (side.record.hasData && other.record?.hasData !== true)
+}
+
+/** Whether the side's version of a shared actor has no data, although the side has not deleted it. */
+function isEmptied(side: Side, other: Side): boolean {
+  const { record } = side
+  if (record?.createdAt === undefined || record.createdAt !== other.record?.createdAt) return false
+  return !record.hasData && !hasDeleted(side, other)
 }
 
 /** Whether the side's record descends from the other's, and has been deleted since. */

@@ -4,7 +4,7 @@ import { type LogEntry, noTerm } from '../../../../src/engines/mesh/replication/
 import { mergeSaved } from '../../../../src/engines/mesh/replication/merge-saved.ts'
 import { runToEnd } from '../../../../src/engines/mesh/sliced-task.ts'
 import { decode, encode, type Term } from '../../../../src/erlang/term/index.ts'
-import { storagePrefix } from '../../../../src/store/engine/actor-keys.ts'
+import { ChangeWeight, storagePrefix, withoutLastChanges } from '../../../../src/store/engine/actor-keys.ts'
 import { Version } from '../../../../src/store/engine/version.ts'
 
 /** The writes of one commit. `undefined` deletes a key. */
@@ -19,6 +19,12 @@ const keyIn = (storageId: string, name = 'key'): string => storagePrefix(storage
 function record(state: string | undefined, origin?: unknown[], storageId?: string, alarm?: number): Commit {
   const fields = [storageId ? 2 : 1, null, alarm ?? null, state ? [state] : [], [], 0, storageId ?? null]
   return { [RECORD]: origin ? [...fields, origin] : fields, ...(alarm && { [ALARM]: alarm }) }
+}
+
+/** The record after a commit that has changed nothing of more than the given weight since the first shared commit. */
+function touched(commit: Commit, weight: keyof typeof ChangeWeight): Commit {
+  const lastChanges = Array.from({ length: ChangeWeight.state - ChangeWeight[weight] }, () => SHARED_VERSION)
+  return { ...commit, [RECORD]: [...(commit[RECORD] as unknown[]), lastChanges] }
 }
 
 function saved(shared: readonly Commit[], own: readonly Commit[], loader: string): Saved {
@@ -84,6 +90,64 @@ describe.each(['left', 'right'])("a merge of an actor's records that the %s side
     const [successor, stale] = [record('next', [9, 0]), record('changed', [1, 0, SHARED_VERSION])]
 
     expect(merge([record('old', [1, 0])], [expired, successor], [stale])).toEqual(successor)
+  })
+
+  it('does not take an actor for the successor of one that was created in the same millisecond', () => {
+    const [first, second] = [record('first', [1, 0]), record('second', [1, 0, SHARED_VERSION])]
+    const stored = { ...record('first', [1, 0, SHARED_VERSION], 'A'), [keyIn('A')]: 1 }
+
+    expect(merge([record('old', [1, 0])], [first], [touched(second, 'none')])).toEqual(first)
+    expect(merge([record('old', [1, 0])], [first], [stored])).not.toHaveProperty(['actor-trash:A'])
+  })
+
+  const old = record('old', [1, 0], undefined, 100)
+  const filled = { ...record('filled', [1, 0], 'B'), [keyIn('B')]: 2 }
+
+  it.each<[string, Commit, Commit]>([
+    ['a change of the state against a read', record('new', [1, 0], undefined, 100), touched(old, 'none')],
+    ['a change of the state against a new alarm', filled, touched(record('old', [1, 0], undefined, 900), 'alarm')],
+    [
+      'a new alarm against an alarm that has fired',
+      touched(record('old', [1, 0], undefined, 900), 'alarm'),
+      touched(record('fired', [1, 0], undefined, 500), 'incidental'),
+    ],
+    ['a deletion against a read', { ...record(undefined, [1, 1]) }, touched(old, 'none')],
+    ['new storage against a record that has lost its data', filled, record(undefined, [1, 0])],
+    ['a state against a record that has lost its data', record('new', [1, 0]), record(undefined, [1, 0])],
+  ])('keeps %s', (_, winner, loser) => {
+    expect(merge([old], [winner], [loser])).toEqual(winner)
+  })
+
+  it('keeps a reused actor that the other side has only seen as deleted', () => {
+    const reused = { ...record('next', [1, 1], 'B'), [keyIn('B')]: 2 }
+    const empty = record(undefined, [1, 1])
+
+    expect(merge([empty], [reused], [touched(empty, 'none')])).toEqual(reused)
+  })
+
+  it.each([
+    ['', [expired], {}],
+    [' and was read', [expired, record(undefined)], record(undefined)],
+  ])('does not let a read bring back a deleted actor whose record has expired%s', (_, commits, left) => {
+    expect(merge([old], commits, [touched(old, 'none')])).toEqual(left)
+  })
+
+  it('keeps a deleted actor that has been restored from a backup', () => {
+    const restored = { ...old, [RECORD]: decode(withoutLastChanges(encode(touched(old, 'none')[RECORD] as Term))) }
+
+    expect(merge([old, expired], [restored], [])).toEqual(old)
+  })
+
+  it('keeps new keys in storage that the other side has emptied and dropped', () => {
+    const dropped = { ...record(undefined, [1, 0]), [keyIn('A')]: undefined }
+
+    expect(merge([created], [dropped], [changed])).toEqual(changed)
+  })
+
+  it('wakes an actor for the tasks of both sides', () => {
+    const tasks = 'tasks:Room:a'
+
+    expect(merge([created], [{ ...changed, [tasks]: 500 }], [{ ...created, [tasks]: 900 }])[tasks]).toBe(0)
   })
 
   it('does not take a deleted key for a deleted actor', () => {
