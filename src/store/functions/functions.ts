@@ -2,6 +2,7 @@ import { hasCode, OptionError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { rejectUnknownOptions, warnAboutUnknownOptions } from '../../base/options.ts'
 import { type Deferred, deferred, WAIT_OPTIONS, withTimeout } from '../../base/wait.ts'
+import { submitAbortable } from '../engine/aborted-writes.ts'
 import type { Applied, Change, Delete, Put, StoreEngine } from '../engine/engine.ts'
 import { type EngineFeatures, engineFeatures } from '../engine/engine-features.ts'
 import { FUNCTION_PREFIX } from '../engine/function-keys.ts'
@@ -347,7 +348,7 @@ export class Functions {
   /** @throws FunctionError as thrown by {@link Functions.admitWrite} on the loader */
   async #submit(write: Put | Delete, options: DefineOptions): Promise<Applied> {
     try {
-      return await this.#engine.submit(write, options)
+      return await submitAbortable(options.signal, () => this.#engine.submit(write, options))
     } catch (error) {
       if (!hasCode(error, 'ERR_STORE_REFUSED')) throw error
       // The message names the function already.

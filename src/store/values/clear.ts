@@ -42,7 +42,7 @@ async function deleteEntries(
 async function deleteBatch(core: StoreCore, deletes: readonly Delete[], options: SubmitOptions): Promise<number> {
   if (core.options.engine.capabilities.atomicBatch) {
     try {
-      return countChanged(await core.engine.submit({ kind: 'batch', writes: deletes }, options))
+      return countChanged(await core.submit({ kind: 'batch', writes: deletes }, options))
     } catch (error) {
       // At least one key was written concurrently, so fall back to deleting the keys individually.
       if (!isConflict(error)) throw error
@@ -50,7 +50,7 @@ async function deleteBatch(core: StoreCore, deletes: readonly Delete[], options:
   }
 
   const counts = deletes.map((write) =>
-    core.engine.submit(write, options).then(countChanged, (error: unknown) => {
+    core.submit(write, options).then(countChanged, (error: unknown) => {
       if (isConflict(error)) return 0
       throw error
     }),

@@ -41,7 +41,7 @@ export async function submitKeepingExpiry(
       )
       try {
         const timeLeft = Math.max(0, deadline - core.clock.now())
-        return (await core.engine.submit({ kind: 'batch', writes: attempt }, { ...options, timeout: timeLeft })).version
+        return (await core.submit({ kind: 'batch', writes: attempt }, { ...options, timeout: timeLeft })).version
       } catch (error) {
         if (!isConflict(error) || batch.some(({ expected }) => expected !== undefined)) throw error
 

@@ -2,6 +2,7 @@ import { captureContext, type RunInContext } from '../../base/async-context.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { Pending } from '../../base/pending.ts'
 import type { Sendable, Term } from '../../erlang/term/index.ts'
+import { abortedWriteError } from '../engine/aborted-writes.ts'
 import type { Lifetime, SubmitOptions } from '../engine/engine.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 import type { StoreCore, StoreEntry } from './store-core.ts'
@@ -143,6 +144,10 @@ export class Update extends Pending<StoreEntry> {
         this.failure,
       ),
     )
+  }
+
+  override giveUp(reason: unknown): void {
+    this.reject(this.isBeingWritten ? abortedWriteError(reason) : reason)
   }
 
   protected override settled(): void {

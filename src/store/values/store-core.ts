@@ -5,7 +5,9 @@ import { wallClock, yieldToEventLoop } from '../../base/timers.ts'
 import { takeTurn } from '../../base/turn.ts'
 import { type WaitOptions, withTimeout } from '../../base/wait.ts'
 import type { Sendable, Term, TermOptions } from '../../erlang/term/index.ts'
+import { submitAbortable } from '../engine/aborted-writes.ts'
 import type {
+  Applied,
   Change,
   Conflict,
   EngineFactory,
@@ -14,6 +16,7 @@ import type {
   ReadyOptions,
   RemoteValues,
   StoreEngine,
+  SubmitOptions,
 } from '../engine/engine.ts'
 import { type EngineFeatures, engineFeatures } from '../engine/engine-features.ts'
 import type { StoreError } from '../engine/store-error.ts'
@@ -205,6 +208,11 @@ export class StoreCore {
   attach(engine: StoreEngine): void {
     this.#engine = engine
     this.#features = engineFeatures(engine)
+  }
+
+  /** Like {@link StoreEngine.submit}, for a write with a caller's signal. */
+  submit(command: Parameters<StoreEngine['submit']>[0], options: SubmitOptions | undefined): Promise<Applied> {
+    return submitAbortable(options?.signal, () => this.engine.submit(command, options))
   }
 
   /** See `Values.catchUp`. */

@@ -232,7 +232,7 @@ export class Values {
       ? resolveEphemeral(this.#core, options)
       : resolveLifetime(this.#core, options)
     const write: Put = { kind: 'put', key: this.#engineKey(key), value: value as Term, ...lifetime, expected }
-    if (options.ttl !== 'keep') return (await this.#core.engine.submit(write, submitOptions)).version
+    if (options.ttl !== 'keep') return (await this.#core.submit(write, submitOptions)).version
 
     if (expected === undefined) return (await this.#modify(key, () => value as Term, options)).version
     return submitKeepingExpiry(this.#core, [{ ...write, keep: 'expiry' }], submitOptions)
@@ -274,7 +274,7 @@ export class Values {
 
     const submitOptions = resolveSubmitOptions(this.#core, options)
     if (puts.some(({ keep }) => keep !== undefined)) return submitKeepingExpiry(this.#core, writes, submitOptions)
-    return (await this.#core.engine.submit({ kind: 'batch', writes }, submitOptions)).version
+    return (await this.#core.submit({ kind: 'batch', writes }, submitOptions)).version
   }
 
   /**
@@ -326,7 +326,7 @@ export class Values {
     const { expected } = options
     if (expected !== undefined) checkVersion(expected)
     const write: Delete = { kind: 'delete', key: this.#engineKey(key), expected }
-    return (await this.#core.engine.submit(write, resolveSubmitOptions(this.#core, options))).changed[0] === true
+    return (await this.#core.submit(write, resolveSubmitOptions(this.#core, options))).changed[0] === true
   }
 
   /**
@@ -337,9 +337,7 @@ export class Values {
     rejectUnknownOptions(options, WRITE_OPTIONS)
     const writes = this.#deletions(keys)
     if (writes.length === 0) return 0
-    return countChanged(
-      await this.#core.engine.submit({ kind: 'batch', writes }, resolveSubmitOptions(this.#core, options)),
-    )
+    return countChanged(await this.#core.submit({ kind: 'batch', writes }, resolveSubmitOptions(this.#core, options)))
   }
 
   /**
