@@ -138,6 +138,14 @@ describe('a gap in the log', () => {
     expect(open()).toMatchObject({ canVote: true, lastIndex: older.length + 1, damage: undefined })
   })
 
+  it('names the previous log if that is missing', async () => {
+    await run([1, 2])
+    await run([3])
+    rmSync(join(directory, '1.log'))
+
+    expect(open().damage?.message).toContain('all or part of 1.log')
+  })
+
   it('is damage if older files remain but a completed table is gone', async () => {
     await run([1, 2])
     const older = readFiles()

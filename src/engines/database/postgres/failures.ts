@@ -22,11 +22,15 @@ const SYSTEM_STATES = /^(5|XX)/
 /** The codes with which Node.js or the client rejects a server that does not meet the URL's security settings. */
 const INSECURE_SERVER = /CERT|^UNABLE_TO_VERIFY|^(SSL_NOT_SUPPORTED|AUTH_METHOD_REFUSED|CHANNEL_BINDING_REQUIRED)$/
 
+/** PgBouncer reports all its errors as `08P01`, so only the message shows that it has rejected the URL. */
+const POOLER_REFUSAL = /^([\w ]+ authentication failed|no such (user|database)|unsupported startup parameter)/
+
 /** See `Driver.classify`. */
 export function classifyError(error: unknown, step: RequestStep): Failure {
-  const { code, severity, where, isFromProcedure } = ((error as Error).cause ?? error) as PostgresError
+  const { code, message, severity, where, isFromProcedure } = ((error as Error).cause ?? error) as PostgresError
   if (typeof code !== 'string') return 'lost'
   if (!SQLSTATE.test(code)) return step !== 'commit' && INSECURE_SERVER.test(code) ? 'refused' : 'lost'
+  if (step !== 'commit' && code === '08P01' && POOLER_REFUSAL.test(message)) return 'refused'
   if (LOST_STATES.test(code)) return 'lost'
   if (BUSY_STATES.test(code)) return 'busy'
   if (step !== 'commit') return 'refused'
