@@ -62,7 +62,7 @@ it('keeps the changes of either side if the other has only read, started or atta
   await settle('during')
 
   for (const [i] of sides) {
-    const texts = () => Promise.all(kinds.map((kind) => note(a, kind + i).read()))
-    await expect.poll(texts, EVENTUALLY).toEqual(['changed', 'changed', 'changed,key', '', ',key'])
+    const readAll = () => Promise.all(kinds.map((kind) => note(a, kind + i).read()))
+    await expect.poll(readAll, EVENTUALLY).toEqual(['changed', 'changed', 'changed,key', '', ',key'])
   }
 })

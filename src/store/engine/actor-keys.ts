@@ -84,7 +84,7 @@ export function summarize(bytes: Uint8Array | undefined): RecordSummary | undefi
 }
 
 /**
- * A record without its list of last changes, so that a merge takes it for a change. The other fields are not encoded
+ * A record without its list of last changes, so that a merge treats it as a change. The other fields are not encoded
  * again, because a state may not survive that. Any other value is returned as it is.
  */
 export function withoutLastChanges(bytes: Uint8Array): Uint8Array {
