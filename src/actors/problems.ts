@@ -1,3 +1,4 @@
+import { errorOrigin } from '../base/error-origin.ts'
 import { errorMessage, errorMessageWithName } from '../base/errors.ts'
 import { FailureStreak } from '../base/failure-streak.ts'
 import { getOrAdd, setLatest } from '../base/maps.ts'
@@ -59,7 +60,8 @@ export class ActorProblems {
       if (what === EXCLUSIVE) this.#exclusiveErrors.add(error)
       else if (this.#exclusiveErrors.delete(error)) return
     }
-    this.#log('error', address, what, LOG_INTERVAL_MS, `${what} failed: ${errorMessageWithName(error)}`, { err: error })
+    const kind = `${what} ${errorOrigin(error)}`
+    this.#log('error', address, kind, LOG_INTERVAL_MS, `${what} failed: ${errorMessageWithName(error)}`, { err: error })
   }
 
   /** Reports background work that a committed turn has queued, and that has not finished. */

@@ -39,7 +39,28 @@ function withError(message: string, error: unknown): string {
 
   const stack = error instanceof Error && typeof error.stack === 'string' ? error.stack : ''
   const start = stack.search(/\n +at /)
-  return start < 0 || text.includes(stack.slice(start)) ? text : text + stack.slice(start)
+  const withStack = start < 0 || text.includes(stack.slice(start)) ? text : text + stack.slice(start)
+
+  const causes = causesOf(error).filter((cause) => !text.includes(errorMessage(cause)))
+  return [withStack, ...causes.map((cause) => `  caused by ${errorMessageWithName(cause)}`)].join('\n')
+}
+
+const MAX_PRINTED_CAUSES = 8
+
+/** The errors behind `error`, nearest first: its `cause`, the members of an `AggregateError`, and theirs. */
+function causesOf(error: unknown): unknown[] {
+  const found = new Set([error])
+  try {
+    for (const each of found) {
+      if (found.size > MAX_PRINTED_CAUSES) break
+      if (each instanceof Error && each.cause !== undefined) found.add(each.cause)
+      if (each instanceof AggregateError)
+        for (const member of each.errors.slice(0, MAX_PRINTED_CAUSES)) found.add(member)
+    }
+  } catch {
+    // A getter threw, or `errors` was replaced. The error itself is still printed.
+  }
+  return [...found].slice(1, MAX_PRINTED_CAUSES + 1)
 }
 
 /** Escapes the message, which may contain text from a peer. */

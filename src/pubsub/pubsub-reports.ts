@@ -2,10 +2,11 @@ import type { EventEmitter } from 'node:events'
 import { channelWithoutContext } from '../base/async-context.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Conditions } from '../base/conditions.ts'
+import { errorOrigin } from '../base/error-origin.ts'
 import { EventHub } from '../base/events.ts'
 import { FailureStreak } from '../base/failure-streak.ts'
 import { childLogger, type Logger } from '../base/logger.ts'
-import { getOrAdd } from '../base/maps.ts'
+import { getOrAdd, setLatest } from '../base/maps.ts'
 import type { AsyncQueue } from '../base/queue.ts'
 import { setImmediate } from '../base/timers.ts'
 import type { Delivery } from './delivery.ts'
@@ -17,6 +18,7 @@ const eventChannel = channelWithoutContext('tsunagi:pubsub:event')
 
 /** The maximum number of queued `dropped` events. Losses beyond this limit are only counted and logged. */
 const MAX_PENDING_EVENTS = 1_000
+const MAX_TRACKED_ERRORS = 1_000
 
 /** Reports what happens in a pub/sub: emits events, counts losses, and logs. */
 export class PubSubReports {
@@ -28,8 +30,8 @@ export class PubSubReports {
   readonly #conditions: Conditions
   readonly #lastDroppedTopics = new Map<DropCause, string | undefined>()
   readonly #losses = new Map<DropCause, LogThrottle>()
-  readonly #subscriberFailures = new LogThrottle()
-  readonly #dispatcherFailures = new LogThrottle()
+  /** By kind of callback and origin of the error. */
+  readonly #failures = new Map<string, LogThrottle>()
   /** Losses caused by the `dropped` listeners themselves. */
   readonly #pending: Dropped[] = []
   #emitting = false
@@ -83,7 +85,7 @@ export class PubSubReports {
       advice: 'Fix the error that its onMessage() throws. The stack trace is in the node log.',
     })
     if (!subscription.closed) subscription.failures.failed(error, this.#clock.now())
-    this.#logFailure(subscription.topic, error, 'a subscriber', this.#subscriberFailures)
+    this.#logFailure(subscription.topic, error, 'a subscriber')
     this.#emit({ type: 'subscriber-error', error, subscription }, error, subscription)
   }
 
@@ -113,7 +115,7 @@ export class PubSubReports {
   }
 
   dispatcherFailed({ topic }: Delivery, error: unknown): void {
-    this.#logFailure(topic, error, 'a dispatcher', this.#dispatcherFailures)
+    this.#logFailure(topic, error, 'a dispatcher')
   }
 
   leaving(): void {
@@ -156,7 +158,10 @@ export class PubSubReports {
   }
 
   /** Logs errors in the user's own callbacks. */
-  #logFailure(topic: string, error: unknown, callback: string, failures: LogThrottle): void {
+  #logFailure(topic: string, error: unknown, callback: string): void {
+    const key = `${callback} ${errorOrigin(error)}`
+    const failures = this.#failures.get(key) ?? new LogThrottle()
+    setLatest(this.#failures, key, failures, MAX_TRACKED_ERRORS)
     const unlogged = failures.add(1, this.#clock.now())
     if (unlogged === 0) return
     const times = unlogged === 1 ? '' : ` ${unlogged} times, most recently`

@@ -1,4 +1,5 @@
 import type { Clock } from '../../base/clock.ts'
+import { errorOrigin } from '../../base/error-origin.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import { setLatest } from '../../base/maps.ts'
@@ -57,7 +58,7 @@ export class ExceptionLog {
   #log(method: string, error: Error): void {
     const now = this.#options.clock.now()
     const stack = String(error.stack ?? error)
-    const key = `${method} ${error.name} ${/\n +at .*/.exec(stack)?.[0]}`
+    const key = `${method} ${errorOrigin(error)}`
     const before = this.#repeats.get(key)
     const level = isUnexpected(error) ? 'error' : 'warn'
     const isDue = before === undefined || now - before.loggedAt >= before.intervalMs
@@ -86,7 +87,7 @@ export class ExceptionLog {
 }
 
 /** Whether the error points to a bug or an outage. */
-function isUnexpected(error: Error): boolean {
+export function isUnexpected(error: unknown): boolean {
   // Connecting to a host with several addresses fails with one system error for each.
   if (error instanceof AggregateError) return Array.isArray(error.errors) && error.errors.some(isSystemError)
   return error instanceof TypeError || error instanceof ReferenceError || isSystemError(error)
