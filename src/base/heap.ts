@@ -7,6 +7,17 @@ import { resourceLimits } from 'node:worker_threads'
 const isBun = versions.bun !== undefined
 
 let limitBytes: number | undefined
+let lastUsage: NodeJS.MemoryUsage = { rss: 0, heapTotal: 0, heapUsed: 0, external: 0, arrayBuffers: 0 }
+
+/** Like `process.memoryUsage()`, which opens a file on Linux. Without a free descriptor, it repeats its last result. */
+export function readMemoryUsage(): NodeJS.MemoryUsage {
+  try {
+    lastUsage = memoryUsage()
+  } catch {
+    // The shortage of descriptors has its own report.
+  }
+  return lastUsage
+}
 
 /**
  * The size of V8's old generation at which this thread runs out of memory. V8's own `heap_size_limit` also includes
@@ -25,7 +36,7 @@ export function heapLimitBytes(): number {
 
 /** The bytes in use in the old generation, including garbage that has not been collected yet. */
 export function heapUsedBytes(): number {
-  if (isBun) return memoryUsage().heapUsed
+  if (isBun) return readMemoryUsage().heapUsed
 
   let bytes = 0
   for (const space of getHeapSpaceStatistics()) if (!space.space_name.startsWith('new_')) bytes += space.space_used_size

@@ -15,6 +15,7 @@ import type { KnownNode } from './known-node.ts'
 import { NodePoller } from './node-poller.ts'
 import type { Action, ActionResult, Observatory, PageOf, PageQuery, TailMessage, Update } from './observatory.ts'
 import { PROBLEM_DEFINITIONS } from './problem-kinds.ts'
+import { runGuarded } from './report/guard.ts'
 import type { ObservedNode } from './report/observed-node.ts'
 import type { Report, Sample } from './report/report.ts'
 import { getReporter, type Reporter } from './report/reporter.ts'
@@ -221,7 +222,11 @@ class ClusterObservatory implements Observatory {
   /** Asks all nodes for reports and schedules the next round. */
   #runRound(): void {
     if (this.#closed) return
+    runGuarded(this.#node, () => this.#pollNodes())
+    this.#schedule(this.#interval)
+  }
 
+  #pollNodes(): void {
     const { clock } = internalsOf(this.#node)
     const now = clock.now()
     const pollMode = this.#pollMode
@@ -231,13 +236,12 @@ class ClusterObservatory implements Observatory {
     if (wantsAll) this.#allPartsAt = now
 
     const parts = wantsAll ? ALL_PARTS : [...new Set([...this.#followers.parts, ...this.#partsWithProblems()])]
-    this.#reportSelf(parts)
+    runGuarded(this.#node, () => this.#reportSelf(parts))
     const poll = { parts, watched: pollMode === 'watched', beamInterval: BEAM_POLL_INTERVAL_MS[pollMode] }
     const polls = Array.from(this.#model.nodes, (known) => this.#poller.poll(known, poll))
     void Promise.all(polls).then(() => this.#update())
     this.#roundTimeout?.cancel()
     this.#roundTimeout = clock.after(ROUND_TIMEOUT_MS, () => this.#update())
-    this.#schedule(this.#interval)
   }
 
   /**
@@ -268,7 +272,7 @@ class ClusterObservatory implements Observatory {
     if (this.#closed || this.#pendingUpdate !== undefined) return
     this.#pendingUpdate = internalsOf(this.#node).clock.after(DEBOUNCE_MS, () => {
       this.#pendingUpdate = undefined
-      this.#reportSelf([])
+      runGuarded(this.#node, () => this.#reportSelf([]))
       this.#update()
     })
   }
@@ -315,8 +319,10 @@ class ClusterObservatory implements Observatory {
 
   /** Recomputes everything derived from the reports, and sends the changes to followers. */
   #update(): void {
-    if (this.#closed) return
+    if (!this.#closed) runGuarded(this.#node, () => this.#recompute())
+  }
 
+  #recompute(): void {
     this.#roundTimeout?.cancel()
     this.#roundTimeout = undefined
     const now = this.#now

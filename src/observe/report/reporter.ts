@@ -1,9 +1,10 @@
 import { randomBytes } from 'node:crypto'
 import { arch, availableParallelism, hostname, platform, release } from 'node:os'
 import { resolve } from 'node:path'
-import { cpuUsage, memoryUsage, pid, versions } from 'node:process'
+import { cpuUsage, pid, versions } from 'node:process'
 import type { Timer } from '../../base/clock.ts'
 import { errorMessage } from '../../base/errors.ts'
+import { readMemoryUsage } from '../../base/heap.ts'
 import { queueCounters } from '../../base/queue-counts.ts'
 import { wallClock as systemWallClock } from '../../base/timers.ts'
 import type { Topology } from '../../cluster/topology.ts'
@@ -21,6 +22,7 @@ import { findBacklogs, formatPid, mailboxReports } from './backlogs.ts'
 import { BusyMeter } from './busy-meter.ts'
 import { conditionReports } from './condition-reports.ts'
 import { HIGH_LATENCY_MS, SLOW_EVENT_LOOP_MS } from './condition-start-times.ts'
+import { runGuarded } from './guard.ts'
 import { Journal, JournalWriter } from './journal.ts'
 import {
   EventLoopMeter,
@@ -166,7 +168,7 @@ export class Reporter {
   #nodeReport(mailbox: number | null): NodeReport {
     const { node } = this
     const { user, system } = cpuUsage()
-    const { rss, heapUsed, heapTotal, external } = memoryUsage()
+    const { rss, heapUsed, heapTotal, external } = readMemoryUsage()
     const { busy, idle } = this.#eventLoop.times
     const { processes, names } = node.counts
     const certificates = node.certificates()
@@ -231,9 +233,7 @@ export class Reporter {
     return heardAt === undefined ? this.times.ago(silence) : this.times.at(heardAt)
   }
 
-  /** Records a sample and schedules the next one. */
-  #record(): void {
-    const { clock } = internalsOf(this.node)
+  #takeSample(): void {
     const { messages, top, whole } = this.node.survey({ top: REPORT_LIMITS.mailboxes, scan: REPORT_LIMITS.scan })
     this.#recordConditions(top)
 
@@ -248,13 +248,19 @@ export class Reporter {
     })
 
     this.#journalWriter.followOpenParts()
+  }
+
+  /** Records a sample and schedules the next one. */
+  #record(): void {
+    const { clock } = internalsOf(this.node)
+    runGuarded(this.node, () => this.#takeSample())
     this.#timer = undefined
     if (clock.now() - this.#watchedAt > BUSY_METER_IDLE_TIMEOUT_MS) this.#busy.stop()
     if (clock.now() - this.#requestedAt > SAMPLING_IDLE_TIMEOUT_MS) return
 
     this.#timerDue = clock.now() + SAMPLE_INTERVAL_MS
     this.#timer = clock.after(SAMPLE_INTERVAL_MS, () => {
-      this.#checkForStall(clock.now() - this.#timerDue)
+      runGuarded(this.node, () => this.#checkForStall(clock.now() - this.#timerDue))
       this.#record()
     })
   }

@@ -11,6 +11,7 @@ import { ErrorRates } from './error-rates.ts'
 import { ExhaustionForecast } from './exhaustion-forecast.ts'
 import { checkFileDescriptors } from './file-descriptors.ts'
 import { FlapDetector, type FlapSeries } from './flap-detector.ts'
+import { runGuarded } from './guard.ts'
 import { HeldLocks } from './held-locks.ts'
 import type { ObservedNode } from './observed-node.ts'
 import { RecentResponses } from './recent-responses.ts'
@@ -111,7 +112,7 @@ export class Vitals {
 
     let timer = clock.after(CHECK_INTERVAL_MS, () => check())
     const check = (): void => {
-      this.#check(clock.now())
+      runGuarded(node, () => this.#check(clock.now()))
       timer = clock.after(CHECK_INTERVAL_MS, check)
     }
 
