@@ -87,6 +87,27 @@ describe('tsunagi status', () => {
     expect(code).toBe(0)
   })
 
+  it.each([
+    ['cannot be reached', { listen: false }],
+    ['does not report', { observable: false }],
+  ] as const)('fails if a node %s, unless that is allowed', async (_, options) => {
+    await using other = await Cluster.create()
+    const asked = await other.start('asked')
+    const unchecked = await other.start('unchecked', { ...options, connectTo: asked.name })
+    await unchecked.connect(asked.name)
+
+    const args = ['status', asked.name, '--timeout', '5000']
+    const [strict, lenient] = await Promise.all([
+      runCommand(args, other),
+      runCommand([...args, '--allow-unchecked'], other),
+    ])
+    expect(strict).toMatchObject({ code: 1, text: expect.stringContaining(`⚠ ${unchecked.name} could not be checked`) })
+    expect(lenient).toMatchObject({
+      code: 0,
+      text: expect.stringContaining(`ℹ ${unchecked.name} could not be checked`),
+    })
+  })
+
   it('lists where services run', async () => {
     const store = a.store()
     const service = store.service('stock', () => ({ handleCall: () => 1 }))

@@ -1,0 +1,77 @@
+import { isCliNode } from '../base/node-name.ts'
+import type { Observatory } from '../observe/observatory.ts'
+import type { NodeView, Problem, ProblemKind } from '../observe/view.ts'
+
+/** A problem of the cluster, or a gap in what the command could check. */
+export interface StatusProblem extends Omit<Problem, 'kind'> {
+  readonly kind: ProblemKind | 'unchecked'
+}
+
+/** These problems already say that a node cannot report. */
+const EXPLANATIONS: ReadonlySet<ProblemKind> = new Set(['split', 'lost', 'silent', 'gone', 'invalid'])
+
+const STARTED_AT = Date.now()
+
+export function isUp({ state }: NodeView): boolean {
+  return state === 'connected' || state === 'remote'
+}
+
+/**
+ * Returns a warning for the nodes that are up but have not reported, whose problems are therefore unknown.
+ *
+ * @param asked the node that the command was pointed at
+ * @param graceMs how long a node that has just joined may take to answer
+ */
+export function findUncheckedNodes(observatory: Observatory, asked: string, graceMs = 0): StatusProblem[] {
+  const { at, verdict } = observatory.section('overview')
+  const { nodes } = observatory.section('nodes')
+  const { links } = observatory.section('links')
+  const explained = new Set(verdict.problems.flatMap((it) => (EXPLANATIONS.has(it.kind) ? it.nodes : [])))
+
+  const reasons = new Map<string, string>()
+  if (!nodes.some(({ name }) => name === asked)) reasons.set(asked, 'it did not answer in time')
+  for (const node of nodes) {
+    const { answer, name, since } = node
+    if (!isUp(node) || isCliNode(name) || answer.state === 'answers' || explained.has(name)) continue
+    if (graceMs > 0 && answer.state !== 'refused' && at - (since ?? 0) < graceMs) continue
+    const link = links.find(({ from, to }) => from === observatory.self && to === name)
+    reasons.set(name, link?.error?.reason ?? answer.reason ?? 'it did not answer in time')
+  }
+
+  const [reason] = reasons.values()
+  if (reason === undefined) return []
+  const names = [...reasons.keys()]
+  const since = Math.max(STARTED_AT, nodes.find(({ name }) => name === names[0])?.since ?? 0)
+  const advice =
+    'Check that this host can reach each node, and raise --timeout. To accept this, pass --allow-unchecked.'
+  return [uncheckedProblem(`${names.join(', ')} could not be checked`, reason, advice, names, since)]
+}
+
+/** Returns a warning if the command's timeout has expired while a suspected problem was still being confirmed. */
+export function findUnsettledVerdict(observatory: Observatory): StatusProblem[] {
+  const { at, verdict } = observatory.section('overview')
+  if (verdict.settled || verdict.level !== 'good') return []
+  const advice = 'Run the command again, or raise --timeout.'
+  return [uncheckedProblem('the check did not finish', 'a suspected problem is not confirmed yet', advice, [], at)]
+}
+
+function uncheckedProblem(what: string, reason: string, advice: string, nodes: string[], since: number): StatusProblem {
+  return {
+    id: ['unchecked', ...nodes].join(' '),
+    kind: 'unchecked',
+    level: 'warning',
+    text: `${what}: ${reason}`,
+    what,
+    reason,
+    advice,
+    command: null,
+    since,
+    clears: 'when the check completes',
+    clearsAt: null,
+    nodes,
+    links: [],
+    item: null,
+    count: Math.max(1, nodes.length),
+    dismissible: [],
+  }
+}
