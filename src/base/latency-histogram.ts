@@ -7,6 +7,8 @@ export const LATENCY_BOUNDS_MS = [0.25, 1, 2.5, 5, 10, 25, 50, 100, 250, 500, 10
 export const FULLY_TIMED_CALLS_PER_SECOND = 100
 /** A prime, so that the sample does not follow the period of a batch. */
 const SAMPLE_INTERVAL = 17
+/** How long a reading of the clock is trusted. Only calls shorter than twice this can go untimed. */
+const RECENT_MS = 10
 
 /** The contents of a {@link LatencyHistogram}. The values never decrease. */
 export interface Latencies {
@@ -16,9 +18,9 @@ export interface Latencies {
   readonly totalMs: number
 }
 
-/** Counts calls by latency. A call that is not timed is counted with the latency of a neighboring call. */
+/** Counts calls by latency. A short call that is not timed is counted with the latency of another short call. */
 export class LatencyHistogram {
-  readonly #clock: Pick<Clock, 'now'>
+  readonly #clock: Clock
   readonly #boundsMs: readonly number[]
   readonly #buckets: number[] = []
   #totalMs = 0
@@ -26,8 +28,13 @@ export class LatencyHistogram {
   #callsThisSecond = 0
   #untimedCalls = 0
   #lastMs = 0
+  /** A call that started after this time is known to be short. Infinite if the clock has not been read recently. */
+  #recentSince = Number.POSITIVE_INFINITY
+  readonly #expireReading = (): void => {
+    this.#recentSince = Number.POSITIVE_INFINITY
+  }
 
-  constructor(clock: Pick<Clock, 'now'>, boundsMs: readonly number[] = LATENCY_BOUNDS_MS) {
+  constructor(clock: Clock, boundsMs: readonly number[] = LATENCY_BOUNDS_MS) {
     this.#clock = clock
     this.#boundsMs = boundsMs
   }
@@ -37,7 +44,10 @@ export class LatencyHistogram {
     return { latency: [...this.#buckets], totalMs: this.#totalMs }
   }
 
-  /** Counts a call that ends now, and times it if it is part of the sample. */
+  /**
+   * Counts a call that ends now, and times it if it is part of the sample or may be slow. The slowest calls of a batch
+   * always end last, so a sample in order of completion would keep missing them.
+   */
   sample(startedAt: number): void {
     if (startedAt >= this.#secondEndsAt) {
       this.#countUntimed()
@@ -45,12 +55,24 @@ export class LatencyHistogram {
       this.#callsThisSecond = 0
     }
 
-    this.#untimedCalls++
     const excess = ++this.#callsThisSecond - FULLY_TIMED_CALLS_PER_SECOND
-    if (excess > 0 && excess % SAMPLE_INTERVAL !== 0) return
+    const isShort = startedAt > this.#recentSince
+    if (isShort && excess > 0 && excess % SAMPLE_INTERVAL !== 0) {
+      this.#untimedCalls++
+      return
+    }
 
-    this.#lastMs = this.#clock.now() - startedAt
-    this.#countUntimed()
+    const now = this.#clock.now()
+    const ms = now - startedAt
+    this.add(ms)
+    if (isShort || ms <= RECENT_MS) {
+      this.#lastMs = Math.min(ms, 2 * RECENT_MS)
+      this.#countUntimed()
+    }
+
+    if (excess < 0) return
+    if (this.#recentSince === Number.POSITIVE_INFINITY) this.#clock.after(RECENT_MS, this.#expireReading)
+    this.#recentSince = now - RECENT_MS
   }
 
   /** Counts a call that ends now, and always times it. */
