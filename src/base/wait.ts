@@ -185,3 +185,8 @@ export async function pause(
     timer?.cancel()
   }
 }
+
+/** Whether a signal's reason says that time has run out, as that of `AbortSignal.timeout()` does. */
+export function isTimeoutReason(reason: unknown): boolean {
+  return (reason instanceof DOMException || reason instanceof Error) && reason.name === 'TimeoutError'
+}

@@ -12,6 +12,8 @@ const MIN_REPORTED_SCORE = 5
 /** Bounds the number of successes that it takes to clear a report. */
 const MAX_SCORE = 100
 const MAX_SCORES_PER_METHOD = 1000
+/** A stream may never end, so its items count as successes once it has lasted this long. */
+const ESTABLISHED_STREAM_MS = 10_000
 
 /** Reports the methods of a node that fail on nearly every call, for a whole module or class, or for one actor. */
 export class FailingMethods {
@@ -54,6 +56,12 @@ export class FailingMethods {
         "Check the errors that its callers get. If they are intended, register their class in the node's `types`.",
       age: now - (scores.get(subject)?.firstAt ?? now),
     })
+  }
+
+  /** Called for each item of a stream. */
+  streamed(call: ServedCall, startedAt: number): void {
+    if (this.#scores.size === 0 || !this.#scores.has(call.method)) return
+    if (this.#core.options.clock.now() - startedAt >= ESTABLISHED_STREAM_MS) this.succeeded(call)
   }
 
   succeeded(call: ServedCall): void {

@@ -303,6 +303,7 @@ export class IncomingCall implements ServedCall {
 
   /** Called when the caller gives up or disconnects. */
   cancel(isWithdrawn = false): void {
+    if (this.#producer !== undefined && !this.isCanceled && !this.isFinished) this.#caller.failures.succeeded(this)
     this.isWithdrawn ||= isWithdrawn
     this.isCanceled = true
     // A method that hangs never finishes, so its call is counted now. For a stream, this is a normal end.
@@ -335,7 +336,7 @@ export class IncomingCall implements ServedCall {
     this.#producer = new StreamProducer(openSource(source), {
       encode: (value) => this.#encode(value, 'item'),
       item: (value) => {
-        failures.succeeded(this)
+        failures.streamed(this, this.#arrivedAt)
         return this.#send(ITEM, value as unknown as Term) ?? transport.whenWritable(node)
       },
       end: (failure) => {

@@ -1,7 +1,7 @@
 import { captureContext, type RunInContext } from '../base/async-context.ts'
 import { hasCode, TsunagiError } from '../base/errors.ts'
 import { Pending } from '../base/pending.ts'
-import { deferred } from '../base/wait.ts'
+import { deferred, isTimeoutReason } from '../base/wait.ts'
 import { type RpcTarget, refused, timedOut } from '../erlang/kernel/rpc/outcome.ts'
 import { SchemaError } from '../erlang/kernel/rpc/schema.ts'
 import type { DeadlineQueue, Expiring } from '../erlang/process/call-deadlines.ts'
@@ -292,21 +292,26 @@ export class TypedCall extends Pending<unknown> implements TrackedCall, Expiring
   /** Fails the call with a signal's reason, which belongs to the application and is passed on unchanged. */
   override giveUp(reason: unknown): void {
     if (this.isSettled) return
-    this.#abandon(
-      reason,
-      this.#signals.some((signal) => signal.aborted),
-    )
+    const isAborted = this.#signals.some((signal) => signal.aborted)
+    if (isAborted && isTimeoutReason(reason))
+      this.#noteTimeout(this.#channel.core.options.clock.now() - this.#startedAt)
+    this.#abandon(reason, isAborted)
     this.reject(reason)
   }
 
   timeOut(): void {
     const timeoutMs = this.#timeoutMs
-    this.#recordTimeout(timeoutMs)
+    this.#noteTimeout(timeoutMs)
+    this.fail(this.#router.timeoutError?.(this, timeoutMs) ?? timedOut(this.target, timeoutMs))
+  }
+
+  /** Tells monitoring and the outlier detector that the caller has run out of time. */
+  #noteTimeout(waitedMs: number): void {
+    this.#recordTimeout(waitedMs)
     // A source that has stalled is not the provider's fault.
     if (this.node !== undefined && this.#uploads?.isWaitingForSource !== true) {
       this.outliers?.timedOut(this.#name, this.#method, this.node, this.#sentAt)
     }
-    this.fail(this.#router.timeoutError?.(this, timeoutMs) ?? timedOut(this.target, timeoutMs))
   }
 
   protected override settled(): void {

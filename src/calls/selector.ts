@@ -4,7 +4,7 @@ import { errorMessage, hasCode, OptionError } from '../base/errors.ts'
 import { checkNodeName } from '../base/node-name.ts'
 import { plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { Pending } from '../base/pending.ts'
-import { deferred } from '../base/wait.ts'
+import { deferred, isTimeoutReason } from '../base/wait.ts'
 import { hasWildcard, wildcardMatcher } from '../base/wildcard.ts'
 import { checkAtom } from '../erlang/kernel/rpc/exposed.ts'
 import { RpcError, type RpcTarget, timedOut } from '../erlang/kernel/rpc/outcome.ts'
@@ -221,9 +221,17 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
     const signals = [...settings.signals, ...argumentSignals]
     for (const signal of signals) signal.throwIfAborted()
 
-    this.#stopWatchingSignals = onAnyAbort(signals, (reason) => this.fail(reason))
-    this.expireAfter(timeout, core.options.clock, () => {
-      recordCallTimeout(core.processes.conditions, this.#label, timeout, [...this.#attempts.keys()].at(-1)?.name)
+    const { clock } = core.options
+    const startedAt = signals.length === 0 ? 0 : clock.now()
+    const recordTimeout = (waitedMs: number): void => {
+      recordCallTimeout(core.processes.conditions, this.#label, waitedMs, [...this.#attempts.keys()].at(-1)?.name)
+    }
+    this.#stopWatchingSignals = onAnyAbort(signals, (reason) => {
+      if (isTimeoutReason(reason)) recordTimeout(clock.now() - startedAt)
+      this.fail(reason)
+    })
+    this.expireAfter(timeout, clock, () => {
+      recordTimeout(timeout)
       this.fail(balancer.timeoutError(this, timeout) ?? timedOut(this.target, timeout))
     })
 

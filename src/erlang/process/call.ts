@@ -1,6 +1,7 @@
 import { hasCode, OptionError, withStackOfCaller } from '../../base/errors.ts'
 import { duration, warnAboutUnknownOptions } from '../../base/options.ts'
 import { Pending } from '../../base/pending.ts'
+import { isTimeoutReason } from '../../base/wait.ts'
 import { type Atom, atom } from '../term/atom.ts'
 import { EncodeError } from '../term/errors.ts'
 import { Pid, Reference } from '../term/identifiers.ts'
@@ -247,8 +248,12 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   }
 
   timeOut(timeoutMs: number): void {
-    recordCallTimeout(this.#table.conditions, formatTarget(this.#to), timeoutMs, nodeOf(this.#to).name)
+    this.#recordTimeout(timeoutMs)
     this.fail(timeoutError(this.#to, timeoutMs))
+  }
+
+  #recordTimeout(waitedMs: number): void {
+    recordCallTimeout(this.#table.conditions, formatTarget(this.#to), waitedMs, nodeOf(this.#to).name)
   }
 
   /** An exit signal to the reference goes to the caller, since the reference is its alias. */
@@ -278,6 +283,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   }
 
   override giveUp(reason: unknown): void {
+    if (!this.isSettled && isTimeoutReason(reason)) this.#recordTimeout(this.#table.clock.now() - this.startedAt)
     this.fail(reason, true)
   }
 

@@ -2,6 +2,7 @@ import type { Clock } from '../../base/clock.ts'
 import { hasCode } from '../../base/errors.ts'
 import { type Latencies, LatencyHistogram } from '../../base/latency-histogram.ts'
 import { getOrAdd } from '../../base/maps.ts'
+import { isTimeoutReason } from '../../base/wait.ts'
 import type { Expiring } from './call-deadlines.ts'
 
 /** What is called: a method of a module or an actor, a function through RPC, or a GenServer. */
@@ -55,8 +56,7 @@ export function isApplicationCall(): boolean {
 
 /** Classifies the error that a call has failed with. @param isAborted the error is the reason of the caller's signal */
 export function outcomeOf(error: unknown, isAborted: boolean): CallOutcome {
-  // `AbortSignal.timeout()` is another way to set a timeout.
-  if (isAborted) return error instanceof DOMException && error.name === 'TimeoutError' ? 'timeout' : 'canceled'
+  if (isAborted) return isTimeoutReason(error) ? 'timeout' : 'canceled'
   return hasCode(error, 'ERR_TIMEOUT') ? 'timeout' : 'error'
 }
 

@@ -25,7 +25,7 @@ export function recordCallTimeout(
     message: `calls to ${target} keep timing out`,
     reason: `no reply within ${Math.round(timeoutMs)} ms`,
     advice: 'Check that the handler is running and replies. If it needs more time, raise the `timeout` of the calls.',
-    ...timing(timeoutMs),
+    ...timeoutTiming(timeoutMs),
     peer,
   })
   return conditions.isReported(kind, target)
@@ -48,7 +48,7 @@ export function recordMissingProvider(conditions: Conditions, target: string, ti
     subject: target,
     message: `calls to ${target} find no provider`,
     advice: 'Check the name, and that a connected node passes it to expose() or hostActors().',
-    ...timing(timeoutMs),
+    ...timeoutTiming(timeoutMs),
   })
 }
 
@@ -56,6 +56,8 @@ export function recordMissingProvider(conditions: Conditions, target: string, ti
  * The problem began when the call was made, but a single long timeout must not report it. A caller that retries
  * sequentially cannot fail more often than once per timeout.
  */
-function timing(timeoutMs: number): { age: number; after: number; ttl: number } {
+export function timeoutTiming(waitedMs: number): { age: number; after: number; ttl: number } {
+  // A wait that is derived from a deadline can be slightly negative after rounding.
+  const timeoutMs = Math.max(0, waitedMs)
   return { age: timeoutMs, after: timeoutMs + CONDITION_DELAY_MS, ttl: timeoutMs + CONDITION_TTL_MS / 2 }
 }

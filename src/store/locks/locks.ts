@@ -1,6 +1,7 @@
-import { CONDITION_TTL_MS, type Conditions } from '../../base/conditions.ts'
+import type { Conditions } from '../../base/conditions.ts'
 import { duration, rejectUnknownOptions } from '../../base/options.ts'
 import { deferred, WAIT_OPTIONS } from '../../base/wait.ts'
+import { timeoutTiming } from '../../erlang/process/timed-out-calls.ts'
 import { checkDurability } from '../values/write-options.ts'
 import type { HoldOptions, LockHandle, Roles } from './roles.ts'
 
@@ -36,7 +37,9 @@ export class Locks {
     if (durability !== undefined) checkDurability(durability, 'durability')
     duration(timeout, 'timeout')
 
-    const onTimeout = (holder: string): void => recordLockTimeout(this.#conditions, this.#store, name, holder, timeout)
+    const onTimeout = (holder: string, waitedMs: number): void => {
+      recordLockTimeout(this.#conditions, this.#store, name, holder, waitedMs)
+    }
     const use = (handle: LockHandle): Promise<T> | T => {
       if (this.#conditions.has(LOCK_TIMEOUTS)) this.#conditions.clear(LOCK_TIMEOUTS, `${this.#store} ${name}`)
       return fn({
@@ -79,8 +82,7 @@ function recordLockTimeout(
     message: `waits for the lock ${lock} keep timing out`,
     reason: `${holder} holds it`,
     advice: 'Check that the function that holds the lock finishes. Restarting its node releases the lock.',
-    // A caller that retries sequentially cannot fail more often than once per timeout.
-    ttl: timeoutMs + CONDITION_TTL_MS / 2,
+    ...timeoutTiming(timeoutMs),
     peer: holder,
   })
 }

@@ -13,6 +13,7 @@ import {
   until,
   type WaitOptions,
   withTimeout,
+  isTimeoutReason,
 } from '../../base/wait.ts'
 import type { Change, Durability, SubmitOptions } from '../engine/engine.ts'
 import { ROLE_PREFIX, STARTUP_GRACE_MS, startupKey } from '../engine/role-rules.ts'
@@ -55,7 +56,7 @@ export interface HoldOptions extends WaitOptions {
 interface HoldLimits extends HoldOptions {
   readonly timeout: number
   /** Called when the wait times out while a node holds the role. */
-  readonly onTimeout?: (holder: string) => void
+  readonly onTimeout?: (holder: string, waitedMs: number) => void
   /** Whether to wait until this request has left the queue, so that it cannot block a later attempt on another node. */
   readonly awaitsRelease?: boolean
 }
@@ -325,7 +326,7 @@ export class Roles {
 
     const timeoutError = (): Error => {
       const node = this.holder(request.kind, request.name)?.node
-      if (node !== undefined && timeout > 0) onTimeout?.(node)
+      if (node !== undefined && timeout > 0) onTimeout?.(node, timeout)
       return new TsunagiError(
         'ERR_TIMEOUT',
         `${request.description} was not acquired within ${Math.round(timeout)} ms: ${node ?? 'no node'} holds it`,
@@ -335,7 +336,13 @@ export class Roles {
 
     // A free role can still need a lease renewal before it is granted, for example after a failover.
     const leftMs = timeout === 0 ? defaultTimeout(this.#core.options.engineOptions) : timeout - (clock.now() - since)
-    await withTimeout({ clock, timeout: Math.max(0, leftMs) }, timeoutError, request.granted)
+    try {
+      await withTimeout({ clock, timeout: Math.max(0, leftMs) }, timeoutError, request.granted)
+    } catch (error) {
+      const node = isTimeoutReason(error) ? this.holder(request.kind, request.name)?.node : undefined
+      if (node !== undefined) onTimeout?.(node, clock.now() - since)
+      throw error
+    }
   }
 
   async #put(key: string, options: SubmitOptions): Promise<void> {

@@ -2,7 +2,7 @@ import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { rejectUnknownOptions } from '../../base/options.ts'
 import { queueMicrotask } from '../../base/timers.ts'
-import { WAIT_OPTIONS, type WaitOptions, withTimeout } from '../../base/wait.ts'
+import { isTimeoutReason, WAIT_OPTIONS, type WaitOptions, withTimeout } from '../../base/wait.ts'
 import type { PgScope } from '../../erlang/kernel/pg/pg-scope.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { recordCallTimeout, TIMED_OUT_CALLS } from '../../erlang/process/timed-out-calls.ts'
@@ -111,11 +111,16 @@ export class ServiceClient {
       )
     }
 
+    const startedAt = signal === undefined ? 0 : clock.now()
     try {
       const { isError, value } = await withTimeout({ clock, timeout, signal }, timeoutError, answer)
       if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, `the service ${this.name}`)
       if (isError) throw new TsunagiError('ERR_SERVICE', `the service ${this.name} failed: ${value}`)
       return value as Reply
+    } catch (error) {
+      if (isTimeoutReason(error))
+        recordCallTimeout(conditions, `the service ${this.name}`, clock.now() - startedAt, this.node)
+      throw error
     } finally {
       this.#rejecters.delete(number)
       this.#caller.forget(number)

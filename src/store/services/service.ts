@@ -19,6 +19,7 @@ import { aborted, Candidacy, type LockHandle, type Roles } from '../locks/roles.
 import type { StoreCore } from '../values/store-core.ts'
 import { CallProcessor, type CallProcessorHost, type CheckedReply, REPLY_PREFIX } from './call-processor.ts'
 import { ServiceEndpoint } from './endpoint.ts'
+import { HandlerFailures } from './handler-failures.ts'
 import { MergeDelivery, type MergeHost, STALLED_MERGE_MS } from './merge-delivery.ts'
 import { toPayload } from './messages.ts'
 import { SERVICE_SCOPE, serviceClient } from './service-client.ts'
@@ -225,11 +226,17 @@ export class Service implements AsyncDisposable {
     const signal = AbortSignal.any([handle.signal, ending.signal])
     const endpoint = new ServiceEndpoint(internalsOf(this.#host), (client, calls) => processor.receive(client, calls))
     let instance: ServiceInstance | undefined
+    const failures = new HandlerFailures(this.#host, this.name)
     const host: CallProcessorHost = {
       ...this.#storage(fence, () => instance === undefined),
       handle: (request, client) => instance?.handleCall(request, parseCaller(client)),
       recall: (note, request, client) => instance?.recall?.(note, request, parseCaller(client)),
-      toAnswer: (result, isError) => this.#toReply(result, isError),
+      toAnswer: (result, isError) => {
+        const reply = this.#toReply(result, isError)
+        if (isError) failures.failed(result)
+        else failures.succeeded()
+        return reply
+      },
       answer: (client, number, answer) => endpoint.reply(client, number, answer),
       lost: (reason) => withoutContext(() => ending.abort(reason)),
     }

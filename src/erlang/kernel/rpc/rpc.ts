@@ -1,7 +1,7 @@
 import { hasCode, OptionError, TsunagiError } from '../../../base/errors.ts'
 import { checkNodeName } from '../../../base/node-name.ts'
 import { duration, rejectUnknownOptions, warnAboutUnknownOptions } from '../../../base/options.ts'
-import { WAIT_OPTIONS, type WaitOptions } from '../../../base/wait.ts'
+import { isTimeoutReason, WAIT_OPTIONS, type WaitOptions } from '../../../base/wait.ts'
 import { DFLAG } from '../../link/flags.ts'
 import type { Link } from '../../link/link.ts'
 import type { NodeCore, NodeService } from '../../peers/node-core.ts'
@@ -251,12 +251,18 @@ export class Rpc implements NodeService {
 
     const { target } = pending
     const { conditions } = this.#core.processes
+    const { clock } = this.#core.options
+    const startedAt = signal === undefined ? 0 : clock.now()
     let isTimedOut = false
     pending.onSettled = () => {
       this.#pending.delete(pending)
-      if (!isTimedOut && conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, formatTarget(target))
+      if (signal?.aborted !== true) {
+        if (!isTimedOut && conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, formatTarget(target))
+      } else if (isTimeoutReason(signal.reason)) {
+        recordCallTimeout(conditions, formatTarget(target), clock.now() - startedAt, target.node)
+      }
     }
-    pending.expireAfter(timeout, this.#core.options.clock, () => {
+    pending.expireAfter(timeout, clock, () => {
       isTimedOut = true
       recordCallTimeout(conditions, formatTarget(target), timeout, target.node)
       pending.giveUp(timedOut(target, timeout))
