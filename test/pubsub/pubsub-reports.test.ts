@@ -54,10 +54,11 @@ describe('the reports of a pub/sub', () => {
       emitted++
     })
     const subscription = { topic: 'x'.repeat(60_000) } as Subscription
-    for (let n = 0; n < 1000; n++) reports.subscriberFailed(subscription, new Error('thrown'))
+    const error = new Error('thrown')
+    for (let n = 0; n < 1000; n++) reports.subscriberFailed(subscription, error)
     expect(emitted).toBe(1000)
     clock.advance(1000)
-    reports.subscriberFailed(subscription, new Error('thrown'))
+    reports.subscriberFailed(subscription, error)
     const shown = `"${'x'.repeat(57)}..."`
     expect(lines).toEqual([
       `pub/sub P: a subscriber threw on a message to ${shown}`,

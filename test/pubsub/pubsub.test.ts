@@ -131,8 +131,8 @@ describe('a subscription', () => {
     expect(got).toEqual([1])
     await setImmediate()
     expect(errors).toMatchObject([{ message: 'thrown' }, { message: 'rejected' }])
-    expect(cluster.lines('error', 'a subscriber threw on a message to "t"')).toHaveLength(1)
-    expect(cluster.lines('error', 'threw')).toHaveLength(1)
+    expect(cluster.lines('error', 'a subscriber threw on a message to "t"')).toHaveLength(2)
+    expect(cluster.lines('error', 'threw')).toHaveLength(2)
   })
 
   it('gets nothing after another subscriber has closed it; a new one gets the next message', () => {
