@@ -155,3 +155,15 @@ export class Conditions {
       .sort((a, b) => a.since - b.since)
   }
 }
+
+/**
+ * The timing of a condition that a timeout raises.
+ *
+ * The problem began when the call was made, but a single long timeout must not report it. A caller that retries
+ * sequentially cannot fail more often than once per timeout.
+ */
+export function timeoutTiming(waitedMs: number): { age: number; after: number; ttl: number } {
+  // A wait that is derived from a deadline can be slightly negative after rounding.
+  const timeoutMs = Math.max(0, waitedMs)
+  return { age: timeoutMs, after: timeoutMs + CONDITION_DELAY_MS, ttl: timeoutMs + CONDITION_TTL_MS / 2 }
+}

@@ -33,7 +33,9 @@ describe('monitoring', () => {
     const { clock, errors, node } = await startLoggedNode()
     await using _observatory = openObservatory(node)
     descriptors.areExhausted = true
-    onTestFinished(() => void (descriptors.areExhausted = false))
+    onTestFinished(() => {
+      descriptors.areExhausted = false
+    })
     clock.advance(60_000)
     expect(errors).toEqual([])
   })
@@ -143,7 +145,7 @@ describe('the log', () => {
   it('shows the causes of an error', () => {
     const write = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
     onTestFinished(() => write.mockRestore())
-    const cause = new AggregateError([new Error('refused on IPv4'), new Error('refused on IPv6')])
+    const cause = new AggregateError([new Error('refused on IPv4'), new Error('refused on IPv6')], 'no route')
     stderrLogger.error({ err: new TypeError('fetch failed', { cause }) }, 'a job failed')
     expect(write.mock.calls[0]?.[0]).toMatch(/fetch failed.*refused on IPv4.*refused on IPv6/s)
   })

@@ -3,6 +3,7 @@ import { errorOrigin } from '../../base/error-origin.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import { setLatest } from '../../base/maps.ts'
+import { isUnexpected } from '../../base/unexpected-errors.ts'
 import type { TypeRegistry } from '../term/type-registry.ts'
 
 /** An error that keeps recurring is logged at doubling intervals, which leaves room in the log for rarer ones. */
@@ -84,15 +85,4 @@ export class ExceptionLog {
     }
     return this.#entriesThisMinute[level]++ < MAX_ENTRIES_PER_MINUTE
   }
-}
-
-/** Whether the error points to a bug or an outage. */
-export function isUnexpected(error: unknown): boolean {
-  // Connecting to a host with several addresses fails with one system error for each.
-  if (error instanceof AggregateError) return Array.isArray(error.errors) && error.errors.some(isSystemError)
-  return error instanceof TypeError || error instanceof ReferenceError || isSystemError(error)
-}
-
-function isSystemError(error: unknown): boolean {
-  return error instanceof Error && 'syscall' in error
 }

@@ -1,4 +1,4 @@
-import { CONDITION_DELAY_MS, CONDITION_TTL_MS, type Conditions } from '../../base/conditions.ts'
+import { type Conditions, timeoutTiming } from '../../base/conditions.ts'
 
 /** The kind of condition for a target whose calls time out. Clear it, with the target as its subject, on a reply. */
 export const TIMED_OUT_CALLS = 'timed-out-calls'
@@ -50,14 +50,4 @@ export function recordMissingProvider(conditions: Conditions, target: string, ti
     advice: 'Check the name, and that a connected node passes it to expose() or hostActors().',
     ...timeoutTiming(timeoutMs),
   })
-}
-
-/**
- * The problem began when the call was made, but a single long timeout must not report it. A caller that retries
- * sequentially cannot fail more often than once per timeout.
- */
-export function timeoutTiming(waitedMs: number): { age: number; after: number; ttl: number } {
-  // A wait that is derived from a deadline can be slightly negative after rounding.
-  const timeoutMs = Math.max(0, waitedMs)
-  return { age: timeoutMs, after: timeoutMs + CONDITION_DELAY_MS, ttl: timeoutMs + CONDITION_TTL_MS / 2 }
 }

@@ -1,7 +1,6 @@
-import type { Conditions } from '../../base/conditions.ts'
+import { type Conditions, timeoutTiming } from '../../base/conditions.ts'
 import { duration, rejectUnknownOptions } from '../../base/options.ts'
 import { deferred, WAIT_OPTIONS } from '../../base/wait.ts'
-import { timeoutTiming } from '../../erlang/process/timed-out-calls.ts'
 import { checkDurability } from '../values/write-options.ts'
 import type { HoldOptions, LockHandle, Roles } from './roles.ts'
 

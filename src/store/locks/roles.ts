@@ -8,12 +8,12 @@ import { queueMicrotask } from '../../base/timers.ts'
 import {
   addAbortCallback,
   deferred,
+  isTimeoutReason,
   pause,
   removeAbortCallback,
   until,
   type WaitOptions,
   withTimeout,
-  isTimeoutReason,
 } from '../../base/wait.ts'
 import type { Change, Durability, SubmitOptions } from '../engine/engine.ts'
 import { ROLE_PREFIX, STARTUP_GRACE_MS, startupKey } from '../engine/role-rules.ts'

@@ -1,5 +1,5 @@
 import { FailureStreak } from '../../base/failure-streak.ts'
-import { isUnexpected } from '../../erlang/peers/exception-log.ts'
+import { isUnexpected } from '../../base/unexpected-errors.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 
