@@ -3,6 +3,7 @@ import { OptionError, TsunagiError } from '../base/errors.ts'
 import { checkNodeName } from '../base/node-name.ts'
 import { instance, integer, oneOf, rejectUnknownOptions, string } from '../base/options.ts'
 import { print, type Term } from '../erlang/term/index.ts'
+import { maskRedacted } from '../erlang/term/redaction.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { Subscription } from '../pubsub/subscription.ts'
 import { beamNames, beamSupervisors } from './beam-node.ts'
@@ -122,7 +123,7 @@ export class RequestRouter {
         if (++shown > MAX_TAIL_RATE) return void skipped++
 
         // Print more than the limit, so that truncation can be detected.
-        const text = print(message, { length: 2 * MAX_MESSAGE_LENGTH })
+        const text = print(maskRedacted(message), { length: 2 * MAX_MESSAGE_LENGTH })
         listener({
           at: times.now,
           topic: truncate(info.topic, 300),

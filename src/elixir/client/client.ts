@@ -90,7 +90,7 @@ export function createClient<Client extends object = UntypedClient>(
     try {
       return decodeResult(await rpc(moduleAtom, clause.name, args, idempotent.includes(method)), clause.result, called)
     } catch (error) {
-      // The RpcError is not kept as the cause, because its message prints the raw exception with its redacted fields.
+      // The RpcError is not kept as the cause, because its message prints the terms in the exception, such as arguments.
       const isRaised = error instanceof RpcError && error.code === 'ERR_RPC_EXCEPTION' && error.class === 'error'
       throw isRaised ? raisedError(error.reason, error.stacktrace, called, decode) : error
     }

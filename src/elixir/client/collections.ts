@@ -5,7 +5,7 @@ import { isMap, isPlainObject } from '../../erlang/term/type-guards.ts'
 import { needsDefaults } from './defaults.ts'
 import { findOrigin, remember, structName } from './origin.ts'
 import { field, isBareMap, present, structModule, structTerm } from './terms.ts'
-import { type Decode, defineType, type Part, type Type, term } from './type.ts'
+import { canDecode, type Decode, defineType, type Part, type Type, term } from './type.ts'
 
 /** An array from JavaScript, as opposed to a raw tuple. */
 export function isArray(value: unknown): value is readonly unknown[] {
@@ -29,6 +29,7 @@ export function list(item: Type = term): Type {
     accepts: isArray,
     fields: () => item.fields?.(),
     matches: (received) => isList(received) && (received.length === 0 || item.matches(received[0])),
+    tolerates: (received) => isList(received) && (item.tolerates?.(received[0]) ?? false),
     parts: (received) => (isList(received) ? received.map((element): Part => ['[]', element, item]) : undefined),
     encode(value, encoding, original) {
       const before = isList(original) ? original.map(present) : []
@@ -53,6 +54,8 @@ export function tuple(...items: readonly Type[]): Type {
     accepts: (value) => isArray(value) && fits(value.length),
     matches: (received) =>
       isTuple(received) && fits(received.length) && items.every((item, i) => item.matches(received[i])),
+    tolerates: (received) =>
+      isTuple(received) && fits(received.length) && items.every((item, i) => canDecode(item, received[i])),
     parts: (received) =>
       isTuple(received) && fits(received.length)
         ? items.map((item, i): Part => [`[${i}]`, received[i], item])

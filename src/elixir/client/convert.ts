@@ -16,7 +16,7 @@ import { json } from './params.ts'
 import { prefixedModule } from './record-meta.ts'
 import { atom, number, string } from './scalars.ts'
 import { field, structModule } from './terms.ts'
-import { term as anyTerm, type Decode, type Encoding, type Type } from './type.ts'
+import { term as anyTerm, canDecode, type Decode, type Encoding, type Type } from './type.ts'
 import { result } from './unions.ts'
 import { uri } from './uri.ts'
 
@@ -81,7 +81,7 @@ export const decode: Decode = createDecode()
 /** Creates a {@link decode} that calls `onSuspect` whenever a term may not fit its type. */
 export function createDecode(onSuspect?: () => void): Decode {
   const convert = (term: Term, type?: Type): unknown => {
-    if (type?.matches(term)) return type.decode(term, convert)
+    if (type !== undefined && canDecode(type, term)) return type.decode(term, convert)
     if (type !== undefined) onSuspect?.()
     const inferred = inferFromTerm(term)
     return inferred === undefined ? term : inferred.decode(term, convert)

@@ -1,5 +1,5 @@
 import { atom } from '../../erlang/term/atom.ts'
-import type { Term } from '../../erlang/term/term.ts'
+import { Float, type Term } from '../../erlang/term/term.ts'
 import { field, isInteger, structModule, structTerm } from './terms.ts'
 import { defineType, type Type } from './type.ts'
 
@@ -34,6 +34,8 @@ function formatUnsigned(coef: Term, exp: number): string {
   return `${digits.slice(0, exp)}.${digits.slice(exp)}`
 }
 
+const isNumber = (term: Term): boolean => typeof term === 'bigint' || Number.isFinite(term) || term instanceof Float
+
 /** `Decimal.t()`: a string such as `'10.50'`, which keeps every digit. */
 export const decimal: Type = defineType<string, Term>({
   expected: "a string such as '10.50'",
@@ -43,7 +45,13 @@ export const decimal: Type = defineType<string, Term>({
     const coef = field(term, 'coef')
     return (isInteger(coef) || coef === NAN || coef === INFINITY) && Number.isInteger(field(term, 'exp'))
   },
+  // Ecto accepts a number for a decimal column, as in `default: 0`, and returns it from a write unchanged.
+  tolerates: isNumber,
   encode: (value) => structTerm('Elixir.Decimal', { ...parse(value) }),
-  decode: (term) =>
-    (field(term, 'sign') === -1 ? '-' : '') + formatUnsigned(field(term, 'coef'), field(term, 'exp') as number),
+  decode(term) {
+    const { sign, coef, exp } = isNumber(term)
+      ? (parse(String(term instanceof Float ? term.value : term)) as Parts)
+      : { sign: field(term, 'sign'), coef: field(term, 'coef'), exp: field(term, 'exp') as number }
+    return (sign === -1 ? '-' : '') + formatUnsigned(coef, exp)
+  },
 })

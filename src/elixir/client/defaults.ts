@@ -4,6 +4,7 @@ import { getOrAdd } from '../../base/maps.ts'
 import { warnOnce } from '../../base/options.ts'
 import { atom } from '../../erlang/term/atom.ts'
 import { EncodeError } from '../../erlang/term/errors.ts'
+import { redactedFields } from '../../erlang/term/redaction.ts'
 import { entries, type MapLike, type Term } from '../../erlang/term/term.ts'
 import { isMap } from '../../erlang/term/type-guards.ts'
 import { moduleAlias } from './names.ts'
@@ -11,12 +12,6 @@ import { type CallElixir, type MetaFields, putMeta, rejectLostPrefixes } from '.
 import { isNotLoaded, structModule } from './terms.ts'
 
 type Struct = Map<Term, Term>
-
-/**
- * The redacted fields of each module. They are global, because a struct can also arrive where no type was declared,
- * such as in the result of a function without a spec, or inside an exception.
- */
-export const redactedFields: Map<string, Set<string>> = new Map()
 
 const builtInJavaScript = new WeakMap<object, MetaFields | undefined>()
 

@@ -6,7 +6,7 @@ import { isBytes } from '../../erlang/term/type-guards.ts'
 import { createDecode, decode } from './convert.ts'
 import { moduleAlias } from './names.ts'
 import { isInteger, structModule } from './terms.ts'
-import type { Type } from './type.ts'
+import { canDecode, type Type } from './type.ts'
 
 /** A place where a term does not fit its type. */
 export interface Mismatch {
@@ -51,7 +51,7 @@ export function findMismatch(term: Term, type: Type): Mismatch | undefined {
   }
 
   const members = type.members?.()
-  if (members === undefined && type.matches(term) && (type.fits?.(term) ?? true)) return undefined
+  if (members === undefined && canDecode(type, term) && (type.fits?.(term) ?? true)) return undefined
   let closest: Mismatch | undefined
   for (const member of members ?? []) {
     const found = findMismatch(term, member)

@@ -30,6 +30,12 @@ export function propertyAlias(property: string): string {
   return property.replace(/_(?=\d)/g, '')
 }
 
+/** Maps `includeDeleted` to `includeDeleted?`, unless both are options. */
+export function optionAliases(properties: readonly string[]): Map<string, string> {
+  const predicates = properties.filter((it) => it.endsWith('?') && !properties.includes(it.slice(0, -1)))
+  return new Map(predicates.map((it) => [it.slice(0, -1), it]))
+}
+
 /** The Elixir key for a property or its alias. `names` is the result of {@link propertyNames}. */
 export function keyFor(property: string, names: ReadonlyMap<string, string>): string {
   return (

@@ -1,16 +1,26 @@
 // Structs, keyword lists and maps with atom keys. All three are objects with camelCase properties.
 import { getOrAdd } from '../../base/maps.ts'
 import { atom, atomName } from '../../erlang/term/atom.ts'
+import { redactedFields } from '../../erlang/term/redaction.ts'
 import { isList, isTuple, type Term, type Tuple, tuple } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { definedEntries, isBareObject } from './collections.ts'
-import { needsDefaults, redactedFields } from './defaults.ts'
-import { keyFor, moduleAlias, moduleAtomText, propertyNames, toCamelCase } from './names.ts'
+import { needsDefaults } from './defaults.ts'
+import { keyFor, moduleAlias, moduleAtomText, optionAliases, propertyNames, toCamelCase } from './names.ts'
 import { findOrigin, remember, rememberStruct, structName } from './origin.ts'
 import { copiedMeta, prefixedModule } from './record-meta.ts'
 import { integer } from './scalars.ts'
 import { atomFields, atomMap, isBareMap, isNotLoaded, present, structModule } from './terms.ts'
-import { term as anyTerm, type Decode, defineType, type Encoding, type Fields, type Part, type Type } from './type.ts'
+import {
+  term as anyTerm,
+  canDecode,
+  type Decode,
+  defineType,
+  type Encoding,
+  type Fields,
+  type Part,
+  type Type,
+} from './type.ts'
 
 /** Converts the fields of one object type. */
 class FieldConverter {
@@ -30,6 +40,10 @@ class FieldConverter {
   /** Whether each field that has a declared type matches it. */
   matches(fields: ReadonlyMap<string, Term>): boolean {
     return [...this.#types].every(([key, type]) => !fields.has(key) || type.matches(fields.get(key)))
+  }
+
+  tolerates(fields: ReadonlyMap<string, Term>): boolean {
+    return [...this.#types].every(([key, type]) => !fields.has(key) || canDecode(type, fields.get(key)))
   }
 
   parts(fields: ReadonlyMap<string, Term>): Part[] {
@@ -76,6 +90,9 @@ function missingParts(keys: readonly string[], fields: ReadonlyMap<string, Term>
 
 const PRESENT: Type = { ...anyTerm, expected: 'present' }
 
+/** The structs that are not converted to an object with their fields. */
+const NOT_OBJECTS = /^Elixir\.(Date|DateTime|Decimal|Ecto\.Changeset|MapSet|NaiveDateTime|Time|URI)$/
+
 const NO_FIELDS: ReadonlyMap<string, Term> = new Map()
 
 /**
@@ -92,9 +109,14 @@ export function object(fields?: Fields, rest?: Type): Type {
       const received = isBareMap(term) ? atomFields(term) : undefined
       return received !== undefined && converter.matches(received)
     },
+    tolerates(term) {
+      const received = isBareMap(term) ? atomFields(term) : undefined
+      return received !== undefined && converter.tolerates(received)
+    },
     parts(term) {
       // A struct fits a type such as `%{id: integer}`, and is converted by its form.
-      const received = atomFields(term)
+      const lacksFields = Object.keys(fields ?? {}).length > 0 && NOT_OBJECTS.test(structModule(term) ?? '')
+      const received = lacksFields ? undefined : atomFields(term)
       return received && converter.parts(received)
     },
     encode(value, encoding, original) {
@@ -143,6 +165,7 @@ function keywordFields(pairs: readonly Tuple[]): Map<string, Term> {
  */
 export function keyword(fields?: Fields, rest?: Type): Type {
   const converter = new FieldConverter(fields, rest)
+  const aliases = optionAliases([...propertyNames(Object.keys(fields ?? {})).keys()])
   const type: Type = defineType<object, readonly Tuple[]>({
     expected: 'an object',
     accepts: isBareObject,
@@ -150,7 +173,14 @@ export function keyword(fields?: Fields, rest?: Type): Type {
     parts: (term) => (isKeywordList(term) ? converter.parts(keywordFields(term)) : undefined),
     encode(value, encoding, original) {
       const before = isKeywordList(original) ? original : []
-      const pending = converter.encode(definedEntries(value), encoding, keywordFields(before))
+      const options = definedEntries(value).map(([name, item]): [string, unknown] => {
+        const declared = aliases.get(name)
+        return [
+          declared === undefined || (value as Record<string, unknown>)[declared] !== undefined ? name : declared,
+          item,
+        ]
+      })
+      const pending = converter.encode(options, encoding, keywordFields(before))
       const keys = new Set(pending.keys())
 
       // Received pairs keep their order, and repeated keys, which the object does not show, are kept too.

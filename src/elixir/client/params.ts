@@ -34,12 +34,14 @@ export type PropertyAlias<Key extends string> = Key extends `${infer Head}_${inf
 
 /**
  * The params for a changeset of an Ecto schema: its fields, and keys such as `passwordConfirmation` for
- * `validate_confirmation/3`. Use a `Map` to send other keys.
+ * `validate_confirmation/3`. Use a `Map` to send other keys. `Casts` has the further values that some fields accept,
+ * such as a number for a decimal.
  */
-export type Params<Schema> =
+export type Params<Schema, Casts = unknown> =
   | {
       readonly [Key in keyof Schema as Key | PropertyAlias<Key & string> | `${Key & string}Confirmation`]?:
         | ParamValue<Schema[Key]>
+        | (Key extends keyof Casts ? Casts[Key] : never)
         | null
         | undefined
     }

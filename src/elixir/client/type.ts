@@ -11,6 +11,8 @@ export interface Type {
   accepts(value: unknown): boolean
   /** @internal Whether a term is of the right kind. */
   matches(term: Term): boolean
+  /** @internal Whether `decode` can convert a term that does not match. In a union, a member that matches wins. */
+  tolerates?(term: Term): boolean
   /** @internal Whether a term that matches also fits the TypeScript type. Default: it does. */
   fits?(term: Term): boolean
   /** @internal The contents of a collection with their types. Undefined if the term is not this kind of collection. */
@@ -60,6 +62,7 @@ export function defineType<Value, Form extends Term>(type: {
   readonly expected: string
   accepts(value: unknown): boolean
   matches(term: Term): boolean
+  tolerates?(term: Term): boolean
   fits?(term: Term): boolean
   parts?(term: Term): readonly Part[] | undefined
   encode(value: Value, encoding: Encoding, original: Term): Term
@@ -67,6 +70,11 @@ export function defineType<Value, Form extends Term>(type: {
   fields?(): Fields | undefined
 }): Type {
   return type
+}
+
+/** Whether a type's `decode` can convert a term. */
+export function canDecode(type: Type, term: Term): boolean {
+  return type.matches(term) || (type.tolerates?.(term) ?? false)
 }
 
 /** Any term. It is converted according to its own form. */

@@ -6,7 +6,7 @@ import { tuple } from './collections.ts'
 import { findOrigin, remember } from './origin.ts'
 import { literal } from './scalars.ts'
 import { present } from './terms.ts'
-import { defineType, type Type, term } from './type.ts'
+import { canDecode, defineType, type Type, term } from './type.ts'
 
 /** `{:ok, value}`. For a bare `:ok`, the value is `undefined`. */
 export interface Ok<Value = undefined> {
@@ -32,6 +32,7 @@ export function union(...members: readonly Type[]): Type {
     accepts: (value) => members.some((member) => member.accepts(value)),
     fields: () => members.map((member) => member.fields?.()).find((fields) => fields !== undefined),
     matches: (received) => members.some((member) => member.matches(received)),
+    tolerates: (received) => members.some((member) => member.tolerates?.(received)),
     members: () => members,
     encode(value, encoding, original) {
       const candidates = members.filter((member) => member.accepts(value))
@@ -42,7 +43,7 @@ export function union(...members: readonly Type[]): Type {
     decode: (received, decode) =>
       decode(
         received,
-        members.find((member) => member.matches(received)),
+        members.find((member) => member.matches(received)) ?? members.find((member) => member.tolerates?.(received)),
       ),
   }
 }
@@ -66,6 +67,7 @@ export function lazy(define: () => Type): Type {
     accepts: (value) => type().accepts(value),
     fields: () => type().fields?.(),
     matches: (received) => type().matches(received),
+    tolerates: (received) => type().tolerates?.(received) ?? false,
     members: () => [type()],
     encode: (value, encoding, original) => type().encode(value, encoding, original),
     decode: (received, decode) => type().decode(received, decode),
@@ -92,6 +94,10 @@ function variant(name: 'ok' | 'error', property: 'value' | 'error', items: reado
       if (items.length === 0) return received === tag
       const inner = unwrap(received)
       return inner !== undefined && content.matches(inner)
+    },
+    tolerates(received) {
+      const inner = items.length === 0 ? undefined : unwrap(received)
+      return inner !== undefined && canDecode(content, inner)
     },
     parts(received) {
       const inner = items.length === 0 ? undefined : unwrap(received)

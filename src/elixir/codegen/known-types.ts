@@ -9,13 +9,16 @@ function scalars(names: Partial<Record<ScalarName, string>>): [string, Build][] 
   )
 }
 
+const BITSTRING: Shape = { kind: 'scalar', name: 'binary', form: 'bitstring' }
+const NAME: Shape = { kind: 'scalar', name: 'atom', form: 'name' }
+
 const keyword: Build = ([value = TERM]) => ({ kind: 'keyword', fields: [], rest: value })
 
 /** Built-in types without parts. Those that are missing, such as records, are treated as `term()`. */
 export const BUILT_IN_TYPES: ReadonlyMap<string, Build> = new Map([
   ...scalars({
-    atom: 'atom module node',
-    binary: 'binary nonempty_binary bitstring nonempty_bitstring',
+    atom: 'atom',
+    binary: 'binary nonempty_binary',
     boolean: 'boolean bool',
     charlist: 'string nonempty_string',
     float: 'float',
@@ -28,8 +31,12 @@ export const BUILT_IN_TYPES: ReadonlyMap<string, Build> = new Map([
     port: 'port',
     reference: 'reference',
   }),
+  ['bitstring', () => BITSTRING],
+  ['nonempty_bitstring', () => BITSTRING],
+  ['module', () => NAME],
+  ['node', () => NAME],
   ['identifier', () => union([scalar('pid'), scalar('port'), scalar('reference')])],
-  ['mfa', () => ({ kind: 'tuple', items: [scalar('atom'), scalar('atom'), scalar('integer')] })],
+  ['mfa', () => ({ kind: 'tuple', items: [NAME, NAME, scalar('integer')] })],
   ['nil', () => ({ kind: 'list', items: [scalar('never')] })],
   ['timeout', () => union([scalar('integer'), { kind: 'literal', atom: 'infinity' }])],
 ])

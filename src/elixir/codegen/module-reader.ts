@@ -7,7 +7,7 @@ import { callsOf } from './default-arguments.ts'
 import type { ClauseForm } from './forms.ts'
 import { defaultOf, nameFromPatterns, parameterName, splitHead } from './heads.ts'
 import { findContradictions } from './inference/contradictions.ts'
-import { inferClauses } from './inference/infer.ts'
+import { amendResult, inferClauses } from './inference/infer.ts'
 import { ValueTypes } from './inference/value-types.ts'
 import { mapInOrder } from './inference/values.ts'
 import { type DocEntry, Introspection, type RemoteCall } from './introspection.ts'
@@ -89,7 +89,8 @@ async function readModule(module: string, types: ValueTypes): Promise<ModuleApi>
       infer ? await inferClauses(types, module, name, defaults, callees) : [UNTYPED]
     const code = infer && clauses === undefined ? (await introspection.definitions(module)).get(id) : undefined
     const signatures = await readSignatures(clauses, arity, doc, reader, inferred, code)
-    getOrAdd(functions, name, () => []).push(...signatures)
+    const amend = async (it: Signature) => ({ ...it, result: await amendResult(types, module, name, arity, it.result) })
+    getOrAdd(functions, name, () => []).push(...(infer && clauses ? await mapInOrder(signatures, amend) : signatures))
     lacksSpecs ||= clauses === undefined
     if (clauses === undefined && signatures.every(({ result }) => isScalar(result, 'term'))) {
       unspecified.push(id)

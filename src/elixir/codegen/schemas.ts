@@ -62,6 +62,12 @@ async function readColumn(type: Term, readModuleType: ReadModuleType, missing: S
   return union(items(field(params, 'mappings')).map((pair) => ({ kind: 'literal', atom: text(items(pair)[0]) })))
 }
 
+/** The modules that Ecto provides cast little besides their loaded form. */
+function isCustomType(type: Term): boolean {
+  if (!isTuple(type)) return /^Elixir\.(?!Ecto\.(Embedded|Enum|UUID)$)/.test(text(type))
+  return isCustomType(text(type[0]) === 'parameterized' && type.length === 2 ? items(type[1])[0] : type[1])
+}
+
 /**
  * The redacted fields of every schema on the node, because any of them can turn up in an exception or an `unknown`
  * result. Ecto implements `Inspect` for such a schema, which finds it without loading every module.
@@ -120,12 +126,20 @@ export async function readSchemaFields(
   ] as const) {
     for (const name of await names(list)) {
       const missing = declared.get(name)?.hasNullableItems === false ? scalar('never') : NIL
-      const column = await readColumn(await introspection.schema(module, question, name), readModuleType, missing)
+      const type = await introspection.schema(module, question, name)
+      const column = await readColumn(type, readModuleType, missing)
       const shape = await refine(column, declared.get(name))
       const isNullable = declared.get(name)?.isNullable ?? !isNeverNil(name, column)
       // A redacted property is not enumerable, so a spread drops it.
       const isRedacted = redacted.includes(name)
-      fields.push({ name, shape: isNullable ? union([shape, NIL]) : shape, isOptional: isRedacted, isRedacted })
+      fields.push({
+        name,
+        shape: isNullable ? union([shape, NIL]) : shape,
+        isOptional: isRedacted,
+        isRedacted,
+        isDeclared: declared.has(name),
+        isCustom: isCustomType(type),
+      })
     }
   }
 

@@ -39,10 +39,15 @@ export interface Field {
   readonly shape: Shape
   readonly isOptional: boolean
   readonly isRedacted?: boolean
+  /** Whether the schema's `@type t` says more about the field than `term()`. */
+  readonly isDeclared?: boolean
+  /** Whether the field has a custom Ecto type, whose `cast/1` may accept anything. */
+  readonly isCustom?: boolean
 }
 
 export type Shape =
-  | { readonly kind: 'scalar'; readonly name: ScalarName }
+  /** `form` changes only the TypeScript type: a `name` is an atom other than nil or a boolean, such as a module. */
+  | { readonly kind: 'scalar'; readonly name: ScalarName; readonly form?: 'name' | 'bitstring' }
   | { readonly kind: 'dateTime' | 'naiveDateTime' | 'time'; readonly precision?: Precision }
   /** An atom, by its text. */
   | { readonly kind: 'literal'; readonly atom: string }

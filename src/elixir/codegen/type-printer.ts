@@ -1,7 +1,16 @@
 // Prints a shape as a TypeScript type.
-import { propertyAlias, propertyNames } from '../client/names.ts'
+import { optionAliases, propertyAlias, propertyNames } from '../client/names.ts'
 import { alternatives, block, type Code, flat, group, propertyKey, quote, withoutDuplicates } from './layout.ts'
-import { type Declaration, type Field, isScalar, type ScalarName, type Shape } from './shape.ts'
+import {
+  type Declaration,
+  type Field,
+  isScalar,
+  type ScalarName,
+  type Shape,
+  scalar,
+  TERM,
+  unionMembers,
+} from './shape.ts'
 
 export interface TypeContext {
   readonly names: ReadonlyMap<Declaration, string>
@@ -15,7 +24,7 @@ export interface TypeContext {
 
 /** The members of the union for each scalar. */
 const SCALAR_TYPES: Readonly<Record<ScalarName, string>> = {
-  atom: 'string',
+  atom: 'string | boolean | null',
   bigInteger: 'number | bigint',
   binary: 'string | Uint8Array',
   boolean: 'boolean',
@@ -76,6 +85,8 @@ function printAlternatives(shape: Shape, context: TypeContext): Code[] {
   switch (shape.kind) {
     case 'scalar':
       if (shape.name === 'exception' && isArgument) return ['Error']
+      if (shape.form === 'name') return ['string']
+      if (shape.form === 'bitstring' && !isArgument) return ['unknown']
       return SCALAR_TYPES[shape.name].split(' | ').map((name) => generic(name, []))
     case 'dateTime':
       return ['Date']
@@ -109,9 +120,8 @@ function printAlternatives(shape: Shape, context: TypeContext): Code[] {
       return [group('{', [[head, printType(value, context)]], '}', ';')]
     }
     case 'params':
-      if (shape.items.length === 0) return [isArgument ? 'object' : 'Record<string, unknown>']
-      context.imports.add('Params')
-      return [group('Params<', [shape.items.map((item, i) => [i > 0 ? ' & ' : '', printType(item, context)])], '>')]
+      // A map is converted by its form, which can give a `Map`, or a string for a struct such as `Date`.
+      return [shape.items.length > 0 ? printParams(shape.items, context) : isArgument ? 'object' : 'unknown']
     case 'ok':
     case 'error':
       return [generic(shape.kind === 'ok' ? 'Ok' : 'Err', shape.items.length === 0 ? [] : [content(shape.items)])]
@@ -120,10 +130,30 @@ function printAlternatives(shape: Shape, context: TypeContext): Code[] {
     case 'object':
     case 'keyword':
     case 'struct': {
+      // This is `struct()`, which is converted by its form too.
+      if (shape.kind === 'object' && shape.fields.length === 0 && shape.rest && !isArgument) return ['unknown']
       const members = printFields(shape, context)
       return [members.length === 0 ? 'Record<string, never>' : group('{', members, '}', ';')]
     }
   }
+}
+
+/** @param items a schema, and an object with further keys */
+function printParams(items: readonly Shape[], context: TypeContext): Code {
+  const [schema] = items
+  const struct = schema?.kind === 'reference' ? schema.target.shape : undefined
+  const casts = (struct?.kind === 'struct' ? struct.fields : []).flatMap(({ name, shape, isCustom }): Field[] => {
+    if (!isCustom && !unionMembers(shape).some((it) => isScalar(it, 'decimal'))) return []
+    return [{ name, shape: isCustom ? TERM : scalar('number'), isOptional: false }]
+  })
+
+  context.imports.add('Params')
+  const fields = items.map((item, i) => [i > 0 ? ' & ' : '', printType(item, context)])
+  return group(
+    'Params<',
+    casts.length === 0 ? [fields] : [fields, printType({ kind: 'object', fields: casts }, context)],
+    '>',
+  )
 }
 
 function printAmended({ items, changes }: Extract<Shape, { kind: 'amended' }>, context: TypeContext): Code {
@@ -170,6 +200,7 @@ type ObjectShape = Extract<Shape, { readonly fields: readonly Field[] }>
 
 function printFields(shape: ObjectShape, context: TypeContext): Code[] {
   const names = [...propertyNames(shape.fields.map(({ name }) => name)).keys()]
+  const aliases = shape.kind === 'keyword' && context.position === 'argument' ? [...optionAliases(names)] : []
   const members = shape.fields.flatMap(({ shape: value, isOptional }, i): Code[] => {
     const codes = printMembers(value, context)
     // An option that is `undefined` is left out, which `exactOptionalPropertyTypes` only allows if the type says so.
@@ -179,7 +210,8 @@ function printFields(shape: ObjectShape, context: TypeContext): Code[] {
     const name = names[i] as string
     const hasAlias = isOptional && context.position === 'argument' && !names.includes(propertyAlias(name))
     const type = [isOptional ? '?: ' : ': ', codes.length === 1 ? codes : alternatives(codes)]
-    return (hasAlias ? [name, propertyAlias(name)] : [name]).map((it) => [propertyKey(it), type])
+    const others = aliases.flatMap(([alias, declared]) => (isOptional && declared === name ? [alias] : []))
+    return [name, ...(hasAlias ? [propertyAlias(name)] : []), ...others].map((it) => [propertyKey(it), type])
   })
 
   if (shape.kind === 'struct' || shape.rest === undefined) return members

@@ -59,6 +59,9 @@ function atomText(form: AbstractForm | undefined): string | undefined {
   return form?.kind === 'atom' ? form.name : undefined
 }
 
+const allowsNil = (form: AbstractForm): boolean =>
+  isAny(form) || atomText(form) === 'nil' || builtinArgs(form, 'atom') !== undefined
+
 /** `ok` for `{:ok, value}`. */
 function tupleTag(form: AbstractForm): string | undefined {
   const elements = builtinArgs(form, 'tuple') ?? []
@@ -139,7 +142,7 @@ export class TypeReader {
       const members = await this.#members(value, NO_VARIABLES)
       if (members.some(({ form }) => isAny(form))) continue
       declared.set(atomText(key) ?? '', {
-        isNullable: members.some(({ form }) => atomText(form) === 'nil'),
+        isNullable: members.some(({ form }) => allowsNil(form)),
         hasNullableItems: await this.#containsNil(members),
         isBigInteger: members.some(({ form }) => isBigInteger(form)),
         read: this.options.upgrade ? () => this.read(value) : undefined,
@@ -154,7 +157,7 @@ export class TypeReader {
       if (form.kind !== 'builtin' || !/^(list|nonempty_list|map|map_field_\w+)$/.test(form.name)) continue
       for (const part of form.args?.length ? form.args : [ANY]) {
         const members = await this.#members(part, scope)
-        if (members.some((it) => isAny(it.form) || atomText(it.form) === 'nil')) return true
+        if (members.some((it) => allowsNil(it.form))) return true
         if (form.name === 'map' && (await this.#containsNil(members))) return true
       }
     }
@@ -246,7 +249,9 @@ export class TypeReader {
       const shape = await this.read(value, scope)
       if (name === undefined) keys.push(await this.read(key, scope))
       if (name === undefined) values.push(shape)
-      else if (name !== '__struct__') fields.push({ name, shape, isOptional })
+      // A converted struct hides `__meta__`, which `Ecto.Schema.t()` declares.
+      else if (name !== '__struct__' && (name !== '__meta__' || module !== undefined))
+        fields.push({ name, shape, isOptional })
     }
 
     // The order of a struct's fields in its type depends on the OTP version.

@@ -1,6 +1,7 @@
 import { printableLines } from '../../base/terminal-text.ts'
 import { atom, isAtom, quoteAtom } from '../term/atom.ts'
 import { Verbatim } from '../term/printer.ts'
+import { maskRedacted } from '../term/redaction.ts'
 import { entries, isList, isMapLike, isTuple, type MapLike, print, type Term, type Tuple, tuple } from '../term/term.ts'
 
 /** Maximum length of the text in characters. A reason can contain large terms. */
@@ -49,7 +50,7 @@ const WRAPPERS: ReadonlySet<string> = new Set(['badrpc', 'erpc', 'shutdown', 'si
  */
 export function reasonText(reason: Term, stack: Term = []): string {
   // Exception messages come from a peer and can contain control characters.
-  const text = printableLines(explain(reason, stack, MAX_DEPTH))
+  const text = printableLines(explain(maskRedacted(reason), stack, MAX_DEPTH))
   return text.length > MAX_TEXT_LENGTH ? `${text.slice(0, MAX_TEXT_LENGTH - 1).toWellFormed()}…` : text
 }
 
@@ -157,5 +158,5 @@ function qualified(module: string, name: string): string {
 
 /** Formats a term for use in a sentence. */
 export function termText(term: Term): string {
-  return print(term, { length: MAX_TEXT_LENGTH })
+  return print(maskRedacted(term), { length: MAX_TEXT_LENGTH })
 }

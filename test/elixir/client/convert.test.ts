@@ -193,3 +193,15 @@ describe('the shorthands', () => {
     expect(equal(sent, values)).toBe(true)
   })
 })
+
+it('converts a number in a decimal column to a string, and sends it back unchanged', () => {
+  const type = t.struct('Purse', { balance: t.nullable(t.decimal) })
+  const term = new Map<Term, Term>([
+    [atom('__struct__'), atom('Elixir.Purse')],
+    [atom('balance'), 1.5],
+  ])
+
+  expect(fromElixir(term, type)).toMatchObject({ balance: '1.5' })
+  expect(toElixir(fromElixir(term, type), type)).toEqual(term)
+  expect(fromElixir(1, t.union(t.decimal, t.integer))).toBe(1)
+})

@@ -7,7 +7,7 @@ import {
   type Type,
   t,
 } from '../../../src/elixir/client/index.ts'
-import { raised } from '../../../src/erlang/kernel/rpc/outcome.ts'
+import { killedError, raised } from '../../../src/erlang/kernel/rpc/outcome.ts'
 import { setRecordMeta } from '../../../src/erlang/term/ecto-records.ts'
 import { atom, type Term, tuple } from '../../../src/erlang/term/index.ts'
 
@@ -158,4 +158,43 @@ describe('a struct without a redacted field', () => {
     await client.run(build(name))
     expect(warnings).toEqual(new Array(count).fill(expect.stringContaining('redacted fields (password_hash)')))
   })
+})
+
+describe('a redacted field', () => {
+  t.struct('Vault.Login', undefined, { redact: ['password_hash'] })
+  const target = { node: 'app@host', module: atom('m'), name: atom('run'), arity: 1 }
+  const login = { __struct__: atom('Elixir.Vault.Login'), email: 'ada', password_hash: 'hunter2' }
+  const changeset = {
+    __struct__: atom('Elixir.Ecto.Changeset'),
+    data: login,
+    changes: { password_hash: 'hunter2' },
+    params: new Map([['password', 'hunter2']]),
+  }
+
+  it.each<[string, Term]>([
+    ['a struct', login],
+    ['a Map', new Map(Object.entries(login).map(([key, value]) => [atom(key), value]))],
+    ['a crash', tuple(tuple(atom('badmatch'), [login]), [])],
+    ['a changeset', tuple(atom('invalid'), changeset)],
+  ])('is not in the message of an exit, a throw or a kill with %s', (_, reason) => {
+    const errors = [
+      raised(target, 'exit', reason, []),
+      raised(target, 'throw', reason, []),
+      killedError(target, reason),
+    ]
+    for (const error of errors) {
+      expect(error.message).toContain('ada')
+      expect(error.message).not.toContain('hunter2')
+      expect(error.reason).toBe(reason)
+    }
+  })
+})
+
+it('warns about a date where the type has its fields', async () => {
+  const warnings = collectWarnings()
+  const date = { __struct__: atom('Elixir.Date'), calendar: atom('Elixir.Calendar.ISO'), year: 2026, month: 1, day: 1 }
+  const { client } = clientOf(() => date, { run: t.spec('run', [], t.object({ year: t.integer }, t.term)) })
+
+  expect(await client.run()).toBe('2026-01-01')
+  expect(warnings).toEqual([expect.stringContaining('should be an object, but is a %Date{}')])
 })

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import { fromElixir, type Params, t, toElixir } from '../../../src/elixir/client/index.ts'
-import { parse, print } from '../../../src/erlang/term/index.ts'
+import { atom, parse, print, tuple } from '../../../src/erlang/term/index.ts'
 
 it('accepts both spellings of a key with a number, and prefers the exact one', () => {
   const fields = { address_line_1: t.string, line_2: t.string, line2: t.string }
@@ -24,4 +24,12 @@ it('keeps the spelling of atom keys in a map field, which the database will retu
 
   expect(value).toEqual({ user_id: [{ font_size: 1 }] })
   expect(print(toElixir(value, t.data))).toBe(print(term))
+})
+
+it('accepts an option without its question mark, unless that is another option', () => {
+  const sent = (options: object, ...keys: string[]) =>
+    toElixir(options, t.keyword(Object.fromEntries(keys.map((key) => [key, t.boolean])), t.term))
+
+  expect(sent({ withDeleted: true }, 'with_deleted?')).toEqual([tuple(atom('with_deleted?'), true)])
+  expect(sent({ all: true }, 'all?', 'all')).toEqual([tuple(atom('all'), true)])
 })

@@ -13,7 +13,7 @@ import { recordedApp } from '../client/recorded-app.ts'
 import { generate, signaturesIn } from '../client/support.ts'
 import { compile, top } from './compile.ts'
 
-const CONTEXTS = ['Logic', 'Queries', 'Writes']
+const CONTEXTS = ['Logic', 'Queries', 'Writes', 'Edges']
 const moduleOf = (context: string): string => `Elixir.MyApp.Shop.${context}`
 const sources = ['schemas', ...CONTEXTS].map((name) => `../../codegen/corpus/${name.toLowerCase()}.ex`)
 const call = recordedApp('corpus', sources)

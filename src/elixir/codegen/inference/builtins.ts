@@ -49,8 +49,18 @@ const COARSE_UNITS = new Set(['day', 'hour', 'minute', 'second', 'millisecond', 
 /** The modules whose functions copy bytes from their arguments into what their specs call a string. */
 const COPIES_BYTES = new Set(['Elixir.Enum', 'Elixir.String'])
 
-const holdsBytes = (value: Value): boolean =>
-  value.some((it) => (it.kind === 'list' ? holdsBytes(it.item) : isLeaf(it, 'bytes')))
+/** The functions whose results can exceed 2^53 although their arguments are small. */
+const GROWS = /^Elixir\.(Integer\.(pow|undigits)|Enum\.product(_by)?|Tuple\.product|Kernel\.\*\*)\//
+
+/** The functions whose results are as large as their arguments. */
+const KEEPS_SIZE = /^Elixir\.((Enum|Tuple)\.sum(_by)?|Integer\.(floor_div|gcd|mod))\//
+
+function holds(value: Value, name: ScalarName): boolean {
+  return value.some((it) => {
+    if (it.kind === 'list') return holds(it.item, name)
+    return it.kind === 'tuple' ? holds(it.items.flat(), name) : isLeaf(it, name)
+  })
+}
 
 /** Whether `to_string/1` gives valid UTF-8. It returns a binary unchanged. */
 function isPrintable(variant: Variant): boolean {
@@ -62,9 +72,11 @@ function isPrintable(variant: Variant): boolean {
 export function correctSpecified(module: string, id: string, args: readonly Value[], result: Value): Value {
   if (COUNTS_TIME.test(`${module}.${id}`))
     return args.at(-1)?.every((it) => it.kind === 'atom' && COARSE_UNITS.has(it.name)) ? result : leaf('bigInteger')
+  if (GROWS.test(`${module}.${id}`) || (KEEPS_SIZE.test(`${module}.${id}`) && holds(args.flat(), 'bigInteger')))
+    return join(result, leaf('bigInteger'))
   if (module === 'Elixir.String.Chars' && id === 'to_string/1')
     return args[0]?.every(isPrintable) ? result : leaf('binary')
-  if (!COPIES_BYTES.has(module) || !args.some(holdsBytes)) return result
+  if (!COPIES_BYTES.has(module) || !holds(args.flat(), 'bytes')) return result
   const widen = (it: Variant): Value =>
     it.kind === 'list' ? listOf(join(...it.item.map(widen))) : isLeaf(it, 'string') ? leaf('binary') : [it]
   return join(...result.map(widen))

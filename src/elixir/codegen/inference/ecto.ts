@@ -154,7 +154,7 @@ async function demandKeys(
   for (const [key, value] of pairs) {
     const column = only('atom', key)?.name
     const type = column && text(await introspection.schema(schema, 'type', column))
-    if (type === 'id' || type === 'integer') path.demand(value, join(leaf('integer'), leaf('string')))
+    if (type === 'id' || type === 'integer') path.demand(value, join(leaf('bigInteger'), leaf('string')))
     if (type === 'string' || type === 'binary_id') path.demand(value, leaf('string'))
   }
 }

@@ -1,6 +1,7 @@
 // An abstract interpreter: it runs a function on types instead of terms, and follows every branch and every call
 // within the function's application. Whatever it does not understand is unknown.
 import { moduleAlias } from '../../client/names.ts'
+import { isScalar } from '../shape.ts'
 import {
   arms,
   atomPairs,
@@ -17,7 +18,8 @@ import { callChangeset, callRepo, demandCast, hasTag, isRepoFunction, transactio
 import { demandSpecified, readOption } from './parameters.ts'
 import { Matcher } from './patterns.ts'
 import { buildQuery } from './queries.ts'
-import { CHANGESET } from './records.ts'
+import { CHANGESET, draftsIn } from './records.ts'
+import { amendValue, deviationsIn } from './specified-structs.ts'
 import { ArgumentUses } from './uses.ts'
 import type { ValueTypes } from './value-types.ts'
 import {
@@ -46,7 +48,11 @@ const MAX_STEPS = 5000
 /** Applications whose functions never roll back a transaction. */
 const PLAIN_LIBRARIES = new Set<string | undefined>(['decimal', 'ecto', 'elixir', 'logger', 'phoenix_pubsub'])
 
+const WRITES = /^(delete|insert|insert_or_update|update)!?$/
+
 const COMPARISONS = new Set(['==', '/=', '=:=', '=/='])
+
+const isFunction = (value: Value): boolean => value.some((it) => it.kind === 'leaf' && isScalar(it.shape, 'fun'))
 
 interface Outcome {
   readonly value: Value
@@ -76,6 +82,11 @@ export class Evaluator {
   readonly #casts = new Map<number, string | undefined>()
   /** The reasons with which the current transaction may have been rolled back. */
   #rollbacks: Value = []
+  /** The reasons with which a callback may roll back, whenever it is called. They affect results, but not parameters. */
+  #deferredRollbacks: Value = []
+  /** Whether a changeset has a `prepare_changes` callback that may roll back. */
+  #mayAbortWrites = false
+  #transactionDepth = 0
   #steps = 0
 
   constructor(types: ValueTypes, arity: number) {
@@ -139,8 +150,7 @@ export class Evaluator {
       case 'with':
         return await this.#with(code, path)
       case 'fn':
-        await this.#closure(code, path)
-        return leaf('fun')
+        return await this.#function(code, path)
       case 'local':
         return await this.#call(this.#module, name, args, path)
       case 'remote':
@@ -148,6 +158,7 @@ export class Evaluator {
       default:
         this.#matcher.inspectVariables(code, path)
         this.#rollbacks = UNKNOWN
+        if (form === '&') this.#deferredRollbacks = UNKNOWN
         return UNKNOWN
     }
   }
@@ -276,6 +287,15 @@ export class Evaluator {
     return this.#clauses(arms(code), args, path.fork())
   }
 
+  async #function(code: Expression, path: Path): Promise<Value> {
+    const outer = this.#rollbacks
+    this.#rollbacks = []
+    await this.#closure(code, path)
+    this.#deferredRollbacks = join(this.#deferredRollbacks, this.#rollbacks)
+    this.#rollbacks = join(outer, this.#rollbacks)
+    return leaf('fun')
+  }
+
   async #remote(subject: Expression, name: string, args: readonly Expression[], path: Path): Promise<Value> {
     const value = path.resolve(await this.#evaluate(subject, path))
     if (subject.form === 'atom') return await this.#call(subject.name, name, args, path)
@@ -321,18 +341,27 @@ export class Evaluator {
     const outer = this.#rollbacks
     this.#rollbacks = []
     const inner = path.fork()
+    this.#transactionDepth++
     const returned = await this.#clauses(arms(closure), UNKNOWN, inner)
+    this.#transactionDepth--
     // A rollback can skip the code that makes demands on the arguments.
     if (this.#rollbacks.length === 0) path.args = inner.args
-    const result = transactionResult(name, returned, this.#rollbacks)
+    const result = transactionResult(name, returned, join(this.#rollbacks, this.#deferredRollbacks))
     this.#rollbacks = join(outer, atoms('rollback'))
     return result
   }
 
   async #repo(name: string, args: readonly Value[], path: Path): Promise<Value | undefined> {
-    if (name !== 'rollback' || args.length !== 1) return await callRepo(name, args, path, this.#types)
-    this.#rollbacks = join(this.#rollbacks, args[0] ?? UNKNOWN)
-    return []
+    if (name === 'rollback' && args.length === 1) {
+      this.#rollbacks = join(this.#rollbacks, args[0] ?? UNKNOWN)
+      return []
+    }
+
+    const result = await callRepo(name, args, path, this.#types)
+    if (result === undefined || !WRITES.test(name) || draftsIn(args[0], path) !== undefined) return result
+    // A changeset of unknown origin can have `prepare_changes` callbacks.
+    if (this.#transactionDepth > 0) this.#deferredRollbacks = UNKNOWN
+    return this.#mayAbortWrites ? join(result, tupleOf(atoms('error'), UNKNOWN)) : result
   }
 
   async #library(module: string, name: string, args: readonly Value[], path: Path): Promise<Value | undefined> {
@@ -344,6 +373,8 @@ export class Evaluator {
 
     const key = only('atom', args[1])?.name
     if (name === 'validate_acceptance' && key !== undefined) this.extraParams.add(key)
+    if (name === 'prepare_changes')
+      this.#mayAbortWrites ||= this.#deferredRollbacks.length > 0 || !isFunction(args[1] ?? UNKNOWN)
     if (name === 'cast') {
       const schema = await demandCast(this.#module, args, path, this.#types)
       const index = only('argument', args[1])?.index ?? -1
@@ -354,6 +385,12 @@ export class Evaluator {
     return callChangeset(name, args, path)
   }
 
+  /** Whether a transaction gives a library a function that was not evaluated, such as one of its own arguments. */
+  async #passesCallback(module: string, id: string, args: readonly Value[]): Promise<boolean> {
+    const parameters = this.#transactionDepth > 0 ? await this.#types.parameters(module, id) : undefined
+    return parameters?.some((type, i) => isFunction(type) && !isFunction(args[i] ?? UNKNOWN)) ?? false
+  }
+
   async #follow(module: string, id: string, args: readonly Value[], path: Path, isRepo: boolean): Promise<Value> {
     const { introspection } = this.#types
     const application = await introspection.application(module)
@@ -362,6 +399,7 @@ export class Evaluator {
     if (result === undefined) {
       this.uses.read(args.flat())
       if (!PLAIN_LIBRARIES.has(application)) this.#rollbacks = UNKNOWN
+      else if (await this.#passesCallback(module, id, args)) this.#deferredRollbacks = UNKNOWN
     }
 
     if (this.#types.reader.options.upgrade) demandSpecified(args, await this.#types.parameters(module, id), path)
@@ -372,6 +410,8 @@ export class Evaluator {
     const specified = await this.#types.specified(module, id)
     if (specified === undefined && only('unknown', result)) this.untypedCallees.add(`${moduleAlias(module)}.${id}`)
     const resolved = args.map((arg) => path.resolve(arg))
-    return specified === undefined ? (result ?? UNKNOWN) : correctSpecified(module, id, resolved, specified)
+    if (specified === undefined) return result ?? UNKNOWN
+    const amended = result ? amendValue(specified, await deviationsIn(result, path, this.#types), path) : specified
+    return correctSpecified(module, id, resolved, amended)
   }
 }

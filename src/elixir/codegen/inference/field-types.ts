@@ -13,9 +13,9 @@ type Resolve = (value: Value) => Value
 /** The scalars whose values also fit other scalars once they are converted. */
 const WIDER_SCALARS = new Map([
   ['binary', ['bytes', 'iodata']],
-  ['float', ['number']],
-  ['integer', ['bigInteger', 'float', 'number']],
-  ['number', ['float']],
+  ['float', ['decimal', 'number']],
+  ['integer', ['bigInteger', 'decimal', 'float', 'number']],
+  ['number', ['decimal', 'float']],
   ['string', ['binary', 'bytes', 'chardata', 'iodata']],
 ])
 

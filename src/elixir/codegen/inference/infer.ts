@@ -1,8 +1,9 @@
 // Infers the types of a function that has no spec. A wrong type is worse than `unknown`, so a result covers every
 // branch, and a parameter gets a type only if the function raises for all other values.
-import { type ClauseShapes, identify, isScalar, type Shape, scalar, TERM } from '../shape.ts'
+import { type ClauseShapes, descendants, identify, isScalar, type Shape, scalar, TERM } from '../shape.ts'
 import { Evaluator } from './evaluator.ts'
 import { argumentShape } from './parameters.ts'
+import { amendShape, deviationsIn } from './specified-structs.ts'
 import { MAX_OPTIONS } from './uses.ts'
 import type { ValueTypes } from './value-types.ts'
 import { mapInOrder, only, Path, structOf, UNKNOWN, type Value } from './values.ts'
@@ -70,6 +71,20 @@ export async function inferResult(
 ): Promise<Value> {
   const { path, value } = await run(types, module, name, args)
   return path.resolve(value)
+}
+
+/** Widens the structs in a spec's result where the function's code does not return loaded rows. */
+export async function amendResult(
+  types: ValueTypes,
+  module: string,
+  name: string,
+  arity: number,
+  result: Shape,
+): Promise<Shape> {
+  const isNamed = descendants(result).some(({ kind }) => kind === 'reference')
+  if (!isNamed || !(await types.introspection.definitions(module)).has(`${name}/${arity}`)) return result
+  const { path, value } = await run(types, module, name, (await types.parameters(module, `${name}/${arity}`)) ?? [])
+  return amendShape(result, await deviationsIn(value ?? [], path, types), path)
 }
 
 async function toClause(

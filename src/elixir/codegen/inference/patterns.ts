@@ -13,7 +13,6 @@ import {
   listOf,
   mapInOrder,
   mayOverlap,
-  NIL_VALUE,
   type Path,
   structOf,
   tupleOf,
@@ -143,8 +142,8 @@ export class Matcher {
     }
     if (form === '%{}') return await this.#fields(pattern, variant, [variant], path)
     if (form === '%' && first.form === 'atom') {
-      // The compiler checks the fields of an argument. A struct from anywhere else may not have been saved.
-      const struct = structOf(first.name, {}, isArgument ? {} : { [ANY_FIELD]: NIL_VALUE })
+      // The compiler checks the fields of an argument. A struct from anywhere else can hold anything, as after `Map.put`.
+      const struct = structOf(first.name, {}, isArgument ? {} : { [ANY_FIELD]: UNKNOWN })
       return await this.#fields(second, variant, narrow(variant, struct).matched, path)
     }
     return { matched: narrow(variant, TESTS.get(form) ?? UNKNOWN).matched, rest: [variant] }

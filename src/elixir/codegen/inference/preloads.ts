@@ -18,7 +18,7 @@ export async function preloaded(
 ): Promise<InferredFields> {
   if (!(await introspection.isSchema(module))) return {}
   const anything = async (): Promise<InferredFields> =>
-    Object.fromEntries(items(await introspection.schema(module, 'associations')).map((it) => [text(it), UNKNOWN]))
+    Object.fromEntries((await preloadable(module, introspection)).map((name) => [name, UNKNOWN]))
 
   const found = await mapInOrder(preloads, async (variant): Promise<InferredFields> => {
     if (namesOnly([variant])) return {}
@@ -38,6 +38,21 @@ export async function preloaded(
     return { [name]: text(field(association, 'cardinality')) === 'many' ? listOf(record) : record }
   })
   return mergeFields(...found)
+}
+
+/** A schema's associations, and the embeds through which a preload can reach further ones. */
+async function preloadable(
+  module: string,
+  introspection: Introspection,
+  outer: readonly string[] = [],
+): Promise<string[]> {
+  if (outer.includes(module)) return []
+  const names = items(await introspection.schema(module, 'associations')).map(text)
+  for (const embed of items(await introspection.schema(module, 'embeds')).map(text)) {
+    const related = text(field(await introspection.schema(module, 'embed', embed), 'related'))
+    if ((await preloadable(related, introspection, [...outer, module])).length > 0) names.push(embed)
+  }
+  return names
 }
 
 /** Whether preloads consist of names alone, as in `[:maker, items: [:notes]]`. */

@@ -146,7 +146,7 @@ function joinedFields(
 }
 
 export async function rowOf(queryable: Value, types: ValueTypes): Promise<Value> {
-  const rows = await mapInOrder(queryable, async (variant) => {
+  const rows = await mapInOrder(queryable, async (variant): Promise<Value> => {
     const { joins, select, preloads = UNKNOWN, assocs = UNKNOWN, [PADDED]: padded } = queryFields(variant) ?? {}
     const found = await readSources(sourceSchema([variant]), only('list', joins)?.items, types)
     // Ecto loads a joined record whose columns are all null as nil.
@@ -160,9 +160,10 @@ export async function rowOf(queryable: Value, types: ValueTypes): Promise<Value>
     if (nameOf(select) === 'nil') return await recordOf(sources[0], types)
     // `take` lists the fields of `map(p, [:id])` and of partly loaded structs.
     const take = only('map', fieldOf(select, 'take'))
-    return take && Object.keys(take.fields).length === 0
-      ? await selected(fieldOf(select, 'expr'), sources, types)
-      : UNKNOWN
+    if (take && Object.keys(take.fields).length === 0) return await selected(fieldOf(select, 'expr'), sources, types)
+    return select === undefined || only('unknown', select)
+      ? UNKNOWN
+      : [{ kind: 'unknown', role: 'partial', schema: main?.schema }]
   })
   return join(...rows)
 }

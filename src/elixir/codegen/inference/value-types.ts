@@ -62,7 +62,7 @@ export function toValue(shape: Shape, depth = 0): Value {
   }
 }
 
-function structFields(shape: Shape | undefined): readonly Field[] {
+export function structFields(shape: Shape | undefined): readonly Field[] {
   const struct = shape?.kind === 'reference' ? shape.target.shape : undefined
   return struct?.kind === 'struct' ? struct.fields : []
 }

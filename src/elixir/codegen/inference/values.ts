@@ -8,8 +8,11 @@ export type InferredFields = Readonly<Record<string, Value>>
 export const ANY_FIELD = '*'
 
 export type Variant =
-  /** `role` records that `cast/4` has taken the value as its params, or as the data for a schema's fields. */
-  | { readonly kind: 'unknown'; readonly role?: 'params' | 'data'; readonly schema?: string | undefined }
+  /**
+   * `role` records that `cast/4` has taken the value as its params, or as the data for a schema's fields. `partial`
+   * means that the value may be a row of which a query selected only some fields.
+   */
+  | { readonly kind: 'unknown'; readonly role?: 'params' | 'data' | 'partial'; readonly schema?: string | undefined }
   /** An argument of the function that is being inferred. What is known about it depends on the {@link Path}. */
   | { readonly kind: 'argument'; readonly index: number }
   | { readonly kind: 'atom'; readonly name: string }
@@ -60,6 +63,8 @@ export function join(...values: Value[]): Value {
   const variants =
     all.length < 2 ? all : [...new Map(all.map((it) => [getOrAdd(identities, it, () => identify(it)), it])).values()]
   if (variants.length < 2) return variants
+  const partial = variants.find((it) => it.kind === 'unknown' && it.role === 'partial')
+  if (partial !== undefined) return [partial]
   return variants.length > MAX_VARIANTS || variants.some((it) => it.kind === 'unknown') ? UNKNOWN : variants
 }
 

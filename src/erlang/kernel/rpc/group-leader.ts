@@ -4,6 +4,7 @@ import type { NodeCore } from '../../peers/node-core.ts'
 import type { ServiceProcess } from '../../process/service-process.ts'
 import { atomName } from '../../term/atom.ts'
 import { atom, decode, encode, ImproperList, isTuple, Pid, print, type Term, tuple } from '../../term/index.ts'
+import { maskRedacted } from '../../term/redaction.ts'
 import { isList } from '../../term/term.ts'
 import { isDiscarded, writeLogEvent } from './log-event.ts'
 
@@ -166,7 +167,7 @@ export class GroupLeader {
   }
 
   async #format([, level, ...rest]: readonly Term[], peer: string): Promise<string> {
-    const [what, meta] = [rest.slice(0, -1), rest.at(-1)]
+    const [what, meta] = [rest.slice(0, -1).map(maskRedacted), rest.at(-1)]
     const isReport = what[0] instanceof Map || (isList(what[0]) && isTuple(what[0][0]))
     const msg = what.length === 2 ? tuple(...what) : tuple(atom(isReport ? 'report' : 'string'), what[0])
     const config = { template: [atom('msg')], single_line: false }

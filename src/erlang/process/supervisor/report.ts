@@ -1,5 +1,6 @@
 import { errorMessageWithName } from '../../../base/errors.ts'
 import type { Pid } from '../../term/identifiers.ts'
+import { maskRedacted } from '../../term/redaction.ts'
 import { print, type Term } from '../../term/term.ts'
 import { ExitError } from '../exit-reason.ts'
 import type { LocalProcess } from '../local-process.ts'
@@ -71,7 +72,7 @@ export class SupervisorLog {
 
 /** Formats the reason, including its stack trace. */
 function formatFullReason(reason: Term): string {
-  return print(reason, { length: 4000 })
+  return print(maskRedacted(reason), { length: 4000 })
 }
 
 function errorText(error: unknown): string {

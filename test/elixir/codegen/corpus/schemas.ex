@@ -89,6 +89,40 @@ defmodule MyApp.Shop.Coupon do
   end
 end
 
+defmodule MyApp.Shop.Level do
+  use Ecto.Type
+  @type t :: atom()
+
+  def type, do: :string
+  def cast(number) when is_integer(number), do: {:ok, number > 0}
+  def load(text), do: {:ok, String.to_existing_atom(text)}
+  def dump(level), do: {:ok, to_string(level)}
+end
+
+defmodule MyApp.Shop.Owner do
+  use Ecto.Schema
+
+  embedded_schema do
+    belongs_to :maker, MyApp.Shop.Maker
+  end
+end
+
+defmodule MyApp.Shop.Wallet do
+  use Ecto.Schema
+
+  @type t :: %__MODULE__{state: atom()}
+
+  schema "wallets" do
+    field :balance, :decimal, default: 0
+    field :rates, {:array, :decimal}, default: [1.5]
+    field :level, MyApp.Shop.Level
+    field :state, Ecto.Enum, values: [:open]
+    embeds_one :owner, MyApp.Shop.Owner
+    belongs_to :maker, MyApp.Shop.Maker
+    has_many :items, through: [:maker, :items]
+  end
+end
+
 # No function's type leads to this schema.
 defmodule MyApp.Vault.Secret do
   use Ecto.Schema
@@ -109,7 +143,10 @@ defmodule MyApp.Calls do
   alias MyApp.Repo
 
   @setup """
-  DROP TABLE IF EXISTS items, makers, notes, coupons;
+  DROP TABLE IF EXISTS items, makers, notes, coupons, wallets;
+  CREATE TABLE wallets (id serial PRIMARY KEY, balance numeric, rates numeric[], level text, state text, owner jsonb,
+    maker_id int);
+  INSERT INTO wallets (owner, maker_id) VALUES ('{"maker_id": 1}', 1);
   CREATE TABLE coupons (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), token uuid, codes text[], limits jsonb, maker_id int);
   INSERT INTO coupons (limits) VALUES ('{"a": null}');
   CREATE TABLE makers (id serial PRIMARY KEY, name text, code int, turnover bigint);

@@ -2,6 +2,7 @@ import { expect, it, vi } from 'vitest'
 import { stderrLogger } from '../../../../src/base/logger.ts'
 import { writeLogEvent } from '../../../../src/erlang/kernel/rpc/log-event.ts'
 import { atom, charlist, type Term, tuple } from '../../../../src/erlang/term/index.ts'
+import { redactedFields } from '../../../../src/erlang/term/redaction.ts'
 import { Cluster } from '../../../support/cluster.ts'
 
 const event = (text: string) => tuple(atom('log'), atom('error'), text, {})
@@ -58,4 +59,15 @@ it("a peer's debug events reach only an application's logger, and without color 
   await vi.waitUntil(() => write.mock.calls.join().includes('done'), { timeout: 20_000 })
   expect(write.mock.calls.join()).not.toContain('secret')
   await expect.poll(() => cluster.lines('debug', ': QUERY OK ["secret"]'), { timeout: 20_000 }).toHaveLength(1)
+})
+
+it("a peer's log event does not show redacted fields", async () => {
+  await using cluster = await Cluster.create()
+  const [a, b] = [await cluster.start('a'), await cluster.start('b')]
+  redactedFields.set('Elixir.Login', new Set(['password']))
+  const login = { __struct__: atom('Elixir.Login'), password: 'hunter2' }
+
+  a.send({ name: 'logger_proxy', node: b.name }, tuple(atom('log'), atom('error'), charlist('~p'), [login], {}))
+  await expect.poll(() => cluster.lines('error', 'Elixir.Login'), { timeout: 20_000 }).toHaveLength(1)
+  expect(cluster.lines('error', 'hunter2')).toEqual([])
 })
