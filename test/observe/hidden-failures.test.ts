@@ -34,7 +34,8 @@ describe('healthy work does not hide', () => {
     await callFor(25)
     const whileBroken = reported(caller)
     fixed.resolve()
-    await callFor(2)
+    // An ejected provider gets its next trial call within four seconds.
+    await callFor(5)
     expect(whileBroken).toEqual([`calls to pricing:quote/0 on ${broken.name} keep timing out`])
     expect(reported(caller)).toEqual([])
   })
