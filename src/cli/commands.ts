@@ -229,7 +229,7 @@ export function createCommands(): Command[] {
     })
       .option('--watch', 'keep running and show each change until you press q')
       .option('--dismiss <node>', 'stop reporting a lost node that will not return ("all" for every lost node)')
-      .option('--allow-unchecked', 'do not fail if a node cannot be reached or does not report')
+      .option('--allow-unchecked', 'do not fail if a node does not answer')
       .action(lazily(async () => (await import('./status.ts')).status))
       .addHelpText('after', example('tsunagi status', 'tsunagi status app@127.0.0.1 --cookie secret')),
     remoteCommand('top', "Show a node's connections, with traffic and errors, until you press q.", {

@@ -1,11 +1,26 @@
 import { isCliNode } from '../base/node-name.ts'
 import type { Observatory } from '../observe/observatory.ts'
-import type { NodeView, Problem, ProblemKind } from '../observe/view.ts'
+import type { LinkView, NodeView, Problem, ProblemKind } from '../observe/view.ts'
 
 /** A problem of the cluster, or a gap in what the command could check. */
 export interface StatusProblem extends Omit<Problem, 'kind'> {
   readonly kind: ProblemKind | 'unchecked'
 }
+
+/** What the command could not check. */
+export interface Gaps {
+  /** Nodes that do not report or listen. Their configuration must not fail every deploy. */
+  readonly expected: StatusProblem[]
+  readonly unexpected: StatusProblem[]
+}
+
+const OUT_OF_REACH: ReadonlySet<unknown> = new Set([
+  'ERR_CONNECT_EPMD',
+  'ERR_CONNECT_HOST',
+  'ERR_CONNECT_NOT_ALLOWED',
+  'ERR_CONNECT_NOT_REGISTERED',
+  'ERR_CONNECT_REFUSED',
+])
 
 /** These problems already say that a node cannot report. */
 const EXPLANATIONS: ReadonlySet<ProblemKind> = new Set(['split', 'lost', 'silent', 'gone', 'invalid'])
@@ -16,35 +31,46 @@ export function isUp({ state }: NodeView): boolean {
   return state === 'connected' || state === 'remote'
 }
 
+/** Whether a connection failed because the node has no address that this host can use. */
+export function isOutOfReach({ error }: LinkView): boolean {
+  return error !== null && OUT_OF_REACH.has(error.code)
+}
+
 /**
- * Returns a warning for the nodes that are up but have not reported, whose problems are therefore unknown.
+ * Finds the nodes that are up but have not reported, whose problems are therefore unknown.
  *
  * @param asked the node that the command was pointed at
  * @param graceMs how long a node that has just joined may take to answer
  */
-export function findUncheckedNodes(observatory: Observatory, asked: string, graceMs = 0): StatusProblem[] {
+export function findUncheckedNodes(observatory: Observatory, asked: string, graceMs = 0): Gaps {
   const { at, verdict } = observatory.section('overview')
   const { nodes } = observatory.section('nodes')
   const { links } = observatory.section('links')
   const explained = new Set(verdict.problems.flatMap((it) => (EXPLANATIONS.has(it.kind) ? it.nodes : [])))
 
-  const reasons = new Map<string, string>()
-  if (!nodes.some(({ name }) => name === asked)) reasons.set(asked, 'it did not answer in time')
+  const [expected, unexpected] = [new Map<string, string>(), new Map<string, string>()]
+  if (!nodes.some(({ name }) => name === asked)) unexpected.set(asked, 'it did not answer in time')
   for (const node of nodes) {
     const { answer, name, since } = node
     if (!isUp(node) || isCliNode(name) || answer.state === 'answers' || explained.has(name)) continue
     if (graceMs > 0 && answer.state !== 'refused' && at - (since ?? 0) < graceMs) continue
     const link = links.find(({ from, to }) => from === observatory.self && to === name)
+    // Peers do not pass on a node that does not listen, so there has been no attempt to connect.
+    const hasNoAddress = node.state === 'remote' && (link === undefined || isOutOfReach(link))
+    const reasons = answer.state === 'refused' || hasNoAddress ? expected : unexpected
     reasons.set(name, link?.error?.reason ?? answer.reason ?? 'it did not answer in time')
   }
 
-  const [reason] = reasons.values()
-  if (reason === undefined) return []
-  const names = [...reasons.keys()]
-  const since = Math.max(STARTED_AT, nodes.find(({ name }) => name === names[0])?.since ?? 0)
-  const advice =
-    'Check that this host can reach each node, and raise --timeout. To accept this, pass --allow-unchecked.'
-  return [uncheckedProblem(`${names.join(', ')} could not be checked`, reason, advice, names, since)]
+  const summarize = (reasons: ReadonlyMap<string, string>): StatusProblem[] => {
+    const [reason] = reasons.values()
+    if (reason === undefined) return []
+    const names = [...reasons.keys()]
+    const since = Math.max(STARTED_AT, nodes.find(({ name }) => name === names[0])?.since ?? 0)
+    const advice =
+      'Check that this host can reach each node, and raise --timeout. To accept this, pass --allow-unchecked.'
+    return [uncheckedProblem(`${names.join(', ')} could not be checked`, reason, advice, names, since)]
+  }
+  return { expected: summarize(expected), unexpected: summarize(unexpected) }
 }
 
 /** Returns a warning if the command's timeout has expired while a suspected problem was still being confirmed. */

@@ -90,13 +90,26 @@ describe('tsunagi status', () => {
   it.each([
     ['cannot be reached', { listen: false }],
     ['does not report', { observable: false }],
-  ] as const)('fails if a node %s, unless that is allowed', async (_, options) => {
+  ] as const)('shows a notice for a node that %s by its own choice', async (_, options) => {
     await using other = await Cluster.create()
     const asked = await other.start('asked')
     const unchecked = await other.start('unchecked', { ...options, connectTo: asked.name })
     await unchecked.connect(asked.name)
 
-    const args = ['status', asked.name, '--timeout', '5000']
+    expect(await runCommand(['status', asked.name, '--timeout', '3000'], other)).toMatchObject({
+      code: 0,
+      text: expect.stringContaining(`ℹ ${unchecked.name} could not be checked`),
+    })
+  })
+
+  it('fails if a node listens but does not let it in, unless that is allowed', async () => {
+    await using other = await Cluster.create()
+    const asked = await other.start('asked')
+    const unchecked = await other.start('unchecked', { connectTo: asked.name })
+    await unchecked.connect(asked.name)
+    unchecked.setCookie(unchecked.name, 'another cookie')
+
+    const args = ['status', asked.name, '--timeout', '4000']
     const [strict, lenient] = await Promise.all([
       runCommand(args, other),
       runCommand([...args, '--allow-unchecked'], other),
