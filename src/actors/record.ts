@@ -138,6 +138,7 @@ export class ActorRecord {
 
   /** Deletes the state and the storage, which includes the tasks. */
   clear(): void {
+    this.noteChange(ChangeWeight.incidental)
     const [createdAt, deletions]: Origin = this.#origin ?? [this.#committer.wallClock(), 0]
     this.#origin = [createdAt, deletions + 1]
     this.#hadData = false
