@@ -183,7 +183,7 @@ export class LeaderComparison extends Comparison {
     this.send({ kind: 'start', vector: table.vector.copy(), seed, isForMerge })
 
     const { vector, clients } = yield* this.expect('accept')
-    // Members that have all lost their data issue the same versions again, for other values. Their clients are new.
+    // A node that has followed only leaders before 0.6.0 has no `Lineage`. Unknown clients still reveal a lost history.
     if (!isForMerge && !clients.every((client) => table.hasClient(client))) return 'unrelated'
     yield* own.scan(vector, seed, MAX_DIFFERENCES)
     if (isTooDifferent()) return 'different'

@@ -109,7 +109,10 @@ export interface Recover {
   readonly incarnation: number
 }
 
-/** The reply to {@link Recover}, and to a vote or acknowledgment from an outdated incarnation. */
+/**
+ * The reply to {@link Recover}, and to a vote or acknowledgment from an outdated incarnation. A leader also sends it to
+ * non-members, unrequested and with `incarnation` 0: see `Lineage`.
+ */
 export interface RecoverReply {
   readonly kind: 'recover-reply'
   /** Echoed from the request. */

@@ -521,11 +521,15 @@ export abstract class Replica {
     return durability === 'majority' ? this.commitIndex : this.table.lastApplied.sequence
   }
 
-  /** @param hasDiverged whether this node is known to have applied entries of another history */
-  protected receiveCompare(peer: string, { id, step }: Compare, hasDiverged = false): void {
+  /** This node may have applied entries of another history, in which the same versions have other values. */
+  protected get hasDiverged(): boolean {
+    return false
+  }
+
+  protected receiveCompare(peer: string, { id, step }: Compare): void {
     if (step.kind === 'start') {
       this.#incoming = undefined
-      this.comparison = new FollowerComparison(this, peer, id, step, hasDiverged)
+      this.comparison = new FollowerComparison(this, peer, id, step, this.hasDiverged)
     } else if (this.comparison?.id === id) this.comparison.receive(step)
     else if (step.kind !== 'abandon') {
       this.send(peer, { kind: 'compare-reply', id, step: { kind: 'abandon', reason: 'interrupted' } })
@@ -577,7 +581,7 @@ export abstract class Replica {
     const { lastIncluded } = state
     const entries = this.entriesToKeep(lastIncluded)
     this.beforeSnapshot()
-    if (unshared === undefined) this.table.install(state)
+    if (unshared === undefined) this.table.install(state, this.hasDiverged)
     else this.table.patch(state, unshared)
     this.outdated.copyInstalled()
     this.log.reset(lastIncluded)

@@ -201,11 +201,15 @@ export class Table {
     })
   }
 
-  /** Replaces the table with a snapshot, and reports the differences. */
-  install(state: TableState): void {
+  /**
+   * Replaces the table with a snapshot, and reports the differences.
+   *
+   * @param isUnrelated equal versions may have different values, so only entries that both share count as unchanged
+   */
+  install(state: TableState, isUnrelated = false): void {
     const before = this.#entries
     this.load(state)
-    this.#listener.replaced(differences(before, this.snapshot(), this.source))
+    this.#listener.replaced(differences(before, this.snapshot(), this.source, isUnrelated))
   }
 
   /**
@@ -401,6 +405,7 @@ function* differences(
   before: ReadonlyMap<string, StoredEntry>,
   after: Snapshot,
   source: string,
+  isUnrelated = false,
 ): Generator<TableChange | undefined, void, undefined> {
   const { lastIncluded } = after
   const cause = 'resync'
@@ -408,7 +413,8 @@ function* differences(
     for (const entry of after.next(DIFF_BATCH_KEYS, Number.POSITIVE_INFINITY)) {
       const { key, version } = entry
       const previous = before.get(key)
-      if (previous?.version.equals(version) !== true) yield { key, entry, previous, version, cause, source }
+      const isUnchanged = isUnrelated ? previous === entry : previous?.version.equals(version) === true
+      if (!isUnchanged) yield { key, entry, previous, version, cause, source }
     }
     yield undefined
   }

@@ -1,6 +1,7 @@
 import type { RaftTerm, Version } from '../../../store/engine/version.ts'
 import { compareTerms } from '../../../store/engine/version.ts'
 import type { Refusal } from './actions.ts'
+import { ANNOUNCEMENT, Lineage } from './lineage.ts'
 import type { LogEntry } from './log.ts'
 import type { Append, Appended, Hello, ReplicaMessage } from './messages.ts'
 import { type Election, Voter } from './voter.ts'
@@ -49,7 +50,8 @@ import { VoterLeader } from './voter-leader.ts'
  * once that number spreads. Whoever ignores them says so, and the voter picks a higher number. It uses that number only
  * after a majority knows it, so that its own successor is certain to learn of it.
  *
- * Non-members follow the leader in the same way, but neither vote nor count toward a majority.
+ * Non-members follow the leader in the same way, but neither vote nor count toward a majority. They can outlive
+ * the data of all members: see {@link Lineage}.
  */
 export class VoterReplica extends Voter {
   // Properties of the current leader's term
@@ -57,6 +59,10 @@ export class VoterReplica extends Voter {
   #unanimous = false
   /** Every entry that was committed as of the leader's last message has been applied. */
   #isUpToDate = false
+  /** The commit index of the last append, even a rejected one. Infinite until the leader is heard from, or heard again. */
+  #readyIndex = Number.POSITIVE_INFINITY
+  /** The leader's {@link Hello.client}. */
+  #leaderClient: string | undefined
   /** The highest index known to match the leader's log. Undefined until the first match in this term. */
   #matchIndex: number | undefined
   /** This replica has applied entries that the leader never had. */
@@ -67,6 +73,10 @@ export class VoterReplica extends Voter {
   #lastSentAt = 0
   /** The commit information from the last append. */
   #leaderCommit: Pick<Append, 'commitIndex' | 'commitIfStored'> = { commitIndex: 0 }
+
+  readonly #lineage = new Lineage()
+  /** The incarnations that this node has last announced as the leader, as a string. */
+  #announced = ''
 
   get ready(): boolean {
     if (this.leading?.acceptsWrites) return this.leading.ready
@@ -95,6 +105,7 @@ export class VoterReplica extends Voter {
 
   override peerDown(peer: string, now: number): void {
     super.peerDown(peer, now)
+    this.#lineage.peerDown(peer)
     if (this.leading !== undefined) {
       this.leading.removeFollower(peer)
       // A leader without a majority cannot commit anything, and the other members may soon elect a new leader.
@@ -114,6 +125,7 @@ export class VoterReplica extends Voter {
     this.checkDeadlines()
     if (this.leading !== undefined) {
       this.leading.tick()
+      this.#announceChanges()
       if (!this.acceptsWrites) this.#transferLeadership()
     } else if (this.leader !== undefined && this.isLeaderSilent()) this.#forgetLeader()
     this.tickElection()
@@ -132,7 +144,7 @@ export class VoterReplica extends Voter {
       case 'append':
         return this.#appendReceived(peer, message)
       case 'compare':
-        if (this.#follows(peer, message.term)) this.receiveCompare(peer, message, this.#diverged)
+        if (this.#follows(peer, message.term)) this.receiveCompare(peer, message)
         return
       case 'snapshot':
       case 'differences':
@@ -145,8 +157,9 @@ export class VoterReplica extends Voter {
         return this.voteReceived(peer, message)
       case 'recover':
         if (this.members.includesSelf) this.replyToRecover(peer, message.incarnation)
-        return
+        return this.#announceChanges()
       case 'recover-reply':
+        if (message.incarnation === ANNOUNCEMENT) return this.#lineage.announced(peer, message.incarnations)
         return this.recoverReplyReceived(peer, message)
       case 'timeout-now':
         if (peer !== this.leaderTerm.loader || compareTerms(message.term, this.leaderTerm) !== 0) return
@@ -156,6 +169,7 @@ export class VoterReplica extends Voter {
 
   protected helloReceived(peer: string, _hello: Hello, known: Hello | undefined): void {
     if (known !== undefined) return
+    this.#announceTo(peer)
     this.leading?.follow(peer)
     this.requestRecoveryFrom(peer)
   }
@@ -195,9 +209,38 @@ export class VoterReplica extends Voter {
     const acceptsWrites = this.loaders.includes(this.options.self)
     const facts = { acceptsWrites, termStart: this.#termStart, unanimous }
     this.leading = new VoterLeader(this, facts, startedAt)
+    this.#announced = ''
+    this.#announceChanges()
     if (!this.recovered) this.completeRecovery()
     this.leading.appendOwn({ kind: 'none' })
     this.setLeader(acceptsWrites ? this.options.self : undefined)
+  }
+
+  get #incarnations(): [member: string, incarnation: number][] {
+    const { incarnation, members, options } = this
+    return members.names.map((name) => [name, name === options.self ? incarnation : members.incarnationOf(name)])
+  }
+
+  #announceChanges(): void {
+    if (this.leading === undefined) return
+    const current = String(this.#incarnations)
+    if (current === this.#announced) return
+    this.#announced = current
+    for (const peer of this.peers.keys()) this.#announceTo(peer)
+  }
+
+  /** Sends a non-member the incarnations for its {@link Lineage}. Nodes before 0.6.0 ignore the message. */
+  #announceTo(peer: string): void {
+    if (this.leading === undefined || this.members.names.includes(peer)) return
+    this.send(peer, {
+      kind: 'recover-reply',
+      incarnation: ANNOUNCEMENT,
+      known: 0,
+      currentTerm: this.currentTerm,
+      recovered: this.counts,
+      incarnations: this.#incarnations,
+      leaderLast: undefined,
+    })
   }
 
   protected checkDeadlines(): void {
@@ -230,6 +273,7 @@ export class VoterReplica extends Voter {
   // Follower
 
   #forgetLeader(): void {
+    this.#readyIndex = Number.POSITIVE_INFINITY
     this.#isUpToDate = false
     if (this.leader !== undefined) this.setLeader(undefined)
   }
@@ -237,8 +281,17 @@ export class VoterReplica extends Voter {
   /** Whether to accept the sender as the leader. Enters its term if that term is new. */
   #follows(peer: string, term: RaftTerm): boolean {
     if (compareTerms(term, this.currentTerm) < 0 || term.loader !== peer) return false
-    if (compareTerms(term, this.leaderTerm) !== 0) {
+    const isNewTerm = compareTerms(term, this.leaderTerm) !== 0
+    const client = this.peers.get(peer)?.client
+    if (!this.members.includesSelf) {
+      if (!isNewTerm && client !== this.#leaderClient) return this.#refuseReusedTerm()
+      this.#lineage.follow(peer, isNewTerm && this.log.last.sequence > 0)
+    }
+
+    if (isNewTerm) {
       this.enterTerm(term)
+      this.#leaderClient = client
+      this.#readyIndex = Number.POSITIVE_INFINITY
       this.leaderTerm = term
       this.#matchIndex = undefined
       this.#leaderCommit = { commitIndex: 0 }
@@ -255,6 +308,16 @@ export class VoterReplica extends Voter {
     return true
   }
 
+  /**
+   * Only a member that has lost its data can lead a term a second time. Rejecting its appends makes it start a later
+   * term, so that the versions and fencing tokens that this node sees keep increasing.
+   */
+  #refuseReusedTerm(): false {
+    this.#lineage.isBroken = true
+    this.enterTerm({ epoch: this.currentTerm.epoch + 1, loader: '' })
+    return false
+  }
+
   #saveTerm(): void {
     const term = this.leaderTerm
     this.#isTermSaved = false
@@ -267,12 +330,14 @@ export class VoterReplica extends Voter {
 
   #appendReceived(peer: string, append: Append): void {
     if (!this.#follows(peer, append.term)) return this.#reject(peer, append)
+    if (this.#lineage.isBroken) return this.#requestSnapshot(peer, append)
     const { previous, entries, acceptsWrites } = append
     const leader = acceptsWrites ? peer : undefined
     if (leader !== this.leader) this.setLeader(leader)
     this.#termStart = append.termStart
     this.#unanimous = append.unanimous
     this.#lastSentAt = append.sentAt
+    this.#readyIndex = append.commitIndex
     if (this.log.at(previous.sequence)?.equals(previous) !== true) {
       // All members have restarted without data, so the entries applied here belong to a different history.
       if (previous.sequence <= this.table.lastApplied.sequence && !this.recovered) this.#diverged = true
@@ -306,8 +371,14 @@ export class VoterReplica extends Voter {
     const own = stored < this.#termStart ? 0 : Math.min(stored, commitIfStored)
     this.commitTo(Math.min(Math.max(commitIndex, own), match))
     const isOfTerm = compareTerms(this.table.lastApplied, this.leaderTerm) === 0
-    // Until the first match, the leader's commit index is unknown, and the table may be an old one from the disk.
-    if (isOfTerm && this.#matchIndex !== undefined && match >= commitIndex) this.#isUpToDate = true
+    if (isOfTerm && this.#matchIndex !== undefined && match >= this.#readyIndex) this.#isUpToDate = true
+  }
+
+  /** A hint beyond the leader's probe makes the leader send a snapshot. */
+  #requestSnapshot(peer: string, { commitIndex, previous, sentAt, term, termStart }: Append): void {
+    // Until the leader has committed an entry of its term, its table may lack entries that this node has applied.
+    if (commitIndex < termStart) return
+    this.send(peer, { ...this.#buildReply(term, sentAt), matchIndex: undefined, hint: previous.sequence + 1 })
   }
 
   #reject(peer: string, { term, sentAt, previous }: Append): void {
@@ -316,13 +387,17 @@ export class VoterReplica extends Voter {
     this.send(peer, { ...this.#buildReply(term, sentAt), matchIndex: undefined, hint })
   }
 
+  protected override get hasDiverged(): boolean {
+    return this.#diverged || this.#lineage.isBroken
+  }
+
   protected isStale(lastIncluded: Version): boolean {
-    return !this.#diverged && lastIncluded.sequence <= this.table.lastApplied.sequence
+    return !this.hasDiverged && lastIncluded.sequence <= this.table.lastApplied.sequence
   }
 
   /** Entries that were acknowledged may be committed by now, and must stay: Raft, figure 13, step 6. */
   protected entriesToKeep(lastIncluded: Version): readonly LogEntry[] {
-    if (this.log.at(lastIncluded.sequence)?.equals(lastIncluded) !== true) return []
+    if (this.#lineage.isBroken || this.log.at(lastIncluded.sequence)?.equals(lastIncluded) !== true) return []
     return this.log.after(lastIncluded.sequence, Number.POSITIVE_INFINITY)
   }
 
@@ -332,8 +407,9 @@ export class VoterReplica extends Voter {
   }
 
   protected snapshotInstalled(lastIncluded: Version): void {
-    if (this.#diverged) {
+    if (this.hasDiverged) {
       // The recorded indexes belong to the discarded history.
+      this.#lineage.isBroken = false
       this.#diverged = false
       this.#leaderCommit = { commitIndex: 0 }
       this.#matchIndex = undefined

@@ -1,0 +1,163 @@
+import { describe, expect, it } from 'vitest'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { TableChange } from '../../../../src/engines/mesh/replication/table.ts'
+import type { SimulatedProcess } from '../simulation/simulated-process.ts'
+import { Scene } from './scene.ts'
+
+const three = ['a', 'b', 'c']
+
+/** Also mirrors the table of the non-member `x` from its change events. */
+class MirrorScene extends Scene {
+  readonly mirror = new Map<string, unknown>()
+
+  override change({ name }: SimulatedProcess, { key, entry }: TableChange): void {
+    if (name !== 'x') return
+    if (entry === undefined) this.mirror.delete(key)
+    else this.mirror.set(key, entry.value)
+  }
+}
+
+function fill(scene: Scene, text: string, count: number, writer = scene.loader().name): void {
+  for (let i = 0; i < count; i++) {
+    scene.put(writer, `k${i}`, text)
+    scene.run(20)
+  }
+  scene.run(1000)
+}
+
+function isolate({ all, simulation }: Scene): void {
+  for (const { name } of all) if (name !== 'x') simulation.links.block('x', name)
+}
+
+function restart(scene: Scene, names: readonly string[]): void {
+  for (const name of names) scene.simulation.kill(scene.process(name))
+  for (const name of names) scene.simulation.start(name)
+  scene.run(20_000)
+}
+
+function reconnect(scene: Scene): void {
+  scene.simulation.links.unblockAll()
+  scene.run(20_000)
+}
+
+function valuesOf({ replica }: SimulatedProcess): Map<string, unknown> {
+  return new Map(replica.table.values().map(({ key, value }) => [key, value]))
+}
+
+/** Makes the leaders behave like those before 0.6.0. */
+const withoutAnnouncements = {
+  tamper: (message: ReplicaMessage) =>
+    message.kind === 'recover-reply' && message.incarnation === 0 ? undefined : message,
+}
+
+describe.each([[['a']], [three]])('after the members %j have lost their data, a non-member', (members) => {
+  const setup = { members, others: ['x'], loader: ['a'], compares: true, latency: 2, logEntries: 20 }
+
+  describe.each([
+    ['the same term', false],
+    ['a later term', true],
+  ])('that returns in %s', (_, isLater) => {
+    it.each([
+      ['shorter', 3],
+      ['equally long', 10],
+      ['longer', 15],
+      ['trimmed', 60],
+    ])('replaces its values and reports the changes if the new log is %s', (_length, count) => {
+      const scene = new MirrorScene(setup)
+      fill(scene, 'old', 10)
+      const before = scene.process('x').replica.table.lastApplied
+      isolate(scene)
+      restart(scene, members)
+      fill(scene, 'new', count)
+      const loader = scene.loader()
+      if (isLater) scene.simulation.handle(loader, () => loader.replica.startTerm(before.epoch))
+      scene.run(5000)
+
+      reconnect(scene)
+      scene.put('x', 'own')
+      scene.run(1000)
+
+      expect(valuesOf(scene.process('x'))).toEqual(valuesOf(loader))
+      expect(scene.mirror).toEqual(valuesOf(loader))
+      expect(scene.settlements.at(-1)).toBe('x')
+      expect(loader.replica.leaderTerm.epoch).toBeGreaterThan(before.epoch)
+    })
+  })
+
+  it('notices the reused term of a leader before 0.6.0', () => {
+    const scene = new Scene({ ...setup, mutation: withoutAnnouncements })
+    fill(scene, 'old', 10)
+    isolate(scene)
+    restart(scene, members)
+    fill(scene, 'new', 10)
+
+    reconnect(scene)
+
+    expect(valuesOf(scene.process('x'))).toEqual(valuesOf(scene.loader()))
+  })
+
+  it('that has had no announcement is recognized by one unknown client', () => {
+    const scene = new Scene({ ...setup, others: ['w', 'x'], mutation: withoutAnnouncements })
+    fill(scene, 'old', 10, 'w')
+    fill(scene, 'old', 1, 'a')
+    isolate(scene)
+    restart(scene, members)
+    fill(scene, 'new', 60, 'w')
+    const loader = scene.loader()
+    scene.simulation.handle(loader, () => loader.replica.startTerm(10))
+    scene.run(5000)
+    scene.fullTransfers.length = 0
+
+    reconnect(scene)
+
+    expect(scene.fullTransfers).toMatchObject([{ peer: 'x', reason: 'unrelated' }])
+  })
+})
+
+describe('a non-member keeps its copy', () => {
+  const snapshotsTo = (scene: Scene): string[] => scene.fullTransfers.map(({ peer }) => peer)
+
+  it.each([
+    ['all members restart from their directories', three, true],
+    ['a minority restarts without data', ['a'], false],
+  ])('if %s while it is away', (_, restarted, durable) => {
+    const scene = new Scene({ members: three, others: ['x'], compares: true, latency: 2, durable })
+    fill(scene, 'old', 10)
+    isolate(scene)
+    restart(scene, restarted)
+
+    reconnect(scene)
+
+    scene.expectEqual()
+    expect(snapshotsTo(scene)).not.toContain('x')
+  })
+
+  it('if the members restart without data one by one', () => {
+    const scene = new Scene({ members: three, others: ['x'], compares: true, latency: 2 })
+    fill(scene, 'old', 10)
+
+    for (const name of ['c', 'b', 'a', 'b', 'c']) restart(scene, [name])
+
+    scene.expectEqual()
+    expect(snapshotsTo(scene)).not.toContain('x')
+  })
+})
+
+it.each([
+  ['member', { members: ['a', 'b', 'x'] }],
+  ['non-member', { members: ['a'], others: ['x'] }],
+])('a %s that reconnects within the same term is not ready before it has caught up', (_, setup) => {
+  const scene = new Scene({ ...setup, loader: ['a'], latency: 2 })
+  fill(scene, 'old', 10)
+  const { replica } = scene.process('x')
+  isolate(scene)
+  scene.run(8000)
+  fill(scene, 'new', 15)
+  expect(replica.ready).toBe(false)
+
+  scene.simulation.links.unblockAll()
+  for (let ms = 0; ms < 20_000 && !replica.ready; ms++) scene.run(1)
+
+  expect(replica.ready).toBe(true)
+  expect(replica.table.size).toBe(15)
+})
