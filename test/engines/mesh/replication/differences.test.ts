@@ -1,7 +1,10 @@
 import { describe, expect, it } from 'vitest'
 import { packMessage } from '../../../../src/engines/mesh/pack-message.ts'
+import { FollowerComparison } from '../../../../src/engines/mesh/replication/comparison.ts'
 import type { Write } from '../../../../src/engines/mesh/replication/log.ts'
 import type { CompareStep, ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
+import { encode } from '../../../../src/erlang/term/index.ts'
+import { storagePrefix } from '../../../../src/store/engine/actor-keys.ts'
 import type { SimulationOptions } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 
@@ -209,4 +212,76 @@ it("a member that restarts from its directory within the leader's term is not re
 
   expect(replica.ready).toBe(true)
   expect(replica.table.size).toBe(KEYS - 5)
+})
+
+it('a node that restarts from its directory keeps a large table while the differences arrive', () => {
+  const scene = filled({ others: names, durable: true })
+  const { simulation } = scene
+  write(scene, 'a', 'large', { bytes: Buffer.alloc(9 * 2 ** 20) })
+  scene.run(1000)
+  simulation.handle(scene.process('c'), (now) => scene.process('c').replica.saveSnapshot(now))
+  scene.run(500)
+  simulation.kill(scene.process('c'))
+  change(scene)
+
+  rejoin(scene, () => {
+    // Only a table that can be read again is ever released.
+    simulation.start('c').replica.outdated.reload = () => {}
+  })
+
+  expect(scene.process('c').replica.table.size).toBe(KEYS - 4)
+  expect(scene.fullTransfers).toEqual([])
+})
+
+it("a comparison is void once the follower's table has changed", () => {
+  const scene = filled({ members: names })
+  const { replica } = scene.process('c')
+  const start = { kind: 'start', vector: replica.table.vector.copy(), seed: 1, isForMerge: false } as const
+  const comparison = new FollowerComparison(replica, 'a', 1, start, false)
+  expect(comparison.isVoid).toBe(false)
+
+  write(scene, 'a', 'later')
+  scene.run(1000)
+
+  expect(comparison.isVoid).toBe(true)
+})
+
+it('a snapshot that is open while differences are applied keeps its entries', () => {
+  const scene = filled({ members: names })
+  const { table } = scene.process('c').replica
+  const before = table.values()
+  const snapshot = table.snapshot()
+  isolate(scene, 'c')
+  change(scene)
+
+  rejoin(scene)
+
+  const entries = []
+  while (!snapshot.done) entries.push(...snapshot.next(KEYS, Number.POSITIVE_INFINITY))
+  const label = ({ key, version }: (typeof before)[number]): string => `${key} ${version}`
+  expect(entries.map(label).sort()).toEqual(before.map(label).sort())
+  expect(scene.fullTransfers).toEqual([])
+})
+
+it("a merge does not take an actor's shared storage for deleted", () => {
+  const key = 'actor:Room:a'
+  const record = (state: string[], storageId: string | null, createdAt = 1): Uint8Array =>
+    encode([storageId ? 2 : 1, null, null, state, [], 0, storageId, [createdAt, 0]])
+  const scene = filled({ others: names, loader: names })
+  write(scene, 'a', key, { bytes: record(['old'], 'A') })
+  write(scene, 'a', `${storagePrefix('A')}key`)
+  scene.run(1000)
+  isolate(scene, 'c')
+  scene.run(8000)
+  const changed = record(['changed'], 'A')
+  write(scene, 'a', key, { bytes: changed })
+  write(scene, 'c', key, { bytes: record(['newer'], null, 9) })
+  scene.run(1000)
+
+  rejoin(scene)
+
+  const { table } = scene.loader().replica
+  expect(Buffer.from(table.read(key)?.bytes ?? [])).toEqual(Buffer.from(changed))
+  expect(table.read('actor-trash:A')).toBeUndefined()
+  expect(scene.fullTransfers).toEqual([])
 })

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
 import type { TableChange } from '../../../../src/engines/mesh/replication/table.ts'
+import { Random } from '../../../support/random.ts'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 
@@ -84,6 +85,20 @@ describe.each([[['a']], [three]])('after the members %j have lost their data, a 
     })
   })
 
+  it('does not compare its table, although every client that it knows has written again', () => {
+    const scene = new Scene({ ...setup, others: ['w', 'x'] })
+    fill(scene, 'old', 10, 'w')
+    isolate(scene)
+    restart(scene, members)
+    fill(scene, 'new', 60, 'w')
+    scene.fullTransfers.length = 0
+
+    reconnect(scene)
+
+    expect(valuesOf(scene.process('x'))).toEqual(valuesOf(scene.loader()))
+    expect(scene.fullTransfers).toMatchObject([{ peer: 'x', reason: 'unrelated' }])
+  })
+
   it('notices the reused term of a leader before 0.6.0', () => {
     const scene = new Scene({ ...setup, mutation: withoutAnnouncements })
     fill(scene, 'old', 10)
@@ -160,4 +175,28 @@ it.each([
 
   expect(replica.ready).toBe(true)
   expect(replica.table.size).toBe(15)
+})
+
+it('all nodes converge in random schedules in which any number of members lose their data', { tags: ['long'] }, () => {
+  for (let seed = 1; seed <= 100; seed++) {
+    const random = new Random(seed)
+    const members = ['a', 'b', 'c', 'd', 'e'].slice(0, 1 + random.below(5))
+    const logEntries = random.chance(0.5) ? 5 : 100
+    const scene = new MirrorScene({ seed, members, others: ['w', 'x'], compares: random.chance(0.5), logEntries })
+    for (let round = 0; round < 5; round++) {
+      fill(scene, `round ${round}`, random.below(12), 'w')
+      if (random.chance(0.6)) isolate(scene)
+      else reconnect(scene)
+      const share = random.chance(0.5) ? 1 : 0.5
+      const restarted = members.filter(() => random.chance(share))
+      restart(scene, restarted)
+    }
+    fill(scene, 'last', random.below(12), 'w')
+
+    reconnect(scene)
+
+    const expected = valuesOf(scene.loader())
+    for (const process of scene.all) expect(valuesOf(process), `${process.name}, seed ${seed}`).toEqual(expected)
+    expect(scene.mirror, `seed ${seed}`).toEqual(expected)
+  }
 })
