@@ -10,7 +10,7 @@ export const ANNOUNCEMENT = 0
  *
  * Raft compares logs by version, which assumes that no term is used twice. Members that have lost their data can break
  * that assumption. They cannot mislead another member, because they need its vote and so learn its term. But a
- * non-member takes no part in elections, and may be cut off while the members issue its versions again.
+ * non-member does not participate in elections, and may be cut off while the members issue its versions again.
  *
  * Leaders therefore announce the incarnation of every member. Each entry that a non-member has applied was stored by a
  * majority, so it survives, as does its term, unless a majority has new incarnations. In that case the non-member trusts

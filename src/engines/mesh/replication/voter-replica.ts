@@ -59,7 +59,7 @@ export class VoterReplica extends Voter {
   #unanimous = false
   /** Every entry that was committed as of the leader's last message has been applied. */
   #isUpToDate = false
-  /** The commit index of the last append, even a rejected one. Infinite until the leader is heard from, or heard again. */
+  /** The commit index of the last append, even a rejected one. Infinite while no leader is in contact. */
   #readyIndex = Number.POSITIVE_INFINITY
   /** The leader's {@link Hello.client}. */
   #leaderClient: string | undefined

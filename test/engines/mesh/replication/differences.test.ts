@@ -256,7 +256,7 @@ it('a snapshot that is open while differences are applied keeps its entries', ()
 
   rejoin(scene)
 
-  const entries = []
+  const entries: typeof before = []
   while (!snapshot.done) entries.push(...snapshot.next(KEYS, Number.POSITIVE_INFINITY))
   const label = ({ key, version }: (typeof before)[number]): string => `${key} ${version}`
   expect(entries.map(label).sort()).toEqual(before.map(label).sort())
