@@ -443,6 +443,7 @@ var defaults = {
 	actorMailbox: 5e3,
 	actorStateBytes: MiB,
 	actorWriteBytes: 8 * MiB,
+	actorBackgroundTasks: 32,
 	connectionMessageBytes: MiB,
 	connectionReceiveBytes: 4 * MiB,
 	connectionSendBytes: 16 * MiB,
@@ -565,6 +566,13 @@ var DecodeError = class DecodeError extends TsunagiError {
 		DecodeError.prototype.name = "DecodeError";
 	}
 };
+var TermLimitError = class extends DecodeError {
+	reason;
+	constructor(message, offset, limit) {
+		super(message, offset);
+		this.reason = `${message} (limits.${limit})`;
+	}
+};
 var EncodeError = class EncodeError extends TsunagiError {
 	path;
 	constructor(message, path = "") {
@@ -581,9 +589,9 @@ var EncodeError = class EncodeError extends TsunagiError {
 		EncodeError.prototype.name = "EncodeError";
 	}
 };
-var MAX_ENCODE_DEPTH = 2e3;
+var TOO_DEEP = `a value and its envelope are nested deeper than 2000 levels, or the value contains itself`;
 function tooDeep() {
-	return new EncodeError(`a value and its envelope are nested deeper than ${MAX_ENCODE_DEPTH} levels, or the value contains itself`);
+	return new EncodeError(TOO_DEEP);
 }
 var CONTEXT_CHARS = 40;
 (class ParseError extends TsunagiError {
@@ -1569,12 +1577,19 @@ var Decoder = class {
 		try {
 			return this.#term(0);
 		} catch (error) {
-			if (error instanceof RangeError) throw this.fail("the term is too deeply nested or too large for this process");
-			throw error;
+			if (!(error instanceof RangeError)) throw error;
+			throw this.#exceeds("termDepth", "the term is too deeply nested or too large for this process");
 		}
+	}
+	readListHead(position) {
+		this.reset(this.bytes, position, this.end);
+		return this.u8() === 108 && this.u32() >= 2 ? [this.read(), this.read()] : [];
 	}
 	fail(message) {
 		return new DecodeError(message, this.position);
+	}
+	#exceeds(limit, message) {
+		return new TermLimitError(message, this.position, limit);
 	}
 	#consume(count) {
 		const { position } = this;
@@ -1673,12 +1688,12 @@ var Decoder = class {
 	}
 	#checkCount(count, minBytesEach, depth) {
 		if (count * minBytesEach > this.end - this.position) throw this.fail(`the input is too short for ${count} elements`);
-		if (depth >= this.#maxDepth) throw this.fail(`the term nests deeper than ${this.#maxDepth} levels`);
+		if (depth >= this.#maxDepth) throw this.#exceeds("termDepth", `the term nests deeper than ${this.#maxDepth} levels`);
 		this.#countParts(count);
 	}
 	#countParts(count) {
 		this.#count += count;
-		if (this.#count > this.#maxCount) throw this.fail(`the term has more than ${this.#maxCount} parts`);
+		if (this.#count > this.#maxCount) throw this.#exceeds("termCount", `the term has more than ${this.#maxCount} parts`);
 	}
 	#tuple(arity, depth) {
 		this.#checkCount(arity, 1, depth);
@@ -2163,16 +2178,20 @@ function floatValue(value) {
 	if (typeof value !== "number") return void 0;
 	return Number.isSafeInteger(value) && !Object.is(value, -0) ? void 0 : value;
 }
-function beamKey(term) {
-	return computeKey(term, true);
+function beamKey(term, maxDepth, convert) {
+	return computeKey(term, {
+		loose: true,
+		maxDepth,
+		convert
+	});
 }
-function computeKey(value, loose) {
-	const term = beamTerm(value);
+function computeKey(value, rules) {
+	const term = beamTerm(rules.convert(value));
 	if (typeof term === "number" && floatValue(term) === void 0) return term;
 	if (typeof term === "bigint") return Number.isSafeInteger(Number(term)) ? Number(term) : term;
 	if (atomName(term) !== void 0) return isAtom(term) ? term.value : term;
 	try {
-		return keyText(term, 0, loose);
+		return keyText(term, 0, rules);
 	} catch (error) {
 		if (error instanceof RangeError) checkDepth(Number.POSITIVE_INFINITY);
 		throw error;
@@ -2182,36 +2201,37 @@ function checkDepth(depth) {
 	if (depth <= defaultLimits.termDepth) return;
 	throw new TsunagiError("ERR_LIMIT", `a term is nested deeper than ${defaultLimits.termDepth} levels, or contains itself`);
 }
-function keyText(value, depth, loose) {
+function keyText(value, depth, rules) {
+	if (depth > rules.maxDepth) return "";
 	checkDepth(depth);
-	const term = beamTerm(value);
+	const term = beamTerm(rules.convert(value));
 	const name = atomName(term);
 	if (name !== void 0) return stringKey("a", name);
 	const float = floatValue(term);
-	if (float !== void 0) return `f${Object.is(float, -0) && !loose ? "-0" : float};`;
+	if (float !== void 0) return `f${Object.is(float, -0) && !rules.loose ? "-0" : float};`;
 	if (typeof term === "number" || typeof term === "bigint") return `i${term};`;
 	if (typeof term === "string") return stringKey("s", term.toWellFormed());
 	if (isBytes(term)) return bytesKey(term);
-	if (term instanceof Tuple) return sequenceKey("t", term, depth, loose);
-	if (Array.isArray(term)) return sequenceKey("l", term, depth, loose);
-	if (term instanceof ImproperList) return sequenceKey("h", [...term.elements, term.tail], depth, loose);
+	if (term instanceof Tuple) return sequenceKey("t", term, depth, rules);
+	if (Array.isArray(term)) return sequenceKey("l", term, depth, rules);
+	if (term instanceof ImproperList) return sequenceKey("h", [...term.elements, term.tail], depth, rules);
 	if (term instanceof Pid) return stringKey("p", term.key);
 	if (term instanceof Port) return stringKey("o", term.key);
-	if (term instanceof Reference) return stringKey("r", loose ? trimTrailingZeros(term).key : term.key);
+	if (term instanceof Reference) return stringKey("r", rules.loose ? trimTrailingZeros(term).key : term.key);
 	if (term instanceof Bitstring) return stringKey(`x${term.bits}.`, latin1(term.bytes));
 	if (term instanceof ExternalFun) return sequenceKey("e", [
 		term.module,
 		term.function,
 		term.arity
-	], depth, loose);
-	if (term instanceof Fun) return sequenceKey("u", funParts(term), depth, loose);
-	if (term instanceof NativeRecord) return sequenceKey("n", recordParts(term), depth, loose);
-	const pairs = Array.from(entries(term), (pair) => sequenceKey("k", pair, depth, loose));
+	], depth, rules);
+	if (term instanceof Fun) return sequenceKey("u", funParts(term), depth, rules);
+	if (term instanceof NativeRecord) return sequenceKey("n", recordParts(term), depth, rules);
+	const pairs = Array.from(entries(term), (pair) => sequenceKey("k", pair, depth, rules));
 	return `m${pairs.length}:${pairs.sort().join("")}`;
 }
-function sequenceKey(kind, terms, depth, loose) {
+function sequenceKey(kind, terms, depth, rules) {
 	let result = `${kind}${terms.length}:`;
-	for (const term of terms) result += keyText(term, depth + 1, loose);
+	for (const term of terms) result += keyText(term, depth + 1, rules);
 	return result;
 }
 function trimTrailingZeros({ nodeAtom, words, creation }) {
@@ -2260,26 +2280,38 @@ function keyAtom(key, position) {
 	}
 	return recentKeyAtoms[slot];
 }
-function mapKey(value, types) {
-	return beamKey(types?.isEmpty === false ? encodeRegistered(value, types) : value);
-}
-function encodeRegistered(value, types) {
-	return replaceDeep(value, (part) => {
+function mapKey(value, types, maxDepth = Number.POSITIVE_INFINITY) {
+	return beamKey(value, maxDepth, (part) => {
+		if (types?.isEmpty !== false || typeof part !== "object" || part === null) return part;
+		if (Array.isArray(part) || isPlainObject(part)) return part;
 		const encoded = part instanceof OpaqueValue ? part : types.encode(part);
 		return encoded === void 0 ? part : {
 			__type__: encoded.type,
-			value: encodeRegistered(encoded.value, types)
+			value: encoded.value
 		};
 	});
 }
+var COMPARED_DEPTHS = [
+	4,
+	16,
+	64,
+	256
+];
 function distinct(values, types) {
-	const byKey = new Map();
+	const all = [...values];
+	const result = [];
+	const split = (similar, round) => {
+		if (similar.length === 1 || round > COMPARED_DEPTHS.length) return void result.push(similar.at(-1));
+		const groups = new Map();
+		for (const value of similar) getOrAdd(groups, mapKey(value, types, COMPARED_DEPTHS[round]), () => []).push(value);
+		for (const group of groups.values()) split(group, round + 1);
+	};
 	try {
-		for (const value of values) byKey.set(mapKey(value, types), value);
+		split(all, 0);
 	} catch (error) {
 		throw hasCode(error, "ERR_LIMIT") ? tooDeep() : error;
 	}
-	return [...byKey.values()];
+	return result;
 }
 function distinctSetStruct(set, types) {
 	const members = distinct(set, types);
@@ -2312,6 +2344,7 @@ var NIL_ATOM = atom("nil");
 var UNDEFINED = atom("undefined");
 var REGISTERED = atom("registered");
 var ANY_KEYS_EXTRA_DEPTH = 6;
+var EQUAL_MEMBERS_EXTRA_DEPTH = 300;
 var hasOwn = Object.prototype.hasOwnProperty;
 var float = new DataView(new ArrayBuffer(8));
 var Encoder = class {
@@ -2538,7 +2571,7 @@ var Encoder = class {
 		}
 		if (isAtom(value)) return this.atom(atom(value.name));
 		const struct = node_util.types.isSet(value) ? distinctSetStruct(value, this.types) : toStruct(value);
-		if (struct !== void 0) return this.#struct(struct, depth);
+		if (struct !== void 0) return this.#struct(struct, "members" in struct ? depth + EQUAL_MEMBERS_EXTRA_DEPTH : depth);
 		throw new EncodeError(`an instance of ${value.constructor?.name ?? "an unknown class"} has no Erlang form`);
 	}
 	#registered(registered, original, depth) {
@@ -2657,20 +2690,21 @@ var Encoder = class {
 		const out = this.out;
 		out.tag32(116, value.size);
 		const seen = value.size > 1 ? new Set() : void 0;
-		let hasMarkedKey = false;
+		let needsComparison = false;
 		for (const [key, element] of value) {
 			const from = out.position - out.start;
 			const marksWritten = this.#marksWritten;
 			this.#term(key, depth + 1);
-			hasMarkedKey ||= this.#marksWritten !== marksWritten;
-			if (seen !== void 0) {
-				const same = !this.forBeam || Array.isArray(key) && !hasOtherEncoding(key) ? out.bytes.toString("latin1", out.start + from, out.position) : mapKey(key, this.types);
+			needsComparison ||= this.#marksWritten !== marksWritten;
+			if (this.forBeam && typeof key === "object" && hasOtherEncoding(key)) needsComparison = true;
+			else if (seen !== void 0) {
+				const same = !this.forBeam || Array.isArray(key) ? out.bytes.toString("latin1", out.start + from, out.position) : mapKey(key, this.types);
 				if (seen.has(same)) throw duplicateKey(this.forBeam);
 				seen.add(same);
 			}
 			this.#term(element, depth + 1);
 		}
-		if (hasMarkedKey && distinct(value.keys(), this.types).length < value.size) throw duplicateKey(this.forBeam);
+		if (needsComparison && distinct(value.keys(), this.types).length < value.size) throw duplicateKey(this.forBeam);
 	}
 	pid(value) {
 		const out = this.out;
@@ -2750,9 +2784,11 @@ var ExactValue = class ExactValue {
 	}
 	value;
 	minDepth;
-	constructor(value, minDepth = 0) {
+	isTentative;
+	constructor(value, minDepth = 0, isTentative = false) {
 		this.value = value;
 		this.minDepth = minDepth;
+		this.isTentative = isTentative;
 	}
 };
 var EncodedTerm = class {
@@ -3021,7 +3057,7 @@ function compress(bytes, level) {
 function withErrorPath(term, error, by) {
 	if (error instanceof RangeError) return new EncodeError("a value is nested too deeply for the stack, or contains itself");
 	if (!(error instanceof TsunagiError) || error.code !== "ERR_ENCODE") return error;
-	if (error instanceof EncodeError && error.path !== "") return error;
+	if (error instanceof EncodeError && (error.path !== "" || error.message === "a value and its envelope are nested deeper than 2000 levels, or the value contains itself")) return error;
 	const probe = createContext();
 	probe.encoder.stringKeys = by.stringKeys;
 	probe.encoder.types = by.types;
@@ -3032,6 +3068,7 @@ function withErrorPath(term, error, by) {
 }
 function locate(value, path, depth, probe) {
 	if (depth > 100) return void 0;
+	if (value instanceof ExactValue && value.isTentative) return path;
 	probe.writer.position = 0;
 	try {
 		probe.encoder.write(value);

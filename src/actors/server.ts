@@ -14,7 +14,14 @@ import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { HandoverState } from '../node/replicated-data.ts'
-import { ALARM_PREFIX, MERGE_PREFIX, RECORD_PREFIX, summarize, TASKS_PREFIX, TRASH_PREFIX } from '../store/engine/actor-keys.ts'
+import {
+  ALARM_PREFIX,
+  MERGE_PREFIX,
+  RECORD_PREFIX,
+  summarize,
+  TASKS_PREFIX,
+  TRASH_PREFIX,
+} from '../store/engine/actor-keys.ts'
 import type { Change } from '../store/engine/engine.ts'
 import { pickOwner } from '../store/locks/rendezvous-hash.ts'
 import { type Store, storeInternals } from '../store/store.ts'
