@@ -316,9 +316,10 @@ export class Activation extends HostedContext<ActivationHost> {
     if (!isReadOnly(this.type, turn))
       turn.isSampled = this.state?.checkBetweenTurns(turn.startedAt, turn.name === STOP) === true
 
+    // An untracked turn claims all of the actor's code, so a turn is always tracked if other code may run meanwhile.
+    const isAsync = this.type.isAsync || this.lifetime !== undefined || this.usedTasks !== undefined
     let result: unknown
     try {
-      const { isAsync } = this.type
       if (turn instanceof LocalTurn) result = turn.inContext(() => runInTurn(turn, isAsync, turn.work))
       else result = withoutContext(() => runInTurn(turn, isAsync, () => this.#invoke(turn)))
     } catch (error) {
@@ -326,7 +327,7 @@ export class Activation extends HostedContext<ActivationHost> {
     }
     if (!isPromiseLike(result)) return this.#finish(turn, false, result)
 
-    turn.isUntracked = !this.type.isAsync
+    turn.isUntracked = !isAsync
     this.type.isAsync = true
     const { turnTimeout } = this.type
     if (turnTimeout !== Number.POSITIVE_INFINITY) {
@@ -369,6 +370,8 @@ export class Activation extends HostedContext<ActivationHost> {
     const isChange = !isError && keepChanges(this, turn)
     if (turn.isError) rollBack(this, turn)
     this.connections?.turnEnded(turn, this.actor)
+    turn.isUntracked = false
+    if (turn.effects !== undefined) for (const effect of turn.effects) effect.ended?.()
     // The lost write stays in the old copy, where a retry would change nothing and go unnoticed.
     const hasStaleFields = !isError && turn.isError && hasCode(turn.outcome, 'ERR_ACTOR_STATE')
 

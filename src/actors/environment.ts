@@ -32,6 +32,8 @@ export interface HostEnvironment extends CommitterHost {
   hostLock(now: number): string | undefined
   /** Resolves with the node that holds a lock, or with undefined if the lock has ended. */
   locate(hostLock: string): Promise<string | undefined>
+  /** Whether a lock belongs to a host that is too old to run tasks. */
+  ignoresTasks?(hostLock: string): boolean
   /** Reads a key. The result may be out of date, but is never older than this host's last commit. */
   read(key: string): Promise<Pick<Entry, 'bytes' | 'version'> | undefined>
   /** Like `read`, for the first page of a range within one actor's storage. */

@@ -9,6 +9,14 @@ const CHECK_INTERVAL_MS = 1
 const RETRY_DELAY_MS = 100
 const MAX_REMEMBERED_LOCKS = 1000
 
+/** Starts the lock names of hosts that run tasks. The names of 0.5.0 hosts are plain base64url. */
+const RUNS_TASKS = '.'
+
+/** Whether a lock belongs to a host that is too old to run tasks. */
+export function ignoresTasks(hostLock: string): boolean {
+  return !hostLock.startsWith(RUNS_TASKS)
+}
+
 /** Follows a {@link HostLock}. */
 export interface HostLockObserver {
   acquired(): void
@@ -72,7 +80,7 @@ export class HostLock {
     const { signal } = this.#closing
 
     while (!signal.aborted) {
-      const name = randomBytes(9).toString('base64url')
+      const name = RUNS_TASKS + randomBytes(8).toString('base64url')
       const hold = (handle: LockHandle): Promise<void> => this.#hold(name, handle, observer)
       try {
         await roles.ready(signal)

@@ -16,6 +16,7 @@ const FAILING_TASK = 'failing-task'
 
 /** A problem that repeats, such as a failing alarm handler, is logged once per class in this time. */
 const LOG_INTERVAL_MS = 1000
+const OLD_HOST_LOG_INTERVAL_MS = 60_000
 const MIN_REPORTED_ALARM_FAILURES = 3
 /** Covers the longest backoff between two attempts, 60 s, plus an attempt that fails slowly. */
 const FAILING_ALARM_TTL_MS = 120_000
@@ -186,6 +187,20 @@ export class ActorProblems {
   alarmPostponed(actor: { readonly address: string }): void {
     const message = 'onStart() postponed an alarm that was due. If it does so at each start, onAlarm() never runs'
     this.warnOnce(actor, 'postponed', `${message}. Set the alarm there only if this.alarm is null`)
+  }
+
+  taskPostponed(actor: { readonly address: string }, name: string): void {
+    const message = `onStart() replaced a task ${name} that was due. If it does so at each start, the task never runs`
+    this.warnOnce(
+      actor,
+      `postponed ${name}`,
+      `${message}. Note in the state that it is scheduled, and check that first`,
+    )
+  }
+
+  tasksWait(address: string, host: string): void {
+    const message = `its tasks are due, but it is live on ${host}, whose version of Tsunagi cannot run them`
+    this.#log('warn', address, 'old host', OLD_HOST_LOG_INTERVAL_MS, `${message}. Upgrade that host to 0.6.0 or later`)
   }
 
   usedAfterStop(actor: { readonly address: string }): void {

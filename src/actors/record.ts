@@ -50,6 +50,8 @@ export class ActorRecord {
   alarmFailures: number
   /** Undefined until the actor first writes to its storage. */
   storageId: string | undefined
+  /** Whether the previous instance never released its claim, as after a crash. */
+  readonly wasAbandoned: boolean
   readonly replies: ReplyCache
   version: Version | undefined
   readonly #address: string
@@ -88,6 +90,7 @@ export class ActorRecord {
   ) {
     const { owner, alarm, state, replies, alarmFailures, storageId, origin, lastChanges } = parseRecord(address, entry)
     this.owner = owner
+    this.wasAbandoned = owner !== null
     this.alarm = alarm
     this.alarmFailures = alarmFailures
     this.storageId = storageId

@@ -32,7 +32,7 @@ import type { ActorClient } from './client.ts'
 import { describeActor, listActors, watchUnhostedClasses } from './directory.ts'
 import type { HostEnvironment } from './environment.ts'
 import { ActorHost } from './host.ts'
-import { HostLock } from './host-lock.ts'
+import { HostLock, ignoresTasks } from './host-lock.ts'
 import type { HostedClass } from './hosted-class.ts'
 import {
   ACTOR_SERVICE,
@@ -210,6 +210,7 @@ export class ActorServer {
       later: nextTurn,
       hostLock: (now) => this.#hostLock.nameAt(now),
       locate: (hostLock) => this.#hostLock.locate(hostLock),
+      ignoresTasks,
       read: (key) => core.read(key),
       range: (range) => index.range(range),
       submit: async (writes) => (await core.engine.submit({ kind: 'batch', writes })).version,

@@ -46,6 +46,8 @@ export interface TurnEffect {
   keep?(): boolean
   /** The turn has failed, and the next one has not started. */
   rollBack?(): void
+  /** All effects have been kept or rolled back, and the next turn has not started. May run the application's code. */
+  ended?(): void
   /** The turn and all earlier ones are committed. It is not called if the actor stops first. */
   committed?(): void
 }
@@ -177,7 +179,7 @@ export class LocalTurn extends Turn {
   }
 }
 
-/** A turn for a task. An actor has at most one at a time, so it needs no room in the mailbox. */
+/** A turn for a task. Their number is bounded, so they need no room in the mailbox. */
 export class TaskTurn extends LocalTurn {}
 
 /** A turn in which a host fires an alarm without a call. If the actor cannot run it there, the host calls the actor. */

@@ -209,6 +209,26 @@ describe('a grace period', () => {
     expect(clock.now() - startedAt).toBeLessThan(30_000)
   })
 
+  it('accepts the calls of a turn that it waits for', async () => {
+    const [entered, proceed] = [deferred(), deferred()]
+    class Relay extends Actor {
+      async forward(): Promise<number> {
+        entered.resolve()
+        await proceed.promise
+        return await this.node.actor<Log>('Log', 'a', { timeout: 5000 }).add(1)
+      }
+    }
+    const { node, pass, passUntil } = await startObservedHost({ Log, Relay }, { gracePeriod: 60_000 })
+    const forwarding = node.actor<Relay>('Relay', 'a').forward()
+    await passUntil(entered.promise)
+    const leaving = node.leave()
+    await pass(2000)
+
+    proceed.resolve()
+    expect(await passUntil(forwarding)).toBe(1)
+    await passUntil(leaving)
+  })
+
   it('still starts actors if no host stays', async () => {
     const { Order, proceed, finish } = defineOrder()
     const { caller, hosts } = await startHosts({ Order, Log }, { hosts: 2, gracePeriod: 60_000 })

@@ -402,6 +402,17 @@ describe('the tasks of an actor without a host', () => {
     expect(scheduledTasks(agenda)).toMatchObject([{ name: 'tick', data: 0 }])
   })
 
+  it('get a copy of their data, which must be a value that can be sent', () => {
+    class Money {}
+    const agenda = new (defineAgenda().Agenda)('a')
+    const data = { items: new Set([1]), price: new Money() }
+    agenda.note(data)
+    data.items.clear()
+
+    expect(() => agenda.note(() => {})).toThrow('function')
+    expect(scheduledTasks(agenda)[0]?.data).toStrictEqual({ items: new Set([1]), price: new Money() })
+  })
+
   it('need a valid, unused name', () => {
     const agenda = new (defineAgenda().Agenda)('a')
     expect(() => defineTask(agenda, 'note', () => {})).toThrow('already has a task note')

@@ -119,13 +119,14 @@ describeRelease('0.5.0', 'actors with tasks', (released) => {
     const second = await startNew('second')
     const { core } = storeInternals(second.stores()[0] as ReturnType<typeof second.store>)
     await expect.poll(() => core.read('tasks:Trial:deleted'), POLL).toBeUndefined()
+    await expect.poll(() => logged, POLL).toEqual([expect.stringMatching(/Trial:kept: its tasks are due, .* on old/)])
     expect(await trial.ring(later)).toBe(later)
     expect(events).toEqual(['start kept', 'start deleted', 'old alarm kept'])
 
     await old.stopActor('Trial', 'kept')
     await expect.poll(() => events.slice(3), POLL).toEqual(['start kept', 'task kept'])
     expect((await core.read('alarm:Trial:kept'))?.value).toBe(later)
-    expect([logged, old.conditions.list(), second.conditions.list()]).toEqual([[], [], []])
+    expect([logged.slice(1), old.conditions.list(), second.conditions.list()]).toEqual([[], [], []])
   }
 
   const title = 'keep them through a released host, which sees only the alarm'

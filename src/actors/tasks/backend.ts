@@ -1,11 +1,14 @@
+import { silentLogger } from '../../base/logger.ts'
 import { wallClock } from '../../base/timers.ts'
+import { encodeValue, restoreValue } from '../../calls/wire.ts'
+import { type TypeCodec, TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { taskId } from './format.ts'
 
 /** Describes one attempt to run a task. */
 export interface TaskRun {
   /** The key that the task was scheduled with. It is the same for each attempt, so use it to detect duplicates. */
   readonly key: string
-  /** 1 at first, and one more after each attempt that has thrown. An interrupted attempt keeps its number. */
+  /** 1 at first, and one more after each attempt that has thrown, or has repeatedly lost its host. */
   readonly attempt: number
   /** Aborts when the actor stops. In the background, it also aborts when the task is replaced or canceled. */
   readonly signal: AbortSignal
@@ -36,6 +39,18 @@ interface MemoryTask {
   failures: number
 }
 
+/** Copies data as a host would. Only a node knows which classes are registered, so their instances are shared. */
+function copyData(value: unknown): unknown {
+  const instances: unknown[] = []
+  const instance: TypeCodec<unknown, number> = {
+    is: (it) => ![Date, Map, Set, RegExp, ArrayBuffer, Promise].some((type) => it instanceof type),
+    encode: (it) => instances.push(it) - 1,
+    decode: (index) => instances[index],
+  }
+  const types = new TypeRegistry({ instance }, '', silentLogger)
+  return restoreValue(encodeValue(value, types).bytes, types)
+}
+
 /** The tasks of an actor without a host. They run only when a test asks for it. */
 export class MemoryTasks implements TaskBackend {
   readonly definitions = new Map<string, TaskDefinition>()
@@ -46,7 +61,8 @@ export class MemoryTasks implements TaskBackend {
     return wallClock()
   }
 
-  schedule(definition: TaskDefinition, key: string, data: unknown, dueAt: number): void {
+  schedule(definition: TaskDefinition, key: string, value: unknown, dueAt: number): void {
+    const data = copyData(value)
     this.cancel(definition.name, key)
     this.scheduled.set(taskId(definition.name, key), { definition, key, data, dueAt, failures: 0 })
   }

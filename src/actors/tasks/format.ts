@@ -1,7 +1,8 @@
 // A task is two hidden keys in its actor's storage, so it commits with the state, and a 0.5.0 host keeps it:
 //
 //   tNAME:KEY                       [Position, Failures, Data]. Data is encoded separately, as a binary.
-//   (f|b)DUE FENCE NUMBER NAME:KEY  The position: an entry in the foreground or the background queue.
+//   (f|b)DUE FENCE NUMBER NAME:KEY  The position: an entry in the foreground or the background queue. Its value is
+//                                   true, or a number if the task may crash its host (see `recordStart`).
 //
 // A position is never reused. A turn cannot wait for a read, so it may replace or cancel a task without knowing its
 // position. That entry is then stale, because the task no longer names it, and is deleted when it leads its queue.

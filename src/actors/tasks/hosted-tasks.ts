@@ -1,19 +1,23 @@
 import { withoutContext } from '../../base/async-context.ts'
 import type { Timer } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
+import { setLatest } from '../../base/maps.ts'
 import { encodeValue, restoreValue } from '../../calls/wire.ts'
-import type { BackgroundHost } from '../background.ts'
+import { type BackgroundHost, BackgroundWork } from '../background.ts'
+import type { HostedClass } from '../hosted-class.ts'
+import type { ActorLifetime } from '../lifetime.ts'
 import type { ActorRecord } from '../record.ts'
 import type { HostedStorage, StorageOwner } from '../storage.ts'
-import { stoppedError, TaskTurn, type Turn, type TurnEffect } from '../turn.ts'
+import { EXCLUSIVE, START, stoppedError, type Turn, type TurnEffect } from '../turn.ts'
 import type { TaskBackend, TaskDefinition } from './backend.ts'
 import { BACKGROUND, FOREGROUND, type Queue, splitTaskId, taskId } from './format.ts'
 import { type LoadedTask, TaskStore } from './task-store.ts'
+import { type TaskStep, TaskTurns, type TurnQueue } from './task-turns.ts'
 
 /** The most tasks that a pass loads from one queue. */
 const BATCH_TASKS = 32
-/** After running foreground tasks for this long, a pass ends, so that the next one can start background tasks. */
-const MAX_PASS_MS = 250
+/** The most ids for which an instance remembers what has scheduled them. */
+const MAX_ORIGINS = 1000
 /** The delay of a pass that only tidies up, or that follows a failed one. */
 const LAZY_PASS_MS = 1000
 /** The longest timer, because the wall clock can jump. */
@@ -23,16 +27,13 @@ const MAX_RETRY_DELAY_MS = 60_000
 const NEVER = Number.POSITIVE_INFINITY
 
 /** The parts of an `Activation` that its tasks use. */
-interface Instance extends StorageOwner {
-  readonly type: { readonly name: string }
+interface Instance extends StorageOwner, TurnQueue {
+  readonly type: HostedClass
   readonly fence: number
   readonly signal: AbortSignal
   readonly storage: HostedStorage
   readonly isDeleted: boolean
-  /** False once the actor has begun to stop. */
-  readonly isRunning: boolean
-  enqueue(turn: Turn): void
-  runInBackground(work: (signal: AbortSignal) => unknown): AbortController
+  ensureLifetime(): ActorLifetime
   stopUnlessBusy(): Promise<boolean>
 }
 
@@ -40,12 +41,7 @@ interface Instance extends StorageOwner {
 interface Pass {
   readonly changedIds: Set<string>
   earliest: number
-}
-
-interface BackgroundRun {
-  readonly controller: AbortController
-  /** The task has been replaced or canceled, so this run's outcome does not count. */
-  isOutdated: boolean
+  earliestInForeground: number
 }
 
 /**
@@ -59,8 +55,11 @@ export class HostedTasks implements TaskBackend {
   readonly #host: BackgroundHost
   readonly #record: ActorRecord
   readonly #store: TaskStore
-  /** By id. */
-  readonly #running = new Map<string, BackgroundRun>()
+  readonly #turns: TaskTurns
+  /** The background runs, by id. */
+  readonly #running = new Map<string, AbortController>()
+  /** By id: the tasks that `onStart` has scheduled past the next idle stop, and those that work may be waiting for. */
+  #origins: Map<string, typeof START | typeof EXCLUSIVE> | undefined
   /** The running turn's changes: the new due time by id, or `NEVER` for a cancellation. */
   #changes: Map<string, number> | undefined
   /** No task is due before this time. Undefined until the first pass has read the queues. */
@@ -70,12 +69,19 @@ export class HostedTasks implements TaskBackend {
   #timer: Timer | undefined
   /** Stale entries tend to come in runs, so after finding one, the next pass checks a whole batch. */
   #hasFoundStale = false
+  /** How many more tasks of each queue may have been running when the previous host was lost. */
+  readonly #suspects: Record<Queue, number>
 
   constructor(activation: Instance, host: BackgroundHost, record: ActorRecord) {
     this.#activation = activation
     this.#host = host
     this.#record = record
     this.#store = new TaskStore(activation, record, host.environment)
+    this.#turns = new TaskTurns(activation, host.environment.clock)
+    const [foreground, background] = record.wasAbandoned
+      ? [BATCH_TASKS, host.environment.limits.actorBackgroundTasks]
+      : [0, 0]
+    this.#suspects = { [FOREGROUND]: foreground, [BACKGROUND]: background }
     this.#wakeAt = record.storageId === undefined ? NEVER : undefined
   }
 
@@ -98,6 +104,12 @@ export class HostedTasks implements TaskBackend {
     const data = encodeValue(value, this.#host.environment.types).bytes
     this.#store.put(this.#store.inTurn, isBackground ? BACKGROUND : FOREGROUND, { id, dueAt, failures: 0, data })
     changes.set(id, dueAt)
+
+    const outlastsInstance = turn.name === START && dueAt - this.now() >= this.#activation.type.idleTimeout
+    if (outlastsInstance || (turn.name === EXCLUSIVE && isBackground)) {
+      this.#origins ??= new Map()
+      setLatest(this.#origins, id, outlastsInstance ? START : EXCLUSIVE, MAX_ORIGINS)
+    } else this.#origins?.delete(id)
   }
 
   cancel(name: string, key: string): void {
@@ -134,16 +146,13 @@ export class HostedTasks implements TaskBackend {
   }
 
   #effectOf(changes: ReadonlyMap<string, number>): TurnEffect {
-    const outdated: BackgroundRun[] = []
+    const outdated: AbortController[] = []
     return {
       keep: () => {
         this.#changes = undefined
         for (const [id, dueAt] of changes) {
           const run = this.#running.get(id)
-          if (run !== undefined) {
-            run.isOutdated = true
-            outdated.push(run)
-          }
+          if (run !== undefined) outdated.push(run)
           this.#changed(id, dueAt)
           // The task may have been the earliest one, which would leave the wake time too early.
           this.#requestPass(Math.min(dueAt, this.now() + LAZY_PASS_MS))
@@ -151,9 +160,9 @@ export class HostedTasks implements TaskBackend {
         return false
       },
       rollBack: () => (this.#changes = undefined),
-      // Abort listeners are the application's code, which must not run in the middle of a commit's replies.
-      committed: () => {
-        for (const { controller } of outdated) this.#later(() => controller.abort())
+      // The next turn must not see a live signal. If the commit fails, the actor stops, which aborts the run anyway.
+      ended: () => {
+        for (const controller of outdated) withoutContext(() => controller.abort())
       },
     }
   }
@@ -163,6 +172,8 @@ export class HostedTasks implements TaskBackend {
     if (this.#pass !== undefined) {
       this.#pass.changedIds.add(id)
       this.#pass.earliest = Math.min(this.#pass.earliest, dueAt)
+      if (this.#definitionOf(id)?.isBackground === false)
+        this.#pass.earliestInForeground = Math.min(this.#pass.earliestInForeground, dueAt)
     }
     this.#setWakeTime(Math.min(this.#wakeAt ?? 0, dueAt))
   }
@@ -214,11 +225,11 @@ export class HostedTasks implements TaskBackend {
   }
 
   async #runPass(): Promise<void> {
-    const pass: Pass = { changedIds: new Set(), earliest: NEVER }
+    const pass: Pass = { changedIds: new Set(), earliest: NEVER, earliestInForeground: NEVER }
     this.#pass = pass
     this.#nextPassAt = NEVER
     try {
-      const tasks = await this.#findDueTasks(pass)
+      const tasks = this.#guardAgainstCrashes(await this.#findDueTasks(pass), pass)
       if (await this.#record.flush()) await this.#runAll(tasks, pass)
     } catch (error) {
       if (this.#activation.isRunning) this.#host.problems.failed(this.#activation.address, 'reading its tasks', error)
@@ -259,8 +270,10 @@ export class HostedTasks implements TaskBackend {
     const entries = [...due, ...later]
     const tasks = await Promise.all(entries.map((entry) => this.#store.load(entry)))
 
-    for (const [index, { position }] of entries.entries()) {
+    for (const [index, { dueAt, id, position }] of entries.entries()) {
       if (tasks[index] !== undefined || !this.#activation.isRunning) continue
+      if (dueAt <= now && this.#origins?.get(id) === START)
+        this.#host.problems.taskPostponed(this.#activation, splitTaskId(id)[0])
       this.#store.outsideTurn(position, undefined)
       this.#hasFoundStale = true
       this.#requestPass(0)
@@ -269,87 +282,127 @@ export class HostedTasks implements TaskBackend {
     return { earliest: all[0]?.dueAt ?? NEVER, due: tasks.slice(0, due.length).filter((task) => task !== undefined) }
   }
 
+  /**
+   * A task that crashes its process would do the same on each next host at once. Recording every start would cost a
+   * commit per task, so only the first tasks after the loss of a host are recorded. If that host is lost too, the
+   * attempt counts as failed, and its retry is also recorded. Returns the tasks that may run in this pass.
+   */
+  #guardAgainstCrashes(tasks: readonly LoadedTask[], pass: Pass): LoadedTask[] {
+    const allowed: LoadedTask[] = []
+    for (const task of this.#activation.isRunning ? tasks : []) {
+      const queue = task.position[0] as Queue
+      const hasCrashed = this.#record.wasAbandoned && (task.startedBy || NEVER) < this.#activation.fence
+      const isSuspect = task.startedBy !== undefined || this.#suspects[queue] > 0
+      if (pass.changedIds.has(task.id)) this.#requestPass(0)
+      else if (hasCrashed) {
+        const error = new TsunagiError(
+          'ERR_ACTOR_STOPPED',
+          'its host was lost while it ran, so it may crash its process',
+        )
+        if (!this.#record.isBacklogged) this.#failed(task, error, 0)
+        this.#requestPass(0)
+      } else if (!isSuspect) allowed.push(task)
+      else if (queue === BACKGROUND && this.#isHeldBack(task)) allowed.push(task)
+      else {
+        // A foreground suspect runs alone, so that no other task takes the blame.
+        if (queue === FOREGROUND && allowed.at(-1)?.position[0] === FOREGROUND) break
+        this.#store.recordStart(task)
+        this.#suspects[queue]--
+        allowed.push(task)
+        if (queue === FOREGROUND) break
+      }
+    }
+    // Tasks that become due later were not running when the host was lost.
+    if (tasks.length === 0) this.#suspects[FOREGROUND] = this.#suspects[BACKGROUND] = 0
+    else if (allowed.length < tasks.length) this.#requestPass(0)
+    return allowed
+  }
+
   // Running tasks
 
   async #runAll(tasks: readonly LoadedTask[], pass: Pass): Promise<void> {
-    const { clock } = this.#host.environment
-    const endsAt = clock.now() + MAX_PASS_MS
     const wereRunning = this.#running.size
+    const steps: TaskStep[] = []
     for (const task of tasks) {
       if (!this.#activation.isRunning) return
-      if (pass.changedIds.has(task.id) || clock.now() > endsAt) this.#requestPass(0)
-      else if (this.#definitionOf(task)?.isBackground === false) await this.#runInTurn(task, pass)
+      if (pass.changedIds.has(task.id)) this.#requestPass(0)
+      else if (this.#definitionOf(task.id)?.isBackground === false) steps.push(this.#stepOf(task, pass))
       else this.#runInBackground(task)
     }
     // More tasks may be due than a batch holds, and free slots must not wait for a run to end.
-    if (tasks.length >= BATCH_TASKS && this.#running.size > wereRunning) this.#requestPass(0)
+    if (steps.length > 0 || (tasks.length >= BATCH_TASKS && this.#running.size > wereRunning)) this.#requestPass(0)
+    if (steps.length > 0) await this.#turns.runSeries(steps)
   }
 
-  /** Resolves when the turn has ended, without waiting for its commit. Methods can run between two tasks. */
-  #runInTurn(task: LoadedTask, pass: Pass): Promise<void> {
-    return new Promise((resolve) => {
-      const ended = (): boolean => {
-        this.#requestPass(0)
-        resolve()
-        return false
-      }
-      const turn: TaskTurn = new TaskTurn(`task ${splitTaskId(task.id)[0]}`, this.#activation.address, () => {
-        if (pass.changedIds.has(task.id)) return ended()
+  #stepOf(task: LoadedTask, pass: Pass): TaskStep {
+    return {
+      label: `task ${splitTaskId(task.id)[0]}`,
+      // A task that has been scheduled for an earlier time must run first, and only the next pass can load it.
+      isSkipped: () => pass.changedIds.has(task.id) || pass.earliestInForeground < task.dueAt,
+      run: (turn) => {
         turn.addEffect({
           keep: () => {
             this.#succeeded(task)
-            return ended()
+            return false
           },
-          rollBack: () => {
-            this.#failed(task, turn.outcome)
-            ended()
-          },
+          rollBack: () => this.#failed(task, turn.outcome),
         })
         // The task is deleted first, so that it can schedule itself again under the same key.
         this.#store.finish(this.#store.inTurn, task)
         return this.#call(task, this.#activation.signal)
-      })
-      turn.result.catch(ended)
-      this.#activation.enqueue(turn)
-    })
+      },
+    }
   }
 
   #runInBackground(task: LoadedTask): void {
+    const activation = this.#activation
     if (this.#running.size >= this.#host.environment.limits.actorBackgroundTasks) return
-    if (this.#host.isHandingOver(this.#activation.type.name)) {
+
+    if (this.#isHeldBack(task)) {
       // The next host can finish the task, whereas this one might have to abort it.
-      void this.#activation.stopUnlessBusy()
+      void activation.stopUnlessBusy()
       return this.#requestPass(this.now() + LAZY_PASS_MS)
     }
 
-    const controller = this.#activation.runInBackground(async (signal) => {
-      // An aborted task may return early, so it has not succeeded.
-      const counts = (): boolean => !run.isOutdated && !signal.aborted && this.#activation.isRunning
-      try {
-        if (counts()) await this.#call(task, signal)
-        if (!counts()) return
-        this.#store.finish(this.#store.outsideTurn, task)
-        this.#succeeded(task)
-      } catch (error) {
-        if (counts()) this.#failed(task, error)
-      } finally {
-        this.#running.delete(task.id)
-        // A pass that is reading may have seen the task before it ended.
-        this.#pass?.changedIds.add(task.id)
-        this.#requestPass(0)
-      }
-    })
-    const run: BackgroundRun = { controller, isOutdated: false }
-    this.#running.set(task.id, run)
+    const lifetime = activation.ensureLifetime()
+    const work = (signal: AbortSignal): Promise<void> => this.#attempt(task, signal)
+    this.#running.set(task.id, new BackgroundWork(this.#host, activation, lifetime, work, undefined).controller)
   }
 
-  #definitionOf({ id }: LoadedTask): TaskDefinition | undefined {
+  /** Whether a background task waits for the next host. Work that delays the handover may need one that it has scheduled. */
+  #isHeldBack({ id }: LoadedTask): boolean {
+    if (!this.#host.isHandingOver(this.#activation.type.name)) return false
+    const hasWork = this.#activation.ensureLifetime().tasks.size > 0
+    return !hasWork || this.#host.isLeaving || this.#origins?.get(id) !== EXCLUSIVE
+  }
+
+  async #attempt(task: LoadedTask, signal: AbortSignal): Promise<void> {
+    // An aborted task may return early, so it has not succeeded.
+    const counts = (): boolean => !signal.aborted && this.#activation.isRunning
+    try {
+      if (counts()) await this.#call(task, signal)
+      // The task must not be gone before the changes that it has asked for are made.
+      if (counts()) await this.#turns.afterExclusiveTurns()
+      if (!counts()) return
+      this.#store.finish(this.#store.outsideTurn, task)
+      this.#succeeded(task)
+    } catch (error) {
+      // A retry rewrites the task's data, and many tasks can fail at once.
+      while (counts() && this.#record.isBacklogged) if (!(await this.#record.flush())) return
+      if (counts()) this.#failed(task, error)
+    } finally {
+      this.#running.delete(task.id)
+      this.#requestPass(0)
+    }
+  }
+
+  #definitionOf(id: string): TaskDefinition | undefined {
     return this.definitions.get(splitTaskId(id)[0])
   }
 
   #call(task: LoadedTask, signal: AbortSignal): unknown {
     const [name, key] = splitTaskId(task.id)
-    const run = this.#definitionOf(task)?.run
+    const run = this.#definitionOf(task.id)?.run
     if (run === undefined) {
       const message = `the class defines no task ${name}. To discard such tasks, define it with an empty function`
       throw new TsunagiError('ERR_NOT_FOUND', message)
@@ -362,11 +415,11 @@ export class HostedTasks implements TaskBackend {
     if (failures > 0) this.#host.problems.taskRecovered(this.#activation.address, splitTaskId(id)[0])
   }
 
-  #failed(task: LoadedTask, error: unknown): void {
+  #failed(task: LoadedTask, error: unknown, startedBy?: 0): void {
     const failures = task.failures + 1
     const dueAt = Math.ceil(this.now()) + Math.min(MAX_RETRY_DELAY_MS, MIN_RETRY_DELAY_MS * 2 ** task.failures)
     this.#store.finish(this.#store.outsideTurn, task)
-    this.#store.put(this.#store.outsideTurn, task.position[0] as Queue, { ...task, dueAt, failures })
+    this.#store.put(this.#store.outsideTurn, task.position[0] as Queue, { ...task, dueAt, failures, startedBy })
     this.#changed(task.id, dueAt)
     this.#host.problems.taskFailed(this.#activation.address, splitTaskId(task.id)[0], failures, error)
   }

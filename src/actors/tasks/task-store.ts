@@ -12,8 +12,13 @@ import { formatPosition, parsePosition, type Queue, type QueueEntry, type Stored
 const MAX_REMEMBERED_POSITIONS = 1000
 const ENTRY = encodeValue(true).bytes
 
+interface ListedEntry extends QueueEntry {
+  /** The fence from {@link TaskStore.recordStart}, or 0 if the last attempt has lost its host. */
+  readonly startedBy?: number | undefined
+}
+
 /** A queue entry, with the task that names it. */
-export interface LoadedTask extends QueueEntry {
+export interface LoadedTask extends ListedEntry {
   readonly failures: number
   readonly data: Buffer
 }
@@ -57,9 +62,10 @@ export class TaskStore {
   }
 
   /** If a write throws, the task is unchanged, and at most a stale entry is added. */
-  put(write: Write, queue: Queue, { id, dueAt, failures, data }: Omit<LoadedTask, 'position'>): void {
+  put(write: Write, queue: Queue, task: Omit<LoadedTask, 'position'>): void {
+    const { id, dueAt, failures, data, startedBy } = task
     const position = formatPosition(queue, dueAt, this.#activation.fence, this.#count++, id)
-    write(position, ENTRY)
+    write(position, startedBy === undefined ? ENTRY : encodeValue(startedBy).bytes)
     write(TASK_SECTION + id, encodeValue([position, failures, data] satisfies StoredTask).bytes)
     this.#dropPosition(write, id)
     setLatest(this.#positions, id, position, MAX_REMEMBERED_POSITIONS)
@@ -77,6 +83,11 @@ export class TaskStore {
     this.#positions.delete(id)
   }
 
+  /** Lets a later instance see that this one has started the task, and has not finished it. */
+  recordStart({ position }: LoadedTask): void {
+    this.outsideTurn(position, encodeValue(this.#activation.fence).bytes)
+  }
+
   #dropPosition(write: Write, id: string): void {
     const position = this.#positions.get(id)
     this.#positions.delete(id)
@@ -88,13 +99,15 @@ export class TaskStore {
   }
 
   /** The first entries of a queue. */
-  async list(queue: Queue, limit: number): Promise<QueueEntry[]> {
+  async list(queue: Queue, limit: number): Promise<ListedEntry[]> {
     const entries = await this.#kept.list({ start: queue, end: queue + LAST_CHARACTER, reverse: false, limit })
-    return entries.map(([position]) => parsePosition(position))
+    return entries.map(([position, bytes]) => {
+      return { ...parsePosition(position), startedBy: bytes.equals(ENTRY) ? undefined : (decodeValue(bytes) as number) }
+    })
   }
 
   /** Resolves with undefined if the entry is stale. */
-  async load(entry: QueueEntry): Promise<LoadedTask | undefined> {
+  async load(entry: ListedEntry): Promise<LoadedTask | undefined> {
     const bytes = await this.#kept.read(TASK_SECTION + entry.id)
     const [position, failures, data] = bytes === undefined ? [] : (decodeValue(bytes) as StoredTask)
     if (position !== entry.position) return undefined

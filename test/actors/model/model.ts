@@ -3,7 +3,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { Script, Step } from './program.ts'
 
-interface Task {
+export interface Task {
   readonly scheduledBy: number
   readonly at: number
 }
@@ -146,6 +146,8 @@ export class ModelActor {
   readonly handled = new Map<string, number>()
   /** The turns whose background tasks have succeeded at least once. */
   readonly finishedTasks = new Set<number>()
+  /** The turns whose foreground tasks may have failed, and may therefore wait for a retry. */
+  readonly failedTasks = new Set<number>()
   readonly #lastCalls = new Map<string, number>()
 
   /** The keys of the tasks that must still run. */

@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { RECORD_PREFIX } from '../../../src/store/engine/actor-keys.ts'
 import type { Put } from '../../../src/store/engine/engine.ts'
 import { EPOCH_MS, type SimulatedNode, type World } from '../simulation/simulated-node.ts'
-import { type Cause, type Data, ModelActor, type ModelInstance, ModelTurn } from './model.ts'
+import { type Cause, type Data, ModelActor, type ModelInstance, ModelTurn, type Task } from './model.ts'
 import type { Script } from './program.ts'
 
 /** A host logs each kind of problem at most once in this time. */
@@ -54,6 +54,12 @@ export class ActorObserver {
     // "Alarms and closing sockets never start a deleted actor."
     if (isDeleted && ![...this.requests].some(isWanted)) this.#world.violated(`the deleted ${this.address} came back`)
     if (fence <= (this.instances.at(-1)?.fence ?? 0)) this.#world.violated(`the fence ${fence} is not new`)
+
+    // After two lost hosts in a row, an overdue task can count as failed.
+    for (const { at, scheduledBy } of this.instances.length > 0 ? Object.values(this.model.data.tasks) : []) {
+      const mayHaveStarted = EPOCH_MS + at <= node.wallClock() && node.host.find(this.address)?.record.wasAbandoned
+      if (mayHaveStarted) this.model.failedTasks.add(scheduledBy)
+    }
 
     const instance = new InstanceObserver(this.#world, node, fence, this.model, this.model.start(!this.#expires))
     this.instances.push(instance)
@@ -125,6 +131,9 @@ export class InstanceObserver {
     if (cause.kind === 'onAlarm' && !isDue) world.violated(`onAlarm ran with the alarm at ${turn.before.alarm}`)
     if (this.#running !== undefined) world.violated(`turn ${turn.id} started during turn ${this.#running.id}`)
     if (this.model.isDeleted && cause.kind !== 'onStop') world.violated(`${cause.kind} ran after the deletion`)
+    // A host can interrupt a turn long before its code notices.
+    const task = cause.kind === 'task' ? turn.before.tasks[cause.key] : undefined
+    if (task !== undefined && turn.has('sleep')) this.#actor.failedTasks.add(task.scheduledBy)
     this.#running = turn
     return turn
   }
@@ -145,6 +154,8 @@ export class InstanceObserver {
   ended(turn: ModelTurn, outcome: 'succeeded' | 'failed'): void {
     turn.end(outcome)
     this.#running = undefined
+    const task = turn.cause.kind === 'task' ? turn.before.tasks[turn.cause.key] : undefined
+    if (outcome === 'failed' && task !== undefined) this.#actor.failedTasks.add(task.scheduledBy)
     if (outcome === 'failed') return
     this.lastTurnId = turn.id
     this.#lastEnded = { turn, at: this.#world.now }
@@ -163,6 +174,21 @@ export class InstanceObserver {
     if (!this.#world.turns[scheduledBy - 1]?.isCommitted) violated('before it was committed')
     if (this.#runningTasks.has(key)) violated('before the task that it replaced had returned')
     if (key.startsWith('background')) this.#runningTasks.add(key)
+    else if (task !== undefined) this.#checkTaskOrder(task, violated)
+  }
+
+  /** Foreground tasks run "in the order of due times". A retry is due later than the model knows. */
+  #checkTaskOrder({ at }: Task, violated: (what: string) => void): void {
+    for (const [key, other] of Object.entries(this.model.data.tasks)) {
+      const isWaiting = key.startsWith('foreground') && !this.#actor.failedTasks.has(other.scheduledBy)
+      if (isWaiting && other.at < at) violated(`before the earlier task of turn ${other.scheduledBy}`)
+    }
+  }
+
+  /** "Replacing or canceling a background task aborts its signal", before any later turn. */
+  sawTaskSignal(key: string, scheduledBy: number, { aborted }: AbortSignal): void {
+    if (aborted || this.model.data.tasks[key]?.scheduledBy === scheduledBy) return
+    this.#world.violated(`the task of turn ${scheduledBy} had a live signal after it was gone`)
   }
 
   backgroundTaskEnded(key: string, scheduledBy: number, hasSucceeded: boolean): void {

@@ -104,7 +104,10 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
     try {
       await this.#sleep(BACKGROUND_TASK_MS)
       if (signal.aborted) return
-      await this.#runLater(forAttempt(JSON.parse(script), attempt))
+      await this.runExclusive(() => {
+        this.observer.sawTaskSignal(key, scheduledBy, signal)
+        return this.#turn({ kind: 'runExclusive' }, forAttempt(JSON.parse(script), attempt))
+      })
       hasSucceeded = true
     } finally {
       this.observer.backgroundTaskEnded(key, scheduledBy, hasSucceeded)

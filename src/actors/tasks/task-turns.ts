@@ -1,0 +1,113 @@
+import { withoutContext } from '../../base/async-context.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
+import { EXCLUSIVE, LocalTurn, TaskTurn, type Turn } from '../turn.ts'
+
+/** After this long, a series ends, so that the next pass can start background tasks. */
+const MAX_SERIES_MS = 250
+/** The same limit while other turns wait. */
+const MAX_CONTENDED_SERIES_MS = 25
+
+/** The parts of an `Activation` that queue turns. */
+export interface TurnQueue {
+  readonly address: string
+  /** False once the actor has begun to stop. */
+  readonly isRunning: boolean
+  readonly running: Turn | undefined
+  readonly mailbox: Turn[]
+  enqueue(turn: Turn): void
+  runNext(turns: readonly Turn[]): void
+}
+
+/** One foreground task in a series. */
+export interface TaskStep {
+  readonly label: string
+  /** Whether the task must not run after all. Once true, it stays true. */
+  isSkipped(): boolean
+  run(turn: Turn): unknown
+}
+
+/**
+ * Shares an actor's time between its tasks and its calls, so that neither can starve the other. Tasks run in short
+ * series, ahead of the mailbox. After each series, the mailbox has priority for as long as the series has taken.
+ */
+export class TaskTurns {
+  readonly #queue: TurnQueue
+  readonly #clock: Clock
+  #yieldsUntil = Number.NEGATIVE_INFINITY
+
+  constructor(queue: TurnQueue, clock: Clock) {
+    this.#queue = queue
+    this.#clock = clock
+  }
+
+  /** Runs as many steps as fit in a series. Resolves when the last turn has ended, without waiting for its commit. */
+  runSeries(steps: readonly TaskStep[]): Promise<void> {
+    const [queue, clock] = [this.#queue, this.#clock]
+    const rest = [...steps]
+    let startedAt: number | undefined
+    let timer: Timer | undefined
+
+    return new Promise((resolve) => {
+      const nextTurn = (): Turn | undefined => {
+        const elapsed = startedAt === undefined ? 0 : clock.now() - startedAt
+        const hasTime = elapsed < (queue.mailbox.length > 0 ? MAX_CONTENDED_SERIES_MS : MAX_SERIES_MS)
+        while (rest[0]?.isSkipped()) rest.shift()
+        const step = hasTime && queue.isRunning ? rest.shift() : undefined
+        if (step === undefined) {
+          if (startedAt !== undefined) this.#yieldsUntil = clock.now() + elapsed
+          return void resolve()
+        }
+
+        const turn: TaskTurn = new TaskTurn(step.label, queue.address, () => {
+          timer?.cancel()
+          startedAt ??= clock.now()
+          turn.addEffect({ ended: continueSeries })
+          return step.isSkipped() ? undefined : step.run(turn)
+        })
+        turn.result.catch(() => {
+          if (queue.isRunning && turn.isFinished) return
+          timer?.cancel()
+          resolve()
+        })
+        return turn
+      }
+      const continueSeries = (): void => {
+        const turn = nextTurn()
+        if (turn !== undefined) this.#runAhead(turn)
+      }
+
+      const first = nextTurn()
+      if (first === undefined) return
+      const delay = this.#yieldsUntil - clock.now()
+      if (delay <= 0) return this.#runAhead(first)
+      timer = withoutContext(() => clock.after(delay, () => this.#promote(first)))
+      queue.enqueue(first)
+    })
+  }
+
+  /**
+   * Resolves once the exclusive functions that are queued or running have ended. Outside a turn, `deleteSelf` and
+   * `setAlarm` queue such a function, and return nothing to wait for.
+   */
+  afterExclusiveTurns(): Promise<unknown> | undefined {
+    const { address, mailbox, running } = this.#queue
+    if (running?.name !== EXCLUSIVE && !mailbox.some(({ name }) => name === EXCLUSIVE)) return undefined
+
+    const turn = new TaskTurn('(tasks)', address, () => {})
+    this.#queue.enqueue(turn)
+    return turn.result.catch(() => {})
+  }
+
+  #promote(turn: Turn): void {
+    const { isRunning, mailbox } = this.#queue
+    const index = mailbox.indexOf(turn)
+    if (isRunning && index > 0) this.#runAhead(mailbox.splice(index, 1)[0] as Turn)
+  }
+
+  /** Hooks that lead the mailbox, such as `onReattach`, keep their place. */
+  #runAhead(turn: Turn): void {
+    const { mailbox } = this.#queue
+    const end = mailbox.findIndex((each) => !(each instanceof LocalTurn) || each.name === EXCLUSIVE)
+    this.#queue.runNext([...mailbox.splice(0, end === -1 ? mailbox.length : end), turn])
+  }
+}

@@ -1,0 +1,325 @@
+import { afterEach, describe, expect, it, vi } from 'vitest'
+import { ActorRecord } from '../../src/actors/record.ts'
+import { createLogger } from '../../src/base/logger.ts'
+import { deferred } from '../../src/base/wait.ts'
+import {
+  Actor,
+  defineTask,
+  type HostActorsOptions,
+  type ScheduleOptions,
+  type TaskRun,
+  type TsunagiNode,
+} from '../../src/index.ts'
+import { type Store, storeInternals } from '../../src/store/store.ts'
+import type { TestClusterOptions } from '../../src/testing/cluster.ts'
+import { FakeClock } from '../../src/testing/fake-clock.ts'
+import { TaskStore } from '../../src/actors/tasks/task-store.ts'
+import { EVENTUALLY, liveActors, range, startHosts } from './hosts.ts'
+import { startObservedHost } from './observed-host.ts'
+
+afterEach(() => void vi.restoreAllMocks())
+
+type Body = (actor: Controls, run: TaskRun) => unknown
+
+interface Controls {
+  foreground(body: Body, options?: ScheduleOptions): void
+  background(body: Body, options?: ScheduleOptions): void
+  cancel(key: string): void
+  exclusive(work: () => unknown): Promise<unknown>
+  inBackground(work: () => unknown): void
+  remove(): void
+  host(): string
+}
+
+/** An actor whose tasks and only method, which is not `async`, run functions of the test. */
+function definePuppet(onStart?: (actor: Controls) => void) {
+  const bodies: Body[] = []
+  const register = (body: Body): number => bodies.push(body) - 1
+
+  class Puppet extends Actor {
+    readonly #run = (index: number, run?: TaskRun): unknown => bodies[index]?.(this.#controls, run as TaskRun)
+    readonly #foreground = defineTask(this, 'foreground', this.#run)
+    readonly #background = defineTask(this, 'background', this.#run, { background: true })
+    readonly #controls: Controls = {
+      foreground: (body, options) => void this.#foreground.schedule(register(body), options),
+      background: (body, options) => void this.#background.schedule(register(body), options),
+      cancel: (key) => [this.#foreground, this.#background].map((task) => task.cancel(key)),
+      exclusive: (work) => this.runExclusive(work),
+      inBackground: (work) => void this.runInBackground(work),
+      remove: () => this.deleteSelf(),
+      host: () => this.node.name,
+    }
+
+    run(index: number): unknown {
+      return this.#run(index)
+    }
+
+    protected override onStart(): void {
+      onStart?.(this.#controls)
+    }
+  }
+  return { Puppet, register }
+}
+
+/** Due times are on the wall clock, so the fake clock must drive that one too. */
+function useWallClock(node: TsunagiNode, clock: FakeClock): void {
+  const epoch = Date.now() - clock.now()
+  const { core } = storeInternals(node.stores()[0] as Store)
+  Object.assign(core, { wallClock: () => epoch + clock.now() })
+}
+
+/** One host on a fake clock. */
+async function start(
+  options: HostActorsOptions = {},
+  more: TestClusterOptions = {},
+  onStart?: (actor: Controls) => void,
+) {
+  const { Puppet, register } = definePuppet(onStart)
+  const clock = new FakeClock()
+  const host = await startObservedHost({ Puppet }, options, { ...more, clock })
+  useWallClock(host.node, clock)
+  const send = (body: Body) => host.node.actor<InstanceType<typeof Puppet>>('Puppet', 'a').run(register(body))
+  const sleep = (ms: number) => new Promise<void>((resolve) => clock.after(ms, resolve))
+  return { ...host, clock, send, sleep, call: (body: Body) => host.passUntil(send(body)), ran: [] as unknown[] }
+}
+
+describe('foreground tasks', () => {
+  it('let a task that one of them schedules for an earlier time go first', async () => {
+    const { call, pass, ran } = await start()
+    await call((actor) => {
+      actor.foreground(() => actor.foreground(() => ran.push(2), { at: 2 }), { at: 1 })
+      actor.foreground(() => ran.push(3), { at: 3 })
+    })
+    await pass(2000)
+    expect(ran).toEqual([2, 3])
+  })
+
+  it('do not run if they are canceled while their turn waits', async () => {
+    const { call, pass, ran, sleep } = await start()
+    await call((actor) => actor.foreground(() => ran.push('canceled'), { key: 'k', delay: 1000 }))
+    await call((actor) => sleep(3000).then(() => void actor.cancel('k')))
+    await pass(2000)
+    expect(ran).toEqual([])
+  })
+
+  it('share the time with calls, however many of either wait', async () => {
+    const { call, pass, passUntil, ran, send, sleep } = await start()
+    await call((actor) => {
+      for (const _ of range(200)) actor.foreground(() => ran.push('quick'), { delay: 1000 })
+      for (const _ of range(10)) actor.foreground(() => sleep(500).then(() => ran.push('slow')), { delay: 1000 })
+    })
+    await passUntil(Promise.all(range(80).map(() => send(() => sleep(50).then(() => ran.push('call'))))))
+    const slow = ran.filter((each) => each === 'slow').length
+
+    expect(ran.filter((each) => each === 'quick')).toHaveLength(200)
+    expect(slow).toBeGreaterThan(1)
+    expect(slow).toBeLessThan(8)
+    await pass(6000)
+  })
+
+  it('are retried after twice as long each time', async () => {
+    const { call, clock, passUntil } = await start()
+    const [times, done] = [[] as number[], deferred()]
+    await call((actor) =>
+      actor.foreground(() => {
+        if (times.push(clock.now()) < 4) throw new Error('not yet')
+        done.resolve()
+      }),
+    )
+    await passUntil(done.promise)
+    expect(times.slice(1).map((time, i) => Math.floor((time - (times[i] as number)) / 1000))).toEqual([1, 2, 4])
+  })
+
+  it('wait for the commit of a method that has scheduled them while a pass was starting', async () => {
+    const { call, pass, ran } = await start()
+    let controls: Controls | undefined
+    await call((actor) => {
+      controls = actor
+      actor.foreground(() => {}, { delay: 1000 })
+    })
+    let confirm = (): void => {}
+    const { list } = TaskStore.prototype
+    vi.spyOn(TaskStore.prototype, 'list').mockImplementationOnce(function (this: TaskStore, ...args) {
+      // The test decides when the next commit is confirmed.
+      vi.spyOn(ActorRecord.prototype, 'written').mockImplementationOnce(function (this: ActorRecord, version) {
+        confirm = () => this.written(version)
+      })
+      void controls?.exclusive(() => controls?.foreground(() => ran.push('task'), { at: 0 }))
+      return list.apply(this, args)
+    })
+    await pass(3000)
+    expect(ran).toEqual([])
+
+    confirm()
+    await pass(1000)
+    expect(ran).toEqual(['task'])
+  })
+
+  it('are reported if onStart keeps postponing them', async () => {
+    const postpone = (actor: Controls) => actor.foreground(() => {}, { key: 'k', delay: 3000 })
+    const { call, logged, pass } = await start({ idleTimeout: 200 }, {}, postpone)
+    await call(() => {})
+    await pass(9000)
+    expect(logged).toEqual([expect.stringContaining('onStart() replaced a task foreground that was due')])
+  })
+})
+
+describe('background tasks', () => {
+  it("are not a part of a class's first turn that returns a promise", async () => {
+    const { call, pass, ran, sleep } = await start()
+    await call((actor) => actor.background(() => ran.push('task'), { delay: 1000 }))
+    await expect(call(() => sleep(3000).then(() => Promise.reject(new Error('declined'))))).rejects.toThrow('declined')
+    await pass(1000)
+    expect(ran).toEqual(['task'])
+  })
+
+  it('keep their changes if such a turn fails meanwhile', async () => {
+    const { call, node, pass, sleep } = await start()
+    await call((actor) => {
+      actor.foreground(() => {}, { delay: 3_600_000 })
+      actor.background(() => sleep(1500).then(actor.remove))
+    })
+    await expect(call(() => sleep(3000).then(() => Promise.reject(new Error('declined'))))).rejects.toThrow('declined')
+    await pass(1000)
+    expect(liveActors(node)).toBe(0)
+  })
+
+  it('see an aborted signal in the first turn after their cancellation', async () => {
+    const { call, pass, ran, sleep } = await start()
+    const work: Body = (actor, { signal }) => sleep(1500).then(() => actor.exclusive(() => ran.push(signal.aborted)))
+    await call((actor) => actor.background(work, { key: 'k' }))
+    await call((actor) => sleep(3000).then(() => void actor.cancel('k')))
+    await pass(1000)
+    expect(ran).toEqual([true])
+  })
+
+  it('do not delete their replacement if they return right after it was scheduled', async () => {
+    const { call, pass, ran } = await start()
+    const end = deferred()
+    await call((actor) => actor.background(() => end.promise, { key: 'k' }))
+    await pass(1000)
+    await call((actor) => {
+      actor.background(() => ran.push('new'), { key: 'k' })
+      end.resolve()
+    })
+    await pass(1000)
+    expect(ran).toEqual(['new'])
+  })
+
+  it.for([10, 1])(
+    'are not finished before the deletion that they have queued, in a mailbox for %i',
+    async (actorMailbox) => {
+      const { call, node, pass, passUntil, send, sleep } = await start({}, { limits: { actorMailbox } })
+      const finish = vi.spyOn(TaskStore.prototype, 'finish')
+      await call((actor) => actor.background(() => sleep(1000).then(actor.remove)))
+      const slow = send(() => sleep(4000))
+      await pass(3000)
+      expect(finish).not.toHaveBeenCalled()
+
+      await passUntil(slow)
+      await pass(1000)
+      expect(liveActors(node)).toBe(0)
+    },
+  )
+
+  it('do not overfill a commit if they fail together', async () => {
+    const [attempts, fail] = [[] as number[], deferred()]
+    class Upload extends Actor {
+      readonly #send = defineTask(
+        this,
+        'send',
+        (_: Buffer, { attempt }) => attempts.push(attempt) && attempt === 1 && fail.promise,
+        { background: true },
+      )
+      add(): void {
+        for (const _ of range(4)) this.#send.schedule(Buffer.alloc(1_100_000))
+      }
+    }
+    const clock = new FakeClock()
+    const { node, pass, passUntil } = await startObservedHost({ Upload }, {}, { clock })
+    useWallClock(node, clock)
+    await passUntil(node.actor<Upload>('Upload', 'a').add())
+    await pass(1000)
+    const commits = vi.spyOn(ActorRecord.prototype, 'takeWrites')
+    fail.reject(new Error('down'))
+    await pass(4000)
+
+    expect(attempts).toEqual([1, 1, 1, 1, 2, 2, 2, 2])
+    expect(Math.max(...commits.mock.results.map(({ value }) => value?.bytes ?? 0))).toBeLessThan(2_000_000)
+  })
+})
+
+describe('tasks and several hosts', () => {
+  async function startSeveral(setup: Parameters<typeof startHosts>[1]) {
+    const { Puppet, register } = definePuppet()
+    const logged: string[] = []
+    const logger = createLogger((_, data, message) => 'actor' in data && logged.push(message))
+    const hosts = await startHosts({ Puppet }, { ...setup, node: { logger } })
+    const call = (body: Body, id = 'a') =>
+      hosts.caller.actor<InstanceType<typeof Puppet>>('Puppet', id).run(register(body))
+    return { ...hosts, call, logged }
+  }
+
+  it('start during a grace period if running work may be waiting for them', async () => {
+    const { addHost, call, host, logged } = await startSeveral({ gracePeriod: 60_000 })
+    const [started, proceed, child] = [deferred(), deferred(), deferred<string>()]
+    const parent: Body = async (actor) => {
+      started.resolve()
+      await proceed.promise
+      await actor.exclusive(() => actor.background(() => child.resolve(actor.host())))
+      await child.promise
+    }
+    await call((actor) => actor.background(parent))
+    await started.promise
+    const next = await addHost()
+    const leaving = host.leave()
+    await expect
+      .poll(() => Promise.all(range(8).map((i) => call((actor) => actor.host(), `${i}`))), EVENTUALLY)
+      .toEqual(range(8).map(() => next.name))
+
+    proceed.resolve()
+    await leaving
+    expect([await child.promise, logged]).toEqual([host.name, []])
+  })
+
+  it("move to the next host while another actor's work delays the handover", async () => {
+    const { addHost, call, host } = await startSeveral({ gracePeriod: 60_000 })
+    const [finish, proceed, entered, ranOn] = [deferred(), deferred(), deferred(), deferred<string>()]
+    await call((actor) => actor.inBackground(() => finish.promise), 'other')
+    const scheduling = call((actor) => {
+      entered.resolve()
+      return proceed.promise.then(() => actor.background((again) => ranOn.resolve(again.host())))
+    })
+    await entered.promise
+    const next = await addHost()
+    const leaving = host.leave()
+    await expect
+      .poll(() => Promise.all(range(8).map((i) => call((actor) => actor.host(), `${i}`))), EVENTUALLY)
+      .toEqual(range(8).map(() => next.name))
+
+    proceed.resolve()
+    await scheduling
+    await expect.poll(() => liveActors(host), EVENTUALLY).toBe(1)
+    finish.resolve()
+    await leaving
+    expect(await ranOn.promise).toBe(next.name)
+  })
+
+  it.for(['foreground', 'background'] as const)(
+    'back off if a %s task keeps crashing its host',
+    { tags: ['long'], timeout: 90_000 },
+    async (kind) => {
+      const { call, cluster, logged, named } = await startSeveral({ hosts: 3 })
+      const attempts: number[] = []
+      const crash: Body = (actor, { attempt }) => {
+        if (attempts.push(attempt) === 3) return undefined
+        setImmediate(() => void cluster.stop(named(actor.host())))
+        return deferred().promise
+      }
+      await call((actor) => actor[kind](crash, { delay: 200 }))
+
+      await expect.poll(() => attempts, { timeout: 80_000 }).toEqual([1, 1, 2])
+      expect(logged).toContainEqual(expect.stringContaining('its host was lost while it ran'))
+    },
+  )
+})
