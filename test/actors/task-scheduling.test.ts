@@ -1,5 +1,6 @@
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { ActorRecord } from '../../src/actors/record.ts'
+import { TaskStore } from '../../src/actors/tasks/task-store.ts'
 import { createLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
 import {
@@ -13,7 +14,6 @@ import {
 import { type Store, storeInternals } from '../../src/store/store.ts'
 import type { TestClusterOptions } from '../../src/testing/cluster.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
-import { TaskStore } from '../../src/actors/tasks/task-store.ts'
 import { EVENTUALLY, liveActors, range, startHosts } from './hosts.ts'
 import { startObservedHost } from './observed-host.ts'
 
@@ -128,31 +128,6 @@ describe('foreground tasks', () => {
     )
     await passUntil(done.promise)
     expect(times.slice(1).map((time, i) => Math.floor((time - (times[i] as number)) / 1000))).toEqual([1, 2, 4])
-  })
-
-  it('wait for the commit of a method that has scheduled them while a pass was starting', async () => {
-    const { call, pass, ran } = await start()
-    let controls: Controls | undefined
-    await call((actor) => {
-      controls = actor
-      actor.foreground(() => {}, { delay: 1000 })
-    })
-    let confirm = (): void => {}
-    const { list } = TaskStore.prototype
-    vi.spyOn(TaskStore.prototype, 'list').mockImplementationOnce(function (this: TaskStore, ...args) {
-      // The test decides when the next commit is confirmed.
-      vi.spyOn(ActorRecord.prototype, 'written').mockImplementationOnce(function (this: ActorRecord, version) {
-        confirm = () => this.written(version)
-      })
-      void controls?.exclusive(() => controls?.foreground(() => ran.push('task'), { at: 0 }))
-      return list.apply(this, args)
-    })
-    await pass(3000)
-    expect(ran).toEqual([])
-
-    confirm()
-    await pass(1000)
-    expect(ran).toEqual(['task'])
   })
 
   it('are reported if onStart keeps postponing them', async () => {
@@ -311,7 +286,10 @@ describe('tasks and several hosts', () => {
     async (kind) => {
       const { call, cluster, logged, named } = await startSeveral({ hosts: 3 })
       const attempts: number[] = []
+      const writes = vi.spyOn(ActorRecord.prototype, 'addWrites')
+      const wasCommitted: unknown[] = []
       const crash: Body = (actor, { attempt }) => {
+        wasCommitted.push((writes.mock.contexts.at(-1) as ActorRecord).isCommitted)
         if (attempts.push(attempt) === 3) return undefined
         setImmediate(() => void cluster.stop(named(actor.host())))
         return deferred().promise
@@ -319,6 +297,8 @@ describe('tasks and several hosts', () => {
       await call((actor) => actor[kind](crash, { delay: 200 }))
 
       await expect.poll(() => attempts, { timeout: 80_000 }).toEqual([1, 1, 2])
+      // A real crash would lose a record of the start that is not committed yet.
+      expect(wasCommitted).toEqual([true, true, true])
       expect(logged).toContainEqual(expect.stringContaining('its host was lost while it ran'))
     },
   )

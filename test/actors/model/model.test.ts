@@ -9,6 +9,8 @@ import { ReplyCache } from '../../../src/actors/reply-cache.ts'
 import { ActorState } from '../../../src/actors/state.ts'
 import { HostedStorage } from '../../../src/actors/storage.ts'
 import { TaskStore } from '../../../src/actors/tasks/task-store.ts'
+import { TaskTurns } from '../../../src/actors/tasks/task-turns.ts'
+import { Turn } from '../../../src/actors/turn.ts'
 import { TurnTimes } from '../../../src/actors/turn-times.ts'
 import { seed } from '../../support/seed.ts'
 import type { ModelTurn } from './model.ts'
@@ -61,6 +63,21 @@ function disable<T extends object>(prototype: T, method: keyof T & string, resul
   vi.spyOn(prototype as Record<string, () => unknown>, method as string).mockReturnValue(result)
 }
 
+function reverseTasks(): void {
+  const { runSeries } = TaskTurns.prototype
+  vi.spyOn(TaskTurns.prototype, 'runSeries').mockImplementation(function (this: TaskTurns, steps) {
+    return runSeries.call(this, steps.toReversed())
+  })
+}
+
+function keepSignalsLive(): void {
+  const { addEffect } = Turn.prototype
+  vi.spyOn(Turn.prototype, 'addEffect').mockImplementation(function (this: Turn, effect) {
+    if (effect.keep !== undefined) delete effect.ended
+    addEffect.call(this, effect)
+  })
+}
+
 const MUTATIONS: readonly [without: string, violation: RegExp, apply: () => void][] = [
   ['the rollback of the state', /saw the state/, () => disable(ActorState.prototype, 'rollBack')],
   ['the deletion of data', /saw the (state|storage)/, () => disable(ActorRecord.prototype, 'clear')],
@@ -68,6 +85,8 @@ const MUTATIONS: readonly [without: string, violation: RegExp, apply: () => void
   ['stored replies', /changed the data after/, () => disable(ReplyCache.prototype, 'toStored', [])],
   ['background work', /dropped silently/, () => disable(BackgroundWork.prototype, 'committed')],
   ['the cancellation of tasks', /after it was gone/, () => disable(TaskStore.prototype, 'delete')],
+  ['the order of tasks', /before the earlier task/, reverseTasks],
+  ['aborts for canceled tasks', /had a live signal/, keepSignalsLive],
   ['wakes for tasks', /has not run/, () => disable(ActorHost.prototype, 'wakeTasks', Promise.resolve())],
   ['the check of kept data', /saw the data of/, () => disable(KeptData.prototype, 'check')],
   ['receipts for large replies', /still being written/, () => disable(ReplyCache.prototype, 'acknowledge')],
