@@ -37,9 +37,11 @@ export abstract class HostedContext<Host extends BackgroundHost> implements Acto
     this.address = address
   }
 
+  abstract mailbox: Turn[]
   abstract get isRunning(): boolean
   abstract get isStopped(): boolean
   abstract enqueue(turn: Turn): void
+  abstract runNext(turns: readonly Turn[]): void
   abstract stopUnlessBusy(): Promise<boolean>
   abstract abort(): void
 
