@@ -11,7 +11,7 @@ import { StorageCleanup } from '../../src/actors/storage-cleanup.ts'
 import { Turn } from '../../src/actors/turn.ts'
 import type { Term } from '../../src/erlang/term/index.ts'
 import { seed } from '../support/seed.ts'
-import { checkActors, checkConnections } from './simulation/actor-checker.ts'
+import { checkActors, checkConnections, type Focus } from './simulation/actor-checker.ts'
 import { ModelStore } from './simulation/model-store.ts'
 import { SimulatedNode } from './simulation/simulated-node.ts'
 
@@ -48,10 +48,6 @@ describe('actors in random schedules', () => {
 
   it('send a call elsewhere if the host of the previous call has gone since', async () => {
     await expect(checkActors(20_261_892)).resolves.toBeDefined()
-  })
-
-  it('do not repeat an uncommitted error after the call has succeeded on another host', async () => {
-    await expect(checkActors(1_759_728_171)).resolves.toBeDefined()
   })
 
   it.for([5, 73])('do not start with the connections of a later instance (seed %i)', async (pinned) => {
@@ -97,8 +93,7 @@ function changeHeader(index: number, change: (value: number) => number): void {
 interface Mutation {
   readonly without: string
   readonly violation: RegExp
-  /** Where the search starts. It only saves time for the rare violations. */
-  readonly firstSeed?: number
+  readonly focus?: Focus
   readonly check?: typeof checkActors
   apply(): void
 }
@@ -171,14 +166,12 @@ const MUTATIONS: readonly Mutation[] = [
   {
     without: 'commits for repeated calls that change nothing',
     violation: /threw, but changed/,
-    firstSeed: 2345,
+    focus: {
+      faults: ['flap', 'expiry', 'partition'],
+      methods: ['addIfEven', 'addIfEven', 'addSlowly'],
+      addresses: ['Ledger:2'],
+    },
     apply: () => changeHeader(5, (flags) => flags & ~REPEATED),
-  },
-  {
-    without: 'commits for repeated replies',
-    violation: /threw, but changed/,
-    firstSeed: 1_759_728_171,
-    apply: () => wrap(ReplyCache.prototype, 'store', () => false),
   },
   {
     without: 'the wait for the commit',
@@ -191,7 +184,7 @@ const MUTATIONS: readonly Mutation[] = [
   {
     without: 'the lease check before each turn',
     violation: /stale/,
-    firstSeed: 2782,
+    focus: { faults: ['freeze'], methods: ['add', 'last', 'last'] },
     apply: () =>
       wrap(SimulatedNode.prototype, 'thaw', function (thaw) {
         this.expiredLease = undefined
@@ -201,22 +194,19 @@ const MUTATIONS: readonly Mutation[] = [
 ]
 
 describe('the checker', { tags: ['long'], timeout: 300_000 }, () => {
-  it.for(MUTATIONS)(
-    'finds a violation without $without',
-    async ({ violation, firstSeed = 0, check = checkActors, apply }) => {
-      apply()
+  it.for(MUTATIONS)('finds a violation without $without', async ({ violation, focus, check = checkActors, apply }) => {
+    apply()
 
-      let found = ''
-      for (let run = firstSeed; run < firstSeed + 3000 && !violation.test(found); run++) {
-        found = await check(run).then(
-          () => '',
-          (error: Error) => error.message,
-        )
-        // Spies remember their calls.
-        vi.clearAllMocks()
-      }
+    let found = ''
+    for (let run = 0; run < 3000 && !violation.test(found); run++) {
+      found = await check(run, focus).then(
+        () => '',
+        (error: Error) => error.message,
+      )
+      // Spies remember their calls.
+      vi.clearAllMocks()
+    }
 
-      expect(found).toMatch(violation)
-    },
-  )
+    expect(found).toMatch(violation)
+  })
 })

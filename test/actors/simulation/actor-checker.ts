@@ -5,7 +5,7 @@ import { decodeValue } from '../../../src/calls/wire.ts'
 import { RECORD_PREFIX, STORAGE_PREFIX, storageIdOf, storagePrefix } from '../../../src/store/engine/actor-keys.ts'
 import { expectedStorage, History, ITEM_STEP, Ledger, type LedgerWorld, type Observation } from './ledger.ts'
 import { createRoomClass, ROOM_ADDRESS, RoomClients, type RoomState } from './room.ts'
-import { FAULTS, NAMES, SimulatedCluster } from './simulated-cluster.ts'
+import { FAULTS, type Fault, NAMES, SimulatedCluster } from './simulated-cluster.ts'
 import type { NodeSetup, SimulatedNode } from './simulated-node.ts'
 
 const ADDRESSES = ['Ledger:1', 'Ledger:2', 'Ledger:3']
@@ -27,6 +27,13 @@ const RECOVERY_MS = 40_000
 /** Longer than a schedule, so that a call with this timeout must be answered. */
 const LONG_TIMEOUT_MS = 100_000
 const GATEWAY_EXPIRY_MS = 16_000
+
+/** Narrows the choices of a schedule, which makes a rare race common. */
+export interface Focus {
+  readonly faults?: readonly Fault[]
+  readonly methods?: readonly string[]
+  readonly addresses?: readonly string[]
+}
 
 /** Statistics of a schedule. They show whether enough has happened in it to prove something. */
 export interface ActorScheduleReport {
@@ -50,8 +57,8 @@ export interface ActorScheduleReport {
  *
  * @throws Error that names the seed
  */
-export async function checkActors(seed: number): Promise<ActorScheduleReport> {
-  return await new ActorSchedule(seed).run()
+export async function checkActors(seed: number, focus: Focus = {}): Promise<ActorScheduleReport> {
+  return await new ActorSchedule(seed, false, focus).run()
 }
 
 /**
@@ -71,10 +78,12 @@ class ActorSchedule extends SimulatedCluster {
   readonly #clients: RoomClients | undefined
   readonly #histories = new Map(ADDRESSES.map((address) => [address, new History()]))
   readonly #report = { answered: 0, starts: 0, faults: 0 }
+  readonly #choices: Required<Focus>
   #calls = 0
 
-  constructor(seed: number, hasClients = false) {
+  constructor(seed: number, hasClients: boolean, focus: Focus = {}) {
     super(seed)
+    this.#choices = { faults: FAULTS, methods: METHODS, addresses: ADDRESSES, ...focus }
     this.isGraceful = hasClients && seed % 3 === 0
     this.leasesHold = seed % 2 === 0
     this.#clients = hasClients ? new RoomClients(this, this.isGraceful) : undefined
@@ -200,7 +209,7 @@ class ActorSchedule extends SimulatedCluster {
   #scheduleCalls(node: SimulatedNode): void {
     node.after(this.random.below(900), () => {
       if (!this.#isActive) return
-      const address = this.random.pick(ADDRESSES)
+      const address = this.random.pick(this.#choices.addresses)
       if (this.random.chance(0.05)) node.call(address, STOP_METHOD, [], LONG_TIMEOUT_MS, () => {})
       for (let count = 1 + this.random.below(3); count > 0; count--) this.#call(node, address)
       this.#scheduleCalls(node)
@@ -209,7 +218,8 @@ class ActorSchedule extends SimulatedCluster {
 
   #call(node: SimulatedNode, address: string): void {
     const history = this.#history(address)
-    const method = address === ADDRESSES[0] && this.random.chance(0.1) ? 'clear' : this.random.pick(METHODS)
+    const method =
+      address === ADDRESSES[0] && this.random.chance(0.1) ? 'clear' : this.random.pick(this.#choices.methods)
     const item = ITEM_STEP * ++this.#calls
     const timeout = this.random.chance(0.1) ? this.random.below(500) : LONG_TIMEOUT_MS
     const call: Observation = {
@@ -239,7 +249,7 @@ class ActorSchedule extends SimulatedCluster {
       const node = this.nodes.get(this.random.pick(NAMES))
       if (node !== undefined) {
         this.#report.faults++
-        this.inject(this.isGraceful ? 'deploy' : this.random.pick(FAULTS), node, this.random.below(4000))
+        this.inject(this.isGraceful ? 'deploy' : this.random.pick(this.#choices.faults), node, this.random.below(4000))
       }
       this.#scheduleFault()
     })
