@@ -48,6 +48,7 @@ export function encodeCallValue(value: unknown, types: TypeRegistry | undefined)
 
 function adviceFor(error: EncodeError, value: unknown, types: TypeRegistry | undefined): string {
   if (error.message.startsWith('an instance of Promise ')) return 'Is an `await` missing?'
+  if (error.message.startsWith('an instance of UploadedBytes ')) return 'Pass an uploaded file as its own argument.'
   if (types !== undefined && !types.sendsInstances && isSendableAsPlain(value, types)) {
     return "To send instances as plain objects, use startNode({ instances: 'json' }). To keep the class, register it in `types`."
   }

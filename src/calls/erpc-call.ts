@@ -9,7 +9,7 @@ import type { CallMeta, ServedCall } from './current-call.ts'
 import { describeError, isRegisteredError } from './errors.ts'
 import type { ConcurrencyLimiter } from './limiter.ts'
 import type { MethodTable } from './methods.ts'
-import { collectStream, isAsyncIterable } from './streams.ts'
+import { collectStream, isAsyncIterable, openSource, type SourceReader, toIterable } from './streams.ts'
 import { FROM_BEAM } from './wire.ts'
 
 /** A call to a module's method through `erpc` or `node.rpc`, which carry neither a deadline nor `meta`. */
@@ -75,6 +75,7 @@ export class ErpcCall implements ServedCall {
     let outcome: CallResult = 'ok'
     const started = deferred()
     const ticket = { lateAt: Number.POSITIVE_INFINITY, isStarted: false, start: () => started.resolve() }
+    let stream: SourceReader | undefined
     try {
       if (limiter !== undefined) {
         limiter.add(ticket)
@@ -82,9 +83,11 @@ export class ErpcCall implements ServedCall {
         this.signal.throwIfAborted()
       }
       const result = await this.#methods.apply(receiver, this.method, this.args, this, FROM_BEAM)
-      const value = isAsyncIterable(result)
-        ? await collectStream(result, limits.mailboxBytes, this.signal, types)
-        : withPlainInstances(result, types)
+      if (isAsyncIterable(result)) stream = openSource(result)
+      const value =
+        stream !== undefined
+          ? await collectStream(toIterable(stream), limits.mailboxBytes, this.signal, types)
+          : withPlainInstances(result, types)
       channel.failures.succeeded(this)
       return value
     } catch (error) {
@@ -100,7 +103,9 @@ export class ErpcCall implements ServedCall {
       this.#end()
       stats.results[outcome]++
       stats.time(arrivedAt)
-      limiter?.remove(ticket)
+      // A canceled generator keeps running until its next `yield`.
+      if (stream !== undefined && this.isCanceled) void stream.close().then(() => limiter?.remove(ticket))
+      else limiter?.remove(ticket)
     }
   }
 }

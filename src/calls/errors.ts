@@ -8,6 +8,7 @@
 //
 // A description can be stored, or reach any node. So a field with a key that cannot be an atom is a binary that holds its
 // map, and `packed` is such a binary in place of `encoded` or `value`. Nodes before 0.6.0 ignore both.
+import { types as nodeTypes } from 'node:util'
 import { errorMessage, OptionError, TsunagiError } from '../base/errors.ts'
 import { asBuffer } from '../base/layout.ts'
 import { boolean, listOf, plainObject, rejectUnknownOptions, string } from '../base/options.ts'
@@ -25,7 +26,7 @@ import type { Term } from '../erlang/term/index.ts'
 import { OpaqueValue } from '../erlang/term/opaque-value.ts'
 import { isBytes, isPlainObject, isTermObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
-import { AnyKeysTerm, encodeAnyKeys } from './call-values.ts'
+import { AnyKeysTerm, encodeAnyKeys, withPlainInstances } from './call-values.ts'
 import { decodeValue, VALUE_TERMS } from './wire.ts'
 
 /** What callers learn about a thrown error besides its name, message, code and cause. */
@@ -122,16 +123,18 @@ class ErrorDescriber {
     }
 
     // Any other object is treated like an error, because its fields are just as likely to hold secrets.
-    const error = value as Fields
+    const view = this.#publicView(value)
+    if (typeof view !== 'object' || view === null) return this.describe(view, depth)
+    const error = view as Fields
     const name = typeof error.name === 'string' ? truncate(error.name) : 'Error'
     const types = this.#types?.errorTypes(error).map((type) => type.name) ?? []
-    const encoded = this.#admit(() => this.#types?.encodeWithCodec(error), `the class of a thrown ${name}`)
+    const encoded = this.#admit(() => this.#types?.encodeWithCodec(value), `the class of a thrown ${name}`)
     const fields = this.#fields(error, types[0])
     const errors = depth === MAX_CAUSES ? undefined : aggregatedErrors(error)?.slice(0, this.#aggregatedLeft)
     this.#aggregatedLeft -= errors?.length ?? 0
 
     return {
-      classes: classNames(error),
+      classes: classNames(value),
       name,
       message: typeof error.message === 'string' ? truncate(error.message) : '',
       code:
@@ -147,10 +150,21 @@ class ErrorDescriber {
     }
   }
 
+  /** Applies the `instances` option to an object that is not an error, such as an entity that is a `cause`. */
+  #publicView(value: object): unknown {
+    if (this.#types?.sendsInstances !== true || value instanceof Error || nodeTypes.isNativeError(value)) return value
+    const { toJSON } = value as { toJSON?: unknown }
+    return typeof toJSON === 'function' && this.#types.errorTypes(value).length === 0 ? toJSON.call(value, '') : value
+  }
+
   #fields(error: Fields, type: string | undefined): unknown[] {
     const optedIn = fieldNames(error, this.#details.fields)
     const fields: unknown[] = (this.#types?.errorFields(error, optedIn) ?? optedIn).flatMap(
-      (name) => this.#admit(() => ({ [name]: error[name] }), type && `the field ${name} of types.${type}`) ?? [],
+      (name) =>
+        this.#admit(
+          () => ({ [name]: withPlainInstances(error[name], this.#types) }),
+          type && `the field ${name} of types.${type}`,
+        ) ?? [],
     )
     if (error instanceof SchemaError)
       fields.push(this.#admit(() => schemaFields(error)) ?? { of: error.of, issues: [] })

@@ -310,6 +310,7 @@ export class IncomingCall implements ServedCall {
     this.#count(this.#producer === undefined ? 'canceled' : 'ok')
     withoutContext(() => this.#controller?.abort())
     this.#producer?.stop()
+    this.#keepSlotUntil(this.#producer?.closed)
     this.#runEndCallbacks()
     if (this.#producer !== undefined || this.#ticket?.isStarted === false) this.#finish()
   }
@@ -361,7 +362,11 @@ export class IncomingCall implements ServedCall {
     const caller = this.#caller
     const obstacle =
       kind === RESULT || kind === ITEM ? caller.transport.explainUnsupported(caller.node, value) : undefined
-    if (obstacle !== undefined) throw new TsunagiError('ERR_UNSUPPORTED', `the result was not sent: ${obstacle}`)
+    if (obstacle !== undefined) {
+      // The module is unknown if an actor repeats a stored reply.
+      const method = this.module === '' ? this.method : `${this.module}.${this.method}`
+      throw new TsunagiError('ERR_UNSUPPORTED', `${method} has run, but its result was not sent: ${obstacle}`)
+    }
 
     // A stream's messages must stay in order. Calls over the peer's limit cannot wait: nothing bounds their number.
     const mustWait = caller.isCongested || (this.#producer !== undefined && caller.hasBacklog)
@@ -432,6 +437,14 @@ export class IncomingCall implements ServedCall {
     if (callbacks === undefined) return
     this.#endCallbacks = undefined
     for (const callback of callbacks) callback()
+  }
+
+  /** A canceled generator keeps running until its next `yield`, so it still counts toward `concurrency`. */
+  #keepSlotUntil(closed: Promise<void> | undefined): void {
+    const ticket = this.#ticket
+    if (ticket === undefined || closed === undefined) return
+    this.#ticket = undefined
+    void closed.then(() => ticket.limiter.remove(ticket))
   }
 
   #freeSlot(): void {

@@ -32,8 +32,9 @@ export class OpenStream implements TrackedCall, StreamControl {
   readonly #channel: CallChannel
   readonly #origin: StreamOrigin
   readonly #stopWatchingSignals: () => void
-  /** Cleared by the first message. A generator opens its stream before it has run, so only that message counts. */
-  #outliers: OutlierDetector | undefined
+  readonly #outliers: OutlierDetector | undefined
+  /** A generator opens its stream before it has run, so only a later message shows that the provider works. */
+  #isAnswered = false
 
   constructor(channel: CallChannel, origin: StreamOrigin, outliers: OutlierDetector | undefined) {
     this.#outliers = outliers
@@ -51,8 +52,9 @@ export class OpenStream implements TrackedCall, StreamControl {
     if (kind === PULL) return this.#origin.uploads?.pull(this.node, this.#origin.id, value)
     const { module, name } = this.#origin.target
     if (kind === ERROR) this.#outliers?.failed(module.name, name.name, this.node, value)
-    else this.#outliers?.succeeded(module.name, name.name, this.node, this.#origin.sentAt)
-    this.#outliers = undefined
+    else if (!this.#isAnswered) this.#outliers?.answered(module.name, name.name, this.node, this.#origin.sentAt)
+    this.#isAnswered = true
+    if (kind === RESULT) this.#countSuccess()
 
     const failure = findTypeFailure(value)
     if (kind === RESULT) this.#end(undefined)
@@ -79,7 +81,13 @@ export class OpenStream implements TrackedCall, StreamControl {
 
   cancel(failure?: { readonly error: unknown }): void {
     this.#channel.transport.notify(this.node, [CANCEL, this.#origin.id])
+    // The provider has worked for as long as the caller wanted.
+    if (this.#isAnswered) this.#countSuccess()
     this.#end(failure)
+  }
+
+  #countSuccess(): void {
+    this.#outliers?.completed(this.#origin.target.module.name, this.node)
   }
 
   #end(failure: { readonly error: unknown } | undefined): void {

@@ -64,21 +64,38 @@ export class OutlierDetector {
   }
 
   succeeded(module: string, method: string, node: Atom, sentAt: number): void {
+    if (this.#historiesOf(module) === undefined) return
+    this.completed(module, node)
+    this.answered(module, method, node, sentAt)
+  }
+
+  /** A call or a stream has ended without an error, which breaks the provider's run of failures. */
+  completed(module: string, node: Atom): void {
+    const own = this.#historiesOf(module)?.get(node)
+    if (own === undefined) return
+    own.rate *= 1 - RATE_WEIGHT
+    own.methods.clear()
+    own.ejection = undefined
+    if (own.rate < NEGLIGIBLE_RATE) this.#forget(module, node)
+  }
+
+  /**
+   * A result or the first item of a stream has arrived. A stream may never end, so this restores its provider. It may
+   * also still fail, so the earlier failures are kept.
+   */
+  answered(module: string, method: string, node: Atom, sentAt: number): void {
     const histories = this.#historiesOf(module)
     if (histories === undefined) return
 
     const own = histories.get(node)
     if (own !== undefined) {
-      own.rate *= 1 - RATE_WEIGHT
-      own.methods.clear()
       own.ejection = undefined
-      if (own.rate < NEGLIGIBLE_RATE) this.#forget(module, node)
       if (own.rate > MAX_HEALTHY_RATE) return
     }
 
     for (const other of histories.values()) {
       const failures = other.methods.get(method)
-      if (failures === undefined) continue
+      if (other === own || failures === undefined) continue
       failures.elsewhereMs = this.#clock.now() - sentAt
       this.#judge(other)
     }

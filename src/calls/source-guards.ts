@@ -3,6 +3,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { Readable } from 'node:stream'
 import { TsunagiError } from '../base/errors.ts'
+import { isForeignStream, mayHaveLostChunks, watchForeignStream } from './foreign-streams.ts'
 
 /** A stream that waits for its call's reader. */
 interface Hold {
@@ -69,6 +70,8 @@ export function readExclusively(
 ): () => Promise<IteratorResult<unknown>> {
   const hold = holdStream(stream)
   hold.isFinal = true
+  if (isForeignStream(stream)) return readForeignStream(stream, iterator, hold)
+
   let [reads, chunks] = [0, 0]
   if (iteratesBuffer(stream)) stream.on('data', () => chunks++)
 
@@ -82,6 +85,26 @@ export function readExclusively(
   }
 }
 
+function readForeignStream(
+  stream: Readable,
+  iterator: AsyncIterator<unknown>,
+  hold: Hold,
+): () => Promise<IteratorResult<unknown>> {
+  let isReading = false
+  const hasLostChunks = watchForeignStream(stream, () => isReading)
+
+  return async () => {
+    if (hold.failure !== undefined) throw hold.failure.error
+    if (hasLostChunks()) throw alreadyRead(stream)
+    isReading = true
+    try {
+      return await iterator.next()
+    } finally {
+      isReading = false
+    }
+  }
+}
+
 /**
  * Whether a Node.js or web stream has given items to another reader. A stream that has failed reports its own error.
  *
@@ -90,6 +113,7 @@ export function readExclusively(
 export function hasLostItems(source: object, allowsRest: boolean): boolean {
   if (isNodeStream(source)) {
     if (source.errored) return false
+    if (isForeignStream(source)) return mayHaveLostChunks(source, allowsRest)
     // Node.js discards the body of a request without emitting it.
     if ((source as { _dumped?: boolean })._dumped === true) return true
     if (source.readableDidRead !== true) return false
@@ -102,6 +126,11 @@ export function hasLostItems(source: object, allowsRest: boolean): boolean {
   return Readable.isDisturbed(stream) && !isErrored(stream) && !(allowsRest && isReadable(stream))
 }
 
-export function alreadyRead(): TsunagiError {
-  return new TsunagiError('ERR_CLOSED', 'the stream has already been read or closed, so it would be incomplete')
+export function alreadyRead(source?: object): TsunagiError {
+  const message = 'the stream has already been read or closed, so it would be incomplete'
+  if (source === undefined || !isNodeStream(source) || !isForeignStream(source)) {
+    return new TsunagiError('ERR_CLOSED', message)
+  }
+  const advice = 'It is not a node:stream stream, so any listener or pipe counts: add those to Readable.from(stream).'
+  return new TsunagiError('ERR_CLOSED', `${message}. ${advice}`)
 }

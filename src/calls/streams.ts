@@ -47,7 +47,7 @@ export function openSource(source: AsyncIterable<unknown>, role: 'result' | 'upl
   const reader = claimSource(source, isUpload)
   if (!isIncomplete) return reader
   void reader.close()
-  throw alreadyRead()
+  throw alreadyRead(source)
 }
 
 function claimSource(source: AsyncIterable<unknown>, isUpload: boolean): SourceReader {
@@ -179,6 +179,7 @@ export class StreamProducer {
   #unackedBytes = 0
   #isPumping = false
   #isStopped = false
+  #closed: Promise<void> | undefined
 
   constructor(source: SourceReader, sink: StreamSink) {
     this.#source = source
@@ -199,7 +200,12 @@ export class StreamProducer {
   stop(): void {
     if (this.#isStopped) return
     this.#isStopped = true
-    void withoutContext(this.#source.close)
+    this.#closed = withoutContext(this.#source.close)
+  }
+
+  /** Set by `stop`. Resolves when the source has cleaned up, which a generator does at its next `yield`. */
+  get closed(): Promise<void> | undefined {
+    return this.#closed
   }
 
   async #pump(): Promise<void> {

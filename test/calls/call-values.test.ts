@@ -165,6 +165,7 @@ it('sends no long key to a node that lacks the feature', async () => {
   for (const send of [asArgument, asResult, asItem, asMeta]) {
     await expect(send({ ['k'.repeat(256)]: 1 })).rejects.toMatchObject({ code: 'ERR_UNSUPPORTED' })
   }
+  await expect(asResult({ ['k'.repeat(256)]: 1 })).rejects.toThrow(/^Box.give has run/)
 })
 
 describe.each(ROUTES)('in the untrusted values of a %s call', (route) => {
@@ -293,6 +294,30 @@ describe("instances: 'json'", () => {
     }
     const { asArgument } = await setup('local', { instances: 'json' })
     expect(await asArgument(new Page([1, 2]))).toStrictEqual([1, 2])
+  })
+
+  it('applies to the cause and the fields of a thrown error', async () => {
+    class Account {
+      id = 1
+      password = 'secret'
+      code = 'secret'
+      toJSON() {
+        return { id: this.id }
+      }
+    }
+    const account = new Account()
+    const accounts = {
+      raise() {
+        const errors = [account, { account }]
+        throw Object.assign(new AggregateError(errors, 'failed', { cause: account }), { account })
+      },
+    }
+    const { caller, host } = await setup('remote', { instances: 'json' })
+    host.expose({ accounts }, { errors: { fields: true } })
+
+    const error = (await failure(caller.proxy<typeof accounts>('accounts').raise())) as Error as AggregateError
+    const sent = [error.cause, ...error.errors, error].map((it) => ({ ...it }))
+    expect(sent).toEqual([{ id: 1 }, { id: 1 }, { account: { id: 1 } }, { account: { id: 1 } }])
   })
 
   it('applies to proxies for a named or a selected node', async () => {

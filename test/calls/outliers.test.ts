@@ -11,6 +11,7 @@ class SoldOut extends Error {}
 interface Stock {
   count(): void
   list(): AsyncIterable<number>
+  csv(): AsyncIterable<unknown>
 }
 
 /** Three providers, each of which throws the error that `errorOf` returns for it, if any. */
@@ -30,7 +31,11 @@ async function setup(errorOf: (provider: number) => Error | undefined) {
     async function* list() {
       yield count()
     }
-    return node.expose({ stock: { count, list }, other: { count: ping } })
+    async function* csv() {
+      yield 'header'
+      yield count()
+    }
+    return node.expose({ stock: { count, csv, list }, other: { count: ping } })
   })
   await knowsProviders(caller)
 
@@ -39,7 +44,7 @@ async function setup(errorOf: (provider: number) => Error | undefined) {
     reached = [0, 0, 0]
     for (let i = 0; i < 100 * seconds; i++) {
       const stock = caller.proxy<Stock>(module)
-      await Promise.allSettled([method === 'list' ? toArray(stock.list()) : stock.count()])
+      await Promise.allSettled([method === 'count' ? stock.count() : toArray(stock[method]())])
       clock.advance(10)
     }
     return reached
@@ -57,6 +62,16 @@ describe('a provider that fails every call', () => {
     isBroken = false
     await callFor(4, 'stock', method)
     expect((await callFor(1, 'stock', method))[0]).toBeGreaterThan(20)
+  })
+
+  it('is ejected even if its streams yield an item first', async () => {
+    let isBroken = true
+    const { callFor } = await setup((i) => (i === 0 && isBroken ? new Error('no database') : undefined))
+
+    await callFor(1, 'stock', 'csv')
+    expect((await callFor(2, 'stock', 'csv'))[0]).toBeLessThanOrEqual(3)
+    isBroken = false
+    expect((await callFor(2, 'stock', 'csv'))[0]).toBeGreaterThan(20)
   })
 
   it('keeps its share of other modules, and is the last resort', async () => {
@@ -117,6 +132,22 @@ describe('timeouts', () => {
     ms = 100
     await call(40, 5000)
     expect(await call(10, 5000)).toBeGreaterThan(3)
+  })
+
+  it('of calls from before an ejection do not postpone its trial', () => {
+    const clock = new FakeClock()
+    const outliers = new OutlierDetector(clock)
+    const [broken, other] = [atom('a@host'), atom('b@host')]
+    const sentAt = clock.now()
+    clock.advance(10)
+    for (let i = 0; i < 5; i++) outliers.failed('stock', 'count', broken, {})
+    outliers.succeeded('stock', 'count', other, sentAt)
+
+    clock.advance(900)
+    outliers.timedOut('stock', 'count', broken, sentAt)
+    expect(outliers.isEjected('stock', broken)).toBe(true)
+    clock.advance(100)
+    expect(outliers.isEjected('stock', broken)).toBe(false)
   })
 
   it('eject no provider if all of them hang', async () => {

@@ -1,7 +1,7 @@
 import { describe, expect, it, vi } from 'vitest'
 import { type Clock, systemClock } from '../../src/base/clock.ts'
 import { deferred } from '../../src/base/wait.ts'
-import { Actor, type ConcurrencyOptions, RpcError, silentLogger } from '../../src/index.ts'
+import { Actor, type ConcurrencyOptions, currentCall, RpcError, silentLogger, withOptions } from '../../src/index.ts'
 import { EVENTUALLY, range, startHosts } from '../actors/hosts.ts'
 import { failure } from '../erlang/kernel/rpc/failure.ts'
 import { clusterOf, knowsProviders, roundTrip, toArray } from './support.ts'
@@ -87,6 +87,38 @@ describe('a provider with a concurrency limit', () => {
     worker.gate.resolve()
     await next
     expect(worker.started).toEqual([0, 2])
+  })
+
+  it.each(['proxy', 'erpc'])('keeps the slot of a canceled stream until its generator stops (%s)', async (route) => {
+    const { caller, provider } = await setup()
+    const [started, canceled, gate] = [deferred(), deferred(), deferred()]
+    const reports = {
+      async *rows() {
+        currentCall().signal.addEventListener('abort', () => canceled.resolve())
+        started.resolve()
+        yield await gate.promise
+      },
+      total: () => 1,
+    }
+    provider.expose({ reports }, { concurrency: 1, queue: 0 })
+    await knowsProviders(caller)
+    const remote = caller.proxy<typeof reports>('reports', { timeout: HOUR_MS })
+
+    const controller = new AbortController()
+    const { signal } = controller
+    const rows =
+      route === 'erpc'
+        ? caller.rpc(provider.name, 'reports', 'rows', [], { signal })
+        : toArray(withOptions(remote, { signal }).rows())
+    await started.promise
+    controller.abort()
+    await Promise.allSettled([rows, canceled.promise])
+    await roundTrip(caller)
+    expect((await failure(remote.total())).code).toBe('ERR_OVERLOADED')
+
+    gate.resolve()
+    await roundTrip(caller)
+    expect(await remote.total()).toBe(1)
   })
 
   it('does not start the calls of a caller that has crashed', async () => {

@@ -182,6 +182,26 @@ describe('an upload', () => {
     expect((await text).length).toBe(71_000)
   })
 
+  it('fails if Node.js has discarded the body of its request without emitting a chunk', async () => {
+    const remote = await expose({ take: textOf })
+    const { client, req, res } = await incomingRequest('')
+    await once(res.end(), 'close')
+    client.end('ab')
+    expect(req.readableDidRead).toBe(false)
+    expect(await failure(remote.take(req))).toMatchObject(ALREADY_READ)
+  })
+
+  it('cannot be passed on inside an object, where a file would lose its bytes', async () => {
+    const remote: { forward(file: Blob, isCopy: boolean): Promise<unknown>; save(form: object): unknown } =
+      (await expose({
+        forward: (file: UploadedFile, isCopy: boolean) => remote.save({ file: isCopy ? { ...file, name: 'b' } : file }),
+        save() {},
+      })) as never
+    for (const isCopy of [false, true]) {
+      await expect(remote.forward(new Blob(['ab']), isCopy)).rejects.toThrow(/save was not called.*its own argument/)
+    }
+  })
+
   it('fails if another reader takes a chunk', async () => {
     const remote = await expose({ take: textOf })
     const source = new PassThrough().end('abcdef')
