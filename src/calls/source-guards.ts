@@ -3,6 +3,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { Readable } from 'node:stream'
 import { TsunagiError } from '../base/errors.ts'
+import { nextTick } from '../base/timers.ts'
 import { isForeignStream, mayHaveLostChunks, watchForeignStream } from './foreign-streams.ts'
 
 /** A stream that waits for its call's reader. */
@@ -58,7 +59,7 @@ export function holdStream(stream: Readable): Hold {
     stream.off('readable', keepPaused)
   }
   stream.on('newListener', (event) => {
-    if (event === 'data') process.nextTick(release)
+    if (event === 'data') nextTick(release)
   })
   return hold
 }

@@ -10,7 +10,8 @@ type Source = AsyncIterable<unknown>
 
 const ALREADY_READ = { code: 'ERR_CLOSED', message: expect.stringContaining('Readable.from(stream)') }
 
-const streamx = createRequire(import.meta.url)('streamx') as { Readable: typeof Readable }
+const require = createRequire(import.meta.url)
+const streamx = require('streamx') as { Readable: typeof Readable }
 const textOf = async (source: Source) => (await toArray(source)).join('')
 const ignore = () => {}
 

@@ -66,7 +66,7 @@ describe('a provider', () => {
   it('times a sample of a busy method, without favoring quiet periods', () => {
     const clock = new FakeClock()
     const now = vi.fn(() => clock.now())
-    const method = new CallStats({ now, after: clock.after }).add('shop', ['pay'], false).get('pay')
+    const method = new CallStats({ now, after: clock.after.bind(clock) }).add('shop', ['pay'], false).get('pay')
 
     for (const _ of range(1800)) method?.time(clock.now() - 2)
     clock.advance(5000)

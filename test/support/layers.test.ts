@@ -50,7 +50,7 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   'elixir/serve': ['base', 'erlang/term'],
   'elixir/codegen': ['base', 'erlang/term', 'elixir/client'],
   start: [...core, 'engines/mesh', 'engines/database', 'engines/nats', 'actors', 'observe'],
-  testing: [...core, 'observe', 'start'],
+  testing: [...core, 'actors', 'observe', 'start'],
   config: ['base', 'erlang/term', 'cluster', 'start'],
   cli: [...core, 'observe', 'elixir/serve', 'testing', 'config', 'elixir/client', 'elixir/codegen', 'start'],
 }
