@@ -3,6 +3,7 @@ import { describeError } from '../calls/errors.ts'
 import { isAsyncIterable } from '../calls/streams.ts'
 import type { Term } from '../erlang/term/index.ts'
 import { isGivenUp, type MailboxOwner } from './admission.ts'
+import { CONNECTION_METHODS } from './connections/protocol.ts'
 import type { ActorLifetime } from './lifetime.ts'
 import type { ReportingHost } from './problems.ts'
 import { AGAIN, REPEATED } from './protocol.ts'
@@ -46,7 +47,9 @@ export function saveReply(activation: Instance, turn: CallTurn, isChange: boolea
   const now = host.environment.wallClock()
   const { exceptions, types } = host.environment
   if (turn.isError) {
-    if (turn.label !== 'onAlarm') exceptions?.report(`${type.name}.${turn.label}`, turn.outcome)
+    // Alarms and connection hooks log their own errors.
+    const isLogged = turn.label === 'onAlarm' || CONNECTION_METHODS.has(turn.label)
+    if (!isLogged) exceptions?.report(`${type.name}.${turn.label}`, turn.outcome)
     turn.outcome = describeError(turn.outcome, type.errors, types)
   }
 

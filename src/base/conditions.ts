@@ -48,12 +48,23 @@ interface RaisedCondition {
   readonly condition: ActiveCondition | ActiveNotice
   readonly isActive: boolean
   readonly expiresAt: number
+  /** Until then, a new failure counts as a recurrence of an expired condition. */
+  readonly forgottenAt: number
+  readonly firstAt: number
+  /** How often the condition has expired and recurred since `firstAt`. */
+  readonly lapses: number
 }
 
 /** The default `after` of a condition. */
 export const CONDITION_DELAY_MS = 20_000
 /** The default `ttl` of a condition. */
 export const CONDITION_TTL_MS = 60_000
+/** How long a failure is remembered if nothing succeeds. It covers work that runs once a minute. */
+export const FAILURE_MEMORY_MS = 75_000
+/** The `ttl` for failures that come in bursts during a restart, or for a few bad requests. */
+export const FAILURE_BURST_GAP_MS = 8000
+/** One failure after an earlier incident is not a pattern. */
+const MIN_LAPSES = 2
 /** Above these limits, only some of the conditions are tracked. */
 const MAX_KINDS = 100
 const MAX_SUBJECTS_PER_KIND = 100
@@ -92,7 +103,7 @@ export class Conditions {
     subjects.prune()
     return subjects.size === 0
   })
-  readonly #isExpired = ({ expiresAt }: RaisedCondition): boolean => this.#clock.now() >= expiresAt
+  readonly #isForgotten = ({ forgottenAt }: RaisedCondition): boolean => this.#clock.now() >= forgottenAt
 
   /** Use `node.conditions`. */
   constructor(clock: Clock) {
@@ -101,16 +112,34 @@ export class Conditions {
 
   /** Records that a condition holds now, and replaces its earlier description. @throws OptionError */
   raise(given: Condition): void {
+    this.#record(given, 0)
+  }
+
+  /**
+   * @internal Like `raise`, for a failure that the next success clears. If failures keep recurring more slowly than
+   * `ttl`, the third one reports the condition, so a short `ttl` hides neither them nor the end of a burst.
+   */
+  recordFailure(given: Condition): void {
+    this.#record(given, FAILURE_MEMORY_MS)
+  }
+
+  #record(given: Condition, memoryMs: number): void {
     const { after, age, ttl, ...described } = resolveOptions(given, 'a condition', RULES)
     const { kind, subject } = described
     const now = this.#clock.now()
 
-    const subjects = this.#raised.get(kind) ?? new ScanResistantMap(MAX_SUBJECTS_PER_KIND, this.#isExpired)
-    const before = subjects.get(subject)
-    const since =
-      before !== undefined && now < before.expiresAt ? before.condition.since : now - Math.min(age, MAX_AGE_MS)
-    const raised = { condition: { ...described, since }, isActive: now - since >= after, expiresAt: now + ttl }
-    subjects.set(subject, raised)
+    const subjects = this.#raised.get(kind) ?? new ScanResistantMap(MAX_SUBJECTS_PER_KIND, this.#isForgotten)
+    const known = subjects.get(subject)
+    const before = known === undefined || this.#isForgotten(known) ? undefined : known
+    const isContinued = before !== undefined && now < before.expiresAt
+    const startedAt = isContinued ? before.condition.since : now - Math.min(age, MAX_AGE_MS)
+    const firstAt = Math.min(before?.firstAt ?? startedAt, startedAt)
+    const lapses = before === undefined ? 0 : before.lapses + (isContinued ? 0 : 1)
+
+    const forgottenAt = now + Math.max(ttl, memoryMs)
+    const [since, expiresAt] = lapses >= MIN_LAPSES ? [firstAt, forgottenAt] : [startedAt, now + ttl]
+    const condition = { ...described, since }
+    subjects.set(subject, { condition, isActive: now - since >= after, expiresAt, forgottenAt, firstAt, lapses })
     this.#raised.set(kind, subjects)
   }
 

@@ -1,4 +1,4 @@
-import { CONDITION_TTL_MS, type Condition, type Conditions } from './conditions.ts'
+import { type Condition, type Conditions, FAILURE_MEMORY_MS } from './conditions.ts'
 
 /** Fewer consecutive failures may just be bad input. */
 const MIN_FAILURES = 5
@@ -20,7 +20,7 @@ export class FailureStreak {
   }
 
   failed(error: unknown, now: number): void {
-    if (now - this.#lastAt >= CONDITION_TTL_MS) this.#failures = 0
+    if (now - this.#lastAt >= FAILURE_MEMORY_MS) this.#failures = 0
     if (this.#failures++ === 0) this.#firstAt = now
     this.#lastAt = now
     if (this.#failures < MIN_FAILURES || now - this.#raisedAt < RAISE_INTERVAL_MS) return
@@ -28,7 +28,7 @@ export class FailureStreak {
     this.#raisedAt = now
     // The error's message may quote the application's data.
     const reason = `it throws ${error instanceof Error ? error.name : 'a value'}`
-    this.#conditions.raise({ ...this.#condition, reason, age: now - this.#firstAt })
+    this.#conditions.recordFailure({ ...this.#condition, reason, age: now - this.#firstAt })
   }
 
   /** Call it on a success, or when the callback is removed. */

@@ -1,4 +1,4 @@
-import { CONDITION_TTL_MS } from '../base/conditions.ts'
+import { FAILURE_MEMORY_MS } from '../base/conditions.ts'
 import { getOrAdd, setLatest } from '../base/maps.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
 import type { Term } from '../erlang/term/index.ts'
@@ -39,14 +39,14 @@ export class FailingMethods {
     // A class that fails as a whole is not reported again for each actor.
     const [subject] = subjectsOf(call).filter((each) => {
       const known = scores.get(each)
-      const isNew = known === undefined || now - known.failedAt > CONDITION_TTL_MS
+      const isNew = known === undefined || now - known.failedAt > FAILURE_MEMORY_MS
       const [score, firstAt] = isNew ? [1, now] : [known.score + 1, known.firstAt]
       setLatest(scores, each, { score: Math.min(score, MAX_SCORE), firstAt, failedAt: now }, MAX_SCORES_PER_METHOD)
       return score >= MIN_REPORTED_SCORE
     })
     if (subject === undefined) return
 
-    this.#core.processes.conditions.raise({
+    this.#core.processes.conditions.recordFailure({
       kind: FAILING_METHOD,
       subject,
       message: `${subject} fails on nearly every call`,

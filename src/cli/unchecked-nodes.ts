@@ -67,7 +67,8 @@ export function findUncheckedNodes(observatory: Observatory, asked: string, grac
     const names = [...reasons.keys()]
     const since = Math.max(STARTED_AT, nodes.find(({ name }) => name === names[0])?.since ?? 0)
     const advice =
-      'Check that this host can reach each node, and raise --timeout. To accept this, pass --allow-unchecked.'
+      'Check that this host can reach each node, and raise --timeout. A node that is out of file descriptors cannot ' +
+      'answer, and logs that. To accept unchecked nodes, pass --allow-unchecked.'
     return [uncheckedProblem(`${names.join(', ')} could not be checked`, reason, advice, names, since)]
   }
   return { expected: summarize(expected), unexpected: summarize(unexpected) }

@@ -4,6 +4,7 @@ import type { ClusterModel } from './cluster-model.ts'
 import { createNameFormatter, type Finding } from './finding.ts'
 import { findRaisedConditions } from './raised-conditions.ts'
 import { findSelfReportedProblems } from './self-reported-problems.ts'
+import { withStoreOutages } from './store-outages.ts'
 import { findStoreProblems } from './store-problems.ts'
 import type { OddPair } from './view.ts'
 
@@ -27,6 +28,6 @@ export function findProblems(
     return !isDisk || !full.some((it) => it.nodes[0] === node && it.item?.startsWith(item))
   })
   const absent = findAbsentNodes(model, pairs, now, alarmed, nameOf)
-  const raised = findRaisedConditions(model, absent, nameOf)
+  const raised = withStoreOutages(findRaisedConditions(model, absent, nameOf), stores)
   return [...absent, ...stores, ...findClockSkew(model, nameOf), ...own, ...raised]
 }

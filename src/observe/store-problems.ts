@@ -68,8 +68,11 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
   }
 }
 
-function adviceForBlocked({ diskError, engine, server }: StoreReport): Pick<Finding, 'advice'> {
+function adviceForBlocked({ diskError, engine, missing, server }: StoreReport): Pick<Finding, 'advice'> {
   const recovery = 'The store then recovers automatically.'
+  if (engine !== 'mesh' && missing?.includes(' is read-only: ')) {
+    return { advice: `Make the server writable, or point its address at the primary. ${recovery}` }
+  }
   if (engine !== 'mesh') return { advice: `Check ${server ?? `the ${engine} server`} and the network. ${recovery}` }
   return diskError ? { advice: `Repair the disk or fix its write permissions. ${recovery}` } : {}
 }

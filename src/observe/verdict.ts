@@ -12,6 +12,7 @@ import type { OddPair, Problem, ProblemKind, Verdict } from './view.ts'
 const MAX_PROBLEMS = 20
 /** If more problems than this have the same kind, they are collapsed into a single entry. */
 const MAX_LISTED_PER_KIND = 2
+const MAX_NAMED_MEMBERS = 3
 /** A sampled problem is resolved once it has not been seen for this long. */
 const RESOLVE_AFTER_MS = 5000
 
@@ -162,8 +163,9 @@ function toProblem(group: readonly TrackedFinding[]): Problem {
   const { clearsAt = null, item = null, kind, links = [], subject } = found
   const { advice, clears, dismissible = false, level, many, one } = PROBLEM_DEFINITIONS[kind]
   const isSingle = group.length === 1
-  const subjects = group.map((it) => it.found.subject).sort(compareNames)
-  const reason = isSingle ? found.reason : formatList(subjects, 3)
+  const subjects = group.map((it) => describeMember(it.found)).sort(compareNames)
+  const advices = new Set(group.map((it) => it.found.advice ?? advice))
+  const reason = isSingle ? found.reason : formatList(subjects, MAX_NAMED_MEMBERS)
   const what = isSingle ? one(subject) : many(group.length)
   const nodes = [...new Set(group.flatMap((it) => it.found.nodes))]
 
@@ -174,7 +176,7 @@ function toProblem(group: readonly TrackedFinding[]): Problem {
     text: reason === null ? what : `${what}: ${reason}`,
     what,
     reason,
-    advice: found.advice ?? advice,
+    advice: found.group === undefined ? (found.advice ?? advice) : [...advices].slice(0, MAX_NAMED_MEMBERS).join(' '),
     command: isSingle
       ? found.command === undefined
         ? suggestCommand(found)
@@ -189,6 +191,11 @@ function toProblem(group: readonly TrackedFinding[]): Problem {
     count: group.length,
     dismissible: [...new Set(group.flatMap(({ found }) => ((found.dismissible ?? dismissible) ? found.nodes : [])))],
   }
+}
+
+/** Conditions of one kind can have different causes, so each keeps its reason. */
+function describeMember({ group, reason, subject }: Finding): string {
+  return group === undefined || reason === null ? subject : `${subject} (${reason})`
 }
 
 function suggestCommand({ kind, nodes }: Finding): string | null {

@@ -1,16 +1,16 @@
 import type { EventEmitter } from 'node:events'
 import { channelWithoutContext } from '../base/async-context.ts'
-import type { Clock } from '../base/clock.ts'
-import type { Conditions } from '../base/conditions.ts'
+import type { Clock, Timer } from '../base/clock.ts'
+import { CONDITION_DELAY_MS, type Conditions, FAILURE_BURST_GAP_MS } from '../base/conditions.ts'
 import { errorOrigin } from '../base/error-origin.ts'
 import { EventHub } from '../base/events.ts'
-import { FailureStreak } from '../base/failure-streak.ts'
 import { childLogger, type Logger } from '../base/logger.ts'
 import { getOrAdd, setLatest } from '../base/maps.ts'
 import type { AsyncQueue } from '../base/queue.ts'
 import { setImmediate } from '../base/timers.ts'
 import type { Delivery } from './delivery.ts'
 import type { DropCause, DropDetail } from './engine.ts'
+import { SubscriberFailures } from './subscriber-failures.ts'
 import type { Subscription } from './subscription.ts'
 
 /** Publishes each {@link PubSubEvent} together with the names of the node and the pub/sub. */
@@ -19,9 +19,11 @@ const eventChannel = channelWithoutContext('tsunagi:pubsub:event')
 /** The maximum number of queued `dropped` events. Losses beyond this limit are only counted and logged. */
 const MAX_PENDING_EVENTS = 1_000
 const MAX_TRACKED_ERRORS = 1_000
+const DISCONNECTED = 'pubsub-disconnected'
 
 /** Reports what happens in a pub/sub: emits events, counts losses, and logs. */
 export class PubSubReports {
+  readonly subscribers: SubscriberFailures
   readonly #name: string
   readonly #self: string
   readonly #hub: EventHub<PubSubEvents, PubSubEvent>
@@ -40,6 +42,8 @@ export class PubSubReports {
    * report.
    */
   #downReason: string | undefined
+  /** Set while the engine is not connected. */
+  #outageTimer: Timer | undefined
   #hasLeft = false
 
   constructor(
@@ -51,6 +55,7 @@ export class PubSubReports {
     this.#name = of.name
     this.#self = of.self
     this.#conditions = of.conditions
+    this.subscribers = new SubscriberFailures(of.conditions, of.name, formatTopic)
     this.#hub = new EventHub(emitter)
     this.#logger = childLogger(logger, `pub/sub ${of.name}`, { pubsub: of.name })
     this.#clock = clock
@@ -72,25 +77,21 @@ export class PubSubReports {
   lost(cause: DropCause, count: number, detail: DropDetail = {}): void {
     this.#lastDroppedTopics.set(cause, detail.topic)
     this.#logLoss(cause, count, detail)
+    if (cause === 'refused') this.#reportRefusal(detail.error)
     const dropped = { cause, count, ...detail }
     if (!this.#emitting) this.#emitDropped(dropped)
     else if (this.#pending.length < MAX_PENDING_EVENTS) this.#pending.push(dropped)
   }
 
   subscriberFailed(subscription: Subscription, error: unknown): void {
-    subscription.failures ??= new FailureStreak(this.#conditions, {
-      kind: 'failing-subscriber',
-      subject: `${this.#name} ${subscription.topic}`,
-      message: `a subscriber to ${formatTopic(subscription.topic)} in pub/sub ${this.#name} fails on every message`,
-      advice: 'Fix the error that its onMessage() throws. The stack trace is in the node log.',
-    })
-    if (!subscription.closed) subscription.failures.failed(error, this.#clock.now())
+    this.subscribers.failed(subscription, error, this.#clock.now())
     this.#logFailure(subscription.topic, error, 'a subscriber')
     this.#emit({ type: 'subscriber-error', error, subscription }, error, subscription)
   }
 
   engineUp(): void {
     this.#downReason = undefined
+    this.#endOutage()
     this.#logger.info({}, 'connected')
     this.#emit({ type: 'engine-up' })
   }
@@ -100,6 +101,7 @@ export class PubSubReports {
     // The engine retries; log each reason once.
     if (why === this.#downReason) return
     this.#downReason = why
+    this.#outageTimer ??= this.#clock.after(CONDITION_DELAY_MS, () => this.#reportOutage())
     this.#logger.warn({ err: error }, `not connected${why}`)
     this.#emit({ type: 'engine-down', error }, error)
   }
@@ -126,8 +128,42 @@ export class PubSubReports {
 
   /** Emits `closed` and closes the iterators, which still yield what they have buffered. */
   closed(): void {
+    this.#endOutage()
     this.#emit({ type: 'closed' })
     this.#hub.close()
+  }
+
+  /** A node that only subscribes drops no messages, so nothing else would report that it receives none. */
+  #reportOutage(): void {
+    this.#conditions.raise({
+      kind: DISCONNECTED,
+      subject: this.#name,
+      message: `pub/sub ${this.#name} is not connected to its broker`,
+      reason: this.#downReason?.slice(': '.length) || undefined,
+      advice: 'Check the broker, its credentials and the network. The node reconnects automatically.',
+      age: CONDITION_DELAY_MS,
+      after: 0,
+      ttl: Number.POSITIVE_INFINITY,
+    })
+  }
+
+  #endOutage(): void {
+    this.#outageTimer?.cancel()
+    this.#outageTimer = undefined
+    this.#conditions.clear(DISCONNECTED, this.#name)
+  }
+
+  /** Unlike other losses, refusals matter at any rate, because they recur until the permissions change. */
+  #reportRefusal(error: unknown): void {
+    this.#conditions.recordFailure({
+      kind: 'refused-broadcasts',
+      subject: this.#name,
+      level: 'warning',
+      message: `the broker keeps refusing broadcasts of pub/sub ${this.#name}`,
+      reason: error instanceof Error ? error.message : undefined,
+      advice: "Check this user's permissions on the broker.",
+      ttl: FAILURE_BURST_GAP_MS,
+    })
   }
 
   /**

@@ -35,6 +35,7 @@ const COMMON_OPTIONS = ['pattern', 'metadata', 'replay', 'signal', ...DECODE_OPT
 /** Creates the subscriptions of a pub/sub and removes them when they close. */
 export class SubscriptionFactory {
   readonly #host: LocalNode
+  readonly #reports: PubSubReports
   readonly #options: ResolvedPubSubOptions
   readonly #subscribers: Subscribers
   readonly #owner: SubscriptionOwner
@@ -43,6 +44,7 @@ export class SubscriptionFactory {
 
   constructor(host: LocalNode, options: ResolvedPubSubOptions, subscribers: Subscribers, reports: PubSubReports) {
     this.#host = host
+    this.#reports = reports
     this.#options = options
     this.#subscribers = subscribers
     this.#owner = {
@@ -98,7 +100,9 @@ export class SubscriptionFactory {
   #create(settings: SubscriptionSettings, options: StreamOptions | CallbackOptions | ProcessOptions): Subscription {
     if ('onMessage' in options && options.onMessage !== undefined) {
       rejectUnknownOptions(options, [...COMMON_OPTIONS, 'onMessage'])
-      return new CallbackSubscription(settings, fn(options.onMessage, 'onMessage'))
+      const subscription = new CallbackSubscription(settings, fn(options.onMessage, 'onMessage'))
+      this.#reports.subscribers.subscribed(subscription)
+      return subscription
     }
 
     if ('to' in options && options.to !== undefined) {

@@ -80,7 +80,7 @@ export function reportFallbackReads(conditions: Conditions, clock: Clock, store:
 
     if (raisedAt !== undefined && clock.now() - raisedAt < FALLBACK_RAISE_INTERVAL_MS) return
     raisedAt = clock.now()
-    conditions.raise({
+    conditions.recordFailure({
       kind: FALLBACK_READS,
       subject: store,
       level: 'warning',

@@ -37,6 +37,10 @@ describe('a method', () => {
     expect(setUp().run(120, 60, 40)).toEqual(['notice: shop.pay() fails on many calls: 40% of recent calls'])
   })
 
+  it('counts expected errors among the calls that did not fail', () => {
+    expect(setUp().run(120, 10, 10, 80)).toEqual([])
+  })
+
   it('is not reported for expected errors, a brief outage or a few calls', () => {
     const { run } = setUp()
     expect(run(60, 20, 0, 80)).toEqual([])

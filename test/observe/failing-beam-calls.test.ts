@@ -34,6 +34,37 @@ describe.each<[string, string, (conditions: Conditions) => unknown]>([
 
   it('are not reported for a restart, or for an occasional bad request', async () => {
     expect((await failEvery(100, 15_000)).reported).toEqual([])
-    expect((await failEvery(10_000, 120_000)).reported).toEqual([])
+    expect((await failEvery(30_000, 60_000)).reported).toEqual([])
+    expect((await failEvery(90_000, 900_000)).reported).toEqual([])
   })
+
+  it.each([10_000, 30_000, 60_000])('are reported at the third failure if they fail every %i ms', async (ms) => {
+    const { reported, since } = await failEvery(ms, 3 * ms)
+    expect(reported).toMatchObject([{ reason, since }])
+  })
+
+  it('are not reported again for one failure after an incident', async () => {
+    const clock = new FakeClock()
+    const conditions = new Conditions(clock)
+    for (let i = 0; i < 30; i++) {
+      await fail(conditions)
+      clock.advance(1000)
+    }
+    expect(conditions.list()).toHaveLength(1)
+    clock.advance(30_000)
+    await fail(conditions)
+    expect(conditions.list()).toEqual([])
+  })
+})
+
+it('a successful RPC clears the failures before it', async () => {
+  const clock = new FakeClock()
+  const conditions = new Conditions(clock)
+  for (let i = 0; i < 30; i++) {
+    clock.advance(1000)
+    await reportFailures(conditions, TARGET, 'app@host', Promise.reject(raised)).catch(() => {})
+  }
+  expect(conditions.list()).toHaveLength(1)
+  await reportFailures(conditions, TARGET, 'app@host', Promise.resolve())
+  expect(conditions.list()).toEqual([])
 })

@@ -9,7 +9,9 @@ const SILENT = { debug() {}, info() {}, warn() {}, error() {} }
 /** Two nodes on a fake clock. */
 export async function openScene() {
   const warnings: string[] = []
-  const logger = { ...SILENT, warn: (_data: object, message: string) => void warnings.push(message) }
+  const errors: string[] = []
+  const appendTo = (lines: string[]) => (_data: object, message: string) => void lines.push(message)
+  const logger = { ...SILENT, warn: appendTo(warnings), error: appendTo(errors) }
   const clock = new FakeClock()
   const cluster = await startCluster(2, { clock, logger })
   const [a, b] = cluster.nodes
@@ -36,7 +38,7 @@ export async function openScene() {
     await elapse(6)
     await closed
   })
-  return { a, b, cluster, elapse, elapseUntil, warnings }
+  return { a, b, cluster, elapse, elapseUntil, errors, warnings }
 }
 
 export const reported = (node: TsunagiNode): string[] =>

@@ -116,6 +116,43 @@ describe('the list of problems', () => {
         ...more,
       }) as StoreReport
 
+    const raised = (kind: string, subject: string, since: number, reason: string | null = null) => {
+      return { kind, subject, message: subject, reason, advice: `Fix ${reason}.`, level: 'alarm', peer: null, since }
+    }
+
+    it('blames an outage for the problems that began with it, but not for older ones', () => {
+      const cluster = new FakeCluster()
+      const conditions = [
+        raised('failing-writes', 'rates', 990_000, 'disk'),
+        raised('timed-out-calls', 'Cart:add/0', 982_000),
+        raised('failing-method', 'old', 100_000, 'code'),
+      ]
+      cluster.report('a@h', [], { vitals: vitals({ conditions }) })
+      expect(cluster.verdict().problems).toMatchObject([
+        { advice: 'Fix disk.' },
+        { advice: expect.stringContaining('A store cannot accept writes'), since: 990_000 },
+        { advice: 'Fix code.' },
+      ])
+    })
+
+    it('reports a read-only server once, with advice that fits', () => {
+      const cluster = new FakeCluster()
+      const stores = [store({ engine: 'postgres', missing: 'db is read-only: cannot execute UPDATE' })]
+      const conditions = [raised('failing-writes', 'rates', 990_000)]
+      const look = () => cluster.report('a@h', [], { stores, vitals: vitals({ conditions }) })
+      cluster.lasting(look)
+      expect(cluster.lasting(look).problems).toMatchObject([{ advice: expect.stringContaining('writable') }])
+    })
+
+    it('keeps the reasons and advice of grouped conditions', () => {
+      const cluster = new FakeCluster()
+      const conditions = ['x', 'x', 'y'].map((reason, i) => raised('failing-rpc', `f${i}`, 7, reason))
+      cluster.report('a@h', [], { vitals: vitals({ conditions }) })
+      expect(cluster.verdict().problems).toMatchObject([
+        { reason: expect.stringMatching(/f0 \(x\).*f2 \(y\)/), advice: 'Fix x. Fix y.' },
+      ])
+    })
+
     it('ignores a report that was made before the store had time to recover', () => {
       const cluster = new FakeCluster()
       cluster.full('a@h', 'b@h')

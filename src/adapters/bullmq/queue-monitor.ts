@@ -134,7 +134,7 @@ export class QueueMonitor {
 
   #raise(queue: Queue, kind: string, what: string, details: Omit<Condition, 'kind' | 'subject' | 'message'>): void {
     const message = `queue ${displayName(queue)} ${what}`
-    this.#host.node.conditions.raise({ kind, subject: queue.key, message, ...details })
+    this.#host.node.conditions.recordFailure({ kind, subject: queue.key, message, ...details })
   }
 
   #clear(key: string, kinds: readonly string[]): void {

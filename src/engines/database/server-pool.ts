@@ -243,7 +243,8 @@ export class ServerPool {
     const reason = redactUrlsIn(errorMessage(error) || String((error as NodeJS.ErrnoException).code))
     if (failure === 'refused') return new StoreError('ERR_STORE_REFUSED', `${address} cannot be used: ${reason}`)
     if (failure === 'interrupted') return new TsunagiError('ERR_TIMEOUT', `${address} failed in a write: ${reason}`)
-    return new StoreError('ERR_NO_LOADER', `${address} is ${failure === 'busy' ? 'busy' : 'unreachable'}: ${reason}`)
+    const state = failure === 'busy' ? 'busy' : /read.?only/i.test(reason) ? 'read-only' : 'unreachable'
+    return new StoreError('ERR_NO_LOADER', `${address} is ${state}: ${reason}`)
   }
 }
 

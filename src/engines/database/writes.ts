@@ -1,6 +1,9 @@
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import type { Applied, Counter, Delete, Lifetime, Put, SubmitOptions } from '../../store/engine/engine.ts'
+import { addAbortCallback } from '../../base/wait.ts'
+import { isRoleKey } from '../../store/engine/role-rules.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
+import { WriteFailures } from '../../store/engine/write-failures.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
 import type { ChangeFeed } from './change-feed.ts'
 import type { Commits } from './commits.ts'
@@ -15,11 +18,14 @@ export class Writes {
   readonly #session: Session
   readonly #commits: Commits
   readonly #feed: ChangeFeed
+  readonly #failures: WriteFailures
 
   constructor(session: Session, commits: Commits, feed: ChangeFeed) {
     this.#session = session
     this.#commits = commits
     this.#feed = feed
+    this.#failures = new WriteFailures(session.context)
+    addAbortCallback(session.signal, () => this.#failures.end())
   }
 
   /**
@@ -63,7 +69,15 @@ export class Writes {
   async #run(steps: readonly WriteStep[], options: SubmitOptions): Promise<readonly string[]> {
     const { clock, options: defaults } = this.#session.context
     const startedAt = clock.now()
-    const results = await this.#commits.run(steps, options)
+    let results: readonly string[]
+    try {
+      results = await this.#commits.run(steps, options)
+    } catch (error) {
+      if (steps.some(storesData) && !this.#session.signal.aborted) this.#failures.failed(error)
+      throw error
+    }
+    if (this.#failures.isFailing && hasStoredData(steps, results)) this.#failures.end()
+
     const followed = steps.filter((step) => isWrite(step) && this.#feed.follows(step.key)).map(({ key }) => key)
     if (followed.length === 0) return results
 
@@ -96,6 +110,15 @@ export class Writes {
     if (step === undefined) throw lockLost(options)
     return step
   }
+}
+
+function storesData(step: WriteStep): boolean {
+  return isWrite(step) && step.op !== Op.delete && step.isEphemeral !== true && !isRoleKey(step.key)
+}
+
+/** A failed check skips the command's writes. */
+function hasStoredData(steps: readonly WriteStep[], results: readonly string[]): boolean {
+  return steps.some(storesData) && steps.every(({ op }, i) => op !== Op.check || results[i] === '')
 }
 
 function lockLost({ fence }: SubmitOptions): StoreError {

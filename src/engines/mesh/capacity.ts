@@ -13,6 +13,7 @@ const MAX_KEYS = 8_000_000
 const CHECK_INTERVAL_KEYS = 500
 const CHECK_INTERVAL_BYTES = 256 * 1024
 const MAX_NOTICE_BYTES = 1024
+const FULL_STORE = 'store-full'
 
 export interface CapacityOptions {
   /** Sends a notice to a peer: the reason this node is full, or an empty payload if it has room again. */
@@ -60,6 +61,7 @@ export class Capacity {
     if (this.#ownReason === undefined || now - this.#announcedAt < this.#context.options.heartbeat) return
     this.#announcedAt = now
     this.#announce()
+    this.#reportFull(this.#ownReason)
   }
 
   /** Call after each event loop turn that may have changed the store. */
@@ -80,6 +82,17 @@ export class Capacity {
 
   close(): void {
     this.#leaveGauge()
+    this.#context.host.conditions.clear(FULL_STORE, this.#context.name)
+  }
+
+  #reportFull(description: string): void {
+    const { host, name } = this.#context
+    host.conditions.raise({
+      kind: FULL_STORE,
+      subject: name,
+      message: description,
+      advice: 'Reads and deletions still work. The store accepts data again as soon as it has room.',
+    })
   }
 
   #check(): void {
@@ -95,7 +108,8 @@ export class Capacity {
     this.#updateReplica()
     if (!hasChanged) return
 
-    const { logger, name } = this.#context
+    const { host, logger, name } = this.#context
+    host.conditions.clear(FULL_STORE, name)
     if (reason === undefined) logger.info({ store: name }, `store ${name} has room to grow again on this node`)
     else logger.error({ store: name }, reason)
     this.#announce()

@@ -1,9 +1,7 @@
-import type { Conditions } from '../../base/conditions.ts'
+import { type Conditions, FAILURE_BURST_GAP_MS } from '../../base/conditions.ts'
 
 /** The kind of condition for a GenServer whose calls fail. Clear it, with the target as its subject, on a reply. */
 export const FAILING_SERVER = 'failing-server'
-/** Failures must keep coming at this rate, so that a few bad requests or restarts are not reported. */
-export const MAX_FAILURE_GAP_MS = 8000
 
 /**
  * Records that a call to a GenServer on a BEAM node has failed. The server is reported if all calls to it fail. A
@@ -13,7 +11,7 @@ export const MAX_FAILURE_GAP_MS = 8000
  * @param isMissing whether there was no such process, as opposed to one that exited during the call
  */
 export function recordServerFailure(conditions: Conditions, target: string, peer: string, isMissing: boolean): void {
-  conditions.raise({
+  conditions.recordFailure({
     kind: FAILING_SERVER,
     subject: target,
     message: `calls to ${target} keep failing`,
@@ -22,7 +20,7 @@ export function recordServerFailure(conditions: Conditions, target: string, peer
     advice: isMissing
       ? 'Check the name, and that the server is running on that node.'
       : "Check that node's log for the server's crash reports.",
-    ttl: MAX_FAILURE_GAP_MS,
+    ttl: FAILURE_BURST_GAP_MS,
     peer,
   })
 }

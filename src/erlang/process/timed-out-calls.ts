@@ -19,7 +19,7 @@ export function recordCallTimeout(
   peer?: string,
   kind = TIMED_OUT_CALLS,
 ): boolean {
-  conditions.raise({
+  conditions.recordFailure({
     kind,
     subject: target,
     message: `calls to ${target} keep timing out`,
@@ -33,7 +33,7 @@ export function recordCallTimeout(
 
 /** Like {@link recordCallTimeout}, for a typed call that every provider has refused because it lacks the method. */
 export function recordMissingMethod(conditions: Conditions, target: string): void {
-  conditions.raise({
+  conditions.recordFailure({
     kind: TIMED_OUT_CALLS,
     subject: target,
     message: `calls to ${target} find no provider with that method`,
@@ -43,7 +43,7 @@ export function recordMissingMethod(conditions: Conditions, target: string): voi
 
 /** Like {@link recordCallTimeout}, for a typed call that had no node to go to. */
 export function recordMissingProvider(conditions: Conditions, target: string, timeoutMs: number): void {
-  conditions.raise({
+  conditions.recordFailure({
     kind: TIMED_OUT_CALLS,
     subject: target,
     message: `calls to ${target} find no provider`,

@@ -75,7 +75,7 @@ function recordLockTimeout(
   holder: string,
   timeoutMs: number,
 ): void {
-  conditions.raise({
+  conditions.recordFailure({
     kind: LOCK_TIMEOUTS,
     subject: `${store} ${lock}`,
     message: `waits for the lock ${lock} keep timing out`,

@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { Redis } from 'ioredis'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { redis } from '../../../src/engines/database/redis/index.ts'
 import type { Session } from '../../../src/engines/database/session.ts'
 import { aborted } from '../../../src/store/locks/roles.ts'
@@ -81,6 +81,24 @@ describeServer(REDIS, 'the driver', (shared) => {
     expect(await Promise.allSettled(calls)).toMatchObject([refused, { value: true }, refused, { value: 'held' }])
     expect(await store.count()).toBe(0)
     await new Promise<void>((started) => store.singleton('cleanup', () => started()))
+  })
+
+  it('reports a full server until it stores data again, although locks and deletions succeed', async () => {
+    await using full = await RedisServer.start()
+    await using nodes = await readyStores([redis(full.url)], { lease: 60_000 })
+    const [store] = nodes.stores
+    const { conditions } = nodes.cluster.nodes[0]
+    const recordFailure = vi.spyOn(conditions, 'recordFailure')
+    await full.command('config', 'set', 'maxmemory', '1')
+
+    await expect(store.put('k', 1)).rejects.toMatchObject(refusal(/OOM/))
+    await store.lock('job', () => store.delete('k'))
+    expect(recordFailure.mock.calls).toMatchObject([[{ reason: expect.stringContaining('maxmemory') }]])
+    expect(conditions.has('failing-writes')).toBe(true)
+
+    await full.command('config', 'set', 'maxmemory', '0')
+    await store.put('k', 1)
+    expect(conditions.has('failing-writes')).toBe(false)
   })
 
   it('sends only one heartbeat for all stores of an idle node', async () => {

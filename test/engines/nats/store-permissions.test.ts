@@ -21,7 +21,7 @@ async function scene(authorization: string) {
       const failed: unknown[] = []
       store.on('failed', (error) => failed.push(error))
       await store.ready(wait)
-      return { store, failed }
+      return { store, failed, conditions: node.conditions }
     },
     async [Symbol.asyncDispose]() {
       await cluster[Symbol.asyncDispose]()
@@ -43,6 +43,7 @@ describeTools('permissions of a store on NATS', ['nats-server'], () => {
 
     const refused = { code: 'ERR_STORE_REFUSED', message: expect.stringContaining('the NATS server denied permission') }
     await expect(reader.store.put('k0', 1, wait)).rejects.toMatchObject(refused)
+    expect(reader.conditions.has('failing-writes')).toBe(true)
     await expect(reader.store.delete('k0', wait)).rejects.toMatchObject(refused)
     await expect(reader.store.get('new', () => 1, wait)).rejects.toMatchObject(refused)
 

@@ -30,6 +30,7 @@ import { StoreError } from '../../../store/engine/store-error.ts'
 import { encodeValue, FrozenValues, StoredEntry } from '../../../store/engine/stored-entry.ts'
 import { defaultTimeout } from '../../../store/engine/timeout.ts'
 import { Version } from '../../../store/engine/version.ts'
+import { WriteFailures } from '../../../store/engine/write-failures.ts'
 import { Bucket, type BucketSetup, carryOverValue, type Slot } from './bucket.ts'
 import type { BucketRecord, RecordFailure, RecordLease, RecordValue } from './bucket-record.ts'
 import { bucketError, isConflict, isForbidden } from './open-bucket.ts'
@@ -56,10 +57,12 @@ export class NatsStoreEngine implements StoreEngine {
   /** Resolved by the next change of a key. */
   readonly #changes = new Map<string, Deferred<void>>()
   readonly #pendingWrites = new Set<Promise<Applied>>()
+  readonly #writeFailures: WriteFailures
   #failing = false
 
   constructor(context: EngineContext, setup: BucketSetup) {
     this.context = context
+    this.#writeFailures = new WriteFailures(context)
     this.#values = new FrozenValues(context.terms, context.clock)
     this.bucket = new Bucket(setup.bucket ?? context.name, setup, context.clock, {
       changed: (key, slot, cause) => this.#changed(key, slot, cause),
@@ -127,6 +130,7 @@ export class NatsStoreEngine implements StoreEngine {
         begin = end
       }
 
+      if (this.#writeFailures.isFailing && writes.some(isPut)) this.#writeFailures.end()
       const sequence = done.reduce((max, { revision }) => Math.max(max, revision), 0)
       return {
         version: toVersion(sequence === 0 ? this.bucket.applied : sequence),
@@ -136,7 +140,14 @@ export class NatsStoreEngine implements StoreEngine {
 
     const applied = this.within(options, work, () => sent)
     this.#pendingWrites.add(applied)
-    return applied.finally(() => this.#pendingWrites.delete(applied))
+    try {
+      return await applied
+    } catch (error) {
+      if (writes.some(isPut)) this.#writeFailures.failed(error)
+      throw error
+    } finally {
+      this.#pendingWrites.delete(applied)
+    }
   }
 
   async lease(key: string, options: LeaseOptions = {}): Promise<LeaseOutcome> {
@@ -187,6 +198,7 @@ export class NatsStoreEngine implements StoreEngine {
   async close(): Promise<void> {
     this.#sweep.close()
     await this.bucket.close()
+    this.#writeFailures.end()
     for (const change of this.#changes.values()) change.resolve()
   }
 
@@ -390,6 +402,10 @@ export class NatsStoreEngine implements StoreEngine {
     if (error === undefined || error instanceof StoreError) this.context.observer.failed?.(error)
     else this.context.observer.failed?.(new StoreError('ERR_NO_LOADER', error.message, { cause: error }))
   }
+}
+
+function isPut({ kind }: Put | Delete): boolean {
+  return kind === 'put'
 }
 
 function isUnconditionalPut(write: Put | Delete | undefined): boolean {

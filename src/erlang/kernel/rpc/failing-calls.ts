@@ -1,6 +1,5 @@
-import type { Conditions } from '../../../base/conditions.ts'
+import { type Conditions, FAILURE_BURST_GAP_MS } from '../../../base/conditions.ts'
 import { hasCode } from '../../../base/errors.ts'
-import { MAX_FAILURE_GAP_MS } from '../../process/failing-servers.ts'
 
 const FAILING_RPC = 'failing-rpc'
 
@@ -24,7 +23,7 @@ export async function reportFailures<T>(
     const isMissing = hasCode(error, 'ERR_RPC_UNDEF')
     if (!isMissing && !hasCode(error, 'ERR_RPC_EXCEPTION')) throw error
 
-    conditions.raise({
+    conditions.recordFailure({
       kind: FAILING_RPC,
       subject: target,
       message: `calls to ${target} keep failing`,
@@ -33,7 +32,7 @@ export async function reportFailures<T>(
       advice: isMissing
         ? 'Check the name and arity, and that the module is deployed on that node.'
         : 'Check the errors that its callers get. For expected failures, return an error tuple instead of raising.',
-      ttl: MAX_FAILURE_GAP_MS,
+      ttl: FAILURE_BURST_GAP_MS,
       peer,
     })
     throw error

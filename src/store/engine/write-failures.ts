@@ -1,0 +1,49 @@
+import { FAILURE_BURST_GAP_MS } from '../../base/conditions.ts'
+import { errorMessage, hasCode } from '../../base/errors.ts'
+import type { EngineContext } from './engine.ts'
+
+const FAILING_WRITES = 'failing-writes'
+const LOG_INTERVAL_MS = 60_000
+/** The other errors are about one write, or come from the caller. */
+const OUTAGE_CODES = ['ERR_STORE_REFUSED', 'ERR_NO_LOADER', 'ERR_NO_QUORUM', 'ERR_TIMEOUT'] as const
+
+/**
+ * Reports a store whose server fails every write, although it may be connected and answer heartbeats.
+ *
+ * Pass it only the writes that store data, because a full server still accepts locks and deletions.
+ */
+export class WriteFailures {
+  /** While this is false, a success need not be reported. */
+  isFailing = false
+  readonly #context: EngineContext
+  #loggedAt = Number.NEGATIVE_INFINITY
+
+  constructor(context: EngineContext) {
+    this.#context = context
+  }
+
+  failed(error: unknown): void {
+    if (!OUTAGE_CODES.some((code) => hasCode(error, code))) return
+    const { clock, host, logger, name } = this.#context
+    const isRefused = hasCode(error, 'ERR_STORE_REFUSED')
+    const message = `writes to store ${name} keep failing`
+    const reason = errorMessage(error)
+    const advice = isRefused
+      ? "Check the server's free memory and disk space, its quotas, and this user's permissions."
+      : "Check the server's log, its load and the network."
+
+    this.isFailing = true
+    const condition = { kind: FAILING_WRITES, subject: name, message, reason, advice, ttl: FAILURE_BURST_GAP_MS }
+    host.conditions.recordFailure(condition)
+
+    if (clock.now() - this.#loggedAt < LOG_INTERVAL_MS || !host.conditions.isReported(FAILING_WRITES, name)) return
+    this.#loggedAt = clock.now()
+    logger.error({ store: name }, `${message}: ${reason}. ${advice}`)
+  }
+
+  /** Call it on a success, and when the store closes. */
+  end(): void {
+    this.isFailing = false
+    this.#context.host.conditions.clear(FAILING_WRITES, this.#context.name)
+  }
+}
