@@ -227,7 +227,9 @@ function choose(own: Side, theirs: Side): 'own' | 'theirs' | undefined {
 function rank(side: Side, other: Side): number {
   const [record, rival] = [side.record, other.record]
   if (isSuperseded(other, side)) return 4
-  if ((rival?.storageId !== undefined && hasDeleted(side, other)) || succeeds(side, other)) return 3
+  // An id that is reused before the deleted record expires keeps its `createdAt`, so `succeeds` does not cover it.
+  const isDeletionFinal = hasDeleted(side, other) && (rival?.storageId !== undefined || record?.hasData === true)
+  if (isDeletionFinal || succeeds(side, other)) return 3
   // An actor also gives up its storage when that has become empty, for example after its last task.
   if (isEmptied(side, other)) return 0
   if (isEmptied(other, side) && record?.storageId !== undefined) return 1

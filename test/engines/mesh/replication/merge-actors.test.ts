@@ -92,6 +92,12 @@ describe.each(['left', 'right'])("a merge of an actor's records that the %s side
     expect(merge([record('old', [1, 0])], [expired, successor], [stale])).toEqual(successor)
   })
 
+  it('keeps an actor without storage that has reused the id before the deleted record expired', () => {
+    const [successor, stale] = [record('next', [1, 1]), record('changed', [1, 0], undefined, 100)]
+
+    expect(merge([record('old', [1, 0])], [record(undefined, [1, 1]), successor], [stale])).toEqual(successor)
+  })
+
   it('does not take an actor for the successor of one that was created in the same millisecond', () => {
     const [first, second] = [record('first', [1, 0]), record('second', [1, 0, SHARED_VERSION])]
     const stored = { ...record('first', [1, 0, SHARED_VERSION], 'A'), [keyIn('A')]: 1 }
