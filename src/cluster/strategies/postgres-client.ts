@@ -13,6 +13,8 @@ export interface NotifyListener {
   onPayload(payload: string): void
   /** The connection for notifications has closed. */
   onClose(): void
+  /** The server has sent a notice or a warning on any connection. `routine` names its source in every language. */
+  onNotice?(notice: { readonly routine?: string }): void
 }
 
 /**
@@ -218,7 +220,7 @@ export class NotifyClient {
       idle_timeout: null,
       max_lifetime: null,
       // By default, the package prints notices.
-      onnotice: () => {},
+      onnotice: (notice: object) => listener?.onNotice?.(notice),
       onclose: () => {
         if (this.#state === 'open') listener?.onClose()
       },

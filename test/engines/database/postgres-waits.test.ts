@@ -186,6 +186,28 @@ describeServer(POSTGRES, 'a blocked node', (server) => {
     },
   )
 
+  it('does not acknowledge a write when its wait for the standby, or that of a heartbeat, is canceled', async () => {
+    await using sql = connect(server().url)
+    await using nodes = await readyStores([postgres(`${server().url}?application_name=canceled`)], QUIET)
+    const waiting = sql`wait_event = 'SyncRep' and application_name = 'canceled'`
+    const cancel = async () => (await sql`select pg_cancel_backend(pid) from pg_stat_activity where ${waiting}`).length
+
+    let write: Promise<unknown>
+    {
+      await using _standby = await requireStandby(sql)
+      write = nodes.stores[0].increment('n', 1, PATIENT)
+      for (const _request of ['commit', 'heartbeat']) {
+        await vi.waitUntil(cancel, EVENTUALLY)
+        const seen = nodes.warnings.length
+        const isBlocked = () => nodes.warnings.slice(seen).some((text) => text.includes('is waiting for a synchronous'))
+        const blocked = vi.waitUntil(isBlocked, EVENTUALLY).then(() => 'waiting')
+        expect(await Promise.race([write.then(() => 'acknowledged'), blocked])).toBe('waiting')
+      }
+    }
+    expect(await write).toBe(1)
+    expect(nodes.warnings.join()).toContain('was canceled')
+  })
+
   it('acknowledges a resend only once the standby has the commit', async () => {
     await using sql = connect(server().url)
     await using proxy = await StatementProxy.to(`${server().url}?application_name=resent`)

@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { openNotifyClient } from '../../../cluster/strategies/postgres-client.ts'
+import { type NotifyListener, openNotifyClient } from '../../../cluster/strategies/postgres-client.ts'
 import { readDatabase } from '../../../cluster/strategies/postgres-database.ts'
 import type { ConnectContext } from '../driver.ts'
 import { refusal } from './installation.ts'
@@ -9,6 +9,8 @@ import { explainWait } from './waits.ts'
 /** The client's default, which is only safe on a direct connection. */
 const MAX_PIPELINED_QUERIES = 100
 const PROBE = 'probe'
+/** The server function that warns if a commit's wait for a synchronous standby is interrupted. */
+const STANDBY_WAIT_ROUTINE = 'SyncRepWaitForLSN'
 
 /** Neon turns `fsync` off, because its storage service makes commits durable. */
 const SETTINGS = `
@@ -44,10 +46,17 @@ export async function openLink(url: string, poolSize: number, context: ConnectCo
     if (payload === PROBE) hasProbeArrived = true
     else context.wake(Number(payload))
   }
+  // After `pg_cancel_backend`, the statement still succeeds. The warning precedes that reply but names no request, so all
+  // pending requests fail. A commit is then sent again, and acknowledged only once the standby has it.
+  const onNotice: NotifyListener['onNotice'] = ({ routine }) => {
+    if (routine !== STANDBY_WAIT_ROUTINE) return
+    context.warn('a wait for a synchronous standby was canceled, so the node reconnects and waits again')
+    context.lost()
+  }
   const client = await openNotifyClient(
     { ...database, pool: { max: poolSize, prepare: true, max_pipeline: 1 } },
     [channel, channel + PARALLEL_SUFFIX],
-    { onPayload, onClose: () => context.lost() },
+    { onPayload, onNotice, onClose: () => context.lost() },
     context,
   )
   const { sql } = client
