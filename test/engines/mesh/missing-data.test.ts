@@ -146,6 +146,15 @@ describe('a gap in the log', () => {
     expect(open().damage?.message).toContain('all or part of 1.log')
   })
 
+  it('is damage even if only one entry is missing', async () => {
+    await run([1])
+    await run([2])
+    await run([3])
+    rmSync(join(directory, '2.log'))
+
+    expect(open()).toMatchObject({ canVote: false, lastIndex: 1, damage: { isDataLoss: true } })
+  })
+
   it('is damage if older files remain but a completed table is gone', async () => {
     await run([1, 2])
     const older = readFiles()
@@ -178,5 +187,41 @@ describe('a gap in the log', () => {
     expect(cluster.lines('error', 'is incomplete')).toEqual([
       expect.stringMatching(/earlier log, is missing, which held entries 1 to \d+.*2\.log\.damaged/),
     ])
+  })
+})
+
+describe('a log that repeats earlier entries', () => {
+  it('is reported if a backup was copied over a repaired directory', async () => {
+    await using cluster = await Cluster.create()
+    const node = await cluster.start('a')
+    async function put(key: string): Promise<void> {
+      const store = node.store({ directory })
+      await store.put(key, 1)
+      await store.close()
+    }
+    await put('first')
+    await put('second')
+    const backup = readFiles()
+    rmSync(join(directory, '1.log'))
+    await put('repaired')
+    await put('restarted')
+    expect(cluster.lines('error', 'overrides')).toEqual([])
+
+    restoreFiles(new Map([...readFiles(), ...backup]))
+    await node.store({ directory }).ready()
+
+    expect(cluster.lines('error', 'overrides')).toEqual([expect.stringMatching(/3\.log overrides.*empty directory/)])
+  })
+
+  it("is not damage in a member's directory, or after an interrupted compaction", async () => {
+    await run([1, 2])
+    const older = readFiles()
+    await run([2])
+    expect(open().damage).toBeUndefined()
+
+    restoreFiles(older)
+    await run([], (disk) => disk.compact({ meta, state: table(1), entries: [entry(2)] }, () => {}))
+    restoreFiles(new Map([...older, ['2.log', readFileSync(join(directory, '2.log'))]]))
+    expect(runToEnd(Disk.open(directory, false, { reader, isLogCommitted: true })).damage).toBeUndefined()
   })
 })

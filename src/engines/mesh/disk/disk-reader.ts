@@ -26,6 +26,8 @@ export interface DirectoryContents {
   readonly invalid: (InvalidRecord & { readonly logNumber: number }) | undefined
   /** Precedes `invalid` if both are set. */
   readonly gap: Gap | undefined
+  /** The first log that replaces final entries of earlier logs, which shows that the files have different histories. */
+  readonly overridingLog: number | undefined
   readonly tableBytes: number
   readonly logBytes: number
 }
@@ -67,11 +69,17 @@ export function* readDirectory(directory: string, options: DiskReadOptions): Ste
   const replay = new LogReplay(state, options)
   const gaps = new GapDetector(table)
   let invalid: DirectoryContents['invalid']
+  let overridingLog: number | undefined
   let logBytes = 0
   for (const logNumber of logs) {
     const path = join(directory, `${logNumber}.log`)
     gaps.startLog(logNumber)
+    // A table's log may repeat entries, but has a `position` record before them.
+    let mustContinue = options.isLogCommitted === true
     const reading = readRecords(path, options.reader, (record, offset) => {
+      const start = record.kind === 'entries' ? record.entries[0]?.version.sequence : undefined
+      if (mustContinue && start !== undefined && start <= replay.lastIndex) overridingLog ??= logNumber
+      mustContinue &&= record.kind === 'meta'
       gaps.add(record, offset, replay.lastIndex)
       replay.add(record)
     })
@@ -81,7 +89,7 @@ export function* readDirectory(directory: string, options: DiskReadOptions): Ste
     if (invalid !== undefined) break
   }
 
-  return { saved: replay.finish(), invalid, gap: gaps.gap, tableBytes, logBytes }
+  return { saved: replay.finish(), invalid, gap: gaps.gap, overridingLog, tableBytes, logBytes }
 }
 
 /** The version of a directory's last entry, usually found at the end of its last log. Keeps no values in memory. */

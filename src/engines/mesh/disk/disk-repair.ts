@@ -46,7 +46,7 @@ const COPY_CHUNK_BYTES = 1024 * 1024
 export function* repairLog(directory: string, contents: DirectoryContents, sync: boolean): Steps<Repaired> {
   const { saved, invalid, gap } = contents
   const end = gap ?? invalid
-  if (end === undefined) return { saved, damage: undefined }
+  if (end === undefined) return { saved, damage: describeOverride(directory, contents) }
 
   const { logNumber, offset } = end
   const path = join(directory, `${logNumber}.log`)
@@ -86,6 +86,15 @@ export function* repairLog(directory: string, contents: DirectoryContents, sync:
     saved: { meta, state: saved?.state, entries: saved?.entries ?? [] },
     damage: { message, droppedBytes, isDataLoss: true, copies },
   }
+}
+
+/** The files stay as they are, because only the operator knows which history to keep. */
+function describeOverride(directory: string, { overridingLog }: DirectoryContents): Damage | undefined {
+  if (overridingLog === undefined) return undefined
+  const message =
+    `${join(directory, `${overridingLog}.log`)} overrides writes in earlier files. ` +
+    'If you have copied a backup over this directory, restore it into an empty directory instead'
+  return { message, droppedBytes: 0, isDataLoss: true, copies: [] }
 }
 
 /** Says where and why the logs of a directory end early. Returns undefined if they are complete. */
