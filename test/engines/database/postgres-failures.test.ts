@@ -12,6 +12,19 @@ describe("PostgreSQL's errors", () => {
     expect(classifyError(errorOf('53100', severity), 'commit')).toBe(failure)
   })
 
+  it('reconnects if the primary has become read-only', () => {
+    expect(classifyError(errorOf('25006', 'ERROR'), 'commit')).toBe('lost')
+  })
+
+  it.each([
+    ['before', 'PL/pgSQL function tsunagi_apply_v3(text) line 9 at SQL statement', 'refused'],
+    ['after', 'PL/pgSQL function tsunagi_commit_v3(text) line 12 at assignment', 'busy'],
+  ])('tells that a full disk has stopped the procedure %s its commit', (_, where, failure) => {
+    const error = Object.assign(errorOf('53100', 'ERROR'), { where, isFromProcedure: true })
+
+    expect(classifyError(error, 'commit')).toBe(failure)
+  })
+
   it.each([
     ['password authentication failed', 'refused'],
     ['SASL authentication failed', 'refused'],
