@@ -186,7 +186,7 @@ describeServer(POSTGRES, 'a blocked node', (server) => {
     },
   )
 
-  it('does not acknowledge a write when its wait for the standby, or that of a heartbeat, is canceled', async () => {
+  it('does not acknowledge a write when a commit or a heartbeat has its wait for the standby canceled', async () => {
     await using sql = connect(server().url)
     await using nodes = await readyStores([postgres(`${server().url}?application_name=canceled`)], QUIET)
     const waiting = sql`wait_event = 'SyncRep' and application_name = 'canceled'`
