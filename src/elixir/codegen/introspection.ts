@@ -148,6 +148,17 @@ export class Introspection {
     return items(await this.#ask('code', 'all_available', [])).map((entry) => charlist(items(items(entry)[0])))
   }
 
+  /** The Elixir modules in the same directory as `module`, which are usually those of its application. */
+  async siblings(module: string): Promise<string[]> {
+    // {Name, File, IsLoaded}. The file is an atom or empty for a module that was not loaded from disk.
+    const entries = items(await this.#ask('code', 'all_available', [])).map(items)
+    const directories = new Map(
+      entries.map(([name, file]) => [charlist(items(name)), charlist(items(file)).replace(/[^/\\]*$/, '')]),
+    )
+    const own = directories.get(module)
+    return own ? [...directories.keys()].filter((it) => it.startsWith('Elixir.') && directories.get(it) === own) : []
+  }
+
   async #readTypes(module: string): Promise<Map<string, TypeDefinition>> {
     const found = await this.#attributes(module, 'fetch_types', ['type', 'opaque', 'nominal'])
     return new Map(

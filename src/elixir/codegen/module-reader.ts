@@ -105,7 +105,7 @@ async function readModule(module: string, types: ValueTypes): Promise<ModuleApi>
       if (schema !== undefined) schemas.push(schema)
     }
   }
-  const redacted = module.startsWith('Elixir.') ? await readRedactedFields(introspection) : new Map()
+  const redacted = module.startsWith('Elixir.') ? await readRedactedFields(introspection, module) : new Map()
   return { module, doc: docs.text, functions, unspecified, untypedCallees, contradictions: [], schemas, redacted }
 }
 

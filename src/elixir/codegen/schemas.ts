@@ -46,6 +46,11 @@ async function readRelation(relation: Term, readModuleType: ReadModuleType): Pro
   return text(field(relation, 'cardinality')) === 'many' ? { kind: 'list', items: [one] } : union([one, NIL])
 }
 
+/** `{:parameterized, {module, params}}` since Ecto 3.12, and `{:parameterized, module, params}` before. */
+function parameterized(type: Term): readonly Term[] {
+  return items(type).length === 3 ? items(type).slice(1) : items(items(type)[1])
+}
+
 /** @param missing `NIL` if the items of an array or a map may be nil, which Ecto allows, and otherwise `never` */
 async function readColumn(type: Term, readModuleType: ReadModuleType, missing: Shape): Promise<Shape> {
   if (!isTuple(type)) return COLUMN_TYPES.get(text(type)) ?? (await readModuleType(text(type)))
@@ -55,8 +60,7 @@ async function readColumn(type: Term, readModuleType: ReadModuleType, missing: S
   if (text(tag) === 'map') return { kind: 'record', items: [scalar('string'), await item()] }
   if (text(tag) !== 'parameterized') return TERM
 
-  // `{:parameterized, {module, params}}` since Ecto 3.12, and `{:parameterized, module, params}` before.
-  const [module, params] = type.length === 3 ? items(type).slice(1) : items(inner)
+  const [module, params] = parameterized(type)
   if (text(module) === 'Elixir.Ecto.Embedded') return await readRelation(params, readModuleType)
   if (text(module) !== 'Elixir.Ecto.Enum') return await readModuleType(text(module))
   return union(items(field(params, 'mappings')).map((pair) => ({ kind: 'literal', atom: text(items(pair)[0]) })))
@@ -68,14 +72,40 @@ function isCustomType(type: Term): boolean {
   return isCustomType(text(type[0]) === 'parameterized' && type.length === 2 ? items(type[1])[0] : type[1])
 }
 
+/** Whether a field has a custom type, or holds records that have such a column, directly or in their embeds. */
+export async function holdsCustomType(
+  introspection: Introspection,
+  module: string,
+  name: string,
+  seen = new Set<string>(),
+): Promise<boolean> {
+  const names = async (schema: string, list: string) => items(await introspection.schema(schema, list)).map(text)
+  const isAssociation = (await names(module, 'associations')).includes(name)
+  const reflection = await introspection.schema(module, isAssociation ? 'association' : 'type', name)
+  if (!isAssociation && !(await names(module, 'embeds')).includes(name)) return isCustomType(reflection)
+
+  const related = field(isAssociation ? reflection : parameterized(reflection)[1], 'related')
+  if (related === undefined || seen.has(text(related))) return false
+  seen.add(text(related))
+  for (const column of await names(text(related), 'fields'))
+    if (await holdsCustomType(introspection, text(related), column, seen)) return true
+  return false
+}
+
 /**
  * The redacted fields of every schema on the node, because any of them can turn up in an exception or an `unknown`
- * result. Ecto implements `Inspect` for such a schema, which finds it without loading every module.
+ * result. Ecto implements `Inspect` for such a schema, which finds it without loading every module. A schema can opt
+ * out of that, so the modules that were compiled with `context` are checked too.
  */
-export async function readRedactedFields(introspection: Introspection): Promise<Map<string, string[]>> {
+export async function readRedactedFields(
+  introspection: Introspection,
+  context: string,
+): Promise<Map<string, string[]>> {
+  const all = await introspection.modules()
+  const inspected = all.filter((it) => it.startsWith('Elixir.Inspect.')).map((it) => it.replace('.Inspect', ''))
+  const siblings = all.includes('Elixir.Ecto.Schema') ? await introspection.siblings(context) : []
   const found = new Map<string, string[]>()
-  for (const name of (await introspection.modules()).filter((it) => it.startsWith('Elixir.Inspect.')).sort()) {
-    const module = name.replace('.Inspect', '')
+  for (const module of new Set([...inspected, ...siblings].sort())) {
     const fields = (await introspection.isSchema(module)) ? await introspection.schema(module, 'redact_fields') : []
     if (items(fields).length > 0) found.set(module, items(fields).map(text))
   }

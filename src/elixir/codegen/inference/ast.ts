@@ -15,6 +15,8 @@ export interface Expression {
   readonly name: string
   /** The first argument of a `remote` is what precedes the dot. */
   readonly args: readonly Expression[]
+  /** A `remote` without parentheses, such as `user.name`. */
+  readonly isBare?: boolean
 }
 
 export interface Clause {
@@ -55,7 +57,8 @@ function parse(term: Term): Expression {
     return expression('local', args, name === 'super' ? text(items(keywordGet(meta, 'super'))[1]) : name)
 
   const dot = items(head[2])
-  return expression(dot.length === 2 ? 'remote' : 'other', [parse(dot[0]), ...args], text(dot[1]))
+  const call = expression(dot.length === 2 ? 'remote' : 'other', [parse(dot[0]), ...args], text(dot[1]))
+  return { ...call, isBare: keywordGet(meta, 'no_parens') === true }
 }
 
 /** `{Meta, Patterns, Guards, Body}` */

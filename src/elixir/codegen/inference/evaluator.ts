@@ -54,6 +54,18 @@ const COMPARISONS = new Set(['==', '/=', '=:=', '=/='])
 
 const isFunction = (value: Value): boolean => value.some((it) => it.kind === 'leaf' && isScalar(it.shape, 'fun'))
 
+/**
+ * Whether `subject.name` may call a function instead of reading a field. Elixir allows such a call without parentheses,
+ * but a variable or a field of unknown type is then taken for a map.
+ */
+function mayCallModule({ isBare, args: [subject = OTHER] }: Expression, value: Value): boolean {
+  const isData = isBare && (subject.form === 'variable' || subject.isBare)
+  return value.some((it) => {
+    if (it.kind === 'atom') return it.name !== 'nil'
+    return it.kind === 'leaf' ? isScalar(it.shape, 'atom') : it.kind === 'unknown' && !isData
+  })
+}
+
 interface Outcome {
   readonly value: Value
   readonly path: Path
@@ -87,6 +99,7 @@ export class Evaluator {
   /** Whether a changeset has a `prepare_changes` callback that may roll back. */
   #mayAbortWrites = false
   #transactionDepth = 0
+  #callbackDepth = 0
   #steps = 0
 
   constructor(types: ValueTypes, arity: number) {
@@ -154,7 +167,7 @@ export class Evaluator {
       case 'local':
         return await this.#call(this.#module, name, args, path)
       case 'remote':
-        return await this.#remote(first, name, args.slice(1), path)
+        return await this.#remote(code, path)
       default:
         this.#matcher.inspectVariables(code, path)
         this.#rollbacks = UNKNOWN
@@ -290,16 +303,22 @@ export class Evaluator {
   async #function(code: Expression, path: Path): Promise<Value> {
     const outer = this.#rollbacks
     this.#rollbacks = []
+    this.#callbackDepth++
     await this.#closure(code, path)
+    this.#callbackDepth--
     this.#deferredRollbacks = join(this.#deferredRollbacks, this.#rollbacks)
     this.#rollbacks = join(outer, this.#rollbacks)
     return leaf('fun')
   }
 
-  async #remote(subject: Expression, name: string, args: readonly Expression[], path: Path): Promise<Value> {
+  async #remote(code: Expression, path: Path): Promise<Value> {
+    const { name } = code
+    const [subject = OTHER, ...args] = code.args
     const value = path.resolve(await this.#evaluate(subject, path))
     if (subject.form === 'atom') return await this.#call(subject.name, name, args, path)
     if (args.length > 0) return await this.#evaluate(expression('other', args), path)
+    if (this.#transactionDepth + this.#callbackDepth > 0 && mayCallModule(code, value))
+      this.#deferredRollbacks = UNKNOWN
     return join(...(await mapInOrder(value, (variant) => this.#types.field(variant, name))))
   }
 

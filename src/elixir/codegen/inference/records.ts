@@ -3,6 +3,7 @@
 import { field } from '../../client/terms.ts'
 import { items, text } from '../forms.ts'
 import type { Introspection } from '../introspection.ts'
+import { holdsCustomType } from '../schemas.ts'
 import {
   ANY_FIELD,
   atoms,
@@ -186,6 +187,13 @@ export async function written(
     const mayLack = (isLeftOut || mayBeNil(valuesOf(changes, name))) && !embeds.includes(name)
     if (skipped.includes(name) || (mayLack && !filled.includes(name) && !present.includes(name)))
       deviations.push({ [name]: NIL_VALUE })
+  }
+  // A custom type's `dump/1` may accept more than its `t`, and the struct keeps the value as it was given.
+  for (const name of [...(await names('fields')), ...(await names('associations'))]) {
+    const given = join(isInsert ? valuesOf(data, name) : [], valuesOf(changes, name)).filter(
+      (it) => !isNotLoaded(it) && (it.kind !== 'atom' || it.name !== 'nil'),
+    )
+    if (given.length > 0 && (await holdsCustomType(introspection, module, name))) deviations.push({ [name]: given })
   }
   for (const name of virtual) deviations.push({ [name]: join(valuesOf(data, name), valuesOf(changes, name)) })
   for (const name of await names('associations')) {

@@ -2,7 +2,7 @@ defmodule MyApp.Shop.Edges do
   use MyApp.Calls
   import Ecto.{Changeset, Query}
   alias MyApp.Repo
-  alias MyApp.Shop.{Item, Maker, Note, Wallet}
+  alias MyApp.Shop.{Item, Maker, Note, Step, Ticket, Wallet}
 
   # Specs that allow more than they seem to.
   @spec by_id() :: map()
@@ -67,6 +67,30 @@ defmodule MyApp.Shop.Edges do
     Repo.transaction(fn -> Repo.insert!(changeset) && 1 end)
   end
   def prepared_write, do: Repo.insert(limited())
+
+  @calls []
+  def check, do: Repo.rollback(:over_quota)
+  defp quota, do: Application.get_env(:my_app, :quota, __MODULE__)
+  def dynamic_module do
+    module = quota()
+    Repo.transaction(fn -> module.check() && 1 end)
+  end
+  def dynamic_bare, do: Repo.transaction(fn -> quota().check && 1 end)
+  def dynamic_closure do
+    check = fn _ -> quota().check() end
+    Repo.transaction(fn -> Enum.each([1], check) end)
+  end
+  def field_in_transaction do
+    user = Function.identity(%{id: 1})
+    Repo.transaction(fn -> if(user.id, do: 1, else: 2) end)
+  end
+
+  def custom_default, do: Repo.insert!(%Ticket{})
+  def custom_items, do: Repo.insert!(%Ticket{priority: :low, history: [1]})
+  def custom_change, do: %Ticket{priority: :low} |> Repo.insert!() |> change(priority: 1) |> Repo.update!()
+  def custom_embed, do: Repo.insert!(%Ticket{priority: :low, step: %Step{}})
+  def custom_child, do: Repo.insert!(%Ticket{priority: :low, children: [%Ticket{}]})
+  def custom_cast, do: %Ticket{priority: :low} |> cast(%{priority: "high"}, [:priority]) |> Repo.insert!()
 
   def turnover, do: Enum.sum(Repo.all(from m in Maker, where: m.id == 1, select: m.turnover))
   def power, do: Integer.pow(2, 64)

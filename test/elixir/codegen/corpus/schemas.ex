@@ -123,6 +123,37 @@ defmodule MyApp.Shop.Wallet do
   end
 end
 
+# `dump/1` also accepts the stored form.
+defmodule MyApp.Shop.Priority do
+  use Ecto.Type
+  @type t :: :low | :high
+
+  def type, do: :integer
+  def cast("high"), do: {:ok, :high}
+  def load(number), do: {:ok, Enum.at([:low, :high], number)}
+  def dump(priority), do: {:ok, if(priority in [:low, 0], do: 0, else: 1)}
+end
+
+defmodule MyApp.Shop.Step do
+  use Ecto.Schema
+
+  embedded_schema do
+    field :priority, MyApp.Shop.Priority, default: 0
+  end
+end
+
+defmodule MyApp.Shop.Ticket do
+  use Ecto.Schema
+
+  schema "tickets" do
+    field :priority, MyApp.Shop.Priority, default: 0
+    field :history, {:array, MyApp.Shop.Priority}
+    embeds_one :step, MyApp.Shop.Step
+    has_many :children, __MODULE__
+    field :ticket_id, :id
+  end
+end
+
 # No function's type leads to this schema.
 defmodule MyApp.Vault.Secret do
   use Ecto.Schema
@@ -143,7 +174,8 @@ defmodule MyApp.Calls do
   alias MyApp.Repo
 
   @setup """
-  DROP TABLE IF EXISTS items, makers, notes, coupons, wallets;
+  DROP TABLE IF EXISTS items, makers, notes, coupons, wallets, tickets;
+  CREATE TABLE tickets (id serial PRIMARY KEY, priority int, history int[], step jsonb, ticket_id int);
   CREATE TABLE wallets (id serial PRIMARY KEY, balance numeric, rates numeric[], level text, state text, owner jsonb,
     maker_id int);
   INSERT INTO wallets (owner, maker_id) VALUES ('{"maker_id": 1}', 1);
