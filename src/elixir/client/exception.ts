@@ -66,8 +66,11 @@ const ERLANG_ERRORS = new Map<string | undefined, readonly [module: string, prob
   ['badmap', ['BadMapError', 'expected a map in', 'term']],
   ['badmatch', ['MatchError', 'no match of the right-hand side in', 'term']],
   ['case_clause', ['CaseClauseError', 'no case clause matching in', 'term']],
+  ['cond_clause', ['CondClauseError', 'no cond clause evaluated to a truthy value in']],
   ['function_clause', ['FunctionClauseError', 'no function clause matching in']],
+  ['try_clause', ['TryClauseError', 'no try clause matching in', 'term']],
   ['undef', ['UndefinedFunctionError', 'undefined function']],
+  ['with_clause', ['WithClauseError', 'no with clause matching in', 'term']],
 ])
 
 /** `Module.name/arity`. The innermost frame can have the arguments instead of the arity, and they can contain secrets. */

@@ -52,7 +52,10 @@ describe('an Erlang error', () => {
     [tuple(atom('badmatch'), 'secret'), 'MatchError', 'no match of the right-hand side in'],
     [tuple(atom('badkey'), atom('id'), { token: 'secret' }), 'KeyError', 'key :id not found in'],
     [tuple(atom('badkey'), 'secret', {}), 'KeyError', 'key not found in'],
-    [tuple(atom('with_clause'), 'secret'), 'ErlangError', 'with_clause in'],
+    [tuple(atom('with_clause'), 'secret'), 'WithClauseError', 'no with clause matching in'],
+    [tuple(atom('try_clause'), 'secret'), 'TryClauseError', 'no try clause matching in'],
+    [atom('cond_clause'), 'CondClauseError', 'no cond clause evaluated to a truthy value in'],
+    [tuple(atom('custom'), 'secret'), 'ErlangError', 'custom in'],
   ])('names the function and none of its arguments (%#)', async (reason, name, problem) => {
     const frame = tuple(atom('Elixir.Policy'), atom('check'), ['secret', 1], [])
     const { client, module } = clientOf(() => {
