@@ -1,6 +1,7 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { atom, tuple } from '../../src/erlang/term/index.ts'
+import { redactedFields } from '../../src/erlang/term/redaction.ts'
 import { openObservatory } from '../../src/observe/cluster-observatory.ts'
 import type { Observatory, TailMessage } from '../../src/observe/observatory.ts'
 import { Authority } from '../support/certificates.ts'
@@ -304,6 +305,20 @@ describe('an observatory', () => {
     await using looking = openObservatory(a, { tail: false })
     await expect(looking.act({ action: 'ping', peer: b.name })).rejects.toMatchObject({ code: 'ERR_UNSUPPORTED' })
     expect(() => looking.tail('x', 'y', () => {})).toThrow('disabled')
+  })
+
+  it('masks redacted fields in a tail', async () => {
+    await using cluster = await Cluster.create()
+    const a = await cluster.start('a')
+    const pubsub = a.pubsub('App')
+    await using observatory = openObservatory(a)
+    redactedFields.set('Elixir.Login', new Set(['password']))
+    const texts: string[] = []
+    observatory.tail('App', 'logins', ({ text }) => texts.push(text))
+
+    pubsub.broadcast('logins', { __struct__: atom('Elixir.Login'), password: 'hunter2' })
+    expect(texts).toEqual([expect.stringContaining('**redacted**')])
+    expect(texts.join()).not.toContain('hunter2')
   })
 
   it('tails a topic: messages are printed, truncated, and limited to fifty a second', async () => {

@@ -5,6 +5,7 @@ import type { ChildSpec, SupervisorOptions } from '../../../src/erlang/process/s
 import type { Supervisor } from '../../../src/erlang/process/supervisor/supervisor.ts'
 import { atom } from '../../../src/erlang/term/atom.ts'
 import type { Pid } from '../../../src/erlang/term/identifiers.ts'
+import { redactedFields } from '../../../src/erlang/term/redaction.ts'
 import { type Term, tuple } from '../../../src/erlang/term/term.ts'
 import { FakeNetwork, type FakeNode } from './network.ts'
 import { idle, observer, settled, until, within } from './observe.ts'
@@ -100,6 +101,16 @@ describe('a supervisor', () => {
       `supervisor app: child a (${before}) exited: killed; restarting it (1 of 3 restarts allowed in 5 s)`,
     ])
     expect((await supervisor.whichChildren()).map(({ id }) => id)).toEqual(['b', 'a'])
+  })
+
+  it('masks redacted fields in its reports', async () => {
+    redactedFields.set('Elixir.Login', new Set(['password']))
+    const supervisor = await a.system.supervise({ children: [worker('a', { trapExit: false })] })
+    await crash(supervisor, 'a', tuple(BOOM, { __struct__: atom('Elixir.Login'), password: 'hunter2' }))
+
+    const logged = JSON.stringify(a.log.lines)
+    expect(logged).toMatch(/"reason":"[^"]*\*\*redacted\*\*/)
+    expect(logged).not.toContain('hunter2')
   })
 
   it('restarts all children in order with one_for_all', async () => {
