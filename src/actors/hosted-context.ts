@@ -8,7 +8,7 @@ import { splitAddress } from './protocol.ts'
 import type { ActorRecord } from './record.ts'
 import { HostedStorage } from './storage.ts'
 import { HostedTasks } from './tasks/hosted-tasks.ts'
-import { currentTurn, EXCLUSIVE, LocalTurn, STOP, type Turn } from './turn.ts'
+import { backgroundTaskRun, currentTurn, EXCLUSIVE, LocalTurn, STOP, type Turn } from './turn.ts'
 
 /**
  * The side of an `Activation` that the application's code calls, through the members of `Actor`. It is a base class
@@ -86,6 +86,7 @@ export abstract class HostedContext<Host extends BackgroundHost> implements Acto
     // Background work that is still winding down has reports of its own.
     if (this.isStopped && this.lifetime?.isBusy !== true) this.host.problems.usedAfterStop(this)
     const turn = new LocalTurn(EXCLUSIVE, this.address, work, captureContext())
+    turn.queuedBy = backgroundTaskRun.getStore()
     // A failure is logged. If a timer ignores the promise, it must not end the process, and then the next host's too.
     turn.result.catch(() => {})
     this.enqueue(turn)

@@ -5,6 +5,7 @@ import type { EncodedTerm } from '../erlang/term/encoder.ts'
 import { ChangeWeight } from '../store/engine/actor-keys.ts'
 import { isStopRequest } from './admission.ts'
 import { BackgroundWork } from './background.ts'
+import { CLOSE_METHOD } from './connections/protocol.ts'
 import type { HostEnvironment } from './environment.ts'
 import type { HostedClass } from './hosted-class.ts'
 import type { ReportingHost } from './problems.ts'
@@ -76,8 +77,7 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
   }
   if (turn.name === START && skipsDueAlarm(activation)) host.problems.alarmPostponed(activation)
   record.alarm = activation.alarm
-  // These turns run on both sides of a partition, without anyone asking for a change.
-  record.noteChange(turn.firesAlarm || turn.name === START || turn.name === STOP ? ChangeWeight.incidental : weight)
+  record.noteChange(isIncidental(turn) ? ChangeWeight.incidental : weight)
   record.save()
   return true
 }
@@ -94,6 +94,12 @@ export function rollBack(activation: Instance, turn: Turn): void {
   }
 
   if (LOGGED_TURNS.includes(turn.label)) host.problems.failed(address, turn.label, turn.outcome)
+}
+
+/** Whether such a turn also runs on a side of a partition where nobody asks for a change. */
+function isIncidental(turn: Turn): boolean {
+  if (turn instanceof CallTurn) return turn.firesAlarm || turn.name === CLOSE_METHOD
+  return turn.name !== EXCLUSIVE || turn.queuedBy !== undefined
 }
 
 /** Whether a due alarm has moved past the next idle stop, so that the next start will find it due again. */

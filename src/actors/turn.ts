@@ -63,6 +63,8 @@ export abstract class Turn implements CommitWaiter {
   isError = false
   deletesActor = false
   firesAlarm = false
+  /** For an exclusive function: the signal of the background task that has queued it. */
+  queuedBy: AbortSignal | undefined
   isStuck = false
   /** The method is known to be slow, and the event loop has not advanced since it started. */
   isBlocking = false
@@ -200,6 +202,9 @@ export class WakeTurn extends LocalTurn {
 export function stoppedError(address: string): TsunagiError {
   return new TsunagiError('ERR_ACTOR_STOPPED', `the actor ${address} has stopped or moved to another host`)
 }
+
+/** Identifies the run of a background task that the running code belongs to, by its signal. */
+export const backgroundTaskRun = new AsyncLocalStorage<AbortSignal>()
 
 // Before Node.js 24, `AsyncLocalStorage` slows down every promise in the process, so synchronous code avoids it.
 const asyncTurn = new AsyncLocalStorage<Turn | undefined>()

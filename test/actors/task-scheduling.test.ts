@@ -11,6 +11,7 @@ import {
   type TaskRun,
   type TsunagiNode,
 } from '../../src/index.ts'
+import { ChangeWeight } from '../../src/store/engine/actor-keys.ts'
 import { type Store, storeInternals } from '../../src/store/store.ts'
 import type { TestClusterOptions } from '../../src/testing/cluster.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
@@ -28,6 +29,7 @@ interface Controls {
   exclusive(work: () => unknown): Promise<unknown>
   inBackground(work: () => unknown): void
   remove(): void
+  change(): void
   host(): string
 }
 
@@ -37,6 +39,7 @@ function definePuppet(onStart?: (actor: Controls) => void) {
   const register = (body: Body): number => bodies.push(body) - 1
 
   class Puppet extends Actor {
+    override state = { changes: 0 }
     readonly #run = (index: number, run?: TaskRun): unknown => bodies[index]?.(this.#controls, run as TaskRun)
     readonly #foreground = defineTask(this, 'foreground', this.#run)
     readonly #background = defineTask(this, 'background', this.#run, { background: true })
@@ -47,6 +50,7 @@ function definePuppet(onStart?: (actor: Controls) => void) {
       exclusive: (work) => this.runExclusive(work),
       inBackground: (work) => void this.runInBackground(work),
       remove: () => this.deleteSelf(),
+      change: () => void this.state.changes++,
       host: () => this.node.name,
     }
 
@@ -117,6 +121,15 @@ describe('foreground tasks', () => {
     await pass(6000)
   })
 
+  it('run at once if they are scheduled for a time before 1970', async () => {
+    const { call, pass, ran } = await start()
+    await call((actor) => {
+      for (const at of [1.5, -1, -1e15]) actor.foreground(() => ran.push(Math.sign(at)), { at })
+    })
+    await pass(1000)
+    expect(ran).toEqual([-1, -1, 1])
+  })
+
   it('are retried after twice as long each time', async () => {
     const { call, clock, passUntil } = await start()
     const [times, done] = [[] as number[], deferred()]
@@ -166,6 +179,40 @@ describe('background tasks', () => {
     await call((actor) => sleep(3000).then(() => void actor.cancel('k')))
     await pass(1000)
     expect(ran).toEqual([true])
+  })
+
+  it.for(['return', 'throw'])('finish a run that reschedules itself, and then may %s', async (end) => {
+    const { call, logged, pass, ran, sleep } = await start()
+    const repeat: Body = async (actor, { signal }) => {
+      await sleep(10)
+      await actor.exclusive(() => actor.background(() => ran.push('next'), { key: 'k' }))
+      await sleep(500)
+      ran.push(signal.aborted ? 'aborted' : 'finished')
+      if (end === 'throw') throw new Error('invalid key')
+    }
+    await call((actor) => actor.background(repeat, { key: 'k' }))
+    await pass(4000)
+    expect(ran).toEqual(['finished', 'next'])
+    expect(logged).toEqual(end === 'throw' ? [expect.stringContaining('invalid key')] : [])
+  })
+
+  it('can be canceled after rescheduling themselves, and then log errors other than the abort', async () => {
+    const { call, logged, pass, ran, sleep } = await start()
+    await call((actor) => {
+      for (const key of ['honors', 'fails']) {
+        const repeat: Body = async (_, { signal }) => {
+          await actor.exclusive(() => actor.background(() => ran.push('next'), { key }))
+          await sleep(3000)
+          ran.push(signal.aborted)
+          throw key === 'honors' ? signal.reason : new Error('invalid key')
+        }
+        actor.background(repeat, { key })
+      }
+    })
+    await pass(1000)
+    await call((actor) => void ['honors', 'fails'].map(actor.cancel))
+    await pass(4000)
+    expect([ran, logged]).toEqual([[true, true], [expect.stringContaining('invalid key')]])
   })
 
   it('do not delete their replacement if they return right after it was scheduled', async () => {
@@ -221,6 +268,21 @@ describe('background tasks', () => {
 
     expect(attempts).toEqual([1, 1, 1, 1, 2, 2, 2, 2])
     expect(Math.max(...commits.mock.results.map(({ value }) => value?.bytes ?? 0))).toBeLessThan(2_000_000)
+  })
+})
+
+describe('the weight of a change in a merge', () => {
+  it.for<[string, number, Body]>([
+    ['a foreground task', ChangeWeight.incidental, (actor) => actor.foreground(actor.change)],
+    ['a background task', ChangeWeight.incidental, (actor) => actor.background(() => actor.exclusive(actor.change))],
+    ['the work of a call', ChangeWeight.state, (actor) => actor.inBackground(() => actor.exclusive(actor.change))],
+  ])('of %s is %i', async ([, weight, body]) => {
+    const { call, pass } = await start()
+    await call((actor) => actor.change())
+    const noted = vi.spyOn(ActorRecord.prototype, 'noteChange')
+    await call(body)
+    await pass(1000)
+    expect(Math.max(...noted.mock.calls.flat())).toBe(weight)
   })
 })
 

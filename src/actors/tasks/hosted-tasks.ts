@@ -1,6 +1,6 @@
 import { withoutContext } from '../../base/async-context.ts'
 import type { Timer } from '../../base/clock.ts'
-import { TsunagiError } from '../../base/errors.ts'
+import { hasCode, TsunagiError } from '../../base/errors.ts'
 import { setLatest } from '../../base/maps.ts'
 import { encodeValue, restoreValue } from '../../calls/wire.ts'
 import { type BackgroundHost, BackgroundWork } from '../background.ts'
@@ -8,7 +8,7 @@ import type { HostedClass } from '../hosted-class.ts'
 import type { ActorLifetime } from '../lifetime.ts'
 import type { ActorRecord } from '../record.ts'
 import type { HostedStorage, StorageOwner } from '../storage.ts'
-import { EXCLUSIVE, START, stoppedError, type Turn, type TurnEffect } from '../turn.ts'
+import { backgroundTaskRun, EXCLUSIVE, START, stoppedError, type Turn, type TurnEffect } from '../turn.ts'
 import type { TaskBackend, TaskDefinition } from './backend.ts'
 import { BACKGROUND, FOREGROUND, type Queue, splitTaskId, taskId } from './format.ts'
 import { type LoadedTask, TaskStore } from './task-store.ts'
@@ -58,6 +58,8 @@ export class HostedTasks implements TaskBackend {
   readonly #turns: TaskTurns
   /** The background runs, by id. */
   readonly #running = new Map<string, AbortController>()
+  /** The signals of the runs that have replaced their own task. They continue, but no longer own the stored task. */
+  readonly #rescheduled = new WeakSet<AbortSignal>()
   /** By id: the tasks that `onStart` has scheduled past the next idle stop, and those that work may be waiting for. */
   #origins: Map<string, typeof START | typeof EXCLUSIVE> | undefined
   /** The running turn's changes: the new due time by id, or `NEVER` for a cancellation. */
@@ -140,19 +142,20 @@ export class HostedTasks implements TaskBackend {
 
     if (this.#changes === undefined) {
       this.#changes = new Map()
-      turn.addEffect(this.#effectOf(this.#changes))
+      turn.addEffect(this.#effectOf(turn, this.#changes))
     }
     return [turn, this.#changes]
   }
 
-  #effectOf(changes: ReadonlyMap<string, number>): TurnEffect {
+  #effectOf({ queuedBy }: Turn, changes: ReadonlyMap<string, number>): TurnEffect {
     const outdated: AbortController[] = []
     return {
       keep: () => {
         this.#changes = undefined
         for (const [id, dueAt] of changes) {
           const run = this.#running.get(id)
-          if (run !== undefined) outdated.push(run)
+          if (run !== undefined && run.signal === queuedBy && dueAt !== NEVER) this.#rescheduled.add(run.signal)
+          else if (run !== undefined) outdated.push(run)
           this.#changed(id, dueAt)
           // The task may have been the earliest one, which would leave the wake time too early.
           this.#requestPass(Math.min(dueAt, this.now() + LAZY_PASS_MS))
@@ -378,9 +381,9 @@ export class HostedTasks implements TaskBackend {
 
   async #attempt(task: LoadedTask, signal: AbortSignal): Promise<void> {
     // An aborted task may return early, so it has not succeeded.
-    const counts = (): boolean => !signal.aborted && this.#activation.isRunning
+    const counts = (): boolean => !signal.aborted && !this.#rescheduled.has(signal) && this.#activation.isRunning
     try {
-      if (counts()) await this.#call(task, signal)
+      if (counts()) await backgroundTaskRun.run(signal, () => this.#call(task, signal))
       // The task must not be gone before the changes that it has asked for are made.
       if (counts()) await this.#turns.afterExclusiveTurns()
       if (!counts()) return
@@ -390,6 +393,10 @@ export class HostedTasks implements TaskBackend {
       // A retry rewrites the task's data, and many tasks can fail at once.
       while (counts() && this.#record.isBacklogged) if (!(await this.#record.flush())) return
       if (counts()) this.#failed(task, error)
+      else if ((this.#activation.isRunning || this.#rescheduled.has(signal)) && !isAbort(error, signal)) {
+        // The task has been replaced or canceled, so no retry will report the error.
+        this.#host.problems.failed(this.#activation.address, `task ${splitTaskId(task.id)[0]}`, error)
+      }
     } finally {
       this.#running.delete(task.id)
       this.#requestPass(0)
@@ -423,4 +430,9 @@ export class HostedTasks implements TaskBackend {
     this.#changed(task.id, dueAt)
     this.#host.problems.taskFailed(this.#activation.address, splitTaskId(task.id)[0], failures, error)
   }
+}
+
+/** Whether `error` is how a task that honors its signal ends. */
+function isAbort(error: unknown, { aborted }: AbortSignal): boolean {
+  return aborted && (hasCode(error, 'ERR_ACTOR_STOPPED') || (error instanceof Error && error.name === 'AbortError'))
 }

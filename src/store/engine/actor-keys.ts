@@ -42,7 +42,7 @@ export function storageIdOfKey(key: string): string | undefined {
 export const ChangeWeight = {
   /** A claim, a release or a stored reply. */
   none: 0,
-  /** A write to the storage, whose keys merge individually, or anything that `onStart`, `onStop` or `onAlarm` does. */
+  /** A write to the storage, whose keys merge individually, or what tasks and hooks do without being asked. */
   incidental: 1,
   alarm: 2,
   /** A change of the state, or a deletion. */

@@ -6,9 +6,11 @@ import { MessageCall } from '../../../src/actors/connections/message-call.ts'
 import { rawSocketOf } from '../../../src/actors/connections/outgoing-message.ts'
 import { CLOSE } from '../../../src/actors/connections/protocol.ts'
 import { AcceptedSocket } from '../../../src/actors/connections/socket.ts'
+import { ActorRecord } from '../../../src/actors/record.ts'
 import { defaultLimits } from '../../../src/base/limits.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { ConnectedActor, type Connection, type ConnectionMessage } from '../../../src/index.ts'
+import { ChangeWeight } from '../../../src/store/engine/actor-keys.ts'
 import { FakeClock, TestSocket } from '../../../src/testing/index.ts'
 import { EVENTUALLY, range, startHosts } from '../hosts.ts'
 
@@ -139,6 +141,8 @@ describe('a socket that can be paused', () => {
 
   it.for(['server', 'client'])('resumes when the %s closes it', async (side) => {
     const { accepted, clock, socket } = fill()
+    // A real socket that is paused cannot finish the closing handshake.
+    if (side === 'server') vi.spyOn(socket, 'close').mockImplementation(() => {})
     if (side === 'server') accepted.close(CLOSE.leaving)
     else socket.hangUp()
     await expect.poll(() => socket.resume, EVENTUALLY).toHaveBeenCalledOnce()
@@ -147,6 +151,31 @@ describe('a socket that can be paused', () => {
 })
 
 describe('sockets that only listen', () => {
+  it('do not outweigh calls in a merge by being reattached or closed', async () => {
+    class Presence extends Board {
+      override onReattach(): void {
+        this.state.edits.push('reattached')
+      }
+
+      override onClose(): void {
+        this.state.edits.push('closed')
+      }
+    }
+    const { host } = await startHosts({ Presence })
+    const socket = new TestSocket()
+    const edits = () => host.actor<Presence>('Presence', 'a').edits()
+    host.connectActor('Presence', 'a', socket)
+    socket.say('a')
+    await expect.poll(edits, EVENTUALLY).toEqual(['a'])
+
+    using noted = vi.spyOn(ActorRecord.prototype, 'noteChange')
+    await host.stopActor('Presence', 'a')
+    await expect.poll(edits, EVENTUALLY).toContain('reattached')
+    socket.hangUp()
+    await expect.poll(edits, EVENTUALLY).toContain('closed')
+    expect(Math.max(...noted.mock.calls.flat())).toBe(ChangeWeight.incidental)
+  })
+
   it('follow their actor when its host freezes', { tags: ['long'], timeout: 40_000 }, async () => {
     const { caller, cluster, hosts, named } = await startHosts({ Board }, { hosts: 2 })
     const socket = new TestSocket()

@@ -185,7 +185,10 @@ export class InstanceObserver {
     }
   }
 
-  /** "Replacing or canceling a background task aborts its signal", before any later turn. */
+  /**
+   * "Replacing or canceling a background task aborts its signal", before any later turn. A run that replaces itself
+   * continues, so it is checked before its own turn changes anything.
+   */
   sawTaskSignal(key: string, scheduledBy: number, { aborted }: AbortSignal): void {
     if (aborted || this.model.data.tasks[key]?.scheduledBy === scheduledBy) return
     this.#world.violated(`the task of turn ${scheduledBy} had a live signal after it was gone`)
