@@ -57,6 +57,8 @@ export function resolveCallSettings(options: TypedCallOptions): CallSettings {
     signals: signal === undefined ? [] : [signal],
     errors: checkErrorClasses(errors, 'errors'),
     intercept: resolveInterceptors<OwningCall>(intercept, (result, call) => call.adopt(result)),
+    // An intercepted call copies these settings, which V8 does slowly if the copy has more properties.
     meta: undefined,
+    inherited: undefined,
   }
 }
