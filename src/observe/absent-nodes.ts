@@ -271,7 +271,8 @@ function findMissingNodes(
     const cure = failure?.runs === true ? failure.cure : {}
     const base = nodeFinding(node, 'missing', nameOf, failure?.reason ?? null)
     const times = [...model.nodes].flatMap(({ links, name }) => {
-      return links.some(({ to, wantedBy }) => to === node.name && wantedBy.length > 0)
+      // Until an attempt fails, the node may have only just been discovered.
+      return links.some(({ error, to, wantedBy }) => to === node.name && wantedBy.length > 0 && error !== null)
         ? (lostAt(name, node.name, model) ?? [])
         : []
     })

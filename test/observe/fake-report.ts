@@ -7,7 +7,7 @@ export type LinkOverrides = Partial<LinkReport> & { readonly to: string }
 export function makeReport(
   name: string,
   links: readonly LinkOverrides[],
-  { at = 0, loopDelay = 0, listening = true, expires, ...more }: MadeOf = {},
+  { at = 0, loopDelay = 0, listening = true, startedAt = 0, expires, ...more }: MadeOf = {},
 ): Report {
   return {
     version: 1,
@@ -17,7 +17,7 @@ export function makeReport(
       name,
       versions: { tsunagi: '1.2.3' },
       visible: false,
-      startedAt: 0,
+      startedAt,
       creation: 1,
       cpuTime: 0,
       busyTime: 0,
@@ -59,6 +59,7 @@ interface MadeOf
   > {
   readonly at?: number
   readonly loopDelay?: number
+  readonly startedAt?: number
   readonly listening?: boolean
   readonly expires?: number
 }

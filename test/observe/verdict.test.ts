@@ -184,6 +184,20 @@ describe('the verdict', () => {
     expect(problems).toMatchObject([{ text: 'store rates is not accepting writes: 1 of 3 members are connected' }])
   })
 
+  it('gives a joining node time to connect, and dates its absence from its discovery', () => {
+    const stage = new FakeCluster()
+    stage.full('a@h', 'b@h')
+    stage.now += HOUR_MS
+    const since = stage.now
+    const look = () => {
+      stage.report('a@h', ['b@h', { to: 'z@h', state: 'connecting', wantedBy: ['topology:app'] }], { startedAt: 1 })
+      stage.report('b@h', ['a@h'])
+    }
+    look()
+    expect(stage.verdict().problems).toEqual([])
+    expect(stage.lasting(look).problems).toMatchObject([{ kind: 'missing', since }])
+  })
+
   it('includes nodes that only other nodes expect', () => {
     const stage = new FakeCluster()
     const error = { code: 'ERR_CONNECT_COOKIE', reason: 'another cookie', at: null }
