@@ -243,7 +243,9 @@ export class ServerPool {
     const reason = redactUrlsIn(errorMessage(error) || String((error as NodeJS.ErrnoException).code))
     if (failure === 'refused') return new StoreError('ERR_STORE_REFUSED', `${address} cannot be used: ${reason}`)
     if (failure === 'interrupted') return new TsunagiError('ERR_TIMEOUT', `${address} failed in a write: ${reason}`)
-    const state = failure === 'busy' ? 'busy' : /read.?only/i.test(reason) ? 'read-only' : 'unreachable'
+    // A Redis primary that has too few replicas still serves reads.
+    const isReadOnly = /read.?only|^NOREPLICAS/i.test(reason)
+    const state = failure === 'busy' ? 'busy' : isReadOnly ? 'read-only' : 'unreachable'
     return new StoreError('ERR_NO_LOADER', `${address} is ${state}: ${reason}`)
   }
 }

@@ -38,7 +38,7 @@ export class WriteFailures {
 
     if (clock.now() - this.#loggedAt < LOG_INTERVAL_MS || !host.conditions.isReported(FAILING_WRITES, name)) return
     this.#loggedAt = clock.now()
-    logger.error({ store: name }, `${message}: ${reason}. ${advice}`)
+    logger.error({ store: name }, `${message}: ${reason.replace(/\.$/, '')}. ${advice}`)
   }
 
   /** Call it on a success, and when the store closes. */

@@ -258,6 +258,13 @@ describe('a singleton', () => {
     }
   })
 
+  it('logs a system error as an error, so that its stack is printed', async () => {
+    await using _ = stores[0].singleton('reader', () => {
+      throw Object.assign(new Error('no file'), { syscall: 'open' })
+    })
+    await seen(() => expect(lasting.lines('error', 'the singleton reader failed: no file')).not.toEqual([]))
+  })
+
   it('starts on another node if it fails, and logs why', async () => {
     const [a, b] = stores
     const stopped = vi.fn()
