@@ -53,7 +53,7 @@ export class FailingMethods {
       // The error's message may quote arguments or `meta`.
       reason: `it throws ${name}${code === undefined ? '' : ` (${code})`}`,
       advice:
-        "Check the errors that its callers get. If they are intended, register their class in the node's `types`.",
+        "Check the errors that its callers get, and the stack traces in its node's log. If they are intended, register their class in the node's `types`.",
       age: now - (scores.get(subject)?.firstAt ?? now),
     })
   }

@@ -23,6 +23,7 @@ const SYMPTOM_KINDS: ReadonlySet<string> = new Set([
   'queue-with-idle-workers',
   'queue-without-worker',
   'rising-errors',
+  'rising-timeouts',
   'stuck-actor',
   'timed-out-calls',
   'timed-out-provider',

@@ -6,7 +6,7 @@ import { FakeClock } from '../../src/testing/fake-clock.ts'
 function setUp() {
   const clock = new FakeClock()
   const conditions = new Conditions(clock)
-  const rates = new ErrorRates(conditions, clock.now())
+  const rates = new ErrorRates(conditions, { countUnexpected: () => 0 }, clock.now())
   const name = { module: 'shop', method: 'pay', isActor: false }
   const counts = { ...name, ok: 0, expected: 0, error: 0, rejected: 0, canceled: 0, latency: [], totalMs: 0 }
 
@@ -15,7 +15,7 @@ function setUp() {
     for (let i = 0; i < seconds; i += 5) {
       Object.assign(counts, { ok: counts.ok + ok, error: counts.error + error, expected: counts.expected + expected })
       clock.advance(5000)
-      rates.check([counts], clock.now())
+      rates.check([counts], [], clock.now())
     }
     return [...conditions.list(), ...conditions.notices()].map((it) => `${it.level}: ${it.message}: ${it.reason}`)
   }

@@ -113,6 +113,55 @@ describe('status names', () => {
     expect(shown(a, b)).toEqual([])
   })
 
+  it('a method that starts to time out on most calls, once, and a long poll only as a notice', async () => {
+    const { a, b, elapse } = await openScene()
+    let [isBroken, gets, polls] = [false, 0, 0]
+    const hang = () => new Promise(() => {})
+    const get = () => (isBroken && gets++ % 5 > 0 ? hang() : 1)
+    b.expose({ orders: { get, poll: () => (polls++ % 2 > 0 ? hang() : 1), list: () => (isBroken ? hang() : 1) } })
+    const orders = a.proxy('orders', { timeout: 2000 })
+    const load = () => Promise.allSettled(range(5).flatMap(() => [orders.get?.(), orders.poll?.(), orders.list?.()]))
+
+    await elapse(20, load)
+    isBroken = true
+    await elapse(35, load)
+    expect(shown(a, b)).toEqual([
+      'alarm: calls to orders:list/0 keep timing out',
+      'notice: orders.poll() times out on many calls',
+      'warning: orders.get() times out on many calls',
+    ])
+    isBroken = false
+    await elapse(15, load)
+    expect(shown(a, b)).toEqual(['notice: orders.poll() times out on many calls'])
+  })
+
+  it('methods that have had a bug since their deploy, but not one that rejects bad input', async () => {
+    const { a, b, elapse, elapseUntil } = await openScene()
+    const mostly = (fail: (count: number) => Error) => {
+      let count = 0
+      return () => {
+        if (count++ % 5 > 0) throw fail(count)
+      }
+    }
+    const bug = () => new TypeError('no total')
+    const add = mostly(bug)
+    class Cart extends Actor {
+      add() {
+        add()
+      }
+    }
+    await elapseUntil(b.hostActors({ Cart }))
+    b.expose({ orders: { get: mostly(bug), check: mostly((count) => (count % 20 ? new Error('bad input') : bug())) } })
+    const [orders, cart] = [a.proxy('orders'), a.actor<Cart>('Cart', 'one')]
+
+    await elapse(35, () => Promise.allSettled(range(5).flatMap(() => [orders.get?.(), orders.check?.(), cart.add()])))
+    expect(shown(a, b)).toEqual([
+      'notice: orders.check() fails on many calls',
+      'warning: Cart.add() fails on many calls',
+      'warning: orders.get() fails on many calls',
+    ])
+  })
+
   it('an overloaded actor, but not one that works through a batch', async () => {
     const { a, b, elapse, elapseUntil } = await openScene()
     class Room extends Actor {

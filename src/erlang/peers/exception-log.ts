@@ -31,6 +31,7 @@ interface Repeats {
 export class ExceptionLog {
   readonly #options: ExceptionLogOptions
   readonly #repeats = new Map<string, Repeats>()
+  readonly #unexpectedCounts = new Map<string, number>()
   #minuteEndsAt = Number.NEGATIVE_INFINITY
   #entriesThisMinute = { warn: 0, error: 0 }
 
@@ -45,6 +46,11 @@ export class ExceptionLog {
     } catch {
       // One of the error's getters threw, which its caller is told.
     }
+  }
+
+  /** How many of a method's errors have pointed to a bug or an outage, whether or not they were logged. */
+  countUnexpected(method: string): number {
+    return this.#unexpectedCounts.get(method) ?? 0
   }
 
   /**
@@ -62,6 +68,8 @@ export class ExceptionLog {
     const key = `${method} ${errorOrigin(error)}`
     const before = this.#repeats.get(key)
     const level = isUnexpected(error) ? 'error' : 'warn'
+    if (level === 'error')
+      setLatest(this.#unexpectedCounts, method, this.countUnexpected(method) + 1, MAX_TRACKED_ERRORS)
     const isDue = before === undefined || now - before.loggedAt >= before.intervalMs
     if (!isDue || !this.#takeEntry(level, now)) {
       if (before !== undefined) before.skipped++

@@ -90,7 +90,7 @@ export class Vitals {
     const internals = internalsOf(node)
     const { clock } = internals
     this.#node = node
-    this.#errorRates = new ErrorRates(node.conditions, clock.now())
+    this.#errorRates = new ErrorRates(node.conditions, internals.calls.core.exceptions, clock.now())
     this.#heldLocks = new HeldLocks(node.name, node.conditions)
     this.responses = new RecentResponses(internals.calls.core.processes.responseTimes, clock)
     this.#offset = wallClock() - clock.now()
@@ -163,7 +163,7 @@ export class Vitals {
     this.#countLosses(now)
 
     const { calls, logger } = internalsOf(this.#node)
-    this.#errorRates.check(calls.stats.report(), now)
+    this.#errorRates.check(calls.stats.report(), calls.core.processes.responseTimes.report(), now)
     this.responses.advance()
     this.#heldLocks.check(this.#node.stores())
     checkFileDescriptors(this.#node.name, this.#node.conditions, logger)
