@@ -1,16 +1,9 @@
 import type { Conditions } from '../base/conditions.ts'
 import { FailureStreak } from '../base/failure-streak.ts'
 import { setLatest } from '../base/maps.ts'
-import type { Subscription } from './subscription.ts'
+import type { SubscriberStreak, Subscription } from './subscription.ts'
 
 const MAX_FAILING_TOPICS = 1000
-
-/** The failures of one subscription. */
-export interface SubscriberStreak {
-  failed(error: unknown, now: number): void
-  succeeded(): void
-  closed(): void
-}
 
 /**
  * Reports subscribers that fail on every message. Each has its own streak, so that a healthy one cannot hide another.
