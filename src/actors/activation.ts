@@ -130,6 +130,8 @@ export class Activation extends HostedContext<ActivationHost> {
   /** Stops gracefully: the running turn finishes, `onStop` runs, and the claim is released. Queued calls move on. */
   stop(): void {
     if (this.#phase === 'claiming') return this.abort()
+    // The last turns before a stop can still delete the actor, and those behind them would bring it back.
+    if (this.#phase === 'stopping' && this.isDeleted) this.#refuseQueued(({ name }) => name !== STOP)
     if (this.#phase !== 'running') return
     this.#phase = 'stopping'
 
@@ -139,11 +141,15 @@ export class Activation extends HostedContext<ActivationHost> {
     })
     turn.result.catch(() => {})
 
-    const queued = this.mailbox
-    const stillRuns = (each: Turn): boolean => each instanceof LocalTurn && !this.isDeleted
-    this.mailbox = [...queued.filter(stillRuns), turn]
-    for (const each of queued) if (!stillRuns(each)) each.refuse(AGAIN)
+    this.mailbox.push(turn)
+    this.#refuseQueued((each) => each !== turn && (this.isDeleted || !(each instanceof LocalTurn)))
     this.#drain()
+  }
+
+  #refuseQueued(isRefused: (turn: Turn) => boolean): void {
+    const refused = this.mailbox.filter(isRefused)
+    this.mailbox = this.mailbox.filter((turn) => !isRefused(turn))
+    for (const turn of refused) turn.refuse(AGAIN)
   }
 
   /** Stops after the queued turns, unless that would interrupt work. Resolves with whether the actor is stopping. */

@@ -53,6 +53,10 @@ describe('random actor programs', () => {
     await expect(checkProgram(20_260_995)).resolves.toBeDefined()
   })
 
+  it('run no queued turn after a deletion that happens while the actor stops', async () => {
+    await expect(checkProgram(495_736_997)).resolves.toBeDefined()
+  })
+
   it('do the same for the same seed', async () => {
     const summarize = (turns: readonly ModelTurn[]) => turns.map(({ cause, data, outcome }) => [cause, data, outcome])
     expect(summarize(await checkProgram(seed))).toEqual(summarize(await checkProgram(seed)))
