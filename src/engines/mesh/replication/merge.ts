@@ -271,7 +271,9 @@ export class Merge {
     const isRepeated = ours !== undefined && ours.client === other?.client && ours.request === other.request
     // The lower version wins, as it does when sessions are merged, so that the origin still identifies the request.
     if (isRepeated) return theirs.origin.compare(own.origin) < 0
-    return here.isOutdated(own.origin, theirs.origin, there) && !here.isOver(other)
+    if (!here.isOutdated(own.origin, theirs.origin, there)) return false
+    // If both sides have applied both requests, in opposite orders, the clients saw the order of the later leader.
+    return !here.isOver(other) || theirs.origin.compare(own.origin) > 0
   }
 
   /**

@@ -43,6 +43,10 @@ describe('random schedules', () => {
     expect(checkSchedule({ voters: true, durable: false, seed: 102428435 }).acknowledged).toBeGreaterThan(0)
   })
 
+  it('keep the later order of two writes that both leaders have applied', () => {
+    expect(checkSchedule({ voters: false, durable: true, seed: 2130593468 }).acknowledged).toBeGreaterThan(0)
+  })
+
   it('are deterministic', () => {
     const options = { voters: true, durable: true, seed }
     expect(checkSchedule(options)).toEqual(checkSchedule(options))

@@ -51,11 +51,13 @@ export class ResentWrites {
 
   change({ client }: SimulatedProcess, { key, previous, entry, cause }: TableChange): void {
     const before = previous && Buffer.from(previous.bytes).toString()
-    if (before !== undefined && (cause === 'put' || cause === 'delete') && this.#writers.get(before) === client) {
+    const value = entry && Buffer.from(entry.bytes).toString()
+    // A batch that writes a key twice can report its last value twice.
+    const isReplaced = before !== undefined && before !== value && (cause === 'put' || cause === 'delete')
+    if (isReplaced && this.#writers.get(before) === client) {
       getOrAdd(this.#replaced, before, () => new Set()).add(`${previous?.origin}`)
     }
 
-    const value = entry && Buffer.from(entry.bytes).toString()
     if (value === undefined || this.#writers.get(value) !== client) return
     if (this.#replaced.get(value)?.has(`${entry?.origin}`) === false) {
       this.#fail(`the resent write of ${value} to ${key} returns to ${client} after it was replaced (${cause})`)
