@@ -93,7 +93,6 @@ const defaults = {
   actorStateBytes: MiB,
   /** The maximum size of one turn's writes to an actor's storage. Each key counts 512 bytes extra. Default 8 MiB. */
   actorWriteBytes: 8 * MiB,
-  /** The maximum number of background tasks that one actor runs at a time. Others wait. Default 32. */
   actorBackgroundTasks: 32,
   /** The maximum size of a message from a WebSocket to an actor. Default 1 MiB. */
   connectionMessageBytes: MiB,
@@ -112,7 +111,13 @@ const defaults = {
  * All limits on the resources that a peer can use, in one place. `docs/limits.md` explains each limit. Set them with
  * `startNode({ limits })`. Sizes are in bytes, times in milliseconds.
  */
-export type Limits = { readonly [Name in keyof typeof defaults]: number }
+export type Limits = { readonly [Name in keyof typeof defaults as Exclude<Name, 'actorBackgroundTasks'>]: number } & {
+  /**
+   * The maximum number of background tasks that one actor runs at a time. Others wait. Default 32. It is optional, so
+   * that a complete set of limits that was written for 0.5.0 still compiles.
+   */
+  readonly actorBackgroundTasks?: number
+}
 
 /** The limits that apply unless `startNode({ limits })` overrides them. */
-export const defaultLimits: Limits = Object.freeze(defaults)
+export const defaultLimits: Required<Limits> = Object.freeze(defaults)

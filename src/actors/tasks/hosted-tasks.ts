@@ -1,9 +1,11 @@
 import { withoutContext } from '../../base/async-context.ts'
 import type { Timer } from '../../base/clock.ts'
 import { hasCode, TsunagiError } from '../../base/errors.ts'
+import { defaultLimits } from '../../base/limits.ts'
 import { setLatest } from '../../base/maps.ts'
 import { encodeValue, restoreValue } from '../../calls/wire.ts'
 import { type BackgroundHost, BackgroundWork } from '../background.ts'
+import type { HostEnvironment } from '../environment.ts'
 import type { HostedClass } from '../hosted-class.ts'
 import type { ActorLifetime } from '../lifetime.ts'
 import type { ActorRecord } from '../record.ts'
@@ -80,9 +82,7 @@ export class HostedTasks implements TaskBackend {
     this.#record = record
     this.#store = new TaskStore(activation, record, host.environment)
     this.#turns = new TaskTurns(activation, host.environment.clock)
-    const [foreground, background] = record.wasAbandoned
-      ? [BATCH_TASKS, host.environment.limits.actorBackgroundTasks]
-      : [0, 0]
+    const [foreground, background] = record.wasAbandoned ? [BATCH_TASKS, slotsOf(host.environment)] : [0, 0]
     this.#suspects = { [FOREGROUND]: foreground, [BACKGROUND]: background }
     this.#wakeAt = record.storageId === undefined ? NEVER : undefined
   }
@@ -244,7 +244,7 @@ export class HostedTasks implements TaskBackend {
 
   async #findDueTasks(pass: Pass): Promise<LoadedTask[]> {
     const lookahead = this.#hasFoundStale ? BATCH_TASKS : 1
-    const freeSlots = this.#host.environment.limits.actorBackgroundTasks - this.#running.size
+    const freeSlots = slotsOf(this.#host.environment) - this.#running.size
     this.#hasFoundStale = false
 
     // The stored wake time must reflect all changes before this pass.
@@ -359,7 +359,7 @@ export class HostedTasks implements TaskBackend {
 
   #runInBackground(task: LoadedTask): void {
     const activation = this.#activation
-    if (this.#running.size >= this.#host.environment.limits.actorBackgroundTasks) return
+    if (this.#running.size >= slotsOf(this.#host.environment)) return
 
     if (this.#isHeldBack(task)) {
       // The next host can finish the task, whereas this one might have to abort it.
@@ -435,4 +435,9 @@ export class HostedTasks implements TaskBackend {
 /** Whether `error` is how a task that honors its signal ends. */
 function isAbort(error: unknown, { aborted }: AbortSignal): boolean {
   return aborted && (hasCode(error, 'ERR_ACTOR_STOPPED') || (error instanceof Error && error.name === 'AbortError'))
+}
+
+/** The number of background tasks that one actor may run at a time. */
+function slotsOf({ limits }: Pick<HostEnvironment, 'limits'>): number {
+  return limits.actorBackgroundTasks ?? defaultLimits.actorBackgroundTasks
 }
