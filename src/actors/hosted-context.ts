@@ -83,7 +83,7 @@ export abstract class HostedContext<Host extends BackgroundHost> implements Acto
 
   runExclusive<T>(work: () => T): Promise<Awaited<T>> {
     if (this.turn !== undefined) this.turn.mayAwait = 'runExclusive'
-    // Background work that is still winding down has reports of its own.
+    // Background work that is still winding down is reported separately.
     if (this.isStopped && this.lifetime?.isBusy !== true) this.host.problems.usedAfterStop(this)
     const turn = new LocalTurn(EXCLUSIVE, this.address, work, captureContext())
     turn.queuedBy = backgroundTaskRun.getStore()

@@ -186,7 +186,7 @@ export async function pause(
   }
 }
 
-/** Whether a signal's reason says that time has run out, as that of `AbortSignal.timeout()` does. */
+/** Whether a signal's reason is a timeout, as with `AbortSignal.timeout()`. */
 export function isTimeoutReason(reason: unknown): boolean {
   return (reason instanceof DOMException || reason instanceof Error) && reason.name === 'TimeoutError'
 }

@@ -193,7 +193,7 @@ function toProblem(group: readonly TrackedFinding[]): Problem {
   }
 }
 
-/** Conditions of one kind can have different causes, so each keeps its reason. */
+/** Conditions of the same type can have different causes, so each keeps its reason. */
 function describeMember({ group, reason, subject }: Finding): string {
   return group === undefined || reason === null ? subject : `${subject} (${reason})`
 }

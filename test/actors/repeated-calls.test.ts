@@ -1,4 +1,4 @@
-// A call that throws commits nothing. Once it has been sent twice, another attempt may be under way on another host, so
+// A call that throws commits nothing. Once it has been sent twice, another attempt may be running on another host, so
 // its error must be committed before the caller sees it.
 import { expect, it } from 'vitest'
 import { Actor } from '../../src/actors/actor.ts'

@@ -209,7 +209,7 @@ describe.each(['remote', 'actor'] as const)("at the receiver's limit, a %s call"
     const link = internalsOf(caller).linkTo(atom(host.name))
     const envelopes = [asArgument, asItem, asMeta, asResult]
     if (route === 'remote') envelopes.push(asUpload)
-    // An error's fields have a lower limit of their own.
+    // An error's fields have a separate, lower limit.
     if (name !== 'fragmentedBytes') envelopes.push(asErrorField)
 
     for (const send of envelopes) {

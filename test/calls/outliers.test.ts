@@ -106,7 +106,7 @@ describe('timeouts', () => {
     }
     await knowsProviders(caller)
 
-    /** Makes calls one after another, and returns how many have reached the first provider. */
+    /** Makes sequential calls, and returns how many have reached the first provider. */
     return async (calls: number, timeout: number): Promise<number> => {
       const stock = caller.proxy<Stock>('stock', { timeout })
       let reached = 0

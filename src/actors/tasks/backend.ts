@@ -10,7 +10,7 @@ export interface TaskRun {
   readonly key: string
   /** 1 at first, and one more after each attempt that has thrown, or has repeatedly lost its host. */
   readonly attempt: number
-  /** Aborts when the actor stops. In the background, also when the task is canceled, or other code replaces it. */
+  /** Aborts when the actor stops, or when a background task is canceled or replaced by other code. */
   readonly signal: AbortSignal
 }
 

@@ -148,7 +148,7 @@ export class Introspection {
     return items(await this.#ask('code', 'all_available', [])).map((entry) => charlist(items(items(entry)[0])))
   }
 
-  /** The Elixir modules in the same directory as `module`, which are usually those of its application. */
+  /** The Elixir modules in the same directory as `module`, which usually belong to the same application. */
   async siblings(module: string): Promise<string[]> {
     // {Name, File, IsLoaded}. The file is an atom or empty for a module that was not loaded from disk.
     const entries = items(await this.#ask('code', 'all_available', [])).map(items)

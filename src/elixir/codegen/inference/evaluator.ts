@@ -56,7 +56,7 @@ const isFunction = (value: Value): boolean => value.some((it) => it.kind === 'le
 
 /**
  * Whether `subject.name` may call a function instead of reading a field. Elixir allows such a call without parentheses,
- * but a variable or a field of unknown type is then taken for a map.
+ * but a variable or a field of unknown type is then treated as a map.
  */
 function mayCallModule({ isBare, args: [subject = OTHER] }: Expression, value: Value): boolean {
   const isData = isBare && (subject.form === 'variable' || subject.isBare)
@@ -404,7 +404,7 @@ export class Evaluator {
     return callChangeset(name, args, path)
   }
 
-  /** Whether a transaction gives a library a function that was not evaluated, such as one of its own arguments. */
+  /** Whether a transaction gives a library a function that was not evaluated, such as one passed in as an argument. */
   async #passesCallback(module: string, id: string, args: readonly Value[]): Promise<boolean> {
     const parameters = this.#transactionDepth > 0 ? await this.#types.parameters(module, id) : undefined
     return parameters?.some((type, i) => isFunction(type) && !isFunction(args[i] ?? UNKNOWN)) ?? false

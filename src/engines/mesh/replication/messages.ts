@@ -172,7 +172,7 @@ export type CompareStep =
       readonly seed: number
       readonly isForMerge: boolean
     }
-  /** `clients` are those of the sender's latest sessions. */
+  /** `clients` lists the clients of the sender's latest sessions. */
   | { readonly kind: 'accept'; readonly vector: readonly TermProgress[]; readonly clients: readonly string[] }
   /** How many of the sender's entries the leader's vector covers, and how many it does not. */
   | { readonly kind: 'counted'; readonly seen: number; readonly unseen: number }

@@ -74,7 +74,7 @@ export class StoreSimulation {
     return process.offset + this.now * process.rate
   }
 
-  /** A clock whose timers fire in a process, unless it has ended. */
+  /** A clock whose timers fire in a process, unless it has exited. */
   clockOf(process: SimulatedProcess): Clock {
     const after = (delay: number, run: () => void): Timer => {
       let isCanceled = false
