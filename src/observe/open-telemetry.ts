@@ -43,6 +43,9 @@ export interface OpenTelemetryOptions {
  * `rpc.system` and `rpc.service` attributes, unless the `OTEL_SEMCONV_STABILITY_OPT_IN` environment variable is `rpc`.
  * Arguments and results are never recorded, and by default neither are error messages.
  *
+ * Spans are named like `rpc.method`, and add `tsunagi.node` and `tsunagi.peer`. Ids in registered names become `{id}`,
+ * and after 200 different names, spans are named `call`.
+ *
  * `open` rejects with TsunagiError `ERR_PACKAGE_MISSING` if the optional peer dependency `@opentelemetry/api` is
  * missing.
  */

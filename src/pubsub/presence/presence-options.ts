@@ -17,7 +17,10 @@ export interface PresenceOptions extends DecodeOptions {
   readonly name: string | Atom
   /**
    * The number of trackers (shards) that the topics are spread over. Nodes with different values miss some of each
-   * other's entries. Default 1.
+   * other's entries, and emit `mismatch`. Default 1.
+   *
+   * A joining node receives each shard in one message, at about 80 bytes per entry plus metadata, so more shards make
+   * these messages smaller. On NATS, a message that exceeds `max_payload` emits `send-failed`.
    */
   readonly poolSize?: number
   /** How often changes are sent to other nodes. Default 1500. */
@@ -43,8 +46,8 @@ export interface PresenceOptions extends DecodeOptions {
    */
   readonly permdownOnShutdown?: boolean
   /**
-   * The maximum number of entries across all nodes. Messages that would exceed it are rejected and counted. Default
-   * 1,000,000.
+   * The maximum number of entries across all nodes. Messages that would exceed it are rejected, as malformed ones are,
+   * and emit `refused`. Default 1,000,000.
    */
   readonly maxEntries?: number
   /**
