@@ -48,7 +48,15 @@ export type ModuleErrors<Modules> = [Modules] extends [CheckedModules<Modules>]
   ? unknown
   : NoInfer<CheckedModules<Modules>>
 
-/** Options for `node.proxy(module)`. They apply to each call. `timeout` includes the wait for a provider. */
+/**
+ * Options for `node.proxy(module)`. They apply to each call. `timeout` includes the wait for a provider.
+ *
+ * A caller ejects a provider that fails five calls to a module in a row while another provider answers the same method.
+ * An ejected provider is the last resort for that module, and gets a trial call every 1 to 4 seconds until one
+ * succeeds. A timeout counts as a failure if another provider answers in half that time, unless the call was waiting
+ * for its upload's source. A stream counts if it ends with an error. Registered errors do not count, and proxies that
+ * use `erpc` eject no provider.
+ */
 export interface ModuleProxyOptions<Api> extends TypedCallOptions {
   /**
    * The methods that are safe to run more than once, or true for all. They are sent to another provider if theirs
