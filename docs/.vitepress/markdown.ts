@@ -1,3 +1,4 @@
+import { existsSync, readdirSync } from 'node:fs'
 import { posix } from 'node:path'
 import type { MarkdownRenderer } from 'vitepress'
 
@@ -9,17 +10,24 @@ const pages: Readonly<Record<string, string>> = {
 }
 
 /**
- * Rewrites links, which are written to work in the repository. Links to pages become site links. Links to other files,
- * such as examples, point to the repository, or become plain text if its URL is not configured.
+ * Rewrites links, which are written to work in the repository. Links to pages become site links, and a link from a type's
+ * name to its source goes to the API reference. Links to other files, such as examples, point to the repository, or become
+ * plain text if its URL is not configured.
  */
 export function outsideLinks(md: MarkdownRenderer, repository: string | undefined): void {
+  const reference = referencePages()
+
   md.core.ruler.push('outside-links', ({ tokens, env }) => {
     for (const { children } of tokens) {
       // An opening link ends with the next closing one: links do not nest.
       let lost = false
-      for (const token of children ?? []) {
+      for (const [index, token] of (children ?? []).entries()) {
         if (token.type === 'link_open') {
-          const href = siteLink(token.attrGet('href') ?? '', env.relativePath ?? '', repository)
+          const written = token.attrGet('href') ?? ''
+          const typePage = written.startsWith('../src/')
+            ? reference.get(children?.[index + 1]?.content ?? '')
+            : undefined
+          const href = typePage ?? siteLink(written, env.relativePath ?? '', repository)
           lost = href === undefined
           if (href !== undefined) token.attrSet('href', href)
         }
@@ -31,6 +39,13 @@ export function outsideLinks(md: MarkdownRenderer, repository: string | undefine
       }
     }
   })
+}
+
+/** The pages that TypeDoc has generated, by the name of what they describe. */
+function referencePages(): Map<string, string> {
+  const directory = new URL('../api', import.meta.url)
+  const files = existsSync(directory) ? readdirSync(directory, { recursive: true, encoding: 'utf8' }) : []
+  return new Map(files.map((file) => [posix.basename(file, '.md'), `/api/${file}`]))
 }
 
 function siteLink(href: string, page: string, repository: string | undefined): string | undefined {

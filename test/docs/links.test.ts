@@ -28,9 +28,8 @@ describe('the pages', () => {
         if (/^https?:/.test(href)) continue
         const [path = '', anchor] = href.split('#')
         const target = path === '' ? page : normalize(join(dirname(page), path))
-        // Generated when the site is built.
-        if (target.startsWith('docs/api/')) continue
-        if (!existsSync(join(top, target))) dead.push(`${page}: ${href}`)
+        // The API reference exists only after the site is built, so pages link to the source instead.
+        if (target.startsWith('docs/api/') || !existsSync(join(top, target))) dead.push(`${page}: ${href}`)
         else if (anchor !== undefined && target.endsWith('.md') && !anchorsOf(target).has(anchor))
           dead.push(`${page}: ${href}`)
       }
