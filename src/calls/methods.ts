@@ -18,7 +18,9 @@ export interface ProviderOptions {
   readonly intercept?: Interceptor | readonly Interceptor[] | undefined
   /**
    * Whether `currentCall()` works after an `await`, and nested calls inherit the deadline, the cancellation and `meta`.
-   * It uses `AsyncLocalStorage`. Default false.
+   * Nested calls are those through `node.proxy(module)` and `node.actor`. Their interceptor can override what they
+   * inherit by setting `call.deadline` and `call.signal`. One that is still running when the outer call finishes gets
+   * its own timeout back. The option uses `AsyncLocalStorage`. Default false.
    */
   readonly context?: boolean | undefined
   /** Whether to replace whatever this node provides under the same names, for hot reloading. Default false. */

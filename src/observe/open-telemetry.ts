@@ -44,7 +44,7 @@ export interface OpenTelemetryOptions {
  * Arguments and results are never recorded, and by default neither are error messages.
  *
  * Spans are named like `rpc.method`, and add `tsunagi.node` and `tsunagi.peer`. Ids in registered names become `{id}`,
- * and after 200 different names, spans are named `call`.
+ * and after 200 different names, spans are named `call`. A stream's spans last until it closes.
  *
  * `open` rejects with TsunagiError `ERR_PACKAGE_MISSING` if the optional peer dependency `@opentelemetry/api` is
  * missing.

@@ -128,7 +128,13 @@ export interface NodeOptions extends TermOptions {
   readonly instances?: 'reject' | 'json'
   /** Limits on sizes and counts; see `docs/limits.md`. */
   readonly limits?: Partial<Limits>
-  /** Default: warnings and errors on stderr. pino and similar loggers work. */
+  /**
+   * Default: warnings and errors on stderr. pino and similar loggers work.
+   *
+   * The logger also gets the log events of BEAM functions that this node calls, at a matching level. The entry's
+   * `severity` field has the original level, and `metadata` has the `Logger` metadata, including `otel_trace_id`.
+   * Structs and tuples are omitted.
+   */
   readonly logger?: Logger
   /** The source of time, for tests. Default: the system's clock. */
   readonly clock?: Clock
