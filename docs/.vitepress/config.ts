@@ -100,7 +100,7 @@ const sidebar = [
       { text: 'WebSocket reference', link: '/websocket-reference' },
       { text: 'Actor reference', link: '/actor-reference' },
       { text: 'Elixir types', link: '/elixir-types' },
-      { text: 'Metrics', link: '/metrics' },
+      { text: 'Metrics and alerts', link: '/metrics' },
       { text: 'Upgrading', link: '/upgrading' },
       { text: 'Changelog', link: '/changelog' },
       { text: 'Benchmarks', link: '/benchmarks' },

@@ -396,9 +396,9 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
 
   /**
    * Shuts the node down gracefully, so that it can be replaced under load. Its processes leave their `pg` groups and
-   * lose their global names, it frees its name and port, and it tells its peers that it is leaving. It stays connected
-   * until incoming calls have finished and a node that is staying has confirmed the data of every store without
-   * `members`. Then it closes. If it has to give up on the data, it logs an error. Idempotent.
+   * lose their global names, it frees its name and port, and it tells its peers that it is leaving. It closes
+   * once incoming calls have finished and a node that is staying has confirmed the data of every store without
+   * `members`. Its store services answer until then. If it has to give up on the data, it logs an error. Idempotent.
    *
    * @param options `deadline`: milliseconds in total, or `Infinity`. By default, calls get 5 s and a running copy 25 s.
    *   The `gracePeriod` of `hostActors` comes on top.

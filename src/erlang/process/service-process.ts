@@ -41,6 +41,8 @@ export class ServiceProcess extends LocalProcess {
   /** See `SignalReceiver.onDiscarded`. */
   onDiscarded: ((peer: Atom, head: readonly Term[], why: string) => void) | undefined
   about: string | undefined
+  /** Whether the process stays in its `pg` groups, and can join others, while the node is leaving. */
+  servesWhileLeaving = false
 
   override deliver(message: Term, bytes: number, peer?: Atom, as?: (terms: DecodeOptions) => Term): void {
     if (this.ended) return

@@ -38,6 +38,8 @@ export class ServiceEndpoint {
       if (!this.#clients.has(id)) this.#clients.set(id, { pid, unsent: [] })
       receive(id, calls)
     })
+    // The instance keeps its role until the store closes, which can take as long as a copy of all the node's data.
+    this.process.servesWhileLeaving = true
     this.#unfollow = host.follow({
       down: (peer) => {
         for (const [id, { pid }] of this.#clients) if (pid.node === peer.name) this.#clients.delete(id)

@@ -36,6 +36,30 @@ describe('a service', () => {
     expect(next).toEqual({ sum: 302, at: expect.not.stringContaining(at) })
   })
 
+  it('answers while its node is leaving, until a successor takes over', async () => {
+    await using cluster = await Cluster.create()
+    const { nodes, stores } = await openStores(cluster, ['a', 'b'])
+    for (const [i, store] of stores.entries()) store.service('count', counter(nodes[i] as TsunagiNode))
+    const { at } = await nodes[0].service('count').call<{ at: string }>({ add: 1 })
+    const [leaving, staying] = nodes[0].name === at ? nodes : nodes.toReversed()
+
+    // The node stays until this call has finished.
+    let left: Promise<void> | undefined
+    const order = async () => {
+      left = leaving.leave()
+      await seen(() => expect(leaving.isReady()).toBe(false))
+      return [await leaving.service('count').call({ add: 1 }), await staying.service('count').call({ add: 1 })]
+    }
+    leaving.expose({ shop: { order } })
+
+    expect(await staying.rpc(at, 'shop', 'order', [])).toEqual([
+      { sum: 2, at },
+      { sum: 3, at },
+    ])
+    await left
+    expect(await staying.service('count').call({ add: 1 })).toEqual({ sum: 4, at: staying.name })
+  })
+
   it('reports a thrown error to the caller and rolls back its state', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, ['a'])

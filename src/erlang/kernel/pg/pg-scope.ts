@@ -412,9 +412,8 @@ export class PgScopeRegistry implements NodeService {
     for (const { server } of this.#open.values()) server.down(peer)
   }
 
-  /** Removes all local processes from their groups. */
   leave(): void {
-    for (const { server } of this.#open.values()) server.leaveAll()
+    for (const { server } of this.#open.values()) server.withdraw()
   }
 
   close(): void {

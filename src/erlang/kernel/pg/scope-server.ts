@@ -6,7 +6,7 @@ import type { Link } from '../../link/link.ts'
 import type { NodeCore } from '../../peers/node-core.ts'
 import { DOWN } from '../../process/exit-reason.ts'
 import { GEN_CALL } from '../../process/gen.ts'
-import type { ServiceProcess } from '../../process/service-process.ts'
+import { ServiceProcess } from '../../process/service-process.ts'
 import { ExitListener } from '../../process/watchers.ts'
 import { termKey } from '../../term/equal.ts'
 import { type Atom, atom, isTuple, Pid, Reference, type Term, tuple } from '../../term/index.ts'
@@ -115,10 +115,9 @@ export class ScopeServer {
     this.#answered.call(name)
   }
 
-  /** Adds local processes to a group, skipping any that have exited. Does nothing during a graceful shutdown. */
+  /** Adds local processes to a group, skipping any that have exited or that a graceful shutdown has withdrawn. */
   join(key: unknown, { name, pids }: GroupMembership): void {
-    if (this.#core.peers.leaving) return
-    const alive = pids.filter((pid) => this.#watch(pid, key))
+    const alive = pids.filter((pid) => !this.#isWithdrawn(pid) && this.#watch(pid, key))
     if (alive.length === 0) return
     this.groups.add(this.groups.local, key, { name, pids: alive })
     const all = this.groups.localSize(key)
@@ -139,8 +138,18 @@ export class ScopeServer {
     return true
   }
 
-  leaveAll(): void {
-    for (const { key, pids } of [...this.groups.localMemberships()]) this.leave(key, pids)
+  /** Removes the local processes from their groups when a graceful shutdown starts. */
+  withdraw(): void {
+    for (const { key, pids } of [...this.groups.localMemberships()]) {
+      const withdrawn = pids.filter((pid) => this.#isWithdrawn(pid))
+      this.leave(key, withdrawn)
+    }
+  }
+
+  #isWithdrawn(pid: Pid): boolean {
+    if (!this.#core.peers.leaving) return false
+    const process = this.#core.processes.find(pid)
+    return !(process instanceof ServiceProcess && process.servesWhileLeaving)
   }
 
   /** Monitors a process of this node. @throws TsunagiError `ERR_NOPROC` */
