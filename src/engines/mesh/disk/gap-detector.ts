@@ -9,7 +9,8 @@ export interface Gap {
 }
 
 /**
- * Detects files and records that are missing from a directory, which no checksum reveals.
+ * Detects files and records that are missing from a directory, which no checksum reveals. Data is missing if a table's
+ * log has no `meta` record, or if an entry or a table's `position` lies beyond the end of the preceding data.
  *
  * Two kinds of gap are not damage:
  *
