@@ -5,7 +5,7 @@ const loader = 'app1@127.0.0.1'
 const node = await startNode({
   name: `${process.argv[2]}@127.0.0.1`,
   cookie: 'hello',
-  connectTo: loader,
+  cluster: 'clustor', // a restarted loader must find the nodes that have the data
 })
 
 // A node runs functions only from the nodes that it lists in `from`.
@@ -14,5 +14,5 @@ const store = node.store({ loader, functions: { from } })
 await store.ready({ timeout: Infinity })
 process.once('SIGINT', () => node.leave())
 
-console.log(await store.get('hello', () => `world, from ${node.name}`))
+console.log(await store.get('hello', () => `world, from process ${process.pid}`))
 console.log(await store.call('sum', [1, 4], () => (a, b) => a + b))

@@ -2,6 +2,7 @@
 /** Follows docs/from-beam-libraries.md: runs each program with the commands and sessions that the page shows. */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it } from 'vitest'
 import { loadPhoenix, startPubSub } from '../interop/support/phoenix.ts'
 import { startNodeProcess } from '../support/child.ts'
@@ -61,16 +62,22 @@ it.each(readdirSync(join(top, folder)))(`${page} shows %s as it is`, (file) => {
   expect(read(page)).toContain(`\n${read(`${folder}/${file}`)}\`\`\``)
 })
 
-it('clustorage.mjs computes its value and defines its function once', async () => {
+it('clustorage.mjs computes its value once, and keeps it when the loader restarts', async () => {
   await using scene = await Scene.open()
-  const programs: OsProcess[] = []
-  for (const index of [0, 1]) {
+  const start = async (index: number) => {
     const program = run(scene, 'Clustorage', index)
     await program.waitForOutput(/^5$/)
-    expect(program.output).toContain('world, from app1@127.0.0.1')
-    programs.unshift(program)
+    return program
   }
-  for (const program of programs) await expectCleanExit(program)
+  const loader = await start(0)
+  const other = await start(1)
+  await expectCleanExit(loader)
+  // After this long, a node that only redials the loader does so too rarely to reach it before it starts.
+  await sleep(3000)
+  const restarted = await start(0)
+
+  for (const { output } of [loader, other, restarted]) expect(output).toContain(`world, from process ${loader.pid}`)
+  for (const program of [other, restarted]) await expectCleanExit(program)
 })
 
 describeOtp(
