@@ -40,8 +40,9 @@ describe('a service', () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, ['a', 'b'])
     for (const [i, store] of stores.entries()) store.service('count', counter(nodes[i] as TsunagiNode))
-    const { at } = await nodes[0].service('count').call<{ at: string }>({ add: 1 })
-    const [leaving, staying] = nodes[0].name === at ? nodes : nodes.toReversed()
+    const [a, b] = nodes as [TsunagiNode, TsunagiNode]
+    const { at } = await a.service('count').call<{ at: string }>({ add: 1 })
+    const [leaving, staying] = a.name === at ? [a, b] : [b, a]
 
     // The node stays until this call has finished.
     let left: Promise<void> | undefined
