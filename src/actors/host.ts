@@ -7,12 +7,14 @@ import { Activation, type ActivationHost } from './activation.ts'
 import type { BackgroundWork } from './background.ts'
 import { CONNECTION_METHODS } from './connections/protocol.ts'
 import { receiveProbe, startProbe } from './cycles.ts'
+import type { Drain } from './drain.ts'
 import type { HostEnvironment } from './environment.ts'
 import { GracePeriod } from './grace-period.ts'
 import type { HostedClass } from './hosted-class.ts'
 import { ActorProblems } from './problems.ts'
 import {
   AGAIN,
+  type CallHeader,
   DECLINED,
   DELETE_METHOD,
   decodeHeader,
@@ -62,6 +64,7 @@ export class ActorHost implements ActivationHost {
   /** Set once the host is leaving: the actors that it still waits for. */
   #stopping: Set<Activation> | undefined
   #onStopped: (() => void) | undefined
+  #drain: Drain | undefined
 
   constructor(environment: HostEnvironment) {
     this.environment = environment
@@ -86,14 +89,15 @@ export class ActorHost implements ActivationHost {
     if (header === undefined) return call.refuse(refusalWithError(REJECTED, 'ERR_PROTOCOL', 'invalid call to an actor'))
 
     const known = this.#live.get(header.address)
-    if (known !== undefined && this.#stopping !== undefined) this.#stopForLeave(known)
+    const isTurnedAway = this.#stopping !== undefined && !this.#isDrained(call, header)
+    if (known !== undefined && isTurnedAway) this.#stopForLeave(known)
     if (known !== undefined && (header.flags & FROM_TURN) !== 0 && known.isFinishing) {
       known.parked ??= []
       known.parked.push(new CallTurn(call, header, known.type.errors))
       startProbe(known, this.environment)
       return
     }
-    if (this.#stopping !== undefined) return call.refuse(UNAVAILABLE)
+    if (isTurnedAway) return call.refuse(UNAVAILABLE)
 
     const type = known?.type ?? this.#findClass(header.address)
     if (type === undefined || this.#passesOn(type, known)) return call.refuse(UNAVAILABLE)
@@ -208,24 +212,30 @@ export class ActorHost implements ActivationHost {
   }
 
   /**
-   * Stops taking calls, and resolves when the lock can be released. That frees all actors with a single write, so only
-   * those that are busy, have an `onStop` hook, or get a call in the meantime are stopped individually.
+   * Stops taking calls, except those of `drain`, and resolves when the lock can be released. That frees all actors with
+   * a single write, so only those that are busy, have an `onStop` hook, or get a call meanwhile are stopped individually.
    */
-  async leave(): Promise<void> {
+  async leave(drain?: Drain): Promise<void> {
     const stopping = new Set<Activation>()
     this.#stopping = stopping
+    this.#drain = drain
     this.#sweepTimer?.cancel()
 
-    // A timer can start a turn in an actor that an earlier pass found at rest.
-    do {
+    const stopBusyActors = async (): Promise<void> => {
       await this.#forEach((activation) => activation.isAtRest || this.#stopForLeave(activation))
       while (stopping.size > 0) await new Promise<void>((resolve) => (this.#onStopped = resolve))
-    } while (![...this.#live.values()].every(({ isAtRest }) => isAtRest))
+    }
+    await stopBusyActors()
+    await drain?.end()
+
+    // A timer or a drained call can start a turn in an actor that an earlier pass found at rest.
+    while (![...this.#live.values()].every(({ isAtRest }) => isAtRest)) await stopBusyActors()
     await this.evictAll()
   }
 
   close(): void {
     this.#stopping ??= new Set()
+    this.#drain = undefined
     this.#sweepTimer?.cancel()
     void this.evictAll()
     for (const task of this.tasks) if (task.isLate) task.cutShort('its node closed')
@@ -277,6 +287,14 @@ export class ActorHost implements ActivationHost {
     if (this.#hasSuccessor?.(type.name) !== true || live?.isIdle === false) return false
     live?.stop()
     return true
+  }
+
+  /** Whether a leaving host still runs a call. Alarms and connections always wait for the next host. */
+  #isDrained({ method }: Invocation, { address, caller, flags }: CallHeader): boolean {
+    const type = this.#findClass(address)
+    if (this.#drain === undefined || type === undefined) return false
+    if (method === WAKE_METHOD || CONNECTION_METHODS.has(method)) return false
+    return this.#drain.accepts(type.name, (flags & FROM_TURN) !== 0, caller === this.environment.caller)
   }
 
   #findClass(address: string): HostedClass | undefined {

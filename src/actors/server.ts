@@ -30,6 +30,7 @@ import { callActor, DEFAULT_CALL_SETTINGS } from './actor-call.ts'
 import { Alarms } from './alarms.ts'
 import type { ActorClient } from './client.ts'
 import { describeActor, listActors, watchUnhostedClasses } from './directory.ts'
+import { Drain } from './drain.ts'
 import type { HostEnvironment } from './environment.ts'
 import { ActorHost } from './host.ts'
 import { HostLock, ignoresTasks } from './host-lock.ts'
@@ -80,6 +81,7 @@ export class ActorServer {
   #hasLock = false
   #rebalancer: Rebalancer | undefined
   #handover: HandoverState | undefined
+  #drain: Drain | undefined
 
   constructor(node: ActorNode, client: ActorClient, store: Store) {
     const internals = internalsOf(node)
@@ -123,7 +125,7 @@ export class ActorServer {
       needsQuorum: false,
       hasCaughtUp: true,
       finishWork: () => this.#finishWork(),
-      handOver: () => this.#handOver(),
+      handOver: (_leftMs, hasRunningCalls) => this.#handOver(hasRunningCalls),
     })
     core.onClose(() => {
       stopServing()
@@ -169,6 +171,9 @@ export class ActorServer {
   }
 
   #receive(call: IncomingCall): void {
+    // A steady flow of calls must not prolong the drain.
+    if (this.#handover !== undefined) call.delaysLeave = false
+
     const header = MANAGEMENT_METHODS.includes(call.method) ? decodeHeader(call.target) : undefined
     const type = header && this.#host.classes.get(splitAddress(header.address)[0])
     if (type === undefined || this.#handover !== undefined) this.#host.receive(call)
@@ -269,13 +274,27 @@ export class ActorServer {
   }
 
   /** Called repeatedly while the node is leaving. */
-  #handOver(): HandoverState {
-    if (this.#handover !== undefined) return this.#handover
+  #handOver(hasRunningCalls: boolean): HandoverState {
+    if (this.#handover !== undefined) {
+      this.#drain?.update(hasRunningCalls)
+      this.#drain?.announce()
+      return this.#handover
+    }
+
+    const { data } = internalsOf(this.#node)
+    this.#drain = new Drain({
+      scope: this.#client.scope,
+      process: this.#process,
+      classNames: () => [...this.#host.classes.keys()],
+      hasSuccessor: (className) =>
+        this.#client.hosts(className).some((host) => host !== this.#node.name && data.isStaying(host)),
+    })
+    this.#drain.update(hasRunningCalls)
 
     this.#handover = 'copying'
     this.#rebalancer?.close()
     void this.#host
-      .leave()
+      .leave(this.#drain)
       .then(() => this.#hostLock.close())
       .then(() => {
         this.#handover = 'done'

@@ -29,9 +29,9 @@ export class CallServer {
     this.#failures = failures
   }
 
-  /** Whether any call is unfinished. */
+  /** Whether a call that delays `leave()` is unfinished. */
   get busy(): boolean {
-    for (const { calls } of this.#callers.values()) if (calls.size > 0) return true
+    for (const { calls } of this.#callers.values()) if (calls.some((call) => call.delaysLeave)) return true
     return false
   }
 

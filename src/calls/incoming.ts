@@ -43,6 +43,8 @@ export class IncomingCall implements ServedCall {
   /** Whether the caller itself has canceled the call, rather than a lost connection. */
   isWithdrawn = false
   isFinished = false
+  /** Whether a leaving node waits for the call. */
+  delaysLeave = true
   /** Set by the handler once it has found the method, and cleared when the call has been counted. */
   stats: MethodStats | undefined = undefined
   uploads: IncomingUploads | undefined = undefined

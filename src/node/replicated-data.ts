@@ -24,8 +24,11 @@ export interface DataHolder {
   readonly hasCaughtUp: boolean
   /** Called first when the node leaves. The node works as usual, and no deadline runs, until the promise resolves. */
   finishWork?(): Promise<void> | undefined
-  /** Called repeatedly while the node is leaving, with the time that is left for the handover. */
-  handOver(leftMs: number): HandoverState
+  /**
+   * Called repeatedly while the node is leaving, with the time that is left for the handover, and whether the node is
+   * still waiting for calls to finish.
+   */
+  handOver(leftMs: number, hasRunningCalls: boolean): HandoverState
 }
 
 /** Makes a node's readiness and its graceful shutdown wait for the data that it holds. */
@@ -84,7 +87,8 @@ export class ReplicatedData implements NodeService {
   }
 
   isHandingOver(elapsedMs: number, deadlineMs: number, leftMs: number): boolean {
-    const states = Array.from(this.#holders, (holder) => holder.handOver(leftMs))
+    const hasRunningCalls = this.#core.busy && elapsedMs < deadlineMs
+    const states = Array.from(this.#holders, (holder) => holder.handOver(leftMs, hasRunningCalls))
     if (states.includes('copying')) return true
     // A sibling may never open the store, so even an infinite deadline must not wait for it forever.
     return states.includes('expecting') && elapsedMs < Math.min(deadlineMs, HANDOVER_TIMEOUT_MS)
