@@ -77,7 +77,7 @@ describeTools("the dashboard's actors and calls panels", ['chromium'], () => {
     expect((await cells('Methods', 'payments.charge'))[0]).toBe('2')
     await expect
       .poll(() => cells('Response times', 'payments.charge'), POLL_OPTIONS)
-      .toEqual(['1', expect.any(String), '50 %', '0 %', expect.stringMatching(/s$/), expect.stringMatching(/^≤/)])
+      .toEqual(['1', expect.any(String), '50.0 %', '0 %', expect.stringMatching(/s$/), expect.stringMatching(/^≤/)])
     expect(await viewer.row('Methods', 'Room.save').count()).toBe(0)
     expect(await viewer.violations()).toEqual([])
     expect(viewer.errors).toEqual([])
