@@ -5,7 +5,6 @@ import { jetstreamManager } from '@nats-io/jetstream'
 import { Kvm } from '@nats-io/kv'
 import { connect } from '@nats-io/transport-node'
 import { afterEach, describe, expect, it, vi } from 'vitest'
-import { silentLogger } from '../../../src/base/logger.ts'
 import type { Bucket } from '../../../src/engines/nats/store/bucket.ts'
 import { MarkerPurger, watchBucket } from '../../../src/engines/nats/store/bucket-watch.ts'
 import { nats } from '../../../src/engines/nats/store/index.ts'
@@ -18,6 +17,7 @@ import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { NatsServer } from '../../support/nats-server.ts'
 import { describeTools } from '../../support/tools.ts'
+import { engineContext } from './engine-context.ts'
 
 const MINUTE_MS = 60_000
 const wait = { timeout: 30_000 }
@@ -296,10 +296,7 @@ describeTools('the engine of a store on a real NATS server', ['nats-server'], ()
   it('purges markers, and keeps later writes', async () => {
     await using server = await NatsServer.start('jetstream: { store_dir: "js" }')
     const clock = new FakeClock()
-    const context = {
-      ...{ name: 'marked', host: { name: 'a@host' }, clock, wallClock: Date.now, logger: silentLogger },
-      ...{ terms: {}, observer: {}, options: { lease: 5000 } },
-    } as unknown as EngineContext
+    const context = engineContext('marked', { clock })
     const engine = nats({ servers: server.address, storage: 'memory' }).open(context)
     const connection = await connect({ servers: server.address })
     try {

@@ -3,16 +3,15 @@ import { jetstreamManager } from '@nats-io/jetstream'
 import { Kvm } from '@nats-io/kv'
 import { connect, TimeoutError } from '@nats-io/transport-node'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { systemClock } from '../../../src/base/clock.ts'
-import { silentLogger } from '../../../src/base/logger.ts'
 import { bucketKey, decodeRecord, encodeRecord, storeKey } from '../../../src/engines/nats/store/bucket-record.ts'
 import { type NatsStoreOptions, nats } from '../../../src/engines/nats/store/index.ts'
 import { atom } from '../../../src/erlang/term/index.ts'
-import type { Change, EngineContext, EngineObserver, StoreEngine } from '../../../src/store/engine/engine.ts'
+import type { Change, EngineObserver, StoreEngine } from '../../../src/store/engine/engine.ts'
 import { Version } from '../../../src/store/engine/version.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { NatsServer } from '../../support/nats-server.ts'
 import { describeTools } from '../../support/tools.ts'
+import { engineContext } from './engine-context.ts'
 import { InterruptibleProxy } from './interruptible-proxy.ts'
 
 const wait = { timeout: 30_000 }
@@ -32,10 +31,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
   })
 
   async function node(name: string, store: string, observer: EngineObserver = {}): Promise<StoreEngine> {
-    const context = {
-      ...{ name: store, host: { name }, clock: systemClock, wallClock: Date.now, logger: silentLogger },
-      ...{ terms: {}, observer, options: { lease: 5000 } },
-    } as unknown as EngineContext
+    const context = engineContext(store, { node: name, observer })
     const engine = nats({ servers: server.address, storage: 'memory' }).open(context)
     open.push(engine)
     await engine.ready({ timeout: 30_000 })
@@ -352,13 +348,10 @@ describeTools('a store on NATS that cannot be', ['nats-server'], () => {
 describeTools('a store on NATS whose server goes away', ['nats-server'], () => {
   it('recovers when the server restarts, and adopts its state even if its disk is empty', async () => {
     await using server = await NatsServer.start(SETTINGS)
-    const context = (observer: EngineObserver) => {
-      return {
-        ...{ name: 'back', host: { name: 'a@host' }, clock: systemClock, wallClock: Date.now, logger: silentLogger },
-        ...{ terms: {}, observer, options: { lease: 5000 } },
-      } as unknown as EngineContext
-    }
-    const [a, b] = [0, 1].map(() => nats({ servers: server.address }).open(context({}))) as [StoreEngine, StoreEngine]
+    const [a, b] = [0, 1].map(() => nats({ servers: server.address }).open(engineContext('back'))) as [
+      StoreEngine,
+      StoreEngine,
+    ]
     try {
       await a.ready({ timeout: 30_000 })
       await b.ready({ timeout: 30_000 })
