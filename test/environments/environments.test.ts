@@ -127,8 +127,9 @@ const bundles = mkdtempSync(join(tmpdir(), 'tsunagi-bundles-'))
 
 /** Runs a command line as a user's shell would, without what Vitest puts into the environment. */
 function shell(line: string, cwd: string, more: NodeJS.ProcessEnv = {}): OsProcess {
-  const { HOME, PATH, npm_config_registry } = process.env
-  const env = { HOME, PATH, npm_config_registry, CI: 'true', NO_COLOR: '1', NEXT_TELEMETRY_DISABLED: '1', ...more }
+  const { HOME, NODE_EXTRA_CA_CERTS, PATH, npm_config_registry } = process.env
+  const inherited = { HOME, NODE_EXTRA_CA_CERTS, PATH, npm_config_registry }
+  const env = { ...inherited, CI: 'true', NO_COLOR: '1', NEXT_TELEMETRY_DISABLED: '1', ...more }
   return new OsProcess('bash', ['-c', `exec ${line}`], { cwd, env })
 }
 
