@@ -30,4 +30,5 @@ const server = createServer((request, response) => {
   if (check === undefined) void workload.handle(request, response)
   else response.writeHead(check() ? 200 : 503).end()
 })
+if (ACTORS === 'true') workload.acceptSockets(server)
 server.listen(PORT, HOST)

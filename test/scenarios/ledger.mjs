@@ -5,6 +5,7 @@ import { get } from 'node:http'
 import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { now, until } from './clock.mjs'
+import { Sockets } from './sockets.mjs'
 
 const CLIENTS = 4
 const THINK_TIME_MS = 20
@@ -45,9 +46,12 @@ export class Ledger {
   /** Session id → the versions that it may have. `undefined` means deleted. A write with no reply allows both outcomes. */
   #sessions = new Map()
   #mails = []
-  /** Invoice id → its acknowledged number. */
   /** The expected value of each actor. */
   #counters = []
+  #sockets
+  /** The notes that actors have confirmed, as pairs of an actor and a note. */
+  #notes = []
+  /** Invoice id → its acknowledged number. */
   #invoices = new Map()
   #failedRequests = []
   #missedReads = []
@@ -61,7 +65,7 @@ export class Ledger {
    * @param options.size the numbers of `sessions` and `jobs` to seed
    * @param options.hasFaults whether processes crash, freeze or are partitioned. Requests may then fail and jobs may run twice, and
    *   the service is not called, because each side of a partition would issue the same invoice numbers.
-   * @param options.actors the number of actors. Default 0
+   * @param options.actors the number of actors, each with storage and a WebSocket. Default 0
    * @param options.retriesConnections whether a refused or reset connection is acceptable. Default true
    */
   constructor(options) {
@@ -78,6 +82,8 @@ export class Ledger {
     const { actors = 0, size, targets } = this.#options
     await call(targets()[0], 'seed', size)
     this.#counters = await call(targets()[0], 'add-to-counters', { first: 0, count: actors, amount: 1 })
+    this.#sockets = new Sockets(actors, targets)
+    await this.#sockets.connected()
     for (let n = 0; n < size.sessions; n++) this.#sessions.set(`seed-${n}`, [0])
 
     this.#isRunning = true
@@ -115,7 +121,7 @@ export class Ledger {
   async #runClient() {
     const operations = [this.#logIn, this.#read, this.#addJob, this.#changeSeed]
     if (!this.#options.hasFaults) operations.push(this.#addInvoice)
-    if (this.#counters.length > 0) operations.push(this.#increment)
+    if (this.#counters.length > 0) operations.push(this.#increment, this.#sendNote)
 
     for (; this.#isRunning; await sleep(THINK_TIME_MS)) {
       const urls = this.#options.targets()
@@ -173,12 +179,31 @@ export class Ledger {
     this.#counters[first]++
   }
 
+  async #sendNote(_url, n) {
+    const id = (n * 7919) % this.#counters.length
+    if (await this.#sockets.sendNote(id, `note-${n}`)) this.#notes.push([id, `note-${n}`])
+  }
+
+  /** Increments every actor once more, which each client must hear of. */
   async #auditCounters(url) {
-    const found = await call(url, 'add-to-counters', { first: 0, count: this.#counters.length, amount: 0 })
-    return summarize(
-      'actors with a wrong count',
-      [...found.keys()].filter((n) => found[n] !== this.#counters[n]),
-    )
+    const expected = this.#counters.map((count) => count + 1)
+    const idsWhere = (isWrong) => [...expected.keys()].filter(isWrong)
+    await this.#sockets.connected()
+    const found = await call(url, 'add-to-counters', { first: 0, count: expected.length, amount: 1 })
+    const keys = await call(url, 'list-actor-keys', { count: expected.length })
+
+    const wrongCounts = idsWhere((id) => found[id] !== expected[id])
+    const wrongKeys = idsWhere((id) => keys[id].filter((key) => key.startsWith('step-')).length !== expected[id])
+    const lostNotes = this.#notes.filter(([id, note]) => !keys[id].includes(note))
+    const outdated = () => idsWhere((id) => this.#sockets.counts[id] !== found[id])
+    await until(() => outdated().length === 0, REPLICATION_TIMEOUT_MS)
+    return [
+      ...summarize('actors with a wrong count', wrongCounts),
+      ...summarize('actors with wrong keys', wrongKeys),
+      ...summarize('notes lost', lostNotes),
+      ...summarize('sockets that missed the last broadcast', outdated()),
+      ...summarize('sockets that closed unexpectedly', this.#sockets.failures),
+    ]
   }
 
   async #auditSessions(url) {

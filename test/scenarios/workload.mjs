@@ -3,9 +3,10 @@
 import { appendFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Queue, Worker } from 'bullmq'
-import { Actor } from 'tsunagi'
+import { ConnectedActor } from 'tsunagi'
 import { createTsunagiBackend } from 'tsunagi/bullmq'
 import { TsunagiSessionStore } from 'tsunagi/express-session'
+import { WebSocketServer } from 'ws'
 
 const SEED_BATCH = 1000
 /** Slow enough that most of the backlog is still waiting when a scenario finishes. */
@@ -15,12 +16,28 @@ const MAIL_DURATION_MS = 5
 const sessionData = (version) => ({ cookie: { originalMaxAge: 86_400_000 }, version, cart: 'x'.repeat(900) })
 const job = (id) => ({ name: 'job', data: { id, text: 'x'.repeat(180) } })
 
-class Counter extends Actor {
+/** Keeps a count in its state, and in its storage a key for each increment and each note from a socket. */
+class Counter extends ConnectedActor {
   state = { count: 0 }
 
   add(amount) {
     this.state.count += amount
+    if (amount > 0) this.storage.put(`step-${this.state.count}`, true)
+    this.broadcast(JSON.stringify(this.state))
     return this.state.count
+  }
+
+  async keys() {
+    return [...(await this.storage.list()).keys()]
+  }
+
+  onConnect(connection) {
+    connection.send(JSON.stringify(this.state))
+  }
+
+  onMessage(connection, note) {
+    this.storage.put(note, true)
+    connection.send(JSON.stringify({ note }))
   }
 }
 
@@ -77,6 +94,12 @@ export function openWorkload(node, { directory, members, jobLog, hasActors }) {
       await inBatches(Number(count), async (numbers) => counts.push(...(await Promise.all(numbers.map(add)))))
       return counts
     },
+    async 'list-actor-keys'({ count }) {
+      const list = (n) => node.actor('Counter', `${n}`).keys()
+      const keys = []
+      await inBatches(Number(count), async (numbers) => keys.push(...(await Promise.all(numbers.map(list)))))
+      return keys
+    },
     async seed(counts) {
       await sessions.set('seed-0', sessionData(0))
       const store = await sessionStore()
@@ -113,6 +136,13 @@ export function openWorkload(node, { directory, members, jobLog, hasActors }) {
       } catch (error) {
         response.writeHead(500).end(`${error.code}: ${error.message}`)
       }
+    },
+
+    /** Connects a WebSocket for `/ID` to that counter. */
+    acceptSockets(server) {
+      new WebSocketServer({ server }).on('connection', (socket, { url }) => {
+        node.connectActor('Counter', url.slice(1), socket)
+      })
     },
 
     /** Waits for active jobs to finish. */
