@@ -45,7 +45,7 @@ export class Sockets {
   #connectNext() {
     while (this.#connecting < CONCURRENT_CONNECTS && this.#disconnected.length > 0) {
       this.#connecting++
-      this.#connect(this.#disconnected.pop()).finally(() => {
+      void this.#connect(this.#disconnected.pop()).finally(() => {
         this.#connecting--
         this.#connectNext()
       })
