@@ -45,7 +45,9 @@ export function outsideLinks(md: MarkdownRenderer, repository: string | undefine
 function referencePages(): Map<string, string> {
   const directory = new URL('../api', import.meta.url)
   const files = existsSync(directory) ? readdirSync(directory, { recursive: true, encoding: 'utf8' }) : []
-  return new Map(files.map((file) => [posix.basename(file, '.md'), `/api/${file}`]))
+  return new Map(
+    files.filter((file) => file.endsWith('.md')).map((file) => [posix.basename(file, '.md'), `/api/${file}`]),
+  )
 }
 
 function siteLink(href: string, page: string, repository: string | undefined): string | undefined {
