@@ -212,8 +212,9 @@ export class ActorHost implements ActivationHost {
   }
 
   /**
-   * Stops taking calls, except those of `drain`, and resolves when the lock can be released. That frees all actors with
-   * a single write, so only those that are busy, have an `onStop` hook, or get a call meanwhile are stopped individually.
+   * Stops taking calls unless `drain` accepts them, and resolves when the lock can be released. That frees all actors
+   * with a single write, so only those that are busy, have an `onStop` hook, or get a call in the meantime are stopped
+   * individually.
    */
   async leave(drain?: Drain): Promise<void> {
     const stopping = new Set<Activation>()
