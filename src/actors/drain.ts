@@ -2,7 +2,7 @@ import { deferred } from '../base/wait.ts'
 import type { PgScope } from '../erlang/kernel/pg/pg-scope.ts'
 import type { ServiceProcess } from '../erlang/process/service-process.ts'
 
-interface DrainEnvironment {
+export interface DrainEnvironment {
   readonly scope: PgScope
   /** The process that represents the host in the group of each class. */
   readonly process: ServiceProcess
@@ -18,23 +18,31 @@ interface DrainEnvironment {
 export class Drain {
   readonly #environment: DrainEnvironment
   readonly #finished = deferred()
-  #awaitsCalls = true
-  #isOver = false
+  /** What the host still waits for. Each phase accepts fewer calls than the one before. */
+  #phase: 'calls' | 'turns' | 'hooks' | 'nothing' = 'calls'
 
   constructor(environment: DrainEnvironment) {
     this.#environment = environment
     environment.process.servesWhileLeaving = true
   }
 
+  /** Whether any class has no other host. */
+  get lacksSuccessor(): boolean {
+    const { classNames, hasSuccessor } = this.#environment
+    return !classNames().every(hasSuccessor)
+  }
+
   /** Whether the host runs a call. A turn may be one that a host waits for, and a local caller one that the node does. */
   accepts(className: string, isFromTurn: boolean, isLocal: boolean): boolean {
-    return (isFromTurn || (isLocal && this.#awaitsCalls)) && this.#standsIn(className)
+    if (!this.#standsIn(className)) return false
+    if (this.#phase === 'calls') return isFromTurn || isLocal
+    return isFromTurn && (isLocal || this.#phase === 'turns')
   }
 
   /** Called repeatedly, with whether the node is still waiting for calls. */
   update(hasRunningCalls: boolean): void {
-    if (hasRunningCalls && this.#environment.classNames().some((name) => this.#standsIn(name))) return
-    this.#awaitsCalls = false
+    if (this.#phase !== 'calls' || (hasRunningCalls && this.lacksSuccessor)) return
+    this.#phase = 'turns'
     this.#finished.resolve()
   }
 
@@ -48,13 +56,17 @@ export class Drain {
     }
   }
 
-  /** Waits for the node's calls, and then accepts no more. */
-  async end(): Promise<void> {
+  /** Waits for the node's calls. After that, only the host's own turns, such as `onStop` hooks, can make calls. */
+  async awaitCalls(): Promise<void> {
     await this.#finished.promise
-    this.#isOver = true
+    this.#phase = 'hooks'
+  }
+
+  end(): void {
+    this.#phase = 'nothing'
   }
 
   #standsIn(className: string): boolean {
-    return !this.#isOver && !this.#environment.hasSuccessor(className)
+    return this.#phase !== 'nothing' && !this.#environment.hasSuccessor(className)
   }
 }

@@ -39,6 +39,8 @@ const MIN_SWEEP_INTERVAL_MS = 10
 const MAX_SWEEP_INTERVAL_MS = 5000
 /** How long a pass over all actors may occupy one turn of the event loop. */
 const SLICE_MS = 10
+/** How long a chain of `onStop` hooks that start further actors can be on a leaving host. The chain may be endless. */
+const MAX_STOP_PASSES = 10
 const BUILT_IN_METHODS = [WAKE_METHOD, STOP_METHOD, DELETE_METHOD]
 
 /** The live actors of one node. It claims an actor when a call arrives for it, unless another host has it. */
@@ -192,7 +194,14 @@ export class ActorHost implements ActivationHost {
 
   /** Drops all actors without a commit, because the lock is lost. */
   evictAll(): Promise<void> {
-    return this.#forEach((activation) => activation.abort())
+    const isHandingOver = this.#drain !== undefined
+    return this.#forEach((activation) => {
+      const { address, hasStarted, isFinishing, type } = activation
+      if (isHandingOver && type.hasStopHook && (hasStarted || isFinishing)) {
+        this.problems.workLost(address, 'onStop()', 'did not finish during leave(), whose deadline may be too short')
+      }
+      activation.abort()
+    })
   }
 
   /**
@@ -220,6 +229,8 @@ export class ActorHost implements ActivationHost {
     const stopping = new Set<Activation>()
     this.#stopping = stopping
     this.#drain = drain
+    this.#grace = undefined
+    this.#hasSuccessor = undefined
     this.#sweepTimer?.cancel()
 
     const stopBusyActors = async (): Promise<void> => {
@@ -227,18 +238,22 @@ export class ActorHost implements ActivationHost {
       while (stopping.size > 0) await new Promise<void>((resolve) => (this.#onStopped = resolve))
     }
     await stopBusyActors()
-    await drain?.end()
+    await drain?.awaitCalls()
 
     // A timer or a drained call can start a turn in an actor that an earlier pass found at rest.
-    while (![...this.#live.values()].every(({ isAtRest }) => isAtRest)) await stopBusyActors()
+    for (let pass = 1; ![...this.#live.values()].every(({ isAtRest }) => isAtRest); pass++) {
+      if (pass === MAX_STOP_PASSES) drain?.end()
+      await stopBusyActors()
+    }
+    drain?.end()
     await this.evictAll()
   }
 
   close(): void {
     this.#stopping ??= new Set()
-    this.#drain = undefined
     this.#sweepTimer?.cancel()
     void this.evictAll()
+    this.#drain = undefined
     for (const task of this.tasks) if (task.isLate) task.cutShort('its node closed')
   }
 

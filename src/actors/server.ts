@@ -13,7 +13,6 @@ import { isList } from '../erlang/term/term.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import { internalsOf } from '../node/internals.ts'
-import type { HandoverState } from '../node/replicated-data.ts'
 import {
   ALARM_PREFIX,
   MERGE_PREFIX,
@@ -30,8 +29,8 @@ import { callActor, DEFAULT_CALL_SETTINGS } from './actor-call.ts'
 import { Alarms } from './alarms.ts'
 import type { ActorClient } from './client.ts'
 import { describeActor, listActors, watchUnhostedClasses } from './directory.ts'
-import { Drain } from './drain.ts'
 import type { HostEnvironment } from './environment.ts'
+import { Handover } from './handover.ts'
 import { ActorHost } from './host.ts'
 import { HostLock, ignoresTasks } from './host-lock.ts'
 import type { HostedClass } from './hosted-class.ts'
@@ -73,15 +72,14 @@ export class ActorServer {
   readonly #client: ActorClient
   readonly #process: ServiceProcess
   readonly #host: ActorHost
-  readonly #hostLock: HostLock
   readonly #unknownClasses: UnknownClasses
   readonly #taskWakes: TaskWakes
   readonly #ready = deferred()
   readonly #closing = new AbortController()
+  #hostLock: HostLock
   #hasLock = false
   #rebalancer: Rebalancer | undefined
-  #handover: HandoverState | undefined
-  #drain: Drain | undefined
+  #handover: Handover | undefined
 
   constructor(node: ActorNode, client: ActorClient, store: Store) {
     const internals = internalsOf(node)
@@ -92,10 +90,7 @@ export class ActorServer {
     this.#unknownClasses = new UnknownClasses(client, internals.clock)
     this.#process = this.#openProcess()
     this.#host = new ActorHost(this.#createEnvironment())
-    this.#hostLock = new HostLock(storeInternals(store), {
-      acquired: () => this.#setHasLock(true),
-      lost: () => this.#setHasLock(false),
-    })
+    this.#hostLock = this.#createLock()
 
     // When a partition heals, the other side's record may replace the one that a live actor has started from.
     core.onChange(({ key, cause }) => {
@@ -125,7 +120,10 @@ export class ActorServer {
       needsQuorum: false,
       hasCaughtUp: true,
       finishWork: () => this.#finishWork(),
-      handOver: (_leftMs, hasRunningCalls) => this.#handOver(hasRunningCalls),
+      handOver: (leftMs, hasRunningCalls) => {
+        this.#handover ??= this.#startHandover(leftMs)
+        return this.#handover.advance(leftMs, hasRunningCalls)
+      },
     })
     core.onClose(() => {
       stopServing()
@@ -176,7 +174,7 @@ export class ActorServer {
 
     const header = MANAGEMENT_METHODS.includes(call.method) ? decodeHeader(call.target) : undefined
     const type = header && this.#host.classes.get(splitAddress(header.address)[0])
-    if (type === undefined || this.#handover !== undefined) this.#host.receive(call)
+    if (type === undefined) this.#host.receive(call)
     else this.#manage(call, type).catch((error: unknown) => call.fail(error, type.errors))
   }
 
@@ -226,6 +224,13 @@ export class ActorServer {
     }
   }
 
+  #createLock(): HostLock {
+    return new HostLock(storeInternals(this.store), {
+      acquired: () => this.#setHasLock(true),
+      lost: () => this.#setHasLock(false),
+    })
+  }
+
   /** Callers see this node as a host only while it has a lock. */
   #setHasLock(hasLock: boolean): void {
     const { scope } = this.#client
@@ -268,38 +273,30 @@ export class ActorServer {
     const { scope } = this.#client
     if (!scope.closed && !this.#process.ended) scope.join(IN_GRACE_PERIOD, this.#process.pid)
     const isStaying = (host: string): boolean =>
-      host !== this.#node.name && !scope.members(IN_GRACE_PERIOD).some(({ node }) => node === host)
+      this.#isStaying(host) && !scope.members(IN_GRACE_PERIOD).some(({ node }) => node === host)
     const hasSuccessor = (className: string): boolean => !scope.closed && this.#client.hosts(className).some(isStaying)
     return this.#host.finishWork(hasSuccessor, this.#closing.signal).catch(() => {})
   }
 
-  /** Called repeatedly while the node is leaving. */
-  #handOver(hasRunningCalls: boolean): HandoverState {
-    if (this.#handover !== undefined) {
-      this.#drain?.update(hasRunningCalls)
-      this.#drain?.announce()
-      return this.#handover
-    }
-
-    const { data } = internalsOf(this.#node)
-    this.#drain = new Drain({
-      scope: this.#client.scope,
-      process: this.#process,
-      classNames: () => [...this.#host.classes.keys()],
-      hasSuccessor: (className) =>
-        this.#client.hosts(className).some((host) => host !== this.#node.name && data.isStaying(host)),
-    })
-    this.#drain.update(hasRunningCalls)
-
-    this.#handover = 'copying'
+  #startHandover(leftMs: number): Handover {
     this.#rebalancer?.close()
-    void this.#host
-      .leave(this.#drain)
-      .then(() => this.#hostLock.close())
-      .then(() => {
-        this.#handover = 'done'
-      })
-    return this.#handover
+    return new Handover(
+      {
+        scope: this.#client.scope,
+        process: this.#process,
+        classNames: () => [...this.#host.classes.keys()],
+        hasSuccessor: (className) => this.#client.hosts(className).some((host) => this.#isStaying(host)),
+        release: (drain) => this.#host.leave(drain).then(() => this.#hostLock.close()),
+        reacquire: () => {
+          this.#hostLock = this.#createLock()
+        },
+      },
+      leftMs,
+    )
+  }
+
+  #isStaying(host: string): boolean {
+    return host !== this.#node.name && internalsOf(this.#node).data.isStaying(host)
   }
 
   /** Whether this host is the first to try an actor's alarm or cleanup. */

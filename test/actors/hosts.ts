@@ -1,6 +1,7 @@
 import { onTestFinished } from 'vitest'
 import type { ActorClasses, HostActorsOptions } from '../../src/actors/host-options.ts'
 import { HOSTS_SCOPE } from '../../src/actors/protocol.ts'
+import { createLogger } from '../../src/base/logger.ts'
 import { Actor, silentLogger } from '../../src/index.ts'
 import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import { startCluster, type TestClusterOptions } from '../../src/testing/cluster.ts'
@@ -60,6 +61,12 @@ export async function startHosts(classes: ActorClasses, { hosts: count = 1, node
 
   const named = (name: string): TsunagiNode => cluster.nodes.find((each) => each.name === name) as TsunagiNode
   return { cluster, caller, hosts, host: hosts[0] as TsunagiNode, addHost, named }
+}
+
+/** A logger that keeps the messages about actors. */
+export function collectLogs() {
+  const logged: string[] = []
+  return { logged, logger: createLogger((_, data, message) => 'actor' in data && logged.push(message)) }
 }
 
 export function liveActors(...hosts: readonly TsunagiNode[]): number {

@@ -1,15 +1,17 @@
+import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { HOSTS_SCOPE } from '../../src/actors/protocol.ts'
 import { deferred } from '../../src/base/wait.ts'
-import { Actor } from '../../src/index.ts'
-import { EVENTUALLY, Log, startHosts } from './hosts.ts'
+import { Actor, type ActorClasses, type Interceptor, type TsunagiNode } from '../../src/index.ts'
+import { collectLogs, EVENTUALLY, Log, liveActors, range, startHosts } from './hosts.ts'
+import { collect } from './observed-host.ts'
 
 interface Relay {
   forward(): Promise<number[]>
 }
 
 /** Starts hosts whose calls pause until their nodes have withdrawn from the cluster, and then call a `Log`. */
-async function startRelays(count: number) {
+async function startRelays(count: number, gracePeriod = 0) {
   const [entered, proceed] = [deferred(), deferred()]
   const stopped: string[] = []
   class StoppingLog extends Log {
@@ -28,7 +30,7 @@ async function startRelays(count: number) {
     }
   }
 
-  const { caller, hosts } = await startHosts({ Log: StoppingLog, Relay: RelayActor }, { hosts: count })
+  const { caller, hosts } = await startHosts({ Log: StoppingLog, Relay: RelayActor }, { hosts: count, gracePeriod })
   for (const host of hosts) host.expose({ relay: { forward: () => forward(host) } })
   await caller.actor<Log>('Log', 'live').add(0)
 
@@ -57,32 +59,153 @@ describe.each([1, 2])('when all of %i hosts leave', (count) => {
     expect(stopped.toSorted()).toEqual(['live', 'live', 'new'])
   })
 
-  it('so can a call that arrived by erpc, as from Elixir', async () => {
+  it('a `gracePeriod` does not get in its way', async () => {
+    const { caller, leaveDuring } = await startRelays(count, 60_000)
+
+    expect(await leaveDuring(caller.proxy<Relay>('relay').forward())).toEqual([2, 1])
+  })
+
+  it('a call that arrived by erpc, as from Elixir, can call actors too', async () => {
     const { caller, hosts, leaveDuring } = await startRelays(count)
 
     expect(await leaveDuring(caller.rpc(hosts[0]!.name, 'relay', 'forward', []))).toEqual([2, 1])
   })
 })
 
-it('the last host takes no new calls from other nodes while it finishes its own', async () => {
+/** Keeps a call running on a host until the returned function is called. */
+async function startCall(caller: TsunagiNode, host: TsunagiNode): Promise<() => void> {
   const [entered, proceed] = [deferred(), deferred()]
-  const { caller, host } = await startHosts({ Log })
   const wait = (): Promise<void> => {
     entered.resolve()
     return proceed.promise
   }
   host.expose({ slow: { wait } })
-  const waiting = caller.proxy<{ wait: typeof wait }>('slow').wait()
+  caller
+    .proxy<{ wait: typeof wait }>('slow', { timeout: 60_000 })
+    .wait()
+    .catch(() => {})
   await entered.promise
+  return proceed.resolve
+}
+
+/** Starts a host that is leaving, and waits for a call until `finish` is called. */
+async function startDraining(
+  classes: ActorClasses,
+  setup: Parameters<typeof startHosts>[1] = {},
+  options = { deadline: 20_000 },
+) {
+  const { caller, host } = await startHosts(classes, setup)
+  const finishCall = await startCall(caller, host)
 
   const rejoined = new Promise((resolve) => caller.pg(HOSTS_SCOPE).once('join', resolve))
-  const left = host.leave()
+  const left = host.leave(options)
   await rejoined
-  await expect(caller.actor<Log>('Log', 'a', { timeout: 100 }).add('remote')).rejects.toMatchObject({
-    code: 'ERR_TIMEOUT',
-  })
-  expect(await host.actor<Log>('Log', 'a').items()).toEqual([])
+  const finish = (): Promise<void> => {
+    finishCall()
+    return left
+  }
+  return { caller, host, left, finish }
+}
 
-  proceed.resolve()
-  await Promise.all([waiting, left])
+describe('while the last host finishes its calls', () => {
+  it('it takes no new calls from other nodes', async () => {
+    const { caller, host, finish } = await startDraining({ Log })
+
+    await expect(caller.actor<Log>('Log', 'a', { timeout: 100 }).add('remote')).rejects.toMatchObject({
+      code: 'ERR_TIMEOUT',
+    })
+    expect(await host.actor<Log>('Log', 'a').items()).toEqual([])
+    await finish()
+  })
+
+  it('its interceptor still sees the requests that manage actors', async () => {
+    const intercept: Interceptor = (call, next) => {
+      if (['(stop)', '(delete)'].includes(call.method)) throw new Error('forbidden')
+      return next()
+    }
+    const { host, finish } = await startDraining({ Log }, { intercept })
+    await host.actor<Log>('Log', 'a').add(1)
+
+    await expect(host.stopActor('Log', 'a')).rejects.toThrow('forbidden')
+    await expect(host.deleteActor('Log', 'a')).rejects.toThrow('forbidden')
+    expect(await collect(host.listActors('Log'))).toHaveLength(1)
+    await finish()
+  })
+
+  it('an actor that starts can call others from `onStop`', async () => {
+    const reported: number[] = []
+    class Session extends Log {
+      protected override async onStop(): Promise<void> {
+        reported.push(await this.node.actor<Log>('Log', 'totals', { timeout: 4000 }).add(this.id))
+      }
+    }
+    const { host, finish } = await startDraining({ Session, Log })
+    await host.actor<Log>('Session', 'a').add(1)
+
+    await finish()
+
+    expect(reported).toEqual([1])
+  })
+
+  it('actors that restart each other from `onStop` do so only a few times', async () => {
+    let stops = 0
+    class Player extends Log {
+      protected override async onStop(): Promise<void> {
+        await this.node.actor<Log>('Player', `${++stops}`, { timeout: 500 }).add(1)
+      }
+    }
+    const { host, finish } = await startDraining({ Player })
+    await host.actor<Log>('Player', 'first').add(1)
+
+    await finish()
+
+    expect(stops).toBeLessThan(20)
+  })
+
+  it('it keeps time for `onStop` if a call outlasts the `deadline`', async () => {
+    const saved: string[] = []
+    class Doc extends Log {
+      protected override async onStop(): Promise<void> {
+        await setImmediate()
+        saved.push(this.id)
+      }
+    }
+    const { host, left } = await startDraining({ Doc }, {}, { deadline: 3000 })
+    await host.actor<Log>('Doc', 'a').add(1)
+
+    await left
+
+    expect(saved).toEqual(['a'])
+  })
+})
+
+it('a host that has handed over serves its running calls again if its successor leaves', async () => {
+  const { caller, hosts } = await startHosts({ Log }, { hosts: 2 })
+  const [first, second] = hosts as [TsunagiNode, TsunagiNode]
+  await Promise.all(range(20).map((id) => caller.actor<Log>('Log', `${id}`).add(0)))
+  const finishCall = await startCall(caller, first)
+
+  const left = first.leave({ deadline: 20_000 })
+  await expect.poll(() => liveActors(first), EVENTUALLY).toBe(0)
+  await second.leave()
+
+  const added = range(20).map((id) => first.actor<Log>('Log', `${id}`, { timeout: 4000 }).add(1))
+  expect(await Promise.all(added)).toEqual(range(20).map(() => 2))
+  finishCall()
+  await left
+})
+
+it('a host warns if the `deadline` cuts `onStop` short', async () => {
+  class Doc extends Log {
+    protected override onStop(): Promise<void> {
+      return new Promise(() => {})
+    }
+  }
+  const { logged, logger } = collectLogs()
+  const { caller, host } = await startHosts({ Doc }, { node: { logger } })
+  await caller.actor<Log>('Doc', 'a').add(1)
+
+  await host.leave({ deadline: 200 })
+
+  expect(logged).toContainEqual(expect.stringContaining('onStop() did not finish'))
 })

@@ -1,20 +1,14 @@
 import { describe, expect, it, vi } from 'vitest'
 import { WAKE_METHOD } from '../../src/actors/protocol.ts'
 import { TsunagiError } from '../../src/base/errors.ts'
-import { createLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { Actor, StorageActor, type TsunagiNode } from '../../src/index.ts'
 import { type Store, storeInternals } from '../../src/store/store.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
-import { EVENTUALLY, Log, liveActors, range, startHosts } from './hosts.ts'
+import { collectLogs, EVENTUALLY, Log, liveActors, range, startHosts } from './hosts.ts'
 import { collect, startObservedHost } from './observed-host.ts'
 
 const coreOf = (node: TsunagiNode) => storeInternals(node.stores()[0] as Store).core
-
-function collectLogs() {
-  const logged: string[] = []
-  return { logged, logger: createLogger((_, data, message) => 'actor' in data && logged.push(message)) }
-}
 
 /** An actor whose method and background work each wait for the test. */
 function defineOrder() {
