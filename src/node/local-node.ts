@@ -457,6 +457,7 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
         MAX_TERMINATE_GRACE_MS,
         await this.core.leave(left(deadlineMs), left(handoverMs)),
       )
+      await this.services.host.data.finishHandlers(left(handoverMs))
       if (!this.closed) this.services.host.data.handoverEndsAt = startedAt + handoverMs
     }
     await this.close()

@@ -1,3 +1,4 @@
+import { withTimeout } from '../base/wait.ts'
 import type { Mesh } from '../erlang/kernel/mesh/mesh.ts'
 import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import { atom } from '../erlang/term/index.ts'
@@ -31,6 +32,12 @@ export interface DataHolder {
   handOver(leftMs: number, hasRunningCalls: boolean): HandoverState
 }
 
+/** Stops starting new calls, and resolves when the running ones have been answered. Must not reject. */
+type FinishHandlers = () => Promise<void>
+
+/** How long a leaving node waits for the running handlers of its services. New calls wait that long for a successor. */
+const FINISH_HANDLERS_MS = 1000
+
 /** Makes a node's readiness and its graceful shutdown wait for the data that it holds. */
 export class ReplicatedData implements NodeService {
   /** While the node closes after `leave()`, holders may wait for a final confirmation until this time. */
@@ -38,6 +45,7 @@ export class ReplicatedData implements NodeService {
   readonly #core: NodeCore
   readonly #mesh: Mesh
   readonly #holders = new Set<DataHolder>()
+  readonly #services = new Set<FinishHandlers>()
 
   constructor(core: NodeCore, mesh: Mesh) {
     this.#core = core
@@ -48,6 +56,12 @@ export class ReplicatedData implements NodeService {
   add(holder: DataHolder): () => void {
     this.#holders.add(holder)
     return () => this.#holders.delete(holder)
+  }
+
+  /** Registers a running service instance until the returned function is called. */
+  addService(finishHandlers: FinishHandlers): () => void {
+    this.#services.add(finishHandlers)
+    return () => this.#services.delete(finishHandlers)
   }
 
   /**
@@ -84,6 +98,16 @@ export class ReplicatedData implements NodeService {
   /** See {@link DataHolder.finishWork}. */
   finishWork(): Promise<void>[] {
     return [...this.#holders].flatMap((holder) => holder.finishWork?.() ?? [])
+  }
+
+  /**
+   * The last step before a leaving node closes, so that successors need not repeat the services' running handlers. It
+   * leaves half of `leftMs` for the stores' last writes.
+   */
+  async finishHandlers(leftMs: number): Promise<void> {
+    const limit = { clock: this.#core.options.clock, timeout: Math.min(FINISH_HANDLERS_MS, leftMs / 2) }
+    const finished = Promise.all(Array.from(this.#services, (finish) => finish()))
+    await withTimeout(limit, 'a handler did not finish', finished).catch(() => {})
   }
 
   isHandingOver(elapsedMs: number, deadlineMs: number, leftMs: number): boolean {

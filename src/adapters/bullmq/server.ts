@@ -116,6 +116,8 @@ export class QueueServer implements ServiceInstance {
   readonly asyncRollback = false
   /** Draining a queue adds keys too, so the server decides which requests to reject while the store is full. */
   readonly limitsGrowth = true
+  /** Idle workers wait for jobs in a call. */
+  readonly longPolls = true
   readonly #host: ServerHost
   readonly #node: TsunagiNode
   readonly #state: ServiceState

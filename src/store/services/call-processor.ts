@@ -132,6 +132,7 @@ export class CallProcessor {
   #isPaused = false
   #isDraining = false
   #hasEnded = false
+  #onLastSettled: (() => void) | undefined
 
   /** @param head the head's version when the instance starts reading its state */
   constructor(host: CallProcessorHost, head: HeadVersion) {
@@ -171,6 +172,13 @@ export class CallProcessor {
   drain(done: () => void): void {
     this.#isDraining = true
     this.whenStored(() => this.#host.later(done))
+  }
+
+  /** Like {@link CallProcessor.drain}, but also waits for the async handlers that are running. */
+  finish(done: () => void): void {
+    this.#isDraining = true
+    if (this.#inFlight.size === 0) this.drain(done)
+    else this.#onLastSettled = () => this.drain(done)
   }
 
   /** Runs synchronous code whose changes are undone if it throws. */
@@ -313,6 +321,7 @@ export class CallProcessor {
     if (this.#isAbandoned(attempt)) return false
     this.#inFlight.delete(attempt.slotKey)
     attempt.isSettled = true
+    if (this.#inFlight.size === 0) this.#onLastSettled?.()
     return true
   }
 

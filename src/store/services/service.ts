@@ -68,6 +68,11 @@ export interface ServiceInstance<Request extends Sendable = Term, Reply = unknow
    * the instance checks that status itself.
    */
   readonly limitsGrowth?: boolean
+  /**
+   * Default false: before its node leaves, the instance stops starting calls, and its running handlers get a second to
+   * finish. Set this to true if handlers wait for later calls, and can be repeated.
+   */
+  readonly longPolls?: boolean
   /** Called when the instance has stopped, because another node takes over or the store closes. */
   close?(): unknown
 }
@@ -251,6 +256,10 @@ export class Service implements AsyncDisposable {
     }
     const isMerging = (): boolean => this.#merges?.isPending === true || this.#core.engine.status().role === 'joining'
     this.#processor = processor
+    const unregister = internalsOf(this.#host).data.addService(async () => {
+      if (instance === undefined || instance.longPolls) return
+      await Promise.race([new Promise<void>((resolve) => processor.finish(resolve)), aborted(signal)])
+    })
 
     try {
       await this.#roles.whileStarting(handle, async () => {
@@ -264,6 +273,7 @@ export class Service implements AsyncDisposable {
       return
     } finally {
       ending.abort()
+      unregister()
       this.#merges?.end()
       this.#merges = undefined
       this.#processor = undefined

@@ -1,5 +1,6 @@
-import { setImmediate } from 'node:timers/promises'
+import { setImmediate, setTimeout } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
+import { deferred } from '../../../src/base/wait.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
 import type { ServiceState } from '../../../src/store/index.ts'
 import { Cluster } from '../../support/cluster.ts'
@@ -59,6 +60,53 @@ describe('a service', () => {
     ])
     await left
     expect(await staying.service('count').call({ add: 1 })).toEqual({ sum: 4, at: staying.name })
+  })
+
+  it('does not repeat the handlers that are running when its node leaves', async () => {
+    await using cluster = await Cluster.create()
+    const { nodes, stores } = await openStores(cluster, ['a', 'b'])
+    const sent: number[] = []
+    for (const store of stores) {
+      store.service('mail', (state) => ({
+        async handleCall(id: number) {
+          sent.push(id)
+          await setTimeout(50)
+          state.set('last', id)
+        },
+      }))
+    }
+    const client = (await cluster.join('c')).service('mail')
+    await client.call(0)
+
+    let next = 1
+    const leaving = nodes.find(({ name }) => name === client.node) as TsunagiNode
+    const callers = Array.from({ length: 10 }, async () => {
+      while (!leaving.closed) await client.call(next++)
+    })
+    await Promise.all([leaving.leave(), ...callers])
+
+    expect(sent.toSorted((x, y) => x - y)).toEqual(Array.from({ length: next }, (_, id) => id))
+  })
+
+  it.each([false, true])('lets its node leave while a handler waits, with `longPolls: %s`', async (longPolls) => {
+    await using cluster = await Cluster.create()
+    const { nodes, stores } = await openStores(cluster, ['a', 'b'])
+    const entered = deferred<TsunagiNode>()
+    let runs = 0
+    for (const [i, store] of stores.entries()) {
+      store.service('poll', () => ({
+        longPolls,
+        handleCall() {
+          entered.resolve(nodes[i] as TsunagiNode)
+          return ++runs === 1 ? new Promise(() => {}) : runs
+        },
+      }))
+    }
+    const reply = (await cluster.join('c')).service('poll').call(null)
+
+    await (await entered.promise).leave({ deadline: Number.POSITIVE_INFINITY })
+
+    expect(await reply).toBe(2)
   })
 
   it('reports a thrown error to the caller and rolls back its state', async () => {
