@@ -11,6 +11,7 @@ import { describeMachine, describeVersions } from './harness/machine.mjs'
 const COMMANDS = {
   calls: 'node compare.mjs',
   'typed-calls': 'node typed-calls.mjs',
+  monitoring: 'node observe.mjs calls',
   'large-messages': 'node large-messages.mjs',
   actors: 'node actors.mjs',
   'actor-storage': 'node actor-storage.mjs',
