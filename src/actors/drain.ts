@@ -7,12 +7,13 @@ export interface DrainEnvironment {
   /** The process that represents the host in the group of each class. */
   readonly process: ServiceProcess
   classNames(): readonly string[]
-  /** Whether a host that is not leaving has the class. */
-  hasSuccessor(className: string): boolean
+  hosts(className: string): readonly string[]
+  /** Whether a node is not leaving. */
+  isStaying(node: string): boolean
 }
 
 /**
- * Keeps a leaving host available to the calls that its node still has to finish, for the classes that no other host can
+ * Keeps a leaving host available to the calls that leaving nodes have to finish, for the classes that no other host can
  * take. Otherwise those calls would wait for a host, while `leave()` waits for them.
  */
 export class Drain {
@@ -28,15 +29,20 @@ export class Drain {
 
   /** Whether any class has no other host. */
   get lacksSuccessor(): boolean {
-    const { classNames, hasSuccessor } = this.#environment
-    return !classNames().every(hasSuccessor)
+    return !this.#environment.classNames().every((name) => this.#hasSuccessor(name))
   }
 
-  /** Whether the host runs a call. A turn may be one that a host waits for, and a local caller one that the node does. */
-  accepts(className: string, isFromTurn: boolean, isLocal: boolean): boolean {
+  /** Whether the host runs a call from a node. A leaving host may be waiting for a turn, and a leaving node for any call. */
+  accepts(className: string, caller: string, isFromTurn: boolean): boolean {
+    const { isStaying, process } = this.#environment
     if (!this.#standsIn(className)) return false
-    if (this.#phase === 'calls') return isFromTurn || isLocal
-    return isFromTurn && (isLocal || this.#phase === 'turns')
+    if (this.#phase === 'calls') return isFromTurn || !isStaying(caller)
+    return isFromTurn && (this.#phase === 'turns' || caller === process.pid.node)
+  }
+
+  /** Whether a class's actors keep running when a call is refused, because no other host could start them. */
+  keeps(className: string): boolean {
+    return this.#phase === 'calls' && this.#standsIn(className)
   }
 
   /** Called repeatedly, with whether the node is still waiting for calls. */
@@ -67,6 +73,11 @@ export class Drain {
   }
 
   #standsIn(className: string): boolean {
-    return this.#phase !== 'nothing' && !this.#environment.hasSuccessor(className)
+    return this.#phase !== 'nothing' && !this.#hasSuccessor(className)
+  }
+
+  #hasSuccessor(className: string): boolean {
+    const { hosts, isStaying } = this.#environment
+    return hosts(className).some(isStaying)
   }
 }

@@ -92,7 +92,7 @@ export class ActorHost implements ActivationHost {
 
     const known = this.#live.get(header.address)
     const isTurnedAway = this.#stopping !== undefined && !this.#isDrained(call, header)
-    if (known !== undefined && isTurnedAway) this.#stopForLeave(known)
+    if (known !== undefined && isTurnedAway && !this.#drain?.keeps(known.type.name)) this.#stopForLeave(known)
     if (known !== undefined && (header.flags & FROM_TURN) !== 0 && known.isFinishing) {
       known.parked ??= []
       known.parked.push(new CallTurn(call, header, known.type.errors))
@@ -305,12 +305,9 @@ export class ActorHost implements ActivationHost {
     return true
   }
 
-  /** Whether a leaving host still runs a call. Alarms and connections always wait for the next host. */
-  #isDrained({ method }: Invocation, { address, caller, flags }: CallHeader): boolean {
-    const type = this.#findClass(address)
-    if (this.#drain === undefined || type === undefined) return false
-    if (method === WAKE_METHOD || CONNECTION_METHODS.has(method)) return false
-    return this.#drain.accepts(type.name, (flags & FROM_TURN) !== 0, caller === this.environment.caller)
+  /** Whether a leaving host still runs a call. */
+  #isDrained({ caller }: Invocation, { address, flags }: CallHeader): boolean {
+    return this.#drain?.accepts(splitAddress(address)[0], caller, (flags & FROM_TURN) !== 0) === true
   }
 
   #findClass(address: string): HostedClass | undefined {

@@ -285,7 +285,8 @@ export class ActorServer {
         scope: this.#client.scope,
         process: this.#process,
         classNames: () => [...this.#host.classes.keys()],
-        hasSuccessor: (className) => this.#client.hosts(className).some((host) => this.#isStaying(host)),
+        hosts: (className) => this.#client.hosts(className),
+        isStaying: (node) => this.#isStaying(node),
         release: (drain) => this.#host.leave(drain).then(() => this.#hostLock.close()),
         reacquire: () => {
           this.#hostLock = this.#createLock()
@@ -295,8 +296,9 @@ export class ActorServer {
     )
   }
 
-  #isStaying(host: string): boolean {
-    return host !== this.#node.name && internalsOf(this.#node).data.isStaying(host)
+  /** Whether a node stays while this one is leaving. */
+  #isStaying(node: string): boolean {
+    return node !== this.#node.name && internalsOf(this.#node).data.isStaying(node)
   }
 
   /** Whether this host is the first to try an actor's alarm or cleanup. */

@@ -26,14 +26,18 @@ export interface DataHolder {
   /** Called first when the node leaves. The node works as usual, and no deadline runs, until the promise resolves. */
   finishWork?(): Promise<void> | undefined
   /**
-   * Called repeatedly while the node is leaving, with the time that is left for the handover, and whether the node is
-   * still waiting for calls to finish.
+   * Called repeatedly while the node is leaving, with the time that is left for the handover, and whether calls or
+   * service handlers are running and still have time.
    */
   handOver(leftMs: number, hasRunningCalls: boolean): HandoverState
 }
 
-/** Stops starting new calls, and resolves when the running ones have been answered. Must not reject. */
-type FinishHandlers = () => Promise<void>
+/** The async handlers of a service instance that a leaving node waits for. */
+interface ServiceHandlers {
+  areRunning(): boolean
+  /** Stops starting new calls, and resolves when the running ones have been answered. Must not reject. */
+  finish(): Promise<void>
+}
 
 /** How long a leaving node waits for the running handlers of its services. New calls wait that long for a successor. */
 const FINISH_HANDLERS_MS = 1000
@@ -45,7 +49,7 @@ export class ReplicatedData implements NodeService {
   readonly #core: NodeCore
   readonly #mesh: Mesh
   readonly #holders = new Set<DataHolder>()
-  readonly #services = new Set<FinishHandlers>()
+  readonly #services = new Set<ServiceHandlers>()
 
   constructor(core: NodeCore, mesh: Mesh) {
     this.#core = core
@@ -59,9 +63,9 @@ export class ReplicatedData implements NodeService {
   }
 
   /** Registers a running service instance until the returned function is called. */
-  addService(finishHandlers: FinishHandlers): () => void {
-    this.#services.add(finishHandlers)
-    return () => this.#services.delete(finishHandlers)
+  addService(handlers: ServiceHandlers): () => void {
+    this.#services.add(handlers)
+    return () => this.#services.delete(handlers)
   }
 
   /**
@@ -106,12 +110,14 @@ export class ReplicatedData implements NodeService {
    */
   async finishHandlers(leftMs: number): Promise<void> {
     const limit = { clock: this.#core.options.clock, timeout: Math.min(FINISH_HANDLERS_MS, leftMs / 2) }
-    const finished = Promise.all(Array.from(this.#services, (finish) => finish()))
+    const finished = Promise.all(Array.from(this.#services, (handlers) => handlers.finish()))
     await withTimeout(limit, 'a handler did not finish', finished).catch(() => {})
   }
 
   isHandingOver(elapsedMs: number, deadlineMs: number, leftMs: number): boolean {
-    const hasRunningCalls = this.#core.busy && elapsedMs < deadlineMs
+    // Services still take calls, so their handlers may never be all done.
+    const hasHandlers = elapsedMs < FINISH_HANDLERS_MS && [...this.#services].some((each) => each.areRunning())
+    const hasRunningCalls = (this.#core.busy || hasHandlers) && elapsedMs < deadlineMs
     const states = Array.from(this.#holders, (holder) => holder.handOver(leftMs, hasRunningCalls))
     if (states.includes('copying')) return true
     // A sibling may never open the store, so even an infinite deadline must not wait for it forever.

@@ -1,4 +1,4 @@
-import { setImmediate } from 'node:timers/promises'
+import { setImmediate, setTimeout } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { HOSTS_SCOPE } from '../../src/actors/protocol.ts'
 import { deferred } from '../../src/base/wait.ts'
@@ -118,6 +118,35 @@ describe('while the last host finishes its calls', () => {
     await finish()
   })
 
+  it('those calls do not stop an actor that it still uses', async () => {
+    let starts = 0
+    class Room extends Log {
+      protected override onStart(): void {
+        starts++
+      }
+    }
+    const { caller, host, finish } = await startDraining({ Room })
+    await host.actor<Log>('Room', 'a').add(1)
+
+    await expect(caller.actor<Log>('Room', 'a', { timeout: 100 }).add(2)).rejects.toThrow()
+    await host.actor<Log>('Room', 'a').add(3)
+
+    expect(starts).toBe(1)
+    await finish()
+  })
+
+  it('it serves the running calls of other nodes that are leaving', async () => {
+    const { caller, host, finish } = await startDraining({ Log })
+    const finishCall = await startCall(caller, caller)
+
+    const left = caller.leave({ deadline: 20_000 })
+
+    expect(await caller.actor<Log>('Log', 'a', { timeout: 4000 }).add(1)).toBe(1)
+    expect(await host.actor<Log>('Log', 'a').items()).toEqual([1])
+    finishCall()
+    await Promise.all([left, finish()])
+  })
+
   it('its interceptor still sees the requests that manage actors', async () => {
     const intercept: Interceptor = (call, next) => {
       if (['(stop)', '(delete)'].includes(call.method)) throw new Error('forbidden')
@@ -129,6 +158,26 @@ describe('while the last host finishes its calls', () => {
     await expect(host.stopActor('Log', 'a')).rejects.toThrow('forbidden')
     await expect(host.deleteActor('Log', 'a')).rejects.toThrow('forbidden')
     expect(await collect(host.listActors('Log'))).toHaveLength(1)
+    await finish()
+  })
+
+  it('an alarm that is due does not hold up calls to its actor', async () => {
+    const fired = deferred()
+    class Room extends Log {
+      open(): void {
+        this.setAlarm(Date.now() + 50)
+      }
+      protected override onAlarm(): void {
+        fired.resolve()
+      }
+    }
+    const { host, finish } = await startDraining({ Room }, {}, { deadline: 5000 })
+    const room = host.actor<Room>('Room', 'a')
+    await room.open()
+
+    await Promise.race([fired.promise, new Promise((resolve) => host.pg(HOSTS_SCOPE).once('leave', resolve))])
+
+    expect(await room.add(1)).toBe(1)
     await finish()
   })
 
@@ -193,6 +242,46 @@ it('a host that has handed over serves its running calls again if its successor 
   expect(await Promise.all(added)).toEqual(range(20).map(() => 2))
   finishCall()
   await left
+})
+
+it('a running service handler can use actors on the last host', async () => {
+  const [entered, proceed] = [deferred(), deferred()]
+  const { caller, host } = await startHosts({ Log })
+  const store = await host.store({ name: 'orders' })
+  store.service('shop', () => ({
+    async handleCall() {
+      entered.resolve()
+      await proceed.promise
+      return await host.actor<Log>('Log', 'a').add(1)
+    },
+  }))
+  const reply = caller.service('shop').call(null, { timeout: 4000 })
+  await entered.promise
+
+  const rejoined = new Promise((resolve) => caller.pg(HOSTS_SCOPE).once('join', resolve))
+  const left = host.leave()
+  await rejoined
+  await setTimeout(300)
+  proceed.resolve()
+
+  expect(await reply).toBe(1)
+  await left
+})
+
+it('the last host leaves although a service handler never finishes', async () => {
+  const entered = deferred()
+  const { caller, host } = await startHosts({ Log })
+  const store = await host.store({ name: 'events' })
+  store.service('poll', () => ({ handleCall: () => new Promise(() => entered.resolve()) }))
+  caller
+    .service('poll')
+    .call(null)
+    .catch(() => {})
+  await entered.promise
+
+  await host.leave({ deadline: Number.POSITIVE_INFINITY })
+
+  expect(host.closed).toBe(true)
 })
 
 it('a host warns if the `deadline` cuts `onStop` short', async () => {

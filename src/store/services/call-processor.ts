@@ -147,6 +147,10 @@ export class CallProcessor {
     return this.draft.transaction instanceof Attempt
   }
 
+  get hasRunningHandlers(): boolean {
+    return this.#inFlight.size > 0
+  }
+
   receive(client: string, calls: readonly ServiceCall[]): void {
     for (const call of calls) this.#waiting.push(new Attempt(client, call))
     this.#startWaiting()
@@ -177,8 +181,8 @@ export class CallProcessor {
   /** Like {@link CallProcessor.drain}, but also waits for the async handlers that are running. */
   finish(done: () => void): void {
     this.#isDraining = true
-    if (this.#inFlight.size === 0) this.drain(done)
-    else this.#onLastSettled = () => this.drain(done)
+    if (this.hasRunningHandlers) this.#onLastSettled = () => this.drain(done)
+    else this.drain(done)
   }
 
   /** Runs synchronous code whose changes are undone if it throws. */
@@ -321,7 +325,7 @@ export class CallProcessor {
     if (this.#isAbandoned(attempt)) return false
     this.#inFlight.delete(attempt.slotKey)
     attempt.isSettled = true
-    if (this.#inFlight.size === 0) this.#onLastSettled?.()
+    if (!this.hasRunningHandlers) this.#onLastSettled?.()
     return true
   }
 

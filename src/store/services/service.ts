@@ -256,16 +256,13 @@ export class Service implements AsyncDisposable {
     }
     const isMerging = (): boolean => this.#merges?.isPending === true || this.#core.engine.status().role === 'joining'
     this.#processor = processor
-    const unregister = internalsOf(this.#host).data.addService(async () => {
-      if (instance === undefined || instance.longPolls) return
-      await Promise.race([new Promise<void>((resolve) => processor.finish(resolve)), aborted(signal)])
-    })
 
     try {
       await this.#roles.whileStarting(handle, async () => {
         if (!signal.aborted) instance = await this.#start(state, { fence, signal, restart, isMerging })
       })
       if (!signal.aborted) this.#serve(instance, processor, endpoint)
+      if (!signal.aborted && !instance?.longPolls) this.#delayLeave(processor, signal)
       await aborted(signal)
     } catch (error) {
       // Losing the role during the start is not a failure.
@@ -273,7 +270,6 @@ export class Service implements AsyncDisposable {
       return
     } finally {
       ending.abort()
-      unregister()
       this.#merges?.end()
       this.#merges = undefined
       this.#processor = undefined
@@ -291,6 +287,16 @@ export class Service implements AsyncDisposable {
     this.#merges = new MergeDelivery(this.#mergeHost(instance), processor)
     this.#merges.start()
     this.#host.pg(SERVICE_SCOPE).join(this.name, endpoint.process)
+  }
+
+  /** Makes a leaving node wait for the running handlers, until the instance has stopped. */
+  #delayLeave(processor: CallProcessor, signal: AbortSignal): void {
+    const stopped = aborted(signal)
+    const unregister = internalsOf(this.#host).data.addService({
+      areRunning: () => processor.hasRunningHandlers,
+      finish: () => Promise.race([new Promise<void>((resolve) => processor.finish(resolve)), stopped]),
+    })
+    void stopped.then(unregister)
   }
 
   get #isOnServer(): boolean {
