@@ -25,6 +25,8 @@ export interface DataHolder {
   readonly hasCaughtUp: boolean
   /** Called first when the node leaves. The node works as usual, and no deadline runs, until the promise resolves. */
   finishWork?(): Promise<void> | undefined
+  /** Whether the holder of a leaving node still has calls of its own to make. */
+  hasCalls?(): boolean
   /**
    * Called repeatedly while the node is leaving, with the time that is left for the handover, and whether calls or
    * service handlers are running and still have time.
@@ -35,11 +37,11 @@ export interface DataHolder {
 /** The async handlers of a service instance that a leaving node waits for. */
 interface ServiceHandlers {
   areRunning(): boolean
-  /** Stops starting new calls, and resolves when the running ones have been answered. Must not reject. */
+  /** Ignores new calls from other nodes, and resolves when the running ones have been answered. Must not reject. */
   finish(): Promise<void>
 }
 
-/** How long a leaving node waits for the running handlers of its services. New calls wait that long for a successor. */
+/** How long a leaving node waits for its services' handlers: once while they take new calls, and once more without. */
 const FINISH_HANDLERS_MS = 1000
 
 /** Makes a node's readiness and its graceful shutdown wait for the data that it holds. */
@@ -110,17 +112,23 @@ export class ReplicatedData implements NodeService {
    */
   async finishHandlers(leftMs: number): Promise<void> {
     const limit = { clock: this.#core.options.clock, timeout: Math.min(FINISH_HANDLERS_MS, leftMs / 2) }
-    const finished = Promise.all(Array.from(this.#services, (handlers) => handlers.finish()))
+    const finish = (services: ServiceHandlers[]) => Promise.all(services.map((handlers) => handlers.finish()))
+    // The other services keep answering meanwhile.
+    const finished = finish(this.#busyServices).then(() => finish([...this.#services]))
     await withTimeout(limit, 'a handler did not finish', finished).catch(() => {})
   }
 
   isHandingOver(elapsedMs: number, deadlineMs: number, leftMs: number): boolean {
-    // Services still take calls, so their handlers may never be all done.
-    const hasHandlers = elapsedMs < FINISH_HANDLERS_MS && [...this.#services].some((each) => each.areRunning())
-    const hasRunningCalls = (this.#core.busy || hasHandlers) && elapsedMs < deadlineMs
+    const hasHandlers = elapsedMs < Math.min(FINISH_HANDLERS_MS, deadlineMs / 2) && this.#busyServices.length > 0
+    const hasCalls = this.#core.busy || [...this.#holders].some((holder) => holder.hasCalls?.())
+    const hasRunningCalls = hasHandlers || (hasCalls && elapsedMs < deadlineMs)
     const states = Array.from(this.#holders, (holder) => holder.handOver(leftMs, hasRunningCalls))
-    if (states.includes('copying')) return true
+    if (states.includes('copying') || hasHandlers) return true
     // A sibling may never open the store, so even an infinite deadline must not wait for it forever.
     return states.includes('expecting') && elapsedMs < Math.min(deadlineMs, HANDOVER_TIMEOUT_MS)
+  }
+
+  get #busyServices(): ServiceHandlers[] {
+    return [...this.#services].filter((handlers) => handlers.areRunning())
   }
 }

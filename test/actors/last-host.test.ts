@@ -2,7 +2,8 @@ import { setImmediate, setTimeout } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { HOSTS_SCOPE } from '../../src/actors/protocol.ts'
 import { deferred } from '../../src/base/wait.ts'
-import { Actor, type ActorClasses, type Interceptor, type TsunagiNode } from '../../src/index.ts'
+import { Actor, type ActorClasses, ConnectedActor, type Interceptor, type TsunagiNode } from '../../src/index.ts'
+import { TestSocket } from '../../src/testing/index.ts'
 import { collectLogs, EVENTUALLY, Log, liveActors, range, startHosts } from './hosts.ts'
 import { collect } from './observed-host.ts'
 
@@ -244,9 +245,9 @@ it('a host that has handed over serves its running calls again if its successor 
   await left
 })
 
-it('a running service handler can use actors on the last host', async () => {
+it.each([1, 2])('a running service handler can use actors when %i hosts leave in turn', async (count) => {
   const [entered, proceed] = [deferred(), deferred()]
-  const { caller, host } = await startHosts({ Log })
+  const { caller, host, hosts } = await startHosts({ Log }, { hosts: count })
   const store = await host.store({ name: 'orders' })
   store.service('shop', () => ({
     async handleCall() {
@@ -258,14 +259,38 @@ it('a running service handler can use actors on the last host', async () => {
   const reply = caller.service('shop').call(null, { timeout: 4000 })
   await entered.promise
 
-  const rejoined = new Promise((resolve) => caller.pg(HOSTS_SCOPE).once('join', resolve))
   const left = host.leave()
-  await rejoined
-  await setTimeout(300)
+  // Without the handler, the node would have finished with its actors by then.
+  await setTimeout(200)
+  const successorLeft = hosts[1]?.leave()
+  await setTimeout(100)
   proceed.resolve()
 
   expect(await reply).toBe(1)
-  await left
+  await Promise.all([left, successorLeft])
+})
+
+it('the last host handles the messages that its sockets have received', async () => {
+  const handled: unknown[] = []
+  class Room extends ConnectedActor {
+    protected override async onMessage(_connection: unknown, message: unknown): Promise<void> {
+      await setTimeout(10)
+      handled.push(message)
+    }
+    protected override onClose(): void {
+      handled.push('closed')
+    }
+  }
+  const { host } = await startHosts({ Room })
+  const socket = new TestSocket()
+  host.connectActor('Room', 'a', socket)
+  const messages = range(30).map(String)
+  for (const message of messages) socket.say(message)
+  await expect.poll(() => handled.length, EVENTUALLY).toBeGreaterThan(0)
+
+  await host.leave()
+
+  expect(handled).toEqual([...messages, 'closed'])
 })
 
 it('the last host leaves although a service handler never finishes', async () => {

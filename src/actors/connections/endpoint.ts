@@ -61,8 +61,13 @@ export class ConnectionEndpoint implements GatewayLinks {
     })
     this.#watcher = new HostWatcher(this.#gateway, internals.calls.core.health, internals.clock, node.name)
 
-    const handOver = (): HandoverState => this.#handOver()
-    internals.data.add({ description: 'actor connections', needsQuorum: false, hasCaughtUp: true, handOver })
+    internals.data.add({
+      description: 'actor connections',
+      needsQuorum: false,
+      hasCaughtUp: true,
+      hasCalls: () => this.#drainingAddresses.length > 0,
+      handOver: () => this.#handOver(),
+    })
     internals.closeFirst(() => {
       this.#watcher.stop()
       this.#gateway.close()
@@ -144,12 +149,17 @@ export class ConnectionEndpoint implements GatewayLinks {
   }
 
   #handOver(): HandoverState {
-    const now = internalsOf(this.#node).clock.now()
     if (this.#leavingSince === undefined) this.#gateway.close()
-    this.#leavingSince ??= now
+    this.#leavingSince ??= internalsOf(this.#node).clock.now()
 
     const hasHost = (address: string): boolean => this.#client.hosts(splitAddress(address)[0]).length > 0
-    return now - this.#leavingSince < DRAIN_TIMEOUT_MS && this.#gateway.addresses.some(hasHost) ? 'copying' : 'done'
+    return this.#drainingAddresses.some(hasHost) ? 'copying' : 'done'
+  }
+
+  /** The actors that still have to handle events before this node has left. */
+  get #drainingAddresses(): readonly string[] {
+    const now = internalsOf(this.#node).clock.now()
+    return now - (this.#leavingSince ?? now) < DRAIN_TIMEOUT_MS ? this.#gateway.addresses : []
   }
 
   #warnClosed(address: string, reason: string): void {

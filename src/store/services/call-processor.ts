@@ -121,6 +121,8 @@ export class CallProcessor {
   #nextWaiting = 0
   /** Calls to retry. Only one starts after each write, so that they do not conflict again. */
   readonly #retries: Attempt[] = []
+  /** Callbacks that wait for the running handlers. */
+  readonly #afterHandlers: (() => void)[] = []
   /** Callbacks that wait for the next write. */
   #afterWrite: (() => void)[] = []
   /** The head's value when the instance started. */
@@ -132,7 +134,6 @@ export class CallProcessor {
   #isPaused = false
   #isDraining = false
   #hasEnded = false
-  #onLastSettled: (() => void) | undefined
 
   /** @param head the head's version when the instance starts reading its state */
   constructor(host: CallProcessorHost, head: HeadVersion) {
@@ -178,11 +179,10 @@ export class CallProcessor {
     this.whenStored(() => this.#host.later(done))
   }
 
-  /** Like {@link CallProcessor.drain}, but also waits for the async handlers that are running. */
-  finish(done: () => void): void {
-    this.#isDraining = true
-    if (this.hasRunningHandlers) this.#onLastSettled = () => this.drain(done)
-    else this.drain(done)
+  /** Calls `done` once no handler is running, and the pending replies have been sent. */
+  whenIdle(done: () => void): void {
+    if (this.hasRunningHandlers) this.#afterHandlers.push(done)
+    else this.whenStored(() => this.#host.later(done))
   }
 
   /** Runs synchronous code whose changes are undone if it throws. */
@@ -325,7 +325,7 @@ export class CallProcessor {
     if (this.#isAbandoned(attempt)) return false
     this.#inFlight.delete(attempt.slotKey)
     attempt.isSettled = true
-    if (!this.hasRunningHandlers) this.#onLastSettled?.()
+    if (this.#afterHandlers.length > 0) for (const done of this.#afterHandlers.splice(0)) this.whenIdle(done)
     return true
   }
 

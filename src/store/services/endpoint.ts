@@ -23,6 +23,8 @@ interface Client {
 /** The process through which a service instance receives calls and sends replies. */
 export class ServiceEndpoint {
   readonly process: ServiceProcess
+  /** Whether calls from other nodes are dropped. Their clients resend them to the next instance. */
+  isLocalOnly = false
   readonly #host: ServiceHost
   readonly #clients = new Map<string, Client>()
   readonly #unfollow: () => void
@@ -35,6 +37,7 @@ export class ServiceEndpoint {
       const isValid = calls.every(({ slot, number }) => Number.isSafeInteger(slot) && Number.isSafeInteger(number))
       if (!isValid || Buffer.byteLength(id) > MAX_CLIENT_ID_BYTES) throw new TypeError('invalid call to a service')
 
+      if (this.isLocalOnly && pid.node !== this.process.pid.node) return
       if (!this.#clients.has(id)) this.#clients.set(id, { pid, unsent: [] })
       receive(id, calls)
     })

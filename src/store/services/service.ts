@@ -69,8 +69,8 @@ export interface ServiceInstance<Request extends Sendable = Term, Reply = unknow
    */
   readonly limitsGrowth?: boolean
   /**
-   * Default false: before its node leaves, the instance stops starting calls, and its running handlers get a second to
-   * finish. Set this to true if handlers wait for later calls, and can be repeated.
+   * Default false: a leaving node waits up to 2 seconds for running handlers, and holds back other nodes' calls for the
+   * second half. Set this to true if handlers wait for later calls. The successor then repeats them.
    */
   readonly longPolls?: boolean
   /** Called when the instance has stopped, because another node takes over or the store closes. */
@@ -262,7 +262,7 @@ export class Service implements AsyncDisposable {
         if (!signal.aborted) instance = await this.#start(state, { fence, signal, restart, isMerging })
       })
       if (!signal.aborted) this.#serve(instance, processor, endpoint)
-      if (!signal.aborted && !instance?.longPolls) this.#delayLeave(processor, signal)
+      if (!signal.aborted && !instance?.longPolls) this.#delayLeave(processor, endpoint, signal)
       await aborted(signal)
     } catch (error) {
       // Losing the role during the start is not a failure.
@@ -290,11 +290,14 @@ export class Service implements AsyncDisposable {
   }
 
   /** Makes a leaving node wait for the running handlers, until the instance has stopped. */
-  #delayLeave(processor: CallProcessor, signal: AbortSignal): void {
+  #delayLeave(processor: CallProcessor, endpoint: ServiceEndpoint, signal: AbortSignal): void {
     const stopped = aborted(signal)
     const unregister = internalsOf(this.#host).data.addService({
       areRunning: () => processor.hasRunningHandlers,
-      finish: () => Promise.race([new Promise<void>((resolve) => processor.finish(resolve)), stopped]),
+      finish: () => {
+        endpoint.isLocalOnly = true
+        return Promise.race([new Promise<void>((resolve) => processor.whenIdle(resolve)), stopped])
+      },
     })
     void stopped.then(unregister)
   }

@@ -2,6 +2,7 @@ import { setImmediate, setTimeout } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
+import { internalsOf } from '../../../src/node/internals.ts'
 import type { ServiceState } from '../../../src/store/index.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { openStores } from '../stores.ts'
@@ -86,6 +87,33 @@ describe('a service', () => {
     await Promise.all([leaving.leave(), ...callers])
 
     expect(sent.toSorted((x, y) => x - y)).toEqual(Array.from({ length: next }, (_, id) => id))
+  })
+
+  it('lets those handlers call the other services of their node', async () => {
+    await using cluster = await Cluster.create()
+    const { nodes, stores } = await openStores(cluster, ['a'])
+    const [host] = nodes as [TsunagiNode]
+    const { data } = internalsOf(host)
+    const [entered, proceed] = [deferred(), deferred()]
+    stores[0].service('count', counter(host))
+    stores[0].service('shop', () => ({
+      async handleCall() {
+        entered.resolve()
+        await proceed.promise
+        return await host.service('count').call({ add: 1 })
+      },
+    }))
+    await host.service('count').call({ add: 1 })
+    const reply = (await cluster.join('b')).service('shop').call(null, { timeout: 5000 })
+    await entered.promise
+
+    const lastStep = vi.spyOn(data, 'finishHandlers')
+    const left = host.leave()
+    await seen(() => expect(lastStep).toHaveBeenCalled())
+    proceed.resolve()
+
+    expect(await reply).toMatchObject({ sum: 2 })
+    await left
   })
 
   it.each([false, true])('lets its node leave while a handler waits, with `longPolls: %s`', async (longPolls) => {
