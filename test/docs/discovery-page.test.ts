@@ -17,7 +17,7 @@ describe('docs/discovery.md', () => {
   it('has an entry for every option of a topology, and no other', () => {
     const options = membersOf('src/cluster/topology-options.ts', 'TopologyOptions')
     expect(options.length).toBeGreaterThan(5)
-    expect(cellsOf(page, 'Options').sort()).toEqual(options.sort())
+    expect(cellsOf(page, 'Configure a topology').sort()).toEqual(options.sort())
   })
 
   it('has an entry for every event, and for every channel', () => {
@@ -26,7 +26,7 @@ describe('docs/discovery.md', () => {
       read('src/cluster/topology-reports.ts').matchAll(/channelWithoutContext\('([^']+)'\)/g),
       ([, name]) => name,
     )
-    expect(cellsOf(page, 'Events').sort()).toEqual([...events, ...channels].sort())
+    expect(cellsOf(page, 'Listen for events').sort()).toEqual([...events, ...channels].sort())
   })
 
   it('has a section for every strategy', () => {

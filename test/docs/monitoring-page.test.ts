@@ -5,7 +5,7 @@ import { read } from './pages.ts'
 it('docs/monitoring.md describes every kind of problem, and no other', () => {
   const section = read('docs/monitoring.md')
     .split(/^## /m)
-    .find((it) => it.startsWith('Problems\n'))
+    .find((it) => it.startsWith('Find problems\n'))
   const cells = section?.match(/^\| `[^|]+/gm) ?? []
   const listed = cells.flatMap((cell) => Array.from(cell.matchAll(/`([^`]+)`/g), ([, kind]) => kind))
   expect(listed.sort()).toEqual(Object.keys(PROBLEM_DEFINITIONS).sort())

@@ -37,7 +37,8 @@ export function installDependencies() {
 function documentedCode() {
   const page = readFileSync(join(here, '../../docs/deployment.md'), 'utf8')
   const firstBlock = (heading) => /```[jt]s\n(.*?)```/s.exec(page.split(`\n## ${heading}\n`)[1])[1]
-  return firstBlock('Graceful shutdown').replace('await node.leave()', 'await workload.close()\n$&') + firstBlock('pm2')
+  const shutdown = firstBlock('Shut down gracefully').replace('await node.leave()', 'await workload.close()\n$&')
+  return shutdown + firstBlock('Deploy with pm2')
 }
 
 /** Installs a tarball or a built checkout, and returns the folder that contains the shop with that build. */
