@@ -45,7 +45,7 @@ export class Drain {
     return this.#phase === 'calls' && this.#standsIn(className)
   }
 
-  /** Called repeatedly, with whether the node is still waiting for calls. */
+  /** Called repeatedly, with whether a leaving node is still waiting for calls. */
   update(hasRunningCalls: boolean): void {
     if (this.#phase !== 'calls' || (hasRunningCalls && this.lacksSuccessor)) return
     this.#phase = 'turns'
@@ -62,7 +62,7 @@ export class Drain {
     }
   }
 
-  /** Waits for the node's calls. After that, only the host's own turns, such as `onStop` hooks, can make calls. */
+  /** Waits for the leaving nodes' calls. After that, only the host's own turns, such as `onStop` hooks, can make calls. */
   async awaitCalls(): Promise<void> {
     await this.#finished.promise
     this.#phase = 'hooks'

@@ -249,6 +249,19 @@ export class ActorHost implements ActivationHost {
     await this.evictAll()
   }
 
+  /** Whether {@link leave} is waiting for an actor to stop. */
+  get isStoppingActors(): boolean {
+    return (this.#stopping?.size ?? 0) > 0
+  }
+
+  /** Stops the actors that are between turns. A pass of {@link leave} would reach them only after its slowest actor. */
+  stopIdleActors(): Promise<void> {
+    return this.#forEach((activation) => {
+      const { isAtRest, mailbox, running } = activation
+      if (!isAtRest && running === undefined && mailbox.length === 0) this.#stopForLeave(activation)
+    })
+  }
+
   close(): void {
     this.#stopping ??= new Set()
     this.#sweepTimer?.cancel()

@@ -120,6 +120,7 @@ export class ActorServer {
       needsQuorum: false,
       hasCaughtUp: true,
       finishWork: () => this.#finishWork(),
+      remainingWork: () => this.#handover?.remainingWork ?? 'none',
       handOver: (leftMs, hasRunningCalls) => {
         this.#handover ??= this.#startHandover(leftMs)
         return this.#handover.advance(leftMs, hasRunningCalls)
@@ -282,6 +283,7 @@ export class ActorServer {
     this.#rebalancer?.close()
     return new Handover(
       {
+        host: this.#host,
         scope: this.#client.scope,
         process: this.#process,
         classNames: () => [...this.#host.classes.keys()],

@@ -1,7 +1,10 @@
 import { withTimeout } from '../base/wait.ts'
 import type { Mesh } from '../erlang/kernel/mesh/mesh.ts'
+import type { RemainingWork } from '../erlang/peers/connector.ts'
 import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import { atom } from '../erlang/term/index.ts'
+
+export type { RemainingWork }
 
 /** Default time that `leave()` waits for a data handover: 5 s less than Kubernetes' 30 s termination grace period. */
 export const HANDOVER_TIMEOUT_MS = 25_000
@@ -27,9 +30,13 @@ export interface DataHolder {
   finishWork?(): Promise<void> | undefined
   /** Whether the holder of a leaving node still has calls of its own to make. */
   hasCalls?(): boolean
+  /** What the holder's handover may still need other nodes for. */
+  remainingWork?(): RemainingWork
+  /** Whether this node is a member, and the members that stay have no quorum. */
+  isNeededForQuorum?(): boolean
   /**
    * Called repeatedly while the node is leaving, with the time that is left for the handover, and whether calls or
-   * service handlers are running and still have time.
+   * service handlers are running on any leaving node, and still have time.
    */
   handOver(leftMs: number, hasRunningCalls: boolean): HandoverState
 }
@@ -43,6 +50,8 @@ interface ServiceHandlers {
 
 /** How long a leaving node waits for its services' handlers: once while they take new calls, and once more without. */
 const FINISH_HANDLERS_MS = 1000
+/** The share of its time that a leaving member can spend on keeping a quorum. Its other stores need the rest to close. */
+const QUORUM_SHARE = 0.9
 
 /** Makes a node's readiness and its graceful shutdown wait for the data that it holds. */
 export class ReplicatedData implements NodeService {
@@ -116,16 +125,46 @@ export class ReplicatedData implements NodeService {
     // The other services keep answering meanwhile.
     const finished = finish(this.#busyServices).then(() => finish([...this.#services]))
     await withTimeout(limit, 'a handler did not finish', finished).catch(() => {})
+    this.#mesh.announceWork('none')
   }
 
   isHandingOver(elapsedMs: number, deadlineMs: number, leftMs: number): boolean {
     const hasHandlers = elapsedMs < Math.min(FINISH_HANDLERS_MS, deadlineMs / 2) && this.#busyServices.length > 0
     const hasCalls = this.#core.busy || [...this.#holders].some((holder) => holder.hasCalls?.())
     const hasRunningCalls = hasHandlers || (hasCalls && elapsedMs < deadlineMs)
-    const states = Array.from(this.#holders, (holder) => holder.handOver(leftMs, hasRunningCalls))
-    if (states.includes('copying') || hasHandlers) return true
-    // A sibling may never open the store, so even an infinite deadline must not wait for it forever.
-    return states.includes('expecting') && elapsedMs < Math.min(deadlineMs, HANDOVER_TIMEOUT_MS)
+
+    // A peer may never finish or open the store, so even an infinite deadline must not wait for it forever.
+    const waitsForPeers = elapsedMs < Math.min(deadlineMs, HANDOVER_TIMEOUT_MS)
+    const servesCalls = hasRunningCalls || (waitsForPeers && this.#peerWork.includes('calls'))
+    const states = Array.from(this.#holders, (holder) => holder.handOver(leftMs, servesCalls))
+    this.#mesh.announceWork(hasRunningCalls ? 'calls' : this.#workAfterCalls(elapsedMs))
+
+    if (states.includes('copying') || hasHandlers || this.#keepsQuorum(elapsedMs, leftMs)) return true
+    return states.includes('expecting') && waitsForPeers
+  }
+
+  /**
+   * Leaving nodes cannot deadlock, because a host that waits for a peer's calls reports only writes, and a member that
+   * waits for a peer's writes reports nothing.
+   */
+  #workAfterCalls(elapsedMs: number): RemainingWork {
+    const work = Array.from(this.#holders, (holder) => holder.remainingWork?.())
+    if (work.includes('calls')) return 'calls'
+    const hasHandlers = elapsedMs < 2 * FINISH_HANDLERS_MS && this.#busyServices.length > 0
+    return hasHandlers || work.includes('writes') ? 'writes' : 'none'
+  }
+
+  /** Whether this node stays so that other leaving nodes can commit their last writes. */
+  #keepsQuorum(elapsedMs: number, leftMs: number): boolean {
+    return (
+      elapsedMs < Math.min(QUORUM_SHARE * (elapsedMs + leftMs), HANDOVER_TIMEOUT_MS) &&
+      this.#peerWork.some((work) => work !== 'none') &&
+      [...this.#holders].some((holder) => holder.isNeededForQuorum?.())
+    )
+  }
+
+  get #peerWork(): RemainingWork[] {
+    return [...this.#core.peers.connectors].flatMap(({ link, remainingWork }) => (link ? remainingWork : []))
   }
 
   get #busyServices(): ServiceHandlers[] {

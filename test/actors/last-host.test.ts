@@ -323,3 +323,31 @@ it('a host warns if the `deadline` cuts `onStop` short', async () => {
 
   expect(logged).toContainEqual(expect.stringContaining('onStop() did not finish'))
 })
+
+it('a method that outlasts the `deadline` does not keep other actors from stopping', async () => {
+  const entered = deferred()
+  const saved: string[] = []
+  class Doc extends Log {
+    hang(): Promise<void> {
+      return new Promise(() => entered.resolve())
+    }
+    protected override onStop(): void {
+      saved.push(this.id)
+    }
+  }
+  const { caller, host } = await startHosts({ Doc })
+  caller
+    .actor<Doc>('Doc', 'stuck')
+    .hang()
+    .catch(() => {})
+  await entered.promise
+  await startCall(caller, host)
+
+  const rejoined = new Promise((resolve) => caller.pg(HOSTS_SCOPE).once('join', resolve))
+  const left = host.leave({ deadline: 3000 })
+  await rejoined
+  await host.actor<Doc>('Doc', 'a').add(1)
+  await left
+
+  expect(saved).toEqual(['a'])
+})

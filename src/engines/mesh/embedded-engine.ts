@@ -184,6 +184,10 @@ export class EmbeddedStoreEngine implements StoreEngine, DataHolder {
     return state
   }
 
+  isNeededForQuorum(): boolean {
+    return this.#lifecycle.isNeededForQuorum
+  }
+
   get size(): number {
     return this.#replica.table.size
   }

@@ -205,6 +205,13 @@ export class StoreLifecycle {
     return state === 'copying' && waitsSealed ? 'done' : state
   }
 
+  /** See `DataHolder.isNeededForQuorum`. */
+  get isNeededForQuorum(): boolean {
+    const { members = [] } = this.#host.options
+    const staying = this.#staying.filter((peer) => members.includes(peer))
+    return members.includes(this.#replica.options.self) && 2 * staying.length <= members.length
+  }
+
   /** @param closesAt until when a leaving store may wait for its successor */
   close(now: number, closesAt = now): void {
     this.#phase = this.#phase === 'leaving' ? 'sealed' : 'closed'

@@ -10,6 +10,9 @@ import type { DialGate, DialProgress, DialRequest, DialResult, OnReached } from 
 import { LinkWaiters, type QueuedSignal } from './link-waiters.ts'
 import { RedialTimer } from './redial-timer.ts'
 
+/** What a leaving node may still need other nodes for: calls to actors and writes to stores, or only the writes. */
+export type RemainingWork = 'calls' | 'writes' | 'none'
+
 /** If a link stays up this long, the reconnect backoff is reset. */
 const STABLE_LINK_MS = 1000
 
@@ -60,6 +63,8 @@ export class Connector implements DialRequest {
    * The value is kept until a new link is established.
    */
   leaving: 'soon' | 'now' | undefined
+  /** What a leaving peer has last reported. Nodes before 0.6.0 report nothing. */
+  remainingWork: RemainingWork = 'none'
   /** Why the last dial failed; undefined after a success. */
   lastError: ConnectError | undefined
   failures: DialFailures | undefined
@@ -281,6 +286,7 @@ export class Connector implements DialRequest {
     this.ours = connection.ours
     this.autoNamed = undefined
     this.leaving = undefined
+    this.remainingWork = 'none'
     const link = this.#options.createLink(connection, this)
 
     this.#link = link

@@ -6,7 +6,7 @@ import { FEATURES, LARGEST_MESSAGE_FEATURE, ourFlags } from '../../link/flags.ts
 import { largestMessage } from '../../link/fragments.ts'
 import type { Link, LinkDownReason } from '../../link/link.ts'
 import { type AutoNamedProcess, encodeProgramFeature, parseProgramFeature } from '../../peers/auto-named-process.ts'
-import type { Connector } from '../../peers/connector.ts'
+import type { Connector, RemainingWork } from '../../peers/connector.ts'
 import { findPeer } from '../../peers/dial.ts'
 import type { NodeCore, NodeService } from '../../peers/node-core.ts'
 import type { Peers } from '../../peers/peers.ts'
@@ -39,6 +39,11 @@ const VERSION = 1
 
 const isTrue: Form<boolean> = { write: (value) => value, read: (term) => term === true }
 
+const remainingWork: Form<RemainingWork> = {
+  write: (work) => work,
+  read: (term) => (term === 'calls' || term === 'writes' ? term : 'none'),
+}
+
 /** A list of strings. Reading considers only the first `maxLength` items and skips invalid ones. */
 function stringList(maxLength: number, isValid: (text: string) => boolean): Form<readonly string[]> {
   const isValidString = (item: Term): item is string => typeof item === 'string' && isValid(item)
@@ -60,9 +65,10 @@ const messages = tagged({
   nodes: { active: names, passive: names, gone: names, _more: rest },
   /**
    * The sender is about to disconnect deliberately and must not be redialed just because other nodes still report it.
-   * `soon`: the connection stays up until in-flight calls finish, but no new work should be sent.
+   * `soon`: the connection stays up until in-flight calls finish, but no new work should be sent. The message is then
+   * repeated whenever `work` changes.
    */
-  leaving: { soon: isTrue, _more: rest },
+  leaving: { soon: isTrue, work: remainingWork, _more: rest },
 })
 export type MeshMessage = FormValue<typeof messages>
 type HelloMessage = Extract<MeshMessage, { kind: 'hello' }>
@@ -75,7 +81,7 @@ export function encodeMeshMessage(message: MeshMessage): Term {
 /** Returns undefined if the term is not a mesh message. */
 export function decodeMeshMessage(message: Term): MeshMessage | undefined {
   if (!isTuple(message) || message[0] !== MESH || message[1] !== VERSION) return undefined
-  // Version 0.1.0 sends no feature list. Pad the message, so that stores can still detect such a peer.
+  // Pad the message, because 0.1.0 sends no `features`, and versions before 0.6.0 send no `work`.
   const read = messages.read(tuple(...message.slice(2), undefined))
   return read === INVALID ? undefined : read
 }
@@ -96,6 +102,7 @@ export class Mesh implements NodeService {
   readonly #learned: LearnedNames
   readonly #announcer: Announcer
   readonly #beam: BeamPeerPoller
+  #remainingWork: RemainingWork = 'calls'
   #closed = false
 
   constructor({ self, options, peers, processes }: NodeCore, ask: ErlangCall) {
@@ -156,7 +163,15 @@ export class Mesh implements NodeService {
     const connector = this.#peers.find(peer)
     if (connector?.link === undefined) return
     // A peer that has just connected may be a Tsunagi node whose hello is still in transit.
-    if (connector.ours || hasTsunagiFlags(connector.link)) this.#send(connector.link, { kind: 'leaving', soon })
+    if (!connector.ours && !hasTsunagiFlags(connector.link)) return
+    this.#send(connector.link, { kind: 'leaving', soon, work: soon ? this.#remainingWork : 'none' })
+  }
+
+  /** Tells the peers of a leaving node what it still needs them for. */
+  announceWork(work: RemainingWork): void {
+    if (work === this.#remainingWork) return
+    this.#remainingWork = work
+    for (const { peer } of this.#peers.links) this.announceDisconnect(peer, true)
   }
 
   /** Tells a peer that the connection will be closed, and does not redial it until it comes up again. */
@@ -206,6 +221,7 @@ export class Mesh implements NodeService {
     else if (decoded.kind === 'leaving') {
       // Recorded even while this node is leaving. Otherwise two nodes could each rely on the other to keep their data.
       connector.leaving ??= decoded.soon ? 'soon' : 'now'
+      connector.remainingWork = decoded.work
       this.#learned.departed(link.peer.name)
       // Stop reporting the peer, so that other nodes do not dial it in vain.
       this.#announcer.down(link.peer.name)
