@@ -44,6 +44,8 @@ export class Activation extends HostedContext<ActivationHost> {
   mailbox: Turn[] = []
   /** While the actor stops: calls from other turns that wait for the running turn, so that probes can follow them. */
   parked: CallTurn[] | undefined
+  /** Whether the actor has stopped gracefully, with all of its changes committed. */
+  isReleased = false
   /** Undefined before the start, and once the instance must not change the state any more. */
   state: ActorState | undefined
   #phase: 'claiming' | 'running' | 'stopping' | 'stopped' = 'claiming'
@@ -250,7 +252,11 @@ export class Activation extends HostedContext<ActivationHost> {
     this.record.save()
     if (this.#stopRequest !== undefined) this.record.afterCommit(this.#stopRequest)
     this.#stopRequest = undefined
-    this.record.afterCommit({ committed: () => this.abort(AGAIN, staysStopped), abandoned: () => {} })
+    const committed = (): void => {
+      this.isReleased = true
+      this.abort(AGAIN, staysStopped)
+    }
+    this.record.afterCommit({ committed, abandoned: () => {} })
   }
 
   // Turns

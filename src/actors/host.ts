@@ -194,14 +194,7 @@ export class ActorHost implements ActivationHost {
 
   /** Drops all actors without a commit, because the lock is lost. */
   evictAll(): Promise<void> {
-    const isHandingOver = this.#drain !== undefined
-    return this.#forEach((activation) => {
-      const { address, hasStarted, isFinishing, type } = activation
-      if (isHandingOver && type.hasStopHook && (hasStarted || isFinishing)) {
-        this.problems.workLost(address, 'onStop()', 'did not finish during leave(), whose deadline may be too short')
-      }
-      activation.abort()
-    })
+    return this.#forEach((activation) => activation.abort())
   }
 
   /**
@@ -264,9 +257,9 @@ export class ActorHost implements ActivationHost {
 
   close(): void {
     this.#stopping ??= new Set()
+    this.#drain = undefined
     this.#sweepTimer?.cancel()
     void this.evictAll()
-    this.#drain = undefined
     for (const task of this.tasks) if (task.isLate) task.cutShort('its node closed')
   }
 
@@ -299,6 +292,7 @@ export class ActorHost implements ActivationHost {
     if (hasStarted) {
       this.#claims--
       activation.type.actors--
+      this.#reportUnfinishedStop(activation)
     }
     if (this.#stopping?.delete(activation) && this.#stopping.size === 0) this.#onStopped?.()
   }
@@ -309,6 +303,12 @@ export class ActorHost implements ActivationHost {
 
   logFailure(address: string, what: string, error: unknown): void {
     this.problems.failed(address, what, error)
+  }
+
+  #reportUnfinishedStop({ address, isReleased, type }: Activation): void {
+    if (isReleased || !type.hasStopHook || (!this.isLeaving && this.#grace === undefined)) return
+    const outcome = 'did not finish and commit during leave(): the deadline may be too short, or the store unavailable'
+    this.problems.workLost(address, 'onStop()', outcome)
   }
 
   /** During a grace period, returns whether another host should take an actor, and stops the actor if it is live. */

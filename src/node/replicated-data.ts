@@ -112,6 +112,7 @@ export class ReplicatedData implements NodeService {
 
   /** See {@link DataHolder.finishWork}. */
   finishWork(): Promise<void>[] {
+    this.#mesh.announceWork('calls')
     return [...this.#holders].flatMap((holder) => holder.finishWork?.() ?? [])
   }
 

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { ConnectedActor, silentLogger, type TsunagiNode } from '../../src/index.ts'
 import { startCluster, TestSocket } from '../../src/testing/index.ts'
-import { EVENTUALLY, Log, range, startHosts } from './hosts.ts'
+import { collectLogs, EVENTUALLY, Log, range, startHosts } from './hosts.ts'
 
 /** A node that waits for nothing has left by then. */
 const IDLE_LEAVE_MS = 300
@@ -91,8 +91,8 @@ it('a host that has a successor does not wait for other leaving nodes', async ()
 })
 
 describe('a leaving member', () => {
-  async function startMembers() {
-    const cluster = await startCluster(3, { logger: silentLogger })
+  async function startMembers(logger = silentLogger) {
+    const cluster = await startCluster(3, { logger })
     const members = cluster.nodes.map(({ name }) => name)
     await Promise.all(cluster.nodes.map((node) => node.store({ name: 'docs', members }).ready()))
     return cluster
@@ -116,6 +116,46 @@ describe('a leaving member', () => {
     await leaveAll(...cluster.nodes)
 
     expect(saved).toEqual(['a'])
+  })
+
+  it("keeps the quorum during another member's `gracePeriod`", async () => {
+    const saved: string[] = []
+    class Doc extends Log {
+      save(): void {
+        this.runInBackground(async () => {
+          await setTimeout(IDLE_LEAVE_MS)
+          await store.put(this.id, 'saved', { timeout: 4000 })
+          saved.push(this.id)
+        })
+      }
+    }
+    await using cluster = await startMembers()
+    const host = cluster.nodes[0]!
+    const store = host.store({ name: 'docs' })
+    await host.hostActors({ Doc }, { store: { name: 'docs' }, gracePeriod: 20_000 })
+    await host.actor<Doc>('Doc', 'a').save()
+
+    await leaveAll(...cluster.nodes)
+
+    expect(saved).toEqual(['a'])
+  })
+
+  it('warns if the quorum is gone before it can commit `onStop`', async () => {
+    class Doc extends Log {
+      protected override onStop(): void {
+        this.add('stopped')
+      }
+    }
+    const { logged, logger } = collectLogs()
+    await using cluster = await startMembers(logger)
+    const host = cluster.nodes[0]!
+    await host.hostActors({ Doc }, { store: { name: 'docs' } })
+    await host.actor<Doc>('Doc', 'a').add(1)
+    await leaveAll(...cluster.nodes.slice(1))
+
+    await host.leave({ deadline: 300 })
+
+    expect(logged).toContainEqual(expect.stringContaining('onStop() did not finish and commit'))
   })
 
   it('does not wait for other leaving nodes if a majority stays', async () => {

@@ -65,10 +65,14 @@ const messages = tagged({
   nodes: { active: names, passive: names, gone: names, _more: rest },
   /**
    * The sender is about to disconnect deliberately and must not be redialed just because other nodes still report it.
-   * `soon`: the connection stays up until in-flight calls finish, but no new work should be sent. The message is then
-   * repeated whenever `work` changes.
+   * `soon`: the connection stays up until in-flight calls finish, but no new work should be sent.
    */
-  leaving: { soon: isTrue, work: remainingWork, _more: rest },
+  leaving: { soon: isTrue, _more: rest },
+  /**
+   * Sent when a graceful shutdown starts, which can be a grace period before `leaving`, and whenever `work` changes.
+   * Versions before 0.6.0 ignore it.
+   */
+  finishing: { work: remainingWork, _more: rest },
 })
 export type MeshMessage = FormValue<typeof messages>
 type HelloMessage = Extract<MeshMessage, { kind: 'hello' }>
@@ -81,7 +85,7 @@ export function encodeMeshMessage(message: MeshMessage): Term {
 /** Returns undefined if the term is not a mesh message. */
 export function decodeMeshMessage(message: Term): MeshMessage | undefined {
   if (!isTuple(message) || message[0] !== MESH || message[1] !== VERSION) return undefined
-  // Pad the message, because 0.1.0 sends no `features`, and versions before 0.6.0 send no `work`.
+  // Version 0.1.0 sends no feature list. Pad the message, so that stores can still detect such a peer.
   const read = messages.read(tuple(...message.slice(2), undefined))
   return read === INVALID ? undefined : read
 }
@@ -102,7 +106,7 @@ export class Mesh implements NodeService {
   readonly #learned: LearnedNames
   readonly #announcer: Announcer
   readonly #beam: BeamPeerPoller
-  #remainingWork: RemainingWork = 'calls'
+  #remainingWork: RemainingWork = 'none'
   #closed = false
 
   constructor({ self, options, peers, processes }: NodeCore, ask: ErlangCall) {
@@ -143,6 +147,7 @@ export class Mesh implements NodeService {
     // Send no hello to C and Java nodes: they pass every message to the application, whatever name it is addressed to.
     const mayBeTsunagi = hasTsunagiFlags(link)
     if (mayBeTsunagi) this.#sendHello(link)
+    if (this.#remainingWork !== 'none') this.#announce(link.peer, { kind: 'finishing', work: this.#remainingWork })
     if (this.#closed) return this.announceDisconnect(link.peer, true)
     if (this.#hello.active && !connector.ours) this.#beam.up(link, mayBeTsunagi && link.hidden)
   }
@@ -160,18 +165,14 @@ export class Mesh implements NodeService {
 
   /** Tells a peer that the connection will be closed deliberately. `soon`: not until in-flight calls have finished. */
   announceDisconnect(peer: Atom, soon = false): void {
-    const connector = this.#peers.find(peer)
-    if (connector?.link === undefined) return
-    // A peer that has just connected may be a Tsunagi node whose hello is still in transit.
-    if (!connector.ours && !hasTsunagiFlags(connector.link)) return
-    this.#send(connector.link, { kind: 'leaving', soon, work: soon ? this.#remainingWork : 'none' })
+    this.#announce(peer, { kind: 'leaving', soon })
   }
 
   /** Tells the peers of a leaving node what it still needs them for. */
   announceWork(work: RemainingWork): void {
     if (work === this.#remainingWork) return
     this.#remainingWork = work
-    for (const { peer } of this.#peers.links) this.announceDisconnect(peer, true)
+    for (const { peer } of this.#peers.links) this.#announce(peer, { kind: 'finishing', work })
   }
 
   /** Tells a peer that the connection will be closed, and does not redial it until it comes up again. */
@@ -204,6 +205,13 @@ export class Mesh implements NodeService {
     this.#beam.askNow(peer)
   }
 
+  #announce(peer: Atom, message: MeshMessage): void {
+    const connector = this.#peers.find(peer)
+    if (connector?.link === undefined) return
+    // A peer that has just connected may be a Tsunagi node whose hello is still in transit.
+    if (connector.ours || hasTsunagiFlags(connector.link)) this.#send(connector.link, message)
+  }
+
   #send(link: Link, message: MeshMessage): void {
     sendMeshMessage(link, this.#sender, message)
   }
@@ -218,10 +226,10 @@ export class Mesh implements NodeService {
     if (decoded.kind === 'hello') this.#handleHello(connector, link, decoded)
     // A peer that has not sent a hello is not a Tsunagi node.
     else if (!connector.ours) return
+    else if (decoded.kind === 'finishing') connector.remainingWork = decoded.work
     else if (decoded.kind === 'leaving') {
       // Recorded even while this node is leaving. Otherwise two nodes could each rely on the other to keep their data.
       connector.leaving ??= decoded.soon ? 'soon' : 'now'
-      connector.remainingWork = decoded.work
       this.#learned.departed(link.peer.name)
       // Stop reporting the peer, so that other nodes do not dial it in vain.
       this.#announcer.down(link.peer.name)
