@@ -28,7 +28,7 @@ export interface DataHolder {
   readonly hasCaughtUp: boolean
   /** Called first when the node leaves. The node works as usual, and no deadline runs, until the promise resolves. */
   finishWork?(): Promise<void> | undefined
-  /** Whether the holder of a leaving node still has calls of its own to make. */
+  /** Whether the holder of a leaving node still has calls to make. */
   hasCalls?(): boolean
   /** What the holder's handover may still need other nodes for. */
   remainingWork?(): RemainingWork
