@@ -1,5 +1,5 @@
 import { OptionError } from '../../base/errors.ts'
-import { duration, integer, oneOf, rejectUnknownOptions, withoutUndefined } from '../../base/options.ts'
+import { duration, integer, oneOf, rejectUnknownOptions } from '../../base/options.ts'
 import { WAIT_OPTIONS } from '../../base/wait.ts'
 import type { Sendable, Term } from '../../erlang/term/index.ts'
 import type { Lifetime, Put, SubmitOptions } from '../engine/engine.ts'
@@ -91,12 +91,16 @@ export function resolveSubmitOptions(core: StoreCore, options: SubmitOptions): S
   // Most writes set none of these.
   if ((durability ?? fence ?? timeout ?? signal) === undefined) return NO_OPTIONS
 
-  if (durability !== undefined) checkDurability(durability, 'durability')
+  const resolved: { -readonly [K in keyof SubmitOptions]: SubmitOptions[K] } = {}
+  if (durability !== undefined) resolved.durability = checkDurability(durability, 'durability')
   if (fence !== undefined) {
     core.checkEphemeral('fence')
-    integer(1, Number.MAX_SAFE_INTEGER, 'the fence of a lock:')(fence, 'fence')
+    resolved.fence = integer(1, Number.MAX_SAFE_INTEGER, 'the fence of a lock:')(fence, 'fence')
   }
-  return withoutUndefined({ durability, fence, timeout, signal })
+  // This is a hot path, so it avoids `withoutUndefined`, which allocates an array per property.
+  if (timeout !== undefined) resolved.timeout = timeout
+  if (signal !== undefined) resolved.signal = signal
+  return resolved
 }
 
 export function checkComputeOptions(options: ComputeOptions): void {
