@@ -1,7 +1,7 @@
 import { setTimeout } from 'node:timers/promises'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
-import { ConnectedActor, silentLogger, type TsunagiNode } from '../../src/index.ts'
+import { type ActorClasses, ConnectedActor, silentLogger, type TsunagiNode } from '../../src/index.ts'
 import { startCluster, TestSocket } from '../../src/testing/index.ts'
 import { collectLogs, EVENTUALLY, Log, range, startHosts } from './hosts.ts'
 
@@ -91,11 +91,15 @@ it('a host that has a successor does not wait for other leaving nodes', async ()
 })
 
 describe('a leaving member', () => {
-  async function startMembers(logger = silentLogger) {
+  /** Starts three members, the first of which hosts the classes. */
+  async function startMembers(classes: ActorClasses, { logger = silentLogger, gracePeriod = 0 } = {}) {
     const cluster = await startCluster(3, { logger })
+    onTestFinished(() => cluster.close())
     const members = cluster.nodes.map(({ name }) => name)
     await Promise.all(cluster.nodes.map((node) => node.store({ name: 'docs', members }).ready()))
-    return cluster
+    const host = cluster.nodes[0]!
+    await host.hostActors(classes, { store: { name: 'docs' }, gracePeriod })
+    return { cluster, host, store: host.store({ name: 'docs' }) }
   }
 
   it("keeps the quorum until the other members' actors have stopped", async () => {
@@ -107,10 +111,7 @@ describe('a leaving member', () => {
         saved.push(this.id)
       }
     }
-    await using cluster = await startMembers()
-    const host = cluster.nodes[0]!
-    const store = host.store({ name: 'docs' })
-    await host.hostActors({ Doc }, { store: { name: 'docs' } })
+    const { cluster, host, store } = await startMembers({ Doc })
     await host.actor<Doc>('Doc', 'a').add(1)
 
     await leaveAll(...cluster.nodes)
@@ -129,10 +130,7 @@ describe('a leaving member', () => {
         })
       }
     }
-    await using cluster = await startMembers()
-    const host = cluster.nodes[0]!
-    const store = host.store({ name: 'docs' })
-    await host.hostActors({ Doc }, { store: { name: 'docs' }, gracePeriod: 20_000 })
+    const { cluster, host, store } = await startMembers({ Doc }, { gracePeriod: 20_000 })
     await host.actor<Doc>('Doc', 'a').save()
 
     await leaveAll(...cluster.nodes)
@@ -147,9 +145,7 @@ describe('a leaving member', () => {
       }
     }
     const { logged, logger } = collectLogs()
-    await using cluster = await startMembers(logger)
-    const host = cluster.nodes[0]!
-    await host.hostActors({ Doc }, { store: { name: 'docs' } })
+    const { cluster, host } = await startMembers({ Doc }, { logger })
     await host.actor<Doc>('Doc', 'a').add(1)
     await leaveAll(...cluster.nodes.slice(1))
 
@@ -159,11 +155,11 @@ describe('a leaving member', () => {
   })
 
   it('does not wait for other leaving nodes if a majority stays', async () => {
-    await using cluster = await startMembers()
+    const { cluster } = await startMembers({ Log })
     const other = await cluster.add()
     const finish = await startSlowLeave(other)
 
-    await cluster.nodes[0]!.leave()
+    await cluster.nodes[1]!.leave()
 
     expect(other.closed).toBe(false)
     await finish()
