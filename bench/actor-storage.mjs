@@ -1,5 +1,5 @@
 /**
- * `node bench/actor-storage.mjs [--records 100000] [--alarms 50000] [--rounds 1]`: the cost of
+ * `node bench/actor-storage.mjs [--records 100000] [--alarms 50000] [--rounds 5]`: the cost of
  * actors' storage and alarms on three hosts, with their targets. Needs PostgreSQL, and `npm run build` and
  * `scripts/released-setup.sh` in the root. A size of 0 skips that workload.
  */
@@ -27,7 +27,7 @@ const { values } = parseArgs({
   options: {
     records: { type: 'string', default: '100000' },
     alarms: { type: 'string', default: '50000' },
-    rounds: { type: 'string', default: '1' },
+    rounds: { type: 'string', default: '5' },
     child: { type: 'string' },
   },
 })

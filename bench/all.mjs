@@ -1,6 +1,6 @@
 /**
  * `npm run bench:all [-- SECTION …]`: measures every figure in `docs/benchmarks.md`, and writes the reports to
- * `results/all.md`. Takes 40 to 70 minutes. Exits with 1 if a benchmark fails, or reports a missed target that way.
+ * `results/all.md`. Takes 50 to 80 minutes. Exits with 1 if a benchmark fails, or reports a missed target that way.
  */
 import { spawnSync } from 'node:child_process'
 import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs'
