@@ -68,7 +68,6 @@ if (folder === undefined) {
   await stage.kill('haru')
   await pause(10_000)
   await take(`${images}problems.png`, 'light')
-  await take(`${images}phone.png`, 'phone')
 } else {
   mkdirSync(folder, { recursive: true })
   for (const panel of [...PANELS, 'nodes/natsu%40127.0.0.1']) {
