@@ -70,9 +70,12 @@ export class HostedStorage implements StorageBackend, TurnEffect {
   }
 
   keep(): boolean {
-    this.#record.storageId ??= newStorageId()
-    this.#record.addWrites(this.#writes as WriteBuffer)
+    const writes = this.#writes as WriteBuffer
     this.#writes = undefined
+    // Deletions alone must not create the storage, or an empty actor's record would stop expiring.
+    if (this.#record.storageId === undefined && writes.hasPuts) this.#record.storageId = newStorageId()
+    if (this.#record.storageId !== undefined) this.#record.addWrites(writes)
+    // Even without storage, only a commit proves that no later instance has written these keys.
     return true
   }
 

@@ -11,6 +11,10 @@ export class WriteBuffer {
   readonly values = new Map<string, Buffer | undefined>()
   bytes = 0
 
+  get hasPuts(): boolean {
+    return [...this.values.values()].some((value) => value !== undefined)
+  }
+
   /** The size that the buffer would have after a write. */
   bytesWith(key: string, value: Buffer | undefined): number {
     const forKey = this.values.has(key) ? 0 : WRITE_OVERHEAD_BYTES + key.length

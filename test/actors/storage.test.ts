@@ -4,7 +4,7 @@ import { createLogger } from '../../src/base/logger.ts'
 import { StorageActor, type StorageListOptions, type TsunagiNode } from '../../src/index.ts'
 import { startExport } from '../../src/store/backup/store-export.ts'
 import { StoreImport } from '../../src/store/backup/store-import.ts'
-import { STORAGE_PREFIX, TRASH_PREFIX } from '../../src/store/engine/actor-keys.ts'
+import { RECORD_PREFIX, STORAGE_PREFIX, TRASH_PREFIX } from '../../src/store/engine/actor-keys.ts'
 import { type Store, storeInternals } from '../../src/store/store.ts'
 import type { TestClusterOptions } from '../../src/testing/cluster.ts'
 import { describeServer, POSTGRES, REDIS } from '../engines/database/servers.ts'
@@ -150,6 +150,17 @@ describe("an actor's storage", () => {
       await caller.stopActor('Shelf', 'a')
       expect(await collect(caller.listActors('Shelf'))).toHaveLength(value ?? 0)
     }
+  })
+
+  it('is not created by deleting a key, so the empty actor still expires', async () => {
+    const { host, shelf } = await start()
+    const readExpiry = async () => (await coreOf(host).read(`${RECORD_PREFIX}Shelf:a`))!.expiresAt
+
+    await shelf.write({ a: undefined })
+    expect(await readExpiry()).toBeDefined()
+
+    await shelf.write({ a: undefined, b: 1 })
+    expect(await readExpiry()).toBeUndefined()
   })
 
   it('works without a host', async () => {

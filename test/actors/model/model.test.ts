@@ -57,6 +57,10 @@ describe('random actor programs', () => {
     await expect(checkProgram(495_736_997)).resolves.toBeDefined()
   })
 
+  it('stay deleted if a later start only deletes a key', async () => {
+    await expect(checkProgram(1_745_164_092)).resolves.toBeDefined()
+  })
+
   it('do the same for the same seed', async () => {
     const summarize = (turns: readonly ModelTurn[]) => turns.map(({ cause, data, outcome }) => [cause, data, outcome])
     expect(summarize(await checkProgram(seed))).toEqual(summarize(await checkProgram(seed)))
