@@ -91,14 +91,14 @@ it('a host that has a successor does not wait for other leaving nodes', async ()
 })
 
 describe('a leaving member', () => {
-  /** Starts three members, the first of which hosts the classes. */
-  async function startMembers(classes: ActorClasses, { logger = silentLogger, gracePeriod = 0 } = {}) {
+  /** Starts three members, the first of which hosts the classes, if any. */
+  async function startMembers(classes?: ActorClasses, { logger = silentLogger, gracePeriod = 0 } = {}) {
     const cluster = await startCluster(3, { logger })
     onTestFinished(() => cluster.close())
     const members = cluster.nodes.map(({ name }) => name)
     await Promise.all(cluster.nodes.map((node) => node.store({ name: 'docs', members }).ready()))
     const host = cluster.nodes[0]!
-    await host.hostActors(classes, { store: { name: 'docs' }, gracePeriod })
+    if (classes !== undefined) await host.hostActors(classes, { store: { name: 'docs' }, gracePeriod })
     return { cluster, host, store: host.store({ name: 'docs' }) }
   }
 
@@ -155,11 +155,11 @@ describe('a leaving member', () => {
   })
 
   it('does not wait for other leaving nodes if a majority stays', async () => {
-    const { cluster } = await startMembers({ Log })
+    const { cluster } = await startMembers()
     const other = await cluster.add()
     const finish = await startSlowLeave(other)
 
-    await cluster.nodes[1]!.leave()
+    await cluster.nodes[0]!.leave()
 
     expect(other.closed).toBe(false)
     await finish()
