@@ -14,6 +14,7 @@ import { describeTools } from '../support/tools.ts'
 import { loadReleased, openApplication, STORES, today, VALUES, WAIT, writeData } from './application.ts'
 import { describeRelease, LAST_RELEASE } from './build.ts'
 import { hostChats, LINES, MEMBER } from './chat.ts'
+import { hostOrders, PARCEL } from './orders.ts'
 
 /** Checks what `writeData` wrote, and changes it. Each build runs after the previous one has stopped. */
 async function expectData(stores: string, builds = [today, today]): Promise<void> {
@@ -57,7 +58,16 @@ async function expectChats(stores: string): Promise<void> {
   expect(await chat('removed').read()).toEqual({ lines: [], members: [] })
 }
 
-describe.each(['0.4.0', '0.5.0'])(
+/** Checks that the tasks from `writeOrders` run when they are due, without a call to their actor. */
+async function expectTasks(stores: string): Promise<void> {
+  await using cluster = await Cluster.create()
+  const runs: Record<string, unknown> = {}
+  await hostOrders(await cluster.start('reader', { stores }), tsunagi, (task, payload) => (runs[task] = payload))
+
+  await expect.poll(() => runs, WAIT).toEqual({ bill: 1250, ship: PARCEL, notify: 'ada@example.com' })
+}
+
+describe.each(['0.4.0', '0.5.0', '0.6.0'])(
   'values, services, sessions, jobs and actors written by %s',
   { timeout: 120_000 },
   (version) => {
@@ -66,6 +76,7 @@ describe.each(['0.4.0', '0.5.0'])(
     async function expectRecording(stores: string): Promise<void> {
       await expectData(stores)
       if (version !== '0.4.0') await expectChats(stores)
+      if (version === '0.6.0') await expectTasks(stores)
     }
 
     it('are read from a directory', async () => {

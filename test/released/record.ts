@@ -1,5 +1,6 @@
-// Runs `application.ts` and `chat.ts` on the last release, and saves their data in `fixtures/VERSION/application`: as a
-// directory, as backup files, and as dumps of PostgreSQL and Redis. Run `npm run record:released` once per release.
+// Runs `application.ts`, `chat.ts` and `orders.ts` on the last release, and saves their data in
+// `fixtures/VERSION/application`: as a directory, as backup files, and as dumps of PostgreSQL and Redis.
+// Run `npm run record:released` once per release.
 import { execFileSync } from 'node:child_process'
 import { cpSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,6 +12,7 @@ import { RedisServer } from '../support/redis-server.ts'
 import { loadReleased, STORES, writeData } from './application.ts'
 import { directoryOf, LAST_RELEASE, requireReleased } from './build.ts'
 import { writeChats } from './chat.ts'
+import { writeOrders } from './orders.ts'
 
 const target = fileURLToPath(new URL(`fixtures/${LAST_RELEASE}/application`, import.meta.url))
 const released = loadReleased(LAST_RELEASE)
@@ -22,6 +24,7 @@ for (const stores of [`file:${directory.path}`, postgres.url, redis.url]) {
   await using cluster = await Cluster.create()
   await writeData(await cluster.start('writer', { stores }, released.startNode), released)
   await writeChats(cluster, stores, requireReleased('tsunagi', LAST_RELEASE))
+  await writeOrders(cluster, stores, requireReleased('tsunagi', LAST_RELEASE))
 }
 
 mkdirSync(join(target, 'backups'), { recursive: true })
