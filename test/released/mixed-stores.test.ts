@@ -17,7 +17,8 @@ const FAULTS = 60_000
 
 /** Before 0.5.0, the engine was part of the store's folder, and a few of its members had other names. */
 const hasOldNames = ['0.3.0', '0.4.0'].includes(selectedRelease)
-const source = join(releasedDirectory, hasOldNames ? 'src/store' : 'src/engine-embedded')
+const folder = hasOldNames ? 'store' : selectedRelease === '0.5.0' ? 'engine-embedded' : 'engines/mesh'
+const source = join(releasedDirectory, 'src', folder)
 const describeMixed = existsSync(source)
   ? describe
   : (title: string, body: () => void) => describeSkipped(title, ['the released build'], body)
