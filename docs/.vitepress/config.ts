@@ -23,6 +23,7 @@ const sidebar = [
     text: 'Clustering',
     items: [
       { text: 'Nodes', link: '/nodes' },
+      { text: 'Several applications', link: '/clusters' },
       { text: 'Discovery', link: '/discovery' },
       { text: 'Data types', link: '/data-types' },
     ],

@@ -11,7 +11,7 @@ import { internalsOf } from '../node/internals.ts'
 import type { ActorNode } from './actor.ts'
 import type { ActorCall } from './actor-call.ts'
 import { ConnectionEndpoint } from './connections/endpoint.ts'
-import { HOSTS_SCOPE, RECEIPTS } from './protocol.ts'
+import { HOSTS_SCOPE, RECEIPTS, splitAddress } from './protocol.ts'
 import { ActorRouter } from './router.ts'
 import { currentTurn } from './turn.ts'
 
@@ -34,7 +34,7 @@ export class ActorClient implements CallRouter<ActorCall> {
   #closedError: Error | undefined
 
   constructor(node: ActorNode) {
-    const { calls, clock } = internalsOf(node)
+    const { calls, clock, groups } = internalsOf(node)
     this.#node = node
     this.#receipts = new CallTransport(calls.core, (from, message) => this.#receiveReceipt(from, message), RECEIPTS)
     this.scope = node.pg(HOSTS_SCOPE)
@@ -43,8 +43,14 @@ export class ActorClient implements CallRouter<ActorCall> {
     this.#router = new ActorRouter({
       caller: this.caller,
       clock,
-      hosts: (className) => this.hosts(className),
-      isConnected: (name) => calls.transport.isConnected(atom(name)),
+      hosts: (className) => {
+        const hosts = this.hosts(className)
+        if (hosts.length === 0) groups.borrow('actor class', className)
+        return hosts
+      },
+      isConnected: (name, address) =>
+        calls.transport.isConnected(atom(name)) &&
+        (calls.core.clusters.shares(name) || groups.uses(name, 'actor class', splitAddress(address)[0])),
       health: calls.core.health,
     })
     internalsOf(node).closeFirst(() => {
@@ -129,6 +135,9 @@ export class ActorClient implements CallRouter<ActorCall> {
   timeoutError(call: ActorCall, timeout: number): Error {
     const what = `the actor ${call.address} did not answer ${call.target.name.name}() within ${Math.round(timeout)} ms`
     const reason = call.delayReason === undefined ? '' : `, where ${call.delayReason}`
-    return new TsunagiError('ERR_TIMEOUT', `${what}: ${this.#router.describeDelay(call)}${reason}`)
+    const unused = this.lacksProvider(call)
+      ? internalsOf(this.#node).groups.explainUnused('actor class', call.target.module.name)
+      : ''
+    return new TsunagiError('ERR_TIMEOUT', `${what}: ${this.#router.describeDelay(call)}${reason}${unused}`)
   }
 }

@@ -48,7 +48,8 @@ export interface RouterEnvironment {
   readonly health: PeerHealth
   /** The nodes that host a class and are not leaving. */
   hosts(className: string): readonly string[]
-  isConnected(node: string): boolean
+  /** False also if the node's name now belongs to another cluster, which has its own actor at this address. */
+  isConnected(node: string, address: string): boolean
 }
 
 /** The unanswered calls to one actor. A route outlives them briefly, so that a busy actor's host is chosen only once. */
@@ -97,7 +98,7 @@ export class ActorRouter {
     const known = this.#routes.get(address)
     const previous = known?.calls.at(-1)
     // A route without calls has not been told if its host has gone.
-    if (known !== undefined && (previous !== undefined || this.#isReachable(known.host as string))) {
+    if (known !== undefined && (previous !== undefined || this.#isReachable(known.host as string, address))) {
       known.calls.push(call)
       if (known.host !== undefined) this.#send(known, call, previous)
       return
@@ -195,7 +196,7 @@ export class ActorRouter {
     }
 
     const owner = this.#redirects.get(address)
-    if (owner !== undefined && !this.#isReachable(owner)) return `its host, ${owner}, is not responding`
+    if (owner !== undefined && !this.#isReachable(owner, address)) return `its host, ${owner}, is not responding`
     return lastError(declined)?.message ?? "no host could start it. Check the state of the actors' store"
   }
 
@@ -269,16 +270,16 @@ export class ActorRouter {
 
   #chooseHost({ address, avoided }: Route): string | undefined {
     const owner = this.#redirects.size === 0 ? undefined : this.#redirects.get(address)
-    if (owner !== undefined && this.#isReachable(owner)) return owner
+    if (owner !== undefined && this.#isReachable(owner, address)) return owner
 
     const hosts = this.#environment.hosts(address.slice(0, address.indexOf(':')))
     const first = pickOwner(hosts, address)
-    const isUsable = (host: string): boolean => avoided?.has(host) !== true && this.#isReachable(host)
+    const isUsable = (host: string): boolean => avoided?.has(host) !== true && this.#isReachable(host, address)
     return first === undefined || isUsable(first) ? first : pickOwner(hosts.filter(isUsable), address)
   }
 
-  #isReachable(host: string): boolean {
-    return !this.#environment.health.isSuspect(host) && this.#environment.isConnected(host)
+  #isReachable(host: string, address: string): boolean {
+    return !this.#environment.health.isSuspect(host) && this.#environment.isConnected(host, address)
   }
 
   /** A frozen host stays connected long after its lock has ended, so its callers must look for its successor. */
@@ -290,7 +291,7 @@ export class ActorRouter {
       const host = route.calls.find((call) => call.host !== undefined)?.host
       if (host === undefined) continue
 
-      if (this.#isReachable(host)) this.#environment.health.probe(host)
+      if (this.#isReachable(host, route.address)) this.#environment.health.probe(host)
       else this.#reroute(route)
     }
     return this.#routes.size > 0

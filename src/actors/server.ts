@@ -150,6 +150,7 @@ export class ActorServer {
     for (const type of types) {
       type.methods.stats = internalsOf(this.#node).calls.stats.add(type.name, type.methods.names, true)
       this.#host.add(type)
+      internalsOf(this.#node).groups.provide('actor class', type.name, this.store.name)
       if (this.#hasLock && added.includes(type)) this.#client.scope.join(type.name, this.#process.pid)
     }
     await this.#ready.promise

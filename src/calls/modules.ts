@@ -1,6 +1,7 @@
 import { randomInt } from 'node:crypto'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { boolean, instance, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import type { ClusterGroups } from '../erlang/kernel/mesh/cluster-groups.ts'
 import type { PgScope, PgScopeRegistry } from '../erlang/kernel/pg/pg-scope.ts'
 import { checkAtom, type ExposedFunction, type ExposedRegistry, type Exposure } from '../erlang/kernel/rpc/exposed.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
@@ -86,6 +87,7 @@ export class ModuleDirectory {
   readonly #balancer: LoadBalancer
   readonly #registry: ExposedRegistry
   readonly #scopes: PgScopeRegistry
+  readonly #groups: ClusterGroups
   readonly #typos: IdempotentTypos
   readonly #exposed = new Map<Term, ExposedModule>()
   #scope: PgScope | undefined
@@ -95,6 +97,7 @@ export class ModuleDirectory {
     balancer: LoadBalancer,
     registry: ExposedRegistry,
     scopes: PgScopeRegistry,
+    groups: ClusterGroups,
     typos: IdempotentTypos,
   ) {
     this.#core = channel.core
@@ -102,6 +105,7 @@ export class ModuleDirectory {
     this.#balancer = balancer
     this.#registry = registry
     this.#scopes = scopes
+    this.#groups = groups
     this.#typos = typos
   }
 
@@ -166,12 +170,13 @@ export class ModuleDirectory {
       cursor: randomInt(2 ** 16),
       providers: () => {
         const members = scope.members(group)
+        if (members.length === 0) this.#groups.borrow('module', module.name)
         // A leaving node has left its groups, but the calls that it is draining may still need its own modules.
         return members.length === 0 && this.#exposed.has(group) ? self : members
       },
       isEjected: (node) => this.#channel.outliers.isEjected(module.name, node),
       explainAbsence: () =>
-        `none of the ${this.#core.nodes('connected').length} connected nodes has called expose({ ${module.name} })`,
+        `none of the ${this.#core.nodes('connected').length} connected nodes has called expose({ ${module.name} })${this.#groups.explainUnused('module', module.name)}`,
     }
   }
 
@@ -196,6 +201,7 @@ export class ModuleDirectory {
     module.unregister = this.#registry.exposeVariadic(name, functions, terms)
     module.methods.stats = this.#channel.stats.add(name, names, false)
     this.#exposed.set(group, module)
+    this.#groups.provide('module', name)
     if (replaced === undefined) scope.join(group, pid)
 
     return () => {

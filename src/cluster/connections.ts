@@ -3,6 +3,7 @@ import type { Clock } from '../base/clock.ts'
 import { describe } from '../base/errors.ts'
 import { inDialOrder } from '../base/node-name.ts'
 import { abortable, withTimeout } from '../base/wait.ts'
+import type { PeerIntent } from '../erlang/peers/clusters.ts'
 import type { Atom } from '../erlang/term/index.ts'
 import type { LinkObserver, ServiceHost } from '../node/service-host.ts'
 import type { FoundNode } from './strategy.ts'
@@ -45,12 +46,20 @@ export interface TopologyConnections {
   close(): void
 }
 
+/** Reads a topology's settings, which can change while it runs. */
+interface ConnectionSettings {
+  /** Whether the topology would accept a node that was discovered by other means. */
+  accepts(name: string): boolean
+  intent(): PeerIntent
+  kind(): 'discovered' | 'once'
+}
+
 /** Connects to nodes over this node's own links. Lost links are reconnected unless `kind` is `once`. */
 export class NodeConnections implements TopologyConnections, LinkObserver {
   readonly #host: ServiceHost
   readonly #owner: string
   readonly #reports: TopologyReports
-  readonly #kind: () => 'discovered' | 'once'
+  readonly #settings: ConnectionSettings
   readonly #stopObserving: () => void
   /** The nodes to keep connected, each with the time at which it started waiting for its next link. */
   readonly #wanted = new Map<string, number>()
@@ -58,19 +67,13 @@ export class NodeConnections implements TopologyConnections, LinkObserver {
   readonly #awaited = new Set<string>()
   #settle: (() => void) | undefined
 
-  /** `accepts` returns whether the topology would accept a node that was discovered by other means. */
-  constructor(
-    host: ServiceHost,
-    topology: string,
-    reports: TopologyReports,
-    { accepts, kind }: { readonly accepts: (name: string) => boolean; readonly kind: () => 'discovered' | 'once' },
-  ) {
+  constructor(host: ServiceHost, topology: string, reports: TopologyReports, settings: ConnectionSettings) {
     this.#host = host
-    this.#kind = kind
+    this.#settings = settings
     this.#owner = `topology:${topology}`
     this.#reports = reports
     this.#stopObserving = host.follow(this)
-    host.filterLearned(this.#owner, accepts)
+    host.filterLearned(this.#owner, settings.accepts)
   }
 
   async apply({ nodes, changed, gone, immediate }: ConnectionChange): Promise<void> {
@@ -82,7 +85,7 @@ export class NodeConnections implements TopologyConnections, LinkObserver {
 
     for (const { name, port } of inDialOrder(this.#host.name.full, nodes.values())) {
       if (!this.#wanted.has(name)) this.#wanted.set(name, this.#host.clock.now())
-      this.#host.want(name, this.#owner, port, this.#kind())
+      this.#host.want(name, this.#owner, port, this.#settings.kind(), this.#settings.intent())
       if (!immediate && !changed.has(name)) continue
       this.#host.retryNow(name)
       if (this.#host.linkState(name).state === 'connecting') this.#awaited.add(name)

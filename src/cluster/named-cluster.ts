@@ -4,12 +4,13 @@ import { basename, dirname, extname } from 'node:path'
 import { OptionError } from '../base/errors.ts'
 import { boolean, parseBooleanFlag, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { redactUrl } from '../base/redact.ts'
+import { clusterName, tagsMatch } from '../erlang/peers/cluster-links.ts'
 import type { NodeOptions } from '../erlang/peers/node-options.ts'
 import { ownAddress, resolveAddresses } from './own-address.ts'
 import { EpmdHosts } from './strategies/epmd.ts'
 import { combinedError } from './strategies/staggered-race.ts'
 import type { PushStrategy, Strategy } from './strategy.ts'
-import { clusterTag, isBuildStep, isTestRun, tagsMatch } from './test-run.ts'
+import { clusterTag, isBuildStep, isTestRun } from './test-run.ts'
 
 /** The object form of `startNode`'s `cluster` option. */
 export interface ClusterOptions {
@@ -138,12 +139,13 @@ export function namedCluster({ name, mark, peers, database }: NamedCluster, neig
 
   const hosts = new EpmdHosts(({ cluster }) => {
     if (cluster === undefined) return false
-    const [other = ''] = cluster.split('/')
+    const other = clusterName(cluster)
     if (other !== name) neighbors.add(other)
     return tagsMatch(cluster, mark)
   })
   return {
     name: 'cluster',
+    intent: 'member',
     async discover(context) {
       const { addresses, errors } =
         peers.length === 0 ? { addresses: ['localhost'], errors: [] } : await resolveAddresses(peers)
@@ -167,6 +169,7 @@ function clusterInDatabase(url: string, tag: string): PushStrategy {
   let strategy: PushStrategy | undefined
   return {
     name: 'cluster',
+    intent: 'member',
     async *watch(context) {
       strategy ??= (await import('./strategies/postgres.ts')).postgresWithRollCall({ connection: url, channel })
       yield* strategy.watch(context)

@@ -1,6 +1,7 @@
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
 import type { NodeName } from '../base/node-name.ts'
+import type { PeerIntent } from '../erlang/peers/clusters.ts'
 import type { EpmdDirectory } from '../erlang/peers/epmd-directory.ts'
 
 /** A node that a strategy found. A plain name means the same as `{ name }`. */
@@ -66,6 +67,8 @@ export interface StrategyContext {
 export interface PullStrategy {
   /** A name for logs and events, such as `dns`. */
   readonly name: string
+  /** @internal What finding a node says about its cluster. Default `chosen`. */
+  readonly intent?: PeerIntent
   /** Returns all nodes. Must throw or reject if the lookup fails. */
   discover(context: StrategyContext): Promise<Answer> | Answer
 }
@@ -73,6 +76,8 @@ export interface PullStrategy {
 /** A strategy that pushes changes. It yields the full node list immediately, and again after each change. */
 export interface PushStrategy {
   readonly name: string
+  /** @internal What finding a node says about its cluster. Default `chosen`. */
+  readonly intent?: PeerIntent
   /**
    * Yields answers until its signal aborts. The topology reads an answer at most every 250 ms, and then uses the
    * latest. If the iteration throws or ends, the topology keeps its nodes and calls `watch` again after an `interval`.

@@ -50,19 +50,3 @@ export function clusterTag(name: string, inTestRun: boolean): string {
   const checkout = folder === undefined ? '' : createHash('sha256').update(folder).digest('hex').slice(0, 8)
   return `${name}/test/${checkout}/${worker.replace(/\W/g, '').slice(0, 20)}`
 }
-
-/**
- * Whether nodes with these tags discover each other. An empty worker matches every worker, because such a node was
- * started for the whole test run. An empty checkout matches every checkout, because a test may have started the node in
- * a temporary directory.
- */
-export function tagsMatch(a: string, b: string): boolean {
-  if (a === b) return true
-  const [name, , checkout, worker] = a.split('/')
-  const [otherName, , otherCheckout, otherWorker] = b.split('/')
-  return name === otherName && partsMatch(checkout, otherCheckout) && partsMatch(worker, otherWorker)
-}
-
-function partsMatch(a: string | undefined, b: string | undefined): boolean {
-  return a !== undefined && b !== undefined && (a === b || a === '' || b === '')
-}

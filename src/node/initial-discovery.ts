@@ -9,6 +9,8 @@ const POLL_INTERVAL_MS = 20
 /** How long a new node without connections distrusts its discovery. CoreDNS caches answers for 30 s by default. */
 export const DISCOVERY_TIMEOUT_MS = 35_000
 
+const ignore = (): void => {}
+
 /**
  * `stale`: the latest answer does not list this node, so it predates the node and may be missing other new nodes too.
  */
@@ -69,15 +71,23 @@ export class InitialDiscovery implements NodeService {
    */
   silentSince(time: number, onAnswer: () => void): string[] {
     const isRecent = this.#core.options.clock.now() - Math.max(time, this.#discoveredAt) < SEARCH_TIMEOUT_MS
-    const { health, peers } = this.#core
+    const { clusters, health, peers } = this.#core
     return [...peers.connectors]
       .filter(({ awaitsFirstAttempt, isUnresponsive, link, ours, peer }) => {
+        if (clusters.isForeign(peer.name)) return false
         if (link === undefined) return isUnresponsive || (isRecent && awaitsFirstAttempt)
         if (ours) return !link.hasPeerFeatures || !health.hasAnswered(peer.name, time, onAnswer)
         // A Tsunagi node lists its features before anything else, so any answer shows that this peer is not one.
         return hasTsunagiFlags(link) && !health.hasAnswered(peer.name, Number.NEGATIVE_INFINITY, onAnswer)
       })
       .map(({ peer }) => peer.name)
+  }
+
+  /** Whether every running node of this cluster has been found and has responded, or has had 35 s to do so. */
+  get hasMetCluster(): boolean {
+    if (this.#core.age >= DISCOVERY_TIMEOUT_MS) return true
+    if (this.#incomplete.size > 0 || this.#lookups.size > 0 || this.unexplored) return false
+    return this.silentSince(Number.NEGATIVE_INFINITY, ignore).length === 0
   }
 
   up(): void {

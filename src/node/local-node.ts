@@ -80,6 +80,7 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
     try {
       node = make(foundation)
       for (const peer of inDialOrder(node.name, options.connectTo)) {
+        node.core.clusters.intend(peer.name, CONNECT_TO, 'chosen')
         if (peer.name !== node.name) node.core.peers.connector(peer.name, peer.port).want(CONNECT_TO)
       }
       if (options.syncNodes !== undefined) await node.holdEvents(syncNodes(node.core, options.syncNodes))
@@ -218,7 +219,7 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
   /**
    * Connects to a node, or to several, and stays connected until `disconnect` is called: a lost connection is
    * reestablished automatically. Resolves when all are connected. A name may contain a port: `'b@host:9100'`. In a
-   * list, this node's own name is skipped.
+   * list, this node's own name is skipped. Connecting to a node with another `cluster` name links the two clusters.
    *
    * @throws ConnectError whose `code`, `reason` and `node` explain why the first attempt failed. The node keeps
    *   retrying.
@@ -240,6 +241,7 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
   }
 
   async #connect({ name, port }: PeerAddress, options: WaitOptions): Promise<void> {
+    this.core.clusters.intend(name, CONNECT_TO, 'chosen')
     const connector = this.core.peers.connector(name, port)
     const connected = connector.connect()
     connector.want(CONNECT_TO)
@@ -254,6 +256,7 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
     this.services.mesh.announceDisconnect(peer)
     connector?.disconnect()
     connector?.unwant(CONNECT_TO)
+    this.core.clusters.intend(peer.name, CONNECT_TO, 'any')
   }
 
   /**

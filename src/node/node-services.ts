@@ -56,12 +56,12 @@ export class NodeServices {
       },
       found: (name, peer) => this.mesh.found(name, peer),
     }
-    this.pg = core.add(new PgScopeRegistry(core, visible ? undefined : finder))
+    this.pg = core.add(new PgScopeRegistry(core, this.mesh.groups, visible ? undefined : finder))
 
     const calls = core.add(new CallChannel(core))
     const balancer = core.add(new LoadBalancer(core))
     const typos = new IdempotentTypos(calls, this.rpc)
-    this.modules = new ModuleDirectory(calls, balancer, this.exposed, this.pg, typos)
+    this.modules = new ModuleDirectory(calls, balancer, this.exposed, this.pg, this.mesh.groups, typos)
     const selectors = new SelectorCalls(core, balancer, this.rpc, typos)
 
     this.host = core.add(new ServiceHost(core, this.mesh, calls, selectors))

@@ -4,12 +4,14 @@ import type { Logger } from '../base/logger.ts'
 import type { NodeName } from '../base/node-name.ts'
 import type { CallChannel } from '../calls/channel.ts'
 import type { SelectorCalls } from '../calls/selector.ts'
+import type { ClusterGroups } from '../erlang/kernel/mesh/cluster-groups.ts'
 import { MESH_INTEREST } from '../erlang/kernel/mesh/learned-names.ts'
 import type { Mesh } from '../erlang/kernel/mesh/mesh.ts'
 import type { ConnectError } from '../erlang/link/errors.ts'
 import type { AdmissionStatus } from '../erlang/link/handshake-state.ts'
 import type { Link, LinkDownReason } from '../erlang/link/link.ts'
 import type { AutoNamedProcess } from '../erlang/peers/auto-named-process.ts'
+import type { Clusters, PeerIntent } from '../erlang/peers/clusters.ts'
 import type { Connector, ConnectorState } from '../erlang/peers/connector.ts'
 import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import type { ProcessSystem } from '../erlang/process/process-system.ts'
@@ -74,6 +76,8 @@ export class ServiceHost implements NodeService {
   /** The EPMD that the node uses; undefined when it uses none. */
   readonly epmd: { readonly host: string; readonly port: number } | undefined
   readonly processes: ProcessSystem
+  readonly clusters: Clusters
+  readonly groups: ClusterGroups
   readonly initialDiscovery: InitialDiscovery
   readonly data: ReplicatedData
   readonly calls: CallChannel
@@ -101,6 +105,9 @@ export class ServiceHost implements NodeService {
     this.processes = core.processes
     this.initialDiscovery = core.add(new InitialDiscovery(core))
     this.data = core.add(new ReplicatedData(core, mesh))
+    this.clusters = core.clusters
+    this.groups = mesh.groups
+    this.groups.isDiscovered = () => this.initialDiscovery.hasMetCluster
     this.calls = calls
     this.selectors = selectors
     this.#core = core
@@ -112,6 +119,7 @@ export class ServiceHost implements NodeService {
       // Services have just introduced themselves, and only a later ping proves that the peer has heard them.
       core.health.forget(peer.name)
     }
+    core.clusters.changed.add((peer) => core.health.forget(peer))
   }
 
   /**
@@ -131,6 +139,24 @@ export class ServiceHost implements NodeService {
     this.#observers.add(observer)
     for (const link of [...this.#core.peers.links]) observer.up?.(link.peer)
     return () => this.#observers.delete(observer)
+  }
+
+  /**
+   * Like {@link ServiceHost.follow}, for the Tsunagi peers in this node's cluster. A peer can join the cluster, and in
+   * rare cases leave it, while its link stays up.
+   */
+  followCluster(observer: { joined(peer: Atom): void; left(peer: Atom): void }): () => void {
+    const members = new Set<Atom>()
+    const update = (peer: Atom): void => {
+      const isMember = this.clusters.isMember(peer.name)
+      if (isMember === members.has(peer)) return
+      members[isMember ? 'add' : 'delete'](peer)
+      observer[isMember ? 'joined' : 'left'](peer)
+    }
+    const stops = [this.clusters.changed.add((name) => update(atom(name))), this.follow({ up: update, down: update })]
+    return () => {
+      for (const stop of stops) stop()
+    }
   }
 
   /**
@@ -181,7 +207,8 @@ export class ServiceHost implements NodeService {
   /**
    * Keeps a peer connected on behalf of `owner`, or dials it `once`. To change the `port` or the `kind`, call it again.
    */
-  want(name: string, owner: string, port?: number, kind?: 'discovered' | 'once'): void {
+  want(name: string, owner: string, port?: number, kind?: 'discovered' | 'once', intent: PeerIntent = 'chosen'): void {
+    this.clusters.intend(name, owner, intent)
     const connector = this.#core.peers.connector(name)
     this.#setPort(connector, owner, port)
     connector.want(owner, kind)
@@ -202,6 +229,7 @@ export class ServiceHost implements NodeService {
 
   /** Stops keeping a peer connected on behalf of `owner`. An existing connection stays up. */
   unwant(name: string, owner: string): void {
+    this.clusters.intend(name, owner, 'any')
     const connector = this.#find(name)
     if (connector === undefined) {
       this.#ports.delete(name)

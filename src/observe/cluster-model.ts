@@ -13,9 +13,12 @@ const MAX_NODES = 500
 export class ClusterModel {
   readonly self: KnownNode
   readonly #nodes = new Map<string, KnownNode>()
+  readonly #isForeign: (name: string) => boolean
   #departures: ReadonlyMap<string, DepartureReport> = new Map()
 
-  constructor(self: string, now: number) {
+  /** @param isForeign whether a node belongs to another cluster. BEAM nodes report such nodes among their peers */
+  constructor(self: string, now: number, isForeign: (name: string) => boolean = () => false) {
+    this.#isForeign = isForeign
     this.self = new KnownNode(self, true, now)
     this.self.state = 'self'
     this.#nodes.set(self, this.self)
@@ -60,7 +63,7 @@ export class ClusterModel {
 
   /** The latest reported departure of each node that is not up. */
   get departures(): Iterable<DepartureReport> {
-    return [...this.#departures.values()].filter(({ node }) => !this.isUp(node))
+    return [...this.#departures.values()].filter(({ node }) => !this.isUp(node) && !this.#isForeign(node))
   }
 
   /** Derives the state of each node from the links that this node and the others report. */
@@ -78,6 +81,7 @@ export class ClusterModel {
     for (const { left, node, ours } of this.#departures.values()) if (!left && ours) lost.add(node)
     this.#makeRoom(seen, lost)
     for (const name of [...seen, ...lost, ...wanted, ...own.keys()]) this.#add(name, now)
+    for (const name of this.#nodes.keys()) if (this.#isForeign(name)) this.#nodes.delete(name)
 
     for (const node of [...this.#nodes.values()]) {
       if (node.isSelf) continue
@@ -124,7 +128,7 @@ export class ClusterModel {
   }
 
   #add(name: string, now: number): void {
-    if (this.#nodes.has(name) || this.#nodes.size >= MAX_NODES || isCliNode(name)) return
+    if (this.#nodes.has(name) || this.#nodes.size >= MAX_NODES || isCliNode(name) || this.#isForeign(name)) return
     this.#nodes.set(name, new KnownNode(name, false, now))
   }
 }

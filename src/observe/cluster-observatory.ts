@@ -124,7 +124,7 @@ class ClusterObservatory implements Observatory {
     this.#reporter = getReporter(node, wallClock)
 
     const now = this.#now
-    this.#model = new ClusterModel(node.name, now)
+    this.#model = new ClusterModel(node.name, now, (name) => internalsOf(node).clusters.isForeign(name))
     this.#timeline = new Timeline(now, 1000, (name) => createNameFormatter(this.#model)(name))
     this.#charts = new Charts(now)
     this.#columnAt = internalsOf(node).clock.now()
@@ -297,6 +297,7 @@ class ClusterObservatory implements Observatory {
 
   /** BEAM nodes keep no journal, so their events are derived from changes in their connections. */
   #recordPeerChange(known: KnownNode, peer: string, isUp: boolean): void {
+    if (internalsOf(this.#node).clusters.isForeign(peer)) return
     const text = isUp ? `${peer} is up` : `${peer} is down`
     const kind = isUp ? 'node-up' : 'node-down'
     this.#timeline.note(known.name, this.#now, { kind, severity: isUp ? 'good' : 'error', peer, text })

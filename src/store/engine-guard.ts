@@ -28,7 +28,7 @@ interface PeerStore {
 }
 
 /**
- * Detects connected nodes that keep a store of the same name somewhere else, which would silently divide its data.
+ * Detects nodes of this cluster that keep a store of the same name somewhere else, which would silently divide its data.
  *
  * A store on a server engine takes the process name that the mesh engine would use, and announces its
  * {@link EngineIdentity} to that name on each peer. Another server store replies with its own identity. A mesh store,
@@ -66,10 +66,10 @@ export class EngineGuard {
       this.#receive(message, peer)
     })
 
-    const connected = (peer: Atom): void => {
-      if (internals.isOurs(peer) && !this.#peers.has(peer.name)) this.#probe(peer.name)
-    }
-    this.#stopFollowing = internals.follow({ up: connected, greeted: connected })
+    this.#stopFollowing = internals.followCluster({
+      joined: ({ name }) => this.#peers.has(name) || this.#probe(name),
+      left: ({ name }) => this.#peers.delete(name),
+    })
 
     const refresh = (): void => this.#refreshIdentity()
     this.#timer = every(IDENTITY_CHECK_INTERVAL_MS, host.clock, refresh)
@@ -101,6 +101,7 @@ export class EngineGuard {
     if (identity.serverId === this.#identity.serverId) return
 
     this.#identity = identity
+    internalsOf(this.#host).groups.setStoreId(this.#store, identity.serverId)
     for (const peer of this.#peers.keys()) this.#announce(peer)
     this.#logMismatches()
   }
@@ -125,7 +126,7 @@ export class EngineGuard {
     if (!isTuple(message)) return
     const [tag, kind, payload, monitored] = message
     if (tag === DOWN && isTuple(monitored) && isAtom(monitored[1])) this.#peers.delete(monitored[1].name)
-    if (tag !== STORE_TAG || sender === undefined) return
+    if (tag !== STORE_TAG || sender === undefined || !internalsOf(this.#host).clusters.shares(sender.name)) return
 
     const identity = kind === ANNOUNCEMENT ? unpackIdentity(payload) : MESH_IDENTITY
     if (identity === undefined) return

@@ -27,6 +27,7 @@ export class Stores {
     this.#host = host
     this.#defaults = defaults
     this.#defaultEngine = defaultEngine
+    internalsOf(host).groups.setStoreLocation('', defaults.engine?.location)
     // A loader needs its connections to hand over its role, so leave before they are closed.
     internalsOf(host).closeFirst(() => this.leave())
   }
@@ -73,6 +74,9 @@ export class Stores {
 
   #add(options: ResolvedStoreOptions): Store {
     const store = withoutContext(() => new Store(options, this.#host, () => this.#open.delete(options.name)))
+    const { groups } = internalsOf(this.#host)
+    groups.setStoreId(options.name, undefined)
+    groups.setStoreLocation(options.name, options.engine.location)
     this.#open.set(options.name, { store, options })
     return store
   }

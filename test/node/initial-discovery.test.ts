@@ -16,6 +16,7 @@ function unidentifiedPeer(flags = ourFlags()) {
   const peers = new InitialDiscovery({
     peers: { connectors: [connector] },
     options: { clock },
+    clusters: { isForeign: () => false },
     health,
   } as unknown as NodeCore)
   const awaitsAnswer = () =>

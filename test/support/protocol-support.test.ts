@@ -104,7 +104,7 @@ describe('the protocol coverage table', () => {
   })
 
   it('has a row for every message between Tsunagi nodes, and no other', () => {
-    expect(labels('Between Tsunagi nodes').sort()).toEqual(kindsIn('src/erlang/kernel/mesh/mesh.ts').sort())
+    expect(labels('Between Tsunagi nodes').sort()).toEqual(kindsIn('src/erlang/kernel/mesh/messages.ts').sort())
   })
 
   it('has a row for every message of global, and for every request to global_name_server, and no other', () => {

@@ -46,12 +46,13 @@ const CAPABILITIES: StoreCapabilities = {
 const drivers = new WeakMap<EngineFactory, Driver>()
 
 /** Creates the factory of an engine that keeps its values on a driver's server. */
-export function serverEngine(driver: Driver): EngineFactory {
+export function serverEngine(driver: Driver, location = driver.address): EngineFactory {
   const factory: EngineFactory = {
     name: driver.name,
     capabilities: CAPABILITIES,
     ephemeral: true,
     keepNone: true,
+    location,
     open: (context) => new ServerEngine(driver, context),
     same: (other) => drivers.has(other) && isSameServer(driver, drivers.get(other) as Driver),
   }

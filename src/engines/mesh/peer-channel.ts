@@ -54,14 +54,18 @@ export class PeerChannel {
     this.#listener = listener
     this.#processName = atom(`${context.name}.mesh`)
     this.#process = this.#host.serve(this.#processName.name, { binaries: 'bytes' }, (message, peer) => {
-      if (peer !== undefined) this.#receive(message, peer.name)
+      if (peer !== undefined && this.#host.clusters.shares(peer.name)) this.#receive(message, peer.name)
     })
   }
 
   /** Introduces the replica to current and future peers. */
   join(): void {
-    const up = (peer: Atom): void => this.#connected(peer)
-    this.#stopFollowing = this.#host.follow({ up, greeted: up, down: ({ name }) => this.#disconnected(name) })
+    const { members = [], loader = [] } = this.#context.options
+    for (const name of [...members, ...loader]) this.#host.clusters.intend(name, 'store', 'chosen')
+    this.#stopFollowing = this.#host.followCluster({
+      joined: (peer) => this.#connected(peer),
+      left: ({ name }) => this.#disconnected(name),
+    })
   }
 
   close(): void {
@@ -71,7 +75,7 @@ export class PeerChannel {
 
   send(to: string, message: ReplicaMessage): void {
     const link = this.#host.linkTo(atom(to))
-    if (link === undefined) return
+    if (link === undefined || !this.#host.clusters.shares(to)) return
 
     try {
       const bytes = packMessage(message, packer)
@@ -85,7 +89,7 @@ export class PeerChannel {
       this.#listener.handle((now) => this.#replica.peerDown(to, now))
 
       this.#context.clock.after(this.#context.options.heartbeat, () => {
-        if (this.#host.isConnected(atom(to))) this.#listener.handle(() => this.#replica.peerUp(to))
+        if (this.#host.clusters.isMember(to)) this.#listener.handle(() => this.#replica.peerUp(to))
       })
     }
   }
@@ -137,6 +141,7 @@ export class PeerChannel {
       return this.exclude(peer, `it sent an invalid message: ${error.message}`)
     }
 
+    if (unpacked.kind === 'hello') this.#host.clusters.links.replicatesWith(peer)
     this.#listener.received(peer, unpacked)
     // The peer may have reopened its store with different options.
     if (unpacked.kind === 'hello' && this.#replica.peers.has(peer)) this.excluded.delete(peer)

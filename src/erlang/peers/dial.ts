@@ -9,7 +9,7 @@ import type { Identity } from '../link/handshake-state.ts'
 import { type Established, Setup } from '../link/setup.ts'
 import { dialTcp } from '../link/tcp.ts'
 import type { TlsTransport } from '../link/tls.ts'
-import { retryDuringFailover } from './epmd-directory.ts'
+import { clusterOf, retryDuringFailover } from './epmd-directory.ts'
 import type { Network } from './network.ts'
 
 /** The options of {@link dial} that are the same for every peer. */
@@ -27,12 +27,16 @@ export interface DialOptions {
   /** This node's host, if the node is registered there. If that host's EPMD exits, a successor appears shortly. */
   readonly registeredAt?: string | undefined
   readonly network?: Network | undefined
+  /** Returns an error if a peer that EPMD lists with this cluster tag must not be dialed. */
+  readonly refusal?: (peerName: string, cluster: string | undefined) => ConnectError | undefined
 }
 
 /** A connection that has completed its handshake. `ours` is true if EPMD lists the peer as a Tsunagi node. */
 export interface DialResult {
   readonly established: Established
   readonly ours: boolean
+  /** The cluster tag that EPMD lists for the peer. */
+  readonly cluster?: string | undefined
 }
 
 /**
@@ -65,13 +69,19 @@ export async function dial(
   const { host } = splitNodeName(peerName) as NodeName
   const found =
     port === undefined ? await findPeer(options, peerName, signal, () => reached('epmd')) : { port, ours: false }
+  const otherCluster = options.refusal?.(peerName, found.cluster)
+  if (otherCluster !== undefined) throw otherCluster
 
   const { clock, setupTimeout, tls } = options
   const target = { host, port: found.port, node: peerName, timeout: setupTimeout, signal, clock }
   reached(undefined)
   const carrier = tls === undefined ? await dialTcp(target) : await tls.dial(target)
   reached('peer')
-  return { established: await runHandshake(options, peerName, carrier, signal), ours: found.ours }
+  return {
+    established: await runHandshake(options, peerName, carrier, signal),
+    ours: found.ours,
+    cluster: found.cluster,
+  }
 }
 
 function runHandshake(
@@ -99,7 +109,7 @@ export async function findPeer(
   peerName: string,
   signal: AbortSignal,
   onConnect?: () => void,
-): Promise<{ readonly port: number; readonly ours: boolean }> {
+): Promise<{ readonly port: number } & Omit<DialResult, 'established'>> {
   const { host, alive } = splitNodeName(peerName) as NodeName
   if (epmdPort === undefined) {
     const reason = `${peerName} has no port, and this node does not use EPMD: specify it as ${peerName}:PORT, or set the strategy's \`port\` option`
@@ -110,7 +120,8 @@ export async function findPeer(
     const query = (): ReturnType<typeof lookup> =>
       lookup(alive, { host, port: epmdPort, timeout: setupTimeout, signal, onConnect })
     const found = await (host === registeredAt ? retryDuringFailover(query, clock, signal) : query())
-    if (found !== undefined) return { port: found.port, ours: decodeMark(found.extra) !== undefined }
+    const mark = found && decodeMark(found.extra)
+    if (found !== undefined) return { port: found.port, ours: mark !== undefined, cluster: clusterOf(mark) }
   } catch (cause) {
     if (!(cause instanceof EpmdError)) throw cause
     if (isUnknownHost(cause.cause)) {

@@ -69,6 +69,11 @@ export function isReachableRemotely(port: number): Promise<boolean | undefined> 
   return listensBeyondLoopback(port)
 }
 
+/** The cluster tag that a Tsunagi node has registered, if any. */
+export function clusterOf(mark: { readonly data: Uint8Array } | undefined): string | undefined {
+  return (mark && Buffer.from(mark.data).toString('utf8')) || undefined
+}
+
 /** Types of hidden nodes: 72 for those that declare it, 104 for libei (C), 110 for Jinterface (Java). */
 const HIDDEN_TYPES: readonly number[] = [72, 104, 110]
 
@@ -94,8 +99,7 @@ export function epmdDirectory(
       if (entry === undefined) return undefined
       const hidden = HIDDEN_TYPES.includes(entry.nodeType)
       const mark = decodeMark(entry.extra)
-      const cluster = mark === undefined ? '' : Buffer.from(mark.data).toString('utf8')
-      return { port: entry.port, hidden, host: mark?.host, cluster: cluster === '' ? undefined : cluster }
+      return { port: entry.port, hidden, host: mark?.host, cluster: clusterOf(mark) }
     },
   }
 }

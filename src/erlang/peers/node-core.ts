@@ -13,6 +13,7 @@ import type { CallOptions } from '../process/address.ts'
 import { ProcessSystem } from '../process/process-system.ts'
 import { type Atom, atom, tuple } from '../term/index.ts'
 import { type Cookie, Cookies, findCookie, warnIfExposed } from './access.ts'
+import { Clusters } from './clusters.ts'
 import type { Connector } from './connector.ts'
 import { dial } from './dial.ts'
 import { type ConnectionHandler, Endpoint, randomIdentity } from './endpoint.ts'
@@ -115,6 +116,7 @@ export class NodeCore {
   readonly endpoint: Endpoint
   readonly tls: TlsTransport | undefined
   readonly peers: Peers
+  readonly clusters: Clusters
   readonly health: PeerHealth
   readonly exceptions: ExceptionLog
   readonly processes: ProcessSystem
@@ -149,8 +151,9 @@ export class NodeCore {
     const { handshakeBytes } = limits
     const registeredAt = options.listen === false ? undefined : options.name.host
     const dialOptions = { ...handshake, clock, setupTimeout, handshakeBytes, epmdPort, registeredAt, tls, network }
+    const refusal: Clusters['refusal'] = (peer, tag) => this.clusters.refusal(peer, tag)
     const transport: Transport = {
-      dial: (peer, port, signal, reached) => dial(dialOptions, peer, port, signal, reached),
+      dial: (peer, port, signal, reached) => dial({ ...dialOptions, refusal }, peer, port, signal, reached),
       isAccepting: (peer) => this.listener.isAccepting(peer),
       dismiss: (peer) => this.listener.abortHandshakesFrom(peer),
       link: (settings) => new Link(settings),
@@ -167,6 +170,8 @@ export class NodeCore {
       onDrained: () => this.drained.call(),
       handlerFor: (peer) => this.processes.signalsFrom(peer, onSpawn),
     })
+
+    this.clusters = new Clusters(options, this.peers)
 
     this.health = new PeerHealth(clock, (peer) => {
       const isConnected = !this.#closed && this.peers.linkTo(atom(peer)) !== undefined
@@ -342,6 +347,7 @@ export class NodeCore {
 
   #onDown(connector: Connector, link: Link, reason: LinkDownReason, error: Error | undefined): void {
     this.health.forget(connector.peer.name)
+    this.clusters.disconnected(connector.peer.name)
     this.processes.linkDown(connector.peer)
     this.drained.call()
     if (!this.#closed) for (const service of this.#services) service.down?.(connector.peer, link, reason, error)

@@ -160,7 +160,8 @@ export class NodeReports {
     const isAbsent = NODE_ABSENT_CODES.has(error.code)
     const isFirstLearnedFailure = onlyLearned && dropped === 0 && !known.includes(FIRST_LEARNED)
     const isDeferred = !isFirstLearnedFailure && isAbsent && dropped === 0 && this.#mayBeStale(connector, error, since)
-    const isExpected = leaving !== undefined || (known.includes(GONE) && isAbsent)
+    const isExpected =
+      (leaving !== undefined && error.code !== 'ERR_CONNECT_OTHER_CLUSTER') || (known.includes(GONE) && isAbsent)
     const level = isExpected || isDeferred || isFirstLearnedFailure || known.includes(error.code) ? 'debug' : 'warn'
     this.#logger[level]({ node: peer.name, code: error.code, retryIn, err: error }, error.reason)
 

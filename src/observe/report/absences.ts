@@ -81,15 +81,15 @@ export class AbsenceTracker {
         this.#departures.delete(name)
         this.#refusals.delete(name)
       },
-      greeted: (peer) => this.#recordStart(peer),
       down: ({ name }, { announced, hidden, autoNamed, ours, reason }) => {
-        if (reason === 'replaced') return
+        if (reason === 'replaced' || internalsOf(node).clusters.isForeign(name)) return
         this.#recordDeparture({ node: name, left: announced, reason, ours, hidden })
         if (announced || autoNamed === undefined || isCliNode(name)) this.#replacements.left(name)
         else this.#replacements.crashed(name, autoNamed, this.#now)
       },
     })
 
+    internalsOf(node).followCluster({ joined: (peer) => this.#recordStart(peer), left() {} })
     node.on('accept-failed', (_address, error) => this.#recordRefusal(error))
   }
 

@@ -133,11 +133,12 @@ export class JournalWriter {
         journal.add({ kind: 'node-up', severity: 'good', peer, text })
       },
       nodedown: (peer, { reason }) => {
-        const isGraceful = reason === 'replaced' || absences.hasLeft(peer)
+        const isGraceful = reason === 'replaced' || absences.hasLeft(peer) || internalsOf(node).clusters.isForeign(peer)
         const severity = isGraceful ? 'info' : 'error'
         journal.add({ kind: 'node-down', severity, peer, text: `${peer} is down`, reason })
       },
       'connect-failed': (peer, error) => {
+        if (internalsOf(node).clusters.isForeign(peer)) return
         // The node's departure is already in the journal, so failed reconnects add nothing unless it is running again.
         if (inferIsRunning(error.code) === true || !absences.isGone(peer)) this.#dialFailed(peer, error)
       },

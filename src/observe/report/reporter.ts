@@ -198,7 +198,7 @@ export class Reporter {
   #linkReports(): LinkReport[] {
     const { linkHighWater } = internalsOf(this.node).limits
     const links = new Map(this.node.links().map((link) => [link.node, link]))
-    const peers = this.node.peers()
+    const peers = this.node.peers().filter(({ node }) => !internalsOf(this.node).clusters.isForeign(node))
 
     // Connected peers come first, so that they survive if the list is truncated.
     peers.sort((a, b) => Number(b.state === 'connected') - Number(a.state === 'connected'))
@@ -373,7 +373,7 @@ function linkError({ error, lost }: PeerInfo, times: WallTime): LinkReport['erro
 function topologyReport(node: ObservedNode, topology: Topology, times: WallTime): TopologyReport {
   const { lastError, lastResult, name, schedule, state } = topology
   const up = new Set(node.nodes())
-  const found = topology.nodes()
+  const found = topology.nodes().filter((it) => !internalsOf(node).clusters.isForeign(it))
   const connected = found.filter((it) => up.has(it))
   const missing = found.filter((it) => !up.has(it))
   const errors = lastError === undefined ? (lastResult?.errors ?? []) : [lastError.cause ?? lastError]

@@ -105,7 +105,7 @@ export class Vitals {
       },
       down: ({ name }, { announced, hidden, autoNamed, ours, reason }) => {
         // Hidden BEAM nodes are usually short-lived tools, so their disconnects are expected.
-        const isGraceful = announced || reason === 'replaced' || (hidden && !ours)
+        const isGraceful = announced || reason === 'replaced' || (hidden && !ours) || internals.clusters.isForeign(name)
         this.#flapDetector.down(name, isGraceful, autoNamed, clock.now())
       },
     })

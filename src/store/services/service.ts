@@ -147,6 +147,7 @@ export class Service implements AsyncDisposable {
     this.#onConflict = onConflict
     this.#prefix = statePrefix(name)
     this.#localEndpoint = this.#openLocalEndpoint()
+    internalsOf(host).groups.provide('service', name, core.options.name)
     const run = (handle: LockHandle): Promise<void> => this.#runWithState(handle)
     this.#candidacy = new Candidacy(roles, core.clock, ['singleton', this.#role], run, onFailure)
   }

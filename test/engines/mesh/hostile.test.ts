@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { packMessage } from '../../../src/engines/mesh/pack-message.ts'
 import { type LogEntry, sizeOf, type Write } from '../../../src/engines/mesh/replication/log.ts'
 import type { ReplicaMessage } from '../../../src/engines/mesh/replication/messages.ts'
-import { encodeMeshMessage, MESH_NAME } from '../../../src/erlang/kernel/mesh/mesh.ts'
+import { encodeMeshMessage, MESH_NAME } from '../../../src/erlang/kernel/mesh/messages.ts'
 import { FEATURES } from '../../../src/erlang/link/flags.ts'
 import { atom, encode, Pid, type Term, tuple } from '../../../src/erlang/term/index.ts'
 import type { Entry } from '../../../src/store/engine/engine.ts'
@@ -45,7 +45,10 @@ class Liar implements AsyncDisposable {
   ): Promise<Liar> {
     const setup = JSON.stringify([members === undefined ? null : [...members].sort(), undefined])
     const liar = new Liar(await RawPeer.connect(node, { cookie }), setup)
-    liar.#send(MESH_NAME, encodeMeshMessage({ kind: 'hello', active: false, listening: false, features }))
+    liar.#send(
+      MESH_NAME,
+      encodeMeshMessage({ kind: 'hello', active: false, listening: false, features, affiliation: undefined }),
+    )
     return liar
   }
 

@@ -1,4 +1,5 @@
 import { integer, resolveOptions } from '../../../base/options.ts'
+import { redactUrl } from '../../../base/redact.ts'
 import type { EngineFactory } from '../../../store/engine/engine.ts'
 import { serverAddress } from '../address.ts'
 import { serverEngine } from '../server-engine.ts'
@@ -34,13 +35,16 @@ export function postgres(url: string | undefined, options: PostgresStoreOptions 
   const address = serverAddress(url, ['postgres', 'postgresql', 'ecto'])
   const { poolSize, schema } = resolveOptions(options, 'an object of options', RULES)
 
-  return serverEngine({
-    name: 'postgres',
-    address,
-    settings: [url, poolSize, schema],
-    // A step has at most one key, so a group never has to lock the whole store.
-    maxGroupSteps: MAX_KEY_LOCKS,
-    connect: (context) => PostgresConnection.open(url as string, poolSize, schema, context),
-    classify: classifyError,
-  })
+  return serverEngine(
+    {
+      name: 'postgres',
+      address,
+      settings: [url, poolSize, schema],
+      // A step has at most one key, so a group never has to lock the whole store.
+      maxGroupSteps: MAX_KEY_LOCKS,
+      connect: (context) => PostgresConnection.open(url as string, poolSize, schema, context),
+      classify: classifyError,
+    },
+    `${redactUrl(url as string)} ${schema ?? ''}`,
+  )
 }

@@ -1,4 +1,5 @@
 import { type Check, plainObject, resolveOptions, string } from '../../../base/options.ts'
+import { redactUrl } from '../../../base/redact.ts'
 import type { EngineFactory } from '../../../store/engine/engine.ts'
 import { serverAddress } from '../address.ts'
 import { serverEngine } from '../server-engine.ts'
@@ -34,12 +35,15 @@ export function redis(url: string | undefined, options: RedisStoreOptions = {}):
   checkUrl(url as string)
   const settings = { ...resolveOptions(options, 'an object of options', RULES), url: url as string }
 
-  return serverEngine({
-    name: 'redis',
-    address,
-    settings,
-    maxGroupSteps: MAX_GROUP_STEPS,
-    connect: (context) => RedisConnection.open(settings, context),
-    classify: classifyError,
-  })
+  return serverEngine(
+    {
+      name: 'redis',
+      address,
+      settings,
+      maxGroupSteps: MAX_GROUP_STEPS,
+      connect: (context) => RedisConnection.open(settings, context),
+      classify: classifyError,
+    },
+    `${redactUrl(settings.url)} ${settings.prefix}`,
+  )
 }

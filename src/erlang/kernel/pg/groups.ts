@@ -21,11 +21,14 @@ export class NodeMemberships {
   readonly parts = new Map<unknown, NodeMembers>()
   /** Whether any membership was rejected because of the limit. */
   full = false
+  /** Whether the node's members of a group are visible here. After a change, call {@link Groups.refilter}. */
+  readonly shows: (group: Term) => boolean
   readonly #limit: number
   #weight = 0
 
   /** @param limit caps the number of members plus the weight of their group names; see {@link weigh} */
-  constructor(limit: number = Number.POSITIVE_INFINITY) {
+  constructor(limit: number = Number.POSITIVE_INFINITY, shows: (group: Term) => boolean = () => true) {
+    this.shows = shows
     this.#limit = limit
   }
 
@@ -48,9 +51,16 @@ export class NodeMemberships {
 class NodeMembers {
   readonly group: Group
   bag = new PidMultiset()
+  /** Members that are not shown are still tracked, but appear in no member list and no event. */
+  isShown: boolean
 
-  constructor(group: Group) {
+  constructor(group: Group, isShown: boolean) {
     this.group = group
+    this.isShown = isShown
+  }
+
+  ifShown(pids: readonly Pid[]): readonly Pid[] {
+    return this.isShown ? pids : NONE
   }
 }
 
@@ -70,7 +80,7 @@ class Group {
 
   /** Cached until a member joins or leaves, because senders read it for every message. */
   get members(): readonly Pid[] {
-    this.#members ??= Object.freeze(this.parts.flatMap(({ bag }) => [...bag]))
+    this.#members ??= Object.freeze(this.parts.flatMap((part) => part.ifShown([...part.bag])))
     return this.#members
   }
 
@@ -107,7 +117,7 @@ export class Groups {
   }
 
   get all(): Iterable<{ readonly name: Term; readonly members: readonly Pid[] }> {
-    return this.#groups.values()
+    return [...this.#groups.values()].filter(({ parts }) => parts.some(({ isShown }) => isShown))
   }
 
   /** The memberships of this node's own processes, with the keys of their groups. */
@@ -120,7 +130,7 @@ export class Groups {
     return this.#groups.get(key)
   }
 
-  /** Adds members for one node. Returns the pids that fit within that node's limit. */
+  /** Adds members for one node. Returns the visible pids that fit within that node's limit. */
   add(holder: NodeMemberships, key: unknown, { name, pids }: GroupMembership): readonly Pid[] {
     const added = holder.room(key, pids)
     if (added.length === 0) return added
@@ -128,10 +138,10 @@ export class Groups {
     for (const pid of added) part.bag.add(pid)
     holder.count(added.length)
     part.group.changed()
-    return added
+    return part.ifShown(added)
   }
 
-  /** Removes one membership per pid for one node. Returns the pids that were members. */
+  /** Removes one membership per pid for one node. Returns the visible pids that were members. */
   take(holder: NodeMemberships, key: unknown, pids: readonly Pid[]): readonly Pid[] {
     const part = holder.parts.get(key)
     if (part === undefined) return NONE
@@ -139,14 +149,14 @@ export class Groups {
     holder.count(-taken.length)
     if (part.bag.size === 0) this.#removePart(holder, part)
     part.group.changed()
-    return taken
+    return part.ifShown(taken)
   }
 
   /** Replaces all memberships of one node. Returns the changes. */
   replace(holder: NodeMemberships, wanted: ReadonlyMap<unknown, GroupMembership>): PgEvent[] {
     const events: PgEvent[] = []
     for (const [key, part] of [...holder.parts]) {
-      if (!wanted.has(key)) events.push(this.#empty(holder, part))
+      if (!wanted.has(key)) this.#empty(holder, part, events)
     }
     for (const [key, membership] of wanted) {
       const part = holder.parts.get(key)
@@ -158,7 +168,19 @@ export class Groups {
 
   /** Removes all memberships of one node. Returns the changes. */
   clear(holder: NodeMemberships): PgEvent[] {
-    return Array.from(holder.parts.values(), (part) => this.#empty(holder, part))
+    return this.replace(holder, new Map())
+  }
+
+  /** Applies {@link NodeMemberships.shows} again. Returns the changes. */
+  refilter(holder: NodeMemberships): PgEvent[] {
+    const events: PgEvent[] = []
+    for (const part of holder.parts.values()) {
+      if (holder.shows(part.group.name) === part.isShown) continue
+      part.isShown = !part.isShown
+      part.group.changed()
+      addEvent(events, part.isShown ? 'join' : 'leave', part.group.name, [...part.bag])
+    }
+    return events
   }
 
   #replaceMembers(holder: NodeMemberships, part: NodeMembers, pids: readonly Pid[], events: PgEvent[]): void {
@@ -175,22 +197,22 @@ export class Groups {
 
     holder.count(part.bag.size)
     if (part.bag.size === 0) this.#removePart(holder, part)
-    addEvent(events, 'leave', group.name, [...old])
-    addEvent(events, 'join', group.name, joined)
+    addEvent(events, 'leave', group.name, part.ifShown([...old]))
+    addEvent(events, 'join', group.name, part.ifShown(joined))
     group.changed()
   }
 
-  #empty(holder: NodeMemberships, part: NodeMembers): PgEvent {
+  #empty(holder: NodeMemberships, part: NodeMembers, events: PgEvent[]): void {
     const pids = [...part.bag]
     holder.count(-pids.length)
     this.#removePart(holder, part)
     part.group.changed()
-    return { type: 'leave', group: part.group.name, pids }
+    addEvent(events, 'leave', part.group.name, part.ifShown(pids))
   }
 
   #addPart(holder: NodeMemberships, key: unknown, name: Term): NodeMembers {
     const group = getOrAdd(this.#groups, key, () => new Group(key, name))
-    const part = new NodeMembers(group)
+    const part = new NodeMembers(group, holder.shows(name))
     group.parts.push(part)
     if (holder === this.local) group.local = part
     holder.parts.set(key, part)

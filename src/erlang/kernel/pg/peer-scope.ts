@@ -32,6 +32,8 @@ export interface ScopeState {
   readonly logger: Logger
   /** See `Limits.pgMembers`. */
   readonly pgMembers: number
+  /** See {@link NodeMemberships.shows}. */
+  readonly shows?: (group: Term) => boolean
   /** Called after a membership change has been applied completely. */
   changed(events: readonly PgEvent[]): void
   /** Called when {@link PeerScope.scope} changes. */
@@ -99,7 +101,7 @@ export class PeerScope {
   constructor(channel: ScopeChannel, state: ScopeState) {
     this.#channel = channel
     this.#state = state
-    this.#memberships = new NodeMemberships(state.pgMembers)
+    this.#memberships = new NodeMemberships(state.pgMembers, state.shows)
   }
 
   get name(): Atom {
@@ -122,6 +124,10 @@ export class PeerScope {
 
   start(): void {
     this.#probeName()
+  }
+
+  refilter(): void {
+    this.#state.changed(this.#state.groups.refilter(this.#memberships))
   }
 
   /** Probes immediately, skipping the backoff. Called when another peer reports that the scope now exists. */

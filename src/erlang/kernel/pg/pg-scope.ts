@@ -28,6 +28,7 @@ import {
   tuple,
 } from '../../term/index.ts'
 import { entries, isMapLike } from '../../term/term.ts'
+import type { ClusterGroups } from '../mesh/cluster-groups.ts'
 import type { PgEvent } from './groups.ts'
 import { type NodeFinder, ScopeServer } from './scope-server.ts'
 
@@ -381,13 +382,18 @@ interface OpenScope {
 /** The open scopes of a node, by name. */
 export class PgScopeRegistry implements NodeService {
   readonly #core: NodeCore
+  readonly #filter: ClusterGroups
   readonly #finder: NodeFinder | undefined
   readonly #open = new Map<Atom, OpenScope>()
 
   /** @param finder only for hidden nodes: BEAM nodes announce themselves to visible ones */
-  constructor(core: NodeCore, finder: NodeFinder | undefined) {
+  constructor(core: NodeCore, filter: ClusterGroups, finder: NodeFinder | undefined) {
     this.#core = core
+    this.#filter = filter
     this.#finder = finder
+    filter.changed.add((peer) => {
+      for (const { server } of this.#open.values()) server.refilter(atom(peer))
+    })
   }
 
   /**
@@ -398,7 +404,7 @@ export class PgScopeRegistry implements NodeService {
     const name = checkName(isAtom(given) ? given.name : given)
     const known = this.#open.get(name)
     if (known !== undefined) return known.scope
-    const server = new ScopeServer(name, this.#core, this.#finder)
+    const server = new ScopeServer(name, this.#core, this.#filter, this.#finder)
     const scope = new PgScope(name.name, server, () => this.#open.delete(name))
     this.#open.set(name, { scope, server })
     return scope

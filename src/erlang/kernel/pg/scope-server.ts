@@ -11,6 +11,7 @@ import { ExitListener } from '../../process/watchers.ts'
 import { termKey } from '../../term/equal.ts'
 import { type Atom, atom, isTuple, Pid, Reference, type Term, tuple } from '../../term/index.ts'
 import { isList } from '../../term/term.ts'
+import type { ClusterGroups } from '../mesh/cluster-groups.ts'
 import { type GroupMembership, Groups, type PgEvent, pidKey } from './groups.ts'
 import { type LeftGroup, PeerScope, readMessage, type ScopeChannel } from './peer-scope.ts'
 
@@ -34,6 +35,7 @@ export class ScopeServer {
   readonly groups = new Groups()
   readonly #name: Atom
   readonly #core: NodeCore
+  readonly #filter: Pick<ClusterGroups, 'shows'>
   readonly #process: ServiceProcess
   readonly #members = new Map<number | string, Member>()
   readonly #peers = new Map<Atom, PeerScope>()
@@ -48,7 +50,8 @@ export class ScopeServer {
   #closed = false
 
   /** @param finder only for hidden nodes @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED` */
-  constructor(name: Atom, core: NodeCore, finder?: NodeFinder) {
+  constructor(name: Atom, core: NodeCore, filter: Pick<ClusterGroups, 'shows'>, finder?: NodeFinder) {
+    this.#filter = filter
     this.#name = name
     this.#core = core
     this.#process = core.processes.serve(name.name, TERMS, (message, peer) => this.#receive(message, peer))
@@ -101,11 +104,17 @@ export class ScopeServer {
       clock,
       logger,
       pgMembers: limits.pgMembers,
+      shows: (group) => this.#filter.shows(link.peer.name, this.#name.name, group),
       changed: (events) => this.events.changed(events),
       scopeChanged: () => void this.#monitors?.choose(() => this.groups.localMemberships()),
     })
     this.#peers.set(link.peer, peer)
     peer.start()
+  }
+
+  /** Shows or hides a peer's members after its relation to this node's cluster has changed. */
+  refilter(peer: Atom): void {
+    this.#peers.get(peer)?.refilter()
   }
 
   down(name: Atom): void {

@@ -1,7 +1,8 @@
 import { beforeEach, describe, expect, it } from 'vitest'
 import { TsunagiError } from '../../../../src/base/errors.ts'
+import { Announcer, BATCH_DELAY_MS } from '../../../../src/erlang/kernel/mesh/announcer.ts'
 import type { LearnedNames } from '../../../../src/erlang/kernel/mesh/learned-names.ts'
-import { Announcer, BATCH_DELAY_MS, decodeMeshMessage } from '../../../../src/erlang/kernel/mesh/mesh.ts'
+import { decodeMeshMessage } from '../../../../src/erlang/kernel/mesh/messages.ts'
 import type { Link } from '../../../../src/erlang/link/link.ts'
 import { atom, Pid, type Term } from '../../../../src/erlang/term/index.ts'
 import { FakeClock } from '../../../../src/testing/fake-clock.ts'
@@ -22,7 +23,7 @@ beforeEach(() => {
   told = []
   full = false
   const learned = { has: (reporter: string, name: string) => reported.has(`${reporter} ${name}`) }
-  announcer = new Announcer(clock, new Pid('us@host', 1, 0, 1), learned as unknown as LearnedNames)
+  announcer = new Announcer(clock, new Pid('us@host', 1, 0, 1), learned as unknown as LearnedNames, () => true)
 })
 
 function link(name: string): Link {

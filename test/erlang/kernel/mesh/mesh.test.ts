@@ -4,7 +4,7 @@ import {
   MESH_NAME,
   type MeshMessage,
   type NodesMessage,
-} from '../../../../src/erlang/kernel/mesh/mesh.ts'
+} from '../../../../src/erlang/kernel/mesh/messages.ts'
 import { atom, Pid, type Term, tuple } from '../../../../src/erlang/term/index.ts'
 import type { LocalNode } from '../../../../src/node/local-node.ts'
 import { Cluster, event } from '../../../support/cluster.ts'
@@ -247,7 +247,10 @@ describe('the mesh', () => {
     const control = tuple(6, from, atom(''), atom(MESH_NAME))
     raw.send(control, encodeMeshMessage({ kind: 'nodes', active: [], passive: [GHOST], gone: [] }))
     const failed = event(a, 'connect-failed', GHOST)
-    raw.send(control, encodeMeshMessage({ kind: 'hello', active: true, listening: true, features: [] }))
+    raw.send(
+      control,
+      encodeMeshMessage({ kind: 'hello', active: true, listening: true, features: [], affiliation: undefined }),
+    )
     raw.send(control, encodeMeshMessage({ kind: 'nodes', active: [], passive: ['other@127.0.0.1'], gone: [] }))
     await event(a, 'connect-failed', 'other@127.0.0.1')
     expect(a.nodes('known').sort()).toEqual(['other@127.0.0.1', raw.name].sort())
@@ -285,7 +288,7 @@ describe('the mesh', () => {
     const say = (message: MeshMessage) => {
       raw.send(tuple(6, new Pid(raw.name, 1, 0, 77), atom(''), atom(MESH_NAME)), encodeMeshMessage(message))
     }
-    say({ kind: 'hello', active: true, listening: true, features: [] })
+    say({ kind: 'hello', active: true, listening: true, features: [], affiliation: undefined })
     const ghosts = Array.from({ length: 12_000 }, (_, i) => `ghost${i}@127.0.0.1`)
     const failed = event(a, 'connect-failed', ghosts[0])
     say({ kind: 'nodes', active: [], passive: ghosts, gone: [] })

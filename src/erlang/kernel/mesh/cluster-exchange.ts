@@ -1,0 +1,90 @@
+import { setMaxListeners } from 'node:events'
+import type { Timer } from '../../../base/clock.ts'
+import type { Link } from '../../link/link.ts'
+import type { Connector } from '../../peers/connector.ts'
+import type { NodeCore } from '../../peers/node-core.ts'
+import type { Pid } from '../../term/index.ts'
+import type { ClusterGroups } from './cluster-groups.ts'
+import { type HelloMessage, type MeshMessage, RESEND_DELAY_MS, sendMeshMessage } from './messages.ts'
+
+/** Keeps each message far below a peer's size limit. */
+const FACTS_PER_MESSAGE = 50
+
+/** Asks the EPMD on a node's host for the node's cluster tag. */
+type TagLookup = (name: string, signal: AbortSignal) => Promise<string | undefined>
+
+/** Tells Tsunagi peers which cluster this node is in and what it provides, and finds out the cluster of legacy peers. */
+export class ClusterExchange {
+  readonly #core: NodeCore
+  readonly #groups: ClusterGroups
+  readonly #sender: Pid
+  readonly #lookUp: TagLookup
+  /** The links whose peers have sent an affiliation, and so understand these messages. */
+  readonly #greeted = new WeakSet<Link>()
+  /** The links that have missed an affiliation or a fact, because they were full or the peer had not greeted yet. */
+  readonly #behind = new WeakSet<Link>()
+  readonly #closing = new AbortController()
+  #timer: Timer | undefined
+
+  constructor(core: NodeCore, groups: ClusterGroups, sender: Pid, lookUp: TagLookup) {
+    this.#core = core
+    this.#groups = groups
+    this.#sender = sender
+    this.#lookUp = lookUp
+    setMaxListeners(0, this.#closing.signal)
+    groups.onDeclared = (facts) => this.#broadcast({ kind: 'facts', facts })
+  }
+
+  announceAffiliation(): void {
+    this.#broadcast(this.#affiliation)
+  }
+
+  handleHello({ listedCluster }: Connector, link: Link, { affiliation, listening }: HelloMessage): void {
+    const { clusters } = this.#core
+    const { name } = link.peer
+    if (affiliation !== undefined) {
+      this.#greeted.add(link)
+      this.#catchUp(link)
+      return clusters.links.update(name, affiliation)
+    }
+
+    clusters.updateLegacy(name, listedCluster)
+    if (listedCluster !== undefined || !listening) return
+    // If the lookup fails, the peer counts as a node without a name.
+    this.#lookUp(name, this.#closing.signal).then(
+      (tag) => link.down || clusters.updateLegacy(name, tag),
+      () => {},
+    )
+  }
+
+  close(): void {
+    this.#closing.abort()
+    this.#timer?.cancel()
+  }
+
+  get #affiliation(): MeshMessage {
+    return { kind: 'cluster', affiliation: this.#core.clusters.links.affiliation }
+  }
+
+  #broadcast(message: MeshMessage): void {
+    for (const link of this.#core.peers.links) {
+      if (this.#greeted.has(link)) this.#send(link, message)
+      else this.#behind.add(link)
+    }
+  }
+
+  #catchUp(link: Link): void {
+    if (this.#behind.delete(link)) this.#send(link, this.#affiliation)
+    const { facts } = this.#groups
+    while (facts.length > 0) this.#send(link, { kind: 'facts', facts: facts.splice(0, FACTS_PER_MESSAGE) })
+  }
+
+  #send(link: Link, message: MeshMessage): void {
+    if (sendMeshMessage(link, this.#sender, message)) return
+    this.#behind.add(link)
+    this.#timer ??= this.#core.options.clock.after(RESEND_DELAY_MS, () => {
+      this.#timer = undefined
+      for (const it of this.#core.peers.links) if (this.#greeted.has(it) && this.#behind.has(it)) this.#catchUp(it)
+    })
+  }
+}

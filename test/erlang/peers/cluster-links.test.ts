@@ -1,0 +1,137 @@
+import { describe, expect, it } from 'vitest'
+import { ClusterLinks, MAX_LINKED_CLUSTERS } from '../../../src/erlang/peers/cluster-links.ts'
+import { Random } from '../../support/random.ts'
+import { seed } from '../../support/seed.ts'
+
+const RUNS = Number(process.env.TSUNAGI_FUZZ_RUNS ?? 1000)
+
+/** A node with a store that is a set of the cluster names whose data it holds. */
+class SimulatedNode {
+  readonly name: string
+  readonly tag: string | undefined
+  readonly links: ClusterLinks
+  readonly chosen = new Set<string>()
+  readonly data = new Set<string>()
+  /** The messages in transit to each peer, which arrive in order. */
+  readonly outboxes = new Map<SimulatedNode, (() => void)[]>()
+
+  constructor(name: string, tag: string | undefined) {
+    this.name = name
+    this.tag = tag
+    if (tag !== undefined) this.data.add(tag)
+    this.links = new ClusterLinks(tag, {
+      isChosen: (peer) => this.chosen.has(peer),
+      isVouchedFor: () => false,
+      announce: () => {
+        for (const peer of this.outboxes.keys()) this.#announce(peer)
+      },
+      linked() {},
+      relationChanged: () => this.replicate(),
+    })
+  }
+
+  shares(peer: SimulatedNode): boolean {
+    return this.links.peer(peer.name)?.relation === 'shared'
+  }
+
+  connect(peer: SimulatedNode): void {
+    if (this.outboxes.has(peer) || peer === this) return
+    this.outboxes.set(peer, [])
+    this.#announce(peer)
+    peer.connect(this)
+  }
+
+  disconnect(peer: SimulatedNode): void {
+    if (!this.outboxes.delete(peer)) return
+    this.links.disconnected(peer.name)
+    peer.disconnect(this)
+  }
+
+  replicate(): void {
+    const data = [...this.data]
+    for (const [peer, outbox] of this.outboxes) if (this.shares(peer)) outbox.push(() => peer.#receive(this, data))
+  }
+
+  #receive(from: SimulatedNode, data: string[]): void {
+    if (!this.shares(from) || data.every((it) => this.data.has(it))) return
+    for (const it of data) this.data.add(it)
+    this.replicate()
+  }
+
+  #announce(peer: SimulatedNode): void {
+    const { affiliation } = this.links
+    this.outboxes.get(peer)?.push(() => peer.links.update(this.name, affiliation))
+  }
+}
+
+/** Connects, disconnects and links nodes in a random order, and returns them fully connected, with the expected groups. */
+function simulate(random: Random) {
+  const tags = ['shop', 'billing', 'blog', 'mail', undefined, undefined]
+  const nodes = Array.from({ length: 3 + random.below(5) }, (_, i) => new SimulatedNode(`n${i}`, random.pick(tags)))
+  const groups = new Map(tags.map((tag) => [tag, tag]))
+  const deliver = (): boolean => {
+    const busy = nodes.flatMap(({ outboxes }) => [...outboxes.values()].filter(({ length }) => length > 0))
+    if (busy.length > 0) random.pick(busy).shift()?.()
+    return busy.length > 0
+  }
+
+  for (let step = 0; step < 80; step++) {
+    const [a, b] = [random.pick(nodes), random.pick(nodes)]
+    const roll = random.below(100)
+    if (roll < 25) a.connect(b)
+    else if (roll < 35) a.disconnect(b)
+    else if (roll >= 37) deliver()
+    else {
+      a.chosen.add(b.name)
+      a.links.reconsider(b.name)
+      const [from, to] = [groups.get(a.tag), groups.get(b.tag)]
+      for (const [tag, group] of groups) if (from && to && group === from) groups.set(tag, to)
+    }
+  }
+
+  for (const a of nodes) for (const b of nodes) a.connect(b)
+  while (deliver());
+  return { nodes, groupOf: (node: SimulatedNode) => groups.get(node.links.affiliation.tags[0]) }
+}
+
+describe('links between clusters', () => {
+  it('make exactly the chosen clusters share, and leak no data to others, in any order of events', () => {
+    for (let run = 0; run < RUNS; run++) {
+      const { nodes, groupOf } = simulate(new Random(seed + run))
+      const actual = nodes.map((node) => ({
+        peers: nodes.filter((it) => it === node || node.shares(it)).map(({ name }) => name),
+        data: node.data,
+      }))
+      const expected = nodes.map((node) => {
+        const group = nodes.filter((it) => groupOf(it) === groupOf(node))
+        return { peers: group.map(({ name }) => name), data: new Set(group.flatMap(({ tag }) => tag ?? [])) }
+      })
+      expect(actual, `seed ${seed + run}`).toEqual(expected)
+    }
+  })
+
+  const named = (...tags: string[]) => ({ isNamed: true, tags, bridges: [] })
+
+  it('join two test workers only through a node of the whole test run', () => {
+    const { links } = new SimulatedNode('a', 'shop/test/x/1')
+    links.update('development', named('shop'))
+    links.update('worker', named('shop/test/x/2'))
+    expect(links.peer('worker')?.relation).toBe('foreign')
+
+    links.update('run', named('shop/test/x/'))
+    const relations = ['run', 'worker', 'development'].map((name) => links.peer(name)?.relation)
+    expect(relations).toEqual(['shared', 'shared', 'foreign'])
+  })
+
+  it('are not revived by a node without a name that remembers them', () => {
+    const { links } = new SimulatedNode('a', 'shop')
+    links.update('top', { ...named('shop', 'billing'), isNamed: false })
+    expect(links.affiliation.tags).toEqual(['shop'])
+  })
+
+  it('are bounded in number', () => {
+    const { links } = new SimulatedNode('a', 'shop')
+    links.update('b', named('shop', ...Array.from({ length: MAX_LINKED_CLUSTERS }, (_, i) => `c${i}`)))
+    expect(links.affiliation.tags).toHaveLength(MAX_LINKED_CLUSTERS)
+  })
+})
