@@ -209,6 +209,27 @@ describeOtp('partitions of a cluster do not overlap', (release) => {
       },
     )
 
+    test.each(['it disconnects', 'it is disconnected', 'it has a wrong cookie'])(
+      'BEAM nodes stay connected if it loses one of them because %s',
+      LONG_TIMEOUT,
+      async (cause) => {
+        const [a, c] = (await start('bb')) as [OtpNode, OtpNode]
+        const connection = () => a.eval(`lists:keyfind('${c.name}', 1, nodes(visible, #{connection_id => true}))`)
+        const before = await connection()
+
+        const hasWrongCookie = cause === 'it has a wrong cookie'
+        const f = await scene.node({ visible: true, cookies: hasWrongCookie ? { [c.name]: 'wrong' } : {} })
+        await connectOnce(f, a)
+        if (!hasWrongCookie) {
+          await meshed(a, c, f)
+          await (cause === 'it disconnects' ? cut(f, c) : cut(c, f))
+        }
+        await until(() => expect(f.nodes()).toEqual([]))
+        await meshed(a, c)
+        expect(await connection()).toBe(before)
+      },
+    )
+
     test('it uses the same protocol version as BEAM nodes', LONG_TIMEOUT, async () => {
       const [a, f] = (await start('bo')) as [OtpNode, LocalNode]
       const ask = (node: string): Promise<string> =>

@@ -143,10 +143,9 @@ export class NameServer implements NodeService {
 
     this.state = new GlobalState(core, server)
     const methods = new ResolveMethods(core, rpc)
-    this.join = new PartitionJoin(this.state, new NameExchange(this.state, methods, rpc), (node, isRefused) => {
-      if (isRefused) this.partitions.leaveBecauseOf(node)
-      else this.partitions.nodeDown(node)
-    })
+    this.join = new PartitionJoin(this.state, new NameExchange(this.state, methods, rpc), (node, isRefused) =>
+      this.partitions.unreachable(node, isRefused),
+    )
     this.partitions = new PartitionGuard(this.state, this.join)
     this.registrar = new Registrar(
       this.state,
@@ -170,8 +169,8 @@ export class NameServer implements NodeService {
     if (!hidden && !this.state.closed && this.state.connectAll) this.join.nodeUp(peer)
   }
 
-  down(peer: Atom, { hidden }: Link): void {
-    if (!hidden && !this.state.closed) this.partitions.nodeDown(peer)
+  down(peer: Atom, { hasPeerFeatures, hidden }: Link): void {
+    if (!hidden && !this.state.closed) this.partitions.nodeDown(peer, hasPeerFeatures)
   }
 
   /** Unregisters the names of local processes, so that processes on other nodes can take them over. */

@@ -17,6 +17,11 @@ const CREATION_OFFSET = 1n << 59n
  * Prevents overlapping partitions ("Prevent Overlapping Partitions Algorithm" in lib/kernel/src/global.erl): a node
  * that loses a connection notifies all other nodes, and they disconnect from the lost node as well. The remaining nodes
  * are fully connected.
+ *
+ * Unlike OTP, this node never sends a report that could separate BEAM nodes from each other. The cause of a loss is
+ * often local: a blocked event loop, a short tick time, a limit, a firewall, a cookie, or a call to `disconnect`. The
+ * report is not needed either. A BEAM node that is still running reports the same loss from its side, which removes
+ * this node from the cluster instead, and a node that has stopped is lost by everyone.
  */
 export class PartitionGuard {
   readonly #state: GlobalState
@@ -24,6 +29,10 @@ export class PartitionGuard {
   readonly #lost: LostConnections
   readonly #creation: bigint
   #operations = 0
+  /** Once set, the cluster may contain BEAM nodes that this node no longer knows. */
+  #hasLostBeamNode = false
+  /** The member that last made this node leave. Reconnecting repeats the failure, which is logged as an error once. */
+  #leftBecauseOf: Atom | undefined
 
   constructor(state: GlobalState, join: PartitionJoin) {
     this.#state = state
@@ -34,10 +43,11 @@ export class PartitionGuard {
     this.#creation = ((extension >> 36n) << 32n) + BigInt(state.core.creation) + CREATION_OFFSET
   }
 
-  /** Handles a lost connection. */
-  nodeDown(node: Atom): void {
+  /** Handles a lost connection. `mayReport` is false for a BEAM node. */
+  nodeDown(node: Atom, mayReport: boolean): void {
+    this.#hasLostBeamNode ||= !mayReport
     this.#state.syncers.settled(node)
-    this.#remove(node, 'disconnected')
+    this.#remove(node, mayReport ? 'disconnected' : 'ignore_node')
   }
 
   /** Handles a report that another node has lost a connection. */
@@ -95,13 +105,20 @@ export class PartitionGuard {
   }
 
   /**
-   * Leaves the cluster because this node may not connect to one of its members. Reporting that member as lost would
-   * make every node disconnect from it, merely because of our local configuration.
+   * Handles a member that this node cannot or may not connect to. The member may be a BEAM node, so it is reported only
+   * if all other members are Tsunagi nodes. Otherwise, and after a local refusal, this node leaves the cluster.
    */
-  leaveBecauseOf(node: Atom): void {
+  unreachable(node: Atom, isRefused: boolean): void {
     const { core, known, self } = this.#state
-    const why = `may not connect to ${node.name}, which is in the same cluster; leaving the cluster`
-    this.#state.log('error', `global: ${self.name} ${why}`, { node: node.name })
+    const others = [...known.nodes, ...known.pending.keys()].filter((other) => other !== node)
+    const hasOnlyTsunagi = !this.#hasLostBeamNode && others.every((other) => core.peers.linkTo(other)?.hasPeerFeatures)
+    if (!isRefused && hasOnlyTsunagi) return this.nodeDown(node, true)
+
+    const why = `${isRefused ? 'may not' : 'cannot'} connect to ${node.name}, which is in the same cluster`
+    const text = `global: ${self.name} ${why}; leaving the cluster. Let it reach every visible node, or make it hidden`
+    this.#state.log(this.#leftBecauseOf === node ? 'info' : 'error', text, { node: node.name })
+    this.#leftBecauseOf = node
+    this.#state.syncers.settled(node)
     this.#remove(node, 'ignore_node')
     this.disconnectAll(known.nodes.filter((other) => core.peers.linkTo(other) !== undefined))
   }

@@ -175,3 +175,23 @@ test('with connectAll off, losses are neither reported nor acted on', async () =
   expect(c.told).toEqual([])
   expect(ours.isConnected(c)).toBe(true)
 })
+
+test('a lost connection to a BEAM node is left for that node to report', async () => {
+  const [ours, lost, other] = (await joined('beam1@h', 'beam2@h')) as [GlobalNode, ScriptedPeer, ScriptedPeer]
+  ours.disconnect(lost)
+  await settle()
+  expect(other.told).toEqual([])
+  expect(ours.held).toMatchObject({ known: [other.name] })
+})
+
+test.each([
+  ['beam@h', ['x@h']],
+  ['tsunagi@h', ['x@h', 'y@h']],
+])('a node that joins %s and cannot reach %j leaves, because they may be BEAM nodes', async (name, members) => {
+  const [ours, peer] = (await joined(name)) as [GlobalNode, ScriptedPeer]
+  await peer.newNodes(members.map((member) => [ours.peer(member).name, 8]))
+  await settle()
+  expect(peer.told).toEqual([])
+  expect(ours.isConnected(peer)).toBe(false)
+  expect(ours.node.log.messages('error').join()).toContain('cannot connect to x@h')
+})

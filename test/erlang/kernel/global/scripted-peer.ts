@@ -70,7 +70,7 @@ export class GlobalNode {
     this.global = new Global(this.service)
   }
 
-  /** Creates a peer that can be connected. */
+  /** Creates a peer that can be connected. It is a Tsunagi node unless its name starts with `beam`. */
   peer(name: string): ScriptedPeer {
     const peer = new ScriptedPeer(this, this.network.node(name))
     this.#peers.set(peer.node.name, peer)
@@ -81,7 +81,12 @@ export class GlobalNode {
   /** Brings up the link to a peer. */
   connect(peer: ScriptedPeer, { hidden = false } = {}): void {
     this.network.heal(this.node, peer.node)
-    const link: FakeLink = { peer: peer.node.name, hidden, close: () => this.disconnect(peer) }
+    const link: FakeLink = {
+      peer: peer.node.name,
+      hidden,
+      hasPeerFeatures: !peer.name.name.startsWith('beam'),
+      close: () => this.disconnect(peer),
+    }
     this.#links.set(peer.node.name, link)
     this.service.up(link as never)
   }
@@ -125,6 +130,7 @@ export class GlobalNode {
 interface FakeLink {
   readonly peer: Atom
   readonly hidden: boolean
+  readonly hasPeerFeatures: boolean
   close(): void
 }
 

@@ -63,7 +63,12 @@ export class SimulatedNode {
   }
 
   up(peer: Atom): void {
-    const link = { peer, hidden: false, close: () => this.#cluster.links.flap(this.name.name, peer.name) }
+    const link = {
+      peer,
+      hidden: false,
+      hasPeerFeatures: true,
+      close: () => this.#cluster.links.flap(this.name.name, peer.name),
+    }
     this.#links.set(peer, link as unknown as Link)
     for (const { up } of this.#take(peer)) up()
     this.service.up(link as never)
