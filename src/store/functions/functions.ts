@@ -74,6 +74,8 @@ export class Functions {
   #awaitsDirectory = false
   /** Promises that resolve on the next change to each key. */
   readonly #changes = new Map<string, Deferred<void>>()
+  /** The functions that this process has defined, or has compared with the code that it passes to `call`. */
+  readonly #verified = new Set<string>()
 
   /** Use `store.functions`. */
   constructor(options: FunctionOptions | undefined, context: FunctionContext) {
@@ -111,6 +113,8 @@ export class Functions {
    * first. If two nodes do this at the same time, both run the same function. `timeout` applies to the definition, and
    * then to the run.
    *
+   * A definition outlives a deploy, and only {@link define} replaces it. A warning is logged once if it seems outdated.
+   *
    * @throws the same errors as {@link define} and {@link run}
    */
   async call<A extends unknown[], R>(
@@ -127,8 +131,26 @@ export class Functions {
         throw new OptionError('make', make, 'a function that returns the function to define')
       await this.#add(await this.#definition(name, (await make()) as Distributable | string), options)
       await this.#library.settled(name)
-    }
+    } else if (this.#from !== undefined && !this.#verified.has(name)) await this.#warnIfOutdated(name, make)
     return (await this.#library.run(name, args, options)) as Awaited<R>
+  }
+
+  /**
+   * Warns if `call` is about to run other code than its caller has. A factory may be costly or have side effects, so its
+   * text is read instead of calling it. If the text does not contain the function, the only sign of a deploy is an
+   * unversioned definition that an earlier process made under this node's name.
+   */
+  async #warnIfOutdated(name: string, make: () => unknown): Promise<void> {
+    this.#verified.add(name)
+    const hash = (await this.#library.checker()).hashReturnedBy(make)
+    const stored = this.#library.definition(name)
+    if (stored === undefined || stored.hash === hash) return
+    if (hash === undefined && (stored.submitter !== this.#context.self || stored.version !== undefined)) return
+
+    const what = `store.call runs ${describeFunction(name)} as ${stored.submitter} defined it earlier`
+    const differs = `which ${hash === undefined ? 'may differ' : 'differs'} from the code in this process`
+    const fix = `To replace it, call store.define(${JSON.stringify(name)}, { source, version }) at startup`
+    this.#context.logger.warn({ function: name, node: stored.submitter }, `${what}, ${differs}. ${fix}`)
   }
 
   /**
@@ -204,8 +226,8 @@ export class Functions {
    * @throws FunctionError `ERR_FUNCTION_REFUSED`
    */
   admitRemoval(name: string, peer: string): void {
-    if (this.#from === undefined) throw refused(name, DISABLED_REASON)
-    if (!this.trusts(peer)) throw refused(name, `${peer} is not in \`functions.from\` of this node`)
+    const refusal = this.#refusal({ name, submitter: peer }, peer)
+    if (refusal !== undefined) throw refusal
   }
 
   /** Whether this node accepts functions from `peer`, which must be listed in `functions.from` or be this node. */
@@ -224,7 +246,7 @@ export class Functions {
 
   /** Uninstalls a function after an ordered removal. `peer` is as for {@link Functions.install}. */
   uninstall(name: string, peer: string): void {
-    if (this.trusts(peer)) this.#library.uninstall(name)
+    if (this.trusts(peer) && this.#library.uninstall(name)) this.#verified.delete(name)
   }
 
   /** Terminates all worker threads. Idempotent. */
@@ -310,6 +332,7 @@ export class Functions {
     }
 
     const checked = (await this.#library.checker()).check(source as Distributable | string, name)
+    this.#verified.add(name)
     return { name, hash: checked.hash, source: checked.source, version, submitter: this.#context.self }
   }
 
@@ -364,18 +387,25 @@ export class Functions {
     await withTimeout(limits, 'the definition from another node did not arrive', promise)
   }
 
-  #refusal({ name, submitter }: FunctionDefinition, peer: string): FunctionError | undefined {
-    if (this.#from === undefined) return refused(name, DISABLED_REASON)
-    const untrusted = [peer, submitter].find((node) => node !== this.#context.self && !this.#from?.has(node))
-    return untrusted === undefined ? undefined : refused(name, `${untrusted} is not in \`functions.from\` of this node`)
+  /** The message names this node, because a loader's refusal is thrown on the node that sent the definition. */
+  #refusal(
+    { name, submitter }: Pick<FunctionDefinition, 'name' | 'submitter'>,
+    peer: string,
+  ): FunctionError | undefined {
+    const { self } = this.#context
+    if (this.#from === undefined) {
+      const fix = 'open the store with `functions.from` there, and on every node that can become its loader'
+      return refused(name, `functions are off on ${self}: ${fix}`)
+    }
+    const untrusted = [peer, submitter].find((node) => !this.trusts(node))
+    return untrusted === undefined ? undefined : refused(name, `${untrusted} is not in \`functions.from\` on ${self}`)
   }
 
   #assertEnabled(name: string): void {
-    if (this.#from === undefined) throw refused(name, DISABLED_REASON)
+    const { self } = this.#context
+    if (this.#from === undefined) throw this.#refusal({ name, submitter: self }, self)
   }
 }
-
-const DISABLED_REASON = 'functions are off in this store: see `functions.from`'
 
 function refused(name: string, why: string): FunctionError {
   return new FunctionError('ERR_FUNCTION_REFUSED', `${describeFunction(name)} is refused: ${why}`, { function: name })

@@ -227,7 +227,7 @@ describe('trust', () => {
     await b.functions.define('f', '() => 1')
     expect(await errorOf(() => stranger.functions.define('f', '() => 2'))).toMatchObject({
       code: 'ERR_FUNCTION_REFUSED',
-      message: 'the function "f" is refused: beam@host is not in `functions.from` of this node',
+      message: 'the function "f" is refused: beam@host is not in `functions.from` on a@host',
     })
     const definition = readDefinition(cluster.log[0])
     const forged = { ...definition!, source: '() => 2' }

@@ -115,3 +115,42 @@ it('a definition that the loader refuses rejects with ERR_FUNCTION_REFUSED', asy
   expect(error).toMatchObject({ code: 'ERR_FUNCTION_REFUSED', function: 'f', cause: { code: 'ERR_STORE_REFUSED' } })
   expect(definitionTerm({ name: 'f', hash: 'h', source: 's', version: 1, submitter: 'b@host' })).toHaveLength(5)
 })
+
+it.each<[string, () => string | ((net: number) => number), number]>([
+  ['the same function', () => (net) => net + 19, 0],
+  ['the same source', () => '(net) => net + 19', 0],
+  ['a changed function', () => (net) => net + 190, 1],
+  ['a changed source', () => '(net) => net + 21', 1],
+  [
+    'a changed function after a side effect',
+    () => {
+      expect('the factory').toBe('never called')
+      return (net) => net + 21
+    },
+    1,
+  ],
+  ['a function from elsewhere', () => Math.abs, 0],
+])('a call that passes %s runs the stored function, and warns only about a change', async (_title, make, warnings) => {
+  const { cluster, a, b } = two()
+  await using _ = cluster
+  await a.functions.call('gross', [100], () => (net: number) => net + 19)
+  for (let i = 0; i < 2; i++) expect(await b.functions.call('gross', [100], make)).toBe(119)
+  expect(b.warnings).toEqual(new Array(warnings).fill(expect.stringMatching(/"gross".*differs.*store\.define/)))
+})
+
+it('a restarted node warns about its earlier definition if the factory does not show its code', async () => {
+  const { cluster, b } = two()
+  await using _ = cluster
+  const gross = (net: number): number => net + 19
+  for (let i = 0; i < 2; i++) await b.functions.call('gross', [100], () => gross)
+  const restarted = cluster.join(b.name, everyone)
+  await restarted.functions.call('gross', [100], () => gross)
+  expect([b.warnings, restarted.warnings]).toEqual([[], [expect.stringContaining('may differ')]])
+})
+
+it('a loader without functions is named in the error', async () => {
+  await using cluster = new Cluster()
+  cluster.join('web@host', undefined)
+  const defined = cluster.join('a@host', everyone).functions.define('f', '() => 1')
+  await expect(defined).rejects.toThrow(/off on web@host: open the store with `functions.from`/)
+})
