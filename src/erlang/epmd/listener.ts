@@ -75,10 +75,14 @@ export class EpmdListener {
     await Promise.all(servers.map((server) => new Promise((resolve) => server.close(resolve))))
   }
 
-  /** Listens on the addresses that other machines use to look up this node, until {@link deleteScope} is called. */
-  setScope(name: string, scope: DiscoveryScope): void {
+  /**
+   * Listens on the addresses that peers use to look up this node, until {@link deleteScope} is called. Resolves once
+   * they are open.
+   */
+  setScope(name: string, scope: DiscoveryScope): Promise<void> {
     this.#scopes.set(name, scope)
     this.#update()
+    return this.#updates
   }
 
   deleteScope(name: string): void {
@@ -119,7 +123,9 @@ export class EpmdListener {
    */
   async #ownAddresses(): Promise<string[]> {
     const own = ownAddresses()
-    const unlisted = this.addresses.filter((address) => !own.includes(address) && !this.#fixed.includes(address))
+    const unlisted = this.addresses.filter(
+      (address) => !own.includes(address) && !isLoopbackHost(address) && !this.#fixed.includes(address),
+    )
     for (const address of unlisted) if (await isAssigned(address)) own.push(address)
     return own
   }
@@ -181,8 +187,8 @@ function fixedAddresses(configured: readonly string[]): string[] {
 }
 
 /**
- * Returns the non-loopback local addresses through which other machines look up a node: the addresses that its host
- * name resolves to. If the name resolves to no local address, returns all of them. That happens behind NAT, and when
+ * Returns the local addresses through which peers look up a node: the addresses that its host name resolves to. If
+ * none of them is on a network interface, all interface addresses are added. That happens behind NAT, and when
  * `/etc/hosts` maps the name to 127.0.1.1 while other machines resolve it to the real address.
  */
 export async function addressesFor(scope: DiscoveryScope, own = ownAddresses()): Promise<string[]> {
@@ -190,7 +196,8 @@ export async function addressesFor(scope: DiscoveryScope, own = ownAddresses()):
   if (scope === 'everywhere') return own
   const found = await resolveHost(scope.host, { all: true }).catch(() => [])
   const matching = own.filter((address) => found.some((it) => it.address === address))
-  return matching.length > 0 ? matching : own
+  const aliases = found.map(({ address }) => address).filter((it) => it.startsWith('127.') && it !== '127.0.0.1')
+  return [...(matching.length > 0 ? matching : own), ...aliases]
 }
 
 /** Whether an address belongs to one of this machine's interfaces, even one that is down. */

@@ -10,6 +10,7 @@ export type ThreadOptions = Pick<EpmdServerOptions, 'port' | 'address' | 'relaxe
 /** The messages that the thread sends. */
 export type ThreadMessage =
   | { readonly type: 'listening'; readonly addresses: readonly string[] }
+  | { readonly type: 'dependents'; readonly names: readonly string[] }
   | { readonly type: 'failed'; readonly code: string | undefined; readonly text: string }
   | { readonly type: 'log'; readonly level: keyof Logger; readonly data: object; readonly text: string }
 
@@ -67,8 +68,14 @@ export class ServerThread {
     })
     threads.set(options.port, this)
 
+    // The thread also stops with the process, and then emits no event.
+    let dependents: readonly string[] = []
+    const onStop = (): void => warnAboutDependents(dependents, options.port, logger)
+
     this.exited = new Promise((resolve) => {
       this.#worker.once('exit', () => {
+        process.off('exit', onStop)
+        if (dependents.length > 0) onStop()
         this.#alive = false
         threads.delete(options.port)
         resolve()
@@ -79,6 +86,10 @@ export class ServerThread {
       this.#worker.on('message', (message: ThreadMessage) => {
         if (message.type === 'log') {
           logger[message.level](message.data, message.text)
+        } else if (message.type === 'dependents') {
+          dependents = message.names
+          process.off('exit', onStop)
+          if (dependents.length > 0) process.on('exit', onStop)
         } else if (message.type === 'listening') {
           this.#addresses = message.addresses
           resolve(undefined)
@@ -124,4 +135,11 @@ export class ServerThread {
     this.#worker.postMessage('close')
     await this.exited
   }
+}
+
+/** A BEAM node starts `epmd` only when it boots, but it registers again with any EPMD that appears later. */
+function warnAboutDependents(nodes: readonly string[], port: number, logger: Logger): void {
+  const what = `this process has stopped serving the EPMD on port ${port}, which BEAM nodes depend on: ${nodes.join(', ')}`
+  const effect = 'New peers cannot find them unless another Tsunagi node on this machine takes over'
+  logger.warn({ port, nodes }, `${what}. ${effect}. Run \`epmd -daemon\` now, and in future before any node starts`)
 }

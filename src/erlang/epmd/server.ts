@@ -8,6 +8,7 @@ import { defaultLimits, type Limits } from '../../base/limits.ts'
 import { type Logger, silentLogger } from '../../base/logger.ts'
 import { setLatest } from '../../base/maps.ts'
 import { isLoopbackHost, plainAddress } from '../../base/node-name.ts'
+import { withTimeout } from '../../base/wait.ts'
 import { type DiscoveryScope, detectScope } from './discovery-scope.ts'
 import { EpmdListener } from './listener.ts'
 import { checkAddresses, epmdEnvironment } from './options.ts'
@@ -75,6 +76,8 @@ interface RegisteredNode extends NodeEntry {
 
 /** Timeout after which a connection that has not registered a node is closed (`packet_timeout` in epmd_srv.c). */
 const IDLE_TIMEOUT_MS = 60_000
+/** How long a registration's reply waits for new addresses to open. Only a slow DNS lookup takes this long. */
+const OPEN_ADDRESSES_TIMEOUT_MS = 2500
 /** How many unregistered names the server remembers, as epmd_srv.c does. */
 const MAX_UNUSED_NAMES = 1000
 
@@ -121,6 +124,11 @@ export class EpmdServer extends EventEmitter<EpmdServerEvents> implements AsyncD
   /** The addresses on which the server listens now. */
   get addresses(): string[] {
     return this.#listener.addresses
+  }
+
+  /** The registered nodes that are not Tsunagi nodes, and so cannot replace this server when it stops. */
+  get dependents(): string[] {
+    return [...this.#nodes.values()].filter(({ extra }) => decodeMark(extra) === undefined).map(({ name }) => name)
   }
 
   /** @throws {TsunagiError} ERR_LISTEN, with the system's error as cause */
@@ -262,22 +270,27 @@ export class EpmdServer extends EventEmitter<EpmdServerEvents> implements AsyncD
     this.#unused.delete(name)
     this.#saved?.save([...this.#nodes.values()])
 
-    const reply = encodeAliveReply({ result: 0, creation }, highVersion)
-    const isTsunagi = decodeMark(entry.extra) !== undefined
-    socket.write(isTsunagi ? Buffer.concat([reply, serverMark]) : reply)
     this.#logger.debug({ name, port: entry.port }, `EPMD: ${name} registered`)
     emit(this, 'register', name)
-    if (this.#options.address === undefined) void this.#detectScope(node)
+
+    // A Tsunagi node gets its reply once peers can look it up, because `startNode` resolves right afterwards. Any other
+    // node needs the reply first: it does not answer the probe for its name until it is registered.
+    const reply = encodeAliveReply({ result: 0, creation }, highVersion)
+    const opened = this.#detectScope(node)
+    if (decodeMark(entry.extra) === undefined) return void socket.write(reply)
+    const send = (): void => void socket.write(Buffer.concat([reply, serverMark]))
+    withTimeout({ clock: this.#clock, timeout: OPEN_ADDRESSES_TIMEOUT_MS }, name, opened).then(send, send)
   }
 
   /** Determines from where a node must be discoverable, and listens on the matching addresses. */
   async #detectScope(node: RegisteredNode): Promise<void> {
+    if (this.#options.address !== undefined) return
     const { signal } = this.#closing
     const address = plainAddress(node.connection.socket.remoteAddress ?? '127.0.0.1')
     const reach = await detectScope(node, address, this.#clock, signal)
     if (signal.aborted || this.#nodes.get(node.name) !== node) return
     emit(this, 'reach', node.name, reach)
-    if (reach !== 'loopback') this.#listener.setScope(node.name, reach)
+    if (reach !== 'loopback') await this.#listener.setScope(node.name, reach)
   }
 
   #unregister({ name, port, fd, creation, connection }: RegisteredNode): void {

@@ -13,10 +13,15 @@ const server = new EpmdServer({
 })
 server.on('addresses', (addresses) => send({ type: 'listening', addresses }))
 
+const sendDependents = (): void => send({ type: 'dependents', names: server.dependents })
+server.on('register', sendDependents).on('unregister', sendDependents)
+
 // Deno's port has no `close`. In a worker, `exit` stops only the thread.
 const stop = (): void => (parentPort?.close === undefined ? process.exit() : parentPort.close())
 
 parentPort?.once('message', async () => {
+  // The nodes that a closing server unregisters are still running.
+  server.off('unregister', sendDependents)
   await server.close()
   stop()
 })

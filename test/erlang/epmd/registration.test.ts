@@ -4,11 +4,14 @@ import { afterEach, describe, expect, test, vi } from 'vitest'
 import { type Clock, systemClock } from '../../../src/base/clock.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
-import { listNames } from '../../../src/erlang/epmd/client.ts'
+import { listNames, register } from '../../../src/erlang/epmd/client.ts'
+import { EpmdListener } from '../../../src/erlang/epmd/listener.ts'
 import { Registration, type RegistrationOptions } from '../../../src/erlang/epmd/registration.ts'
 import { EpmdServer } from '../../../src/erlang/epmd/server.ts'
 import { freePort } from '../../support/otp.ts'
+import { UNKNOWN_HOST } from '../../support/unknown-host.ts'
 import { namesAre, until } from './node-process.ts'
+import { entry } from './wire-peer.ts'
 
 const registrations: Registration[] = []
 
@@ -35,6 +38,30 @@ describe('a registration', () => {
     expect(await listNames({ port })).toEqual([{ name: 'a', port: 40_000 }])
     await node.close()
     await expect(listNames({ port })).rejects.toMatchObject({ code: 'ERR_EPMD_UNREACHABLE' })
+  })
+
+  test('warns if its EPMD stops while BEAM nodes are registered', async () => {
+    const port = await freePort()
+    const warn = vi.fn()
+    const node = registration('a', port, { epmd: { port, address: '127.0.0.1' }, logger: { ...silentLogger, warn } })
+    await node.start()
+    const epmd = { host: '127.0.0.1', port, clock: systemClock, signal: new AbortController().signal }
+    await (await register(entry('gone'), epmd)).close()
+    await register(entry('app'), epmd)
+    await node.close()
+    expect(warn.mock.calls).toEqual([[{ port, nodes: ['app'] }, expect.stringMatching(/: app\..*epmd -daemon/)]])
+  })
+
+  test('starts only once the EPMD has opened the addresses that the node needs', async () => {
+    await using server = new EpmdServer({ port: 0 })
+    await server.listen()
+    const events: string[] = []
+    using _ = vi.spyOn(EpmdListener.prototype, 'setScope').mockImplementation(async () => {
+      await listNames({ port: server.port })
+      events.push('opened')
+    })
+    await registration('a', server.port, { host: UNKNOWN_HOST }).start()
+    expect(events).toEqual(['opened'])
   })
 
   test('of a taken name fails with ERR_NAME_TAKEN, and does not affect the other node', async () => {
