@@ -6,7 +6,8 @@ import { boolean, parseBooleanFlag, plainObject, rejectUnknownOptions } from '..
 import { redactUrl } from '../base/redact.ts'
 import { clusterName, tagsMatch } from '../erlang/peers/cluster-links.ts'
 import type { NodeOptions } from '../erlang/peers/node-options.ts'
-import { ownAddress, resolveAddresses } from './own-address.ts'
+import { ownAddress, resolveAddresses } from '../erlang/peers/own-address.ts'
+import { readPeerHosts } from './peer-hosts.ts'
 import { EpmdHosts } from './strategies/epmd.ts'
 import { combinedError } from './strategies/staggered-race.ts'
 import type { PushStrategy, Strategy } from './strategy.ts'
@@ -36,6 +37,8 @@ export interface NamedCluster {
   readonly peers: readonly string[]
   /** The URL of the PostgreSQL database that is used for discovery. It may contain a password. */
   readonly database?: string
+  /** A warning about invalid peers, which are ignored. */
+  readonly warning?: string
   readonly apart: boolean
   /** See {@link clusterTag}. */
   readonly mark: string
@@ -56,7 +59,8 @@ export function resolveCluster(cluster: string | ClusterOptions): NamedCluster {
   return { name, ...location, apart, mark: clusterTag(name, apart) }
 }
 
-function resolvePeers(given: ClusterOptions['peers']): Pick<NamedCluster, 'peers' | 'database'> {
+function resolvePeers(given: ClusterOptions['peers']): Pick<NamedCluster, 'peers' | 'database' | 'warning'> {
+  const option = given === undefined ? 'TSUNAGI_PEERS' : 'cluster.peers'
   const setting = given === undefined ? (process.env.TSUNAGI_PEERS ?? '') : given
   const items: unknown[] = typeof setting === 'string' ? [setting] : [...setting]
 
@@ -66,17 +70,21 @@ function resolvePeers(given: ClusterOptions['peers']): Pick<NamedCluster, 'peers
     const database = url.trim().replace(/^(["'])(.*)\1$/, '$2')
     if (items.length === 1 && /^(postgres|postgresql|ecto):\/\//.test(database))
       return { peers: [redactUrl(database)], database }
-    const option = given === undefined ? 'TSUNAGI_PEERS' : 'cluster.peers'
     throw new OptionError(option, redactUrl(url), 'host names or addresses, or a single postgres:// URL')
   }
 
   const peers = typeof setting === 'string' ? split(setting) : items
   for (const peer of given === undefined ? [] : peers) {
     if (typeof peer !== 'string' || !/^[^\s@,]+$/.test(peer)) {
-      throw new OptionError('cluster.peers', peer, 'host names or addresses')
+      const shown = typeof peer === 'string' && /[:=]/.test(String(setting)) ? '***' : peer
+      throw new OptionError(option, shown, 'host names or addresses')
     }
   }
-  return { peers: peers as string[] }
+
+  const { hosts, mistakes } = readPeerHosts(peers as string[])
+  if (mistakes.length === 0) return { peers: hosts }
+  const advice = 'List only host names or addresses, such as web1,10.0.0.6, or give a single postgres:// URL'
+  return { peers: hosts, warning: `ignoring invalid entries in ${option}: ${mistakes.join(', ')}. ${advice}` }
 }
 
 function isApart(given: boolean | undefined): boolean | undefined {
@@ -147,12 +155,13 @@ export function namedCluster({ name, mark, peers, database }: NamedCluster, neig
     name: 'cluster',
     intent: 'member',
     async discover(context) {
-      const { addresses, errors } =
-        peers.length === 0 ? { addresses: ['localhost'], errors: [] } : await resolveAddresses(peers)
+      const { addresses, hasOwnName, errors } = await resolveAddresses(peers)
+      if (peers.length === 0 || hasOwnName) addresses.push('localhost')
       if (addresses.length === 0 && errors.length > 0) throw combinedError(errors)
 
       const { host } = context.self
-      if (isIP(host) !== 0 && peers.some((peer) => isIP(peer) === 0)) context.reportSelf?.(addresses.includes(host))
+      if (isIP(host) !== 0 && peers.some((peer) => isIP(peer) === 0))
+        context.reportSelf?.(hasOwnName || addresses.includes(host))
 
       const answer = await hosts.find(
         context,

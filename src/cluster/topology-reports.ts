@@ -18,6 +18,13 @@ function isExpectedInDeploy(error: unknown): boolean {
   return isEpmdDown(error) || hasCode(error, 'ERR_TIMEOUT')
 }
 
+const topologiesInGrace = new WeakSet<object>()
+
+/** Whether a deploy may still explain a topology's failed lookups. The log and `tsunagi status` both wait for that. */
+export function isInDeployGrace(topology: object): boolean {
+  return topologiesInGrace.has(topology)
+}
+
 /** Returns a logger scoped to one topology. */
 export function topologyLogger({ logger, topology }: Pick<StrategyContext, 'logger' | 'topology'>): Logger {
   return childLogger(logger, `topology ${topology}`, { topology })
@@ -27,6 +34,7 @@ export function topologyLogger({ logger, topology }: Pick<StrategyContext, 'logg
 export class TopologyReports {
   readonly #topology: string
   readonly #self: string
+  readonly #emitter: object
   readonly #hub: EventHub<TopologyEvents, TopologyEvent>
   readonly #logger: Logger
   /** The last failure message. Repeats of the same message are logged at debug level instead of as warnings. */
@@ -44,6 +52,7 @@ export class TopologyReports {
     this.#clock = clock
     this.#topology = topology
     this.#self = self
+    this.#emitter = emitter
     this.#hub = new EventHub(emitter)
     this.#logger = topologyLogger({ logger, topology })
   }
@@ -121,13 +130,17 @@ export class TopologyReports {
     this.#failing = text
     this.#graceTimer?.cancel()
 
-    const warn = (): void => this.#logger.warn({ err }, text)
+    const warn = (): void => {
+      topologiesInGrace.delete(this.#emitter)
+      this.#logger.warn({ err }, text)
+    }
     if (!this.#hasAnswered || !causes.every(isExpectedInDeploy) || this.#graceEnds.size >= MAX_REPORTED) return warn()
 
     const now = this.#clock.now()
     const remainingMs = getOrAdd(this.#graceEnds, text, () => now + DEPLOY_GRACE_MS) - now
     if (remainingMs <= 0) return warn()
     this.#logger.info({ err }, text)
+    topologiesInGrace.add(this.#emitter)
     this.#graceTimer = this.#clock.after(remainingMs, warn)
   }
 }

@@ -392,6 +392,7 @@ export class TsunagiNode extends LocalNode {
     const topology = this.#topologies.get(`cluster:${cluster.name}`, { strategy: namedCluster(cluster, otherClusters) })
 
     const { clock, epmd, logger } = internalsOf(this)
+    if (cluster.warning !== undefined) logger.warn({ cluster: cluster.name }, cluster.warning)
     const until = clock.now() + FIRST_LOOKUP_TIMEOUT_MS
     await topology.refresh({ timeout: FIRST_LOOKUP_TIMEOUT_MS }).catch(() => {})
 
@@ -422,7 +423,9 @@ async function startNamed<N>(
 ): Promise<N> {
   const options = { ...given, cluster: cluster.mark }
   const features = checkoutFeatures(cluster)
-  if (given.sname !== undefined || given.name?.includes('@') === true) return await start(options, { features })
+  if (given.sname !== undefined || given.name?.includes('@') === true) {
+    return await start(options, { features, peerHosts: cluster.database === undefined ? cluster.peers : [] })
+  }
 
   const about = { features, program: given.name === undefined ? programName() : undefined }
   for (let attempt = 1; ; attempt++) {

@@ -1,5 +1,6 @@
 import type { Clock, Timer } from '../../base/clock.ts'
-import { type NodeName, splitNodeName } from '../../base/node-name.ts'
+import { hasCode } from '../../base/errors.ts'
+import { hostOf, type NodeName, splitNodeName } from '../../base/node-name.ts'
 import { EpmdError, isUnknownHost, lookup } from '../epmd/client.ts'
 import { decodeMark } from '../epmd/wire.ts'
 import type { Carrier } from '../link/carrier.ts'
@@ -11,8 +12,12 @@ import { dialTcp } from '../link/tcp.ts'
 import type { TlsTransport } from '../link/tls.ts'
 import { clusterOf, retryDuringFailover } from './epmd-directory.ts'
 import type { Network } from './network.ts'
+import { listedPeers, type ResolvedNodeOptions } from './node-options.ts'
 
-/** The options of {@link dial} that are the same for every peer. */
+/** If a peer closes a handshake that has taken this long, its own timeout may be the reason. */
+const SLOW_HANDSHAKE_MS = 1000
+
+/** The options of {@link dial}. */
 export interface DialOptions {
   readonly own: Identity
   readonly flags: bigint
@@ -29,6 +34,10 @@ export interface DialOptions {
   readonly network?: Network | undefined
   /** Returns an error if a peer that EPMD lists with this cluster tag must not be dialed. */
   readonly refusal?: (peerName: string, cluster: string | undefined) => ConnectError | undefined
+  /** See {@link assumedPort}. */
+  readonly assumedPort?: number | undefined
+  /** Why the previous dial to this peer failed. */
+  readonly lastError?: ConnectError | undefined
 }
 
 /** A connection that has completed its handshake. `ours` is true if EPMD lists the peer as a Tsunagi node. */
@@ -48,6 +57,10 @@ export type OnReached = (by: 'epmd' | 'peer' | undefined) => void
 /**
  * Finds a peer's port, connects, and runs the handshake.
  *
+ * The protocol has no message for a wrong cookie: the peer just closes the connection. A peer that exits or times out
+ * at that step looks the same, as does a cut connection. Because a cookie error is permanent and sends the operator to
+ * the wrong place, it is reported only if it happens twice in a row.
+ *
  * @throws ConnectError describing the step that failed
  */
 export async function dial(
@@ -60,13 +73,52 @@ export async function dial(
   const refusal = validateDialTarget(options.own, peerName)
   if (refusal !== undefined) throw refusal
 
+  try {
+    return await dialOnce(options, peerName, port, signal, reached)
+  } catch (error) {
+    if (hasCode(error, 'ERR_CONNECT_COOKIE') && options.lastError?.code !== 'ERR_CONNECT_COOKIE') {
+      return await dial({ ...options, lastError: error as ConnectError }, peerName, port, signal, reached)
+    }
+    if (port !== undefined || options.assumedPort === undefined || !(error instanceof ConnectError)) throw error
+    const hint = `Without EPMD, port ${options.assumedPort} was assumed: if that is wrong, list ${peerName}:PORT in connectTo`
+    throw new ConnectError(error.code, peerName, `${error.reason}. ${hint}`, {
+      cause: error,
+      permanent: error.permanent,
+    })
+  }
+}
+
+/**
+ * Returns the port at which a node without EPMD dials a peer whose port it does not know. Such clusters use one port on
+ * all hosts (OTP's `-erl_epmd_port`): the port that the listed peers share, or else this node's own. Returns undefined
+ * if there is no such port, or if another node is known to have it on the peer's host.
+ */
+export function assumedPort(options: ResolvedNodeOptions, peerName: string): number | undefined {
+  const { epmd, listen, name } = options
+  if (epmd !== false) return undefined
+
+  const own = listen === false || listen.ports[0] === 0 ? undefined : listen.ports[0]
+  const listed = listedPeers(options).filter(({ port }) => port !== undefined)
+  const port = new Set(listed.map(({ port }) => port)).size === 1 ? listed[0]?.port : own
+  const others = [{ host: name.host, port: own }, ...listed.filter((peer) => peer.name !== peerName)]
+  return others.some((other) => other.host === hostOf(peerName) && other.port === port) ? undefined : port
+}
+
+async function dialOnce(
+  options: DialOptions,
+  peerName: string,
+  knownPort: number | undefined,
+  signal: AbortSignal,
+  reached: OnReached,
+): Promise<DialResult> {
   if (options.network !== undefined) {
     const carrier = options.network.dial(peerName)
     reached('peer')
     return { established: await runHandshake(options, peerName, carrier, signal), ours: true }
   }
 
-  const { host } = splitNodeName(peerName) as NodeName
+  const host = hostOf(peerName)
+  const port = knownPort ?? options.assumedPort
   const found =
     port === undefined ? await findPeer(options, peerName, signal, () => reached('epmd')) : { port, ours: false }
   const otherCluster = options.refusal?.(peerName, found.cluster)
@@ -78,20 +130,32 @@ export async function dial(
   const carrier = tls === undefined ? await dialTcp(target) : await tls.dial(target)
   reached('peer')
   return {
-    established: await runHandshake(options, peerName, carrier, signal),
+    established: await runHandshake(options, peerName, carrier, signal, port !== knownPort),
     ours: found.ours,
     cluster: found.cluster,
   }
 }
 
-function runHandshake(
-  { own, flags, cookieFor, clock, setupTimeout, handshakeBytes }: DialOptions,
+async function runHandshake(
+  { own, flags, cookieFor, clock, setupTimeout, handshakeBytes, lastError }: DialOptions,
   peerName: string,
   carrier: Carrier,
   signal: AbortSignal,
+  isPortAssumed = false,
 ): Promise<Established> {
-  const handshake = { role: 'dialler', own, flags, cookieFor, peerName } as const
-  return new Setup({ carrier, handshake, clock, timeout: setupTimeout, handshakeBytes, signal }).result
+  // An assumed port may belong to another of our peers. OTP would drop that connection before it reveals its name.
+  const shouldReplace = (): boolean => !isPortAssumed
+  const handshake = { role: 'dialler', own, flags, cookieFor, peerName, shouldReplace } as const
+  const startedAt = clock.now()
+  try {
+    return await new Setup({ carrier, handshake, clock, timeout: setupTimeout, handshakeBytes, signal }).result
+  } catch (error) {
+    const elapsedMs = Math.round(clock.now() - startedAt)
+    const isRepeated = hasCode(error, 'ERR_CONNECT_COOKIE') && lastError?.code === 'ERR_CONNECT_COOKIE'
+    if (!isRepeated || elapsedMs < SLOW_HANDSHAKE_MS) throw error
+    const reason = `${peerName} closed the connection ${elapsedMs} ms into the handshake, and has probably timed out`
+    throw new ConnectError('ERR_CONNECT_TIMEOUT', peerName, `${reason}: its log says why`)
+  }
 }
 
 /**

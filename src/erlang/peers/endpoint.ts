@@ -1,5 +1,4 @@
 import { randomInt } from 'node:crypto'
-import { lookup as resolveHost } from 'node:dns/promises'
 import type { Socket } from 'node:net'
 import { TsunagiError } from '../../base/errors.ts'
 import type { PortRange } from '../../base/options.ts'
@@ -21,7 +20,7 @@ export class Endpoint {
    * The u32 that identifies this incarnation of the node. Assigned by EPMD, or random if the node is not registered.
    */
   readonly creation: number
-  readonly #tcp: TcpListener | undefined
+  readonly #listeners: readonly TcpListener[]
   readonly #registration: Registration | undefined
   #leaveNetwork: (() => void) | undefined
 
@@ -30,33 +29,39 @@ export class Endpoint {
    *
    * @throws TsunagiError `ERR_LISTEN`, `ERR_NAME_TAKEN`, `ERR_EPMD_…`, after releasing the port and the name
    */
-  static async open(options: ResolvedNodeOptions, handler: ConnectionHandler, tls?: TlsTransport): Promise<Endpoint> {
+  static async open(
+    options: ResolvedNodeOptions,
+    addresses: readonly string[],
+    handler: ConnectionHandler,
+    tls?: TlsTransport,
+  ): Promise<Endpoint> {
     if (options.network !== undefined) {
-      const endpoint = new Endpoint(randomCreation(), undefined, undefined)
+      const endpoint = new Endpoint(randomCreation(), [], undefined)
       endpoint.#leaveNetwork = options.network.listen((carrier) => handler.accept(carrier))
       return endpoint
     }
 
-    const tcp = await listen(options, handler, tls)
+    const listeners = await listen(options, addresses, handler, tls)
     try {
-      const registration = tcp === undefined ? undefined : createRegistration(options, tcp.port)
+      const registration = listeners[0] && createRegistration(options, listeners[0].port)
       const registered = await registration?.start()
-      return new Endpoint(registered?.creation ?? randomCreation(), tcp, registration)
+      return new Endpoint(registered?.creation ?? randomCreation(), listeners, registration)
     } catch (error) {
-      await tcp?.close()
+      await closeAll(listeners)
       throw error
     }
   }
 
-  private constructor(creation: number, tcp: TcpListener | undefined, registration: Registration | undefined) {
+  private constructor(creation: number, listeners: readonly TcpListener[], registration: Registration | undefined) {
     this.creation = creation
-    this.#tcp = tcp
+    this.#listeners = listeners
     this.#registration = registration
   }
 
   /** The address and port peers connect to. */
   get listening(): { readonly host: string; readonly port: number } | undefined {
-    return this.#tcp === undefined ? undefined : { host: this.#tcp.host, port: this.#tcp.port }
+    const [first] = this.#listeners
+    return first && { host: first.host, port: first.port }
   }
 
   /** Whether this process serves the EPMD. */
@@ -67,7 +72,7 @@ export class Endpoint {
   /** Releases the port and the name. Idempotent. */
   async close(): Promise<void> {
     this.#leaveNetwork?.()
-    await Promise.all([this.#tcp?.close(), this.#registration?.close()])
+    await Promise.all([closeAll(this.#listeners), this.#registration?.close()])
   }
 }
 
@@ -82,15 +87,15 @@ function randomCreation(): number {
   return randomInt(4, 2 ** 32)
 }
 
-/** Binds the listener to the address in the node's own name, so that it can be reached under that name only. */
+/** Listens on the first port of the range that is free on all addresses. */
 async function listen(
-  { listen: where, name, clock, logger, resolvedEpmd }: ResolvedNodeOptions,
+  { listen: where, clock, logger, resolvedEpmd }: ResolvedNodeOptions,
+  addresses: readonly string[],
   handler: ConnectionHandler,
   tls: TlsTransport | undefined,
-): Promise<TcpListener | undefined> {
-  if (where === false) return undefined
+): Promise<TcpListener[]> {
+  if (where === false) return []
 
-  const host = where.host ?? (await resolveListenAddress(name.host))
   const onError = (error: Error): void => logger.warn({ err: error }, `cannot accept connections: ${error.message}`)
   const onCarrier = (carrier: Carrier): void => handler.accept(carrier)
   const admits = (address: string): boolean => handler.admits(address)
@@ -101,15 +106,27 @@ async function listen(
   for (let port = first; port <= last; port++) {
     // The range may include EPMD's port, so that a single firewall rule can cover both.
     if (port === resolvedEpmd?.port && first < last) continue
+    const listeners: TcpListener[] = []
     try {
-      return await listenTcp({ host, port, admits, onCarrier, onError, clock, ...carry })
+      for (const host of addresses) {
+        const bind = { host, port: listeners[0]?.port ?? port }
+        listeners.push(await listenTcp({ ...bind, admits, onCarrier, onError, clock, ...carry }))
+      }
+      return listeners
     } catch (error) {
+      await closeAll(listeners)
       if (!isAddressInUse(error)) throw error
       taken = error.cause
     }
   }
 
-  throw new TsunagiError('ERR_LISTEN', await describePortConflict(host, where.ports), { cause: taken })
+  throw new TsunagiError('ERR_LISTEN', await describePortConflict(addresses.join(' and '), where.ports), {
+    cause: taken,
+  })
+}
+
+function closeAll(listeners: readonly TcpListener[]): Promise<unknown> {
+  return Promise.all(listeners.map((listener) => listener.close()))
 }
 
 /** Builds the error message for ports in use. It lists the owning pids, since one of them may be a leftover process. */
@@ -126,16 +143,6 @@ async function describePortConflict(host: string, [first, last]: PortRange): Pro
 
 function isAddressInUse(error: unknown): error is TsunagiError {
   return error instanceof TsunagiError && (error.cause as NodeJS.ErrnoException | undefined)?.code === 'EADDRINUSE'
-}
-
-async function resolveListenAddress(host: string): Promise<string> {
-  try {
-    const { address } = await resolveHost(host)
-    return address
-  } catch (cause) {
-    const reason = `the host of this node's name, ${host}, has no address, so no node could connect to it`
-    throw new TsunagiError('ERR_LISTEN', `${reason}: use another host, or set listen.host`, { cause })
-  }
 }
 
 function createRegistration(options: ResolvedNodeOptions, port: number): Registration | undefined {

@@ -1,6 +1,7 @@
 import type { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { Callbacks } from '../../base/events.ts'
+import { hostOf } from '../../base/node-name.ts'
 import { PeerHealth } from '../../base/peer-health.ts'
 import { pause } from '../../base/wait.ts'
 import type { SpawnRequest } from '../link/control-reader.ts'
@@ -15,9 +16,10 @@ import { type Atom, atom, tuple } from '../term/index.ts'
 import { type Cookie, Cookies, findCookie, warnIfExposed } from './access.ts'
 import { Clusters } from './clusters.ts'
 import type { Connector } from './connector.ts'
-import { dial } from './dial.ts'
+import { assumedPort, dial } from './dial.ts'
 import { type ConnectionHandler, Endpoint, randomIdentity } from './endpoint.ts'
 import { ExceptionLog } from './exception-log.ts'
+import { chooseAddresses, LoopbackWarning } from './listen-address.ts'
 import type { ResolvedNodeOptions } from './node-options.ts'
 import { type LocalNodeEvents, NodeReports } from './node-reports.ts'
 import { Outbound } from './outbound.ts'
@@ -35,6 +37,7 @@ export interface NodeResources {
   readonly options: ResolvedNodeOptions
   readonly cookie: Cookie
   readonly endpoint: Endpoint
+  readonly loopbackWarning: LoopbackWarning
   /** Undefined when TLS is not used. */
   readonly tls: TlsTransport | undefined
 }
@@ -45,9 +48,14 @@ export interface NodeResources {
  * @throws TsunagiError `ERR_COOKIE_FILE`, `ERR_LISTEN`, `ERR_NAME_TAKEN`, `ERR_EPMD_…`
  */
 export async function openNodeResources(
-  options: ResolvedNodeOptions,
+  given: ResolvedNodeOptions,
   handler: ConnectionHandler,
 ): Promise<NodeResources> {
+  const { name, addresses } = await chooseAddresses(given)
+  const options = { ...given, name }
+  const loopbackWarning = new LoopbackWarning(options, addresses[0])
+  await loopbackWarning.check(options.peerHosts)
+
   const cookie = await findCookie(options.cookie, options.cluster !== undefined)
   if (options.cluster !== undefined && cookie.source === 'random') {
     const why = 'no cookie file can be written, so this node uses a random cookie'
@@ -55,14 +63,14 @@ export async function openNodeResources(
   }
 
   const tls = await openTls(options)
-  const endpoint = await Endpoint.open(options, handler, tls).catch((error: unknown) => {
+  const endpoint = await Endpoint.open(options, addresses, handler, tls).catch((error: unknown) => {
     tls?.[Symbol.dispose]()
     throw error
   })
 
   const cookies = [cookie.value, ...options.cookies.values()]
   warnIfExposed(options.logger, { listening: endpoint.listening, tls: tls !== undefined, cookies })
-  return { options, cookie, endpoint, tls }
+  return { options, cookie, endpoint, loopbackWarning, tls }
 }
 
 /** Releases the node's port and name, and stops watching its certificates. */
@@ -130,7 +138,10 @@ export class NodeCore {
   #closed = false
 
   /** @param events the emitter for the node's public events */
-  constructor({ options, cookie, endpoint, tls }: NodeResources, events: EventEmitter<LocalNodeEvents>) {
+  constructor(
+    { options, cookie, endpoint, loopbackWarning, tls }: NodeResources,
+    events: EventEmitter<LocalNodeEvents>,
+  ) {
     const { clock, limits, logger, name, network, setupTimeout, terms, visible } = options
     this.self = atom(name.full)
     this.creation = endpoint.creation
@@ -153,7 +164,11 @@ export class NodeCore {
     const dialOptions = { ...handshake, clock, setupTimeout, handshakeBytes, epmdPort, registeredAt, tls, network }
     const refusal: Clusters['refusal'] = (peer, tag) => this.clusters.refusal(peer, tag)
     const transport: Transport = {
-      dial: (peer, port, signal, reached) => dial({ ...dialOptions, refusal }, peer, port, signal, reached),
+      dial: (peer, port, signal, reached) => {
+        void loopbackWarning.check([hostOf(peer)])
+        const known = { assumedPort: assumedPort(options, peer), lastError: this.peers.find(atom(peer))?.lastError }
+        return dial({ ...dialOptions, ...known, refusal }, peer, port, signal, reached)
+      },
       isAccepting: (peer) => this.listener.isAccepting(peer),
       dismiss: (peer) => this.listener.abortHandshakesFrom(peer),
       link: (settings) => new Link(settings),

@@ -34,7 +34,7 @@ import type { Network } from './network.ts'
 
 /** Where a node listens for its peers. */
 export interface ListenOptions {
-  /** Address to bind. Default: loopback when the node's host is loopback, else the host's own address. */
+  /** Address to bind. Default: the address that the host in the node's name resolves to on this machine. */
   readonly host?: string
   /**
    * A port, or a range shared by the nodes on this machine, such as `'4370-4379'` or `[4370, 4379]`. Each node takes
@@ -99,8 +99,8 @@ export interface NodeOptions extends TermOptions {
   /** The name of the cluster that the node belongs to. It is registered with EPMD, where other nodes can read it. */
   readonly cluster?: string
   /**
-   * Options for EPMD, the port mapper, or false to run without it. Peer names must then include a port:
-   * `'b@host:9100'`.
+   * Options for EPMD, the port mapper, or false to run without it. Give a peer's port as in `'b@host:9100'`. Other
+   * peers are assumed to use the port that the listed peers share, or else this node's fixed port.
    */
   readonly epmd?: EpmdOptions | false
   /**
@@ -173,11 +173,15 @@ export const NODE_OPTIONS: readonly string[] = [...Object.keys(RULES), ...DEPEND
 export type ResolvedSyncNodes = Resolved<typeof SYNC_NODES>
 
 /** The settings that come from the `cluster` option or from a test cluster, rather than from the user. */
-export type ClusterMetadata = Partial<Pick<ResolvedNodeOptions, 'program' | 'features' | 'network'>>
+export type ClusterMetadata = Partial<Pick<ResolvedNodeOptions, 'program' | 'features' | 'network' | 'peerHosts'>>
 
 /** Validated {@link NodeOptions} with defaults filled in. */
 export interface ResolvedNodeOptions extends Resolved<typeof RULES> {
   readonly name: NodeName
+  /** Whether neither `name` nor `sname` was given. The name's host can then change before the node listens. */
+  readonly hasRandomName: boolean
+  /** The hosts in `connectTo`, `syncNodes` and the cluster's `peers`. */
+  readonly peerHosts: readonly string[]
   readonly listen: { readonly host: string | undefined; readonly ports: PortRange } | false
   /** The program's name if the node name was generated for this process; undefined if the node has a fixed name. */
   readonly program: string | undefined
@@ -206,7 +210,9 @@ export function resolveNodeOptions(options: NodeOptions, about: ClusterMetadata 
   return {
     ...resolved,
     name,
-    listen: resolveListen(options.listen, name),
+    hasRandomName: options.name === undefined && options.sname === undefined,
+    peerHosts: [...listedPeers(resolved).map(({ host }) => host), ...(about.peerHosts ?? [])],
+    listen: resolveListen(options.listen),
     program: about.program,
     features: about.features ?? [],
     network: about.network,
@@ -216,6 +222,11 @@ export function resolveNodeOptions(options: NodeOptions, about: ClusterMetadata 
     terms: withTypes(resolveTermOptions(options), types),
     types,
   }
+}
+
+/** The peers that the options name. */
+export function listedPeers({ connectTo, syncNodes }: Resolved<typeof RULES>): PeerAddress[] {
+  return [...connectTo, ...(syncNodes?.mandatory ?? []), ...(syncNodes?.optional ?? [])]
 }
 
 function resolveOwnName({ name, sname }: NodeOptions, connectTo: readonly PeerAddress[]): NodeName {
@@ -273,11 +284,10 @@ function checkAllow(allow: unknown, option: string): NonNullable<NodeOptions['al
   return checkNodeNames(allow, option)
 }
 
-function resolveListen(listen: NodeOptions['listen'], name: NodeName): ResolvedNodeOptions['listen'] {
+function resolveListen(listen: NodeOptions['listen']): ResolvedNodeOptions['listen'] {
   if (listen === false) return false
   const given = resolveOptions(listen === undefined ? {} : listen, '{ host, port }, or false', LISTEN, 'listen.')
-  const host = given.host ?? (isLoopbackHost(name.host) ? name.host : undefined)
-  return { host, ports: given.port ?? portsFromEnvironment() }
+  return { host: given.host, ports: given.port ?? portsFromEnvironment() }
 }
 
 function portsFromEnvironment(): PortRange {

@@ -158,7 +158,9 @@ export class NodeReports {
     const failures = connector.failures ?? this.#failureHistory.get(peer.name)
     const { since, kinds: known } = failures ?? { since: this.#clock.now(), kinds: [] }
     const isAbsent = NODE_ABSENT_CODES.has(error.code)
-    const isFirstLearnedFailure = onlyLearned && dropped === 0 && !known.includes(FIRST_LEARNED)
+    // A learned name is not dialed again after a permanent failure, so this is the only chance to report a bad address.
+    const hasBadAddress = error.permanent && (error.code === 'ERR_CONNECT_EPMD' || error.code === 'ERR_CONNECT_NAME')
+    const isFirstLearnedFailure = onlyLearned && !hasBadAddress && dropped === 0 && !known.includes(FIRST_LEARNED)
     const isDeferred = !isFirstLearnedFailure && isAbsent && dropped === 0 && this.#mayBeStale(connector, error, since)
     const isExpected =
       (leaving !== undefined && error.code !== 'ERR_CONNECT_OTHER_CLUSTER') || (known.includes(GONE) && isAbsent)

@@ -5,9 +5,11 @@ import { cpuUsage, pid, versions } from 'node:process'
 import type { Timer } from '../../base/clock.ts'
 import { errorMessage } from '../../base/errors.ts'
 import { readMemoryUsage } from '../../base/heap.ts'
+import { isCliNode } from '../../base/node-name.ts'
 import { queueCounters } from '../../base/queue-counts.ts'
 import { wallClock as systemWallClock } from '../../base/timers.ts'
 import type { Topology } from '../../cluster/topology.ts'
+import { isInDeployGrace } from '../../cluster/topology-reports.ts'
 import type { PeerInfo } from '../../erlang/peers/peers.ts'
 import type { ProcessInfo } from '../../erlang/process/process-info.ts'
 import { internalsOf } from '../../node/internals.ts'
@@ -377,6 +379,8 @@ function topologyReport(node: ObservedNode, topology: Topology, times: WallTime)
   const connected = found.filter((it) => up.has(it))
   const missing = found.filter((it) => !up.has(it))
   const errors = lastError === undefined ? (lastResult?.errors ?? []) : [lastError.cause ?? lastError]
+  // A node without peers may be cut off, so it gets no grace period.
+  const isExcused = isInDeployGrace(topology) && ![...up].every(isCliNode)
 
   return {
     name: truncate(name, 200),
@@ -393,7 +397,7 @@ function topologyReport(node: ObservedNode, topology: Topology, times: WallTime)
       return { node: it, reason: error === undefined ? null : truncateReason(error.reason) }
     }),
     counts: { found: found.length, connected: connected.length, missing: missing.length },
-    errors: errors.slice(0, 10).map((error) => truncateReason(errorMessage(error))),
+    errors: isExcused ? [] : errors.slice(0, 10).map((error) => truncateReason(errorMessage(error))),
     rejected: (lastResult?.rejected ?? []).slice(0, 10).map(({ value, reason }) => ({
       value: truncate(value, 200),
       reason: truncateReason(reason),

@@ -27,7 +27,7 @@ describe('node options', () => {
       visible: false,
       mesh: true,
       distAutoConnect: 'always',
-      listen: { host: '127.0.0.1', ports: [0, 0] },
+      listen: { host: undefined, ports: [0, 0] },
       netTickTime: 60_000,
       setupTimeout: 7000,
       limits: defaultLimits,

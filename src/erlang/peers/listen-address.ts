@@ -1,0 +1,99 @@
+/*
+ * A local lookup of this machine's name is not what the peers see. Debian and Ubuntu map the name to 127.0.1.1 in
+ * /etc/hosts, while other machines resolve it to the real address, and many Macs cannot resolve their own name at all.
+ *
+ * A generated name adapts to this. A fixed name keeps listening where it resolves, because listening on more addresses
+ * could expose a node that its owner believes to be private. Such a node warns instead.
+ */
+import { lookup } from 'node:dns/promises'
+import { systemClock } from '../../base/clock.ts'
+import { TsunagiError } from '../../base/errors.ts'
+import { checkNodeName, isLoopbackHost, type NodeName } from '../../base/node-name.ts'
+import { withTimeout } from '../../base/wait.ts'
+import type { ResolvedNodeOptions } from './node-options.ts'
+import { locateHost, ownAddress } from './own-address.ts'
+
+/** A slow resolver must not hold up a node's startup. */
+const LOOKUP_TIMEOUT_MS = 1000
+/** The maximum number of hosts that a node looks up to decide whether to warn. */
+const MAX_CHECKED_HOSTS = 100
+
+/**
+ * Returns the node's final name, and the addresses to listen on. Peers on other machines use the first address.
+ *
+ * @throws TsunagiError `ERR_LISTEN` if a fixed name has no address
+ */
+export async function chooseAddresses(options: ResolvedNodeOptions): Promise<{ name: NodeName; addresses: string[] }> {
+  const { hasRandomName, listen, name, network, peerHosts } = options
+  if (listen === false || network !== undefined) return { name, addresses: [] }
+  if (listen.host !== undefined) return { name, addresses: [listen.host] }
+
+  const resolved = isLoopbackHost(name.host) ? [name.host] : await resolveOwnHost(options)
+  if (!hasRandomName || !resolved.every(isLoopbackHost)) return { name, addresses: resolved }
+
+  const movedTo = (host: string) => ({ name: checkNodeName(`${name.alive}@${host}`, 'name'), addresses: [host] })
+  const remote = await hostsBeyondLoopback(peerHosts, name)
+  if (remote.length === 0) return resolved.length === 0 ? movedTo('localhost') : { name, addresses: resolved }
+
+  const address = await ownAddress(remote)
+  // A short name cannot contain an address, and the nodes on this machine still resolve it to loopback.
+  return isLoopbackHost(name.host) ? movedTo(address) : { name, addresses: [...new Set([address, ...resolved])] }
+}
+
+async function resolveOwnHost({ hasRandomName, name: { host } }: ResolvedNodeOptions): Promise<string[]> {
+  try {
+    return [(await lookup(host)).address]
+  } catch (cause) {
+    if (hasRandomName) return []
+    const reason = `the host of this node's name, ${host}, has no address, so no node could connect to it`
+    const advice = 'add it to /etc/hosts, use another host, or set listen.host'
+    throw new TsunagiError('ERR_LISTEN', `${reason}: ${advice}`, { cause })
+  }
+}
+
+/**
+ * Returns the hosts that show that loopback is not enough for this node. A name such as `a@127.0.0.1` is meant for one
+ * machine, so only a host that is certainly elsewhere counts. With a host name, loopback is probably an accident, so
+ * any host that is not on loopback counts, even one that does not resolve yet.
+ */
+async function hostsBeyondLoopback(hosts: readonly string[], self: NodeName): Promise<string[]> {
+  const others = hosts.filter((host) => host !== self.host && !isLoopbackHost(host))
+  const limits = { clock: systemClock, timeout: LOOKUP_TIMEOUT_MS }
+  const found = await Promise.all(
+    others.map((host) => withTimeout(limits, host, locateHost(host)).catch(() => 'unknown')),
+  )
+  return others.filter((_, i) => (isLoopbackHost(self.host) ? found[i] === 'remote' : found[i] !== 'loopback'))
+}
+
+/** Warns once if a node listens only on loopback although it has a peer on another machine. */
+export class LoopbackWarning {
+  readonly #options: ResolvedNodeOptions
+  readonly #checked = new Set<string>()
+  /** The loopback address to warn about. Undefined if there is none, and after the warning. */
+  #address: string | undefined
+
+  constructor(options: ResolvedNodeOptions, address: string | undefined) {
+    this.#options = options
+    if (address !== undefined && isLoopbackHost(address)) this.#address = address
+  }
+
+  /** Checks the hosts of peers that are configured, or that are about to be dialed. Never rejects. */
+  async check(hosts: readonly string[]): Promise<void> {
+    if (this.#address === undefined || this.#checked.size >= MAX_CHECKED_HOSTS) return
+    const { listen, logger, name } = this.#options
+    const unchecked = hosts.filter((host) => !this.#checked.has(host))
+    for (const host of unchecked) this.#checked.add(host)
+
+    const [peer] = await hostsBeyondLoopback(unchecked, name)
+    const address = this.#address
+    if (peer === undefined || address === undefined) return
+    this.#address = undefined
+
+    let fix = `/etc/hosts probably maps ${name.host} to ${address}: put this machine's network address there, or in listen.host`
+    if (isLoopbackHost(name.host)) {
+      fix = "Name the node after this machine's network address, or a host that /etc/hosts does not map to loopback"
+    } else if (listen !== false && listen.host !== undefined) fix = "Set listen.host to this machine's network address"
+    const problem = `${name.full} listens only on loopback (${address}), so nodes on ${peer} cannot connect to it`
+    logger.warn({ host: address, peer }, `${problem}. ${fix}`)
+  }
+}

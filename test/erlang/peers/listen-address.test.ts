@@ -1,0 +1,68 @@
+/** @module-tag isolated */
+import { beforeEach, describe, expect, it, vi } from 'vitest'
+import { chooseAddresses, LoopbackWarning } from '../../../src/erlang/peers/listen-address.ts'
+import { type NodeOptions, resolveNodeOptions } from '../../../src/erlang/peers/node-options.ts'
+import { ownAddress } from '../../../src/erlang/peers/own-address.ts'
+import { LogBook } from '../process/network.ts'
+
+// Real interfaces and routes are covered by test/cluster/debian-hosts.test.ts.
+const records = vi.hoisted(() => new Map<string, string>())
+
+vi.mock('node:dns/promises', () => ({
+  async lookup(host: string, options?: { all: true }) {
+    const address = /^\d/.test(host) ? host : records.get(host)
+    if (address === undefined) throw Object.assign(new Error(host), { code: 'ENOTFOUND' })
+    return options?.all ? [{ address }] : { address }
+  },
+}))
+vi.mock('node:os', async (importOriginal) => ({
+  ...(await importOriginal<object>()),
+  hostname: () => 'web1',
+}))
+
+beforeEach(() => records.clear())
+
+describe('a node without a name', () => {
+  it("uses localhost if the machine's name does not resolve", async () => {
+    const chosen = await chooseAddresses(resolveNodeOptions({}))
+    expect(chosen).toMatchObject({ name: { host: 'localhost' }, addresses: ['localhost'] })
+  })
+
+  it('stays on loopback if all its peers are there', async () => {
+    records.set('web1', '127.0.1.1').set('alias', '127.0.0.1')
+    const chosen = await chooseAddresses(resolveNodeOptions({ connectTo: ['a@web1', 'b@alias'] }))
+    expect(chosen).toMatchObject({ name: { host: 'web1' }, addresses: ['127.0.1.1'] })
+    expect(await ownAddress(['alias', '127.0.0.1'])).toBe('127.0.0.1')
+  })
+})
+
+describe('a node with a fixed name', () => {
+  async function start(given: NodeOptions) {
+    const logger = new LogBook()
+    const options = resolveNodeOptions({ ...given, logger })
+    const { addresses } = await chooseAddresses(options)
+    const warning = new LoopbackWarning(options, addresses[0])
+    await Promise.all([warning.check(options.peerHosts), warning.check(options.peerHosts)])
+    return { addresses, warnings: logger.messages('warn') }
+  }
+
+  it.each<NodeOptions>([{ connectTo: 'b@web2' }, { syncNodes: { optional: ['b@web2'], timeout: 1 } }])(
+    'stays on loopback and warns once, with %j',
+    async (peers) => {
+      records.set('web1', '127.0.1.1')
+      expect(await start({ sname: 'a', ...peers })).toEqual({
+        addresses: ['127.0.1.1'],
+        warnings: [expect.stringMatching(/a@web1 listens only on loopback.*web2.*\/etc\/hosts.*listen\.host/)],
+      })
+    },
+  )
+
+  it('does not warn about peers on the same machine', async () => {
+    records.set('web1', '127.0.1.1')
+    expect((await start({ sname: 'a', connectTo: ['b@web1', 'c@localhost'] })).warnings).toEqual([])
+  })
+
+  it('does not start if the name has no address', async () => {
+    await expect(start({ sname: 'a' })).rejects.toThrow('add it to /etc/hosts')
+  })
+})
