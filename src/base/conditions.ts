@@ -1,4 +1,6 @@
 import type { Clock } from './clock.ts'
+import { type ConditionKind, conditionDefinition } from './condition-kinds.ts'
+import { errorMessage } from './errors.ts'
 import { duration, oneOf, required, resolveOptions, string } from './options.ts'
 import { ScanResistantMap } from './scan-resistant-map.ts'
 
@@ -32,11 +34,24 @@ export interface Condition {
   readonly peer?: string | undefined
 }
 
+/** @internal A condition that Tsunagi raises. Its kind and severity are declared in `condition-kinds.ts`. */
+export interface BuiltInCondition extends Omit<Condition, 'kind' | 'level'> {
+  readonly kind: ConditionKind
+  /** Lowers the kind's severity. */
+  readonly level?: 'notice' | undefined
+  /** The error behind the condition, which is appended to `reason` in as much detail as the kind allows. */
+  readonly error?: unknown
+  /** What the condition concerns, such as a module, an actor or a server. It relates symptoms to their cause. */
+  readonly about?: readonly string[] | undefined
+}
+
 /** A condition that has lasted long enough to be reported. */
 export interface ActiveCondition extends Omit<Condition, 'after' | 'age' | 'level' | 'ttl'> {
   readonly level: 'alarm' | 'warning'
   /** When the condition began, on `node.clock`. */
   readonly since: number
+  /** @internal See `BuiltInCondition`. */
+  readonly about?: readonly string[] | undefined
 }
 
 /** A condition with the level `'notice'` that has lasted long enough to be shown. */
@@ -115,15 +130,20 @@ export class Conditions {
     this.#record(given, 0)
   }
 
-  /**
-   * @internal Like `raise`, for a failure that the next success clears. If failures keep recurring more slowly than
-   * `ttl`, the third one reports the condition, so a short `ttl` hides neither them nor the end of a burst.
-   */
-  recordFailure(given: Condition): void {
-    this.#record(given, FAILURE_MEMORY_MS)
+  /** @internal Like `raise`, for one of Tsunagi's own conditions. */
+  report(given: BuiltInCondition): void {
+    this.#record(applyDefinition(given), 0, given.about)
   }
 
-  #record(given: Condition, memoryMs: number): void {
+  /**
+   * @internal Like `report`, for a failure that the next success clears. If failures keep recurring more slowly than
+   * `ttl`, the third one reports the condition, so a short `ttl` hides neither them nor the end of a burst.
+   */
+  recordFailure(given: BuiltInCondition): void {
+    this.#record(applyDefinition(given), FAILURE_MEMORY_MS, given.about)
+  }
+
+  #record(given: Condition, memoryMs: number, about?: readonly string[]): void {
     const { after, age, ttl, ...described } = resolveOptions(given, 'a condition', RULES)
     const { kind, subject } = described
     const now = this.#clock.now()
@@ -138,7 +158,7 @@ export class Conditions {
 
     const forgottenAt = now + Math.max(ttl, memoryMs)
     const [since, expiresAt] = lapses >= MIN_LAPSES ? [firstAt, forgottenAt] : [startedAt, now + ttl]
-    const condition = { ...described, since }
+    const condition = { ...described, since, ...(about && { about }) }
     subjects.set(subject, { condition, isActive: now - since >= after, expiresAt, forgottenAt, firstAt, lapses })
     this.#raised.set(kind, subjects)
   }
@@ -183,6 +203,16 @@ export class Conditions {
       .map(({ condition }) => condition)
       .sort((a, b) => a.since - b.since)
   }
+}
+
+function applyDefinition(given: BuiltInCondition): Condition {
+  const { about: _, error, ...condition } = given
+  const { level, quotesErrors } = conditionDefinition(given.kind)
+  if ('error' in given) {
+    const thrown = quotesErrors ? errorMessage(error) : `it throws ${error instanceof Error ? error.name : 'a value'}`
+    condition.reason = given.reason === undefined ? thrown : `${given.reason}: ${thrown}`
+  }
+  return { ...condition, level: given.level ?? level }
 }
 
 /**

@@ -1,4 +1,4 @@
-import { type Condition, type Conditions, FAILURE_MEMORY_MS } from './conditions.ts'
+import { type BuiltInCondition, type Conditions, FAILURE_MEMORY_MS } from './conditions.ts'
 
 /** Fewer consecutive failures may just be bad input. */
 const MIN_FAILURES = 5
@@ -8,13 +8,13 @@ const RAISE_INTERVAL_MS = 1000
 /** Reports a callback that fails every time it runs, until it succeeds again. */
 export class FailureStreak {
   readonly #conditions: Conditions
-  readonly #condition: Omit<Condition, 'reason' | 'age'>
+  readonly #condition: Omit<BuiltInCondition, 'reason' | 'age'>
   #failures = 0
   #firstAt = 0
   #lastAt = Number.NEGATIVE_INFINITY
   #raisedAt = Number.NEGATIVE_INFINITY
 
-  constructor(conditions: Conditions, condition: Omit<Condition, 'reason' | 'age'>) {
+  constructor(conditions: Conditions, condition: Omit<BuiltInCondition, 'reason' | 'age'>) {
     this.#conditions = conditions
     this.#condition = condition
   }
@@ -26,9 +26,7 @@ export class FailureStreak {
     if (this.#failures < MIN_FAILURES || now - this.#raisedAt < RAISE_INTERVAL_MS) return
 
     this.#raisedAt = now
-    // The error's message may quote the application's data.
-    const reason = `it throws ${error instanceof Error ? error.name : 'a value'}`
-    this.#conditions.recordFailure({ ...this.#condition, reason, age: now - this.#firstAt })
+    this.#conditions.recordFailure({ ...this.#condition, error, age: now - this.#firstAt })
   }
 
   /** Call it on a success, or when the callback is removed. */

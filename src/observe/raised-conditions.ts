@@ -1,3 +1,4 @@
+import { conditionDefinition } from '../base/condition-kinds.ts'
 import { isCliNode } from '../base/node-name.ts'
 import type { ClusterModel } from './cluster-model.ts'
 import { type Finding, formatList, isCurrent, type NodeNameFormatter } from './finding.ts'
@@ -5,9 +6,6 @@ import { interleaveKinds } from './report/condition-reports.ts'
 import type { Notice } from './view.ts'
 
 const MAX_NOTICES = 10
-
-/** Other providers of the same module may be healthy, so these problems name their nodes. */
-const PROVIDER_KINDS = ['failing-method', 'rising-errors', 'failing-subscriber', 'failing-hook', 'overloaded-module']
 
 /**
  * Finds the conditions that nodes have raised with `node.conditions`. Each is reported once for the whole cluster.
@@ -37,7 +35,7 @@ export function findRaisedConditions(
       found.set(item, {
         kind: level === 'alarm' ? 'stalled' : 'at-risk',
         group: kind,
-        subject: PROVIDER_KINDS.includes(kind) ? `${message} (on ${formatList(nodes.map(nameOf), 3)})` : message,
+        subject: conditionDefinition(kind).namesNodes ? `${message} (on ${formatList(nodes.map(nameOf), 3)})` : message,
         reason,
         advice,
         item,

@@ -1,34 +1,5 @@
+import { conditionDefinition } from '../base/condition-kinds.ts'
 import type { Finding } from './finding.ts'
-
-/** The kinds of conditions that mean that a store cannot write. */
-const OUTAGE_KINDS: ReadonlySet<string | undefined> = new Set(['failing-writes', 'store-blocked', 'store-full'])
-
-/** The kinds of conditions that an outage can cause. Their own advice blames the application's code or names. */
-const SYMPTOM_KINDS: ReadonlySet<string> = new Set([
-  'backlogged-actor',
-  'failing-actor-start',
-  'failing-alarm',
-  'failing-hook',
-  'failing-method',
-  'failing-queue',
-  'failing-service',
-  'failing-starts',
-  'failing-subscriber',
-  'failing-task',
-  'fallback-reads',
-  'lock-timeouts',
-  'lost-roles',
-  'overloaded-actor',
-  'overloaded-module',
-  'queue-with-idle-workers',
-  'queue-without-worker',
-  'rising-errors',
-  'rising-timeouts',
-  'stuck-actor',
-  'timed-out-calls',
-  'timed-out-provider',
-  'unhosted-class',
-])
 
 /** Calls start to fail before an outage is detected. A problem that is older than this has another cause. */
 const DETECTION_MS = 30_000
@@ -44,13 +15,16 @@ export function withStoreOutages(raised: readonly Finding[], stores: readonly Fi
   const blocked = stores.filter(({ kind }) => kind === 'store' || kind === 'disk-full')
   const isDuplicate = ({ item }: Finding): boolean => blocked.some((it) => item === `failing-writes ${it.item}`)
   const distinct = raised.filter((finding) => !isDuplicate(finding))
-  const outages = [...blocked, ...distinct.filter(({ group }) => OUTAGE_KINDS.has(group))]
+  const outages = [
+    ...blocked,
+    ...distinct.filter(({ group = '' }) => conditionDefinition(group).cause === 'store-outage'),
+  ]
   if (outages.length === 0) return distinct
 
   return distinct.map((finding) => {
     const { group = '', since = 0 } = finding
     const outage = outages.find((it) => since >= (it.since ?? since) - DETECTION_MS)
-    if (outage === undefined || !SYMPTOM_KINDS.has(group)) return finding
+    if (outage === undefined || !conditionDefinition(group).symptomOf?.includes('store-outage')) return finding
 
     const advice = 'A store cannot accept writes, which may be the cause. Fix that problem first.'
     return { ...finding, advice, since: Math.max(since, outage.since ?? since) }

@@ -135,7 +135,7 @@ export class PubSubReports {
 
   /** A node that only subscribes drops no messages, so nothing else would report that it receives none. */
   #reportOutage(): void {
-    this.#conditions.raise({
+    this.#conditions.report({
       kind: DISCONNECTED,
       subject: this.#name,
       message: `pub/sub ${this.#name} is not connected to its broker`,
@@ -158,9 +158,8 @@ export class PubSubReports {
     this.#conditions.recordFailure({
       kind: 'refused-broadcasts',
       subject: this.#name,
-      level: 'warning',
       message: `the broker keeps refusing broadcasts of pub/sub ${this.#name}`,
-      reason: error instanceof Error ? error.message : undefined,
+      ...(error instanceof Error && { error }),
       advice: "Check this user's permissions on the broker.",
       ttl: FAILURE_BURST_GAP_MS,
     })

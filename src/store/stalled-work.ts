@@ -1,8 +1,8 @@
 // The conditions that a store raises when work has stopped or data is at risk. `tsunagi status` reports them.
 
 import { type Clock, every } from '../base/clock.ts'
+import type { ConditionKind } from '../base/condition-kinds.ts'
 import { CONDITION_TTL_MS, type Conditions } from '../base/conditions.ts'
-import { errorMessage } from '../base/errors.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { EngineStatus } from './engine/engine.ts'
@@ -53,13 +53,13 @@ export function recordFailedStart(
   conditions: Conditions,
   subject: string,
   error: unknown,
-  kind = FAILING_STARTS,
+  kind: ConditionKind = FAILING_STARTS,
 ): boolean {
-  conditions.raise({
+  conditions.report({
     kind,
     subject,
     message: `${subject} fails at every start`,
-    reason: errorMessage(error),
+    error,
     advice: 'Fix the error that its start function throws. The stack trace is in the node log.',
     after: FAILING_STARTS_DELAY_MS,
     ttl: FAILING_STARTS_TTL_MS,
@@ -83,7 +83,6 @@ export function reportFallbackReads(conditions: Conditions, clock: Clock, store:
     conditions.recordFailure({
       kind: FALLBACK_READS,
       subject: store,
-      level: 'warning',
       message: `consistent reads of store ${store} keep falling back to the local copy`,
       reason: 'the loader or server does not confirm them in time, so they may be stale',
       advice:
@@ -104,10 +103,9 @@ export function reportLostRoles(node: LocalNode, store: string): (error: Error) 
     if (clock.now() - loggedAt < LOST_ROLE_LOG_INTERVAL_MS) return
     loggedAt = clock.now()
     logger.warn({ store }, `store ${store}: ${reason}`)
-    node.conditions.raise({
+    node.conditions.report({
       kind: LOST_ROLES,
       subject: store,
-      level: 'warning',
       message: `the locks of store ${store} keep being lost`,
       reason,
       advice:
@@ -135,10 +133,9 @@ export function watchSingleCopy(
     const { nodes, size } = readStatus()
     if (size <= 0 || nodes.length > 1) return conditions.clear(SINGLE_COPY, name)
 
-    conditions.raise({
+    conditions.report({
       kind: SINGLE_COPY,
       subject: name,
-      level: 'warning',
       message: `store ${name} has only one copy`,
       reason: `in the memory of ${node}`,
       advice: 'A restart loses its data. Start a second node, or set TSUNAGI_STORE to a file: or server URL.',

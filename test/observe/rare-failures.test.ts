@@ -37,7 +37,7 @@ describe('a failure that recurs once a minute', () => {
 
   it('is reported for callbacks', () => {
     const { clock, conditions, everyMinute } = setUp()
-    const streak = new FailureStreak(conditions, { kind: 'k', subject: 's', message: 'm', advice: 'a' })
+    const streak = new FailureStreak(conditions, { kind: 'failing-hook', subject: 's', message: 'm', advice: 'a' })
     const fail = () => streak.failed(new Error('failed'), clock.now())
     expect([everyMinute(4, fail), everyMinute(1, fail)]).toEqual([0, 1])
   })

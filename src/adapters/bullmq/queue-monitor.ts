@@ -1,4 +1,4 @@
-import type { Condition, Conditions } from '../../base/conditions.ts'
+import type { BuiltInCondition, Conditions } from '../../base/conditions.ts'
 import { type QueueCounts, queueCounters } from '../../base/queue-counts.ts'
 import type { Queue } from './queues/queue.ts'
 import type { Queues } from './queues/queues.ts'
@@ -84,7 +84,7 @@ export class QueueMonitor {
       // The errors' messages may quote the jobs' data.
       reason: `the last ${failures.toLocaleString('en')} attempts failed`,
       advice: "Check the `failedReason` of its jobs, or log the worker's `failed` events.",
-      level: mayStillComplete ? 'notice' : 'alarm',
+      level: mayStillComplete ? 'notice' : undefined,
       after: TREND_DELAY_MS,
     })
   }
@@ -109,12 +109,11 @@ export class QueueMonitor {
       this.#raise(queue, kind, 'has only paused workers', {
         reason,
         advice,
-        level: 'notice',
         after: UNATTENDED_DELAY_MS,
       })
     } else if (kind === BACKLOG) {
       const advice = 'Its workers are busy. Check for a job that hangs, add workers, or raise their `concurrency`.'
-      this.#raise(queue, kind, 'has a growing backlog', { reason, advice, level: 'notice', after: TREND_DELAY_MS })
+      this.#raise(queue, kind, 'has a growing backlog', { reason, advice, after: TREND_DELAY_MS })
     }
     return isGrowing ? { base, peak: Math.max(peak, waitingCount) } : { base: waitingCount, peak: waitingCount }
   }
@@ -132,7 +131,12 @@ export class QueueMonitor {
     return queue.isOpen && activity.started === (before?.started ?? 0) ? IDLE_WORKERS : undefined
   }
 
-  #raise(queue: Queue, kind: string, what: string, details: Omit<Condition, 'kind' | 'subject' | 'message'>): void {
+  #raise(
+    queue: Queue,
+    kind: BuiltInCondition['kind'],
+    what: string,
+    details: Omit<BuiltInCondition, 'kind' | 'subject' | 'message'>,
+  ): void {
     const message = `queue ${displayName(queue)} ${what}`
     this.#host.node.conditions.recordFailure({ kind, subject: queue.key, message, ...details })
   }

@@ -7,6 +7,7 @@
 // written or applied, so the node's copies and locks remain valid, even after a restart.
 
 import type { Clock } from '../../base/clock.ts'
+import type { ConditionKind } from '../../base/condition-kinds.ts'
 import type { KeyRange } from '../../store/engine/engine.ts'
 import { FUNCTION_PREFIX } from '../../store/engine/function-keys.ts'
 import { ROLE_PREFIX } from '../../store/engine/role-rules.ts'
@@ -142,7 +143,7 @@ export type RequestStep = 'commit' | 'other'
 /** A setting that endangers the data of an installation which must nevertheless keep running. */
 export interface Hazard {
   /** The kind of the condition in `tsunagi status`. */
-  readonly kind: string
+  readonly kind: ConditionKind
   readonly message: string
   readonly advice: string
 }

@@ -22,7 +22,7 @@ export function reportSessionLoss({ host, logger, name }: EngineContext, server:
   const advice = "If that was not intended, check the server's persistence and replication settings."
   logger.error({ store: name, server }, `${message}: ${reason}. ${reaction}`)
   const timing = { after: 0, ttl: REWIND_TTL_MS }
-  host.conditions.raise({ kind: 'store-rewound', subject: name, level: 'warning', message, reason, advice, ...timing })
+  host.conditions.report({ kind: 'store-rewound', subject: name, message, reason, advice, ...timing })
 }
 
 /**
@@ -52,6 +52,6 @@ export function watchUnconnectedNodes(context: EngineContext, server: string, ot
     const isReported = host.conditions.list().some((it) => it.kind === kind && it.subject === server)
     if (!isReported) logger.warn({ server, nodes }, `${message}: ${reason}. ${advice}`)
     const timing = { after: 0, ttl: 3 * CONNECTION_CHECK_INTERVAL_MS }
-    host.conditions.raise({ kind, subject: server, level: 'warning', message, reason, advice, ...timing })
+    host.conditions.report({ kind, subject: server, message, reason, advice, ...timing })
   })
 }

@@ -215,7 +215,7 @@ export class ServerPool {
     const advice = 'End the blocking transaction, or restore the standby. Calls wait until their timeout.'
     if (isNew) this.#logger.warn({ server }, `${message}: ${reason}. ${advice}`)
     const timing = { after: BLOCKED_ALARM_MS, ttl: BLOCKED_ALARM_MS }
-    this.#conditions.raise({ kind: 'store-blocked', subject: server, message, reason, advice, ...timing })
+    this.#conditions.report({ kind: 'store-blocked', subject: server, message, reason, advice, ...timing })
   }
 
   #reportHazard({ kind, message, advice }: Hazard, connected: AbortSignal): void {
@@ -223,7 +223,7 @@ export class ServerPool {
     this.#logOnce('error', `${message}. ${advice}`)
     const subject = this.driver.address
     const timing = { after: 0, ttl: Number.POSITIVE_INFINITY }
-    this.#conditions.raise({ kind, subject, level: 'warning', message: `${subject}: ${message}`, advice, ...timing })
+    this.#conditions.report({ kind, subject, message: `${subject}: ${message}`, advice, ...timing })
     addAbortCallback(connected, () => this.#conditions.clear(kind, subject))
   }
 

@@ -1,3 +1,4 @@
+import type { ConditionKind } from '../../base/condition-kinds.ts'
 import { type Conditions, timeoutTiming } from '../../base/conditions.ts'
 
 /** The kind of condition for a target whose calls time out. Clear it, with the target as its subject, on a reply. */
@@ -10,6 +11,7 @@ export const TIMED_OUT_PROVIDER = 'timed-out-provider'
  *
  * @param target describes what was called, such as `billing on b@host`
  * @param peer the node that was called, if it is known
+ * @param about the module or actor that was called, and the method as `module.method()`
  * @returns whether the target is reported
  */
 export function recordCallTimeout(
@@ -17,7 +19,8 @@ export function recordCallTimeout(
   target: string,
   timeoutMs: number,
   peer?: string,
-  kind = TIMED_OUT_CALLS,
+  kind: ConditionKind = TIMED_OUT_CALLS,
+  about?: readonly string[],
 ): boolean {
   conditions.recordFailure({
     kind,
@@ -27,6 +30,7 @@ export function recordCallTimeout(
     advice: 'Check that the handler is running and replies. If it needs more time, raise the `timeout` of the calls.',
     ...timeoutTiming(timeoutMs),
     peer,
+    about,
   })
   return conditions.isReported(kind, target)
 }

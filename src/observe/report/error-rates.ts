@@ -1,4 +1,4 @@
-import type { ActiveCondition, Condition, Conditions } from '../../base/conditions.ts'
+import type { ActiveCondition, BuiltInCondition, Conditions } from '../../base/conditions.ts'
 import { type MethodCounts, methodKey } from '../../calls/call-stats.ts'
 import type { ExceptionLog } from '../../erlang/peers/exception-log.ts'
 import type { ResponseCounts } from '../../erlang/process/response-times.ts'
@@ -32,7 +32,7 @@ interface MethodHistory {
 }
 
 /** One way in which a method's calls can fail. */
-interface Symptom extends Pick<Condition, 'advice' | 'kind' | 'message' | 'subject'> {
+interface Symptom extends Pick<BuiltInCondition, 'advice' | 'kind' | 'message' | 'subject'> {
   /** Whether an alarm already says that all the calls fail. */
   isCovered(): boolean
 }
@@ -132,10 +132,10 @@ export class ErrorRates {
     if (share < ERROR_SHARE.start || latestShare < ERROR_SHARE.end || current.errors - episode.errors < MIN_ERRORS)
       return
     const isBroken = errorShare(episode, current, 'unexpected') >= ERROR_SHARE.start
-    this.#conditions.raise({
+    this.#conditions.report({
       ...symptom,
       reason: `${Math.round(share * 100)}% of recent calls`,
-      level: history.hasWorked || isBroken ? 'warning' : 'notice',
+      level: history.hasWorked || isBroken ? undefined : 'notice',
       age: now - episode.since,
       after: MIN_DURATION_MS,
       ttl: MIN_DURATION_MS,

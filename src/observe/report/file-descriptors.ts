@@ -19,6 +19,6 @@ export function checkFileDescriptors(node: string, conditions: Conditions, logge
     const limit = code === 'EMFILE' ? 'its limit (ulimit -n)' : "the system's limit"
     const advice = `It cannot open files or accept connections. Look for leaked sockets and files, or raise ${limit}.`
     if (!conditions.isReported(NO_DESCRIPTORS, node)) logger.error({ code }, `${message} (${code}). ${advice}`)
-    conditions.raise({ kind: NO_DESCRIPTORS, subject: node, message, reason: code, advice, after: 0, ttl: TTL_MS })
+    conditions.report({ kind: NO_DESCRIPTORS, subject: node, message, reason: code, advice, after: 0, ttl: TTL_MS })
   }
 }

@@ -34,13 +34,12 @@ export class HeldLocks {
         if (previous.get(subject) !== fence) this.#conditions.clear(HELD_LOCK, subject)
         previous.delete(subject)
         this.#fences.set(subject, fence)
-        this.#conditions.raise({
+        this.#conditions.report({
           kind: HELD_LOCK,
           subject,
           message: `${node} has held the lock ${name} for a long time`,
           reason: `${waiting.toLocaleString('en')} waiting`,
           advice: 'Check that the function that holds the lock finishes. `tsunagi locks` lists the holders.',
-          level: 'notice',
           after: NOTICE_AFTER_MS,
         })
       }

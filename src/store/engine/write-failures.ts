@@ -33,8 +33,14 @@ export class WriteFailures {
       : "Check the server's log, its load and the network."
 
     this.isFailing = true
-    const condition = { kind: FAILING_WRITES, subject: name, message, reason, advice, ttl: FAILURE_BURST_GAP_MS }
-    host.conditions.recordFailure(condition)
+    host.conditions.recordFailure({
+      kind: FAILING_WRITES,
+      subject: name,
+      message,
+      error,
+      advice,
+      ttl: FAILURE_BURST_GAP_MS,
+    })
 
     if (clock.now() - this.#loggedAt < LOG_INTERVAL_MS || !host.conditions.isReported(FAILING_WRITES, name)) return
     this.#loggedAt = clock.now()

@@ -1,0 +1,97 @@
+/**
+ * A fault that explains other problems.
+ *
+ * - `store-outage`: a store cannot write.
+ * - `absent-node`: a node that should be in the cluster is not, so whatever it provides is missing.
+ * - `actor-overload`: an actor's queue is too long.
+ */
+export type Cause = 'store-outage' | 'absent-node' | 'actor-overload'
+
+/** What holds for every condition of one kind. */
+export interface ConditionDefinition {
+  /** The severity. A single condition may lower it to a notice, if it may be harmless. */
+  readonly level: 'alarm' | 'warning' | 'notice'
+  /** The fault that this condition is. */
+  readonly cause?: Cause
+  /** The faults that can lead to this condition. They are listed above it. */
+  readonly symptomOf?: readonly Cause[]
+  /**
+   * Whether the reason may quote an error's message. Otherwise it names only the error's class, because the message may
+   * contain a caller's data, and everyone who can open the dashboard sees the reason.
+   */
+  readonly quotesErrors?: true
+  /** Other nodes that provide the same thing may be healthy, so the problem names the affected nodes. */
+  readonly namesNodes?: true
+  /** The condition records a past event that no repair can clear, so an operator may dismiss it. */
+  readonly dismissible?: true
+}
+
+const NEEDS_STORE = ['store-outage'] as const
+const NEEDS_PEER = ['absent-node'] as const
+const NEEDS_BOTH = [...NEEDS_STORE, ...NEEDS_PEER] as const
+
+/** Every condition that Tsunagi raises. The names appear in `tsunagi status --json` and on the wire, so keep them. */
+const CONDITIONS = {
+  // Calls
+  'failing-method': { level: 'alarm', symptomOf: NEEDS_BOTH, namesNodes: true },
+  'failing-rpc': { level: 'alarm', symptomOf: NEEDS_PEER },
+  'failing-server': { level: 'alarm', symptomOf: NEEDS_PEER },
+  'overloaded-module': { level: 'warning', symptomOf: NEEDS_BOTH, namesNodes: true },
+  'rising-errors': { level: 'warning', symptomOf: NEEDS_BOTH, namesNodes: true },
+  'rising-timeouts': { level: 'warning', symptomOf: NEEDS_BOTH },
+  'timed-out-calls': { level: 'alarm', symptomOf: [...NEEDS_BOTH, 'actor-overload'] },
+  'timed-out-provider': { level: 'alarm', symptomOf: [...NEEDS_STORE, 'actor-overload'] },
+
+  // Actors
+  'backlogged-actor': { level: 'warning', cause: 'actor-overload', symptomOf: NEEDS_STORE },
+  'failing-actor-start': { level: 'alarm', symptomOf: NEEDS_STORE, quotesErrors: true },
+  'failing-alarm': { level: 'alarm', symptomOf: NEEDS_STORE, quotesErrors: true },
+  'failing-hook': { level: 'alarm', symptomOf: NEEDS_STORE, namesNodes: true },
+  'failing-task': { level: 'alarm', symptomOf: NEEDS_STORE, quotesErrors: true },
+  'overloaded-actor': { level: 'warning', symptomOf: NEEDS_STORE },
+  'stuck-actor': { level: 'alarm', symptomOf: NEEDS_STORE },
+  'unhosted-class': { level: 'alarm', symptomOf: NEEDS_BOTH },
+
+  // Stores
+  'discarded-writes': { level: 'warning', dismissible: true },
+  'failing-writes': { level: 'alarm', cause: 'store-outage', quotesErrors: true },
+  'fallback-reads': { level: 'warning', symptomOf: NEEDS_STORE },
+  'separate-clusters': { level: 'warning', cause: 'absent-node' },
+  'single-copy': { level: 'warning', symptomOf: NEEDS_PEER },
+  'store-blocked': { level: 'alarm', cause: 'store-outage' },
+  'store-evictable': { level: 'warning' },
+  'store-full': { level: 'alarm', cause: 'store-outage' },
+  'store-rewound': { level: 'warning', dismissible: true },
+  'store-wrong-schema': { level: 'warning' },
+
+  // Locks, singletons and services
+  'failing-service': { level: 'alarm', symptomOf: NEEDS_STORE },
+  'failing-starts': { level: 'alarm', symptomOf: NEEDS_STORE, quotesErrors: true },
+  'held-lock': { level: 'notice' },
+  'lock-timeouts': { level: 'alarm', symptomOf: NEEDS_STORE },
+  'lost-roles': { level: 'warning', symptomOf: NEEDS_STORE, quotesErrors: true },
+  'refusing-service': { level: 'notice' },
+
+  // Pub/sub
+  'failing-subscriber': { level: 'alarm', symptomOf: NEEDS_STORE, namesNodes: true },
+  'pubsub-disconnected': { level: 'alarm', quotesErrors: true },
+  'refused-broadcasts': { level: 'warning', quotesErrors: true },
+
+  // Queues
+  'failing-queue': { level: 'alarm', symptomOf: NEEDS_BOTH },
+  'queue-backlog': { level: 'notice' },
+  'queue-with-idle-workers': { level: 'alarm', symptomOf: NEEDS_STORE },
+  'queue-with-paused-workers': { level: 'notice' },
+  'queue-without-worker': { level: 'alarm', symptomOf: NEEDS_BOTH },
+
+  // Nodes
+  'out-of-file-descriptors': { level: 'alarm' },
+} satisfies Readonly<Record<string, ConditionDefinition>>
+
+/** The kind of a condition that Tsunagi raises. Applications may use any other string. */
+export type ConditionKind = keyof typeof CONDITIONS
+
+/** Returns the definition of a kind. An application's kind, or one from a newer node, has the defaults. */
+export function conditionDefinition(kind: string): ConditionDefinition {
+  return Object.hasOwn(CONDITIONS, kind) ? CONDITIONS[kind as ConditionKind] : { level: 'alarm' }
+}
