@@ -46,12 +46,12 @@ export class ActorCall extends TypedCall implements RoutedCall {
     if (!this.sendTo(node, ACTOR_SERVICE, header)) this.#router.refused(this, node, UNAVAILABLE)
   }
 
-  protected override targetKind(method: string): 'actor' | undefined {
-    return method === SYNC_METHOD ? undefined : 'actor'
+  override get kind(): 'actor' | undefined {
+    return this.method === SYNC_METHOD ? undefined : 'actor'
   }
 
-  protected override labelOn(label: string): string {
-    return `${label} of actor ${this.address}`
+  override get providerLabel(): string {
+    return `${this.label} of actor ${this.address}`
   }
 }
 

@@ -81,10 +81,12 @@ export class CommittedStream implements AsyncIterableIterator<unknown> {
     return { value: item }
   }
 
-  /** The stream's producer also calls this after an error. */
+  /** The call's scope calls this, even after an error, and waits for the source to clean up. */
   async return(): Promise<IteratorResult<unknown>> {
-    void this.#reader.close()
-    return this.#close()
+    const closed = this.#reader.close()
+    this.#close()
+    await closed
+    return DONE
   }
 
   get #isReady(): boolean {

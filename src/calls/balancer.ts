@@ -31,6 +31,8 @@ export interface BalancedCall {
   readonly pool: ProviderPool
   readonly target: RpcTarget
   readonly isIdempotent: boolean
+  /** Identifies the method, if it may return a stream. */
+  readonly methodKey?: string | undefined
   /** The nodes that did not run the call, with their reasons. */
   refusals: Map<Atom, Term> | undefined
   /** How often the call was sent again although it may have run. */
@@ -44,6 +46,8 @@ export interface BalancedCall {
 /** What this node knows about a provider that it has called recently. */
 interface ProviderState {
   inFlight: number
+  /** The number of open streams, by method. */
+  readonly streams: Map<string | undefined, number>
   readonly idempotentCalls: Set<BalancedCall>
   /** Whether the provider has replied, or was idle, since the last check. */
   wasResponsive: boolean
@@ -54,6 +58,9 @@ interface ProviderState {
 /**
  * Sends each call to the provider with the fewest calls in flight from this node, and retries the calls that are safe
  * to retry. A provider that has calls in flight but sends no replies is probed, and is avoided until it answers.
+ *
+ * An open stream counts as load only for its own method. Streams may idle for hours, so counting them for other methods
+ * would send every plain call to the newest provider.
  */
 export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   readonly #core: NodeCore
@@ -102,6 +109,16 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     else this.#probe(node, state)
   }
 
+  streaming({ methodKey }: BalancedCall, node: Atom): () => void {
+    const { streams } = this.#states.get(node) as ProviderState
+    streams.set(methodKey, (streams.get(methodKey) ?? 0) + 1)
+    return () => {
+      const left = (streams.get(methodKey) as number) - 1
+      if (left === 0) streams.delete(methodKey)
+      else streams.set(methodKey, left)
+    }
+  }
+
   settled(call: BalancedCall): void {
     if (this.#waiting.size > 0) this.#waiting.delete(call)
   }
@@ -138,7 +155,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     this.wake()
   }
 
-  #choose({ pool, refusals }: BalancedCall): Atom | undefined {
+  #choose({ methodKey, pool, refusals }: BalancedCall): Atom | undefined {
     const providers = pool.providers()
     const { length } = providers
     let best: Atom | undefined
@@ -148,7 +165,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     for (let i = 0, compared = 0; i < length && compared < MAX_PROVIDERS_COMPARED && bestLoad > 0; i++) {
       const node = providers[(start + i) % length]?.nodeAtom as Atom
       const penalty = length > 1 && pool.isEjected?.(node) === true ? EJECTION_PENALTY : 0
-      const load = refusals?.has(node) === true ? Number.POSITIVE_INFINITY : this.#loadOf(node) + penalty
+      const load = refusals?.has(node) === true ? Number.POSITIVE_INFINITY : this.#loadOf(node, methodKey) + penalty
       if (load < PROBE_PENALTY) compared++
       if (load >= bestLoad) continue
       best = node
@@ -158,7 +175,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   }
 
   /** Infinite for a node that must not get calls. */
-  #loadOf(node: Atom): number {
+  #loadOf(node: Atom, methodKey: string | undefined): number {
     if (node !== this.#core.self) {
       const connector = this.#core.peers.find(node)
       if (connector?.link === undefined || connector.leaving !== undefined) return Number.POSITIVE_INFINITY
@@ -166,7 +183,8 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     }
 
     const state = this.#states.get(node)
-    return state === undefined ? 0 : state.inFlight + (state.isProbed ? PROBE_PENALTY : 0)
+    if (state === undefined) return 0
+    return state.inFlight + (state.streams.get(methodKey) ?? 0) + (state.isProbed ? PROBE_PENALTY : 0)
   }
 
   /** Only an idempotent call can have several attempts, so this is empty for other calls. */
@@ -177,7 +195,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   #send(call: BalancedCall, node: Atom): void {
     let state = this.#states.get(node)
     if (state === undefined) {
-      state = { inFlight: 0, idempotentCalls: new Set(), wasResponsive: true, isProbed: false }
+      state = { inFlight: 0, streams: new Map(), idempotentCalls: new Set(), wasResponsive: true, isProbed: false }
       this.#states.set(node, state)
     }
 
@@ -189,8 +207,9 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   /** Returns whether any calls are left. */
   #check(): boolean {
     for (const [node, state] of this.#states) {
-      if (state.inFlight === 0 && !state.isProbed) this.#states.delete(node)
-      else if (this.#core.health.isSuspect(node.name)) for (const call of state.idempotentCalls) this.#hedge(call)
+      if (state.inFlight === 0 && !state.isProbed) {
+        if (state.streams.size === 0) this.#states.delete(node)
+      } else if (this.#core.health.isSuspect(node.name)) for (const call of state.idempotentCalls) this.#hedge(call)
       else if (!state.wasResponsive) this.#probe(node, state)
       state.wasResponsive = false
     }

@@ -22,10 +22,11 @@ function iterateResult(this: Promise<unknown>): AsyncIterableIterator<unknown> {
     throw new TypeError('the remote method did not return an async iterable')
   })
   // The error is reported by `next()`, which may be called later.
-  opened.catch(() => {})
+  let open: AsyncIterator<unknown> | undefined
+  opened.then((stream) => (open = stream)).catch(() => {})
 
   return {
-    next: () => opened.then((stream) => stream.next()),
+    next: () => open?.next() ?? opened.then((stream) => stream.next()),
     return: async () => (await opened).return?.() ?? { done: true, value: undefined },
     [Symbol.asyncIterator]() {
       return this

@@ -1,10 +1,9 @@
 import { withoutContext } from '../base/async-context.ts'
-import type { NodeCore } from '../erlang/peers/node-core.ts'
 import { type Atom, type Term, tuple } from '../erlang/term/index.ts'
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import { CallerState } from './caller-state.ts'
-import type { FailingMethods } from './failing-methods.ts'
 import { IncomingCall } from './incoming.ts'
+import type { ServedCalls } from './served-calls.ts'
 import type { CallTransport } from './transport.ts'
 import { CLOSED, DECLINED, EXPIRED, SYSTEM_LIMIT, snapshotMeta, UNAVAILABLE, type WireMessage } from './wire.ts'
 
@@ -15,29 +14,25 @@ type Caller = CallerState<IncomingCall>
 
 /** The callee's side of typed calls. */
 export class CallServer {
-  readonly #core: NodeCore
+  readonly #served: ServedCalls
   readonly #transport: CallTransport
-  readonly #failures: FailingMethods
   readonly #handlers = new Map<Term, CallHandler>()
   readonly #callers = new Map<Atom, Caller>()
   #hasServed = false
   #isClosed = false
 
-  constructor(core: NodeCore, transport: CallTransport, failures: FailingMethods) {
-    this.#core = core
+  constructor(served: ServedCalls, transport: CallTransport) {
     this.#transport = transport
-    this.#failures = failures
+    this.#served = served
   }
 
-  /** Whether a call that delays `leave()` is unfinished. */
-  get busy(): boolean {
-    for (const { calls } of this.#callers.values()) if (calls.some((call) => call.delaysLeave)) return true
-    return false
+  get calls(): IncomingCall[] {
+    return [...this.#callers.values()].flatMap(({ calls }) => calls.entries().map(({ value }) => value))
   }
 
   serve(service: Atom, handler: CallHandler): () => void {
     this.#hasServed = true
-    for (const { peer } of this.#core.peers.links) this.greeted(peer)
+    for (const { peer } of this.#served.core.peers.links) this.greeted(peer)
     this.#handlers.set(service, handler)
     return () => {
       if (this.#handlers.get(service) === handler) this.#handlers.delete(service)
@@ -47,7 +42,7 @@ export class CallServer {
   /** Reads a peer's clock in advance, because even its first call may arrive late. */
   greeted(node: Atom): void {
     if (!this.#hasServed || this.#callers.has(node)) return
-    if (this.#transport.supportsContext(node)) this.#addCaller(node).askTime()
+    if (this.#transport.supports(node, 'call-context')) this.#addCaller(node).askTime()
   }
 
   receiveTime(node: Atom, time: number): void {
@@ -60,7 +55,7 @@ export class CallServer {
     if (typeof message[4] !== 'string' || !Array.isArray(message[5]) || !(id > caller.lastId)) return
     caller.lastId = id
 
-    const { clock, limits } = this.#core.options
+    const { clock, limits } = this.#served.core.options
     const now = clock.now()
     const call = new IncomingCall(caller, id, message, now)
     if (caller.calls.size - caller.streams >= limits.spawnedPerPeer) return call.refuse(SYSTEM_LIMIT)
@@ -80,8 +75,8 @@ export class CallServer {
     if (call.isAbandoned(now)) return call.refuse(EXPIRED)
 
     try {
-      const { callMetaBytes } = this.#core.options.limits
-      if (bytes > callMetaBytes) snapshotMeta(call.meta, callMetaBytes, this.#core.options.types)
+      const { callMetaBytes } = this.#served.core.options.limits
+      if (bytes > callMetaBytes) snapshotMeta(call.meta, callMetaBytes, this.#served.core.options.types)
       // Calls arrive in batches, and a method may set a context with `enterWith`.
       withoutContext(() => handler(call))
     } catch (error) {
@@ -96,25 +91,24 @@ export class CallServer {
   down(node: Atom): void {
     const caller = this.#callers.get(node)
     this.#callers.delete(node)
-    // A canceled stream frees its slot, which must not go to another of these calls.
-    const calls = caller?.calls.entries() ?? []
-    for (const { value: call } of calls) call.isCanceled = true
-    for (const { value: call } of calls) call.cancel()
+    for (const { value: call } of caller?.calls.entries() ?? []) call.cancel()
   }
 
   /** Cancels all calls, and tells each peer which of its calls have not run, so that it can send them elsewhere. */
   close(): void {
+    // A second `closed` message would report the canceled calls as never run.
+    if (this.#isClosed) return
     this.#isClosed = true
     if (!this.#hasServed) return
 
-    for (const { peer, ours } of this.#core.peers.connectors) {
+    for (const { peer, ours } of this.#served.core.peers.connectors) {
       if (ours) this.#transport.notify(peer, [CLOSED, this.#callers.get(peer)?.lastId ?? 0])
     }
     for (const node of this.#callers.keys()) this.down(node)
   }
 
   #addCaller(node: Atom): Caller {
-    const caller: Caller = new CallerState(this.#core, this.#transport, this.#failures, node)
+    const caller: Caller = new CallerState(this.#served, this.#transport, node)
     this.#callers.set(node, caller)
     return caller
   }

@@ -1,9 +1,10 @@
 // The options of a typed proxy, and their validated form, which each outgoing call carries.
-import { duration, instance } from '../base/options.ts'
+import { duration, instance, integer } from '../base/options.ts'
 import type { WaitOptions } from '../base/wait.ts'
 import type { Term } from '../erlang/term/index.ts'
 import type { Interceptor, ProxyCall } from './current-call.ts'
 import { checkErrorClasses, type ErrorClass } from './errors.ts'
+import { MAX_WINDOW_ITEMS, WINDOW_ITEMS } from './flow-control.ts'
 import { resolveInterceptors } from './interceptors.ts'
 
 /** The options that all typed proxies have. They apply to each call. */
@@ -12,10 +13,17 @@ export interface TypedCallOptions extends WaitOptions {
   readonly errors?: readonly ErrorClass[]
   /** Runs around each call, including its retries. Use it to set `call.meta`. In a list, the first is outermost. */
   readonly intercept?: Interceptor<ProxyCall> | readonly Interceptor<ProxyCall>[]
+  /**
+   * How many items a result stream may run ahead of its reader, from 64 (the default) to 8192. The limit of about 1 MiB
+   * still applies. Providers before 0.7.0 use the default.
+   */
+  readonly readAhead?: number
 }
 
 /** The names of {@link TypedCallOptions}. */
-export const CALL_OPTIONS = ['timeout', 'signal', 'errors', 'intercept']
+export const CALL_OPTIONS = ['timeout', 'signal', 'errors', 'intercept', 'readAhead']
+
+const checkReadAhead = integer(WINDOW_ITEMS, MAX_WINDOW_ITEMS, 'a number of items')
 
 /** Validated {@link TypedCallOptions}. */
 export interface CallSettings {
@@ -25,6 +33,7 @@ export interface CallSettings {
   readonly signals: readonly AbortSignal[]
   readonly errors: readonly ErrorClass[]
   readonly intercept: Interceptor<OwningCall> | undefined
+  readonly readAhead: number
   /** From `snapshotMeta`. */
   readonly meta: Term
   /** Whether the call is forwarded for a BEAM process. */
@@ -50,13 +59,14 @@ export interface InheritedDeadline {
 
 /** Ignores other options. @throws OptionError */
 export function resolveCallSettings(options: TypedCallOptions): CallSettings {
-  const { timeout = 5000, signal, errors = [], intercept } = options
+  const { timeout = 5000, signal, errors = [], intercept, readAhead = WINDOW_ITEMS } = options
   if (signal !== undefined) instance(signal, 'signal', 'an AbortSignal', (given) => 'aborted' in given)
   return {
     timeout: duration(timeout, 'timeout'),
     signals: signal === undefined ? [] : [signal],
     errors: checkErrorClasses(errors, 'errors'),
-    intercept: resolveInterceptors<OwningCall>(intercept, (result, call) => call.adopt(result)),
+    intercept: resolveInterceptors<OwningCall>(intercept, (call, inner) => () => call.adopt(inner())),
+    readAhead: checkReadAhead(readAhead, 'readAhead'),
     // An intercepted call copies these settings, which V8 does slowly if the copy has more properties.
     meta: undefined,
     inherited: undefined,

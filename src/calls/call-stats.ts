@@ -1,17 +1,14 @@
-import type { Clock } from '../base/clock.ts'
 import { type Latencies, LatencyHistogram } from '../base/latency-histogram.ts'
 import { getOrAdd } from '../base/maps.ts'
+import type { CallOutcome } from '../erlang/process/response-times.ts'
 
 /** The number of methods that get their own statistics during a node's life. Later ones share the name `(other)`. */
 export const MAX_MEASURED_METHODS = 1000
 const OTHER = '(other)'
 
-/**
- * How a call ends on its provider. `expected`: an error of a registered type, or arguments that a schema rejects.
- * `rejected`: overload or a limit. `canceled`: the caller timed out, aborted or disconnected.
- */
+/** The outcomes that a provider reports. It cannot always tell why a caller gave up, so `canceled` includes timeouts. */
 export const CALL_RESULTS = ['ok', 'expected', 'error', 'rejected', 'canceled'] as const
-export type CallResult = (typeof CALL_RESULTS)[number]
+type CallResult = (typeof CALL_RESULTS)[number]
 
 /** The counters of one method on one node. They never decrease. */
 export interface MethodCounts extends Readonly<Record<CallResult, number>>, Latencies {
@@ -32,36 +29,29 @@ export function methodKey({ module, method, isActor }: MethodName): string {
 export class MethodStats {
   readonly results: Record<CallResult, number> = { ok: 0, expected: 0, error: 0, rejected: 0, canceled: 0 }
   readonly #name: MethodName
-  readonly #latencies: LatencyHistogram
+  readonly #latencies = new LatencyHistogram()
 
-  constructor(name: MethodName, clock: Clock) {
+  constructor(name: MethodName) {
     this.#name = name
-    this.#latencies = new LatencyHistogram(clock)
   }
 
   get counts(): MethodCounts {
     return { ...this.#name, ...this.results, ...this.#latencies.read() }
   }
 
-  /** Records the latency of a call that ends now. */
-  time(arrivedAt: number): void {
-    this.#latencies.sample(arrivedAt)
+  record(outcome: CallOutcome, ms: number): void {
+    this.results[outcome === 'timeout' ? 'canceled' : outcome]++
+    if (outcome !== 'rejected') this.#latencies.add(ms)
   }
 }
 
 /** The statistics of the methods that a node provides. Names come from its own code, and never from a caller. */
 export class CallStats {
-  readonly #clock: Clock
   /** Includes withdrawn methods, so that their counters continue if they return, and metric labels stay bounded. */
   readonly #methods = new Map<string, MethodStats>()
-  readonly #other: MethodStats
+  readonly #other = new MethodStats({ module: OTHER, method: OTHER, isActor: false })
   readonly #modules = new Map<string, readonly MethodStats[]>()
   readonly #classes = new Map<string, readonly MethodStats[]>()
-
-  constructor(clock: Clock) {
-    this.#clock = clock
-    this.#other = new MethodStats({ module: OTHER, method: OTHER, isActor: false }, clock)
-  }
 
   /** Adds or replaces a module or an actor class. Returns the statistics of each method. */
   add(module: string, methods: Iterable<string>, isActor: boolean): ReadonlyMap<string, MethodStats> {
@@ -86,6 +76,6 @@ export class CallStats {
   #find(name: MethodName): MethodStats {
     const key = methodKey(name)
     if (this.#methods.size >= MAX_MEASURED_METHODS) return this.#methods.get(key) ?? this.#other
-    return getOrAdd(this.#methods, key, () => new MethodStats(name, this.#clock))
+    return getOrAdd(this.#methods, key, () => new MethodStats(name))
   }
 }

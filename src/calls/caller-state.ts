@@ -1,8 +1,8 @@
 import type { Link } from '../erlang/link/link.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
 import type { Atom } from '../erlang/term/index.ts'
-import type { FailingMethods } from './failing-methods.ts'
 import { IdMap } from './id-map.ts'
+import type { ServedCalls } from './served-calls.ts'
 import type { CallTransport } from './transport.ts'
 import { ASK_TIME } from './wire.ts'
 
@@ -13,7 +13,7 @@ const MAX_UNCHECKED_DELAY_MS = 100
 export class CallerState<Call> {
   readonly core: NodeCore
   readonly transport: CallTransport
-  readonly failures: FailingMethods
+  readonly served: ServedCalls
   readonly node: Atom
   /** A canceled call stays here until its method returns, so that it still counts toward the limit. */
   readonly calls = new IdMap<Call>()
@@ -28,13 +28,13 @@ export class CallerState<Call> {
   #clockOffset: number
   #askedTimeAt: number | undefined
 
-  constructor(core: NodeCore, transport: CallTransport, failures: FailingMethods, node: Atom) {
-    this.core = core
+  constructor(served: ServedCalls, transport: CallTransport, node: Atom) {
+    this.served = served
+    this.core = served.core
     this.transport = transport
-    this.failures = failures
     this.node = node
-    this.#link = core.peers.linkTo(node)
-    this.#clockOffset = node === core.self ? 0 : Number.POSITIVE_INFINITY
+    this.#link = this.core.peers.linkTo(node)
+    this.#clockOffset = node === this.core.self ? 0 : Number.POSITIVE_INFINITY
   }
 
   // Deadlines. A timeout that started on arrival would ignore the time that a call has spent in the sockets of a busy

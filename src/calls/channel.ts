@@ -5,32 +5,17 @@ import { CallDeadlines } from '../erlang/process/call-deadlines.ts'
 import { type Atom, type Term, tuple } from '../erlang/term/index.ts'
 import { type CallHandler, CallServer } from './call-server.ts'
 import { CallStats } from './call-stats.ts'
-import { FailingMethods } from './failing-methods.ts'
 import { IdMap } from './id-map.ts'
 import { OutlierDetector } from './outliers.ts'
+import { ServedCalls } from './served-calls.ts'
 import { CallTransport } from './transport.ts'
-import {
-  ACK,
-  ASK_TIME,
-  CALL,
-  CANCEL,
-  CHUNK,
-  CLOSED,
-  DECLINED,
-  EXTEND,
-  REFUSED,
-  RESULT,
-  TIME,
-  UNAVAILABLE,
-  UPLOADED,
-  type WireMessage,
-} from './wire.ts'
+import * as wire from './wire.ts'
 
 /** An outgoing call that is waiting for replies. */
 export interface TrackedCall {
   /** The node that the replies must come from. */
   readonly node: Atom | undefined
-  receive(kind: Term, value: Term, bytes: number): void
+  receive(message: wire.WireMessage, bytes: number): void
   disconnected(): void
   fail(error: unknown): void
 }
@@ -43,8 +28,8 @@ export class CallChannel implements NodeService {
   readonly core: NodeCore
   readonly transport: CallTransport
   readonly deadlines: CallDeadlines
-  readonly failures: FailingMethods
-  readonly stats: CallStats
+  readonly served: ServedCalls
+  readonly stats = new CallStats()
   readonly outliers: OutlierDetector
   readonly #server: CallServer
   /** Outgoing attempts and open streams, by id. */
@@ -60,10 +45,9 @@ export class CallChannel implements NodeService {
     this.deadlines = new CallDeadlines(core.options.clock)
     this.transport = new CallTransport(core, (node, message, bytes) => this.#receive(node, message, bytes))
     this.transport.onDiscarded((node, head, why) => this.#failDiscarded(node, head, why))
-    this.failures = new FailingMethods(core)
-    this.stats = new CallStats(core.options.clock)
+    this.served = new ServedCalls(core)
     this.outliers = new OutlierDetector(core.options.clock)
-    this.#server = new CallServer(core, this.transport, this.failures)
+    this.#server = new CallServer(this.served, this.transport)
   }
 
   get isClosed(): boolean {
@@ -75,7 +59,7 @@ export class CallChannel implements NodeService {
    * calling would never let it finish.
    */
   get busy(): boolean {
-    return this.#server.busy || this.#callsToDrain > 0
+    return this.#callsToDrain > 0 || this.#server.calls.some((call) => call.delaysLeave)
   }
 
   /**
@@ -105,20 +89,20 @@ export class CallChannel implements NodeService {
   /** Refuses an attempt that needs a feature that `node` has not listed. Routers expect refusals to arrive later. */
   refuseUnsupported(node: Atom, id: number, why: string): void {
     const hasListed = this.core.peers.linkTo(node)?.hasPeerFeatures === true
-    const reason = hasListed ? tuple(DECLINED, 'ERR_UNSUPPORTED', why) : UNAVAILABLE
-    soon(() => this.#receive(node, [REFUSED, id, reason], 0))
+    const reason = hasListed ? tuple(wire.DECLINED, 'ERR_UNSUPPORTED', why) : wire.UNAVAILABLE
+    soon(() => this.#receive(node, [wire.REFUSED, id, reason], 0))
   }
 
   /** Asks a service on Tsunagi's own behalf, without a trace, a timeout or retries. A failure is ignored. */
   query(node: Atom, service: Atom, target: Term, answered: (value: Term) => void): void {
     const end = (): void => this.untrack(id)
-    const receive = (kind: Term, value: Term): void => {
+    const receive = ([kind, , value]: wire.WireMessage): void => {
       end()
-      if (kind === RESULT) answered(value)
+      if (kind === wire.RESULT) answered(value)
     }
     const id = this.track({ node, receive, disconnected: end, fail: end })
     try {
-      this.transport.send(node, [CALL, id, service, target, '', []])
+      this.transport.send(node, [wire.CALL, id, service, target, '', []])
     } catch {
       end()
     }
@@ -143,6 +127,22 @@ export class CallChannel implements NodeService {
     this.#isLeaving = true
   }
 
+  /** The `module.method` of each served call whose code or cleanup is running. */
+  get running(): string[] {
+    const calls = new Set([...this.#server.calls, ...this.served.erpc, ...this.served.closing.keys()])
+    return [...calls].filter(({ module }) => module !== '').map(({ method, module }) => `${module}.${method}`)
+  }
+
+  /**
+   * Cancels the calls that this node serves, and refuses new ones. Resolves when their methods, `finally` blocks and
+   * cleanups have run, which may be never. Those can still call other nodes.
+   */
+  cancelRunning(): Promise<void> {
+    this.#server.close()
+    for (const call of this.served.erpc) call.cancel()
+    return this.served.whenClosed()
+  }
+
   close(): void {
     this.#isClosed = true
     this.#server.close()
@@ -151,33 +151,33 @@ export class CallChannel implements NodeService {
     }
   }
 
-  #receive(node: Atom, message: WireMessage, bytes: number): void {
+  #receive(node: Atom, message: wire.WireMessage, bytes: number): void {
     const kind = message[0]
     const id = message[1]
     if (typeof id !== 'number') return
 
-    if (kind === CALL) return this.#server.accept(node, id, message, bytes)
-    if (kind === ACK) return this.#server.find(node, id)?.acknowledge(message[2])
-    if (kind === CANCEL) return this.#server.find(node, id)?.cancel(true)
-    if (kind === EXTEND) return this.#server.find(node, id)?.extend(message[2])
-    if (kind === CHUNK) return this.#server.find(node, id)?.uploads?.push(message[2], message[3], bytes)
-    if (kind === UPLOADED) return this.#server.find(node, id)?.uploads?.end(message[2])
-    if (kind === CLOSED) return this.#refuseAfter(node, id)
-    if (kind === ASK_TIME) return this.transport.notify(node, [TIME, this.core.options.clock.now()])
-    if (kind === TIME) return this.#server.receiveTime(node, id)
+    if (kind === wire.CALL) return this.#server.accept(node, id, message, bytes)
+    if (kind === wire.ACK) return this.#server.find(node, id)?.acknowledge(message[2])
+    if (kind === wire.CANCEL) return this.#server.find(node, id)?.withdraw()
+    if (kind === wire.EXTEND) return this.#server.find(node, id)?.extend(message[2])
+    if (kind === wire.CHUNK) return this.#server.find(node, id)?.uploads?.push(message[2], message.slice(3), bytes)
+    if (kind === wire.UPLOADED) return this.#server.find(node, id)?.uploads?.end(message[2])
+    if (kind === wire.CLOSED) return this.#refuseAfter(node, id)
+    if (kind === wire.ASK_TIME) return this.transport.notify(node, [wire.TIME, this.core.options.clock.now()])
+    if (kind === wire.TIME) return this.#server.receiveTime(node, id)
 
     const call = this.#attempts.get(id)
-    if (call?.node === node) call.receive(kind, message[2], bytes)
+    if (call?.node === node) call.receive(message, bytes)
   }
 
   /** Fails the one call whose message has exceeded this node's limits. */
-  #failDiscarded(node: Atom, [kind, id]: WireMessage, why: string): void {
+  #failDiscarded(node: Atom, [kind, id]: wire.WireMessage, why: string): void {
     if (typeof id !== 'number') return
     const explain = (what: string): string => `${this.core.self.name} has discarded ${what}: ${why}`
-    if (kind === CALL) {
-      return this.transport.notify(node, [REFUSED, id, tuple(DECLINED, 'ERR_LIMIT', explain('the call'))])
+    if (kind === wire.CALL) {
+      return this.transport.notify(node, [wire.REFUSED, id, tuple(wire.DECLINED, 'ERR_LIMIT', explain('the call'))])
     }
-    if (kind === CHUNK) {
+    if (kind === wire.CHUNK) {
       return this.#server.find(node, id)?.uploads?.fail(new TsunagiError('ERR_LIMIT', explain('an uploaded item')))
     }
 
@@ -188,7 +188,7 @@ export class CallChannel implements NodeService {
   /** Handles a `closed` message: the attempts after `lastId` did not run. */
   #refuseAfter(node: Atom, lastId: number): void {
     for (const { id, value: call } of this.#attempts.entries()) {
-      if (id > lastId && call.node === node) call.receive(REFUSED, UNAVAILABLE, 0)
+      if (id > lastId && call.node === node) call.receive([wire.REFUSED, id, wire.UNAVAILABLE], 0)
     }
   }
 }

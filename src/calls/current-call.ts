@@ -1,6 +1,7 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { TsunagiError } from '../base/errors.ts'
 import { sharedAcrossCopies } from '../base/package-copies.ts'
+import type { IncomingUploads } from './incoming-uploads.ts'
 
 /**
  * Values that travel with a call, such as a token or a request id, up to `limits.callMetaBytes`. Any node with the
@@ -68,17 +69,19 @@ export interface ServedCall extends ProviderCall {
   /** The time until the deadline, which does not depend on the wall clock. */
   readonly remainingMs: number
   readonly isCanceled: boolean
+  /** Whether the call has ended and its method has returned. Nested calls then inherit only its `meta`. */
   readonly isFinished: boolean
+  readonly uploads?: IncomingUploads | undefined
   /** Whether the method's schema has accepted the arguments. If this is false, the method has not run. */
   hasValidArgs: boolean | undefined
-  /** Calls `callback` when the call, including its stream, has finished or is canceled. That may be immediately. */
-  onEnd(callback: () => void): void
+  /** See `CallScope.onEnd`. */
+  onEnd(cleanup: () => unknown): void
   /** Calls `callback` whenever `remainingMs` grows or the call finishes, until the returned function is called. */
   watchDeadline?(callback: () => void): () => void
 }
 
 /** The async context of a call to a provider with the `context` option. */
-interface CallScope {
+interface CallContext {
   readonly call: ServedCall
   /** Whether the code is meant to outlive the call, and so inherits only its `meta`. */
   readonly isDetached: boolean
@@ -88,7 +91,7 @@ const shared = sharedAcrossCopies('current-call.v1', () => ({
   /** The call whose code is on the stack. */
   call: undefined as ServedCall | undefined,
   /** Needs an opt-in, because before Node.js 24 a storage slows down every promise in the process. */
-  scopes: undefined as AsyncLocalStorage<CallScope | undefined> | undefined,
+  scopes: undefined as AsyncLocalStorage<CallContext | undefined> | undefined,
 }))
 
 /**
@@ -103,10 +106,14 @@ const shared = sharedAcrossCopies('current-call.v1', () => ({
  * }
  */
 export function currentCall(): ProviderCall {
-  const call = shared.call ?? currentScope()?.call
+  const call = findCurrentCall()
   if (call !== undefined) return call
   const message = 'currentCall() works only in a method that a proxy has called, before the first await'
   throw new TsunagiError('ERR_UNSUPPORTED', `${message} unless expose or hostActors has the option \`context: true\``)
+}
+
+export function findCurrentCall(): ServedCall | undefined {
+  return shared.call ?? currentContext()?.call
 }
 
 /** Sets the call for synchronous code. Returns the previous one, which the caller must restore. */
@@ -116,12 +123,12 @@ export function swapCurrentCall(call: ServedCall | undefined): ServedCall | unde
   return outer
 }
 
-/** The scope that a nested call inherits from. */
-export function currentScope(): CallScope | undefined {
+/** The context that a nested call inherits from. */
+export function currentContext(): CallContext | undefined {
   return shared.scopes?.getStore()
 }
 
-export function runInScope<T>(call: ServedCall, work: () => T, isDetached = false): T {
+export function runInContext<T>(call: ServedCall, work: () => T, isDetached = false): T {
   shared.scopes ??= new AsyncLocalStorage()
   return shared.scopes.run({ call, isDetached }, work)
 }
@@ -144,6 +151,6 @@ export function outsideCall<T>(work: () => T): T {
 
 /** Runs `work` without the deadline and the cancellation of the current call. */
 export function runDetached<T>(work: () => T): T {
-  const scope = currentScope()
-  return scope === undefined ? work() : runInScope(scope.call, work, true)
+  const context = currentContext()
+  return context === undefined ? work() : runInContext(context.call, work, true)
 }

@@ -3,7 +3,6 @@ import { getOrAdd, setLatest } from '../base/maps.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
 import type { Term } from '../erlang/term/index.ts'
 import type { ServedCall } from './current-call.ts'
-import { isRegisteredError } from './errors.ts'
 
 const FAILING_METHOD = 'failing-method'
 /** A failure adds 1 to a method's score, and a success subtracts this. The score grows if over 90% of calls fail. */
@@ -31,9 +30,6 @@ export class FailingMethods {
   /** @param description from `describeError` */
   failed(call: ServedCall, description: Term): void {
     const { code, name = 'a value' } = description as { code?: string; name?: string }
-    if (call.isCanceled || call.hasValidArgs === false) return
-    if (isRegisteredError(description)) return this.succeeded(call)
-
     const now = this.#core.options.clock.now()
     const scores = getOrAdd(this.#scores, call.method, () => new Map())
     // A class that fails as a whole is not reported again for each actor.

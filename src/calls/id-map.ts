@@ -55,13 +55,6 @@ export class IdMap<Value> {
     this.#size--
   }
 
-  some(matches: (value: Value) => boolean): boolean {
-    for (const first of this.#buckets) {
-      for (let entry = first; entry !== undefined; entry = entry.next) if (matches(entry.value)) return true
-    }
-    return false
-  }
-
   /** Returns a copy in the order of the ids, so that entries can be removed while iterating. */
   entries(): { readonly id: number; readonly value: Value }[] {
     const entries: Entry<Value>[] = []

@@ -23,7 +23,7 @@ export class IdempotentTypos {
   }
 
   checkOnTsunagi(node: Atom, module: string, listed: readonly string[]): void {
-    const names = this.#channel.transport.supportsContext(node) ? this.#takeUnchecked(module, listed) : []
+    const names = this.#channel.transport.supports(node, 'call-context') ? this.#takeUnchecked(module, listed) : []
     if (names.length === 0) return
 
     this.#channel.query(node, METHODS_SERVICE, atom(module).value, (reply) => {

@@ -2,10 +2,11 @@
 import type { Clock } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import type { Term } from '../erlang/term/index.ts'
-import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
+import type { Failure } from './call-scope.ts'
+import { StreamConsumer } from './flow-control.ts'
 import { alreadyRead } from './source-guards.ts'
-import { type SourceReader, StreamConsumer, toIterable } from './streams.ts'
+import { type SourceReader, toIterable } from './streams.ts'
 import { MAX_UPLOADS, type UploadHeader } from './wire.ts'
 
 /** A method that reads slowly acknowledges rarely, so it also reports this often that it is still reading. */
@@ -34,17 +35,48 @@ class UploadedBytes {
 /** Sends a `pull` message. Without a count, it stops the upload. */
 type Pull = (index: number, count?: number) => void
 
-/** The uploads of one call. */
+// A method that passes its upload on stops reading it while the next provider works through its window, which can take
+// longer than the first caller's timeout. So an outgoing upload reports its progress to the incoming uploads that feed
+// it. Those are the uploads of the current call, if that is known, and the ones that these two functions find.
+
+/** The Node.js streams that running calls have got as uploads. */
+const openStreams = new Map<object, IncomingUploads>()
+let uploadsBeingTraced: Set<IncomingUploads> | undefined
+
+/** Adds the uploads that are `source`, or are piped into it through any number of transforms. */
+export function tracePipes(source: object, found: Set<IncomingUploads>): void {
+  for (const [stream, uploads] of openStreams) {
+    // A `Set` visits the members that are added during the loop.
+    const reached = new Set<{ _readableState?: { pipes?: object | object[] } }>([stream])
+    for (const each of reached) for (const next of [each._readableState?.pipes ?? []].flat()) reached.add(next)
+    if (reached.has(source)) found.add(uploads)
+  }
+}
+
+/** Adds the uploads that `read` reads synchronously, as a generator that wraps one does. */
+export function traceReads<T>(read: () => T, found: Set<IncomingUploads>): T {
+  uploadsBeingTraced = found
+  try {
+    return read()
+  } finally {
+    uploadsBeingTraced = undefined
+  }
+}
+
+/** The uploads of one call, whose scope closes them. */
 export class IncomingUploads {
   /** The arguments, with a stream in place of each upload. */
   readonly args: unknown[]
-  /** Whether any upload has been requested, after which the caller cannot send the call elsewhere. */
-  isRead = false
   /** By the index of the argument. */
   readonly #consumers = new Map<Term, StreamConsumer>()
+  /** When the caller last heard about each upload that has been requested, by its index. */
+  readonly #reportedAt = new Map<number, number>()
+  readonly #streams: object[] = []
   readonly #clock: Clock
-  readonly #pull: Pull
-  #isClosed = false
+  /** Undefined once the call has ended. */
+  #pull: Pull | undefined
+  /** How often an upload has been read or closed. */
+  #uses = 0
 
   /** @param headers come from a peer */
   constructor(args: readonly unknown[], headers: readonly Term[], clock: Clock, pull: Pull) {
@@ -53,28 +85,40 @@ export class IncomingUploads {
     this.#pull = pull
     for (const header of headers.slice(0, MAX_UPLOADS)) {
       if (!isHeader(header) || header.index >= args.length || this.#consumers.has(header.index)) continue
-      this.args[header.index] = createArgument(header, this.#open(header.index))
+      const stream = createArgument(header, this.#open(header.index))
+      this.args[header.index] = stream
+      if ('pipe' in stream) this.#streams.push(stream)
+    }
+    for (const stream of this.#streams) openStreams.set(stream, this)
+  }
+
+  /** Whether any upload has been requested, after which the caller cannot send the call elsewhere. */
+  get isRead(): boolean {
+    return this.#uses > 0
+  }
+
+  /**
+   * Makes an interceptor's `next` fail if an earlier run has taken part of an upload, or may still do so. An interceptor
+   * that has buffered the upload before the first run can therefore retry.
+   */
+  guardRerun(next: () => Promise<unknown>, method: string): () => Promise<unknown> {
+    let usesBefore: number | undefined
+    let running = 0
+    return () => {
+      usesBefore ??= this.#uses
+      if (this.#uses > usesBefore || (running > 0 && this.#consumers.size > 0)) {
+        const why = 'an earlier run has already taken its upload'
+        return Promise.reject(new TsunagiError('ERR_UNSUPPORTED', `${method} was not run again: ${why}`))
+      }
+      running++
+      return next().finally(() => running--)
     }
   }
 
   /** Handles a `chunk` message of `bytes` bytes. */
-  push(index: Term, value: Term, bytes: number): void {
-    const consumer = this.#consumers.get(index)
-    if (consumer === undefined) return
-    const failure = findTypeFailure(value)
-    if (failure === undefined && consumer.push(value, bytes)) return
-    this.#stop(index, failure ?? new TsunagiError('ERR_PROTOCOL', 'the caller uploaded more than was requested'))
-  }
-
-  /** Fails all uploads, because one of them has lost an item. */
-  fail(error: Error): void {
-    for (const index of this.#consumers.keys()) this.#stop(index, error)
-  }
-
-  #stop(index: Term, error: Error): void {
-    this.#consumers.get(index)?.abort({ error })
-    this.#consumers.delete(index)
-    this.#pull(index as number)
+  push(index: Term, values: readonly Term[], bytes: number): void {
+    const error = this.#consumers.get(index)?.push(values, bytes)
+    if (error !== undefined) this.#stop(index, error)
   }
 
   /** Handles an `uploaded` message. */
@@ -82,44 +126,62 @@ export class IncomingUploads {
     this.#consumers.get(index)?.end()
   }
 
-  /** Fails further reads, so that a truncated upload never looks complete. */
+  /** Tells the caller that a later provider is reading what the method has passed on. */
+  progressed(): void {
+    for (const index of this.#reportedAt.keys()) this.#report(index)
+  }
+
+  /** Fails all further reads, so that a truncated upload never looks complete. */
+  fail(error: Error): void {
+    for (const index of this.#consumers.keys()) this.#stop(index, error)
+  }
+
   close(): void {
-    this.#isClosed = true
-    const error = new TsunagiError('ERR_CLOSED', 'the upload was interrupted, because its call is canceled or finished')
-    for (const consumer of this.#consumers.values()) consumer.abort({ error })
-    this.#consumers.clear()
+    this.#pull = undefined
+    for (const stream of this.#streams) openStreams.delete(stream)
+    if (this.#consumers.size === 0) return
+    this.fail(new TsunagiError('ERR_CLOSED', 'the upload was interrupted, because its call is canceled or finished'))
+  }
+
+  #stop(index: Term, error: Error): void {
+    this.#consumers.get(index)?.abort({ error })
+    this.#consumers.delete(index)
+    this.#pull?.(index as number)
+  }
+
+  /** Acknowledging what has been read makes a caller that forwards the upload read more, which is progress there too. */
+  #report(index: number): void {
+    const now = this.#clock.now()
+    if (now - (this.#reportedAt.get(index) ?? Number.NEGATIVE_INFINITY) < PROGRESS_INTERVAL_MS) return
+    this.#reportedAt.set(index, now)
+    this.#pull?.(index, this.#consumers.get(index)?.takeReadCount() ?? 0)
   }
 
   #open(index: number): SourceReader {
-    const consumer = new StreamConsumer({
-      acknowledge: (count) => this.#pull(index, count),
-      cancel: () => this.#pull(index),
-    })
+    const pull = (count?: number): void => this.#pull?.(index, count)
+    const consumer = new StreamConsumer({ acknowledge: pull, cancel: pull })
     this.#consumers.set(index, consumer)
 
-    let reportedAt = Number.NEGATIVE_INFINITY
     // Unlike a generator, an interrupted upload fails every read, so that a second loop does not find it complete.
-    let failure: { readonly error: unknown } | undefined
+    let failure: Failure | undefined
     const next = async (): Promise<IteratorResult<unknown>> => {
       if (failure !== undefined) throw failure.error
-      const now = this.#clock.now()
-      if (!this.#isClosed && now - reportedAt >= PROGRESS_INTERVAL_MS) {
-        reportedAt = now
-        this.isRead = true
-        this.#pull(index, 0)
-      }
+      this.#uses++
+      uploadsBeingTraced?.add(this)
+      this.#report(index)
       try {
-        return await consumer.read(this)
+        const step = await consumer.next()
+        if (step.done === true) this.#consumers.delete(index)
+        return step
       } catch (error) {
         failure ??= { error }
         throw error
       }
     }
-    const close = async (): Promise<void> => {
-      this.isRead = true
-      this.#consumers.delete(index)
+    const close = (): Promise<void> => {
+      if (this.#consumers.delete(index)) this.#uses++
       failure ??= { error: alreadyRead() }
-      consumer.cancel()
+      return consumer.close()
     }
     return { next, close }
   }
@@ -130,7 +192,7 @@ function isHeader(header: unknown): header is UploadHeader {
 }
 
 /** Returns the kind of stream that the caller has passed. None of them reads before the method does. */
-function createArgument({ file, kind }: UploadHeader, reader: SourceReader): unknown {
+function createArgument({ file, kind }: UploadHeader, reader: SourceReader): object {
   const iterator = toIterable(reader)
   if (kind === 'file') {
     const { name, lastModified, size = 0, type = '' } = file ?? {}

@@ -1,14 +1,25 @@
+import { types as nodeTypes } from 'node:util'
 import { TsunagiError } from '../base/errors.ts'
 import { duration, instance } from '../base/options.ts'
 import { wallClock } from '../base/timers.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
 import { asIterable } from './call-promise.ts'
+import { type CallEnd, CallScope, type Failure } from './call-scope.ts'
 import type { CallSettings, InheritedDeadline, OwningCall } from './call-settings.ts'
-import { type CallInfo, type CallMeta, currentScope, type Interceptor, type ServedCall } from './current-call.ts'
+import { CallerScope } from './caller-scope.ts'
+import { type CallInfo, type CallMeta, currentContext, type Interceptor, type ServedCall } from './current-call.ts'
 import { noteCallFailure } from './errors.ts'
 import { isUpload } from './outgoing-uploads.ts'
-import { holdStream, isNodeStream } from './source-guards.ts'
-import { discardResult, isAsyncIterable, StreamIterator } from './streams.ts'
+import { holdStream, isConsumed, isNodeStream } from './source-guards.ts'
+import {
+  CallIterator,
+  DONE,
+  discardResult,
+  isAsyncIterable,
+  openSource,
+  type SourceReader,
+  streamOwners,
+} from './streams.ts'
 import { onAnyAbort, snapshotMeta, splitSignals } from './wire.ts'
 
 /** A method of a proxy. */
@@ -20,6 +31,7 @@ export interface ProxyMethod extends Pick<CallInfo, 'module' | 'actorId' | 'meth
   send(args: readonly unknown[], settings: CallSettings): Promise<unknown>
 }
 
+const ENDED: CallEnd = {}
 const TARGET = Symbol.for('tsunagi.proxy-method.v1')
 
 type MethodStub = ((...args: unknown[]) => Promise<unknown>) & { [TARGET]?: ProxyMethod }
@@ -37,7 +49,7 @@ export function createStub(target: ProxyMethod): (...args: unknown[]) => Promise
 
   const stub: MethodStub = (...args) => {
     try {
-      if (isPlain && currentScope() === undefined) return send(args, settings)
+      if (isPlain && currentContext() === undefined) return send(args, settings)
       const call = new InterceptedCall(target, args)
       return asIterable(intercept === undefined ? call.send() : call.run(intercept))
     } catch (error) {
@@ -48,13 +60,17 @@ export function createStub(target: ProxyMethod): (...args: unknown[]) => Promise
   return stub
 }
 
-/** The `signal` of a call that streams follows its sources for as long as the application has the stream. */
-const droppedStreams = new FinalizationRegistry<(() => void)[]>((unlinks) => {
-  for (const unlink of unlinks) unlink()
-})
+/**
+ * The calls whose result is a stream that an interceptor has made. They must outlive an abandoned stream, in order to
+ * clean up after it. The value is the stream while the application waits for an item, and so has not abandoned it.
+ */
+const wrappedCalls = new Map<InterceptedCall, unknown>()
 
-/** A call that has an interceptor, or inherits from an outer call. */
-class InterceptedCall implements OwningCall {
+/**
+ * A call that has an interceptor, or inherits from an outer call. Its scope encloses the calls that it sends, which do
+ * the accounting. It owns the streams that `next` has resolved to, the unsent uploads and the links of its `signal`.
+ */
+class InterceptedCall extends CallScope implements OwningCall {
   readonly module: string
   readonly actorId: string | undefined
   readonly method: string
@@ -65,20 +81,24 @@ class InterceptedCall implements OwningCall {
   /** The signals besides those in the arguments. */
   #signals: readonly AbortSignal[]
   #combinedSignal: AbortSignal | undefined
-  /** Each function disconnects a combined signal from its sources. */
-  readonly #unlinks: (() => void)[] = []
   /** The call's own deadline, on the node's clock. */
   #expiresAt: number
   /** The call whose deadline also applies while it runs. */
   #outer: ServedCall | undefined
   /** The streams that the interceptors have got from `next`. */
-  #streams: unknown[] | undefined
+  #streams: Set<AsyncIterable<unknown>> | undefined
   /** The streams among the arguments, and whether they have been sent. Until then, this call must close them. */
-  #uploads: Map<unknown, boolean> | undefined
-  /** `wrapped`: the result is an interceptor's own stream, which may still read the others. */
-  #state: 'running' | 'wrapped' | 'ended' = 'running'
+  #uploads: Map<object, boolean> | undefined
+  /** Whether a stream has been sent that probably reads an unsent one, as a counting or compressing wrapper does. */
+  #hasSentWrapper = false
+  /**
+   * Whether the result is an interceptor's own kind of iterable. Its end cannot be observed, and its iterator may outlive
+   * it, so that interceptor takes over the streams.
+   */
+  #isOpaque = false
 
   constructor(target: ProxyMethod, args: readonly unknown[]) {
+    super()
     this.module = target.module
     this.actorId = target.actorId
     this.method = target.method
@@ -86,10 +106,10 @@ class InterceptedCall implements OwningCall {
     this.#target = target
 
     // A timer that a method has started must keep working after the call has ended.
-    const scope = currentScope()
-    const outer = scope === undefined || scope.isDetached || scope.call.isFinished ? undefined : scope.call
+    const context = currentContext()
+    const outer = context === undefined || context.isDetached || context.call.isFinished ? undefined : context.call
     const { signals, timeout } = target.settings
-    this.#meta = { ...scope?.call.meta, ...target.meta }
+    this.#meta = { ...context?.call.meta, ...target.meta }
     this.#signals = outer === undefined ? signals : [...signals, outer.signal]
     this.#expiresAt = this.#now + timeout
     this.#outer = outer
@@ -105,7 +125,7 @@ class InterceptedCall implements OwningCall {
   }
 
   get signal(): AbortSignal {
-    this.#combinedSignal ??= this.#combine([...this.#signals, ...(splitSignals(this.args)?.signals ?? [])])
+    this.#combinedSignal ??= this.#combine(this.#allSignals)
     return this.#combinedSignal
   }
 
@@ -130,24 +150,83 @@ class InterceptedCall implements OwningCall {
     return this.#target.core.options.clock.now()
   }
 
+  get #allSignals(): AbortSignal[] {
+    return [...this.#signals, ...(splitSignals(this.args)?.signals ?? [])]
+  }
+
   async run(intercept: Interceptor<OwningCall>): Promise<unknown> {
-    let result: unknown
     try {
-      result = await intercept(this, () => this.adopt(this.send()))
-      return result
+      const result = await intercept(this, () => this.adopt(this.send()))
+      return isAsyncIterable(result) ? this.#stream(result) : result
     } finally {
-      this.#end(result)
+      if (this.state === 'running') this.finish(ENDED)
     }
   }
 
   adopt(result: Promise<unknown>): Promise<unknown> {
-    const adopted = result.then((value) => {
-      if (!isAsyncIterable(value)) return value
-      if (this.#state === 'running') this.#streams = [...(this.#streams ?? []), value]
-      else if (this.#state === 'ended') discardResult(value)
-      return value
+    return asIterable(result.then((value) => (isAsyncIterable(value) ? this.#own(value) : value)))
+  }
+
+  #own(stream: AsyncIterable<unknown>): unknown {
+    streamOwners.set(stream, this.#own.bind(this))
+    if (!this.hasEnded) this.#streams = (this.#streams ?? new Set<typeof stream>()).add(stream)
+    else if (!this.#isOpaque) closeUnread(stream)
+    return stream
+  }
+
+  /** Keeps the scope open until the application has finished with the result, and returns what the application gets. */
+  #stream(result: AsyncIterable<unknown>): AsyncIterable<unknown> {
+    const finish = this.finish.bind(this, ENDED)
+    this.#streams?.delete(result)
+    let stream = result
+    if (result instanceof CallIterator && result.scope instanceof CallerScope) {
+      // The result comes straight from a provider, so nothing can be reading the other streams.
+      this.#streams?.forEach(closeUnread)
+      this.startStreaming()
+      result.scope.onEnd(finish)
+      return result
+    }
+
+    if (result instanceof CallIterator || nodeTypes.isGeneratorObject(result)) {
+      stream = new CallIterator(this.#follow(openSource(result)), this)
+    } else if (isNodeStream(result)) result.once('close', finish)
+    else this.#isOpaque = true
+    this.startStreaming(stream)
+    return stream
+  }
+
+  /** Ends the scope with its stream. A generator cannot do that, because its `finally` needs a first read. */
+  #follow(source: SourceReader): SourceReader {
+    // Once the application is in its loop, an abort reaches it through the interceptors, which clean up afterwards.
+    let aborted: Failure | undefined
+    const stopWatching = onAnyAbort(this.#allSignals, (error) => {
+      aborted = { error }
+      this.finish(ENDED)
     })
-    return asIterable(adopted)
+    wrappedCalls.set(this, undefined)
+    for (const cleanup of [stopWatching, source.close, () => wrappedCalls.delete(this)]) this.onEnd(cleanup)
+
+    const next = async (stream: unknown): Promise<IteratorResult<unknown>> => {
+      if (aborted !== undefined) throw aborted.error
+      if (this.hasEnded) return DONE
+      stopWatching()
+      wrappedCalls.set(this, stream)
+      let step = DONE
+      try {
+        step = await source.next()
+      } catch (error) {
+        if (!this.hasEnded) throw error
+      } finally {
+        if (step.done === true) this.finish(ENDED)
+        else if (!this.hasEnded) wrappedCalls.set(this, undefined)
+      }
+      return step
+    }
+    const close = (): Promise<void> => {
+      this.finish(ENDED)
+      return source.close()
+    }
+    return { next, close }
   }
 
   send(): Promise<unknown> {
@@ -168,7 +247,7 @@ class InterceptedCall implements OwningCall {
       this.#handOverUploads()
       return send(this.args, { ...settings, timeout, signals: this.#signals, meta, inherited })
     } catch (error) {
-      if (settings.intercept === undefined) this.#end(undefined)
+      if (settings.intercept === undefined) this.finish(ENDED)
       return Promise.reject(noteCallFailure(error))
     }
   }
@@ -184,11 +263,15 @@ class InterceptedCall implements OwningCall {
   #handOverUploads(): void {
     const uploads = this.#uploads
     if (uploads === undefined) return
-    if (this.args.some((arg) => uploads.get(arg) === true)) {
+    const streams = this.args.filter((arg): arg is object => uploads.has(arg as object))
+    if (streams.some((stream) => this.#hasSentWrapper || uploads.get(stream) === true)) {
       const why = 'a stream in its arguments has already been sent'
       throw new TsunagiError('ERR_UNSUPPORTED', `${this.module}.${this.method} was not called again: ${why}`)
     }
-    for (const arg of this.args) if (uploads.has(arg)) uploads.set(arg, true)
+    for (const stream of streams) uploads.set(stream, true)
+    // A new wrapper for a retry would find the original partly read. One that has been buffered is safe.
+    for (const [upload, isSent] of uploads)
+      this.#hasSentWrapper ||= streams.length > 0 && !isSent && !isConsumed(upload)
   }
 
   /** On Node.js 20, `AbortSignal.any` leaves a reference in each source for as long as that source lives. */
@@ -197,21 +280,23 @@ class InterceptedCall implements OwningCall {
     if (aborted !== undefined) return AbortSignal.abort(aborted.reason)
 
     const controller = new AbortController()
-    if (this.#state !== 'ended') this.#unlinks.push(onAnyAbort(sources, controller.abort.bind(controller)))
+    this.onEnd(onAnyAbort(sources, controller.abort.bind(controller)))
     return controller.signal
   }
 
-  #end(result: unknown): void {
-    const isStream = isAsyncIterable(result)
-    this.#state = isStream && !(result instanceof StreamIterator) ? 'wrapped' : 'ended'
-    if (this.#state === 'ended') for (const stream of this.#streams ?? []) if (stream !== result) discardResult(stream)
+  protected ended(): void {
+    if (this.#isOpaque) return
+    this.#streams?.forEach(closeUnread)
     this.#streams = undefined
-    // If the result is a stream, an argument that was not sent may feed one that an interceptor has put in its place.
-    if (!isStream) for (const [upload, isSent] of this.#uploads ?? []) if (!isSent) discardResult(upload)
-
-    if (isStream) droppedStreams.register(result, this.#unlinks)
-    else for (const unlink of this.#unlinks) unlink()
+    if (this.#uploads !== undefined) for (const [upload, isSent] of this.#uploads) if (!isSent) discardResult(upload)
   }
+}
+
+/** An interceptor that is still reading the stream gets an error, so that it does not take the stream for complete. */
+function closeUnread(stream: AsyncIterable<unknown>): void {
+  const scope = stream instanceof CallIterator ? stream.scope : undefined
+  if (scope instanceof CallerScope) scope.interrupt()
+  else discardResult(stream)
 }
 
 function remainingMsOf(outer: ServedCall | undefined): number {

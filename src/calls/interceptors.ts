@@ -2,7 +2,7 @@ import { bindContext } from '../base/async-context.ts'
 import { OptionError } from '../base/errors.ts'
 import { fn, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { type Interceptor, runDetached } from './current-call.ts'
-import { isAsyncIterable, openSource, toIterable } from './streams.ts'
+import { isAsyncIterable, openSource, streamOwners, toIterable } from './streams.ts'
 
 /** What {@link guardCall} does when a call ends. */
 export interface CallGuard {
@@ -68,7 +68,7 @@ function guardStream(source: AsyncIterable<unknown>, guard: CallGuard): AsyncIte
       step = await reader.next()
     } catch (error) {
       // Closing a Node.js stream fails its pending read, which is not an error of the method.
-      if (ended !== undefined) return { done: true, value: undefined }
+      if (ended !== undefined) throw error
       try {
         throw await mapError(error, guard)
       } finally {
@@ -78,19 +78,19 @@ function guardStream(source: AsyncIterable<unknown>, guard: CallGuard): AsyncIte
     if (step.done === true) await end()
     return step
   }
-  const close = (): Promise<void> => end().then(ignore, ignore)
+  const guarded = toIterable({ next, close: bindContext(() => end().then(ignore, ignore)) })
   // The interceptor may drop this stream, or wrap it in a generator that never starts.
-  reader.onCallEnd?.(bindContext(close))
-  return toIterable({ next, close, onCallEnd: reader.onCallEnd })
+  streamOwners.get(source)?.(guarded)
+  return guarded
 }
 
 function ignore(): void {}
 
-/** Takes responsibility for the stream that the result of an inner interceptor may be. */
-type Adopt<Call> = (result: Promise<unknown>, call: Call) => Promise<unknown>
+/** Makes the `next` function that leads to an inner interceptor. The call must own any stream that it resolves to. */
+type Link<Call> = (call: Call, inner: () => Promise<unknown>) => () => Promise<unknown>
 
 /** Checks an `intercept` option, and combines a list into one interceptor. The first is outermost. @throws OptionError */
-export function resolveInterceptors<Call>(given: unknown, adopt: Adopt<Call>): Interceptor<Call> | undefined {
+export function resolveInterceptors<Call>(given: unknown, link: Link<Call>): Interceptor<Call> | undefined {
   if (given === undefined) return undefined
   if (!Array.isArray(given)) return fn(given as Interceptor<Call>, 'intercept')
   if (given.some((each) => typeof each !== 'function')) throw new OptionError('intercept', given, 'a list of functions')
@@ -100,7 +100,7 @@ export function resolveInterceptors<Call>(given: unknown, adopt: Adopt<Call>): I
     (inner, outer) =>
       <Result>(call: Call, next: () => Promise<Result>) => {
         const runInner = async (): Promise<Result> => inner(call, next)
-        return outer(call, () => adopt(runInner(), call) as Promise<Result>)
+        return outer(call, link(call, runInner) as typeof next)
       },
   )
 }

@@ -25,6 +25,7 @@ export interface ConcurrencyOptions {
 
 /** A call's place in a {@link ConcurrencyLimiter}. */
 export interface Ticket {
+  readonly limiter: ConcurrencyLimiter
   /** When the call has used up half of its timeout, on the node's clock. */
   readonly lateAt: number
   /** Set by the limiter. */

@@ -7,9 +7,9 @@ import { isPromiseLike } from '../base/promise-like.ts'
 import { checkSchemas, type SchemaPair, validateArgs, validateResult } from '../erlang/kernel/rpc/schema.ts'
 import type { Term } from '../erlang/term/index.ts'
 import type { MethodStats } from './call-stats.ts'
-import { type Interceptor, runInScope, type ServedCall, swapCurrentCall } from './current-call.ts'
+import { type Interceptor, runInContext, type ServedCall, swapCurrentCall } from './current-call.ts'
 import { resolveInterceptors } from './interceptors.ts'
-import { isAsyncIterable, openSource, toIterable } from './streams.ts'
+import { type CallIterator, isAsyncIterable, openSource, streamOwners, toIterable } from './streams.ts'
 import { FROM_BEAM, insertSignal, splitSignals } from './wire.ts'
 
 /** The options that `node.expose` and `node.hostActors` share. */
@@ -71,7 +71,9 @@ export class MethodTable {
     this.names = findMethods(source, base)
     this.#schemas = checkSchemas(schemas, schemasOption)
     this.actorIdOf = options.actorIdOf
-    this.#intercept = resolveInterceptors(options.intercept, bindLaterStream)
+    this.#intercept = resolveInterceptors(options.intercept, (call, inner) =>
+      guardRerun(call, () => bindLaterStream(inner(), call)),
+    )
     this.adaptArgs = options.adaptArgs === undefined ? undefined : fn(options.adaptArgs, 'adaptArgs')
     this.#hasContext = boolean(options.context ?? false, 'context')
 
@@ -98,7 +100,7 @@ export class MethodTable {
     if (this.#intercept === undefined && !this.#hasContext)
       return this.#run(receiver, method, args, call, signalPositions)
 
-    const next = (): Promise<unknown> => {
+    const next = guardRerun(call, () => {
       try {
         assertAwaited(call)
         const result = this.#run(receiver, method, call.args, call, signalPositions)
@@ -106,11 +108,11 @@ export class MethodTable {
       } catch (error) {
         return Promise.reject(error)
       }
-    }
+    })
     const intercept = this.#intercept
-    if (intercept === undefined) return runInScope(call, next)
+    if (intercept === undefined) return runInContext(call, next)
     if (!this.#hasContext) return invoke(intercept, undefined, [call, next], call)
-    return runInScope(call, () => bindLaterStream(intercept(call, next), call))
+    return runInContext(call, () => bindLaterStream(intercept(call, next), call))
   }
 
   /** Replaces the call's arguments, and returns the positions of their signals. */
@@ -154,6 +156,10 @@ export class MethodTable {
   }
 }
 
+function guardRerun(call: ServedCall, next: () => Promise<unknown>): () => Promise<unknown> {
+  return call.uploads?.guardRerun(next, `${call.module}.${call.method}`) ?? next
+}
+
 /** The caller may have given up while an interceptor or a schema was waiting. */
 function assertAwaited(call: ServedCall): void {
   if (call.isCanceled) throw call.signal.reason
@@ -182,15 +188,17 @@ function bindStream(
   validate?: (item: unknown) => Promise<unknown>,
 ): AsyncIterable<unknown> {
   const reader = openSource(source)
-  const pull = bindContext(() => invoke(reader.next, undefined, [], call) as IteratorResult<unknown>)
-  const close = bindContext(reader.close)
-  call.onEnd(close)
-
-  const next = async (): Promise<IteratorResult<unknown>> => {
-    const step = await pull()
-    return step.done === true || validate === undefined ? step : { value: await validate(step.value) }
+  const read = bindContext(() => invoke(reader.next, undefined, [], call) as Promise<IteratorResult<unknown>>)
+  const readValid = async (): Promise<IteratorResult<unknown>> => {
+    const step = await read()
+    return step.done === true ? step : { value: await validate?.(step.value) }
   }
-  return toIterable({ next, close, onCallEnd: (callback) => call.onEnd(callback) })
+  const own = (stream: CallIterator): CallIterator => {
+    streamOwners.set(stream, own)
+    call.onEnd(stream.reader.close)
+    return stream
+  }
+  return own(toIterable({ next: validate === undefined ? read : readValid, close: bindContext(reader.close) }))
 }
 
 /** Applies {@link bindStream} to the stream that a promise may resolve to. */

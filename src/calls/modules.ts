@@ -20,7 +20,7 @@ import { MethodTable, PROVIDER_OPTIONS, type ProviderOptions } from './methods.t
 import { TypedCall } from './outgoing.ts'
 import { createProxy, resolveIdempotent } from './proxy.ts'
 import type { Callable, CheckedMethods, MethodSchemas, Remote } from './types.ts'
-import { OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
+import { EXPIRED, OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
 
 /** Providers join the group named after their module in this `pg` scope, where BEAM nodes can find them too. */
 const SCOPE = 'tsunagi'
@@ -52,11 +52,11 @@ export type ModuleErrors<Modules> = [Modules] extends [CheckedModules<Modules>]
 /**
  * Options for `node.proxy(module)`. They apply to each call. `timeout` includes the wait for a provider.
  *
- * A caller ejects a provider that fails five calls to a module in a row while another provider answers the same method.
- * An ejected provider is the last resort for that module, and gets a trial call every 1 to 4 seconds until one
+ * A caller ejects a provider that fails five calls to one method in a row while another provider answers that method.
+ * An ejected provider is the last resort for the method, and gets a trial call every 1 to 4 seconds until one
  * succeeds. A timeout counts as a failure if another provider answers in half that time, unless the call was waiting
- * for its upload's source. A stream counts if it ends with an error. Registered errors do not count, and proxies that
- * use `erpc` eject no provider.
+ * for its upload's source. A stream counts if it ends with an error, or if its signal times out before the first item.
+ * Registered errors and other cancellations do not count, and proxies that use `erpc` eject no provider.
  */
 export interface ModuleProxyOptions<Api> extends TypedCallOptions {
   /**
@@ -141,17 +141,22 @@ export class ModuleDirectory {
     rejectUnknownOptions(options, [...CALL_OPTIONS, 'idempotent'])
     const settings = { ...resolveCallSettings(options), allowsUploads: true }
     const isIdempotent = resolveIdempotent(options.idempotent)
-    const pool = this.#createPool(atom(module))
-    const listed = options.idempotent
-    if (Array.isArray(listed)) pool.onFirstCall = (node) => this.#typos.checkOnTsunagi(node, module, listed)
+    const scope = this.#openScope()
+    let unchecked = Array.isArray(options.idempotent) ? options.idempotent : undefined
+    const checkTypos = (node: Atom): void => {
+      if (unchecked !== undefined) this.#typos.checkOnTsunagi(node, module, unchecked)
+      unchecked = undefined
+    }
 
     return createProxy(`Remote<${module}>`, (method) => {
       checkAtom(method, 'method')
       const idempotent = isIdempotent(method)
+      const methodKey = JSON.stringify([module, method])
+      const pool = this.#createPool(scope, atom(module), methodKey, checkTypos)
       const send = (args: readonly unknown[], own: CallSettings): Promise<unknown> => {
         const call = new ModuleCall(this.#channel, this.#balancer, module, method, args, own)
         call.pool = pool
-        call.outliers = this.#channel.outliers
+        call.methodKey = methodKey
         call.isIdempotent = idempotent && !call.hasUploads
         return call.start()
       }
@@ -159,14 +164,17 @@ export class ModuleDirectory {
     }) as Remote<Api>
   }
 
-  #createPool(module: Atom): ModulePool {
-    const scope = this.#openScope()
+  /** Each method has its own pool. With a shared cursor, two methods that alternate would each keep to one provider. */
+  #createPool(scope: PgScope, module: Atom, methodKey: string, checkTypos: (node: Atom) => void): ModulePool {
     const self = [this.#channel.transport.pid]
     const group = module.value
 
     return {
       module: group,
-      name: module.name,
+      sending: (node) => {
+        checkTypos(node)
+        this.#channel.outliers.sent(methodKey, node)
+      },
       cursor: randomInt(2 ** 16),
       providers: () => {
         const members = scope.members(group)
@@ -174,7 +182,7 @@ export class ModuleDirectory {
         // A leaving node has left its groups, but the calls that it is draining may still need its own modules.
         return members.length === 0 && this.#exposed.has(group) ? self : members
       },
-      isEjected: (node) => this.#channel.outliers.isEjected(module.name, node),
+      isEjected: (node) => this.#channel.outliers.isEjected(methodKey, node),
       explainAbsence: () =>
         `none of the ${this.#core.nodes('connected').length} connected nodes has called expose({ ${module.name} })${this.#groups.explainUnused('module', module.name)}`,
     }
@@ -214,9 +222,9 @@ export class ModuleDirectory {
   }
 
   #toRpcFunction({ limiter, methods, receiver }: ExposedModule, method: string): ExposedFunction {
-    const channel = this.#channel
+    const { served } = this.#channel
     return function (...args) {
-      return new ErpcCall(this, methods, method, args).run(receiver, limiter, channel)
+      return new ErpcCall(served, this, methods.name, method, args).run(methods, receiver, limiter)
     }
   }
 
@@ -229,7 +237,11 @@ export class ModuleDirectory {
     if (call.stats === undefined) call.refuse(UNDEF)
     else if (limiter === undefined) call.runAndReply(methods, receiver, errors)
     else if (limiter.rejects()) call.refuse(OVERLOADED)
-    else call.waitFor(limiter, () => call.runAndReply(methods, receiver, errors))
+    else {
+      call.waitFor(limiter, () =>
+        call.remainingMs > 0 ? call.runAndReply(methods, receiver, errors) : call.refuse(EXPIRED),
+      )
+    }
   }
 }
 
@@ -267,8 +279,7 @@ function parseModules(
 
 interface ModulePool extends ProviderPool {
   readonly module: Term
-  readonly name: string
-  onFirstCall?: ((node: Atom) => void) | undefined
+  sending(node: Atom): void
 }
 
 class ModuleCall extends TypedCall implements BalancedCall {
@@ -278,9 +289,7 @@ class ModuleCall extends TypedCall implements BalancedCall {
   reruns = 0
 
   attempt(node: Atom): void {
-    this.pool.onFirstCall?.(node)
-    this.pool.onFirstCall = undefined
-    this.outliers?.sent(this.pool.name, node)
+    this.pool.sending(node)
     this.sendTo(node, SERVICE, this.pool.module)
   }
 }

@@ -1,4 +1,4 @@
-// The caller's side of the arguments that are streams. Each uses the flow control of `streams.ts` in the other direction.
+// The caller's side of the arguments that are streams. Each uses `flow-control.ts` in the other direction.
 // A source is not read until the method asks for it, so a call that is refused can still go to another provider.
 import type { Readable } from 'node:stream'
 import { bindContext } from '../base/async-context.ts'
@@ -8,7 +8,10 @@ import type { Atom, Term } from '../erlang/term/index.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import { encodeCallValue } from './call-values.ts'
-import { discardResult, isAsyncIterable, openSource, type SourceReader, StreamProducer } from './streams.ts'
+import { findCurrentCall } from './current-call.ts'
+import { StreamProducer, type StreamSink } from './flow-control.ts'
+import { type IncomingUploads, tracePipes, traceReads } from './incoming-uploads.ts'
+import { discardResult, isAsyncIterable, openSource } from './streams.ts'
 import type { CallTransport } from './transport.ts'
 import { CHUNK, MAX_UPLOADS, UPLOADED, type UploadHeader } from './wire.ts'
 
@@ -21,10 +24,10 @@ export function isUpload(arg: unknown, types: TypeRegistry): arg is AsyncIterabl
   return isSource && types.encode(arg) === undefined
 }
 
-/** The call, or the stream of its result, that the uploads belong to. */
-export interface UploadOwner {
+/** The call that the uploads belong to. */
+interface UploadOwner {
   /** Data has been sent or read. */
-  progressed?(): void
+  progressed(): void
   /** A source has failed, or an item could not be sent. */
   failed(error: unknown): void
 }
@@ -34,18 +37,21 @@ export class OutgoingUploads {
   readonly headers: UploadHeader[] = []
   /** The arguments, with `undefined` in place of each upload. */
   readonly args: readonly unknown[]
-  owner: UploadOwner
+  readonly #owner: UploadOwner
   readonly #transport: CallTransport
   /** By the index of the argument. */
   readonly #producers = new Map<Term, StreamProducer>()
   /** The attempt that is reading the sources. */
   #reader: { readonly node: Atom; readonly id: number } | undefined
-  #pendingReads = 0
+  /** The uploads that these pass on; see `incoming-uploads.ts`. */
+  readonly #upstream = new Set<IncomingUploads>()
 
   /** @throws TsunagiError `ERR_LIMIT`, or `ERR_CLOSED` if a source has been read; TypeError if a web stream is locked */
   constructor(args: readonly unknown[], transport: CallTransport, types: TypeRegistry, owner: UploadOwner) {
     this.#transport = transport
-    this.owner = owner
+    this.#owner = owner
+    const current = findCurrentCall()?.uploads
+    if (current !== undefined) this.#upstream.add(current)
     try {
       this.args = args.map((arg, index) => (isUpload(arg, types) ? this.#add(arg, index, types) : arg))
     } catch (error) {
@@ -62,7 +68,7 @@ export class OutgoingUploads {
 
   /** Whether the provider has asked for an item that a source has yet to produce. */
   get isWaitingForSource(): boolean {
-    return this.#pendingReads > 0
+    return [...this.#producers.values()].some((producer) => producer.isWaitingForSource)
   }
 
   /** Handles a `pull` message for an attempt. */
@@ -72,50 +78,45 @@ export class OutgoingUploads {
     if (producer === undefined) return
 
     this.#reader ??= { node, id }
-    this.owner.progressed?.()
+    this.#progressed()
     if (typeof count === 'number') producer.acknowledge(count)
-    else producer.stop()
+    else void producer.stop()
   }
 
   close(): void {
-    for (const producer of this.#producers.values()) producer.stop()
+    for (const producer of this.#producers.values()) void producer.stop()
   }
 
   #add(source: AsyncIterable<unknown> | Blob, index: number, types: TypeRegistry): undefined {
     if (this.headers.length === MAX_UPLOADS) {
       throw new TsunagiError('ERR_LIMIT', `a call can upload at most ${MAX_UPLOADS} arguments`)
     }
-    const producer = new StreamProducer(this.#open(isAsyncIterable(source) ? source : readBlob(source)), {
-      encode: (value) => encodeCallValue(value, types),
-      item: (value) => this.#send(index, value as unknown as Term),
+    const sink: StreamSink = {
+      encode: (value) => {
+        this.#progressed()
+        return encodeCallValue(value, types)
+      },
+      send: (items) => {
+        const { id, node } = this.#reader as { readonly node: Atom; readonly id: number }
+        this.#transport.sendItems(node, [CHUNK, id, index], items)
+        return this.#transport.whenWritable(node)
+      },
       end: (failure) => {
-        if (failure !== undefined) return this.owner.failed(failure.error)
+        if (failure !== undefined) return this.#owner.failed(failure.error)
         if (this.#reader !== undefined) this.#transport.notify(this.#reader.node, [UPLOADED, this.#reader.id, index])
       },
-    })
-    this.#producers.set(index, producer)
+    }
+    if ('pipe' in source) tracePipes(source, this.#upstream)
+    const reader = openSource(isAsyncIterable(source) ? source : readBlob(source), 'upload')
+    // A generator's body runs during `next` and `close`, so both get the caller's async context.
+    const next = bindContext(() => traceReads(reader.next, this.#upstream))
+    this.#producers.set(index, new StreamProducer({ next, close: bindContext(reader.close) }, sink))
     this.headers.push(describeUpload(source, index))
   }
 
-  /** A generator's body runs during `next` and `close`, so both get the caller's async context. */
-  #open(source: AsyncIterable<unknown>): SourceReader {
-    const reader = openSource(source, 'upload')
-    const next = async (): Promise<IteratorResult<unknown>> => {
-      this.#pendingReads++
-      try {
-        return await reader.next()
-      } finally {
-        this.#pendingReads--
-      }
-    }
-    return { next: bindContext(next), close: bindContext(reader.close) }
-  }
-
-  #send(index: number, value: Term): Promise<void> | undefined {
-    const { id, node } = this.#reader as { readonly node: Atom; readonly id: number }
-    this.#transport.send(node, [CHUNK, id, index, value])
-    this.owner.progressed?.()
-    return this.#transport.whenWritable(node)
+  #progressed(): void {
+    this.#owner.progressed()
+    for (const uploads of this.#upstream) uploads.progressed()
   }
 }
 
@@ -128,8 +129,10 @@ function describeUpload(source: AsyncIterable<unknown> | Blob, index: number): U
   const stream = source as Partial<Readable & Pick<ReadableStream, 'getReader'>>
   if (stream.getReader !== undefined) return { index, kind: 'web' }
   if (stream.pipe === undefined) return { index, kind: 'iterable' }
-  // A stream with an encoding emits strings, which only object mode preserves.
-  return { index, kind: stream.readableObjectMode === true || stream.readableEncoding ? 'objects' : 'bytes' }
+  // Only object mode preserves any item, including the strings of a stream with an encoding. Node.js and readable-stream
+  // declare their mode in their state, Minipass on the stream itself, and streamx not at all.
+  const { encoding, objectMode } = Reflect.get(stream, '_readableState') ?? stream
+  return { index, kind: (stream.readableObjectMode ?? objectMode) === false && !encoding ? 'bytes' : 'objects' }
 }
 
 /** Recognizes an `UploadedFile` that a method passes on, or a copy with other fields. */

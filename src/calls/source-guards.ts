@@ -127,6 +127,11 @@ export function hasLostItems(source: object, allowsRest: boolean): boolean {
   return Readable.isDisturbed(stream) && !isErrored(stream) && !(allowsRest && isReadable(stream))
 }
 
+/** Whether a stream is known to have been read to its end. A generator does not tell. */
+export function isConsumed(source: object): boolean {
+  return isNodeStream(source) ? source.readableEnded : hasLostItems(source, true)
+}
+
 export function alreadyRead(source?: object): TsunagiError {
   const message = 'the stream has already been read or closed, so it would be incomplete'
   if (source === undefined || !isNodeStream(source) || !isForeignStream(source)) {

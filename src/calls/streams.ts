@@ -1,18 +1,14 @@
-// Streams use window-based flow control. The producer stops when a window's worth of items or bytes is unacknowledged,
-// and the consumer acknowledges whenever it has read half a window. The consumer counts whole messages and the producer
-// only their values, so a consumer that has read everything always owes a blocked producer an acknowledgement.
+// Reads and closes any kind of async iterable in the same way. Whoever opens a source must give its `close` to a scope.
 import { types as nodeTypes } from 'node:util'
-import { withoutContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
-import { abortable, type Deferred, deferred } from '../base/wait.ts'
-import type { EncodedTerm } from '../erlang/term/encoder.ts'
+import { abortable } from '../base/wait.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
+import type { CallScope } from './call-scope.ts'
 import { withPlainInstances } from './call-values.ts'
 import { alreadyRead, hasLostItems, isNodeStream, isServerRequest, readExclusively } from './source-guards.ts'
 import { encodeValue } from './wire.ts'
 
-const WINDOW_ITEMS = 64
-const WINDOW_BYTES = 1024 * 1024
+export const DONE: IteratorResult<unknown> = Object.freeze({ done: true, value: undefined })
 /** The longest stream that is returned as a list. */
 const MAX_COLLECTED_ITEMS = 10_000
 
@@ -22,15 +18,20 @@ export function isAsyncIterable(value: unknown): value is AsyncIterable<unknown>
 
 /** Reads the async iterable that a method has returned. */
 export interface SourceReader {
-  next(): Promise<IteratorResult<unknown>>
+  /** @param iterator the {@link CallIterator} that is being read, if any */
+  next(iterator?: unknown): Promise<IteratorResult<unknown>>
   /**
    * Stops the source unless it is exhausted, and resolves when it has cleaned up. Idempotent. The consumer is gone by then,
    * so a failed cleanup is ignored.
    */
   close(): Promise<void>
-  /** Calls `callback` when the call that owns the stream ends, whether or not anyone has read the stream. */
-  readonly onCallEnd?: ((callback: () => void) => void) | undefined
 }
+
+/**
+ * For each stream that an interceptor has got from `next`, a function that gives another stream to the same call.
+ * `guardCall` finds its call this way.
+ */
+export const streamOwners = new WeakMap<object, (stream: CallIterator) => void>()
 
 /** The Node.js streams and the iterators that a call has opened. A second call would get only some of their items. */
 const opened = new WeakSet<object>()
@@ -62,7 +63,8 @@ function claimSource(source: AsyncIterable<unknown>, isUpload: boolean): SourceR
   const state = isNodeStream(source) ? source : iterator
   if (opened.has(state) && (isUpload || isNodeStream(source) || nodeTypes.isGeneratorObject(state))) throw alreadyRead()
   opened.add(state)
-  if (source instanceof ReaderIterator) return source.reader
+  // A stream with a scope is canceled when its iterator is collected, so the iterator must not be bypassed.
+  if (source instanceof CallIterator && source.scope === undefined) return source.reader
 
   // An iterator's `return` waits behind a pending `next`, which takes forever if the source is idle. So Node.js streams
   // and web streams are closed through their own methods.
@@ -115,240 +117,45 @@ export function discardResult(result: unknown): void {
 
 /** The reverse of {@link openSource}. */
 export function toIterable(reader: SourceReader): CallIterator {
-  return new ReaderIterator(reader)
+  return new CallIterator(reader)
 }
 
 /** An iterator that a call gives to the application. */
-export abstract class CallIterator implements AsyncIterableIterator<unknown> {
+export class CallIterator implements AsyncIterableIterator<unknown> {
+  readonly #reader: SourceReader
+  readonly #scope: CallScope | undefined
   /** Whether it has been read or closed. */
   isUsed = false
 
-  next(): Promise<IteratorResult<unknown>> {
-    this.isUsed = true
-    return this.read()
+  /** @param scope the caller's scope, if this is the result of a proxy's method */
+  constructor(reader: SourceReader, scope?: CallScope) {
+    this.#reader = reader
+    this.#scope = scope
   }
 
+  get reader(): SourceReader {
+    return this.#reader
+  }
+
+  get scope(): CallScope | undefined {
+    return this.#scope
+  }
+
+  next(): Promise<IteratorResult<unknown>> {
+    this.isUsed = true
+    return this.#reader.next(this)
+  }
+
+  /** A caller waits for its interceptors to clean up. Nobody waits for a method, which stops only at its next `yield`. */
   async return(): Promise<IteratorResult<unknown>> {
     this.isUsed = true
-    this.close()
+    const closed = this.#reader.close()
+    if (this.#scope !== undefined) await closed
     return DONE
   }
 
   [Symbol.asyncIterator](): this {
     return this
-  }
-
-  protected abstract read(): Promise<IteratorResult<unknown>>
-  protected abstract close(): void
-}
-
-class ReaderIterator extends CallIterator {
-  readonly reader: SourceReader
-
-  constructor(reader: SourceReader) {
-    super()
-    this.reader = reader
-  }
-
-  protected read(): Promise<IteratorResult<unknown>> {
-    return this.reader.next()
-  }
-
-  /** Does not wait for the source, because a generator stops only at its next `yield`. */
-  protected close(): void {
-    void this.reader.close()
-  }
-}
-
-/** Where a {@link StreamProducer} sends its items. */
-export interface StreamSink {
-  /** @throws EncodeError */
-  encode(value: unknown): EncodedTerm
-  /** Sends an item. Returns a promise if the connection is congested. */
-  item(value: EncodedTerm): Promise<void> | undefined
-  /** Called once when the source ends or fails, unless the producer was stopped. */
-  end(failure?: { readonly error: unknown }): void
-}
-
-/** The callee's end of a stream. */
-export class StreamProducer {
-  readonly #source: SourceReader
-  readonly #sink: StreamSink
-  /** The size of each unacknowledged item. */
-  readonly #sizes: number[] = []
-  #unackedBytes = 0
-  #isPumping = false
-  #isStopped = false
-  #closed: Promise<void> | undefined
-
-  constructor(source: SourceReader, sink: StreamSink) {
-    this.#source = source
-    this.#sink = sink
-  }
-
-  /** Starts without waiting for the consumer, which saves a round trip before the first item. */
-  start(): void {
-    void withoutContext(() => this.#pump())
-  }
-
-  acknowledge(count: number): void {
-    for (const size of this.#sizes.splice(0, count)) this.#unackedBytes -= size
-    if (!this.#isPumping) void withoutContext(() => this.#pump())
-  }
-
-  /** Closes the source, which runs a generator's `finally` blocks. */
-  stop(): void {
-    if (this.#isStopped) return
-    this.#isStopped = true
-    this.#closed = withoutContext(this.#source.close)
-  }
-
-  /** Set by `stop`. Resolves when the source has cleaned up, which a generator does at its next `yield`. */
-  get closed(): Promise<void> | undefined {
-    return this.#closed
-  }
-
-  async #pump(): Promise<void> {
-    this.#isPumping = true
-    try {
-      while (!this.#isStopped && this.#sizes.length < WINDOW_ITEMS && this.#unackedBytes < WINDOW_BYTES) {
-        const { done, value } = await this.#source.next()
-        if (this.#isStopped) return
-        if (done === true) {
-          this.#isStopped = true
-          return this.#sink.end()
-        }
-
-        const item = this.#sink.encode(value)
-        this.#sizes.push(item.bytes.length)
-        this.#unackedBytes += item.bytes.length
-        await this.#sink.item(item)
-      }
-    } catch (error) {
-      if (!this.#isStopped) this.#sink.end({ error })
-      this.stop()
-    } finally {
-      this.#isPumping = false
-    }
-  }
-}
-
-/** How a {@link StreamConsumer} reaches its producer. */
-export interface StreamControl {
-  acknowledge(count: number): void
-  /** Called when the consumer stops before the stream has ended. */
-  cancel(): void
-}
-
-/** A pending `next()`. It references the iterator so that the iterator is not collected while the read waits. */
-interface PendingRead extends Deferred<IteratorResult<unknown>> {
-  readonly iterator: object
-}
-
-const DONE: IteratorResult<unknown> = Object.freeze({ done: true, value: undefined })
-
-/** Stops streams that the application dropped without finishing them. They would otherwise stay open on the callee. */
-const droppedIterators = new FinalizationRegistry<StreamConsumer>((consumer) => consumer.cancel())
-
-/** The caller's end of a stream. */
-export class StreamConsumer {
-  readonly #control: StreamControl
-  readonly #items: { readonly value: unknown; readonly bytes: number }[] = []
-  readonly #reads: PendingRead[] = []
-  #readItems = 0
-  #readBytes = 0
-  #isEnded = false
-  #failure: { readonly error: unknown } | undefined
-
-  constructor(control: StreamControl) {
-    this.#control = control
-  }
-
-  /** Creates the iterator for the application. */
-  createIterator(): AsyncIterableIterator<unknown> {
-    const iterator = new StreamIterator(this)
-    droppedIterators.register(iterator, this)
-    return iterator
-  }
-
-  /** Returns false if the producer has exceeded its window. */
-  push(value: unknown, bytes: number): boolean {
-    if (this.#items.length >= WINDOW_ITEMS) return false
-    this.#items.push({ value, bytes })
-    this.#serveReads()
-    return true
-  }
-
-  /** Ends the stream. The application first gets the items that have already arrived. */
-  end(failure?: { readonly error: unknown }): void {
-    if (this.#isEnded) return
-    this.#isEnded = true
-    this.#failure = failure
-    this.#serveReads()
-  }
-
-  /** Ends the stream immediately, and discards the items that have not been read. */
-  abort(failure?: { readonly error: unknown }): void {
-    this.#items.length = 0
-    this.#isEnded = true
-    this.#failure = failure
-    this.#serveReads()
-  }
-
-  cancel(): void {
-    if (!this.#isEnded) this.#control.cancel()
-    this.abort()
-  }
-
-  read(iterator: object): Promise<IteratorResult<unknown>> {
-    const read = { ...deferred<IteratorResult<unknown>>(), iterator }
-    this.#reads.push(read)
-    this.#serveReads()
-    return read.promise
-  }
-
-  #serveReads(): void {
-    while (this.#reads.length > 0 && (this.#items.length > 0 || this.#isEnded)) {
-      const read = this.#reads.shift() as PendingRead
-      const item = this.#items.shift()
-      if (item !== undefined) {
-        read.resolve({ done: false, value: item.value })
-        this.#countRead(item.bytes)
-      } else if (this.#failure === undefined) {
-        read.resolve(DONE)
-      } else {
-        read.reject(this.#failure.error)
-        this.#failure = undefined
-      }
-    }
-  }
-
-  #countRead(bytes: number): void {
-    this.#readItems++
-    this.#readBytes += bytes
-    if (this.#isEnded || (this.#readItems < WINDOW_ITEMS / 2 && this.#readBytes < WINDOW_BYTES / 2)) return
-
-    this.#control.acknowledge(this.#readItems)
-    this.#readItems = 0
-    this.#readBytes = 0
-  }
-}
-
-/** The iterator that the application gets for a remote stream. */
-export class StreamIterator extends CallIterator {
-  readonly #consumer: StreamConsumer
-
-  constructor(consumer: StreamConsumer) {
-    super()
-    this.#consumer = consumer
-  }
-
-  protected read(): Promise<IteratorResult<unknown>> {
-    return this.#consumer.read(this)
-  }
-
-  protected close(): void {
-    this.#consumer.cancel()
   }
 }
 

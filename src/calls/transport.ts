@@ -5,7 +5,7 @@ import type { NodeCore } from '../erlang/peers/node-core.ts'
 import type { ServiceProcess } from '../erlang/process/service-process.ts'
 import { Decoder } from '../erlang/term/decoder.ts'
 import { TermLimitError } from '../erlang/term/errors.ts'
-import { type Atom, atom, type Pid } from '../erlang/term/index.ts'
+import { type Atom, atom, type Pid, type Term } from '../erlang/term/index.ts'
 import { findOpaque } from '../erlang/term/opaque-value.ts'
 import { AnyKeysTerm } from './call-values.ts'
 import { decodeValue, encodeValue, VALUE_TERMS, type WireMessage } from './wire.ts'
@@ -57,13 +57,9 @@ export class CallTransport {
     return node === this.#core.self || this.#core.peers.linkTo(node) !== undefined
   }
 
-  /** Whether a node knows deadlines and `meta`. Version 0.4.0 does not. */
-  supportsContext(node: Atom): boolean {
-    return node === this.#core.self || this.#core.peers.linkTo(node)?.supports('call-context') === true
-  }
-
-  supportsUploads(node: Atom): boolean {
-    return node === this.#core.self || this.#core.peers.linkTo(node)?.supports('uploads') === true
+  /** See `wire.ts` for what each feature adds. */
+  supports(node: Atom, feature: 'call-context' | 'uploads' | 'stream-batches'): boolean {
+    return node === this.#core.self || this.#core.peers.linkTo(node)?.supports(feature) === true
   }
 
   /**
@@ -96,6 +92,12 @@ export class CallTransport {
       if (takeTurn()) soon(this.#deliverLocal)
       else nextTurn(this.#deliverLocal)
     }
+  }
+
+  /** Sends stream items after the elements in `head`, in one message if the node can read that. @throws like `send` */
+  sendItems(node: Atom, head: WireMessage, items: readonly unknown[]): void {
+    if (this.supports(node, 'stream-batches')) this.send(node, head.concat(items as Term[]))
+    else for (const item of items) this.send(node, [...head, item as Term])
   }
 
   /** Sends a small message that has no failure path. If the connection is full, it is sent when there is room. */

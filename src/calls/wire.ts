@@ -2,7 +2,7 @@
 // stay in order. The caller chooses the id, which increases with every attempt.
 //
 //   caller to callee
-//     [call, Id, Service, Target, Method, Args, Signals, TraceToken, StartedAt, Timeout, Meta, Uploads]
+//     [call, Id, Service, Target, Method, Args, Signals, TraceToken, StartedAt, Timeout, Meta, Uploads, ReadAhead]
 //     [chunk, Id, Index, Value]  an item of the upload in the argument with that index
 //     [uploaded, Id, Index]  ends that upload; if its source fails, the call is canceled instead
 //     [ack, Id, Count]       the consumer has read Count more items
@@ -23,6 +23,7 @@
 //
 // Only nodes that list the feature `call-context` know StartedAt, Timeout, Meta, `time`, `ask_time` and `delayed`.
 // Only nodes that list `uploads` know Uploads, `chunk`, `uploaded` and `pull`.
+// Only nodes that list `stream-batches` know ReadAhead, and read further Values at the end of `item` and `chunk`.
 //
 // Receivers ignore unknown messages and additional elements, so later versions can add both. Messages are lists
 // because an array is cheaper to create than a tuple.

@@ -1,6 +1,6 @@
 import { rejectUnknownOptions } from '../base/options.ts'
 import { wallClock } from '../base/timers.ts'
-import { type ProviderCall, runInScope, type ServedCall } from '../calls/current-call.ts'
+import { type ProviderCall, runInContext, type ServedCall } from '../calls/current-call.ts'
 
 /**
  * Runs `work` with a call for `currentCall()` to return, so that a unit test can call a method directly. As with the
@@ -33,5 +33,5 @@ export function withCurrentCall<T>(call: Partial<ProviderCall>, work: () => T): 
     hasValidArgs: undefined,
     onEnd() {},
   }
-  return runInScope(served, work)
+  return runInContext(served, work)
 }

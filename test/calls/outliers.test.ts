@@ -140,14 +140,14 @@ describe('timeouts', () => {
     const [broken, other] = [atom('a@host'), atom('b@host')]
     const sentAt = clock.now()
     clock.advance(10)
-    for (let i = 0; i < 5; i++) outliers.failed('stock', 'count', broken, {})
-    outliers.succeeded('stock', 'count', other, sentAt)
+    for (let i = 0; i < 5; i++) outliers.failed('stock.count', broken, {})
+    outliers.succeeded('stock.count', other, sentAt)
 
     clock.advance(900)
-    outliers.timedOut('stock', 'count', broken, sentAt)
-    expect(outliers.isEjected('stock', broken)).toBe(true)
+    outliers.timedOut('stock.count', broken, sentAt)
+    expect(outliers.isEjected('stock.count', broken)).toBe(true)
     clock.advance(100)
-    expect(outliers.isEjected('stock', broken)).toBe(false)
+    expect(outliers.isEjected('stock.count', broken)).toBe(false)
   })
 
   it('eject no provider if all of them hang', async () => {
@@ -160,14 +160,14 @@ describe('timeouts', () => {
     const outliers = new OutlierDetector(clock)
     const [unlucky, other] = [atom('a@host'), atom('b@host')]
     const timeOutFiveCalls = (ms: number): void => {
-      for (let i = 0; i < 5; i++) outliers.timedOut('stock', 'count', unlucky, clock.now() - ms)
-      outliers.succeeded('stock', 'count', other, clock.now() - 20)
+      for (let i = 0; i < 5; i++) outliers.timedOut('stock.count', unlucky, clock.now() - ms)
+      outliers.succeeded('stock.count', other, clock.now() - 20)
     }
 
     timeOutFiveCalls(39)
-    expect(outliers.isEjected('stock', unlucky)).toBe(false)
+    expect(outliers.isEjected('stock.count', unlucky)).toBe(false)
     timeOutFiveCalls(40)
-    expect(outliers.isEjected('stock', unlucky)).toBe(true)
+    expect(outliers.isEjected('stock.count', unlucky)).toBe(true)
   })
 })
 
@@ -175,12 +175,12 @@ it('a success of a provider that mostly fails is no evidence against another one
   const clock = new FakeClock()
   const outliers = new OutlierDetector(clock)
   const [broken, flaky] = [atom('a@host'), atom('b@host')]
-  for (let i = 0; i < 5; i++) for (const node of [broken, flaky]) outliers.failed('stock', 'count', node, {})
+  for (let i = 0; i < 5; i++) for (const node of [broken, flaky]) outliers.failed('stock.count', node, {})
 
-  outliers.succeeded('stock', 'count', flaky, clock.now())
-  expect(outliers.isEjected('stock', broken)).toBe(false)
-  for (let i = 0; i < 5; i++) outliers.succeeded('stock', 'count', flaky, clock.now())
-  expect(outliers.isEjected('stock', broken)).toBe(true)
+  outliers.succeeded('stock.count', flaky, clock.now())
+  expect(outliers.isEjected('stock.count', broken)).toBe(false)
+  for (let i = 0; i < 5; i++) outliers.succeeded('stock.count', flaky, clock.now())
+  expect(outliers.isEjected('stock.count', broken)).toBe(true)
 })
 
 it.each([

@@ -7,7 +7,7 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
-import { StreamConsumer } from '../../src/calls/streams.ts'
+import { StreamConsumer } from '../../src/calls/flow-control.ts'
 import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'
 import type { TestClusterOptions } from '../../src/testing/cluster.ts'
 import { failure } from '../erlang/kernel/rpc/failure.ts'
@@ -212,7 +212,7 @@ describe('a stream', () => {
 
   it('does not buffer items beyond its window', () => {
     const consumer = new StreamConsumer({ acknowledge() {}, cancel() {} })
-    const accepted = Array.from({ length: 100 }, (_, i) => consumer.push(i, 1))
+    const accepted = Array.from({ length: 100 }, (_, i) => consumer.push([i], 1) === undefined)
 
     expect(accepted.filter(Boolean)).toHaveLength(64)
   })

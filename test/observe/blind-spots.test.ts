@@ -1,6 +1,5 @@
 import process from 'node:process'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { LatencyHistogram } from '../../src/base/latency-histogram.ts'
 import { stderrLogger } from '../../src/base/logger.ts'
 import { startNode } from '../../src/index.ts'
 import { openObservatory } from '../../src/observe/index.ts'
@@ -112,19 +111,6 @@ describe('monitoring', () => {
     expect.soft(reported(b)).toContain('the service buggy fails on every call: it throws TypeError')
     expect(reported(b).join()).not.toContain('seats')
     expect(b.conditions.notices().map(({ message }) => message)).toContain('the service seats rejects every call')
-  })
-
-  it('times the slow calls that end a batch', () => {
-    const clock = new FakeClock()
-    const histogram = new LatencyHistogram(clock, [1000])
-    for (let batch = 0; batch < 5; batch++) {
-      const startedAt = clock.now()
-      for (let call = 0; call < 105; call++) histogram.sample(startedAt)
-      clock.advance(2000)
-      for (let call = 0; call < 10; call++) histogram.sample(startedAt)
-      clock.advance(1000)
-    }
-    expect(histogram.read().latency).toEqual([525, 50])
   })
 })
 

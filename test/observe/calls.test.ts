@@ -1,4 +1,4 @@
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { CallStats, MAX_MEASURED_METHODS, type MethodCounts } from '../../src/calls/call-stats.ts'
 import { Actor, type TsunagiNode } from '../../src/index.ts'
@@ -63,20 +63,24 @@ describe('a provider', () => {
     ])
   })
 
-  it('times a sample of a busy method, without favoring quiet periods', () => {
-    const clock = new FakeClock()
-    const now = vi.fn(() => clock.now())
-    const method = new CallStats({ now, after: clock.after.bind(clock) }).add('shop', ['pay'], false).get('pay')
+  it('times every slow call after a burst, even one that blocks the event loop', async () => {
+    const timers = new FakeClock()
+    let blockedMs = 0
+    const clock = { now: () => timers.now() + blockedMs, after: timers.after.bind(timers) }
+    const [node] = (await clusterOf(1, { clock })).nodes
+    const { durations, responseTimes } = node.serviceHost.calls.core.processes
+    for (const each of Object.values(durations)) each.enable()
+    const shop = { pay: (ms: number) => (blockedMs += ms) }
+    node.expose({ shop })
 
-    for (const _ of range(1800)) method?.time(clock.now() - 2)
-    clock.advance(5000)
-    method?.time(clock.now() - 1)
-    expect(method?.counts).toMatchObject({ latency: [0, 1, 1800], totalMs: 3601 })
-    expect(now).toHaveBeenCalledTimes(201)
+    const remote = node.proxy<typeof shop>('shop')
+    for (const i of range(600)) await remote.pay(i >= 200 && i % 10 === 0 ? 75 : 0)
+    const reports = [countsOf(node), responseTimes.report(), durations.served.report(), durations.outgoing.report()]
+    for (const [counts] of reports) expect([counts?.totalMs, counts?.latency.at(-1)]).toEqual([3000, 40])
   })
 
   it('bounds the names of methods, even if modules come and go', () => {
-    const stats = new CallStats(new FakeClock())
+    const stats = new CallStats()
     for (const i of range(MAX_MEASURED_METHODS)) {
       stats.add(`tenant${i}`, ['run'], false)
       stats.removeModule(`tenant${i}`)

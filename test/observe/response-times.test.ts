@@ -123,12 +123,12 @@ describe('the response time', () => {
     expect(responsesOf(host)).toEqual([])
   })
 
-  it('never loses a rare timeout to sampling, and forgets it after a minute', () => {
+  it('reports a rare timeout, and forgets it after a minute', () => {
     const clock = new FakeClock()
     const times = new ResponseTimes(clock)
     const recent = new RecentResponses(times, clock)
-    for (const _ of range(1000)) times.succeeded('module', 'shop', 'pay', clock.now() - 1)
-    times.failed('module', 'shop', 'pay', clock.now() - 5000, 'timeout', undefined)
+    for (const _ of range(1000)) times.record('module', 'shop', 'pay', 1, 'ok')
+    times.record('module', 'shop', 'pay', 5000, 'timeout')
     expect(recent.report().targets).toMatchObject([{ ok: 1000, timeout: 1, totalMs: 6000 }])
 
     for (const _ of range(14)) {
@@ -140,8 +140,8 @@ describe('the response time', () => {
 
   it('counts every call with ten times as many targets as it can name', () => {
     const times = new ResponseTimes(new FakeClock())
-    for (const i of range(10 * MAX_TARGETS_PER_KIND)) times.succeeded('server', `user${i}`, '', 0)
-    times.succeeded('module', 'shop', 'pay', 0)
+    for (const i of range(10 * MAX_TARGETS_PER_KIND)) times.record('server', `user${i}`, '', 0, 'ok')
+    times.record('module', 'shop', 'pay', 0, 'ok')
 
     const report = times.report()
     expect(report).toHaveLength(MAX_TARGETS_PER_KIND + 2)
@@ -150,7 +150,7 @@ describe('the response time', () => {
   })
 })
 
-it('counts calls exactly in the older duration histograms, although it times only a sample', async () => {
+it('counts calls exactly in the older duration histograms', async () => {
   const [node] = (await clusterOf(1)).nodes
   const feed = {
     one: async () => 1,

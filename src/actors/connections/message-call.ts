@@ -1,3 +1,4 @@
+import type { Term } from '../../erlang/term/index.ts'
 import { ActorCall } from '../actor-call.ts'
 
 /** The `(onMessage)` calls of one socket. */
@@ -27,11 +28,11 @@ export class MessageCall extends ActorCall {
     return this.start()
   }
 
-  override fail(error: unknown): void {
+  override fail(error: unknown, description?: Term): void {
     if (this.isSettled) return
     if (this.#sequence !== undefined) this.#sequence.isBroken = true
     this.#next?.fail(error)
-    super.fail(error)
+    super.fail(error, description)
   }
 
   protected override settled(): void {

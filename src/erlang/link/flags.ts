@@ -166,6 +166,8 @@ export const FEATURES: readonly string[] = [
   'any-keys',
   // Streams as arguments of typed calls; see `calls/outgoing-uploads.ts`.
   'uploads',
+  // Several stream items in one message, and the `readAhead` option; see `calls/flow-control.ts`.
+  'stream-batches',
   // Traces of any length. Version 0.2.0 nodes check for this feature.
   'long-traces',
   // Stores exchange messages only with nodes that list this feature. Version 0.1.0 uses a different message format.

@@ -1,9 +1,11 @@
+import { inspect } from 'node:util'
 import type { Clock } from '../../base/clock.ts'
 import { errorOrigin } from '../../base/error-origin.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import { setLatest } from '../../base/maps.ts'
 import { isUnexpected } from '../../base/unexpected-errors.ts'
+import { isPlainObject } from '../term/type-guards.ts'
 import type { TypeRegistry } from '../term/type-registry.ts'
 
 /** An error that keeps recurring is logged at doubling intervals, which leaves room in the log for rarer ones. */
@@ -11,6 +13,7 @@ const REPEAT_INTERVAL_MS = { first: 60_000, max: 3_600_000 }
 /** Applies to each log level, so that ordinary errors cannot crowd out bugs. */
 const MAX_ENTRIES_PER_MINUTE = 20
 const MAX_TRACKED_ERRORS = 1000
+const PLAIN_OBJECT_FORMAT = { depth: 1, maxArrayLength: 10, maxStringLength: 500, breakLength: Infinity }
 
 interface ExceptionLogOptions {
   readonly clock: Clock
@@ -42,7 +45,7 @@ export class ExceptionLog {
   /** Never throws. @param method an exposed method, such as `pricing.quote` */
   report(method: string, error: unknown): void {
     try {
-      if (error instanceof Error && !this.#isExplained(error)) this.#log(method, error)
+      if (error instanceof Error ? !this.#isExplained(error) : isPlainObject(error)) this.#log(method, error)
     } catch {
       // One of the error's getters threw, which its caller is told.
     }
@@ -62,9 +65,8 @@ export class ExceptionLog {
     return !isUnexpected(error) && (error instanceof TsunagiError || error.name === 'AbortError')
   }
 
-  #log(method: string, error: Error): void {
+  #log(method: string, error: unknown): void {
     const now = this.#options.clock.now()
-    const stack = String(error.stack ?? error)
     const key = `${method} ${errorOrigin(error)}`
     const before = this.#repeats.get(key)
     const level = isUnexpected(error) ? 'error' : 'warn'
@@ -82,8 +84,9 @@ export class ExceptionLog {
     setLatest(this.#repeats, key, { loggedAt: now, intervalMs, skipped: 0 }, MAX_TRACKED_ERRORS)
 
     const what = level === 'error' ? 'an unexpected exception' : 'an error of an unregistered type'
+    const details = error instanceof Error ? String(error.stack ?? error) : inspect(error, PLAIN_OBJECT_FORMAT)
     const others = skipped === 0 ? '' : ` (and ${skipped} more since the last report)`
-    this.#options.logger[level]({ err: error, method }, `${method} threw ${what}${others}: ${stack}`)
+    this.#options.logger[level]({ err: error, method }, `${method} threw ${what}${others}: ${details}`)
   }
 
   #takeEntry(level: 'warn' | 'error', now: number): boolean {

@@ -16,6 +16,7 @@ import {
   toSignalTarget,
 } from './address.ts'
 import type { DeadlineQueue, Expiring } from './call-deadlines.ts'
+import { resultLabel } from './call-durations.ts'
 import { CallError, callErrorFromExit, formatTarget, timeoutError } from './call-error.ts'
 import { attachCarrier, OutgoingCall } from './call-trace.ts'
 import { type ExitSource, NOCONNECTION, NOPROC } from './exit-reason.ts'
@@ -23,7 +24,7 @@ import { FAILING_SERVER, recordServerFailure } from './failing-servers.ts'
 import { callMessage, castMessage, GEN_CALL, isReply } from './gen.ts'
 import type { ProcessTable } from './process-table.ts'
 import type { ReferenceUse } from './references.ts'
-import { isApplicationCall, outcomeOf } from './response-times.ts'
+import { type CallOutcome, isApplicationCall, outcomeOf } from './response-times.ts'
 import type { MessageReceiver } from './router.ts'
 import { type Sender, sendMessage } from './send.ts'
 import { recordCallTimeout, TIMED_OUT_CALLS } from './timed-out-calls.ts'
@@ -238,13 +239,20 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
 
   deliverReply(reply: Term, peer?: Atom): void {
     if (peer !== undefined && peer === this.#piggybackNode) this.#hasRemoteMonitor = false
-    this.#outgoing?.end()
-    const { conditions, durations, responseTimes } = this.#table
-    durations.outgoing.record('call', this.startedAt)
-    if (this.#measuredAs !== undefined) responseTimes.succeeded('server', this.#measuredAs, '', this.startedAt)
+    this.#account('ok')
+    const { conditions } = this.#table
     if (conditions.has(FAILING_SERVER)) conditions.clear(FAILING_SERVER, formatTarget(this.#to))
     if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, formatTarget(this.#to))
     this.resolve(reply)
+  }
+
+  #account(outcome: CallOutcome, failure?: { readonly error: unknown }): void {
+    const { durations, responseTimes } = this.#table
+    this.#outgoing?.end(failure)
+    if (this.#measuredAs === undefined && !durations.outgoing.isEnabled) return
+    const ms = durations.outgoing.clock.now() - this.startedAt
+    durations.outgoing.record('call', ms, resultLabel(failure))
+    if (this.#measuredAs !== undefined) responseTimes.record('server', this.#measuredAs, '', ms, outcome)
   }
 
   timeOut(timeoutMs: number): void {
@@ -273,12 +281,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
 
   fail(error: unknown, isAborted = false): void {
     if (this.isSettled) return
-    this.#outgoing?.end({ error })
-    this.#table.durations.outgoing.record('call', this.startedAt, { error })
-    if (this.#measuredAs !== undefined) {
-      const outcome = outcomeOf(error, isAborted)
-      this.#table.responseTimes.failed('server', this.#measuredAs, '', this.startedAt, outcome, error)
-    }
+    this.#account(outcomeOf(error, isAborted), { error })
     this.reject(error)
   }
 

@@ -303,7 +303,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     const { served } = this.table.durations
     const describe = (): string => this.#label
     const handle = () => this.#runCallHandler(from, request, message)
-    return served.takesSample() ? served.run('call', describe, handle) : served.runUntimed('call', handle)
+    return served.run('call', describe, handle)
   }
 
   #runCallHandler(from: From, request: Term, message: Tuple) {

@@ -9,11 +9,14 @@ import type { Expiring } from './call-deadlines.ts'
 export type TargetKind = 'module' | 'actor' | 'rpc' | 'server'
 
 /**
- * How a call ends for its caller. `expected`: an error of a registered type, or arguments that a schema rejects.
- * `canceled`: the caller aborted.
+ * How a call ends, on either side. `expected`: an error of a registered type, or arguments that a schema rejects.
+ * `rejected`: overload or a limit. `canceled`: the caller aborted or disconnected.
  */
+export type CallOutcome = CallerOutcome | 'rejected'
+
+/** The outcomes that a caller reports. To a caller, a rejection is an error. */
 export const CALL_OUTCOMES = ['ok', 'expected', 'error', 'timeout', 'canceled'] as const
-export type CallOutcome = (typeof CALL_OUTCOMES)[number]
+type CallerOutcome = (typeof CALL_OUTCOMES)[number]
 
 /** The number of targets of each kind that get their own statistics. Later ones share the name `(other)`. */
 export const MAX_TARGETS_PER_KIND = 500
@@ -22,7 +25,7 @@ const OTHER = '(other)'
 const UNDEFINED = '(undefined)'
 
 /** The calls from one node to one target. */
-export interface ResponseCounts extends Readonly<Record<CallOutcome, number>>, Latencies {
+export interface ResponseCounts extends Readonly<Record<CallerOutcome, number>>, Latencies {
   readonly kind: string
   /** The module, the actor class, or the GenServer's name. */
   readonly module: string
@@ -32,7 +35,7 @@ export interface ResponseCounts extends Readonly<Record<CallOutcome, number>>, L
 
 interface Target {
   readonly name: Pick<ResponseCounts, 'kind' | 'module' | 'method'>
-  readonly outcomes: Record<CallOutcome, number>
+  readonly outcomes: Record<CallerOutcome, number>
   readonly latencies: LatencyHistogram
 }
 
@@ -78,18 +81,11 @@ export class ResponseTimes {
     return timeoutMs === Number.POSITIVE_INFINITY ? this.#clock.now() : deadline - timeoutMs
   }
 
-  succeeded(kind: TargetKind, module: string, method: string, startedAt: number): void {
-    const target = this.#find(kind, module, method) ?? this.#add(kind, module, method)
-    target.outcomes.ok++
-    target.latencies.sample(startedAt)
-  }
-
-  /** Failures are always timed, so that a rare timeout is neither missed nor multiplied by sampling. */
-  failed(kind: TargetKind, module: string, method: string, startedAt: number, outcome: CallOutcome, error: unknown) {
-    const name = hasCode(error, 'ERR_RPC_UNDEF') ? UNDEFINED : method
-    const target = this.#find(kind, module, method) ?? this.#add(kind, module, name)
-    target.outcomes[outcome]++
-    target.latencies.time(startedAt)
+  record(kind: TargetKind, module: string, method: string, ms: number, outcome: CallOutcome, error?: unknown): void {
+    const target =
+      this.#find(kind, module, method) ?? this.#add(kind, module, hasCode(error, 'ERR_RPC_UNDEF') ? UNDEFINED : method)
+    target.outcomes[outcome === 'rejected' ? 'error' : outcome]++
+    target.latencies.add(ms)
   }
 
   /** The totals since the node started. */
@@ -111,7 +107,7 @@ export class ResponseTimes {
     const methods = getOrAdd(modules, name.module, () => new Map<string, Target>())
     return getOrAdd(methods, name.method, () => {
       const outcomes = { ok: 0, expected: 0, error: 0, timeout: 0, canceled: 0 }
-      const target = { name, outcomes, latencies: new LatencyHistogram(this.#clock) }
+      const target = { name, outcomes, latencies: new LatencyHistogram() }
       targets.push(target)
       return target
     })

@@ -35,6 +35,28 @@ export function recordCallTimeout(
   return conditions.isReported(kind, target)
 }
 
+/** The subjects of a typed call's two conditions. They are getters, so that a healthy call builds no string. */
+interface TypedTarget {
+  readonly label: string
+  readonly providerLabel: string
+  readonly delayReason: string | undefined
+}
+
+/** Like {@link recordCallTimeout}, for a typed call. Its provider is reported only while the method as a whole is not. */
+export function recordTypedTimeout(conditions: Conditions, call: TypedTarget, timeoutMs: number, peer?: string): void {
+  const isReported = recordCallTimeout(conditions, call.label, timeoutMs, peer)
+  if (peer === undefined) return
+  // A host that has explained the delay reports the stuck actor itself.
+  if (isReported || call.delayReason !== undefined) conditions.clear(TIMED_OUT_PROVIDER, call.providerLabel)
+  else recordCallTimeout(conditions, call.providerLabel, timeoutMs, peer, TIMED_OUT_PROVIDER)
+}
+
+/** Records that a typed call has got a reply. */
+export function clearTimeouts(conditions: Conditions, call: TypedTarget): void {
+  if (conditions.has(TIMED_OUT_CALLS)) conditions.clear(TIMED_OUT_CALLS, call.label)
+  if (conditions.has(TIMED_OUT_PROVIDER)) conditions.clear(TIMED_OUT_PROVIDER, call.providerLabel)
+}
+
 /** Like {@link recordCallTimeout}, for a typed call that every provider has refused because it lacks the method. */
 export function recordMissingMethod(conditions: Conditions, target: string): void {
   conditions.recordFailure({

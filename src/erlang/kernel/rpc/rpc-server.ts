@@ -131,7 +131,8 @@ export class RpcRunner implements NodeService {
       return { kind: 'return', value: toOutgoingTerm(result, found.entry.terms ?? this.#core.options.terms) }
     } catch (thrown) {
       const [module, name] = found.frame as Tuple
-      this.#core.exceptions.report(`${atomName(module)}.${atomName(name)}`, thrown)
+      // Any other value is Erlang's `throw`, which the caller gets whole.
+      if (thrown instanceof Error) this.#core.exceptions.report(`${atomName(module)}.${atomName(name)}`, thrown)
       return thrownOutcome(thrown, [found.frame])
     } finally {
       this.#calls--

@@ -5,6 +5,7 @@ import { isTimeoutReason, WAIT_OPTIONS, type WaitOptions } from '../../../base/w
 import { DFLAG } from '../../link/flags.ts'
 import type { Link } from '../../link/link.ts'
 import type { NodeCore, NodeService } from '../../peers/node-core.ts'
+import { resultLabel } from '../../process/call-durations.ts'
 import { OutgoingCall } from '../../process/call-trace.ts'
 import { NOCONNECTION } from '../../process/exit-reason.ts'
 import type { RemoteSpawn } from '../../process/remote-spawn.ts'
@@ -117,13 +118,14 @@ export class Rpc implements NodeService {
     const startedAt = options.clock.now()
     try {
       const result = await call()
-      processes.responseTimes.succeeded('rpc', module, name, startedAt)
+      processes.responseTimes.record('rpc', module, name, options.clock.now() - startedAt, 'ok')
       return result
     } catch (error) {
       // No call was made, and the names may not even be strings.
       if (error instanceof OptionError) throw error
       const isAborted = signals.some((signal) => signal?.aborted === true && signal.reason === error)
-      processes.responseTimes.failed('rpc', module, name, startedAt, outcomeOf(error, isAborted), error)
+      const ms = options.clock.now() - startedAt
+      processes.responseTimes.record('rpc', module, name, ms, outcomeOf(error, isAborted), error)
       throw error
     }
   }
@@ -156,11 +158,11 @@ export class Rpc implements NodeService {
     try {
       const result = await pending.result
       trace?.end()
-      if (startedAt !== undefined) outgoing.record('rpc', startedAt)
+      if (startedAt !== undefined) outgoing.record('rpc', outgoing.clock.now() - startedAt, 'ok')
       return result
     } catch (error) {
       trace?.end({ error })
-      if (startedAt !== undefined) outgoing.record('rpc', startedAt, { error })
+      if (startedAt !== undefined) outgoing.record('rpc', outgoing.clock.now() - startedAt, resultLabel({ error }))
       throw error
     }
   }
