@@ -11,6 +11,8 @@ import { describeMachine, describeVersions } from './harness/machine.mjs'
 const COMMANDS = {
   calls: 'node compare.mjs',
   'typed-calls': 'node typed-calls.mjs',
+  streams: 'node streams.mjs',
+  'call-memory': 'node call-memory.mjs',
   monitoring: 'node observe.mjs calls',
   'large-messages': 'node large-messages.mjs',
   actors: 'node actors.mjs',

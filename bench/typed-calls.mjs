@@ -1,6 +1,6 @@
 /**
  * `node bench/typed-calls.mjs [--only cpu,overload] [--calls 5000] [--rounds 101] [--seconds 12]`: the cost of
- * interceptors, and the behavior of an overloaded provider, with their targets. Needs `npm run build` and
+ * calls, interceptors and short streams, and the behavior of an overloaded provider, with their targets. Needs `npm run build` and
  * `scripts/released-setup.sh` in the root first.
  *
  * Each workload has its own provider and caller process. CPU time is their sum, and each ratio is the median over
@@ -16,6 +16,7 @@ import { median } from './harness/statistics.mjs'
 import { released } from './participants/nodes.mjs'
 
 const CALLERS = 64
+const STREAM_ITEMS = 3
 const CONCURRENCY = 10
 const CAPACITY_RUN_MS = 2000
 const RECOVERY_RUN_MS = 3000
@@ -23,6 +24,9 @@ const ORDER = { id: 1234, sku: 'green-tea', count: 2, price: 4.5, gift: false }
 
 const shop = {
   echo: (/** @type {typeof ORDER} */ order) => order,
+  async *list(/** @type {typeof ORDER} */ order) {
+    for (let i = 0; i < STREAM_ITEMS; i++) yield order
+  },
   waits: () => sleep(20),
   computes() {
     const until = performance.now() + 2
@@ -99,11 +103,11 @@ async function overload(call, ms) {
   return [successes / (ms / 3) / capacity, recovery]
 }
 
-/** @param {{ role: string, workload: string, port: number }} setup */
-async function serve({ role, workload, port }) {
+/** @param {{ role: string, workload: string, port: number, isReleased: boolean }} setup */
+async function serve({ role, workload, port, isReleased }) {
   process.on('disconnect', () => process.exit())
   /** @type {typeof import('../dist/index.js')} */
-  const { startNode } = await import(workload === 'released' ? pathToFileURL(released).href : '../dist/index.js')
+  const { startNode } = await import(isReleased ? pathToFileURL(released).href : '../dist/index.js')
   const node = await startNode({ name: `${role}@127.0.0.1`, cookie: 'bench', epmd: { port } })
 
   const options = { intercepted: { intercept: authorize }, limited: { concurrency: CONCURRENCY } }[workload]
@@ -112,10 +116,14 @@ async function serve({ role, workload, port }) {
   /** @type {import('../dist/index.js').Remote<typeof shop>} */
   const proxy = node.proxy('shop', workload === 'intercepted' ? { intercept: identify } : {})
 
-  process.on('message', async (/** @type {[keyof typeof shop, number]} */ [method, amount]) => {
+  const stream = async () => {
+    for await (const _ of proxy.list(ORDER));
+  }
+
+  process.on('message', async (/** @type {['echo' | 'waits' | 'computes', number]} */ [method, amount]) => {
     if (method !== 'echo') return process.send?.(await overload(proxy[method], amount))
     await closedLoop(
-      () => proxy.echo(ORDER),
+      workload === 'stream' ? stream : () => proxy.echo(ORDER),
       CALLERS,
       (count) => count < amount,
     )
@@ -126,10 +134,10 @@ async function serve({ role, workload, port }) {
 }
 
 /** @param {string} workload */
-async function startPair(workload) {
+async function startPair(workload, isReleased = false) {
   const port = await freePort()
   const start = async (/** @type {string} */ role) => {
-    const child = fork(new URL(import.meta.url), ['--child', JSON.stringify({ role, workload, port })])
+    const child = fork(new URL(import.meta.url), ['--child', JSON.stringify({ role, workload, port, isReleased })])
     await once(
       child.on('exit', (code) => code && process.exit(code)),
       'message',
@@ -153,7 +161,9 @@ function print(label, result, target, isMet) {
 
 /** @param {number} calls @param {number} rounds */
 async function measureCpu(calls, rounds) {
-  const pairs = [await startPair('released'), await startPair('plain'), await startPair('intercepted')]
+  /** @type {Awaited<ReturnType<typeof startPair>>[]} */
+  const pairs = []
+  for (const workload of ['plain', 'intercepted', 'stream']) pairs.push(await startPair(workload, true), await startPair(workload))
   /** @type {number[][]} */
   const samples = []
   // The first 20 rounds warm up.
@@ -167,14 +177,16 @@ async function measureCpu(calls, rounds) {
   }
   for (const { stop } of pairs) stop()
 
-  /** Compares a workload with the one before it. @param {string} label @param {number} index @param {number} target */
-  const printRatio = (label, index, target) => {
-    const ratio = median(samples.map((sample) => (sample[index] ?? 0) / (sample[index - 1] ?? 0)))
+  /** Compares two pairs. @param {string} label @param {number} index @param {number} target */
+  const printRatio = (label, index, target, base = index - 1) => {
+    const ratio = median(samples.map((sample) => (sample[index] ?? 0) / (sample[base] ?? 0)))
     const cpu = median(samples.map((sample) => sample[index] ?? 0))
     print(label, `${ratio.toFixed(2)}× (${cpu.toFixed(1)} µs)`, `≤ ${target}×`, ratio <= target)
   }
-  printRatio('CPU of a plain proxy call, relative to the last release', 1, 1.05)
-  printRatio('CPU with an interceptor on each side and three `meta` fields, relative to a plain call', 2, 1.4)
+  printRatio('CPU of a plain proxy call, relative to the last release', 1, 1)
+  printRatio('CPU of an intercepted call, relative to the last release', 3, 1)
+  printRatio(`CPU of a stream of ${STREAM_ITEMS} items, relative to the last release`, 5, 1)
+  printRatio('CPU with an interceptor on each side and three `meta` fields, relative to a plain call', 3, 1.4, 1)
 }
 
 /** @param {number} ms */

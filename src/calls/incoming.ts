@@ -115,9 +115,9 @@ export class IncomingCall extends ProviderScope {
     if (processes.durations.served.isEnabled) this.ranAt = options.clock.now()
     const signalPositions = this.#message[6]
     if (!tracesIncoming(processes.tracer)) {
- this.#result = methods.apply(receiver, method, args, this, signalPositions)
- return this.#result
-}
+      this.#result = methods.apply(receiver, method, args, this, signalPositions)
+      return this.#result
+    }
 
     const target = `${methods.name}:${method}/${args.length}`
     const traced = { kind: 'rpc', self: self.name, node: this.caller, target } as const

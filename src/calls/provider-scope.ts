@@ -1,6 +1,6 @@
 import { withoutContext } from '../base/async-context.ts'
-import { nextTurn } from '../base/turn.ts'
 import { wallClock } from '../base/timers.ts'
+import { nextTurn } from '../base/turn.ts'
 import type { Term } from '../erlang/term/index.ts'
 import { CANCELED, type CallEnd, CallScope, type Failure, SUCCEEDED } from './call-scope.ts'
 import type { MethodStats } from './call-stats.ts'
