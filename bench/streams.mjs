@@ -23,7 +23,12 @@ const CHUNK = Buffer.alloc(65_536, 'tsunagi')
 const READ_AHEAD = 4096
 const WORKLOADS = [
   { name: 'items', label: 'Small items', amount: 50_000, goal: 0.5 },
-  { name: 'delayed', label: `With \`readAhead: ${READ_AHEAD}\` and 1 ms of delay each way`, amount: 50_000, goal: 0.35 },
+  {
+    name: 'delayed',
+    label: `With \`readAhead: ${READ_AHEAD}\` and 1 ms of delay each way`,
+    amount: 50_000,
+    goal: 0.35,
+  },
   { name: 'upload', label: 'A 256 MiB upload', amount: 2 ** 28, goal: 0.8 },
   { name: 'download', label: 'A 256 MiB download', amount: 2 ** 28, goal: 0.8 },
 ]
@@ -34,7 +39,8 @@ const service = {
   async *items(/** @type {number} */ count) {
     for (let i = 0; i < count; i++) yield { i, text: 'token' }
   },
-  download: (/** @type {number} */ bytes) => Readable.from(Array(bytes / CHUNK.length).fill(CHUNK), { objectMode: false }),
+  download: (/** @type {number} */ bytes) =>
+    Readable.from(new Array(bytes / CHUNK.length).fill(CHUNK), { objectMode: false }),
   async upload(/** @type {AsyncIterable<Uint8Array>} */ source) {
     let bytes = 0
     for await (const chunk of source) bytes += chunk.length
@@ -84,7 +90,9 @@ async function measure({ amount, goal, label, name }) {
     if (round >= 0) rounds.push([piped.ms / today.ms, today.cpu / piped.cpu, today.cpu / before.cpu])
   }
   const [speed, ...cpu] = [0, 1, 2].map((i) => median(rounds.map((ratios) => ratios[i] ?? 0)).toFixed(2))
-  console.log(`| ${label} | ${speed}× | ≥ ${goal}× | ${Number(speed) >= goal ? 'met' : 'MISSED'} | ${cpu.join('× | ')}× |`)
+  console.log(
+    `| ${label} | ${speed}× | ≥ ${goal}× | ${Number(speed) >= goal ? 'met' : 'MISSED'} | ${cpu.join('× | ')}× |`,
+  )
 }
 
 /** @param {Setup} setup */
@@ -112,7 +120,10 @@ async function startTsunagi({ isDelayed, kind, port, target }) {
   const node = await startNode({ name, cookie: 'bench', epmd: false, listen: { host, port }, connectTo })
   if (target === undefined) node.expose({ service })
   /** @type {import('../dist/index.js').Remote<typeof service>} */
-  const proxy = node.proxy('service', { timeout: 60_000, ...(isDelayed && kind === 'today' && { readAhead: READ_AHEAD }) })
+  const proxy = node.proxy('service', {
+    timeout: 60_000,
+    ...(isDelayed && kind === 'today' && { readAhead: READ_AHEAD }),
+  })
   return proxy
 }
 

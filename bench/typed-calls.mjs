@@ -122,11 +122,7 @@ async function serve({ role, workload, port, isReleased }) {
 
   process.on('message', async (/** @type {['echo' | 'waits' | 'computes', number]} */ [method, amount]) => {
     if (method !== 'echo') return process.send?.(await overload(proxy[method], amount))
-    await closedLoop(
-      workload === 'stream' ? stream : () => proxy.echo(ORDER),
-      CALLERS,
-      (count) => count < amount,
-    )
+    await closedLoop(workload === 'stream' ? stream : () => proxy.echo(ORDER), CALLERS, (count) => count < amount)
     const { user, system } = process.cpuUsage()
     return process.send?.(user + system)
   })
@@ -163,7 +159,8 @@ function print(label, result, target, isMet) {
 async function measureCpu(calls, rounds) {
   /** @type {Awaited<ReturnType<typeof startPair>>[]} */
   const pairs = []
-  for (const workload of ['plain', 'intercepted', 'stream']) pairs.push(await startPair(workload, true), await startPair(workload))
+  for (const workload of ['plain', 'intercepted', 'stream'])
+    pairs.push(await startPair(workload, true), await startPair(workload))
   /** @type {number[][]} */
   const samples = []
   // The first 20 rounds warm up.
