@@ -26,6 +26,7 @@ import { type Arguments, type OperationName, type OperationResult, operationName
 import type { Marker } from './queues/queue.ts'
 import { checkJobSize, splitBulk } from './request-size.ts'
 import { pausedName } from './worker-names.ts'
+import { WorkerRequests } from './worker-requests.ts'
 
 checkPackage('bullmq', 'tsunagi/bullmq')
 
@@ -59,15 +60,17 @@ export const createTsunagiBackend = function (this: unknown, name, opts, kind = 
 
   if (this instanceof EventEmitter) identifyJobsOf(this)
 
-  // BullMQ does not tell a backend that its worker is paused, but it calls the factory as a method of the worker.
+  // BullMQ does not tell a backend that its worker is paused or closing, but it calls the factory as a method of the worker.
   if (this instanceof EventEmitter && kind.withBlockingConnection) {
     this.on('paused', () => backend.emit(WORKER_PAUSED, true))
     this.on('resumed', () => backend.emit(WORKER_PAUSED, false))
+    this.once('closing', () => backend.emit(WORKER_CLOSING))
   }
   return backend
 } satisfies BackendFactory<TsunagiBackend, TsunagiConnection> as TsunagiBackendFactory
 
 const WORKER_PAUSED = Symbol('worker paused')
+const WORKER_CLOSING = Symbol('worker closing')
 
 /** Operations that BullMQ calls by a different name or with different arguments. The rest are forwarded as is. */
 const ADAPTED_OPERATIONS = [
@@ -96,6 +99,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   readonly #names = new Set<string>()
   /** In-flight requests, which must complete before a node owned by this backend leaves the cluster. */
   readonly #inFlight = new Set<Promise<unknown>>()
+  readonly #workerRequests = new WorkerRequests()
   #waits = new AbortController()
   #isClosed = false
   /** The event id from which an event reader starts. */
@@ -114,7 +118,8 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     if (role !== 'reader') this.#worker = role
     // A backend that is closed, or whose node has failed to start, has nothing to announce.
     this.on(WORKER_PAUSED, (isPaused: boolean) => this.#announcePause(isPaused).catch(() => {}))
-    this.#ready = this.#prepare(role)
+    this.once(WORKER_CLOSING, () => this.#limitRequests().catch(() => {}))
+    this.#ready = this.#workerRequests.track(this.#prepare(role))
     this.#ready.then(
       () => this.emit('ready'),
       (error) => !this.#isClosed && this.emit('error', error),
@@ -151,8 +156,8 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
 
   #send<Name extends OperationName>(name: Name, args: Arguments<Name>): Promise<OperationResult<Name>> {
     const reply = this.#request(name, args)
-    // A worker's requests have no timeout, and `Worker.close` has already waited for those that matter.
-    if (this.#connection.release === undefined || this.#worker !== undefined) return reply
+    if (this.#worker !== undefined) return this.#workerRequests.track(reply)
+    if (this.#connection.release === undefined) return reply
 
     this.#inFlight.add(reply)
     return reply.finally(() => this.#inFlight.delete(reply))
@@ -164,7 +169,6 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     if (name === 'moveToActive') await (await this.#connection.client).replicated
     const client = await this.#open()
 
-    // Worker requests never time out, so that job results are not lost.
     const options = this.#worker && { worker: this.#worker, timeoutMs: Number.POSITIVE_INFINITY }
     try {
       return await client.send(name, this.qualifiedName, args, { ...options, job })
@@ -210,6 +214,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
 
   async #close(): Promise<void> {
     this.#isClosed = true
+    this.#workerRequests.close()
     this.#waits.abort()
     const client = await this.#connection.client.catch(() => undefined)
     for (const name of this.#names) client?.names.delete(name)
@@ -229,6 +234,15 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
   }
 
   async reconnectBlocking(): Promise<void> {}
+
+  async #limitRequests(): Promise<void> {
+    const client = await this.#connection.client
+    if (this.#isClosed) return
+    this.#workerRequests.limit(client.clock, () => {
+      client.warnOfAbandonedRequests(this.#name)
+      return new Error(CONNECTION_CLOSED)
+    })
+  }
 
   async #announcePause(isPaused: boolean): Promise<void> {
     const name = pausedName(this.qualifiedName)

@@ -173,3 +173,21 @@ describe('the queues of several nodes', () => {
     expect(queue.it.name).toBe('q')
   })
 })
+
+it('a closing worker gives up if no process serves the queues any more', { timeout: 60_000 }, async () => {
+  await using nodes = await scene()
+  const [started, finish] = [deferred(), deferred()]
+  const worker = nodes.work(() => {
+    started.resolve()
+    return finish.promise
+  })
+  await nodes.jobs.add('mail', {})
+  await started.promise
+  await Promise.all([nodes.first.leave(), nodes.second.leave()])
+
+  const closed = worker.close()
+  finish.resolve()
+  await closed
+
+  expect(nodes.cluster.lines('warn', 'is closing without a reply')).toHaveLength(1)
+})
