@@ -1,3 +1,27 @@
+// An activation is one instance of an actor on one host. Its phase only moves down this list, and can skip entries:
+//
+//   claiming  The host is writing its lock into the actor's record. Turns queue up, but none runs, and `record` may be
+//             unset.
+//   dormant   The claim is committed, but the actor has no data, and no turn has needed an instance yet. It may have
+//             been deleted, so a late wake-up, a close event or a repeated call must not run `onStart`, which could
+//             store it again. It stops as soon as it is idle.
+//   running   `onStart` is the first turn, and sets `actor` and `state`. The other turns follow in mailbox order.
+//   stopping  New turns are refused. The running turn and the queued local turns finish, `onStop` runs last, and the
+//             claim is released. A call in the mailbox is only parked there, and never runs.
+//   released  The release is committed, and with it every change.
+//   aborted   The activation has ended in any other way, and its uncommitted changes are discarded.
+//
+// In the last two phases, the host has forgotten the activation, and the mailbox is empty. The application's code may
+// still be running, but nothing that it does is stored.
+//
+// Invariants:
+//
+// - At most one turn runs at a time, and a turn starts only while the host holds the lock that the record names.
+// - Every turn that is enqueued ends in exactly one way: it is refused without having run, its outcome is delivered
+//   after its commit, or it is abandoned because that commit is in doubt.
+// - Only this class changes the mailbox. Whoever takes a turn out with `removeQueued` must refuse or requeue it.
+// - After the claim, turns wait only while another turn runs or `#isPaused` is set. Whatever ends either condition
+//   calls `#runQueued`.
 import { withoutContext } from '../base/async-context.ts'
 import { hasCode, TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
@@ -18,13 +42,14 @@ import {
 import type { BackgroundHost } from './background.ts'
 import { dropReplies, mustRun, saveReply } from './call-replies.ts'
 import { CLEANUP, Connections } from './connections/connections.ts'
+import type { Activity } from './host-phase.ts'
 import type { HostedActor } from './hosted-class.ts'
 import { HostedContext } from './hosted-context.ts'
 import { AGAIN, DELETE_METHOD, INTERRUPTED, STUCK_TURN_MS, WAKE_METHOD } from './protocol.ts'
 import type { ActorRecord } from './record.ts'
 import { REPLY_TTL_MS } from './reply-cache.ts'
 import { ActorState } from './state.ts'
-import { CallTurn, LocalTurn, runInTurn, START, STOP, type Turn } from './turn.ts'
+import { CallTurn, LocalTurn, MOVE, runInTurn, START, STOP, type Turn } from './turn.ts'
 import { isReadOnly, keepChanges, rollBack } from './turn-changes.ts'
 
 /** The host of an {@link Activation}. */
@@ -41,33 +66,36 @@ export interface ActivationHost extends BackgroundHost {
  * without waiting for the previous commit, but every outcome waits for the commits of all turns up to its own.
  */
 export class Activation extends HostedContext<ActivationHost> {
-  mailbox: Turn[] = []
-  /** While the actor stops: calls from other turns that wait for the running turn, so that probes can follow them. */
-  parked: CallTurn[] | undefined
-  /** Whether the actor has stopped gracefully, with all of its changes committed. */
-  isReleased = false
   /** Undefined before the start, and once the instance must not change the state any more. */
   state: ActorState | undefined
-  #phase: 'claiming' | 'running' | 'stopping' | 'stopped' = 'claiming'
-  /** A call that has stopped or deleted the actor. It is answered once the claim is released. */
-  #stopRequest: CallTurn | undefined
-  /** Turns wait, because the store has fallen behind. */
-  #isPaused = false
+  #phase: 'claiming' | 'dormant' | 'running' | 'stopping' | 'released' | 'aborted' = 'claiming'
+  #mailbox: Turn[] = []
   /**
-   * The actor has no data, and no turn has needed an instance yet. It may have been deleted, so a late wake-up, a close
-   * event or a repeated call must not run `onStart`, which could store it again.
+   * Why the actor should stay stopped, rather than be restarted by its sockets: it was idle, or a call has stopped or
+   * deleted it. That call is answered once the claim is released.
    */
-  #isDormant = false
-  #hasIdledOut = false
+  #stopCause: 'idle' | CallTurn | undefined
+  /** Turns wait, because the store has fallen behind or the event loop needs a turn. */
+  #isPaused = false
   #usedAt = 0
+  /** When the expiry of a record without data was last extended. */
   #refreshedAt = 0
 
-  get isStopped(): boolean {
-    return this.#phase === 'stopped'
+  get mailbox(): readonly Turn[] {
+    return this.#mailbox
   }
 
+  get isStopped(): boolean {
+    return this.#phase === 'released' || this.#phase === 'aborted'
+  }
+
+  get isReleased(): boolean {
+    return this.#phase === 'released'
+  }
+
+  /** Whether the actor is claimed, and has not begun to stop. */
   get isRunning(): boolean {
-    return this.#phase === 'running'
+    return this.#phase === 'running' || this.#phase === 'dormant'
   }
 
   /** Whether `onStart` has succeeded. */
@@ -84,12 +112,26 @@ export class Activation extends HostedContext<ActivationHost> {
   get isAtRest(): boolean {
     const needsCleanup = this.type.hasStopHook || this.lifetime !== undefined || this.connections?.isEmpty === false
     const mayBeEmpty = this.usedStorage?.hasDeleted === true && this.record.state === undefined
-    return this.#phase === 'running' && this.isIdle && !needsCleanup && !mayBeEmpty && this.record.isCommitted
+    return this.isRunning && this.#isUnused && !needsCleanup && !mayBeEmpty && this.record.isCommitted
   }
 
-  get isIdle(): boolean {
-    const hasWork = this.lifetime?.isBusy === true || this.usedTasks?.isBusy === true
-    return this.running === undefined && this.mailbox.length === 0 && !hasWork
+  get hasBackgroundWork(): boolean {
+    return (this.lifetime?.backgroundWork.size ?? 0) > 0
+  }
+
+  /** The one definition of what an actor is busy with. */
+  get activity(): Activity {
+    if (this.hasBackgroundWork) {
+      for (const { requestedIn } of this.ensureLifetime().backgroundWork)
+        if (requestedIn === 'serving') return 'working'
+      return 'finishing'
+    }
+    return this.running !== undefined || this.#mailbox.length > 0 || this.usedTasks?.isBusy ? 'turns' : 'idle'
+  }
+
+  /** Whether the actor is idle, and has no open stream either. */
+  get #isUnused(): boolean {
+    return this.lifetime?.keepsAlive !== true && this.activity === 'idle'
   }
 
   // Starting and stopping
@@ -104,19 +146,18 @@ export class Activation extends HostedContext<ActivationHost> {
   /** Starts the actor. Its host has just committed the claim in `record`. */
   start(record: ActorRecord): void {
     this.record = record
-    this.#phase = 'running'
+    this.#phase = record.expires ? 'dormant' : 'running'
     this.#refreshedAt = this.host.environment.clock.now()
     this.fence = toFencingToken(record.version as Version)
     this.alarm = record.alarm
-    if (isStopRequest(this.mailbox[0])) return this.#stopWithoutHook()
+    if (isStopRequest(this.#mailbox[0])) return this.#stopWithoutHook()
 
-    this.#isDormant = record.expires
-    if (this.#isDormant) this.#drain()
+    if (this.#phase === 'dormant') this.#runQueued()
     else this.runNext([this.#createStartTurn()])
   }
 
   #createStartTurn(): LocalTurn {
-    this.#isDormant = false
+    this.#phase = 'running'
     const turn = new LocalTurn(START, this.address, () => this.#construct().onStart())
     turn.result.catch(() => {})
     return turn
@@ -134,7 +175,7 @@ export class Activation extends HostedContext<ActivationHost> {
     if (this.#phase === 'claiming') return this.abort()
     // The last turns before a stop can still delete the actor, and those behind them would bring it back.
     if (this.#phase === 'stopping' && this.isDeleted) this.#refuseQueued(({ name }) => name !== STOP)
-    if (this.#phase !== 'running') return
+    if (!this.isRunning) return
     this.#phase = 'stopping'
 
     const turn = new LocalTurn(STOP, this.address, () => {
@@ -143,22 +184,19 @@ export class Activation extends HostedContext<ActivationHost> {
     })
     turn.result.catch(() => {})
 
-    this.mailbox.push(turn)
+    this.#mailbox.push(turn)
     this.#refuseQueued((each) => each !== turn && (this.isDeleted || !(each instanceof LocalTurn)))
-    this.#drain()
+    this.#runQueued()
   }
 
   #refuseQueued(isRefused: (turn: Turn) => boolean): void {
-    const refused = this.mailbox.filter(isRefused)
-    this.mailbox = this.mailbox.filter((turn) => !isRefused(turn))
-    for (const turn of refused) turn.refuse(AGAIN)
+    for (const turn of this.removeQueued(isRefused)) turn.refuse(AGAIN)
   }
 
-  /** Stops after the queued turns, unless that would interrupt work. Resolves with whether the actor is stopping. */
-  stopUnlessBusy(): Promise<boolean> {
-    const turn = new LocalTurn('(move)', this.address, () => {
-      const isBusy = this.lifetime?.isBusy === true || this.mailbox.some((each) => each instanceof LocalTurn)
-      if (isBusy || this.#phase !== 'running') return false
+  /** Stops after the turns that are queued now, if `shouldStop` then agrees. Resolves with whether it has. */
+  stopAfterQueued(shouldStop: () => boolean): Promise<boolean> {
+    const turn = new LocalTurn(MOVE, this.address, () => {
+      if (!this.isRunning || !shouldStop()) return false
       this.stop()
       return true
     })
@@ -166,11 +204,22 @@ export class Activation extends HostedContext<ActivationHost> {
     return turn.result.then(Boolean, () => false)
   }
 
+  /** Stops for a move that is optional, and therefore must not interrupt anything, not even a stream. */
+  stopUnlessInUse(): Promise<boolean> {
+    return this.stopAfterQueued(
+      () => !this.lifetime?.keepsAlive && !this.#mailbox.some((each) => each instanceof LocalTurn),
+    )
+  }
+
   /** Stops immediately, and discards uncommitted changes. Queued calls are refused with `reason`. */
-  abort(reason: Term = AGAIN, staysStopped = false): void {
+  abort(reason: Term = AGAIN): void {
+    this.#end('aborted', reason, false)
+  }
+
+  #end(phase: 'released' | 'aborted', reason: Term, staysStopped: boolean): void {
     if (this.isStopped) return
     const wasClaiming = this.#phase === 'claiming'
-    this.#phase = 'stopped'
+    this.#phase = phase
     this.host.remove(this, !wasClaiming)
 
     if (!wasClaiming) this.record.close()
@@ -179,22 +228,23 @@ export class Activation extends HostedContext<ActivationHost> {
     if (this.running === undefined) this.state?.checkBetweenTurns(this.host.environment.clock.now(), false)
     else this.#stopWatching(this.running)
     this.running?.abandoned(undefined)
-    this.#stopRequest?.abandoned(undefined)
+    if (this.#stopCause instanceof CallTurn) this.#stopCause.abandoned(undefined)
     this.lifetime?.end()
-    for (const turn of this.mailbox.splice(0)) turn.refuse(reason)
-    this.#unpark()
+    for (const turn of this.#mailbox.splice(0)) turn.refuse(reason)
   }
 
   /** Called periodically. `now` is on the monotonic clock. */
   sweep(now: number, wallTime: number): void {
     if (this.running !== undefined && now - this.running.startedAt >= STUCK_TURN_MS) this.#stuck(this.running, now)
-    if (this.#phase !== 'running') return
+    if (!this.isRunning) return
     this.record.replies.expire(wallTime)
 
-    if (this.mailbox.length > 0) dropCanceledCalls(this)
-    if (this.connections?.sweep(now) || !this.isIdle) this.#usedAt = now
-    else this.#hasIdledOut = now - this.#usedAt >= this.type.idleTimeout
-    if (this.#hasIdledOut) return this.stop()
+    if (this.#mailbox.length > 0) dropCanceledCalls(this)
+    if (this.connections?.sweep(now) || !this.#isUnused) this.#usedAt = now
+    else if (now - this.#usedAt >= this.type.idleTimeout) {
+      this.#stopCause = 'idle'
+      return this.stop()
+    }
 
     if (this.record.expires && now - this.#refreshedAt >= REPLY_TTL_MS / 2) {
       this.#refreshedAt = now
@@ -208,7 +258,7 @@ export class Activation extends HostedContext<ActivationHost> {
     this.state = undefined
     this.lifetime?.stop()
 
-    const queued = this.mailbox.splice(0)
+    const queued = this.#mailbox.splice(0)
     const request = queued.find(isStopRequest)
     for (const turn of queued) {
       if (turn === request || turn.name === CLEANUP) this.#take(turn)
@@ -218,13 +268,13 @@ export class Activation extends HostedContext<ActivationHost> {
   }
 
   #stuck(turn: Turn, now: number): void {
-    if (this.#stopRequest !== undefined || this.mailbox.some(isStopRequest))
+    if (this.#stopCause instanceof CallTurn || this.#mailbox.some(isStopRequest))
       return this.#interrupt(turn, 'a stop request')
 
     const reason = turn.describeDelay(now)
     this.host.problems.stuck(this.address, turn, reason)
-    turn.isStuck = true
-    for (const each of [turn, ...this.mailbox]) if (each instanceof CallTurn) each.call.explainDelay(reason)
+    turn.state = 'stuck'
+    for (const each of [turn, ...this.#mailbox]) if (each instanceof CallTurn) each.call.explainDelay(reason)
   }
 
   /** Fails the running turn. Its code cannot be stopped, so the instance is discarded with it. */
@@ -239,23 +289,21 @@ export class Activation extends HostedContext<ActivationHost> {
 
   #stopWatching(turn: Turn): void {
     turn.timer?.cancel()
-    if (turn.isStuck) this.host.problems.unstuck(this.address)
+    if (turn.state === 'stuck') this.host.problems.unstuck(this.address)
   }
 
+  /** Gives up the claim. Gateways confirm their frames first, so that the next instance's frames cannot overtake them. */
   async #release(): Promise<void> {
-    const staysStopped = this.#hasIdledOut || this.isDeleted || this.#stopRequest !== undefined
+    const staysStopped = this.isDeleted || this.#stopCause !== undefined
     if (this.connections?.isEmpty === false) await this.connections.flush()
     if (this.record.state === undefined && this.record.storageId !== undefined) await this.storage.dropIfEmpty()
     if (this.isStopped) return
 
     this.record.owner = null
     this.record.save()
-    if (this.#stopRequest !== undefined) this.record.afterCommit(this.#stopRequest)
-    this.#stopRequest = undefined
-    const committed = (): void => {
-      this.isReleased = true
-      this.abort(AGAIN, staysStopped)
-    }
+    if (this.#stopCause instanceof CallTurn) this.record.afterCommit(this.#stopCause)
+    this.#stopCause = undefined
+    const committed = (): void => this.#end('released', AGAIN, staysStopped)
     this.record.afterCommit({ committed, abandoned: () => {} })
   }
 
@@ -265,42 +313,52 @@ export class Activation extends HostedContext<ActivationHost> {
     if (this.#phase === 'stopping' || this.isStopped) return turn.refuse(AGAIN)
     if (!admit(this, turn, this.host)) return
 
-    if (this.running?.isStuck && turn instanceof CallTurn) {
+    if (this.running?.state === 'stuck' && turn instanceof CallTurn) {
       turn.call.explainDelay(this.running.describeDelay(this.host.environment.clock.now()))
     }
 
-    const isFree = this.#phase === 'running' && this.running === undefined && !this.#isPaused
-    if (isFree && this.mailbox.length === 0) this.#take(turn)
+    const isFree = this.isRunning && this.running === undefined && !this.#isPaused
+    if (isFree && this.#mailbox.length === 0) this.#take(turn)
     else {
       if (turn instanceof CallTurn) turn.queuedAt = this.host.environment.clock.now()
-      this.mailbox.push(turn)
+      this.#mailbox.push(turn)
     }
-    if (isFree) this.#drain()
+    if (isFree) this.#runQueued()
   }
 
-  #unpark(): void {
-    const { parked } = this
-    this.parked = undefined
-    if (parked !== undefined) for (const turn of parked) turn.refuse(AGAIN)
+  /**
+   * Holds a call from another turn while this actor {@link isFinishing}, and refuses it when the running turn ends.
+   * The two turns may be waiting for each other, and deadlock probes can follow only calls that are in a mailbox.
+   */
+  park(turn: CallTurn): void {
+    this.#mailbox.push(turn)
+  }
+
+  /** Takes turns out of the mailbox, and returns them. */
+  removeQueued(isRemoved: (turn: Turn, index: number) => boolean): Turn[] {
+    const removed = this.#mailbox.filter(isRemoved)
+    if (removed.length > 0) this.#mailbox = this.#mailbox.filter((turn, index) => !isRemoved(turn, index))
+    return removed
   }
 
   /** Queues turns ahead of all others, unless the last turn has started. */
   runNext(turns: readonly Turn[]): void {
-    if (this.#phase !== 'running' && this.mailbox.length === 0) return
-    this.mailbox.unshift(...turns)
-    this.#drain()
+    if (!this.isRunning && !this.#mailbox.some((turn) => turn instanceof LocalTurn)) return
+    this.#mailbox.unshift(...turns)
+    this.#runQueued()
   }
 
-  #drain(): void {
-    if (this.mailbox.length === 0 && !this.#isDormant) return
-    while (this.running === undefined && !this.#isPaused && this.mailbox.length > 0) {
-      this.#take(this.mailbox.shift() as Turn)
+  #runQueued(): void {
+    if (this.#mailbox.length === 0 && this.#phase !== 'dormant') return
+    while (this.running === undefined && !this.#isPaused && this.#mailbox.length > 0) {
+      this.#take(this.#mailbox.shift() as Turn)
     }
     // An emptied array keeps its capacity, which adds up over many actors.
-    if (this.mailbox.length === 0) this.mailbox = []
-    if (this.#isDormant && this.isIdle) this.stop()
+    if (this.#mailbox.length === 0) this.#mailbox = []
+    if (this.#phase === 'dormant' && this.#isUnused) this.stop()
   }
 
+  /** Runs a turn whose time has come, unless the lock is lost, or its call is late or has run before. */
   #take(turn: Turn): void {
     const { environment } = this.host
     turn.startedAt = environment.clock.now()
@@ -312,17 +370,18 @@ export class Activation extends HostedContext<ActivationHost> {
     }
     if (turn instanceof CallTurn && turn.queuedAt !== undefined) {
       shedLateCalls(this, turn, this.record.replies, this.host)
-      if (turn.isShed) return this.record.replies.skip(turn.header, environment.wallClock())
+      if (turn.state === 'shed') return this.record.replies.skip(turn.header, environment.wallClock())
     }
     if (turn instanceof CallTurn && !mustRun(this, turn)) return
 
-    const mustStart = this.#isDormant && needsInstance(this, turn, this.record.wasDeleted)
-    if (mustStart) this.mailbox.unshift(this.#createStartTurn(), turn)
+    const mustStart = this.#phase === 'dormant' && needsInstance(this, turn, this.record.wasDeleted)
+    if (mustStart) this.#mailbox.unshift(this.#createStartTurn(), turn)
     else this.#run(turn as CallTurn | LocalTurn)
   }
 
   #run(turn: CallTurn | LocalTurn): void {
     this.running = turn
+    turn.state = 'running'
     turn.isBlocking = this.type.times.isSlow(turn.name)
     if (turn.isBlocking) this.host.environment.later(() => (turn.isBlocking = false))
     if (!isReadOnly(this.type, turn))
@@ -350,7 +409,7 @@ export class Activation extends HostedContext<ActivationHost> {
       if (turn.isFinished) return turn instanceof CallTurn ? discardResult(outcome) : undefined
       this.#stopWatching(turn)
       this.#finish(turn, isError, outcome)
-      this.#drain()
+      this.#runQueued()
     }
     Promise.resolve(result).then(resume(false), resume(true))
   }
@@ -373,12 +432,11 @@ export class Activation extends HostedContext<ActivationHost> {
     return isPromiseLike(result) ? result.then(() => this.alarm) : this.alarm
   }
 
+  /** Keeps or undoes a turn's changes, queues its outcome behind the commit, and then acts on what the turn has caused. */
   #finish(turn: Turn, isError: boolean, outcome: unknown): void {
-    turn.isFinished = true
+    turn.finish(isError, outcome)
     if (this.isStopped) return turn instanceof CallTurn ? discardResult(outcome) : undefined
 
-    turn.isError = isError
-    turn.outcome = outcome
     const isChange = !isError && keepChanges(this, turn)
     if (turn.isError) rollBack(this, turn)
     this.connections?.turnEnded(turn, this.actor)
@@ -388,16 +446,16 @@ export class Activation extends HostedContext<ActivationHost> {
     const hasStaleFields = !isError && turn.isError && hasCode(turn.outcome, 'ERR_ACTOR_STATE')
 
     this.running = undefined
-    this.#unpark()
+    if (this.#phase === 'stopping') this.#refuseQueued((each) => each instanceof CallTurn)
     this.#usedAt = this.host.turnFinished(this, turn)
     if (turn instanceof CallTurn && !saveReply(this, turn, isChange)) turn.refuse(INTERRUPTED)
-    else if (turn instanceof CallTurn && isStopRequest(turn)) this.#stopRequest = turn
+    else if (turn instanceof CallTurn && isStopRequest(turn)) this.#stopCause = turn
     else this.record.afterCommit(turn)
 
     if (turn instanceof LocalTurn && turn.name === START) this.#started(turn)
     if (turn instanceof LocalTurn && turn.name === STOP) void this.#release()
     if (isChange) this.lifetime?.changes.call()
-    if (this.isDeleted || hasStaleFields || turn === this.#stopRequest) this.stop()
+    if (this.isDeleted || hasStaleFields || turn === this.#stopCause) this.stop()
 
     const mustYield = this.type.mustYieldAfter(turn, this.#usedAt - turn.startedAt)
     if (this.record.isBacklogged) void this.#pauseUntil(this.record.flush())
@@ -408,7 +466,7 @@ export class Activation extends HostedContext<ActivationHost> {
     this.#isPaused = true
     await event
     this.#isPaused = false
-    this.#drain()
+    this.#runQueued()
   }
 
   /** See `ReplyCache.acknowledge`. */

@@ -15,7 +15,7 @@ import {
   WAKE_METHOD,
 } from './protocol.ts'
 import type { ReplyCache } from './reply-cache.ts'
-import { CallTurn, TaskTurn, type Turn } from './turn.ts'
+import { CallTurn, MOVE, TaskTurn, type Turn } from './turn.ts'
 
 /** The share of a call's wait that is set aside for its commit and its reply. */
 const REPLY_SHARE = 0.05
@@ -24,7 +24,8 @@ export interface MailboxOwner {
   readonly address: string
   readonly type: HostedClass
   readonly running: Turn | undefined
-  mailbox: Turn[]
+  readonly mailbox: readonly Turn[]
+  removeQueued(isRemoved: (turn: Turn) => boolean): Turn[]
 }
 
 export function isStopRequest(turn: Turn | undefined): boolean {
@@ -72,7 +73,7 @@ export function shedLateCalls(
   const { address, mailbox, type } = activation
   const shedIfLate = (turn: Turn | undefined, startsIn: number): boolean => {
     if (!(turn instanceof CallTurn) || !type.methods.has(turn.name)) return false
-    if (turn.isShed) return true
+    if (turn.state === 'shed') return true
 
     const waited = next.startedAt - (turn.queuedAt ?? next.startedAt)
     const left = turn.call.remainingMs ?? Number.POSITIVE_INFINITY
@@ -84,7 +85,7 @@ export function shedLateCalls(
     const reason = 'its waiting calls cannot finish within their timeouts'
     host.problems.overloaded(address, reason)
     turn.refuse(refusalWithError(REJECTED, 'ERR_OVERLOADED', `the actor ${address} is overloaded: ${reason}`))
-    turn.isShed = true
+    turn.state = 'shed'
     return true
   }
 
@@ -108,9 +109,8 @@ export function isGivenUp({ type }: MailboxOwner, { call, header, name }: CallTu
 
 /** Behind a method that hangs, calls that have timed out would use up their node's `limits.spawnedPerPeer`. */
 export function dropCanceledCalls(activation: MailboxOwner): void {
-  const isCanceled = (turn: Turn): boolean => turn instanceof CallTurn && turn.call.isCanceled && !turn.isShed
-  const canceled = activation.mailbox.filter(isCanceled)
-  if (canceled.length === 0) return
+  const isCanceled = (turn: Turn): boolean => turn instanceof CallTurn && turn.call.isCanceled && turn.state !== 'shed'
+  if (!activation.mailbox.some(isCanceled)) return
 
   // The call after one that was given up inherits its predecessor, as it would if its caller sent it again.
   const lastGivenUp = new Map<number, CallHeader>()
@@ -121,8 +121,7 @@ export function dropCanceledCalls(activation: MailboxOwner): void {
     if (isCanceled(turn) && isGivenUp(activation, turn)) lastGivenUp.set(turn.header.caller, turn.header)
   }
 
-  activation.mailbox = activation.mailbox.filter((turn) => !isCanceled(turn))
-  for (const turn of canceled) turn.refuse(AGAIN)
+  for (const turn of activation.removeQueued(isCanceled)) turn.refuse(AGAIN)
 }
 
 function findOverload(
@@ -135,6 +134,7 @@ function findOverload(
   // Gateways limit their own events, and rejecting one would leave a hole in a connection's messages. A stop request
   // must reach a stuck actor, whose mailbox is often full.
   if (isConnectionEvent(activation, turn) || isStopRequest(turn) || turn instanceof TaskTurn) return undefined
+  if (turn.name === MOVE) return undefined
   if (mailbox.length >= limit)
     return ['ERR_LIMIT', `the actor ${address} has ${limit} calls waiting (limits.actorMailbox)`]
   if (!(turn instanceof CallTurn)) return undefined

@@ -3,6 +3,7 @@ import type { Timer } from '../base/clock.ts'
 import { errorMessageWithName, hasCode } from '../base/errors.ts'
 import { addAbortCallback, removeAbortCallback } from '../base/wait.ts'
 import { runDetached } from '../calls/current-call.ts'
+import type { HostEvent, HostPhase, Verdict } from './host-phase.ts'
 import type { HostedClass } from './hosted-class.ts'
 import type { ActorLifetime } from './lifetime.ts'
 import type { ReportingHost } from './problems.ts'
@@ -13,12 +14,15 @@ const LATE_WORK_MS = 5000
 
 /** The host of a {@link BackgroundWork}. */
 export interface BackgroundHost extends ReportingHost {
-  /** The tasks that wait for a commit, or are running with a live signal. They can outlast their actors. */
-  readonly tasks: Set<BackgroundWork>
-  /** Whether all actors are about to stop. */
-  readonly isLeaving: boolean
-  /** Whether the host is leaving, so that new work of a class should start on another host. */
-  isHandingOver(className: string): boolean
+  /** The work that waits for a commit, or is running with a live signal. It can outlast its actor. */
+  readonly backgroundWork: Set<BackgroundWork>
+  readonly departure: {
+    readonly phase: HostPhase
+    readonly isPastGrace: boolean
+    route(event: HostEvent, type: HostedClass, address: string, isNested: boolean): Verdict
+  }
+  /** Warns about work that has not finished. */
+  workLost(address: string, work: string, outcome: string): void
 }
 
 interface WorkOwner {
@@ -33,6 +37,8 @@ interface WorkOwner {
 export class BackgroundWork implements TurnEffect {
   readonly controller = new AbortController()
   readonly owner: WorkOwner
+  /** The host's phase when the work was requested. */
+  readonly requestedIn: HostPhase
   isStarted = false
   isLate = false
   readonly #host: BackgroundHost
@@ -52,6 +58,7 @@ export class BackgroundWork implements TurnEffect {
     turn: Turn | undefined,
   ) {
     this.owner = owner
+    this.requestedIn = host.departure.phase
     this.#host = host
     this.#lifetime = lifetime
     this.#name = turn === undefined ? 'background work' : `the background work of ${turn.label}()`
@@ -66,8 +73,8 @@ export class BackgroundWork implements TurnEffect {
   }
 
   keep(): boolean {
-    this.#host.tasks.add(this)
-    this.#lifetime.tasks.add(this)
+    this.#host.backgroundWork.add(this)
+    this.#lifetime.backgroundWork.add(this)
     return false
   }
 
@@ -88,18 +95,18 @@ export class BackgroundWork implements TurnEffect {
     await Promise.resolve()
 
     const stopping = this.#lifetime.signal
-    this.isLate = stopping.aborted || this.#host.isLeaving
+    this.isLate = stopping.aborted || this.#host.departure.isPastGrace
     const timer = this.isLate ? this.#limitLateWork() : undefined
-    if (!this.isLate) addAbortCallback(stopping, this.#abort)
+    if (!this.isLate) addAbortCallback(stopping, this.#onActorStop)
     try {
       await runInTurn(undefined, false, () => runDetached(() => work(this.controller.signal)))
     } catch (error) {
       this.#failed(error)
     } finally {
       timer?.cancel()
-      removeAbortCallback(stopping, this.#abort)
-      this.#host.tasks.delete(this)
-      this.#lifetime.tasks.delete(this)
+      removeAbortCallback(stopping, this.#onActorStop)
+      this.#host.backgroundWork.delete(this)
+      this.#lifetime.backgroundWork.delete(this)
     }
   }
 
@@ -108,9 +115,15 @@ export class BackgroundWork implements TurnEffect {
     return this.#host.environment.clock.after(limit, () => this.cutShort(`it outlasted its actor by ${limit} ms`))
   }
 
-  readonly #abort = (): void => {
+  readonly #onActorStop = (): void => {
+    const { phase } = this.#host.departure
+    if (phase === 'draining' || phase === 'stopping') this.cutShort('its class has no `gracePeriod`')
+    else this.#abort()
+  }
+
+  #abort(): void {
     this.#isInterrupted ||= !this.controller.signal.aborted
-    this.#host.tasks.delete(this)
+    this.#host.backgroundWork.delete(this)
     withoutContext(() => this.controller.abort(stoppedError(this.owner.address)))
   }
 
@@ -129,7 +142,7 @@ export class BackgroundWork implements TurnEffect {
   }
 
   #warn(outcome: string): void {
-    if (!this.#isReported) this.#host.problems.workLost(this.owner.address, this.#name, outcome)
+    if (!this.#isReported) this.#host.workLost(this.owner.address, this.#name, outcome)
     this.#isReported = true
   }
 }

@@ -29,8 +29,7 @@ export function mustRun(activation: Instance, turn: CallTurn): boolean {
     if (isGivenUp(activation, turn)) record.replies.skip(turn.header, host.environment.wallClock())
     turn.refuse(AGAIN)
   } else {
-    turn.isError = verdict[1]
-    turn.outcome = verdict[2]
+    turn.finish(verdict[1], verdict[2])
     // Only a commit proves that no attempt on another host has had, or will have, a different outcome.
     if (record.replies.store(turn.header)) record.save()
     record.afterCommit(turn)

@@ -16,19 +16,19 @@ export function startProbe({ address, running }: Activation, environment: HostEn
 
 export function receiveProbe(activation: Activation, probe: Probe, environment: HostEnvironment): void {
   const [address, caller, number, origin, path] = probe
-  const { mailbox, parked, running } = activation
+  const { mailbox, running } = activation
   const isProbed = (turn: Turn): boolean =>
     turn instanceof CallTurn && turn.header.number === number && turn.header.caller === caller
 
-  const waiting: Turn[] = parked?.some(isProbed) ? parked : mailbox
-  const index = waiting.findIndex(isProbed)
-  if (running === undefined || (index < 0 && !isProbed(running))) return
+  const waiting = mailbox.find(isProbed)
+  if (running === undefined || (waiting === undefined && !isProbed(running))) return
   if (!path.includes(address)) return forward(running, origin, [...path, address], environment)
-  if (index < 0 || path[0] !== address || running.startedAt !== origin) return
+  if (waiting === undefined || path[0] !== address || running.startedAt !== origin) return
 
   const message = `the call would wait for itself: ${[...path, address].join(' -> ')}`
   const advice = 'Make one of these calls with runInBackground().'
-  waiting.splice(index, 1)[0]?.refuse(refusalWithError(REJECTED, 'ERR_ACTOR_CYCLE', `${message}. ${advice}`))
+  activation.removeQueued((turn) => turn === waiting)
+  waiting.refuse(refusalWithError(REJECTED, 'ERR_ACTOR_CYCLE', `${message}. ${advice}`))
 }
 
 function forward({ awaited }: Turn, origin: number, path: readonly string[], environment: HostEnvironment): void {

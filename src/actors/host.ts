@@ -7,14 +7,13 @@ import { Activation, type ActivationHost } from './activation.ts'
 import type { BackgroundWork } from './background.ts'
 import { CONNECTION_METHODS } from './connections/protocol.ts'
 import { receiveProbe, startProbe } from './cycles.ts'
-import type { Drain } from './drain.ts'
+import { Departure, type DepartureEnvironment } from './departure.ts'
 import type { HostEnvironment } from './environment.ts'
-import { GracePeriod } from './grace-period.ts'
+import type { HostEvent, Verdict } from './host-phase.ts'
 import type { HostedClass } from './hosted-class.ts'
 import { ActorProblems } from './problems.ts'
 import {
   AGAIN,
-  type CallHeader,
   DECLINED,
   DELETE_METHOD,
   decodeHeader,
@@ -39,8 +38,6 @@ const MIN_SWEEP_INTERVAL_MS = 10
 const MAX_SWEEP_INTERVAL_MS = 5000
 /** How long a pass over all actors may occupy one turn of the event loop. */
 const SLICE_MS = 10
-/** How long a chain of `onStop` hooks that start further actors can be on a leaving host. The chain may be endless. */
-const MAX_STOP_PASSES = 10
 const BUILT_IN_METHODS = [WAKE_METHOD, STOP_METHOD, DELETE_METHOD]
 
 /** The live actors of one node. It claims an actor when a call arrives for it, unless another host has it. */
@@ -48,8 +45,8 @@ export class ActorHost implements ActivationHost {
   readonly environment: HostEnvironment
   readonly classes = new Map<string, HostedClass>()
   readonly problems: ActorProblems
-  readonly tasks = new Set<BackgroundWork>()
-  isLeaving = false
+  readonly backgroundWork = new Set<BackgroundWork>()
+  readonly departure: Departure
   readonly #live = new Map<string, Activation>()
   readonly #releasing = new WeakMap<Activation, () => void>()
   /** By address. See `storage-moves.ts`. */
@@ -60,15 +57,9 @@ export class ActorHost implements ActivationHost {
   #claims = 0
   #sweepTimer: Timer | undefined
   #isSweeping = false
-  /** Set during a grace period: whether another host can take the actors of a class. */
-  #hasSuccessor: ((className: string) => boolean) | undefined
-  #grace: GracePeriod | undefined
-  /** Set once the host is leaving: the actors that it still waits for. */
-  #stopping: Set<Activation> | undefined
-  #onStopped: (() => void) | undefined
-  #drain: Drain | undefined
 
-  constructor(environment: HostEnvironment) {
+  constructor(environment: HostEnvironment, leaving: DepartureEnvironment) {
+    this.departure = new Departure(this, leaving)
     this.environment = environment
     this.problems = new ActorProblems(environment)
     this.#committer = new Committer(environment)
@@ -78,7 +69,7 @@ export class ActorHost implements ActivationHost {
   add(type: HostedClass): void {
     const replaced = this.classes.get(type.name)
     this.classes.set(type.name, type)
-    if (replaced !== undefined) void this.#forEach((activation) => activation.type === replaced && activation.stop())
+    if (replaced !== undefined) void this.visitAll((activation) => activation.type === replaced && activation.stop())
 
     const idleTimeouts = Array.from(this.classes.values(), ({ idleTimeout }) => idleTimeout)
     const interval = Math.max(MIN_SWEEP_INTERVAL_MS, Math.min(MAX_SWEEP_INTERVAL_MS, Math.min(...idleTimeouts) / 4))
@@ -91,19 +82,18 @@ export class ActorHost implements ActivationHost {
     if (header === undefined) return call.refuse(refusalWithError(REJECTED, 'ERR_PROTOCOL', 'invalid call to an actor'))
 
     const known = this.#live.get(header.address)
-    const isTurnedAway = this.#stopping !== undefined && !this.#isDrained(call, header)
-    if (known !== undefined && isTurnedAway && !this.#drain?.keeps(known.type.name)) this.#stopForLeave(known)
-    if (known !== undefined && (header.flags & FROM_TURN) !== 0 && known.isFinishing) {
-      known.parked ??= []
-      known.parked.push(new CallTurn(call, header, known.type.errors))
-      startProbe(known, this.environment)
-      return
-    }
-    if (isTurnedAway) return call.refuse(UNAVAILABLE)
-
     const type = known?.type ?? this.#findClass(header.address)
-    if (type === undefined || this.#passesOn(type, known)) return call.refuse(UNAVAILABLE)
-    if (this.#grace?.turnsAway(type, header)) return call.refuse(UNAVAILABLE)
+    if (type === undefined) return call.refuse(UNAVAILABLE)
+
+    const isFromTurn = (header.flags & FROM_TURN) !== 0
+    const isNested = this.departure.isNested(type, call.method, isFromTurn)
+    const verdict = this.departure.route('call', type, header.address, isNested)
+    if (isFromTurn && known?.isFinishing) {
+      known.park(new CallTurn(call, header, type.errors))
+      return startProbe(known, this.environment)
+    }
+    if (!staysHere(verdict)) return call.refuse(UNAVAILABLE)
+
     call.stats = type.methods.stats.get(call.method)
     if (call.stats === undefined && !accepts(type, call.method)) {
       if (type !== this.classes.get(type.name)) return call.refuse(AGAIN)
@@ -118,20 +108,18 @@ export class ActorHost implements ActivationHost {
     if (activation === undefined) return call.refuse(UNAVAILABLE)
 
     const turn = new CallTurn(call, header, type.errors)
-    this.#grace?.accepted(activation, turn)
+    this.departure.accepted(activation, turn)
     activation.enqueue(turn)
-    if ((header.flags & FROM_TURN) !== 0 && activation.mailbox.at(-1) === turn) startProbe(activation, this.environment)
+    if (isFromTurn && activation.mailbox.at(-1) === turn) startProbe(activation, this.environment)
   }
 
   /** See `AlarmEnvironment.wake`. The actor usually belongs on this host, so `call` is only the fallback. */
   wake(address: string, call: (address: string) => Promise<unknown>): Promise<unknown> {
-    const type = this.#stopping === undefined ? this.#findClass(address) : undefined
-    const known = this.#live.get(address)
-    const activation = type && !this.#passesOn(type, known) ? (known ?? this.#activate(type, address)) : undefined
+    const activation = this.#activateFor('alarm', address)
     if (activation === undefined) return call(address)
 
     const turn = new WakeTurn(address, () => activation.fireAlarm(), call)
-    this.#grace?.accepted(activation, turn)
+    this.departure.accepted(activation, turn)
     activation.enqueue(turn)
     return turn.result
   }
@@ -141,16 +129,17 @@ export class ActorHost implements ActivationHost {
    * no tasks, so a call would be of no use.
    */
   async wakeTasks(address: string): Promise<void> {
-    const type = this.#findClass(address)
-    if (type === undefined || this.isHandingOver(type.name)) return
-
-    const activation = this.#live.get(address) ?? this.#activate(type, address)
+    const activation = this.#activateFor('task', address)
     if (activation === undefined) return
     if (activation.hasStarted) return activation.tasks.wake()
 
     const turn = new TaskTurn('(tasks)', address, () => activation.tasks.wake())
     activation.enqueue(turn)
     await turn.result
+  }
+
+  get activations(): Activation[] {
+    return [...this.#live.values()]
   }
 
   find(address: string): Activation | undefined {
@@ -168,13 +157,13 @@ export class ActorHost implements ActivationHost {
 
   /** See `RebalancerEnvironment.actors`. */
   movableActors(): string[] {
-    return [...this.#live.values()].filter(({ type }) => type.rebalance).map(({ address }) => address)
+    return this.activations.filter(({ type }) => type.rebalance).map(({ address }) => address)
   }
 
   /** See `RebalancerEnvironment.release`. */
   async release(address: string): Promise<boolean> {
     const activation = this.#live.get(address)
-    if (activation === undefined || !(await activation.stopUnlessBusy())) return false
+    if (activation === undefined || !(await activation.stopUnlessInUse())) return false
     if (!activation.isStopped) await new Promise<void>((resolve) => this.#releasing.set(activation, resolve))
     return true
   }
@@ -194,73 +183,14 @@ export class ActorHost implements ActivationHost {
 
   /** Drops all actors without a commit, because the lock is lost. */
   evictAll(): Promise<void> {
-    return this.#forEach((activation) => activation.abort())
-  }
-
-  /**
-   * Waits for the background work of the classes that have a `gracePeriod`. Meanwhile the other actors move as their
-   * calls arrive, so that new work starts on the hosts that stay. Rejects if the host closes first.
-   */
-  async finishWork(hasSuccessor: (className: string) => boolean, closing: AbortSignal): Promise<void> {
-    this.#hasSuccessor = hasSuccessor
-    this.#grace = new GracePeriod(this.environment.clock, this.tasks, this.#live.values())
-    await this.#grace.end(closing)
-
-    this.isLeaving = true
-    for (const task of this.tasks) {
-      const { gracePeriod } = task.owner.type
-      if (gracePeriod > 0 && task.isStarted) task.cutShort(`it outlasted the \`gracePeriod\` of ${gracePeriod} ms`)
-    }
-  }
-
-  /**
-   * Stops taking calls unless `drain` accepts them, and resolves when the lock can be released. That frees all actors
-   * with a single write, so only those that are busy, have an `onStop` hook, or get a call in the meantime are stopped
-   * individually.
-   */
-  async leave(drain?: Drain): Promise<void> {
-    const stopping = new Set<Activation>()
-    this.#stopping = stopping
-    this.#drain = drain
-    this.#grace = undefined
-    this.#hasSuccessor = undefined
-    this.#sweepTimer?.cancel()
-
-    const stopBusyActors = async (): Promise<void> => {
-      await this.#forEach((activation) => activation.isAtRest || this.#stopForLeave(activation))
-      while (stopping.size > 0) await new Promise<void>((resolve) => (this.#onStopped = resolve))
-    }
-    await stopBusyActors()
-    await drain?.awaitCalls()
-
-    // A timer or a drained call can start a turn in an actor that an earlier pass found at rest.
-    for (let pass = 1; ![...this.#live.values()].every(({ isAtRest }) => isAtRest); pass++) {
-      if (pass === MAX_STOP_PASSES) drain?.end()
-      await stopBusyActors()
-    }
-    drain?.end()
-    await this.evictAll()
-  }
-
-  /** Whether {@link leave} is waiting for an actor to stop. */
-  get isStoppingActors(): boolean {
-    return (this.#stopping?.size ?? 0) > 0
-  }
-
-  /** Stops the actors that are between turns. A pass of {@link leave} would reach them only after its slowest actor. */
-  stopIdleActors(): Promise<void> {
-    return this.#forEach((activation) => {
-      const { isAtRest, mailbox, running } = activation
-      if (!isAtRest && running === undefined && mailbox.length === 0) this.#stopForLeave(activation)
-    })
+    return this.visitAll((activation) => activation.abort())
   }
 
   close(): void {
-    this.#stopping ??= new Set()
-    this.#drain = undefined
+    this.departure.close()
     this.#sweepTimer?.cancel()
     void this.evictAll()
-    for (const task of this.tasks) if (task.isLate) task.cutShort('its node closed')
+    for (const work of this.backgroundWork) if (work.isLate) work.cutShort('its node closed')
   }
 
   report(): ActorsReport {
@@ -292,35 +222,25 @@ export class ActorHost implements ActivationHost {
     if (hasStarted) {
       this.#claims--
       activation.type.actors--
-      this.#reportUnfinishedStop(activation)
+      const hasLostHook = activation.type.hasStopHook && !activation.isReleased
+      if (hasLostHook) this.departure.cutShort('onStop() did not finish and commit', activation.address)
     }
-    if (this.#stopping?.delete(activation) && this.#stopping.size === 0) this.#onStopped?.()
+    this.departure.removed(activation)
   }
 
-  isHandingOver(className: string): boolean {
-    return this.isLeaving || this.#stopping !== undefined || this.#hasSuccessor?.(className) === true
+  workLost(address: string, work: string, outcome: string): void {
+    if (!this.departure.cutShort(`${work} ${outcome}`, address)) this.problems.workLost(address, work, outcome)
   }
 
   logFailure(address: string, what: string, error: unknown): void {
     this.problems.failed(address, what, error)
   }
 
-  #reportUnfinishedStop({ address, isReleased, type }: Activation): void {
-    if (isReleased || !type.hasStopHook || (!this.isLeaving && this.#grace === undefined)) return
-    const outcome = 'did not finish and commit during leave(): the deadline may be too short, or the store unavailable'
-    this.problems.workLost(address, 'onStop()', outcome)
-  }
-
-  /** During a grace period, returns whether another host should take an actor, and stops the actor if it is live. */
-  #passesOn(type: HostedClass, live: Activation | undefined): boolean {
-    if (this.#hasSuccessor?.(type.name) !== true || live?.isIdle === false) return false
-    live?.stop()
-    return true
-  }
-
-  /** Whether a leaving host still runs a call. */
-  #isDrained({ caller }: Invocation, { address, flags }: CallHeader): boolean {
-    return this.#drain?.accepts(splitAddress(address)[0], caller, (flags & FROM_TURN) !== 0) === true
+  /** Returns the actor that an alarm or a task should run in, unless this host does not take the event. */
+  #activateFor(event: HostEvent, address: string): Activation | undefined {
+    const type = this.#findClass(address)
+    if (type === undefined || !staysHere(this.departure.route(event, type, address))) return undefined
+    return this.#live.get(address) ?? this.#activate(type, address)
   }
 
   #findClass(address: string): HostedClass | undefined {
@@ -388,26 +308,21 @@ export class ActorHost implements ActivationHost {
     return undefined
   }
 
-  #stopForLeave(activation: Activation): void {
-    this.#stopping?.add(activation)
-    activation.stop()
-  }
-
   async #sweep(): Promise<void> {
     if (this.#isSweeping) return
     const { clock, wallClock } = this.environment
     const [now, wallTime] = [clock.now(), wallClock()]
 
     this.#isSweeping = true
-    await this.#forEach((activation) => activation.sweep(now, wallTime))
+    await this.visitAll((activation) => activation.sweep(now, wallTime))
     this.#isSweeping = false
   }
 
   /** Visits the actors that are live now, and yields to the event loop between slices. */
-  async #forEach(visit: (activation: Activation) => void): Promise<void> {
+  async visitAll(visit: (activation: Activation) => void): Promise<void> {
     const { clock, later } = this.environment
     let sliceEndsAt = clock.now() + SLICE_MS
-    for (const activation of [...this.#live.values()]) {
+    for (const activation of this.activations) {
       if (!activation.isStopped) visit(activation)
       if (clock.now() < sliceEndsAt) continue
 
@@ -415,6 +330,10 @@ export class ActorHost implements ActivationHost {
       sliceEndsAt = clock.now() + SLICE_MS
     }
   }
+}
+
+function staysHere(verdict: Verdict): boolean {
+  return verdict === 'run' || verdict === 'wait'
 }
 
 function accepts({ methods, takesConnections }: HostedClass, method: string): boolean {

@@ -37,12 +37,12 @@ export abstract class HostedContext<Host extends BackgroundHost> implements Acto
     this.address = address
   }
 
-  abstract mailbox: Turn[]
+  abstract get mailbox(): readonly Turn[]
   abstract get isRunning(): boolean
   abstract get isStopped(): boolean
   abstract enqueue(turn: Turn): void
   abstract runNext(turns: readonly Turn[]): void
-  abstract stopUnlessBusy(): Promise<boolean>
+  abstract removeQueued(isRemoved: (turn: Turn, index: number) => boolean): Turn[]
   abstract abort(): void
 
   get id(): string {
@@ -84,7 +84,7 @@ export abstract class HostedContext<Host extends BackgroundHost> implements Acto
   runExclusive<T>(work: () => T): Promise<Awaited<T>> {
     if (this.turn !== undefined) this.turn.mayAwait = 'runExclusive'
     // Background work that is still winding down is reported separately.
-    if (this.isStopped && this.lifetime?.isBusy !== true) this.host.problems.usedAfterStop(this)
+    if (this.isStopped && this.lifetime?.keepsAlive !== true) this.host.problems.usedAfterStop(this)
     const turn = new LocalTurn(EXCLUSIVE, this.address, work, captureContext())
     turn.queuedBy = backgroundTaskRun.getStore()
     // A failure is logged. If a timer ignores the promise, it must not end the process, and then the next host's too.

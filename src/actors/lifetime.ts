@@ -3,10 +3,13 @@ import { Callbacks } from '../base/events.ts'
 import { until } from '../base/wait.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import { CommittedStream } from './committed-stream.ts'
+import type { HostPhase } from './host-phase.ts'
 import type { ActorRecord } from './record.ts'
 import { stoppedError } from './turn.ts'
 
-interface LifetimeTask {
+/** The parts of a `BackgroundWork` that its actor uses. */
+interface Work {
+  readonly requestedIn: HostPhase
   readonly isStarted: boolean
   cutShort(cause: string): void
 }
@@ -16,7 +19,7 @@ export class ActorLifetime {
   /** Called after each turn that changed the state, and when the actor stops. */
   readonly changes = new Callbacks<[]>()
   /** The background work that is running or waits for a commit. */
-  readonly tasks = new Set<LifetimeTask>()
+  readonly backgroundWork = new Set<Work>()
   readonly #address: string
   readonly #stopping = new AbortController()
   #streams = 0
@@ -30,8 +33,8 @@ export class ActorLifetime {
   }
 
   /** Whether background work or a stream keeps the actor alive. */
-  get isBusy(): boolean {
-    return this.tasks.size > 0 || this.#streams > 0
+  get keepsAlive(): boolean {
+    return this.backgroundWork.size > 0 || this.#streams > 0
   }
 
   stop(): void {
@@ -43,8 +46,8 @@ export class ActorLifetime {
   /** Called when no further commit will be confirmed. */
   end(): void {
     this.stop()
-    for (const task of this.tasks) {
-      if (!task.isStarted) task.cutShort('the actor stopped before its commit was confirmed')
+    for (const work of this.backgroundWork) {
+      if (!work.isStarted) work.cutShort('the actor stopped before its commit was confirmed')
     }
   }
 

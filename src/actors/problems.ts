@@ -92,7 +92,7 @@ export class ActorProblems {
 
   /** Called periodically while a turn is stuck. */
   stuck(address: string, turn: Turn, reason: string): void {
-    if (!turn.isStuck) this.#log('warn', address, `stuck ${turn.label}`, LOG_INTERVAL_MS, reason)
+    if (turn.state !== 'stuck') this.#log('warn', address, `stuck ${turn.label}`, LOG_INTERVAL_MS, reason)
     this.#environment.node.conditions.raise({
       kind: STUCK_ACTOR,
       subject: address,

@@ -28,9 +28,9 @@ import type { ActorNode } from './actor.ts'
 import { callActor, DEFAULT_CALL_SETTINGS } from './actor-call.ts'
 import { Alarms } from './alarms.ts'
 import type { ActorClient } from './client.ts'
+import type { DepartureEnvironment } from './departure.ts'
 import { describeActor, listActors, watchUnhostedClasses } from './directory.ts'
 import type { HostEnvironment } from './environment.ts'
-import { Handover } from './handover.ts'
 import { ActorHost } from './host.ts'
 import { HostLock, ignoresTasks } from './host-lock.ts'
 import type { HostedClass } from './hosted-class.ts'
@@ -79,7 +79,6 @@ export class ActorServer {
   #hostLock: HostLock
   #hasLock = false
   #rebalancer: Rebalancer | undefined
-  #handover: Handover | undefined
 
   constructor(node: ActorNode, client: ActorClient, store: Store) {
     const internals = internalsOf(node)
@@ -89,7 +88,7 @@ export class ActorServer {
     this.#client = client
     this.#unknownClasses = new UnknownClasses(client, internals.clock)
     this.#process = this.#openProcess()
-    this.#host = new ActorHost(this.#createEnvironment())
+    this.#host = new ActorHost(this.#createEnvironment(), this.#createDepartureEnvironment())
     this.#hostLock = this.#createLock()
 
     // When a partition heals, the other side's record may replace the one that a live actor has started from.
@@ -115,15 +114,11 @@ export class ActorServer {
     watchUnhostedClasses(core, this.#host.environment, client)
 
     const stopServing = internals.calls.serve(ACTOR_SERVICE, (call) => this.#receive(call))
-    const unregister = internals.data.add({
-      description: 'actors',
-      needsQuorum: false,
-      hasCaughtUp: true,
-      finishWork: () => this.#finishWork(),
-      remainingWork: () => this.#handover?.remainingWork ?? 'none',
-      handOver: (leftMs, hasRunningCalls) => {
-        this.#handover ??= this.#startHandover(leftMs)
-        return this.#handover.advance(leftMs, hasRunningCalls)
+    const unregister = internals.shutdown.add({
+      has: (kind) => this.#host.departure.has(kind),
+      advance: (phase) => {
+        this.#rebalancer?.close()
+        this.#host.departure.advance(phase)
       },
     })
     core.onClose(() => {
@@ -172,7 +167,7 @@ export class ActorServer {
 
   #receive(call: IncomingCall): void {
     // A steady flow of calls must not prolong the drain.
-    if (this.#handover !== undefined) call.delaysLeave = false
+    if (this.#host.departure.isPastGrace) call.delaysLeave = false
 
     const header = MANAGEMENT_METHODS.includes(call.method) ? decodeHeader(call.target) : undefined
     const type = header && this.#host.classes.get(splitAddress(header.address)[0])
@@ -240,7 +235,7 @@ export class ActorServer {
     if (hasLock) this.#ready.resolve()
     else void this.#host.evictAll()
 
-    if (scope.closed || this.#process.ended || this.#handover !== undefined) return
+    if (scope.closed || this.#process.ended || this.#host.departure.isPastGrace) return
     for (const name of this.#host.classes.keys()) scope[hasLock ? 'join' : 'leave'](name, this.#process.pid)
     this.#rebalancer ??= this.#startRebalancer()
   }
@@ -266,42 +261,36 @@ export class ActorServer {
     return rebalancer
   }
 
-  #finishWork(): Promise<void> | undefined {
-    this.#host.isLeaving = [...this.#host.classes.values()].every(({ gracePeriod }) => gracePeriod === 0)
-    if (this.#host.isLeaving) return undefined
-    this.#rebalancer?.close()
-
-    // Hosts that leave at the same time must not pass actors to each other.
+  #createDepartureEnvironment(): DepartureEnvironment {
     const { scope } = this.#client
-    if (!scope.closed && !this.#process.ended) scope.join(IN_GRACE_PERIOD, this.#process.pid)
-    const isStaying = (host: string): boolean =>
-      this.#isStaying(host) && !scope.members(IN_GRACE_PERIOD).some(({ node }) => node === host)
-    const hasSuccessor = (className: string): boolean => !scope.closed && this.#client.hosts(className).some(isStaying)
-    return this.#host.finishWork(hasSuccessor, this.#closing.signal).catch(() => {})
-  }
-
-  #startHandover(leftMs: number): Handover {
-    this.#rebalancer?.close()
-    return new Handover(
-      {
-        host: this.#host,
-        scope: this.#client.scope,
-        process: this.#process,
-        classNames: () => [...this.#host.classes.keys()],
-        hosts: (className) => this.#client.hosts(className),
-        isStaying: (node) => this.#isStaying(node),
-        release: (drain) => this.#host.leave(drain).then(() => this.#hostLock.close()),
-        reacquire: () => {
-          this.#hostLock = this.#createLock()
-        },
+    const { pid } = this.#process
+    const canJoin = (): boolean => !scope.closed && !this.#process.ended
+    return {
+      shutdown: internalsOf(this.#node).shutdown,
+      hasSuccessor: (className) =>
+        !scope.closed && this.#client.hosts(className).some((host) => this.#canSucceed(host)),
+      announceGrace: () => canJoin() && scope.join(IN_GRACE_PERIOD, pid),
+      offer: (className, isOffered) => {
+        if (!canJoin() || isOffered === scope.localMembers(className).length > 0) return
+        this.#process.servesWhileLeaving = true
+        scope[isOffered ? 'join' : 'leave'](className, pid)
       },
-      leftMs,
-    )
+      wake: (address) => void this.#call(address, WAKE_METHOD, []).catch(() => {}),
+      releaseLock: () => this.#hostLock.close(),
+      acquireLock: () => {
+        this.#hostLock = this.#createLock()
+      },
+    }
   }
 
-  /** Whether a node stays while this one is leaving. */
-  #isStaying(node: string): boolean {
-    return node !== this.#node.name && internalsOf(this.#node).data.isStaying(node)
+  /** Whether a host can take this one's actors. A host in its grace period outlasts only hosts that are past theirs. */
+  #canSucceed(host: string): boolean {
+    const internals = internalsOf(this.#node)
+    if (host === this.#node.name || !internals.isStaying(host) || internals.calls.core.health.isSuspect(host))
+      return false
+    return (
+      this.#host.departure.isPastGrace || !this.#client.scope.members(IN_GRACE_PERIOD).some(({ node }) => node === host)
+    )
   }
 
   /** Whether this host is the first to try an actor's alarm or cleanup. */

@@ -51,8 +51,7 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
     activation.connections?.prepare(turn)
   } catch (error) {
     if (turn instanceof CallTurn) discardResult(turn.outcome)
-    turn.isError = true
-    turn.outcome = error
+    turn.finish(true, error)
     return false
   }
 

@@ -14,6 +14,8 @@ import type { CommitWaiter } from './record.ts'
 export const START = 'onStart'
 export const STOP = 'onStop'
 export const EXCLUSIVE = 'runExclusive'
+/** The name of the turn in which an actor decides whether to stop for a move. */
+export const MOVE = '(move)'
 
 /** The part of an incoming typed call that actors use. */
 export type Invocation = Pick<
@@ -52,6 +54,16 @@ export interface TurnEffect {
   committed?(): void
 }
 
+/**
+ * - `queued`: the turn has not started. A turn that is refused stays in this state.
+ * - `shed`: its call was rejected under overload. It stays in the mailbox to mark its place among its caller's calls.
+ * - `running`: it is its actor's `running` turn, and `startedAt` is set.
+ * - `stuck`: it is still running after `STUCK_TURN_MS`, and has been reported.
+ * - `succeeded`, `failed`: `outcome` is its result or its error, and waits for the commit. A success turns into a
+ *   failure if it cannot be encoded. A repeated call gets here without running.
+ */
+type TurnState = 'queued' | 'shed' | 'running' | 'stuck' | 'succeeded' | 'failed'
+
 /** One period in which an actor runs a method, a hook or an exclusive function, and nothing else. */
 export abstract class Turn implements CommitWaiter {
   /** The name of the method or hook. */
@@ -59,13 +71,13 @@ export abstract class Turn implements CommitWaiter {
   /** When the turn began to wait. Set for calls that wait, and for other turns that join a long queue. */
   queuedAt: number | undefined
   startedAt = 0
-  isFinished = false
-  isError = false
+  state: TurnState = 'queued'
+  /** If the turn succeeds, its commit deletes the actor. */
   deletesActor = false
+  /** The turn runs `onAlarm`, so its outcome decides whether the alarm is retried. */
   firesAlarm = false
   /** For an exclusive function: the signal of the background task that has queued it. */
   queuedBy: AbortSignal | undefined
-  isStuck = false
   /** The method is known to be slow, and the event loop has not advanced since it started. */
   isBlocking = false
   /** Whether the state is checked for mistakes around this turn. */
@@ -83,6 +95,19 @@ export abstract class Turn implements CommitWaiter {
 
   constructor(name: string) {
     this.name = name
+  }
+
+  get isFinished(): boolean {
+    return this.state === 'succeeded' || this.state === 'failed'
+  }
+
+  get isError(): boolean {
+    return this.state === 'failed'
+  }
+
+  finish(isError: boolean, outcome: unknown): void {
+    this.state = isError ? 'failed' : 'succeeded'
+    this.outcome = outcome
   }
 
   /** The name that the application knows the turn by. */
@@ -120,8 +145,6 @@ export abstract class Turn implements CommitWaiter {
 export class CallTurn extends Turn {
   readonly call: Invocation
   header: CallHeader
-  /** The call has been rejected, and stays in the mailbox only to mark its place among its caller's calls. */
-  isShed = false
   readonly #errors: ErrorDetails
 
   /** @param errors what the caller learns about an error that ends a stream */
@@ -138,7 +161,7 @@ export class CallTurn extends Turn {
 
   refuse(reason: Term): void {
     discardResult(this.outcome)
-    if (!this.isShed) this.call.refuse(reason)
+    if (this.state !== 'shed') this.call.refuse(reason)
   }
 
   protected deliver(): void {

@@ -29,8 +29,8 @@ import { syncNodes } from '../erlang/peers/sync-nodes.ts'
 import { type Atom, atom } from '../erlang/term/index.ts'
 import { NodeCalls } from './node-calls.ts'
 import { type ReadinessOptions, unreadyReason } from './readiness.ts'
-import { HANDOVER_TIMEOUT_MS } from './replicated-data.ts'
 import type { ServiceHost } from './service-host.ts'
+import { WITHDRAW_MS } from './shutdown.ts'
 
 export type { NodeResources as Foundation } from '../erlang/peers/node-core.ts'
 export type { LocalNodeEvents } from '../erlang/peers/node-reports.ts'
@@ -45,15 +45,11 @@ export interface LinkInfo extends LinkStats {
 }
 
 const CONNECT_TO = 'connectTo'
-/** Upper limit on the time that GenServers get to terminate. */
-const MAX_TERMINATE_GRACE_MS = 5000
 
 /** A node of an Erlang-style cluster, in this process. Created by `startNode`. One process can run many nodes. */
 export class LocalNode extends NodeCalls implements AsyncDisposable {
   #closed: Promise<void> | undefined
   #leaving: Promise<void> | undefined
-  /** How long GenServers may take to terminate when the node closes, in milliseconds. */
-  #terminateGraceMs: number | undefined
 
   /** Use `startNode`. */
   static start(given: NodeOptions): Promise<LocalNode> {
@@ -401,16 +397,17 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
    * Shuts the node down gracefully, so that it can be replaced under load. Its processes leave their `pg` groups and
    * lose their global names, it frees its name and port, and it tells its peers that it is leaving. It closes
    * once incoming calls have finished and a node that is staying has confirmed the data of every store without
-   * `members`. Its store services answer until then. If it has to give up on the data, it logs an error. Idempotent.
+   * `members`. Its store services answer until then. One warning lists whatever it has to cut short. Idempotent.
    *
-   * @param options `deadline`: milliseconds in total, or `Infinity`. By default, calls get 5 s and a running copy 25 s.
-   *   The `gracePeriod` of `hostActors` comes on top.
+   * @param options `deadline`: how many milliseconds to wait, or `Infinity`. By default, calls get 5 s, and actors and
+   *   data 25 s. Whatever hangs, cleanup and closing add at most 2 s. The `gracePeriod` of `hostActors` comes first.
    * @throws OptionError
    */
   async leave(options: { readonly deadline?: number } = {}): Promise<void> {
     rejectUnknownOptions(options, ['deadline'])
-    const deadline = duration(options.deadline ?? 5000, 'deadline')
-    this.#leaving ??= this.#leave(deadline, options.deadline ?? HANDOVER_TIMEOUT_MS)
+    const deadline = options.deadline ?? undefined
+    if (deadline !== undefined) duration(deadline, 'deadline')
+    this.#leaving ??= this.#leave(deadline)
     await this.#leaving
   }
 
@@ -433,7 +430,9 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
 
   /** Disconnects from all nodes, stops all processes, and releases the node's name and port. Idempotent. */
   close(): Promise<void> {
-    this.#closed ??= this.core.close(this.#terminateGraceMs)
+    const { shutdown } = this.services.host
+    shutdown.interrupt()
+    this.#closed ??= this.core.close(shutdown)
     return this.#closed
   }
 
@@ -445,24 +444,19 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
     return `LocalNode<${this.name}, ${this.closed ? 'closed' : `${this.nodes().length} connected`}>`
   }
 
-  async #leave(deadlineMs: number, handoverMs: number): Promise<void> {
-    const unfinished = this.closed ? [] : this.services.host.data.finishWork()
-    if (unfinished.length > 0) await Promise.all(unfinished)
+  #leave(deadlineMs: number | undefined): Promise<void> {
+    if (this.closed) return this.close()
 
-    if (!this.closed) {
-      const { clock } = this.core.options
-      const startedAt = clock.now()
-      const left = (limitMs: number): number => Math.max(0, startedAt + limitMs - clock.now())
-
-      await withTimeout({ clock, timeout: deadlineMs }, 'not all was sent', this.flush()).catch(() => {})
+    const { shutdown } = this.services.host
+    shutdown.during(
+      'flush',
+      () => this.flush(),
+      () => shutdown.cutShort('broadcasts may not have been sent'),
+    )
+    shutdown.during('withdraw', async () => {
       this.withdraw()
-      this.#terminateGraceMs = Math.min(
-        MAX_TERMINATE_GRACE_MS,
-        await this.core.leave(left(deadlineMs), left(handoverMs)),
-      )
-      await this.services.host.data.finishHandlers(left(handoverMs))
-      if (!this.closed) this.services.host.data.handoverEndsAt = startedAt + handoverMs
-    }
-    await this.close()
+      await this.core.withdraw(WITHDRAW_MS)
+    })
+    return shutdown.run(deadlineMs, () => this.close())
   }
 }

@@ -1,5 +1,5 @@
 import { boolean, integer, rejectUnknownOptions } from '../base/options.ts'
-import type { ServiceHost } from './service-host.ts'
+import type { InitialDiscovery } from './initial-discovery.ts'
 
 /** Options for `node.isReady()`. */
 export interface ReadinessOptions {
@@ -13,9 +13,22 @@ export interface ReadinessOptions {
   readonly quorum?: boolean
 }
 
+/** Something that a node needs before it can serve traffic, such as a store's data. */
+export interface ReadinessSource {
+  /** The subject of the reason, such as `store sessions`. */
+  readonly description: string
+  /**
+   * Whether it needs a quorum of fixed members. It then counts only on request, because members may be started one at
+   * a time, each after the previous one is ready.
+   */
+  readonly needsQuorum: boolean
+  /** Whether it has caught up with the cluster at least once. Never reverts to false. */
+  readonly hasCaughtUp: boolean
+}
+
 /** Explains why a node is not ready. Undefined if it is. @throws OptionError */
 export function unreadyReason(
-  { data, initialDiscovery }: ServiceHost,
+  { initialDiscovery, readiness }: { initialDiscovery: InitialDiscovery; readiness: Iterable<ReadinessSource> },
   { connected, isLeaving }: { readonly connected: number; readonly isLeaving: boolean },
   options: ReadinessOptions,
 ): string | undefined {
@@ -30,7 +43,9 @@ export function unreadyReason(
   if (initialDiscovery.discovery === 'unanswered') return 'discovery has not answered yet'
   if (initialDiscovery.discovery === 'stale') return "DNS does not list this node's address yet"
 
-  const behind = data.catchingUp(quorum)
+  const behind = [...readiness]
+    .filter((source) => (quorum || !source.needsQuorum) && !source.hasCaughtUp)
+    .map(({ description }) => description)
   return behind.length === 0
     ? undefined
     : `${behind.join(', ')} ${behind.length === 1 ? 'is' : 'are'} still catching up`

@@ -17,8 +17,10 @@ import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import type { ProcessSystem } from '../erlang/process/process-system.ts'
 import type { ServiceHandler, ServiceProcess } from '../erlang/process/service-process.ts'
 import { type Atom, atom, type DecodeOptions, type TermOptions } from '../erlang/term/index.ts'
+import { createShutdown } from './core-shutdown.ts'
 import { InitialDiscovery } from './initial-discovery.ts'
-import { ReplicatedData } from './replicated-data.ts'
+import type { ReadinessSource } from './readiness.ts'
+import type { Shutdown } from './shutdown.ts'
 
 /** The state of the connection to a peer. */
 export interface LinkState {
@@ -79,7 +81,9 @@ export class ServiceHost implements NodeService {
   readonly clusters: Clusters
   readonly groups: ClusterGroups
   readonly initialDiscovery: InitialDiscovery
-  readonly data: ReplicatedData
+  /** The node is ready once all of these have caught up. */
+  readonly readiness = new Set<ReadinessSource>()
+  readonly shutdown: Shutdown
   readonly calls: CallChannel
   readonly selectors: SelectorCalls
   readonly #core: NodeCore
@@ -104,10 +108,10 @@ export class ServiceHost implements NodeService {
 
     this.processes = core.processes
     this.initialDiscovery = core.add(new InitialDiscovery(core))
-    this.data = core.add(new ReplicatedData(core, mesh))
     this.clusters = core.clusters
     this.groups = mesh.groups
     this.groups.isDiscovered = () => this.initialDiscovery.hasMetCluster
+    this.shutdown = createShutdown(core, mesh, calls)
     this.calls = calls
     this.selectors = selectors
     this.#core = core
@@ -182,6 +186,28 @@ export class ServiceHost implements NodeService {
     if (discovered.isFiltered) return false
     for (const { link, pending, wanted } of connectors) if (link !== undefined || pending || wanted) return false
     return true
+  }
+
+  /** Whether a peer has not announced that it is leaving. */
+  isStaying(peer: string): boolean {
+    return this.#core.peers.find(atom(peer))?.leaving === undefined
+  }
+
+  /**
+   * The connected instances of this application that are not leaving. They have the same entry script or, if explicitly
+   * named, the same part before the `@`.
+   */
+  get siblings(): string[] {
+    const program = this.#mesh.autoNamed?.program
+    const prefix = `${this.#core.options.name.alive}@`
+
+    return [...this.#core.peers.connectors]
+      .filter(({ leaving, link, ours }) => link !== undefined && ours && leaving === undefined)
+      .filter(({ peer }) => this.#core.clusters.shares(peer.name))
+      .filter(({ autoNamed, peer }) =>
+        program === undefined ? peer.name.startsWith(prefix) : autoNamed?.program === program,
+      )
+      .map(({ peer }) => peer.name)
   }
 
   /** Whether a peer is known to be a Tsunagi node. That may become known only after the link is up. */

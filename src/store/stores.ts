@@ -30,6 +30,12 @@ export class Stores {
     internalsOf(host).groups.setStoreLocation('', defaults.engine?.location)
     // A loader needs its connections to hand over its role, so leave before they are closed.
     internalsOf(host).closeFirst(() => this.leave())
+
+    const { shutdown } = internalsOf(host)
+    void shutdown.expired.then(() => {
+      if (this.#open.size > 0)
+        shutdown.cutShort('stores did not close, so check their disk or server', this.#open.keys())
+    })
   }
 
   /** @throws OptionError; TsunagiError `ERR_CLOSED`, `ERR_NAME_TAKEN`, `ERR_UNSUPPORTED`; see `node.store` */

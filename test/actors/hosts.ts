@@ -63,10 +63,13 @@ export async function startHosts(classes: ActorClasses, { hosts: count = 1, node
   return { cluster, caller, hosts, host: hosts[0] as TsunagiNode, addHost, named }
 }
 
-/** A logger that keeps the messages about actors. */
+/** A logger that keeps the messages about actors, and the warning of `leave()`. */
 export function collectLogs() {
   const logged: string[] = []
-  return { logged, logger: createLogger((_, data, message) => 'actor' in data && logged.push(message)) }
+  return {
+    logged,
+    logger: createLogger((_, data, message) => ('actor' in data || 'cutShort' in data) && logged.push(message)),
+  }
 }
 
 export function liveActors(...hosts: readonly TsunagiNode[]): number {

@@ -109,13 +109,10 @@ async function startDraining(
 }
 
 describe('while the last host finishes its calls', () => {
-  it('it takes no new calls from other nodes', async () => {
-    const { caller, host, finish } = await startDraining({ Log })
+  it('it runs calls from nodes that stay, because its own calls may depend on them', async () => {
+    const { caller, finish } = await startDraining({ Log })
 
-    await expect(caller.actor<Log>('Log', 'a', { timeout: 100 }).add('remote')).rejects.toMatchObject({
-      code: 'ERR_TIMEOUT',
-    })
-    expect(await host.actor<Log>('Log', 'a').items()).toEqual([])
+    expect(await caller.actor<Log>('Log', 'a').add('remote')).toBe(1)
     await finish()
   })
 
@@ -129,7 +126,7 @@ describe('while the last host finishes its calls', () => {
     const { caller, host, finish } = await startDraining({ Room })
     await host.actor<Log>('Room', 'a').add(1)
 
-    await expect(caller.actor<Log>('Room', 'a', { timeout: 100 }).add(2)).rejects.toThrow()
+    await caller.actor<Log>('Room', 'a').add(2)
     await host.actor<Log>('Room', 'a').add(3)
 
     expect(starts).toBe(1)
@@ -237,7 +234,7 @@ it('a host that has handed over serves its running calls again if its successor 
 
   const left = first.leave({ deadline: 20_000 })
   await expect.poll(() => liveActors(first), EVENTUALLY).toBe(0)
-  await second.leave()
+  await second.leave({ deadline: 500 })
 
   const added = range(20).map((id) => first.actor<Log>('Log', `${id}`, { timeout: 4000 }).add(1))
   expect(await Promise.all(added)).toEqual(range(20).map(() => 2))

@@ -67,7 +67,9 @@ describe('background work of a stopping actor', () => {
     await Promise.all([paying, leaving])
 
     expect(await started.promise).toMatchObject({ wasAborted: false, signal: { aborted: true } })
-    expect(logged).toEqual(['actor Order:a: the background work of pay() was aborted, because its node closed'])
+    expect(logged).toEqual([
+      'leave() cut work short: the background work of pay() was aborted, because its node closed (Order:a)',
+    ])
   })
 
   it('is reported if it cannot start, because late work has asked for it', async () => {

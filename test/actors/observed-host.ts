@@ -13,7 +13,9 @@ export async function startObservedHost(
 ) {
   const logged: string[] = []
   const clock = more.clock instanceof FakeClock ? more.clock : new FakeClock()
-  const logger = createLogger((level, data, message) => level !== 'debug' && 'actor' in data && logged.push(message))
+  const logger = createLogger(
+    (level, data, message) => level !== 'debug' && ('actor' in data || 'cutShort' in data) && logged.push(message),
+  )
 
   async function pass(ms: number): Promise<void> {
     for (let left = ms; left > 0; left -= 50) {

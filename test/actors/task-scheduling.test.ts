@@ -290,7 +290,7 @@ describe('tasks and several hosts', () => {
   async function startSeveral(setup: Parameters<typeof startHosts>[1]) {
     const { Puppet, register } = definePuppet()
     const logged: string[] = []
-    const logger = createLogger((_, data, message) => 'actor' in data && logged.push(message))
+    const logger = createLogger((_, data, message) => ('actor' in data || 'cutShort' in data) && logged.push(message))
     const hosts = await startHosts({ Puppet }, { ...setup, node: { logger } })
     const call = (body: Body, id = 'a') =>
       hosts.caller.actor<InstanceType<typeof Puppet>>('Puppet', id).run(register(body))

@@ -338,7 +338,7 @@ describe('background tasks', () => {
     await started(2)
   })
 
-  it('finish during a grace period, while new ones wait for the next host', async () => {
+  it('start during a grace period until the earlier ones have finished, and then wait for the next host', async () => {
     const { runs, started, work } = heldWork()
     const { addHost, agenda, hasRun, host, logged } = await start({ gracePeriod: 60_000 }, work)
     await agenda.work('running')
@@ -346,14 +346,17 @@ describe('background tasks', () => {
     await addHost()
 
     const leaving = host.leave()
+    await agenda.work('meanwhile')
+    await started(2)
+    runs[0]?.end()
     await Promise.all([agenda.work('new'), agenda.note('marker')])
     await hasRun(['marker'])
-    expect(runs).toMatchObject([{ run: { signal: { aborted: false } } }])
+    expect(runs).toMatchObject([{}, { run: { signal: { aborted: false } } }])
 
-    runs[0]?.end()
+    runs[1]?.end()
     await leaving
-    await started(2)
-    expect([runs[1]?.data, logged]).toEqual(['new', []])
+    await started(3)
+    expect([runs[2]?.data, logged]).toEqual(['new', []])
   })
 
   async function expectFailover(setup: Parameters<typeof startHosts>[1]): Promise<void> {

@@ -1,11 +1,12 @@
 /** @module-tag long */
 import { setTimeout as pause } from 'node:timers/promises'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
 import { staticNodes } from '../../src/cluster/index.ts'
 import { listNames } from '../../src/erlang/epmd/client.ts'
 import { atom } from '../../src/erlang/term/index.ts'
-import { type From, noReply, type Pid, type TsunagiNode } from '../../src/index.ts'
+import { type From, guardCall, noReply, type Pid, type TsunagiNode } from '../../src/index.ts'
+import { storeInternals } from '../../src/store/store.ts'
 import { startCluster } from '../../src/testing/index.ts'
 import { Cluster, event } from '../support/cluster.ts'
 
@@ -166,6 +167,45 @@ describe('leave', () => {
     await a.leave({ deadline: 50 })
     expect(a.closed).toBe(true)
     await failed
+  })
+
+  it('waits for the cleanup of the calls that it cancels, which can still use stores', async () => {
+    await using cluster = await Cluster.create()
+    const [a, b] = [await cluster.join('a'), await cluster.join('b')]
+    await Promise.all([a, b].map((node) => node.store().ready({ nodes: 1, ...ample })))
+    const chat = {
+      async *answer() {
+        for (;;) yield await pause(10, 'token')
+      },
+    }
+    const cleanup = async (): Promise<void> => void (await a.store().put('usage', await pause(20, 1)))
+    a.expose({ chat }, { intercept: (_, next) => guardCall(next, { cleanup }) })
+    await (await b.proxy<typeof chat>('chat').answer()).next()
+
+    await a.leave({ deadline: 100 })
+
+    expect(await b.store().get('usage')).toBe(1)
+    expect(cluster.lines('warn', 'leave()')).toEqual(['leave() cut work short: calls were canceled (chat.answer)'])
+  })
+
+  it('resolves although a store, a lock holder and a GenServer hang, and says so once', async () => {
+    await using cluster = await Cluster.create()
+    const a = await cluster.start('a')
+    const work = slow()
+    a.store()
+      .lock('report', work.run)
+      .catch(() => {})
+    await work.running
+    await a.start({ terminate: () => new Promise(() => {}) })
+    const { engine } = storeInternals(a.store()).core
+    const close = engine.close.bind(engine)
+    vi.spyOn(engine, 'close').mockImplementation(() => close().then(() => new Promise(() => {})))
+
+    await a.leave({ deadline: 100 })
+
+    expect(cluster.lines('warn', 'leave()')).toEqual([
+      expect.stringMatching(/report.*stores did not close.*GenServers were killed/),
+    ])
   })
 
   it('stops dialing for connectTo and topologies, and is not dialed by other Tsunagi nodes', async () => {

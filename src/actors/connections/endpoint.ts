@@ -8,7 +8,6 @@ import type { WireMessage } from '../../calls/wire.ts'
 import type { PgScope } from '../../erlang/kernel/pg/pg-scope.ts'
 import { type Atom, atom, type Pid, type Term } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
-import type { HandoverState } from '../../node/replicated-data.ts'
 import type { ActorNode } from '../actor.ts'
 import { ActorCall, DEFAULT_CALL_SETTINGS } from '../actor-call.ts'
 import { actorAddress, isValidId, splitAddress } from '../protocol.ts'
@@ -24,8 +23,6 @@ const PROCESS_NAME = atom('tsunagi_actor_connections')
 const EVENT_SETTINGS = { ...DEFAULT_CALL_SETTINGS, timeout: 60_000 }
 /** How long a gateway that does not respond can keep an actor from stopping. */
 const FLUSH_TIMEOUT_MS = 3000
-/** How long a leaving node waits for actors to handle the last events of its sockets. */
-const DRAIN_TIMEOUT_MS = 5000
 /** Clients can cause warnings, so a kind of warning is logged once in this time. */
 const LOG_INTERVAL_MS = 1000
 const MAX_REMEMBERED = 1000
@@ -33,7 +30,6 @@ const MAX_REMEMBERED = 1000
 /** The parts of an `ActorClient` that the endpoint uses. */
 interface Client extends CallRouter<ActorCall> {
   readonly scope: PgScope
-  hosts(className: string): readonly string[]
 }
 
 /** Connects a node's {@link Gateway} to the hosts, and the actors that it hosts to their gateways. */
@@ -45,8 +41,9 @@ export class ConnectionEndpoint implements GatewayLinks {
   readonly #watcher: HostWatcher
   readonly #flushes = new Map<Term, (isFlushed: boolean) => void>()
   readonly #loggedAt = new Map<string, number>()
+  /** The nodes that have been hosts, with the groups that they have joined. */
+  readonly #knownHosts = new Map<string, Set<Term>>()
   #lastFlush = 0
-  #leavingSince: number | undefined
 
   constructor(node: ActorNode, client: Client) {
     const internals = internalsOf(node)
@@ -61,12 +58,14 @@ export class ConnectionEndpoint implements GatewayLinks {
     })
     this.#watcher = new HostWatcher(this.#gateway, internals.calls.core.health, internals.clock, node.name)
 
-    internals.data.add({
-      description: 'actor connections',
-      needsQuorum: false,
-      hasCaughtUp: true,
-      hasCalls: () => this.#drainingAddresses.length > 0,
-      handOver: () => this.#handOver(),
+    const { shutdown } = internals
+    shutdown.add({
+      has: (kind) => kind === 'socket' && this.#gateway.addresses.some((address) => this.#mayHaveHost(address)),
+      advance: (phase) => {
+        if (shutdown.hasReached('withdraw')) this.#gateway.close()
+        const unhandled = phase === 'close' ? this.#gateway.addresses : []
+        if (unhandled.length > 0) shutdown.cutShort('socket messages or onClose() hooks were not handled', unhandled)
+      },
     })
     internals.closeFirst(() => {
       this.#watcher.stop()
@@ -112,7 +111,16 @@ export class ConnectionEndpoint implements GatewayLinks {
         resolve(isFlushed)
       }
       this.#flushes.set(id, finish)
-      if (!this.send(gateway, [FLUSH, id])) finish(false)
+      if (!this.send(gateway, [FLUSH, id])) return finish(false)
+
+      // The actor handles no events meanwhile, so a frozen gateway must not use up the time of the healthy ones.
+      const { health } = internalsOf(this.#node).calls.core
+      const isPending = (): boolean => {
+        if (health.isSuspect(gateway[0])) finish(false)
+        else if (this.#flushes.has(id)) health.probe(gateway[0])
+        return this.#flushes.has(id)
+      }
+      if (isPending()) health.watch(isPending)
     })
   }
 
@@ -132,12 +140,12 @@ export class ConnectionEndpoint implements GatewayLinks {
   /** A host that has crashed or was cut off may have run any actor without this node receiving a frame from it. */
   #followHosts(): void {
     const { scope } = this.#client
-    const hosts = new Map<string, true>()
-    const add = (pids: readonly Pid[]): void => {
-      for (const { node } of pids) setLatest(hosts, node, true, MAX_REMEMBERED)
+    const hosts = this.#knownHosts
+    const add = (group: Term, pids: readonly Pid[]): void => {
+      for (const { node } of pids) setLatest(hosts, node, (hosts.get(node) ?? new Set()).add(group), MAX_REMEMBERED)
     }
-    if (!scope.closed) for (const group of scope.groups()) add(scope.members(group))
-    scope.on('join', (_, pids) => add(pids))
+    if (!scope.closed) for (const group of scope.groups()) add(group, scope.members(group))
+    scope.on('join', add)
 
     internalsOf(this.#node).follow({
       up: ({ name }) => hosts.has(name) && this.#gateway.sync(),
@@ -148,18 +156,12 @@ export class ConnectionEndpoint implements GatewayLinks {
     })
   }
 
-  #handOver(): HandoverState {
-    if (this.#leavingSince === undefined) this.#gateway.close()
-    this.#leavingSince ??= internalsOf(this.#node).clock.now()
-
-    const hasHost = (address: string): boolean => this.#client.hosts(splitAddress(address)[0]).length > 0
-    return this.#drainingAddresses.some(hasHost) ? 'copying' : 'done'
-  }
-
-  /** The actors that still have to handle events before this node has left. */
-  get #drainingAddresses(): readonly string[] {
-    const now = internalsOf(this.#node).clock.now()
-    return now - (this.#leavingSince ?? now) < DRAIN_TIMEOUT_MS ? this.#gateway.addresses : []
+  /** A connected host that has left its group returns when it regains its lock, or finds that it is the last host. */
+  #mayHaveHost(address: string): boolean {
+    const [className] = splitAddress(address)
+    return [...this.#knownHosts].some(
+      ([node, groups]) => groups.has(className) && this.#transport.isConnected(atom(node)),
+    )
   }
 
   #warnClosed(address: string, reason: string): void {

@@ -77,6 +77,7 @@ export class Gateway {
 
   /** Closes all sockets, including any that are connected later. */
   close(): void {
+    if (this.#isClosed) return
     this.#isClosed = true
     for (const channel of this.#byId.values()) channel.close(CLOSE.leaving)
   }

@@ -1,3 +1,27 @@
+// The scheduler of one live actor's tasks. The tasks themselves are in the actor's storage (see `task-store.ts`).
+//
+// The scheduler is in one of three states:
+//
+//   asleep    `#pass` is undefined, and `#nextPassAt` is NEVER. A change, a wake or the end of a run requests a pass.
+//   waiting   `#pass` is undefined, and a timer starts the next pass at `#nextPassAt`.
+//   passing   `#pass` is defined. Requests only lower `#nextPassAt`, and the timer is set when the pass ends.
+//
+// A task is in one of four:
+//
+//   stored    It is only in the storage. Every task returns here when its run fails or its actor stops.
+//   loaded    A pass has read it. Turns run meanwhile, so the copy is void once its id is in `Pass.changedIds`.
+//   running   A foreground task is a turn. A background task is in `#running`, and holds a slot until its code returns.
+//   detached  A background run is still in `#running`, but its outcome no longer affects the stored task. Either its
+//             signal has aborted, or it has replaced its own task and is in `#rescheduled`.
+//
+// Invariants:
+//
+// - A task starts only after the turn that scheduled it is committed, so a rolled-back turn has no side effects.
+// - A foreground task is deleted in the same commit as its changes, so it takes effect once. A background task is
+//   deleted after its run, so it runs at least once.
+// - An instance has at most one run per id. A replacement waits until the detached run has returned.
+// - The stored wake time is never later than the earliest task, because it is all that hosts know about a stopped
+//   actor. A change can only lower it. Only a pass, which has read both queues, can raise it.
 import { withoutContext } from '../../base/async-context.ts'
 import type { Timer } from '../../base/clock.ts'
 import { hasCode, TsunagiError } from '../../base/errors.ts'
@@ -36,7 +60,6 @@ interface Instance extends StorageOwner, TurnQueue {
   readonly storage: HostedStorage
   readonly isDeleted: boolean
   ensureLifetime(): ActorLifetime
-  stopUnlessBusy(): Promise<boolean>
 }
 
 /** What has changed since a pass began to read. */
@@ -292,7 +315,8 @@ export class HostedTasks implements TaskBackend {
    */
   #guardAgainstCrashes(tasks: readonly LoadedTask[], pass: Pass): LoadedTask[] {
     const allowed: LoadedTask[] = []
-    for (const task of this.#activation.isRunning ? tasks : []) {
+    for (const task of tasks) {
+      if (!this.#activation.isRunning) break
       const queue = task.position[0] as Queue
       const hasCrashed = this.#record.wasAbandoned && (task.startedBy || NEVER) < this.#activation.fence
       const isSuspect = task.startedBy !== undefined || this.#suspects[queue] > 0
@@ -361,22 +385,19 @@ export class HostedTasks implements TaskBackend {
     const activation = this.#activation
     if (this.#running.size >= slotsOf(this.#host.environment)) return
 
-    if (this.#isHeldBack(task)) {
-      // The next host can finish the task, whereas this one might have to abort it.
-      void activation.stopUnlessBusy()
-      return this.#requestPass(this.now() + LAZY_PASS_MS)
-    }
+    if (this.#isHeldBack(task)) return this.#requestPass(this.now() + LAZY_PASS_MS)
 
     const lifetime = activation.ensureLifetime()
     const work = (signal: AbortSignal): Promise<void> => this.#attempt(task, signal)
     this.#running.set(task.id, new BackgroundWork(this.#host, activation, lifetime, work, undefined).controller)
   }
 
-  /** Whether a background task waits for the next host. Work that delays the handover may need one that it has scheduled. */
+  /** Whether a leaving host leaves a background task to the next host. If so, the actor moves as soon as it can. */
   #isHeldBack({ id }: LoadedTask): boolean {
-    if (!this.#host.isHandingOver(this.#activation.type.name)) return false
-    const hasWork = this.#activation.ensureLifetime().tasks.size > 0
-    return !hasWork || this.#host.isLeaving || this.#origins?.get(id) !== EXCLUSIVE
+    const { address, type } = this.#activation
+    // Background work schedules tasks through `runExclusive`, and may be waiting for them.
+    const isNested = this.#origins?.get(id) === EXCLUSIVE
+    return this.#host.departure.route('background-task', type, address, isNested) !== 'run'
   }
 
   async #attempt(task: LoadedTask, signal: AbortSignal): Promise<void> {

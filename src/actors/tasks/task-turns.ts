@@ -13,7 +13,8 @@ export interface TurnQueue {
   /** False once the actor has begun to stop. */
   readonly isRunning: boolean
   readonly running: Turn | undefined
-  readonly mailbox: Turn[]
+  readonly mailbox: readonly Turn[]
+  removeQueued(isRemoved: (turn: Turn, index: number) => boolean): Turn[]
   enqueue(turn: Turn): void
   runNext(turns: readonly Turn[]): void
 }
@@ -100,14 +101,16 @@ export class TaskTurns {
 
   #promote(turn: Turn): void {
     const { isRunning, mailbox } = this.#queue
-    const index = mailbox.indexOf(turn)
-    if (isRunning && index > 0) this.#runAhead(mailbox.splice(index, 1)[0] as Turn)
+    if (!isRunning || mailbox.indexOf(turn) <= 0) return
+    this.#queue.removeQueued((each) => each === turn)
+    this.#runAhead(turn)
   }
 
   /** Hooks that lead the mailbox, such as `onReattach`, keep their place. */
   #runAhead(turn: Turn): void {
     const { mailbox } = this.#queue
     const end = mailbox.findIndex((each) => !(each instanceof LocalTurn) || each.name === EXCLUSIVE)
-    this.#queue.runNext([...mailbox.splice(0, end === -1 ? mailbox.length : end), turn])
+    const hooks = end === 0 ? [] : this.#queue.removeQueued((_, index) => end === -1 || index < end)
+    this.#queue.runNext([...hooks, turn])
   }
 }

@@ -3,7 +3,7 @@ import { errorMessage } from '../../base/errors.ts'
 import { Callbacks } from '../../base/events.ts'
 import { until, type WaitOptions } from '../../base/wait.ts'
 import { decode } from '../../erlang/term/index.ts'
-import { internalsOf } from '../../node/internals.ts'
+import { internalsOf, type ShutdownPhase } from '../../node/internals.ts'
 import type {
   Applied,
   Command,
@@ -107,11 +107,9 @@ class ServerEngine implements StoreEngine {
     this.#leases = new ComputeLeases(this.session, reads, this.#writes)
     this.remote =
       context.options.keep === 'none' ? remoteValues(this.#commits, reads, this.#writes, this.#feed) : undefined
-    this.#unregister = internalsOf(context.host).data.add({
-      description: `store ${context.name}`,
-      needsQuorum: false,
-      hasCaughtUp: true,
-      handOver: () => this.#handOver(),
+    this.#unregister = internalsOf(context.host).shutdown.add({
+      has: (kind) => kind === 'copy' && this.#handover === 'copying' && this.session.isValid,
+      advance: (phase) => this.#handOver(phase),
     })
     const others = () => (this.session.isValid ? this.#otherNodes : [])
     this.#connectionCheck = watchUnconnectedNodes(context, driver.address, others)
@@ -211,14 +209,18 @@ class ServerEngine implements StoreEngine {
   }
 
   /** A leaving node waits for the writes that it has made so far, unless it has lost the server. */
-  #handOver(): 'copying' | 'done' {
-    if (this.#handover === undefined) {
-      this.#handover = 'copying'
-      void this.#commits.flush().then(() => {
-        this.#handover = 'done'
-      })
+  #handOver(phase: ShutdownPhase): void {
+    const { shutdown } = internalsOf(this.#context.host)
+    if (phase === 'close' && this.#handover === 'copying') {
+      shutdown.cutShort("the database did not confirm a store's last writes", [this.#context.name])
     }
-    return this.session.isValid ? this.#handover : 'done'
+    if (phase !== 'handover' || this.#handover !== undefined) return
+
+    this.#handover = 'copying'
+    void this.#commits.flush().then(() => {
+      this.#handover = 'done'
+      shutdown.poll()
+    })
   }
 
   get #nodes(): string[] {

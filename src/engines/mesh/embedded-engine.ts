@@ -6,7 +6,7 @@ import { nextTurn } from '../../base/turn.ts'
 import { deferred, type WaitOptions } from '../../base/wait.ts'
 import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
-import type { DataHolder, HandoverState } from '../../node/replicated-data.ts'
+import type { ReadinessSource } from '../../node/readiness.ts'
 import type {
   Applied,
   Command,
@@ -76,7 +76,7 @@ const IDLE_CPU_FRACTION = 0.1
  * Drives a replica: feeds it messages, ticks and completed saves, and executes its actions. Messages and saves are
  * batched until the end of each event loop turn.
  */
-export class EmbeddedStoreEngine implements StoreEngine, DataHolder {
+export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   readonly description: string
   readonly needsQuorum: boolean
   readonly #context: EngineContext
@@ -169,23 +169,16 @@ export class EmbeddedStoreEngine implements StoreEngine, DataHolder {
       throw error
     }
 
-    this.#unregister = internalsOf(host).data.add(this)
+    const { readiness, shutdown } = internalsOf(host)
+    readiness.add(this)
+    this.#unregister = shutdown.add({
+      has: (kind) => this.#lifecycle.has(kind),
+      advance: () => shutdown.hasReached('drain') && this.#handle(() => this.#lifecycle.handOver(shutdown.leftMs)),
+    })
   }
 
   get hasCaughtUp(): boolean {
     return this.#lifecycle.hasCaughtUp(this.#context.clock.now())
-  }
-
-  handOver(leftMs: number): HandoverState {
-    let state: HandoverState = 'done'
-    this.#handle(() => {
-      state = this.#lifecycle.handOver(leftMs)
-    })
-    return state
-  }
-
-  isNeededForQuorum(): boolean {
-    return this.#lifecycle.isNeededForQuorum
   }
 
   get size(): number {
@@ -298,7 +291,9 @@ export class EmbeddedStoreEngine implements StoreEngine, DataHolder {
   async #close(): Promise<void> {
     const { clock, host } = this.#context
     this.#unregister()
-    this.#lifecycle.close(clock.now(), internalsOf(host).data.handoverEndsAt)
+    internalsOf(host).readiness.delete(this)
+    const now = clock.now()
+    this.#lifecycle.close(now, now + internalsOf(host).shutdown.confirmMs)
     if (!this.#isClosed) {
       this.#scheduleTick(0)
       await this.#waiters.closed()
@@ -327,10 +322,11 @@ export class EmbeddedStoreEngine implements StoreEngine, DataHolder {
   }
 
   #lifecycleHost(): LifecycleHost {
-    const { data, initialDiscovery } = internalsOf(this.#context.host)
+    const { initialDiscovery, shutdown } = internalsOf(this.#context.host)
     return {
       ...this.#context,
-      peers: data,
+      peers: internalsOf(this.#context.host),
+      onLoss: () => shutdown.cutShort('stores were not handed over', [this.#context.name]),
       changes: this.#changes,
       discovery: () => initialDiscovery.discovery,
       silentSince: (time) => initialDiscovery.silentSince(time, this.#wake),

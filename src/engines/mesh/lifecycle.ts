@@ -1,5 +1,6 @@
 import { DISCOVERY_TIMEOUT_MS, type DiscoveryState } from '../../node/initial-discovery.ts'
-import type { HandoverState, ReplicatedData } from '../../node/replicated-data.ts'
+import type { ServiceHost } from '../../node/service-host.ts'
+import type { WorkKind } from '../../node/shutdown.ts'
 import type { EngineContext, EngineOptions } from '../../store/engine/engine.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
 import { OpenReplica } from './replication/open-replica.ts'
@@ -45,17 +46,28 @@ const LAST_WRITES_SHARE = 0.2
  */
 type Phase = 'opening' | 'searching' | 'catching-up' | 'serving' | 'leaving' | 'sealed' | 'closed'
 
+/**
+ * The progress of a leaving node's data handover.
+ *
+ * - `done`: a node that is staying has the data, or no node could take it.
+ * - `copying`: a node that is staying has the store open, and has not confirmed the data yet.
+ * - `expecting`: no such node has the store open, but another process of this program may be about to open it.
+ */
+type HandoverState = 'done' | 'copying' | 'expecting'
+
 /** What a {@link StoreLifecycle} needs from the engine, or from a simulation. */
 export interface LifecycleHost extends Pick<EngineContext, 'name'> {
   readonly options: Pick<EngineOptions, 'directory' | 'members'>
   readonly logger: Pick<EngineContext['logger'], 'warn' | 'error'>
-  readonly peers: Pick<ReplicatedData, 'isStaying' | 'siblings'>
+  readonly peers: Pick<ServiceHost, 'isStaying' | 'siblings'>
   readonly changes: { readonly isEmpty: boolean }
   discovery(): DiscoveryState
   /** The peers that appear to be running, but have not responded since this time. */
   silentSince(time: number): string[]
   /** Tells processes that start from now on to wait for this node's directory. */
   announceClose(): void
+  /** Called when the store closes with data that no other node has confirmed. */
+  onLoss?(): void
 }
 
 /**
@@ -75,6 +87,7 @@ export class StoreLifecycle {
   #obstacle: string | undefined
   #loggedMissing: string | undefined
   #reservedMs: number | undefined
+  #handover: HandoverState = 'done'
   /** This node leads, and a successor has everything but its last writes. */
   #isCopied = false
   #sealedAt = 0
@@ -130,7 +143,7 @@ export class StoreLifecycle {
     if (ageMs >= this.deadlines.missingWarning) this.#logMissing()
   }
 
-  /** See `DataHolder.hasCaughtUp`. */
+  /** See `ReadinessSource.hasCaughtUp`. */
   hasCaughtUp(now: number): boolean {
     if (this.#isJoining) this.advance(now)
     if (!this.#isJoining && this.#phase !== 'opening') return true
@@ -190,7 +203,7 @@ export class StoreLifecycle {
 
   // Leaving and closing
 
-  /** See `DataHolder.handOver`. */
+  /** Called repeatedly while the node is leaving, with the time until its deadline. */
   handOver(leftMs: number): HandoverState {
     const replica = this.#replica
     if (!(replica instanceof OpenReplica)) return 'done'
@@ -202,11 +215,18 @@ export class StoreLifecycle {
     // A store waits for another loader only once it is sealed. Otherwise, two nodes that lead different stores would
     // deadlock. A slow copy or merge also continues then, while the successor confirms the last writes.
     const waitsSealed = replica.role === 'follower' || replica.role === 'joining' || leftMs <= this.#reservedMs
-    return state === 'copying' && waitsSealed ? 'done' : state
+    this.#handover = state === 'copying' && waitsSealed ? 'done' : state
+    return this.#handover
   }
 
-  /** See `DataHolder.isNeededForQuorum`. */
-  get isNeededForQuorum(): boolean {
+  /** See `ShutdownParticipant.has`. */
+  has(kind: WorkKind): boolean {
+    if (kind === 'copy') return this.#handover === 'copying'
+    if (kind === 'successor') return this.#handover === 'expecting'
+    return kind === 'vote' && this.#isNeededForQuorum
+  }
+
+  get #isNeededForQuorum(): boolean {
     const { members = [] } = this.#host.options
     const staying = this.#staying.filter((peer) => members.includes(peer))
     return members.includes(this.#replica.options.self) && 2 * staying.length <= members.length
@@ -283,6 +303,7 @@ export class StoreLifecycle {
   #logLoss(nodes: readonly string[], what: string, fix: string): void {
     const { directory } = this.#host.options
     const fate = directory === undefined ? 'They may be lost' : `They remain in ${directory}`
+    this.#host.onLoss?.()
     this.#log('error', `is closing before ${nodes.join(' or ')} has ${what}. ${fate}. ${fix}`, { nodes })
   }
 

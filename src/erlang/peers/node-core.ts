@@ -3,7 +3,6 @@ import { inspect } from 'node:util'
 import { Callbacks } from '../../base/events.ts'
 import { hostOf } from '../../base/node-name.ts'
 import { PeerHealth } from '../../base/peer-health.ts'
-import { pause } from '../../base/wait.ts'
 import type { SpawnRequest } from '../link/control-reader.ts'
 import type { ConnectError } from '../link/errors.ts'
 import { BEAM_NODE_FLAGS, ourFlags } from '../link/flags.ts'
@@ -25,12 +24,12 @@ import { type LocalNodeEvents, NodeReports } from './node-reports.ts'
 import { Outbound } from './outbound.ts'
 import { Peers, type Transport } from './peers.ts'
 
-/** How long a leaving node waits for a peer to confirm that it has read everything. */
-const FLUSH_TIMEOUT_MS = 1000
-/** How often a leaving node checks whether calls are still running. */
-const DRAIN_POLL_INTERVAL_MS = 20
-/** How often a leaving node looks for unresponsive peers. */
-const SLOW_LEAVE_CHECK_MS = 1500
+/** The time limits for closing a node: see `node/shutdown.ts`. */
+interface CloseLimits {
+  readonly terminateMs: number
+  readonly expired: Promise<void>
+  cutShort(what: string): void
+}
 
 /** The resources that a node is built on, available once its name is registered. */
 export interface NodeResources {
@@ -105,8 +104,6 @@ export interface NodeService {
   readonly isLearning?: boolean
   /** Called when the node starts leaving the cluster. Links stay up until running calls have finished. */
   leave?(): Promise<void> | void
-  /** Whether a leaving node should stay because no other node has its data yet. Called repeatedly. */
-  isHandingOver?(elapsedMs: number, deadlineMs: number, leftMs: number): boolean
   /** Called before the node closes, to finish any work that needs links or other services. Must not reject. */
   beforeClose?(): Promise<void> | undefined
   /** The node is closing. Processes still run and links are still up, but `up` and `down` are no longer called. */
@@ -134,7 +131,6 @@ export class NodeCore {
   readonly drained = new Callbacks<[]>()
   readonly #services: NodeService[] = []
   readonly #createdAt: number
-  readonly #closing = new AbortController()
   #closed = false
 
   /** @param events the emitter for the node's public events */
@@ -245,74 +241,21 @@ export class NodeCore {
     return this.#services.some(({ isLearning }) => isLearning)
   }
 
-  /** Whether any calls are running or unanswered, or any bytes are queued for sending. */
+  /** Whether any calls are running or unanswered. */
   get busy(): boolean {
-    if (this.processes.serving || this.#services.some(({ busy }) => busy)) return true
-    for (const link of this.peers.links) if (link.stats.queuedBytes > 0) return true
-    return false
+    return this.processes.serving || this.#services.some(({ busy }) => busy)
   }
 
   /**
-   * Leaves the cluster: processes leave their groups and lose their global names, the node's name and port are
-   * released, and no more nodes are dialed. Links stay up until no calls are running, for at most `deadlineMs`, and
-   * until another node has this node's data, for at most `handoverMs`.
-   *
-   * @returns the milliseconds of `deadlineMs` that the calls have not used
+   * Leaves the cluster, but keeps the links up: processes leave their groups and lose their global names, the node's
+   * name and port are released, and no more nodes are dialed. Resolves once the peers know that this node is leaving
+   * and everything they sent earlier has arrived.
    */
-  async leave(deadlineMs: number, handoverMs: number): Promise<number> {
-    const { clock } = this.options
-    const startedAt = clock.now()
-    const elapsed = (): number => clock.now() - startedAt
-    const left = (limitMs: number): number => Math.max(0, limitMs - elapsed())
-    const wait = (ms: number) => pause(ms, clock, this.#closing.signal, { keepAlive: true })
-
-    const stopWatching = this.#reportSilentPeers()
-    let unusedMs: number | undefined
-    try {
-      // An unresponsive EPMD must not delay the shutdown.
-      await Promise.race([this.#withdraw(), wait(deadlineMs)])
-
-      // Calls that peers sent before they learned of the shutdown arrive during the first pause.
-      for (let limitMs = deadlineMs; ; ) {
-        await wait(Math.min(DRAIN_POLL_INTERVAL_MS, left(limitMs)))
-        const isHandingOver = this.#services.some((it) => it.isHandingOver?.(elapsed(), deadlineMs, left(handoverMs)))
-        const isDraining = this.busy && left(deadlineMs) > 0
-        if (!isDraining) unusedMs ??= left(deadlineMs)
-
-        limitMs = isHandingOver ? handoverMs : deadlineMs
-        if (!isDraining && (!isHandingOver || left(handoverMs) === 0)) break
-      }
-    } catch (error) {
-      if (!this.#closing.signal.aborted) throw error
-    } finally {
-      stopWatching()
-    }
-    return Math.min(unusedMs ?? left(deadlineMs), left(handoverMs))
-  }
-
-  /** Names each unresponsive peer once if leaving takes long, until the returned function is called. */
-  #reportSilentPeers(): () => void {
-    const { clock, logger } = this.options
-    const reported = new Set<string>()
-    const check = (): void => {
-      for (const peer of Array.from(this.peers.links, (link) => link.peer.name)) {
-        this.health.probe(peer)
-        if (!this.health.isSuspect(peer) || reported.has(peer)) continue
-        reported.add(peer)
-        logger.warn({ peer }, `leave() is still waiting, and ${peer} does not respond: it may be frozen or overloaded`)
-      }
-      timer = clock.after(SLOW_LEAVE_CHECK_MS, check)
-    }
-    let timer = clock.after(SLOW_LEAVE_CHECK_MS, check)
-    return () => timer.cancel()
-  }
-
-  /** Resolves once the peers know that this node is leaving and everything they sent earlier has arrived. */
-  async #withdraw(): Promise<void> {
+  async withdraw(timeoutMs: number): Promise<void> {
     this.peers.leave()
     const left = this.#services.toReversed().map((service) => service.leave?.())
     this.listener.close()
-    await Promise.all([...left, this.#flushed(), this.endpoint.close()])
+    await Promise.all([...left, this.#flushed(timeoutMs), this.endpoint.close()])
   }
 
   /** Checks whether a peer is reachable and accepts this node, like `net_adm:ping/1`. */
@@ -322,26 +265,27 @@ export class NodeCore {
   }
 
   /** Resolves when the peers have read everything sent to them so far. Unresponsive peers time out. */
-  async #flushed(): Promise<void> {
+  async #flushed(timeout: number): Promise<void> {
     const servers = [...this.peers.links].filter(({ flags }) => (flags & BEAM_NODE_FLAGS) === BEAM_NODE_FLAGS)
-    await Promise.allSettled(servers.map(({ peer }) => this.ping(peer, { timeout: FLUSH_TIMEOUT_MS })))
+    await Promise.allSettled(servers.map(({ peer }) => this.ping(peer, { timeout })))
   }
 
-  /** @param grace how long GenServers may take to terminate, in milliseconds; default 5000 */
-  async close(grace?: number): Promise<void> {
-    this.#closing.abort()
+  async close(limits: CloseLimits): Promise<void> {
+    const expired = limits.expired.then(() => limits.cutShort('the node ran out of time while closing'))
+    const inTime = (steps: unknown[]): Promise<unknown> => Promise.race([Promise.all(steps), expired])
+
     this.listener.close()
     const unfinished = this.#services.map((service) => service.beforeClose?.()).filter((it) => it !== undefined)
-    if (unfinished.length > 0) await Promise.all(unfinished)
+    if (unfinished.length > 0) await inTime(unfinished)
 
     this.#closed = true
-    await Promise.all(this.#services.map((service) => service.close?.()))
-    await this.processes.close(grace === undefined ? {} : { grace })
+    await inTime(this.#services.map((service) => service.close?.()))
+    await this.processes.close({ grace: limits.terminateMs, onKill: () => limits.cutShort('GenServers were killed') })
     this.peers.close()
     this.health.close()
 
     this.reports.monitors.close()
-    await closeNodeResources(this)
+    await inTime([closeNodeResources(this)])
     this.reports.closed()
   }
 

@@ -326,13 +326,13 @@ export class ProcessSystem {
    * killed if that takes longer than `grace` ms (default 5000). Other processes exit immediately. Pending calls made
    * from outside a process reject with `ExitError`.
    */
-  close({ grace = 5000 }: { readonly grace?: number } = {}): Promise<void> {
-    this.#closed ??= this.#terminateAll(grace)
+  close({ grace = 5000, onKill }: { readonly grace?: number; onKill?(): void } = {}): Promise<void> {
+    this.#closed ??= this.#terminateAll(grace, onKill)
     return this.#closed
   }
 
   /** Supervised children are left to their supervisors, which stop them in the right order. */
-  async #terminateAll(grace: number): Promise<void> {
+  async #terminateAll(grace: number, onKill?: () => void): Promise<void> {
     const [table, outside] = [this.#table, this.#outside]
     const supervised = new Set<ProcessEntry | undefined>()
     for (const process of table.processes) {
@@ -349,7 +349,10 @@ export class ProcessSystem {
     const kill = (): void => {
       for (const process of [...table.processes]) if (process !== outside) process.end(KILLED)
     }
-    const timer = table.clock.after(grace, kill)
+    const timer = table.clock.after(grace, () => {
+      onKill?.()
+      kill()
+    })
     const ended = servers.map(whenExited)
     for (const server of servers) server.stop(SHUTDOWN)
     await Promise.all(ended)

@@ -30,8 +30,6 @@ import {
   type RoleKind,
 } from './candidates.ts'
 
-/** How long a closing store waits for its lock holders, leaders and singletons to stop. */
-const CLOSE_TIMEOUT_MS = 5000
 /** The delay before a failed write of a candidate's key is retried. */
 const RETRY_DELAY_MS = 1000
 
@@ -278,7 +276,10 @@ export class Roles {
   }
 
   /** Aborts all work running under this node's roles, and releases the roles once that work has stopped. */
-  async close(): Promise<void> {
+  async close(shutdown: {
+    readonly terminateMs: number
+    cutShort(what: string, names: string[]): void
+  }): Promise<void> {
     this.#isClosing = true
     for (const request of this.#requests.values()) request.abort(this.#core.closedError())
 
@@ -289,7 +290,10 @@ export class Roles {
     const idle = (signal: AbortSignal): Promise<void> => until(() => !this.isBusy, follow, signal)
     const { clock } = this.#core
     // After a timeout, the roles pass to the next candidates when the loader loses its connection to this node.
-    await withTimeout({ clock, timeout: CLOSE_TIMEOUT_MS }, 'its roles were not released', idle).catch(() => {})
+    await withTimeout({ clock, timeout: shutdown.terminateMs }, 'its roles were not released', idle).catch(() => {
+      const held = Array.from(this.#requests.values(), ({ description }) => description)
+      if (held.length > 0) shutdown.cutShort('code did not stop when its signal aborted', held)
+    })
   }
 
   /** Must be called when the store has closed. */

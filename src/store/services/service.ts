@@ -292,15 +292,22 @@ export class Service implements AsyncDisposable {
 
   /** Makes a leaving node wait for the running handlers, until the instance has stopped. */
   #delayLeave(processor: CallProcessor, endpoint: ServiceEndpoint, signal: AbortSignal): void {
-    const stopped = aborted(signal)
-    const unregister = internalsOf(this.#host).data.addService({
-      areRunning: () => processor.hasRunningHandlers,
-      finish: () => {
+    const { shutdown } = internalsOf(this.#host)
+    let isAnswering = false
+    const unregister = shutdown.add({
+      has: (kind) => (kind === 'handler' && processor.hasRunningHandlers) || (kind === 'step' && isAnswering),
+      advance: (phase) => {
+        const isBusy = processor.hasRunningHandlers
+        if (phase === 'close' && isBusy) shutdown.cutShort('service handlers were still running', [this.name])
+        // An idle service keeps answering while the handlers of other services run, because they may need it.
+        if (phase !== 'services' || endpoint.isLocalOnly || (!isBusy && shutdown.has('handler'))) return
+
         endpoint.isLocalOnly = true
-        return Promise.race([new Promise<void>((resolve) => processor.whenIdle(resolve)), stopped])
+        isAnswering = true
+        processor.whenIdle(() => (isAnswering = false))
       },
     })
-    void stopped.then(unregister)
+    void aborted(signal).then(unregister)
   }
 
   get #isOnServer(): boolean {

@@ -3,6 +3,7 @@ import { BackgroundWork } from '../../../src/actors/background.ts'
 import { Connections } from '../../../src/actors/connections/connections.ts'
 import { HostWatcher } from '../../../src/actors/connections/host-watcher.ts'
 import { KeptData } from '../../../src/actors/connections/kept-data.ts'
+import { Departure } from '../../../src/actors/departure.ts'
 import { ActorHost } from '../../../src/actors/host.ts'
 import { ActorRecord } from '../../../src/actors/record.ts'
 import { ReplyCache } from '../../../src/actors/reply-cache.ts'
@@ -86,10 +87,19 @@ function keepSignalsLive(): void {
   })
 }
 
+function refuseDuringGrace(): void {
+  const { route } = Departure.prototype
+  vi.spyOn(Departure.prototype, 'route').mockImplementation(function (this: Departure, ...args) {
+    return this.phase === 'grace' ? 'refuse' : route.apply(this, args)
+  })
+}
+
 const MUTATIONS: readonly [without: string, violation: RegExp, apply: () => void][] = [
   ['the rollback of the state', /saw the state/, () => disable(ActorState.prototype, 'rollBack')],
   ['the deletion of data', /saw the (state|storage)/, () => disable(ActorRecord.prototype, 'clear')],
   ['the rollback of storage writes', /saw the storage/, () => disable(HostedStorage.prototype, 'rollBack')],
+  ['moves during a grace period', /but kept the actor/, refuseDuringGrace],
+  ['a last host that keeps serving', /has no other host/, refuseDuringGrace],
   ['stored replies', /changed the data after/, () => disable(ReplyCache.prototype, 'toStored', [])],
   ['background work', /dropped silently/, () => disable(BackgroundWork.prototype, 'committed')],
   ['the cancellation of tasks', /after it was gone/, () => disable(TaskStore.prototype, 'delete')],

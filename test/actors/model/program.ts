@@ -32,6 +32,7 @@ export type Script = readonly Step[]
 export type Action =
   | readonly ['call', Script, timeoutMs: number, reply: 'small' | 'large']
   | readonly ['say', readonly Script[]]
+  | readonly ['relay', delayMs: number]
   | readonly ['burst', messages: number]
   | readonly ['flood', calls: number, timeoutMs: number]
   | readonly ['watch' | 'connect' | 'hangUp' | 'move' | 'stopActor' | 'deleteActor']
@@ -143,7 +144,17 @@ export function generateProgram(random: Random): Program {
     gracePeriod: random.pick([0, 0, 2000]),
     ...(random.chance(0.2) && { turnTimeout: 5000 }),
   }
-  return { conditions, options, ticks, keepsData: random.chance(0.4), hooks, events: events.sort(([a], [b]) => a - b) }
+  const keepsData = random.chance(0.4)
+
+  // Most or all nodes leave together, while methods are about to make nested calls.
+  if (conditions !== 'steady' && random.chance(0.4)) {
+    const [at, spread] = [2000 + random.below(ACTIVE_MS - 3000), random.pick([1, 100, 1000])]
+    for (const node of NAMES) {
+      events.push([at - random.below(1000), node, '1', ['relay', random.below(3000)]])
+      if (random.chance(0.9)) events.push([at + random.below(spread), node, '1', ['fault', 'deploy', 0]])
+    }
+  }
+  return { conditions, options, ticks, keepsData, hooks, events: events.sort(([a], [b]) => a - b) }
 }
 
 /** One line for the settings, each hook and each event. */

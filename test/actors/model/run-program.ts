@@ -19,6 +19,7 @@ import {
   PATIENT_MS,
   type Program,
 } from './program.ts'
+import { relayClass } from './relays.ts'
 import { ScriptedActor } from './scripted-actor.ts'
 
 const CLASS_NAME = 'Scripted'
@@ -159,6 +160,8 @@ class ProgramRun extends SimulatedCluster implements ObservedWorld {
         return callers.run(node, action[1], action[2], action[3])
       case 'flood':
         return callers.flood(node, action[1], action[2])
+      case 'relay':
+        return node.call(`Relay:${this.now}`, 'forward', [action[1]], PATIENT_MS, () => {})
       case 'watch':
         return callers.watch(node)
       case 'deleteActor':
@@ -183,14 +186,6 @@ class ProgramRun extends SimulatedCluster implements ObservedWorld {
     if (await node.host.release(address)) node.call(address, WAKE_METHOD, [true], PATIENT_MS, () => {})
   }
 
-  protected override async leave(node: SimulatedNode): Promise<void> {
-    node.isLeaving = true
-    await node.host.finishWork(() => node.hasSuccessor, new AbortController().signal)
-    await node.leave()
-    await new Promise<void>((resolve) => node.after(0, resolve))
-    node.host.close()
-  }
-
   protected createSetup(): NodeSetup {
     const program = this.#program
     const subjects = this.#subjects
@@ -206,7 +201,10 @@ class ProgramRun extends SimulatedCluster implements ObservedWorld {
       sendsDeadlines: true,
       classes: (node) => {
         host = node
-        return [new HostedClass(CLASS_NAME, Scripted, { ...program.options, errors: {} })]
+        return [
+          new HostedClass(CLASS_NAME, Scripted, { ...program.options, errors: {} }),
+          relayClass(this, node, program),
+        ]
       },
       logger: createLogger((_level, _data, message) => {
         if (/background work.* (did not start|was aborted|could not finish|failed after)/.test(message) && host.isAlive)

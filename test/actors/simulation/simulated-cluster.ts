@@ -124,10 +124,6 @@ export abstract class SimulatedCluster implements World {
     return node
   }
 
-  protected leave(node: SimulatedNode): Promise<void> {
-    return node.leave()
-  }
-
   // Faults
 
   protected inject(fault: Fault, node: SimulatedNode, duration: number): void {
@@ -138,7 +134,7 @@ export abstract class SimulatedCluster implements World {
       case 'kill':
         return this.#exit(node)
       case 'deploy':
-        return node.handle(() => node.isLeaving || void this.leave(node).then(() => this.#exit(node)))
+        return node.handle(() => node.isLeaving || void node.leave().then(() => this.#exit(node)))
       case 'freeze':
         return this.#freeze(node, duration)
       case 'flap':

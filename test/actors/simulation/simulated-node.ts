@@ -4,6 +4,7 @@ import { Gateway } from '../../../src/actors/connections/gateway.ts'
 import { HostWatcher } from '../../../src/actors/connections/host-watcher.ts'
 import type { MessageSequence } from '../../../src/actors/connections/message-call.ts'
 import type { GatewayLinks } from '../../../src/actors/connections/outlet.ts'
+import type { DepartureEnvironment } from '../../../src/actors/departure.ts'
 import type { HostEnvironment } from '../../../src/actors/environment.ts'
 import { ActorHost } from '../../../src/actors/host.ts'
 import type { HostedClass } from '../../../src/actors/hosted-class.ts'
@@ -17,8 +18,10 @@ import { hasCode, TsunagiError } from '../../../src/base/errors.ts'
 import { defaultLimits } from '../../../src/base/limits.ts'
 import { type Logger, silentLogger } from '../../../src/base/logger.ts'
 import { PeerHealth } from '../../../src/base/peer-health.ts'
-import { decodeValue, encodeValue, type WireMessage } from '../../../src/calls/wire.ts'
+import { decodeValue, encodeValue, UNAVAILABLE, type WireMessage } from '../../../src/calls/wire.ts'
+import type { RemainingWork } from '../../../src/erlang/peers/connector.ts'
 import type { Term } from '../../../src/erlang/term/index.ts'
+import { Shutdown } from '../../../src/node/shutdown.ts'
 import { RECORD_PREFIX } from '../../../src/store/engine/actor-keys.ts'
 import type { Delete, Put } from '../../../src/store/engine/engine.ts'
 import { pickOwner } from '../../../src/store/locks/rendezvous-hash.ts'
@@ -56,7 +59,14 @@ export interface NodeSetup {
   submitted?(node: SimulatedNode, writes: readonly (Put | Delete)[]): () => void
 }
 
-/** One run of a process with the real host, router and alarms, on a simulated clock, network and store. */
+/** What a node tells its peers about its shutdown. */
+interface Status {
+  readonly stage: 'staying' | 'grace' | 'withdrawn'
+  readonly work: RemainingWork
+  readonly isOffered: boolean
+}
+
+/** One run of a process with the real host, router, alarms and shutdown, on a simulated clock, network and store. */
 export class SimulatedNode implements CallingNode {
   readonly name: string
   readonly incarnation: string
@@ -69,7 +79,6 @@ export class SimulatedNode implements CallingNode {
   readonly cleanup: StorageCleanup
   readonly clock: Clock
   isAlive = true
-  isLeaving = false
   /** The lease that this node believes it holds. */
   lease: string | undefined
   /** A lease that this node can tell has expired, by looking at its clock. */
@@ -88,6 +97,9 @@ export class SimulatedNode implements CallingNode {
   readonly #pings = new Map<string, () => void>()
   /** Defined while the process is frozen: the events that have come due. */
   #backlog: (() => void)[] | undefined
+  readonly #shutdown: Shutdown
+  #status: Status = { stage: 'staying', work: 'none', isOffered: true }
+  readonly #statuses = new Map<string, Status>()
   #leases = 0
   #channels = 0
 
@@ -102,7 +114,13 @@ export class SimulatedNode implements CallingNode {
     const clock = this.#createClock()
     this.clock = clock
     const environment = this.#createEnvironment(clock)
-    this.host = new ActorHost(environment)
+    this.#shutdown = new Shutdown({
+      clock,
+      logger: environment.logger,
+      announce: (work) => work === this.#status.work || this.#announce({ work }),
+      peerWork: () => Array.from(this.#statuses.values(), ({ work }) => work),
+    })
+    this.host = new ActorHost(environment, this.#createDepartureEnvironment())
     for (const type of setup.classes(this)) this.host.add(type)
     this.gateway = this.#createGateway()
 
@@ -172,7 +190,7 @@ export class SimulatedNode implements CallingNode {
   // Leases
 
   acquireLease(): void {
-    if (this.lease !== undefined || this.isLeaving) return
+    if (this.lease !== undefined || this.host.departure.phase === 'left') return
     this.lease = `${this.incarnation}/${++this.#leases}`
     this.#world.store.leases.set(this.lease, this.name)
     this.#announce()
@@ -188,16 +206,54 @@ export class SimulatedNode implements CallingNode {
     this.after(this.#world.random.below(500), () => this.acquireLease())
   }
 
-  /** Whether this node knows of another host. */
-  get hasSuccessor(): boolean {
-    return this.#hosts.some((host) => host !== this.name)
+  // Leaving
+
+  get isLeaving(): boolean {
+    return this.#shutdown.hasReached('grace')
   }
 
-  async leave(): Promise<void> {
-    this.isLeaving = true
-    this.#announce()
-    this.gateway.close()
-    await this.host.leave()
+  /** There is no deadline, so a graceful schedule may lose nothing, and nodes that wait for each other never finish. */
+  leave(): Promise<void> {
+    const shutdown = this.#shutdown
+    const roundTrip = (peer: string) =>
+      new Promise<void>((resolve) => this.#send(peer, (node) => node.#send(this.name, () => resolve())))
+    shutdown.add(this.host.departure)
+    shutdown.add({ has: (kind) => kind === 'socket' && this.gateway.addresses.length > 0 })
+    shutdown.during('withdraw', () => {
+      this.#announce({ stage: 'withdrawn' })
+      this.gateway.close()
+      return Promise.all(Array.from(this.#peers, roundTrip))
+    })
+    return shutdown.run(Number.POSITIVE_INFINITY, async () => this.host.close())
+  }
+
+  get #hasSuccessor(): boolean {
+    return this.#hosts.some((host) => {
+      const stage = this.#statuses.get(host)?.stage
+      return stage === 'staying' || (stage === 'grace' && this.host.departure.isPastGrace)
+    })
+  }
+
+  #createDepartureEnvironment(): DepartureEnvironment {
+    return {
+      shutdown: this.#shutdown,
+      hasSuccessor: () => this.#hasSuccessor,
+      announceGrace: () => this.#announce({ stage: 'grace' }),
+      offer: (_, isOffered) => isOffered === this.#status.isOffered || this.#announce({ isOffered }),
+      wake: (address) => this.call(address, WAKE_METHOD, [], WAKE_TIMEOUT_MS, () => {}),
+      releaseLock: async () => this.loseLease(this.lease),
+      acquireLock: () => this.after(this.#world.random.below(50), () => this.acquireLease()),
+    }
+  }
+
+  /** Until its drain is over, a host with a lease turns a call away only if another host can start the actor. */
+  #checkRefusal(address: string): void {
+    if (this.lease === undefined || this.lease === this.expiredLease) return
+    if (this.#shutdown.hasReached('stop') || this.host.departure.phase === 'left') return
+
+    const refused = `${this.incarnation} refused a call to ${address}`
+    if (!this.#hasSuccessor) this.#world.violated(`${refused}, which has no other host`)
+    else if (this.host.find(address)?.isRunning) this.#world.violated(`${refused}, but kept the actor`)
   }
 
   // Links
@@ -214,6 +270,7 @@ export class SimulatedNode implements CallingNode {
 
   down(peer: string): void {
     this.#peers.delete(peer)
+    this.#statuses.delete(peer)
     this.#hosts = this.#hosts.filter((host) => host !== peer)
     this.taskWakes.retryNow()
     this.#pings.get(peer)?.()
@@ -227,10 +284,13 @@ export class SimulatedNode implements CallingNode {
     this.gateway.sync()
   }
 
-  #announce(): void {
-    const isHost = this.lease !== undefined && !this.isLeaving
+  #announce(change?: Partial<Status>): void {
+    const status = { ...this.#status, ...change }
+    this.#status = status
+    const isHost = this.lease !== undefined && status.isOffered
     for (const peer of [this.name, ...this.#peers]) {
       this.#send(peer, (node) => {
+        if (node !== this) node.#statuses.set(this.name, status)
         node.#hosts = node.#hosts.filter((host) => host !== this.name).concat(isHost ? [this.name] : [])
       })
     }
@@ -270,6 +330,7 @@ export class SimulatedNode implements CallingNode {
     this.#send(host, (node) => {
       attempt.respond = (kind, value) => {
         if (attempt.isFinished) this.#world.violated(`${attempt.call.args} was answered twice`)
+        if (value === UNAVAILABLE) node.#checkRefusal(attempt.call.address)
         node.#incoming.delete(attempt)
         if (!attempt.isCanceled) node.#send(this.name, () => attempt.call.receive(attempt, kind, value))
       }

@@ -93,7 +93,7 @@ describe('a service', () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, ['a'])
     const [host] = nodes as [TsunagiNode]
-    const { data } = internalsOf(host)
+    const { shutdown } = internalsOf(host)
     const [entered, proceed] = [deferred(), deferred()]
     stores[0].service('count', counter(host))
     stores[0].service('shop', () => ({
@@ -107,9 +107,8 @@ describe('a service', () => {
     const reply = (await cluster.join('b')).service('shop').call(null, { timeout: 5000 })
     await entered.promise
 
-    const lastStep = vi.spyOn(data, 'finishHandlers')
     const left = host.leave()
-    await seen(() => expect(lastStep).toHaveBeenCalled())
+    await seen(() => expect(shutdown.hasReached('services')).toBe(true))
     proceed.resolve()
 
     expect(await reply).toMatchObject({ sum: 2 })

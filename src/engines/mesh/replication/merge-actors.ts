@@ -1,3 +1,22 @@
+// The actors' part of a merge, which the leader runs when a node joins with writes that the leader has not seen. "Own"
+// and "here" mean the leader's side, and "theirs" and "there" the joining node's.
+//
+// An `ActorMerge` passes through four stages:
+//
+//   collecting  The joining node's entries arrive. `observe` fills `#deletedHere`, and `defer` holds records and markers
+//               back. Nothing can be decided, because a key that is missing may still arrive.
+//   scanning    All of their keys are known. `scan` walks the leader's table, and fills `#deletedThere` and `#ownOnly`.
+//               Its last turn adds the actors that they have deleted to `#pending`, and fills `#winners`.
+//   deciding    `take` empties `#pending`, one conflict per actor.
+//   marking     `#pending` is empty, and `takeMarkers` empties `#markers`.
+//
+// Invariants:
+//
+// - One side's record survives whole. Two states are never combined.
+// - A record is written atomically with its alarm, its wake time and the marker for the loser's storage, so a host
+//   never sees one without the others.
+// - A loser's storage that the winner does not share always gets a marker, so no keys are left without an owner.
+// - `choose` is symmetric: the winner does not depend on which side leads.
 import { encode } from '../../../erlang/term/index.ts'
 import {
   ALARM_PREFIX,
@@ -70,8 +89,8 @@ export class ActorMerge {
   readonly #markers: MergeEntry[] = []
   /** The side whose record wins, for each storage that both records name. */
   readonly #winners = new Map<string, 'own' | 'theirs'>()
-  #isScanned = false
-  #unscanned: Iterator<readonly [string, StoredEntry]> | undefined
+  /** The scan's position in the leader's table. Undefined while collecting. */
+  #cursor: Iterator<readonly [string, StoredEntry]> | 'done' | undefined
 
   /** @param theirKeys the joining node's keys, which must be complete by the first call of `scan` */
   constructor(table: Table, theirs: VersionVector, theirKeys: Pick<ReadonlySet<string>, 'has'>) {
@@ -124,10 +143,10 @@ export class ActorMerge {
    * record expires, so the only lasting evidence is that the node has seen storage keys and no longer has them.
    */
   scan(trusts: (key: string) => boolean, breakTie: TieBreaker): boolean {
-    if (this.#isScanned) return true
-    this.#unscanned ??= this.#table.entries()
+    if (this.#cursor === 'done') return true
+    this.#cursor ??= this.#table.entries()
     for (let scanned = 0; scanned < SCANNED_KEYS_PER_TURN; scanned++) {
-      const next = this.#unscanned.next()
+      const next = this.#cursor.next()
       if (next.done) {
         for (const key of this.#ownOnly.splice(0)) {
           const own = this.#ownSide(key)
@@ -135,7 +154,7 @@ export class ActorMerge {
           if (isDeleted && trusts(key)) this.#pending.set(key, undefined)
         }
         this.#findWinners(breakTie)
-        this.#isScanned = true
+        this.#cursor = 'done'
         return true
       }
 
@@ -223,7 +242,14 @@ function choose(own: Side, theirs: Side): 'own' | 'theirs' | undefined {
   return lead === 0 ? undefined : lead > 0 ? 'own' : 'theirs'
 }
 
-/** The strongest reason for `side` to win, as a number. The side with the higher rank wins. */
+/**
+ * The strongest reason for `side` to win. The side with the higher rank wins.
+ *
+ * - 4: it has seen all of the other side's changes, and has made more.
+ * - 3: it has deleted the other side's actor, which cannot be restored.
+ * - 2: it has deleted keys from the other side's storage, and its own is intact.
+ * - 1: it has data that the other side lacks, or it has the older of two unrelated actors.
+ */
 function rank(side: Side, other: Side): number {
   const [record, rival] = [side.record, other.record]
   if (isSuperseded(other, side)) return 4

@@ -3,6 +3,7 @@ import { describe, expect, it } from 'vitest'
 import { seed } from '../../../support/seed.ts'
 import { checkDeploys } from '../simulation/deploy-checker.ts'
 import { checkLifecycles } from '../simulation/lifecycle-checker.ts'
+import { checkMemberShutdown } from '../simulation/member-shutdown-checker.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
 /** Number of schedules of each kind. `npm run check:store` runs many more. */
@@ -66,5 +67,19 @@ describe('random lifecycles', () => {
       for (let run = 0; run < DETECTION_RUNS; run++) checkLifecycles({ seed: seed + run, durable: false, ...rules })
     }
     expect(check).toThrow(ScheduleError)
+  })
+})
+
+describe('members that leave together', () => {
+  const check = (runs: number, keepsQuorum: boolean) => (): void => {
+    for (let run = 0; run < runs; run++) checkMemberShutdown(seed + run, keepsQuorum)
+  }
+
+  it('commit their last writes, and do not deadlock', { timeout: 60_000 + RUNS * 100 }, () => {
+    expect(check(RUNS, true)).not.toThrow()
+  })
+
+  it('fail if they do not stay for the quorum', () => {
+    expect(check(DETECTION_RUNS, false)).toThrow(/could not commit/)
   })
 })

@@ -1,7 +1,7 @@
 import { type LifecycleHost, StoreLifecycle } from '../../../../src/engines/mesh/lifecycle.ts'
-import { HANDOVER_TIMEOUT_MS } from '../../../../src/node/replicated-data.ts'
 import { Random } from '../../../support/random.ts'
 import type { SimulatedProcess, SimulationObserver } from './simulated-process.ts'
+import { SimulatedShutdowns } from './simulated-shutdowns.ts'
 import { ScheduleError } from './store-checker.ts'
 import { StoreSimulation } from './store-simulation.ts'
 
@@ -9,6 +9,7 @@ import { StoreSimulation } from './store-simulation.ts'
 export interface DeployOptions {
   readonly seed: number
   readonly durable: boolean
+  readonly members?: readonly string[]
   /** Whether leaving nodes wait for a successor. Default true. */
   readonly handsOver?: boolean
   /** Whether a closing leader waits for the confirmation of its last writes. Default true. */
@@ -64,8 +65,7 @@ export class Deploys implements SimulationObserver {
   /** Nodes whose handover overlapped a pause. They may time out and log that, but must still lose nothing. */
   readonly #delayed = new Set<string>()
   readonly #leaving = new Set<string>()
-  /** `a b`: a has received b's announcement that it is leaving. */
-  readonly #announcements = new Set<string>()
+  protected readonly shutdowns: SimulatedShutdowns
   /** `a b`: a has sent b a message. */
   readonly #introductions = new Set<string>()
   /** `a b`: when a last pinged b. */
@@ -88,8 +88,9 @@ export class Deploys implements SimulationObserver {
     })
     const compares = seed % 2 === 0
     const [latency, logEntries] = [this.random.pick([5, 50, 300]), 20]
-    const cluster = { names: [], members: undefined, loader: undefined }
+    const cluster = { names: [], members: this.#options.members, loader: undefined }
     this.simulation = new StoreSimulation({ ...cluster, seed, durable, latency, logEntries, sources, compares }, this)
+    this.shutdowns = new SimulatedShutdowns(this.simulation)
   }
 
   run(): DeployReport {
@@ -172,35 +173,16 @@ export class Deploys implements SimulationObserver {
     return isReady
   }
 
-  protected leave(process: SimulatedProcess, deadlineMs = HANDOVER_TIMEOUT_MS): void {
+  protected leave(process: SimulatedProcess, deadlineMs?: number): void {
     if (this.running.some(({ paused }) => paused)) this.#delayed.add(process.name)
-    this.#spawn(this.#leaveSteps(process, deadlineMs), process)
-  }
-
-  /** Follows `node.leave()`: announce, wait for a successor, close the roles, close the store. */
-  *#leaveSteps(process: SimulatedProcess, deadlineMs: number): Script {
-    const { handsOver = true, seals = true } = this.#options
-    const simulation = this.simulation
-    const { name, replica } = process
-    const lifecycle = process.lifecycle as StoreLifecycle
-    const endsAt = simulation.clock(process) + deadlineMs
-    const leftMs = (): number => Math.max(0, endsAt - simulation.clock(process))
-
-    this.#leaving.add(name)
-    if (this.running.some((other) => other.replica.role === 'joining')) this.#report.leftDuringCopy++
-    const unanswered = new Set(replica.nodes)
-    for (const peer of unanswered) {
-      const announce = (): void => void this.#announcements.add(`${peer} ${name}`)
-      simulation.ping(name, peer, announce, () => unanswered.delete(peer))
-    }
-    const announcedAt = simulation.now
-    yield* this.until(() => unanswered.size === 0 || simulation.now - announcedAt > 1000)
-
-    if (handsOver) yield* this.until(() => lifecycle.handOver(leftMs()) === 'done' || leftMs() === 0)
-    yield this.random.next() ** 3 * 1000
-
-    lifecycle.close(simulation.clock(process), seals ? endsAt : undefined)
-    if (lifecycle.phase === 'closed') simulation.close(process)
+    const someTime = (): number => this.random.next() ** 3 * 1000
+    this.simulation.handle(process, () => {
+      this.#leaving.add(process.name)
+      if (this.running.some((other) => other.replica.role === 'joining')) this.#report.leftDuringCopy++
+      const callsEndAt = this.simulation.now + someTime()
+      const has = (kind: string): boolean => kind === 'call' && this.simulation.now < callsEndAt
+      this.shutdowns.leave(process, { has }, { ...this.#options, deadlineMs, rolesMs: someTime() })
+    })
   }
 
   *#client(): Script {
@@ -241,9 +223,9 @@ export class Deploys implements SimulationObserver {
     }
     const host: LifecycleHost = {
       name: 'simulated',
-      options: { directory: undefined, members: undefined },
+      options: { directory: undefined, members: this.#options.members },
       logger: { warn() {}, error },
-      peers: { isStaying: (peer) => !this.#announcements.has(`${process.name} ${peer}`), siblings: [] },
+      peers: { isStaying: (peer) => this.shutdowns.isStaying(process.name, peer), siblings: [] },
       changes: process.changes,
       discovery: () => 'complete',
       silentSince: this.#silentPeersOf(process.name),
@@ -276,14 +258,9 @@ export class Deploys implements SimulationObserver {
     return [...this.simulation.processes.values()]
   }
 
-  /** Runs a script. If it belongs to a process, it stops while the process is busy. */
-  #spawn(script: Script, process?: SimulatedProcess): void {
-    const step = (): void => {
-      const { done, value } = script.next()
-      if (!done) this.simulation.at(value, () => this.#spawn(script, process))
-    }
-    if (process === undefined) step()
-    else this.simulation.handle(process, step)
+  #spawn(script: Script): void {
+    const { done, value } = script.next()
+    if (!done) this.simulation.at(value, () => this.#spawn(script))
   }
 
   protected *until(isMet: () => boolean): Script {

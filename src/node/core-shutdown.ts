@@ -1,0 +1,49 @@
+// The part that every node plays in its shutdown: its connections, processes and calls.
+import type { CallChannel } from '../calls/channel.ts'
+import type { Mesh } from '../erlang/kernel/mesh/mesh.ts'
+import type { NodeCore } from '../erlang/peers/node-core.ts'
+import { Shutdown, type ShutdownParticipant } from './shutdown.ts'
+
+/** How often a leaving node looks for unresponsive peers. */
+const SILENT_PEERS_CHECK_MS = 1500
+
+export function createShutdown(core: NodeCore, mesh: Mesh, calls: CallChannel): Shutdown {
+  const shutdown = new Shutdown({
+    clock: core.options.clock,
+    logger: core.options.logger,
+    announce: (work) => mesh.announceWork(work),
+    peerWork: () => [...core.peers.connectors].flatMap(({ link, remainingWork }) => (link ? remainingWork : [])),
+  })
+
+  const hasOutput = (): boolean => [...core.peers.links].some(({ stats }) => stats.queuedBytes > 0)
+  shutdown.add({ has: (kind) => (kind === 'call' && core.busy) || (kind === 'output' && hasOutput()) })
+  shutdown.add(silentPeerReporter(core))
+
+  const cancelCalls = (): Promise<void> => {
+    if (core.busy) shutdown.cutShort('calls were canceled', calls.running)
+    return calls.cancelRunning()
+  }
+  shutdown.during('cancel', cancelCalls, () => shutdown.cutShort('canceled calls did not stop in time', calls.running))
+  return shutdown
+}
+
+/** Names each unresponsive peer once if leaving takes long. */
+function silentPeerReporter({ health, options: { clock, logger }, peers }: NodeCore): ShutdownParticipant {
+  const reported = new Set<string>()
+  let checkedAt: number | undefined
+  return {
+    has: () => false,
+    advance: () => {
+      checkedAt ??= clock.now()
+      if (clock.now() - checkedAt < SILENT_PEERS_CHECK_MS) return
+      checkedAt = clock.now()
+
+      for (const peer of Array.from(peers.links, (link) => link.peer.name)) {
+        health.probe(peer)
+        if (!health.isSuspect(peer) || reported.has(peer)) continue
+        reported.add(peer)
+        logger.warn({ peer }, `leave() is still waiting, and ${peer} does not respond: it may be frozen or overloaded`)
+      }
+    },
+  }
+}

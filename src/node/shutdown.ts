@@ -1,0 +1,359 @@
+// The sequence behind `node.leave()`. This file owns the phases, their order and their time limits. The participants
+// only act on the current phase and say what they have not finished. `docs/internals/architecture.md` has the timeline.
+import type { Clock, Timer } from '../base/clock.ts'
+import type { Logger } from '../base/logger.ts'
+import { getOrAdd } from '../base/maps.ts'
+import { deferred } from '../base/wait.ts'
+import type { RemainingWork } from '../erlang/peers/connector.ts'
+
+/** A node passes through every phase, in this order. A phase with nothing to wait for takes no time. */
+const PHASES = [
+  // `leave()` has not been called.
+  'running',
+  // The node is unready, but otherwise works as usual while actors finish their background work.
+  'grace',
+  // The deadline starts. Broadcasts that were waiting for discovery are sent.
+  'flush',
+  // The node tells its peers, frees its names, groups and port, and closes its actors' sockets.
+  'withdraw',
+  // Running work finishes, actors stop, and stores start copying. The last host of a class still runs new calls.
+  'drain',
+  // The last host stops the actors that those calls have started.
+  'stop',
+  // The node waits for its stores' copies, and for calls that still have time.
+  'handover',
+  // The remaining calls are canceled. Their cleanup can use stores and other nodes, but not this node's actors.
+  'cancel',
+  // The node's own work is over. A member stays while other leaving nodes need its vote.
+  'quorum',
+  // Services, which other leaving nodes could use until now, finish their handlers and take no more remote calls.
+  'services',
+  // Locks are released, stores confirm their last writes, GenServers terminate, and connections close.
+  'close',
+  'closed',
+] as const
+
+export type ShutdownPhase = (typeof PHASES)[number]
+
+/** The default `deadline`: 5 s less than Kubernetes' termination grace period. */
+export const DEFAULT_DEADLINE_MS = 25_000
+/** How long calls are awaited by default. With a `deadline`, they get all of it. */
+const DEFAULT_CALLS_MS = 5000
+/** The drain leaves a quarter of the deadline, up to this much, for the `onStop` hooks of the `stop` phase. */
+const MAX_STOP_RESERVE_MS = 5000
+/** How long peers have to confirm the withdrawal. */
+export const WITHDRAW_MS = 1000
+/** How long service handlers are awaited: once while services take new calls, and once more without. */
+const HANDLERS_MS = 1000
+/** Cleanup and closing get this long even if the deadline has passed, so `leave()` can exceed it by their sum. */
+const CLEANUP_MS = 1000
+const MIN_CLOSE_MS = 1000
+/** The end of the `close` phase, which is kept for closing files and connections. */
+const RELEASE_MS = 250
+/** The most time for code under a lock to stop, and for GenServers to terminate. */
+const TERMINATE_MS = 5000
+const POLL_MS = 20
+/** How many names the warning gives for each kind of loss. */
+const MAX_NAMES = 5
+
+/** What a participant can be busy with. {@link waitsOf} says in which phases the node waits for each kind. */
+export type WorkKind =
+  /** Actors' background work that is within its `gracePeriod`, and the accepted turns that may start some. */
+  | 'background'
+  /** An operation that belongs to the current phase: see {@link Shutdown.during}. */
+  | 'step'
+  /** Incoming calls and their streams, busy GenServers, and outgoing calls from before the withdrawal. */
+  | 'call'
+  /** Bytes that are queued for a peer. */
+  | 'output'
+  /** Messages and close events of this node's sockets, for which a host may still exist. */
+  | 'socket'
+  /** Actors that are finishing their turns and `onStop`, and the release of their host's lock. */
+  | 'actor'
+  /** A service's running handlers. */
+  | 'handler'
+  /** Data that a staying node, or a database, has not confirmed. */
+  | 'copy'
+  /** Data for which another process of this application may be about to open the store. */
+  | 'successor'
+  /** No staying node hosts one of this node's actor classes. Awaited only while a leaving peer announces `calls`. */
+  | 'last-host'
+  /** A store's staying members are no majority. Awaited only while a leaving peer announces `calls` or `writes`. */
+  | 'vote'
+
+/** A part of the node that has something to finish. Its methods must not throw. */
+export interface ShutdownParticipant {
+  /** Does whatever is due. It is called when a phase starts, and then every 20 ms until the `close` phase. */
+  advance?(phase: ShutdownPhase): void
+  /** Whether the participant has unfinished work of a kind. It has no side effects. */
+  has(kind: WorkKind): boolean
+}
+
+/** What a {@link Shutdown} needs from its node, or from a simulation. */
+export interface ShutdownEnvironment {
+  readonly clock: Clock
+  readonly logger: Pick<Logger, 'warn'>
+  /** Tells the peers what this node still needs them for. */
+  announce(work: RemainingWork): void
+  /** What the connected peers have announced. Staying peers need nothing. */
+  peerWork(): readonly RemainingWork[]
+}
+
+/** The kinds of work that a phase waits for, each with the time at which it gives up. */
+type Waits = Partial<Record<WorkKind, number>>
+
+/**
+ * All time limits before the `close` phase. Times are in milliseconds since the grace period ended. Giving up on work
+ * does not stop it: calls run until the `cancel` phase, and everything else until the node closes.
+ *
+ * @param start when the phase started
+ */
+function waitsOf(phase: ShutdownPhase, start: number, deadline: number, callsEnd: number): Waits {
+  const drainEnd = deadline - Math.min(MAX_STOP_RESERVE_MS, deadline / 4)
+  // A peer may never finish, so even an infinite deadline does not wait for it forever.
+  const forPeer = (end: number): number => Math.min(end, DEFAULT_DEADLINE_MS)
+  const handlersEnd = start + Math.min(HANDLERS_MS, (deadline - start) / 2)
+  const drainedCallsEnd = Math.min(callsEnd, drainEnd)
+
+  switch (phase) {
+    case 'grace':
+      // Each actor class has its own `gracePeriod`, after which its work no longer counts.
+      return { background: Number.POSITIVE_INFINITY }
+    case 'flush':
+      return { step: drainedCallsEnd }
+    case 'withdraw':
+      return { step: start + Math.min(WITHDRAW_MS, (deadline - start) / 4) }
+    case 'drain':
+      return {
+        step: drainEnd,
+        call: drainedCallsEnd,
+        handler: handlersEnd,
+        actor: drainEnd,
+        // Longer than for calls, because these events may have to outlast the failover from a frozen node.
+        socket: forPeer(drainEnd),
+        'last-host': forPeer(drainEnd),
+      }
+    case 'stop':
+      return { actor: deadline }
+    case 'handover':
+      return { call: callsEnd, output: callsEnd, copy: deadline, successor: forPeer(callsEnd) }
+    case 'cancel':
+      return { step: start + CLEANUP_MS }
+    case 'quorum':
+      // The node's other stores need the rest of the time to close.
+      return { vote: forPeer(0.9 * deadline) }
+    case 'services':
+      return { handler: handlersEnd, step: handlersEnd }
+    default:
+      return {}
+  }
+}
+
+/** Takes a node through the phases of `leave()`, and reports what it has cut short. */
+export class Shutdown {
+  readonly #environment: ShutdownEnvironment
+  readonly #participants = new Set<ShutdownParticipant>()
+  /** The names of what was cut short, by what happened to it. */
+  readonly #losses = new Map<string, Set<string>>()
+  readonly #expired = deferred()
+  #phase: ShutdownPhase = 'running'
+  #deadlineMs = DEFAULT_DEADLINE_MS
+  #callsMs = DEFAULT_CALLS_MS
+  /** When the grace period ended, on the node's clock. */
+  #startedAt = 0
+  /** When the phase started, in milliseconds since `#startedAt`. */
+  #phaseStartMs = 0
+  #timer: Timer | undefined
+  #close = (): void => {}
+
+  constructor(environment: ShutdownEnvironment) {
+    this.#environment = environment
+    // Calls that peers sent before they learned of the shutdown arrive during one pause.
+    this.add({ has: (kind) => kind === 'step' && this.#phase === 'drain' && this.#phaseAgeMs < POLL_MS / 2 })
+  }
+
+  // For participants
+
+  /** Registers a participant until the returned function is called. */
+  add(participant: ShutdownParticipant): () => void {
+    this.#participants.add(participant)
+    return () => this.#participants.delete(participant)
+  }
+
+  /** Registers an operation that starts with a phase. If it has not settled when the node closes, `onCutShort` is called. */
+  during(phase: ShutdownPhase, run: () => Promise<unknown>, onCutShort?: () => void): () => void {
+    let state: 'due' | 'running' | 'settled' = 'due'
+    const settle = (): void => {
+      state = 'settled'
+      this.poll()
+    }
+    return this.add({
+      has: (kind) => kind === 'step' && state === 'running' && this.#phase === phase,
+      advance: (current) => {
+        if (current === 'close' && state === 'running') onCutShort?.()
+        if (current !== phase || state !== 'due') return
+        state = 'running'
+        run().then(settle, settle)
+      },
+    })
+  }
+
+  /** Whether a phase has started. It may be over. */
+  hasReached(phase: ShutdownPhase): boolean {
+    return PHASES.indexOf(this.#phase) >= PHASES.indexOf(phase)
+  }
+
+  /** Whether any participant has unfinished work of a kind. */
+  has(kind: WorkKind): boolean {
+    for (const participant of this.#participants) if (participant.has(kind)) return true
+    return false
+  }
+
+  /** Whether this node or another leaving node is waiting for work that may call actors. */
+  get expectsCalls(): boolean {
+    return this.#remainingWork === 'calls' || this.#environment.peerWork().includes('calls')
+  }
+
+  /** The milliseconds until the deadline. */
+  get leftMs(): number {
+    return Math.max(0, this.#deadlineMs - this.#elapsedMs)
+  }
+
+  /** How long a closing store may wait for the confirmation of its last writes. Only `leave()` waits for that. */
+  get confirmMs(): number {
+    return this.#phase === 'close' ? Math.max(0, this.#closeLeftMs - RELEASE_MS) : 0
+  }
+
+  /** How long code under a lock, or a GenServer, may take to stop. The steps after it need the other half of the time. */
+  get terminateMs(): number {
+    return this.#phase === 'close' ? Math.min(TERMINATE_MS, this.#closeLeftMs / 2) : TERMINATE_MS
+  }
+
+  /** Resolves if the `close` phase runs out of time. The node then drops its connections without waiting any longer. */
+  get expired(): Promise<void> {
+    return this.#expired.promise
+  }
+
+  /**
+   * Adds a loss to the one warning that `leave()` logs. Returns false if the node is not leaving.
+   *
+   * @param what a clause, such as `calls were canceled`
+   */
+  cutShort(what: string, names: Iterable<string> = []): boolean {
+    if (this.#phase === 'running' || this.#phase === 'closed') return false
+    const known = getOrAdd(this.#losses, what, () => new Set<string>())
+    for (const name of names) known.add(name)
+    return true
+  }
+
+  // For the node
+
+  /** Runs all phases. Call it once. @param close closes the node, and must settle soon after {@link expired} */
+  async run(deadlineMs: number | undefined, close: () => Promise<void>): Promise<void> {
+    const closed = deferred()
+    this.#deadlineMs = deadlineMs ?? DEFAULT_DEADLINE_MS
+    this.#callsMs = deadlineMs ?? DEFAULT_CALLS_MS
+    this.#close = () => closed.resolve(close())
+    this.#enter('grace')
+    this.poll()
+    try {
+      await closed.promise
+    } finally {
+      this.#timer?.cancel()
+      this.#phase = 'closed'
+      this.#warn()
+    }
+  }
+
+  /** Skips to the `close` phase, with no time left, because the application has called `close()` during `leave()`. */
+  interrupt(): void {
+    if (!this.#isWaiting) return
+    this.#deadlineMs = 0
+    this.#enter('close')
+    this.#startClosing()
+  }
+
+  /** Moves on as far as possible. A participant can call it when its work ends, but not from `advance`. */
+  poll(): void {
+    while (this.#isWaiting) {
+      for (const participant of [...this.#participants]) if (this.#isWaiting) participant.advance?.(this.#phase)
+      // Participants run the application's code, which may have closed the node.
+      if (!this.#isWaiting) return
+
+      if ((Object.keys(this.#waits) as WorkKind[]).some((kind) => this.#awaits(kind))) {
+        this.#environment.announce(this.#remainingWork)
+        return this.#setTimer(POLL_MS, () => this.poll())
+      }
+      this.#enter(PHASES[PHASES.indexOf(this.#phase) + 1] as ShutdownPhase)
+      if (this.#phase === 'close') this.#startClosing()
+    }
+  }
+
+  #enter(phase: ShutdownPhase): void {
+    if (!this.hasReached('flush')) this.#startedAt = this.#environment.clock.now()
+    this.#phase = phase
+    this.#phaseStartMs = this.#elapsedMs
+  }
+
+  #startClosing(): void {
+    for (const participant of [...this.#participants]) participant.advance?.('close')
+    this.#environment.announce('none')
+    this.#setTimer(this.#closeLeftMs, this.#expired.resolve)
+    this.#close()
+  }
+
+  /** Whether work of a kind keeps the node in its phase. */
+  #awaits(kind: WorkKind): boolean {
+    if (this.#elapsedMs >= (this.#waits[kind] ?? 0) || !this.has(kind)) return false
+    if (kind === 'last-host') return this.#environment.peerWork().includes('calls')
+    if (kind === 'vote') return this.#environment.peerWork().some((work) => work !== 'none')
+    return true
+  }
+
+  /**
+   * What this node needs from other leaving nodes. They cannot deadlock, because a node that waits only for its peers
+   * announces less than it waits for: a last host waits for `calls` and announces `writes`, and a member waits for
+   * `writes` and announces `none`.
+   */
+  get #remainingWork(): RemainingWork {
+    const mayCallActors = (['call', 'socket', 'actor', 'handler'] as const).some((kind) => this.#awaits(kind))
+    if (!this.hasReached('drain')) return 'calls'
+    if (!this.hasReached('quorum')) return mayCallActors ? 'calls' : 'writes'
+    // Services still take calls, so their handlers can count only for a limited time.
+    return this.#phaseAgeMs < HANDLERS_MS && this.has('handler') ? 'writes' : 'none'
+  }
+
+  get #isWaiting(): boolean {
+    return this.hasReached('grace') && !this.hasReached('close')
+  }
+
+  get #waits(): Waits {
+    return waitsOf(this.#phase, this.#phaseStartMs, this.#deadlineMs, this.#callsMs)
+  }
+
+  get #elapsedMs(): number {
+    return this.#environment.clock.now() - this.#startedAt
+  }
+
+  get #phaseAgeMs(): number {
+    return this.#elapsedMs - this.#phaseStartMs
+  }
+
+  get #closeLeftMs(): number {
+    return Math.max(this.leftMs, MIN_CLOSE_MS - this.#phaseAgeMs)
+  }
+
+  #setTimer(delayMs: number, callback: () => void): void {
+    this.#timer?.cancel()
+    if (Number.isFinite(delayMs)) this.#timer = this.#environment.clock.after(delayMs, callback, { keepAlive: true })
+  }
+
+  #warn(): void {
+    const cutShort = Array.from(this.#losses, ([what, names]) => {
+      const more = names.size > MAX_NAMES ? ` and ${names.size - MAX_NAMES} more` : ''
+      return names.size === 0 ? what : `${what} (${[...names].slice(0, MAX_NAMES).join(', ')}${more})`
+    })
+    if (cutShort.length > 0)
+      this.#environment.logger.warn({ cutShort }, `leave() cut work short: ${cutShort.join('; ')}`)
+  }
+}

@@ -1,0 +1,138 @@
+import { setTimeout } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { deferred } from '../../src/base/wait.ts'
+import { Actor, ConnectedActor, defineTask, type TsunagiNode } from '../../src/index.ts'
+import { TestSocket } from '../../src/testing/index.ts'
+import { collectLogs, EVENTUALLY, Log, range, startHosts } from './hosts.ts'
+
+const SOON = { timeout: 4000 }
+const PATIENT = { timeout: 15_000 }
+
+function defineChat() {
+  const [entered, proceed, reminded] = [deferred(), deferred(), deferred<string>()]
+  class Chat extends Log {
+    readonly #reminder = defineTask(this, 'reminder', () => reminded.resolve(this.node.name), { background: true })
+    async *follow(): AsyncGenerator<number> {
+      yield 0
+      await this.waitForState(() => false)
+    }
+    summarize(): Promise<void> {
+      entered.resolve()
+      return proceed.promise
+    }
+    remind(): void {
+      this.#reminder.schedule(undefined, { delay: 300 })
+    }
+  }
+  const chat = (node: TsunagiNode, id: string, options = SOON) => node.actor<Chat>('Chat', id, options)
+  return { Chat, chat, entered, proceed, reminded }
+}
+
+describe.each([0, 60_000])('while a host with a `gracePeriod` of %i leaves', (gracePeriod) => {
+  it.each(['a successor', 'no successor'])(
+    "one actor's method does not delay a watched actor that has %s",
+    async (has) => {
+      const { Chat, chat, entered, proceed } = defineChat()
+      const { addHost, caller, host } = await startHosts({ Chat }, { gracePeriod })
+      await (await chat(caller, 'watched').follow()).next()
+      const summary = chat(caller, 'slow', PATIENT).summarize()
+      await entered.promise
+      const next = has === 'a successor' ? await addHost() : host
+
+      const left = host.leave()
+      await setTimeout(100)
+
+      expect(await chat(caller, 'watched').where()).toBe(next.name)
+      proceed.resolve()
+      await Promise.all([summary, left])
+    },
+  )
+
+  it("one actor's method does not delay the task of a watched actor", async () => {
+    const { Chat, chat, entered, proceed, reminded } = defineChat()
+    const { addHost, caller, host } = await startHosts({ Chat }, { gracePeriod })
+    await (await chat(caller, 'watched').follow()).next()
+    const summary = chat(caller, 'slow', PATIENT).summarize()
+    await entered.promise
+    await addHost()
+    await chat(caller, 'watched').remind()
+
+    const left = host.leave()
+
+    expect(await Promise.race([reminded.promise, summary])).toBeDefined()
+    proceed.resolve()
+    await Promise.all([summary, left])
+  })
+
+  it('the last host runs the calls that were queued', async () => {
+    const { Chat, chat, entered, proceed } = defineChat()
+    const { caller, host } = await startHosts({ Chat }, { gracePeriod })
+    const calls = [chat(caller, 'a').summarize(), ...range(5).map((item) => chat(caller, 'a').add(item))]
+    await entered.promise
+
+    const left = host.leave()
+    await setTimeout(100)
+    proceed.resolve()
+
+    expect(await Promise.all(calls)).toEqual([undefined, 1, 2, 3, 4, 5])
+    await left
+  })
+
+  it('every method that the last host starts can call actors through a module on another node', async () => {
+    let [started, finished] = [0, 0]
+    class Order extends Actor {
+      async checkout(): Promise<void> {
+        started++
+        await this.node.proxy<{ charge(): unknown }>('payments').charge()
+        finished++
+      }
+    }
+    const { caller, host } = await startHosts({ Order, Log }, { gracePeriod })
+    caller.expose({
+      payments: { charge: () => setTimeout(100).then(() => caller.actor<Log>('Log', 'a', SOON).add(1)) },
+    })
+    const keepOrdering = async (id: number): Promise<void> => {
+      await setTimeout(id * 25)
+      for (;;) await caller.actor<Order>('Order', `${id}`).checkout()
+    }
+    for (const id of range(4)) keepOrdering(id).catch(() => {})
+    await expect.poll(() => finished, EVENTUALLY).toBeGreaterThan(4)
+
+    await host.leave()
+
+    expect(finished).toBe(started)
+  })
+})
+
+describe('a frozen peer', { tags: ['long'], timeout: 60_000 }, () => {
+  it.each(['gateway', 'host'])('that is a %s costs a leaving node no socket events', async (role) => {
+    const handled = new Set<string>()
+    class Room extends ConnectedActor<string> {
+      protected override async onMessage(_connection: unknown, message: unknown): Promise<void> {
+        await setTimeout(50)
+        handled.add(`${this.id} ${message}`)
+      }
+      protected override onClose({ data }: { data: string }): void {
+        if (data === 'healthy') handled.add(`${this.id} closed`)
+      }
+    }
+    const { logged, logger } = collectLogs()
+    const { caller, cluster, hosts } = await startHosts({ Room }, { hosts: role === 'host' ? 2 : 1, node: { logger } })
+    const frozen = role === 'host' ? hosts[0]! : await cluster.add()
+    const sockets = range(6).map((id) => {
+      const socket = new TestSocket()
+      frozen.connectActor('Room', `${id}`, new TestSocket(), 'frozen')
+      caller.connectActor('Room', `${id}`, socket, 'healthy')
+      socket.say('hello')
+      return socket
+    })
+    await expect.poll(() => handled.size, EVENTUALLY).toBe(6)
+    cluster.pause(frozen)
+    for (const socket of sockets) for (const message of range(30)) socket.say(`${message}`)
+
+    await Promise.all([caller.leave(), hosts.at(-1)?.leave({ deadline: 20_000 })])
+
+    expect(handled.size).toBe(6 * 32)
+    expect(logged.join()).not.toContain('socket')
+  })
+})

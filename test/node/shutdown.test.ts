@@ -1,0 +1,78 @@
+import { describe, expect, it, vi } from 'vitest'
+import { yieldToEventLoop } from '../../src/base/timers.ts'
+import type { RemainingWork } from '../../src/erlang/peers/connector.ts'
+import { Shutdown, type ShutdownPhase, type WorkKind } from '../../src/node/shutdown.ts'
+import { FakeClock } from '../../src/testing/fake-clock.ts'
+
+const never = (): Promise<void> => new Promise(() => {})
+
+/** A node with work that never ends. */
+function createNode(kinds: readonly WorkKind[], peer: RemainingWork = 'none') {
+  const clock = new FakeClock()
+  const [warn, announce] = [vi.fn(), vi.fn()]
+  const shutdown = new Shutdown({ clock, logger: { warn }, announce, peerWork: () => [peer] })
+  const starts: Partial<Record<ShutdownPhase, number>> = {}
+  const origin = clock.now()
+  shutdown.add({ has: (kind) => kinds.includes(kind), advance: (phase) => (starts[phase] ??= clock.now() - origin) })
+
+  /** Resolves with the simulated time at which each phase started. */
+  async function leave(deadline?: number, close = async () => {}) {
+    void shutdown.run(deadline, close)
+    for (await yieldToEventLoop(); !shutdown.hasReached('closed'); await yieldToEventLoop()) clock.advance(20)
+    return { ...starts, closed: clock.now() - origin }
+  }
+  return { shutdown, leave, warn, announce }
+}
+
+describe('the shutdown sequence', () => {
+  it('takes one pause and logs nothing if there is nothing to wait for', async () => {
+    const { leave, warn } = createNode(['last-host', 'vote'])
+    expect(await leave()).toMatchObject({ closed: 20 })
+    expect(warn).not.toHaveBeenCalled()
+  })
+
+  it.each([
+    ['call', { stop: 5000, cancel: 5000 }],
+    ['handler', { stop: 1000, close: 2000 }],
+    ['socket', { stop: 20_000, close: 20_000 }],
+    ['actor', { stop: 20_000, handover: 25_000 }],
+    ['copy', { handover: 20, cancel: 25_000 }],
+    ['successor', { cancel: 5000 }],
+    ['last-host', { stop: 20_000 }],
+    ['vote', { quorum: 20, services: 22_500 }],
+  ] as const)('gives up on work of the kind %s as documented', async (kind, starts) => {
+    expect(await createNode([kind], 'calls').leave()).toMatchObject(starts)
+  })
+
+  it.each([0, 300, 5000, undefined])('ends 2 s after a deadline of %s if everything hangs', async (deadline) => {
+    const { leave, shutdown } = createNode(['step', 'call', 'socket', 'actor', 'handler', 'copy', 'vote'], 'calls')
+    expect(await leave(deadline, () => shutdown.expired)).toMatchObject({ closed: (deadline ?? 25_000) + 2000 })
+  })
+
+  it('does not wait for peers forever without a deadline', async () => {
+    const { leave } = createNode(['last-host', 'vote', 'successor', 'socket'], 'calls')
+    expect(await leave(Number.POSITIVE_INFINITY)).toMatchObject({ closed: 25_000 })
+  })
+
+  it.each([
+    ['last-host', 'calls'],
+    ['vote', 'writes'],
+  ] as const)('does not announce what a %s waits for', async (kind, awaited) => {
+    const { announce, leave } = createNode([kind], awaited)
+    await leave(1000)
+    expect(announce.mock.calls.slice(1).flat()).not.toContain(awaited)
+  })
+
+  it('lists all losses in one warning', async () => {
+    const { leave, shutdown, warn } = createNode([])
+    shutdown.during('flush', never, () => shutdown.cutShort('broadcasts were lost'))
+    shutdown.during('cancel', never, () => shutdown.cutShort('calls hung', 'abcdefg'))
+
+    await leave(100)
+
+    expect(warn).toHaveBeenCalledExactlyOnceWith(
+      expect.anything(),
+      'leave() cut work short: broadcasts were lost; calls hung (a, b, c, d, e and 2 more)',
+    )
+  })
+})
