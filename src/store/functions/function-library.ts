@@ -108,6 +108,11 @@ export class FunctionLibrary {
     return this.#slots.get(name)?.definition
   }
 
+  /** Whether this node refuses to run the latest definition of a name. */
+  isRefused(name: string): boolean {
+    return this.#slots.get(name)?.state === 'refused'
+  }
+
   /**
    * Installs a definition, replacing the previous one. The source is checked again, because it may come from another
    * node. Never throws: if the function cannot run on this node, the reason is logged and `run` rejects.

@@ -13,6 +13,7 @@ import {
   describeFunction,
   type FunctionDefinition,
   FunctionError,
+  hashSource,
   isFunctionName,
   isVersion,
   readDefinition,
@@ -131,8 +132,18 @@ export class Functions {
         throw new OptionError('make', make, 'a function that returns the function to define')
       await this.#add(await this.#definition(name, (await make()) as Distributable | string), options)
       await this.#library.settled(name)
-    } else if (this.#from !== undefined && !this.#verified.has(name)) await this.#warnIfOutdated(name, make)
+    } else if (this.#from !== undefined) {
+      if (this.#library.isRefused(name)) await this.#acceptIfOwnCode(name, make)
+      else if (!this.#verified.has(name)) await this.#warnIfOutdated(name, make)
+    }
     return (await this.#library.run(name, args, options)) as Awaited<R>
+  }
+
+  /** A definition that came from or through an unlisted node needs no trust if the caller has the very same code. */
+  async #acceptIfOwnCode(name: string, make: () => unknown): Promise<void> {
+    const hash = (await this.#library.checker()).hashReturnedBy(make)
+    const stored = this.#library.definition(name)
+    if (stored !== undefined && hashSource(stored.source) === hash) this.#library.install(stored)
   }
 
   /**
@@ -149,7 +160,7 @@ export class Functions {
 
     const what = `store.call runs ${describeFunction(name)} as ${stored.submitter} defined it earlier`
     const differs = `which ${hash === undefined ? 'may differ' : 'differs'} from the code in this process`
-    const fix = `To replace it, call store.define(${JSON.stringify(name)}, { source, version }) at startup`
+    const fix = `To replace it, call store.define(${JSON.stringify(name)}, fn) at startup`
     this.#context.logger.warn({ function: name, node: stored.submitter }, `${what}, ${differs}. ${fix}`)
   }
 
@@ -398,7 +409,10 @@ export class Functions {
       return refused(name, `functions are off on ${self}: ${fix}`)
     }
     const untrusted = [peer, submitter].find((node) => !this.trusts(node))
-    return untrusted === undefined ? undefined : refused(name, `${untrusted} is not in \`functions.from\` on ${self}`)
+    if (untrusted === undefined) return undefined
+    const fix =
+      untrusted === submitter ? '' : ', and relayed it as the loader: list it, or call `define` after it has left'
+    return refused(name, `${untrusted} is not in \`functions.from\` on ${self}${fix}`)
   }
 
   #assertEnabled(name: string): void {

@@ -154,3 +154,12 @@ it('a loader without functions is named in the error', async () => {
   const defined = cluster.join('a@host', everyone).functions.define('f', '() => 1')
   await expect(defined).rejects.toThrow(/off on web@host: open the store with `functions.from`/)
 })
+
+it('a definition that an unlisted loader has relayed runs only for a caller with the same code', async () => {
+  const { cluster, a, b } = two()
+  await using _ = cluster
+  await a.functions.define('f', () => 1)
+  b.apply(`${FUNCTION_PREFIX}f`, b.entries.get(`${FUNCTION_PREFIX}f`), 'script@host')
+  await expect(b.functions.call('f', [], () => () => 2)).rejects.toThrow(/script@host.*relayed it.*`define`/)
+  expect(await b.functions.call('f', [], () => () => 1)).toBe(1)
+})
