@@ -2,10 +2,11 @@ import { createHash } from 'node:crypto'
 import { isIP } from 'node:net'
 import { basename, dirname, extname } from 'node:path'
 import { OptionError } from '../base/errors.ts'
+import { isLoopbackHost } from '../base/node-name.ts'
 import { boolean, parseBooleanFlag, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { redactUrl } from '../base/redact.ts'
 import { clusterName, tagsMatch } from '../erlang/peers/cluster-links.ts'
-import type { NodeOptions } from '../erlang/peers/node-options.ts'
+import { type NodeOptions, resolveNodeOptions } from '../erlang/peers/node-options.ts'
 import { ownAddress, resolveAddresses } from '../erlang/peers/own-address.ts'
 import { readPeerHosts } from './peer-hosts.ts'
 import { EpmdHosts } from './strategies/epmd.ts'
@@ -108,11 +109,14 @@ function split(text: string): string[] {
  * @param attempt appended to the name if 2 or more, because other nodes in this process have taken the earlier names
  */
 export async function defaultNodeName(
-  { name }: NodeOptions,
+  { name, ...options }: NodeOptions,
   { peers, database }: NamedCluster,
   attempt: number,
 ): Promise<string> {
-  const hosts = database === undefined ? peers : await databaseHosts(database)
+  const listed = resolveNodeOptions(options).peerHosts.filter((host) => !isLoopbackHost(host))
+  // The cluster's own peers decide if there are any, because a listed BEAM node may be on another network.
+  const own = database === undefined ? peers : await databaseHosts(database)
+  const hosts = own.every(isLoopbackHost) ? [...own, ...listed] : own
   const host = hosts.length === 0 ? '127.0.0.1' : await ownAddress(hosts)
   return `${name ?? `${programName()}-${process.pid}${attempt === 1 ? '' : `-${attempt}`}`}@${host}`
 }

@@ -116,8 +116,8 @@ function splitOptions(options: StartOptions) {
   if (dashboard !== undefined) resolveDashboardOptions(dashboard)
 
   const named = cluster === undefined ? undefined : resolveCluster(cluster)
-  if (named !== undefined && nodeOptions.epmd === false)
-    throw new OptionError('epmd', false, 'an EPMD, which `cluster` needs to find nodes')
+  if (named !== undefined && named.peers.length > 0 && nodeOptions.epmd === false)
+    throw new OptionError('epmd', false, 'an EPMD, which `cluster` needs to find nodes at its `peers` or TSUNAGI_PEERS')
   return { cluster: named, topologies, dashboard, observable: checkObservable(observable), tracing, store, nodeOptions }
 }
 
@@ -388,11 +388,13 @@ export class TsunagiNode extends LocalNode {
   /** Resolves when the nodes that the first lookup found are connected, or after {@link FIRST_LOOKUP_TIMEOUT_MS}. */
   async #join(cluster: NamedCluster): Promise<void> {
     reportOtherCheckout(internalsOf(this), cluster)
-    const otherClusters = new Set<string>()
-    const topology = this.#topologies.get(`cluster:${cluster.name}`, { strategy: namedCluster(cluster, otherClusters) })
-
     const { clock, epmd, logger } = internalsOf(this)
     if (cluster.warning !== undefined) logger.warn({ cluster: cluster.name }, cluster.warning)
+    // Without EPMD, the name only keeps the cluster apart from others, and `connectTo` or a topology finds its nodes.
+    if (epmd === undefined) return void (await this.discovered({ timeout: FIRST_LOOKUP_TIMEOUT_MS }))
+
+    const otherClusters = new Set<string>()
+    const topology = this.#topologies.get(`cluster:${cluster.name}`, { strategy: namedCluster(cluster, otherClusters) })
     const until = clock.now() + FIRST_LOOKUP_TIMEOUT_MS
     await topology.refresh({ timeout: FIRST_LOOKUP_TIMEOUT_MS }).catch(() => {})
 
@@ -406,7 +408,7 @@ export class TsunagiNode extends LocalNode {
 
     const hint = clock.after(NO_PEERS_HINT_DELAY_MS, () => {
       if (this.closed) return
-      const others = cluster.peers.length === 0 ? NO_PEERS_HINT : remotePeersHint(cluster.peers, epmd?.port)
+      const others = cluster.peers.length === 0 ? NO_PEERS_HINT : remotePeersHint(cluster.peers, epmd.port)
       const advice = cluster.apart ? TEST_RUN_HINT : others
       const found = otherClusters.size === 0 ? '' : ` Found nodes in other clusters: ${[...otherClusters].join(', ')}.`
       logger.warn({ cluster: cluster.name }, `the cluster ${cluster.name} has no other nodes yet.${found} ${advice}`)

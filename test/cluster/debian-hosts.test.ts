@@ -98,6 +98,8 @@ const body = (): void => {
     for (const host of [web1, web1, web2]) nodes.push(await start(host, { connectTo: 'app@web3' }))
     for (const node of nodes) await node.waitForOutput(/^peers 3/)
 
+    const named = await start(web2, { cluster: { name: 'shop', peers: [] }, connectTo: 'y@10.84.0.3' })
+    expect(named.output.join()).toContain('@10.84.0.2 on 10.84.0.2')
     const long = await start(web1, { connectTo: ['x@127.0.0.1', 'y@10.84.0.2'] })
     expect(long.output.join()).toContain('@10.84.0.1 on 10.84.0.1')
   })

@@ -173,7 +173,9 @@ it('a node whose database is down starts, and never logs the password', async ()
 })
 
 it('requires an EPMD', async () => {
-  await expect(start({ cluster: 'shop', epmd: false })).rejects.toThrow(/^epmd: expected an EPMD/)
+  await expect(start({ cluster: { name: 'shop', peers: '127.0.0.1' }, epmd: false })).rejects.toThrow(
+    /^epmd: expected an EPMD/,
+  )
 })
 
 it.each(['leave', 'close'] as const)(

@@ -1,6 +1,6 @@
 import type { Clock, Timer } from '../../base/clock.ts'
 import { hasCode } from '../../base/errors.ts'
-import { hostOf, type NodeName, splitNodeName } from '../../base/node-name.ts'
+import { hostOf, isCliNode, type NodeName, splitNodeName } from '../../base/node-name.ts'
 import { EpmdError, isUnknownHost, lookup } from '../epmd/client.ts'
 import { decodeMark } from '../epmd/wire.ts'
 import type { Carrier } from '../link/carrier.ts'
@@ -102,6 +102,15 @@ export function assumedPort(options: ResolvedNodeOptions, peerName: string): num
   const port = new Set(listed.map(({ port }) => port)).size === 1 ? listed[0]?.port : own
   const others = [{ host: name.host, port: own }, ...listed.filter((peer) => peer.name !== peerName)]
   return others.some((other) => other.host === hostOf(peerName) && other.port === port) ? undefined : port
+}
+
+/**
+ * Whether a node without EPMD should dial a hidden node that a BEAM peer lists. Only EPMD can tell a Tsunagi node from a
+ * remote shell, but a shell usually shares its host with the node that has the common port.
+ */
+export function mayHaveCommonPort(options: ResolvedNodeOptions, peerName: string, known: readonly string[]): boolean {
+  const isHostTaken = known.some((other) => other !== peerName && hostOf(other) === hostOf(peerName))
+  return !isHostTaken && !isCliNode(peerName) && assumedPort(options, peerName) !== undefined
 }
 
 async function dialOnce(

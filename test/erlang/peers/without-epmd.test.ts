@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { assumedPort } from '../../../src/erlang/peers/dial.ts'
+import { assumedPort, mayHaveCommonPort } from '../../../src/erlang/peers/dial.ts'
 import { type NodeOptions, resolveNodeOptions } from '../../../src/erlang/peers/node-options.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { freePort } from '../../support/otp.ts'
@@ -28,4 +28,18 @@ it('a node without EPMD reaches learned peers on the common port, and warns abou
   const node = await cluster.start('node', { epmd: false, listen: false, connectTo: `${seed.name}:${port}` })
   await expect.poll(() => node.nodes(), { timeout: 10_000 }).toContain(same.name)
   await expect.poll(() => cluster.lines('warn', `${other.name}:PORT`), { timeout: 10_000 }).toHaveLength(1)
+})
+
+it('a hidden node that a BEAM peer lists is dialed only if it is alone on its host', () => {
+  const options = resolveNodeOptions({ sname: 'a@h1', epmd: false, connectTo: 'app@h2:9100' })
+  const hidden = ['shop@h4', 'rem-1@h2', 'rem-2@h3', 'tsunagi-0123456789ab@h5']
+  expect(hidden.filter((name) => mayHaveCommonPort(options, name, ['app@h2', 'app@h3']))).toEqual(['shop@h4'])
+})
+
+it('nodes without EPMD can have a cluster name', async () => {
+  await using cluster = await Cluster.create()
+  const a = await cluster.start('a', { cluster: 'shop', epmd: false })
+  const b = await cluster.start('b', { cluster: 'shop', epmd: false, connectTo: `${a.name}:${a.listening?.port}` })
+  await b.ready({ nodes: 1 })
+  expect(cluster.lines('warn', '')).toEqual([])
 })

@@ -6,7 +6,7 @@ import type { Link, LinkDownReason } from '../../link/link.ts'
 import { type AutoNamedProcess, encodeProgramFeature, parseProgramFeature } from '../../peers/auto-named-process.ts'
 import type { Clusters } from '../../peers/clusters.ts'
 import type { Connector, RemainingWork } from '../../peers/connector.ts'
-import { findPeer } from '../../peers/dial.ts'
+import { findPeer, mayHaveCommonPort } from '../../peers/dial.ts'
 import type { NodeCore, NodeService } from '../../peers/node-core.ts'
 import type { Peers } from '../../peers/peers.ts'
 import type { Atom, Pid, Term } from '../../term/index.ts'
@@ -74,10 +74,10 @@ export class Mesh implements NodeService {
     this.#learned = new LearnedNames(self.name, peers, clock, listening)
     this.#announcer = new Announcer(clock, this.#sender, this.#learned, (a, b) => clusters.introduces(a, b))
     const lookUp = { epmdPort: options.resolvedEpmd?.port, setupTimeout: options.setupTimeout, clock: options.clock }
-    const marks = new EpmdMarkCache(
-      clock,
-      meshRefresh,
-      async (name, signal) => (await findPeer(lookUp, name, signal)).ours,
+    const marks = new EpmdMarkCache(clock, meshRefresh, async (name, signal) =>
+      epmd === false
+        ? mayHaveCommonPort(options, name, core.nodes('known'))
+        : (await findPeer(lookUp, name, signal)).ours,
     )
     this.#beam = new BeamPeerPoller(clock, meshRefresh, ask, this.#learned, marks)
 
