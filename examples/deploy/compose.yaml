@@ -2,9 +2,13 @@
 #
 #   export TSUNAGI_COOKIE=$(openssl rand -hex 20)
 #   docker compose -f examples/deploy/compose.yaml up --build --scale app=3
+#   curl "$(docker compose -f examples/deploy/compose.yaml port app 8080)"
 services:
   app:
     build: .
+    ports:
+      # Replicas cannot share a host port, so Docker picks a free one for each.
+      - "127.0.0.1::8080"
     environment:
       # Compose stops old containers before it starts new ones, so the data must be on disk.
       DATA_DIR: /data

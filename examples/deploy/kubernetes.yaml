@@ -3,7 +3,8 @@
 #   kubectl create secret generic tsunagi --from-literal=cookie=$(openssl rand -hex 20)
 #   kubectl apply -f examples/deploy/kubernetes.yaml
 #
-# Build the image from the Dockerfile in this directory. For data that survives a full restart, use statefulset.yaml instead.
+# Build the image from the Dockerfile in this directory. For data that survives a full restart, add TSUNAGI_STORE to the
+# environment, as docs/production.md describes, or use statefulset.yaml instead.
 apiVersion: v1
 kind: Service
 metadata:
@@ -35,6 +36,16 @@ spec:
     spec:
       # 5 s for preStop, 5 s to drain HTTP, and up to 25 s for node.leave() to hand over its data.
       terminationGracePeriodSeconds: 35
+      # Prefers separate machines, so that one failure does not take every copy of the data.
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app: tsunagi
+          # Ignores the old pods during a rollout.
+          matchLabelKeys: [pod-template-hash]
       securityContext:
         runAsNonRoot: true
         runAsUser: 1000
@@ -77,6 +88,17 @@ spec:
               memory: 512Mi
             limits:
               memory: 512Mi
+---
+# Evicts one pod at a time while machines are drained, so that the others keep the data.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: tsunagi
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app: tsunagi
 ---
 # Traffic between nodes is not encrypted, so only these pods may reach the cluster ports.
 apiVersion: networking.k8s.io/v1

@@ -33,6 +33,14 @@ spec:
         app: tsunagi
     spec:
       terminationGracePeriodSeconds: 35
+      # Prefers separate machines, so that one failure does not take the quorum.
+      topologySpreadConstraints:
+        - topologyKey: kubernetes.io/hostname
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app: tsunagi
       securityContext:
         runAsNonRoot: true
         runAsUser: 1000

@@ -55,6 +55,8 @@ describe('examples/deploy', () => {
     expect(pods.TSUNAGI_PEERS).toBe(service.metadata.name)
     expect(template.metadata.labels).toMatchObject(service.spec.selector)
     expect(template.metadata.labels).toMatchObject(selector.matchLabels)
+    expect(manifest('PodDisruptionBudget').spec.selector).toEqual(selector)
+    expect(template.spec.topologySpreadConstraints[0].labelSelector).toEqual(selector)
     const { podSelector, ingress } = manifest('NetworkPolicy').spec
     expect(template.metadata.labels).toMatchObject(podSelector.matchLabels)
     expect(ingress[0]._from).toEqual([{ podSelector }])
@@ -65,7 +67,7 @@ describe('examples/deploy', () => {
   })
 
   it('kubernetes.yaml: matches the schema of the API', () => {
-    expect(documents).toHaveLength(3)
+    expect(documents).toHaveLength(4)
     for (const document of documents) expect(faults(document, `V1${document.kind}`, document.kind)).toEqual([])
     const wrong = { spec: { replica: 3, replicas: '3', template: { spec: { containers: [{ port: 1 }] } } } }
     expect(faults(wrong, 'V1Deployment', '')).toEqual([
