@@ -78,6 +78,38 @@ describe('docs/configuration.md', () => {
   })
 })
 
+describe('docs/options.md', () => {
+  const sections = read('docs/options.md').split(/^## /m)
+
+  it.each([
+    ['Modules and actors', 'ProviderOptions'],
+    ['Modules and actors', 'HostActorsOptions'],
+    ['Actor storage', 'StorageListOptions'],
+    ['Stores', 'StoreOptions'],
+    ['Stores', 'StoreEvents'],
+    ['Services', 'ServiceInstance'],
+    ['Distributed functions', 'FunctionOptions'],
+    ['Discovery', 'CommonDnsOptions'],
+    ['Discovery', 'GossipOptions'],
+    ['Discovery', 'KubernetesOptions'],
+    ['Presence', 'PresenceOptions'],
+    ['TLS', 'TlsRoleOptions'],
+    ['TLS', 'TlsOptions'],
+    ['Monitoring', 'DashboardAccess'],
+    ['Monitoring', 'OpenTelemetryOptions'],
+    ['Monitoring', 'Condition'],
+    ['NestJS', 'TsunagiClientOptions'],
+    ['NestJS', 'TsunagiServerOptions'],
+  ])('lists under "%s" every property of %s', (heading, name) => {
+    const declaration = new RegExp(`export interface ${name}\\b`)
+    const file = sources.find((source) => declaration.test(read(`src/${source}`)))
+    const properties = membersOf(`src/${file}`, name)
+    const section = sections.find((text) => text.startsWith(`${heading}\n`)) ?? ''
+    expect(properties).not.toEqual([])
+    expect(properties.filter((property) => !new RegExp(`\\b${property}[:,('\`]`).test(section))).toEqual([])
+  })
+})
+
 describe('docs/from-redis.md', () => {
   it('lists the library versions that the adapters accept', () => {
     const rows = Array.from(read('docs/from-redis.md').matchAll(/^\| \[`([^`]+)`\]\S+ \| (\S+) to (\d+)\.x/gm))
