@@ -47,7 +47,7 @@ const sidebar = [
     items: [
       { text: 'Store', link: '/store' },
       { text: 'Replication', link: '/replication' },
-      { text: 'Locks and leader election', link: '/locks' },
+      { text: 'Distributed locks', link: '/locks' },
       { text: 'Distributed functions', link: '/functions' },
       { text: 'PostgreSQL and Redis', link: '/postgres-and-redis' },
       { text: 'NATS', link: '/nats' },
@@ -78,6 +78,7 @@ const sidebar = [
   {
     text: 'Production',
     items: [
+      { text: 'Recommended setup', link: '/production' },
       { text: 'Deployment', link: '/deployment' },
       { text: 'Backups', link: '/backups' },
       { text: 'Testing', link: '/testing' },
@@ -92,6 +93,7 @@ const sidebar = [
     text: 'Reference',
     items: [
       { text: 'Configuration', link: '/configuration' },
+      { text: 'Options', link: '/options' },
       { text: 'CLI', link: '/cli' },
       { text: 'Error codes', link: '/errors' },
       { text: 'Limits', link: '/limits' },
@@ -134,7 +136,7 @@ export default defineConfig({
     nav: [
       { text: 'Getting started', link: '/getting-started' },
       { text: 'Replace Redis', link: '/from-redis' },
-      { text: 'Deployment', link: '/deployment' },
+      { text: 'Production', link: '/production' },
       { text: 'API', link: '/api/', activeMatch: '^/api/' },
       { text: manifest('version'), link: '/changelog' },
     ],

@@ -6,7 +6,7 @@ import { type Block, read, top } from './pages.ts'
 
 /** Third-party programs that pages may run. */
 const foreign = new Set(
-  'cat cd chmod curl docker echo elixir epmd erl eval find fly gleam iex kill kubectl mix mkdir openssl printf sleep sudo tar'.split(
+  'cat cd chmod curl docker echo elixir epmd erl eval export find fly gleam iex kill kubectl mix mkdir openssl printf sleep sudo tar'.split(
     ' ',
   ),
 )
