@@ -60,18 +60,20 @@ describe('the async context of background work', () => {
     }
   })
 
-  it('is empty in TLS callbacks', async () => {
-    using probe = new ContextProbe()
-    using authority = new Authority()
-    await using cluster = await Cluster.create()
-    const credentials = { ...authority.issue(), ca: authority.ca }
-    const start = (name: string) => {
-      const requireName = probe.none(`requireName on ${name}`, true)
-      return cluster.start(name, { tls: probe.none(`tls on ${name}`, { ...credentials, requireName }) })
-    }
-    const [a, b] = await probe.as('starter', () => Promise.all([start('a'), start('b')]))
-    await probe.as('dialer', () => a.connect(b.name))
-    await probe.verify()
+  describeTools('with TLS', ['openssl'], () => {
+    it('is empty in TLS callbacks', async () => {
+      using probe = new ContextProbe()
+      using authority = new Authority()
+      await using cluster = await Cluster.create()
+      const credentials = { ...authority.issue(), ca: authority.ca }
+      const start = (name: string) => {
+        const requireName = probe.none(`requireName on ${name}`, true)
+        return cluster.start(name, { tls: probe.none(`tls on ${name}`, { ...credentials, requireName }) })
+      }
+      const [a, b] = await probe.as('starter', () => Promise.all([start('a'), start('b')]))
+      await probe.as('dialer', () => a.connect(b.name))
+      await probe.verify()
+    })
   })
 
   it("is empty in a service's merge", async () => {

@@ -3,6 +3,7 @@ import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { candidates, FILES } from '../../src/cli/completion.ts'
 import { createProgram } from '../../src/cli/program.ts'
@@ -85,7 +86,7 @@ describe('the bash script', () => {
     folder = mkdtempSync(join(tmpdir(), 'tsunagi-bash-'))
     writeFileSync(join(folder, 'script.bash'), (await runHere(['completion', 'bash'])).text)
     writeFileSync(join(folder, 'tsunagi.config.mjs'), '')
-    const main = new URL('../../dist/cli/main.js', import.meta.url).pathname
+    const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
     writeFileSync(join(folder, 'tsunagi'), `#!/bin/sh\nexec '${process.execPath}' '${main}' "$@"\n`, { mode: 0o755 })
   })
   afterAll(() => rmSync(folder, { recursive: true, force: true }))

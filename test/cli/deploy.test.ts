@@ -1,12 +1,13 @@
 /** @module-tag long */
 import { readFileSync } from 'node:fs'
+import { fileURLToPath } from 'node:url'
 import * as client from '@kubernetes/client-node'
 import { describe, expect, it } from 'vitest'
 import { missingForNetworks, Networks } from '../support/network-namespaces.ts'
 import { OsProcess } from '../support/os-process.ts'
 import { describeSkipped, hasTool } from '../support/tools.ts'
 
-const folder = new URL('../../examples/deploy/', import.meta.url).pathname
+const folder = fileURLToPath(new URL('../../examples/deploy/', import.meta.url))
 const read = (name: string): string => readFileSync(`${folder}${name}`, 'utf8')
 
 // biome-ignore lint/suspicious/noExplicitAny: the documents have many different shapes.

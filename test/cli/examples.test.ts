@@ -16,7 +16,7 @@ import { createDatabase, STORE_SERVERS } from '../support/store-server.ts'
 import { describeSkipped, hasTool } from '../support/tools.ts'
 import { Home, runCommand } from './support.ts'
 
-const example = (name: string) => new URL(`../../examples/${name}`, import.meta.url).pathname
+const example = (name: string) => fileURLToPath(new URL(`../../examples/${name}`, import.meta.url))
 const start = (name: string, args: readonly string[], epmdPort: number, env: Record<string, string> = {}) =>
   startNodeProcess([example(name), ...args], {
     env: { ERL_EPMD_PORT: String(epmdPort), TSUNAGI_COOKIE: 'hello', ...env },

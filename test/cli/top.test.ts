@@ -1,4 +1,6 @@
 /** @module-tag long */
+
+import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { paintFor } from '../../src/cli/output.ts'
 import { busiestLines, bytes, table } from '../../src/cli/top-table.ts'
@@ -76,8 +78,10 @@ describe('tsunagi top', () => {
 
   it('fills a terminal, handles keys, and restores it at the end', async () => {
     using home = new Home()
-    const main = new URL('../../dist/cli/main.js', import.meta.url).pathname
-    const command = ['stty cols 100 rows 20;', process.execPath, main, ...args('--interval', '200')].join(' ')
+    const main = fileURLToPath(new URL('../../dist/cli/main.js', import.meta.url))
+    const command = ['stty cols 100 rows 20;', `'${process.execPath}' '${main}'`, ...args('--interval', '200')].join(
+      ' ',
+    )
     await using screen = new OsProcess('script', ['-qefc', command, '/dev/null'], {
       env: {
         PATH: process.env.PATH,

@@ -16,6 +16,7 @@ import { listenTcp } from '../../src/erlang/link/tcp.ts'
 import { atom } from '../../src/erlang/term/index.ts'
 import { Authority } from '../support/certificates.ts'
 import { Cluster } from '../support/cluster.ts'
+import { hasProc } from '../support/system.ts'
 import { UNKNOWN_HOST } from '../support/unknown-host.ts'
 
 const ample = { timeout: 60_000 }
@@ -180,7 +181,7 @@ describe('diagnose', () => {
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]
     const about = async (): Promise<Check | undefined> =>
       (await diagnose(a, b.name, ample)).checks.find(({ step }) => step === 'exposure')
-    const inside = process.platform === 'linux' ? 'this machine only' : 'anyone who can reach it'
+    const inside = hasProc ? 'this machine only' : 'anyone who can reach it'
     const names = `the EPMD on this machine (port ${cluster.epmdPort}) lists these names to ${inside}: a, b`
     const message = `the link does not leave this machine; ${names}`
     expect(await about()).toEqual({ step: 'exposure', status: 'ok', message })
@@ -189,7 +190,7 @@ describe('diagnose', () => {
     const { checks, healthy } = await diagnose(c, `${b.name}:${b.listening?.port}`, ample)
     const check = checks.find(({ step }) => step === 'exposure')
     expect(healthy).toBe(true)
-    if (process.platform === 'linux') {
+    if (hasProc) {
       expect(check).toMatchObject({ status: 'warning', advice: expect.stringContaining('ERL_EPMD_ADDRESS=127.0.0.1') })
       expect(check?.message).toContain('to other machines too: c')
     } else {

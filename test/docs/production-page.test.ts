@@ -24,11 +24,10 @@ async function stop({ process }: Instance): Promise<void> {
   expect(process.output).toEqual([expect.stringMatching(/ started$/)])
 }
 
-describeNeeding(PAGE, missingForPostgres, () => {
+describeServer(POSTGRES, PAGE, (database) => {
   it('keeps counting through a rolling deploy and a full restart, without a warning', {
     timeout: 240_000,
   }, async () => {
-    await using database = await PostgresServer.start({ fsync: 'on' })
     using project = new Folder()
     mkdirSync(join(project.path, 'node_modules'))
     symlinkSync(top, join(project.path, 'node_modules/tsunagi'))

@@ -4,6 +4,7 @@ import { event } from '../support/cluster.ts'
 import { freePort } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { openProcess, Scene, sees } from '../support/scene.ts'
+import { describeWithSecondLoopback } from '../support/system.ts'
 
 /** An `erl` on 127.0.0.2 without EPMD: it and all its peers listen on `port`. */
 function withoutEpmd(port: number) {
@@ -12,22 +13,24 @@ function withoutEpmd(port: number) {
 }
 
 describeOtp('addresses', (release) => {
-  it('need no EPMD if ports are fixed', async () => {
-    await using scene = await Scene.open(release)
-    const port = await freePort()
-    const erl = await scene.erl({ ...withoutEpmd(port), name: scene.name('fixed', '127.0.0.2') })
-    const node = await scene.node({ epmd: false, listen: { port } })
-    await node.connect(`${erl.name}:${port}`)
-    expect(node.nodes()).toEqual([erl.name])
-    expect(await node.ping(erl.name)).toBe('pong')
-    const reconnected = event(node, 'nodeup', erl.name)
-    await erl.eval(`erlang:disconnect_node('${node.name}')`)
-    // Disconnecting during the handshake would leave the BEAM with a pending connection, which fails its ping.
-    await reconnected
-    await node.disconnect(erl.name)
-    await sees(erl, 'nodes(connected)', '[]')
-    expect(await erl.eval(`net_adm:ping('${node.name}')`)).toBe('pong')
-    await expect(node.connect('stranger@127.0.0.2')).rejects.toMatchObject({ code: 'ERR_CONNECT_EPMD' })
+  describeWithSecondLoopback(() => {
+    it('need no EPMD if ports are fixed', async () => {
+      await using scene = await Scene.open(release)
+      const port = await freePort()
+      const erl = await scene.erl({ ...withoutEpmd(port), name: scene.name('fixed', '127.0.0.2') })
+      const node = await scene.node({ epmd: false, listen: { port } })
+      await node.connect(`${erl.name}:${port}`)
+      expect(node.nodes()).toEqual([erl.name])
+      expect(await node.ping(erl.name)).toBe('pong')
+      const reconnected = event(node, 'nodeup', erl.name)
+      await erl.eval(`erlang:disconnect_node('${node.name}')`)
+      // Disconnecting during the handshake would leave the BEAM with a pending connection, which fails its ping.
+      await reconnected
+      await node.disconnect(erl.name)
+      await sees(erl, 'nodes(connected)', '[]')
+      expect(await erl.eval(`net_adm:ping('${node.name}')`)).toBe('pong')
+      await expect(node.connect('stranger@127.0.0.2')).rejects.toMatchObject({ code: 'ERR_CONNECT_EPMD' })
+    })
   })
 
   it('can be IPv6, both in the node name and on the wire', async () => {
@@ -45,33 +48,35 @@ describeOtp('addresses', (release) => {
 })
 
 describeOtp('a node that comes back while its old link seems alive', (release) => {
-  it('replaces the connection if it is a BEAM node', async () => {
-    await using scene = await Scene.open(release)
-    const [oldPort, port] = [await freePort(), await freePort()]
-    const name = scene.name('twice', '127.0.0.2')
-    const first = await scene.erl({ ...withoutEpmd(oldPort), name })
-    const node = await scene.node({ epmd: false, listen: { port } })
-    await node.ping(`${name}:${oldPort}`)
-    const self = await openProcess(node, { name: 'inbox' })
-    await first.eval(
-      `register(server, spawn(fun() -> receive stop -> ok end end)), {inbox, '${node.name}'} ! ready, ok`,
-    )
-    await self.receive()
-    const call = self.call({ name: 'server', node: name }, atom('hello'), { timeout: Number.POSITIVE_INFINITY })
-    const rejected = expect(call).rejects.toMatchObject({ code: 'ERR_NOCONNECTION' })
-    // The old incarnation stops responding, but its connection stays open.
-    first.kill('SIGSTOP')
-    const down = event(node, 'nodedown', name)
-    const up = event(node, 'nodeup', name)
-    const second = await scene.erl({ ...withoutEpmd(port), name })
-    expect(await second.eval(`net_adm:ping('${node.name}')`)).toBe('pong')
-    expect((await down)[1].reason).toBe('replaced')
-    await rejected
-    await up
-    expect(node.links()).toHaveLength(1)
-    await second.eval('register(server, self())')
-    self.send({ name: 'server', node: name }, atom('hello'))
-    expect(await second.eval('receive M -> M end')).toBe('hello')
+  describeWithSecondLoopback(() => {
+    it('replaces the connection if it is a BEAM node', async () => {
+      await using scene = await Scene.open(release)
+      const [oldPort, port] = [await freePort(), await freePort()]
+      const name = scene.name('twice', '127.0.0.2')
+      const first = await scene.erl({ ...withoutEpmd(oldPort), name })
+      const node = await scene.node({ epmd: false, listen: { port } })
+      await node.ping(`${name}:${oldPort}`)
+      const self = await openProcess(node, { name: 'inbox' })
+      await first.eval(
+        `register(server, spawn(fun() -> receive stop -> ok end end)), {inbox, '${node.name}'} ! ready, ok`,
+      )
+      await self.receive()
+      const call = self.call({ name: 'server', node: name }, atom('hello'), { timeout: Number.POSITIVE_INFINITY })
+      const rejected = expect(call).rejects.toMatchObject({ code: 'ERR_NOCONNECTION' })
+      // The old incarnation stops responding, but its connection stays open.
+      first.kill('SIGSTOP')
+      const down = event(node, 'nodedown', name)
+      const up = event(node, 'nodeup', name)
+      const second = await scene.erl({ ...withoutEpmd(port), name })
+      expect(await second.eval(`net_adm:ping('${node.name}')`)).toBe('pong')
+      expect((await down)[1].reason).toBe('replaced')
+      await rejected
+      await up
+      expect(node.links()).toHaveLength(1)
+      await second.eval('register(server, self())')
+      self.send({ name: 'server', node: name }, atom('hello'))
+      expect(await second.eval('receive M -> M end')).toBe('hello')
+    })
   })
 
   it('replaces the connection if it is a Tsunagi node', async () => {

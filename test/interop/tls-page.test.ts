@@ -2,12 +2,13 @@
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { startCommand, startNodeProcess } from '../support/child.ts'
 import { type Epmd, startElixir, startEpmd, startErl } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 
-const top = new URL('../../', import.meta.url).pathname
+const top = fileURLToPath(new URL('../../', import.meta.url))
 const page = readFileSync(join(top, 'docs/tls.md'), 'utf8')
 
 /** The first code block in docs/tls.md that starts with this text. */

@@ -4,9 +4,10 @@ import { describe } from 'vitest'
 
 /** Whether `program` is on the PATH. */
 export function hasTool(program: string): boolean {
+  const file = process.platform === 'win32' ? `${program}.exe` : program
   return (process.env.PATH ?? '').split(delimiter).some((directory) => {
     try {
-      accessSync(join(directory, program), constants.X_OK)
+      accessSync(join(directory, file), constants.X_OK)
       return true
     } catch {
       return false
@@ -20,6 +21,11 @@ export const interopRequired = process.env.TSUNAGI_REQUIRE_INTEROP === '1'
 /** `describe` when all `tools` are on the PATH, else skipped. */
 export function describeTools(title: string, tools: readonly string[], body: () => void): void {
   const missing = tools.filter((tool) => !hasTool(tool))
+  describeNeeding(title, missing, body)
+}
+
+/** `describe` when no prerequisite is `missing`, else skipped. */
+export function describeNeeding(title: string, missing: readonly string[], body: () => void): void {
   if (missing.length === 0) describe(title, body)
   else describeSkipped(title, missing, body)
 }

@@ -8,6 +8,7 @@ import { type KubernetesOptions, kubernetes } from '../../../src/cluster/strateg
 import type { StrategyUnderTest } from '../../../src/testing/strategy-checks.ts'
 import { makeCertificates } from '../../support/certificates.ts'
 import { Cluster } from '../../support/cluster.ts'
+import { describeWithSecondLoopback } from '../../support/system.ts'
 import { describeTools } from '../../support/tools.ts'
 import { conform } from './conform.ts'
 import { Follower } from './follower.ts'
@@ -376,11 +377,13 @@ describeTools('kubernetes', ['openssl'], () => {
     expect(api.asked).toEqual([])
   })
 
-  it('rejects a server whose certificate is for a different name', async () => {
-    await using api = await KubeApi.open(two, '127.0.0.2')
-    await using node = new Follower(pods(api), { self })
-    expect(await node.over).toMatchObject({ code: 'ERR_DISCOVERY', message: expect.stringContaining('altnames') })
-    expect(api.asked).toEqual([])
+  describeWithSecondLoopback(() => {
+    it('rejects a server whose certificate is for a different name', async () => {
+      await using api = await KubeApi.open(two, '127.0.0.2')
+      await using node = new Follower(pods(api), { self })
+      expect(await node.over).toMatchObject({ code: 'ERR_DISCOVERY', message: expect.stringContaining('altnames') })
+      expect(api.asked).toEqual([])
+    })
   })
 
   it('leaves no connection behind', async () => {

@@ -10,6 +10,7 @@ import { systemClock } from '../../../src/base/clock.ts'
 import { type DirectoryHolder, DirectoryLock, Heartbeats } from '../../../src/engines/mesh/disk/directory-lock.ts'
 import { startNodeProcess } from '../../support/child.ts'
 import type { OsProcess } from '../../support/os-process.ts'
+import { describeWithProc } from '../../support/system.ts'
 import { describeSkipped } from '../../support/tools.ts'
 
 const HOLDER = fileURLToPath(new URL('./lock-holder.ts', import.meta.url))
@@ -101,11 +102,13 @@ describe('a directory lock', () => {
     }
   })
 
-  it.skipIf(process.platform !== 'linux')('is taken over if its pid has been reused', () => {
-    take()
-    rewrite({ started: '1' })
-    take()
-    expect(tryToTake()).toMatchObject({ isRunning: true })
+  describeWithProc(() => {
+    it('is taken over if its pid has been reused', () => {
+      take()
+      rewrite({ started: '1' })
+      take()
+      expect(tryToTake()).toMatchObject({ isRunning: true })
+    })
   })
 
   it.each([

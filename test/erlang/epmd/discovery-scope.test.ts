@@ -7,6 +7,7 @@ import { probeNodeName, readName } from '../../../src/erlang/epmd/discovery-scop
 import { addressesFor } from '../../../src/erlang/epmd/listener.ts'
 import { EpmdServer } from '../../../src/erlang/epmd/server.ts'
 import { encodeMark } from '../../../src/erlang/epmd/wire.ts'
+import { describeWithProc, describeWithSecondLoopback } from '../../support/system.ts'
 import { UNKNOWN_HOST } from '../../support/unknown-host.ts'
 import { reachFound } from './node-process.ts'
 import { alive, entry } from './wire-peer.ts'
@@ -62,13 +63,15 @@ describe('asking a node for its name', () => {
 })
 
 describe('the addresses on which the server listens', () => {
-  test('stay loopback for a node that listens only on loopback, without connecting to it', async () => {
-    await using server = await serve()
-    await using node = await listener('127.0.0.1')
-    const reach = reachFound(server, 'bound')
-    sockets.push((await alive(server.port, entry('bound', { port: node.port }))).socket)
-    expect(await reach).toBe('loopback')
-    expect(sockets).toHaveLength(1)
+  describeWithProc(() => {
+    test('stay loopback for a node that listens only on loopback, without connecting to it', async () => {
+      await using server = await serve()
+      await using node = await listener('127.0.0.1')
+      const reach = reachFound(server, 'bound')
+      sockets.push((await alive(server.port, entry('bound', { port: node.port }))).socket)
+      expect(await reach).toBe('loopback')
+      expect(sockets).toHaveLength(1)
+    })
   })
 
   test('are all addresses for a C node that listens everywhere, without a connection to it', async () => {
@@ -99,16 +102,18 @@ describe('the addresses on which the server listens', () => {
     expect(await far).toEqual({ host: 'altair.example' })
   })
 
-  test('are fixed if they are configured, without a connection to any node', async () => {
-    await using server = new EpmdServer({ port: 0, address: ['127.0.0.2'] })
-    await server.listen()
-    await using node = await listener('0.0.0.0')
-    sockets.push((await alive(server.port, entry('asked', { port: node.port }))).socket)
-    const extra = encodeMark({ host: 'altair.example', data: new Uint8Array() })
-    sockets.push((await alive(server.port, entry('marked', { extra }))).socket)
-    expect(await listNames({ port: server.port })).toHaveLength(2)
-    expect(server.addresses).toEqual(['127.0.0.1', '::1', '127.0.0.2'])
-    expect(sockets).toHaveLength(2)
+  describeWithSecondLoopback(() => {
+    test('are fixed if they are configured, without a connection to any node', async () => {
+      await using server = new EpmdServer({ port: 0, address: ['127.0.0.2'] })
+      await server.listen()
+      await using node = await listener('0.0.0.0')
+      sockets.push((await alive(server.port, entry('asked', { port: node.port }))).socket)
+      const extra = encodeMark({ host: 'altair.example', data: new Uint8Array() })
+      sockets.push((await alive(server.port, entry('marked', { extra }))).socket)
+      expect(await listNames({ port: server.port })).toHaveLength(2)
+      expect(server.addresses).toEqual(['127.0.0.1', '::1', '127.0.0.2'])
+      expect(sockets).toHaveLength(2)
+    })
   })
 
   test('are all addresses for a host name that resolves to loopback, because other machines may resolve it differently', async () => {

@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:net'
 import { expect, test } from 'vitest'
 import { listeningProcess, listeningSockets } from '../../../src/erlang/epmd/listening-sockets.ts'
+import { describeWithProc } from '../../support/system.ts'
 
 test("the kernel's socket table shows the listeners on a port", () => {
   const table = `  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
@@ -14,12 +15,14 @@ test("the kernel's socket table shows the listeners on a port", () => {
   expect(listeningSockets(table, 0x3333)).toEqual([])
 })
 
-test.runIf(process.platform === 'linux')('the process that listens on a port is found', async () => {
-  const server = createServer().listen(0, '127.0.0.1')
-  await once(server, 'listening')
-  const { port } = server.address() as { port: number }
-  expect(await listeningProcess(port)).toBe(process.pid)
-  server.close()
-  await once(server, 'close')
-  expect(await listeningProcess(port)).toBeUndefined()
+describeWithProc(() => {
+  test('the process that listens on a port is found', async () => {
+    const server = createServer().listen(0, '127.0.0.1')
+    await once(server, 'listening')
+    const { port } = server.address() as { port: number }
+    expect(await listeningProcess(port)).toBe(process.pid)
+    server.close()
+    await once(server, 'close')
+    expect(await listeningProcess(port)).toBeUndefined()
+  })
 })

@@ -9,6 +9,7 @@ import { EpmdListener } from '../../../src/erlang/epmd/listener.ts'
 import { Registration, type RegistrationOptions } from '../../../src/erlang/epmd/registration.ts'
 import { EpmdServer } from '../../../src/erlang/epmd/server.ts'
 import { freePort } from '../../support/otp.ts'
+import { hasProc } from '../../support/system.ts'
 import { UNKNOWN_HOST } from '../../support/unknown-host.ts'
 import { namesAre, until } from './node-process.ts'
 import { entry } from './wire-peer.ts'
@@ -119,9 +120,8 @@ describe('a registration', () => {
     const node = registration('a', port, { clock, logger })
     expect(await node.start()).toEqual({ creation: undefined })
     await until(async () => warnings.length > 0 || undefined)
-    expect(warnings).toEqual([
-      expect.stringMatching(`^other nodes cannot find a yet, .*process ${process.pid}, .*is hung`),
-    ])
+    const owner = hasProc ? `process ${process.pid}, ` : ''
+    expect(warnings).toEqual([expect.stringMatching(`^other nodes cannot find a yet, .*${owner}.*is hung`)])
     const registered = once(node, 'registered')
     mute.close()
     for (const socket of sockets) socket.destroy()

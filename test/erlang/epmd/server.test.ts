@@ -5,6 +5,7 @@ import { listNames, lookup } from '../../../src/erlang/epmd/client.ts'
 import { EpmdServer, type EpmdServerOptions, startEpmd } from '../../../src/erlang/epmd/server.ts'
 import { decodeAliveReply, type EpmdRequest, encodeRequest } from '../../../src/erlang/epmd/wire.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
+import { describeWithSecondLoopback } from '../../support/system.ts'
 import { alive, dial, entry, exchange, readAll } from './wire-peer.ts'
 
 const request = (it: EpmdRequest) => Buffer.from(encodeRequest(it))
@@ -267,12 +268,14 @@ describe('where it listens', () => {
     socket.destroy()
   })
 
-  test('also at configured addresses, and a wildcard replaces loopback', async () => {
-    await serve({ address: ['127.0.0.2'] })
-    expect(server.addresses).toEqual(['127.0.0.1', '::1', '127.0.0.2'])
-    await server.close()
-    await serve({ address: ['0.0.0.0', '::', '127.0.0.1'] })
-    expect(server.addresses).toEqual(['0.0.0.0', '::'])
+  describeWithSecondLoopback(() => {
+    test('also at configured addresses, and a wildcard replaces loopback', async () => {
+      await serve({ address: ['127.0.0.2'] })
+      expect(server.addresses).toEqual(['127.0.0.1', '::1', '127.0.0.2'])
+      await server.close()
+      await serve({ address: ['0.0.0.0', '::', '127.0.0.1'] })
+      expect(server.addresses).toEqual(['0.0.0.0', '::'])
+    })
   })
 
   test('nowhere if the port is taken, with an error', async () => {

@@ -16,20 +16,27 @@ import { type StartOptions, startNode, type TsunagiNode } from '../../../src/sta
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { Authority, type IssueOptions } from '../../support/certificates.ts'
 import { event } from '../../support/cluster.ts'
+import { describeTools } from '../../support/tools.ts'
 import { LogBook } from '../process/network.ts'
 
 let authority: Authority
 let other: Authority
 const nodes: TsunagiNode[] = []
 
-beforeAll(() => {
-  authority = new Authority()
-  other = new Authority(undefined, '/CN=other')
-})
-afterAll(() => {
-  authority[Symbol.dispose]()
-  other[Symbol.dispose]()
-})
+/** A group whose tests can issue certificates from `authority` and `other`. */
+function describeWithAuthorities(title: string, body: () => void): void {
+  describeTools(title, ['openssl'], () => {
+    beforeAll(() => {
+      authority = new Authority()
+      other = new Authority(undefined, '/CN=other')
+    })
+    afterAll(() => {
+      authority[Symbol.dispose]()
+      other[Symbol.dispose]()
+    })
+    body()
+  })
+}
 
 function issue(options?: IssueOptions, by = authority): TlsOptions {
   return { ...by.issue(options), ca: authority.ca }
@@ -150,7 +157,9 @@ describe('options', () => {
       maxVersion: 'TLSv1.3',
     })
   })
+})
 
+describeWithAuthorities('credentials', () => {
   it('can be files that PowerShell wrote with the output of openssl', async () => {
     authority.write('node')
     const [certFile, keyFile, caFile] = ['node.crt', 'node.key', 'ca.crt'].map((name) => {
@@ -183,7 +192,7 @@ describe('options', () => {
   })
 })
 
-describe('links', () => {
+describeWithAuthorities('links', () => {
   afterAll(closeAll)
 
   it.each(['127.0.0.1', '::1'])('use TLS at %s, and report it', async (host) => {
@@ -251,7 +260,7 @@ describe('links', () => {
   })
 })
 
-describe('a name', () => {
+describeWithAuthorities('a name', () => {
   afterAll(closeAll)
   const own = (name: string) => issue({ names: ['IP:127.0.0.1', `URI:erlang://${name}`] })
 
@@ -331,7 +340,7 @@ describe('a name', () => {
   })
 })
 
-describe('certificates that change', () => {
+describeWithAuthorities('certificates that change', () => {
   afterAll(closeAll)
 
   it('are used for new links, while old ones stay, even after a symbolic link is changed', async () => {
@@ -427,7 +436,7 @@ describe('certificates that change', () => {
   })
 })
 
-describe('a node that accepts TLS connections', () => {
+describeWithAuthorities('a node that accepts TLS connections', () => {
   afterAll(closeAll)
 
   it('limits incomplete handshakes of any kind, and closes them in time', async () => {

@@ -3,6 +3,7 @@ import { ports } from '../../../src/base/options.ts'
 import type { ListenOptions } from '../../../src/erlang/peers/node-options.ts'
 import { startNode, type TsunagiNode } from '../../../src/start/tsunagi.ts'
 import { freePort } from '../../support/otp.ts'
+import { hasProc } from '../../support/system.ts'
 import { LogBook } from '../process/network.ts'
 
 /** Finds a run of consecutive free ports and returns the first. */
@@ -68,7 +69,7 @@ describe('listen ports', () => {
     const range = { port: [first, first + 1] } as const
     await start(range)
     await start(range)
-    const by = process.platform === 'linux' ? `process ${process.pid}` : 'other programs'
+    const by = hasProc ? `process ${process.pid}` : 'other programs'
     await expect(start(range)).rejects.toMatchObject({
       code: 'ERR_LISTEN',
       message: expect.stringMatching(

@@ -3,6 +3,7 @@ import { assumedPort, mayHaveCommonPort } from '../../../src/erlang/peers/dial.t
 import { type NodeOptions, resolveNodeOptions } from '../../../src/erlang/peers/node-options.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { freePort } from '../../support/otp.ts'
+import { describeWithSecondLoopback } from '../../support/system.ts'
 
 it.each<[NodeOptions, string, number | undefined]>([
   [{ listen: { port: 9100 } }, 'c@h3', 9100],
@@ -17,17 +18,19 @@ it.each<[NodeOptions, string, number | undefined]>([
   expect(assumedPort(resolveNodeOptions({ sname: 'a@h1', epmd: false, ...options }), peer)).toBe(port)
 })
 
-it('a node without EPMD reaches learned peers on the common port, and warns about the others', async () => {
-  await using cluster = await Cluster.create()
-  const port = await freePort()
-  const seed = await cluster.start('seed', { listen: { port } })
-  const same = await cluster.start('same', { name: 'same@127.0.0.2', listen: { port } })
-  const other = await cluster.start('other')
-  for (const peer of [same, other]) await peer.connect(seed.name)
+describeWithSecondLoopback(() => {
+  it('a node without EPMD reaches learned peers on the common port, and warns about the others', async () => {
+    await using cluster = await Cluster.create()
+    const port = await freePort()
+    const seed = await cluster.start('seed', { listen: { port } })
+    const same = await cluster.start('same', { name: 'same@127.0.0.2', listen: { port } })
+    const other = await cluster.start('other')
+    for (const peer of [same, other]) await peer.connect(seed.name)
 
-  const node = await cluster.start('node', { epmd: false, listen: false, connectTo: `${seed.name}:${port}` })
-  await expect.poll(() => node.nodes(), { timeout: 10_000 }).toContain(same.name)
-  await expect.poll(() => cluster.lines('warn', `${other.name}:PORT`), { timeout: 10_000 }).toHaveLength(1)
+    const node = await cluster.start('node', { epmd: false, listen: false, connectTo: `${seed.name}:${port}` })
+    await expect.poll(() => node.nodes(), { timeout: 10_000 }).toContain(same.name)
+    await expect.poll(() => cluster.lines('warn', `${other.name}:PORT`), { timeout: 10_000 }).toHaveLength(1)
+  })
 })
 
 it('a hidden node that a BEAM peer lists is dialed only if it is alone on its host', () => {

@@ -6,6 +6,7 @@ import type { StrategyUnderTest } from '../../../../src/testing/strategy-checks.
 import { strategyContext } from '../../../../src/testing/strategy-context.ts'
 import { LogBook } from '../../../erlang/process/network.ts'
 import { freePort } from '../../../support/otp.ts'
+import { describeWithSecondLoopback } from '../../../support/system.ts'
 import { describeTools } from '../../../support/tools.ts'
 import { conform } from '../conform.ts'
 import { Dnsmasq, type Zone } from './dnsmasq.ts'
@@ -101,45 +102,47 @@ describeTools('a real DNS server', ['dnsmasq'], () => {
     expect(await found(dns({ query: 'app', servers: [server.address], ...search }))).toEqual(['app@10.0.0.1'])
   })
 
-  it('connects nodes by the ports of SRV records without EPMD, and a dead server disconnects no node', async () => {
-    const ports = [await freePort(), await freePort()] as const
-    const names = ['app@127.0.0.1', 'app@127.0.0.2'] as const
-    const zone: Zone = {
-      hosts: { 'pod-0.test': ['127.0.0.1'], 'pod-1.test': ['127.0.0.2'] },
-      services: [
-        [SERVICE, 'pod-0.test', ports[0]],
-        [SERVICE, 'pod-1.test', ports[1]],
-      ],
-    }
-    await using server = await Dnsmasq.open(zone)
-    const strategy = (): PullStrategy =>
-      dnsSrv({ query: SERVICE, names: 'ip', ports: true, servers: [server.address], ...HERE })
-    const start = async (i: 0 | 1): Promise<TsunagiNode> =>
-      await startNode({
-        name: names[i],
-        cookie: 'secret',
-        epmd: false,
-        listen: { port: ports[i] },
-        mesh: false,
-        logger: new LogBook(),
+  describeWithSecondLoopback(() => {
+    it('connects nodes by the ports of SRV records without EPMD, and a dead server disconnects no node', async () => {
+      const ports = [await freePort(), await freePort()] as const
+      const names = ['app@127.0.0.1', 'app@127.0.0.2'] as const
+      const zone: Zone = {
+        hosts: { 'pod-0.test': ['127.0.0.1'], 'pod-1.test': ['127.0.0.2'] },
+        services: [
+          [SERVICE, 'pod-0.test', ports[0]],
+          [SERVICE, 'pod-1.test', ports[1]],
+        ],
+      }
+      await using server = await Dnsmasq.open(zone)
+      const strategy = (): PullStrategy =>
+        dnsSrv({ query: SERVICE, names: 'ip', ports: true, servers: [server.address], ...HERE })
+      const start = async (i: 0 | 1): Promise<TsunagiNode> =>
+        await startNode({
+          name: names[i],
+          cookie: 'secret',
+          epmd: false,
+          listen: { port: ports[i] },
+          mesh: false,
+          logger: new LogBook(),
+        })
+      await using a = await start(0)
+      await using b = await start(1)
+      const topology = a.topology('dns', { strategy: strategy(), interval: Number.POSITIVE_INFINITY })
+      expect((await topology.refresh()).connected).toEqual([names[1]])
+      expect(b.nodes()).toEqual([names[0]])
+
+      await server.kill()
+      await expect(topology.refresh()).rejects.toMatchObject({
+        code: 'ERR_DISCOVERY',
+        message: `topology dns: dnsSrv failed: SRV of ${SERVICE}: no DNS server is listening`,
       })
-    await using a = await start(0)
-    await using b = await start(1)
-    const topology = a.topology('dns', { strategy: strategy(), interval: Number.POSITIVE_INFINITY })
-    expect((await topology.refresh()).connected).toEqual([names[1]])
-    expect(b.nodes()).toEqual([names[0]])
+      expect(topology.nodes()).toEqual([names[1]])
+      expect(a.nodes()).toEqual([names[1]])
 
-    await server.kill()
-    await expect(topology.refresh()).rejects.toMatchObject({
-      code: 'ERR_DISCOVERY',
-      message: `topology dns: dnsSrv failed: SRV of ${SERVICE}: no DNS server is listening`,
+      server.zone = { ...zone, services: [[SERVICE, 'pod-0.test', ports[0]]] }
+      await server.start()
+      await topology.refresh()
+      expect(topology.nodes()).toEqual([])
     })
-    expect(topology.nodes()).toEqual([names[1]])
-    expect(a.nodes()).toEqual([names[1]])
-
-    server.zone = { ...zone, services: [[SERVICE, 'pod-0.test', ports[0]]] }
-    await server.start()
-    await topology.refresh()
-    expect(topology.nodes()).toEqual([])
   })
 })
