@@ -24,10 +24,11 @@ async function stop({ process }: Instance): Promise<void> {
   expect(process.output).toEqual([expect.stringMatching(/ started$/)])
 }
 
-describeServer(POSTGRES, PAGE, (database) => {
+describeNeeding(PAGE, missingForPostgres, () => {
   it('keeps counting through a rolling deploy and a full restart, without a warning', {
     timeout: 240_000,
   }, async () => {
+    await using database = await PostgresServer.start({ fsync: 'on' })
     using project = new Folder()
     mkdirSync(join(project.path, 'node_modules'))
     symlinkSync(top, join(project.path, 'node_modules/tsunagi'))
