@@ -1,6 +1,6 @@
 /** @module-tag build */
 import { spawnSync } from 'node:child_process'
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -8,6 +8,7 @@ import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { candidates, FILES } from '../../src/cli/completion.ts'
 import { createProgram } from '../../src/cli/program.ts'
 import { Cluster } from '../support/cluster.ts'
+import { describeNeeding, hasTool } from '../support/tools.ts'
 import { runHere } from './support.ts'
 
 let cluster: Cluster
@@ -79,7 +80,10 @@ describe('completion candidates', () => {
   })
 })
 
-describe('the bash script', () => {
+// Process substitution uses /dev/fd, which on Linux is a link into /proc.
+const missingForBash = [...(hasTool('bash') ? [] : ['bash']), ...(existsSync('/dev/fd') ? [] : ['/dev/fd'])]
+
+describeNeeding('the bash script', missingForBash, () => {
   let folder: string
 
   beforeAll(async () => {

@@ -120,8 +120,8 @@ describe('a registration', () => {
     const node = registration('a', port, { clock, logger })
     expect(await node.start()).toEqual({ creation: undefined })
     await until(async () => warnings.length > 0 || undefined)
-    const owner = hasProc ? `process ${process.pid}, ` : ''
-    expect(warnings).toEqual([expect.stringMatching(`^other nodes cannot find a yet, .*${owner}.*is hung`)])
+    const cause = hasProc ? `process ${process.pid}, .*is hung` : 'does not reply'
+    expect(warnings).toEqual([expect.stringMatching(`^other nodes cannot find a yet, .*${cause}`)])
     const registered = once(node, 'registered')
     mute.close()
     for (const socket of sockets) socket.destroy()
