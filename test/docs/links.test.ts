@@ -28,8 +28,8 @@ describe('the pages', () => {
         if (/^https?:/.test(href)) continue
         const [path = '', anchor] = href.split('#')
         const target = path === '' ? page : normalize(join(dirname(page), path))
-        // The API reference exists only after the site is built, so pages link to the source instead.
-        if (target.startsWith('docs/api/') || !existsSync(join(top, target))) dead.push(`${page}: ${href}`)
+        // The API reference exists only after the site is built, and the sources are not in the package.
+        if (/^(docs\/api|src)\//.test(target) || !existsSync(join(top, target))) dead.push(`${page}: ${href}`)
         else if (anchor !== undefined && target.endsWith('.md') && !anchorsOf(target).has(anchor))
           dead.push(`${page}: ${href}`)
       }
