@@ -3,7 +3,7 @@ import { isIP } from 'node:net'
 import { basename, dirname, extname } from 'node:path'
 import { OptionError } from '../base/errors.ts'
 import { isLoopbackHost } from '../base/node-name.ts'
-import { boolean, parseBooleanFlag, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import { boolean, listOf, parseBooleanFlag, plainObject, rejectUnknownOptions, string } from '../base/options.ts'
 import { redactUrl } from '../base/redact.ts'
 import { clusterName, tagsMatch } from '../erlang/peers/cluster-links.ts'
 import { type NodeOptions, resolveNodeOptions } from '../erlang/peers/node-options.ts'
@@ -29,6 +29,11 @@ export interface ClusterOptions {
    * cluster. Default: `TSUNAGI_APART` if set, otherwise true in a test run or `next build`. See `docs/testing.md`.
    */
   readonly apart?: boolean
+  /**
+   * The modules and actor classes that this node calls in another connected cluster when its own has no provider.
+   * Default: any that its own cluster is not known to have provided, with a warning. See `docs/clusters.md`.
+   */
+  readonly imports?: readonly string[]
 }
 
 /** {@link ClusterOptions} after validation. */
@@ -41,6 +46,7 @@ export interface NamedCluster {
   /** A warning about invalid peers, which are ignored. */
   readonly warning?: string
   readonly apart: boolean
+  readonly imports?: readonly string[] | undefined
   /** See {@link clusterTag}. */
   readonly mark: string
 }
@@ -49,7 +55,7 @@ export interface NamedCluster {
 export function resolveCluster(cluster: string | ClusterOptions): NamedCluster {
   const options = typeof cluster === 'string' ? { name: cluster } : cluster
   plainObject(options, 'cluster', 'a name such as "shop", or { name, peers }')
-  rejectUnknownOptions(options, ['name', 'peers', 'apart'], 'cluster.')
+  rejectUnknownOptions(options, ['name', 'peers', 'apart', 'imports'], 'cluster.')
   const { name } = options
   if (typeof name !== 'string' || !/^[\w.-]{1,64}$/.test(name)) {
     const option = typeof cluster === 'string' ? 'cluster' : 'cluster.name'
@@ -57,7 +63,11 @@ export function resolveCluster(cluster: string | ClusterOptions): NamedCluster {
   }
   const location = resolvePeers(options.peers)
   const apart = isApart(options.apart) ?? (isTestRun(location.peers.length === 0) || isBuildStep())
-  return { name, ...location, apart, mark: clusterTag(name, apart) }
+  const imports =
+    options.imports === undefined
+      ? undefined
+      : listOf(string, 'a list of module and actor class names')(options.imports, 'cluster.imports')
+  return { name, ...location, apart, imports, mark: clusterTag(name, apart) }
 }
 
 function resolvePeers(given: ClusterOptions['peers']): Pick<NamedCluster, 'peers' | 'database' | 'warning'> {

@@ -67,9 +67,16 @@ export class InitialDiscovery implements NodeService {
 
   /**
    * Lists the peers that may be Tsunagi nodes and have not responded since a given time. Peers that are still being
-   * dialed are included for the first 2 s. `onAnswer` is called when a connected one responds or disconnects.
+   * dialed are included for the first 2 s, and so are peers whose cluster is undecided.
+   * `onAnswer` is called when a connected one responds or disconnects.
    */
   silentSince(time: number, onAnswer: () => void): string[] {
+    const { clusters } = this.#core
+    const undecided = this.#core.nodes('connected').filter((peer) => clusters.isDeciding(peer))
+    return [...new Set([...undecided, ...this.#silentSince(time, onAnswer)])]
+  }
+
+  #silentSince(time: number, onAnswer: () => void): string[] {
     const isRecent = this.#core.options.clock.now() - Math.max(time, this.#discoveredAt) < SEARCH_TIMEOUT_MS
     const { clusters, health, peers } = this.#core
     return [...peers.connectors]
@@ -81,6 +88,12 @@ export class InitialDiscovery implements NodeService {
         return hasTsunagiFlags(link) && !health.hasAnswered(peer.name, Number.NEGATIVE_INFINITY, onAnswer)
       })
       .map(({ peer }) => peer.name)
+  }
+
+  /** Whether the nodes that the first search has found have introduced themselves, or have had time to. */
+  get hasSearched(): boolean {
+    if (this.#core.age >= 2 * SEARCH_TIMEOUT_MS) return true
+    return !this.unexplored && this.#silentSince(Number.NEGATIVE_INFINITY, ignore).length === 0
   }
 
   /** Whether every running node of this cluster has been found and has responded, or has had 35 s to do so. */
@@ -113,11 +126,16 @@ export class InitialDiscovery implements NodeService {
     for (;;) {
       while (this.#isSearching && clock.now() < until) await pause(POLL_INTERVAL_MS, clock, this.#closing.signal)
       const others = Array.from(this.#core.peers.links, ({ peer }) => peer).filter((peer) => !asked.has(peer))
-      if (others.length === 0) return
+      if (others.length === 0) break
       for (const peer of others) asked.add(peer)
       // A peer reports its own peers right after connecting, before it replies to any request.
       await meet(others)
     }
+
+    const undecided = (): Atom[] => [...asked].filter(({ name }) => this.#core.clusters.isDeciding(name))
+    const late = undecided()
+    while (undecided().length > 0) await pause(POLL_INTERVAL_MS, clock, this.#closing.signal)
+    if (late.length > 0) await meet(late)
   }
 
   /** Peers send their process groups right after connecting, so a ping reply implies that the groups have arrived. */

@@ -268,12 +268,16 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
 
     const connector = this.core.peers.connector(peer.name, peer.port)
     const { clock } = this.core.options
+    const { visiting } = this.core.clusters
+    if (connector.link === undefined) visiting.add(peer.name)
     try {
       await withTimeout({ clock, ...options }, `${name} did not connect`, connector.connect())
       return (await this.core.ping(atom(peer.name), options)) ? 'pong' : 'pang'
     } catch (error) {
       if (options.signal?.aborted === true || error instanceof OptionError) throw error
       return 'pang'
+    } finally {
+      visiting.delete(peer.name)
     }
   }
 

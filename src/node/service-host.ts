@@ -109,6 +109,7 @@ export class ServiceHost implements NodeService {
     this.processes = core.processes
     this.initialDiscovery = core.add(new InitialDiscovery(core))
     this.clusters = core.clusters
+    this.clusters.hasSearched = () => this.initialDiscovery.hasSearched
     this.groups = mesh.groups
     this.groups.isDiscovered = () => this.initialDiscovery.hasMetCluster
     this.shutdown = createShutdown(core, mesh, calls)

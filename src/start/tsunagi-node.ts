@@ -161,7 +161,9 @@ export class TsunagiNode extends LocalNode {
     const make = (foundation: Foundation): TsunagiNode => new TsunagiNode(foundation, observable, storeDefaults)
     const node = await (cluster === undefined
       ? LocalNode.startAs(nodeOptions, make, about)
-      : startNamed(cluster, nodeOptions, (named, about) => LocalNode.startAs(named, make, about)))
+      : startNamed(cluster, nodeOptions, (named, about) =>
+          LocalNode.startAs(named, make, { ...about, imports: cluster.imports }),
+        ))
 
     try {
       internalsOf(node).processes.tracer = tracer

@@ -28,6 +28,7 @@ export class Stores {
     this.#defaults = defaults
     this.#defaultEngine = defaultEngine
     internalsOf(host).groups.setStoreLocation('', defaults.engine?.location)
+    internalsOf(host).clusters.hasDirectory = defaults.directory !== undefined
     // A loader needs its connections to hand over its role, so leave before they are closed.
     internalsOf(host).closeFirst(() => this.leave())
 
@@ -80,7 +81,8 @@ export class Stores {
 
   #add(options: ResolvedStoreOptions): Store {
     const store = withoutContext(() => new Store(options, this.#host, () => this.#open.delete(options.name)))
-    const { groups } = internalsOf(this.#host)
+    const { clusters, groups } = internalsOf(this.#host)
+    clusters.hasDirectory ||= store.directory !== undefined
     groups.setStoreId(options.name, undefined)
     groups.setStoreLocation(options.name, options.engine.location)
     this.#open.set(options.name, { store, options })

@@ -2,6 +2,7 @@ import { describe, it } from 'vitest'
 import { gossip, localEpmd, postgres, staticNodes } from '../../src/cluster/index.ts'
 import type { StartOptions } from '../../src/index.ts'
 import { runCommand } from '../cli/support.ts'
+import { Folder } from '../config/folder.ts'
 import { describeServer, POSTGRES } from '../engines/database/servers.ts'
 import { Cluster } from '../support/cluster.ts'
 import { expectOneStore, meet, ownersSeenBy, provide, room, startApp, users, WAIT } from './applications.ts'
@@ -116,6 +117,44 @@ describe.concurrent.each([false, true])('two clusters (visible: %s)', (visible) 
   })
 })
 
+describe.concurrent('a node without a name that meets clusters by chance', () => {
+  const nearby = () => ({ store: {}, topologies: { local: { strategy: localEpmd() } } })
+
+  it('joins the only one, and is followed by later instances', async ({ expect }) => {
+    await using cluster = await Cluster.create()
+    const shop = await startApp(cluster, 'shop')
+    const first = await cluster.start('mailer1', nearby())
+    expect(await first.store().get('shop', WAIT)).toBe('shop')
+
+    await meet(shop, await startApp(cluster, 'billing'))
+    await expectOneStore(shop, first, await cluster.start('mailer2', nearby()))
+    expect(cluster.lines('warn', 'now shares its stores with shop')).toHaveLength(2)
+  })
+
+  it('joins neither of two, even while one is down', async ({ expect }) => {
+    await using cluster = await Cluster.create()
+    const [shop, billing] = [await startApp(cluster, 'shop'), await startApp(cluster, 'billing')]
+    await meet(shop, billing)
+    for (const alive of ['mailer1', 'mailer2']) {
+      await using mailer = await cluster.start(alive, nearby())
+      await mailer.store().put('sent', 1, WAIT)
+      await expectOneStore(mailer)
+      await shop.close()
+    }
+    expect(cluster.lines('warn', 'cannot tell whether it belongs')).toHaveLength(2)
+  })
+
+  it('does not bring a directory into one', async ({ expect }) => {
+    using folder = new Folder()
+    await using cluster = await Cluster.create()
+    const shop = await startApp(cluster, 'shop')
+    const mailer = await cluster.start('mailer', { ...nearby(), store: { directory: folder.path } })
+    await mailer.store().put('sent', 1, WAIT)
+    await meet(mailer, shop)
+    expect(await shop.store().get('sent')).toBeUndefined()
+  })
+})
+
 describe('a strategy', () => {
   it('links clusters only with settings that tell applications apart', ({ expect }) => {
     const open = [localEpmd(), gossip(), gossip({ broadcastOnly: true }), postgres()]
@@ -140,11 +179,27 @@ describe.concurrent("another cluster's provider", () => {
     expect(await ownersSeenBy(shop)).toEqual(['shop'])
   })
 
-  it('is not used once this cluster has had its own, even by a node that started later', async ({ expect }) => {
+  it('is used only for the listed imports, which can move to a third cluster', async ({ expect }) => {
+    await using cluster = await Cluster.create()
+    const shop = await startApp(cluster, 'shop', { cluster: { name: 'shop', imports: ['users'] } })
+    const [billing, accounts] = [await startApp(cluster, 'billing'), await startApp(cluster, 'accounts')]
+    await shop.expose({ users: { owner: () => 'shop' } }).close()
+    await provide(billing, 'billing')
+    for (const other of [billing, accounts]) await meet(shop, other)
+
+    expect(await users(shop).owner()).toBe('billing')
+    await expect(room(shop, '0', BRIEFLY).owner()).rejects.toThrow('cluster.imports')
+    accounts.expose({ users: { owner: () => 'accounts' } })
+    await billing.leave()
+    expect(await users(shop).owner()).toBe('accounts')
+    expect(cluster.lines('warn', 'its calls go to')).toEqual([])
+  })
+
+  it('is not used once this cluster has had its own, even after a restart', async ({ expect }) => {
     await using cluster = await Cluster.create()
     const [provider, billing] = [await startApp(cluster, 'shop1'), await startApp(cluster, 'billing')]
     await Promise.all([provide(provider, 'shop'), provide(billing, 'billing')])
-    await startApp(cluster, 'shop2')
+    await meet(provider, billing)
     await provider.close()
 
     const late = await startApp(cluster, 'shop3')

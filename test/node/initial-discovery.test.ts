@@ -16,6 +16,7 @@ function unidentifiedPeer(flags = ourFlags()) {
   const peers = new InitialDiscovery({
     peers: { connectors: [connector] },
     options: { clock },
+    nodes: () => [],
     clusters: { isForeign: () => false },
     health,
   } as unknown as NodeCore)

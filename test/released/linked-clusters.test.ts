@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { expectOneStore, meet, startApp, WAIT } from '../cluster/applications.ts'
+import { expectOneStore, meet, provide, startApp, users, WAIT } from '../cluster/applications.ts'
 import { Cluster } from '../support/cluster.ts'
 import { describeRelease } from './build.ts'
 
@@ -40,6 +40,26 @@ describeRelease('0.6.0', 'an upgrade', (released) => {
     await expectOneStore(oldShop, shop, late, script)
     await expectOneStore(oldBilling, billing)
   })
+
+  it.each([undefined, 'shop'])(
+    'does not let an old node link clusters that are separate (its name: %s)',
+    async (name) => {
+      await using cluster = await Cluster.create()
+      const [shop, billing] = [await startApp(cluster, 'shop'), await startApp(cluster, 'billing')]
+      await meet(shop, billing)
+      await Promise.all([provide(shop, 'shop'), provide(billing, 'billing')])
+
+      const options = { store: {}, connectTo: shop.name, ...(name && { cluster: { name, apart: false } }) }
+      const old = await cluster.start('old', options, released.startNode)
+      await expectOneStore(shop, old)
+      const proxy = users(old)
+      await meet(old, billing)
+      await expect.poll(() => cluster.lines('warn', 'would merge separate clusters'), WAIT).toHaveLength(1)
+
+      await expectOneStore(billing)
+      expect(new Set(await Promise.all(Array.from({ length: 10 }, () => proxy.owner())))).toEqual(new Set(['shop']))
+    },
+  )
 
   it('links clusters through an old node without a name only if it replicates a store with both', async () => {
     await using cluster = await Cluster.create()

@@ -5,41 +5,64 @@
 // tag and only grows, and announces the set whenever it changes. Peers whose sets overlap take the union. Once the
 // announcements have arrived, two connected nodes have either the same set, and share, or disjoint sets.
 //
-// | This node    | The peer                          | This node adds the peer's tags                                |
-// |--------------|-----------------------------------|---------------------------------------------------------------|
-// | has no tags  | has tags                          | always: a node without a name joins the first cluster it meets |
-// | has a name   | has a name                        | if the sets overlap, this node chose the peer, or both have a bridge |
-// | has a name   | has no name                       | never, so that a script cannot link two clusters              |
-// | has a name   | is legacy                         | always, because a legacy node shares with all of its peers    |
-// | has no name  | has tags                          | if the sets overlap, or the peer is legacy and already shares |
-//
 // A node announces a change before it acts on the change, and a connection delivers messages in order. The peer has
 // therefore reached the same decision by the time that the first shared data arrives.
+//
+// Two kinds of nodes cannot say where they belong: those without a name, and legacy nodes (up to 0.6.0), which share
+// with every peer. Programs rely on them joining whatever they meet, and with one cluster that is unambiguous. So a
+// chance meeting counts, but only after discovery has shown that no separate clusters are around.
+//
+// | This node    | The peer     | This node adds the peer's tags                                                   |
+// |--------------|--------------|----------------------------------------------------------------------------------|
+// | has a name   | has a name   | if the sets overlap, this node chose the peer, or they have a bridge in common   |
+// | has a name   | has no name  | never, so that a script cannot link two clusters                                 |
+// | has a name   | is legacy    | also if the peer already shares with a member, or by chance                      |
+// | has no tags  | has tags     | if either chose the other, or by chance                                          |
+// | has joined   | has tags     | if the sets overlap, or the peer is legacy and already shares with a member      |
 
-/** The maximum number of tags in one set, and of bridges in one announcement. */
+/** The maximum length of each list in an announcement. */
 export const MAX_LINKED_CLUSTERS = 1000
 
 /** What a node announces about its cluster. */
 export interface Affiliation {
-  /** Whether the node was started with a `cluster` name. */
-  readonly isNamed: boolean
-  /** The tag of the node's own cluster, followed by those of the linked clusters. Empty until it has a cluster. */
+  /** How the node got its cluster: from the `cluster` option, by a deliberate connection, by chance, or not yet. */
+  readonly origin: 'named' | 'joined' | 'chance' | 'none'
+  /** The tag of the node's own cluster, followed by those of the linked clusters. */
   readonly tags: readonly string[]
-  /** Legacy peers of unknown cluster that replicate a store with the node, and so carry its data to their other peers. */
+  /** The tags of clusters that are known to be separate from it. New nodes inherit them. */
+  readonly apart: readonly string[]
+  /** Peers without a cluster that the node takes in: those that it chose, and legacy ones that it saw first. */
+  readonly guests: readonly string[]
+  /** Legacy peers without a name that replicate a store with the node, and so carry its data to their other peers. */
   readonly bridges: readonly string[]
 }
 
-/** `pending`: the peer has no cluster yet, and is about to join either this node's or one that it has met earlier. */
+/** `pending`: this node or the peer has not decided yet. Nothing is shared meanwhile. */
 export type Relation = 'shared' | 'foreign' | 'pending'
 
 /** Why tags were added. `overlap`: the peer had already linked them. */
-export type LinkCause = 'joined' | 'overlap' | 'chosen' | 'legacy'
+export type LinkCause = 'joined' | 'chance' | 'overlap' | 'chosen' | 'legacy'
 
+/**
+ * `identifying`: EPMD has not given the peer's tag yet. `identified`: another cluster's claim to the peer may still be
+ * in transit. `settled`: such a claim would have arrived.
+ */
+export type LegacyStage = 'identifying' | 'identified' | 'settled'
+
+/** When one of these answers changes, call {@link ClusterLinks.evaluate}. */
 export interface ClusterLinksHost {
+  /** This node's name. */
+  readonly name: string
   /** Whether the application has asked to connect to this peer. */
   isChosen(peer: string): boolean
+  /** Whether the application made the connection by pinging the peer. */
+  isVisited(peer: string): boolean
   /** Whether a legacy peer is known to be connected to a node that this node shares with. */
   isVouchedFor(peer: string): boolean
+  /** Whether this node has heard from the peers that it found at startup. */
+  isDiscovered(): boolean
+  /** Whether this node has a store on disk, whose data may come from another cluster. */
+  hasDirectory(): boolean
   /** Sends {@link ClusterLinks.affiliation} to all peers. */
   announce(): void
   linked(peer: string, cause: LinkCause): void
@@ -47,27 +70,43 @@ export interface ClusterLinksHost {
 }
 
 interface Peer {
+  readonly name: string
   affiliation: Affiliation
-  /** Versions up to 0.6.0 announce nothing. Their tag, if it is known, comes from EPMD. */
-  readonly isLegacy: boolean
+  /** Undefined unless the peer is a legacy node. */
+  legacy: LegacyStage | undefined
   relation: Relation
+  isGuest: boolean
+  isBridge: boolean
+}
+
+/** The affiliation of a node that has met no other node. */
+export function initialAffiliation(tag: string | undefined): Affiliation {
+  const tags = tag === undefined ? [] : [tag]
+  return { origin: tag === undefined ? 'none' : 'named', tags, apart: [], guests: [], bridges: [] }
 }
 
 export class ClusterLinks {
-  readonly isNamed: boolean
+  /** The latest announcement. */
+  affiliation: Affiliation
   readonly #host: ClusterLinksHost
   readonly #tags: string[]
-  readonly #bridges = new Set<string>()
+  readonly #apart = new Set<string>()
   readonly #peers = new Map<string, Peer>()
+  #origin: Affiliation['origin']
 
   constructor(tag: string | undefined, host: ClusterLinksHost) {
-    this.isNamed = tag !== undefined
-    this.#tags = tag === undefined ? [] : [tag]
+    this.affiliation = initialAffiliation(tag)
+    this.#origin = this.affiliation.origin
+    this.#tags = [...this.affiliation.tags]
     this.#host = host
   }
 
-  get affiliation(): Affiliation {
-    return { isNamed: this.isNamed, tags: [...this.#tags], bridges: [...this.#bridges] }
+  get isNamed(): boolean {
+    return this.#origin === 'named'
+  }
+
+  get tags(): readonly string[] {
+    return this.#tags
   }
 
   /** Undefined unless the peer is connected and has identified itself as a Tsunagi node. */
@@ -81,80 +120,165 @@ export class ClusterLinks {
   }
 
   /** Records a peer's first or latest announcement. */
-  update(name: string, affiliation: Affiliation, isLegacy = false): void {
-    const peer = this.#peers.get(name)
-    if (peer === undefined) this.#peers.set(name, { affiliation, isLegacy, relation: 'pending' })
-    else peer.affiliation = affiliation
-    this.reconsider(name)
+  update(name: string, affiliation: Affiliation, legacy?: LegacyStage): void {
+    const peer = this.#peers.get(name) ?? { name, relation: 'pending' as const, isGuest: false, isBridge: false }
+    this.#peers.set(name, Object.assign(peer, { affiliation, legacy }))
+    this.evaluate()
   }
 
   /** Records that a peer replicates a store with this node. */
   replicatesWith(name: string): void {
     const peer = this.#peers.get(name)
-    if (!this.isNamed || !peer?.isLegacy || peer.affiliation.isNamed || this.#bridges.has(name)) return
-    this.#bridges.add(name)
-    this.#propagate()
+    if (!this.isNamed || peer?.legacy === undefined || homeOf(peer) !== undefined) return
+    peer.isBridge = true
+    this.evaluate()
   }
 
   disconnected(name: string): void {
-    this.#peers.delete(name)
-    if (this.#bridges.delete(name)) this.#host.announce()
+    if (this.#peers.delete(name)) this.evaluate()
   }
 
-  /** Call it when the host's answers about a peer may have changed. */
-  reconsider(name: string): void {
-    const peer = this.#peers.get(name)
-    if (peer === undefined) return
-    if (this.#addTags(name, peer)) this.#propagate()
-    else this.#decide(name, peer)
-  }
+  /** Applies the rules to all peers: first to this node's affiliation, which it announces, and then to the relations. */
+  evaluate(): void {
+    const peers = [...this.#peers.values()]
+    while (peers.some((peer) => this.#addTags(peer)));
+    for (const peer of peers) this.#noteSeparation(peer)
+    for (const peer of peers) peer.isGuest = homeOf(peer) === undefined && this.#takesIn(peer)
 
-  /** Follows a change of this node's affiliation, which may now overlap with other peers' sets. */
-  #propagate(): void {
-    while ([...this.#peers].some(([name, peer]) => this.#addTags(name, peer)));
-    this.#host.announce()
-    for (const [name, peer] of this.#peers) this.#decide(name, peer)
+    const affiliation = {
+      origin: this.#origin,
+      tags: [...this.#tags],
+      apart: [...this.#apart].filter((tag) => !this.includes(tag)),
+      guests: peers.filter(({ isGuest }) => isGuest).map(({ name }) => name),
+      bridges: peers.filter(({ isBridge }) => isBridge).map(({ name }) => name),
+    }
+    if (JSON.stringify(affiliation) !== JSON.stringify(this.affiliation)) {
+      this.affiliation = affiliation
+      this.#host.announce()
+    }
+
+    for (const peer of this.#peers.values()) {
+      const relation = this.#relationTo(peer)
+      if (relation === peer.relation) continue
+      peer.relation = relation
+      this.#host.relationChanged(peer.name)
+    }
   }
 
   /** Returns whether the set has grown. */
-  #addTags(name: string, peer: Peer): boolean {
+  #addTags(peer: Peer): boolean {
     const room = MAX_LINKED_CLUSTERS - this.#tags.length
     const added = peer.affiliation.tags.filter((tag) => !this.#tags.includes(tag)).slice(0, room)
-    const cause = added.length === 0 ? undefined : this.#linkCause(name, peer)
+    if (added.length === 0) return false
+    const cause = this.#origin === 'none' ? this.#joinCause(peer) : this.#linkCause(peer)
     if (cause === undefined) return false
 
+    if (cause === 'joined' || cause === 'chance') {
+      this.#origin = cause
+      this.#apart.clear()
+    }
     this.#tags.push(...added)
-    this.#host.linked(name, cause)
+    this.#host.linked(peer.name, cause)
     return true
   }
 
-  #linkCause(name: string, { affiliation, isLegacy }: Peer): LinkCause | undefined {
-    if (this.#tags.length === 0) return 'joined'
-    if (this.isNamed && !affiliation.isNamed) return undefined
+  #joinCause({ affiliation, name, relation }: Peer): LinkCause | undefined {
+    const host = this.#host
+    if (host.isChosen(name) || host.isVisited(name) || affiliation.guests.includes(host.name)) return 'joined'
+    // The peer had no cluster either, and has just taken their common data into one.
+    if (relation === 'shared' && !this.#isSeparated) return 'chance'
+    if (!host.isDiscovered()) return undefined
+
+    // The instances of a service stay together, even if a second cluster has appeared since the first one joined.
+    if (affiliation.origin === 'chance' && this.#apart.size === 0) return 'chance'
+    if (this.#isSeparated) return undefined
+    if (this.#hasLegacyPeer) return 'chance'
+    const seesAnother = this.#some((other) => other.affiliation.tags.some((tag) => !hasTag(affiliation.tags, tag)))
+    return seesAnother || host.hasDirectory() ? undefined : 'chance'
+  }
+
+  #linkCause({ affiliation, legacy, name }: Peer): LinkCause | undefined {
+    if (this.isNamed && affiliation.origin !== 'named') return undefined
     if (affiliation.tags.some((tag) => this.includes(tag))) return 'overlap'
-    if (!this.isNamed) return isLegacy && this.#host.isVouchedFor(name) ? 'legacy' : undefined
-    if (this.#host.isChosen(name)) return 'chosen'
-    return isLegacy || affiliation.bridges.some((bridge) => this.#bridges.has(bridge)) ? 'legacy' : undefined
+    if (this.isNamed && this.#host.isChosen(name)) return 'chosen'
+    if (legacy === undefined) return affiliation.bridges.some((it) => this.peer(it)?.isBridge) ? 'legacy' : undefined
+
+    const isByChance = this.isNamed && this.#host.isDiscovered() && !this.#isSeparated
+    return isByChance || this.#host.isVouchedFor(name) ? 'legacy' : undefined
   }
 
-  #decide(name: string, peer: Peer): void {
-    const relation = this.#relationTo(peer)
-    if (relation === peer.relation) return
-    peer.relation = relation
-    this.#host.relationChanged(name)
+  /** Records the clusters that stay separate. A node that has joined one is only a visitor, and records nothing. */
+  #noteSeparation({ affiliation: { apart, origin, tags } }: Peer): void {
+    if (this.isNamed ? origin !== 'named' : this.#origin !== 'none') return
+    const others = [...tags, ...apart].filter((tag) => !this.includes(tag) && !this.#apart.has(tag))
+    if (others.length === 0) return
+
+    // During an upgrade, the first new nodes of two clusters can meet before the legacy nodes have linked them.
+    const isInherited = this.isNamed && apart.length > 0
+    if (!isInherited && (!this.#host.isDiscovered() || (this.isNamed && this.#hasLegacyPeer))) return
+    for (const tag of others) if (this.#apart.size < MAX_LINKED_CLUSTERS) this.#apart.add(tag)
   }
 
-  #relationTo({ affiliation, isLegacy, relation }: Peer): Relation {
+  /** Whether separate clusters are known to be around, so that a chance meeting means nothing. */
+  get #isSeparated(): boolean {
+    const isOther = (tag: string): boolean => !this.includes(tag)
+    return (
+      [...this.#apart].some(isOther) ||
+      this.#some(({ affiliation: { apart, tags } }) => apart.length > 0 && [...tags, ...apart].some(isOther))
+    )
+  }
+
+  get #hasLegacyPeer(): boolean {
+    return this.#some(({ legacy }) => legacy !== undefined)
+  }
+
+  #takesIn(peer: Peer): boolean {
+    const { legacy, name } = peer
+    if (legacy === undefined) return this.#origin !== 'none' && this.#host.isChosen(name)
+    const mayClaim = legacy !== 'identifying' && this.#isSeparated && this.#host.isDiscovered()
+    return mayClaim && this.#relationTo(peer) !== 'foreign'
+  }
+
+  #isClaimedElsewhere(guest: string): boolean {
+    return this.#some((peer) => peer.affiliation.guests.includes(guest) && this.#relationTo(peer) !== 'shared')
+  }
+
+  #relationTo(peer: Peer): Relation {
+    const { affiliation, legacy, relation } = peer
     const [own] = this.#tags
-    const [theirs] = affiliation.tags
-    if (own === undefined) return 'shared'
-    // Two nodes without a name keep sharing while the second follows the first into a cluster.
-    if (theirs === undefined) return isLegacy ? 'shared' : relation
+    const theirs = homeOf(peer)
+    if (theirs === undefined && legacy !== undefined) return this.#relationToUnnamedLegacy(peer)
+    if (theirs === undefined) {
+      if (own === undefined) return 'shared'
+      // Unless the peer has decided to stay apart, it is about to join, and two nodes that already share keep doing so.
+      return affiliation.apart.length > 0 && !peer.isGuest ? 'foreign' : relation
+    }
 
+    if (own === undefined || !this.includes(theirs)) {
+      const mayLinkByChance = own === undefined || legacy !== undefined
+      return mayLinkByChance && !this.#host.isDiscovered() ? 'pending' : 'foreign'
+    }
     // A named peer does not take this node's word for a link unless this node has a name too.
-    const peerAgrees = this.isNamed || !affiliation.isNamed || isLegacy || hasTag(affiliation.tags, own)
-    return this.includes(theirs) && peerAgrees ? 'shared' : 'foreign'
+    const peerAgrees = this.isNamed || affiliation.origin !== 'named' || legacy || hasTag(affiliation.tags, own)
+    return peerAgrees ? 'shared' : 'foreign'
   }
+
+  /** Such a node dials every cluster that it learns of. It belongs to the first, or to none if two claim it at once. */
+  #relationToUnnamedLegacy({ legacy, name, relation }: Peer): Relation {
+    if (relation === 'shared' || this.#host.isChosen(name)) return 'shared'
+    if (!this.#isSeparated) return !this.isNamed || this.#host.isDiscovered() ? 'shared' : 'pending'
+    if (relation === 'foreign' || this.#isClaimedElsewhere(name)) return 'foreign'
+    return legacy === 'settled' && this.#host.isDiscovered() ? 'shared' : 'pending'
+  }
+
+  #some(test: (peer: Peer) => boolean): boolean {
+    return [...this.#peers.values()].some(test)
+  }
+}
+
+/** The tag of a peer's own cluster. */
+function homeOf({ affiliation }: Peer): string | undefined {
+  return affiliation.tags[0]
 }
 
 function hasTag(tags: readonly string[], tag: string): boolean {

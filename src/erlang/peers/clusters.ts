@@ -1,8 +1,10 @@
+import type { Timer } from '../../base/clock.ts'
 import { Callbacks } from '../../base/events.ts'
 import { getOrAdd, setLatest } from '../../base/maps.ts'
+import { isCliNode } from '../../base/node-name.ts'
 import { ConnectError } from '../link/errors.ts'
 import { atom } from '../term/index.ts'
-import { type Affiliation, ClusterLinks, clusterName, type LinkCause } from './cluster-links.ts'
+import { ClusterLinks, clusterName, type LinkCause } from './cluster-links.ts'
 import type { ResolvedNodeOptions } from './node-options.ts'
 import type { Peers } from './peers.ts'
 
@@ -15,6 +17,7 @@ import type { Peers } from './peers.ts'
  */
 export type PeerIntent = 'chosen' | 'member' | 'any'
 
+const DISCOVERY_POLL_MS = 20
 /** How many disconnected peers' clusters are remembered. */
 const MAX_FORMER_PEERS = 1000
 
@@ -25,25 +28,36 @@ export class Clusters {
   readonly links: ClusterLinks
   /** Set by the mesh, which carries the announcements. */
   mesh = { announce: (): void => {}, reportersOf: (_peer: string): string[] => [] }
+  /** Set by the node: whether its first search for peers is over. */
+  hasSearched: () => boolean = () => true
+  /** Set by the stores; see `ClusterLinksHost.hasDirectory`. */
+  hasDirectory = false
+  /** The peers that `node.ping` is connecting to. */
+  readonly visiting = new Set<string>()
   readonly #options: ResolvedNodeOptions
   readonly #peers: Peers
   /** By peer, and then by the owner of the intent. */
   readonly #intents = new Map<string, Map<string, PeerIntent>>()
-  /** The cluster tags of peers that have disconnected. */
+  /** The cluster tags of peers that have disconnected. The tag is empty for an outsider without a name. */
   readonly #formerPeers = new Map<string, string>()
   readonly #warnings = new Set<string>()
+  #isDiscovered = false
+  #timer: Timer | undefined
 
   constructor(options: ResolvedNodeOptions, peers: Peers) {
     this.#options = options
     this.#peers = peers
     this.links = new ClusterLinks(options.cluster, {
+      name: options.name.full,
+      isVisited: (peer) => this.visiting.has(peer),
+      isDiscovered: () => this.#checkDiscovery(),
+      hasDirectory: () => this.hasDirectory,
       isChosen: (peer) => this.#hasIntent(peer, 'chosen'),
-      // `global` connects all visible nodes.
-      isVouchedFor: (peer) => this.#isVisible(peer) || this.mesh.reportersOf(peer).some((it) => this.isMember(it)),
+      isVouchedFor: (peer) => this.#neighborsOf(peer).some((it) => this.isMember(it) && this.links.peer(it)?.legacy),
       announce: () => this.mesh.announce(),
       linked: (peer, cause) => this.#reportLink(peer, cause),
       relationChanged: (peer) => {
-        this.#reportUnlinkable(peer)
+        this.#reportForeign(peer)
         this.changed.call(peer)
       },
     })
@@ -51,7 +65,7 @@ export class Clusters {
 
   /** The names of this node's cluster and of the linked ones. Empty if it has no name and has met no named cluster. */
   get names(): string[] {
-    return [...new Set(this.links.affiliation.tags.map(clusterName))]
+    return [...new Set(this.links.tags.map(clusterName))]
   }
 
   /** Whether a connected peer shares everything with this node. True for BEAM nodes, which belong to no cluster. */
@@ -72,9 +86,17 @@ export class Clusters {
     return tag !== undefined && !this.links.includes(tag) && !this.#hasIntent(peer, 'member')
   }
 
+  /** Whether this node has yet to decide if a connected peer is in its cluster. */
+  isDeciding(peer: string): boolean {
+    const known = this.links.peer(peer)
+    return known?.relation === 'pending' && (known.legacy !== undefined || known.affiliation.origin !== 'none')
+  }
+
   /** The names of a connected peer's cluster and of the clusters that are linked to it, for messages. */
   describe(peer: string): string {
-    return [...new Set(this.links.peer(peer)?.affiliation.tags.map(clusterName))].sort().join(' and ')
+    return (
+      [...new Set(this.links.peer(peer)?.affiliation.tags.map(clusterName))].sort().join(' and ') || 'without a name'
+    )
   }
 
   /**
@@ -83,7 +105,7 @@ export class Clusters {
    */
   introduces(a: string, b: string): boolean {
     if (this.shares(a) && this.shares(b)) return true
-    return this.links.isNamed && ![a, b].some((peer) => this.links.peer(peer)?.isLegacy)
+    return this.links.isNamed && ![a, b].some((peer) => this.links.peer(peer)?.legacy)
   }
 
   /** Records what `owner` expects of a peer. `any` withdraws an earlier intent, but does not undo a link. */
@@ -93,8 +115,8 @@ export class Clusters {
     else intents.set(owner, intent)
     if (intents.size === 0) this.#intents.delete(peer)
 
-    this.links.reconsider(peer)
-    this.#reportUnlinkable(peer)
+    if (!this.shares(peer)) this.links.evaluate()
+    this.#reportForeign(peer)
   }
 
   /**
@@ -108,20 +130,14 @@ export class Clusters {
     const isRedial = former !== undefined && this.links.includes(former) && this.#peers.find(atom(peer))?.wanted
     if (this.#hasIntent(peer, 'chosen') || !(isRedial || this.#hasIntent(peer, 'member'))) return undefined
 
-    const [own] = this.links.affiliation.tags
+    const [own] = this.links.tags
     const reason = `${peer} now belongs to the cluster ${tag} instead of ${own}, probably because its address was reused`
     return new ConnectError('ERR_CONNECT_OTHER_CLUSTER', peer, reason, { permanent: true })
   }
 
-  /** Records the cluster that EPMD lists for a peer up to version 0.6.0. */
-  updateLegacy(peer: string, tag: string | undefined): void {
-    const affiliation: Affiliation = { isNamed: tag !== undefined, tags: tag === undefined ? [] : [tag], bridges: [] }
-    this.links.update(peer, affiliation, true)
-  }
-
   disconnected(peer: string): void {
     const known = this.links.peer(peer)
-    const tag = known?.affiliation.tags[0]
+    const tag = known?.affiliation.tags[0] ?? (known?.relation === 'foreign' ? '' : undefined)
     if (tag !== undefined) setLatest(this.#formerPeers, peer, tag, MAX_FORMER_PEERS)
     else if (known !== undefined) this.#formerPeers.delete(peer)
     this.links.disconnected(peer)
@@ -131,19 +147,35 @@ export class Clusters {
     return [...(this.#intents.get(peer)?.values() ?? [])].includes(intent)
   }
 
-  #isVisible(peer: string): boolean {
-    return this.#options.visible && this.#peers.linkTo(atom(peer))?.hidden === false
+  /** The peers that are known to be connected to a peer. A visible node gets no reports, but `global` connects all. */
+  #neighborsOf(peer: string): string[] {
+    return this.#options.visible ? Array.from(this.#peers.links, (link) => link.peer.name) : this.mesh.reportersOf(peer)
+  }
+
+  /** The answer changes only in a timer, so that it is the same throughout one evaluation of the links. */
+  #checkDiscovery(): boolean {
+    if (this.#isDiscovered) return true
+    this.#timer ??= this.#options.clock.after(DISCOVERY_POLL_MS, () => {
+      this.#timer = undefined
+      this.#isDiscovered = this.hasSearched()
+      this.links.evaluate()
+    })
+    return false
   }
 
   #reportLink(peer: string, cause: LinkCause): void {
     const { names } = this
     const list = names.toSorted().join(' and ')
     if (cause === 'joined') this.#options.logger.info({ node: peer }, `joined the cluster ${list} through ${peer}`)
+    if (cause === 'chance') {
+      const what = `this node has no \`cluster\` name, and now shares its stores with ${list}, which it met at ${peer}`
+      this.#warnOnce(cause, peer, `${what}. Give it a name: ${names[0]} to confirm that, or another to stay separate`)
+    }
     if (names.length < 2 || !this.links.isNamed) return
 
     const why =
       cause === 'chosen'
-        ? `this node was told to connect to ${peer}`
+        ? `this node's options or topologies list ${peer}`
         : cause === 'legacy'
           ? `they are connected through a node of version 0.6.0 or earlier (noticed at ${peer})`
           : `${peer} has linked them`
@@ -152,17 +184,25 @@ export class Clusters {
     this.#warnOnce(list, peer, text)
   }
 
-  /** An application that connects to a peer expects to share with it, but a node without a name cannot link clusters. */
-  #reportUnlinkable(peer: string): void {
+  /** Warns about a peer in another cluster that a program written for 0.6.0 would expect to share with. */
+  #reportForeign(peer: string): void {
     const known = this.links.peer(peer)
-    if (known?.relation !== 'foreign' || !this.#hasIntent(peer, 'chosen')) return
+    if (known?.relation !== 'foreign' || isCliNode(peer)) return
 
     const other = this.describe(peer)
-    const unnamed = this.links.isNamed ? peer : 'this node'
-    const text =
-      `${peer} is in the cluster ${other}, and shares no store with this node, which is in ${this.names[0]}. ` +
-      `Without a \`cluster\` name, ${unnamed} joined the first cluster that it met: give it a name`
-    this.#warnOnce(`apart from ${other}`, peer, text)
+    const apart = `${peer} shares no store with this node`
+    if (known.legacy !== undefined) {
+      const why = 'it runs version 0.6.0 or earlier, and would merge separate clusters'
+      const advice = "If it belongs to this node's cluster, give it the same `cluster` name"
+      this.#warnOnce(`legacy ${other}`, peer, `${apart}, because ${why}. ${advice}`)
+    } else if (this.names.length === 0) {
+      const advice = `Give this node a \`cluster\` name: ${other} to join that cluster, or another to stay separate`
+      this.#warnOnce('unnamed', peer, `${apart}, which cannot tell whether it belongs to ${other}. ${advice}`)
+    } else if (this.#hasIntent(peer, 'chosen') && known.affiliation.origin !== 'none') {
+      const unnamed = this.links.isNamed ? peer : 'this node'
+      const why = `Without a \`cluster\` name, ${unnamed} joined the first cluster that it met: give it a name`
+      this.#warnOnce(`apart from ${other}`, peer, `${apart}, because it is in ${other}, not ${this.names[0]}. ${why}`)
+    }
   }
 
   #warnOnce(key: string, peer: string, text: string): void {

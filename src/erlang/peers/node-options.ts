@@ -173,7 +173,9 @@ export const NODE_OPTIONS: readonly string[] = [...Object.keys(RULES), ...DEPEND
 export type ResolvedSyncNodes = Resolved<typeof SYNC_NODES>
 
 /** The settings that come from the `cluster` option or from a test cluster, rather than from the user. */
-export type ClusterMetadata = Partial<Pick<ResolvedNodeOptions, 'program' | 'features' | 'network' | 'peerHosts'>>
+export type ClusterMetadata = Partial<
+  Pick<ResolvedNodeOptions, 'program' | 'imports' | 'features' | 'network' | 'peerHosts'>
+>
 
 /** Validated {@link NodeOptions} with defaults filled in. */
 export interface ResolvedNodeOptions extends Resolved<typeof RULES> {
@@ -185,6 +187,8 @@ export interface ResolvedNodeOptions extends Resolved<typeof RULES> {
   readonly listen: { readonly host: string | undefined; readonly ports: PortRange } | false
   /** The program's name if the node name was generated for this process; undefined if the node has a fixed name. */
   readonly program: string | undefined
+  /** See `ClusterOptions.imports`. */
+  readonly imports: readonly string[] | undefined
   /** Additional features that the node advertises to Tsunagi peers, besides the protocol's own. */
   readonly features: readonly string[]
   /** Undefined for a node that uses TCP. */
@@ -214,6 +218,7 @@ export function resolveNodeOptions(options: NodeOptions, about: ClusterMetadata 
     peerHosts: [...listedPeers(resolved).map(({ host }) => host), ...(about.peerHosts ?? [])],
     listen: resolveListen(options.listen),
     program: about.program,
+    imports: about.imports,
     features: about.features ?? [],
     network: about.network,
     epmd,

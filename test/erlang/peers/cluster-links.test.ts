@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { ClusterLinks, MAX_LINKED_CLUSTERS } from '../../../src/erlang/peers/cluster-links.ts'
+import { ClusterLinks, initialAffiliation, MAX_LINKED_CLUSTERS } from '../../../src/erlang/peers/cluster-links.ts'
 import { Random } from '../../support/random.ts'
 import { seed } from '../../support/seed.ts'
 
@@ -10,6 +10,7 @@ class SimulatedNode {
   readonly name: string
   readonly tag: string | undefined
   readonly links: ClusterLinks
+  isDiscovered = false
   readonly chosen = new Set<string>()
   readonly data = new Set<string>()
   /** The messages in transit to each peer, which arrive in order. */
@@ -20,6 +21,10 @@ class SimulatedNode {
     this.tag = tag
     if (tag !== undefined) this.data.add(tag)
     this.links = new ClusterLinks(tag, {
+      name,
+      isVisited: () => false,
+      isDiscovered: () => this.isDiscovered,
+      hasDirectory: () => name === 'n0',
       isChosen: (peer) => this.chosen.has(peer),
       isVouchedFor: () => false,
       announce: () => {
@@ -32,6 +37,11 @@ class SimulatedNode {
 
   shares(peer: SimulatedNode): boolean {
     return this.links.peer(peer.name)?.relation === 'shared'
+  }
+
+  finishDiscovery(): void {
+    this.isDiscovered = true
+    this.links.evaluate()
   }
 
   connect(peer: SimulatedNode): void {
@@ -80,16 +90,18 @@ function simulate(random: Random) {
     const roll = random.below(100)
     if (roll < 25) a.connect(b)
     else if (roll < 35) a.disconnect(b)
+    else if (roll >= 92) a.finishDiscovery()
     else if (roll >= 37) deliver()
     else {
       a.chosen.add(b.name)
-      a.links.reconsider(b.name)
+      a.links.evaluate()
       const [from, to] = [groups.get(a.tag), groups.get(b.tag)]
       for (const [tag, group] of groups) if (from && to && group === from) groups.set(tag, to)
     }
   }
 
   for (const a of nodes) for (const b of nodes) a.connect(b)
+  for (const node of nodes) node.finishDiscovery()
   while (deliver());
   return { nodes, groupOf: (node: SimulatedNode) => groups.get(node.links.affiliation.tags[0]) }
 }
@@ -101,16 +113,21 @@ describe('links between clusters', () => {
       const actual = nodes.map((node) => ({
         peers: nodes.filter((it) => it === node || node.shares(it)).map(({ name }) => name),
         data: node.data,
+        pending: nodes.filter(({ name }) => node.links.peer(name)?.relation === 'pending').length,
       }))
       const expected = nodes.map((node) => {
         const group = nodes.filter((it) => groupOf(it) === groupOf(node))
-        return { peers: group.map(({ name }) => name), data: new Set(group.flatMap(({ tag }) => tag ?? [])) }
+        return {
+          peers: group.map(({ name }) => name),
+          data: new Set(group.flatMap(({ tag }) => tag ?? [])),
+          pending: 0,
+        }
       })
       expect(actual, `seed ${seed + run}`).toEqual(expected)
     }
   })
 
-  const named = (...tags: string[]) => ({ isNamed: true, tags, bridges: [] })
+  const named = (...tags: string[]) => ({ ...initialAffiliation(tags[0]), tags })
 
   it('join two test workers only through a node of the whole test run', () => {
     const { links } = new SimulatedNode('a', 'shop/test/x/1')
@@ -125,7 +142,7 @@ describe('links between clusters', () => {
 
   it('are not revived by a node without a name that remembers them', () => {
     const { links } = new SimulatedNode('a', 'shop')
-    links.update('top', { ...named('shop', 'billing'), isNamed: false })
+    links.update('top', { ...named('shop', 'billing'), origin: 'joined' })
     expect(links.affiliation.tags).toEqual(['shop'])
   })
 

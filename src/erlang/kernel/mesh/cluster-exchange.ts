@@ -1,6 +1,7 @@
 import { setMaxListeners } from 'node:events'
 import type { Timer } from '../../../base/clock.ts'
 import type { Link } from '../../link/link.ts'
+import { initialAffiliation, type LegacyStage } from '../../peers/cluster-links.ts'
 import type { Connector } from '../../peers/connector.ts'
 import type { NodeCore } from '../../peers/node-core.ts'
 import type { Pid } from '../../term/index.ts'
@@ -9,6 +10,8 @@ import { type HelloMessage, type MeshMessage, RESEND_DELAY_MS, sendMeshMessage }
 
 /** Keeps each message far below a peer's size limit. */
 const FACTS_PER_MESSAGE = 50
+/** How long other clusters get to claim a legacy node. It is well below the second after which its stores start alone. */
+const CLAIM_DELAY_MS = 250
 
 /** Asks the EPMD on a node's host for the node's cluster tag. */
 type TagLookup = (name: string, signal: AbortSignal) => Promise<string | undefined>
@@ -19,8 +22,8 @@ export class ClusterExchange {
   readonly #groups: ClusterGroups
   readonly #sender: Pid
   readonly #lookUp: TagLookup
-  /** The links whose peers have sent an affiliation, and so understand these messages. */
-  readonly #greeted = new WeakSet<Link>()
+  /** The links whose peers have sent an affiliation, and so understand these messages, with the peer's tag. */
+  readonly #greeted = new WeakMap<Link, string | undefined>()
   /** The links that have missed an affiliation or a fact, because they were full or the peer had not greeted yet. */
   readonly #behind = new WeakSet<Link>()
   readonly #closing = new AbortController()
@@ -40,21 +43,26 @@ export class ClusterExchange {
   }
 
   handleHello({ listedCluster }: Connector, link: Link, { affiliation, listening }: HelloMessage): void {
-    const { clusters } = this.#core
-    const { name } = link.peer
-    if (affiliation !== undefined) {
-      this.#greeted.add(link)
-      this.#catchUp(link)
-      return clusters.links.update(name, affiliation)
+    if (affiliation === undefined) return void this.#identifyLegacy(link, listedCluster, listening)
+    this.#greeted.set(link, affiliation.tags[0])
+    this.#catchUp(link)
+    this.#core.clusters.links.update(link.peer.name, affiliation)
+  }
+
+  async #identifyLegacy(link: Link, listed: string | undefined, isListening: boolean): Promise<void> {
+    const { clusters, options } = this.#core
+    let tag = listed
+    const reach = (stage: LegacyStage): void => {
+      if (!link.down) clusters.links.update(link.peer.name, initialAffiliation(tag), stage)
     }
 
-    clusters.updateLegacy(name, listedCluster)
-    if (listedCluster !== undefined || !listening) return
-    // If the lookup fails, the peer counts as a node without a name.
-    this.#lookUp(name, this.#closing.signal).then(
-      (tag) => link.down || clusters.updateLegacy(name, tag),
-      () => {},
-    )
+    if (tag === undefined && isListening) {
+      reach('identifying')
+      // If the lookup fails, the peer counts as a node without a name.
+      tag = await this.#lookUp(link.peer.name, this.#closing.signal).catch(() => undefined)
+    }
+    reach('identified')
+    if (tag === undefined) options.clock.after(CLAIM_DELAY_MS, () => reach('settled'))
   }
 
   close(): void {
@@ -75,7 +83,7 @@ export class ClusterExchange {
 
   #catchUp(link: Link): void {
     if (this.#behind.delete(link)) this.#send(link, this.#affiliation)
-    const { facts } = this.#groups
+    const facts = this.#groups.factsFor(this.#greeted.get(link))
     while (facts.length > 0) this.#send(link, { kind: 'facts', facts: facts.splice(0, FACTS_PER_MESSAGE) })
   }
 

@@ -2,7 +2,8 @@
 // those groups a node sees when they run in another cluster, so none of those layers has a rule of its own.
 import type { Timer } from '../../../base/clock.ts'
 import { Callbacks } from '../../../base/events.ts'
-import { getOrAdd } from '../../../base/maps.ts'
+import { getOrAdd, setLatest } from '../../../base/maps.ts'
+import { MAX_LINKED_CLUSTERS } from '../../peers/cluster-links.ts'
 import type { NodeCore } from '../../peers/node-core.ts'
 import { isAtom, type Term } from '../../term/index.ts'
 
@@ -18,8 +19,10 @@ export type ProviderKind = 'module' | 'actor class' | 'service'
 /** The adapters' default pub/subs, which unrelated applications use without having chosen the name. */
 const DEFAULT_PUBSUB = /^(?:socket\.io|graphql|nestjs)$/
 const PHOENIX_GROUP = /^Elixir\.(.+)\.Adapter(?:_\d+)?$/
-/** Precedes the key of something that another node of the sender's cluster provides, or once provided. */
+/** Precedes the key of something that the receiver's cluster provides, or once provided. */
 const HEARSAY = 'once '
+/** Stands for this node's cluster among the tags. */
+const OWN = undefined
 const DISCOVERY_POLL_MS = 50
 
 /** The scopes in which each group is named after something that its members provide. */
@@ -28,6 +31,16 @@ const PROVIDER_SCOPES: ReadonlyMap<string, ProviderKind> = new Map([
   ['tsunagi_actor_hosts', 'actor class'],
   ['tsunagi_service', 'service'],
 ])
+
+/** A module or an actor class that may come from another cluster. */
+interface Import {
+  /** Whether a call has found no provider since the current source was chosen or last gained one. */
+  isMissing: boolean
+  /** The tags of the clusters that have served the calls. The last one is current. */
+  readonly sources: readonly string[]
+  /** Clusters that already had the name when another was chosen. They do not stand in while that one restarts. */
+  readonly rivals: readonly string[]
+}
 
 export class ClusterGroups {
   /** Called when {@link ClusterGroups.shows} may have a new answer for a peer. */
@@ -39,10 +52,13 @@ export class ClusterGroups {
   readonly #core: NodeCore
   readonly #own = new Map<string, string>()
   readonly #byPeer = new Map<string, Map<string, string>>()
-  /** What this cluster provides or has provided. New nodes inherit the set, so it survives rolling deploys. */
-  readonly #provided = new Set<string>()
-  /** What this node has called without finding a provider, and the other cluster that it has settled on, if any. */
-  readonly #lenders = new Map<string, string | undefined>()
+  /**
+   * What each cluster provides or has provided, by its tag. Every peer tells a new node about the node's own cluster, so
+   * this knowledge survives rolling deploys, and a restart of the whole cluster while another one keeps running.
+   */
+  readonly #provided = new Map<string | undefined, Set<string>>()
+  /** The modules and actor classes that this node has called without finding a provider. */
+  readonly #imports = new Map<string, Import>()
   #timer: Timer | undefined
 
   constructor(core: NodeCore) {
@@ -53,15 +69,16 @@ export class ClusterGroups {
     })
   }
 
-  /** The facts for a peer that has just connected. */
-  get facts(): Fact[] {
-    const others = [...this.#provided].filter((key) => !this.#own.has(key))
-    return [...this.#own, ...others.map((key): Fact => [HEARSAY + key, ''])]
+  /** The facts for a peer with this tag that has just connected. A peer without one is likely to join this cluster. */
+  factsFor(tag: string | undefined): Fact[] {
+    const isMember = tag === undefined || this.#core.clusters.links.includes(tag)
+    const provided = this.#provided.get(isMember ? OWN : tag) ?? []
+    return [...this.#own, ...Array.from(provided, (key): Fact => [HEARSAY + key, ''])]
   }
 
   /** Declares that this node provides something, or is a candidate to, with its state in `store`. */
   provide(kind: ProviderKind, name: string, store = ''): void {
-    if (kind !== 'service') this.#remember(`${kind}:${name}`)
+    if (kind !== 'service') this.#recordProvider(OWN, `${kind}:${name}`)
     this.#declare(`${kind}:${name}`, store)
   }
 
@@ -78,25 +95,32 @@ export class ClusterGroups {
   /** Called when a call finds no provider. Another cluster's providers may then appear in the group. */
   borrow(kind: 'module' | 'actor class', name: string): void {
     const key = `${kind}:${name}`
-    if (this.#provided.has(key) || this.#lenders.has(key) || this.#lenders.size >= MAX_FACTS) return
-    this.#lenders.set(key, undefined)
-    this.#chooseLendersSoon()
+    if (this.#imports.get(key)?.isMissing || this.#imports.size >= MAX_FACTS || !this.#mayImport(key)) return
+    const known = getOrAdd(this.#imports, key, () => ({ isMissing: true, sources: [], rivals: [] }))
+    // A module can move to another cluster, but an actor's state stays where it is.
+    known.isMissing ||= kind === 'module'
+    this.#chooseSourcesSoon()
   }
 
   /** Explains why another cluster's provider is not used, as a clause to append. Empty if there is no such provider. */
   explainUnused(kind: ProviderKind, name: string): string {
     const peer = this.#foreignProviders(`${kind}:${name}`)[0]
     if (peer === undefined || this.uses(peer, kind, name)) return ''
-    return `; ${peer} does not count, because it belongs to the cluster ${this.#core.clusters.describe(peer)}`
+    const hint = kind === 'service' || this.#mayImport(`${kind}:${name}`) ? '' : ' (see cluster.imports)'
+    return `; ${peer} does not count, because it belongs to the cluster ${this.#core.clusters.describe(peer)}${hint}`
   }
 
   receive(peer: string, facts: readonly Fact[]): void {
+    const { clusters } = this.#core
     const known = getOrAdd(this.#byPeer, peer, () => new Map())
-    const isMember = this.#core.clusters.shares(peer)
+    const isMember = clusters.shares(peer)
     for (const [key, value] of facts) {
       if (known.size < MAX_FACTS) known.set(key, value)
-      const [, provided] = /^(?:once )?((?:module|actor class):.*)$/s.exec(key) ?? []
-      if (isMember && provided !== undefined) this.#remember(provided)
+      const [, hearsay, provided] = /^(once )?((?:module|actor class):.*)$/s.exec(key) ?? []
+      if (provided === undefined) continue
+
+      if (hearsay === undefined) this.#recordProvider(isMember ? OWN : this.#tagOf(peer), provided)
+      else if (isMember || clusters.links.isNamed) this.#remember(OWN, provided)
     }
     this.#refresh()
   }
@@ -107,7 +131,7 @@ export class ClusterGroups {
 
   close(): void {
     this.#timer?.cancel()
-    this.#lenders.clear()
+    this.#imports.clear()
   }
 
   /** Whether this node sees a peer's members of a group. The application's own groups span clusters, as in Erlang. */
@@ -135,14 +159,18 @@ export class ClusterGroups {
     }
   }
 
+  /** Whether this node's members of a group are kept from a peer. Only a legacy node does not filter them itself. */
+  conceals(peer: string, scope: string, group: Term): boolean {
+    return this.#core.clusters.links.peer(peer)?.legacy !== undefined && !this.shows(peer, scope, group)
+  }
+
   /** Whether this node may send calls to a peer's module, actor class or service. */
   uses(peer: string, kind: ProviderKind, name: string): boolean {
     const { clusters } = this.#core
     if (clusters.shares(peer)) return true
 
     const key = `${kind}:${name}`
-    const lender = this.#lenders.get(key)
-    if (lender !== undefined && clusters.links.peer(peer)?.affiliation.tags.includes(lender)) return true
+    if (this.#isInCluster(peer, this.#imports.get(key)?.sources.at(-1))) return true
     return this.#sharesState(peer, key)
   }
 
@@ -184,48 +212,77 @@ export class ClusterGroups {
     this.#refresh()
   }
 
-  #remember(key: string): void {
-    if (this.#provided.size < MAX_FACTS) this.#provided.add(key)
-    this.#lenders.delete(key)
+  #recordProvider(cluster: string | undefined, key: string): void {
+    this.#remember(cluster, key)
+    const known = this.#imports.get(key)
+    if (cluster === OWN) this.#imports.delete(key)
+    else if (known !== undefined && known.sources.at(-1) === cluster) known.isMissing = false
+  }
+
+  #remember(cluster: string | undefined, key: string): void {
+    const keys = this.#provided.get(cluster) ?? new Set()
+    if (keys.size < MAX_FACTS) setLatest(this.#provided, cluster, keys.add(key), MAX_LINKED_CLUSTERS)
+  }
+
+  #mayImport(key: string): boolean {
+    const name = key.slice(key.indexOf(':') + 1)
+    const { imports } = this.#core.options
+    if (imports === undefined) return !this.#provided.get(OWN)?.has(key)
+    // A host hands its actors to the other hosts that it sees, so it must see only those of its own store.
+    return imports.includes(name) && !this.#own.get(key)
+  }
+
+  /** The tag is empty for a peer without a cluster. */
+  #tagOf(peer: string): string {
+    return this.#core.clusters.links.peer(peer)?.affiliation.tags[0] ?? ''
+  }
+
+  #isInCluster(peer: string, tag: string | undefined): boolean {
+    const tags = this.#core.clusters.links.peer(peer)?.affiliation.tags ?? []
+    return tag !== undefined && (tags.includes(tag) || tag === this.#tagOf(peer))
   }
 
   #refresh(): void {
     for (const peer of [...this.#byPeer.keys()]) if (!this.#core.clusters.shares(peer)) this.changed.call(peer)
-    this.#chooseLendersSoon()
+    this.#chooseSourcesSoon()
   }
 
-  /** The missing modules and actor classes that another cluster could provide. */
-  get #borrowable(): string[] {
-    const missing = [...this.#lenders].filter(([, lender]) => lender === undefined).map(([key]) => key)
-    return missing.filter((key) => {
-      const providers = this.#foreignProviders(key)
-      return providers.length > 0 && !providers.some((peer) => this.#sharesState(peer, key))
-    })
+  /** The clusters that a missing import could come from, by name. */
+  #candidates(key: string, { isMissing, rivals, sources }: Import): string[] {
+    const providers = isMissing && this.#mayImport(key) ? this.#foreignProviders(key) : []
+    if (providers.some((peer) => this.#sharesState(peer, key))) return []
+    const tags = providers.map((peer) => this.#tagOf(peer))
+    return [...new Set(tags)].filter((tag) => tag !== sources.at(-1) && !rivals.includes(tag)).sort()
   }
 
-  #chooseLendersSoon(): void {
-    if (this.#timer !== undefined || this.#borrowable.length === 0) return
+  #chooseSourcesSoon(): void {
+    if (this.#timer !== undefined || ![...this.#imports].some((it) => this.#candidates(...it).length > 0)) return
     this.#timer = this.#core.options.clock.after(DISCOVERY_POLL_MS, () => {
       this.#timer = undefined
-      if (!this.isDiscovered()) return this.#chooseLendersSoon()
-      for (const key of this.#borrowable) this.#chooseLender(key)
+      if (!this.isDiscovered()) return this.#chooseSourcesSoon()
+      for (const [key, known] of this.#imports) this.#chooseSource(key, known)
       this.#refresh()
     })
   }
 
-  /** Settles on one cluster, the first by name, because each cluster's providers have their own state. */
-  #chooseLender(key: string): void {
-    const { clusters, options } = this.#core
-    const [lender] = this.#foreignProviders(key)
-      .map((peer) => clusters.links.peer(peer)?.affiliation.tags[0])
-      .sort()
-    this.#lenders.set(key, lender)
+  /** Settles on one cluster, because two clusters' providers of the same name may be unrelated. */
+  #chooseSource(key: string, known: Import): void {
+    const [source, ...rivals] = this.#candidates(key, known)
+    if (source === undefined) return
+    const { imports, logger } = this.#core.options
+    const isExpected = known.sources.includes(source) || (imports !== undefined && rivals.length === 0)
+    this.#imports.set(key, {
+      isMissing: false,
+      sources: [...known.sources.filter((tag) => tag !== source), source],
+      rivals: [...known.rivals, ...rivals],
+    })
+    if (isExpected) return
 
-    const [own] = clusters.names
-    options.logger.warn(
-      { cluster: lender },
-      `no node of the cluster ${own} has provided the ${key.replace(':', ' ')}, so its calls go to the cluster ` +
-        `${lender}. If ${own} has its own, start its provider before its callers, or give it another name`,
+    const others = rivals.length === 0 ? '' : `, and not to ${rivals.join(' or ')}`
+    logger.warn(
+      { cluster: source },
+      `this cluster does not provide the ${key.replace(':', ' ')}, so its calls go to the cluster ` +
+        `${source || 'without a name'}${others}. List what may come from other clusters in cluster.imports`,
     )
   }
 }

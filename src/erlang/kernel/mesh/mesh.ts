@@ -233,7 +233,7 @@ export class Mesh implements NodeService {
     }
     for (const name of passive) this.#learned.add(reporter, name, 'passive')
     for (const name of active) this.#learned.add(reporter, name, 'active')
-    for (const name of [...passive, ...active]) this.#clusters.links.reconsider(name)
+    if (![...passive, ...active].every((name) => this.#clusters.shares(name))) this.#clusters.links.evaluate()
   }
 }
 

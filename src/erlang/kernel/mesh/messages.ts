@@ -3,7 +3,7 @@ import { splitNodeName } from '../../../base/node-name.ts'
 import type { Link } from '../../link/link.ts'
 import { type Affiliation, MAX_LINKED_CLUSTERS } from '../../peers/cluster-links.ts'
 import type { RemainingWork } from '../../peers/connector.ts'
-import { type Form, type FormValue, INVALID, rest, tagged, tupleOf } from '../../term/form.ts'
+import { type Form, type FormValue, guarded, INVALID, rest, tagged, tupleOf } from '../../term/form.ts'
 import { atom, isTuple, type Pid, type Term, type Tuple, tuple } from '../../term/index.ts'
 import { isList } from '../../term/term.ts'
 import type { Fact } from './cluster-groups.ts'
@@ -39,7 +39,8 @@ const names = stringList(MAX_NAMES, (name) => splitNodeName(name) !== undefined)
 /** Longer than any cluster tag or node name. */
 const MAX_TAG_LENGTH = 255
 const tags = stringList(MAX_LINKED_CLUSTERS, (tag) => tag.length <= MAX_TAG_LENGTH)
-const affiliation: Form<Affiliation> = tupleOf({ isNamed: isTrue, tags, bridges: tags, _more: rest })
+const origin = guarded((term) => term === 'named' || term === 'joined' || term === 'chance' || term === 'none')
+const affiliation: Form<Affiliation> = tupleOf({ origin, tags, apart: tags, guests: tags, bridges: tags, _more: rest })
 
 /** Versions up to 0.6.0 send no affiliation. */
 const optionalAffiliation: Form<Affiliation | undefined> = {

@@ -34,6 +34,8 @@ export interface ScopeState {
   readonly pgMembers: number
   /** See {@link NodeMemberships.shows}. */
   readonly shows?: (group: Term) => boolean
+  /** Whether the peer must not learn this node's members of a group. */
+  readonly conceals?: (group: Term) => boolean
   /** Called after a membership change has been applied completely. */
   changed(events: readonly PgEvent[]): void
   /** Called when {@link PeerScope.scope} changes. */
@@ -126,7 +128,13 @@ export class PeerScope {
     this.#probeName()
   }
 
+  /** Applies {@link ScopeState.shows} and {@link ScopeState.conceals} again. */
   refilter(): void {
+    const scope = this.#receiver
+    if (scope !== undefined && this.#withheld !== undefined) {
+      this.#withheld = undefined
+      this.#sendSync(scope)
+    }
     this.#state.changed(this.#state.groups.refilter(this.#memberships))
   }
 
@@ -194,7 +202,8 @@ export class PeerScope {
     const { self } = this.#channel
     const scope = this.#receiver
     if (scope === undefined || this.#withheld?.has(key)) return
-    if (this.#sendChange(() => this.#channel.sendTo(scope, join(self, membership))) !== 'refused') return
+    const send = (): void => this.#channel.sendTo(scope, join(self, membership))
+    if (!this.#state.conceals?.(membership.name) && this.#sendChange(send) !== 'refused') return
     this.#withhold(key)
     // The peer's view of this group would go stale, so resync without the group.
     if (all > membership.pids.length) this.#sendSync(scope)
@@ -301,6 +310,8 @@ export class PeerScope {
   #sendSync(scope: Pid): void {
     const { self } = this.#channel
     this.#synced = true
+    for (const { key, name } of this.#state.groups.localMemberships())
+      if (this.#state.conceals?.(name)) this.#withhold(key)
     const memberships = [...this.#state.groups.localMemberships()].filter(({ key }) => !this.#withheld?.has(key))
     if (this.#sendChange(() => this.#channel.sendTo(scope, sync(self, memberships))) !== 'refused') return
 

@@ -35,7 +35,7 @@ export class ScopeServer {
   readonly groups = new Groups()
   readonly #name: Atom
   readonly #core: NodeCore
-  readonly #filter: Pick<ClusterGroups, 'shows'>
+  readonly #filter: Pick<ClusterGroups, 'shows' | 'conceals'>
   readonly #process: ServiceProcess
   readonly #members = new Map<number | string, Member>()
   readonly #peers = new Map<Atom, PeerScope>()
@@ -50,7 +50,7 @@ export class ScopeServer {
   #closed = false
 
   /** @param finder only for hidden nodes @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED` */
-  constructor(name: Atom, core: NodeCore, filter: Pick<ClusterGroups, 'shows'>, finder?: NodeFinder) {
+  constructor(name: Atom, core: NodeCore, filter: Pick<ClusterGroups, 'shows' | 'conceals'>, finder?: NodeFinder) {
     this.#filter = filter
     this.#name = name
     this.#core = core
@@ -80,7 +80,8 @@ export class ScopeServer {
    */
   whenKnown(listener: (peer: Atom) => void): () => void {
     const check = (peer?: Atom): void => {
-      if (peer !== undefined && this.#peers.get(peer)?.asked === false) listener(peer)
+      if (peer === undefined || this.#core.clusters.isDeciding(peer.name)) return
+      if (this.#peers.get(peer)?.asked === false) listener(peer)
     }
     for (const peer of [...this.#peers.keys()]) check(peer)
     return this.#answered.add(check)
@@ -105,6 +106,7 @@ export class ScopeServer {
       logger,
       pgMembers: limits.pgMembers,
       shows: (group) => this.#filter.shows(link.peer.name, this.#name.name, group),
+      conceals: (group) => this.#filter.conceals(link.peer.name, this.#name.name, group),
       changed: (events) => this.events.changed(events),
       scopeChanged: () => void this.#monitors?.choose(() => this.groups.localMemberships()),
     })
@@ -115,6 +117,7 @@ export class ScopeServer {
   /** Shows or hides a peer's members after its relation to this node's cluster has changed. */
   refilter(peer: Atom): void {
     this.#peers.get(peer)?.refilter()
+    this.#answered.call(peer)
   }
 
   down(name: Atom): void {

@@ -45,7 +45,7 @@ async function settle(): Promise<void> {
 }
 
 function serve(node: FakeNode, peers: FakeNode[], events: PgEvent[] = []): ScopeServer {
-  const server = new ScopeServer(NAME, hostOf(node, peers), { shows: () => true })
+  const server = new ScopeServer(NAME, hostOf(node, peers), { shows: () => true, conceals: () => false })
   server.events = { changed: (list) => void events.push(...list), down() {} }
   return server
 }
