@@ -23,6 +23,7 @@
 // Most calls pass through `closing` synchronously. `CallerScope` is the caller's scope, and `ProviderScope` the provider's.
 // A proxy's interceptors may send any number of calls, so they have a scope around those: `InterceptedCall`.
 import { isPromiseLike } from '../base/promise-like.ts'
+import { nextTurn } from '../base/turn.ts'
 import type { CallOutcome } from '../erlang/process/response-times.ts'
 import type { Term } from '../erlang/term/index.ts'
 
@@ -97,7 +98,8 @@ export abstract class CallScope {
   /** @param stream what the application reads. The scope must not reference it, or it could never be collected. */
   protected startStreaming(stream?: object): void {
     this.#state = 'streaming'
-    if (stream !== undefined) abandonedStreams.register(stream, new WeakRef(this))
+    // Weak references are costly for the garbage collector, and a short stream arrives whole within this turn.
+    if (stream !== undefined) nextTurn(() => this.hasEnded || abandonedStreams.register(stream, new WeakRef(this)))
   }
 
   /** Keeps the scope from closing until the matching `release`. */

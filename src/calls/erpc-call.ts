@@ -48,7 +48,7 @@ export class ErpcCall extends ProviderScope {
         this.signal.throwIfAborted()
       }
 
-      const result = await methods.apply(receiver, this.method, this.args, this, FROM_BEAM)
+      const result = await methods.apply(receiver, this, FROM_BEAM)
       if (!isAsyncIterable(result)) return withPlainInstances(result, types)
       const stream = openSource(result)
       this.onEnd(stream.close)

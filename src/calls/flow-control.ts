@@ -6,9 +6,11 @@ import { withoutContext } from '../base/async-context.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { nextTick } from '../base/timers.ts'
 import { type Deferred, deferred } from '../base/wait.ts'
-import type { EncodedTerm } from '../erlang/term/encoder.ts'
+import { EncodedTerm } from '../erlang/term/encoder.ts'
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'
+import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import type { Failure } from './call-scope.ts'
+import { callValue, encodeCallValue } from './call-values.ts'
 import { DONE, type SourceReader } from './streams.ts'
 
 /** The default and the maximum of the `readAhead` option. */
@@ -18,12 +20,18 @@ const WINDOW_BYTES = 1024 * 1024
 /** Items share a message up to this size. A larger batch would save little, and might exceed the receiver's limits. */
 const BATCH_BYTES = 4096
 
+/** Takes a snapshot of an item. A large chunk of bytes needs none, because it is sent before its source is read again. */
+export function encodeItem(value: unknown, types: TypeRegistry): unknown {
+  const isChunk = value instanceof Uint8Array && value.length > BATCH_BYTES && types.encode(value) === undefined
+  return isChunk ? callValue(value) : encodeCallValue(value, types)
+}
+
 /** Where a {@link StreamProducer} sends its items. */
 export interface StreamSink {
-  /** @throws if the item cannot be sent */
-  encode(value: unknown): EncodedTerm
+  /** Returns the result of {@link encodeItem}. @throws if the item cannot be sent */
+  encode(value: unknown): unknown
   /** Returns a promise if the connection is congested. */
-  send(items: EncodedTerm[]): Promise<void> | undefined
+  send(items: unknown[]): Promise<void> | undefined
   /** Called once when the source ends or fails, unless the producer was stopped. */
   end(failure?: Failure): void
 }
@@ -42,7 +50,7 @@ export class StreamProducer {
   readonly #windowItems: number
   /** The size of each unacknowledged item. */
   readonly #sizes: number[] = []
-  readonly #batch: EncodedTerm[] = []
+  readonly #batch: unknown[] = []
   #batchBytes = 0
   #unackedBytes = 0
   #congestion: Promise<void> | undefined
@@ -74,7 +82,7 @@ export class StreamProducer {
       if (done === true || this.#state !== 'pumping') return this.#end()
 
       const item = this.#sink.encode(value)
-      const size = item.bytes.length
+      const size = (item instanceof EncodedTerm ? item.bytes : (value as Uint8Array)).length
       this.#sizes.push(size)
       this.#unackedBytes += size
       if (this.#batchBytes + size > BATCH_BYTES) this.#flush()

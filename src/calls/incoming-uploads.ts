@@ -71,7 +71,6 @@ export class IncomingUploads {
   readonly #consumers = new Map<Term, StreamConsumer>()
   /** When the caller last heard about each upload that has been requested, by its index. */
   readonly #reportedAt = new Map<number, number>()
-  readonly #streams: object[] = []
   readonly #clock: Clock
   /** Undefined once the call has ended. */
   #pull: Pull | undefined
@@ -87,9 +86,8 @@ export class IncomingUploads {
       if (!isHeader(header) || header.index >= args.length || this.#consumers.has(header.index)) continue
       const stream = createArgument(header, this.#open(header.index))
       this.args[header.index] = stream
-      if ('pipe' in stream) this.#streams.push(stream)
+      if ('pipe' in stream) openStreams.set(stream, this)
     }
-    for (const stream of this.#streams) openStreams.set(stream, this)
   }
 
   /** Whether any upload has been requested, after which the caller cannot send the call elsewhere. */
@@ -138,7 +136,7 @@ export class IncomingUploads {
 
   close(): void {
     this.#pull = undefined
-    for (const stream of this.#streams) openStreams.delete(stream)
+    for (const arg of this.args) openStreams.delete(arg as object)
     if (this.#consumers.size === 0) return
     this.fail(new TsunagiError('ERR_CLOSED', 'the upload was interrupted, because its call is canceled or finished'))
   }

@@ -1,14 +1,13 @@
 import { hasCode, TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import { readTraceToken, serveCall, tracesIncoming } from '../erlang/process/call-trace.ts'
-import type { EncodedTerm } from '../erlang/term/encoder.ts'
 import { type Atom, EncodeError, isTuple, type Term, tuple } from '../erlang/term/index.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
 import { type CallEnd, type Failure, SUCCEEDED } from './call-scope.ts'
 import { callValue, encodeCallValue, reportUnsendable } from './call-values.ts'
 import type { CallerState } from './caller-state.ts'
 import { describeError, type ErrorDetails } from './errors.ts'
-import { MAX_WINDOW_ITEMS, StreamProducer, type StreamSink, WINDOW_ITEMS } from './flow-control.ts'
+import { encodeItem, MAX_WINDOW_ITEMS, StreamProducer, type StreamSink, WINDOW_ITEMS } from './flow-control.ts'
 import { IncomingUploads } from './incoming-uploads.ts'
 import type { MethodTable } from './methods.ts'
 import { ProviderScope } from './provider-scope.ts'
@@ -85,7 +84,7 @@ export class IncomingCall extends ProviderScope {
       transport.notify(node, [wire.PULL, this.#id, [index, count]])
     })
     this.uploads = uploads
-    this.args = uploads.args
+    this.args = [...uploads.args]
     this.onEnd(() => uploads.close())
   }
 
@@ -110,26 +109,25 @@ export class IncomingCall extends ProviderScope {
   /** Calls the method, which `methods` must have, and traces it. Returns the method's result or a promise. */
   run(methods: MethodTable, receiver: object): unknown {
     this.#methods = methods
-    const { args, method } = this
-    const { options, processes, self } = this.#caller.core
+    const { options, processes } = this.#caller.core
     if (processes.durations.served.isEnabled) this.ranAt = options.clock.now()
-    const signalPositions = this.#message[6]
-    if (!tracesIncoming(processes.tracer)) {
-      this.#result = methods.apply(receiver, method, args, this, signalPositions)
-      return this.#result
-    }
+    if (tracesIncoming(processes.tracer)) this.#runTraced(methods, receiver)
+    else this.#result = methods.apply(receiver, this, this.#message[6])
+    return this.#result
+  }
 
-    const target = `${methods.name}:${method}/${args.length}`
+  #runTraced(methods: MethodTable, receiver: object): void {
+    const { processes, self } = this.#caller.core
+    const target = `${methods.name}:${this.method}/${this.args.length}`
     const traced = { kind: 'rpc', self: self.name, node: this.caller, target } as const
     // A span lasts until the promise that the tracer gets has settled.
     void serveCall(processes.tracer, traced, readTraceToken(this.#message[7]), () => {
-      const result = methods.apply(receiver, method, args, this, signalPositions)
+      const result = methods.apply(receiver, this, this.#message[6])
       // A thenable, such as a query builder, may do its work again on every `then`.
       const promise = isPromiseLike(result) ? Promise.resolve(result) : undefined
       this.#result = promise ?? result
       return promise?.then((value) => this.#untilStreamEnds(value)) ?? this.#untilStreamEnds(result)
     })
-    return this.#result
   }
 
   #untilStreamEnds(result: unknown): unknown {
@@ -170,19 +168,19 @@ export class IncomingCall extends ProviderScope {
     } catch (error) {
       if (!(error instanceof EncodeError)) throw error
     }
-    this.#sendLast(wire.RESULT, this.#encode(value, 'result') as unknown as Term, SUCCEEDED)
+    this.#sendLast(wire.RESULT, this.#encode(value, 'result'), SUCCEEDED)
   }
 
-  #encode(value: unknown, part: 'result' | 'item'): EncodedTerm {
+  #encode(value: unknown, part: 'result' | 'item'): Term {
     const { types } = this.#caller.core.options
     try {
-      return this.#checkSupported(encodeCallValue(value, types))
+      return this.#checkSupported((part === 'item' ? encodeItem : encodeCallValue)(value, types) as Term)
     } catch (error) {
       throw reportUnsendable(error, `${this.module}.${this.method}`, part, types)
     }
   }
 
-  #checkSupported<Value>(value: Value): Value {
+  #checkSupported(value: Term): Term {
     const obstacle = this.#caller.transport.explainUnsupported(this.#caller.node, value)
     if (obstacle === undefined) return value
     // The module is unknown if an actor repeats a stored reply.

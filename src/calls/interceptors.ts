@@ -80,7 +80,9 @@ function guardStream(source: AsyncIterable<unknown>, guard: CallGuard): AsyncIte
   }
   const guarded = toIterable({ next, close: bindContext(() => end().then(ignore, ignore)) })
   // The interceptor may drop this stream, or wrap it in a generator that never starts.
-  streamOwners.get(source)?.(guarded)
+  const own = streamOwners.get(source) ?? ignore
+  streamOwners.set(guarded, own)
+  own(guarded)
   return guarded
 }
 

@@ -9,7 +9,7 @@ import type { Term } from '../erlang/term/index.ts'
 import type { MethodStats } from './call-stats.ts'
 import { type Interceptor, runInContext, type ServedCall, swapCurrentCall } from './current-call.ts'
 import { resolveInterceptors } from './interceptors.ts'
-import { type CallIterator, isAsyncIterable, openSource, streamOwners, toIterable } from './streams.ts'
+import { CallIterator, isAsyncIterable, openSource, streamOwners, toIterable } from './streams.ts'
 import { FROM_BEAM, insertSignal, splitSignals } from './wire.ts'
 
 /** The options that `node.expose` and `node.hostActors` share. */
@@ -87,24 +87,21 @@ export class MethodTable {
   }
 
   /**
-   * Calls a method of `receiver` that this table has, and returns its result or a promise.
+   * Calls the call's method on `receiver`, which this table must have, and returns its result or a promise.
    *
-   * @param signalPositions where the caller passed abort signals, or `FROM_BEAM`. Signals are inserted after the
+   * @param given where the caller passed abort signals, or `FROM_BEAM`. Signals are inserted after the
    *   arguments are validated.
    */
-  apply(receiver: object, method: string, args: readonly unknown[], call: ServedCall, signalPositions?: Term): unknown {
-    if (signalPositions === FROM_BEAM) {
-      const positions = this.#adapt((receiver as Methods)[method] as object, call)
-      return this.apply(receiver, method, call.args, call, positions)
-    }
-    if (this.#intercept === undefined && !this.#hasContext)
-      return this.#run(receiver, method, args, call, signalPositions)
+  apply(receiver: object, call: ServedCall, given?: Term): unknown {
+    const signalPositions =
+      given === FROM_BEAM ? this.#adapt((receiver as Methods)[call.method] as object, call) : given
+    if (this.#intercept === undefined && !this.#hasContext) return this.#run(receiver, call, signalPositions)
 
     const next = guardRerun(call, () => {
       try {
         assertAwaited(call)
-        const result = this.#run(receiver, method, call.args, call, signalPositions)
-        return isPromiseLike(result) ? bindLaterStream(result, call) : Promise.resolve(result)
+        const result = this.#run(receiver, call, signalPositions)
+        return isPromiseLike(result) ? bindLaterStream(result, call) : Promise.resolve(withOwner(result, call))
       } catch (error) {
         return Promise.reject(error)
       }
@@ -127,30 +124,29 @@ export class MethodTable {
     })
   }
 
-  #run(receiver: object, method: string, args: readonly unknown[], call: ServedCall, signalPositions: Term): unknown {
+  #run(receiver: object, call: ServedCall, signalPositions: Term): unknown {
+    const { args, method } = call
     const schemas = this.#schemas.size === 0 ? undefined : this.#schemas.get(method)
-    if (schemas !== undefined) return this.#runWithSchemas(schemas, receiver, method, args, call, signalPositions)
+    if (schemas !== undefined) return this.#runValidated(schemas, receiver, call, signalPositions)
 
     const result = invoke((receiver as Methods)[method], receiver, args, call, signalPositions)
     return !isPromiseLike(result) && isAsyncIterable(result) ? bindStream(result, call) : result
   }
 
-  async #runWithSchemas(
+  async #runValidated(
     schemas: SchemaPair,
     receiver: object,
-    method: string,
-    given: readonly unknown[],
     call: ServedCall,
     signalPositions: Term,
   ): Promise<unknown> {
-    const where = `${this.name}.${method}`
+    const where = `${this.name}.${call.method}`
     // An interceptor may call `next` again after the method has run.
     call.hasValidArgs ??= false
-    const args = await validateArgs(schemas, given, where, where)
+    const args = await validateArgs(schemas, call.args, where, where)
     call.hasValidArgs = true
 
     assertAwaited(call)
-    const result = await invoke((receiver as Methods)[method], receiver, args, call, signalPositions)
+    const result = await invoke((receiver as Methods)[call.method], receiver, args, call, signalPositions)
     const validate = (value: unknown): Promise<unknown> => validateResult(schemas, value, where)
     return isAsyncIterable(result) ? bindStream(result, call, validate) : await validate(result)
   }
@@ -183,27 +179,30 @@ function invoke(method: unknown, receiver: unknown, given: readonly unknown[], c
  * and the async context that the method had.
  */
 function bindStream(
-  source: AsyncIterable<unknown>,
+  from: AsyncIterable<unknown>,
   call: ServedCall,
-  validate?: (item: unknown) => Promise<unknown>,
-): AsyncIterable<unknown> {
-  const reader = openSource(source)
+  validate?: (item: unknown) => unknown,
+): CallIterator {
+  const reader = openSource(from)
   const read = bindContext(() => invoke(reader.next, undefined, [], call) as Promise<IteratorResult<unknown>>)
   const readValid = async (): Promise<IteratorResult<unknown>> => {
     const step = await read()
     return step.done === true ? step : { value: await validate?.(step.value) }
   }
-  const own = (stream: CallIterator): CallIterator => {
-    streamOwners.set(stream, own)
-    call.onEnd(stream.reader.close)
-    return stream
-  }
-  return own(toIterable({ next: validate === undefined ? read : readValid, close: bindContext(reader.close) }))
+  const close = bindContext(reader.close)
+  call.onEnd(close)
+  return toIterable({ next: validate === undefined ? read : readValid, close })
+}
+
+/** Lets `guardCall` find the call that a result of `next` belongs to. */
+function withOwner(result: unknown, call: ServedCall): unknown {
+  if (result instanceof CallIterator) streamOwners.set(result, (guarded) => call.onEnd(guarded.reader.close))
+  return result
 }
 
 /** Applies {@link bindStream} to the stream that a promise may resolve to. */
 function bindLaterStream(result: unknown, call: ServedCall): Promise<unknown> {
-  return Promise.resolve(result).then((value) => (isAsyncIterable(value) ? bindStream(value, call) : value))
+  return Promise.resolve(result).then((it) => (isAsyncIterable(it) ? withOwner(bindStream(it, call), call) : it))
 }
 
 /** Methods that `await`, `JSON.stringify`, test matchers and NestJS look for on any object, and call if they exist. */

@@ -7,9 +7,8 @@ import { isPromiseLike } from '../base/promise-like.ts'
 import type { Atom, Term } from '../erlang/term/index.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
-import { encodeCallValue } from './call-values.ts'
 import { findCurrentCall } from './current-call.ts'
-import { StreamProducer, type StreamSink } from './flow-control.ts'
+import { encodeItem, StreamProducer, type StreamSink } from './flow-control.ts'
 import { type IncomingUploads, tracePipes, traceReads } from './incoming-uploads.ts'
 import { discardResult, isAsyncIterable, openSource } from './streams.ts'
 import type { CallTransport } from './transport.ts'
@@ -94,7 +93,7 @@ export class OutgoingUploads {
     const sink: StreamSink = {
       encode: (value) => {
         this.#progressed()
-        return encodeCallValue(value, types)
+        return encodeItem(value, types)
       },
       send: (items) => {
         const { id, node } = this.#reader as { readonly node: Atom; readonly id: number }

@@ -13,6 +13,11 @@ interface Hold {
   failure?: { readonly error: unknown }
 }
 
+type Read = () => Promise<IteratorResult<unknown>>
+
+/** Smaller chunks are cheaper to join than to send separately. */
+const LARGE_CHUNK_BYTES = 16 * 1024
+
 const holds = new WeakMap<object, Hold>()
 
 const nodeStreams = () => process.getBuiltinModule('node:stream')
@@ -65,10 +70,7 @@ export function holdStream(stream: Readable): Hold {
 }
 
 /** Returns a function that reads a Node.js stream, and fails if another reader has taken a chunk. */
-export function readExclusively(
-  stream: Readable,
-  iterator: AsyncIterator<unknown>,
-): () => Promise<IteratorResult<unknown>> {
+export function readExclusively(stream: Readable, iterator: AsyncIterator<unknown>): Read {
   const hold = holdStream(stream)
   hold.isFinal = true
   if (isForeignStream(stream)) return readForeignStream(stream, iterator, hold)
@@ -80,17 +82,23 @@ export function readExclusively(
     // The iterator listens for errors only from its first read on.
     if (reads === 0 && hold.failure !== undefined) throw hold.failure.error
     reads++
-    const step = await iterator.next()
+    const step = (reads > 1 && takeLargeChunk(stream)) || (await iterator.next())
     if (chunks > (step.done === true ? reads - 1 : reads)) throw alreadyRead()
     return step
   }
 }
 
-function readForeignStream(
-  stream: Readable,
-  iterator: AsyncIterator<unknown>,
-  hold: Hold,
-): () => Promise<IteratorResult<unknown>> {
+/** Reads one buffered chunk. The iterator would copy all of them into one, which then has to be sent in fragments. */
+function takeLargeChunk(stream: Readable): IteratorResult<unknown> | undefined {
+  if (stream.readableObjectMode || stream.readableEncoding || stream.destroyed || !iteratesBuffer(stream))
+    return undefined
+  const { buffer, bufferIndex } = Reflect.get(stream, '_readableState') ?? {}
+  const length: number = (buffer?.head?.data ?? buffer?.[bufferIndex])?.length ?? 0
+  const value: unknown = length < LARGE_CHUNK_BYTES ? null : stream.read(length)
+  return value === null ? undefined : { done: false, value }
+}
+
+function readForeignStream(stream: Readable, iterator: AsyncIterator<unknown>, hold: Hold): Read {
   let isReading = false
   const hasLostChunks = watchForeignStream(stream, () => isReading)
 

@@ -62,7 +62,7 @@ function claimSource(source: AsyncIterable<unknown>, isUpload: boolean): SourceR
   const iterator = source[Symbol.asyncIterator]()
   const state = isNodeStream(source) ? source : iterator
   if (opened.has(state) && (isUpload || isNodeStream(source) || nodeTypes.isGeneratorObject(state))) throw alreadyRead()
-  opened.add(state)
+  if (isUpload || !(source instanceof CallIterator)) opened.add(state)
   // A stream with a scope is canceled when its iterator is collected, so the iterator must not be bypassed.
   if (source instanceof CallIterator && source.scope === undefined) return source.reader
 

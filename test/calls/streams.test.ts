@@ -264,3 +264,46 @@ describe('a stream over a connection that is full for a while', () => {
     expect(await stream.next()).toEqual({ done: true, value: undefined })
   })
 })
+
+describe('readAhead', () => {
+  it('widens the window in items, but not in bytes', async () => {
+    const [caller, provider] = (await clusterOf(2)).nodes
+    let produced = 0
+    async function* read(size: number) {
+      for (produced = 1; ; produced++) yield new Uint8Array(size)
+    }
+    provider.expose({ feed: { read } })
+    const remote = caller.proxy<{ read: typeof read }>('feed', { readAhead: 500 })
+
+    for (const [size, count] of [
+      [1, 500],
+      [65_536, 16],
+    ] as const) {
+      const stream = await remote.read(size)
+      await vi.waitFor(() => expect(produced).toBe(count), 10_000)
+      await roundTrip(caller)
+      expect(produced).toBe(count)
+      await stream.return?.()
+    }
+    for (const readAhead of [63, 8193]) expect(() => caller.proxy('feed', { readAhead })).toThrow('readAhead')
+  })
+})
+
+it('items of mixed sizes from a reused buffer arrive intact, in order, and before an error', async () => {
+  const [caller, provider] = (await clusterOf(2, { limits: { linkHighWater: 10_000, linkMax: 2_000_000 } })).nodes
+  const sizes = Array.from({ length: 250 }, (_, i) => (i % 50 === 9 ? 600_000 : i % 7 === 0 ? 5000 : 300))
+  async function* reuse(chunks: AsyncIterable<{ length: number }> | { length: number }[]) {
+    const buffer = Buffer.alloc(600_000)
+    let i = 0
+    for await (const { length } of chunks) yield buffer.subarray(0, length).fill(i++)
+  }
+  async function* echo(chunks: AsyncIterable<Uint8Array>) {
+    yield* reuse(chunks)
+    throw new Error('last')
+  }
+  provider.expose({ feed: { echo } })
+
+  const stream = await caller.proxy<{ echo: typeof echo }>('feed').echo(reuse(sizes.map((length) => ({ length }))))
+  for (const [i, size] of sizes.entries()) expect(Buffer.alloc(size, i).equals((await stream.next()).value)).toBe(true)
+  await expect(stream.next()).rejects.toThrow('last')
+})

@@ -119,7 +119,7 @@ export class SimulatedAttempt implements Invocation {
   }
 
   run(methods: MethodTable, receiver: object): unknown {
-    return methods.apply(receiver, this.method, this.call.args, this as never)
+    return methods.apply(receiver, this as never)
   }
 
   reply(value: unknown): void {
