@@ -20,7 +20,7 @@
 //   closed     The node holds no reference to
 //              the call.
 //
-// Most calls pass through `closing` synchronously. `CallerScope` is the caller's scope, and `ProviderScope` the provider's.
+// Most calls pass through `closing` synchronously. `TypedCall` is the caller's scope, and `ProviderScope` the provider's.
 // A proxy's interceptors may send any number of calls, so they have a scope around those: `InterceptedCall`.
 import { isPromiseLike } from '../base/promise-like.ts'
 import { nextTurn } from '../base/turn.ts'
@@ -57,7 +57,8 @@ export abstract class CallScope {
   /** The number of things that `closing` waits for. The first is `finish` itself. */
   #holds = 1
 
-  get state(): 'running' | 'streaming' | 'closing' | 'closed' {
+  /** Interceptors get the scope as `call`, and may have added properties with short names such as `state`. */
+  get scopeState(): 'running' | 'streaming' | 'closing' | 'closed' {
     return this.#state
   }
 
@@ -77,8 +78,8 @@ export abstract class CallScope {
     }
     const cleaning = cleanup(this.#end)
     if (!isPromiseLike(cleaning)) return
-    this.hold()
-    void cleaning.then(() => this.release())
+    this.addHold()
+    void cleaning.then(() => this.dropHold())
   }
 
   /** Ends the call. The first outcome wins, and later ones are ignored. */
@@ -92,7 +93,7 @@ export abstract class CallScope {
 
     this.ended(end, wasStreaming)
     if (cleanups !== undefined) for (const cleanup of cleanups) this.onEnd(cleanup)
-    this.release()
+    this.dropHold()
   }
 
   /** @param stream what the application reads. The scope must not reference it, or it could never be collected. */
@@ -102,12 +103,12 @@ export abstract class CallScope {
     if (stream !== undefined) nextTurn(() => this.hasEnded || abandonedStreams.register(stream, new WeakRef(this)))
   }
 
-  /** Keeps the scope from closing until the matching `release`. */
-  protected hold(): void {
+  /** Keeps the scope from closing until the matching `dropHold`. */
+  protected addHold(): void {
     this.#holds++
   }
 
-  protected release(): void {
+  protected dropHold(): void {
     if (--this.#holds > 0 || this.#state === 'closed') return
     this.#state = 'closed'
     this.closed?.()

@@ -2,7 +2,7 @@
 import { duration, instance, integer } from '../base/options.ts'
 import type { WaitOptions } from '../base/wait.ts'
 import type { Term } from '../erlang/term/index.ts'
-import type { Interceptor, ProxyCall } from './current-call.ts'
+import type { Interceptor, ProxyCall, ServedCall } from './current-call.ts'
 import { checkErrorClasses, type ErrorClass } from './errors.ts'
 import { MAX_WINDOW_ITEMS, WINDOW_ITEMS } from './flow-control.ts'
 import { resolveInterceptors } from './interceptors.ts'
@@ -52,9 +52,9 @@ export interface OwningCall extends ProxyCall {
 
 /** A deadline that moves when an outer call finishes or gets more time. */
 export interface InheritedDeadline {
-  remainingMs(): number
-  /** Returns a function that stops watching. */
-  watch(moved: () => void): (() => void) | undefined
+  readonly outer: ServedCall
+  /** The nested call's own deadline, on the node's clock. */
+  readonly expiresAt: number
 }
 
 /** Ignores other options. @throws OptionError */

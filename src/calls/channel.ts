@@ -35,9 +35,9 @@ export class CallChannel implements NodeService {
   /** Outgoing attempts and open streams, by id. */
   readonly #attempts = new IdMap<TrackedCall>()
   #lastId = 0
-  /** The number of unsettled calls that were made before the node started leaving. */
-  #callsToDrain = 0
-  #isLeaving = false
+  /** The number of unsettled calls that were made before the node started leaving. Each call counts itself. */
+  callsToDrain = 0
+  isLeaving = false
   #isClosed = false
 
   constructor(core: NodeCore) {
@@ -59,20 +59,7 @@ export class CallChannel implements NodeService {
    * calling would never let it finish.
    */
   get busy(): boolean {
-    return this.#callsToDrain > 0 || this.#server.calls.some((call) => call.delaysLeave)
-  }
-
-  /**
-   * Counts a new call, however many attempts it takes. Returns false if the node is already leaving. Otherwise the call
-   * must report its outcome with {@link CallChannel.callSettled}.
-   */
-  callStarted(): boolean {
-    if (!this.#isLeaving) this.#callsToDrain++
-    return !this.#isLeaving
-  }
-
-  callSettled(): void {
-    this.#callsToDrain--
+    return this.callsToDrain > 0 || this.#server.calls.some((call) => call.delaysLeave)
   }
 
   /** Passes the calls for a service to `handler`, until the returned function is called. */
@@ -124,7 +111,7 @@ export class CallChannel implements NodeService {
   }
 
   leave(): void {
-    this.#isLeaving = true
+    this.isLeaving = true
   }
 
   /** The `module.method` of each served call whose code or cleanup is running. */

@@ -116,6 +116,11 @@ export function findCurrentCall(): ServedCall | undefined {
   return shared.call ?? currentContext()?.call
 }
 
+/** How long an outer call lets its nested calls run. */
+export function remainingMsOf(outer: ServedCall | undefined): number {
+  return outer === undefined || outer.isFinished ? Number.POSITIVE_INFINITY : outer.remainingMs
+}
+
 /** Sets the call for synchronous code. Returns the previous one, which the caller must restore. */
 export function swapCurrentCall(call: ServedCall | undefined): ServedCall | undefined {
   const outer = shared.call

@@ -193,7 +193,7 @@ export class IncomingCall extends ProviderScope {
     if (this.#methods !== undefined) core.exceptions.report(`${this.module}.${this.method}`, error)
     const description = describeError(error, errors, core.options.types)
 
-    const canGoElsewhere = this.hasValidArgs === false && this.state === 'running' && this.uploads?.isRead !== true
+    const canGoElsewhere = this.hasValidArgs === false && this.scopeState === 'running' && this.uploads?.isRead !== true
     if (!canGoElsewhere || !transport.supports(node, 'call-context')) this.failAs(description, { error })
     else this.#sendLast(wire.REFUSED, tuple(wire.INVALID, description), this.endWith(description))
   }
@@ -277,7 +277,7 @@ export class IncomingCall extends ProviderScope {
 
   /** Whether a message has to wait for room on the connection, or for the earlier messages of its stream. */
   get #mustWait(): boolean {
-    return this.#caller.isCongested || (this.state === 'streaming' && this.#caller.hasBacklog)
+    return this.#caller.isCongested || (this.scopeState === 'streaming' && this.#caller.hasBacklog)
   }
 
   /** Calls `send` now, or returns a promise and calls it later, unless the call has ended by then. */

@@ -5,21 +5,15 @@ import { wallClock } from '../base/timers.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
 import { asIterable } from './call-promise.ts'
 import { type CallEnd, CallScope, type Failure } from './call-scope.ts'
-import type { CallSettings, InheritedDeadline, OwningCall } from './call-settings.ts'
-import { CallerScope } from './caller-scope.ts'
-import { type CallInfo, type CallMeta, currentContext, type Interceptor, type ServedCall } from './current-call.ts'
+import type { CallSettings, OwningCall } from './call-settings.ts'
+import type { CallInfo, CallMeta, Interceptor, ServedCall } from './current-call.ts'
+import { currentContext, remainingMsOf } from './current-call.ts'
 import { noteCallFailure } from './errors.ts'
+import { TypedCall } from './outgoing.ts'
 import { isUpload } from './outgoing-uploads.ts'
 import { holdStream, isConsumed, isNodeStream } from './source-guards.ts'
-import {
-  CallIterator,
-  DONE,
-  discardResult,
-  isAsyncIterable,
-  openSource,
-  type SourceReader,
-  streamOwners,
-} from './streams.ts'
+import type { SourceReader } from './streams.ts'
+import { CallIterator, DONE, discardResult, isAsyncIterable, openSource, streamOwners } from './streams.ts'
 import { onAnyAbort, snapshotMeta, splitSignals } from './wire.ts'
 
 /** A method of a proxy. */
@@ -159,7 +153,7 @@ class InterceptedCall extends CallScope implements OwningCall {
       const result = await intercept(this, () => this.adopt(this.send()))
       return isAsyncIterable(result) ? this.#stream(result) : result
     } finally {
-      if (this.state === 'running') this.finish(ENDED)
+      if (this.scopeState === 'running') this.finish(ENDED)
     }
   }
 
@@ -179,7 +173,7 @@ class InterceptedCall extends CallScope implements OwningCall {
     const finish = this.finish.bind(this, ENDED)
     this.#streams?.delete(result)
     let stream = result
-    if (result instanceof CallIterator && result.scope instanceof CallerScope) {
+    if (result instanceof CallIterator && result.scope instanceof TypedCall) {
       // The result comes straight from a provider, so nothing can be reading the other streams.
       this.#streams?.forEach(closeUnread)
       this.startStreaming()
@@ -243,7 +237,7 @@ class InterceptedCall extends CallScope implements OwningCall {
       }
 
       const meta = snapshotMeta(this.#meta, core.options.limits.callMetaBytes, core.options.types)
-      const inherited = outerMs < ownMs ? inheritDeadline(this.#outer as ServedCall, now + ownMs, core) : undefined
+      const inherited = outerMs < ownMs ? { outer: this.#outer as ServedCall, expiresAt: now + ownMs } : undefined
       this.#handOverUploads()
       return send(this.args, { ...settings, timeout, signals: this.#signals, meta, inherited })
     } catch (error) {
@@ -295,18 +289,6 @@ class InterceptedCall extends CallScope implements OwningCall {
 /** An interceptor that is still reading the stream gets an error, so that it does not take the stream for complete. */
 function closeUnread(stream: AsyncIterable<unknown>): void {
   const scope = stream instanceof CallIterator ? stream.scope : undefined
-  if (scope instanceof CallerScope) scope.interrupt()
+  if (scope instanceof TypedCall) scope.interrupt()
   else discardResult(stream)
-}
-
-function remainingMsOf(outer: ServedCall | undefined): number {
-  return outer === undefined || outer.isFinished ? Number.POSITIVE_INFINITY : outer.remainingMs
-}
-
-/** @param expiresAt the nested call's own deadline, on the node's clock */
-function inheritDeadline(outer: ServedCall, expiresAt: number, { options }: NodeCore): InheritedDeadline {
-  return {
-    remainingMs: () => Math.min(expiresAt - options.clock.now(), remainingMsOf(outer)),
-    watch: (moved) => outer.watchDeadline?.(moved),
-  }
 }

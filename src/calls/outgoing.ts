@@ -1,19 +1,27 @@
-import { TsunagiError } from '../base/errors.ts'
-import type { Deferred } from '../base/wait.ts'
+import { captureContext, type RunInContext } from '../base/async-context.ts'
+import { hasCode, TsunagiError } from '../base/errors.ts'
+import { type Deferred, deferred } from '../base/wait.ts'
 import { noConnection, type RpcTarget, refused, timedOut } from '../erlang/kernel/rpc/outcome.ts'
+import { SchemaError } from '../erlang/kernel/rpc/schema.ts'
 import type { DeadlineQueue, Expiring } from '../erlang/process/call-deadlines.ts'
+import { resultLabel } from '../erlang/process/call-durations.ts'
+import { OutgoingCall, type TracedCall, tracesOutgoing } from '../erlang/process/call-trace.ts'
+import { outcomeOf, type TargetKind } from '../erlang/process/response-times.ts'
+import * as timeouts from '../erlang/process/timed-out-calls.ts'
 import { exact } from '../erlang/term/exact.ts'
 import { type Atom, atom, EncodeError, type Term } from '../erlang/term/index.ts'
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'
-import { asIterable } from './call-promise.ts'
-import { type CallEnd, SUCCEEDED } from './call-scope.ts'
+import { asIterable, rejectWithCallerStack } from './call-promise.ts'
+import { CANCELED, type CallEnd, CallScope, SUCCEEDED } from './call-scope.ts'
 import type { CallSettings, InheritedDeadline } from './call-settings.ts'
 import { encodeCallValue, explainUnsendable } from './call-values.ts'
-import { CallerScope } from './caller-scope.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
-import { restoreError } from './errors.ts'
-import { WINDOW_ITEMS } from './flow-control.ts'
+import { remainingMsOf } from './current-call.ts'
+import { noteCallFailure, restoreError } from './errors.ts'
+import { StreamConsumer, WINDOW_ITEMS } from './flow-control.ts'
 import { isUpload, OutgoingUploads } from './outgoing-uploads.ts'
+import { alreadyRead } from './source-guards.ts'
+import { CallIterator } from './streams.ts'
 import * as wire from './wire.ts'
 
 /** Decides where a call goes, and what happens when an attempt fails. Its methods must not throw. */
@@ -36,16 +44,41 @@ export interface CallRouter<Call> {
   timeoutError?(call: Call, timeout: number): Error | undefined
 }
 
-/** One call of a method, with its timeout, its uploads and its attempts. A router may send it several times. */
-export class TypedCall extends CallerScope implements TrackedCall, Expiring {
+/** A call on its caller; see `call-scope.ts`. A router may send it several times. */
+export class TypedCall extends CallScope implements TrackedCall, Expiring {
   queue: DeadlineQueue | undefined = undefined
   earlier: Expiring | undefined = undefined
   later: Expiring | undefined = undefined
   deadline = Number.POSITIVE_INFINITY
   /** Whether the outcome of any attempt will do. Otherwise only the current attempt counts. */
   isIdempotent = false
+  /** The node that is handling the current attempt, or sending the stream. */
+  node: Atom | undefined = undefined
+  /** The node of the latest attempt, even if that attempt has ended. */
+  lastNode: Atom | undefined = undefined
+  /** Why the current attempt has no reply yet, if its node has said so. */
+  delayReason: string | undefined = undefined
+  /** Identifies the method for balancing, if the call has a choice of providers. */
+  methodKey: string | undefined = undefined
+  /** Whether the call's stream has delivered an item. A generator opens its stream before it has done any work. */
+  #hasItems = false
+  /** From the start of the call to its deadline. */
+  #timeoutMs: number
+  /** When the call was made, and when its latest attempt was sent, on the node's clock. */
+  #startedAt = Number.NaN
+  #sentAt = Number.NaN
+  /** The module or class. */
+  readonly module: string
+  readonly method: string
+  /** Set while the call is `running`. After that, the promise would keep an abandoned stream from being collected. */
+  #result: Deferred<unknown> | undefined = deferred()
+  #consumer: StreamConsumer | undefined
+  /** The caller's async context, which holds the parent span. */
+  readonly #inCallerContext: RunInContext | undefined
+  #trace: OutgoingCall | undefined
+  readonly #channel: CallChannel
   readonly #router: CallRouter<TypedCall>
-  protected readonly arity: number
+  readonly #arity: number
   /** A snapshot, because the application may change the arguments before the call is sent or sent again. */
   readonly #args: Term
   readonly #signalPositions: Term
@@ -66,7 +99,12 @@ export class TypedCall extends CallerScope implements TrackedCall, Expiring {
     given: readonly unknown[],
     settings: CallSettings,
   ) {
-    super(channel, module, method, settings.timeout)
+    super()
+    this.#channel = channel
+    this.module = module
+    this.method = method
+    this.#timeoutMs = settings.timeout
+    this.#inCallerContext = tracesOutgoing(channel.core.processes.tracer) ? captureContext() : undefined
     this.#router = router as CallRouter<TypedCall>
     this.#settings = settings
 
@@ -74,17 +112,17 @@ export class TypedCall extends CallerScope implements TrackedCall, Expiring {
     const split = copy === undefined ? wire.splitSignals(given) : undefined
     const args = split?.args ?? given
     this.#args = copy === undefined ? this.#encode(args) : exact(copy)
-    this.arity = args.length
+    this.#arity = args.length
     this.#signalPositions = settings.isFromBeam ? wire.FROM_BEAM : split?.positions
     this.#signals = split === undefined ? settings.signals : [...settings.signals, ...split.signals]
   }
 
   #encode(args: readonly unknown[]): Term {
-    const { core, transport } = this.channel
+    const { core, transport } = this.#channel
     const { types } = core.options
     try {
       if (args.some((arg) => isUpload(arg, types))) {
-        const owner = { progressed: () => this.#restartTimeout(), failed: (error: unknown) => this.giveUp(error) }
+        const owner = { progressed: () => this.#restartTimeout(), failed: (error: unknown) => this.#giveUp(error) }
         this.#uploads = new OutgoingUploads(args, transport, types, owner)
         if (this.#settings.allowsUploads !== true) {
           const why = 'only the methods of a module can take a stream or a Blob as an argument'
@@ -102,19 +140,29 @@ export class TypedCall extends CallerScope implements TrackedCall, Expiring {
     return this.#uploads !== undefined
   }
 
-  /** An upload whose source has stalled is not waiting for the provider. */
-  protected get isWaitingForProvider(): boolean {
-    return this.node !== undefined && this.#uploads?.isWaitingForSource !== true
+  /** Whether the caller's promise has its value. */
+  get isSettled(): boolean {
+    return this.scopeState !== 'running'
   }
 
-  protected get lacksProvider(): boolean {
-    return this.lastNode === undefined && this.#router.lacksProvider?.(this) === true
+  /** The kind under which the call's response time is recorded, or undefined if Tsunagi makes it on its own behalf. */
+  get kind(): TargetKind | undefined {
+    return 'module'
+  }
+
+  get label(): string {
+    return `${this.module}:${this.method}/${this.#arity}`
+  }
+
+  /** Narrows the label to the one provider or actor that the call has gone to. */
+  get providerLabel(): string {
+    return `${this.label} on ${this.lastNode?.name}`
   }
 
   /** Describes the call for an `RpcError`. */
   get target(): RpcTarget {
     const node = this.lastNode?.name ?? 'any node'
-    return { node, module: atom(this.module), name: atom(this.method), arity: this.arity }
+    return { node, module: atom(this.module), name: atom(this.method), arity: this.#arity }
   }
 
   /**
@@ -122,48 +170,49 @@ export class TypedCall extends CallerScope implements TrackedCall, Expiring {
    * iterable.
    */
   start(): Promise<unknown> {
-    const { core, deadlines, isClosed } = this.channel
+    const { core, deadlines, isClosed } = this.#channel
     const aborted = this.#signals.length === 0 ? undefined : this.#signals.find((signal) => signal.aborted)
 
-    const { promise } = this.result as Deferred<unknown>
+    const { promise } = this.#result as Deferred<unknown>
 
-    if (aborted !== undefined) this.giveUp(aborted.reason)
-    else if (isClosed) this.giveUp(new TsunagiError('ERR_CLOSED', `the node ${core.self.name} is closed`))
+    if (aborted !== undefined) this.#giveUp(aborted.reason)
+    else if (isClosed) this.#giveUp(new TsunagiError('ERR_CLOSED', `the node ${core.self.name} is closed`))
     else {
-      if (this.#signals.length > 0) this.onEnd(wire.onAnyAbort(this.#signals, (why) => this.giveUp(why, true)))
-      this.#delaysLeave = this.channel.callStarted()
-      deadlines.add(this, this.timeoutMs)
-      this.startedAt = core.processes.responseTimes.startOf(this, this.timeoutMs)
+      if (this.#signals.length > 0) this.onEnd(wire.onAnyAbort(this.#signals, (why) => this.#giveUp(why, true)))
+      this.#delaysLeave = !this.#channel.isLeaving
+      if (this.#delaysLeave) this.#channel.callsToDrain++
+      deadlines.add(this, this.#timeoutMs)
+      this.#startedAt = core.processes.responseTimes.startOf(this, this.#timeoutMs)
       const { inherited } = this.#settings
-      const stopWatching = inherited?.watch(() => this.#extend(inherited))
+      const stopWatching = inherited?.outer.watchDeadline?.(() => this.#extend(inherited))
       if (stopWatching !== undefined) this.onEnd(stopWatching)
       this.#router.dispatch(this)
-      this.sentAt = this.startedAt
+      this.#sentAt = this.#startedAt
     }
     return asIterable(promise)
   }
 
   /** Starts an attempt, and lets the previous one run on. Returns false if the node is not connected. */
   sendTo(node: Atom, service: Atom, target: Term): boolean {
-    const { transport } = this.channel
+    const { transport } = this.#channel
     if (!transport.isConnected(node)) return false
     if (this.isSettled) return true
 
     this.#setAttemptAside()
-    if (this.lastNode === undefined) this.startTrace(node)
+    if (this.lastNode === undefined) this.#startTrace(node)
     this.node = node
     this.lastNode = node
-    this.#id = this.channel.track(this)
+    this.#id = this.#channel.track(this)
     this.delayReason = undefined
     // An attempt that `start` sends needs no second reading of the clock.
-    if (!Number.isNaN(this.sentAt)) this.sentAt = this.channel.core.options.clock.now()
+    if (!Number.isNaN(this.#sentAt)) this.#sentAt = this.#channel.core.options.clock.now()
 
     const { meta, readAhead } = this.#settings
-    const timeout = this.timeoutMs
+    const timeout = this.#timeoutMs
     try {
       const obstacle = this.#explainUnsupported(node)
       if (obstacle !== undefined) {
-        this.channel.refuseUnsupported(node, this.#id, `${this.label} was not sent to ${node.name}: ${obstacle}`)
+        this.#channel.refuseUnsupported(node, this.#id, `${this.label} was not sent to ${node.name}: ${obstacle}`)
         return true
       }
 
@@ -177,7 +226,7 @@ export class TypedCall extends CallerScope implements TrackedCall, Expiring {
         this.#args,
         this.#signalPositions,
         // An absent value is sent as 0, which is cheaper than an atom.
-        this.trace?.token ?? 0,
+        this.#trace?.token ?? 0,
         hasDeadline ? Math.ceil(this.deadline - timeout) : undefined,
         hasDeadline ? timeout : undefined,
         meta ?? 0,
@@ -193,7 +242,7 @@ export class TypedCall extends CallerScope implements TrackedCall, Expiring {
   }
 
   #explainUnsupported(node: Atom): string | undefined {
-    const { transport } = this.channel
+    const { transport } = this.#channel
     if (this.#settings.meta !== undefined && !transport.supports(node, 'call-context')) {
       return 'the call has meta, which needs Tsunagi 0.5.0 on that node'
     }
@@ -211,22 +260,22 @@ export class TypedCall extends CallerScope implements TrackedCall, Expiring {
       this.#endAttempt(true)
       const failure = findTypeFailure(value)
       if (failure !== undefined) return this.fail(failure)
-      this.result?.resolve(value)
+      this.#result?.resolve(value)
       return this.finish(SUCCEEDED)
     }
     if (kind === wire.ERROR) {
       this.#endAttempt(true)
       return this.fail(this.restoreError(value), value)
     }
-    if (kind === wire.ITEM) return this.receiveItems(message.slice(2), bytes)
+    if (kind === wire.ITEM) return this.#receiveItems(message.slice(2), bytes)
     if (kind === wire.PULL) return this.#uploads?.pull(this.node as Atom, this.#id, value)
     if (this.isSettled) return
 
     if (kind === wire.STREAM) return this.#receiveStream(this.node as Atom)
     if (kind === wire.DELAYED && typeof value === 'string') this.delayReason = value
     // After the deadline, the call's own timer is about to report the timeout.
-    if (kind !== wire.REFUSED || (value === wire.EXPIRED && this.channel.core.options.clock.now() >= this.deadline))
-      return
+    if (value === wire.EXPIRED && this.#channel.core.options.clock.now() >= this.deadline) return
+    if (kind !== wire.REFUSED) return
     const node = this.#endAttempt(true)
     if (this.#uploads?.isRead === true) this.fail(refused(this.target, value))
     else this.#router.refused(this, node, value)
@@ -234,7 +283,7 @@ export class TypedCall extends CallerScope implements TrackedCall, Expiring {
 
   /** Restores an error that a provider has described. */
   restoreError(description: Term): unknown {
-    return restoreError(description, this.#settings.errors, this.channel.core.options.types)
+    return restoreError(description, this.#settings.errors, this.#channel.core.options.types)
   }
 
   /** Called when the connection to the node of the current attempt is lost. */
@@ -245,14 +294,41 @@ export class TypedCall extends CallerScope implements TrackedCall, Expiring {
     else this.#router.lost(this, node)
   }
 
-  timeOut(): void {
-    this.fail(this.#router.timeoutError?.(this, this.timeoutMs) ?? timedOut(this.target, this.timeoutMs))
+  /** Fails the call with an error, which gets the caller's stack trace. @param description see {@link CallEnd} */
+  fail(error: unknown, description?: Term): void {
+    const isInvalid = error instanceof SchemaError && error.of === 'args'
+    const isRegistered = error instanceof Error && this.#channel.core.options.types.errorTypes(error).length > 0
+    if (error instanceof Error) this.#result?.resolve(rejectWithCallerStack(error))
+    const outcome = isInvalid || isRegistered ? 'expected' : outcomeOf(error, false)
+    this.finish({ outcome, failure: { error }, description })
   }
 
-  protected override ended(end: CallEnd, wasStreaming: boolean): void {
-    super.ended(end, wasStreaming)
+  /** Fails the call with the error of a signal or a source, which belongs to the application and stays unchanged. */
+  #giveUp(error: unknown, isAborted = false): void {
+    if (isAborted) this.#consumer?.abort({ error })
+    this.finish({ outcome: isAborted ? outcomeOf(error, true) : 'error', failure: { error } })
+  }
+
+  /** Cancels the call's stream. Unlike leaving the loop, this fails further reads. It is no failure of the call. */
+  interrupt(): void {
+    if (!this.hasEnded) this.#consumer?.abort({ error: alreadyRead() })
+    this.finish(CANCELED)
+  }
+
+  timeOut(): void {
+    this.fail(this.#router.timeoutError?.(this, this.#timeoutMs) ?? timedOut(this.target, this.#timeoutMs))
+  }
+
+  protected ended(end: CallEnd, wasStreaming: boolean): void {
+    const { failure } = end
+    if (failure !== undefined) this.#result?.reject(failure.error)
+    this.#result = undefined
+    this.#consumer?.end(failure && { error: noteCallFailure(failure.error) })
+    // A call that was aborted in advance has not started.
+    if (!Number.isNaN(this.#startedAt)) this.#account(end, wasStreaming)
+
     if (this.node !== undefined) {
-      this.channel.transport.notify(this.node, [wire.CANCEL, this.#id])
+      this.#channel.transport.notify(this.node, [wire.CANCEL, this.#id])
       this.#endAttempt(false)
     }
     this.#uploads?.close()
@@ -263,44 +339,102 @@ export class TypedCall extends CallerScope implements TrackedCall, Expiring {
   protected settled(): void {
     if (this.#earlierAttempts !== undefined) {
       for (const [id, node] of this.#earlierAttempts) {
-        this.channel.transport.notify(node, [wire.CANCEL, id])
-        this.channel.untrack(id)
+        this.#channel.transport.notify(node, [wire.CANCEL, id])
+        this.#channel.untrack(id)
         this.#router.released?.(this, node, false)
       }
     }
     this.queue?.remove(this)
-    if (this.#delaysLeave) this.channel.callSettled()
+    if (this.#delaysLeave) this.#channel.callsToDrain--
     this.#router.settled?.(this)
+  }
+
+  /** The one place where a caller's metrics, traces, problem reports and balancing learn how a call has ended. */
+  #account(end: CallEnd, wasStreaming: boolean): void {
+    const { core, outliers } = this.#channel
+    const { lastNode, methodKey } = this
+    const ms = core.options.clock.now() - this.#startedAt
+    if (!wasStreaming) this.#accountForResponse(end, ms)
+    core.processes.durations.outgoing.record('rpc', ms, resultLabel(end.failure))
+    // A call that never found a node is traced too.
+    if (lastNode === undefined) this.#startTrace(core.self)
+    this.#trace?.end(end.failure)
+
+    if (methodKey === undefined || lastNode === undefined) return
+    // An upload whose source has stalled is not the provider's fault.
+    const isProviderLate = this.node !== undefined && this.#uploads?.isWaitingForSource !== true
+    if (end.description !== undefined) outliers.failed(methodKey, lastNode, end.description)
+    // However the caller has ended the stream, the provider has worked for as long as it was wanted.
+    else if (this.#hasItems) outliers.completed(methodKey, lastNode)
+    else if (end.outcome === 'ok') outliers.succeeded(methodKey, lastNode, this.#sentAt)
+    else if (end.outcome === 'timeout' && isProviderLate) outliers.timedOut(methodKey, lastNode, this.#sentAt)
+  }
+
+  /** Records how long the caller has waited for its promise. A stream may never end, so it does this when it opens. */
+  #accountForResponse({ description, failure, outcome = 'error' }: CallEnd, ms: number): void {
+    const { conditions, responseTimes } = this.#channel.core.processes
+    const { kind, node } = this
+    if (kind !== undefined) responseTimes.record(kind, this.module, this.method, ms, outcome, failure?.error)
+
+    if (outcome === 'ok' || description !== undefined) timeouts.clearTimeouts(conditions, this)
+    else if (hasCode(failure?.error, 'ERR_RPC_UNDEF')) timeouts.recordMissingMethod(conditions, this.label)
+    else if (outcome === 'timeout') {
+      const isUnprovided = this.lastNode === undefined && this.#router.lacksProvider?.(this)
+      const waitedMs = hasCode(failure?.error, 'ERR_TIMEOUT') ? this.#timeoutMs : ms
+      if (isUnprovided) timeouts.recordMissingProvider(conditions, this.label, waitedMs)
+      else timeouts.recordTypedTimeout(conditions, this, waitedMs, node?.name)
+    }
   }
 
   /** While a call uploads, its timeout limits inactivity. */
   #restartTimeout(): void {
     if (this.queue === undefined) return
     this.queue.remove(this)
-    this.channel.deadlines.add(this, this.timeoutMs)
+    this.#channel.deadlines.add(this, this.#timeoutMs)
   }
 
-  #extend(inherited: InheritedDeadline): void {
-    const { core, deadlines, transport } = this.channel
-    const remainingMs = Math.ceil(inherited.remainingMs())
+  #extend({ expiresAt, outer }: InheritedDeadline): void {
+    const { core, deadlines, transport } = this.#channel
+    const remainingMs = Math.ceil(Math.min(expiresAt - core.options.clock.now(), remainingMsOf(outer)))
     const addedMs = core.options.clock.now() + remainingMs - this.deadline
     if (this.isSettled || !(addedMs > 0)) return
 
     this.queue?.remove(this)
     this.deadline = Number.POSITIVE_INFINITY
-    this.timeoutMs = Math.round(this.timeoutMs + addedMs)
+    this.#timeoutMs = Math.round(this.#timeoutMs + addedMs)
     deadlines.add(this, remainingMs)
     if (this.node === undefined) return
     transport.notify(this.node, [wire.EXTEND, this.#id, Number.isFinite(remainingMs) ? remainingMs : undefined])
   }
 
   #receiveStream(node: Atom): void {
-    this.openStream(this.#settings.readAhead, (count) =>
-      this.channel.transport.notify(node, [wire.ACK, this.#id, count]),
-    )
+    // An older provider keeps to the default window, and would wait forever for an acknowledgement of half a larger one.
+    const window = this.#channel.transport.supports(node, 'stream-batches') ? this.#settings.readAhead : WINDOW_ITEMS
+    const acknowledge = (count: number): void => this.#channel.transport.notify(node, [wire.ACK, this.#id, count])
+    this.#consumer = new StreamConsumer({ acknowledge, cancel: () => this.finish(CANCELED) }, window)
+    const stream = new CallIterator(this.#consumer, this)
+    this.#result?.resolve(stream)
+    this.#result = undefined
+    this.startStreaming(stream)
+    this.#accountForResponse(SUCCEEDED, this.#channel.core.options.clock.now() - this.#startedAt)
+
     this.#router.released?.(this, node, true)
     if (this.#router.streaming !== undefined) this.onEnd(this.#router.streaming(this, node))
     this.settled()
+  }
+
+  #receiveItems(items: readonly Term[], bytes: number): void {
+    const key = this.#hasItems ? undefined : this.methodKey
+    if (key !== undefined) this.#channel.outliers.answered(key, this.node as Atom, this.#sentAt)
+    this.#hasItems = true
+    const error = this.#consumer?.push(items, bytes)
+    if (error !== undefined) this.fail(error)
+  }
+
+  #startTrace(node: Atom): void {
+    const { processes, self } = this.#channel.core
+    const describe = (): TracedCall => ({ kind: 'rpc', self: self.name, node: node.name, target: this.label })
+    this.#trace = this.#inCallerContext?.(() => OutgoingCall.begin(processes.tracer, describe))
   }
 
   #setAttemptAside(): void {
@@ -317,16 +451,16 @@ export class TypedCall extends CallerScope implements TrackedCall, Expiring {
       disconnected: () => this.isIdempotent && this.#switchTo(id, node).disconnected(),
       fail: (error) => this.fail(error),
     }
-    this.channel.untrack(id)
-    this.channel.track(attempt, id)
+    this.#channel.untrack(id)
+    this.#channel.track(attempt, id)
   }
 
   /** Makes an earlier attempt the current one. */
   #switchTo(id: number, node: Atom): this {
     this.#earlierAttempts?.delete(id)
     this.#setAttemptAside()
-    this.channel.untrack(id)
-    this.#id = this.channel.track(this, id)
+    this.#channel.untrack(id)
+    this.#id = this.#channel.track(this, id)
     this.node = node
     this.lastNode = node
     return this
@@ -336,8 +470,8 @@ export class TypedCall extends CallerScope implements TrackedCall, Expiring {
   #endAttempt(isAnswered: boolean): Atom {
     const node = this.node as Atom
     this.node = undefined
-    this.channel.untrack(this.#id)
-    if (this.consumer === undefined) this.#router.released?.(this, node, isAnswered)
+    this.#channel.untrack(this.#id)
+    if (this.#consumer === undefined) this.#router.released?.(this, node, isAnswered)
     return node
   }
 }

@@ -18,10 +18,11 @@ const TIMEOUT_MARGIN = 2
 
 /** The recent failures of one method on one provider. */
 interface FailureHistory {
-  /** Since the last success. */
-  errors: number
-  /** How long the provider had for the calls that timed out. Only the longest few are kept. */
-  timeoutsMs: readonly number[]
+  /**
+   * How long the provider had for each call that has failed since its last success, or `Infinity` for an error, which
+   * more time would not have prevented. Only the longest few are kept.
+   */
+  failuresMs: readonly number[]
   /** The duration of the method's latest call on another provider, if that call has succeeded. */
   elsewhereMs: number | undefined
   /** An exponentially weighted moving average. */
@@ -30,7 +31,7 @@ interface FailureHistory {
   ejection: { trialAt: number; delayMs: number; triedAt: number } | undefined
 }
 
-const NO_FAILURES = { errors: 0, timeoutsMs: [], elsewhereMs: undefined, ejection: undefined }
+const NO_FAILURES = { failuresMs: [], elsewhereMs: undefined, ejection: undefined }
 
 /**
  * Ejects a provider whose calls to a method keep failing while another provider answers the same method. Without this,
@@ -63,7 +64,6 @@ export class OutlierDetector {
   }
 
   succeeded(method: string, node: Atom, sentAt: number): void {
-    if (this.#historiesOf(method) === undefined) return
     this.completed(method, node)
     this.answered(method, node, sentAt)
   }
@@ -107,7 +107,7 @@ export class OutlierDetector {
       return
     }
 
-    this.#record(method, node, (failures) => failures.errors++)
+    this.#record(method, node, Number.POSITIVE_INFINITY)
   }
 
   timedOut(method: string, node: Atom, sentAt: number): void {
@@ -116,10 +116,7 @@ export class OutlierDetector {
     const ejection = this.#historiesOf(method)?.get(node)?.ejection
     if (ejection !== undefined && sentAt >= ejection.triedAt) ejection.trialAt = now + ejection.delayMs
 
-    this.#record(method, node, (failures) => {
-      const longestFirst = [...failures.timeoutsMs, now - sentAt].sort((a, b) => b - a)
-      failures.timeoutsMs = longestFirst.slice(0, CONSECUTIVE_FAILURES_TO_EJECT)
-    })
+    this.#record(method, node, now - sentAt)
   }
 
   /** A provider that reconnects has probably restarted. */
@@ -131,21 +128,20 @@ export class OutlierDetector {
     return this.#histories.size === 0 ? undefined : this.#histories.get(method)
   }
 
-  #record(method: string, node: Atom, count: (failures: FailureHistory) => void): void {
+  #record(method: string, node: Atom, ms: number): void {
     const histories = getOrAdd(this.#histories, method, () => new Map<Atom, FailureHistory>())
     const own = getOrAdd(histories, node, (): FailureHistory => ({ rate: 0, ...NO_FAILURES }))
     own.rate += (1 - own.rate) * RATE_WEIGHT
-    count(own)
+    own.failuresMs = [...own.failuresMs, ms].sort((a, b) => b - a).slice(0, CONSECUTIVE_FAILURES_TO_EJECT)
 
     for (const other of histories.values()) if (other !== own) other.elsewhereMs = undefined
     this.#judge(own)
   }
 
   #judge(history: FailureHistory): void {
-    const { ejection, elsewhereMs, errors, timeoutsMs } = history
+    const { ejection, elsewhereMs, failuresMs } = history
     if (ejection !== undefined || elsewhereMs === undefined) return
-    const fairTimeouts = timeoutsMs.filter((ms) => ms >= TIMEOUT_MARGIN * elsewhereMs)
-    if (errors + fairTimeouts.length < CONSECUTIVE_FAILURES_TO_EJECT) return
+    if (failuresMs.filter((ms) => ms >= TIMEOUT_MARGIN * elsewhereMs).length < CONSECUTIVE_FAILURES_TO_EJECT) return
 
     const now = this.#clock.now()
     history.ejection = { trialAt: now + FIRST_TRIAL_DELAY_MS, delayMs: FIRST_TRIAL_DELAY_MS, triedAt: now }

@@ -43,7 +43,7 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
     this.args = args
     this.arrivedAt = now
     this.#meta = meta
-    this.hold()
+    this.addHold()
   }
 
   protected get served(): ServedCalls {
@@ -92,20 +92,20 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
     withoutContext(() => this.#controller?.abort(reason))
     if (this.#ticket?.isStarted === false) this.returned()
     // Leaving the loop is a normal way to end a stream.
-    this.finish(this.state === 'streaming' ? SUCCEEDED : CANCELED)
+    this.finish(this.scopeState === 'streaming' ? SUCCEEDED : CANCELED)
   }
 
   override finish(end: CallEnd): void {
     if (this.hasEnded) return
     super.finish(end)
-    if (this.state === 'closed') return
+    if (this.scopeState === 'closed') return
     this.#served.addClosing(this)
     if (this.isCanceled || end.outcome === 'ok') return
 
     // A method that has failed closes in this turn, and the nested calls that it has left running must go on. Otherwise
     // an interceptor or a stopped actor has cut the method off, and nothing else would tell it.
     nextTurn(() => {
-      if (this.state === 'closed') return
+      if (this.scopeState === 'closed') return
       this.#controller ??= new AbortController()
       withoutContext(() => this.#controller?.abort())
     })
@@ -116,7 +116,7 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
     if (this.#hasReturned) return
     this.#hasReturned = true
     if (this.hasEnded) this.finished()
-    this.release()
+    this.dropHold()
   }
 
   /** Classifies an error that the call ends with. */
