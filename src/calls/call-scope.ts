@@ -14,8 +14,7 @@
 //
 //   closing    The outcome is final and has been  the method has returned, and every        closed
 //              accounted for. Every cleanup has   cleanup has settled
-//              started. A canceled call keeps
-//              its slot.
+//              started. The call keeps its slot.
 //
 //   closed     The node holds no reference to
 //              the call.

@@ -129,6 +129,7 @@ export class StreamConsumer implements SourceReader {
   readonly #reads: { readonly step: Deferred<IteratorResult<unknown>>; readonly iterator: unknown }[] = []
   /** Undefined once the stream has ended. */
   #control: StreamControl | undefined
+  #signals: readonly AbortSignal[] | undefined
   #readItems = 0
   #readBytes = 0
   #failure: Failure | undefined
@@ -153,9 +154,13 @@ export class StreamConsumer implements SourceReader {
     return undefined
   }
 
-  /** Ends the stream. The reader first gets the items that have already arrived. */
-  end(failure?: Failure): void {
+  /**
+   * Ends the stream. The reader first gets the items that have already arrived, unless one of `signals` aborts. Each read
+   * checks them, because nothing would remove a listener if the stream were abandoned.
+   */
+  end(failure?: Failure, signals?: readonly AbortSignal[]): void {
     if (this.#control === undefined) return
+    this.#signals = signals
     this.#control = undefined
     this.#failure = failure
     for (const { step } of this.#reads.splice(0)) step.resolve(this.next())
@@ -177,6 +182,8 @@ export class StreamConsumer implements SourceReader {
   }
 
   readonly next = (iterator?: unknown): Promise<IteratorResult<unknown>> => {
+    const aborted = this.#signals?.find((signal) => signal.aborted)
+    if (aborted !== undefined && this.#items.length > 0) this.abort({ error: aborted.reason })
     if (this.#items.length > 0) return Promise.resolve(this.#take())
     if (this.#control !== undefined) {
       const step = deferred<IteratorResult<unknown>>()

@@ -247,6 +247,7 @@ export class IncomingCall extends ProviderScope {
     const sink: StreamSink = {
       encode: (value) => this.#encode(value, 'item'),
       send: (items) => {
+        this.hasSentItems = true
         served.failures.streamed(this, this.arrivedAt)
         return (
           this.#inOrder(() => transport.sendItems(node, [wire.ITEM, this.#id], items)) ?? transport.whenWritable(node)

@@ -11,9 +11,9 @@ import { currentContext, remainingMsOf } from './current-call.ts'
 import { noteCallFailure } from './errors.ts'
 import { TypedCall } from './outgoing.ts'
 import { isUpload } from './outgoing-uploads.ts'
-import { holdStream, isConsumed, isNodeStream } from './source-guards.ts'
+import { isConsumed, isNodeStream } from './source-guards.ts'
 import type { SourceReader } from './streams.ts'
-import { CallIterator, DONE, discardResult, isAsyncIterable, openSource, streamOwners } from './streams.ts'
+import { CallIterator, DONE, discardResult, holdSource, isAsyncIterable, openSource, streamOwners } from './streams.ts'
 import { onAnyAbort, snapshotMeta, splitSignals } from './wire.ts'
 
 /** A method of a proxy. */
@@ -249,7 +249,7 @@ class InterceptedCall extends CallScope implements OwningCall {
   #adoptUploads(): void {
     for (const arg of this.args) {
       if (!isAsyncIterable(arg) || this.#uploads?.has(arg) || !isUpload(arg, this.#target.core.options.types)) continue
-      if (isNodeStream(arg)) holdStream(arg)
+      holdSource(arg)
       this.#uploads = (this.#uploads ?? new Map()).set(arg, false)
     }
   }

@@ -200,9 +200,18 @@ function withOwner(result: unknown, call: ServedCall): unknown {
   return result
 }
 
-/** Applies {@link bindStream} to the stream that a promise may resolve to. */
+/**
+ * Applies {@link bindStream} to the stream that a promise may resolve to. An interceptor may answer without waiting for
+ * that promise, so the scope waits for it.
+ */
 function bindLaterStream(result: unknown, call: ServedCall): Promise<unknown> {
-  return Promise.resolve(result).then((it) => (isAsyncIterable(it) ? withOwner(bindStream(it, call), call) : it))
+  let hasResolved = false
+  const bound = Promise.resolve(result).then((value) => {
+    hasResolved = true
+    return isAsyncIterable(value) ? withOwner(bindStream(value, call), call) : value
+  })
+  call.onEnd(() => hasResolved || bound.catch(() => {}))
+  return bound
 }
 
 /** Methods that `await`, `JSON.stringify`, test matchers and NestJS look for on any object, and call if they exist. */

@@ -182,7 +182,7 @@ export class ModuleDirectory {
         // A leaving node has left its groups, but the calls that it is draining may still need its own modules.
         return members.length === 0 && this.#exposed.has(group) ? self : members
       },
-      isEjected: (node) => this.#channel.outliers.isEjected(methodKey, node),
+      isEjected: (node) => this.#channel.outliers.isAvoided(methodKey, node),
       explainAbsence: () =>
         `none of the ${this.#core.nodes('connected').length} connected nodes has called expose({ ${module.name} })${this.#groups.explainUnused('module', module.name)}`,
     }

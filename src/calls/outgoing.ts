@@ -67,6 +67,8 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
   /** When the call was made, and when its latest attempt was sent, on the node's clock. */
   #startedAt = Number.NaN
   #sentAt = Number.NaN
+  /** How long the call's stream took to open. */
+  #openedAfterMs: number | undefined
   /** The module or class. */
   readonly module: string
   readonly method: string
@@ -305,7 +307,6 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
 
   /** Fails the call with the error of a signal or a source, which belongs to the application and stays unchanged. */
   #giveUp(error: unknown, isAborted = false): void {
-    if (isAborted) this.#consumer?.abort({ error })
     this.finish({ outcome: isAborted ? outcomeOf(error, true) : 'error', failure: { error } })
   }
 
@@ -323,9 +324,9 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
     const { failure } = end
     if (failure !== undefined) this.#result?.reject(failure.error)
     this.#result = undefined
-    this.#consumer?.end(failure && { error: noteCallFailure(failure.error) })
+    this.#consumer?.end(failure && { error: noteCallFailure(failure.error) }, this.#signals)
     // A call that was aborted in advance has not started.
-    if (!Number.isNaN(this.#startedAt)) this.#account(end, wasStreaming)
+    if (!Number.isNaN(this.#startedAt)) this.#account(end)
 
     if (this.node !== undefined) {
       this.#channel.transport.notify(this.node, [wire.CANCEL, this.#id])
@@ -350,11 +351,11 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
   }
 
   /** The one place where a caller's metrics, traces, problem reports and balancing learn how a call has ended. */
-  #account(end: CallEnd, wasStreaming: boolean): void {
+  #account(end: CallEnd): void {
     const { core, outliers } = this.#channel
     const { lastNode, methodKey } = this
     const ms = core.options.clock.now() - this.#startedAt
-    if (!wasStreaming) this.#accountForResponse(end, ms)
+    if (!this.#hasItems) this.#accountForResponse(end, ms)
     core.processes.durations.outgoing.record('rpc', ms, resultLabel(end.failure))
     // A call that never found a node is traced too.
     if (lastNode === undefined) this.#startTrace(core.self)
@@ -370,11 +371,14 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
     else if (end.outcome === 'timeout' && isProviderLate) outliers.timedOut(methodKey, lastNode, this.#sentAt)
   }
 
-  /** Records how long the caller has waited for its promise. A stream may never end, so it does this when it opens. */
+  /** Records how long the caller has waited for its promise. A stream may never end, so its first item counts as success. */
   #accountForResponse({ description, failure, outcome = 'error' }: CallEnd, ms: number): void {
     const { conditions, responseTimes } = this.#channel.core.processes
-    const { kind, node } = this
-    if (kind !== undefined) responseTimes.record(kind, this.module, this.method, ms, outcome, failure?.error)
+    const { kind, method, module, node } = this
+    if (kind !== undefined)
+      responseTimes.record(kind, module, method, this.#openedAfterMs ?? ms, outcome, failure?.error)
+    // An idle stream is no problem.
+    if (this.#openedAfterMs !== undefined) return
 
     if (outcome === 'ok' || description !== undefined) timeouts.clearTimeouts(conditions, this)
     else if (hasCode(failure?.error, 'ERR_RPC_UNDEF')) timeouts.recordMissingMethod(conditions, this.label)
@@ -416,7 +420,8 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
     this.#result?.resolve(stream)
     this.#result = undefined
     this.startStreaming(stream)
-    this.#accountForResponse(SUCCEEDED, this.#channel.core.options.clock.now() - this.#startedAt)
+    this.#openedAfterMs = this.#channel.core.options.clock.now() - this.#startedAt
+    timeouts.clearTimeouts(this.#channel.core.processes.conditions, this)
 
     this.#router.released?.(this, node, true)
     if (this.#router.streaming !== undefined) this.onEnd(this.#router.streaming(this, node))
@@ -426,6 +431,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
   #receiveItems(items: readonly Term[], bytes: number): void {
     const key = this.#hasItems ? undefined : this.methodKey
     if (key !== undefined) this.#channel.outliers.answered(key, this.node as Atom, this.#sentAt)
+    if (!this.#hasItems) this.#accountForResponse(SUCCEEDED, 0)
     this.#hasItems = true
     const error = this.#consumer?.push(items, bytes)
     if (error !== undefined) this.fail(error)

@@ -4,6 +4,7 @@ import type { Atom, Term } from '../erlang/term/index.ts'
 import { isRegisteredError } from './errors.ts'
 
 const CONSECUTIVE_FAILURES_TO_EJECT = 5
+const CALLS_TO_SKIP = 10
 /** The wait before a trial call doubles after each failed one, between these bounds. */
 const FIRST_TRIAL_DELAY_MS = 1000
 const MAX_TRIAL_DELAY_MS = 4000
@@ -27,11 +28,13 @@ interface FailureHistory {
   elsewhereMs: number | undefined
   /** An exponentially weighted moving average. */
   rate: number
+  /** How many more calls should go to other providers first, in order to learn whether the method works there. */
+  callsToSkip: number
   /** Set while the provider is ejected. */
   ejection: { trialAt: number; delayMs: number; triedAt: number } | undefined
 }
 
-const NO_FAILURES = { failuresMs: [], elsewhereMs: undefined, ejection: undefined }
+const NO_FAILURES = { failuresMs: [], callsToSkip: 0, elsewhereMs: undefined, ejection: undefined }
 
 /**
  * Ejects a provider whose calls to a method keep failing while another provider answers the same method. Without this,
@@ -54,9 +57,21 @@ export class OutlierDetector {
     return ejection !== undefined && this.#clock.now() < ejection.trialAt
   }
 
+  /**
+   * Whether other providers come first. One that keeps failing may be getting every call, because the others are busy
+   * with long calls or streams, and then nothing could show that it is the outlier.
+   */
+  isAvoided(method: string, node: Atom): boolean {
+    return (this.#historiesOf(method)?.get(node)?.callsToSkip ?? 0) > 0 || this.isEjected(method, node)
+  }
+
   /** Notes an attempt, so that an ejected provider gets only one trial call at a time. */
   sent(method: string, node: Atom): void {
-    const ejection = this.#historiesOf(method)?.get(node)?.ejection
+    const histories = this.#historiesOf(method)
+    if (histories === undefined) return
+    for (const history of histories.values()) history.callsToSkip--
+
+    const ejection = histories.get(node)?.ejection
     if (ejection === undefined || this.isEjected(method, node)) return
     ejection.delayMs = Math.min(2 * ejection.delayMs, MAX_TRIAL_DELAY_MS)
     ejection.triedAt = this.#clock.now()
@@ -140,6 +155,8 @@ export class OutlierDetector {
 
   #judge(history: FailureHistory): void {
     const { ejection, elsewhereMs, failuresMs } = history
+    const lacksEvidence = elsewhereMs === undefined && failuresMs.length === CONSECUTIVE_FAILURES_TO_EJECT
+    history.callsToSkip = lacksEvidence ? CALLS_TO_SKIP : 0
     if (ejection !== undefined || elsewhereMs === undefined) return
     if (failuresMs.filter((ms) => ms >= TIMEOUT_MARGIN * elsewhereMs).length < CONSECUTIVE_FAILURES_TO_EJECT) return
 

@@ -30,6 +30,7 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
   protected readonly arrivedAt: number
   /** When the method started. Set only while the node measures the durations of its handlers. */
   protected ranAt: number | undefined = undefined
+  protected hasSentItems = false
   readonly #served: ServedCalls
   #meta: CallMeta | undefined
   #ticket: Ticket | undefined
@@ -92,7 +93,7 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
     withoutContext(() => this.#controller?.abort(reason))
     if (this.#ticket?.isStarted === false) this.returned()
     // Leaving the loop is a normal way to end a stream.
-    this.finish(this.scopeState === 'streaming' ? SUCCEEDED : CANCELED)
+    this.finish(this.hasSentItems ? SUCCEEDED : CANCELED)
   }
 
   override finish(end: CallEnd): void {
@@ -128,8 +129,6 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
   protected ended(end: CallEnd): void {
     this.#account(end)
     if (this.#hasReturned) this.finished()
-    // The reply may prompt the next call, which must find the slot free.
-    if (!this.isCanceled) this.freeSlot()
   }
 
   /** The one place where a provider's metrics and problem reports learn about a call. Every call is timed. */

@@ -64,6 +64,8 @@ export class ServedCalls {
       if (call.holdsSlot) this.core.processes.conditions.raise({ ...condition, level: 'warning' })
       else this.removeClosing(call)
 
+      // An interceptor may have left the method running on purpose.
+      if (!call.isCanceled && !call.holdsSlot) continue
       // Each call is logged at most once, and stands for those that end in the minute after it.
       if (endedAt - (this.#loggedAt.get(subject) ?? Number.NEGATIVE_INFINITY) < LOG_INTERVAL_MS) continue
       this.#loggedAt.set(subject, endedAt)

@@ -5,7 +5,7 @@ import { abortable } from '../base/wait.ts'
 import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import type { CallScope } from './call-scope.ts'
 import { withPlainInstances } from './call-values.ts'
-import { alreadyRead, hasLostItems, isNodeStream, isServerRequest, readExclusively } from './source-guards.ts'
+import * as guards from './source-guards.ts'
 import { encodeValue } from './wire.ts'
 
 export const DONE: IteratorResult<unknown> = Object.freeze({ done: true, value: undefined })
@@ -36,6 +36,14 @@ export const streamOwners = new WeakMap<object, (stream: CallIterator) => void>(
 /** The Node.js streams and the iterators that a call has opened. A second call would get only some of their items. */
 const opened = new WeakSet<object>()
 
+const earlyIterators = new WeakMap<object, AsyncIterator<unknown>>()
+
+/** Keeps the items of a source that will be opened later. An emitter, such as readline's, buffers only for an iterator. */
+export function holdSource(source: AsyncIterable<unknown>): void {
+  if (guards.isNodeStream(source)) guards.holdStream(source)
+  else if ('emit' in source) earlyIterators.set(source, source[Symbol.asyncIterator]())
+}
+
 /**
  * Takes over a source, which keeps its items until they are read. An upload must be untouched, whereas a method may
  * return the rest of a stream that it has started to read, or share a custom iterator among its callers.
@@ -44,11 +52,10 @@ const opened = new WeakSet<object>()
  */
 export function openSource(source: AsyncIterable<unknown>, role: 'result' | 'upload' = 'result'): SourceReader {
   const isUpload = role === 'upload'
-  const isIncomplete = hasLostItems(source, !isUpload) || (isUpload && source instanceof CallIterator && source.isUsed)
-  const reader = claimSource(source, isUpload)
-  if (!isIncomplete) return reader
-  void reader.close()
-  throw alreadyRead(source)
+  const isUsed = isUpload && source instanceof CallIterator && source.isUsed
+  if (!isUsed && !guards.hasLostItems(source, !isUpload)) return claimSource(source, isUpload)
+  discardResult(source)
+  throw guards.alreadyRead(source)
 }
 
 function claimSource(source: AsyncIterable<unknown>, isUpload: boolean): SourceReader {
@@ -59,18 +66,20 @@ function claimSource(source: AsyncIterable<unknown>, isUpload: boolean): SourceR
       () => web.cancel(),
     )
 
-  const iterator = source[Symbol.asyncIterator]()
-  const state = isNodeStream(source) ? source : iterator
-  if (opened.has(state) && (isUpload || isNodeStream(source) || nodeTypes.isGeneratorObject(state))) throw alreadyRead()
+  const iterator = earlyIterators.get(source) ?? source[Symbol.asyncIterator]()
+  earlyIterators.delete(source)
+  const isNodeStream = guards.isNodeStream(source)
+  const state = isNodeStream ? source : iterator
+  if (opened.has(state) && (isUpload || isNodeStream || nodeTypes.isGeneratorObject(state))) throw guards.alreadyRead()
   if (isUpload || !(source instanceof CallIterator)) opened.add(state)
   // A stream with a scope is canceled when its iterator is collected, so the iterator must not be bypassed.
   if (source instanceof CallIterator && source.scope === undefined) return source.reader
 
   // An iterator's `return` waits behind a pending `next`, which takes forever if the source is idle. So Node.js streams
   // and web streams are closed through their own methods.
-  if (isNodeStream(source)) {
-    const close = async (): Promise<void> => void (isServerRequest(source) ? drain(iterator) : source.destroy())
-    return createReader(readExclusively(source, iterator), close)
+  if (isNodeStream) {
+    const close = async (): Promise<void> => void (guards.isServerRequest(source) ? drain(iterator) : source.destroy())
+    return createReader(guards.readExclusively(source, iterator), close)
   }
   const close = async (): Promise<void> => {
     await iterator.return?.()

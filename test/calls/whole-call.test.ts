@@ -1,5 +1,6 @@
 // What depends on the whole lifetime of a call: retries of uploads, progress, stuck code, shutdown and balancing.
 import { once } from 'node:events'
+import { createInterface } from 'node:readline'
 import { PassThrough, Readable } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
@@ -185,4 +186,76 @@ describe('balancing', () => {
     expect(reached.slice(12)).toEqual([0, 0, 0, 0])
     expect((await files.stat()) + (await files.stat())).toBe(1)
   })
+})
+
+it('open streams on a healthy provider do not send every call to broken ones', async () => {
+  const [caller, healthy, ...broken] = (await clusterOf(4, { clock: new FakeClock() })).nodes
+  const follow = async () => new PassThrough()
+  healthy.expose({ feed: { follow } })
+  const feed = caller.proxy<{ follow: typeof follow }>('feed')
+  const streams = [await feed.follow()]
+  for (const node of broken) node.expose({ feed: { follow: () => Promise.reject(new Error('no database')) } })
+  await knowsProviders(caller)
+
+  for (const _ of range(100))
+    await feed.follow().then(
+      (stream) => streams.push(stream),
+      () => {},
+    )
+  expect(streams.length).toBeGreaterThan(70)
+})
+
+it('an upload from readline keeps the lines that arrive while an interceptor waits', async () => {
+  const [node] = (await clusterOf(1)).nodes
+  node.expose({ importer: { load: (rows: Rows) => toArray(rows) } })
+  const input = new PassThrough()
+  const intercept: Interceptor<CallInfo> = async (_, next) => {
+    input.write('a\n')
+    await setImmediate()
+    const result = next()
+    input.end('b\n')
+    return result
+  }
+  expect(await node.proxy<Importer>('importer', { intercept }).load(createInterface({ input }))).toEqual(['a', 'b'])
+})
+
+it('an abort stops a stream that has arrived whole', async () => {
+  const [caller, provider] = (await clusterOf(2)).nodes
+  const [controller, list] = [new AbortController(), () => wrap([1, 2, 3])]
+  provider.expose({ feed: { list } })
+  const stream = await caller.proxy<{ list: typeof list }>('feed', { signal: controller.signal }).list()
+  await stream.next()
+  await roundTrip(caller)
+  controller.abort('stop')
+  await expect(stream.next()).rejects.toBe('stop')
+})
+
+it('a stream that times out before its first item is no success on either side', async () => {
+  const [caller, provider] = (await clusterOf(2)).nodes
+  const controller = new AbortController()
+  provider.expose({ feed: { follow: () => new PassThrough() } })
+  await caller.proxy('feed', { signal: controller.signal }).follow?.()
+  controller.abort(new DOMException('too late', 'TimeoutError'))
+  await roundTrip(caller)
+  expect(caller.serviceHost.calls.core.processes.responseTimes.report()).toMatchObject([{ ok: 0, timeout: 1 }])
+  expect(provider.serviceHost.calls.stats.report()).toMatchObject([{ ok: 0, canceled: 1 }])
+})
+
+it('a method that an interceptor has given up on keeps its slot, and its signal aborts', async () => {
+  const [node] = (await clusterOf(1)).nodes
+  const [aborted, stop] = [deferred(), deferred()]
+  function query(): Promise<void> {
+    currentCall().signal.onabort = () => aborted.resolve()
+    return stop.promise
+  }
+  const intercept: Interceptor = (_, next) => Promise.race([next(), Promise.reject(new Error('too slow'))])
+  node.expose({ db: { query } }, { intercept, concurrency: 1, queue: 0 })
+  const db = node.proxy<{ query: typeof query }>('db')
+
+  await expect(db.query()).rejects.toThrow('too slow')
+  await expect(db.query()).rejects.toMatchObject({ code: 'ERR_OVERLOADED' })
+  await aborted.promise
+  stop.resolve()
+  await setImmediate()
+  await expect(db.query()).rejects.toThrow('too slow')
 })
