@@ -1,7 +1,6 @@
 # Rules for Prometheus: rule_files: ['alerts.yml']
 #
-# Every node reports the same list of problems as tsunagi status and the dashboard: an alert fires when they say so, and ends when
-# they are content again.
+# Every node reports the same list of problems as tsunagi status and the dashboard: an alert lasts as long as its problem.
 groups:
   - name: tsunagi
     rules:
@@ -13,7 +12,7 @@ groups:
           summary: 'A part of {{ $labels.job }} does not work: {{ $labels.kind }}'
           description: tsunagi status says what broke, since when and what to do. So does the dashboard.
 
-      # Some warnings end by themselves after ten minutes, such as that of a BEAM node that closed its connections.
+      # Keep `for` below ten minutes: warnings about lost data (at-risk) and departed BEAM nodes (gone) last only that long.
       - alert: TsunagiWarning
         expr: max by (job, kind) (tsunagi_problems{level="warning"}) > 0
         for: 5m

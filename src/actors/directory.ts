@@ -74,7 +74,7 @@ export function watchUnhostedClasses(
   async function reportWaiting(name: string, prefix: string, what: string): Promise<boolean> {
     for await (const _ of core.scan(`${prefix}${name}:`, false)) {
       if (client.hosts(name).length > 0 || core.closed) return true
-      node.conditions.raise({
+      node.conditions.report({
         kind: UNHOSTED_CLASS,
         subject: name,
         message: `actor class ${name} has ${what}, but no host`,

@@ -1,5 +1,5 @@
 import { errorOrigin } from '../base/error-origin.ts'
-import { errorMessage, errorMessageWithName } from '../base/errors.ts'
+import { errorMessageWithName } from '../base/errors.ts'
 import { FailureStreak } from '../base/failure-streak.ts'
 import { getOrAdd, setLatest } from '../base/maps.ts'
 import { describeError, isRegisteredError } from '../calls/errors.ts'
@@ -93,7 +93,7 @@ export class ActorProblems {
   /** Called periodically while a turn is stuck. */
   stuck(address: string, turn: Turn, reason: string): void {
     if (turn.state !== 'stuck') this.#log('warn', address, `stuck ${turn.label}`, LOG_INTERVAL_MS, reason)
-    this.#environment.node.conditions.raise({
+    this.#environment.node.conditions.report({
       kind: STUCK_ACTOR,
       subject: address,
       message: `actor ${address} is stuck in ${turn.label}()`,
@@ -111,12 +111,11 @@ export class ActorProblems {
   /** Called for each call that is rejected. */
   overloaded(address: string, reason: string): void {
     this.#log('warn', address, 'overload', OVERLOAD_LOG_INTERVAL_MS, `${reason}, so it rejects calls`)
-    this.#environment.node.conditions.raise({
+    this.#environment.node.conditions.report({
       kind: 'overloaded-actor',
       subject: address,
       message: `actor ${address} is overloaded and rejects calls`,
       advice: OVERLOAD_ADVICE,
-      level: 'warning',
       ttl: OVERLOAD_TTL_MS,
     })
   }
@@ -135,13 +134,13 @@ export class ActorProblems {
     if (now - (this.#backlogReportedAt.get(actor) ?? Number.NEGATIVE_INFINITY) < BACKLOG_REPORT_INTERVAL_MS) return
 
     this.#backlogReportedAt.set(actor, now)
-    node.conditions.raise({
+    node.conditions.report({
       kind: 'backlogged-actor',
+      about: [address, address.slice(0, address.indexOf(':'))],
       subject: address,
       message: `actor ${address} is overloaded`,
       reason: `${mailbox.length} calls are queued, and wait ${Math.round(waitedMs / 1000)} s`,
       advice: `An actor runs one call at a time. ${OVERLOAD_ADVICE}`,
-      level: 'warning',
       ttl: OVERLOAD_TTL_MS,
     })
   }
@@ -172,11 +171,12 @@ export class ActorProblems {
   alarmFailed(address: string, attempt: number, error: unknown): void {
     const age = this.#failingFor(address, attempt)
     if (attempt < MIN_REPORTED_ALARM_FAILURES) return
-    this.#environment.node.conditions.raise({
+    this.#environment.node.conditions.report({
       kind: FAILING_ALARM,
       subject: address,
       message: `the alarm of actor ${address} keeps failing`,
-      reason: `attempt ${attempt}: ${errorMessage(error)}`,
+      reason: `attempt ${attempt}`,
+      error,
       advice: 'Fix the error that onAlarm() throws. The stack trace is in the node log.',
       age,
       after: 0,
@@ -218,11 +218,12 @@ export class ActorProblems {
     const age = this.#failingFor(subject, attempt)
     this.failed(address, `task ${name}`, error)
     if (attempt < MIN_REPORTED_ALARM_FAILURES) return
-    this.#environment.node.conditions.raise({
+    this.#environment.node.conditions.report({
       kind: FAILING_TASK,
       subject,
       message: `the task ${subject} keeps failing`,
-      reason: `attempt ${attempt}: ${errorMessage(error)}`,
+      reason: `attempt ${attempt}`,
+      error,
       advice: 'Fix the error that the task throws, or cancel the task. The stack trace is in the node log.',
       age,
       after: 0,

@@ -22,9 +22,13 @@ export interface ConditionDefinition {
   readonly quotesErrors?: true
   /** Other nodes that provide the same thing may be healthy, so the problem names the affected nodes. */
   readonly namesNodes?: true
-  /** The condition records a past event that no repair can clear, so an operator may dismiss it. */
-  readonly dismissible?: true
+  /** The subject is a store's name, and the conditions of all stores on one server are one problem. */
+  readonly isPerStore?: true
+  /** No repair can clear the condition, so all nodes show it for {@link DATA_LOSS_TTL_MS}, or until it is dismissed. */
+  readonly isDataLoss?: true
 }
+
+export const DATA_LOSS_TTL_MS = 10 * 60_000
 
 const NEEDS_STORE = ['store-outage'] as const
 const NEEDS_PEER = ['absent-node'] as const
@@ -39,6 +43,7 @@ const CONDITIONS = {
   'overloaded-module': { level: 'warning', symptomOf: NEEDS_BOTH, namesNodes: true },
   'rising-errors': { level: 'warning', symptomOf: NEEDS_BOTH, namesNodes: true },
   'rising-timeouts': { level: 'warning', symptomOf: NEEDS_BOTH },
+  'stuck-call': { level: 'warning', symptomOf: NEEDS_STORE, namesNodes: true },
   'timed-out-calls': { level: 'alarm', symptomOf: [...NEEDS_BOTH, 'actor-overload'] },
   'timed-out-provider': { level: 'alarm', symptomOf: [...NEEDS_STORE, 'actor-overload'] },
 
@@ -53,15 +58,15 @@ const CONDITIONS = {
   'unhosted-class': { level: 'alarm', symptomOf: NEEDS_BOTH },
 
   // Stores
-  'discarded-writes': { level: 'warning', dismissible: true },
-  'failing-writes': { level: 'alarm', cause: 'store-outage', quotesErrors: true },
-  'fallback-reads': { level: 'warning', symptomOf: NEEDS_STORE },
+  'discarded-writes': { level: 'warning', isDataLoss: true },
+  'failing-writes': { level: 'alarm', cause: 'store-outage', quotesErrors: true, isPerStore: true },
+  'fallback-reads': { level: 'warning', symptomOf: NEEDS_STORE, isPerStore: true },
   'separate-clusters': { level: 'warning', cause: 'absent-node' },
   'single-copy': { level: 'warning', symptomOf: NEEDS_PEER },
   'store-blocked': { level: 'alarm', cause: 'store-outage' },
   'store-evictable': { level: 'warning' },
   'store-full': { level: 'alarm', cause: 'store-outage' },
-  'store-rewound': { level: 'warning', dismissible: true },
+  'store-rewound': { level: 'warning', isDataLoss: true, isPerStore: true },
   'store-wrong-schema': { level: 'warning' },
 
   // Locks, singletons and services
@@ -69,7 +74,7 @@ const CONDITIONS = {
   'failing-starts': { level: 'alarm', symptomOf: NEEDS_STORE, quotesErrors: true },
   'held-lock': { level: 'notice' },
   'lock-timeouts': { level: 'alarm', symptomOf: NEEDS_STORE },
-  'lost-roles': { level: 'warning', symptomOf: NEEDS_STORE, quotesErrors: true },
+  'lost-roles': { level: 'warning', symptomOf: NEEDS_STORE, quotesErrors: true, isPerStore: true },
   'refusing-service': { level: 'notice' },
 
   // Pub/sub

@@ -1,5 +1,5 @@
 import type { Clock } from './clock.ts'
-import { type ConditionKind, conditionDefinition } from './condition-kinds.ts'
+import { type ConditionKind, conditionDefinition, DATA_LOSS_TTL_MS } from './condition-kinds.ts'
 import { errorMessage } from './errors.ts'
 import { duration, oneOf, required, resolveOptions, string } from './options.ts'
 import { ScanResistantMap } from './scan-resistant-map.ts'
@@ -112,6 +112,8 @@ const RULES = {
  * node.conditions.clear('provider', 'payments')
  */
 export class Conditions {
+  /** @internal Called when this node has reported a loss of data. */
+  onDataLoss: () => void = () => {}
   readonly #clock: Clock
   /** By kind, and then by subject. */
   readonly #raised = new ScanResistantMap<string, ScanResistantMap<string, RaisedCondition>>(MAX_KINDS, (subjects) => {
@@ -132,7 +134,13 @@ export class Conditions {
 
   /** @internal Like `raise`, for one of Tsunagi's own conditions. */
   report(given: BuiltInCondition): void {
-    this.#record(applyDefinition(given), 0, given.about)
+    const condition = applyDefinition(given)
+    if (!conditionDefinition(given.kind).isDataLoss) return this.#record(condition, 0, given.about)
+
+    // Each loss is a new event, with its own time.
+    this.clear(given.kind, given.subject)
+    this.#record({ ...condition, after: 0, ttl: DATA_LOSS_TTL_MS }, 0)
+    this.onDataLoss()
   }
 
   /**

@@ -94,7 +94,7 @@ export class ConcurrencyLimiter {
     const reason = `${this.#running} calls are running and ${this.#waiting.length} are waiting`
     const advice = 'Add providers, or raise `concurrency` if the node has capacity to spare.'
     const ttl = OVERLOAD_TTL_MS
-    processes.conditions.raise({ kind: 'overloaded-module', subject, message, reason, advice, level: 'warning', ttl })
+    processes.conditions.report({ kind: 'overloaded-module', subject, message, reason, advice, ttl })
 
     if (now - this.#loggedAt < OVERLOAD_LOG_INTERVAL_MS) return
     this.#loggedAt = now

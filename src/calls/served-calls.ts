@@ -60,8 +60,15 @@ export class ServedCalls {
       const subject = `${call.module}.${call.method}`
       const slot = call.holdsSlot ? ', and holds a `concurrency` slot' : ''
       const message = `a ${call.isCanceled ? 'canceled' : 'finished'} call to ${subject} has not stopped after 10 s${slot}`
-      const condition = { kind: 'stuck-call', subject, message, advice: ADVICE, after: 0, ttl: 3 * CHECK_INTERVAL_MS }
-      if (call.holdsSlot) this.core.processes.conditions.raise({ ...condition, level: 'warning' })
+      const condition = {
+        kind: 'stuck-call' as const,
+        subject,
+        message,
+        advice: ADVICE,
+        after: 0,
+        ttl: 3 * CHECK_INTERVAL_MS,
+      }
+      if (call.holdsSlot) this.core.processes.conditions.report(condition)
       else this.removeClosing(call)
 
       // An interceptor may have left the method running on purpose.

@@ -228,7 +228,7 @@ export function createCommands(): Command[] {
       timeout: 10_000,
     })
       .option('--watch', 'keep running and show each change until you press q')
-      .option('--dismiss <node>', 'stop reporting a lost node that will not return ("all" for every lost node)')
+      .option('--dismiss <node>', 'stop reporting a lost node or lost data ("all" for every loss)')
       .option('--allow-unchecked', 'do not fail if a node does not answer')
       .action(lazily(async () => (await import('./status.ts')).status))
       .addHelpText('after', example('tsunagi status', 'tsunagi status app@127.0.0.1 --cookie secret')),

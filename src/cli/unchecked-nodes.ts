@@ -1,4 +1,6 @@
 import { isCliNode } from '../base/node-name.ts'
+import { formatList } from '../observe/finding.ts'
+import { NOT_OBSERVABLE } from '../observe/node-poller.ts'
 import type { Observatory } from '../observe/observatory.ts'
 import type { LinkView, NodeView, Problem, ProblemKind } from '../observe/view.ts'
 
@@ -25,10 +27,26 @@ const OUT_OF_REACH: ReadonlySet<unknown> = new Set([
 /** These problems already say that a node cannot report. */
 const EXPLANATIONS: ReadonlySet<ProblemKind> = new Set(['split', 'lost', 'silent', 'gone', 'invalid'])
 
-const STARTED_AT = Date.now()
+export const STARTED_AT = Date.now()
 
 export function isUp({ state }: NodeView): boolean {
   return state === 'connected' || state === 'remote'
+}
+
+/** Whether a node has `observable: false`, or is a foreign node that cannot be queried. */
+export function declinesToReport({ answer, runtime }: NodeView): boolean {
+  return answer.state === 'refused' && (runtime !== 'typescript' || answer.reason === NOT_OBSERVABLE)
+}
+
+/** Whether any node of the cluster has a current report. Without one, the verdict describes only the CLI node. */
+export function hasEvidence(observatory: Observatory): boolean {
+  return observatory.section('nodes').nodes.some((it) => it.state === 'connected' && it.answer.state === 'answers')
+}
+
+/** The problem of a check that has learned nothing about the cluster. */
+export function noEvidence(reason: string): StatusProblem {
+  const advice = 'Check that the nodes are running, and name one that reports its state.'
+  return uncheckedProblem('the cluster could not be checked', reason, advice, [], STARTED_AT)
 }
 
 /** Whether a connection failed because the node has no address that this host can use. */
@@ -39,17 +57,15 @@ export function isOutOfReach({ error }: LinkView): boolean {
 /**
  * Finds the nodes that are up but have not reported, whose problems are therefore unknown.
  *
- * @param asked the node that the command was pointed at
  * @param graceMs how long a node that has just joined may take to answer
  */
-export function findUncheckedNodes(observatory: Observatory, asked: string, graceMs = 0): Gaps {
+export function findUncheckedNodes(observatory: Observatory, graceMs = 0): Gaps {
   const { at, verdict } = observatory.section('overview')
   const { nodes } = observatory.section('nodes')
   const { links } = observatory.section('links')
   const explained = new Set(verdict.problems.flatMap((it) => (EXPLANATIONS.has(it.kind) ? it.nodes : [])))
 
   const [expected, unexpected] = [new Map<string, string>(), new Map<string, string>()]
-  if (!nodes.some(({ name }) => name === asked)) unexpected.set(asked, 'it did not answer in time')
   for (const node of nodes) {
     const { answer, name, since } = node
     if (!isUp(node) || isCliNode(name) || answer.state === 'answers' || explained.has(name)) continue
@@ -57,7 +73,7 @@ export function findUncheckedNodes(observatory: Observatory, asked: string, grac
     const link = links.find(({ from, to }) => from === observatory.self && to === name)
     // Peers do not pass on a node that does not listen, so there has been no attempt to connect.
     const hasNoAddress = node.state === 'remote' && (link === undefined || isOutOfReach(link))
-    const reasons = answer.state === 'refused' || hasNoAddress ? expected : unexpected
+    const reasons = declinesToReport(node) || hasNoAddress ? expected : unexpected
     reasons.set(name, link?.error?.reason ?? answer.reason ?? 'it did not answer in time')
   }
 
@@ -69,7 +85,7 @@ export function findUncheckedNodes(observatory: Observatory, asked: string, grac
     const advice =
       'Check that this host can reach each node, and raise --timeout. A node that is out of file descriptors cannot ' +
       'answer, and logs that. To accept unchecked nodes, pass --allow-unchecked.'
-    return [uncheckedProblem(`${names.join(', ')} could not be checked`, reason, advice, names, since)]
+    return [uncheckedProblem(`${formatList(names, 2)} could not be checked`, reason, advice, names, since)]
   }
   return { expected: summarize(expected), unexpected: summarize(unexpected) }
 }

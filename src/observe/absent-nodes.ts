@@ -88,6 +88,7 @@ interface ConnectFailure {
 const ADVICE_BY_ERROR_CODE: Readonly<Record<string, string>> = {
   ERR_CONNECT_COOKIE: 'It is running. Restart it with the same cookie as the other nodes.',
   ERR_CONNECT_NOT_ALLOWED: 'It is running. Add it to the allow option on the other nodes.',
+  ERR_CONNECT_OTHER_CLUSTER: 'Another cluster now uses its address. If it was removed permanently, dismiss the loss.',
   ERR_CONNECT_TLS_EXPIRED: 'It is running. Renew its certificate; it reloads the file automatically.',
 }
 
@@ -177,7 +178,15 @@ function classifyUnreachableNodes(
     const base = { subject: nameOf(node), nodes: [node], since }
     if (isConnected) return { ...base, kind: 'silent', reason: null }
     const command = isShellSafe(node) ? `tsunagi status --dismiss ${node}` : null
-    return { ...base, kind: 'silent', reason: null, noted: true, advice: TIMED_OUT_ADVICE, command, dismissible: true }
+    return {
+      ...base,
+      kind: 'silent',
+      reason: null,
+      noted: true,
+      advice: TIMED_OUT_ADVICE,
+      command,
+      dismissible: [node],
+    }
   })
   if (split.length === 0) return found
 

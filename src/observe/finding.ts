@@ -1,10 +1,11 @@
+import type { ConditionDefinition } from '../base/condition-kinds.ts'
 import { isCliNode, splitNodeName } from '../base/node-name.ts'
 import type { ClusterModel } from './cluster-model.ts'
 import type { KnownNode } from './known-node.ts'
 import type { Problem, ProblemKind } from './view.ts'
 
 /** A potential problem seen in the latest reports. It is reported only once it has persisted long enough. */
-export interface Finding {
+export interface Finding extends Pick<ConditionDefinition, 'cause' | 'symptomOf'> {
   readonly kind: ProblemKind
   /** The subject inserted into the message template of the problem's kind, such as `payments on b`. */
   readonly subject: string
@@ -13,6 +14,10 @@ export interface Finding {
   readonly item?: string
   /** Many problems of one kind are collapsed into a single entry only if they also have the same group. */
   readonly group?: string
+  /** The disk or server that is at fault. Findings of one kind and group with the same source are one problem. */
+  readonly source?: string | undefined
+  /** See `BuiltInCondition`. */
+  readonly about?: readonly string[]
   /** When the problem started, or undefined if that is unknown. */
   readonly since?: number | undefined
   /**
@@ -29,8 +34,9 @@ export interface Finding {
   /** Overrides for the default advice and command of the problem's kind. */
   readonly advice?: string
   readonly command?: string | null
-  /** Overrides whether problems of this kind can be dismissed. */
-  readonly dismissible?: boolean
+  readonly clears?: string
+  /** The names by which the problem can be dismissed. Default: its nodes, if problems of its kind are dismissible. */
+  readonly dismissible?: readonly string[]
 }
 
 /** Whether a name received from the cluster is safe to use unquoted in a shell command. */
@@ -55,6 +61,13 @@ export function nodeFinding(
   reason: string | null,
 ): Finding {
   return { kind, subject: nameOf(name), reason, nodes: [name] }
+}
+
+/** Identifies the disk that holds a path, so that all stores and nodes that use it report the same source. */
+export function diskOf({ facts, name }: KnownNode, path: string): string {
+  const contains = (mount: string): boolean => `${path}/`.startsWith(mount.replace(/\/?$/, '/'))
+  const mounts = facts.supplies.flatMap((it) => (it.path !== null && contains(it.path) ? it.path : []))
+  return `${mounts.sort().at(-1) ?? path} on ${facts.os?.host ?? name}`
 }
 
 /** Returns the nodes that are up, excluding CLI nodes. */

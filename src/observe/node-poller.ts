@@ -8,6 +8,9 @@ import type { Report } from './report/report.ts'
 import { type Part, requestParts } from './report/requests.ts'
 import { ObserveRequestError, type ObserveRequestOptions, requestReport } from './report-client.ts'
 
+/** The reason in the answer of a Tsunagi node that has no report service. */
+export const NOT_OBSERVABLE = 'it does not report its state (observable: false)'
+
 const REQUEST_TIMEOUT_MS = 5000
 /** How long to wait before polling a node again after it rejected a request or sent an invalid response. */
 const RETRY_AFTER_REJECTION_MS = 30_000
@@ -98,7 +101,7 @@ export class NodePoller {
     } catch (error) {
       if (!(error instanceof ObserveRequestError) || error.state !== 'absent') throw error
       if (!internalsOf(this.#node).isOurs(atom(known.name))) return false
-      throw new ObserveRequestError('refused', 'it does not report its state (observable: false)')
+      throw new ObserveRequestError('refused', NOT_OBSERVABLE)
     }
   }
 

@@ -49,6 +49,14 @@ const ALL = {
     clears: 'when disk space is available again',
     steady: 0,
   },
+  'disk-failed': {
+    level: 'alarm',
+    one: (disk) => `the disk ${disk} is failing`,
+    many: (count) => `${count} disks are failing`,
+    advice: 'Repair the disk or fix its write permissions. Stores then recover automatically.',
+    clears: 'when writes to the disk succeed',
+    steady: 0,
+  },
   divided: {
     level: 'alarm',
     one: (store) => `store ${store} is divided`,
@@ -260,6 +268,7 @@ const ALL = {
  * - `split`: several hosts became unreachable at the same time (a network partition).
  * - `lost`: a node disconnected without shutting down gracefully.
  * - `disk-full`: a disk has no space left.
+ * - `disk-failed`: writes to a disk fail or stall.
  * - `divided`: nodes opened a store with the same name but different options, so they do not share it.
  * - `store`: a store is not accepting writes.
  * - `gave-up`: a supervisor exited because its child kept crashing.

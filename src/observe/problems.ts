@@ -1,10 +1,11 @@
+import type { ConditionKind } from '../base/condition-kinds.ts'
 import { findAbsentNodes } from './absent-nodes.ts'
+import { withCauseAdvice } from './causes.ts'
 import { findClockSkew } from './clock-skew.ts'
 import type { ClusterModel } from './cluster-model.ts'
 import { createNameFormatter, type Finding } from './finding.ts'
 import { findRaisedConditions } from './raised-conditions.ts'
 import { findSelfReportedProblems } from './self-reported-problems.ts'
-import { withStoreOutages } from './store-outages.ts'
 import { findStoreProblems } from './store-problems.ts'
 import type { OddPair } from './view.ts'
 
@@ -27,7 +28,21 @@ export function findProblems(
     const isDisk = kind === 'disk-full' || kind === 'disk'
     return !isDisk || !full.some((it) => it.nodes[0] === node && it.item?.startsWith(item))
   })
-  const absent = findAbsentNodes(model, pairs, now, alarmed, nameOf)
-  const raised = withStoreOutages(findRaisedConditions(model, absent, nameOf), stores)
-  return [...absent, ...stores, ...findClockSkew(model, nameOf), ...own, ...raised]
+  const absent = findAbsentNodes(model, pairs, now, alarmed, nameOf).map(
+    (it): Finding => ({ ...it, cause: 'absent-node' }),
+  )
+  const all = [
+    ...absent,
+    ...stores,
+    ...findClockSkew(model, nameOf),
+    ...own,
+    ...findRaisedConditions(model, absent, nameOf),
+  ]
+
+  // Failing writes are the vaguest sign of an outage, so any other report about the same server replaces them.
+  const isVague = ({ group }: Finding): boolean => group === ('failing-writes' satisfies ConditionKind)
+  const outages = all.flatMap((it) =>
+    it.cause === 'store-outage' && !isVague(it) ? [it.source, ...(it.about ?? [])] : [],
+  )
+  return withCauseAdvice(all.filter((it) => !isVague(it) || it.source === undefined || !outages.includes(it.source)))
 }

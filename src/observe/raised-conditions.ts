@@ -1,4 +1,4 @@
-import { conditionDefinition } from '../base/condition-kinds.ts'
+import { conditionDefinition, DATA_LOSS_TTL_MS } from '../base/condition-kinds.ts'
 import { isCliNode } from '../base/node-name.ts'
 import type { ClusterModel } from './cluster-model.ts'
 import { type Finding, formatList, isCurrent, type NodeNameFormatter } from './finding.ts'
@@ -26,41 +26,43 @@ export function findRaisedConditions(
   for (const node of model.nodes) {
     if (!isCurrent(node) || isCliNode(node.name)) continue
 
-    for (const { advice, kind, level, message, peer, reason, since, subject } of node.vitals?.conditions ?? []) {
+    for (const { about, advice, kind, level, message, peer, reason, since, subject } of node.vitals?.conditions ?? []) {
       if (peer !== null && !isResponding(peer)) continue
 
       const item = `${kind} ${subject}`
       const known = found.get(item)
       const nodes = [...(known?.nodes ?? []), node.name]
+      const { cause, isDataLoss, isPerStore, namesNodes, symptomOf = [] } = conditionDefinition(kind)
+      const store = isPerStore && node.stores.find(({ name }) => name === subject)
       found.set(item, {
         kind: level === 'alarm' ? 'stalled' : 'at-risk',
         group: kind,
-        subject: conditionDefinition(kind).namesNodes ? `${message} (on ${formatList(nodes.map(nameOf), 3)})` : message,
+        subject: namesNodes ? `${message} (on ${formatList(nodes.map(nameOf), 3)})` : message,
         reason,
         advice,
         item,
         nodes,
         since: Math.min(since, known?.since ?? since),
         noted: true,
+        source: store?.engine === 'mesh' ? undefined : (store?.server ?? store?.engine),
+        about: about ?? [],
+        symptomOf,
+        ...(cause && { cause }),
+        ...(isDataLoss && describeDataLoss(kind, since)),
       })
     }
   }
-  return withOverloadAdvice([...found.values()])
+  return [...found.values()]
 }
 
-/** Calls to an overloaded actor time out, but the usual advice, a longer timeout, would only lengthen its queue. */
-function withOverloadAdvice(findings: readonly Finding[]): Finding[] {
-  const overloaded = findings.filter(({ group }) => group === 'backlogged-actor')
-  return findings.map((finding) => {
-    const { group = '', item = '' } = finding
-    if (!group.startsWith('timed-out-')) return finding
-
-    const cause = overloaded.find((it) => {
-      const address = it.item?.slice('backlogged-actor '.length) ?? ''
-      return item.endsWith(` of actor ${address}`) || item.startsWith(`timed-out-calls ${address.split(':')[0]}:`)
-    })
-    return cause?.advice === undefined ? finding : { ...finding, advice: cause.advice }
-  })
+function describeDataLoss(kind: string, since: number): Partial<Finding> {
+  const clears = 'when it is dismissed, or after ten minutes'
+  return {
+    dismissible: [kind],
+    command: `tsunagi status --dismiss ${kind}`,
+    clears,
+    clearsAt: since + DATA_LOSS_TTL_MS,
+  }
 }
 
 /** Finds the notices that nodes have raised. Each is listed once, and no kind can push another off the list. */

@@ -1,4 +1,5 @@
 import { actorAddress } from '../actors/protocol.ts'
+import { conditionDefinition } from '../base/condition-kinds.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { checkNodeName } from '../base/node-name.ts'
 import { instance, integer, oneOf, rejectUnknownOptions, string } from '../base/options.ts'
@@ -92,7 +93,8 @@ export class RequestRouter {
 
   #dismiss(action: Extract<Action, { readonly action: 'dismiss' }>, by: string): ActionResult {
     rejectUnknownOptions(action, ['action', 'peer'])
-    const { full: peer } = checkNodeName(action.peer, 'peer')
+    const { peer } = action
+    if (!conditionDefinition(string(peer, 'peer')).isDataLoss) checkNodeName(peer, 'peer')
     const { journal, node } = this.#reporter
     dismiss(node, peer)
     const text = `${peer} is dismissed`

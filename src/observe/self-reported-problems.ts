@@ -1,7 +1,7 @@
 import { formatLocalDate } from '../base/local-time.ts'
 import { isCliNode } from '../base/node-name.ts'
 import type { ClusterModel } from './cluster-model.ts'
-import { type Finding, formatSize, isCurrent, type NodeNameFormatter, nodeFinding } from './finding.ts'
+import { diskOf, type Finding, formatSize, isCurrent, type NodeNameFormatter, nodeFinding } from './finding.ts'
 import type { KnownNode } from './known-node.ts'
 import { HIGH_LATENCY_MS, MAILBOX_BACKLOG_THRESHOLD, SLOW_EVENT_LOOP_MS } from './report/condition-start-times.ts'
 import type { FailureReport, VitalsReport } from './report/report.ts'
@@ -159,11 +159,12 @@ function formatDay(at: number): string {
 type Shortage = VitalsReport['shortages'][number]
 
 /** Finds problems in the health data that the node collects continuously. */
-function* vitalProblems({ facts, name, vitals }: KnownNode, now: number, nameOf: NodeNameFormatter): Iterable<Finding> {
+function* vitalProblems(known: KnownNode, now: number, nameOf: NodeNameFormatter): Iterable<Finding> {
+  const { name, vitals } = known
   if (vitals === undefined) return
 
   const at = nameOf(name)
-  for (const shortage of vitals.shortages) yield shortageFinding(shortage, name, at, facts.os?.host ?? name)
+  for (const shortage of vitals.shortages) yield shortageFinding(shortage, known, at)
   for (const { cause, firstAt, lastAt, messages, pubsub, topic } of vitals.losses) {
     const where = cause === 'slow-subscriber' && topic !== null ? ` of ${JSON.stringify(topic)}` : ''
     const reason = `${messages.toLocaleString('en')} in ${Math.max(1, Math.round((lastAt - firstAt) / 1000))} s, ${cause}${where}`
@@ -207,15 +208,22 @@ const ADVICE_BY_DROP_CAUSE: Readonly<Record<string, string>> = {
 
 function shortageFinding(
   { full, fullAt, kind, limit, path, since, used }: Shortage,
-  name: string,
+  node: KnownNode,
   at: string,
-  host: string,
 ): Finding {
+  const host = node.facts.os?.host ?? node.name
   const end = fullAt === null ? '' : `, full at ${new Date(fullAt).toTimeString().slice(0, 5)}`
-  const base = { since, noted: true, nodes: [name] }
+  const base = { since, noted: true, nodes: [node.name] }
   if (kind === 'disk') {
     const reason = `${formatSize(limit - used)} of ${formatSize(limit)} free${full ? '' : end}`
-    return { ...base, kind: full ? 'disk-full' : 'disk', subject: `${path} on ${at}`, reason, item: path }
+    return {
+      ...base,
+      kind: full ? 'disk-full' : 'disk',
+      subject: `${path} on ${at}`,
+      reason,
+      item: path,
+      source: diskOf(node, path),
+    }
   }
 
   const reason = `${formatSize(used)} of ${formatSize(limit)} used${end}`

@@ -1,5 +1,5 @@
 import type { ClusterModel } from './cluster-model.ts'
-import { type Finding, isCurrent, type NodeNameFormatter } from './finding.ts'
+import { diskOf, type Finding, isCurrent, type NodeNameFormatter } from './finding.ts'
 import type { KnownNode } from './known-node.ts'
 import type { StoreReport } from './report/report.ts'
 
@@ -13,7 +13,7 @@ interface StoreOnNode {
 
 /** Whether one of the node's stores looks unhealthy, in which case every report should include the stores. */
 export function hasUnhealthyStore({ stores }: KnownNode): boolean {
-  return stores.some((store) => isBlocked(store) || (store.excluded ?? []).length > 0)
+  return stores.some((store) => isBlocked(store) || Boolean(store.diskError) || (store.excluded ?? []).length > 0)
 }
 
 function isBlocked({ engine, loader, missing, role }: StoreReport): boolean {
@@ -38,15 +38,21 @@ export function findStoreProblems(model: ClusterModel, nameOf: NodeNameFormatter
 function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNameFormatter): Iterable<Finding> {
   const rest: StoreOnNode[] = []
   for (const { node, store } of open) {
-    const path = store.diskError?.code === 'ENOSPC' ? store.diskError.directory : undefined
-    if (path === undefined) {
-      if (isBlocked(store)) rest.push({ node, store })
-      continue
-    }
-    const reason = `store ${name} cannot write`
-    const subject = `for ${path} on ${nameOf(node.name)}`
-    const since = problemStart([{ node, store }])
-    yield { kind: 'disk-full', subject, reason, nodes: [node.name], item: path, since }
+    const { diskError } = store
+    if (diskError) {
+      const { code, directory } = diskError
+      const detail = code === 'ETIMEDOUT' ? ', because the disk does not respond' : code && ` (${code})`
+      yield {
+        kind: code === 'ENOSPC' ? 'disk-full' : 'disk-failed',
+        subject: `for ${directory} on ${nameOf(node.name)}`,
+        reason: `store ${name} cannot write${code === 'ENOSPC' ? '' : detail}`,
+        nodes: [node.name],
+        item: directory,
+        since: problemStart([{ node, store }]),
+        source: diskOf(node, directory),
+        cause: 'store-outage',
+      }
+    } else if (isBlocked(store)) rest.push({ node, store })
   }
 
   const withReason = rest.find(({ store }) => store.missing !== null)
@@ -64,17 +70,20 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
     since: problemStart(rest),
     // Only an explicit reason is conclusive. Otherwise, a loader may have been elected since the report was made.
     shownAt: withReason === undefined ? shownAt - LOADER_FAILOVER_MS : shownAt,
-    ...adviceForBlocked(store),
+    cause: 'store-outage',
+    ...(store.engine === 'mesh'
+      ? { symptomOf: ['absent-node'] }
+      : {
+          source: store.server ?? store.engine,
+          advice: `${adviceForServer(store)} The store then recovers automatically.`,
+        }),
   }
 }
 
-function adviceForBlocked({ diskError, engine, missing, server }: StoreReport): Pick<Finding, 'advice'> {
-  const recovery = 'The store then recovers automatically.'
-  if (engine !== 'mesh' && missing?.includes(' is read-only: ')) {
-    return { advice: `Make the server writable, or point its address at the primary. ${recovery}` }
-  }
-  if (engine !== 'mesh') return { advice: `Check ${server ?? `the ${engine} server`} and the network. ${recovery}` }
-  return diskError ? { advice: `Repair the disk or fix its write permissions. ${recovery}` } : {}
+function adviceForServer({ engine, missing, server }: StoreReport): string {
+  if (missing?.includes(' is read-only: ')) return 'Make the server writable, or point its address at the primary.'
+  if (missing?.includes(' cannot be used: ')) return 'The server is reachable. Check the credentials and permissions.'
+  return `Check ${server ?? `the ${engine} server`} and the network.`
 }
 
 /** Returns the earliest time at which any of the nodes recorded a problem with the store. */

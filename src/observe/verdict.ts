@@ -1,6 +1,7 @@
 import { formatLocalTime } from '../base/local-time.ts'
 import { getOrAdd } from '../base/maps.ts'
 import { compareNames, isCliNode } from '../base/node-name.ts'
+import { explains } from './causes.ts'
 import type { ClusterModel } from './cluster-model.ts'
 import { type Finding, formatList, isShellSafe, liveMembers } from './finding.ts'
 import type { KnownNode } from './known-node.ts'
@@ -84,7 +85,8 @@ export class VerdictWriter {
     this.#hadProblem = worst !== undefined
 
     const since = worst?.since ?? this.#stateSince
-    const level = worst?.level ?? 'good'
+    // The first problem can be a warning that causes an alarm.
+    const level = problems.some((it) => it.level === 'alarm') ? 'alarm' : (worst?.level ?? 'good')
     const settled = confirmed.length === this.#tracked.size
     return {
       level,
@@ -143,30 +145,46 @@ function findingId({ item, kind, nodes }: Finding): string {
   return [kind, ...(isShared ? [] : nodes), ...(item === undefined ? [] : [item])].join(' ')
 }
 
-/** Sorts problems by severity, then newest first, and collapses many similar problems into a single entry. */
+/**
+ * Collapses the findings about one disk or server, and many similar findings, into single problems. Sorts them by
+ * severity and then newest first, except that a cause always comes before its symptoms.
+ */
 function groupProblems(confirmed: readonly TrackedFinding[]): Problem[] {
   const groups = new Map<string, TrackedFinding[]>()
   for (const tracked of confirmed) getOrAdd(groups, groupId(tracked.found), () => []).push(tracked)
 
-  return [...groups.values()]
-    .flatMap((group) => (group.length > MAX_LISTED_PER_KIND ? [group] : group.map((tracked) => [tracked])))
-    .map(toProblem)
-    .sort((a, b) => SEVERITY_ORDER.indexOf(a.kind) - SEVERITY_ORDER.indexOf(b.kind) || b.since - a.since)
+  const isCollapsed = (group: TrackedFinding[]): boolean =>
+    group.length > MAX_LISTED_PER_KIND || !!group[0]?.found.source
+  const entries = [...groups.values()]
+    .flatMap((group) => (isCollapsed(group) ? [group] : group.map((tracked) => [tracked])))
+    .map((group) => ({ findings: group.map(({ found }) => found), problem: toProblem(group) }))
+    .sort(
+      ({ problem: a }, { problem: b }) =>
+        SEVERITY_ORDER.indexOf(a.kind) - SEVERITY_ORDER.indexOf(b.kind) || b.since - a.since,
+    )
+
+  const unlisted = new Set(entries)
+  const list = (entry: (typeof entries)[number]): Problem[] => {
+    if (!unlisted.delete(entry)) return []
+    const causes = [...unlisted].filter(({ findings }) =>
+      findings.some((it) => it.cause && entry.findings.some((symptom) => explains(it, symptom))),
+    )
+    return [...causes.flatMap(list), entry.problem]
+  }
+  return entries.flatMap(list)
 }
 
-function groupId({ group = '*', kind }: Finding): string {
-  return `${kind} ${group}`
+function groupId({ group = '*', kind, source }: Finding): string {
+  return source === undefined ? `${kind} ${group}` : `${kind} ${group} ${source}`
 }
 
 function toProblem(group: readonly TrackedFinding[]): Problem {
   const [{ found }] = group as [TrackedFinding]
-  const { clearsAt = null, item = null, kind, links = [], subject } = found
-  const { advice, clears, dismissible = false, level, many, one } = PROBLEM_DEFINITIONS[kind]
+  const { clearsAt = null, item = null, kind, links = [] } = found
+  const { advice, clears, dismissible = false, level } = PROBLEM_DEFINITIONS[kind]
   const isSingle = group.length === 1
-  const subjects = group.map((it) => describeMember(it.found)).sort(compareNames)
   const advices = new Set(group.map((it) => it.found.advice ?? advice))
-  const reason = isSingle ? found.reason : formatList(subjects, MAX_NAMED_MEMBERS)
-  const what = isSingle ? one(subject) : many(group.length)
+  const { reason, what } = describe(group.map((it) => it.found))
   const nodes = [...new Set(group.flatMap((it) => it.found.nodes))]
 
   return {
@@ -177,25 +195,40 @@ function toProblem(group: readonly TrackedFinding[]): Problem {
     what,
     reason,
     advice: found.group === undefined ? (found.advice ?? advice) : [...advices].slice(0, MAX_NAMED_MEMBERS).join(' '),
-    command: isSingle
-      ? found.command === undefined
-        ? suggestCommand(found)
-        : found.command
-      : suggestGroupCommand(kind),
+    command:
+      isSingle || found.group !== undefined
+        ? found.command === undefined
+          ? suggestCommand(found)
+          : found.command
+        : suggestGroupCommand(kind),
     since: Math.min(...group.map((it) => it.found.since ?? it.firstAt)),
-    clears,
+    clears: found.clears ?? clears,
     clearsAt: isSingle ? clearsAt : null,
     nodes,
     links: isSingle ? links : group.flatMap((it) => it.found.links ?? []),
     item: isSingle ? item : null,
     count: group.length,
-    dismissible: [...new Set(group.flatMap(({ found }) => ((found.dismissible ?? dismissible) ? found.nodes : [])))],
+    dismissible: [...new Set(group.flatMap(({ found }) => found.dismissible ?? (dismissible ? found.nodes : [])))],
   }
 }
 
-/** Conditions of the same type can have different causes, so each keeps its reason. */
-function describeMember({ group, reason, subject }: Finding): string {
-  return group === undefined || reason === null ? subject : `${subject} (${reason})`
+/** Returns the headline and the reason for one or more findings. Grouping never drops a finding's reason. */
+function describe(findings: readonly Finding[]): Pick<Problem, 'what' | 'reason'> {
+  const [{ group, kind, reason, source, subject }] = findings as [Finding]
+  const { many, one } = PROBLEM_DEFINITIONS[kind]
+  if (findings.length === 1) return { what: one(subject), reason }
+
+  const listOf = (texts: string[]): string => formatList([...new Set(texts)].sort(compareNames), MAX_NAMED_MEMBERS)
+  if (source !== undefined && kind !== 'store') {
+    const what = group === undefined ? one(source) : `${subject} (and ${findings.length - 1} more on its server)`
+    return { what, reason }
+  }
+
+  const isShared = findings.every((it) => it.reason === reason)
+  const members = listOf(
+    findings.map((it) => (isShared || it.reason === null ? it.subject : `${it.subject} (${it.reason})`)),
+  )
+  return { what: many(findings.length), reason: isShared && reason !== null ? `${members} (${reason})` : members }
 }
 
 function suggestCommand({ kind, nodes }: Finding): string | null {

@@ -128,7 +128,7 @@ export interface Problem {
   readonly item: string | null
   /** The number of problems collapsed into this entry. */
   readonly count: number
-  /** The lost nodes that can be passed to the `dismiss` action. */
+  /** What can be passed to the `dismiss` action: lost nodes, or a kind of data loss such as `discarded-writes`. */
   readonly dismissible: readonly string[]
 }
 

@@ -44,6 +44,7 @@ import type { Store } from '../store/store.ts'
 import { checkStoreDefaults, type StoreDefaults } from '../store/store-defaults.ts'
 import { resolveStoreOptions, type StoreOptions } from '../store/store-options.ts'
 import { Stores } from '../store/stores.ts'
+import { announceCleanExit } from './clean-exit.ts'
 import { checkStoreUrl, resolveStoreDefaults } from './tsunagi-store-url.ts'
 
 /** Options for `startNode`: the node's own options, plus options for the components that start with it. */
@@ -188,6 +189,7 @@ export class TsunagiNode extends LocalNode {
     this.#pubsubs = new PubSubs(this)
     this.#stores = new Stores(this, storeDefaults, mesh())
     if (observable !== undefined) new ReportService(this, observable)
+    announceCleanExit(this, this.core, this.services)
   }
 
   /** The dashboard that was opened with the node: `node.dashboard?.url`. */

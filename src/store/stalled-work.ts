@@ -5,6 +5,7 @@ import type { ConditionKind } from '../base/condition-kinds.ts'
 import { CONDITION_TTL_MS, type Conditions } from '../base/conditions.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
+import { isBookkeeping } from './engine/bookkeeping.ts'
 import type { EngineStatus } from './engine/engine.ts'
 import type { ResolvedStoreOptions } from './store-options.ts'
 
@@ -126,7 +127,7 @@ export function watchSingleCopy(
   readStatus: () => EngineStatus,
 ): () => void {
   const { directory, lag, maxBytes, maxEntries } = engineOptions
-  const isDisposable = Boolean(lag) || (maxBytes ?? maxEntries) !== undefined
+  const isDisposable = Boolean(lag) || (maxBytes ?? maxEntries) !== undefined || isBookkeeping(name)
   if (engine.name !== 'mesh' || directory !== undefined || isDisposable) return () => {}
 
   const timer = every(SINGLE_COPY_CHECK_INTERVAL_MS, clock, () => {

@@ -80,6 +80,9 @@ describeTools("the dashboard's actors and calls panels", ['chromium'], () => {
       .toEqual(['1', expect.any(String), '50.0 %', '0 %', expect.stringMatching(/s$/), expect.stringMatching(/^≤/)])
     expect(await viewer.row('Methods', 'Room.save').count()).toBe(0)
     expect(await viewer.violations()).toEqual([])
+    await viewer.page.setViewportSize(PHONE)
+    await viewer.page.getByRole('columnheader', { name: 'Timeouts' }).waitFor()
+    expect([await viewer.overflow(), await viewer.unhandy(0)]).toEqual([0, []])
     expect(viewer.errors).toEqual([])
 
     unstuck.resolve()

@@ -22,7 +22,9 @@ describe('tsunagi status', () => {
 
   it('finds a node on this host, and reports a healthy cluster', async () => {
     const { code, text } = await run()
-    expect(text).toMatch(/^✔ 2 nodes, fully connected, since \d\d:\d\d:\d\d\s*$/)
+    expect(text).toMatch(
+      /^✔ 2 nodes, fully connected, since \d\d:\d\d:\d\d\n2 nodes are up in a cluster without a name, asked/,
+    )
     expect(code).toBe(0)
   })
 
@@ -37,7 +39,7 @@ describe('tsunagi status', () => {
     expect(output.slice(0, 3)).toEqual([
       expect.stringMatching(/^✖ payments on a gave up: "no database", 1 crash +\d\d:\d\d:\d\d$/),
       '  Fix the cause, then restart the node or the supervisor.',
-      `2 nodes are up, asked ${a.name}`,
+      `2 nodes are up in a cluster without a name, asked ${a.name}`,
     ])
     expect(output[0]).toHaveLength(80)
     expect(code).toBe(1)
@@ -73,7 +75,9 @@ describe('tsunagi status', () => {
     for (const [kind, subject] of raised) a.conditions.clear(kind, subject)
 
     expect(output.join('\n')).toMatch(/^✖ queue emails is stuck +[\d:]+\n {2}Fix the queue\.$/m)
-    expect(output.join('\n')).toMatch(/^✖ work has stalled in 3 places: lock a is stuck, .*\n {2}Fix the lock\.$/m)
+    expect(output.join('\n')).toMatch(
+      /^✖ work has stalled in 3 places +[\d:]+\n {2}lock a is stuck, .*\n {2}Fix the lock\.$/m,
+    )
     expect([code, (await run()).code]).toEqual([1, 0])
   })
 
@@ -83,7 +87,7 @@ describe('tsunagi status', () => {
     const { code, output } = await run(a.name)
     a.conditions.clear('queue', 'a')
 
-    expect(output.join('\n')).toMatch(/^✔ .*\nℹ a backlog +[\d:]+\n {2}Add workers\./)
+    expect(output.join('\n')).toMatch(/^✔ .*\n.*\nℹ a backlog +[\d:]+\n {2}Add workers\./)
     expect(code).toBe(0)
   })
 
@@ -156,8 +160,9 @@ describe('tsunagi status', () => {
   it('asks another node if the one that it has found exits, together with the EPMD', async () => {
     await using deploy = await Cluster.create()
     await using epmd = await startEpmd({ port: deploy.epmdPort })
-    const [old, staying] = [await deploy.start('old'), await deploy.start('staying')]
-    old.once('nodedown', () => void Promise.all([old.close(), epmd.close()]))
+    const shop = { cluster: { name: 'shop', apart: false } }
+    const [staying, old] = [await deploy.start('staying', shop), await deploy.start('old', shop)]
+    old.on('nodeup', (name) => name.startsWith('tsunagi-') && void Promise.all([old.close(), epmd.close()]))
 
     const { code, text } = await runCommand(['status', '--json', '--timeout', '30000'], deploy)
     expect([code, text]).toEqual([0, expect.stringContaining(staying.name)])

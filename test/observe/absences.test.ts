@@ -19,7 +19,17 @@ describe('a node that disconnected without a graceful shutdown', () => {
     const follow = (it: LinkObserver): void => {
       observer = it
     }
-    const serviceHost = { self: atom('self@h'), clock, follow, autoNamedProcess: (node: Atom) => autoNamed.get(node) }
+    const followCluster = ({ joined }: { joined(peer: Atom): void }): void => {
+      observer.greeted = joined
+    }
+    const serviceHost = {
+      followCluster,
+      clusters: { isForeign: () => false },
+      self: atom('self@h'),
+      clock,
+      follow,
+      autoNamedProcess: (node: Atom) => autoNamed.get(node),
+    }
     absences = getAbsenceTracker(Object.assign(new EventEmitter(), { serviceHost }) as unknown as LocalNode)
   })
 

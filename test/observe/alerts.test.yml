@@ -33,6 +33,20 @@ tests:
               description: tsunagi status says what is wrong, since when and what to do. So does the dashboard.
       - { eval_time: 16m, alertname: TsunagiWarning }
 
+  - name: a merge discards writes, and the node that noticed it is replaced
+    interval: 15s
+    input_series:
+      - { series: 'tsunagi_problems{job="shop", instance="a", kind="at-risk", level="warning"}', values: 1x8 stale }
+      - { series: 'tsunagi_problems{job="shop", instance="b", kind="at-risk", level="warning"}', values: _x6 1x34 stale }
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: TsunagiWarning
+        exp_alerts:
+          - exp_labels: { severity: warning, job: shop, kind: at-risk }
+            exp_annotations:
+              summary: 'shop needs attention: at-risk'
+              description: tsunagi status says what is wrong, since when and what to do. So does the dashboard.
+
   - name: a deploy replaces all nodes, one after the other
     interval: 15s
     input_series:

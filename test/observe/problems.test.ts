@@ -81,7 +81,7 @@ describe('the list of problems', () => {
       const conditions = names.map((peer) => {
         const message = `calls to billing on ${peer} keep timing out`
         const condition = { kind: 'timed-out-calls', level: 'alarm', reason: null, advice: '', since: 990_000 } as const
-        return { ...condition, subject: peer, message, peer }
+        return { ...condition, subject: peer, message, peer, about: null }
       })
 
       const { problems } = cluster.lasting(() => {
@@ -117,7 +117,17 @@ describe('the list of problems', () => {
       }) as StoreReport
 
     const raised = (kind: string, subject: string, since: number, reason: string | null = null) => {
-      return { kind, subject, message: subject, reason, advice: `Fix ${reason}.`, level: 'alarm', peer: null, since }
+      return {
+        kind,
+        subject,
+        message: subject,
+        reason,
+        advice: `Fix ${reason}.`,
+        level: 'alarm',
+        peer: null,
+        about: null,
+        since,
+      }
     }
 
     it('blames an outage for the problems that began with it, but not for older ones', () => {
@@ -130,7 +140,7 @@ describe('the list of problems', () => {
       cluster.report('a@h', [], { vitals: vitals({ conditions }) })
       expect(cluster.verdict().problems).toMatchObject([
         { advice: 'Fix disk.' },
-        { advice: expect.stringContaining('A store cannot accept writes'), since: 990_000 },
+        { advice: expect.stringContaining('A store cannot accept writes'), since: 982_000 },
         { advice: 'Fix code.' },
       ])
     })
@@ -142,6 +152,39 @@ describe('the list of problems', () => {
       const look = () => cluster.report('a@h', [], { stores, vitals: vitals({ conditions }) })
       cluster.lasting(look)
       expect(cluster.lasting(look).problems).toMatchObject([{ advice: expect.stringContaining('writable') }])
+    })
+
+    it.each([2, 4])('reports a server with %i stores as one problem, with its reason', (count) => {
+      const cluster = new FakeCluster()
+      const down = { engine: 'postgres', server: 'db', missing: 'db cannot be used: login is not permitted' }
+      const stores = Array.from({ length: count }, (_, i) => store({ ...down, name: `s${i}` }))
+      const conditions = stores.map(({ name }) => raised('failing-writes', name, 990_000))
+      const { problems } = cluster.lasting(() => cluster.report('a@h', [], { stores, vitals: vitals({ conditions }) }))
+      expect(problems).toMatchObject([
+        { count, text: expect.stringContaining(down.missing), advice: expect.stringContaining('credentials') },
+      ])
+    })
+
+    it.each([
+      ['ENOSPC', 'disk-full'],
+      ['ETIMEDOUT', 'disk-failed'],
+    ])('reports %s in two stores on one disk as one problem', (code, kind) => {
+      const cluster = new FakeCluster()
+      const stores = ['x', 'y'].map((name) => store({ name, diskError: { code, directory: `/data/${name}` } }))
+      const supplies = ['/', '/data'].map((path) => ({ kind: 'disk' as const, path, used: 1, limit: 2 }))
+      cluster.report('a@h', [], { stores, vitals: vitals({ supplies }) })
+      expect(cluster.verdict().problems).toMatchObject([{ kind, what: expect.stringMatching(/^the disk \/data on/) }])
+    })
+
+    it('lists a wrong cookie above the queue that it stalls, and remains an alarm', () => {
+      const cluster = new FakeCluster()
+      const conditions = [raised('queue-without-worker', 'emails', 900_000)]
+      const refusals = ['x@h', 'y@h', 'z@h'].map((node) => ({ node, at: 990_000, reason: 'a different cookie' }))
+      cluster.report('a@h', [], { refusals, vitals: vitals({ conditions }) })
+      expect(cluster.verdict()).toMatchObject({
+        level: 'alarm',
+        problems: [{ text: '3 nodes are not connected: x, y, z (a different cookie)' }, { kind: 'stalled' }],
+      })
     })
 
     it('keeps the reasons and advice of grouped conditions', () => {
@@ -335,6 +378,7 @@ describe('the list of problems', () => {
       advice: 'A.',
       level: 'notice',
       peer: null,
+      about: null,
       since: 7,
     }
     cluster.report('a@h', [], { vitals: vitals({ notices: [notice] }) })
@@ -344,14 +388,14 @@ describe('the list of problems', () => {
 
   it('does not advise a longer timeout for calls to an overloaded actor', () => {
     const cluster = new FakeCluster()
-    const condition = (kind: string, subject: string, advice: string) => {
-      return { kind, subject, message: subject, reason: null, advice, level: 'alarm', peer: null, since: 7 }
+    const condition = (kind: string, subject: string, advice: string, ...about: string[]) => {
+      return { kind, subject, message: subject, reason: null, advice, level: 'alarm', peer: null, about, since: 7 }
     }
     const conditions = [
-      condition('backlogged-actor', 'Room:1', 'Spread.'),
-      condition('timed-out-calls', 'Room:say/1', 'Wait.'),
-      condition('timed-out-provider', 'Room:say/1 of actor Room:1', 'Wait.'),
-      condition('timed-out-provider', 'Room:say/1 of actor Room:11', 'Wait.'),
+      condition('backlogged-actor', 'Room:1', 'Spread.', 'Room', 'Room:1'),
+      condition('timed-out-calls', 'Room:say/1', 'Wait.', 'Room'),
+      condition('timed-out-provider', 'Room:say/1 of actor Room:1', 'Wait.', 'Room:1'),
+      condition('timed-out-provider', 'Room:say/1 of actor Room:11', 'Wait.', 'Room:11'),
     ]
     cluster.report('a@h', [], { vitals: vitals({ conditions }) })
     expect(cluster.verdict().problems.map(({ advice }) => advice)).toEqual(['Spread.', 'Spread.', 'Spread.', 'Wait.'])

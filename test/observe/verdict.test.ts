@@ -150,7 +150,9 @@ describe('the verdict', () => {
       stage.report('a@h', names)
       for (const name of names) stage.report(name, ['a@h'], { loopDelay: 500 })
     })
-    expect(problems).toMatchObject([{ text: '20 event loops are slow: n0, n1, n2 and 17 more', count: 20 }])
+    expect(problems).toMatchObject([
+      { text: '20 event loops are slow: n0, n1, n2 and 17 more (500 ms late)', count: 20 },
+    ])
     expect(problems[0]?.nodes).toHaveLength(20)
   })
 

@@ -5,8 +5,6 @@ import type { EngineContext } from '../../store/engine/engine.ts'
 import { STARTUP_GRACE_MS } from '../../store/engine/role-rules.ts'
 import type { SessionLoss } from './session.ts'
 
-/** How long `tsunagi status` reports a rewind. */
-const REWIND_TTL_MS = 600_000
 const CONNECTION_CHECK_INTERVAL_MS = 2500
 
 /** Tells the operator why a node gives up its locks and reloads a store. */
@@ -21,8 +19,7 @@ export function reportSessionLoss({ host, logger, name }: EngineContext, server:
   const reason = `${server} returned to an earlier state, as after a restore, crash, failover or flush`
   const advice = "If that was not intended, check the server's persistence and replication settings."
   logger.error({ store: name, server }, `${message}: ${reason}. ${reaction}`)
-  const timing = { after: 0, ttl: REWIND_TTL_MS }
-  host.conditions.report({ kind: 'store-rewound', subject: name, message, reason, advice, ...timing })
+  host.conditions.report({ kind: 'store-rewound', subject: name, message, reason, advice })
 }
 
 /**

@@ -215,7 +215,15 @@ export class ServerPool {
     const advice = 'End the blocking transaction, or restore the standby. Calls wait until their timeout.'
     if (isNew) this.#logger.warn({ server }, `${message}: ${reason}. ${advice}`)
     const timing = { after: BLOCKED_ALARM_MS, ttl: BLOCKED_ALARM_MS }
-    this.#conditions.report({ kind: 'store-blocked', subject: server, message, reason, advice, ...timing })
+    this.#conditions.report({
+      kind: 'store-blocked',
+      subject: server,
+      about: [server],
+      message,
+      reason,
+      advice,
+      ...timing,
+    })
   }
 
   #reportHazard({ kind, message, advice }: Hazard, connected: AbortSignal): void {

@@ -209,6 +209,12 @@ export class Link {
     this.#end(reason, undefined)
   }
 
+  /** Writes everything that is queued, synchronously and without any events, because the process is exiting. */
+  flushBeforeExit(): void {
+    this.send.close()
+    this.#options.established.carrier.close()
+  }
+
   #end(reason: LinkDownReason, error: Error | undefined): void {
     if (this.#down) return
     this.#down = true

@@ -261,6 +261,8 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   }
 
   #recordTimeout(waitedMs: number): void {
+    // Tsunagi's own calls would show names that mean nothing to an operator, and their callers report the failure.
+    if (this.#measuredAs === undefined) return
     recordCallTimeout(this.#table.conditions, formatTarget(this.#to), waitedMs, nodeOf(this.#to).name)
   }
 

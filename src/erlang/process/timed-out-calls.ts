@@ -39,16 +39,25 @@ export function recordCallTimeout(
 interface TypedTarget {
   readonly label: string
   readonly providerLabel: string
+  readonly module: string
+  readonly method: string
+  /** The address of the actor, if one was called. */
+  readonly address?: string
   readonly delayReason: string | undefined
 }
 
 /** Like {@link recordCallTimeout}, for a typed call. Its provider is reported only while the method as a whole is not. */
 export function recordTypedTimeout(conditions: Conditions, call: TypedTarget, timeoutMs: number, peer?: string): void {
-  const isReported = recordCallTimeout(conditions, call.label, timeoutMs, peer)
+  const [module, method] = [call.module, `${call.module}.${call.method}()`]
+  const isReported = recordCallTimeout(conditions, call.label, timeoutMs, peer, TIMED_OUT_CALLS, [module, method])
   if (peer === undefined) return
   // A host that has explained the delay reports the stuck actor itself.
   if (isReported || call.delayReason !== undefined) conditions.clear(TIMED_OUT_PROVIDER, call.providerLabel)
-  else recordCallTimeout(conditions, call.providerLabel, timeoutMs, peer, TIMED_OUT_PROVIDER)
+  else
+    recordCallTimeout(conditions, call.providerLabel, timeoutMs, peer, TIMED_OUT_PROVIDER, [
+      call.address ?? peer,
+      method,
+    ])
 }
 
 /** Records that a typed call has got a reply. */

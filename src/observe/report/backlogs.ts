@@ -23,3 +23,18 @@ export function mailboxReports(top: readonly ProcessInfo[]): MailboxReport[] {
 export function formatPid({ id, serial }: ProcessInfo['pid']): string {
   return `<0.${id}.${serial}>`
 }
+
+/** Whether a process is one of Tsunagi's own services, such as `tsunagi_observe`, which reports leave out. */
+export function isInternalProcess(info: ProcessInfo | undefined): boolean {
+  return info?.kind === 'service' && /^tsunagi([_.]|$)/.test(info.name ?? '')
+}
+
+/** The registered names that concern an operator, sorted. */
+export function shownNames(node: ObservedNode): string[] {
+  const isInternal = (name: string): boolean =>
+    isInternalProcess(node.processInfo(node.whereis(name) as ProcessInfo['pid']))
+  return node
+    .registered()
+    .filter((name) => !name.startsWith('tsunagi') || !isInternal(name))
+    .sort()
+}

@@ -33,6 +33,7 @@ function conditionReport(condition: ActiveCondition | ActiveNotice, times: WallT
     advice: truncateReason(advice),
     level,
     peer: peer === undefined ? null : truncateReason(peer),
+    about: condition.about?.map((name) => truncateReason(name)) ?? null,
     since: times.at(since),
   }
 }

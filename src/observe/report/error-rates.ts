@@ -99,8 +99,8 @@ export class ErrorRates {
 
   #timeoutsOf(module: string, method: string): Symptom {
     const subject = `${module}.${method}()`
-    const isAlarm = ({ kind, subject: target }: ActiveCondition): boolean =>
-      (kind === TIMED_OUT_CALLS || kind === TIMED_OUT_PROVIDER) && target.startsWith(`${module}:${method}/`)
+    const isAlarm = ({ about = [], kind }: ActiveCondition): boolean =>
+      (kind === TIMED_OUT_CALLS || kind === TIMED_OUT_PROVIDER) && about.includes(subject)
     return {
       kind: 'rising-timeouts',
       subject,

@@ -1,11 +1,14 @@
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
+import { isCliNode } from '../../base/node-name.ts'
 import { boolean, instance, rejectUnknownOptions } from '../../base/options.ts'
 import type { From } from '../../erlang/process/from.ts'
 import { noReply } from '../../erlang/process/gen-server.ts'
 import { type Atom, atom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import { getAbsenceTracker } from './absences.ts'
+import { adoptDataLoss, encodeDataLoss, listDataLosses } from './data-losses.ts'
+import { runGuarded } from './guard.ts'
 import type { ObservedNode } from './observed-node.ts'
 import { getVitals } from './vitals.ts'
 
@@ -18,6 +21,7 @@ const PAGE_COST = 5
 
 const CAST = atom('$gen_cast')
 const DISMISS = atom('dismiss')
+const DATA_LOSS = atom('data_loss')
 const OK = atom('ok')
 const ERROR = atom('error')
 
@@ -47,7 +51,8 @@ export function checkObservable(value: boolean | Observable): Observable | undef
  * | `{act, 1, Json}` | `{ok, Json}`: the result of an action; only with `observable: { actions: true }` |
  *
  * The cast `{dismiss, 1, Node}` makes the node forget the loss of `Node`, for example after that node has been
- * permanently removed.
+ * permanently removed. In place of a node, it can name a kind of data loss. The cast `{data_loss, 1, Json}` passes on
+ * such a loss.
  *
  * Errors are `{error, Reason}`: `badarg` (invalid request), `version` (unsupported version), `busy` (more than 20
  * reports or 4 pages per second), `refused` (actions are disabled), `{failed, Text}`. Json is a UTF-8 binary, so that
@@ -68,15 +73,31 @@ export class ReportService {
     this.#actions = actions
     this.#clock = internals.clock
 
-    const absences = getAbsenceTracker(node)
+    getAbsenceTracker(node)
     getVitals(node)
-    const service = internals.serve(REPORTER, { binaries: 'auto', maps: 'map' }, (message) => {
+    const service = internals.serve(REPORTER, { binaries: 'auto', maps: 'map' }, (message, peer) => {
       const request = isTuple(message) && message[0] === CAST ? message[1] : undefined
-      if (!isTuple(request) || request.length !== 3 || request[0] !== DISMISS || request[1] !== 1) return
-      if (typeof request[2] === 'string') absences.dismiss(request[2])
+      if (!isTuple(request) || request.length !== 3 || request[1] !== 1) return
+      const [kind, , text] = request
+      if (typeof text !== 'string' || (peer !== undefined && internals.clusters.isForeign(peer.name))) return
+      if (kind === DISMISS) forget(node, text)
+      else if (kind === DATA_LOSS) runGuarded(node, () => adoptDataLoss(node.conditions, text, this.#clock.now()))
     })
 
     service.callHandler = (request, from, peer) => this.#answer(request, from, peer)
+    node.conditions.onDataLoss = () => this.#shareDataLosses(node.nodes())
+    internals.followCluster({ joined: ({ name }) => this.#shareDataLosses([name]), left() {} })
+  }
+
+  #shareDataLosses(peers: readonly string[]): void {
+    const node = this.#node
+    if (node.closed) return
+    const members = peers.filter((peer) => internalsOf(node).clusters.isMember(peer) && !isCliNode(peer))
+    for (const loss of listDataLosses(node.conditions)) {
+      runGuarded(node, () =>
+        node.abcast(members, REPORTER, tuple(DATA_LOSS, 1, encodeDataLoss(loss, this.#clock.now()))),
+      )
+    }
   }
 
   #answer(request: Term, from: From, peer: Atom | undefined): Term | typeof noReply {
@@ -113,10 +134,16 @@ export class ReportService {
   }
 }
 
-/** Makes this node and all connected nodes forget a lost node. See `AbsenceTracker.dismiss`. */
+/** Makes this node and all connected nodes forget a lost node, or a kind of data loss. See `AbsenceTracker.dismiss`. */
 export function dismiss(node: ObservedNode, lost: string): void {
-  getAbsenceTracker(node).dismiss(lost)
+  forget(node, lost)
   node.abcast(node.nodes(), REPORTER, tuple(DISMISS, 1, lost))
+}
+
+function forget(node: ObservedNode, lost: string): void {
+  getAbsenceTracker(node).dismiss(lost)
+  for (const { kind, subject } of listDataLosses(node.conditions))
+    if (kind === lost) node.conditions.clear(kind, subject)
 }
 
 function errorReply(reason: string): Term {

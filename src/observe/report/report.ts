@@ -402,6 +402,8 @@ const condition = fields({
   advice: reason,
   level: text(30),
   peer: maybe(reason),
+  /** See `BuiltInCondition`. Null in reports from version 0.6.0. */
+  about: maybe(list(10, reason)),
   since: time,
 })
 

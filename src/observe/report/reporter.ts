@@ -20,7 +20,7 @@ import { truncate } from '../shape.ts'
 import { version } from '../version.ts'
 import type { ProcessView, TopicView } from '../view.ts'
 import { getAbsenceTracker } from './absences.ts'
-import { findBacklogs, formatPid, mailboxReports } from './backlogs.ts'
+import { findBacklogs, formatPid, isInternalProcess, mailboxReports, shownNames } from './backlogs.ts'
 import { BusyMeter } from './busy-meter.ts'
 import { conditionReports } from './condition-reports.ts'
 import { HIGH_LATENCY_MS, SLOW_EVENT_LOOP_MS } from './condition-start-times.ts'
@@ -406,12 +406,12 @@ function topologyReport(node: ObservedNode, topology: Topology, times: WallTime)
 }
 
 function processesReport(node: ObservedNode, top: readonly ProcessInfo[], times: WallTime): ProcessesReport {
-  const names = node.registered().sort()
+  const names = shownNames(node)
   return {
     count: node.counts.processes,
     names: names.slice(0, REPORT_LIMITS.registered),
     nameCount: names.length,
-    top: top.map((info) => processReport(info, times)),
+    top: top.filter((info) => !isInternalProcess(info)).map((info) => processReport(info, times)),
   }
 }
 

@@ -17,7 +17,7 @@ import type {
 } from '../observatory.ts'
 import { type ReportShape, truncate } from '../shape.ts'
 import type { ProcessView, TopicView } from '../view.ts'
-import { formatPid } from './backlogs.ts'
+import { formatPid, isInternalProcess, shownNames } from './backlogs.ts'
 import type { WallTime } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
 import { MAX_RESPONSE_LENGTH, REPORT_LIMITS, truncateReason } from './report.ts'
@@ -119,7 +119,7 @@ export async function getPage(node: ObservedNode, request: PageRequest, times: W
     case 'processes':
       return processPage(node, times, limit, filter, request.sort ?? 'mailbox')
     case 'names':
-      return namePage(node.registered().sort(), request)
+      return namePage(shownNames(node), request)
     case 'keys':
       return keyPage(node, request, limit)
     case 'topics':
@@ -191,7 +191,7 @@ async function searchPage(node: ObservedNode, wanted: string, limit: number): Pr
   const text = wanted.toLowerCase()
   const hits: Omit<SearchHit, 'node'>[] = []
   const has = (name: string): boolean => name.toLowerCase().includes(text)
-  for (const name of node.registered()) if (has(name)) hits.push({ kind: 'process', name, of: null })
+  for (const name of shownNames(node)) if (has(name)) hits.push({ kind: 'process', name, of: null })
   for (const pubsub of node.pubsubs()) {
     for (const { topic } of topTopics(pubsub, limit, text)) hits.push({ kind: 'topic', name: topic, of: pubsub.name })
   }
@@ -214,13 +214,13 @@ function processPage(
   sort: 'mailbox' | 'name' | 'age',
 ): Page<ProcessView> {
   // A survey returns the processes with the longest mailboxes. Any other order or a filter needs more candidates.
-  const top = filter === undefined && sort === 'mailbox' ? limit : 5000
+  const internalCount = node.registered().length - shownNames(node).length
+  const top = filter === undefined && sort === 'mailbox' ? limit + internalCount : 5000
   const survey = node.survey({ top, scan: REPORT_LIMITS.scan })
-  const matches =
-    filter === undefined ? [...survey.top] : survey.top.filter((info) => searchText(info).includes(filter))
+  const matches = survey.top.filter((info) => !isInternalProcess(info) && searchText(info).includes(filter ?? ''))
   if (sort === 'name') matches.sort((a, b) => compare(a.name ?? '\uffff', b.name ?? '\uffff'))
   if (sort === 'age') matches.sort((a, b) => b.age - a.age)
-  const total = filter === undefined ? node.counts.processes : survey.whole ? matches.length : null
+  const total = filter === undefined ? node.counts.processes - internalCount : survey.whole ? matches.length : null
   const items = matches.slice(0, limit).map((info) => processReport(info, times))
   return { items, total, more: total === null || total > items.length }
 }

@@ -1,6 +1,8 @@
 import type { Clock, Timer } from '../../base/clock.ts'
+import type { Conditions } from '../../base/conditions.ts'
 import { asBuffer } from '../../base/layout.ts'
 import type { Logger } from '../../base/logger.ts'
+import { isBookkeeping } from './bookkeeping.ts'
 
 /** A merge reports its conflicts over several turns. It counts as over after an interval without any. */
 const QUIET_INTERVAL_MS = 250
@@ -20,16 +22,20 @@ export interface DiscardedWrite {
   readonly bytes: Uint8Array | undefined
 }
 
-/** Logs one warning for all the writes that a merge discards. */
+/** Logs one warning for all the writes that a merge discards, and reports the application's to `tsunagi status`. */
 export class ConflictWarnings {
   readonly #store: string
   readonly #logger: Logger
   readonly #clock: Clock
   readonly #samples = new Set<string>()
+  readonly #conditions: Conditions
   #count = 0
+  /** How many of the writes are the application's data. */
+  #dataCount = 0
   #timer: Timer | undefined
 
-  constructor(store: string, logger: Logger, clock: Clock) {
+  constructor(store: string, logger: Logger, clock: Clock, conditions: Conditions) {
+    this.#conditions = conditions
     this.#store = store
     this.#logger = logger
     this.#clock = clock
@@ -37,6 +43,7 @@ export class ConflictWarnings {
 
   add(write: DiscardedWrite): void {
     this.#count++
+    if (!isBookkeeping(this.#store, write.key)) this.#dataCount++
     const key = this.#samples.size < MAX_SAMPLE_KEYS ? loggableKey(this.#store, write) : undefined
     if (key !== undefined) this.#samples.add(key)
     if (this.#timer === undefined) this.#flushWhenQuiet()
@@ -58,6 +65,16 @@ export class ConflictWarnings {
       `store ${store}: a merge discarded ${count} conflicting ${count === 1 ? 'write' : 'writes'}${samples}, because ` +
         'nodes changed the same keys while they were partitioned. To prevent this, use `members`, PostgreSQL or Redis',
     )
+
+    if (this.#dataCount === 0) return
+    this.#conditions.report({
+      kind: 'discarded-writes',
+      subject: store,
+      message: `a merge discarded acknowledged writes to store ${store}`,
+      reason: `at least ${this.#dataCount.toLocaleString('en')}, made during a network partition`,
+      advice: "The nodes' logs name the keys. To prevent this, use `members`, PostgreSQL or Redis.",
+    })
+    this.#dataCount = 0
   }
 
   #flushWhenQuiet(): void {

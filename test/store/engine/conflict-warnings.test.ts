@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, it, onTestFinished } from 'vitest'
 import { TsunagiSessionStore } from '../../../src/adapters/express-session.ts'
+import { Conditions } from '../../../src/base/conditions.ts'
 import { createLogger } from '../../../src/base/logger.ts'
 import { Actor, type TsunagiNode } from '../../../src/index.ts'
 import { ConflictWarnings } from '../../../src/store/engine/conflict-warnings.ts'
@@ -28,7 +29,7 @@ class Cart extends Actor {
 it('logs one warning for a merge that takes many turns, and another for the next merge', async () => {
   const { warnings, logger } = collectWarnings()
   const clock = new FakeClock()
-  const conflicts = new ConflictWarnings('shop', logger, clock)
+  const conflicts = new ConflictWarnings('shop', logger, clock, new Conditions(clock))
   for (const count of [30, 1]) {
     for (let i = 0; i < count; i++) {
       conflicts.add({ key: `k${i}`, bytes: undefined })
@@ -52,7 +53,7 @@ it.each([
   ['actors', `actor:UserSession:${ID}`, ['actor:UserSession:…']],
 ])('in the store %s, shows the key %j as %j', (store, key, keys) => {
   const { warnings, logger } = collectWarnings()
-  const conflicts = new ConflictWarnings(store, logger, new FakeClock())
+  const conflicts = new ConflictWarnings(store, logger, new FakeClock(), new Conditions(new FakeClock()))
   conflicts.add({ key, bytes: undefined })
   conflicts.flush()
   expect(warnings).toMatchObject([{ count: 1, keys }])

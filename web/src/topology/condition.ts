@@ -12,6 +12,7 @@ export type ProblemLabels = ReadonlyMap<string, ProblemLabel>
 export const LABEL_BY_KIND: Readonly<Record<ProblemKind, string>> = {
   split: 'unreachable',
   lost: 'lost',
+  'disk-failed': 'disk is failing',
   'disk-full': 'disk is full',
   divided: 'store is divided',
   store: 'store is read-only',

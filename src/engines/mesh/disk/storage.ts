@@ -69,7 +69,7 @@ export class Storage {
     this.#path = path
     const onDamage = (directory: string, damage: Damage): void => this.#logDamage(directory, damage)
     const onDiscarded = (values: readonly DiscardedWrite[]): void => {
-      const warnings = new ConflictWarnings(store, context.logger, context.clock)
+      const warnings = new ConflictWarnings(store, context.logger, context.clock, host.conditions)
       for (const value of values) warnings.add(value)
       warnings.flush()
     }

@@ -78,6 +78,11 @@ const ANY_ARITY = -1
 export class ExposedRegistry {
   readonly #entries = new Map<string, Map<string, Map<number, ExposedEntry>>>()
 
+  /** The names of the exposed modules. */
+  get modules(): string[] {
+    return [...this.#entries.keys()]
+  }
+
   /**
    * Exposes functions under a module's name.
    *

@@ -49,7 +49,7 @@ const RESPONSE_COLUMNS: readonly Column<ResponseView>[] = [
   { ...numberColumn('callers', 'Callers', 'Nodes that make these calls', String), minor: true },
   { ...RATE_COLUMN, minor: true },
   shareColumn('errors', 'Errors', 'Calls that threw, were rejected or lost their connection', 'bad'),
-  { ...shareColumn('timeouts', 'Timeouts', 'Calls that got no reply in time', 'bad'), minor: true },
+  shareColumn('timeouts', 'Timeouts', 'Calls that got no reply in time', 'bad'),
   numberColumn('meanMs', 'Response time', 'Mean time that callers wait, including queues and timeouts', formatMs),
   { ...numberColumn('p99Ms', 'p99', '99% of the calls ended within this time', formatBound), minor: true },
 ]

@@ -1,0 +1,137 @@
+import { type ErrorCode, TsunagiError } from '../base/errors.ts'
+import { hostOf } from '../base/node-name.ts'
+import { ConnectError } from '../erlang/link/errors.ts'
+import { clusterName } from '../erlang/peers/cluster-links.ts'
+import { parsePeer } from '../erlang/peers/node-options.ts'
+import { internalsOf } from '../node/internals.ts'
+import type { TsunagiNode } from '../start/tsunagi.ts'
+import { type CliNodeOptions, startCliNode } from './cli-node.ts'
+import { type Candidate, listLocalNodes } from './local-nodes.ts'
+import { pause } from './wait.ts'
+
+/** Together, the retries outlast a failover of the embedded EPMD. */
+const MAX_RETRIES = 3
+const RETRY_DELAY_MS = 300
+/** How many of the cluster's nodes are remembered as candidates. */
+const MAX_FORMER_PEERS = 10
+/** How long to wait for one of several candidates, because a frozen node accepts connections but never answers. */
+const CANDIDATE_TIMEOUT_MS = 2000
+
+/** Error codes that result from a node, or the EPMD that it served, exiting at the wrong moment. */
+const EXIT_CODES: ReadonlySet<string> = new Set<ErrorCode>([
+  'ERR_CONNECT_CLOSED',
+  'ERR_CONNECT_EPMD',
+  'ERR_CONNECT_NOT_REGISTERED',
+  'ERR_CONNECT_REFUSED',
+])
+
+export const UNNAMED_CLUSTER = 'a cluster without a name'
+
+/** A CLI node, and the node through which it has entered the cluster. The caller closes `cliNode`. */
+export interface Contact {
+  readonly cliNode: TsunagiNode
+  readonly asked: string
+}
+
+/**
+ * Finds a node to ask about a cluster, and another one when that node leaves. Once it has chosen a cluster, it never
+ * turns to another, whose health would say nothing about the first.
+ */
+export class ClusterContacts {
+  readonly #target: string | undefined
+  readonly #options: CliNodeOptions
+  readonly #signal: AbortSignal
+  /** The chosen cluster's tag, which is empty if it has no name. */
+  #cluster: string | undefined
+  #formerPeers: readonly string[] = []
+  /** The nodes on this machine, as of the last lookup. */
+  local: readonly Candidate[] = []
+
+  /** @param target the node that the user has named, if any */
+  constructor(target: string | undefined, options: CliNodeOptions, signal: AbortSignal) {
+    this.#target = target
+    this.#options = options
+    this.#signal = signal
+  }
+
+  /** The nodes on this machine that have registered under the chosen cluster's name. */
+  get localMembers(): string[] {
+    return this.local.flatMap(({ cluster, name }) => (this.#cluster && cluster === this.#cluster ? name : []))
+  }
+
+  /** Records what a CLI node has learned about the cluster, before it closes. */
+  remember({ asked, cliNode }: Contact, peers: readonly string[]): void {
+    this.#cluster ||= internalsOf(cliNode).clusters.links.affiliation.tags[0] ?? ''
+    this.#formerPeers = [...new Set([...cliNode.nodes(), ...peers, asked, ...this.#formerPeers])].slice(
+      0,
+      MAX_FORMER_PEERS,
+    )
+  }
+
+  /** Connects a new CLI node. @throws the most informative error, if no node accepts it */
+  async connect(): Promise<Contact> {
+    for (let retries = 0; ; retries++) {
+      const errors: TsunagiError[] = []
+      const candidates = await this.#candidates()
+      for (const { cluster = '', name } of candidates) {
+        if (cluster !== (this.#cluster ?? cluster)) continue
+        const outcome = await this.#dial(name, candidates.length > 1 ? CANDIDATE_TIMEOUT_MS : this.#options.timeout)
+        // Only a deliberate rejection, such as for the cookie, shows that the user has another cluster in mind.
+        if (this.#target === undefined && !isRejection(outcome)) this.#cluster ??= cluster
+        if (!(outcome instanceof TsunagiError)) return outcome
+        errors.push(outcome)
+      }
+
+      if (retries < MAX_RETRIES && errors.some(({ code }) => EXIT_CODES.has(code))) {
+        await pause(RETRY_DELAY_MS, this.#signal)
+        continue
+      }
+      // A node that was dialed under a wrongly guessed host name rejects that name.
+      const rejection = errors.find((error) => isRejection(error) && error.code !== 'ERR_CONNECT_NAME')
+      const advice = 'specify one, as in tsunagi status app@10.0.0.5'
+      throw rejection ?? errors[0] ?? new TsunagiError('ERR_NOT_FOUND', `no node is running on this host: ${advice}`)
+    }
+  }
+
+  /** Describes the nodes on this machine that are not among the `checked` ones, with one node for each cluster. */
+  otherClusters(checked: readonly string[]): Map<string, string> {
+    const others = this.local.filter(
+      ({ isGuess, name }) => !isGuess && ![...checked, ...this.localMembers].includes(name),
+    )
+    const label = ({ cluster }: Candidate): string =>
+      cluster?.includes('/') ? `a test run of ${clusterName(cluster)}` : (cluster ?? UNNAMED_CLUSTER)
+    return new Map(others.map((node) => [label(node), node.name]))
+  }
+
+  async #candidates(): Promise<Candidate[]> {
+    const target = this.#target
+    const known = [...this.#formerPeers, ...(target === undefined ? [] : [target])]
+    if (target === undefined || this.#cluster) {
+      const listed = await listLocalNodes(this.#options, this.#signal).catch((error: unknown) => {
+        if (known.length === 0) throw error
+        return []
+      })
+      // A development cluster on this machine can have the same name as a remote target's.
+      this.local = listed.filter(({ name }) => target === undefined || hostOf(name) === parsePeer(target, 'node').host)
+    }
+    // Without a name, nothing shows that a local node belongs to the cluster that was being checked.
+    const local = known.length > 0 && !this.#cluster ? [] : this.local
+    return [...local, ...known.map((name) => ({ name, cluster: this.#cluster }))]
+  }
+
+  async #dial(address: string, timeout: number): Promise<Contact | TsunagiError> {
+    const cliNode = await startCliNode(address, this.#options, { mesh: true })
+    try {
+      await cliNode.connect(address, { timeout, signal: this.#signal })
+      return { cliNode, asked: parsePeer(address, 'node').name }
+    } catch (error) {
+      await cliNode.close()
+      if (error instanceof TsunagiError) return error
+      throw error
+    }
+  }
+}
+
+function isRejection(outcome: unknown): boolean {
+  return outcome instanceof ConnectError && (outcome.permanent || outcome.code.startsWith('ERR_CONNECT_TLS'))
+}

@@ -1,0 +1,63 @@
+/*
+ * Scripts such as migrations often end with `process.exit(0)` instead of `node.leave()`. To its peers, that looks like a
+ * crash. If the cluster loses nothing with the node, the node therefore announces its departure from the `exit` event.
+ * No asynchronous work runs after that event, so the announcement is written to the sockets synchronously.
+ */
+import { HOSTS_SCOPE } from '../actors/protocol.ts'
+import type { NodeCore } from '../erlang/peers/node-core.ts'
+import type { NodeServices } from '../node/node-services.ts'
+import type { ObservedNode } from '../observe/report/observed-node.ts'
+import { isBookkeeping } from '../store/engine/bookkeeping.ts'
+import type { Store } from '../store/store.ts'
+
+/** The modules and servers that Tsunagi itself provides. */
+const KERNEL_NAMES = ['erlang', 'global', 'net_kernel', 'Elixir.GenServer', 'Elixir.Process']
+/** The `pg` scopes of actor hosts, BullMQ workers, and NestJS servers or the application's own groups. */
+const PROVIDER_SCOPES = [HOSTS_SCOPE, 'bullmq_workers', 'pg']
+/** BullMQ's `QueueEvents` registers like a worker, but only listens. */
+const QUEUE_EVENTS_SUFFIX = ':qe'
+
+/** One listener serves all nodes, because Node.js warns about more than ten. */
+const announcers = new Set<() => void>()
+
+function onExit(code: number): void {
+  if (Number(code) === 0) for (const announce of announcers) announce()
+}
+
+/** Makes a node that nobody depends on leave gracefully if its process exits with code 0. */
+export function announceCleanExit(node: ObservedNode, core: NodeCore, services: NodeServices): void {
+  const announce = (): void => {
+    if (providesSomething(node, services) || node.stores().some((store) => isNeededBy(store, node.name))) return
+    for (const link of core.peers.links) {
+      services.mesh.announceDisconnect(link.peer)
+      link.flushBeforeExit()
+    }
+  }
+
+  if (announcers.size === 0) process.on('exit', onExit)
+  announcers.add(announce)
+  services.host.closeFirst(() => {
+    announcers.delete(announce)
+    if (announcers.size === 0) process.off('exit', onExit)
+  })
+}
+
+function providesSomething(node: ObservedNode, { exposed }: NodeServices): boolean {
+  // Each store exposes a module under its own name, for BEAM nodes.
+  const builtIn = [...KERNEL_NAMES, ...node.stores().map(({ name }) => name)]
+  if (exposed.modules.some((name) => !builtIn.includes(name))) return true
+
+  return node.registered().some((name) => {
+    const pid = node.whereis(name)
+    if (pid === undefined || KERNEL_NAMES.includes(name)) return false
+    if (node.processInfo(pid)?.kind !== 'service') return true
+    const groups = PROVIDER_SCOPES.includes(name) ? node.pg(name).localGroups() : []
+    return groups.some((group) => typeof group !== 'string' || !group.endsWith(QUEUE_EVENTS_SUFFIX))
+  })
+}
+
+/** Whether a node is a store's member, runs one of its singletons or services, or has the only copy of its data. */
+function isNeededBy({ members, name, roles, status }: Store, self: string): boolean {
+  if (members.includes(self) || roles.some(({ kind, node }) => kind !== 'lock' && node === self)) return true
+  return status.server === undefined && status.size > 0 && status.nodes.length <= 1 && !isBookkeeping(name)
+}

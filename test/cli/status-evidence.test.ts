@@ -1,0 +1,82 @@
+/** @module-tag long */
+import { once } from 'node:events'
+import { type AddressInfo, connect, createServer } from 'node:net'
+import { expect, it, onTestFinished } from 'vitest'
+import type { TsunagiNode } from '../../src/index.ts'
+import { Cluster } from '../support/cluster.ts'
+import { launch, runCommand } from './support.ts'
+
+const named = (name: string) => ({ cluster: { name, apart: false } })
+
+function breakPayments(node: TsunagiNode): void {
+  const timing = { after: 0, ttl: Number.POSITIVE_INFINITY }
+  node.conditions.raise({ kind: 'k', subject: 's', message: 'payments are failing', advice: 'Pay.', ...timing })
+}
+
+it('never passes a broken cluster, at whichever step its connection is cut', { timeout: 300_000 }, async () => {
+  await using cluster = await Cluster.create()
+  const asked = await cluster.start('asked', named('shop'))
+  breakPayments(await cluster.start('broken', named('shop')))
+
+  let chunksLeft = 0
+  const proxy = createServer((client) => {
+    const server = connect(asked.listening!.port, '127.0.0.1')
+    for (const [from, to] of [
+      [client, server],
+      [server, client],
+    ] as const) {
+      from.on('error', () => {}).on('close', () => to.destroy())
+      from.on('data', (chunk) => (chunksLeft-- > 0 ? to.write(chunk) : from.destroy()))
+    }
+  }).listen(0, '127.0.0.1')
+  onTestFinished(() => void proxy.close())
+  await once(proxy, 'listening')
+
+  const target = `${asked.name}:${(proxy.address() as AddressInfo).port}`
+  for (let step = 0; chunksLeft <= 0; step++) {
+    chunksLeft = step
+    const { code, text } = await runCommand(['status', target, '--allow-unchecked'], cluster)
+    expect(code, `after ${step} chunks: ${text}`).toBe(1)
+  }
+})
+
+it.each([true, false])('asks another node if the named one leaves (broken: %s)', async (isBroken) => {
+  await using cluster = await Cluster.create()
+  const staying = await cluster.start('staying', named('shop'))
+  const old = await cluster.start('old', named('shop'))
+  if (isBroken) breakPayments(staying)
+  old.on('nodeup', (name) => name.startsWith('tsunagi-') && void old.leave())
+
+  const { code, text } = await runCommand(['status', old.name, '--json'], cluster)
+  expect(JSON.parse(text)).toMatchObject({ cluster: 'shop', node: staying.name, level: isBroken ? 'alarm' : 'good' })
+  expect(code).toBe(Number(isBroken))
+})
+
+it('names the other clusters on a host, and never passes one in place of another', async () => {
+  await using cluster = await Cluster.create()
+  const shop = await cluster.start('shop', named('shop'))
+  const blog = await cluster.start('blog', named('blog'))
+  const { text } = await runCommand(['status'], cluster)
+  expect(text).toMatch(new RegExp(`in cluster blog.*not checked: shop.*tsunagi status ${shop.name}`, 's'))
+
+  blog.on('nodeup', () => void blog.leave())
+  expect(await runCommand(['status', '--allow-unchecked'], cluster)).toMatchObject({ code: 1 })
+})
+
+it('fails if no node reports its state, unless that is allowed', async () => {
+  await using cluster = await Cluster.create()
+  await cluster.start('a', { observable: false })
+  expect(await runCommand(['status'], cluster)).toMatchObject({ code: 1, text: expect.stringContaining('no node has') })
+  expect(await runCommand(['status', '--allow-unchecked'], cluster)).toMatchObject({ code: 0 })
+})
+
+it('--watch warns while no node is running, and finds the next one', async () => {
+  await using cluster = await Cluster.create()
+  const old = await cluster.start('old', named('shop'))
+  await using watching = launch(['status', '--watch', '--json'], cluster)
+  await watching.waitForOutput(/"level":"good"/)
+  await old.leave()
+  await watching.waitForOutput(/the cluster could not be checked/)
+  await cluster.start('new', named('shop'))
+  expect(await watching.waitForOutput(/"node":"new@127.0.0.1"/)).toContain('"level":"good"')
+})
