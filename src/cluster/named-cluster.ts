@@ -30,7 +30,8 @@ export interface ClusterOptions {
    */
   readonly apart?: boolean
   /**
-   * The modules and actor classes that this node calls in another connected cluster when its own has no provider.
+   * The modules and actor classes that this node calls in another connected cluster when its own has no provider. If it
+   * is set, `connectTo`, `connect`, `syncNodes` and topologies reach other clusters without linking them.
    * Default: any that its own cluster is not known to have provided, with a warning. See `docs/clusters.md`.
    */
   readonly imports?: readonly string[]

@@ -185,14 +185,14 @@ describe.concurrent("another cluster's provider", () => {
     const [billing, accounts] = [await startApp(cluster, 'billing'), await startApp(cluster, 'accounts')]
     await shop.expose({ users: { owner: () => 'shop' } }).close()
     await provide(billing, 'billing')
-    for (const other of [billing, accounts]) await meet(shop, other)
+    await shop.connect([billing.name, accounts.name])
 
     expect(await users(shop).owner()).toBe('billing')
     await expect(room(shop, '0', BRIEFLY).owner()).rejects.toThrow('cluster.imports')
     accounts.expose({ users: { owner: () => 'accounts' } })
     await billing.leave()
     expect(await users(shop).owner()).toBe('accounts')
-    expect(cluster.lines('warn', 'its calls go to')).toEqual([])
+    expect(cluster.lines('warn', 'cluster')).toEqual([])
   })
 
   it('is not used once this cluster has had its own, even after a restart', async ({ expect }) => {

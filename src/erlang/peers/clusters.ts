@@ -17,6 +17,9 @@ import type { Peers } from './peers.ts'
  */
 export type PeerIntent = 'chosen' | 'member' | 'any'
 
+/** The owner of the intents that come from a store's `members` and `loader`. */
+export const STORE_OWNER = 'store'
+
 const DISCOVERY_POLL_MS = 20
 /** How many disconnected peers' clusters are remembered. */
 const MAX_FORMER_PEERS = 1000
@@ -111,7 +114,9 @@ export class Clusters {
   /** Records what `owner` expects of a peer. `any` withdraws an earlier intent, but does not undo a link. */
   intend(peer: string, owner: string, intent: PeerIntent): void {
     const intents = getOrAdd(this.#intents, peer, () => new Map())
-    if (intent === 'any') intents.delete(owner)
+    // A node with `imports` has said what it wants from other clusters, so it connects to them without linking.
+    const isMerelyConnected = intent === 'chosen' && owner !== STORE_OWNER && this.#options.imports !== undefined
+    if (intent === 'any' || isMerelyConnected) intents.delete(owner)
     else intents.set(owner, intent)
     if (intents.size === 0) this.#intents.delete(peer)
 
@@ -169,7 +174,7 @@ export class Clusters {
     if (cause === 'joined') this.#options.logger.info({ node: peer }, `joined the cluster ${list} through ${peer}`)
     if (cause === 'chance') {
       const what = `this node has no \`cluster\` name, and now shares its stores with ${list}, which it met at ${peer}`
-      this.#warnOnce(cause, peer, `${what}. Give it a name: ${names[0]} to confirm that, or another to stay separate`)
+      this.#warnOnce(cause, peer, `${what}. ${namingAdvice(names[0] as string)}`)
     }
     if (names.length < 2 || !this.links.isNamed) return
 
@@ -196,7 +201,7 @@ export class Clusters {
       const advice = "If it belongs to this node's cluster, give it the same `cluster` name"
       this.#warnOnce(`legacy ${other}`, peer, `${apart}, because ${why}. ${advice}`)
     } else if (this.names.length === 0) {
-      const advice = `Give this node a \`cluster\` name: ${other} to join that cluster, or another to stay separate`
+      const advice = namingAdvice(other)
       this.#warnOnce('unnamed', peer, `${apart}, which cannot tell whether it belongs to ${other}. ${advice}`)
     } else if (this.#hasIntent(peer, 'chosen') && known.affiliation.origin !== 'none') {
       const unnamed = this.links.isNamed ? peer : 'this node'
@@ -209,4 +214,9 @@ export class Clusters {
     if (!this.#warnings.has(key)) this.#options.logger.warn({ node: peer, clusters: this.names }, text)
     this.#warnings.add(key)
   }
+}
+
+function namingAdvice(cluster: string): string {
+  const other = 'Under any other name it is separate and starts with empty in-memory stores, so move its data first'
+  return `Set \`cluster\` to ${cluster} if this node belongs there. ${other}: see docs/clusters.md`
 }
