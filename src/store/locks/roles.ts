@@ -32,6 +32,8 @@ import {
 
 /** The delay before a failed write of a candidate's key is retried. */
 const RETRY_DELAY_MS = 1000
+/** A store with members that has had no loader for this many heartbeats is cut off. An election takes less time. */
+const CUT_OFF_HEARTBEATS = 2
 
 /** The handle passed to the holder of a lock or a singleton. */
 export interface LockHandle {
@@ -74,6 +76,8 @@ export class RoleRequest implements LockHandle {
   readonly #granted = deferred()
   fence = 0
   isAborted = false
+  /** The caller has a `timeout` of 0. */
+  isSingleAttempt = false
   #reason: unknown
   /** Created lazily, because most locks are held only briefly. */
   #controller: AbortController | undefined
@@ -129,6 +133,8 @@ export class Roles {
   /** Called when a role may have been handed over. */
   #onLeft: (() => void) | undefined
   #timer: Timer | undefined
+  /** When the store lost its loader. Infinite while it has one, and undefined until it has had one. */
+  #loaderLostAt: number | undefined
   #isActionDue = false
   #isClosing = false
 
@@ -177,6 +183,8 @@ export class Roles {
   }
 
   loaderChanged(name: string | undefined): void {
+    if (name !== undefined) this.#loaderLostAt = Number.POSITIVE_INFINITY
+    else this.#loaderLostAt &&= Math.min(this.#loaderLostAt, this.#core.clock.now())
     this.#candidates.loaderChanged(name)
     this.#scheduleActions()
     this.#onLeft?.()
@@ -228,6 +236,7 @@ export class Roles {
     if (this.#timer === undefined) withoutContext(() => this.#tick())
 
     const request = new RoleRequest(kind, name)
+    request.isSingleAttempt = options.timeout === 0
     const key = this.#candidates.join(kind, name)
     this.#requests.set(key, request)
     const onAbort = (): void => request.abort(signal?.reason)
@@ -432,8 +441,21 @@ export class Roles {
     write().catch(() => this.#core.clock.after(RETRY_DELAY_MS, () => this.#retry(write)))
   }
 
+  #rejectAttemptsIfCutOff(): void {
+    const { heartbeat, members } = this.#core.options.engineOptions
+    const now = this.#core.clock.now()
+    if (members === undefined || now - (this.#loaderLostAt ?? now) < CUT_OFF_HEARTBEATS * heartbeat) return
+    for (const request of this.#requests.values()) {
+      if (!request.isSingleAttempt || request.fence > 0) continue
+      request.abort(
+        new StoreError('ERR_NO_QUORUM', `${request.description} was not acquired: ${LOSS_REASONS['no-loader']}`),
+      )
+    }
+  }
+
   #tick(): void {
     const { clock, options } = this.#core
+    this.#rejectAttemptsIfCutOff()
     this.#candidates.tick()
     this.#runActions()
     this.#timer = clock.after(options.engineOptions.heartbeat / 4, () => this.#tick())
