@@ -110,6 +110,7 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests:
+            # Four times the data, which cannot exceed the memory limit. Raise both together.
             storage: 2Gi
 ---
 # Keeps the quorum while machines are drained.

@@ -64,6 +64,8 @@ const CONDITIONS = {
   'separate-clusters': { level: 'warning', cause: 'absent-node' },
   'single-copy': { level: 'warning', symptomOf: NEEDS_PEER },
   'store-blocked': { level: 'alarm', cause: 'store-outage' },
+  'store-disk-full': { level: 'alarm', cause: 'store-outage' },
+  'store-disk-low': { level: 'warning' },
   'store-evictable': { level: 'warning' },
   'store-full': { level: 'alarm', cause: 'store-outage' },
   'store-rewound': { level: 'warning', isDataLoss: true, isPerStore: true },

@@ -8,7 +8,7 @@ export interface ReadinessOptions {
   /**
    * Whether stores with `members` must have caught up once too, so that a rolling update keeps their quorum. A member
    * also waits up to 45 s until it is connected to every other member. All members must then be started without waiting
-   * for each other's readiness. Default false.
+   * for each other's readiness. A member whose disk has failed is unready while the others have a loader. Default false.
    */
   readonly quorum?: boolean
 }
@@ -24,6 +24,8 @@ export interface ReadinessSource {
   readonly needsQuorum: boolean
   /** Whether it has caught up with the cluster at least once. Never reverts to false. */
   readonly hasCaughtUp: boolean
+  /** Why this member does not count toward a quorum that the other members currently have. */
+  readonly quorumProblem?: string | undefined
 }
 
 /** Explains why a node is not ready. Undefined if it is. @throws OptionError */
@@ -42,6 +44,8 @@ export function unreadyReason(
   if (nodes === undefined && connected === 0 && initialDiscovery.unexplored) return 'still looking for other nodes'
   if (initialDiscovery.discovery === 'unanswered') return 'discovery has not answered yet'
   if (initialDiscovery.discovery === 'stale') return "DNS does not list this node's address yet"
+
+  for (const { quorumProblem } of quorum ? readiness : []) if (quorumProblem !== undefined) return quorumProblem
 
   const behind = [...readiness]
     .filter((source) => (quorum || !source.needsQuorum) && !source.hasCaughtUp)

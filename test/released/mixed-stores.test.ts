@@ -45,6 +45,28 @@ describeMixed('stores of today and of the last release', async () => {
     },
   }
 
+  it.skipIf(selectedRelease < '0.6.0').each([{ loader: undefined }, { loader: ['a', 'b', 'd'] }])(
+    'copy from a node whose disk has failed, and then elect only healthy nodes: %j',
+    ({ loader }) => {
+      const scene = new Scene({ others: ['a'], loader, durable: true, released, mutation })
+      const { simulation } = scene
+      scene.put('a', 'before')
+      scene.run(1000)
+      simulation.failDisk(scene.process('a'))
+      for (const name of ['b', 'd']) simulation.start(name)
+      scene.run(15_000)
+      scene.put('a', 'after')
+      scene.run(5000)
+      expect(scene.settlements).toEqual(['a', 'a'])
+
+      simulation.kill(scene.loader())
+      scene.run(15_000)
+      expect(scene.loader().name).not.toBe('a')
+      expect(scene.loader().replica.table.size).toBe(2)
+      scene.expectEqual()
+    },
+  )
+
   it('have one loader and the same values after random faults', { timeout: 60_000 + RUNS * 2000 }, () => {
     for (let run = 0; run < RUNS; run++) {
       const random = new Random(seed + run)

@@ -87,7 +87,7 @@ export class Capacity {
 
   #reportFull(description: string): void {
     const { host, name } = this.#context
-    host.conditions.raise({
+    host.conditions.report({
       kind: FULL_STORE,
       subject: name,
       message: description,

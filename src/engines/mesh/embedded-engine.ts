@@ -27,6 +27,7 @@ import { Admission, isGuarded } from './admission.ts'
 import { Capacity } from './capacity.ts'
 import { ChangeQueue } from './change-queue.ts'
 import { createReplica } from './create-replica.ts'
+import { DiskQuota } from './disk/disk-quota.ts'
 import { Storage } from './disk/storage.ts'
 import { logFullTransfer } from './full-transfer.ts'
 import { type LifecycleHost, StoreLifecycle } from './lifecycle.ts'
@@ -93,6 +94,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   readonly #admission: Admission
   readonly #waiters: ReadyWaiters
   readonly #capacity: Capacity
+  readonly #quota: DiskQuota
   readonly #unregister: () => void
   #isFlushDue = false
   /** A message has arrived since the last early flush: see `#flushSoon`. */
@@ -136,12 +138,15 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#channel = new PeerChannel(context, replica, {
       handle: (event) => this.#handle(event),
       received: (peer, message) => this.#receive(peer, message),
-      noticeReceived: (peer, notice) => this.#capacity.noticeReceived(peer, notice),
+      noticeReceived: (peer, kind, notice) =>
+        (kind === 'full' ? this.#capacity : this.#quota).noticeReceived(peer, notice),
     })
+    this.#quota = new DiskQuota(context, replica, (to, notice) => this.#channel.sendNotice(to, 'quota', notice))
     if (replica.options.durable) {
       this.#storage = new Storage(context, options.directory as string, replica, {
         handle: (event) => this.#handle(event),
-        pending: (reason, isLoading) => this.#lifecycle.directoryPending(reason, isLoading, context.clock.now()),
+        pending: (reason, obstacle) => this.#lifecycle.directoryPending(reason, obstacle, context.clock.now()),
+        measured: (limit, directory) => this.#isClosed || this.#quota.measured(limit, directory),
         opened: () => this.#join(),
       })
     }
@@ -156,7 +161,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       },
     })
     this.#capacity = new Capacity(context, replica, {
-      send: (to, notice) => this.#channel.sendNotice(to, notice),
+      send: (to, notice) => this.#channel.sendNotice(to, 'full', notice),
       isLoading: () => this.#storage?.isLoading === true,
     })
 
@@ -179,6 +184,11 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
 
   get hasCaughtUp(): boolean {
     return this.#lifecycle.hasCaughtUp(this.#context.clock.now())
+  }
+
+  /** If the store has no loader, all members stay ready, so that they can still serve reads. */
+  get quorumProblem(): string | undefined {
+    return this.needsQuorum && this.#replica.leader !== undefined ? this.#replica.diskRefusal?.message : undefined
   }
 
   get size(): number {
@@ -278,7 +288,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       size: table.size,
       bytes: table.bytes,
       missing: isClosed ? undefined : this.#lifecycle.missing,
-      full: isClosed ? undefined : this.#replica.full,
+      full: isClosed ? undefined : (this.#replica.full ?? this.#quota.full),
       excluded: Array.from(this.#channel.excluded, ([node, reason]) => ({ node, reason })),
     }
   }
@@ -307,6 +317,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#fetcher.close(this.#closedError())
     this.#waiters.check()
     this.#capacity.close()
+    this.#quota.close()
     this.#readIndex.close(this.#closedError())
     this.#channel.close()
     await this.#storage?.close()
@@ -380,6 +391,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     if (this.#replica.busy || !this.#changes.isEmpty) this.#flushSoon()
     if (this.#changes.isEmpty) this.#storage?.changesDelivered()
     this.#capacity.turnEnded()
+    this.#calls.keepProcessAlive()
     this.#waiters.check(!this.#changes.isEmpty)
   }
 
@@ -396,6 +408,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#calls.tick(now)
     this.#fetcher.tick(now)
     this.#capacity.tick(now)
+    this.#quota.update()
     const isQuiet = !isFirst && this.#isQuiet(now) && this.#isLoopIdle(now)
     const next = this.#replica.ticks.tick(now, isQuiet, this.#replica.acceptsWrites)
     this.#scheduleTick(isFirst ? Math.min(this.#lifecycle.deadlines.connect, next) : next)
@@ -447,6 +460,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
         if (this.#admission.hasGuardedKey(request)) void this.#admit(peer, request)
       }
     })
+    if (message.kind === 'hello' && this.#replica.peers.has(peer)) this.#quota.announceTo(peer)
   }
 
   /** Passes a request with guarded keys to the replica, or refuses it. */
@@ -489,6 +503,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       case 'conflict':
         return this.#changes.add(action)
       case 'leader':
+        if (action.name === this.#context.host.name) this.#storage?.warnIfEmpty()
         return this.#context.observer.loader?.(action.name)
       case 'wake':
         this.#context.clock.after(action.delay, this.#wake)

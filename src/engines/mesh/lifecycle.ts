@@ -3,6 +3,7 @@ import type { ServiceHost } from '../../node/service-host.ts'
 import type { WorkKind } from '../../node/shutdown.ts'
 import type { EngineContext, EngineOptions } from '../../store/engine/engine.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
+import { DISK_FAULT_RANK } from './replication/leader-choice.ts'
 import { OpenReplica } from './replication/open-replica.ts'
 import type { Replica } from './replication/replica.ts'
 
@@ -55,6 +56,9 @@ type Phase = 'opening' | 'searching' | 'catching-up' | 'serving' | 'leaving' | '
  */
 type HandoverState = 'done' | 'copying' | 'expecting'
 
+/** What an opening store waits for: its own reading, which always makes progress, another process, or a failing disk. */
+export type Obstacle = 'loading' | 'lock' | 'disk'
+
 /** What a {@link StoreLifecycle} needs from the engine, or from a simulation. */
 export interface LifecycleHost extends Pick<EngineContext, 'name'> {
   readonly options: Pick<EngineOptions, 'directory' | 'members'>
@@ -76,15 +80,15 @@ export interface LifecycleHost extends Pick<EngineContext, 'name'> {
  */
 export class StoreLifecycle {
   readonly deadlines: ReturnType<typeof deadlines>
-  /** The directory is being read, which always makes progress. */
-  isLoading = false
+  /** Undefined after the `opening` phase. */
+  obstacle: Obstacle | undefined
   readonly #replica: Replica
   readonly #host: LifecycleHost
   #phase: Phase = 'opening'
   /** When the store was opened. After the `opening` phase, when it joined the other nodes. */
   #startedAt: number
   /** Why the directory cannot be used yet. */
-  #obstacle: string | undefined
+  #pendingReason: string | undefined
   #loggedMissing: string | undefined
   #reservedMs: number | undefined
   #handover: HandoverState = 'done'
@@ -111,7 +115,7 @@ export class StoreLifecycle {
 
   /** A human-readable reason why the store is not ready. Undefined if it only needs more time. */
   get missing(): string | undefined {
-    return this.#phase === 'opening' ? this.#obstacle : this.#replica.missing
+    return this.#phase === 'opening' ? this.#pendingReason : this.#replica.missing
   }
 
   /** Moves to the next phase if it is due. Call it before each flush of the replica. */
@@ -123,16 +127,16 @@ export class StoreLifecycle {
   // Opening and joining
 
   /** The directory is being read, or else is locked or unreadable. */
-  directoryPending(reason: string, isLoading: boolean, now: number): void {
-    this.#obstacle = reason
-    this.isLoading = isLoading
-    if (isLoading || this.#loggedMissing !== undefined) return
+  directoryPending(reason: string, obstacle: Obstacle, now: number): void {
+    this.#pendingReason = reason
+    this.obstacle = obstacle
+    if (obstacle !== 'lock' || this.#loggedMissing !== undefined) return
     if (now - this.#startedAt >= this.deadlines.lockWarning) this.#logMissing()
   }
 
   opened(now: number): void {
     this.#phase = 'searching'
-    this.isLoading = false
+    this.obstacle = undefined
     this.#startedAt = now
   }
 
@@ -275,6 +279,13 @@ export class StoreLifecycle {
     // A leader has everything that its follower has, and hands it over in turn.
     if (state !== 'done' && !isTrusted && !replica.isMerged) this.#logUnconfirmed(replica, state, now)
     else if (this.#staying.length === 0 || replica.role === 'alone') this.#logUnshared(replica)
+    else if (this.#staying.every((peer) => replica.peers.get(peer)?.openedAt === DISK_FAULT_RANK)) {
+      const fix = 'Do not stop them or delete any directory until one of their disks works'
+      this.#log(
+        'warn',
+        `is closing, and the remaining nodes have its data only in memory: ${this.#staying.join(', ')}. ${fix}`,
+      )
+    }
   }
 
   #logUnconfirmed(replica: OpenReplica, state: HandoverState, now: number): void {
@@ -302,8 +313,12 @@ export class StoreLifecycle {
 
   #logLoss(nodes: readonly string[], what: string, fix: string): void {
     const { directory } = this.#host.options
-    const fate = directory === undefined ? 'They may be lost' : `They remain in ${directory}`
     this.#host.onLoss?.()
+
+    const fate =
+      directory === undefined || !this.#replica.persistence.isWorking
+        ? 'They may be lost'
+        : `They remain in ${directory}`
     this.#log('error', `is closing before ${nodes.join(' or ')} has ${what}. ${fate}. ${fix}`, { nodes })
   }
 

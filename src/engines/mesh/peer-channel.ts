@@ -15,8 +15,11 @@ import type { Replica } from './replication/replica.ts'
 // A message between stores is `{tsunagi_store, 1, Bytes}`. `pack-message.ts` defines the format of `Bytes`.
 const TAG = atom('tsunagi_store')
 const PROTOCOL_VERSION = 1
-/** `{tsunagi_store, full, Reason}` is a notice of `Capacity`. Versions up to 0.3.0 ignore it. */
-const FULL = atom('full')
+/**
+ * `{tsunagi_store, full, Reason}` is a notice of `Capacity`, and `{tsunagi_store, quota, Bytes}` one of `DiskQuota`. Nodes
+ * ignore the kinds that their version does not know.
+ */
+const NOTICES = { full: atom('full'), quota: atom('quota') }
 /** Store messages require this connection feature. Version 0.1.0 uses a different format and does not announce it. */
 const STORE_FEATURE = 'store-commit-if-stored'
 const SHUTDOWN = atom('shutdown')
@@ -30,7 +33,7 @@ interface ChannelListener {
   /** Runs a function that changes the replica. */
   handle(event: (now: number) => void): void
   received(peer: string, message: ReplicaMessage): void
-  noticeReceived(peer: string, notice: Uint8Array): void
+  noticeReceived(peer: string, kind: keyof typeof NOTICES, notice: Uint8Array): void
 }
 
 /** Carries a store's messages over the node's connections, and tells its replica when peers come and go. */
@@ -95,10 +98,10 @@ export class PeerChannel {
     }
   }
 
-  sendNotice(to: string, notice: Uint8Array): void {
+  sendNotice(to: string, kind: keyof typeof NOTICES, notice: Uint8Array): void {
     const link = this.#host.linkTo(atom(to))
     try {
-      link?.send.sendToName(this.#process.pid, this.#processName, tuple(TAG, FULL, notice))
+      link?.send.sendToName(this.#process.pid, this.#processName, tuple(TAG, NOTICES[kind], notice))
     } catch (error) {
       // A link that cannot take a notice fails the next message too, and the peer is then treated as disconnected.
       if (!(error instanceof TsunagiError)) throw error
@@ -121,7 +124,8 @@ export class PeerChannel {
     const bytes = message[2]
     const link = this.#host.linkTo(atom(peer))
     if (!(bytes instanceof Uint8Array) || link === undefined) return
-    if (message[1] === FULL) return this.#listener.noticeReceived(peer, bytes)
+    if (message[1] === NOTICES.full) return this.#listener.noticeReceived(peer, 'full', bytes)
+    if (message[1] === NOTICES.quota) return this.#listener.noticeReceived(peer, 'quota', bytes)
     if (message[1] === ANNOUNCEMENT) {
       const mismatch = describeMismatch(MESH_IDENTITY, unpackIdentity(bytes) ?? MESH_IDENTITY)
       if (mismatch !== undefined) this.exclude(peer, mismatch, 'error')

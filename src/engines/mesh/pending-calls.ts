@@ -1,3 +1,4 @@
+import type { Timer } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { decode, type Term } from '../../erlang/term/index.ts'
 import type {
@@ -60,6 +61,7 @@ export class PendingCalls {
   readonly #holds = new Map<number, number>()
   readonly #held = new Map<number, HeldLease>()
   #lastRequest = 0
+  #keepAlive: Timer | undefined
 
   /** @param handle runs a function that changes the replica */
   constructor(context: EngineContext, replica: Replica, handle: (event: (now: number) => void) => void) {
@@ -158,9 +160,18 @@ export class PendingCalls {
     }
   }
 
+  /** Keeps the process from exiting while a caller is waiting. Call it at the end of each turn. */
+  keepProcessAlive(): void {
+    if (this.#writes.isEmpty && this.#leases.isEmpty) {
+      this.#keepAlive?.cancel()
+      this.#keepAlive = undefined
+    } else this.#keepAlive ??= this.#context.clock.after(MAX_HOLD_MS, () => {}, { keepAlive: true })
+  }
+
   close(error: Error): void {
     this.#writes.rejectAll(error)
     this.#leases.rejectAll(error)
+    this.keepProcessAlive()
     this.#holds.clear()
     for (const lease of this.#held.values()) lease.lose(error)
     this.#held.clear()
@@ -285,12 +296,11 @@ export class PendingCalls {
 
   #timeoutError(timeout: number): Error {
     const { name, options } = this.#context
-    const { leader } = this.#replica
+    const { diskRefusal, leader } = this.#replica
+    if (diskRefusal !== undefined) return new StoreError('ERR_STORE_DISK', diskRefusal.message)
     if (leader !== undefined) {
       return new TsunagiError('ERR_TIMEOUT', `the store ${name} did not answer within ${Math.round(timeout)} ms`)
     }
-    const { diskRefusal } = this.#replica
-    if (diskRefusal !== undefined) return new StoreError('ERR_STORE_DISK', diskRefusal.message)
     const code = options.members === undefined ? 'ERR_NO_LOADER' : 'ERR_NO_QUORUM'
     return new StoreError(code, `the store ${name} had no loader for ${Math.round(timeout)} ms`)
   }

@@ -74,7 +74,7 @@ export class ReadyWaiters {
       try {
         return await withTimeout({ clock, timeout: leftMs, signal }, () => this.#timeoutError(limitMs), promise)
       } catch (error) {
-        leftMs = this.#lifecycle.isLoading ? limitMs : this.#progressAt + limitMs - clock.now()
+        leftMs = this.#lifecycle.obstacle === 'loading' ? limitMs : this.#progressAt + limitMs - clock.now()
         if (timeout !== undefined || signal?.aborted || leftMs <= 0) throw error
       } finally {
         this.#checks.delete(check)
@@ -83,12 +83,14 @@ export class ReadyWaiters {
   }
 
   #timeoutError(timeoutMs: number): Error {
-    const { missing, phase } = this.#lifecycle
-    if (phase === 'opening' && !this.#lifecycle.isLoading) return new StoreError('ERR_STORE_LOCKED', missing as string)
+    const { missing, obstacle, phase } = this.#lifecycle
+    if (obstacle === 'disk') return new StoreError('ERR_STORE_DISK', missing as string)
+    if (obstacle === 'lock') return new StoreError('ERR_STORE_LOCKED', missing as string)
 
     const state = phase === 'opening' ? phase : this.#replica.role
     const what = `the store ${this.#context.name} was not ready (${state}) within ${Math.round(timeoutMs)} ms`
-    return new TsunagiError('ERR_TIMEOUT', missing === undefined ? what : `${what}: ${missing}`)
+    const why = missing ?? this.#replica.diskRefusal?.message
+    return new TsunagiError('ERR_TIMEOUT', why === undefined ? what : `${what}: ${why}`)
   }
 }
 

@@ -12,7 +12,7 @@ import type { Version } from './version.ts'
  * | `ERR_LOCK_LOST` | the lock is no longer held, because its holder was disconnected or frozen |
  * | `ERR_COMPUTE` | computing the value failed on another node; see the message and `node` |
  * | `ERR_COMPUTE_TIMEOUT` | computing the value took longer than `computeTimeout` |
- * | `ERR_STORE_DISK` | the disk failed, so the node has stopped acknowledging writes |
+ * | `ERR_STORE_DISK` | a disk is full, has failed or is stalled |
  * | `ERR_STORE_LOCKED` | another store, in this process or another, is using the `directory` |
  * | `ERR_STORE_REFUSED` | the loader rejected the write (for example, a function from an untrusted node), or the NATS server denied it |
  */

@@ -2,13 +2,14 @@
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { Disk } from '../../../src/engines/mesh/disk/disk.ts'
 import type { LogEntry } from '../../../src/engines/mesh/replication/log.ts'
 import { Snapshot } from '../../../src/engines/mesh/replication/snapshot.ts'
 import { runToEnd } from '../../../src/engines/mesh/sliced-task.ts'
 import { StoredEntry, type ValueReader } from '../../../src/store/engine/stored-entry.ts'
 import { Version } from '../../../src/store/engine/version.ts'
+import { Cluster } from '../../support/cluster.ts'
 import { missingForSmallDisk, SmallDisk } from '../../support/small-disk.ts'
 import { describeSkipped } from '../../support/tools.ts'
 import { Stage } from './stage.ts'
@@ -90,5 +91,78 @@ describeDisk('a disk that is full', () => {
     expect(readdirSync(small.path).sort()).toEqual(['3.log', '3.table'])
     expect(found(small.path)).toEqual({ damage: undefined, table: 2, log: [3] })
     await disk.close()
+  })
+})
+
+describeDisk('a small volume', () => {
+  const value = Buffer.alloc(20_000)
+  const keys = (count: number): string[] => Array.from({ length: count }, (_, i) => `k${i}`)
+  const setups = [{}, { members: ['a@127.0.0.1'] }, { sync: false }]
+
+  it.each(setups)('takes overwrites forever, rejects growth, and recovers by deletion: %j', async (options) => {
+    using small = new SmallDisk(2048)
+    await using cluster = await Cluster.create()
+    const node = await cluster.start('a')
+    const store = node.store({ directory: small.path, ...options })
+    const failed = vi.fn()
+    store.on('failed', failed)
+
+    const results = await Promise.allSettled(keys(200).map((key) => store.put(key, value, WAIT)))
+    expect(results.at(-1)).toMatchObject({ reason: { code: 'ERR_LIMIT' } })
+    expect(store.status.size).toBeGreaterThan(30)
+    await vi.waitUntil(() => node.conditions.has('store-disk-full'), WAIT)
+    expect(cluster.lines('warn', 'out of disk space')).toHaveLength(1)
+
+    for (let i = 0; i < 300; i++) await store.put(`k${i % 30}`, value)
+    await Promise.all(keys(300).map(() => store.put('k0', value, WAIT)))
+    await store.deleteMany(keys(20))
+    await store.put('new', value)
+    await vi.waitUntil(() => !node.conditions.has('store-disk-full'), WAIT)
+    expect(failed).not.toHaveBeenCalled()
+  })
+
+  it.each(setups)('serves reads after a restart without any free space: %j', async (options) => {
+    using small = new SmallDisk(1024)
+    await using cluster = await Cluster.create()
+    const node = await cluster.start('a')
+    const first = node.store({ directory: small.path, ...options })
+    await first.put('k', 1)
+    await first.close()
+    small.fill()
+
+    const store = node.store({ directory: small.path, ...options })
+    await store.ready(WAIT)
+    expect(await store.get('k')).toBe(1)
+    await expect(store.put('k', 2)).rejects.toMatchObject({ code: 'ERR_STORE_DISK' })
+    await vi.waitUntil(() => store.status.failure, WAIT)
+    small.free()
+    await vi.waitUntil(() => store.status.failure === undefined, WAIT)
+    await store.put('k', 3)
+  })
+
+  it('keeps its last space for deletions when other files take the rest', async () => {
+    using small = new SmallDisk(2048)
+    await using cluster = await Cluster.create()
+    const store = (await cluster.start('a')).store({ directory: small.path })
+    for (const key of keys(20)) await store.put(key, value)
+    small.fill(100)
+    await vi.waitUntil(() => store.status.failure, WAIT)
+    await expect(store.put('k0', value)).rejects.toMatchObject({ code: 'ERR_STORE_DISK' })
+    await store.deleteMany(keys(18))
+    await vi.waitUntil(() => store.status.failure === undefined, WAIT)
+    await store.put('k0', value)
+  })
+
+  it('does not limit a node with a larger one, and is used again when the data fits', async () => {
+    using small = new SmallDisk(1024)
+    using large = new SmallDisk(16_384)
+    await using cluster = await Cluster.create()
+    const store = (await cluster.join('a')).store({ directory: small.path })
+    await store.ready(WAIT)
+    await (await cluster.join('b')).store({ directory: large.path }).ready({ ...WAIT, nodes: 1 })
+    for (const key of keys(100)) await store.put(key, value)
+    expect(store.status).toMatchObject({ role: 'follower', failure: { code: 'ERR_STORE_DISK' } })
+    await store.deleteMany(keys(90))
+    await vi.waitUntil(() => store.status.failure === undefined, WAIT)
   })
 })

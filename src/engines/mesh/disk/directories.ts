@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { StoreError } from '../../../store/engine/store-error.ts'
 import type { ValueReader } from '../../../store/engine/stored-entry.ts'
@@ -10,7 +10,7 @@ import { mergeSaved, savedVector } from '../replication/merge-saved.ts'
 import { runToEnd, type Steps, withRoots } from '../sliced-task.ts'
 import { type DirectoryHolder, DirectoryLock, Heartbeats } from './directory-lock.ts'
 import { Disk } from './disk.ts'
-import { readLastVersion } from './disk-reader.ts'
+import { exists, readLastVersion } from './disk-reader.ts'
 import type { Damage } from './disk-repair.ts'
 
 /** A directory that this process has locked and read. */
@@ -79,7 +79,7 @@ export class Directories {
    */
   *open(): Steps<OpenDirectory | string> {
     const { members, path } = this.#options
-    const isMemberDirectory = members !== undefined && existsSync(join(path, MEMBER_FILE))
+    const isMemberDirectory = members !== undefined && exists(join(path, MEMBER_FILE))
     const lock = members === undefined ? yield* this.#lockLatest() : this.#lockOwn()
     if (!(lock instanceof DirectoryLock)) return reasonToWait(lock)
 
@@ -109,8 +109,7 @@ export class Directories {
    */
   get unread(): 'free' | 'changing' | 'used' | undefined {
     let state: 'changing' | 'used' | undefined
-    for (const path of this.#unread) {
-      if (!Disk.hasData(path)) continue
+    for (const path of this.unreadPaths) {
       const taken = this.#take(path)
       if (taken instanceof DirectoryLock) {
         taken.release()
@@ -127,6 +126,11 @@ export class Directories {
     return this.#mergeFree(own, [...this.#unread])
   }
 
+  /** The directories that have data which this process has not read. @throws a file system error */
+  get unreadPaths(): string[] {
+    return [...this.#unread].filter((path) => Disk.hasData(path))
+  }
+
   forgetUnread(): void {
     this.#unread.clear()
   }
@@ -137,7 +141,13 @@ export class Directories {
       const path = this.#path(number)
       if (Disk.hasData(path)) continue
       const lock = this.#take(path)
-      if (lock instanceof DirectoryLock) return { lock, ...runToEnd(this.#read(path)), mustSave: true }
+      if (!(lock instanceof DirectoryLock)) continue
+      try {
+        return { lock, ...runToEnd(this.#read(path)), mustSave: true }
+      } catch (error) {
+        lock.release()
+        throw error
+      }
     }
   }
 
@@ -164,15 +174,19 @@ export class Directories {
       return taken
     }
 
-    const file = join(path, MEMBER_FILE)
-    const owner = existsSync(file) ? readFileSync(file, 'utf8') : node
-    if (owner === node || !members.includes(owner)) {
+    try {
+      const file = join(path, MEMBER_FILE)
+      const owner = exists(file) ? readFileSync(file, 'utf8') : ''
+      if (owner === node) return taken
+      if (members.includes(owner)) {
+        throw new StoreError('ERR_STORE_LOCKED', `${path} belongs to member ${owner}: ${MEMBER_DIRECTORY_HINT}`)
+      }
       writeFileSync(file, node)
       return taken
+    } catch (error) {
+      taken.release()
+      throw error
     }
-
-    taken.release()
-    throw new StoreError('ERR_STORE_LOCKED', `${path} belongs to member ${owner}: ${MEMBER_DIRECTORY_HINT}`)
   }
 
   // Without members
@@ -185,7 +199,7 @@ export class Directories {
   /** The directories that processes have used so far. */
   get #paths(): string[] {
     const { path } = this.#options
-    const names = existsSync(path) ? readdirSync(path) : []
+    const names = exists(path) ? readdirSync(path) : []
     const numbers = names.flatMap((name) => /^process-(\d+)$/.exec(name)?.[1] ?? []).map(Number)
     return [1, ...numbers.sort((a, b) => a - b)].map((number) => this.#path(number))
   }

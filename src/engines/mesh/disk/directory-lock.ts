@@ -1,7 +1,10 @@
 import { randomUUID } from 'node:crypto'
 import {
+  chmodSync,
   closeSync,
   fstat,
+  fstatSync,
+  futimes,
   linkSync,
   mkdirSync,
   openSync,
@@ -11,6 +14,7 @@ import {
   statSync,
   unlinkSync,
   write,
+  writeFileSync,
   writeSync,
 } from 'node:fs'
 import { hostname } from 'node:os'
@@ -18,6 +22,7 @@ import { join } from 'node:path'
 import { every, systemClock, type Timer } from '../../../base/clock.ts'
 import { startTime, systemId } from '../../../base/os-process.ts'
 import { monotonicNow } from '../../../base/timers.ts'
+import { isNoSpace } from './disk-space.ts'
 
 /** The process that holds a lock, as the lock file describes it. */
 interface LockFile {
@@ -51,9 +56,13 @@ const HEARTBEAT_INTERVAL_MS = 2000
 /** A process that cannot be checked directly is presumed dead after this long without a heartbeat. */
 const STALE_LOCK_TIMEOUT_MS = 10_000
 
+/** This process's locks by token. A lock has `ended` if it was released, but its file could not be deleted. */
+const ownLocks = new Map<string, 'running' | 'ended'>()
+
 /**
  * Reserves a directory for one store in one process, using a lock file that describes the process. The file is written
- * under a temporary name and then hard-linked, so it is never seen incomplete.
+ * under a temporary name and then hard-linked, so it is never seen incomplete. On a full disk, it stays empty until a
+ * heartbeat finds room.
  *
  * A holder on the same system can be checked directly, so its lock is taken over as soon as it exits, even after `kill
  * -9`. On Linux, the process start time detects pid reuse.
@@ -71,7 +80,8 @@ export class DirectoryLock {
   readonly #timer: Timer
   readonly #file: number
   #bytes: Buffer
-  #writing = false
+  /** Resolves when the pending heartbeat is written. Never rejects. */
+  #writing: Promise<void> | undefined
   #released = false
 
   private constructor(directory: string, owner: LockFile, file: number, isContested: boolean) {
@@ -80,7 +90,8 @@ export class DirectoryLock {
     this.#owner = owner
     this.#file = file
     this.#bytes = Buffer.from(JSON.stringify(owner))
-    this.#timer = every(HEARTBEAT_INTERVAL_MS, systemClock, () => this.#writeHeartbeat())
+    this.#timer = every(HEARTBEAT_INTERVAL_MS, systemClock, () => void this.#beat())
+    ownLocks.set(owner.token, 'running')
   }
 
   /**
@@ -95,14 +106,13 @@ export class DirectoryLock {
     const path = join(directory, LOCK_FILE)
     const owner = ownLockFile(store)
     const own = `${path}.${owner.token}`
-    const file = openSync(own, 'wx')
-    let [isTaken, isContested] = [false, false]
+    let isContested = false
 
     try {
-      writeSync(file, JSON.stringify(owner))
+      createLockFile(own, owner)
       for (let attempt = 1; ; attempt++) {
-        isTaken = tryToLink(own, path)
-        if (isTaken) return new DirectoryLock(directory, owner, file, isContested)
+        const file = tryToLink(own, path) ? openLinked(own, path, owner) : undefined
+        if (file !== undefined) return new DirectoryLock(directory, owner, file, isContested)
 
         const holder = readLockFile(path)
         if (holder === undefined) continue
@@ -118,19 +128,16 @@ export class DirectoryLock {
         removeIfSame(path, holder, own)
       }
     } finally {
-      if (!isTaken) closeSync(file)
-      rmSync(own, { force: true })
+      bestEffort(() => rmSync(own, { force: true }))
     }
   }
 
   /** Tells other processes whether the store is being opened or closed. A new lock starts out busy. */
-  setBusy(busy: boolean): void {
+  async setBusy(busy: boolean): Promise<void> {
     this.#bytes = Buffer.from(JSON.stringify({ ...this.#owner, busy }).padEnd(this.#bytes.length))
-    try {
-      writeSync(this.#file, this.#bytes, 0, this.#bytes.length, 0)
-    } catch {
-      // The next heartbeat writes it again.
-    }
+    // A store that has just been opened knows that its disk responds. A closing one must not block on a stalled disk.
+    if (busy) await this.#beat()
+    else bestEffort(() => writeSync(this.#file, this.#bytes, 0, this.#bytes.length, 0))
   }
 
   /**
@@ -140,7 +147,7 @@ export class DirectoryLock {
   isHeld(): Promise<boolean> {
     return new Promise((resolve, reject) => {
       fstat(this.#file, (error, stats) => {
-        if (error === null) resolve(stats.nlink > 0)
+        if (error === null) resolve(stats.nlink > 0 && (stats.mode & 0o777) !== 0)
         // On network file systems, the file may be gone altogether.
         else if (error.code === 'ESTALE') resolve(false)
         else reject(error)
@@ -148,29 +155,39 @@ export class DirectoryLock {
     })
   }
 
-  /** Idempotent. */
+  /** Idempotent, and never throws. A lock file that cannot be deleted expires like that of a crashed process. */
   release(): void {
     if (this.#released) return
     this.#released = true
     this.#timer.cancel()
-    if (!this.#writing) closeSync(this.#file)
-    const path = join(this.directory, LOCK_FILE)
-    if (isSame(readLockFile(path), this.#owner)) rmSync(path, { force: true })
+    ownLocks.set(this.#owner.token, 'ended')
+    bestEffort(() => {
+      const path = join(this.directory, LOCK_FILE)
+      const found = readLockFile(path)
+      if (found === 'unreadable' ? isOpenAs(this.#file, path) : isSame(found, this.#owner)) rmSync(path)
+      ownLocks.delete(this.#owner.token)
+    })
+
+    const close = (): void => bestEffort(() => closeSync(this.#file))
+    if (this.#writing === undefined) close()
+    else void this.#writing.then(close)
+  }
+
+  #beat(): Promise<void> | undefined {
+    if (!this.#released) this.#writing ??= this.#writeHeartbeat()
+    return this.#writing
   }
 
   /** Writes through the open file descriptor, so that it can never overwrite another process's lock file. */
-  #writeHeartbeat(): void {
-    if (this.#writing) return
-    this.#writing = true
-    const bytes = this.#bytes
-    write(this.#file, bytes, 0, bytes.length, 0, () => {
+  async #writeHeartbeat(): Promise<void> {
+    for (let written: Buffer | undefined; written !== this.#bytes; ) {
+      written = this.#bytes
+      const error = await new Promise((done) => write(this.#file, this.#bytes, 0, this.#bytes.length, 0, done))
+      if (error !== null) await new Promise((done) => futimes(this.#file, new Date(), new Date(), done))
       // Network file systems flush pending writes when the file's attributes are requested.
-      fstat(this.#file, () => {
-        this.#writing = false
-        if (this.#released) closeSync(this.#file)
-        else if (bytes !== this.#bytes) this.#writeHeartbeat()
-      })
-    })
+      await new Promise((done) => fstat(this.#file, done))
+    }
+    this.#writing = undefined
   }
 }
 
@@ -203,6 +220,49 @@ function lastWrite(path: string): number {
   return statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? Number.NEGATIVE_INFINITY
 }
 
+function bestEffort(operation: () => void): void {
+  try {
+    operation()
+  } catch {
+    // The lock is safe without it.
+  }
+}
+
+function createLockFile(path: string, owner: LockFile): void {
+  try {
+    writeFileSync(path, JSON.stringify(owner), { flag: 'wx' })
+  } catch (error) {
+    if (!isNoSpace(error)) throw error
+    writeFileSync(path, '')
+  }
+}
+
+/**
+ * Opens a new lock by its final name, and deletes the temporary one. NFS renames a file that is deleted by the name under
+ * which it is open, and that remaining link would hide a takeover. Returns undefined if the lock is already lost.
+ */
+function openLinked(temporary: string, path: string, { token }: LockFile): number | undefined {
+  // If a step fails, the lock file stays behind without a holder.
+  ownLocks.set(token, 'ended')
+  const file = openSync(path, 'r+')
+  try {
+    const text = readFileSync(file, 'utf8')
+    if (text === '' ? isOpenAs(file, temporary) : text.includes(token)) {
+      unlinkSync(temporary)
+      return file
+    }
+  } catch (error) {
+    closeSync(file)
+    throw error
+  }
+  closeSync(file)
+  return undefined
+}
+
+function isOpenAs(file: number, path: string): boolean {
+  return fstatSync(file, { bigint: true }).ino === statSync(path, { bigint: true }).ino
+}
+
 function tryToLink(from: string, to: string): boolean {
   try {
     linkSync(from, to)
@@ -222,7 +282,9 @@ function removeIfSame(path: string, owner: LockFile | 'unreadable', own: string)
     if ((error as NodeJS.ErrnoException).code === 'ENOENT') return
     throw error
   }
-  if (!isSame(readLockFile(aside), owner)) tryToLink(aside, path)
+  // If the holder shares this machine's NFS client, its file keeps a link. The mode then tells it of the takeover.
+  if (isSame(readLockFile(aside), owner)) bestEffort(() => process.platform === 'win32' || chmodSync(aside, 0))
+  else tryToLink(aside, path)
   unlinkSync(aside)
 }
 
@@ -257,11 +319,14 @@ function ownLockFile(store: string): LockFile {
 
 /** Whether the lock holder is running. Undefined if this process cannot tell. */
 function checkProcess(owner: LockFile | 'unreadable'): 'running' | 'ended' | undefined {
-  // A power cut can leave an empty file.
+  // A power cut or a full disk can leave an empty file.
   if (owner === 'unreadable' || owner.host !== hostname() || owner.system !== systemId()) return undefined
 
-  const { pid, started } = owner
-  if (pid === process.pid && started === startTime(pid)) return 'running'
+  const { pid, started, token } = owner
+  const own = ownLocks.get(token)
+  if (own !== undefined && started === startTime(pid)) return own
+  // Without /proc, two containers with the same host name and network look like one system, but see different pids.
+  if (process.platform === 'linux' && started === undefined) return undefined
 
   try {
     process.kill(pid, 0)

@@ -1,4 +1,4 @@
-import { existsSync, readdirSync, statSync } from 'node:fs'
+import { readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import type { StoredEntry, ValueReader } from '../../../store/engine/stored-entry.ts'
 import type { Version } from '../../../store/engine/version.ts'
@@ -39,9 +39,14 @@ export const noMeta: ReplicaMeta = { currentTerm: noTerm, incarnation: 0, incarn
 const KEPT_ENTRIES = 4096
 const KEPT_BYTES = 4 * 1024 * 1024
 
+/** Unlike `existsSync`, this throws if the disk cannot tell, so that an I/O error never looks like missing data. */
+export function exists(path: string): boolean {
+  return statSync(path, { throwIfNoEntry: false }) !== undefined
+}
+
 /** The numbers of the files of this kind, in ascending order. */
 export function fileNumbers(directory: string, kind: 'table' | 'log'): number[] {
-  const names = existsSync(directory) ? readdirSync(directory) : []
+  const names = exists(directory) ? readdirSync(directory) : []
   const found = names.map((name) => new RegExp(`^(\\d+)\\.${kind}$`).exec(name)?.[1])
   return found.flatMap((number) => (number === undefined ? [] : [Number(number)])).sort((a, b) => a - b)
 }

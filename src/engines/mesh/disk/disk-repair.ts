@@ -1,11 +1,11 @@
 import {
   closeSync,
-  existsSync,
   fsyncSync,
   ftruncateSync,
   openSync,
   readSync,
   renameSync,
+  rmSync,
   statSync,
   truncateSync,
   writeFileSync,
@@ -14,7 +14,8 @@ import {
 import { basename, join } from 'node:path'
 import type { Saved } from '../replication/actions.ts'
 import type { Steps } from '../sliced-task.ts'
-import { type DirectoryContents, fileNumbers, noMeta } from './disk-reader.ts'
+import { type DirectoryContents, exists, fileNumbers, noMeta } from './disk-reader.ts'
+import { isNoSpace } from './disk-space.ts'
 import { type DamagedError, frameRecord, INVALID_HEADER } from './records.ts'
 
 /** Data that had to be dropped when a directory was opened. */
@@ -50,17 +51,18 @@ export function* repairLog(directory: string, contents: DirectoryContents, sync:
 
   const { logNumber, offset } = end
   const path = join(directory, `${logNumber}.log`)
-  if (!existsSync(path)) writeFileSync(path, '')
+  if (!exists(path)) writeFileSync(path, '')
   const laterPaths = listFiles(directory, 'log', logNumber + 1)
   const droppedBytes = totalSize([path, ...laterPaths]) - offset
 
-  if (gap === undefined && invalid?.isIncomplete && sync && laterPaths.length === 0) {
+  const isTornEnd = gap === undefined && invalid?.isIncomplete === true && laterPaths.length === 0
+  if (isTornEnd && sync) {
     truncateSync(path, offset)
     const message = `${path} ends with an interrupted write. Its ${droppedBytes} bytes were dropped`
     return { saved, damage: { message, droppedBytes, isDataLoss: false, copies: [] } }
   }
 
-  const copies = statSync(path).size === 0 ? [] : [yield* copyAside(path)]
+  const copies = statSync(path).size === 0 ? [] : yield* copyAside(path, isTornEnd)
   const meta = { ...(saved?.meta ?? noMeta), incarnation: 0, recovered: false }
   const file = openSync(path, 'r+')
   try {
@@ -133,7 +135,7 @@ function totalSize(paths: readonly string[]): number {
 /** A path for the original of a damaged file, which does not replace an earlier one. */
 function asidePath(path: string): string {
   let aside = `${path}.damaged`
-  for (let attempt = 2; existsSync(aside); attempt++) aside = `${path}.${attempt}.damaged`
+  for (let attempt = 2; exists(aside); attempt++) aside = `${path}.${attempt}.damaged`
   return aside
 }
 
@@ -143,7 +145,8 @@ function moveAside(path: string): string {
   return aside
 }
 
-function* copyAside(path: string): Steps<string> {
+/** Returns the copy's path. @param isOptional whether to do without a copy if the disk is full */
+function* copyAside(path: string, isOptional: boolean): Steps<string[]> {
   // `Disk.open` deletes an incomplete copy by this name.
   const temporary = `${path}.new`
   const chunk = Buffer.allocUnsafe(COPY_CHUNK_BYTES)
@@ -155,13 +158,17 @@ function* copyAside(path: string): Steps<string> {
       writeFileSync(temporary, chunk.subarray(0, length), { flag: 'a', flush: true })
       yield length
     }
+  } catch (error) {
+    rmSync(temporary, { force: true })
+    if (isOptional && isNoSpace(error)) return []
+    throw error
   } finally {
     closeSync(source)
   }
 
   const aside = asidePath(path)
   renameSync(temporary, aside)
-  return aside
+  return [aside]
 }
 
 function overwrite(file: number, offset: number, bytes: Buffer): void {

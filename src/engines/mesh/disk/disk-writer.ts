@@ -1,9 +1,16 @@
-import type { Clock, Timer } from '../../../base/clock.ts'
+import { type Clock, every, type Timer } from '../../../base/clock.ts'
+import { deferred } from '../../../base/wait.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
-import type { Version } from '../../../store/engine/version.ts'
+import { storedBytes } from '../replication/growth.ts'
+import { type LogEntry, sizeOf } from '../replication/log.ts'
+import type { DiskFault } from '../replication/persistence.ts'
+import type { Replica } from '../replication/replica.ts'
 import type { Directories, OpenDirectory } from './directories.ts'
-import type { Disk, Save } from './disk.ts'
+import type { Save } from './disk.ts'
+import { dataLimit, isTight, noSpaceError, planWrite, type Space, type Workload } from './disk-space.ts'
+import { STALL_SECONDS } from './stall-detector.ts'
 
+const TICK_MS = 1000
 /** Minimum delay before retrying after a failed write. */
 const MIN_RETRY_DELAY_MS = 5000
 /**
@@ -11,22 +18,27 @@ const MIN_RETRY_DELAY_MS = 5000
  */
 const RETRY_BACKOFF_FACTOR = 10
 
+const openWriters = new Set<DiskWriter>()
+
 /** Receives the results of a {@link DiskWriter}. */
 export interface DiskObserver {
-  /** Returns the full state that a new log starts from. */
-  checkpoint(): Parameters<Disk['compact']>[0]
-  /** Returns the version of the last applied entry. */
-  lastApplied(): Version
   /** Called when this save and all earlier saves are on disk. */
   saved(id: number): void
-  /** Nothing is written until {@link DiskObserver.retry} is called. */
-  failed(cause: unknown): void
-  /** Called when it is time to retry by saving the full state. */
-  retry(): void
+  /** No pending save will be confirmed, and new ones are dropped until {@link DiskObserver.retry} is called. */
+  failed(fault: DiskFault, cause: unknown): void
+  /** Called when it is time to retry by saving the full state, or only the missing entries. */
+  retry(isFull: boolean): void
+  /** Called when {@link DiskWriter.space} is up to date. */
+  measured(): void
 }
 
 /**
  * Writes saves in order. Saves that arrive during a write are batched into the next write (group commit).
+ *
+ * When an operation fails or stalls, the writer drops all saves. It later asks for the full state, or for the missing
+ * entries if only those fit. A stalled operation cannot be canceled, so the writer starts nothing else and keeps the
+ * directory locked until it has returned. A write that finishes late therefore lands where it would have landed on time.
+ * It is just never acknowledged.
  *
  * Another process may take over the directory while this process is suspended, so a save is acknowledged only if the
  * lock is still held afterward. If the lock is lost, this process moves to another directory. A member cannot move,
@@ -35,38 +47,48 @@ export interface DiskObserver {
 export class DiskWriter {
   readonly #directories: Directories
   #opened: Pick<OpenDirectory, 'lock' | 'disk'>
-  #isLost = false
+  readonly #replica: Replica
   readonly #clock: Clock
   readonly #observer: DiskObserver
+  readonly #timer: Timer
   #saves: (Save & { readonly id: number })[] = []
-  #writing: Promise<void> | undefined
-  #failed = false
-  #closing = false
-  /** When the last retry after a failure started. */
+  /** The task that is using the disk. Only a compaction's table is written concurrently. */
+  #task: Promise<void> | undefined
+  /** When to retry after a fault. Undefined while saves are accepted. */
+  #retryAt: number | undefined
+  /** When the current retry started. */
   #retriedAt: number | undefined
-  #retry: Timer | undefined
+  #isMeasureDue = false
+  /** See {@link Workload.overhead}. */
+  #overheadBytes = 0
+  /** Ends the wait of {@link close}. Undefined until the writer closes. */
+  #abandon: (() => void) | undefined
 
   constructor(
     directories: Directories,
     { lock, disk }: Pick<OpenDirectory, 'lock' | 'disk'>,
+    replica: Replica,
     clock: Clock,
     observer: DiskObserver,
   ) {
     this.#directories = directories
     // Keeping the caller's object would keep the table that was read, even after a snapshot has replaced it.
     this.#opened = { lock, disk }
+    this.#replica = replica
     this.#clock = clock
     this.#observer = observer
+    this.#timer = every(TICK_MS, clock, () => this.#tick())
+    openWriters.add(this)
   }
 
   add(save: Save & { readonly id: number }): void {
-    if (this.#failed) save.state?.close()
-    else this.#saves.push(save)
+    if (this.#retryAt === undefined) this.#saves.push(save)
+    else save.state?.close()
   }
 
   /** Starts writing the queued saves. */
   start(): void {
-    if (this.#saves.length > 0) this.#writing ??= this.#write()
+    if (this.#saves.length > 0) this.#task ??= this.#run(this.#write())
   }
 
   /** The directory that this process uses. */
@@ -74,91 +96,182 @@ export class DiskWriter {
     return this.#opened.lock.directory
   }
 
+  get space(): Space {
+    const { freeBytes, usedBytes } = this.#opened.disk
+    return { free: freeBytes, used: usedBytes, data: storedBytes(this.#replica.table) }
+  }
+
+  /** See {@link dataLimit}. */
+  get limit(): number {
+    const { device } = this.#opened.disk
+    const neighbors = [...openWriters].filter((other) => other !== this && other.#opened.disk.device === device)
+    return dataLimit(
+      this.space,
+      neighbors.map(({ space }) => space),
+    )
+  }
+
   /** Marks the directory as about to be freed. */
   announceClose(): void {
-    this.#opened.lock.setBusy(true)
+    void this.#opened.lock.setBusy(true)
   }
 
-  /** Resolves once pending saves have been written or have failed, and the directory is unlocked. */
-  async close(): Promise<void> {
-    this.#closing = true
+  /**
+   * Resolves once pending saves have been written or have failed, and the directory is unlocked. On a stalled disk, it
+   * resolves without waiting for that.
+   *
+   * @param retries whether to try a failed disk once more
+   * @returns whether everything was written
+   */
+  async close(retries: boolean): Promise<boolean> {
+    openWriters.delete(this)
+    const abandoned = deferred()
+    this.#abandon = abandoned.resolve
     this.announceClose()
-    this.#retry?.cancel()
+    await Promise.race([this.#release(retries), abandoned.promise])
+    this.#timer.cancel()
+    return this.#retryAt === undefined
+  }
 
+  async #release(retries: boolean): Promise<void> {
     // A finishing write can start another.
-    while (this.#writing !== undefined) await this.#writing
+    while (this.#task !== undefined) await this.#task
+    if (retries && this.#retryAt !== undefined) {
+      this.#retryAt = undefined
+      this.add({ id: 0, ...this.#replica.checkpoint() })
+      await this.#run(this.#write())
+    }
     const { disk, lock } = this.#opened
-    try {
-      await disk.close()
-    } finally {
-      lock.release()
-    }
+    await disk.close()
+    // Releasing the lock is synchronous, so this write first shows that the disk responds.
+    await disk.stalls.watch(lock.setBusy(true))
+    lock.release()
   }
 
-  async #write(): Promise<void> {
-    let saves = this.#saves
-    try {
-      while (this.#saves.length > 0) {
-        saves = this.#saves
-        this.#saves = []
-        const { disk, lock } = this.#opened
-        await disk.write(saves, this.#observer.lastApplied())
-        if (!(await lock.isHeld())) this.#lost()
-        this.#retriedAt = undefined
-        this.#observer.saved((saves.at(-1) as (typeof saves)[number]).id)
+  #tick(): void {
+    if (this.#opened.disk.stalls.tick()) {
+      const message = `the disk is stalled: an operation has been pending for more than ${STALL_SECONDS} s`
+      this.#fail('stalled', Object.assign(new Error(message), { code: 'ETIMEDOUT' }))
+      return this.#abandon?.()
+    }
 
-        if (disk.needsCompaction && this.#saves.length === 0 && !this.#closing) {
-          await disk.compact(this.#observer.checkpoint(), (error) => {
-            if (error !== undefined) this.#fail(error)
-          })
-        }
-      }
+    // A released table exists only in the directory, so the files must not be replaced: see `OutdatedTable`.
+    if (this.#abandon !== undefined || this.#replica.outdated.isReleased) return
+    this.#isMeasureDue = true
+    this.#task ??= this.#run(this.#retryAt === undefined ? this.#write() : this.#recover())
+  }
+
+  async #run(task: Promise<void>): Promise<void> {
+    try {
+      await task
     } catch (error) {
-      for (const { state } of saves) state?.close()
-      this.#fail(error)
+      this.#fail('failed', error)
+    }
+    this.#task = undefined
+    this.start()
+  }
+
+  /** Writes one batch. An empty batch only measures the free space, and compacts if that has shrunk. */
+  async #write(): Promise<void> {
+    const { disk } = this.#opened
+    let load = this.#workload()
+    if (isTight(load) || load.hasTable || ((this.#isMeasureDue || disk.isMeasureDue) && !disk.isCompacting)) {
+      this.#isMeasureDue = false
+      await disk.measure()
+      if (this.#retryAt !== undefined || this.#replica.outdated.isReleased) return
+      this.#observer.measured()
+      load = this.#workload()
+    }
+
+    const plan = planWrite(load)
+    if (plan === 'refuse') throw noSpaceError(load)
+    const compacts = plan === 'compact' && !disk.isCompacting && this.#abandon === undefined
+    // The checkpoint is taken together with the batch, so it includes these saves and precedes all later ones.
+    const saves = this.#saves.splice(0)
+    const checkpoint = compacts || plan === 'rewrite' ? this.#replica.checkpoint() : undefined
+    const id = saves.at(-1)?.id
+    const tableWritten = (): void => {
+      this.#overheadBytes = Math.max(0, disk.tableBytes - load.data)
+    }
+
+    try {
+      // A new table would override the files of a process that has taken over.
+      if (checkpoint !== undefined || load.hasTable) await this.#checkLock()
+      else if (id === undefined) return
+      await disk.write(checkpoint === undefined || compacts ? saves : [checkpoint], this.#replica.table.lastApplied)
+      await this.#checkLock()
+    } catch (error) {
+      checkpoint?.state.close()
+      throw error
     } finally {
-      this.#writing = undefined
-      if (!this.#failed) this.start()
+      for (const { state } of saves) state?.close()
+    }
+
+    if (this.#retryAt !== undefined) return checkpoint?.state.close()
+    this.#retriedAt = undefined
+    if (id !== undefined) this.#observer.saved(id)
+    if (plan === 'rewrite') tableWritten()
+    else if (checkpoint !== undefined) {
+      await disk.compact(checkpoint, (error) => (error === undefined ? tableWritten() : this.#fail('failed', error)))
     }
   }
 
-  #lost(): never {
-    this.#isLost = true
-    const why = 'another process has taken over the directory while this one was suspended'
+  #workload(): Workload {
+    const { log, quota, table } = this.#replica
+    const { data, free, used } = this.space
+    return {
+      data,
+      free,
+      used,
+      batch: this.#saves.reduce((sum, { entries }) => sum + totalSize(entries), 0),
+      unapplied: log.bytesAfter(table.lastApplied.sequence),
+      overhead: this.#overheadBytes,
+      hasTable: this.#saves.some(({ state }) => state !== undefined),
+      isLogLong: this.#opened.disk.isLogLong,
+      isDispensable: quota.bytes >= data,
+    }
+  }
+
+  async #checkLock(): Promise<void> {
+    const { disk, lock } = this.#opened
+    if (await disk.stalls.watch(lock.isHeld())) return
+    const why = 'another process has taken over the directory while this one was suspended, or has deleted its lock'
     throw new StoreError('ERR_STORE_LOCKED', this.#directories.canChange ? why : `${why}: restart this process`)
   }
 
-  #fail(cause: unknown): void {
-    if (this.#failed) return
-    this.#failed = true
-    for (const { state } of this.#saves) state?.close()
-    this.#saves = []
-    this.#observer.failed(cause)
-    if (this.#closing || (this.#isLost && !this.#directories.canChange)) return
-
+  #fail(fault: DiskFault, cause: unknown): void {
     const now = this.#clock.now()
-    const delay = this.#isLost
-      ? 0
-      : Math.max(MIN_RETRY_DELAY_MS, RETRY_BACKOFF_FACTOR * (now - (this.#retriedAt ?? now)))
-    this.#retry = this.#clock.after(delay, () => this.#tryAgain())
+    const backoffMs = Math.max(MIN_RETRY_DELAY_MS, RETRY_BACKOFF_FACTOR * (now - (this.#retriedAt ?? now)))
+    this.#retryAt ??= fault === 'stalled' ? now : now + backoffMs
+    for (const { state } of this.#saves.splice(0)) state?.close()
+    this.#observer.failed(fault, cause)
   }
 
-  #tryAgain(): void {
-    this.#failed = false
-    this.#retriedAt = this.#clock.now()
-
-    try {
-      if (this.#isLost) {
-        const { disk, lock } = this.#opened
-        this.#opened = this.#directories.openEmpty()
-        this.#isLost = false
-        disk.close().catch(() => {})
-        lock.release()
-      }
-    } catch (error) {
-      return this.#fail(error)
+  /** Cleans up after a fault, and retries when that is due. */
+  async #recover(): Promise<void> {
+    const { disk, lock } = this.#opened
+    if (this.#directories.canChange && !(await disk.stalls.watch(lock.isHeld()))) {
+      await disk.close()
+      this.#opened = this.#directories.openEmpty()
+      void this.#opened.lock.setBusy(false)
+      lock.release()
+    } else {
+      await this.#checkLock()
+      await disk.cleanUp()
+      if (this.#clock.now() < (this.#retryAt as number)) return
+      await disk.measure()
     }
+    if (this.#abandon !== undefined || this.#replica.outdated.isReleased) return
 
-    this.#observer.retry()
+    const load = this.#workload()
+    const isFull = disk !== this.#opened.disk || planWrite({ ...load, hasTable: true }) !== 'refuse'
+    if (!isFull && this.#replica.backlogBytes >= load.free) throw noSpaceError(load)
+    this.#retryAt = undefined
+    this.#retriedAt = this.#clock.now()
+    this.#observer.retry(isFull)
   }
+}
+
+function totalSize(entries: readonly LogEntry[]): number {
+  return entries.reduce((sum, entry) => sum + sizeOf(entry), 0)
 }

@@ -1,5 +1,5 @@
-import { mkdirSync, readdirSync, rmSync } from 'node:fs'
-import { type FileHandle, open, rename, rm } from 'node:fs/promises'
+import { mkdirSync, readdirSync, rmSync, type StatsFs, statfsSync, statSync } from 'node:fs'
+import { type FileHandle, open, readdir, rename, rm, statfs } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Version } from '../../../store/engine/version.ts'
 import type { ReplicaMeta } from '../replication/actions.ts'
@@ -10,6 +10,7 @@ import { withMergeOrigins, withOrigin } from './disk-origins.ts'
 import { type DiskReadOptions, fileNumbers, readDirectory } from './disk-reader.ts'
 import { discardFiles, type Repaired, repairLog } from './disk-repair.ts'
 import { DamagedError, frameRecord, type RecordContent } from './records.ts'
+import { StallDetector } from './stall-detector.ts'
 
 /** The data of one `save` action. */
 export interface Save {
@@ -24,6 +25,10 @@ const TARGET_RECORD_BYTES = 4 * 1024 * 1024
 const COMPACTION_THRESHOLD_BYTES = 64 * 1024 * 1024
 /** Bytes of log between two commit marks. */
 const COMMIT_MARK_INTERVAL_BYTES = 1024 * 1024
+/** A table is flushed in steps of this size, so that one long flush does not look like a stall. */
+const TABLE_FLUSH_BYTES = 32 * 1024 * 1024
+/** Free space that is not counted, because files take whole blocks. */
+const SLACK_BYTES = 16 * 1024
 
 /**
  * A store's files: a snapshot of the table as of some log entry, and the log of later entries. Both consist of {@link
@@ -31,8 +36,8 @@ const COMMIT_MARK_INTERVAL_BYTES = 1024 * 1024
  *
  * Files are numbered. `5.table` is written under a temporary name and renamed once complete. `5.log` is opened when
  * that snapshot begins. The current state is therefore the highest-numbered table plus every log with the same or a
- * higher number, replayed in order. Older files are deleted when the table is complete. A crash can truncate a log's
- * last record, but that record was never acknowledged.
+ * higher number, replayed in order. Older files are deleted once the table is flushed, even without `sync`. A crash
+ * can truncate a log's last record, but that record was never acknowledged.
  *
  * A `position` record in a log is a commit mark: the entries up to that version will never be replaced, so a member can
  * apply them while it reads the log. Versions up to 0.3.0 ignore these records.
@@ -42,23 +47,33 @@ const COMMIT_MARK_INTERVAL_BYTES = 1024 * 1024
  * `GapDetector` tells an interrupted snapshot from a lost table by the second one.
  */
 export class Disk {
+  /** Watches every asynchronous operation. */
+  readonly stalls = new StallDetector()
+  /** Identifies the volume. */
+  readonly device: number
   readonly #directory: string
   readonly #sync: boolean
   /** The highest file number in use. */
   #number: number
   #log: FileHandle | undefined
   #logBytes = 0
-  /** Bytes in the logs that earlier runs have written since the table. */
+  /** Bytes in the earlier logs that follow the table. */
   #inheritedLogBytes = 0
   #bytesSinceCommitMark = 0
   /** The last write to the log failed, so the log may end with a partial record. */
   #isTorn = false
   #tableBytes = 0
-  /** The number of a table that is not complete yet. Nothing in the log that follows it was acknowledged. */
-  #incomplete: number | undefined
+  /** The current log, or the table that it continues, is not complete yet. Nothing in that log was acknowledged. */
+  #isIncomplete = false
+  /** A crash or an error may have left files that a table has replaced. */
+  #hasLeftovers = true
+  /** Never rejects. */
   #compacting: Promise<void> | undefined
+  /** The free and used bytes at the last measurement. */
+  #measured = { free: Number.POSITIVE_INFINITY, used: 0 }
 
   private constructor(directory: string, sync: boolean, number: number) {
+    this.device = statSync(directory).dev
     this.#directory = directory
     this.#sync = sync
     this.#number = number
@@ -79,6 +94,7 @@ export class Disk {
       const contents = yield* readDirectory(directory, options)
       disk.#tableBytes = contents.tableBytes
       disk.#inheritedLogBytes = contents.logBytes
+      disk.#measureSync()
       return { disk, ...(yield* repairLog(directory, contents, sync)) }
     } catch (error) {
       if (!(error instanceof DamagedError)) throw error
@@ -97,9 +113,58 @@ export class Disk {
   }
 
   /** The log has become so long that a new table should replace it. */
-  get needsCompaction(): boolean {
-    const logBytes = this.#inheritedLogBytes + this.#logBytes
-    return this.#compacting === undefined && logBytes > Math.max(COMPACTION_THRESHOLD_BYTES, this.#tableBytes)
+  get isLogLong(): boolean {
+    return this.#inheritedLogBytes + this.#logBytes > Math.max(COMPACTION_THRESHOLD_BYTES, this.#tableBytes)
+  }
+
+  get isCompacting(): boolean {
+    return this.#compacting !== undefined
+  }
+
+  get tableBytes(): number {
+    return this.#tableBytes
+  }
+
+  /** The size of the table and its logs. A table that is still being written counts as free space. */
+  get usedBytes(): number {
+    return this.#tableBytes + this.#inheritedLogBytes + this.#logBytes
+  }
+
+  /** The volume's free space, assuming that only this store has written since the last measurement. */
+  get freeBytes(): number {
+    return Math.max(0, this.#measured.free + this.#measured.used - this.usedBytes)
+  }
+
+  /** Whether this store has written so much that others on the volume may have used up the rest. */
+  get isMeasureDue(): boolean {
+    return Math.abs(this.usedBytes - this.#measured.used) > this.#measured.free / 32
+  }
+
+  /** Waits for a running compaction, and then measures the free space. */
+  async measure(): Promise<void> {
+    await this.#compacting
+    if (this.#hasLeftovers) await this.#deleteReplaced()
+    this.#setFree(await this.stalls.watch(statfs(this.#directory)).catch(() => undefined))
+  }
+
+  #measureSync(): void {
+    try {
+      this.#setFree(statfsSync(this.#directory))
+    } catch {
+      this.#setFree(undefined)
+    }
+  }
+
+  /** A file system that does not report its size has no limit. */
+  #setFree(stats: StatsFs | undefined): void {
+    const free = stats?.blocks ? stats.bavail * stats.bsize - SLACK_BYTES : Number.POSITIVE_INFINITY
+    this.#measured = { free, used: this.usedBytes }
+  }
+
+  /** Removes what a failed write has left behind. The next write starts a new log. */
+  async cleanUp(): Promise<void> {
+    await this.#compacting
+    await this.#endLog()
   }
 
   /**
@@ -115,22 +180,24 @@ export class Disk {
         records = []
         await this.#compacting
         await this.#startLog()
-        this.#incomplete = this.#number
+        this.#isIncomplete = true
         records.push(commitMark(state.lastIncluded))
       }
 
       if (meta !== undefined) records.push(frameRecord({ kind: 'meta', ...meta }))
+      // A log that resumes after a fault may repeat entries. The mark tells the reader that they override nothing.
+      const resumes = this.#log === undefined && this.usedBytes > 0 && meta !== undefined && entries.length > 0
+      if (resumes && committed !== undefined) records.push(commitMark(committed))
       records.push(...entryRecords(entries))
       if (state === undefined) continue
 
       // Write these records before the table. Completing the table deletes the older logs, which hold the term and the
       // entries that this node has acknowledged.
-      await this.#append(records)
+      await this.#append(records, true)
       records = []
-      await this.#writeTable(this.#number, state)
-      this.#incomplete = undefined
+      await this.#writeTable(state)
       await this.#append([commitMark(state.lastIncluded)])
-      await this.#deleteBefore(this.#number)
+      await this.#deleteReplaced()
     }
 
     if (committed !== undefined && this.#bytesSinceCommitMark >= COMMIT_MARK_INTERVAL_BYTES) {
@@ -151,41 +218,33 @@ export class Disk {
     const { meta, state, entries } = checkpoint
     try {
       await this.#startLog()
-      await this.#append([
-        frameRecord({ kind: 'meta', ...meta }),
-        commitMark(state.lastIncluded),
-        ...entryRecords(entries),
-      ])
+      const head = [frameRecord({ kind: 'meta', ...meta }), commitMark(state.lastIncluded)]
+      await this.#append([...head, ...entryRecords(entries)], true)
     } catch (error) {
       state.close()
       throw error
     }
 
-    const number = this.#number
-    this.#compacting = this.#writeTable(number, state)
-      .then(() => this.#deleteBefore(number))
+    this.#compacting = this.#writeTable(state)
+      .then(() => this.#deleteReplaced())
+      .then(() => done(), done)
       .finally(() => {
         this.#compacting = undefined
       })
-
-    this.#compacting.then(() => done(), done)
-    this.#compacting.catch(() => {})
   }
 
+  /** Never rejects. */
   async close(): Promise<void> {
-    await this.#compacting?.catch(() => {})
-    await this.#log?.close()
-    this.#log = undefined
+    await this.#compacting
+    await this.#closeLog()
   }
 
-  async #append(records: readonly Buffer[]): Promise<void> {
+  async #append(records: readonly Buffer[], flushes = this.#sync): Promise<void> {
     if (records.length === 0) return
     if (this.#log === undefined) await this.#startLog()
-    const log = this.#log as FileHandle
     const bytes = Buffer.concat(records)
     this.#isTorn = true
-    await writeAll(log, bytes)
-    if (this.#sync) await log.datasync()
+    await this.stalls.watch(writeAll(this.#log as FileHandle, bytes, flushes))
     this.#isTorn = false
     this.#logBytes += bytes.length
     this.#bytesSinceCommitMark += bytes.length
@@ -194,67 +253,91 @@ export class Disk {
   async #startLog(): Promise<void> {
     await this.#endLog()
     this.#number++
-    this.#log = await open(this.#logPath, 'ax')
-    this.#logBytes = 0
-    if (this.#sync) await syncDirectory(this.#directory)
+    this.#log = await this.stalls.watch(open(this.#logPath, 'ax'))
+    this.#isIncomplete = true
+    if (this.#sync) await this.stalls.watch(syncDirectory(this.#directory))
+    this.#isIncomplete = false
   }
 
   /** Closes the current log and removes any torn write, because only the last log may end with a partial record. */
   async #endLog(): Promise<void> {
-    await this.#log?.close().catch(() => {})
-    this.#log = undefined
-    if (this.#incomplete !== undefined) await rm(this.#logPath, { force: true })
-    else if (this.#isTorn) await truncateFile(this.#logPath, this.#logBytes)
-    this.#incomplete = undefined
+    await this.#closeLog()
+    if (this.#isIncomplete) await this.stalls.watch(rm(this.#logPath, { force: true }))
+    else {
+      if (this.#isTorn) await this.stalls.watch(truncateFile(this.#logPath, this.#logBytes))
+      this.#inheritedLogBytes += this.#logBytes
+    }
+    this.#logBytes = 0
+    this.#isIncomplete = false
     this.#isTorn = false
+  }
+
+  async #closeLog(): Promise<void> {
+    if (this.#log !== undefined) await this.stalls.watch(this.#log.close()).catch(() => {})
+    this.#log = undefined
   }
 
   get #logPath(): string {
     return join(this.#directory, `${this.#number}.log`)
   }
 
-  async #writeTable(number: number, state: Snapshot): Promise<void> {
-    const path = join(this.#directory, `${number}.table`)
-    const file = await open(`${path}.new`, 'w')
-    let written = 0
+  /** Writes the table that the current log continues. */
+  async #writeTable(state: Snapshot): Promise<void> {
+    const { stalls } = this
+    const path = join(this.#directory, `${this.#number}.table`)
     try {
-      const write = async (content: RecordContent): Promise<void> => {
-        const bytes = frameRecord(content)
-        written += bytes.length
-        await writeAll(file, bytes)
-      }
-      const { lastIncluded, vector, sessions } = state
-      await write({ kind: 'position', lastIncluded })
-
-      let size = 0
-      while (!state.done) {
-        const values = state.next(MAX_RECORD_VALUES, TARGET_RECORD_BYTES).flatMap(withOrigin)
-        size += values.length
-        await write({ kind: 'values', values })
-      }
-
-      await write({ kind: 'end', size, vector, sessions })
-      if (this.#sync) await file.datasync()
+      const file = await stalls.watch(open(`${path}.new`, 'w'))
+      const written = await this.#writeValues(file, state).finally(() => stalls.watch(file.close()))
+      await stalls.watch(rename(`${path}.new`, path))
+      this.#tableBytes = written
     } catch (error) {
       // Free the space, since the disk may be full.
-      await rm(`${path}.new`, { force: true }).catch(() => {})
+      await stalls.watch(rm(`${path}.new`, { force: true })).catch(() => {})
       throw error
     } finally {
       state.close()
-      await file.close()
     }
 
-    await rename(`${path}.new`, path)
-    if (this.#sync) await syncDirectory(this.#directory)
-    this.#tableBytes = written
+    // A restart now reads this table, so its log must stay, whatever fails next.
+    this.#isIncomplete = false
+    this.#hasLeftovers = true
     this.#inheritedLogBytes = 0
+    await stalls.watch(syncDirectory(this.#directory))
   }
 
-  async #deleteBefore(number: number): Promise<void> {
-    for (const name of readdirSync(this.#directory)) {
-      const match = /^(\d+)\.(table|log)$/.exec(name)
-      if (match !== null && Number(match[1]) < number) await rm(join(this.#directory, name), { force: true })
+  /** Returns the size of the file. */
+  async #writeValues(file: FileHandle, state: Snapshot): Promise<number> {
+    let [written, flushed] = [0, 0]
+    const write = (content: RecordContent): Promise<void> => {
+      const bytes = frameRecord(content)
+      written += bytes.length
+      if (content.kind === 'end' || written - flushed >= TABLE_FLUSH_BYTES) flushed = written
+      return this.stalls.watch(writeAll(file, bytes, flushed === written))
     }
+    const { lastIncluded, vector, sessions } = state
+    await write({ kind: 'position', lastIncluded })
+
+    let size = 0
+    while (!state.done) {
+      const values = state.next(MAX_RECORD_VALUES, TARGET_RECORD_BYTES).flatMap(withOrigin)
+      size += values.length
+      await write({ kind: 'values', values })
+    }
+
+    await write({ kind: 'end', size, vector, sessions })
+    return written
+  }
+
+  /** Deletes the files that precede the latest table. */
+  async #deleteReplaced(): Promise<void> {
+    const names = await this.stalls.watch(readdir(this.#directory))
+    const numberOf = (name: string): number => Number(/^(\d+)\.(table|log)(\.new)?$/.exec(name)?.[1])
+    const latest = Math.max(...names.filter((name) => /^\d+\.table$/.test(name)).map(numberOf))
+    const replaced = names.filter((name) => numberOf(name) < latest)
+    // The process that wrote the table may have died before it flushed the table's name.
+    if (replaced.length > 0) await this.stalls.watch(syncDirectory(this.#directory))
+    for (const name of replaced) await this.stalls.watch(rm(join(this.#directory, name), { force: true }))
+    this.#hasLeftovers = false
   }
 }
 
@@ -273,8 +356,9 @@ function entryRecords(entries: readonly LogEntry[]): Buffer[] {
   return records
 }
 
-async function writeAll(file: FileHandle, bytes: Buffer): Promise<void> {
+async function writeAll(file: FileHandle, bytes: Buffer, flushes: boolean): Promise<void> {
   for (let at = 0; at < bytes.length; ) at += (await file.write(bytes, at)).bytesWritten
+  if (flushes) await file.datasync()
 }
 
 async function truncateFile(path: string, length: number): Promise<void> {
@@ -297,6 +381,7 @@ async function syncDirectory(directory: string): Promise<void> {
       await handle.close()
     }
   } catch (error) {
-    if (process.platform !== 'win32') throw error
+    // Some network file systems cannot do it either.
+    if (process.platform !== 'win32' && (error as NodeJS.ErrnoException).code !== 'EINVAL') throw error
   }
 }

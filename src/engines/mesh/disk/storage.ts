@@ -4,8 +4,9 @@ import { requestCollection } from '../../../base/heap.ts'
 import { ConflictWarnings, type DiscardedWrite } from '../../../store/engine/conflict-warnings.ts'
 import type { EngineContext } from '../../../store/engine/engine.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
-import { deadlines } from '../lifecycle.ts'
+import { deadlines, type Obstacle } from '../lifecycle.ts'
 import type { Saved } from '../replication/actions.ts'
+import { DISK_FAULT_QUOTA } from '../replication/growth.ts'
 import { replaySaved } from '../replication/merge-saved.ts'
 import { OpenReplica } from '../replication/open-replica.ts'
 import type { Replica } from '../replication/replica.ts'
@@ -14,7 +15,9 @@ import { Directories, type OpenDirectory } from './directories.ts'
 import type { Save } from './disk.ts'
 import { noMeta, readDirectory } from './disk-reader.ts'
 import type { Damage } from './disk-repair.ts'
+import { isNoSpace, noSpaceError } from './disk-space.ts'
 import { DiskWriter } from './disk-writer.ts'
+import { SoloWrites } from './solo-writes.ts'
 
 /** How often a store retries a directory that it cannot use yet. */
 const OPEN_RETRY_MS = 250
@@ -28,7 +31,9 @@ interface StorageHost {
   /** Runs a function that changes the replica. */
   handle(event: (now: number) => void): void
   /** See `StoreLifecycle.directoryPending`. */
-  pending(reason: string, isLoading: boolean): void
+  pending(reason: string, obstacle: Obstacle): void
+  /** See `DiskQuota.measured`. */
+  measured(limit: number, directory: string): void
   /** The directory has been loaded into the replica. */
   opened(): void
 }
@@ -44,8 +49,9 @@ export class Storage {
   readonly #directories: Directories
   readonly #host: StorageHost
   #writer: DiskWriter | undefined
-  /** The current disk failure, if any. */
-  #error: StoreError | undefined
+  /** The code of the disk error that was last reported. Undefined while the disk works. */
+  #reportedCode: string | undefined
+  #soloWrites: SoloWrites | undefined
   #timer: Timer | undefined
   /** When the replica started waiting for a directory that is being opened or closed. */
   #waitingSince: number | undefined
@@ -85,7 +91,7 @@ export class Storage {
   /**
    * Loads the directory, asynchronously if it is locked or large.
    *
-   * @throws StoreError `ERR_STORE_LOCKED`; a file system error
+   * @throws StoreError `ERR_STORE_LOCKED`, `ERR_STORE_DISK`; a file system error
    */
   open(): void {
     this.#attempt(false)
@@ -120,6 +126,20 @@ export class Storage {
     return state === 'used' && isOrphaned && now - orphanedAt < deadlines(options).lostLoaderDirectory
   }
 
+  /** Called when this node starts to lead. */
+  warnIfEmpty(): void {
+    const { logger, name } = this.#context
+    // The only entry is the one that begins this leader's term.
+    if (this.#replica.table.lastApplied.sequence > 1) return
+    try {
+      const paths = this.#directories.unreadPaths.join(', ')
+      const why = `another process is using the data in ${paths}, and has not connected to this node`
+      if (paths !== '') logger.warn({ store: name }, `store ${name} starts empty, because ${why}`)
+    } catch (error) {
+      this.#giveUpOnOthers(error)
+    }
+  }
+
   /** Tells processes that start from now on to wait for this directory. */
   announceClose(): void {
     if (this.#isCloseAnnounced) return
@@ -129,6 +149,7 @@ export class Storage {
 
   /** Called when no undelivered change refers to a released table any longer, so that its memory can be reused. */
   changesDelivered(): void {
+    if (this.#soloWrites?.logDiscarded(this.#replica, this.#context)) this.#soloWrites = undefined
     if (this.#hasCollectedTable || !this.#replica.outdated.isReleased) return
     this.#hasCollectedTable = true
     requestCollection()
@@ -149,7 +170,14 @@ export class Storage {
     this.#adopting?.cancel()
     this.#reloading?.cancel()
     this.#loading = undefined
-    await this.#writer?.close()
+
+    // Writes that an earlier loader has acknowledged may now exist only in this process.
+    const { lastLeader, outdated, role } = this.#replica
+    const { logger, name, options } = this.#context
+    const mayBeLastCopy = !options.members && lastLeader !== undefined && role !== 'follower' && !outdated.isReleased
+    if ((await this.#writer?.close(mayBeLastCopy)) !== false || !mayBeLastCopy) return
+    const fate = `They are lost unless another node, such as ${lastLeader}, has them in memory or in its directory`
+    logger.error({ store: name }, `store ${name} has closed without saving its latest writes to ${this.#path}. ${fate}`)
   }
 
   #adoptFreed(): void {
@@ -215,21 +243,35 @@ export class Storage {
     try {
       finished = runUpTo(steps, MAX_SYNC_LOAD_BYTES)
     } catch (error) {
-      if (!isRetry) throw error
-      finished = { result: errorMessage(error) }
+      if (isRetry) return this.#attemptFailed(error)
+      // Other errors, such as EACCES, point to the configuration and keep their codes.
+      const { code } = error as NodeJS.ErrnoException
+      throw isNoSpace(error) || code === 'EIO' || code === 'EROFS' ? this.#openError(error) : error
     }
     if (finished !== undefined) return this.#attempted(finished.result, isRetry)
 
-    this.#host.pending(`it is still loading ${this.#path}`, true)
+    this.#host.pending(`it is still loading ${this.#path}`, 'loading')
     const finish = (found: OpenDirectory | string): void => this.#attempted(found, true)
-    this.#loading = new SlicedTask(steps, finish, (error) => finish(errorMessage(error)))
+    this.#loading = new SlicedTask(steps, finish, (error) => this.#attemptFailed(error))
+  }
+
+  #attemptFailed(cause: unknown): void {
+    if (cause instanceof StoreError) return this.#attempted(cause.message, true)
+    const error = this.#openError(cause)
+    this.#attempted(error.message, true, 'disk')
+    this.#report(error)
+  }
+
+  #openError(cause: unknown): StoreError {
+    const message = `${this.#context.host.name} cannot open ${this.#path}: ${errorMessage(cause)}`
+    return new StoreError('ERR_STORE_DISK', message, { cause })
   }
 
   /** @param found the directory, or the reason why it cannot be used yet */
-  #attempted(found: OpenDirectory | string, isLate: boolean): void {
+  #attempted(found: OpenDirectory | string, isLate: boolean, obstacle: Obstacle = 'lock'): void {
     this.#loading = undefined
     if (typeof found !== 'string') return this.#load(found, isLate)
-    this.#host.pending(found, false)
+    this.#host.pending(found, obstacle)
     this.#timer = this.#context.clock.after(OPEN_RETRY_MS, () => this.#attempt(true))
   }
 
@@ -249,39 +291,57 @@ export class Storage {
     const { lock, mustSave, saved } = found
     this.#writer = this.#createWriter(found)
     if (saved !== undefined) this.#replica.restore(saved)
+    if (this.#context.options.members !== undefined) this.#soloWrites = new SoloWrites(this.#replica)
     // Changes that were read from disk are not reported.
     this.#replica.actions = []
     // A member's table is part of its vote, and must stay available.
     if (this.#replica instanceof OpenReplica) this.#replica.outdated.reload = () => this.#reload(lock.directory)
     if (mustSave) this.#replica.saveSnapshot(this.#context.clock.now())
-    lock.setBusy(false)
+    void lock.setBusy(false)
+    this.#host.measured(this.#writer.limit, lock.directory)
     // The application has already seen the store empty, so report the loaded values as changes.
     if (isLate) this.#replica.table.announce(this.#context.host.name)
     this.#host.opened()
   }
 
   #createWriter(found: OpenDirectory): DiskWriter {
-    const writer = new DiskWriter(this.#directories, found, this.#context.clock, {
-      checkpoint: () => this.#replica.checkpoint(),
-      lastApplied: () => this.#replica.table.lastApplied,
+    const replica = this.#replica
+    const report = (cause: unknown): void => {
+      const message = `${this.#context.host.name} cannot write to its disk: ${describe(cause)}`
+      this.#host.measured(replica.persistence.isWorking ? 0 : DISK_FAULT_QUOTA, writer.directory)
+      this.#report(new StoreError('ERR_STORE_DISK', message, { cause }))
+    }
+    const describe = (cause: unknown): string => `${writer.directory}: ${errorMessage(cause)}`
+    const measured = (): void => {
+      if (!replica.persistence.isWorking) return
+      const { limit } = writer
+      if (limit === 0) return report(noSpaceError(writer.space))
+      this.#host.measured(limit, writer.directory)
+      this.#report(undefined)
+    }
+
+    const writer = new DiskWriter(this.#directories, found, replica, this.#context.clock, {
       saved: (id) => {
-        this.#host.handle((now) => this.#replica.saved(id, now))
-        this.#report(undefined)
+        this.#host.handle((now) => replica.saved(id, now))
+        if (this.#reportedCode !== undefined) measured()
       },
-      failed: (cause) => {
-        const reason = `${writer.directory}: ${errorMessage(cause)}`
-        this.#host.handle((now) => this.#replica.diskFailed(now, reason))
-        this.#report(new StoreError('ERR_STORE_DISK', this.#replica.diskRefusal?.message ?? reason, { cause }))
+      failed: (fault, cause) => {
+        this.#host.handle((now) => replica.diskFailed(now, fault, describe(cause)))
+        report(cause)
       },
-      retry: () => this.#host.handle((now) => this.#replica.saveSnapshot(now)),
+      retry: (isFull) => this.#host.handle((now) => (isFull ? replica.saveSnapshot(now) : replica.saveBacklog())),
+      measured,
     })
     return writer
   }
 
-  /** Reports a disk failure and its recovery once each, rather than on every retry. */
+  /** Reports a disk error, a change of its cause and the recovery once each, rather than on every retry. */
   #report(error: StoreError | undefined): void {
-    const isNew = (error === undefined) !== (this.#error === undefined)
-    this.#error = error
-    if (isNew) this.#context.observer.failed?.(error)
+    const { logger, name, observer } = this.#context
+    const code = error && String((error.cause as NodeJS.ErrnoException).code)
+    if (code === this.#reportedCode) return
+    this.#reportedCode = code
+    if (error === undefined) logger.info({ store: name }, `store ${name} can write to its disk again`)
+    observer.failed?.(error)
   }
 }

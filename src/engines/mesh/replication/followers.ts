@@ -133,6 +133,12 @@ export class FollowerProgress {
     return this.#requested.commit
   }
 
+  /** Records whether the follower counts. While it did not, it acknowledged entries that it had only in memory. */
+  setCounts(counts: boolean): void {
+    if (counts && !this.countsTowardQuorum) this.matchIndex = 0
+    this.countsTowardQuorum = counts
+  }
+
   contacted(now: number): void {
     this.lastContact = Math.max(this.lastContact, now)
   }

@@ -1,13 +1,52 @@
 import { isRoleKey } from '../../../store/engine/role-rules.ts'
 import { isServiceKey } from '../../../store/engine/service-keys.ts'
 import type { CacheLimits } from './eviction.ts'
-import type { Increment, Operation } from './log.ts'
+import { type Increment, type Operation, sizeOf } from './log.ts'
+import type { Refused } from './messages.ts'
 import type { Table } from './table.ts'
 
 /** Approximate memory overhead of an entry, beyond its key and value. */
 const ENTRY_OVERHEAD_BYTES = 300
 /** Smaller values are rounded up to this size, so that a counter can still be updated when it grows by a byte. */
 const MIN_VALUE_BYTES = 16
+/** Approximate size of an entry's version, lifetime and lengths in a table file. */
+const STORED_OVERHEAD_BYTES = 24
+
+/** How much data the nodes' volumes can hold, and the message for writes beyond that. See `DiskQuota`. */
+export interface Quota {
+  /** {@link DISK_FAULT_QUOTA} if too few disks work. */
+  readonly bytes: number
+  readonly reason: string
+}
+
+/** The quota of a disk that cannot even store a deletion. */
+export const DISK_FAULT_QUOTA = -1
+
+/** Estimates the size of a table on disk. */
+export function storedBytes({ bytes, size }: Table): number {
+  return bytes + size * STORED_OVERHEAD_BYTES
+}
+
+/**
+ * Rejects an operation that would take a table beyond its quota. A quota of zero means that the log cannot be compacted,
+ * so even overwrites are rejected, to keep the remaining space for deletions.
+ */
+export function quotaRefusal(
+  operation: Operation | Increment,
+  table: Table,
+  cache: CacheLimits | undefined,
+  { bytes, reason: message }: Quota,
+): Pick<Refused, 'code' | 'message'> | undefined {
+  if (storedBytes(table) + sizeOf({ operation }) <= bytes) return undefined
+  if (bytes === DISK_FAULT_QUOTA) return { code: 'ERR_STORE_DISK', message }
+  const grows = addsData(operation, table, cache)
+  if (bytes > 0) return grows ? { code: 'ERR_LIMIT', message } : undefined
+
+  const writes = operation.kind === 'write' ? operation.writes : undefined
+  const deletes = writes?.some(({ bytes, key }) => bytes === undefined && table.read(key) !== undefined)
+  const storesNothing = writes?.every(({ bytes, key }) => bytes === undefined || isRoleKey(key) || isServiceKey(key))
+  return storesNothing || (deletes && !grows) ? undefined : { code: 'ERR_STORE_DISK', message }
+}
 
 /**
  * Whether an operation would make a table use more memory.

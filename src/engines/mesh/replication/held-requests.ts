@@ -29,15 +29,16 @@ export class HeldRequests {
     return true
   }
 
-  /** Removes and returns the requests before the first one that still has to wait. */
-  take(mustWait: (request: Request) => boolean): Request[] {
-    const first = this.#requests.findIndex(mustWait)
-    return this.#removed(this.#requests.splice(0, first < 0 ? this.#requests.length : first))
+  /** Yields and removes the requests before the first one that has to wait, which may depend on those before it. */
+  *take(mustWait: (request: Request) => boolean): Generator<Request, void, undefined> {
+    const held = this.#requests
+    let count = 0
+    while (count < held.length && !mustWait(held[count] as Request)) yield held[count++] as Request
+    this.#removed(held.splice(0, count))
   }
 
-  #removed(requests: Request[]): Request[] {
+  #removed(requests: Request[]): void {
     for (const request of requests) this.#bytes -= sizeOf(request)
-    return requests
   }
 }
 

@@ -22,7 +22,13 @@ export function rankWhileStale(lastApplied: Version): number {
   return Math.max(MIN_STALE_RANK, Number.MAX_SAFE_INTEGER - toFencingToken(lastApplied))
 }
 
-/** Whether a node has announced that it may lack acknowledged writes. */
+/**
+ * The `openedAt` of a node that is up to date, but whose disk is not working. It is the best stale rank, so nodes of all
+ * versions prefer any up-to-date node with a working disk, but no stale or empty one.
+ */
+export const DISK_FAULT_RANK = MIN_STALE_RANK
+
+/** Whether a node has announced that it may lack acknowledged writes, or cannot store them. */
 export function hasStaleRank({ openedAt }: Pick<Hello, 'openedAt'>): boolean {
   return openedAt >= MIN_STALE_RANK
 }

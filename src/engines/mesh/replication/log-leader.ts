@@ -8,6 +8,7 @@ import { ComputeLeaseTable } from './compute-leases.ts'
 import type { EphemeralOwners } from './ephemeral.ts'
 import { LruIndex } from './eviction.ts'
 import { type AppendHead, type Copy, type FollowerProgress, Followers } from './followers.ts'
+import { type Quota, quotaRefusal } from './growth.ts'
 import { HeldRequests, isLagExempt } from './held-requests.ts'
 import { incrementToWrite } from './increment.ts'
 import { keepExpiries } from './keep-expiry.ts'
@@ -59,6 +60,7 @@ export interface LeaderContext {
   readonly leaderTerm: RaftTerm
   readonly lastLeader: string | undefined
   readonly diskRefusal: Refusal | undefined
+  readonly quota: Quota
   readonly now: number
   readonly isSealed: boolean
   commitIndex: number
@@ -299,6 +301,9 @@ export abstract class LogLeader {
     const tooLarge = this.replica.tooLarge(operation)
     if (tooLarge !== undefined && !table.isOver(request.client, request.request)) return refuse('ERR_LIMIT', tooLarge)
     if (diskRefusal !== undefined) return refuse('ERR_STORE_DISK', diskRefusal.message)
+    const noRoom = quotaRefusal(operation, table, options.cache, this.replica.quota)
+    if (noRoom !== undefined && !table.isOver(request.client, request.request))
+      return refuse(noRoom.code, noRoom.message)
     if (request.all && !this.canReachAll()) return refuse('ERR_NO_QUORUM', 'not all members are connected')
 
     const uncommitted = log.last.sequence - table.lastApplied.sequence
@@ -412,12 +417,12 @@ export abstract class LogLeader {
     const version = new Version(leaderTerm.epoch, leaderTerm.loader, log.last.sequence + 1)
     const entry = { version, at, client, request, floor, operation }
     log.append(entry)
-    this.entryAppended()
+    this.entryAppended(entry)
     // A store without members has applied it already.
     if (table.lastApplied.sequence < version.sequence) this.#speculative.appended(entry)
   }
 
-  protected entryAppended(): void {}
+  protected entryAppended(_entry: LogEntry): void {}
 
   /** Called when an entry has been applied to this node's table. */
   applied(entry: LogEntry): void {

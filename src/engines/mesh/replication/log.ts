@@ -61,6 +61,11 @@ export class VersionVector {
     for (const component of components) this.add(component, component.sequence)
   }
 
+  clear(): void {
+    this.#terms.clear()
+    this.#latest = undefined
+  }
+
   covers(version: Readonly<TermProgress>): boolean {
     return (this.#terms.get(termKey(version))?.sequence ?? 0) >= version.sequence
   }
@@ -364,6 +369,13 @@ export class Log {
     return this.#cached.entries
   }
 
+  /** The total size of the entries after `index`. */
+  bytesAfter(index: number): number {
+    let bytes = 0
+    for (let next = this.last.sequence; next > index; next--) bytes += sizeOf(this.entry(next) as LogEntry)
+    return bytes
+  }
+
   append(entry: LogEntry): void {
     this.#entries.push(entry)
     this.#bytes += sizeOf(entry)
@@ -424,4 +436,9 @@ export class Log {
       this.#dropped = 0
     }
   }
+}
+
+/** Whether a term belongs to a store without members, whose leaders are named `NODE#INCARNATION`. */
+export function isOpenTerm({ loader }: RaftTerm): boolean {
+  return loader.includes('#')
 }

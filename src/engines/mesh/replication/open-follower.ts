@@ -82,7 +82,7 @@ export abstract class OpenFollower extends MergingReplica {
 
   /** Commits the entries for which this node's copy completes a majority. */
   protected override logStored(): void {
-    if (this.persistence.failed) return
+    if (!this.persistence.isWorking) return
     this.commitIndex = Math.max(this.commitIndex, Math.min(this.persistence.savedIndex, this.#commitIfStored))
   }
 
@@ -190,7 +190,7 @@ export abstract class OpenFollower extends MergingReplica {
       this.#readyIndex = readyIndex
       this.setLeader(leader)
     }
-    if (this.hasData || this.persistence.failed) return
+    if (this.hasData) return
     this.hasData = true
     this.sendHello()
   }
@@ -200,17 +200,17 @@ export abstract class OpenFollower extends MergingReplica {
     if (!this.replies.isDue || this.selectedLeader === undefined || !this.isFollowing) return
     const { leaderTerm: term, log, persistence } = this
     const received = log.last.sequence
-    this.replies.sent(persistence.failed || persistence.savedIndex === received)
+    this.replies.sent(!persistence.isWorking || persistence.savedIndex === received)
 
     this.send(this.selectedLeader, {
       kind: 'appended',
       term,
       // A replica with a failed disk keeps following, but does not count toward a majority.
-      matchIndex: persistence.failed ? received : persistence.savedIndex,
+      matchIndex: persistence.isWorking ? persistence.savedIndex : received,
       hint: received,
       currentTerm: term,
       sentAt: this.#lastSentAt,
-      recovered: !persistence.failed,
+      recovered: persistence.isWorking,
       incarnation: 0,
     })
   }

@@ -3,6 +3,7 @@ import { compareTerms } from '../../../store/engine/version.ts'
 import { LeaderComparison } from './comparison.ts'
 import { type Copy, FollowerProgress } from './followers.ts'
 import { isConditional } from './held-requests.ts'
+import { hasStaleRank } from './leader-choice.ts'
 import type { LeadershipClaim } from './leadership-claim.ts'
 import { LeadershipTransfer, transferMessages } from './leadership-transfer.ts'
 import { type LeaderContext, LogLeader } from './log-leader.ts'
@@ -94,7 +95,24 @@ export class OpenLeader extends LogLeader {
   /** Conditional requests wait until all nodes are merged, because an unmerged write could change their outcome. */
   protected canAppend(request: Request): boolean {
     if (this.claim.isPending || this.#isHandingOver || this.#isResolvingConflicts) return false
+    // Without a working disk, requests wait for a successor. If there is none, they proceed and are rejected.
+    if (!this.replica.persistence.isWorking) return this.ready && this.#healthyFollowers.length === 0
     return this.ready || !isConditional(request)
+  }
+
+  /** The followers that may lead, and whose disks work. */
+  get #healthyFollowers(): [string, FollowerProgress][] {
+    const { loader } = this.replica.options
+    return [...this.followers].filter(([peer, it]) => it.countsTowardQuorum && loader?.includes(peer) !== false)
+  }
+
+  /** Whether a follower with a working disk will have the whole log by the time it learns that this node has resigned. */
+  get isReplaceable(): boolean {
+    const { log, peers } = this.replica
+    return this.#healthyFollowers.some(([peer, { hasReplied, isTransferring, sentIndex }]) => {
+      const hello = peers.get(peer)
+      return hello?.hasData && !hasStaleRank(hello) && hasReplied && !isTransferring && sentIndex >= log.last.sequence
+    })
   }
 
   protected canReachAll(): boolean {
@@ -240,7 +258,7 @@ export class OpenLeader extends LogLeader {
     if (follower === undefined || compareTerms(term, leaderTerm) > 0) return
     // The follower's log no longer matches, and it will rejoin.
     if (matchIndex === undefined) return
-    follower.countsTowardQuorum = recovered
+    follower.setCounts(recovered)
     follower.matched(Math.min(matchIndex, log.last.sequence), recovered && matchIndex === hint)
     this.advanceCommit()
   }
@@ -264,13 +282,16 @@ export class OpenLeader extends LogLeader {
     return lag > 0 && majority >= this.exactIndex ? Math.min(1, half) : half
   }
 
-  /** The stored index of the leader and of each node that is not merging or copying, in descending order. */
+  /** The stored index of the leader and of each follower that counts as a copy, in descending order. */
   #matchIndexes(): number[] {
-    const { persistence } = this.replica
-    const saved = persistence.failed ? 0 : persistence.savedIndex
+    const { options, persistence } = this.replica
+    const saved = persistence.isWorking ? persistence.savedIndex : 0
     const indexes = [saved]
     for (const follower of this.followers.values()) {
-      if (!follower.isTransferring) indexes.push(follower.countsTowardQuorum ? follower.matchIndex : 0)
+      if (follower.isTransferring) continue
+      if (follower.countsTowardQuorum) indexes.push(follower.matchIndex)
+      // A leader without a directory is no substitute for a follower's disk.
+      else if (!options.durable) indexes.push(0)
     }
     // Earlier terms commit without the expected nodes, because the commit index tells them how far to catch up.
     for (let count = this.#expectedCount; count > 0; count--) indexes.push(Math.min(saved, this.#firstIndex))
@@ -299,8 +320,11 @@ export class OpenLeader extends LogLeader {
       return this.ready && !this.isMerging && [...this.followers.keys()].every((peer) => this.#isConfirmedBy(peer))
     }
 
-    const isConfirmed = staying.some((peer) => this.#isConfirmedBy(peer))
-    this.#prioritizeOneCopy(isConfirmed ? [] : staying)
+    // A copy in memory is the last resort.
+    const healthy = staying.filter((peer) => this.followers.get(peer)?.countsTowardQuorum !== false)
+    const successors = healthy.length > 0 ? healthy : staying
+    const isConfirmed = successors.some((peer) => this.#isConfirmedBy(peer))
+    this.#prioritizeOneCopy(isConfirmed ? [] : successors)
     // A leaving peer refuses new connections, so it may never reach the next leader. But a sealed log blocks all writes,
     // so it does not wait for peers that have not asked to join.
     const unmerged = [...this.mergingPeers, ...(this.replica.isSealed ? [] : this.#awaited)]
@@ -313,7 +337,7 @@ export class OpenLeader extends LogLeader {
    */
   #isConfirmedBy(peer: string): boolean {
     const follower = this.followers.get(peer)
-    if (follower === undefined || follower.isTransferring || !follower.countsTowardQuorum) return false
+    if (follower === undefined || follower.isTransferring) return false
 
     const { sequence } = this.replica.log.last
     const target = this.replica.isSealed ? sequence : (this.#handoverTargets.get(follower) ?? sequence)
@@ -447,7 +471,9 @@ export class OpenLeader extends LogLeader {
     this.#awaited.delete(peer)
     this.followers.set(peer, follower)
     const isInLog = log.at(lastApplied.sequence)?.equals(lastApplied) === true
-    if (!isInLog) follower.sendSnapshot(super.snapshotFor(peer, follower))
+    // A leader that cannot store commits nothing, so its commit index would not tell the follower how far to catch up.
+    const lacksTarget = !this.replica.persistence.isWorking && lastApplied.sequence < this.#firstIndex - 1
+    if (!isInLog || lacksTarget) follower.sendSnapshot(super.snapshotFor(peer, follower))
     follower.countsTowardQuorum = true
     // Announce the leader to the new follower, even if there is nothing else to send.
     this.heartbeatDue = true

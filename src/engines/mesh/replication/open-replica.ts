@@ -1,6 +1,14 @@
 import { PauseDetector } from '../../../base/pause-detector.ts'
 import type { Refusal } from './actions.ts'
-import { type Candidate, hasStaleRank, holdsData, LEAVING_RANKS, pickLeader, rankWhileStale } from './leader-choice.ts'
+import {
+  type Candidate,
+  DISK_FAULT_RANK,
+  hasStaleRank,
+  holdsData,
+  LEAVING_RANKS,
+  pickLeader,
+  rankWhileStale,
+} from './leader-choice.ts'
 import { LeadershipClaim } from './leadership-claim.ts'
 import { TransferAcceptance, transferMessages } from './leadership-transfer.ts'
 import type { Hello, ReplicaMessage } from './messages.ts'
@@ -44,6 +52,10 @@ import { PeerCopies } from './peer-copies.ts'
  * After a longer pause, and at startup, `LeadershipGuard` also applies. `LeadershipClaim` covers a pause during a
  * takeover.
  *
+ * **Disk faults.** A node whose disk is not working keeps its data and follows the log, but majorities are computed
+ * without it. It leads only if no healthy node is up to date. It then appends no requests, but serves reads and copies,
+ * and resigns as soon as a healthy follower has caught up.
+ *
  * A term contains the incarnation of the leader's store instead of the node name, because a node that has lost its
  * state may reuse a term number.
  */
@@ -76,7 +88,7 @@ export class OpenReplica extends OpenFollower {
   }
 
   override isQuiet(now: number): boolean {
-    return this.#unresponsive.size === 0 && super.isQuiet(now)
+    return this.#unresponsive.size === 0 && this.persistence.isWorking && super.isQuiet(now)
   }
 
   protected hasHeardFromLeader(since: number): boolean {
@@ -123,6 +135,7 @@ export class OpenReplica extends OpenFollower {
     if (this.#discoveryEndsAt === undefined) this.guard.started(now)
     this.#discoveryEndsAt = alone ? now : (this.#discoveryEndsAt ?? now + heartbeat)
     this.#recordCopies()
+    this.#resignIfReplaceable()
     this.leading?.tick()
     this.#watchLeader()
     this.#detectStranding()
@@ -196,19 +209,30 @@ export class OpenReplica extends OpenFollower {
   }
 
   protected afterDiskFailure(): void {
-    this.hasData = false
+    this.replies.isDue = true
+    this.#resignIfReplaceable()
     this.#chooseLeader()
-    this.sendHello()
   }
 
   protected afterDiskRecovery(): void {
-    this.hasData = this.table.lastApplied.epoch > 0
+    this.replies.isDue = true
     this.#chooseLeader()
+  }
+
+  /** Whether a healthy node should lead instead of this one. A closing leader finishes its own handover. */
+  get #hasDiskFault(): boolean {
+    return this.hasData && !this.persistence.isWorking && !(this.isSealed && this.leading !== undefined)
+  }
+
+  #resignIfReplaceable(): void {
+    if (!this.#hasDiskFault || !this.leading?.isReplaceable) return
+    this.stopLeading()
+    this.setLeader(undefined)
+    this.#updateRank()
     this.sendHello()
   }
 
   protected refusal(): Refusal | undefined {
-    if (this.persistence.failed && this.peers.size === 0) return this.diskRefusal
     return this.loaderRefusal((name) => this.isConnected(name) && !this.#unresponsive.has(name))
   }
 
@@ -233,20 +257,26 @@ export class OpenReplica extends OpenFollower {
     return this.hasData && this.guard.isStale
   }
 
-  /** Updates what this node announces about its staleness. Returns whether that has changed. */
+  /** Updates what this node announces about its staleness and its disk. Returns whether that has changed. */
   #updateRank(): boolean {
     const { loader } = this.options
-    if (!this.#isStale && this.#staleRank === undefined) return false
+    const hasNormalRank = this.#staleRank === undefined && !this.#hasDiskFault
+    if (!this.#isStale && hasNormalRank) return false
     const rivals = this.#responsivePeers.filter(
       ({ name, hello }) => holdsData(hello) && loader?.includes(name) !== false,
     )
     // Every follower is briefly stale after a failover. That matters to nobody while there is a leader. But a rank that
     // has been announced must follow the log, because the leader's queued appends can outlast the leader.
     const hasLeader = loader === undefined && rivals.some(({ hello }) => hello.isLeader)
-    if (hasLeader && this.#staleRank === undefined) return false
+    if (hasLeader && hasNormalRank) return false
 
-    const rank = this.#isStale ? rankWhileStale(this.table.lastApplied) : undefined
-    const standsAside = loader !== undefined && rank !== undefined && rivals.some(({ hello }) => hello.openedAt < rank)
+    const rank = this.#isStale
+      ? rankWhileStale(this.table.lastApplied)
+      : this.#hasDiskFault
+        ? DISK_FAULT_RANK
+        : undefined
+    const canStandAside = loader !== undefined && this.leading === undefined
+    const standsAside = canStandAside && rank !== undefined && rivals.some(({ hello }) => hello.openedAt < rank)
     const hasChanged = rank !== this.#staleRank || standsAside !== this.#isStandingAside
     this.#staleRank = rank
     this.#isStandingAside = standsAside
@@ -315,7 +345,7 @@ export class OpenReplica extends OpenFollower {
   #preferredLeader(): string | undefined {
     const { self, loader } = this.options
     const candidates = this.#responsivePeers.filter(({ hello }) => hello.isLeader || !this.#isStranded)
-    if (!this.persistence.failed) candidates.push({ name: self, hello: this.hello(false) })
+    candidates.push({ name: self, hello: this.hello(false) })
     const leaders = candidates.filter(({ hello }) => hello.isLeader)
     const awaitsStepDown = loader !== undefined && this.leading === undefined && leaders.length > 0
     const first = pickLeader(awaitsStepDown || this.now < this.#probingUntil ? leaders : candidates, loader)?.name
@@ -349,7 +379,6 @@ export class OpenReplica extends OpenFollower {
   #becomeLeader(predecessor?: string): void {
     this.#switchLeader(undefined)
     this.guard.becameCurrent()
-    this.#updateRank()
     this.hasData = true
     this.allIndex = 0
 
@@ -358,6 +387,7 @@ export class OpenReplica extends OpenFollower {
     const isContested = predecessor === undefined && withData.length > 0
     const claim = new LeadershipClaim(this, { isContested, hasPassedOver: awaited.length < withData.length })
     this.leading = new OpenLeader(this, claim, awaited, predecessor)
+    this.#updateRank()
 
     this.startTerm(0)
     this.setLeader(this.options.self)
@@ -382,7 +412,7 @@ export class OpenReplica extends OpenFollower {
   /** Works out which of the {@link transferMessages} has arrived, and handles it. */
   #handoverReceived(peer: string): void {
     if (this.leading !== undefined) return this.leading.successorFound(peer)
-    if (peer !== this.selectedLeader || !this.isFollowing || this.persistence.failed) return
+    if (peer !== this.selectedLeader || !this.isFollowing || !this.persistence.isWorking) return
 
     if (this.#acceptance.consumeTakeOver(peer, this.now)) {
       this.#clearLeaderFlag(peer)

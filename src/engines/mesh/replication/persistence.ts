@@ -2,14 +2,20 @@ import type { ReplicaAction, ReplicaMeta } from './actions.ts'
 import type { LogEntry } from './log.ts'
 import type { Snapshot } from './snapshot.ts'
 
+/** How a disk has stopped working: an operation has returned an error, or has not returned at all. */
+export type DiskFault = 'failed' | 'stalled'
+
 /**
  * Emits a replica's saves and tracks how much is on disk. Without a disk, everything is treated as saved immediately.
  */
 export class Persistence {
   /** The highest log index that is on disk, or in memory if there is no disk. */
   savedIndex = 0
-  /** The disk has failed, and the full state has not been rewritten yet. */
-  failed = false
+  /**
+   * A fault lasts until the disk has caught up again. Meanwhile, the replica still has its data, follows the log
+   * and serves other nodes, but it does not vote or count as a copy, and no save is confirmed.
+   */
+  disk: 'working' | DiskFault = 'working'
   readonly #durable: boolean
   readonly #meta: () => ReplicaMeta
   readonly #emit: (action: ReplicaAction) => void
@@ -18,13 +24,17 @@ export class Persistence {
   #lastId = 0
   /** The highest log index that has been handed to the disk. */
   #emittedIndex = 0
-  /** The ID of the save that rewrites the full state after a failure. Undefined until that save starts. */
+  /** The ID of the save that ends a fault. Undefined until that save starts. */
   #rewriteId: number | undefined
 
   constructor(durable: boolean, meta: () => ReplicaMeta, emit: (action: ReplicaAction) => void) {
     this.#durable = durable
     this.#meta = meta
     this.#emit = emit
+  }
+
+  get isWorking(): boolean {
+    return this.disk === 'working'
   }
 
   /** Whether anything has been handed to the disk since the replica started. */
@@ -42,7 +52,7 @@ export class Persistence {
   saved(id: number): boolean {
     if (this.#rewriteId !== undefined && id >= this.#rewriteId) {
       this.#rewriteId = undefined
-      this.failed = false
+      this.disk = 'working'
     }
 
     let index = 0
@@ -60,8 +70,8 @@ export class Persistence {
     while ((this.#callbacks[0]?.id ?? Number.POSITIVE_INFINITY) <= id) this.#callbacks.shift()?.run()
   }
 
-  fail(): void {
-    this.failed = true
+  fail(fault: DiskFault): void {
+    this.disk = fault
     this.#rewriteId = undefined
     this.#saving.length = 0
     this.#callbacks.length = 0
@@ -82,7 +92,7 @@ export class Persistence {
   /** Saves the current metadata, and then runs `then`. */
   saveMeta(then: () => void): void {
     if (!this.#durable) return then()
-    if (this.failed) return
+    if (!this.isWorking) return
     const id = this.#save(this.#meta(), undefined, [], this.#emittedIndex)
     this.#callbacks.push({ id, run: then })
   }
@@ -98,8 +108,13 @@ export class Persistence {
 
   /** Rewrites the full state, so that no older file is needed. Clears a disk failure once the save completes. */
   renew(takeSnapshot: () => Snapshot, entries: readonly LogEntry[], last: number): void {
-    if (this.failed) this.#rewriteId = this.#lastId + 1
+    if (!this.isWorking) this.#rewriteId = this.#lastId + 1
     this.replaced(takeSnapshot, entries, last)
+  }
+
+  /** Like {@link renew}, but keeps the files. `entries` are all log entries after `savedIndex`. */
+  resume(entries: readonly LogEntry[], last: number): void {
+    this.#rewriteId = this.#save(this.#meta(), undefined, entries, last)
   }
 
   /** The log was truncated after this index. */
@@ -110,7 +125,7 @@ export class Persistence {
   }
 
   get #canSave(): boolean {
-    return !this.failed || this.#rewriteId !== undefined
+    return this.isWorking || this.#rewriteId !== undefined
   }
 
   #save(

@@ -7,7 +7,7 @@ import { ClientRequests } from './client-requests.ts'
 import { type Differences, FollowerComparison } from './comparison.ts'
 import { EphemeralOwners } from './ephemeral.ts'
 import { explainOversizedWrite, ReadKeys } from './eviction.ts'
-import { addsData } from './growth.ts'
+import { addsData, type Quota } from './growth.ts'
 import {
   type Increment,
   Log,
@@ -28,7 +28,7 @@ import {
   type SnapshotPart,
 } from './messages.ts'
 import { OutdatedTable } from './outdated-table.ts'
-import { Persistence } from './persistence.ts'
+import { type DiskFault, Persistence } from './persistence.ts'
 import { IncomingSnapshot, type Snapshot, type TableState } from './snapshot.ts'
 import { Table, type TableChange } from './table.ts'
 import { TickScheduler } from './tick-scheduler.ts'
@@ -70,6 +70,8 @@ export abstract class Replica {
   allIndex = 0
   /** Why writes that add data are rejected: this node or a peer is short of memory. Set by the engine. */
   full: string | undefined
+  /** Set by the engine. */
+  quota: Quota = { bytes: Number.POSITIVE_INFINITY, reason: '' }
   /** The store is closing, so it appends no requests as a leader. Their clients resend them to the next leader. */
   isSealed = false
   /** The time of the current event. */
@@ -232,7 +234,7 @@ export abstract class Replica {
   /** Called when this follower has persisted more of the leader's log. */
   protected logStored(): void {}
   protected abstract afterDiskFailure(): void
-  /** Called when the full state has been rewritten after a disk failure. */
+  /** Called when the disk has caught up after a fault. */
   protected abstract afterDiskRecovery(): void
   protected abstract snapshotInstalled(lastIncluded: Version, from: string): void
   /** Whether this replica already has everything that a snapshot includes. */
@@ -315,9 +317,9 @@ export abstract class Replica {
   /** Called when this save and all earlier saves are on disk. */
   saved(id: number, now: number): void {
     this.now = now
-    const { failed } = this.persistence
+    const wasWorking = this.persistence.isWorking
     const hasMore = this.persistence.saved(id)
-    if (failed && !this.persistence.failed) this.afterDiskRecovery()
+    if (!wasWorking && this.persistence.isWorking) this.afterDiskRecovery()
     if (hasMore) this.#logSaved()
     this.persistence.runAfter(id)
   }
@@ -329,21 +331,22 @@ export abstract class Replica {
   }
 
   /**
-   * Called when the disk fails. The replica acknowledges nothing until {@link saveSnapshot} has succeeded.
+   * Called when the disk fails or stalls. The replica acknowledges nothing until {@link saveSnapshot} or
+   * {@link saveBacklog} has succeeded.
    *
    * @param reason a human-readable message that names the directory and the cause
    */
-  diskFailed(now: number, reason = 'it has failed'): void {
+  diskFailed(now: number, fault: DiskFault = 'failed', reason = `it has ${fault}`): void {
     this.now = now
     this.#diskFailure = reason
-    const { failed } = this.persistence
-    this.persistence.fail()
-    if (!failed) this.afterDiskFailure()
+    const wasWorking = this.persistence.isWorking
+    this.persistence.fail(fault)
+    if (wasWorking) this.afterDiskFailure()
   }
 
   /** The rejection for writes while the disk has failed. Undefined if the disk works. */
   get diskRefusal(): Refusal | undefined {
-    if (!this.persistence.failed) return undefined
+    if (this.persistence.isWorking) return undefined
     return { code: 'ERR_STORE_DISK', message: `${this.options.self} cannot write to its disk: ${this.#diskFailure}` }
   }
 
@@ -353,6 +356,18 @@ export abstract class Replica {
     const { log, table } = this
     const entries = log.after(table.lastApplied.sequence, Number.POSITIVE_INFINITY)
     this.persistence.renew(() => table.snapshot(), entries, log.last.sequence)
+  }
+
+  /** The size of the log entries that the disk lacks. Infinite if it needs the full state. */
+  get backlogBytes(): number {
+    const { savedIndex } = this.persistence
+    return savedIndex > 0 && this.log.at(savedIndex) ? this.log.bytesAfter(savedIndex) : Number.POSITIVE_INFINITY
+  }
+
+  /** Recovers from a disk fault by continuing the log, which takes less space. {@link backlogBytes} must be finite. */
+  saveBacklog(): void {
+    const { log, persistence } = this
+    persistence.resume(log.after(persistence.savedIndex, Number.POSITIVE_INFINITY), log.last.sequence)
   }
 
   /**
@@ -507,18 +522,19 @@ export abstract class Replica {
   #trimLog(): void {
     const { bounds } = this.options
     const { lastApplied } = this.table
-    const saved = this.persistence.failed ? Number.POSITIVE_INFINITY : this.persistence.savedIndex
+    const saved = this.persistence.isWorking ? this.persistence.savedIndex : Number.POSITIVE_INFINITY
     const { pinnedIndex = Number.POSITIVE_INFINITY, sentIndex = Number.POSITIVE_INFINITY } =
       this.leading?.followers ?? {}
     const maxIndex = Math.min(lastApplied.sequence, saved, pinnedIndex)
     this.log.trim(maxIndex, bounds)
-    this.log.trim(Math.min(maxIndex, sentIndex), retentionBounds(this.table, bounds))
+    this.log.trim(Math.min(maxIndex, sentIndex, this.persistence.savedIndex), retentionBounds(this.table, bounds))
   }
 
   /** Returns the highest log index that has the given durability. */
   #durableIndex(durability: Durability): number {
     if (durability === 'all') return this.allIndex
-    return durability === 'majority' ? this.commitIndex : this.table.lastApplied.sequence
+    // Without a working disk, this node's copy does not count, even as a local one.
+    return durability === 'local' && this.persistence.isWorking ? this.table.lastApplied.sequence : this.commitIndex
   }
 
   /** This node may have applied entries of another history, in which the same versions have other values. */

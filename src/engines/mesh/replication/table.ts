@@ -208,6 +208,7 @@ export class Table {
    */
   install(state: TableState, isUnrelated = false): void {
     const before = this.#entries
+    if (isUnrelated) this.vector.clear()
     this.load(state)
     this.#listener.replaced(differences(before, this.snapshot(), this.source, isUnrelated))
   }

@@ -2,13 +2,16 @@ import type { RaftTerm, Version } from '../../../store/engine/version.ts'
 import { compareTerms } from '../../../store/engine/version.ts'
 import { FollowerProgress } from './followers.ts'
 import { LeadershipCheck } from './leadership-check.ts'
+import { type LogEntry, sizeOf } from './log.ts'
 import { type IndexQuery, type LeaderContext, LogLeader, type TermInfo } from './log-leader.ts'
 import type { Members } from './members.ts'
-import { type Appended, NO_JOIN } from './messages.ts'
+import { type Appended, NO_JOIN, type Request } from './messages.ts'
 import type { TickScheduler } from './tick-scheduler.ts'
 
 /** The fraction of its lease that a leader relies on, allowing for 10% clock drift between nodes. */
 const LEASE_SAFETY_FACTOR = 0.9
+/** The fraction of the disk quota that uncommitted entries may take. Compaction cannot remove them. */
+const UNCOMMITTED_QUOTA_SHARE = 1 / 8
 
 /** The parts of a `VoterReplica` that its leader role uses. */
 interface VoterLeaderContext extends LeaderContext {
@@ -26,6 +29,8 @@ interface VoterLeaderContext extends LeaderContext {
 export class VoterLeader extends LogLeader {
   declare protected readonly replica: VoterLeaderContext
   #leaseUntil: number
+  /** The size of this term's entries that are not applied yet. */
+  #uncommittedBytes = 0
   readonly #check: LeadershipCheck
   /** The round that each read waits for. */
   readonly #rounds = new WeakMap<IndexQuery, number>()
@@ -112,8 +117,25 @@ export class VoterLeader extends LogLeader {
     })
   }
 
-  protected canAppend(): boolean {
-    return true
+  /** The follower that may accept writes and has stored the most, so it is the likeliest to win an election. */
+  get bestCandidate(): string | undefined {
+    const stored = (name: string): number => this.followers.get(name)?.matchIndex ?? 0
+    const voters = this.replica.loaders.filter((name) => this.followers.get(name)?.countsTowardQuorum)
+    return voters.sort((a, b) => stored(b) - stored(a))[0]
+  }
+
+  protected canAppend(request: Request): boolean {
+    const window = UNCOMMITTED_QUOTA_SHARE * this.replica.quota.bytes
+    return window <= 0 || this.#uncommittedBytes === 0 || this.#uncommittedBytes + sizeOf(request) <= window
+  }
+
+  protected override entryAppended(entry: LogEntry): void {
+    this.#uncommittedBytes += sizeOf(entry)
+  }
+
+  override applied(entry: LogEntry): void {
+    super.applied(entry)
+    if (entry.version.sequence >= this.facts.termStart) this.#uncommittedBytes -= sizeOf(entry)
   }
 
   /** Being connected is enough, because a lagging member will catch up. */
@@ -147,7 +169,7 @@ export class VoterLeader extends LogLeader {
     // follow only a leader with a later term.
     if (compareTerms(reply.currentTerm, leaderTerm) > 0) return this.replica.enterTerm(reply.currentTerm)
 
-    follower.countsTowardQuorum = reply.recovered && members.has(peer)
+    follower.setCounts(reply.recovered && members.has(peer))
     if (reply.matchIndex === undefined) return follower.mismatched(reply.hint, reply.sentAt)
 
     this.#check.acknowledged(follower, reply.sentAt)

@@ -2,7 +2,7 @@ import type { RaftTerm, Version } from '../../../store/engine/version.ts'
 import { compareTerms } from '../../../store/engine/version.ts'
 import type { Refusal } from './actions.ts'
 import { ANNOUNCEMENT, Lineage } from './lineage.ts'
-import type { LogEntry } from './log.ts'
+import { isOpenTerm, type LogEntry } from './log.ts'
 import type { Append, Appended, Hello, ReplicaMessage } from './messages.ts'
 import { type Election, Voter } from './voter.ts'
 import { VoterLeader } from './voter-leader.ts'
@@ -80,7 +80,13 @@ export class VoterReplica extends Voter {
 
   get ready(): boolean {
     if (this.leading?.acceptsWrites) return this.leading.ready
-    return this.leader !== undefined && this.#isUpToDate && !this.isRecovering
+    return (this.leader !== undefined && this.#isUpToDate && !this.isRecovering) || this.#isReadOnly
+  }
+
+  /** A sole member cannot lead without a disk. But it is its own majority, so whatever it has stored is committed. */
+  get #isReadOnly(): boolean {
+    if (this.persistence.isWorking || !this.recovered || this.members.quorum > 1) return false
+    return !this.nodes.some((peer) => this.members.has(peer))
   }
 
   protected hasHeardFromLeader(since: number): boolean {
@@ -180,8 +186,13 @@ export class VoterReplica extends Voter {
   }
 
   protected afterDiskFailure(): void {
+    // The connections stay open, so the voters would otherwise wait for this leader's lease to end.
+    this.#transferLeadership(this.leading?.bestCandidate)
     this.stepDown()
     this.savesLost()
+    // Until this node has followed or led, its whole log comes from the disk.
+    if (this.#isReadOnly)
+      this.commitTo(this.leaderTerm.epoch === 0 ? this.log.last.sequence : this.persistence.savedIndex)
     this.#isTermSaved = true
     this.replies.isDue = true
   }
@@ -247,8 +258,7 @@ export class VoterReplica extends Voter {
     if (this.leading !== undefined && this.now >= this.leading.leaseUntil) this.stepDown()
   }
 
-  #transferLeadership(): void {
-    const successor = this.leading?.successor
+  #transferLeadership(successor = this.leading?.successor): void {
     if (successor === undefined) return
     this.send(successor, { kind: 'timeout-now', term: this.leaderTerm })
     this.stepDown()
@@ -263,7 +273,7 @@ export class VoterReplica extends Voter {
   protected refusal(): Refusal | undefined {
     const connected = this.connectedMembers
     // This node's disk has failed, and the other connected members are not a majority.
-    if (this.persistence.failed && connected <= this.members.quorum) return this.diskRefusal
+    if (!this.persistence.isWorking && connected <= this.members.quorum) return this.diskRefusal
     if (connected < this.members.quorum) {
       return { code: 'ERR_NO_QUORUM', message: `${connected} of ${this.members.names.length} members are connected` }
     }
@@ -300,7 +310,7 @@ export class VoterReplica extends Voter {
       this.#unanimous = false
       this.dropIncomingSnapshot()
       this.setLeader(undefined)
-      if (this.members.includesSelf && !this.persistence.failed) this.#saveTerm()
+      if (this.members.includesSelf && this.persistence.isWorking) this.#saveTerm()
     }
 
     this.leaderContacted()
@@ -339,8 +349,10 @@ export class VoterReplica extends Voter {
     this.#lastSentAt = append.sentAt
     this.#readyIndex = append.commitIndex
     if (this.log.at(previous.sequence)?.equals(previous) !== true) {
-      // All members have restarted without data, so the entries applied here belong to a different history.
-      if (previous.sequence <= this.table.lastApplied.sequence && !this.recovered) this.#diverged = true
+      // The entries applied here belong to a different history if all members have restarted without data, or if this
+      // member has applied them while it ran without `members`.
+      const isUnvouched = !this.recovered || isOpenTerm(this.log.last)
+      if (previous.sequence <= this.table.lastApplied.sequence && isUnvouched) this.#diverged = true
       return this.#reject(peer, append)
     }
 
@@ -422,7 +434,7 @@ export class VoterReplica extends Voter {
   #buildReply(term: RaftTerm, sentAt: number): Appended {
     const received = this.#matchIndex ?? 0
     // A replica with a failed disk keeps following, but does not count toward a majority.
-    const stored = this.persistence.failed ? Number.POSITIVE_INFINITY : this.persistence.savedIndex
+    const stored = this.persistence.isWorking ? this.persistence.savedIndex : Number.POSITIVE_INFINITY
     return {
       kind: 'appended',
       term,

@@ -120,7 +120,7 @@ export abstract class Voter extends Replica {
     const { heartbeat } = this.options
     this.#electionAt ??= this.now + heartbeat + this.#staggerMs
     if (this.leading !== undefined || this.now < this.#electionAt) return
-    if (!this.members.includesSelf || this.persistence.failed) return
+    if (!this.members.includesSelf || !this.persistence.isWorking) return
     // A voter without a log can only win unanimously, so only the first candidate needs to try.
     if (this.recovered || this.#hasPartialLog || this.#precedingCandidates.length === 0)
       this.startElection(true, undefined)
@@ -218,7 +218,7 @@ export abstract class Voter extends Replica {
   }
 
   protected voteRequested(peer: string, { term, preVote, last, transferredFrom }: VoteRequest): void {
-    if (this.persistence.failed || term.loader !== peer) return
+    if (!this.persistence.isWorking || term.loader !== peer) return
     const isLater = compareTerms(term, this.currentTerm) > 0
     const isUpToDate = !(this.recovered || this.#hasPartialLog) || last.compare(this.log.last) >= 0
     const granted = isLater && this.#mayLeaveLeader(transferredFrom) && isUpToDate
@@ -293,7 +293,7 @@ export abstract class Voter extends Replica {
 
   /** Whether this node's votes and acknowledgments count toward majorities. */
   get counts(): boolean {
-    return this.#recovered && !this.persistence.failed
+    return this.#recovered && this.persistence.isWorking
   }
 
   override get votingTerm(): RaftTerm | undefined {
@@ -369,7 +369,7 @@ export abstract class Voter extends Replica {
 
   /** Completes the recovery if this voter has caught up. */
   protected checkRecovery(progress: RecoveryProgress): void {
-    if (!this.isRecovering || this.#isSavingRecovery || this.persistence.failed) return
+    if (!this.isRecovering || this.#isSavingRecovery || !this.persistence.isWorking) return
     if (this.#recovery.isComplete(progress)) this.completeRecovery()
   }
 

@@ -13,10 +13,11 @@ const DETECTION_RUNS = 200
 
 describe('random deploys', () => {
   it.each([
-    ['without disks', false],
-    ['with disks', true],
-  ])('lose no acknowledged write %s', { timeout: 60_000 + RUNS * 500 }, (_name, durable) => {
-    const reports = Array.from({ length: RUNS }, (_, run) => checkDeploys({ seed: seed + run, durable }))
+    ['without disks', { durable: false }],
+    ['with disks', { durable: true }],
+    ['with bad disks', { durable: true, diskFaults: true }],
+  ])('lose no acknowledged write %s', { timeout: 60_000 + RUNS * 500 }, (_name, disks) => {
+    const reports = Array.from({ length: RUNS }, (_, run) => checkDeploys({ seed: seed + run, ...disks }))
     const average = (field: keyof (typeof reports)[0]): number =>
       reports.reduce((sum, report) => sum + report[field], 0) / RUNS
 
@@ -44,10 +45,11 @@ describe('random deploys', () => {
 
 describe('random lifecycles', () => {
   it.each([
-    ['without disks', false],
-    ['with disks', true],
-  ])('hand over or log every unmerged write %s', { timeout: 60_000 + RUNS * 1000 }, (_name, durable) => {
-    const reports = Array.from({ length: RUNS }, (_, run) => checkLifecycles({ seed: seed + run, durable }))
+    ['without disks', { durable: false }],
+    ['with disks', { durable: true }],
+    ['with bad disks', { durable: true, diskFaults: true }],
+  ])('hand over or log every unmerged write %s', { timeout: 60_000 + RUNS * 1000 }, (_name, disks) => {
+    const reports = Array.from({ length: RUNS }, (_, run) => checkLifecycles({ seed: seed + run, ...disks }))
     expect(reports.filter(({ leftUnmerged }) => leftUnmerged > 0).length).toBeGreaterThan(RUNS / 2)
     expect(reports.filter(({ lost }) => lost > 0).length).toBeGreaterThan(RUNS / 10)
   })

@@ -149,7 +149,7 @@ describe('an open store', () => {
     scene.run(15_000)
     for (let i = 0; i < 20; i++) scene.put('a', `k${i}`, 'x'.repeat(1 << 20))
     scene.run(10_000)
-    expect(scene.settlements).toHaveLength(0)
+    expect(scene.settlements).toHaveLength(20)
     scene.expectEqual()
     expect(scene.process('a').replica.table.size).toBe(20)
   })

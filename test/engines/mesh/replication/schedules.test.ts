@@ -14,6 +14,8 @@ const kinds: [string, Omit<ScheduleOptions, 'seed'>][] = [
   ['fixed voters with disks', { voters: true, durable: true }],
   ['open stores without disks', { voters: false, durable: false }],
   ['open stores with disks', { voters: false, durable: true }],
+  ['fixed voters with bad disks', { voters: true, durable: true, diskFaults: true }],
+  ['open stores with bad disks', { voters: false, durable: true, diskFaults: true }],
 ]
 
 describe('random schedules', () => {

@@ -1,5 +1,6 @@
 import { type LifecycleHost, StoreLifecycle } from '../../../../src/engines/mesh/lifecycle.ts'
 import { Random } from '../../../support/random.ts'
+import { breakDisks } from './disk-faults.ts'
 import type { SimulatedProcess, SimulationObserver } from './simulated-process.ts'
 import { SimulatedShutdowns } from './simulated-shutdowns.ts'
 import { ScheduleError } from './store-checker.ts'
@@ -9,6 +10,8 @@ import { StoreSimulation } from './store-simulation.ts'
 export interface DeployOptions {
   readonly seed: number
   readonly durable: boolean
+  /** Whether disks fail and stall. */
+  readonly diskFaults?: boolean
   readonly members?: readonly string[]
   /** Whether leaving nodes wait for a successor. Default true. */
   readonly handsOver?: boolean
@@ -61,8 +64,9 @@ export class Deploys implements SimulationObserver {
   /** The keys of pending writes, by client and request. */
   readonly #pending = new Map<string, string>()
   protected readonly acknowledged = new Set<string>()
+  readonly #mustBeOnDisk = new Set<string>()
   protected readonly errors = new Map<SimulatedProcess, string>()
-  /** Nodes whose handover overlapped a pause. They may time out and log that, but must still lose nothing. */
+  /** Nodes whose handover overlapped a pause or a stalled disk. They may time out and log that, but must still lose nothing. */
   readonly #delayed = new Set<string>()
   readonly #leaving = new Set<string>()
   protected readonly shutdowns: SimulatedShutdowns
@@ -121,6 +125,8 @@ export class Deploys implements SimulationObserver {
     yield* this.until(() => first.every(({ replica }) => replica.table.size === INITIAL_KEYS))
     this.#isFilled = true
     this.#spawn(this.#client())
+    const onFault = ({ diskStall }: SimulatedProcess): void => diskStall && this.#delayLeavingNodes()
+    if (this.#options.diskFaults) breakDisks(this.simulation, () => this.#isDone, onFault)
 
     for (let round = 0; round < 2; round++) yield* this.round()
     this.#isDone = true
@@ -174,7 +180,7 @@ export class Deploys implements SimulationObserver {
   }
 
   protected leave(process: SimulatedProcess, deadlineMs?: number): void {
-    if (this.running.some(({ paused }) => paused)) this.#delayed.add(process.name)
+    if (this.running.some(({ diskStall, paused }) => paused || diskStall)) this.#delayed.add(process.name)
     const someTime = (): number => this.random.next() ** 3 * 1000
     this.simulation.handle(process, () => {
       this.#leaving.add(process.name)
@@ -196,11 +202,9 @@ export class Deploys implements SimulationObserver {
   protected put(process: SimulatedProcess, key: string, bytes: Buffer): void {
     const write = { key, bytes, ttl: undefined, stale: 0, expected: undefined }
     this.#pending.set(`${process.client}/${process.request + 1}`, key)
-    this.simulation.submit(
-      process,
-      { kind: 'write', writes: [write] },
-      this.random.pick(['local', 'majority'] as const),
-    )
+    const durability = this.random.pick(['local', 'majority'] as const)
+    if (durability === 'majority' && this.#options.diskFaults) this.#mustBeOnDisk.add(key)
+    this.simulation.submit(process, { kind: 'write', writes: [write] }, durability)
   }
 
   #maybeBlock(): void {
@@ -210,9 +214,13 @@ export class Deploys implements SimulationObserver {
     const process = this.random.pick(this.running)
     const busyMs = this.random.next() * MAX_BUSY_MS
     this.#calmUntil = simulation.now + busyMs + 3000
-    for (const { name } of this.running) if (this.#leaving.has(name)) this.#delayed.add(name)
+    this.#delayLeavingNodes()
     simulation.pause(process)
     simulation.at(busyMs, () => simulation.resume(process))
+  }
+
+  #delayLeavingNodes(): void {
+    for (const { name } of this.running) if (this.#leaving.has(name)) this.#delayed.add(name)
   }
 
   started(process: SimulatedProcess): void {
@@ -268,7 +276,10 @@ export class Deploys implements SimulationObserver {
   }
 
   settled(process: SimulatedProcess, request: number): void {
-    this.acknowledged.add(this.#pending.get(`${process.client}/${request}`) as string)
+    const key = this.#pending.get(`${process.client}/${request}`) as string
+    if (this.#mustBeOnDisk.delete(key) && !this.simulation.isOnDisk(key))
+      this.#fail(`${key} is acknowledged, but on no disk`)
+    this.acknowledged.add(key)
   }
 
   leader({ name, replica }: SimulatedProcess, leader: string | undefined): void {

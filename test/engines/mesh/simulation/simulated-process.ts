@@ -87,6 +87,8 @@ export class SimulatedProcess {
   /** When it was last resumed, in simulated time. */
   resumedAt = Number.NEGATIVE_INFINITY
   diskFailed = false
+  /** Set while the disk is stalled. `finish` completes the write that is pending. */
+  diskStall: { finish?: () => void } | undefined
   request = 0
   /** Events that came while the process was paused, each with the peer whose connection it came from. */
   readonly held: { readonly run: () => void; readonly from?: string | undefined }[] = []

@@ -4,6 +4,7 @@ import type { TableChange, TableConflict } from '../../../../src/engines/mesh/re
 import type { VoterReplica } from '../../../../src/engines/mesh/replication/voter-replica.ts'
 import type { Version } from '../../../../src/store/engine/version.ts'
 import { Random } from '../../../support/random.ts'
+import { breakDisks } from './disk-faults.ts'
 import { ResentWrites } from './resent-writes.ts'
 import { type FaultOptions, ScheduleFaults } from './schedule-faults.ts'
 import type { Mutation, SimulatedProcess, SimulationObserver } from './simulated-process.ts'
@@ -17,6 +18,8 @@ export interface ScheduleOptions extends Pick<FaultOptions, 'basicFaults'> {
   readonly voters: boolean
   /** Whether the nodes have disks. */
   readonly durable: boolean
+  /** Whether disks fail and stall frequently. */
+  readonly diskFaults?: boolean
   /** The stores' `lag` option. Defaults to 10 in every third schedule. */
   readonly lag?: number
   /** Breaks the protocol, to test that the checks notice it. */
@@ -158,6 +161,7 @@ class Schedule implements SimulationObserver {
     this.#checkFormed()
     this.#shown.clear()
     this.#client(STARTUP + FAULTS)
+    if (this.#options.diskFaults) breakDisks(simulation, () => simulation.now >= STARTUP + FAULTS)
     this.#faults.start(STARTUP + FAULTS)
     simulation.run(STARTUP + FAULTS)
     this.#faults.heal()

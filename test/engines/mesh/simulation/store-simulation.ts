@@ -35,6 +35,7 @@ interface Disk {
 }
 
 const TICK = 250
+const STALL_MS = 10_000
 
 /**
  * A cluster of replicas with simulated time, clocks, disks and connections, and the faults that can happen to them. The
@@ -202,15 +203,36 @@ export class StoreSimulation {
     this.#disks.delete(name)
   }
 
-  failDisk(process: SimulatedProcess): void {
+  failDisk(process: SimulatedProcess, fault: 'failed' | 'stalled' = 'failed'): void {
     process.diskFailed = true
     process.saves = []
-    this.handle(process, (now) => process.replica.diskFailed(now))
+    this.handle(process, (now) => process.replica.diskFailed(now, fault))
   }
 
-  repairDisk(process: SimulatedProcess): void {
-    process.diskFailed = false
-    this.handle(process, (now) => process.replica.saveSnapshot(now))
+  /** The next write hangs. It still reaches the disk after the repair, even if the replica has given up on it. */
+  stallDisk(process: SimulatedProcess): void {
+    process.diskStall = {}
+  }
+
+  repairDisk(process: SimulatedProcess, hasRoomForTable = true): void {
+    const finish = process.diskStall?.finish
+    process.diskStall = undefined
+    finish?.()
+    if (!process.diskFailed) return
+    this.handle(process, (now) => {
+      process.diskFailed = false
+      process.saves = []
+      if (hasRoomForTable || process.replica.backlogBytes === Number.POSITIVE_INFINITY)
+        process.replica.saveSnapshot(now)
+      else process.replica.saveBacklog()
+    })
+  }
+
+  /** Whether any disk has a value for this key. */
+  isOnDisk(key: string): boolean {
+    const writes = ({ operation }: LogEntry): boolean =>
+      'writes' in operation && operation.writes.some((it) => it.key === key)
+    return [...this.#disks.values()].some(({ entries, state }) => state?.entries.has(key) || entries.findLast(writes))
   }
 
   pause(process: SimulatedProcess): void {
@@ -414,14 +436,25 @@ export class StoreSimulation {
 
     // All waiting saves are written together.
     const saves = process.saves.slice()
-    this.at(1 + this.random.next() ** 3 * 60, () => {
+    const finish = (): void => {
       process.saving = false
-      if (!process.alive || process.diskFailed) return
+      if (!process.alive) return
       for (const save of saves) this.#write(process.name, save)
+      if (process.diskFailed) return
       process.saves = process.saves.slice(saves.length)
       const { id } = saves.at(-1) as PendingSave
       this.handle(process, (now) => process.replica.saved(id, now))
       this.#save(process)
+    }
+
+    this.at(1 + this.random.next() ** 3 * 60, () => {
+      const stall = process.diskStall
+      if (process.diskFailed) process.saving = false
+      else if (stall === undefined) finish()
+      else {
+        stall.finish = finish
+        this.at(STALL_MS, () => process.diskStall === stall && this.failDisk(process, 'stalled'))
+      }
     })
   }
 

@@ -1,0 +1,205 @@
+/** @module-tag isolated */
+import { linkSync, readFileSync, utimesSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, it, vi } from 'vitest'
+import * as osProcess from '../../../src/base/os-process.ts'
+import { DirectoryLock, Heartbeats } from '../../../src/engines/mesh/disk/directory-lock.ts'
+import type { Store } from '../../../src/store/store.ts'
+import { DiskStage } from './disk-stage.ts'
+
+describe('a store', () => {
+  it('reports a stalled flush, and recovers when it returns', async () => {
+    await using stage = await DiskStage.start(['a'])
+    const store = stage.open('a')
+    await stage.finish(store.put('before', 1))
+    stage.disk.inject = ({ name }) => (name.startsWith('datasync') ? 'hang' : undefined)
+    await expect(stage.finish(store.put('late', 1, { timeout: 12_000 }))).rejects.toMatchObject({
+      code: 'ERR_STORE_DISK',
+      message: expect.stringContaining(`${stage.directory('a')}: the disk is stalled`),
+    })
+    expect(stage.cluster.lines('warn', 'stalled')).toHaveLength(1)
+
+    stage.disk.repair()
+    await stage.until(() => store.status.failure === undefined)
+    await stage.finish(store.put('after', 1))
+    await stage.finish(store.close())
+    expect([...stage.open('a').keys()]).toEqual(['before', 'late', 'after'])
+  })
+
+  it('closes on a stalled disk without a synchronous operation, which would block the process', async () => {
+    await using stage = await DiskStage.start(['a'])
+    const store = stage.open('a')
+    await stage.finish(store.put('k', 1))
+    const blocking: string[] = []
+    stage.disk.inject = ({ isAsync, name }) => (isAsync ? 'hang' : void blocking.push(name))
+    await stage.finish(store.close())
+    expect(blocking).toEqual([])
+  })
+
+  it('flushes a table before it deletes the old log, even without sync', async () => {
+    await using stage = await DiskStage.start(['a'])
+    const names: string[] = []
+    stage.disk.inject = ({ name }) => void names.push(name)
+    stage.disk.freeBytes = 100_000
+    const store = stage.open('a', undefined, { sync: false })
+    for (let i = 0; i < 15; i++) await stage.finish(store.put('k', Buffer.alloc(2000)))
+    const steps = new Set(names.filter((name) => /^(datasync|sync|rename|rm) /.test(name)))
+    expect([...steps]).toEqual(['datasync 2.log', 'datasync 2.table.new', 'rename 2.table.new', 'sync a', 'rm 1.log'])
+  })
+
+  it.each(['write', 'fstat'])('deletes after a failed %s, although a new table does not fit', async (operation) => {
+    await using stage = await DiskStage.start(['a'])
+    const store = stage.open('a')
+    for (const key of ['first', 'second']) await stage.finish(store.put(key, Buffer.alloc(100_000)))
+    stage.disk.inject = ({ name }) => (name.startsWith(operation) ? 'ENOSPC' : undefined)
+    const pending = store.put('pending', 1)
+    await stage.until(() => store.status.failure !== undefined)
+    stage.disk.freeBytes = 50_000
+    stage.disk.repair()
+    await stage.finish(pending)
+    await stage.finish(store.delete('first'))
+
+    await stage.finish(store.close())
+    expect([...stage.open('a').keys()]).toEqual(['second', 'pending'])
+    expect(stage.cluster.lines('error', '')).toEqual([])
+  })
+
+  it('does not let a node without a directory stand in for a disk', async () => {
+    await using stage = await DiskStage.start(['a', 'b'])
+    stage.disk.freeBytes = 100_000
+    await stage.finish(stage.open('a').put('k', 1))
+    const store = stage.nodes.get('b')?.store() as Store
+    await stage.finish(store.ready())
+    await expect(stage.finish(store.put('large', Buffer.alloc(50_000)))).rejects.toMatchObject({ code: 'ERR_LIMIT' })
+    stage.disk.inject = () => 'EIO'
+    await expect(stage.finish(store.put('pending', 1))).rejects.toThrow()
+    await expect(stage.finish(store.delete('k'))).rejects.toMatchObject({ code: 'ERR_STORE_DISK' })
+  })
+
+  it.each([true, false])('saves the last copy when it closes, or logs the loss (repaired: %s)', async (isRepaired) => {
+    await using stage = await DiskStage.start(['a', 'b'])
+    const [a, b] = [stage.open('a'), stage.open('b')]
+    await stage.finish(b.ready())
+    stage.disk.inject = (_operation, path) => (path.startsWith(stage.directory('b')) ? 'ENOSPC' : undefined)
+    await stage.finish(a.put('k', 1))
+    await stage.finish(a.close())
+    if (isRepaired) stage.disk.repair()
+    await stage.finish(b.close())
+    stage.disk.repair()
+    expect(stage.open('b').has('k')).toBe(isRepaired)
+    expect(stage.cluster.lines('error', 'without saving')).toHaveLength(isRepaired ? 0 : 1)
+  })
+
+  it('warns if it starts empty while an unconnected process has the data', async () => {
+    await using stage = await DiskStage.start(['a'])
+    await stage.finish(stage.open('a').put('k', 1))
+    const stranger = await stage.cluster.start('b', { clock: stage.clock, epmd: false, listen: false })
+    await stage.finish(stranger.store({ directory: stage.directory('a') }).ready())
+    expect(stage.cluster.lines('warn', 'starts empty')).toEqual([expect.stringContaining(stage.directory('a'))])
+  })
+
+  it('keeps the process alive only while a write is pending', async () => {
+    await using stage = await DiskStage.start(['a'])
+    const store = stage.open('a')
+    await stage.finish(store.ready())
+    const holding = new Set<object>()
+    const after = stage.clock.after.bind(stage.clock)
+    stage.clock.after = (ms, callback, options?: { keepAlive?: boolean }) => {
+      const timer = after(ms, callback)
+      if (options?.keepAlive) holding.add(timer)
+      return { cancel: () => void [holding.delete(timer), timer.cancel()] }
+    }
+    stage.disk.inject = () => 'hang'
+    const written = store.put('k', 1)
+    await stage.pass(0)
+    expect(holding.size).toBe(1)
+    stage.disk.repair()
+    await stage.finish(written)
+    expect(holding.size).toBe(0)
+  })
+})
+
+describe('a member', () => {
+  const members = ['a', 'b', 'c']
+
+  it.each([1, 5000])('logs the %i writes that it made without members and discards', async (count) => {
+    await using stage = await DiskStage.start(members)
+    const stores = members.map((name) => stage.open(name, members))
+    await stage.pass(0)
+    await stage.finish(Promise.all(stores.map((store) => store.put('shared', 1, { durability: 'all' }))))
+    await stage.finish(Promise.all(stores.map((store) => store.close())))
+
+    // Little space makes the larger run compact its writes into a table.
+    stage.disk.freeBytes = 2_000_000
+    const solo = stage.open('a')
+    await stage.finish(Promise.all(Array.from({ length: count }, (_, i) => solo.put(`solo${i}`, 1))))
+    if (count > 1) await stage.finish(solo.put('large', Buffer.alloc(300_000)).then(() => solo.delete('large')))
+    await stage.finish(solo.close())
+
+    const others = ['b', 'c'].map((name) => stage.open(name, members))
+    await stage.pass(3000)
+    await stage.finish((others[0] as Store).put('later', 1))
+    const rejoined = stage.open('a', members)
+    await stage.finish(rejoined.ready({ timeout: 30_000 }))
+    expect([...rejoined.keys()].sort()).toEqual(['later', 'shared'])
+    const logged = stage.cluster.lines('error', `without the \`members\` option`)
+    expect(logged).toEqual([expect.stringMatching(count > 1 ? /discarded 50\d\d .*solo0/ : /discarded 1 .*solo0/)])
+  })
+
+  it('fails the quorum probe while it cannot vote', async () => {
+    await using stage = await DiskStage.start(members)
+    const [store] = members.map((name) => stage.open(name, members)) as [Store]
+    const reason = () => stage.nodes.get('c')?.unreadyReason({ quorum: true })
+    await stage.until(() => reason() === undefined)
+    stage.disk.inject = (_operation, path) => (path.startsWith(stage.directory('c')) ? 'EIO' : undefined)
+    await stage.finish(store.put('k', 1))
+    expect(reason()).toContain('cannot write to its disk')
+    stage.disk.repair()
+    await stage.until(() => reason() === undefined)
+  })
+
+  it('rejects a single attempt at a lock while it is connected but has no loader', async () => {
+    await using stage = await DiskStage.start(members)
+    const [store] = members.map((name) => stage.open(name, members)) as [Store]
+    await stage.finish(store.ready())
+    stage.disk.inject = (_operation, path) => (path.startsWith(stage.directory('a')) ? undefined : 'EIO')
+    await stage.finish(store.put('k', 1).catch(() => {}))
+    await stage.pass(10_000)
+    const rejected = vi.fn()
+    store.lock('job', { timeout: 0 }).catch(rejected)
+    await stage.pass(500)
+    expect(rejected).toHaveBeenCalledWith(expect.objectContaining({ code: 'ERR_NO_QUORUM' }))
+  })
+})
+
+describe('a directory lock', () => {
+  const take = (directory: string) => DirectoryLock.take(directory, 'store', new Heartbeats())
+
+  it('tells its own process from an earlier one with the same id, without start times', async () => {
+    await using stage = await DiskStage.start([])
+    using _noProc = vi.spyOn(osProcess, 'startTime').mockReturnValue(undefined)
+    const path = join(stage.root, 'lock')
+    const lock = take(stage.root) as DirectoryLock
+    expect(take(stage.root)).toMatchObject({ isRunning: true })
+    const earlier = { ...JSON.parse(readFileSync(path, 'utf8')), token: 'earlier' }
+    lock.release()
+    writeFileSync(path, JSON.stringify(earlier))
+    expect(take(stage.root)).toMatchObject({ isRunning: false })
+  })
+
+  it('is open by its final name, and notices a takeover even if NFS keeps a link', async () => {
+    await using stage = await DiskStage.start([])
+    const path = join(stage.root, 'lock')
+    const first = take(stage.root) as DirectoryLock
+    linkSync(path, join(stage.root, '.nfs0001'))
+    writeFileSync(path, '')
+    utimesSync(path, 0, 0)
+    const second = take(stage.root) as DirectoryLock
+
+    const names: string[] = []
+    stage.disk.inject = ({ name }) => void names.push(name)
+    expect(await Promise.all([first.isHeld(), second.isHeld()])).toEqual([false, true])
+    expect(names).toContain('fstat lock')
+    for (const lock of [first, second]) lock.release()
+  })
+})
