@@ -92,6 +92,15 @@ export class Cluster implements AsyncDisposable {
     process.kill('SIGCONT')
   }
 
+  async breakDisks(hosts: readonly number[], fault: Parameters<Requests['breakDisk']>[0]): Promise<void> {
+    await this.#ask(hosts, 'breakDisk', fault)
+  }
+
+  /** Resolves when the stores have recovered. */
+  async repairDisks(): Promise<void> {
+    await this.#ask(this.hosts, 'repairDisk')
+  }
+
   wipe(host: number): void {
     rmSync(this.#path('disk', host), { recursive: true })
   }

@@ -1,4 +1,5 @@
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { FileFault } from '../support/faulty-disk.ts'
 import type { Random } from '../support/random.ts'
 import { type Cluster, SERVER_HOST } from './cluster.ts'
 import { now } from './history.ts'
@@ -69,6 +70,14 @@ const FAULTS = {
     }
   },
 
+  diskError: (cluster, [victim], random) => breakDisk(cluster, victim, random.pick(['ENOSPC', 'EIO']), random),
+  diskStall: (cluster, [victim], random) => breakDisk(cluster, victim, 'hang', random),
+  async allDisks(cluster, nodes, random) {
+    for (const node of nodes) await cluster.breakDisks([node], random.pick(['ENOSPC', 'EIO', 'hang']))
+    await sleep(3000 + random.below(12_000))
+    await cluster.repairDisks()
+  },
+
   cutServer: blocking(({ network }, [victim], random) => {
     network.split([victim], [SERVER_HOST], random.pick(['drop', 'reset']))
   }),
@@ -130,6 +139,14 @@ function blocking(block: (...args: Parameters<Fault>) => void): Fault {
     await sleep(3000 + random.below(9000))
     cluster.network.heal()
   }
+}
+
+/** Every node must be able to write while one disk is broken. */
+async function breakDisk(cluster: Cluster, victim: number, fault: FileFault, random: Random): Promise<void> {
+  await cluster.breakDisks([victim], fault)
+  await Promise.all([cluster.converge(), sleep(3000 + random.below(12_000))])
+  if (random.chance(0.3)) await restart(cluster, [victim], random.pick(['SIGKILL', 'SIGTERM']))
+  await cluster.repairDisks()
 }
 
 /** Makes the server lose the writes of a few seconds, which include one from every node. */

@@ -16,6 +16,7 @@ const PARTITIONS = ['partition', 'reset', 'oneSidedReset', 'oneWay', 'bridge', '
 const SERVER_FAULTS = ['cutServer', 'oneSidedServerReset', 'loseServerReplies', 'killServer'] as const
 const DATABASE_FAULTS = ['restartServer', 'restoreServer', 'failOverServer'] as const
 const POSTGRES_FAULTS = ['lockTable', 'lockRows', 'statementTimeouts', 'poolerErrors'] as const
+const DISK_FAULTS = ['wipe', 'diskError', 'diskStall', 'allDisks'] as const
 const DURABLE_FAULTS = [...PROCESS_FAULTS, ...PARTITIONS, 'killAll'] as const
 
 const inMemory = { size: 3, workloads: ['register', 'counter', 'insert', 'list', ...ROLE_WORKLOADS] } as const
@@ -28,14 +29,14 @@ export const SETUPS: Readonly<Record<string, Setup>> = {
   'mesh-one-loader': { ...linearizable, size: 3, faults: ['shortPause', 'clockJump'] },
   'mesh-memory': { ...inMemory, faults: PROCESS_FAULTS, guarantee: 'lossless' },
   'mesh-memory-partitioned': { ...inMemory, faults: [...PROCESS_FAULTS, ...PARTITIONS], guarantee: 'convergent' },
-  'mesh-directory': { ...onDisk, faults: [...PROCESS_FAULTS, 'killAll', 'wipe'], guarantee: 'lossless' },
-  'mesh-directory-partitioned': { ...onDisk, faults: [...DURABLE_FAULTS, 'wipe'], guarantee: 'convergent' },
+  'mesh-directory': { ...onDisk, faults: [...PROCESS_FAULTS, 'killAll', ...DISK_FAULTS], guarantee: 'lossless' },
+  'mesh-directory-partitioned': { ...onDisk, faults: [...DURABLE_FAULTS, ...DISK_FAULTS], guarantee: 'convergent' },
   'mesh-members': {
     ...linearizable,
     size: 4,
     members: [1, 2, 3],
     hasDirectory: true,
-    faults: [...DURABLE_FAULTS, 'wipe', 'changeMembers'],
+    faults: [...DURABLE_FAULTS, ...DISK_FAULTS, 'changeMembers'],
   },
   'server-postgres': onPostgres,
   'server-postgres-keep-none': { ...onPostgres, keep: 'none' },
