@@ -23,6 +23,8 @@ const EXIT_CODES: ReadonlySet<string> = new Set<ErrorCode>([
   'ERR_CONNECT_EPMD',
   'ERR_CONNECT_NOT_REGISTERED',
   'ERR_CONNECT_REFUSED',
+  'ERR_EPMD_PROTOCOL',
+  'ERR_EPMD_UNREACHABLE',
 ])
 
 export const UNNAMED_CLUSTER = 'a cluster without a name'
@@ -72,10 +74,14 @@ export class ClusterContacts {
   async connect(): Promise<Contact> {
     for (let retries = 0; ; retries++) {
       const errors: TsunagiError[] = []
-      const candidates = await this.#candidates()
+      const candidates = await this.#candidates(errors)
       for (const { cluster = '', name } of candidates) {
         if (cluster !== (this.#cluster ?? cluster)) continue
-        const outcome = await this.#dial(name, candidates.length > 1 ? CANDIDATE_TIMEOUT_MS : this.#options.timeout)
+        const isLast = candidates.findLast((other) => (other.cluster ?? '') === cluster)?.name === name
+        const outcome = await this.#dial(
+          name,
+          Math.min(this.#options.timeout, isLast ? Number.POSITIVE_INFINITY : CANDIDATE_TIMEOUT_MS),
+        )
         // Only a deliberate rejection, such as for the cookie, shows that the user has another cluster in mind.
         if (this.#target === undefined && !isRejection(outcome)) this.#cluster ??= cluster
         if (!(outcome instanceof TsunagiError)) return outcome
@@ -103,12 +109,14 @@ export class ClusterContacts {
     return new Map(others.map((node) => [label(node), node.name]))
   }
 
-  async #candidates(): Promise<Candidate[]> {
+  /** @param errors receives the error of a failed lookup */
+  async #candidates(errors: TsunagiError[]): Promise<Candidate[]> {
     const target = this.#target
     const known = [...this.#formerPeers, ...(target === undefined ? [] : [target])]
     if (target === undefined || this.#cluster) {
       const listed = await listLocalNodes(this.#options, this.#signal).catch((error: unknown) => {
-        if (known.length === 0) throw error
+        if (!(error instanceof TsunagiError)) throw error
+        errors.push(error)
         return []
       })
       // A development cluster on this machine can have the same name as a remote target's.
