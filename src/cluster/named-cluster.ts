@@ -127,7 +127,8 @@ export async function defaultNodeName(
   const listed = resolveNodeOptions(options).peerHosts.filter((host) => !isLoopbackHost(host))
   // The cluster's own peers decide if there are any, because a listed BEAM node may be on another network.
   const own = database === undefined ? peers : await databaseHosts(database)
-  const hosts = own.every(isLoopbackHost) ? [...own, ...listed] : own
+  // Options such as `loader` may refer to a given name in full, so listed nodes never change its host.
+  const hosts = name === undefined && own.every(isLoopbackHost) ? [...own, ...listed] : own
   const host = hosts.length === 0 ? '127.0.0.1' : await ownAddress(hosts)
   return `${name ?? `${programName()}-${process.pid}${attempt === 1 ? '' : `-${attempt}`}`}@${host}`
 }

@@ -132,7 +132,9 @@ export class FunctionLibrary {
     }
 
     this.#slots.set(definition.name, slot)
-    if (refusal !== undefined) this.#refuse(slot, refusal, level)
+    // A directory, a snapshot and a merge can each deliver the same definition.
+    const isRepeated = before?.definition.hash === definition.hash && before.error?.message === refusal?.message
+    if (refusal !== undefined) this.#refuse(slot, refusal, isRepeated ? 'debug' : level)
     else if (this.#checker !== undefined) this.#load(slot, this.#checker)
     else slot.loaded = this.checker().then((checker) => this.#load(slot, checker))
   }

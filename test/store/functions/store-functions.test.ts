@@ -159,7 +159,8 @@ it('a definition that an unlisted loader has relayed runs only for a caller with
   const { cluster, a, b } = two()
   await using _ = cluster
   await a.functions.define('f', () => 1)
-  b.apply(`${FUNCTION_PREFIX}f`, b.entries.get(`${FUNCTION_PREFIX}f`), 'script@host')
+  for (let i = 0; i < 2; i++) b.apply(`${FUNCTION_PREFIX}f`, b.entries.get(`${FUNCTION_PREFIX}f`), 'script@host')
+  expect(b.warnings).toHaveLength(1)
   await expect(b.functions.call('f', [], () => () => 2)).rejects.toThrow(/script@host.*relayed it.*`define`/)
   expect(await b.functions.call('f', [], () => () => 1)).toBe(1)
 })

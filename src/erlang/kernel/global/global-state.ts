@@ -1,5 +1,5 @@
 import { TsunagiError } from '../../../base/errors.ts'
-import { getOrAdd } from '../../../base/maps.ts'
+import { getOrAdd, setLatest } from '../../../base/maps.ts'
 import { splitNodeName } from '../../../base/node-name.ts'
 import { queueMicrotask } from '../../../base/timers.ts'
 import { pause } from '../../../base/wait.ts'
@@ -23,6 +23,8 @@ import {
 
 /** Maximum number of nodes that a single message can make this node dial. */
 const MAX_NODES = 10_000
+const REPEAT_INTERVAL_MS = 60_000
+const MAX_REMEMBERED_LINES = 100
 
 /** State shared by the components of a name server. */
 export class GlobalState {
@@ -36,6 +38,7 @@ export class GlobalState {
   /** Whether this node connects to all nodes of the cluster: kernel's `connect_all`. */
   readonly connectAll: boolean
   readonly #closing = new AbortController()
+  readonly #loggedAt = new Map<string, number>()
   #fullLogged = false
 
   constructor(core: NodeCore, process: ServiceProcess) {
@@ -88,6 +91,14 @@ export class GlobalState {
 
   log(level: 'info' | 'warn' | 'error', message: string, data: object = {}): void {
     this.core.options.logger[level](data, message)
+  }
+
+  /** Logs a line at most once a minute, for failures that every reconnection repeats. */
+  logOccasionally(level: 'warn' | 'error', message: string, data?: object): void {
+    const now = this.clock.now()
+    if (now - (this.#loggedAt.get(message) ?? Number.NEGATIVE_INFINITY) < REPEAT_INTERVAL_MS) return
+    setLatest(this.#loggedAt, message, now, MAX_REMEMBERED_LINES)
+    this.log(level, message, data)
   }
 
   /** Whether a node is connected and visible. Only such nodes participate in `global`. */

@@ -51,7 +51,10 @@ export class LockClient {
    * @throws ExitError when the holder has exited; `CallError` or `ERR_CLOSED` when this node's own server is gone
    */
   async callAll(nodes: readonly Atom[], request: ServerRequest): Promise<(readonly [node: Atom, reply: Term])[]> {
-    const answers = await Promise.all(nodes.map((node) => this.#call(node, serverRequests.write(request))))
+    // A node releases our locks when it loses the connection. Dialing it would undo a disconnect without any backoff.
+    const { core, self } = this.#state
+    const targets = nodes.filter((node) => request.kind !== 'del_lock' || node === self || core.peers.linkTo(node))
+    const answers = await Promise.all(targets.map((node) => this.#call(node, serverRequests.write(request))))
     return answers.filter((answer) => answer !== undefined)
   }
 

@@ -143,8 +143,8 @@ export class NameServer implements NodeService {
 
     this.state = new GlobalState(core, server)
     const methods = new ResolveMethods(core, rpc)
-    this.join = new PartitionJoin(this.state, new NameExchange(this.state, methods, rpc), (node, isRefused) =>
-      this.partitions.unreachable(node, isRefused),
+    this.join = new PartitionJoin(this.state, new NameExchange(this.state, methods, rpc), (...failure) =>
+      this.partitions.unreachable(...failure),
     )
     this.partitions = new PartitionGuard(this.state, this.join)
     this.registrar = new Registrar(
@@ -167,6 +167,7 @@ export class NameServer implements NodeService {
 
   up({ hidden, peer }: Link): void {
     if (!hidden && !this.state.closed && this.state.connectAll) this.join.nodeUp(peer)
+    this.partitions.stopWaitingFor(peer)?.()
   }
 
   down(peer: Atom, { hasPeerFeatures, hidden }: Link): void {

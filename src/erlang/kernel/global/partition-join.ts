@@ -21,6 +21,9 @@ import { killsLoser, type NameDiff, type NameExchange } from './resolve.ts'
 /** How long to wait, after a node's `in_sync`, for that node to be announced to our partition. */
 const ANNOUNCE_TIMEOUT_MS = 5000
 
+/** `retry` connects once more. It is given only if another node's join has brought the unreachable node in. */
+type OnUnreachable = (node: Atom, isRefused: boolean, retry: (() => void) | undefined) => void
+
 /**
  * Joins two partitions when a node in one connects to a node in the other. Both nodes send `init_connect`, and their
  * lockers lock both partitions. Then the nodes exchange their names, and resolve conflicts. Each notifies the other
@@ -31,14 +34,14 @@ export class PartitionJoin {
   readonly locker: Locker
   readonly #state: GlobalState
   readonly #exchange: NameExchange
-  readonly #onUnreachable: (node: Atom, isRefused: boolean) => void
+  readonly #onUnreachable: OnUnreachable
   readonly #sessions = new Map<Atom, Session>()
   #tags = 0
 
   /**
    * @param onUnreachable called for a node in the partition that is unreachable or that this node may not connect to
    */
-  constructor(state: GlobalState, exchange: NameExchange, onUnreachable: (node: Atom, isRefused: boolean) => void) {
+  constructor(state: GlobalState, exchange: NameExchange, onUnreachable: OnUnreachable) {
     this.#state = state
     this.#exchange = exchange
     this.#onUnreachable = onUnreachable
@@ -178,7 +181,7 @@ export class PartitionJoin {
   newNodes({ operations, external, nodes, extra }: ServerMessage & { kind: 'new_nodes' }): void {
     if (!this.#state.locks.isGlobalLockId(extra.lock)) return
     const added = this.#state.known.add(this.#state.limitNodes(nodes))
-    this.#syncOthers(added)
+    this.#syncOthers(added, true)
     this.#apply(operations, external)
   }
 
@@ -289,17 +292,17 @@ export class PartitionJoin {
   }
 
   /** Connects to nodes that have become known, and sends them `in_sync`. */
-  #syncOthers(nodes: readonly Atom[]): void {
-    for (const node of nodes) if (node !== this.#state.self) void this.#syncOther(node)
+  #syncOthers(nodes: readonly Atom[], isBystander = false): void {
+    for (const node of nodes) if (node !== this.#state.self) void this.#syncOther(node, isBystander)
   }
 
-  async #syncOther(node: Atom): Promise<void> {
+  async #syncOther(node: Atom, isBystander: boolean): Promise<void> {
     const outcome = await this.#state.connect(node)
     // The node may have left the partition while we were connecting.
     if (this.#state.closed || !this.#state.known.has(node)) return
     if (outcome === 'connected') return this.#state.cast(node, { kind: 'in_sync', node: this.#state.self })
-    this.#state.log('warn', `'global' at ${this.#state.self.name} failed to connect to ${node.name}`)
-    this.#onUnreachable(node, outcome === 'refused')
+    this.#state.logOccasionally('warn', `'global' at ${this.#state.self.name} failed to connect to ${node.name}`)
+    this.#onUnreachable(node, outcome === 'refused', isBystander ? () => this.#syncOthers([node]) : undefined)
   }
 
   #restart(node: Atom): void {

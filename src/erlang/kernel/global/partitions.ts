@@ -31,8 +31,8 @@ export class PartitionGuard {
   #operations = 0
   /** Once set, the cluster may contain BEAM nodes that this node no longer knows. */
   #hasLostBeamNode = false
-  /** The member that last made this node leave. Reconnecting repeats the failure, which is logged as an error once. */
-  #leftBecauseOf: Atom | undefined
+  /** The unreachable newcomers that this node expects to leave. */
+  readonly #newcomers = new Map<Atom, { readonly timer: Timer; readonly retry: () => void }>()
 
   constructor(state: GlobalState, join: PartitionJoin) {
     this.#state = state
@@ -107,29 +107,47 @@ export class PartitionGuard {
   /**
    * Handles a member that this node cannot or may not connect to. The member may be a BEAM node, so it is reported only
    * if all other members are Tsunagi nodes. Otherwise, and after a local refusal, this node leaves the cluster.
+   *
+   * The other node is in the same position, and the one that has just joined should go. If that is not this node, it
+   * waits until the newcomer's own dial must have failed, and leaves only if the newcomer is still a member then.
    */
-  unreachable(node: Atom, isRefused: boolean): void {
+  unreachable(node: Atom, isRefused: boolean, retry?: () => void): void {
     const { core, known, self } = this.#state
     const others = [...known.nodes, ...known.pending.keys()].filter((other) => other !== node)
     const hasOnlyTsunagi = !this.#hasLostBeamNode && others.every((other) => core.peers.linkTo(other)?.hasPeerFeatures)
     if (!isRefused && hasOnlyTsunagi) return this.nodeDown(node, true)
+    if (!isRefused && retry !== undefined) {
+      this.stopWaitingFor(node)
+      // The newcomer's EPMD lookup, connection and handshake can each time out.
+      const timer = this.#state.clock.after(3 * core.options.setupTimeout, () => this.stopWaitingFor(node)?.())
+      return void this.#newcomers.set(node, { timer, retry })
+    }
 
     const why = `${isRefused ? 'may not' : 'cannot'} connect to ${node.name}, which is in the same cluster`
     const text = `global: ${self.name} ${why}; leaving the cluster. Let it reach every visible node, or make it hidden`
-    this.#state.log(this.#leftBecauseOf === node ? 'info' : 'error', text, { node: node.name })
-    this.#leftBecauseOf = node
+    this.#state.logOccasionally('error', text, { node: node.name })
     this.#state.syncers.settled(node)
     this.#remove(node, 'ignore_node')
     this.disconnectAll(known.nodes.filter((other) => core.peers.linkTo(other) !== undefined))
   }
 
+  /** Ends the wait for an unreachable newcomer, if there is one, and returns the function that connects to it. */
+  stopWaitingFor(node: Atom): (() => void) | undefined {
+    const waiting = this.#newcomers.get(node)
+    this.#newcomers.delete(node)
+    waiting?.timer.cancel()
+    return waiting?.retry
+  }
+
   close(): void {
+    for (const node of this.#newcomers.keys()) this.stopWaitingFor(node)
     this.#lost.clear()
   }
 
   /** Removes a node from our partition (`handle_nodedown`). */
   #remove(node: Atom, reason: Reason): void {
     const { core, known } = this.#state
+    this.stopWaitingFor(node)
     this.#join.nodeDown(node)
     if (reason === 'remove_connection') {
       // The connection is still up, but we expect it to close.

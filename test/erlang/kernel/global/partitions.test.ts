@@ -187,11 +187,30 @@ test('a lost connection to a BEAM node is left for that node to report', async (
 test.each([
   ['beam@h', ['x@h']],
   ['tsunagi@h', ['x@h', 'y@h']],
-])('a node that joins %s and cannot reach %j leaves, because they may be BEAM nodes', async (name, members) => {
-  const [ours, peer] = (await joined(name)) as [GlobalNode, ScriptedPeer]
-  await peer.newNodes(members.map((member) => [ours.peer(member).name, 8]))
-  await settle()
-  expect(peer.told).toEqual([])
-  expect(ours.isConnected(peer)).toBe(false)
-  expect(ours.node.log.messages('error').join()).toContain('cannot connect to x@h')
+])(
+  'a peer of %s that still cannot reach %j after a while leaves, because they may be BEAM nodes',
+  async (name, members) => {
+    const [ours, peer] = (await joined(name)) as [GlobalNode, ScriptedPeer]
+    await peer.newNodes(members.map((member) => [ours.peer(member).name, 8]))
+    await settle()
+    ours.node.clock.advance(21_000)
+    await settle()
+    expect(peer.told).toEqual([])
+    expect(ours.isConnected(peer)).toBe(false)
+    expect(ours.node.log.messages('error').join()).toContain('cannot connect to x@h')
+  },
+)
+
+test('an established member stays if a newcomer that it cannot reach leaves', async () => {
+  const [ours, beam] = (await joined('beam@h')) as [GlobalNode, ScriptedPeer]
+  const newcomer = ours.peer('new@h')
+  for (let attempt = 1; attempt <= 3; attempt++) {
+    await beam.newNodes([[newcomer.name, 8]])
+    await settle()
+    ours.node.clock.advance(14_000)
+    beam.say(loss(beam, newcomer, attempt))
+    await settle()
+  }
+  expect(ours.held).toMatchObject({ known: [beam.name] })
+  expect(ours.node.log.messages('warn').filter((line) => line.includes('failed to connect'))).toHaveLength(1)
 })
