@@ -5,7 +5,7 @@ import type { Term } from '../erlang/term/index.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
 import type { Failure } from './call-scope.ts'
 import { StreamConsumer } from './flow-control.ts'
-import { alreadyRead } from './source-guards.ts'
+import { alreadyRead, pipesOf } from './source-guards.ts'
 import { type SourceReader, toIterable } from './streams.ts'
 import { MAX_UPLOADS, type UploadHeader } from './wire.ts'
 
@@ -47,8 +47,8 @@ let uploadsBeingTraced: Set<IncomingUploads> | undefined
 export function tracePipes(source: object, found: Set<IncomingUploads>): void {
   for (const [stream, uploads] of openStreams) {
     // A `Set` visits the members that are added during the loop.
-    const reached = new Set<{ _readableState?: { pipes?: object | object[] } }>([stream])
-    for (const each of reached) for (const next of [each._readableState?.pipes ?? []].flat()) reached.add(next)
+    const reached = new Set([stream])
+    for (const each of reached) for (const next of pipesOf(each)) reached.add(next)
     if (reached.has(source)) found.add(uploads)
   }
 }

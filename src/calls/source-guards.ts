@@ -1,7 +1,7 @@
 // A call reads its source later than a local method would, and whoever gets the items cannot see the source. These
 // guards keep the items until then, and recognize a source whose items have gone elsewhere.
 import type { IncomingMessage } from 'node:http'
-import type { Readable } from 'node:stream'
+import type { Readable, Writable } from 'node:stream'
 import { TsunagiError } from '../base/errors.ts'
 import { nextTick } from '../base/timers.ts'
 import { isForeignStream, mayHaveLostChunks, watchForeignStream } from './foreign-streams.ts'
@@ -27,7 +27,12 @@ export function isNodeStream(source: object): source is Readable {
   return pipe !== undefined && destroy !== undefined && on !== undefined
 }
 
-export function isServerRequest(source: object): boolean {
+/** Whether a stream is an HTTP request, or one of its files from busboy, whose parser stalls if a file is destroyed. */
+export function isRequestBody(source: object): boolean {
+  return isServerRequest(source) || 'truncated' in source
+}
+
+function isServerRequest(source: object): boolean {
   const { method, httpVersion } = source as Partial<IncomingMessage>
   return typeof method === 'string' && httpVersion !== undefined
 }
@@ -81,11 +86,32 @@ export function readExclusively(stream: Readable, iterator: AsyncIterator<unknow
   return async () => {
     // The iterator listens for errors only from its first read on.
     if (reads === 0 && hold.failure !== undefined) throw hold.failure.error
+    for (const destination of pipesOf(stream)) if (destination.writableNeedDrain) await whenDrained(destination)
     reads++
     const step = (reads > 1 && takeLargeChunk(stream)) || (await iterator.next())
     if (chunks > (step.done === true ? reads - 1 : reads)) throw alreadyRead()
+    if (step.done === true) assertComplete(stream)
     return step
   }
+}
+
+/** An aborted HTTP/2 request, and a file that busboy has cut off, end without an error. */
+function assertComplete({ aborted, truncated }: Readable & { aborted?: unknown; truncated?: unknown }): void {
+  if (aborted === true) throw new TsunagiError('ERR_CLOSED', 'the stream is incomplete: its request was aborted')
+  if (truncated === true) throw new TsunagiError('ERR_LIMIT', "the file exceeds its multipart parser's size limit")
+}
+
+/** The destinations of a Node.js stream. */
+export function pipesOf(stream: object): Writable[] {
+  return [].concat(Reflect.get(stream, '_readableState')?.pipes ?? [])
+}
+
+/** A pipe cannot pause a stream that is being iterated, so the reader applies the pipe's backpressure. */
+function whenDrained(destination: Writable): Promise<unknown> {
+  return new Promise((resolve) => {
+    const resume = (): void => resolve(void destination.off('drain', resume).off('unpipe', resume))
+    destination.on('drain', resume).on('unpipe', resume)
+  })
 }
 
 /** Reads one buffered chunk. The iterator would copy all of them into one, which then has to be sent in fragments. */

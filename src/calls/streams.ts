@@ -78,7 +78,7 @@ function claimSource(source: AsyncIterable<unknown>, isUpload: boolean): SourceR
   // An iterator's `return` waits behind a pending `next`, which takes forever if the source is idle. So Node.js streams
   // and web streams are closed through their own methods.
   if (isNodeStream) {
-    const close = async (): Promise<void> => void (guards.isServerRequest(source) ? drain(iterator) : source.destroy())
+    const close = async (): Promise<void> => void (guards.isRequestBody(source) ? drain(iterator) : source.destroy())
     return createReader(guards.readExclusively(source, iterator), close)
   }
   const close = async (): Promise<void> => {
@@ -88,12 +88,17 @@ function claimSource(source: AsyncIterable<unknown>, isUpload: boolean): SourceR
   return createReader(() => iterator.next(), close)
 }
 
+const EXHAUSTED = Promise.resolve()
+
 function createReader(read: SourceReader['next'], close: SourceReader['close']): SourceReader {
   let closed: Promise<void> | undefined
   return {
     async next() {
       const step = await read()
-      if (step.done === true) closed ??= Promise.resolve()
+      if (step.done !== true) return step
+      closed ??= EXHAUSTED
+      // Most sources end normally when they are closed, and an interceptor might then cache or commit half a result.
+      if (closed !== EXHAUSTED) throw guards.alreadyRead()
       return step
     },
     close() {

@@ -1,0 +1,87 @@
+// Sources that end normally although items are missing, and sources that have a second reader.
+import { once } from 'node:events'
+import { connect, createServer } from 'node:http2'
+import type { AddressInfo } from 'node:net'
+import { PassThrough, Readable } from 'node:stream'
+import { expect, it, onTestFinished } from 'vitest'
+import { deferred } from '../../src/base/wait.ts'
+import { currentCall, type Interceptor } from '../../src/index.ts'
+import { clusterOf, knowsProviders, roundTrip, toArray } from './support.ts'
+
+type Chunks = AsyncIterable<unknown>
+
+async function setup(mayRead?: Promise<void>) {
+  const [caller, provider] = (await clusterOf(2)).nodes
+  const files = {
+    save: (data: Chunks) => Promise.resolve(mayRead).then(() => toArray(data)),
+    ignore(_data: Chunks) {},
+    follow: (): Chunks => new PassThrough(),
+  }
+  provider.expose({ files })
+  await knowsProviders(caller)
+  return { caller, provider, files: caller.proxy<typeof files>('files', { timeout: 60_000 }) }
+}
+
+it.each(['web', 'forwarded', 'generator'] as const)(
+  "a canceled %s stream fails an interceptor's loop",
+  async (kind) => {
+    const { caller, files, provider } = await setup()
+    const sources = {
+      web: () => new ReadableStream(),
+      forwarded: () => files.follow(),
+      async *generator() {
+        yield* await once(currentCall().signal, 'abort').then(() => [])
+      },
+    }
+    const outcome = deferred<unknown>()
+    async function* collect(source: Chunks) {
+      yield outcome.resolve(await toArray(source).catch((error: unknown) => error))
+    }
+    const intercept = (async (_, next) => collect((await next()) as Chunks)) as Interceptor
+    provider.expose({ feed: { read: (): unknown => sources[kind]() } }, { intercept })
+
+    await (await caller.proxy<{ read(): Chunks }>('feed').read()).return?.()
+    expect(await outcome.promise).toMatchObject({ code: 'ERR_CLOSED' })
+  },
+)
+
+it('an HTTP/2 request that is aborted before the method reads it fails the call', async () => {
+  const mayRead = deferred()
+  const { files } = await setup(mayRead.promise)
+  const server = createServer()
+  onTestFinished(() => void server.close())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const client = connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`)
+  client
+    .request({ ':method': 'PUT' })
+    .on('error', () => {})
+    .write('half')
+
+  const [request] = await once(server, 'request')
+  const call = files.save(request.on('close', mayRead.resolve))
+  client.destroy()
+  await expect(call).rejects.toMatchObject({ code: 'ERR_CLOSED' })
+})
+
+it("a multipart file fails at its parser's limit, and is drained if the method ignores it", async () => {
+  const { files } = await setup()
+  const createFile = (truncated: boolean) => Object.assign(new PassThrough().end('data'), { truncated })
+  await expect(files.save(createFile(true))).rejects.toMatchObject({ code: 'ERR_LIMIT' })
+
+  const file = createFile(false)
+  await Promise.all([files.ignore(file), once(file, 'close')])
+  expect(file.readableEnded).toBe(true)
+})
+
+it.each(['drains', 'closes'])('an upload waits until a pipe of its source %s', async (event) => {
+  const { caller, files } = await setup()
+  const source = Readable.from(new Array(100).keys())
+  const copy = source.pipe(new PassThrough({ objectMode: true, highWaterMark: 2 }))
+  const call = files.save(source)
+  for (let i = 0; i < 3; i++) await roundTrip(caller)
+  expect(copy.writableLength).toBe(2)
+
+  if (event === 'drains') copy.resume()
+  else copy.destroy()
+  expect(await call).toHaveLength(100)
+})
