@@ -19,6 +19,7 @@ export interface BackgroundHost extends ReportingHost {
   readonly departure: {
     readonly phase: HostPhase
     readonly isPastGrace: boolean
+    awaitCleanup(address: string, stopped: Promise<void>): void
     route(event: HostEvent, type: HostedClass, address: string, isNested: boolean): Verdict
   }
   /** Warns about work that has not finished. */
@@ -48,6 +49,7 @@ export class BackgroundWork implements TurnEffect {
   /** Whether Tsunagi, rather than the application, has aborted the signal. */
   #isInterrupted = false
   #isReported = false
+  #stopped: Promise<void> | undefined
 
   /** @param turn the turn that must be committed first */
   constructor(
@@ -62,7 +64,9 @@ export class BackgroundWork implements TurnEffect {
     this.#host = host
     this.#lifetime = lifetime
     this.#name = turn === undefined ? 'background work' : `the background work of ${turn.label}()`
-    this.#start = bindContext(() => void this.#run(work))
+    this.#start = bindContext(() => {
+      this.#stopped = this.#run(work)
+    })
 
     if (turn !== undefined) turn.addEffect(this)
     else if (lifetime.signal.aborted) this.cutShort('the actor has stopped')
@@ -122,6 +126,8 @@ export class BackgroundWork implements TurnEffect {
   }
 
   #abort(): void {
+    if (this.#stopped !== undefined && !this.#isInterrupted)
+      this.#host.departure.awaitCleanup(this.owner.address, this.#stopped)
     this.#isInterrupted ||= !this.controller.signal.aborted
     this.#host.backgroundWork.delete(this)
     withoutContext(() => this.controller.abort(stoppedError(this.owner.address)))

@@ -25,7 +25,7 @@ interface Host {
 
 /** What a leaving host needs from its node. */
 export interface DepartureEnvironment {
-  readonly shutdown: Pick<Shutdown, 'cutShort' | 'expectsCalls' | 'hasReached'>
+  readonly shutdown: Pick<Shutdown, 'awaitCleanup' | 'cutShort' | 'expectsCalls' | 'hasReached'>
   /** See `Situation.hasSuccessor`. */
   hasSuccessor(className: string): boolean
   /** Tells the other hosts that this one is in its grace period, so that two such hosts do not trade actors. */
@@ -123,6 +123,11 @@ export class Departure implements ShutdownParticipant {
     return this.#environment.shutdown.cutShort(what, [address])
   }
 
+  /** Lets aborted background work run its `finally` blocks, if the node is leaving. */
+  awaitCleanup(address: string, stopped: Promise<void>): void {
+    this.#environment.shutdown.awaitCleanup('background', address, stopped)
+  }
+
   #moveUnlessWorking(activation: Activation): void {
     if (this.#undecided.has(activation)) return
     this.#undecided.add(activation)
@@ -134,6 +139,10 @@ export class Departure implements ShutdownParticipant {
 
   // Phases
 
+  graceMs(): number {
+    return Math.max(0, ...Array.from(this.#host.classes.values(), ({ gracePeriod }) => gracePeriod))
+  }
+
   has(kind: WorkKind): boolean {
     if (kind === 'background') return this.#grace?.isOver === false
     if (kind === 'last-host') return this.#isLastHost
@@ -144,9 +153,10 @@ export class Departure implements ShutdownParticipant {
     const { acquireLock, hasSuccessor, offer, shutdown } = this.#environment
     if (nodePhase === 'grace') return this.#startGrace()
     if (!this.isPastGrace) this.#endGrace()
+    if (nodePhase === 'cancel') for (const work of this.#host.backgroundWork) work.cutShort('its node closed')
     if (nodePhase === 'close') return this.#reportUnfinishedTurns()
 
-    const mayResume = this.#phase === 'left' && nodePhase === 'drain' && this.#operation === undefined
+    const mayResume = this.#phase === 'left' && !shutdown.hasReached('stop') && this.#operation === undefined
     if (mayResume && this.#isLastHost && shutdown.expectsCalls) {
       acquireLock()
       this.#enter('draining')
@@ -175,8 +185,8 @@ export class Departure implements ShutdownParticipant {
   }
 
   #startGrace(): void {
-    const { backgroundWork, classes, environment } = this.#host
-    if (this.#phase !== 'serving' || [...classes.values()].every(({ gracePeriod }) => gracePeriod === 0)) return
+    const { backgroundWork, environment } = this.#host
+    if (this.#phase !== 'serving' || this.graceMs() === 0) return
     this.#enter('grace')
     this.#grace = new GracePeriod(environment.clock, backgroundWork, this.#host.activations)
     this.#environment.announceGrace()

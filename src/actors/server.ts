@@ -115,6 +115,7 @@ export class ActorServer {
 
     const stopServing = internals.calls.serve(ACTOR_SERVICE, (call) => this.#receive(call))
     const unregister = internals.shutdown.add({
+      graceMs: () => this.#host.departure.graceMs(),
       has: (kind) => this.#host.departure.has(kind),
       advance: (phase) => {
         this.#rebalancer?.close()

@@ -20,7 +20,12 @@ export function createShutdown(core: NodeCore, mesh: Mesh, calls: CallChannel): 
   shutdown.add(silentPeerReporter(core))
 
   const cancelCalls = (): Promise<void> => {
-    if (core.busy) shutdown.cutShort('calls were canceled', calls.running)
+    const { running } = calls
+    const what =
+      running.length > 0
+        ? 'calls were canceled'
+        : 'outgoing calls, or calls to GenServers and RPC functions, had no reply yet'
+    if (core.busy) shutdown.cutShort(what, running)
     return calls.cancelRunning()
   }
   shutdown.during('cancel', cancelCalls, () => shutdown.cutShort('canceled calls did not stop in time', calls.running))

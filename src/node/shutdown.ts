@@ -18,7 +18,9 @@ const PHASES = [
   'withdraw',
   // Running work finishes, actors stop, and stores start copying. The last host of a class still runs new calls.
   'drain',
-  // The last host stops the actors that those calls have started.
+  // Singletons and lock holders are told to stop, and clean up. The last host also stays for other leaving nodes.
+  'release',
+  // The last host stops the actors that have started since the drain began.
   'stop',
   // The node waits for its stores' copies, and for calls that still have time.
   'handover',
@@ -28,7 +30,7 @@ const PHASES = [
   'quorum',
   // Services, which other leaving nodes could use until now, finish their handlers and take no more remote calls.
   'services',
-  // Locks are released, stores confirm their last writes, GenServers terminate, and connections close.
+  // Services move, stores confirm their last writes, GenServers terminate, and connections close.
   'close',
   'closed',
 ] as const
@@ -39,7 +41,7 @@ export type ShutdownPhase = (typeof PHASES)[number]
 export const DEFAULT_DEADLINE_MS = 25_000
 /** How long calls are awaited by default. With a `deadline`, they get all of it. */
 const DEFAULT_CALLS_MS = 5000
-/** The drain leaves a quarter of the deadline, up to this much, for the `onStop` hooks of the `stop` phase. */
+/** The drain leaves a quarter of the deadline, up to this much, for the `release` and `stop` phases. */
 const MAX_STOP_RESERVE_MS = 5000
 /** How long peers have to confirm the withdrawal. */
 export const WITHDRAW_MS = 1000
@@ -49,9 +51,11 @@ const HANDLERS_MS = 1000
 const CLEANUP_MS = 1000
 const MIN_CLOSE_MS = 1000
 /** The end of the `close` phase, which is kept for closing files and connections. */
-const RELEASE_MS = 250
+const DISCONNECT_MS = 250
 /** The most time for code under a lock to stop, and for GenServers to terminate. */
 const TERMINATE_MS = 5000
+/** How long code may take to stop once its signal has aborted. */
+const ABORTED_CODE_MS = { lock: TERMINATE_MS, background: CLEANUP_MS }
 const POLL_MS = 20
 /** How many names the warning gives for each kind of loss. */
 const MAX_NAMES = 5
@@ -70,6 +74,8 @@ export type WorkKind =
   | 'socket'
   /** Actors that are finishing their turns and `onStop`, and the release of their host's lock. */
   | 'actor'
+  /** Code whose signal has aborted: see {@link Shutdown.awaitCleanup}. */
+  | 'cleanup'
   /** A service's running handlers. */
   | 'handler'
   /** Data that a staying node, or a database, has not confirmed. */
@@ -83,6 +89,8 @@ export type WorkKind =
 
 /** A part of the node that has something to finish. Its methods must not throw. */
 export interface ShutdownParticipant {
+  /** The longest that its `background` work can last. */
+  graceMs?(): number
   /** Does whatever is due. It is called when a phase starts, and then every 20 ms until the `close` phase. */
   advance?(phase: ShutdownPhase): void
   /** Whether the participant has unfinished work of a kind. It has no side effects. */
@@ -109,9 +117,11 @@ type Waits = Partial<Record<WorkKind, number>>
  * @param start when the phase started
  */
 function waitsOf(phase: ShutdownPhase, start: number, deadline: number, callsEnd: number): Waits {
-  const drainEnd = deadline - Math.min(MAX_STOP_RESERVE_MS, deadline / 4)
+  const reserve = Math.min(MAX_STOP_RESERVE_MS, deadline / 4)
+  const [drainEnd, releaseEnd] = [deadline - reserve, deadline - reserve / 2]
   // A peer may never finish, so even an infinite deadline does not wait for it forever.
-  const forPeer = (end: number): number => Math.min(end, DEFAULT_DEADLINE_MS)
+  const forPeer = (end: number): number => (Number.isFinite(end) ? end : DEFAULT_DEADLINE_MS)
+  const cleanupEnd = Math.min(start, deadline) + CLEANUP_MS
   const handlersEnd = start + Math.min(HANDLERS_MS, (deadline - start) / 2)
   const drainedCallsEnd = Math.min(callsEnd, drainEnd)
 
@@ -120,7 +130,7 @@ function waitsOf(phase: ShutdownPhase, start: number, deadline: number, callsEnd
       // Each actor class has its own `gracePeriod`, after which its work no longer counts.
       return { background: Number.POSITIVE_INFINITY }
     case 'flush':
-      return { step: drainedCallsEnd }
+      return { step: Math.max(POLL_MS, drainedCallsEnd) }
     case 'withdraw':
       return { step: start + Math.min(WITHDRAW_MS, (deadline - start) / 4) }
     case 'drain':
@@ -131,17 +141,24 @@ function waitsOf(phase: ShutdownPhase, start: number, deadline: number, callsEnd
         actor: drainEnd,
         // Longer than for calls, because these events may have to outlast the failover from a frozen node.
         socket: forPeer(drainEnd),
-        'last-host': forPeer(drainEnd),
       }
+    case 'release':
+      return { cleanup: releaseEnd, 'last-host': forPeer(releaseEnd) }
     case 'stop':
       return { actor: deadline }
     case 'handover':
-      return { call: callsEnd, output: callsEnd, copy: deadline, successor: forPeer(callsEnd) }
+      return {
+        call: callsEnd,
+        output: callsEnd,
+        cleanup: deadline,
+        copy: deadline,
+        successor: Math.min(callsEnd, DEFAULT_DEADLINE_MS),
+      }
     case 'cancel':
-      return { step: start + CLEANUP_MS }
+      return { step: cleanupEnd, cleanup: cleanupEnd }
     case 'quorum':
-      // The node's other stores need the rest of the time to close.
-      return { vote: forPeer(0.9 * deadline) }
+      // This covers the `cancel` phase of a peer with the same deadline.
+      return { vote: forPeer(deadline + CLEANUP_MS) }
     case 'services':
       return { handler: handlersEnd, step: handlersEnd }
     default:
@@ -159,10 +176,13 @@ export class Shutdown {
   #phase: ShutdownPhase = 'running'
   #deadlineMs = DEFAULT_DEADLINE_MS
   #callsMs = DEFAULT_CALLS_MS
-  /** When the grace period ended, on the node's clock. */
+  // These times are on the node's clock.
+  /** When the deadline started. */
   #startedAt = 0
-  /** When the phase started, in milliseconds since `#startedAt`. */
-  #phaseStartMs = 0
+  /** The latest time at which it may start: the end of the longest `gracePeriod`. */
+  #graceEndsAt = 0
+  #phaseStartedAt = 0
+  #polledAt = 0
   #timer: Timer | undefined
   #close = (): void => {}
 
@@ -198,6 +218,18 @@ export class Shutdown {
     })
   }
 
+  /** Makes a leaving node wait for code whose signal has just aborted, and report it if it never stops. */
+  awaitCleanup(code: keyof typeof ABORTED_CODE_MS, name: string, stopped: Promise<unknown>): void {
+    if (!this.#isWaiting) return
+    const { clock } = this.#environment
+    const endsAt = clock.now() + ABORTED_CODE_MS[code]
+    const remove = this.add({
+      has: (kind) => kind === 'cleanup' && clock.now() < endsAt,
+      advance: (phase) => phase === 'close' && this.cutShort('aborted code did not stop in time', [name]),
+    })
+    stopped.then(remove, remove)
+  }
+
   /** Whether a phase has started. It may be over. */
   hasReached(phase: ShutdownPhase): boolean {
     return PHASES.indexOf(this.#phase) >= PHASES.indexOf(phase)
@@ -221,10 +253,10 @@ export class Shutdown {
 
   /** How long a closing store may wait for the confirmation of its last writes. Only `leave()` waits for that. */
   get confirmMs(): number {
-    return this.#phase === 'close' ? Math.max(0, this.#closeLeftMs - RELEASE_MS) : 0
+    return this.#phase === 'close' ? Math.max(0, this.#closeLeftMs - DISCONNECT_MS) : 0
   }
 
-  /** How long code under a lock, or a GenServer, may take to stop. The steps after it need the other half of the time. */
+  /** How long a store's remaining roles, or a GenServer, may take to stop. The steps after it need the other half of the time. */
   get terminateMs(): number {
     return this.#phase === 'close' ? Math.min(TERMINATE_MS, this.#closeLeftMs / 2) : TERMINATE_MS
   }
@@ -255,6 +287,7 @@ export class Shutdown {
     this.#callsMs = deadlineMs ?? DEFAULT_CALLS_MS
     this.#close = () => closed.resolve(close())
     this.#enter('grace')
+    this.#graceEndsAt = this.#startedAt + Math.max(...Array.from(this.#participants, (each) => each.graceMs?.() ?? 0))
     this.poll()
     try {
       await closed.promise
@@ -280,7 +313,9 @@ export class Shutdown {
       // Participants run the application's code, which may have closed the node.
       if (!this.#isWaiting) return
 
-      if ((Object.keys(this.#waits) as WorkKind[]).some((kind) => this.#awaits(kind))) {
+      const awaited = (Object.keys(this.#waits) as WorkKind[]).filter((kind) => this.#awaits(kind))
+      if (awaited.length > 0) {
+        this.#spendUnusedGrace(awaited)
         this.#environment.announce(this.#remainingWork)
         return this.#setTimer(POLL_MS, () => this.poll())
       }
@@ -292,7 +327,20 @@ export class Shutdown {
   #enter(phase: ShutdownPhase): void {
     if (!this.hasReached('flush')) this.#startedAt = this.#environment.clock.now()
     this.#phase = phase
-    this.#phaseStartMs = this.#elapsedMs
+    this.#phaseStartedAt = this.#polledAt = this.#environment.clock.now()
+  }
+
+  /**
+   * Pauses the deadline while the node waits only for its peers, for as long as it has not used its own grace period.
+   * Those peers may still be in theirs, and would otherwise lose the host or the quorum that they have without one.
+   */
+  #spendUnusedGrace(awaited: readonly WorkKind[]): void {
+    const now = this.#environment.clock.now()
+    const unusedMs = Math.max(0, this.#graceEndsAt - this.#startedAt)
+    if (awaited.every((kind) => kind === 'last-host' || kind === 'vote')) {
+      this.#startedAt += Math.min(unusedMs, now - this.#polledAt)
+    }
+    this.#polledAt = now
   }
 
   #startClosing(): void {
@@ -316,7 +364,9 @@ export class Shutdown {
    * `writes` and announces `none`.
    */
   get #remainingWork(): RemainingWork {
-    const mayCallActors = (['call', 'socket', 'actor', 'handler'] as const).some((kind) => this.#awaits(kind))
+    const mayCallActors = (['call', 'socket', 'actor', 'cleanup', 'handler'] as const).some((kind) =>
+      this.#awaits(kind),
+    )
     if (!this.hasReached('drain')) return 'calls'
     if (!this.hasReached('quorum')) return mayCallActors ? 'calls' : 'writes'
     // Services still take calls, so their handlers can count only for a limited time.
@@ -328,7 +378,7 @@ export class Shutdown {
   }
 
   get #waits(): Waits {
-    return waitsOf(this.#phase, this.#phaseStartMs, this.#deadlineMs, this.#callsMs)
+    return waitsOf(this.#phase, this.#phaseStartedAt - this.#startedAt, this.#deadlineMs, this.#callsMs)
   }
 
   get #elapsedMs(): number {
@@ -336,7 +386,7 @@ export class Shutdown {
   }
 
   get #phaseAgeMs(): number {
-    return this.#elapsedMs - this.#phaseStartMs
+    return this.#environment.clock.now() - this.#phaseStartedAt
   }
 
   get #closeLeftMs(): number {

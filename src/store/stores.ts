@@ -3,7 +3,7 @@ import { OptionError, TsunagiError } from '../base/errors.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { EngineFactory } from './engine/engine.ts'
-import { Store } from './store.ts'
+import { Store, storeInternals } from './store.ts'
 import { applyDefaults, type StoreDefaults } from './store-defaults.ts'
 import {
   type ResolvedStoreOptions,
@@ -33,6 +33,14 @@ export class Stores {
     internalsOf(host).closeFirst(() => this.leave())
 
     const { shutdown } = internalsOf(host)
+    shutdown.add({
+      has: () => false,
+      advance: (phase) => {
+        for (const store of phase === 'release' ? this.list() : []) {
+          storeInternals(store).roles.stopApplication((name, stopped) => shutdown.awaitCleanup('lock', name, stopped))
+        }
+      },
+    })
     void shutdown.expired.then(() => {
       if (this.#open.size > 0)
         shutdown.cutShort('stores did not close, so check their disk or server', this.#open.keys())

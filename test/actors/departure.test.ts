@@ -104,6 +104,41 @@ describe.each([0, 60_000])('while a host with a `gracePeriod` of %i leaves', (gr
   })
 })
 
+it.each(['a singleton', 'a lock holder', 'background work'])(
+  'the cleanup of %s can use actors and stores when all nodes leave',
+  async (code) => {
+    const started = deferred()
+    let result: unknown
+    const work = async ({ signal }: { signal: AbortSignal }): Promise<void> => {
+      started.resolve()
+      await setTimeout(60_000, undefined, { signal }).catch(() => setTimeout(100))
+      await other.put('offset', 1)
+      result = await host.actor<Log>('Log', 'usage').add(1)
+    }
+    class Job extends Actor {
+      start(): void {
+        this.runInBackground((signal) => work({ signal }))
+      }
+    }
+    const { addHost, host } = await startHosts({ Job })
+    const logHost = await addHost({ Log })
+    const other = host.store({ name: 'other' })
+    await other.ready()
+    if (code === 'a singleton') host.store().singleton('job', work)
+    else if (code === 'a lock holder')
+      host
+        .store()
+        .lock('job', work)
+        .catch(() => {})
+    else await host.actor<Job>('Job', 'a').start()
+    await started.promise
+
+    await Promise.all([host.leave(), logHost.leave()])
+
+    expect(result).toBe(1)
+  },
+)
+
 describe('a frozen peer', { tags: ['long'], timeout: 60_000 }, () => {
   it.each(['gateway', 'host'])('that is a %s costs a leaving node no socket events', async (role) => {
     const handled = new Set<string>()

@@ -38,8 +38,8 @@ describe('the shutdown sequence', () => {
     ['actor', { stop: 20_000, handover: 25_000 }],
     ['copy', { handover: 20, cancel: 25_000 }],
     ['successor', { cancel: 5000 }],
-    ['last-host', { stop: 20_000 }],
-    ['vote', { quorum: 20, services: 22_500 }],
+    ['last-host', { stop: 22_500 }],
+    ['vote', { quorum: 20, services: 26_000 }],
   ] as const)('gives up on work of the kind %s as documented', async (kind, starts) => {
     expect(await createNode([kind], 'calls').leave()).toMatchObject(starts)
   })
@@ -61,6 +61,15 @@ describe('the shutdown sequence', () => {
     const { announce, leave } = createNode([kind], awaited)
     await leave(1000)
     expect(announce.mock.calls.slice(1).flat()).not.toContain(awaited)
+  })
+
+  it.each([
+    ['last-host', 'stop', 37_500],
+    ['vote', 'services', 41_000],
+  ] as const)('lets a %s use a long deadline, and its unused grace period', async (kind, phase, end) => {
+    const { leave, shutdown } = createNode([kind], 'calls')
+    shutdown.add({ has: () => false, graceMs: () => 10_000 })
+    expect(await leave(40_000)).toMatchObject({ [phase]: 10_000 + end })
   })
 
   it('lists all losses in one warning', async () => {

@@ -219,7 +219,7 @@ export class QueueClient {
       members === undefined
         ? 'their store is available'
         : `a majority of the members (${members.join(', ')}) is running`
-    const outcome = 'Jobs whose results were not stored will run again'
+    const outcome = 'If it had unfinished jobs, they will run again'
     this.#node.logger.warn(
       { queue },
       `a worker of ${queue} is closing without a reply from the queues. ${outcome}. Check that ${check}`,

@@ -48,7 +48,14 @@ export class Locks {
         },
       })
     }
-    return this.#roles.hold('lock', name, use, { durability, signal, timeout, onTimeout, awaitsRelease: true })
+    return this.#roles.hold('lock', name, use, {
+      durability,
+      signal,
+      timeout,
+      onTimeout,
+      awaitsRelease: true,
+      isApplication: true,
+    })
   }
 
   /** Holds a lock until the caller releases it. */

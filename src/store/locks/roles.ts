@@ -59,6 +59,8 @@ interface HoldLimits extends HoldOptions {
   readonly onTimeout?: (holder: string, waitedMs: number) => void
   /** Whether to wait until this request has left the queue, so that it cannot block a later attempt on another node. */
   readonly awaitsRelease?: boolean
+  /** Whether the application's own code runs under the role: see {@link Roles.stopApplication}. */
+  readonly isApplication?: boolean
 }
 
 const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
@@ -74,6 +76,9 @@ export class RoleRequest implements LockHandle {
   readonly kind: RoleKind
   readonly name: string
   readonly #granted = deferred()
+  isApplication = false
+  /** Set once a leaving node waits for this request. Called when its code has stopped. */
+  onStopped: (() => void) | undefined
   fence = 0
   isAborted = false
   /** The caller has a `timeout` of 0. */
@@ -136,6 +141,7 @@ export class Roles {
   /** When the store lost its loader. Infinite while it has one, and undefined until it has had one. */
   #loaderLostAt: number | undefined
   #isActionDue = false
+  #isLeaving = false
   #isClosing = false
 
   /** @param self the name of this node @param onLost called when this node loses a role that it holds */
@@ -165,7 +171,8 @@ export class Roles {
 
   /** Whether any role must be released before the store can close. */
   get isBusy(): boolean {
-    if (this.#requests.size > 0) return true
+    // Code that a leaving node has already waited for gets no more time.
+    for (const { onStopped } of this.#requests.values()) if (onStopped === undefined) return true
     return this.#pendingDeletes > 0 && !this.#core.closed && this.#core.engine.status().loader !== undefined
   }
 
@@ -232,11 +239,13 @@ export class Roles {
   ): Promise<T> {
     const { signal } = options
     signal?.throwIfAborted()
-    if (this.#isClosing) throw this.#core.closedError()
+    const isRetired = this.#isLeaving && options.isApplication && kind === 'singleton'
+    if (this.#isClosing || isRetired) throw this.#core.closedError()
     if (this.#timer === undefined) withoutContext(() => this.#tick())
 
     const request = new RoleRequest(kind, name)
     request.isSingleAttempt = options.timeout === 0
+    request.isApplication = options.isApplication === true
     const key = this.#candidates.join(kind, name)
     this.#requests.set(key, request)
     const onAbort = (): void => request.abort(signal?.reason)
@@ -249,6 +258,7 @@ export class Roles {
     } finally {
       removeAbortCallback(signal, onAbort)
       this.#requests.delete(key)
+      request.onStopped?.()
       // A caller that has canceled its wait, or could not even join the queue, gets its error without a further delay.
       const isQueued = request.fence > 0 || (!request.isAborted && this.#core.live(key) !== undefined)
       this.#candidates.leave(key)
@@ -284,6 +294,20 @@ export class Roles {
     }
   }
 
+  /**
+   * Aborts the application's singletons and lock holders, while the leaving node can still serve their cleanup. New
+   * locks can be taken until the store closes, because cleanup code may need them. Idempotent.
+   */
+  stopApplication(onAborted: (description: string, stopped: Promise<void>) => void): void {
+    if (this.#isLeaving) return
+    this.#isLeaving = true
+    for (const request of [...this.#requests.values()]) {
+      if (!request.isApplication || (request.kind === 'lock' && request.fence === 0)) continue
+      onAborted(request.description, new Promise((resolve) => (request.onStopped = resolve)))
+      request.abort(this.#core.closedError())
+    }
+  }
+
   /** Aborts all work running under this node's roles, and releases the roles once that work has stopped. */
   async close(shutdown: {
     readonly terminateMs: number
@@ -301,7 +325,7 @@ export class Roles {
     // After a timeout, the roles pass to the next candidates when the loader loses its connection to this node.
     await withTimeout({ clock, timeout: shutdown.terminateMs }, 'its roles were not released', idle).catch(() => {
       const held = Array.from(this.#requests.values(), ({ description }) => description)
-      if (held.length > 0) shutdown.cutShort('code did not stop when its signal aborted', held)
+      if (held.length > 0) shutdown.cutShort('aborted code did not stop in time', held)
     })
   }
 
@@ -478,7 +502,7 @@ export class Candidacy {
   constructor(
     roles: Roles,
     clock: Clock,
-    role: readonly [kind: RoleKind, name: string],
+    role: readonly [kind: RoleKind, name: string, isApplication?: boolean],
     use: (handle: LockHandle) => Promise<void>,
     failed: (error: unknown) => void,
   ) {
@@ -495,7 +519,7 @@ export class Candidacy {
   async #run(
     roles: Roles,
     clock: Clock,
-    [kind, name]: readonly [kind: RoleKind, name: string],
+    [kind, name, isApplication = false]: readonly [kind: RoleKind, name: string, isApplication?: boolean],
     use: (handle: LockHandle) => Promise<void>,
     failed: (error: unknown) => void,
   ): Promise<void> {
@@ -510,7 +534,7 @@ export class Candidacy {
       const since = clock.now()
       try {
         await roles.ready(signal)
-        await roles.hold(kind, name, hold, { timeout: Number.POSITIVE_INFINITY, signal })
+        await roles.hold(kind, name, hold, { isApplication, timeout: Number.POSITIVE_INFINITY, signal })
       } catch (error) {
         if (signal.aborted || hasCode(error, 'ERR_CLOSED')) return
         if (!hasCode(error, 'ERR_NO_QUORUM') && !hasCode(error, 'ERR_NO_LOADER')) failed(error)

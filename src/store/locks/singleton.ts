@@ -24,7 +24,7 @@ export class Singleton implements AsyncDisposable {
     this.name = name
     this.#start = start
     const run = (handle: LockHandle): Promise<void> => this.#run(handle)
-    this.#candidacy = new Candidacy(roles, core.clock, ['singleton', name], run, failed)
+    this.#candidacy = new Candidacy(roles, core.clock, ['singleton', name, true], run, failed)
   }
 
   /** Whether the instance runs on this node. */
