@@ -9,6 +9,8 @@ const LESSON =
 
 /** Streams an answer word by word. A request such as "Remind me to stretch in 5 seconds" first calls a tool. */
 export async function* complete(prompt, { tools, signal }) {
+  if (/forbidden/i.test(prompt)) throw Object.assign(new Error('the prompt was rejected'), { status: 400 })
+
   const [, text, seconds] = /remind me to (.+) in (\d{1,6}) seconds?/i.exec(prompt) ?? []
   if (text !== undefined) await tools.setReminder({ text, seconds: Number(seconds) })
 

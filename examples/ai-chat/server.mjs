@@ -8,7 +8,7 @@ import { complete } from './model.mjs'
 class Chat extends ConnectedActor {
   state = { messages: [] }
   #remind = defineTask(this, 'remind', (text, { key }) => this.#post({ id: key, role: 'reminder', text }))
-  #answer = defineTask(this, 'answer', (prompt, task) => this.#generate(prompt, task), { background: true })
+  #answer = defineTask(this, 'answer', (prompt, task) => this.#attempt(prompt, task), { background: true })
 
   onConnect(connection) {
     connection.send(JSON.stringify(this.state.messages))
@@ -22,6 +22,18 @@ class Chat extends ConnectedActor {
     if (this.#find(`${id}:user`)) return // The page sends a question again until it has seen it posted.
     this.#post({ id: `${id}:user`, role: 'user', text })
     this.#answer.schedule(text, { key: `${id}:assistant` })
+  }
+
+  // Throwing retries the task, which cannot help if the model has rejected the request.
+  async #attempt(prompt, task) {
+    try {
+      await this.#generate(prompt, task)
+    } catch (error) {
+      const isPermanent = error.status >= 400 && error.status < 500 && ![408, 429].includes(error.status)
+      if (task.signal.aborted || (!isPermanent && task.attempt < 5)) throw error
+      console.error(`Giving up on an answer: ${error.message}`)
+      await this.runExclusive(() => this.#post({ id: task.key, text: 'Sorry, I cannot answer that.', done: true }))
+    }
   }
 
   // After a crash, this runs again with the same key. It overwrites its partial answer, and replaces its reminder.

@@ -88,10 +88,13 @@ async function chatThroughFailures(store: Record<string, string>): Promise<void>
     await expect.poll(() => each.locator('.reminder').allTextContents(), WAIT).toEqual(['Reminder: stretch'])
     expect(await each.locator('.user').count()).toBe(3)
   }
+
+  await ask('Say something forbidden')
+  await page.getByText('Sorry, I cannot answer that.').waitFor(WAIT)
 }
 
-it('the AI chat example has at most 70 lines of server code', () => {
-  expect(readFileSync(SERVER, 'utf8').trimEnd().split('\n').length).toBeLessThanOrEqual(70)
+it('the AI chat example has at most 80 lines of server code', () => {
+  expect(readFileSync(SERVER, 'utf8').trimEnd().split('\n').length).toBeLessThanOrEqual(80)
 })
 
 describeTools('the AI chat example', ['chromium'], () => {
