@@ -36,10 +36,11 @@ import {
   dropCanceledCalls,
   isConnectionEvent,
   isStopRequest,
+  measureBacklog,
   needsInstance,
   shedLateCalls,
 } from './admission.ts'
-import type { BackgroundHost } from './background.ts'
+import type { Backlog } from './backlog.ts'
 import { dropReplies, mustRun, saveReply } from './call-replies.ts'
 import { CLEANUP, Connections } from './connections/connections.ts'
 import type { Activity } from './host-phase.ts'
@@ -49,11 +50,12 @@ import { AGAIN, DELETE_METHOD, INTERRUPTED, STUCK_TURN_MS, WAKE_METHOD } from '.
 import type { ActorRecord } from './record.ts'
 import { REPLY_TTL_MS } from './reply-cache.ts'
 import { ActorState } from './state.ts'
+import type { TaskHost } from './tasks/hosted-tasks.ts'
 import { CallTurn, LocalTurn, MOVE, runInTurn, START, STOP, type Turn } from './turn.ts'
 import { isReadOnly, keepChanges, rollBack } from './turn-changes.ts'
 
 /** The host of an {@link Activation}. */
-export interface ActivationHost extends BackgroundHost {
+export interface ActivationHost extends TaskHost {
   /** Returns the current time. */
   turnFinished(activation: Activation, turn: Turn): number
   remove(activation: Activation, hasStarted: boolean): void
@@ -68,6 +70,7 @@ export interface ActivationHost extends BackgroundHost {
 export class Activation extends HostedContext<ActivationHost> {
   /** Undefined before the start, and once the instance must not change the state any more. */
   state: ActorState | undefined
+  backlog: Backlog | undefined
   #phase: 'claiming' | 'dormant' | 'running' | 'stopping' | 'released' | 'aborted' = 'claiming'
   #mailbox: Turn[] = []
   /**
@@ -110,6 +113,7 @@ export class Activation extends HostedContext<ActivationHost> {
 
   /** Whether the actor can be dropped without running or committing anything. */
   get isAtRest(): boolean {
+    if (this.usedTasks?.needsRelease) return false
     const needsCleanup = this.type.hasStopHook || this.lifetime !== undefined || this.connections?.isEmpty === false
     const mayBeEmpty = this.usedStorage?.hasDeleted === true && this.record.state === undefined
     return this.isRunning && this.#isUnused && !needsCleanup && !mayBeEmpty && this.record.isCommitted
@@ -148,6 +152,7 @@ export class Activation extends HostedContext<ActivationHost> {
     this.record = record
     this.#phase = record.expires ? 'dormant' : 'running'
     this.#refreshedAt = this.host.environment.clock.now()
+    this.#usedAt = this.#refreshedAt
     this.fence = toFencingToken(record.version as Version)
     this.alarm = record.alarm
     if (isStopRequest(this.#mailbox[0])) return this.#stopWithoutHook()
@@ -240,8 +245,9 @@ export class Activation extends HostedContext<ActivationHost> {
     this.record.replies.expire(wallTime)
 
     if (this.#mailbox.length > 0) dropCanceledCalls(this)
-    if (this.connections?.sweep(now) || !this.#isUnused) this.#usedAt = now
-    else if (now - this.#usedAt >= this.type.idleTimeout) {
+    // Looking for due tasks delays an idle stop, but only running one counts as use.
+    if (this.connections?.sweep(now) || this.lifetime?.keepsAlive) this.#usedAt = now
+    else if (now - this.#usedAt >= this.type.idleTimeout && this.#isUnused && !this.usedTasks?.hasSuspects) {
       this.#stopCause = 'idle'
       return this.stop()
     }
@@ -382,7 +388,7 @@ export class Activation extends HostedContext<ActivationHost> {
   #run(turn: CallTurn | LocalTurn): void {
     this.running = turn
     turn.state = 'running'
-    turn.isBlocking = this.type.times.isSlow(turn.name)
+    turn.isBlocking = this.type.isSlow(turn.name)
     if (turn.isBlocking) this.host.environment.later(() => (turn.isBlocking = false))
     if (!isReadOnly(this.type, turn))
       turn.isSampled = this.state?.checkBetweenTurns(turn.startedAt, turn.name === STOP) === true
@@ -448,6 +454,7 @@ export class Activation extends HostedContext<ActivationHost> {
     this.running = undefined
     if (this.#phase === 'stopping') this.#refuseQueued((each) => each instanceof CallTurn)
     this.#usedAt = this.host.turnFinished(this, turn)
+    if (turn instanceof CallTurn) measureBacklog(this, turn, this.#usedAt)
     if (turn instanceof CallTurn && !saveReply(this, turn, isChange)) turn.refuse(INTERRUPTED)
     else if (turn instanceof CallTurn && isStopRequest(turn)) this.#stopCause = turn
     else this.record.afterCommit(turn)

@@ -1,4 +1,4 @@
-import { systemClock } from '../base/clock.ts'
+import { type FakeTime, systemClock } from '../base/clock.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { fn } from '../base/options.ts'
 import { matchAcrossCopies, sharedAcrossCopies } from '../base/package-copies.ts'
@@ -14,6 +14,7 @@ import type { Store } from '../store/store.ts'
 import type { StoreOptions } from '../store/store-options.ts'
 import type { ConnectedActorMember, ConnectionList } from './connections/connection.ts'
 import { MemoryTasks, type TaskBackend } from './tasks/backend.ts'
+import { currentRun } from './tasks/background-run.ts'
 
 /** How often an actor without a host checks the condition of `waitForState`. */
 const DETACHED_POLL_MS = 5
@@ -64,6 +65,8 @@ export interface ActorContext {
   readonly storage?: StorageBackend
   /** Missing if an older copy of the package hosts the actor. */
   readonly tasks?: TaskBackend
+  /** @internal */
+  readonly fakeTime?: FakeTime | undefined
   setAlarm(time: number | null): void
   deleteSelf(): void
   runExclusive<T>(work: () => T): Promise<Awaited<T>>
@@ -148,7 +151,8 @@ export abstract class Actor {
 
   /** When `onAlarm` is due, in milliseconds since 1970, or null if no alarm is set. */
   protected get alarm(): number | null {
-    return this.#context.alarm
+    const { alarm, fakeTime } = this.#context
+    return alarm === null ? null : (fakeTime?.toDate(alarm) ?? alarm)
   }
 
   /**
@@ -160,12 +164,12 @@ export abstract class Actor {
   protected setAlarm(time: Date | number | null): void {
     const at = time instanceof Date ? time.getTime() : time
     if (at !== null && !Number.isFinite(at)) throw new OptionError('time', time, 'a date, a timestamp or null')
-    this.#context.setAlarm(at)
+    this.#context.setAlarm(at === null ? null : (this.#context.fakeTime?.fromDate(at) ?? at))
   }
 
   /**
    * Deletes the state, the alarm and all tasks when the current method succeeds. A later call starts from the initial
-   * state.
+   * state. It has no effect in a background task that other code has replaced.
    *
    * @throws TsunagiError `ERR_UNSUPPORTED` if the method has scheduled a task
    */
@@ -246,23 +250,29 @@ class DetachedContext implements ActorContext {
   }
 
   deleteSelf(): void {
+    if (currentRun.getStore()?.mayDeleteActor(this.tasks) === false) return
     this.alarm = null
     this.tasks.scheduled.clear()
   }
 
-  async runExclusive<T>(work: () => T): Promise<Awaited<T>> {
-    return await Promise.resolve().then(work)
+  runExclusive<T>(work: () => T): Promise<Awaited<T>> {
+    return (this.tasks.turns?.runExclusive(work) ?? Promise.resolve().then(work)) as Promise<Awaited<T>>
   }
 
   runInBackground(work: (signal: AbortSignal) => unknown): AbortController {
     const controller = new AbortController()
-    this.runExclusive(() => work(controller.signal)).catch((error: unknown) => {
+    const start = (): unknown => work(controller.signal)
+    const result = this.tasks.turns?.afterTurn(start) ?? Promise.resolve().then(start)
+    result.catch((error: unknown) => {
       if (!controller.signal.aborted) throw error
     })
     return controller
   }
 
-  async waitForState(condition: () => boolean, signal = this.signal): Promise<void> {
-    while (!condition()) await pause(DETACHED_POLL_MS, systemClock, signal)
+  waitForState(condition: () => boolean, signal = this.signal): Promise<void> {
+    const poll = async (stop: AbortSignal): Promise<void> => {
+      while (!condition()) await pause(DETACHED_POLL_MS, systemClock, stop)
+    }
+    return this.tasks.turns?.waitForState(poll, signal) ?? poll(signal)
   }
 }

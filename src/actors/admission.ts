@@ -1,5 +1,6 @@
 // Decides which turns may wait in an actor's mailbox.
 import { TsunagiError } from '../base/errors.ts'
+import { Backlog, type WaitingCall } from './backlog.ts'
 import { CONNECT_METHOD, CONNECTION_METHODS } from './connections/protocol.ts'
 import type { HostedClass } from './hosted-class.ts'
 import type { ReportingHost } from './problems.ts'
@@ -17,14 +18,15 @@ import {
 import type { ReplyCache } from './reply-cache.ts'
 import { CallTurn, MOVE, TaskTurn, type Turn } from './turn.ts'
 
-/** The share of a call's wait that is set aside for its commit and its reply. */
-const REPLY_SHARE = 0.05
+/** A shorter wait is not a backlog, which keeps busy but healthy actors from collecting samples. */
+const MIN_BACKLOG_WAIT_MS = 20
 
 export interface MailboxOwner {
   readonly address: string
   readonly type: HostedClass
   readonly running: Turn | undefined
   readonly mailbox: readonly Turn[]
+  backlog: Backlog | undefined
   removeQueued(isRemoved: (turn: Turn) => boolean): Turn[]
 }
 
@@ -57,28 +59,37 @@ export function admit(activation: MailboxOwner, turn: Turn, { environment, probl
   return false
 }
 
-/**
- * Called before a queued call runs. Under sustained overload, each call would start just before its deadline, and none
- * would be answered. So this rejects the call if it cannot finish in time, or else the next calls that cannot.
- *
- * The estimates can be wrong. A call is therefore rejected only after half of its timeout, and only if another call
- * waits behind it and can use the time.
- */
+/** Called when a call has run. A backlog lasts until a call no longer has to wait. */
+export function measureBacklog(activation: MailboxOwner, turn: CallTurn, now: number): void {
+  const hasWaited = turn.startedAt - (turn.queuedAt ?? turn.startedAt) >= MIN_BACKLOG_WAIT_MS
+  const hasBacklog = hasWaited && activation.mailbox.length > 0
+  activation.backlog = hasBacklog ? (activation.backlog ?? new Backlog(turn.startedAt)) : undefined
+  activation.backlog?.finished(toWaitingCall(turn, now), now)
+}
+
+function toWaitingCall({ call, name, queuedAt }: CallTurn, now: number): WaitingCall {
+  return { method: name, waitedMs: now - (queuedAt ?? now), leftMs: call.remainingMs ?? Number.POSITIVE_INFINITY }
+}
+
+/** Called before a queued call runs. Rejects that call, or else the ones behind it, as `backlog.ts` describes. */
 export function shedLateCalls(
   activation: MailboxOwner,
   next: CallTurn,
   replies: ReplyCache,
   host: ReportingHost,
 ): void {
-  const { address, mailbox, type } = activation
-  const shedIfLate = (turn: Turn | undefined, startsIn: number): boolean => {
+  const { address, backlog, mailbox, type } = activation
+  if (backlog === undefined) return
+  const { leftMs, waitedMs } = toWaitingCall(next, next.startedAt)
+  const last = leftMs < waitedMs ? mailbox.findLast((turn) => turn instanceof CallTurn) : undefined
+  if (last === undefined) return
+
+  const newest = toWaitingCall(last, next.startedAt)
+  const shedIfLate = (turn: Turn | undefined, startsInMs: number, count: number): boolean => {
     if (!(turn instanceof CallTurn) || !type.methods.has(turn.name)) return false
     if (turn.state === 'shed') return true
 
-    const waited = next.startedAt - (turn.queuedAt ?? next.startedAt)
-    const left = turn.call.remainingMs ?? Number.POSITIVE_INFINITY
-    const needed = startsIn + type.times.estimate(turn.name) + REPLY_SHARE * (waited + startsIn)
-    if (left >= waited || left >= needed) return false
+    if (!backlog.mustReject(toWaitingCall(turn, next.startedAt), startsInMs, newest, count)) return false
     // The rejection promises that the call has not run.
     if ((turn.header.flags & REPEATED) !== 0 || turn.call.isCanceled || replies.hasPassed(turn.header)) return false
 
@@ -89,10 +100,10 @@ export function shedLateCalls(
     return true
   }
 
-  if (mailbox.length === 0 || shedIfLate(next, 0)) return
+  if (shedIfLate(next, 0, mailbox.length + 1)) return
   // These calls would time out before their own turn came to reject them.
-  const startsIn = type.times.estimate(next.name)
-  for (let i = 0; i < mailbox.length - 1 && shedIfLate(mailbox[i], startsIn); i++);
+  const startsInMs = backlog.typicalMs(next.name)
+  for (let i = 0; i < mailbox.length - 1 && shedIfLate(mailbox[i], startsInMs, mailbox.length - i); i++);
 }
 
 /**

@@ -22,6 +22,7 @@ export interface AlarmEnvironment {
   wallClock(): number
   /** Whether this host is the first to try firing an actor's alarm. */
   isResponsible(address: string): boolean
+  onChange?(address: string, time: unknown): void
   /** Asks an actor to run its alarm if it is due. If the alarm ran, resolves with the next time or null. */
   wake(address: string, isTakeover: boolean): Promise<unknown>
 }
@@ -60,6 +61,7 @@ export class Alarms {
   changed(address: string, time: unknown): void {
     const previous = this.#alarms.get(address)
     if (previous?.time === time) return
+    this.#environment.onChange?.(address, time)
     if (previous?.postponements) this.#firedElsewhere = { time: previous.time, at: this.#environment.wallClock() }
     if (typeof time !== 'number') return void this.#alarms.delete(address)
 

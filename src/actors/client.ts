@@ -1,5 +1,6 @@
 import { randomInt } from 'node:crypto'
 import { withoutContext } from '../base/async-context.ts'
+import { pollingClock } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { nextTurn } from '../base/turn.ts'
 import type { CallRouter } from '../calls/outgoing.ts'
@@ -42,7 +43,7 @@ export class ActorClient implements CallRouter<ActorCall> {
 
     this.#router = new ActorRouter({
       caller: this.caller,
-      clock,
+      clock: pollingClock(clock),
       hosts: (className) => {
         const hosts = this.hosts(className)
         if (hosts.length === 0) groups.borrow('actor class', className)

@@ -8,6 +8,15 @@ import type { GatewayLinks } from './connections/outlet.ts'
 import type { Probe } from './protocol.ts'
 import type { CommitterHost } from './record.ts'
 
+/** What the hosts of a class know about each other's tasks. See `tasks/task-handover.ts`. */
+export interface TaskHosts {
+  announce(className: string, name: string, isDefined: boolean): void
+  /** The other hosts that are most likely to define a task. */
+  candidates(className: string, name: string): readonly string[]
+  /** Starts an actor on a particular host. Resolves with whether it has started. */
+  start(host: string, address: string): Promise<boolean>
+}
+
 /** Everything that an `ActorHost` needs from its node and its store. */
 export interface HostEnvironment extends CommitterHost {
   readonly node: ActorNode
@@ -32,6 +41,11 @@ export interface HostEnvironment extends CommitterHost {
   hostLock(now: number): string | undefined
   /** Resolves with the node that holds a lock, or with undefined if the lock has ended. */
   locate(hostLock: string): Promise<string | undefined>
+  /** When this host first saw that a lock had ended, on the wall clock. */
+  lockEndedAt(hostLock: string): number | undefined
+  /** Whether the store's data may exist only in this process's memory. */
+  isOnlyCopy(): boolean
+  readonly taskHosts: TaskHosts
   /** Whether a lock belongs to a host that is too old to run tasks. */
   ignoresTasks?(hostLock: string): boolean
   /** Reads a key. The result may be out of date, but is never older than this host's last commit. */

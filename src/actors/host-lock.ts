@@ -7,6 +7,7 @@ import type { StoreInternals } from '../store/store.ts'
 /** A holder gives up its lock well before the store can revoke it, so it need not check the lock for every call. */
 const CHECK_INTERVAL_MS = 1
 const RETRY_DELAY_MS = 100
+const LOCK_PREFIX = 'actor host '
 const MAX_REMEMBERED_LOCKS = 1000
 
 /** Starts the lock names of hosts that run tasks. The names of 0.5.0 hosts are plain base64url. */
@@ -111,6 +112,27 @@ export class HostLock {
   }
 }
 
+/** Records when each host lock has ended, and calls `onEnd` once for each. */
+export function watchHostLocks(
+  { roles }: StoreInternals,
+  now: () => number,
+  onEnd: () => void,
+): ReadonlyMap<string, number> {
+  const endedAt = new Map<string, number>()
+  roles.onAnyChange((name) => {
+    const hostLock = name.slice(LOCK_PREFIX.length)
+    if (!name.startsWith(LOCK_PREFIX) || endedAt.has(hostLock) || roles.holder('lock', name) !== undefined) return
+    setLatest(endedAt, hostLock, now(), MAX_REMEMBERED_LOCKS)
+    onEnd()
+  })
+  return endedAt
+}
+
+/** A host takes its lock only after it has copied the store, and loses the lock if it freezes. */
+export function hasOtherHost({ roles }: StoreInternals, self: string): boolean {
+  return roles.list.some(({ name }) => name.startsWith(LOCK_PREFIX) && roles.holder('lock', name)?.node !== self)
+}
+
 function lockName(hostLock: string): string {
-  return `actor host ${hostLock}`
+  return LOCK_PREFIX + hostLock
 }

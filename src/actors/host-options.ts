@@ -4,6 +4,7 @@ import { checkErrorDetails, type ErrorDetails } from '../calls/errors.ts'
 import { checkQueue } from '../calls/limiter.ts'
 import { PROVIDER_OPTIONS, type ProviderOptions } from '../calls/methods.ts'
 import type { CannotBeSent, CheckedMethods, IsSendable, MethodSchemas, UnsendablePaths } from '../calls/types.ts'
+import { internalsOf } from '../node/internals.ts'
 import { type Store, storeInternals } from '../store/store.ts'
 import type { StoreOptions } from '../store/store-options.ts'
 import type { Actor, ActorMember, ActorNode } from './actor.ts'
@@ -110,6 +111,7 @@ export function parseHostOptions(
   if (current !== undefined && given.name !== current.name) {
     throw new OptionError('store.name', given.name, `${current.name}, because all actors of a node share one store`)
   }
+  internalsOf(node).actorStore = given.name
   return { types, store: openStore(node, given) }
 }
 

@@ -1,5 +1,7 @@
-import { every, type Timer } from '../base/clock.ts'
+import { every, pollingClock, type Timer } from '../base/clock.ts'
 import { errorMessage, hasCode } from '../base/errors.ts'
+import { getOrAdd } from '../base/maps.ts'
+import { deferred } from '../base/wait.ts'
 import { UNAVAILABLE } from '../calls/wire.ts'
 import { type Term, tuple } from '../erlang/term/index.ts'
 import { RECORD_PREFIX } from '../store/engine/actor-keys.ts'
@@ -31,6 +33,7 @@ import {
 } from './protocol.ts'
 import { ActorRecord, Committer } from './record.ts'
 import { type ActorsReport, SlowTurns } from './report.ts'
+import { TaskHandover } from './tasks/task-handover.ts'
 import { CallTurn, type Invocation, TaskTurn, type Turn, WakeTurn } from './turn.ts'
 
 /** Bounds on the time between two searches for idle actors. */
@@ -47,10 +50,11 @@ export class ActorHost implements ActivationHost {
   readonly problems: ActorProblems
   readonly backgroundWork = new Set<BackgroundWork>()
   readonly departure: Departure
+  readonly taskHandover: TaskHandover = new TaskHandover(this)
   readonly #live = new Map<string, Activation>()
-  readonly #releasing = new WeakMap<Activation, () => void>()
-  /** By address. See `storage-moves.ts`. */
-  readonly #repairs = new Map<string, Promise<unknown>>()
+  readonly #stopWaiters = new WeakMap<Activation, ReturnType<typeof deferred<void>>>()
+  /** By address. See {@link ActorHost.holdBack}. */
+  readonly #holds = new Map<string, Promise<unknown>>()
   readonly #committer: Committer
   readonly #slowTurns = new SlowTurns()
   /** The number of actors that are claimed or being claimed. */
@@ -74,7 +78,7 @@ export class ActorHost implements ActivationHost {
     const idleTimeouts = Array.from(this.classes.values(), ({ idleTimeout }) => idleTimeout)
     const interval = Math.max(MIN_SWEEP_INTERVAL_MS, Math.min(MAX_SWEEP_INTERVAL_MS, Math.min(...idleTimeouts) / 4))
     this.#sweepTimer?.cancel()
-    this.#sweepTimer = every(interval, this.environment.clock, () => void this.#sweep())
+    this.#sweepTimer = every(interval, pollingClock(this.environment.clock), () => void this.#sweep())
   }
 
   receive(call: Invocation): void {
@@ -129,6 +133,9 @@ export class ActorHost implements ActivationHost {
    * no tasks, so a call would be of no use.
    */
   async wakeTasks(address: string): Promise<void> {
+    const previous = this.#live.get(address)
+    if (previous?.fence && !previous.isRunning) await this.#untilStopped(previous)
+
     const activation = this.#activateFor('task', address)
     if (activation === undefined) return
     if (activation.hasStarted) return activation.tasks.wake()
@@ -164,8 +171,12 @@ export class ActorHost implements ActivationHost {
   async release(address: string): Promise<boolean> {
     const activation = this.#live.get(address)
     if (activation === undefined || !(await activation.stopUnlessInUse())) return false
-    if (!activation.isStopped) await new Promise<void>((resolve) => this.#releasing.set(activation, resolve))
+    await this.#untilStopped(activation)
     return true
+  }
+
+  async #untilStopped(activation: Activation): Promise<void> {
+    if (!activation.isStopped) await getOrAdd(this.#stopWaiters, activation, () => deferred()).promise
   }
 
   /** Drops one actor without a commit, because its record has been replaced. */
@@ -173,12 +184,12 @@ export class ActorHost implements ActivationHost {
     this.#live.get(address)?.abort()
   }
 
-  /** Keeps an actor from starting until `repair` has resolved. */
-  holdBack(address: string, repair: Promise<void>): void {
-    const repairs = Promise.all([this.#repairs.get(address), repair]).then(() => {
-      if (this.#repairs.get(address) === repairs) this.#repairs.delete(address)
+  /** Keeps an actor from starting until `hold` has resolved. */
+  holdBack(address: string, hold: Promise<void>): void {
+    const holds = Promise.all([this.#holds.get(address), hold]).then(() => {
+      if (this.#holds.get(address) === holds) this.#holds.delete(address)
     })
-    this.#repairs.set(address, repairs)
+    this.#holds.set(address, holds)
   }
 
   /** Drops all actors without a commit, because the lock is lost. */
@@ -196,13 +207,17 @@ export class ActorHost implements ActivationHost {
   report(): ActorsReport {
     const now = this.environment.clock.now()
     const queued = new Map<HostedClass, number>()
-    for (const { address, mailbox, running, type } of this.#live.values()) {
+    const tasks = new Map<HostedClass, number>()
+    for (const { address, mailbox, running, runningTasks, type } of this.#live.values()) {
       if (running !== undefined) this.#slowTurns.add(address, running, now)
       if (mailbox.length > 0) queued.set(type, (queued.get(type) ?? 0) + mailbox.length)
+      if (runningTasks > 0) tasks.set(type, (tasks.get(type) ?? 0) + runningTasks)
     }
 
     const classes = Array.from(this.classes.values(), (type) => {
-      return { name: type.name, actors: type.actors, turns: type.turns, queued: queued.get(type) ?? 0 }
+      const { name, actors, turns } = type
+      const [runningTasks, failingTasks] = [tasks.get(type) ?? 0, this.problems.tasks.countFailing(name)]
+      return { name, actors, turns, queued: queued.get(type) ?? 0, runningTasks, failingTasks }
     })
     return { classes, slowest: this.#slowTurns.list(now) }
   }
@@ -218,7 +233,8 @@ export class ActorHost implements ActivationHost {
 
   remove(activation: Activation, hasStarted: boolean): void {
     this.#live.delete(activation.address)
-    this.#releasing.get(activation)?.()
+    this.#stopWaiters.get(activation)?.resolve()
+    if (activation.isDeleted) this.problems.deleted(activation.address)
     if (hasStarted) {
       this.#claims--
       activation.type.actors--
@@ -266,7 +282,7 @@ export class ActorHost implements ActivationHost {
     const { environment } = this
     const { address, type } = activation
     const self = environment.node.name
-    while (this.#repairs.has(address)) await this.#repairs.get(address)
+    while (this.#holds.has(address)) await this.#holds.get(address)
 
     const record = new ActorRecord(
       address,
@@ -313,6 +329,7 @@ export class ActorHost implements ActivationHost {
     const { clock, wallClock } = this.environment
     const [now, wallTime] = [clock.now(), wallClock()]
 
+    this.problems.tasks.expire(wallTime)
     this.#isSweeping = true
     await this.visitAll((activation) => activation.sweep(now, wallTime))
     this.#isSweeping = false

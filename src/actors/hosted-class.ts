@@ -7,12 +7,15 @@ import { MethodTable, type ProviderOptions } from '../calls/methods.ts'
 import { Actor } from './actor.ts'
 import { ConnectedActor } from './connections/connected-actor.ts'
 import { checkClassName, decodeHeader, splitAddress } from './protocol.ts'
-import { SLOW_MS, TurnTimes } from './turn-times.ts'
 
 /** Checking a state for mistakes costs more than a turn, so a class checks its first turns and then a sample. */
 const SAMPLE_BURST_MS = 100_000
 const MIN_SAMPLE_INTERVAL_MS = 1000
 const SAMPLED_BYTES_PER_MS = 100
+/** Calls to a method that is at least this slow time out before they can fill a mailbox. */
+const SLOW_MS = 5
+/** The weight of the latest turn in a method's average duration. */
+const AVERAGE_GAIN = 1 / 8
 const MAX_GRACE_PERIOD_MS = 86_400_000
 const HOOKS = ['onStart', 'onAlarm', 'onStop', 'onConnect', 'onMessage', 'onReattach', 'onClose']
 
@@ -40,7 +43,6 @@ export class HostedClass {
   readonly idleTimeout: number
   readonly errors: ErrorDetails
   readonly queue: number
-  readonly times = new TurnTimes()
   readonly turnTimeout: number
   readonly gracePeriod: number
   readonly migrate: ((stored: unknown, id: string) => unknown) | undefined
@@ -54,6 +56,8 @@ export class HostedClass {
   actors = 0
   /** The number of turns that have run. */
   turns = 0
+  /** By method: a moving average of its duration. */
+  readonly #averages = new Map<string, { ms: number }>()
   readonly #slice: TimeSlice | undefined
   #nextSampleAt = Number.NEGATIVE_INFINITY
 
@@ -121,8 +125,14 @@ export class HostedClass {
    * synchronous method would wait in the sockets, where they can be neither counted nor rejected in time.
    */
   mustYieldAfter({ name, isBlocking }: { readonly name: string; readonly isBlocking: boolean }, ms: number): boolean {
-    this.times.add(name, ms)
+    const average = this.#averages.get(name)
+    if (average === undefined) this.#averages.set(name, { ms })
+    else average.ms += AVERAGE_GAIN * (ms - average.ms)
     return (isBlocking && ms >= SLOW_MS) || this.#slice?.take() === false
+  }
+
+  isSlow(method: string): boolean {
+    return (this.#averages.get(method)?.ms ?? 0) >= SLOW_MS
   }
 
   /** Whether a state of this size may be checked for mistakes now. */

@@ -1,20 +1,22 @@
 import { captureContext } from '../base/async-context.ts'
+import type { FakeTime } from '../base/clock.ts'
 import type { ActorContext, ActorNode } from './actor.ts'
-import { type BackgroundHost, BackgroundWork } from './background.ts'
+import { BackgroundWork } from './background.ts'
 import type { Connections } from './connections/connections.ts'
 import type { HostedActor, HostedClass } from './hosted-class.ts'
 import { ActorLifetime } from './lifetime.ts'
 import { splitAddress } from './protocol.ts'
 import type { ActorRecord } from './record.ts'
 import { HostedStorage } from './storage.ts'
-import { HostedTasks } from './tasks/hosted-tasks.ts'
-import { backgroundTaskRun, currentTurn, EXCLUSIVE, LocalTurn, STOP, type Turn } from './turn.ts'
+import { currentRun } from './tasks/background-run.ts'
+import { HostedTasks, type TaskHost } from './tasks/hosted-tasks.ts'
+import { currentTurn, EXCLUSIVE, LocalTurn, STOP, type Turn } from './turn.ts'
 
 /**
  * The side of an `Activation` that the application's code calls, through the members of `Actor`. It is a base class
  * because a separate object would cost memory for each live actor.
  */
-export abstract class HostedContext<Host extends BackgroundHost> implements ActorContext {
+export abstract class HostedContext<Host extends TaskHost> implements ActorContext {
   readonly host: Host
   readonly type: HostedClass
   readonly address: string
@@ -67,6 +69,14 @@ export abstract class HostedContext<Host extends BackgroundHost> implements Acto
     return this.usedTasks
   }
 
+  get runningTasks(): number {
+    return this.usedTasks?.runningCount ?? 0
+  }
+
+  get fakeTime(): FakeTime | undefined {
+    return this.host.environment.clock.fake
+  }
+
   setAlarm(time: number | null): void {
     if (time !== null && this.actor?.onAlarm === this.type.emptyAlarmHook) {
       this.host.problems.warnOnce(this, 'alarm', 'setAlarm() has no effect, because the class has no onAlarm() method')
@@ -77,6 +87,7 @@ export abstract class HostedContext<Host extends BackgroundHost> implements Acto
 
   deleteSelf(): void {
     if (this.turn === undefined) return void this.runExclusive(() => this.deleteSelf())
+    if (this.turn.queuedBy?.mayDeleteActor(this.usedTasks) === false) return
     this.usedTasks?.checkDeletion()
     this.turn.deletesActor = true
   }
@@ -86,7 +97,7 @@ export abstract class HostedContext<Host extends BackgroundHost> implements Acto
     // Background work that is still winding down is reported separately.
     if (this.isStopped && this.lifetime?.keepsAlive !== true) this.host.problems.usedAfterStop(this)
     const turn = new LocalTurn(EXCLUSIVE, this.address, work, captureContext())
-    turn.queuedBy = backgroundTaskRun.getStore()
+    turn.queuedBy = currentRun.getStore()
     // A failure is logged. If a timer ignores the promise, it must not end the process, and then the next host's too.
     turn.result.catch(() => {})
     this.enqueue(turn)

@@ -7,12 +7,12 @@ import { OVERLOAD_LOG_INTERVAL_MS, OVERLOAD_TTL_MS } from '../calls/limiter.ts'
 import { FAILING_STARTS, recordFailedStart } from '../store/stalled-work.ts'
 import type { HostEnvironment } from './environment.ts'
 import { splitAddress } from './protocol.ts'
+import { TaskProblems } from './tasks/task-problems.ts'
 import { EXCLUSIVE, type Turn } from './turn.ts'
 
 const STUCK_ACTOR = 'stuck-actor'
 const FAILING_ACTOR_START = 'failing-actor-start'
 const FAILING_ALARM = 'failing-alarm'
-const FAILING_TASK = 'failing-task'
 
 /** A problem that repeats, such as a failing alarm handler, is logged once per class in this time. */
 const LOG_INTERVAL_MS = 1000
@@ -41,6 +41,7 @@ export interface ReportingHost {
 
 /** Tells the operator about a host's actors, through the log and through conditions. */
 export class ActorProblems {
+  readonly tasks: TaskProblems
   readonly #environment: HostEnvironment
   /** By class and kind of problem. */
   readonly #loggedAt = new Map<string, number>()
@@ -49,14 +50,17 @@ export class ActorProblems {
   readonly #hookFailures = new Map<string, FailureStreak>()
   /** Errors of `runExclusive`, which are likely to fail the work that awaits it too. */
   readonly #exclusiveErrors = new WeakSet<object>()
-  /** When each alarm or task first failed, by the subject of its condition. */
+  /** When each alarm first failed, by address. */
   readonly #firstFailedAt = new Map<string, number>()
 
   constructor(environment: HostEnvironment) {
     this.#environment = environment
+    this.tasks = new TaskProblems(environment)
   }
 
   failed(address: string, what: string, error: unknown): void {
+    // Closing a node fails the calls and reads of all running code, which says nothing about that code.
+    if (this.#environment.node.closed) return
     if (typeof error === 'object' && error !== null) {
       if (what === EXCLUSIVE) this.#exclusiveErrors.add(error)
       else if (this.#exclusiveErrors.delete(error)) return
@@ -213,27 +217,21 @@ export class ActorProblems {
     this.#environment.node.conditions.clear(FAILING_ALARM, address)
   }
 
-  taskFailed(address: string, name: string, attempt: number, error: unknown): void {
-    const subject = taskLabel(address, name)
-    const age = this.#failingFor(subject, attempt)
-    this.failed(address, `task ${name}`, error)
-    if (attempt < MIN_REPORTED_ALARM_FAILURES) return
-    this.#environment.node.conditions.report({
-      kind: FAILING_TASK,
-      subject,
-      message: `the task ${subject} keeps failing`,
-      reason: `attempt ${attempt}`,
-      error,
-      advice: 'Fix the error that the task throws, or cancel the task. The stack trace is in the node log.',
-      age,
-      after: 0,
-      ttl: FAILING_ALARM_TTL_MS,
-    })
+  deleted(address: string): void {
+    this.tasks.endedBefore(address, Number.POSITIVE_INFINITY)
+    this.tasks.unknown(address)
   }
 
-  taskRecovered(address: string, name: string): void {
-    this.#firstFailedAt.delete(taskLabel(address, name))
-    this.#environment.node.conditions.clear(FAILING_TASK, taskLabel(address, name))
+  taskCrashed(address: string, name: string, delayMs: number): void {
+    const message = `task ${name} may crash its process: its host was lost while it ran, and not for the first time`
+    const outlook = `The next attempt is in ${Math.round(delayMs / 1000)} s`
+    this.#log('error', address, `crash ${name}`, LOG_INTERVAL_MS, `${message}. ${outlook}`)
+  }
+
+  taskUnknown(address: string, name: string): void {
+    const message = `the class defines no task ${name} on any host, so the task waits`
+    const advice = 'To discard such tasks, define it with an empty function'
+    this.#log('warn', address, `unknown ${name}`, OLD_HOST_LOG_INTERVAL_MS, `${message}. ${advice}`)
   }
 
   /** Records a failure, and returns the time since the first one. */
@@ -265,10 +263,6 @@ export class ActorProblems {
     this.#loggedAt.set(key, clock.now())
     logger[level]({ ...data, actor: className, id }, `actor ${address}: ${message}`)
   }
-}
-
-function taskLabel(address: string, name: string): string {
-  return `${name} of actor ${address}`
 }
 
 function hookLabel(address: string, hook: string): string {

@@ -50,8 +50,8 @@ export class ActorRecord {
   alarmFailures: number
   /** Undefined until the actor first writes to its storage. */
   storageId: string | undefined
-  /** Whether the previous instance never released its claim, as after a crash. */
-  readonly wasAbandoned: boolean
+  /** The lock of the previous instance's host, if that instance never released its claim, as after a crash. */
+  readonly abandonedBy: string | null
   readonly replies: ReplyCache
   version: Version | undefined
   readonly #address: string
@@ -90,7 +90,7 @@ export class ActorRecord {
   ) {
     const { owner, alarm, state, replies, alarmFailures, storageId, origin, lastChanges } = parseRecord(address, entry)
     this.owner = owner
-    this.wasAbandoned = owner !== null
+    this.abandonedBy = owner
     this.alarm = alarm
     this.alarmFailures = alarmFailures
     this.storageId = storageId

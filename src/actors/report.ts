@@ -15,6 +15,10 @@ export interface ActorsReport {
     readonly turns: number
     /** The number of calls that are waiting in mailboxes. */
     readonly queued: number
+    /** The number of tasks that are running. */
+    readonly runningTasks: number
+    /** The number of tasks whose last attempt has failed. */
+    readonly failingTasks: number
   }[]
   /** The actors with the longest turns of the last minute, including turns that are still running. Slowest first. */
   readonly slowest: readonly SlowActor[]

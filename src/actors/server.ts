@@ -1,3 +1,4 @@
+import { pollingClock } from '../base/clock.ts'
 import { errorMessage, OptionError, TsunagiError } from '../base/errors.ts'
 import { queueMicrotask } from '../base/timers.ts'
 import { nextTurn, takeTurn } from '../base/turn.ts'
@@ -32,7 +33,7 @@ import type { DepartureEnvironment } from './departure.ts'
 import { describeActor, listActors, watchUnhostedClasses } from './directory.ts'
 import type { HostEnvironment } from './environment.ts'
 import { ActorHost } from './host.ts'
-import { HostLock, ignoresTasks } from './host-lock.ts'
+import { HostLock, hasOtherHost, ignoresTasks, watchHostLocks } from './host-lock.ts'
 import type { HostedClass } from './hosted-class.ts'
 import {
   ACTOR_SERVICE,
@@ -51,6 +52,7 @@ import type { ActorsReport } from './report.ts'
 import { StorageCleanup } from './storage-cleanup.ts'
 import { StorageIndex } from './storage-index.ts'
 import { StorageMoves } from './storage-moves.ts'
+import { GroupTaskHosts } from './tasks/task-hosts.ts'
 import { TaskWakes } from './tasks/task-wakes.ts'
 import { UnknownClasses } from './unknown-classes.ts'
 
@@ -74,6 +76,7 @@ export class ActorServer {
   readonly #host: ActorHost
   readonly #unknownClasses: UnknownClasses
   readonly #taskWakes: TaskWakes
+  readonly #taskHosts: GroupTaskHosts
   readonly #ready = deferred()
   readonly #closing = new AbortController()
   #hostLock: HostLock
@@ -88,6 +91,7 @@ export class ActorServer {
     this.#client = client
     this.#unknownClasses = new UnknownClasses(client, internals.clock)
     this.#process = this.#openProcess()
+    this.#taskHosts = new GroupTaskHosts(internals.calls, client, this.#process, (host) => this.#canSucceed(host))
     this.#host = new ActorHost(this.#createEnvironment(), this.#createDepartureEnvironment())
     this.#hostLock = this.#createLock()
 
@@ -146,6 +150,7 @@ export class ActorServer {
     for (const type of types) {
       type.methods.stats = internalsOf(this.#node).calls.stats.add(type.name, type.methods.names, true)
       this.#host.add(type)
+      this.#taskHosts.withdraw(type.name)
       internalsOf(this.#node).groups.provide('actor class', type.name, this.store.name)
       if (this.#hasLock && added.includes(type)) this.#client.scope.join(type.name, this.#process.pid)
     }
@@ -198,6 +203,8 @@ export class ActorServer {
     const { clock, limits, logger } = internalsOf(node)
     const { core } = storeInternals(this.store)
     const index = new StorageIndex(core)
+    const wallClock = clock.fake?.wallClock ?? core.wallClock
+    const endedLocks = watchHostLocks(storeInternals(this.store), wallClock, () => this.#taskWakes.lockEnded())
 
     return {
       node,
@@ -207,10 +214,13 @@ export class ActorServer {
       types: this.#types,
       exceptions: internalsOf(node).calls.core.exceptions,
       caller: this.#client.caller,
-      wallClock: () => core.wallClock(),
+      wallClock,
       later: nextTurn,
       hostLock: (now) => this.#hostLock.nameAt(now),
       locate: (hostLock) => this.#hostLock.locate(hostLock),
+      lockEndedAt: (hostLock) => endedLocks.get(hostLock),
+      isOnlyCopy: () => this.#isOnlyCopy,
+      taskHosts: this.#taskHosts,
       ignoresTasks,
       read: (key) => core.read(key),
       range: (range) => index.range(range),
@@ -220,6 +230,12 @@ export class ActorServer {
       sendProbe: (to, probe) => this.#sendProbe(to, probe),
       started: (address, failure) => this.#host.problems.started(address, failure),
     }
+  }
+
+  get #isOnlyCopy(): boolean {
+    const { store } = this
+    if (store.engine !== 'mesh' || store.directory !== undefined || store.members.length > 0) return false
+    return store.status.role !== 'follower' && !hasOtherHost(storeInternals(store), this.#node.name)
   }
 
   #createLock(): HostLock {
@@ -304,7 +320,7 @@ export class ActorServer {
     const call = (address: string): Promise<unknown> => this.#call(address, WAKE_METHOD, [])
     const createAlarms = (): Alarms =>
       new Alarms({
-        clock,
+        clock: pollingClock(clock),
         wallClock,
         isResponsible: (address) => this.#isResponsible(address),
         // Hosts that take an alarm over must agree on where the actor starts, or their claims would collide.

@@ -9,6 +9,7 @@ import { discardResult } from '../calls/streams.ts'
 import type { Term } from '../erlang/term/index.ts'
 import { type CallHeader, INTERRUPTED, REJECTED, refusalWithError, WAKE_METHOD } from './protocol.ts'
 import type { CommitWaiter } from './record.ts'
+import type { BackgroundRun } from './tasks/background-run.ts'
 
 /** The names of the turns for two hooks, and for `runExclusive`. */
 export const START = 'onStart'
@@ -76,8 +77,8 @@ export abstract class Turn implements CommitWaiter {
   deletesActor = false
   /** The turn runs `onAlarm`, so its outcome decides whether the alarm is retried. */
   firesAlarm = false
-  /** For an exclusive function: the signal of the background task that has queued it. */
-  queuedBy: AbortSignal | undefined
+  /** For an exclusive function: the run of a background task that has queued it. */
+  queuedBy: BackgroundRun | undefined
   /** The method is known to be slow, and the event loop has not advanced since it started. */
   isBlocking = false
   /** Whether the state is checked for mistakes around this turn. */
@@ -225,9 +226,6 @@ export class WakeTurn extends LocalTurn {
 export function stoppedError(address: string): TsunagiError {
   return new TsunagiError('ERR_ACTOR_STOPPED', `the actor ${address} has stopped or moved to another host`)
 }
-
-/** Identifies the run of a background task that the running code belongs to, by its signal. */
-export const backgroundTaskRun = new AsyncLocalStorage<AbortSignal>()
 
 // Before Node.js 24, `AsyncLocalStorage` slows down every promise in the process, so synchronous code avoids it.
 const asyncTurn = new AsyncLocalStorage<Turn | undefined>()

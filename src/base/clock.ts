@@ -14,6 +14,49 @@ export interface Clock {
    * true.
    */
   after(ms: number, callback: () => void, options?: { keepAlive?: boolean }): Timer
+  /** @internal Set by a `FakeClock`. */
+  readonly fake?: FakeTime | undefined
+}
+
+/** @internal What actors need from a clock that stands still, and then jumps by hours. */
+export interface FakeTime {
+  /** Keeps running and never jumps, so that the actors' store can elect a loader, and keeps its leases. */
+  readonly heartbeats: Clock
+  /** How much of a jump in progress is left. */
+  jumpLeftMs(): number
+  /** The fake date, in milliseconds since 1970. */
+  wallClock(): number
+  /** Converts a time from the application's `Date`, which may or may not be faked too, to the fake date. */
+  fromDate(time: number): number
+  /** The reverse of `fromDate`. */
+  toDate(time: number): number
+}
+
+const FAKE_TIME_POLL_MS = 25
+/** Long enough for any health check to detect its problem. */
+const CHECKED_END_OF_JUMP_MS = 120_000
+
+/**
+ * The clock for a timer that only checks what is due, and may therefore fire early. Under a fake clock, such a timer
+ * polls. It then fires once after a jump rather than thousands of times, and also fires while the clock stands still.
+ */
+export function pollingClock(clock: Clock): Clock {
+  const heartbeats = clock.fake?.heartbeats
+  if (heartbeats === undefined) return clock
+  return {
+    now: () => clock.now(),
+    after: (ms, callback) => heartbeats.after(Math.min(ms, FAKE_TIME_POLL_MS), callback),
+  }
+}
+
+/** The clock for a periodic health check. It skips most of a fake clock's jump, during which nothing can look. */
+export function healthCheckClock(clock: Clock): Clock {
+  const { fake } = clock
+  if (fake === undefined) return clock
+  return {
+    now: () => clock.now(),
+    after: (ms, callback) => clock.after(Math.max(ms, fake.jumpLeftMs() - CHECKED_END_OF_JUMP_MS), callback),
+  }
 }
 
 /** Real time, even under fake timers. Node.js limits timers to 24.8 days, so longer ones fire after that time. */

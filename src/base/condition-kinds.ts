@@ -49,13 +49,16 @@ const CONDITIONS = {
 
   // Actors
   'backlogged-actor': { level: 'warning', cause: 'actor-overload', symptomOf: NEEDS_STORE },
+  'blocking-task': { level: 'notice' },
+  'crashing-task': { level: 'alarm' },
   'failing-actor-start': { level: 'alarm', symptomOf: NEEDS_STORE, quotesErrors: true },
-  'failing-alarm': { level: 'alarm', symptomOf: NEEDS_STORE, quotesErrors: true },
+  'failing-alarm': { level: 'alarm', symptomOf: NEEDS_STORE },
   'failing-hook': { level: 'alarm', symptomOf: NEEDS_STORE, namesNodes: true },
-  'failing-task': { level: 'alarm', symptomOf: NEEDS_STORE, quotesErrors: true },
+  'failing-task': { level: 'alarm', symptomOf: NEEDS_STORE },
   'overloaded-actor': { level: 'warning', symptomOf: NEEDS_STORE },
   'stuck-actor': { level: 'alarm', symptomOf: NEEDS_STORE },
   'unhosted-class': { level: 'alarm', symptomOf: NEEDS_BOTH },
+  'unknown-task': { level: 'alarm', symptomOf: NEEDS_PEER },
 
   // Stores
   'discarded-writes': { level: 'warning', isDataLoss: true },

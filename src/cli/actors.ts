@@ -21,8 +21,11 @@ export async function actors(
       .sort((a, b) => a.name.localeCompare(b.name) || a.node.localeCompare(b.node))
 
     if (className === undefined) {
-      const rows = classes.map((it) => [it.name, it.node, it.actors, it.queued].map(String))
-      const text = rows.length === 0 ? 'no node hosts actors' : columns([['CLASS', 'HOST', 'LIVE', 'QUEUED'], ...rows])
+      const rows = classes.map((it) =>
+        [it.name, it.node, it.actors, it.queued, it.runningTasks ?? '-', it.failingTasks ?? '-'].map(String),
+      )
+      const header = ['CLASS', 'HOST', 'LIVE', 'QUEUED', 'RUNNING TASKS', 'FAILING TASKS']
+      const text = rows.length === 0 ? 'no node hosts actors' : columns([header, ...rows])
       return report(options, { node, classes }, text)
     }
 

@@ -67,6 +67,8 @@ export class ServiceHost implements NodeService {
   /** The incarnation of the node. */
   readonly creation: number
   readonly clock: Clock
+  /** The name of the store that holds the state of actors. */
+  actorStore = 'tsunagi_actor_store'
   readonly logger: Logger
   readonly limits: Limits
   /** How the node encodes and decodes terms by default. */

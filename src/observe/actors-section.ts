@@ -24,6 +24,8 @@ export function buildActors(model: ClusterModel): ActorsView {
         actors: sum(hosts, 'actors'),
         turns: sum(hosts, 'turns'),
         queued: sum(hosts, 'queued'),
+        runningTasks: sum(hosts, 'runningTasks'),
+        failingTasks: sum(hosts, 'failingTasks'),
         nodes: hosts,
       }
     })

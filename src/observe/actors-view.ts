@@ -16,6 +16,10 @@ export interface ActorLoad {
   readonly turns: number
   /** Calls waiting in mailboxes. */
   readonly queued: number
+  /** Tasks that are running. Hosts before 0.7.0 report no tasks. */
+  readonly runningTasks: number
+  /** Tasks whose last attempt has failed. */
+  readonly failingTasks: number
 }
 
 /** An actor class, with its total load across all hosts. */

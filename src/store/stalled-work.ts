@@ -1,6 +1,6 @@
 // The conditions that a store raises when work has stopped or data is at risk. `tsunagi status` reports them.
 
-import { type Clock, every } from '../base/clock.ts'
+import { type Clock, every, healthCheckClock } from '../base/clock.ts'
 import type { ConditionKind } from '../base/condition-kinds.ts'
 import { CONDITION_TTL_MS, type Conditions } from '../base/conditions.ts'
 import { internalsOf } from '../node/internals.ts'
@@ -130,7 +130,7 @@ export function watchSingleCopy(
   const isDisposable = Boolean(lag) || (maxBytes ?? maxEntries) !== undefined || isBookkeeping(name)
   if (engine.name !== 'mesh' || directory !== undefined || isDisposable) return () => {}
 
-  const timer = every(SINGLE_COPY_CHECK_INTERVAL_MS, clock, () => {
+  const timer = every(SINGLE_COPY_CHECK_INTERVAL_MS, healthCheckClock(clock), () => {
     const { nodes, size } = readStatus()
     if (size <= 0 || nodes.length > 1) return conditions.clear(SINGLE_COPY, name)
 

@@ -1,8 +1,10 @@
 import type { Actor } from '../actors/actor.ts'
 import { MemoryTasks } from '../actors/tasks/backend.ts'
+import { BackgroundRun, currentRun, isAbort } from '../actors/tasks/background-run.ts'
 import { taskId } from '../actors/tasks/format.ts'
 import { tasksOf } from '../actors/tasks/task.ts'
 import { OptionError } from '../base/errors.ts'
+import { TestTurns } from './imitated-turns.ts'
 
 /** A task that waits to run. Returned by {@link scheduledTasks}. */
 export interface ScheduledTask {
@@ -28,6 +30,7 @@ export function scheduledTasks(actor: Actor): ScheduledTask[] {
  * Runs the tasks of an actor that was created with `new`, one at a time, without waiting until they are due. Tasks that
  * they schedule wait for the next call. If a task throws, the promise rejects, and the next call retries the task.
  *
+ * @throws TsunagiError `ERR_ACTOR_CYCLE` if a task waits for itself, which would be a deadlock on a host
  * @example
  * const trial = new Trial('ada')
  * trial.start('ada@example.com')
@@ -35,16 +38,25 @@ export function scheduledTasks(actor: Actor): ScheduledTask[] {
  */
 export async function runTasks(actor: Actor): Promise<void> {
   const tasks = memoryTasksOf(actor)
+  const turns = tasks.turns instanceof TestTurns ? tasks.turns : new TestTurns()
+  tasks.turns = turns
   for (const task of inOrder(tasks)) {
     const { definition, key, data, failures } = task
     const id = taskId(definition.name, key)
     if (tasks.scheduled.get(id) !== task) continue
 
+    const controller = new AbortController()
+    const run = new BackgroundRun(tasks, id, controller)
+    const work = (): unknown => definition.run(data, { key, attempt: failures + 1, signal: controller.signal })
+    if (definition.isBackground) tasks.runs.set(id, run)
     try {
-      await definition.run(data, { key, attempt: failures + 1, signal: new AbortController().signal })
+      await currentRun.run(run, () => turns.runTask(definition.name, definition.isBackground, work))
     } catch (error) {
       task.failures++
-      throw error
+      if (!isAbort(error, controller.signal)) throw error
+    } finally {
+      run.state = 'ended'
+      tasks.runs.delete(id)
     }
     if (tasks.scheduled.get(id) === task) tasks.scheduled.delete(id)
   }

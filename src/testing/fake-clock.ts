@@ -1,4 +1,5 @@
-import type { Clock, Timer } from '../base/clock.ts'
+import type { Clock, FakeTime, Timer } from '../base/clock.ts'
+import { createFakeTime, HeartbeatClock } from './fake-time.ts'
 
 interface Pending {
   readonly at: number
@@ -7,15 +8,21 @@ interface Pending {
 
 /**
  * A clock that moves only when you call `advance`. Timers fire during that call in order of their due time, and timers
- * with the same due time fire in the order they were set.
+ * with the same due time fire in the order they were set. Actors run their due tasks, alarms and idle stops shortly
+ * after the call.
  */
 export class FakeClock implements Clock {
+  /** @internal */
+  readonly fake: FakeTime
+  readonly #heartbeats = new HeartbeatClock()
   #now: number
+  #jumpEnd = Number.NEGATIVE_INFINITY
   readonly #timers = new Set<Pending>()
 
   /** `start` is the initial value of `now()`, in milliseconds. Default 0. */
   constructor(start = 0) {
     this.#now = start
+    this.fake = createFakeTime(this, this.#heartbeats, () => this.#jumpEnd)
   }
 
   now(): number {
@@ -37,7 +44,11 @@ export class FakeClock implements Clock {
    * Advances the time by `ms` milliseconds and fires all timers that fall due, including timers set by their callbacks.
    */
   advance(ms: number): void {
-    const end = this.#now + ms
+    this.#heartbeats.follow(ms, () => this.#advanceTo(this.#now + ms))
+  }
+
+  #advanceTo(end: number): void {
+    this.#jumpEnd = end
     for (let timer = this.#next(end); timer !== undefined; timer = this.#next(end)) {
       this.#timers.delete(timer)
       this.#now = timer.at

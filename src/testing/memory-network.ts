@@ -54,7 +54,7 @@ export class MemoryNetwork {
       throw new ConnectError('ERR_CONNECT_TIMEOUT', peer, `${peer} is on the other side of a partition`)
     }
 
-    const { a, b, cable } = memoryCarriers()
+    const { a, b, cable } = memoryCarriers({ reportsHealth: true })
     const connection = { from, to: listener.host, cable }
     this.#connections.add(connection)
     this.#update(connection)
@@ -70,7 +70,7 @@ export class MemoryNetwork {
     if (states.includes('paused') || (isPartitioned && this.isSilent)) cable.freeze()
     else if (isPartitioned || states.includes('stopped')) {
       this.#connections.delete(connection)
-      cable.fail(Object.assign(new Error('read ECONNRESET'), { code: 'ECONNRESET' }))
+      cable.fail(Object.assign(new Error('read ECONNRESET'), { code: 'ECONNRESET', syscall: 'read' }))
     } else cable.thaw()
   }
 }

@@ -1,6 +1,8 @@
 import { describe, expect, it } from 'vitest'
+import { yieldToEventLoop } from '../../src/base/timers.ts'
 import { Actor } from '../../src/index.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
+import { Random } from '../support/random.ts'
 import { range } from './hosts.ts'
 import { startObservedHost } from './observed-host.ts'
 
@@ -136,4 +138,80 @@ describe('an actor with default options', () => {
     expect(new Set(outcomes)).toEqual(new Set(['ok']))
     expect(ran).toEqual(range(68))
   })
+})
+
+/** Makes each call at its time, with the default timeout of 15 s, and resolves with whether each was answered. */
+async function offer(load: readonly (readonly [atMs: number, durationMs: number])[]): Promise<boolean[]> {
+  const clock = new FakeClock()
+  class Worker extends Actor {
+    async work(ms: number): Promise<void> {
+      if (ms > 0) await new Promise<void>((resolve) => clock.after(ms, resolve))
+    }
+  }
+  const { node, passUntil } = await startObservedHost({ Worker }, {}, { clock })
+  const worker = node.actor<Worker>('Worker', 'a')
+  await passUntil(worker.work(0))
+
+  const call = (ms: number) =>
+    worker.work(ms).then(
+      () => true,
+      () => false,
+    )
+  let outcomes: boolean[] | undefined
+  void Promise.all(load.map(([at, ms]) => new Promise<boolean>((end) => clock.after(at, () => end(call(ms)))))).then(
+    (all) => (outcomes = all),
+  )
+  while (outcomes === undefined) {
+    await yieldToEventLoop()
+    clock.advance(STEP_MS)
+  }
+  return outcomes
+}
+
+const STEP_MS = 50
+
+/** Durations in steps, by the share of the run that has passed. */
+const DURATIONS: Record<string, (random: Random, progress: number) => number> = {
+  bimodal: (random) => (random.chance(0.1) ? 40 : 1),
+  'evenly bimodal': (random) => (random.chance(0.45) ? 20 : 1),
+  'heavy-tailed': (random) => Math.min(100, Math.floor(2 / (1 - random.next()) ** (1 / 1.5))),
+  changing: (_, progress) => [2, 20, 1, 10][Math.floor(4 * progress)] as number,
+}
+
+/** Calls that arrive at `factor` times the capacity of each quarter of the run. */
+function createLoad(kind: string, factor: number, totalMs: number): [number, number][] {
+  const random = new Random(1)
+  return range(4).flatMap((quarter) => {
+    const durations: number[] = []
+    for (let sum = 0; sum < (factor * totalMs) / 4; sum += durations.at(-1) as number)
+      durations.push(STEP_MS * (DURATIONS[kind]?.(random, quarter / 4) as number))
+    return durations.map((ms, i): [number, number] => [((quarter + i / durations.length) * totalMs) / 4, ms])
+  })
+}
+
+describe.for(Object.keys(DURATIONS))('an actor with %s durations', (kind) => {
+  it.for([2, 1.2])('answers 0.9 of its capacity at %d times that capacity', { tags: ['long'] }, async (factor) => {
+    const load = createLoad(kind, factor, 400_000)
+    const outcomes = await offer(load)
+    const answered = load.filter((_, i) => outcomes[i])
+    const usefulMs = answered.reduce((sum, [, ms]) => sum + ms, 0)
+
+    expect(answered.length / (load.length / factor)).toBeGreaterThanOrEqual(0.9)
+    // The actor keeps working for one timeout after the last call has arrived.
+    expect(usefulMs / 415_000).toBeGreaterThanOrEqual(0.9)
+  })
+
+  it('answers every call at half of its capacity, although one takes 10 s', async () => {
+    expect(await offer([[0, 10_000], ...createLoad(kind, 0.5, 40_000)])).not.toContain(false)
+  })
+})
+
+describe('fast calls', () => {
+  it.for([[8000], [14_400], [6000, 6000], [4000, 4000, 4000]])(
+    'are answered behind slow ones of %i ms',
+    async (slow) => {
+      const burst = [100, ...slow, ...range(50).fill(0)].map((ms) => [0, ms] as const)
+      expect(await offer([...burst, [7000, 0]])).not.toContain(false)
+    },
+  )
 })

@@ -1,4 +1,4 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { Alarms } from '../../src/actors/alarms.ts'
 import { WAKE_METHOD } from '../../src/actors/protocol.ts'
 import { deferred } from '../../src/base/wait.ts'
@@ -78,6 +78,8 @@ describe('an alarm', () => {
         this.arm()
       }
     }
+    // Only this test wakes the actor.
+    using _ = vi.spyOn(Alarms.prototype, 'changed').mockReturnValue()
     const { node } = await startObservedHost({ Flaky })
     const flaky = node.actor<Flaky>('Flaky', 'a')
     const wake = flaky[WAKE_METHOD as 'arm']

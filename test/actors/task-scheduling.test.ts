@@ -3,89 +3,14 @@ import { ActorRecord } from '../../src/actors/record.ts'
 import { TaskStore } from '../../src/actors/tasks/task-store.ts'
 import { createLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
-import {
-  Actor,
-  defineTask,
-  type HostActorsOptions,
-  type ScheduleOptions,
-  type TaskRun,
-  type TsunagiNode,
-} from '../../src/index.ts'
+import { Actor, defineTask } from '../../src/index.ts'
 import { ChangeWeight } from '../../src/store/engine/actor-keys.ts'
-import { type Store, storeInternals } from '../../src/store/store.ts'
-import type { TestClusterOptions } from '../../src/testing/cluster.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { EVENTUALLY, liveActors, range, startHosts } from './hosts.ts'
 import { startObservedHost } from './observed-host.ts'
+import { type Body, type Controls, definePuppet, start } from './puppet.ts'
 
 afterEach(() => void vi.restoreAllMocks())
-
-type Body = (actor: Controls, run: TaskRun) => unknown
-
-interface Controls {
-  foreground(body: Body, options?: ScheduleOptions): void
-  background(body: Body, options?: ScheduleOptions): void
-  cancel(key: string): void
-  exclusive(work: () => unknown): Promise<unknown>
-  inBackground(work: () => unknown): void
-  remove(): void
-  change(): void
-  host(): string
-}
-
-/** An actor whose tasks and only method, which is not `async`, run functions of the test. */
-function definePuppet(onStart?: (actor: Controls) => void) {
-  const bodies: Body[] = []
-  const register = (body: Body): number => bodies.push(body) - 1
-
-  class Puppet extends Actor {
-    override state = { changes: 0 }
-    readonly #run = (index: number, run?: TaskRun): unknown => bodies[index]?.(this.#controls, run as TaskRun)
-    readonly #foreground = defineTask(this, 'foreground', this.#run)
-    readonly #background = defineTask(this, 'background', this.#run, { background: true })
-    readonly #controls: Controls = {
-      foreground: (body, options) => void this.#foreground.schedule(register(body), options),
-      background: (body, options) => void this.#background.schedule(register(body), options),
-      cancel: (key) => [this.#foreground, this.#background].map((task) => task.cancel(key)),
-      exclusive: (work) => this.runExclusive(work),
-      inBackground: (work) => void this.runInBackground(work),
-      remove: () => this.deleteSelf(),
-      change: () => void this.state.changes++,
-      host: () => this.node.name,
-    }
-
-    run(index: number): unknown {
-      return this.#run(index)
-    }
-
-    protected override onStart(): void {
-      onStart?.(this.#controls)
-    }
-  }
-  return { Puppet, register }
-}
-
-/** Due times are on the wall clock, so the fake clock must drive that one too. */
-function useWallClock(node: TsunagiNode, clock: FakeClock): void {
-  const epoch = Date.now() - clock.now()
-  const { core } = storeInternals(node.stores()[0] as Store)
-  Object.assign(core, { wallClock: () => epoch + clock.now() })
-}
-
-/** One host on a fake clock. */
-async function start(
-  options: HostActorsOptions = {},
-  more: TestClusterOptions = {},
-  onStart?: (actor: Controls) => void,
-) {
-  const { Puppet, register } = definePuppet(onStart)
-  const clock = new FakeClock()
-  const host = await startObservedHost({ Puppet }, options, { ...more, clock })
-  useWallClock(host.node, clock)
-  const send = (body: Body) => host.node.actor<InstanceType<typeof Puppet>>('Puppet', 'a').run(register(body))
-  const sleep = (ms: number) => new Promise<void>((resolve) => clock.after(ms, resolve))
-  return { ...host, clock, send, sleep, call: (body: Body) => host.passUntil(send(body)), ran: [] as unknown[] }
-}
 
 describe('foreground tasks', () => {
   it('let a task that one of them schedules for an earlier time go first', async () => {
@@ -215,6 +140,62 @@ describe('background tasks', () => {
     expect([ran, logged]).toEqual([[true, true], [expect.stringContaining('invalid key')]])
   })
 
+  it.for([
+    ['replaced', 'retry'],
+    ['replaced', 'cancel'],
+    ['replaced', 'listener'],
+    ['replaced', 'deletion'],
+    ['canceled', 'retry'],
+  ])('that were %s cannot change their task through a %s, but can change others', async ([event, reaction]) => {
+    const { call, pass, ran, sleep } = await start()
+    const outdated: Body = async (actor, { signal }) => {
+      const react = () =>
+        actor.exclusive(() => {
+          if (reaction === 'cancel') actor.cancel('k')
+          else if (reaction === 'deletion') actor.remove()
+          else actor.background(() => ran.push('retry'), { key: 'k' })
+          actor.foreground(() => ran.push('other name'), { key: 'k' })
+          actor.background(() => ran.push('other key'))
+        })
+      if (reaction === 'listener') signal.addEventListener('abort', react)
+      await sleep(3000)
+      if (reaction !== 'listener') await react()
+    }
+    await call((actor) => actor.background(outdated, { key: 'k' }))
+    await pass(1000)
+    await call(
+      (actor) =>
+        void (event === 'canceled' ? actor.cancel('k') : actor.background(() => ran.push('new'), { key: 'k' })),
+    )
+    await pass(4000)
+    expect(ran.toSorted()).toEqual([...(event === 'canceled' ? [] : ['new']), 'other key', 'other name'])
+  })
+
+  it('leave timers behind that can schedule their task, even if they were replaced', async () => {
+    const { call, pass, ran, sleep } = await start()
+    const connect: Body = (actor) => {
+      void sleep(5000).then(() => actor.exclusive(() => actor.background(() => ran.push('again'), { key: 'k' })))
+      return sleep(3000)
+    }
+    await call((actor) => actor.background(connect, { key: 'k' }))
+    await pass(1000)
+    await call((actor) => actor.background(() => ran.push('new'), { key: 'k' }))
+    await pass(6000)
+    expect(ran).toEqual(['new', 'again'])
+  })
+
+  it('can schedule their task again after replacing and canceling it themselves', async () => {
+    const { call, pass, ran } = await start()
+    const fickle: Body = async (actor) => {
+      await actor.exclusive(() => actor.background(() => ran.push('first'), { key: 'k' }))
+      await actor.exclusive(() => actor.cancel('k'))
+      await actor.exclusive(() => actor.background(() => ran.push('last'), { key: 'k' }))
+    }
+    await call((actor) => actor.background(fickle, { key: 'k' }))
+    await pass(3000)
+    expect(ran).toEqual(['last'])
+  })
+
   it('do not delete their replacement if they return right after it was scheduled', async () => {
     const { call, pass, ran } = await start()
     const end = deferred()
@@ -259,7 +240,6 @@ describe('background tasks', () => {
     }
     const clock = new FakeClock()
     const { node, pass, passUntil } = await startObservedHost({ Upload }, {}, { clock })
-    useWallClock(node, clock)
     await passUntil(node.actor<Upload>('Upload', 'a').add())
     await pass(1000)
     const commits = vi.spyOn(ActorRecord.prototype, 'takeWrites')
@@ -341,27 +321,4 @@ describe('tasks and several hosts', () => {
     await leaving
     expect(await ranOn.promise).toBe(next.name)
   })
-
-  it.for(['foreground', 'background'] as const)(
-    'back off if a %s task keeps crashing its host',
-    { tags: ['long'], timeout: 90_000 },
-    async (kind) => {
-      const { call, cluster, logged, named } = await startSeveral({ hosts: 3 })
-      const attempts: number[] = []
-      const writes = vi.spyOn(ActorRecord.prototype, 'addWrites')
-      const wasCommitted: unknown[] = []
-      const crash: Body = (actor, { attempt }) => {
-        wasCommitted.push((writes.mock.contexts.at(-1) as ActorRecord).isCommitted)
-        if (attempts.push(attempt) === 3) return undefined
-        setImmediate(() => void cluster.stop(named(actor.host())))
-        return deferred().promise
-      }
-      await call((actor) => actor[kind](crash, { delay: 200 }))
-
-      await expect.poll(() => attempts, { timeout: 80_000 }).toEqual([1, 1, 2])
-      // A real crash would lose a record of the start that is not committed yet.
-      expect(wasCommitted).toEqual([true, true, true])
-      expect(logged).toContainEqual(expect.stringContaining('its host was lost while it ran'))
-    },
-  )
 })

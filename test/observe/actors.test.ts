@@ -9,7 +9,9 @@ import { FakeCluster } from './fake-cluster.ts'
 import { parseMetrics } from './http/prometheus.ts'
 
 function rooms(actors: number, turns: number, slowest: ActorsReport['slowest'] = []): { actors: ActorsReport } {
-  return { actors: { classes: [{ name: 'Room', actors, turns, queued: 1 }], slowest } }
+  return {
+    actors: { classes: [{ name: 'Room', actors, turns, queued: 1, runningTasks: 2, failingTasks: 3 }], slowest },
+  }
 }
 
 const slow = (id: string, durationMs: number) => ({ class: 'Room', id, method: 'join', durationMs })
@@ -25,10 +27,12 @@ describe('the actors section', () => {
 
     const { classes, slowest } = buildActors(cluster.model)
     const nodes = [
-      { node: 'a@h', actors: 2, turns: 0.1, queued: 1 },
-      { node: 'b@h', actors: 3, turns: 0.2, queued: 1 },
+      { node: 'a@h', actors: 2, turns: 0.1, queued: 1, runningTasks: 2, failingTasks: 3 },
+      { node: 'b@h', actors: 3, turns: 0.2, queued: 1, runningTasks: 2, failingTasks: 3 },
     ]
-    expect(classes).toEqual([{ name: 'Room', actors: 5, turns: 0.3, queued: 2, nodes }])
+    expect(classes).toEqual([
+      { name: 'Room', actors: 5, turns: 0.3, queued: 2, runningTasks: 4, failingTasks: 6, nodes },
+    ])
     expect(slowest.map(({ id, node }) => `${id} on ${node}`)).toEqual(['x on a@h', 'z on b@h', 'y on a@h'])
     expect(countActors(cluster.model)).toBe(5)
   })

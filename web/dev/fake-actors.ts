@@ -7,7 +7,9 @@ export function fakeActors(hosts: readonly string[], id: string): ActorsView {
     actors: actors * hosts.length,
     turns: turns * hosts.length,
     queued: 0,
-    nodes: hosts.map((node) => ({ node, actors, turns, queued: 0 })),
+    runningTasks: 3 * hosts.length,
+    failingTasks: 0,
+    nodes: hosts.map((node) => ({ node, actors, turns, queued: 0, runningTasks: 3, failingTasks: 0 })),
   })
 
   const slowest = [

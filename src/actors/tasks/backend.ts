@@ -2,6 +2,7 @@ import { silentLogger } from '../../base/logger.ts'
 import { wallClock } from '../../base/timers.ts'
 import { encodeValue, restoreValue } from '../../calls/wire.ts'
 import { type TypeCodec, TypeRegistry } from '../../erlang/term/type-registry.ts'
+import { type BackgroundRun, currentRun } from './background-run.ts'
 import { taskId } from './format.ts'
 
 /** Describes one attempt to run a task. */
@@ -51,23 +52,40 @@ function copyData(value: unknown): unknown {
   return restoreValue(encodeValue(value, types).bytes, types)
 }
 
+/** Imitates a host's turns for the code that `runTasks` starts. Its methods return undefined to any other code. */
+export interface ImitatedTurns {
+  runExclusive(work: () => unknown): Promise<unknown> | undefined
+  afterTurn(work: () => unknown): Promise<unknown> | undefined
+  waitForState(poll: (signal: AbortSignal) => Promise<void>, signal: AbortSignal): Promise<void> | undefined
+}
+
 /** The tasks of an actor without a host. They run only when a test asks for it. */
 export class MemoryTasks implements TaskBackend {
   readonly definitions = new Map<string, TaskDefinition>()
   /** By id, in the order in which they were scheduled. */
   readonly scheduled = new Map<string, MemoryTask>()
+  /** The background runs, by id. */
+  readonly runs = new Map<string, BackgroundRun>()
+  turns: ImitatedTurns | undefined
 
   now(): number {
     return wallClock()
   }
 
   schedule(definition: TaskDefinition, key: string, value: unknown, dueAt: number): void {
-    const data = copyData(value)
-    this.cancel(definition.name, key)
-    this.scheduled.set(taskId(definition.name, key), { definition, key, data, dueAt, failures: 0 })
+    this.#replace(taskId(definition.name, key), { definition, key, data: copyData(value), dueAt, failures: 0 })
   }
 
   cancel(name: string, key: string): void {
-    this.scheduled.delete(taskId(name, key))
+    this.#replace(taskId(name, key), undefined)
+  }
+
+  #replace(id: string, task: MemoryTask | undefined): void {
+    const [caller, run] = [currentRun.getStore(), this.runs.get(id)]
+    if (caller?.mayChange(this, id) === false) return
+
+    this.scheduled.delete(id)
+    if (task !== undefined) this.scheduled.set(id, task)
+    if (run?.taskChanged(caller, task === undefined)) run.abort()
   }
 }

@@ -2,7 +2,7 @@
 //
 //   tNAME:KEY                       [Position, Failures, Data]. Data is encoded separately, as a binary.
 //   (f|b)DUE FENCE NUMBER NAME:KEY  The position: an entry in the foreground or the background queue. Its value is
-//                                   true, or a number if the task may crash its host (see `recordStart`).
+//                                   true, or else StartedBy or [StartedBy, Crashes, Until?] (see `crash-guard.ts`).
 //
 // A position is never reused. A turn cannot wait for a read, so it may replace or cancel a task without knowing its
 // position. That entry is then stale, because the task no longer names it, and is deleted when it leads its queue.
@@ -32,6 +32,8 @@ export type StoredTask = readonly [position: string, failures: number, data: Buf
 export interface QueueEntry {
   readonly position: string
   readonly dueAt: number
+  /** The fence of the instance that has written the entry. */
+  readonly fence: number
   /** See {@link taskId}. */
   readonly id: string
 }
@@ -52,7 +54,8 @@ export function formatPosition(queue: Queue, dueAt: number, fence: number, count
 }
 
 export function parsePosition(position: string): QueueEntry {
-  return { position, dueAt: Number(position.slice(1, 1 + DIGITS)), id: position.slice(1 + 3 * DIGITS) }
+  const numberAt = (index: number): number => Number(position.slice(1 + index * DIGITS, 1 + (index + 1) * DIGITS))
+  return { position, dueAt: numberAt(0), fence: numberAt(1), id: position.slice(1 + 3 * DIGITS) }
 }
 
 export function wakeTimeWrite(address: string, time: number | null): Put | Delete {

@@ -6,39 +6,41 @@
 //   waiting   `#pass` is undefined, and a timer starts the next pass at `#nextPassAt`.
 //   passing   `#pass` is defined. Requests only lower `#nextPassAt`, and the timer is set when the pass ends.
 //
-// A task is in one of four:
+// A task is in one of three:
 //
 //   stored    It is only in the storage. Every task returns here when its run fails or its actor stops.
 //   loaded    A pass has read it. Turns run meanwhile, so the copy is void once its id is in `Pass.changedIds`.
-//   running   A foreground task is a turn. A background task is in `#running`, and holds a slot until its code returns.
-//   detached  A background run is still in `#running`, but its outcome no longer affects the stored task. Either its
-//             signal has aborted, or it has replaced its own task and is in `#rescheduled`.
+//   running   A foreground task is a turn. A background task is in `TaskRunner.runs`, and holds a slot until its code
+//             returns, even if it has been replaced (see `background-run.ts`).
 //
 // Invariants:
 //
 // - A task starts only after the turn that scheduled it is committed, so a rolled-back turn has no side effects.
 // - A foreground task is deleted in the same commit as its changes, so it takes effect once. A background task is
 //   deleted after its run, so it runs at least once.
-// - An instance has at most one run per id. A replacement waits until the detached run has returned.
+// - An instance has at most one run per id. A replacement waits until the earlier run has returned.
+// - Once other code has replaced or canceled a task, its run can no longer change it.
+// - Only a run counts as an attempt. A task that the class does not define stays as it is (see `task-handover.ts`).
 // - The stored wake time is never later than the earliest task, because it is all that hosts know about a stopped
 //   actor. A change can only lower it. Only a pass, which has read both queues, can raise it.
 import { withoutContext } from '../../base/async-context.ts'
-import type { Timer } from '../../base/clock.ts'
-import { hasCode, TsunagiError } from '../../base/errors.ts'
+import { pollingClock, type Timer } from '../../base/clock.ts'
+import { TsunagiError } from '../../base/errors.ts'
 import { defaultLimits } from '../../base/limits.ts'
 import { setLatest } from '../../base/maps.ts'
-import { encodeValue, restoreValue } from '../../calls/wire.ts'
-import { type BackgroundHost, BackgroundWork } from '../background.ts'
+import { encodeValue } from '../../calls/wire.ts'
+import type { BackgroundHost } from '../background.ts'
 import type { HostEnvironment } from '../environment.ts'
-import type { HostedClass } from '../hosted-class.ts'
-import type { ActorLifetime } from '../lifetime.ts'
 import type { ActorRecord } from '../record.ts'
-import type { HostedStorage, StorageOwner } from '../storage.ts'
-import { backgroundTaskRun, EXCLUSIVE, START, stoppedError, type Turn, type TurnEffect } from '../turn.ts'
+import { EXCLUSIVE, START, stoppedError, type Turn, type TurnEffect } from '../turn.ts'
 import type { TaskBackend, TaskDefinition } from './backend.ts'
+import type { BackgroundRun } from './background-run.ts'
+import { CrashGuard, MIN_CRASH_DELAY_MS } from './crash-guard.ts'
 import { BACKGROUND, FOREGROUND, type Queue, splitTaskId, taskId } from './format.ts'
-import { type LoadedTask, TaskStore } from './task-store.ts'
-import { type TaskStep, TaskTurns, type TurnQueue } from './task-turns.ts'
+import { HANDOVER_INTERVAL_MS, type TaskHandover } from './task-handover.ts'
+import { type Instance, TaskRunner } from './task-runner.ts'
+import { type ListedEntry, type LoadedTask, TaskStore } from './task-store.ts'
+import type { TaskStep } from './task-turns.ts'
 
 /** The most tasks that a pass loads from one queue. */
 const BATCH_TASKS = 32
@@ -48,22 +50,17 @@ const MAX_ORIGINS = 1000
 const LAZY_PASS_MS = 1000
 /** The longest timer, because the wall clock can jump. */
 const MAX_TIMER_MS = 10_000
-const MIN_RETRY_DELAY_MS = 1000
-const MAX_RETRY_DELAY_MS = 60_000
 const NEVER = Number.POSITIVE_INFINITY
 
-/** The parts of an `Activation` that its tasks use. */
-interface Instance extends StorageOwner, TurnQueue {
-  readonly type: HostedClass
-  readonly fence: number
-  readonly signal: AbortSignal
-  readonly storage: HostedStorage
-  readonly isDeleted: boolean
-  ensureLifetime(): ActorLifetime
+/** The parts of an `ActorHost` that tasks use. */
+export interface TaskHost extends BackgroundHost {
+  readonly taskHandover: TaskHandover
 }
 
-/** What has changed since a pass began to read. */
+/** What a pass has found, and what has changed since it began to read. */
 interface Pass {
+  /** The names of the due tasks that the class does not define. */
+  readonly unknownNames: Set<string>
   readonly changedIds: Set<string>
   earliest: number
   earliestInForeground: number
@@ -77,14 +74,11 @@ interface Pass {
 export class HostedTasks implements TaskBackend {
   readonly definitions = new Map<string, TaskDefinition>()
   readonly #activation: Instance
-  readonly #host: BackgroundHost
+  readonly #host: TaskHost
   readonly #record: ActorRecord
   readonly #store: TaskStore
-  readonly #turns: TaskTurns
-  /** The background runs, by id. */
-  readonly #running = new Map<string, AbortController>()
-  /** The signals of the runs that have replaced their own task. They continue, but no longer own the stored task. */
-  readonly #rescheduled = new WeakSet<AbortSignal>()
+  readonly #runner: TaskRunner
+  readonly #guard: CrashGuard
   /** By id: the tasks that `onStart` has scheduled past the next idle stop, and those that work may be waiting for. */
   #origins: Map<string, typeof START | typeof EXCLUSIVE> | undefined
   /** The running turn's changes: the new due time by id, or `NEVER` for a cancellation. */
@@ -96,23 +90,35 @@ export class HostedTasks implements TaskBackend {
   #timer: Timer | undefined
   /** Stale entries tend to come in runs, so after finding one, the next pass checks a whole batch. */
   #hasFoundStale = false
-  /** How many more tasks of each queue may have been running when the previous host was lost. */
-  readonly #suspects: Record<Queue, number>
 
-  constructor(activation: Instance, host: BackgroundHost, record: ActorRecord) {
+  constructor(activation: Instance, host: TaskHost, record: ActorRecord) {
     this.#activation = activation
     this.#host = host
     this.#record = record
     this.#store = new TaskStore(activation, record, host.environment)
-    this.#turns = new TaskTurns(activation, host.environment.clock)
-    const [foreground, background] = record.wasAbandoned ? [BATCH_TASKS, slotsOf(host.environment)] : [0, 0]
-    this.#suspects = { [FOREGROUND]: foreground, [BACKGROUND]: background }
+    this.#runner = new TaskRunner(activation, host, record, this.#store, this)
+    const maxSuspects = { [FOREGROUND]: BATCH_TASKS, [BACKGROUND]: slotsOf(host.environment) }
+    this.#guard = new CrashGuard(host.environment, activation.fence, record, maxSuspects)
     this.#wakeAt = record.storageId === undefined ? NEVER : undefined
   }
 
   /** Whether a pass is running or about to start. */
   get isBusy(): boolean {
     return this.#pass !== undefined || (this.#nextPassAt !== NEVER && this.#nextPassAt <= this.now())
+  }
+
+  /** Whether a leaving host must release the actor explicitly. Otherwise, its next host would suspect a crash. */
+  get needsRelease(): boolean {
+    return (this.#wakeAt ?? 0) < this.now() + 2 * MIN_CRASH_DELAY_MS
+  }
+
+  /** Such an actor must not stop when idle, because releasing its claim would erase the evidence of the crash. */
+  get hasSuspects(): boolean {
+    return this.#guard.awaits(this.#wakeAt ?? 0)
+  }
+
+  get runningCount(): number {
+    return this.#runner.count
   }
 
   now(): number {
@@ -123,11 +129,13 @@ export class HostedTasks implements TaskBackend {
 
   schedule({ name, isBackground }: TaskDefinition, key: string, value: unknown, dueAt: number): void {
     const [turn, changes] = this.#joinTurn()
+    const id = taskId(name, key)
+    if (turn.queuedBy?.mayChange(this, id) === false) return
     if (turn.deletesActor || this.#activation.isDeleted) throw this.#deletionError()
 
-    const id = taskId(name, key)
     const data = encodeValue(value, this.#host.environment.types).bytes
-    this.#store.put(this.#store.inTurn, isBackground ? BACKGROUND : FOREGROUND, { id, dueAt, failures: 0, data })
+    const task = { id, dueAt, failures: 0, data, mark: this.#runner.markFor(turn, name, dueAt) }
+    this.#store.put(this.#store.inTurn, isBackground ? BACKGROUND : FOREGROUND, task)
     changes.set(id, dueAt)
 
     const outlastsInstance = turn.name === START && dueAt - this.now() >= this.#activation.type.idleTimeout
@@ -138,8 +146,9 @@ export class HostedTasks implements TaskBackend {
   }
 
   cancel(name: string, key: string): void {
-    const [, changes] = this.#joinTurn()
+    const [turn, changes] = this.#joinTurn()
     const id = taskId(name, key)
+    if (turn.queuedBy?.mayChange(this, id) === false) return
     if (this.#record.storageId === undefined && !changes.has(id)) return
     this.#store.delete(this.#store.inTurn, id)
     changes.set(id, NEVER)
@@ -171,15 +180,15 @@ export class HostedTasks implements TaskBackend {
   }
 
   #effectOf({ queuedBy }: Turn, changes: ReadonlyMap<string, number>): TurnEffect {
-    const outdated: AbortController[] = []
+    const aborted: BackgroundRun[] = []
     return {
       keep: () => {
         this.#changes = undefined
         for (const [id, dueAt] of changes) {
-          const run = this.#running.get(id)
-          if (run !== undefined && run.signal === queuedBy && dueAt !== NEVER) this.#rescheduled.add(run.signal)
-          else if (run !== undefined) outdated.push(run)
-          this.#changed(id, dueAt)
+          const run = this.#runner.runs.get(id)
+          if (run?.taskChanged(queuedBy, dueAt === NEVER)) aborted.push(run)
+          this.#host.problems.tasks.ended(this.#activation.address, id)
+          this.changed(id, dueAt)
           // The task may have been the earliest one, which would leave the wake time too early.
           this.#requestPass(Math.min(dueAt, this.now() + LAZY_PASS_MS))
         }
@@ -188,17 +197,17 @@ export class HostedTasks implements TaskBackend {
       rollBack: () => (this.#changes = undefined),
       // The next turn must not see a live signal. If the commit fails, the actor stops, which aborts the run anyway.
       ended: () => {
-        for (const controller of outdated) withoutContext(() => controller.abort())
+        for (const run of aborted) run.abort()
       },
     }
   }
 
   /** Each change rewrites the wake time, so that a merge keeps the key even if the other side has deleted it. */
-  #changed(id: string, dueAt: number): void {
+  changed(id: string, dueAt: number): void {
     if (this.#pass !== undefined) {
       this.#pass.changedIds.add(id)
       this.#pass.earliest = Math.min(this.#pass.earliest, dueAt)
-      if (this.#definitionOf(id)?.isBackground === false)
+      if (this.definitionOf(id)?.isBackground === false)
         this.#pass.earliestInForeground = Math.min(this.#pass.earliestInForeground, dueAt)
     }
     this.#setWakeTime(Math.min(this.#wakeAt ?? 0, dueAt))
@@ -213,6 +222,8 @@ export class HostedTasks implements TaskBackend {
 
   /** Called after `onStart`. The wake time would do, but it can be late after a merge or a restored backup. */
   started(): void {
+    for (const name of this.definitions.keys())
+      this.#host.environment.taskHosts.announce(this.#activation.type.name, name, true)
     if (this.#record.storageId !== undefined) this.#requestPass(0)
   }
 
@@ -223,6 +234,7 @@ export class HostedTasks implements TaskBackend {
   }
 
   close(): void {
+    this.#host.problems.tasks.blocking(this.#activation.address)
     this.#timer?.cancel()
   }
 
@@ -243,7 +255,7 @@ export class HostedTasks implements TaskBackend {
     }
     const delay = Math.min(MAX_TIMER_MS, this.#nextPassAt - this.now())
     if (delay <= 0) this.#later(check)
-    else this.#timer = withoutContext(() => this.#host.environment.clock.after(delay, check))
+    else this.#timer = withoutContext(() => pollingClock(this.#host.environment.clock).after(delay, check))
   }
 
   #later(work: () => void): void {
@@ -251,12 +263,14 @@ export class HostedTasks implements TaskBackend {
   }
 
   async #runPass(): Promise<void> {
-    const pass: Pass = { changedIds: new Set(), earliest: NEVER, earliestInForeground: NEVER }
+    const pass: Pass = { unknownNames: new Set(), changedIds: new Set(), earliest: NEVER, earliestInForeground: NEVER }
     this.#pass = pass
     this.#nextPassAt = NEVER
     try {
       const tasks = this.#guardAgainstCrashes(await this.#findDueTasks(pass), pass)
       if (await this.#record.flush()) await this.#runAll(tasks, pass)
+      if (this.#activation.isRunning) this.#host.taskHandover.update(this.#activation.address, pass.unknownNames)
+      if (pass.unknownNames.size > 0) this.#requestPass(this.now() + HANDOVER_INTERVAL_MS)
     } catch (error) {
       if (this.#activation.isRunning) this.#host.problems.failed(this.#activation.address, 'reading its tasks', error)
       this.#nextPassAt = this.now() + LAZY_PASS_MS
@@ -267,15 +281,15 @@ export class HostedTasks implements TaskBackend {
 
   async #findDueTasks(pass: Pass): Promise<LoadedTask[]> {
     const lookahead = this.#hasFoundStale ? BATCH_TASKS : 1
-    const freeSlots = slotsOf(this.#host.environment) - this.#running.size
+    const freeSlots = slotsOf(this.#host.environment) - this.#runner.runs.size
     this.#hasFoundStale = false
 
     // The stored wake time must reflect all changes before this pass.
     await this.#record.flush()
     const [stored, background, foreground] = await Promise.all([
       this.#store.readWakeTime(),
-      this.#readQueue(BACKGROUND, Math.min(BATCH_TASKS, freeSlots), lookahead),
-      this.#readQueue(FOREGROUND, BATCH_TASKS, lookahead),
+      this.#readQueue(BACKGROUND, Math.min(BATCH_TASKS, freeSlots), lookahead, pass),
+      this.#readQueue(FOREGROUND, BATCH_TASKS, lookahead, pass),
     ])
     if (!this.#activation.isRunning) return []
 
@@ -286,18 +300,36 @@ export class HostedTasks implements TaskBackend {
   }
 
   /** Loads up to `count` due tasks, deletes stale entries, and requests a pass for the first task that is not due. */
-  async #readQueue(queue: Queue, count: number, lookahead: number): Promise<{ earliest: number; due: LoadedTask[] }> {
-    const all = await this.#store.list(queue, this.#running.size + BATCH_TASKS + 1)
+  async #readQueue(
+    queue: Queue,
+    count: number,
+    lookahead: number,
+    pass: Pass,
+  ): Promise<{ earliest: number; due: LoadedTask[] }> {
+    const all = await this.#listFront(queue)
     const now = this.now()
     // A task that has replaced a running one waits for it. The end of each background run requests a pass.
-    const waiting = all.filter(({ id }) => !this.#running.has(id))
-    const due = waiting.filter(({ dueAt }) => dueAt <= now).slice(0, count)
+    const waiting = all.filter(({ id }) => !this.#runner.runs.has(id))
+    const due = waiting.filter(({ dueAt, id }) => dueAt <= now && this.definitionOf(id)).slice(0, count)
     const later = waiting.filter(({ dueAt }) => dueAt > now).slice(0, lookahead)
-    const entries = [...due, ...later]
+    // One task of each unknown name is enough, unless their entries turn out to be stale.
+    const unknown = waiting.filter((entry) => this.#isUnknownAndDue(entry, now))
+    const oneOfEach = new Map(unknown.map((entry) => [splitTaskId(entry.id)[0], entry])).values()
+    const entries = [...due, ...later, ...new Set([...unknown.slice(0, lookahead), ...oneOfEach])]
     const tasks = await Promise.all(entries.map((entry) => this.#store.load(entry)))
+    if (!this.#activation.isRunning) return { earliest: NEVER, due: [] }
+    if (queue === BACKGROUND) this.#runner.reportBlocking(all, count === 0)
 
     for (const [index, { dueAt, id, position }] of entries.entries()) {
-      if (tasks[index] !== undefined || !this.#activation.isRunning) continue
+      const task = tasks[index]
+      if (task !== undefined) {
+        if (pass.changedIds.has(id)) continue
+        if (this.#isUnknownAndDue(task, now)) pass.unknownNames.add(splitTaskId(id)[0])
+        else if (task.failures > 0 || task.mark?.startedBy === 0)
+          this.#host.problems.tasks.failing(this.#activation.address, task)
+        continue
+      }
+
       if (dueAt <= now && this.#origins?.get(id) === START)
         this.#host.problems.taskPostponed(this.#activation, splitTaskId(id)[0])
       this.#store.outsideTurn(position, undefined)
@@ -308,57 +340,61 @@ export class HostedTasks implements TaskBackend {
     return { earliest: all[0]?.dueAt ?? NEVER, due: tasks.slice(0, due.length).filter((task) => task !== undefined) }
   }
 
-  /**
-   * A task that crashes its process would do the same on each next host at once. Recording every start would cost a
-   * commit per task, so only the first tasks after the loss of a host are recorded. If that host is lost too, the
-   * attempt counts as failed, and its retry is also recorded. Returns the tasks that may run in this pass.
-   */
+  /** Lists enough entries for a batch, beyond those of running and unknown tasks. */
+  async #listFront(queue: Queue): Promise<ListedEntry[]> {
+    const wanted = this.#runner.runs.size + BATCH_TASKS + 1
+    for (let limit = wanted; ; limit *= 8) {
+      const entries = await this.#store.list(queue, limit)
+      const now = this.now()
+      if (entries.length < limit) return entries
+      if (entries.filter((entry) => !this.#isUnknownAndDue(entry, now)).length >= wanted) return entries
+    }
+  }
+
+  #isUnknownAndDue({ dueAt, id }: ListedEntry, now: number): boolean {
+    return dueAt <= now && this.definitionOf(id) === undefined
+  }
+
+  /** Acts on the verdicts of the {@link CrashGuard}, and returns the tasks that may run in this pass. */
   #guardAgainstCrashes(tasks: readonly LoadedTask[], pass: Pass): LoadedTask[] {
     const allowed: LoadedTask[] = []
-    for (const task of tasks) {
-      if (!this.#activation.isRunning) break
-      const queue = task.position[0] as Queue
-      const hasCrashed = this.#record.wasAbandoned && (task.startedBy || NEVER) < this.#activation.fence
-      const isSuspect = task.startedBy !== undefined || this.#suspects[queue] > 0
+    for (const task of this.#activation.isRunning ? tasks : []) {
+      const isForeground = task.position[0] === FOREGROUND
+      const verdict = this.#guard.judge(task)
       if (pass.changedIds.has(task.id)) this.#requestPass(0)
-      else if (hasCrashed) {
-        const error = new TsunagiError(
-          'ERR_ACTOR_STOPPED',
-          'its host was lost while it ran, so it may crash its process',
-        )
-        if (!this.#record.isBacklogged) this.#failed(task, error, 0)
+      else if (verdict === 'crashed' || verdict === 'interrupted') {
+        if (!this.#record.isBacklogged) this.#runner[verdict](task)
         this.#requestPass(0)
-      } else if (!isSuspect) allowed.push(task)
-      else if (queue === BACKGROUND && this.#isHeldBack(task)) allowed.push(task)
-      else {
+      } else if (verdict === 'run' || (!isForeground && this.#isHeldBack(task))) allowed.push(task)
+      else if (verdict === 'wait') {
+        this.#requestPass(this.now() + LAZY_PASS_MS)
+        if (isForeground) break
+      } else {
         // A foreground suspect runs alone, so that no other task takes the blame.
-        if (queue === FOREGROUND && allowed.at(-1)?.position[0] === FOREGROUND) break
-        this.#store.recordStart(task)
-        this.#suspects[queue]--
-        allowed.push(task)
-        if (queue === FOREGROUND) break
+        if (isForeground && allowed.at(-1)?.position[0] === FOREGROUND) break
+        const marked = this.#guard.mark(task)
+        this.#store.setMark(task.position, marked.mark)
+        allowed.push(marked)
+        if (isForeground) break
       }
     }
-    // Tasks that become due later were not running when the host was lost.
-    if (tasks.length === 0) this.#suspects[FOREGROUND] = this.#suspects[BACKGROUND] = 0
-    else if (allowed.length < tasks.length) this.#requestPass(0)
     return allowed
   }
 
   // Running tasks
 
   async #runAll(tasks: readonly LoadedTask[], pass: Pass): Promise<void> {
-    const wereRunning = this.#running.size
+    const wereRunning = this.#runner.runs.size
     const steps: TaskStep[] = []
     for (const task of tasks) {
       if (!this.#activation.isRunning) return
       if (pass.changedIds.has(task.id)) this.#requestPass(0)
-      else if (this.#definitionOf(task.id)?.isBackground === false) steps.push(this.#stepOf(task, pass))
+      else if (this.definitionOf(task.id)?.isBackground === false) steps.push(this.#stepOf(task, pass))
       else this.#runInBackground(task)
     }
     // More tasks may be due than a batch holds, and free slots must not wait for a run to end.
-    if (steps.length > 0 || (tasks.length >= BATCH_TASKS && this.#running.size > wereRunning)) this.#requestPass(0)
-    if (steps.length > 0) await this.#turns.runSeries(steps)
+    if (steps.length > 0 || (tasks.length >= BATCH_TASKS && this.#runner.runs.size > wereRunning)) this.#requestPass(0)
+    if (steps.length > 0) await this.#runner.turns.runSeries(steps)
   }
 
   #stepOf(task: LoadedTask, pass: Pass): TaskStep {
@@ -366,30 +402,14 @@ export class HostedTasks implements TaskBackend {
       label: `task ${splitTaskId(task.id)[0]}`,
       // A task that has been scheduled for an earlier time must run first, and only the next pass can load it.
       isSkipped: () => pass.changedIds.has(task.id) || pass.earliestInForeground < task.dueAt,
-      run: (turn) => {
-        turn.addEffect({
-          keep: () => {
-            this.#succeeded(task)
-            return false
-          },
-          rollBack: () => this.#failed(task, turn.outcome),
-        })
-        // The task is deleted first, so that it can schedule itself again under the same key.
-        this.#store.finish(this.#store.inTurn, task)
-        return this.#call(task, this.#activation.signal)
-      },
+      run: (turn) => this.#runner.runInTurn(task, turn),
     }
   }
 
   #runInBackground(task: LoadedTask): void {
-    const activation = this.#activation
-    if (this.#running.size >= slotsOf(this.#host.environment)) return
-
-    if (this.#isHeldBack(task)) return this.#requestPass(this.now() + LAZY_PASS_MS)
-
-    const lifetime = activation.ensureLifetime()
-    const work = (signal: AbortSignal): Promise<void> => this.#attempt(task, signal)
-    this.#running.set(task.id, new BackgroundWork(this.#host, activation, lifetime, work, undefined).controller)
+    if (this.#runner.runs.size >= slotsOf(this.#host.environment)) return
+    if (this.#isHeldBack(task)) this.#requestPass(this.now() + LAZY_PASS_MS)
+    else this.#runner.runInBackground(task, () => this.#requestPass(0))
   }
 
   /** Whether a leaving host leaves a background task to the next host. If so, the actor moves as soon as it can. */
@@ -400,62 +420,9 @@ export class HostedTasks implements TaskBackend {
     return this.#host.departure.route('background-task', type, address, isNested) !== 'run'
   }
 
-  async #attempt(task: LoadedTask, signal: AbortSignal): Promise<void> {
-    // An aborted task may return early, so it has not succeeded.
-    const counts = (): boolean => !signal.aborted && !this.#rescheduled.has(signal) && this.#activation.isRunning
-    try {
-      if (counts()) await backgroundTaskRun.run(signal, () => this.#call(task, signal))
-      // The task must not be gone before the changes that it has asked for are made.
-      if (counts()) await this.#turns.afterExclusiveTurns()
-      if (!counts()) return
-      this.#store.finish(this.#store.outsideTurn, task)
-      this.#succeeded(task)
-    } catch (error) {
-      // A retry rewrites the task's data, and many tasks can fail at once.
-      while (counts() && this.#record.isBacklogged) if (!(await this.#record.flush())) return
-      if (counts()) this.#failed(task, error)
-      else if ((this.#activation.isRunning || this.#rescheduled.has(signal)) && !isAbort(error, signal)) {
-        // The task has been replaced or canceled, so no retry will report the error.
-        this.#host.problems.failed(this.#activation.address, `task ${splitTaskId(task.id)[0]}`, error)
-      }
-    } finally {
-      this.#running.delete(task.id)
-      this.#requestPass(0)
-    }
-  }
-
-  #definitionOf(id: string): TaskDefinition | undefined {
+  definitionOf(id: string): TaskDefinition | undefined {
     return this.definitions.get(splitTaskId(id)[0])
   }
-
-  #call(task: LoadedTask, signal: AbortSignal): unknown {
-    const [name, key] = splitTaskId(task.id)
-    const run = this.#definitionOf(task.id)?.run
-    if (run === undefined) {
-      const message = `the class defines no task ${name}. To discard such tasks, define it with an empty function`
-      throw new TsunagiError('ERR_NOT_FOUND', message)
-    }
-    return run(restoreValue(task.data, this.#host.environment.types), { key, attempt: task.failures + 1, signal })
-  }
-
-  #succeeded({ id, failures }: LoadedTask): void {
-    this.#changed(id, NEVER)
-    if (failures > 0) this.#host.problems.taskRecovered(this.#activation.address, splitTaskId(id)[0])
-  }
-
-  #failed(task: LoadedTask, error: unknown, startedBy?: 0): void {
-    const failures = task.failures + 1
-    const dueAt = Math.ceil(this.now()) + Math.min(MAX_RETRY_DELAY_MS, MIN_RETRY_DELAY_MS * 2 ** task.failures)
-    this.#store.finish(this.#store.outsideTurn, task)
-    this.#store.put(this.#store.outsideTurn, task.position[0] as Queue, { ...task, dueAt, failures, startedBy })
-    this.#changed(task.id, dueAt)
-    this.#host.problems.taskFailed(this.#activation.address, splitTaskId(task.id)[0], failures, error)
-  }
-}
-
-/** Whether `error` is how a task that honors its signal ends. */
-function isAbort(error: unknown, { aborted }: AbortSignal): boolean {
-  return aborted && (hasCode(error, 'ERR_ACTOR_STOPPED') || (error instanceof Error && error.name === 'AbortError'))
 }
 
 /** The number of background tasks that one actor may run at a time. */

@@ -12,9 +12,18 @@ import { formatPosition, parsePosition, type Queue, type QueueEntry, type Stored
 const MAX_REMEMBERED_POSITIONS = 1000
 const ENTRY = encodeValue(true).bytes
 
-interface ListedEntry extends QueueEntry {
-  /** The fence from {@link TaskStore.recordStart}, or 0 if the last attempt has lost its host. */
-  readonly startedBy?: number | undefined
+/** Marks a task that may crash its process. */
+export interface CrashMark {
+  /** The fence of the instance that has started the task, or 0 while the task waits after a crash. */
+  readonly startedBy: number
+  /** How many marked runs in a row have lost their host. */
+  readonly crashes: number
+  /** Set if the mark lingers from an earlier run: until when, on the wall clock, a crash counts against the task. */
+  readonly until?: number | undefined
+}
+
+export interface ListedEntry extends QueueEntry {
+  readonly mark: CrashMark | undefined
 }
 
 /** A queue entry, with the task that names it. */
@@ -62,10 +71,10 @@ export class TaskStore {
   }
 
   /** If a write throws, the task is unchanged, and at most a stale entry is added. */
-  put(write: Write, queue: Queue, task: Omit<LoadedTask, 'position'>): void {
-    const { id, dueAt, failures, data, startedBy } = task
+  put(write: Write, queue: Queue, task: Omit<LoadedTask, 'position' | 'fence'>): void {
+    const { id, dueAt, failures, data, mark } = task
     const position = formatPosition(queue, dueAt, this.#activation.fence, this.#count++, id)
-    write(position, startedBy === undefined ? ENTRY : encodeValue(startedBy).bytes)
+    write(position, encodeMark(mark))
     write(TASK_SECTION + id, encodeValue([position, failures, data] satisfies StoredTask).bytes)
     this.#dropPosition(write, id)
     setLatest(this.#positions, id, position, MAX_REMEMBERED_POSITIONS)
@@ -83,9 +92,8 @@ export class TaskStore {
     this.#positions.delete(id)
   }
 
-  /** Lets a later instance see that this one has started the task, and has not finished it. */
-  recordStart({ position }: LoadedTask): void {
-    this.outsideTurn(position, encodeValue(this.#activation.fence).bytes)
+  setMark(position: string, mark: CrashMark | undefined): void {
+    this.outsideTurn(position, encodeMark(mark))
   }
 
   #dropPosition(write: Write, id: string): void {
@@ -101,9 +109,7 @@ export class TaskStore {
   /** The first entries of a queue. */
   async list(queue: Queue, limit: number): Promise<ListedEntry[]> {
     const entries = await this.#kept.list({ start: queue, end: queue + LAST_CHARACTER, reverse: false, limit })
-    return entries.map(([position, bytes]) => {
-      return { ...parsePosition(position), startedBy: bytes.equals(ENTRY) ? undefined : (decodeValue(bytes) as number) }
-    })
+    return entries.map(([position, bytes]) => ({ ...parsePosition(position), mark: decodeMark(bytes) }))
   }
 
   /** Resolves with undefined if the entry is stale. */
@@ -120,4 +126,17 @@ export class TaskStore {
     const entry = await this.#environment.read(TASKS_PREFIX + this.#activation.address)
     return entry === undefined ? null : decodeValue(valueBytes(entry))
   }
+}
+
+/** A 0.6.0 host writes only numbers. It treats a list as a task that waits after a crash. */
+function encodeMark(mark: CrashMark | undefined): Buffer {
+  if (mark === undefined) return ENTRY
+  if (mark.until !== undefined) return encodeValue([mark.startedBy, mark.crashes, mark.until]).bytes
+  return encodeValue(mark.crashes === 0 ? mark.startedBy : [mark.startedBy, mark.crashes]).bytes
+}
+
+function decodeMark(bytes: Buffer): CrashMark | undefined {
+  if (bytes.equals(ENTRY)) return undefined
+  const [startedBy, crashes = 0, until] = [decodeValue(bytes)].flat() as [number, number?, number?]
+  return { startedBy, crashes, until }
 }

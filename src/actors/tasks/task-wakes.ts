@@ -1,3 +1,4 @@
+import { pollingClock } from '../../base/clock.ts'
 import { Alarms } from '../alarms.ts'
 import type { ActorHost } from '../host.ts'
 
@@ -20,10 +21,11 @@ export class TaskWakes {
   follow(className: string): Alarms {
     const { clock, wallClock } = this.#host.environment
     const alarms = new Alarms({
-      clock,
+      clock: pollingClock(clock),
       wallClock,
       maxRetryDelayMs: MAX_WAKE_DELAY_MS,
       isResponsible: (address) => this.#host.isRunning(address) || this.#isResponsible(address),
+      onChange: (address, time) => this.#wakeTimeChanged(address, time),
       wake: (address) => this.#host.wakeTasks(address),
     })
     this.#alarms.set(className, alarms)
@@ -33,5 +35,17 @@ export class TaskWakes {
   /** The host that has left a group may have been running tasks. */
   hostLeft(group: unknown): void {
     this.#alarms.get(group)?.retryNow()
+  }
+
+  /** The actors of a lost host are free now. */
+  lockEnded(): void {
+    for (const alarms of this.#alarms.values()) alarms.retryNow()
+  }
+
+  /** This is all that a host learns about the tasks of an actor that has moved on. */
+  #wakeTimeChanged(address: string, time: unknown): void {
+    if (this.#host.isRunning(address)) return
+    this.#host.problems.tasks.endedBefore(address, typeof time === 'number' ? time : Number.POSITIVE_INFINITY)
+    this.#host.problems.tasks.unknown(address)
   }
 }

@@ -27,6 +27,7 @@ export interface ScheduleOptions {
 export interface ActorTask<Data = void> {
   /**
    * Schedules a task, and returns its key. The task is committed with the state if the method succeeds.
+   * A background run that other code has replaced or canceled can no longer schedule or cancel its own key.
    *
    * @param data any value that can be sent. It is copied.
    * @throws OptionError; EncodeError; TsunagiError `ERR_LIMIT`, or `ERR_UNSUPPORTED` outside a method, a hook or
@@ -81,7 +82,8 @@ export function defineTask<Data = void>(
       const { at, delay, key = newTaskKey() } = resolveOptions(given, 'options such as { delay }', SCHEDULE_RULES)
       if (at !== undefined && delay !== undefined)
         throw new OptionError('delay', delay, 'no value, because `at` is set')
-      const dueAt = at ?? Math.floor(tasks.now()) + Math.ceil(delay ?? 0)
+      const time = at === undefined ? undefined : (contextOf(actor).fakeTime?.fromDate(at) ?? at)
+      const dueAt = time ?? Math.floor(tasks.now()) + Math.ceil(delay ?? 0)
       tasks.schedule(definition, key, data, Math.min(dueAt, MAX_DUE_TIME))
       return key
     },

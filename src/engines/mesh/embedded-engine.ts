@@ -333,14 +333,17 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   }
 
   #lifecycleHost(): LifecycleHost {
-    const { initialDiscovery, shutdown } = internalsOf(this.#context.host)
+    const { clock: nodeClock, initialDiscovery, shutdown } = internalsOf(this.#context.host)
+    const { clock } = this.#context
+    // The clocks differ only in tests: see `FakeTime.heartbeats`.
+    const toNodeTime = (time: number): number => (clock === nodeClock ? time : time - clock.now() + nodeClock.now())
     return {
       ...this.#context,
       peers: internalsOf(this.#context.host),
       onLoss: () => shutdown.cutShort('stores were not handed over', [this.#context.name]),
       changes: this.#changes,
       discovery: () => initialDiscovery.discovery,
-      silentSince: (time) => initialDiscovery.silentSince(time, this.#wake),
+      silentSince: (time) => initialDiscovery.silentSince(toNodeTime(time), this.#wake),
       announceClose: () => this.#storage?.announceClose(),
     }
   }

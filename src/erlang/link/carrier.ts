@@ -46,6 +46,8 @@ export interface Carrier {
   write(chunk: Uint8Array, written?: () => void): boolean
   /** Bytes that `write` accepted and that have not been sent yet. */
   readonly queuedBytes: number
+  /** Whether the peer is known to be reachable without ticks, which a fake clock would give no time to arrive. */
+  readonly isHealthy?: boolean
   /** Stops delivery until `resume` or `open`. A paused carrier may not notice that the connection has closed. */
   pause(): void
   resume(): void

@@ -1,5 +1,5 @@
 import { withoutContext } from '../../base/async-context.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import { type Clock, healthCheckClock, type Timer } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { asBuffer } from '../../base/layout.ts'
 import type { Limits } from '../../base/limits.ts'
@@ -325,11 +325,11 @@ export class Link {
     this.#control.read(size)
   }
 
-  #scheduleTick(): void {
+  #scheduleTick(clock: Clock = this.#options.clock): void {
     const interval = this.#options.netTickTime / TICK_INTENSITY
     if (!Number.isFinite(interval)) return
     this.#pauses.tick(this.#options.clock.now())
-    this.#ticker = this.#options.clock.after(interval, () => this.#tick())
+    this.#ticker = clock.after(interval, () => this.#tick())
   }
 
   /**
@@ -338,6 +338,11 @@ export class Link {
    * `dist_util:con_loop/2`.
    */
   #tick(): void {
+    if (this.#options.established.carrier.isHealthy) {
+      this.#idleTicks = 0
+      return this.#scheduleTick(healthCheckClock(this.#options.clock))
+    }
+
     const { writtenBytes } = this.send
     const isAlive = this.#bytesIn !== this.#bytesSeen || (!this.#isReading && writtenBytes !== this.#bytesWritten)
     this.#idleTicks = isAlive ? 0 : this.#idleTicks + 1

@@ -4,6 +4,8 @@ import type { Carrier, CarrierHandler } from './carrier.ts'
 
 /** Options of {@link memoryCarriers}. */
 export interface MemoryOptions {
+  /** @internal Whether the carriers report `isHealthy` while the cable works. Default false. */
+  readonly reportsHealth?: boolean
   /** Schedules a delivery. Default `setImmediate`, which delivers one chunk at a time, like a socket. */
   readonly schedule?: (task: () => void) => void
   /** Required by `slow`. */
@@ -105,6 +107,7 @@ class MemoryCarrier implements Carrier {
   readonly #cable: Cable
   readonly #chunkBytes: number
   readonly #highWater: number
+  readonly #reportsHealth: boolean
   #peer!: MemoryCarrier
   #handler: CarrierHandler | undefined
   #queue: QueuedChunk[] = []
@@ -120,6 +123,7 @@ class MemoryCarrier implements Carrier {
     this.#cable = cable
     this.#chunkBytes = options.chunkBytes ?? Number.POSITIVE_INFINITY
     this.#highWater = options.highWater ?? 65_536
+    this.#reportsHealth = options.reportsHealth ?? false
     this.prefixBytes = options.prefixBytes ?? 2
   }
 
@@ -129,6 +133,10 @@ class MemoryCarrier implements Carrier {
 
   get queuedBytes(): number {
     return this.#queuedBytes
+  }
+
+  get isHealthy(): boolean {
+    return this.#reportsHealth && !this.#cable.isCut && this.#canDeliver()
   }
 
   open(handler: CarrierHandler): void {

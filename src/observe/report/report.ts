@@ -451,7 +451,17 @@ const origin = {
 }
 
 const actors = fields({
-  classes: list(REPORT_LIMITS.actorClasses, fields({ name: text(200), actors: count, turns: count, queued: count })),
+  classes: list(
+    REPORT_LIMITS.actorClasses,
+    fields({
+      name: text(200),
+      actors: count,
+      turns: count,
+      queued: count,
+      runningTasks: maybe(count),
+      failingTasks: maybe(count),
+    }),
+  ),
   slowest: list(
     REPORT_LIMITS.slowActors,
     fields({ class: text(200), id: text(200), method: text(200), durationMs: count }),

@@ -1,4 +1,5 @@
 import { cwd } from 'node:process'
+import { healthCheckClock } from '../../base/clock.ts'
 import { wallClock } from '../../base/timers.ts'
 import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
@@ -113,7 +114,7 @@ export class Vitals {
     let timer = clock.after(CHECK_INTERVAL_MS, () => check())
     const check = (): void => {
       runGuarded(node, () => this.#check(clock.now()))
-      timer = clock.after(CHECK_INTERVAL_MS, check)
+      timer = healthCheckClock(clock).after(CHECK_INTERVAL_MS, check)
     }
 
     internals.closeFirst(() => {

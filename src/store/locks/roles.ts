@@ -221,6 +221,11 @@ export class Roles {
     })
   }
 
+  /** Like {@link onChange}, for all roles. A very long name is passed as its hash. */
+  onAnyChange(listener: (name: string) => void): () => void {
+    return this.#listeners.add((queue) => listener(queue.slice(queue.indexOf('\0') + 1)))
+  }
+
   /** Waits without a timeout until the store is writable. The store itself reports the reason for any delay. */
   ready(signal: AbortSignal): Promise<void> {
     return this.#core.engine.ready({ timeout: Number.POSITIVE_INFINITY, signal })

@@ -1,5 +1,6 @@
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { BackgroundWork } from '../../../src/actors/background.ts'
+import { Backlog } from '../../../src/actors/backlog.ts'
 import { Connections } from '../../../src/actors/connections/connections.ts'
 import { HostWatcher } from '../../../src/actors/connections/host-watcher.ts'
 import { KeptData } from '../../../src/actors/connections/kept-data.ts'
@@ -9,10 +10,11 @@ import { ActorRecord } from '../../../src/actors/record.ts'
 import { ReplyCache } from '../../../src/actors/reply-cache.ts'
 import { ActorState } from '../../../src/actors/state.ts'
 import { HostedStorage } from '../../../src/actors/storage.ts'
+import { BackgroundRun } from '../../../src/actors/tasks/background-run.ts'
+import { TaskHandover } from '../../../src/actors/tasks/task-handover.ts'
 import { TaskStore } from '../../../src/actors/tasks/task-store.ts'
 import { TaskTurns } from '../../../src/actors/tasks/task-turns.ts'
 import { Turn } from '../../../src/actors/turn.ts'
-import { TurnTimes } from '../../../src/actors/turn-times.ts'
 import { seed } from '../../support/seed.ts'
 import type { ModelTurn } from './model.ts'
 import { checkProgram } from './run-program.ts'
@@ -105,10 +107,12 @@ const MUTATIONS: readonly [without: string, violation: RegExp, apply: () => void
   ['the cancellation of tasks', /after it was gone/, () => disable(TaskStore.prototype, 'delete')],
   ['the order of tasks', /before the earlier task/, reverseTasks],
   ['aborts for canceled tasks', /had a live signal/, keepSignalsLive],
+  ['the guard against outdated runs', /after it was gone/, () => disable(BackgroundRun.prototype, 'mayChange', true)],
+  ['handovers for unknown tasks', /has not run/, () => disable(TaskHandover.prototype, 'update')],
   ['wakes for tasks', /has not run/, () => disable(ActorHost.prototype, 'wakeTasks', Promise.resolve())],
   ['the check of kept data', /saw the data of/, () => disable(KeptData.prototype, 'check')],
   ['receipts for large replies', /still being written/, () => disable(ReplyCache.prototype, 'acknowledge')],
-  ['estimates of durations', /overloaded/, () => disable(TurnTimes.prototype, 'estimate', 0)],
+  ['estimates of durations', /overloaded/, () => disable(Backlog.prototype, 'mustReject', false)],
   ['the watch on frozen hosts', /hears no ticks/, () => disable(HostWatcher.prototype, 'start')],
   ['the sweep of connections', /hears no ticks/, () => disable(Connections.prototype, 'sweep', false)],
   [

@@ -1,7 +1,7 @@
 // What docs/actor-reference.md and its guides promise about an actor's data. The model knows nothing of records, locks
 // or retries. It is told when a turn starts and ends, and when the store accepts an instance's commit.
 import { isDeepStrictEqual } from 'node:util'
-import type { Script, Step } from './program.ts'
+import { type Script, type Step, taskKeyOf } from './program.ts'
 
 export interface Task {
   readonly scheduledBy: number
@@ -27,7 +27,9 @@ export type Cause =
   | { readonly kind: 'onMessage'; readonly client: string; readonly number: number }
   | { readonly kind: 'onConnect' | 'onReattach' | 'onClose'; readonly client: string }
   | { readonly kind: 'task'; readonly key: string }
-  | { readonly kind: 'onStart' | 'onStop' | 'onAlarm' | 'runExclusive' }
+  /** `outdatedKey` is the key of the calling run, if other code has replaced or canceled its task. */
+  | { readonly kind: 'runExclusive'; readonly outdatedKey?: string | undefined }
+  | { readonly kind: 'onStart' | 'onStop' | 'onAlarm' }
 
 /** The effect of a hook itself, before the actor's code runs. */
 function enter(data: Data, cause: Cause): Data {
@@ -101,11 +103,21 @@ export class ModelTurn {
   }
 
   has(kind: Step[0]): boolean {
+    // A replaced run cannot delete its replacement along with the actor.
+    const outdatedKey = this.cause.kind === 'runExclusive' ? this.cause.outdatedKey : undefined
+    if (kind === 'delete' && outdatedKey !== undefined && outdatedKey in this.before.tasks) return false
     return this.script.some((step) => step[0] === kind)
   }
 
+  /** "An outdated run cannot change its task." */
+  changesTask(key: string): boolean {
+    if (this.cause.kind === 'runExclusive' && this.cause.outdatedKey === key) return false
+    return this.script.some((step) => taskKeyOf(step) === key)
+  }
+
   step(step: Step): void {
-    this.data = apply(this.data, step, this.id)
+    const key = taskKeyOf(step)
+    if (key === undefined || this.changesTask(key)) this.data = apply(this.data, step, this.id)
   }
 
   /** A turn that fails changes nothing. A deletion takes effect when its turn succeeds, and is final for the instance. */
@@ -148,6 +160,8 @@ export class ModelActor {
   readonly finishedTasks = new Set<number>()
   /** The turns whose foreground tasks may have failed, and may therefore wait for a retry. */
   readonly failedTasks = new Set<number>()
+  /** How often the task of each turn has started. */
+  readonly taskRuns = new Map<number, number>()
   readonly #lastCalls = new Map<string, number>()
 
   /** The keys of the tasks that must still run. */

@@ -18,6 +18,7 @@ export interface ClientData {
 export interface ObservedWorld extends World {
   /** All turns so far. A turn's id is its position, from 1. */
   readonly turns: ModelTurn[]
+  readonly losesHosts: boolean
   check(check: () => void): void
 }
 
@@ -57,7 +58,7 @@ export class ActorObserver {
 
     // After two lost hosts in a row, an overdue task can count as failed.
     for (const { at, scheduledBy } of this.instances.length > 0 ? Object.values(this.model.data.tasks) : []) {
-      const mayHaveStarted = EPOCH_MS + at <= node.wallClock() && node.host.find(this.address)?.record.wasAbandoned
+      const mayHaveStarted = EPOCH_MS + at <= node.wallClock() && node.host.find(this.address)?.record.abandonedBy
       if (mayHaveStarted) this.model.failedTasks.add(scheduledBy)
     }
 
@@ -163,7 +164,7 @@ export class InstanceObserver {
   }
 
   /** A task runs only if it is committed and due, and has not been replaced, canceled or completed. */
-  taskStarted(key: string, scheduledBy: number): void {
+  taskStarted(key: string, scheduledBy: number, attempt: number): void {
     const violated = (what: string): void => this.#world.violated(`the task of turn ${scheduledBy} ran ${what}`)
     // The host sees an async turn end a few microtasks after the model does, and background tasks do not wait for turns.
     const isRace = key.startsWith('background') && this.#lastEnded?.at === this.#world.now
@@ -172,6 +173,10 @@ export class InstanceObserver {
     if (task === undefined || this.#finishedTasks.has(scheduledBy)) violated('after it was gone')
     else if (EPOCH_MS + task.at > this.node.wallClock()) violated('too early')
     if (!this.#world.turns[scheduledBy - 1]?.isCommitted) violated('before it was committed')
+    // "Only a real run counts as an attempt." A host can be lost between recording a run and starting it.
+    const runs = (this.#actor.taskRuns.get(scheduledBy) ?? 0) + 1
+    this.#actor.taskRuns.set(scheduledBy, runs)
+    if (attempt > runs && !this.#world.losesHosts) violated(`as attempt ${attempt} in its run ${runs}`)
     if (this.#runningTasks.has(key)) violated('before the task that it replaced had returned')
     if (key.startsWith('background')) this.#runningTasks.add(key)
     else if (task !== undefined) this.#checkTaskOrder(task, violated)
@@ -183,6 +188,14 @@ export class InstanceObserver {
       const isWaiting = key.startsWith('foreground') && !this.#actor.failedTasks.has(other.scheduledBy)
       if (isWaiting && other.at < at) violated(`before the earlier task of turn ${other.scheduledBy}`)
     }
+  }
+
+  /** Whether other code has replaced or canceled a task, given the turns of its own run. */
+  isOutdated(key: string, scheduledBy: number, ownTurns: readonly number[]): boolean {
+    return this.turns.some(
+      (turn) =>
+        turn.id > scheduledBy && turn.outcome === 'succeeded' && !ownTurns.includes(turn.id) && turn.changesTask(key),
+    )
   }
 
   /**

@@ -29,6 +29,13 @@ export type Step =
 
 export type Script = readonly Step[]
 
+/** What a background task does to its own key at the end of its run, even if its signal has aborted. */
+const FOLLOW_UPS = ['nothing', 'retry', 'retry', 'cancel'] as const
+
+export function taskKeyOf(step: Step): string | undefined {
+  return step[0] === 'schedule' || step[0] === 'cancel' ? step[1] : undefined
+}
+
 export type Action =
   | readonly ['call', Script, timeoutMs: number, reply: 'small' | 'large']
   | readonly ['say', readonly Script[]]
@@ -48,6 +55,9 @@ export interface Program {
   readonly ticks: boolean
   /** Whether `onMessage` uses a reference to `connection.data` from an earlier turn. */
   readonly keepsData: boolean
+  readonly followUp: (typeof FOLLOW_UPS)[number]
+  /** By node: the task that its code does not define. Some node defines each task. */
+  readonly missingTasks: Readonly<Record<string, string>>
   readonly hooks: Readonly<Record<'onStart' | 'onStop' | 'onAlarm' | 'onClose', Script>>
   readonly events: readonly ProgramEvent[]
 }
@@ -154,7 +164,29 @@ export function generateProgram(random: Random): Program {
       if (random.chance(0.9)) events.push([at + random.below(spread), node, '1', ['fault', 'deploy', 0]])
     }
   }
-  return { conditions, options, ticks, keepsData, hooks, events: events.sort(([a], [b]) => a - b) }
+
+  // A background task is replaced or canceled at about the time when it runs.
+  if (kinds.includes('schedule')) {
+    const key = 'background 1'
+    const callWith = (only: Step): Action => ['call', [only], PATIENT_MS, 'small']
+    const first = event(callWith(['schedule', key, 0, [['change']]]), ACTIVE_MS - 1000)
+    const second = callWith(random.chance(0.5) ? ['cancel', key] : ['schedule', key, 0, [['change']]])
+    events.push(first, [first[0] + random.below(800), random.pick(NAMES), first[2], second])
+  }
+  const followUp = random.pick(FOLLOW_UPS)
+  const complete = random.pick(NAMES)
+  const others = random.chance(0.4) ? NAMES.filter((name) => name !== complete) : []
+  const missingTasks = Object.fromEntries(others.map((name) => [name, random.pick(['foreground', 'background'])]))
+  return {
+    conditions,
+    options,
+    ticks,
+    keepsData,
+    followUp,
+    missingTasks,
+    hooks,
+    events: events.sort(([a], [b]) => a - b),
+  }
 }
 
 /** One line for the settings, each hook and each event. */

@@ -81,6 +81,10 @@ class ProgramRun extends SimulatedCluster implements ObservedWorld {
     }
   }
 
+  get losesHosts(): boolean {
+    return !this.isGraceful
+  }
+
   get isFaulty(): boolean {
     return !this.isGraceful && this.now < ACTIVE_MS
   }
@@ -195,6 +199,11 @@ class ProgramRun extends SimulatedCluster implements ObservedWorld {
       protected readonly program = program
       protected readonly host = host
       protected readonly observer = (subjects.get(this.id) as Subject).observer.start(host, this.fence)
+
+      constructor() {
+        super()
+        this.defineTasks()
+      }
     }
 
     return {
@@ -209,6 +218,7 @@ class ProgramRun extends SimulatedCluster implements ObservedWorld {
       logger: createLogger((_level, _data, message) => {
         if (/background work.* (did not start|was aborted|could not finish|failed after)/.test(message) && host.isAlive)
           this.#warnedAt.set(host, this.now)
+        if (this.isGraceful && /may crash its process/.test(message)) this.violated(`no host was lost, but: ${message}`)
         if (/outside a turn|old copy|kept reference|TypeError/.test(message)) this.violated(`a host logged: ${message}`)
       }),
       submitted: (node, writes) => {

@@ -3,7 +3,7 @@ import { type ActorTask, ConnectedActor, type Connection, defineTask, type TaskR
 import { EPOCH_MS, type SimulatedNode } from '../simulation/simulated-node.ts'
 import type { Cause, ModelTurn } from './model.ts'
 import type { ClientData, InstanceObserver } from './observer.ts'
-import { type Program, type Script, SLOW_MS, type Step, WORK_MS } from './program.ts'
+import { type Program, type Script, SLOW_MS, type Step, taskKeyOf, WORK_MS } from './program.ts'
 
 const TICK_MS = 1000
 const LARGE_REPLY_BYTES = 5000
@@ -31,11 +31,19 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
   protected abstract readonly host: SimulatedNode
   protected abstract readonly observer: InstanceObserver
   readonly #keptData = new Map<string, ClientData>()
-  readonly #foreground = defineTask(this, 'foreground', (data: TaskData, run) => this.#runTask(data, run))
-  readonly #background = defineTask(this, 'background', (data: TaskData, run) => this.#runBackgroundTask(data, run), {
-    background: true,
-  })
+  readonly #tasks = new Map<string, ActorTask<TaskData>>()
   #isTicking = false
+
+  /** Defines the tasks that the host's version of the class has. */
+  protected defineTasks(): void {
+    for (const name of ['foreground', 'background']) {
+      const background = name === 'background'
+      const run = (data: TaskData, task: TaskRun) =>
+        background ? this.#runBackgroundTask(data, task) : this.#runTask(data, task)
+      if (this.program.missingTasks[this.host.name] !== name)
+        this.#tasks.set(name, defineTask(this, name, run, { background }))
+    }
+  }
 
   /** Replies with the id of its turn. */
   run(caller: string, number: number, script: Script, reply: 'small' | 'large'): unknown {
@@ -94,28 +102,42 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
   }
 
   #runTask([scheduledBy, script]: TaskData, { attempt, key }: TaskRun): unknown {
-    this.observer.taskStarted(key, scheduledBy)
+    this.observer.taskStarted(key, scheduledBy, attempt)
     return this.#turn({ kind: 'task', key }, forAttempt(JSON.parse(script), attempt))
   }
 
   async #runBackgroundTask([scheduledBy, script]: TaskData, { attempt, key, signal }: TaskRun): Promise<void> {
     let hasSucceeded = false
-    this.observer.taskStarted(key, scheduledBy)
+    this.observer.taskStarted(key, scheduledBy, attempt)
+    const ownTurns: number[] = []
+    const runTurn = (steps: Script): unknown => {
+      const outdatedKey = this.observer.isOutdated(key, scheduledBy, ownTurns) ? key : undefined
+      const result = this.#turn({ kind: 'runExclusive', outdatedKey }, steps)
+      ownTurns.push((this.observer.turns.at(-1) as ModelTurn).id)
+      return result
+    }
+
     try {
       await this.#sleep(BACKGROUND_TASK_MS)
-      if (signal.aborted) return
-      await this.runExclusive(() => {
-        this.observer.sawTaskSignal(key, scheduledBy, signal)
-        return this.#turn({ kind: 'runExclusive' }, forAttempt(JSON.parse(script), attempt))
-      })
-      hasSucceeded = true
+      if (!signal.aborted) {
+        await this.runExclusive(() => {
+          this.observer.sawTaskSignal(key, scheduledBy, signal)
+          return runTurn(forAttempt(JSON.parse(script), attempt))
+        })
+        hasSucceeded = true
+      }
+
+      // A retry has an empty script, and ends the chain.
+      const { followUp } = this.program
+      if (followUp === 'nothing' || script === '[]') return
+      await this.runExclusive(() => runTurn([followUp === 'retry' ? ['schedule', key, 0, []] : ['cancel', key]]))
     } finally {
       this.observer.backgroundTaskEnded(key, scheduledBy, hasSucceeded)
     }
   }
 
-  #taskOf(key: string): ActorTask<TaskData> {
-    return key.startsWith('background') ? this.#background : this.#foreground
+  #taskOf(key: string): ActorTask<TaskData> | undefined {
+    return this.#tasks.get(key.split(' ')[0] as string)
   }
 
   #dataOf(connection: Client): ClientData {
@@ -136,7 +158,11 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
 
   /** Runs a script, synchronously if it can, and returns the id of the turn. */
   #turn(cause: Cause, script: Script, connections: readonly ClientData[] = []): number | Promise<number> {
-    const turn = this.observer.began(cause, script)
+    const isInThisVersion = (step: Step): boolean => {
+      const key = taskKeyOf(step)
+      return key === undefined || this.#taskOf(key) !== undefined
+    }
+    const turn = this.observer.began(cause, script.filter(isInThisVersion))
     const alarm = this.alarm === null ? null : this.alarm - EPOCH_MS
     this.observer.saw(turn, { state: this.state.changes, alarm }, connections)
     return this.#continue(turn, 0)
@@ -177,12 +203,12 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
       case 'alarm':
         return this.setAlarm(step[1] === null ? null : EPOCH_MS + step[1])
       case 'schedule':
-        return void this.#taskOf(step[1]).schedule([turn.id, JSON.stringify(step[3])], {
+        return void this.#taskOf(step[1])?.schedule([turn.id, JSON.stringify(step[3])], {
           key: step[1],
           at: EPOCH_MS + step[2],
         })
       case 'cancel':
-        return this.#taskOf(step[1]).cancel(step[1])
+        return this.#taskOf(step[1])?.cancel(step[1])
       case 'delete':
         return this.deleteSelf()
       case 'broadcast':

@@ -5,7 +5,7 @@ import { HostWatcher } from '../../../src/actors/connections/host-watcher.ts'
 import type { MessageSequence } from '../../../src/actors/connections/message-call.ts'
 import type { GatewayLinks } from '../../../src/actors/connections/outlet.ts'
 import type { DepartureEnvironment } from '../../../src/actors/departure.ts'
-import type { HostEnvironment } from '../../../src/actors/environment.ts'
+import type { HostEnvironment, TaskHosts } from '../../../src/actors/environment.ts'
 import { ActorHost } from '../../../src/actors/host.ts'
 import type { HostedClass } from '../../../src/actors/hosted-class.ts'
 import { WAKE_METHOD } from '../../../src/actors/protocol.ts'
@@ -59,11 +59,12 @@ export interface NodeSetup {
   submitted?(node: SimulatedNode, writes: readonly (Put | Delete)[]): () => void
 }
 
-/** What a node tells its peers about its shutdown. */
+/** What a node tells its peers about its shutdown and its code. */
 interface Status {
   readonly stage: 'staying' | 'grace' | 'withdrawn'
   readonly work: RemainingWork
   readonly isOffered: boolean
+  readonly lacksTask?: string
 }
 
 /** One run of a process with the real host, router, alarms and shutdown, on a simulated clock, network and store. */
@@ -416,6 +417,27 @@ export class SimulatedNode implements CallingNode {
     }
   }
 
+  #createTaskHosts(): TaskHosts {
+    return {
+      announce: (_, name, isDefined) => {
+        if (!isDefined && this.#status.lacksTask !== name) this.#announce({ lacksTask: name })
+      },
+      candidates: (_, name) =>
+        this.#hosts.filter((host) => {
+          const status = this.#statuses.get(host)
+          return status?.stage === 'staying' && status.lacksTask !== name
+        }),
+      start: (host, address) =>
+        new Promise((resolve) => {
+          this.after(WAKE_TIMEOUT_MS, () => resolve(false))
+          this.#send(host, (node) => {
+            const reply = (): void => node.#send(this.name, () => resolve(node.host.isRunning(address)))
+            node.host.wake(address, async () => {}).then(reply, reply)
+          })
+        }),
+    }
+  }
+
   #createEnvironment(clock: Clock): HostEnvironment {
     const world = this.#world
     const { random, store } = world
@@ -430,6 +452,9 @@ export class SimulatedNode implements CallingNode {
       later: (run) => this.after(0, run),
       hostLock: () => (this.lease === this.expiredLease ? undefined : this.lease),
       locate: (lease) => this.#askStore(() => store.leases.get(lease)),
+      lockEndedAt: () => undefined,
+      isOnlyCopy: () => this.#hosts.length < 2,
+      taskHosts: this.#createTaskHosts(),
       // Storage is read only after a claim, which has brought the host up to date.
       read: (key) =>
         this.#askStore(() => store.read(key, key.startsWith(RECORD_PREFIX) && world.isFaulty && random.chance(0.1))),

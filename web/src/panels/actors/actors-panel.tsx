@@ -13,7 +13,8 @@ function address(actor: SlowActorView): string {
 
 function loadColumn(id: keyof ActorLoad, label: string, hint: string): Column<ActorLoad> {
   const value = (row: ActorLoad): number => row[id]
-  return { id, label, hint, numeric: true, minor: id === 'turns', cell: (row) => formatCount(value(row)), value }
+  const minor = id === 'turns' || id === 'runningTasks'
+  return { id, label, hint, numeric: true, minor, cell: (row) => formatCount(value(row)), value }
 }
 
 function codeColumn<Row>(id: string, label: string, value: (row: Row) => string): Column<Row> {
@@ -24,6 +25,8 @@ const LOAD_COLUMNS = [
   loadColumn('actors', 'Actors', 'Live actors'),
   loadColumn('turns', 'Turns/s', 'Methods and hooks run per second'),
   loadColumn('queued', 'Queued', 'Calls waiting in mailboxes'),
+  loadColumn('runningTasks', 'Running tasks', 'Foreground and background tasks'),
+  loadColumn('failingTasks', 'Failing tasks', 'Tasks whose last attempt has failed'),
 ]
 
 const NODE_COLUMN: Column<{ readonly node: string }> = {

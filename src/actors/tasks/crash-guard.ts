@@ -1,0 +1,94 @@
+// A task that crashes its process would do the same on each next host, faster than a supervisor can restart them.
+//
+// Recording every start would cost a commit per task, so the first crash leaves no trace except an abandoned claim.
+// The tasks that may have been running then are *suspects*. A suspect is marked in the store before it runs again. If
+// another instance finds that mark in an abandoned actor, the task has lost two hosts, and backs off.
+//
+// A run can also crash its process after it has ended, through an unhandled rejection. So its mark *lingers* for a
+// while on its retry, or on the repetition that it has scheduled.
+import { createHash } from 'node:crypto'
+import type { HostEnvironment } from '../environment.ts'
+import type { Queue } from './format.ts'
+import type { CrashMark, LoadedTask } from './task-store.ts'
+
+/** Long enough for a supervisor to restart a process, and for that process to copy the store. */
+export const MIN_CRASH_DELAY_MS = 30_000
+/** Kubernetes resets its own restart backoff once a container has run for 10 minutes. */
+const MAX_CRASH_DELAY_MS = 900_000
+/** Tasks must resume within 15 seconds of a failover. */
+const MAX_COPY_WAIT_MS = 12_000
+
+/**
+ * - `run`: the task is not a suspect.
+ * - `mark`: it may run once its start is committed.
+ * - `wait`: it is a suspect, and another crash would destroy the only copy of the store.
+ * - `crashed`: its last run was marked, and has lost its host.
+ * - `interrupted`: the same, but this host is the one that dropped the actor, as it does when a commit fails.
+ */
+type CrashVerdict = 'run' | 'mark' | 'wait' | 'crashed' | 'interrupted'
+
+/** Judges the due tasks of one instance. */
+export class CrashGuard {
+  readonly #environment: HostEnvironment
+  readonly #fence: number
+  /** On the wall clock. Undefined if the previous instance stopped gracefully. */
+  readonly #lostAt: number | undefined
+  readonly #isSameHost: boolean
+  /** How many more tasks of each queue may have been running on the lost host. */
+  readonly #suspects: Record<Queue, number>
+
+  constructor(
+    environment: HostEnvironment,
+    fence: number,
+    { abandonedBy, owner }: Readonly<Record<'abandonedBy' | 'owner', string | null>>,
+    maxSuspects: Record<Queue, number>,
+  ) {
+    this.#environment = environment
+    this.#fence = fence
+    this.#lostAt = abandonedBy === null ? undefined : (environment.lockEndedAt(abandonedBy) ?? environment.wallClock())
+    this.#isSameHost = abandonedBy === owner
+    this.#suspects = maxSuspects
+  }
+
+  /** Whether a task that is due at this time may be a suspect that has yet to be marked. */
+  awaits(dueAt: number): boolean {
+    const until = (this.#lostAt ?? Number.NEGATIVE_INFINITY) + MIN_CRASH_DELAY_MS
+    return Math.max(dueAt, this.#environment.wallClock()) < until
+  }
+
+  judge({ dueAt, fence, mark, position }: LoadedTask): CrashVerdict {
+    const lostAt = this.#lostAt ?? Number.NEGATIVE_INFINITY
+    const isLingering = mark?.until !== undefined
+    if (this.#lostAt !== undefined && mark?.startedBy && mark.startedBy < this.#fence) {
+      if (!this.#isSameHost && lostAt < (mark.until ?? Number.POSITIVE_INFINITY)) return 'crashed'
+      if (!isLingering) return 'interrupted'
+    }
+
+    // A task that is due soon after the loss counts too, because a repeating task may have scheduled it before crashing.
+    const isSuspect = fence < this.#fence && dueAt < lostAt + MIN_CRASH_DELAY_MS
+    if ((mark === undefined || isLingering) && !(isSuspect && this.#suspects[position[0] as Queue] > 0)) return 'run'
+
+    const waitsUntil = (mark?.crashes ? Math.max(lostAt, dueAt) : lostAt) + MAX_COPY_WAIT_MS
+    const { isOnlyCopy, wallClock } = this.#environment
+    return !this.#isSameHost && wallClock() < waitsUntil && isOnlyCopy() ? 'wait' : 'mark'
+  }
+
+  /** Returns the task with the mark of its next run. */
+  mark(task: LoadedTask): LoadedTask {
+    this.#suspects[task.position[0] as Queue]--
+    const crashes = task.mark?.until === undefined ? (task.mark?.crashes ?? 0) : 0
+    return { ...task, mark: { startedBy: this.#fence, crashes } }
+  }
+}
+
+/** The mark that a run passes on. Later runs do not extend it, so a task whose host survives is cleared. */
+export function lingeringMark(mark: CrashMark | undefined, now: number): CrashMark | undefined {
+  const until = mark?.until ?? Math.ceil(now) + MIN_CRASH_DELAY_MS
+  return mark !== undefined && now < until ? { ...mark, until } : undefined
+}
+
+/** Harmless tasks that ran beside the culprit are blamed too. The jitter keeps them from running beside it again. */
+export function crashDelayMs(address: string, id: string, crashes: number): number {
+  const jitter = createHash('sha256').update(`${address} ${id} ${crashes}`).digest().readUInt8() / 512
+  return Math.ceil((1 + jitter) * Math.min(MAX_CRASH_DELAY_MS, MIN_CRASH_DELAY_MS * 2 ** (crashes - 1)))
+}

@@ -1,0 +1,60 @@
+// During a deploy or a rollback, a task can be due on a host whose code lacks it. The task then stays in its queue
+// untouched, and the host hands the actor to one that may have it.
+//
+// Only an instance shows which tasks a class defines, so a host that has never started one cannot tell. Hosts announce
+// what they have learned. An actor goes to a host that is known to have the task, or else to one that is not known to
+// lack it. Each wrong guess adds an announcement, so the search ends.
+import { setLatest } from '../../base/maps.ts'
+import { pickOwner } from '../../store/locks/rendezvous-hash.ts'
+import type { ReportingHost } from '../problems.ts'
+import { splitAddress } from '../protocol.ts'
+
+/** The time between two attempts to move an actor. The other host may be full, or unable to start it. */
+export const HANDOVER_INTERVAL_MS = 5000
+const MAX_REMEMBERED_ATTEMPTS = 10_000
+
+/** The parts of an `ActorHost` that move actors. */
+interface Host extends ReportingHost {
+  release(address: string): Promise<boolean>
+  holdBack(address: string, until: Promise<void>): void
+}
+
+/** Moves a host's actors to hosts that define their due tasks. */
+export class TaskHandover {
+  readonly #host: Host
+  /** By address. */
+  readonly #attemptedAt = new Map<string, number>()
+
+  constructor(host: Host) {
+    this.#host = host
+  }
+
+  /** Called after each pass of a live actor, with the names of the due tasks that its class does not define. */
+  update(address: string, unknownNames: ReadonlySet<string>): void {
+    const { environment, problems } = this.#host
+    if (unknownNames.size === 0) return problems.tasks.unknown(address)
+
+    const [className] = splitAddress(address)
+    const now = environment.clock.now()
+    for (const name of unknownNames) {
+      environment.taskHosts.announce(className, name, false)
+      // The time varies the choice, so that one broken host does not get every attempt.
+      const target = pickOwner(environment.taskHosts.candidates(className, name), `${address} ${now}`)
+      const reason = target === undefined ? 'no host defines it' : 'its host lacks it, and the actor has not moved'
+      problems.tasks.unknown(address, name, reason)
+
+      if (target === undefined) problems.taskUnknown(address, name)
+      else if (now - (this.#attemptedAt.get(address) ?? Number.NEGATIVE_INFINITY) >= HANDOVER_INTERVAL_MS) {
+        setLatest(this.#attemptedAt, address, now, MAX_REMEMBERED_ATTEMPTS)
+        // A waiting call would otherwise start the actor here again before the other host could claim it.
+        this.#host.holdBack(address, this.#move(address, target))
+      }
+    }
+  }
+
+  async #move(address: string, target: string): Promise<void> {
+    const { environment, problems } = this.#host
+    const hasMoved = (await this.#host.release(address)) && (await environment.taskHosts.start(target, address))
+    if (hasMoved) problems.tasks.unknown(address)
+  }
+}

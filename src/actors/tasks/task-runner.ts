@@ -1,0 +1,200 @@
+import { TsunagiError } from '../../base/errors.ts'
+import { restoreValue } from '../../calls/wire.ts'
+import { type BackgroundHost, BackgroundWork } from '../background.ts'
+import type { HostedClass } from '../hosted-class.ts'
+import type { ActorLifetime } from '../lifetime.ts'
+import type { ActorRecord } from '../record.ts'
+import type { HostedStorage, StorageOwner } from '../storage.ts'
+import type { Turn } from '../turn.ts'
+import type { TaskDefinition } from './backend.ts'
+import { BackgroundRun, currentRun, isAbort } from './background-run.ts'
+import { crashDelayMs, lingeringMark } from './crash-guard.ts'
+import { type Queue, splitTaskId } from './format.ts'
+import type { CrashMark, ListedEntry, LoadedTask, TaskStore } from './task-store.ts'
+import { TaskTurns, type TurnQueue } from './task-turns.ts'
+
+const MIN_RETRY_DELAY_MS = 1000
+const MAX_RETRY_DELAY_MS = 60_000
+/** A run that has kept a due task waiting for this long is reported. */
+const BLOCKING_MS = 60_000
+
+/** The parts of an `Activation` that its tasks use. */
+export interface Instance extends StorageOwner, TurnQueue {
+  readonly type: HostedClass
+  readonly fence: number
+  readonly signal: AbortSignal
+  readonly storage: HostedStorage
+  readonly isDeleted: boolean
+  ensureLifetime(): ActorLifetime
+}
+
+/** The parts of `HostedTasks` that its runner uses. */
+interface Scheduler {
+  now(): number
+  definitionOf(id: string): TaskDefinition | undefined
+  changed(id: string, dueAt: number): void
+}
+
+class HostedRun extends BackgroundRun {
+  readonly task: LoadedTask
+  /** On the wall clock. */
+  readonly startedAt: number
+
+  constructor(scheduler: Scheduler, task: LoadedTask, controller: AbortController) {
+    super(scheduler, task.id, controller)
+    this.task = task
+    this.startedAt = scheduler.now()
+  }
+}
+
+/** Runs the tasks that one instance's scheduler has chosen, and stores their outcomes. */
+export class TaskRunner {
+  /** The background runs, by id. */
+  readonly runs = new Map<string, HostedRun>()
+  readonly turns: TaskTurns
+  readonly #activation: Instance
+  readonly #host: BackgroundHost
+  readonly #record: ActorRecord
+  readonly #store: TaskStore
+  readonly #scheduler: Scheduler
+  /** The task whose turn is running. */
+  #inTurn: LoadedTask | undefined
+
+  constructor(activation: Instance, host: BackgroundHost, record: ActorRecord, store: TaskStore, scheduler: Scheduler) {
+    this.turns = new TaskTurns(activation, host.environment.clock)
+    this.#activation = activation
+    this.#host = host
+    this.#record = record
+    this.#store = store
+    this.#scheduler = scheduler
+  }
+
+  /** The number of running tasks of both kinds. */
+  get count(): number {
+    return this.runs.size + (this.#inTurn === undefined ? 0 : 1)
+  }
+
+  /** The mark for a task that the running turn schedules. A suspect passes its own on to an early repetition. */
+  markFor({ queuedBy }: Turn, name: string, dueAt: number): CrashMark | undefined {
+    const parent = queuedBy instanceof HostedRun && queuedBy.state !== 'ended' ? queuedBy.task : this.#inTurn
+    if (parent?.mark === undefined || splitTaskId(parent.id)[0] !== name) return undefined
+    const mark = lingeringMark(parent.mark, this.#scheduler.now())
+    return dueAt < (mark?.until ?? 0) ? mark : undefined
+  }
+
+  runInTurn(task: LoadedTask, turn: Turn): unknown {
+    this.#inTurn = task
+    turn.addEffect({
+      keep: () => {
+        this.#succeeded(task)
+        return false
+      },
+      rollBack: () => this.#failed(task, turn.outcome),
+      ended: () => (this.#inTurn = undefined),
+    })
+    // The task is deleted first, so that it can schedule itself again under the same key.
+    this.#store.finish(this.#store.inTurn, task)
+    return this.#call(task, this.#activation.signal)
+  }
+
+  runInBackground(task: LoadedTask, onEnd: () => void): void {
+    const activation = this.#activation
+    const work = async (signal: AbortSignal): Promise<void> => {
+      try {
+        await this.#attempt(run, signal)
+      } finally {
+        run.state = 'ended'
+        this.runs.delete(task.id)
+        onEnd()
+      }
+    }
+    const { controller } = new BackgroundWork(this.#host, activation, activation.ensureLifetime(), work, undefined)
+    const run = new HostedRun(this.#scheduler, task, controller)
+    this.runs.set(task.id, run)
+  }
+
+  /** A due task is blocked by the run that it has replaced or, if all slots are taken, by the oldest run. */
+  reportBlocking(queue: readonly ListedEntry[], isFull: boolean): void {
+    const [{ address }, { tasks }] = [this.#activation, this.#host.problems]
+    const now = this.#scheduler.now()
+    const [oldest] = isFull ? this.runs.values() : []
+    for (const { dueAt, id, position } of queue) {
+      const run = this.runs.get(id) ?? oldest
+      if (run === undefined || run.task.position === position) continue
+      const ms = now - Math.max(dueAt, run.startedAt)
+      if (ms >= BLOCKING_MS) return tasks.blocking(address, { name: splitTaskId(run.task.id)[0], ms })
+    }
+    tasks.blocking(address)
+  }
+
+  /** Acts on the `CrashGuard`'s verdict of the same name. */
+  crashed(task: LoadedTask): void {
+    const { address } = this.#activation
+    const crashes = (task.mark?.crashes ?? 0) + 1
+    const delayMs = crashDelayMs(address, task.id, crashes)
+    this.#host.problems.taskCrashed(address, splitTaskId(task.id)[0], delayMs)
+    // The run behind a lingering mark has already been counted.
+    const failures = task.failures + (task.mark?.until === undefined ? 1 : 0)
+    this.#retry({ ...task, failures }, delayMs, { startedBy: 0, crashes })
+  }
+
+  /** Acts on the `CrashGuard`'s verdict of the same name. */
+  interrupted(task: LoadedTask): void {
+    const error = new TsunagiError('ERR_ACTOR_STOPPED', 'its actor restarted before the outcome was committed')
+    this.#failed(task, error, { startedBy: 0, crashes: 0 })
+  }
+
+  async #attempt(run: HostedRun, signal: AbortSignal): Promise<void> {
+    const { task } = run
+    // An aborted task may return early, so it has not succeeded.
+    const counts = (): boolean => !signal.aborted && run.state === 'current' && this.#activation.isRunning
+    try {
+      try {
+        if (counts()) await currentRun.run(run, () => this.#call(task, signal))
+      } finally {
+        // The changes that the run has queued are a part of it, even if it has not awaited them.
+        await this.turns.afterExclusiveTurns()
+      }
+      if (!counts()) return
+      this.#store.finish(this.#store.outsideTurn, task)
+      this.#succeeded(task)
+    } catch (error) {
+      // A retry rewrites the task's data, and many tasks can fail at once.
+      while (counts() && this.#record.isBacklogged) if (!(await this.#record.flush())) return
+      if (counts()) this.#failed(task, error)
+      else if ((this.#activation.isRunning || run.state === 'detached') && !isAbort(error, signal)) {
+        // The task has been replaced or canceled, so no retry will report the error.
+        this.#logFailure(task, error)
+      }
+    }
+  }
+
+  #call({ data, failures, id }: LoadedTask, signal: AbortSignal): unknown {
+    const { run } = this.#scheduler.definitionOf(id) as TaskDefinition
+    const [, key] = splitTaskId(id)
+    return run(restoreValue(data, this.#host.environment.types), { key, attempt: failures + 1, signal })
+  }
+
+  #succeeded({ id }: LoadedTask): void {
+    this.#scheduler.changed(id, Number.POSITIVE_INFINITY)
+    this.#host.problems.tasks.ended(this.#activation.address, id)
+  }
+
+  #failed(task: LoadedTask, error: unknown, mark = lingeringMark(task.mark, this.#scheduler.now())): void {
+    this.#logFailure(task, error)
+    const delayMs = Math.min(MAX_RETRY_DELAY_MS, MIN_RETRY_DELAY_MS * 2 ** task.failures)
+    this.#retry({ ...task, failures: task.failures + 1 }, delayMs, mark, { error })
+  }
+
+  #logFailure({ id }: LoadedTask, error: unknown): void {
+    this.#host.problems.failed(this.#activation.address, `task ${splitTaskId(id)[0]}`, error)
+  }
+
+  #retry(task: LoadedTask, delayMs: number, mark: CrashMark | undefined, thrown?: { error: unknown }): void {
+    const retry = { ...task, dueAt: Math.ceil(this.#scheduler.now()) + delayMs, mark }
+    this.#store.finish(this.#store.outsideTurn, task)
+    this.#store.put(this.#store.outsideTurn, task.position[0] as Queue, retry)
+    this.#scheduler.changed(task.id, retry.dueAt)
+    this.#host.problems.tasks.failing(this.#activation.address, retry, thrown)
+  }
+}
