@@ -2,6 +2,7 @@ import { type ErrorCode, TsunagiError } from '../base/errors.ts'
 import { hostOf } from '../base/node-name.ts'
 import { ConnectError } from '../erlang/link/errors.ts'
 import { clusterName } from '../erlang/peers/cluster-links.ts'
+import { isTimeout } from '../erlang/peers/connector.ts'
 import { parsePeer } from '../erlang/peers/node-options.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { TsunagiNode } from '../start/tsunagi.ts'
@@ -88,7 +89,7 @@ export class ClusterContacts {
         errors.push(outcome)
       }
 
-      if (retries < MAX_RETRIES && errors.some(({ code }) => EXIT_CODES.has(code))) {
+      if (retries < MAX_RETRIES && errors.some((error) => EXIT_CODES.has(error.code) && !isTimeout(error))) {
         await pause(RETRY_DELAY_MS, this.#signal)
         continue
       }

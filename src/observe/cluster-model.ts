@@ -1,5 +1,6 @@
 import { compareNames, isCliNode } from '../base/node-name.ts'
 import { KnownNode } from './known-node.ts'
+import { SAME_DEPARTURE_WINDOW_MS } from './report/absences.ts'
 import type { DepartureReport } from './report/report.ts'
 import type { OddPair } from './view.ts'
 
@@ -132,9 +133,6 @@ export class ClusterModel {
     this.#nodes.set(name, new KnownNode(name, false, now))
   }
 }
-
-/** Reports of a departure within this window, after clock correction, are treated as the same event. */
-const SAME_DEPARTURE_WINDOW_MS = 5000
 
 /** Returns each node's latest departure. It is graceful if any observer saw a graceful shutdown or a replacement. */
 function latestDepartures(nodes: Iterable<KnownNode>): ReadonlyMap<string, DepartureReport> {

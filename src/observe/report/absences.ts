@@ -3,6 +3,7 @@ import type { ConnectError } from '../../erlang/link/errors.ts'
 import type { Atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
+import { count, fields, text } from '../shape.ts'
 import { ReplacementTracker } from './replacements.ts'
 
 /** Describes how the last connection to a now disconnected node closed. Times are on the local monotonic clock. */
@@ -52,6 +53,11 @@ const IS_RUNNING_BY_ERROR_CODE: Readonly<Record<string, false | undefined>> = {
 export function inferIsRunning(code: string): boolean | undefined {
   return code in IS_RUNNING_BY_ERROR_CODE ? IS_RUNNING_BY_ERROR_CODE[code] : true
 }
+
+/** Reports of a departure within this window, after clock correction, are treated as the same event. */
+export const SAME_DEPARTURE_WINDOW_MS = 5000
+
+const lossShape = fields({ node: text(255), reason: text(100), age: count })
 
 const trackers = new WeakMap<LocalNode, AbsenceTracker>()
 
@@ -130,6 +136,34 @@ export class AbsenceTracker {
     this.#recordDeparture({ node, left: true, reason: 'dismissed', ours: true, hidden: true })
   }
 
+  /**
+   * Encodes the lost nodes for a peer that has just joined, so that a deploy that replaces every witness does not clear
+   * the alarm. Generated names are left out, because their loss expires anyway.
+   */
+  encodeLosses(): string[] {
+    return this.departures
+      .filter(({ left, node, ours }) => ours && !left && this.#replacements.isReplaced(node) === undefined)
+      .map(({ at, node, reason }) => JSON.stringify({ node, reason, age: this.#now - at }))
+  }
+
+  /**
+   * Records a loss that a peer has witnessed. Returns the node's name if the peer should forget the loss instead,
+   * because the node has left gracefully or was dismissed while the peer was cut off.
+   *
+   * @throws if the report is malformed
+   */
+  adoptLoss(json: string): string | undefined {
+    const { age, node, reason } = lossShape(JSON.parse(json), '')
+    const at = this.#now - age
+    const known = this.#departures.get(node)
+    if (known !== undefined && known.at > at - SAME_DEPARTURE_WINDOW_MS) return known.left ? node : undefined
+
+    const isAbsent = node !== this.#node.name && !this.#node.nodes().includes(node)
+    if (isAbsent && splitNodeName(node))
+      this.#recordDeparture({ node, reason, left: false, ours: true, hidden: true }, at)
+    return undefined
+  }
+
   #hasLeft({ at, left, node }: Departure): boolean {
     const isReplaced = this.#replacements.isReplaced(node)
     return left || isReplaced === true || (isReplaced === false && this.#now - at >= AUTO_NAMED_LOSS_TTL_MS)
@@ -145,11 +179,11 @@ export class AbsenceTracker {
     this.#replacements.forget(node)
   }
 
-  #recordDeparture(departure: Omit<Departure, 'at'>): void {
+  #recordDeparture(departure: Omit<Departure, 'at'>, at = this.#now): void {
     const { node } = departure
     if (isCliNode(node)) return
     this.#forget(node)
-    this.#departures.set(node, { ...departure, at: this.#now })
+    this.#departures.set(node, { ...departure, at })
     if (this.#departures.size <= MAX_DEPARTURES) return
     const all = [...this.#departures.values()]
     this.#forget((all.find(({ left }) => left) ?? (all[0] as Departure)).node)

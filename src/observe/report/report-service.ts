@@ -22,6 +22,7 @@ const PAGE_COST = 5
 const CAST = atom('$gen_cast')
 const DISMISS = atom('dismiss')
 const DATA_LOSS = atom('data_loss')
+const NODE_LOSS = atom('node_loss')
 const OK = atom('ok')
 const ERROR = atom('error')
 
@@ -52,7 +53,7 @@ export function checkObservable(value: boolean | Observable): Observable | undef
  *
  * The cast `{dismiss, 1, Node}` makes the node forget the loss of `Node`, for example after that node has been
  * permanently removed. In place of a node, it can name a kind of data loss. The cast `{data_loss, 1, Json}` passes on
- * such a loss.
+ * such a loss, and `{node_loss, 1, Json}` a lost node.
  *
  * Errors are `{error, Reason}`: `badarg` (invalid request), `version` (unsupported version), `busy` (more than 20
  * reports or 4 pages per second), `refused` (actions are disabled), `{failed, Text}`. Json is a UTF-8 binary, so that
@@ -81,12 +82,26 @@ export class ReportService {
       const [kind, , text] = request
       if (typeof text !== 'string' || (peer !== undefined && internals.clusters.isForeign(peer.name))) return
       if (kind === DISMISS) forget(node, text)
+      else if (kind === NODE_LOSS && peer !== undefined) runGuarded(node, () => this.#adoptNodeLoss(peer, text))
       else if (kind === DATA_LOSS) runGuarded(node, () => adoptDataLoss(node.conditions, text, this.#clock.now()))
     })
 
     service.callHandler = (request, from, peer) => this.#answer(request, from, peer)
     node.conditions.onDataLoss = () => this.#shareDataLosses(node.nodes())
-    internals.followCluster({ joined: ({ name }) => this.#shareDataLosses([name]), left() {} })
+    internals.followCluster({ joined: ({ name }) => runGuarded(node, () => this.#welcome(name)), left() {} })
+  }
+
+  /** Tells a new peer about the losses that it has not witnessed. */
+  #welcome(peer: string): void {
+    const node = this.#node
+    if (node.closed || isCliNode(peer)) return
+    this.#shareDataLosses([peer])
+    for (const loss of getAbsenceTracker(node).encodeLosses()) node.abcast([peer], REPORTER, tuple(NODE_LOSS, 1, loss))
+  }
+
+  #adoptNodeLoss(peer: Atom, json: string): void {
+    const outdated = getAbsenceTracker(this.#node).adoptLoss(json)
+    if (outdated !== undefined) this.#node.abcast([peer.name], REPORTER, tuple(DISMISS, 1, outdated))
   }
 
   #shareDataLosses(peers: readonly string[]): void {

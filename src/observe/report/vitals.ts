@@ -1,3 +1,4 @@
+import { resolve } from 'node:path'
 import { cwd } from 'node:process'
 import { healthCheckClock } from '../../base/clock.ts'
 import { wallClock } from '../../base/timers.ts'
@@ -223,7 +224,9 @@ export class Vitals {
 
   async #readResources(now: number): Promise<void> {
     this.#isReading = true
-    const directories = this.#node.stores().flatMap(({ directory }) => (directory === undefined ? [] : [directory]))
+    const directories = this.#node
+      .stores()
+      .flatMap(({ directory }) => (directory === undefined ? [] : [resolve(directory)]))
     try {
       this.#resources = [...(await readMemory()), ...(await readDisks([...directories, cwd()]))]
     } catch {
