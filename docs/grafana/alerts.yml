@@ -21,11 +21,11 @@ groups:
           summary: '{{ $labels.job }} needs attention: {{ $labels.kind }}'
           description: tsunagi status says what is wrong, since when and what to do. So does the dashboard.
 
-      # Without any node, nobody reports problems.
+      # Without any node, nobody reports problems. Silence this alert for a day when you retire a job.
       - alert: TsunagiSilent
         expr: >
-          (max by (job) (up) == 0)
-          and on (job) count by (job) (last_over_time(tsunagi_node_info[1h]))
+          count by (job) (last_over_time(tsunagi_node_info[1d]))
+          unless count by (job) (up == 1)
         for: 1m
         labels: { severity: critical }
         annotations:

@@ -46,6 +46,7 @@ export class ClusterContacts {
   readonly #signal: AbortSignal
   /** The chosen cluster's tag, which is empty if it has no name. */
   #cluster: string | undefined
+  readonly #isGuessed: boolean
   #formerPeers: readonly string[] = []
   /** The nodes on this machine, as of the last lookup. */
   local: readonly Candidate[] = []
@@ -55,6 +56,8 @@ export class ClusterContacts {
     this.#target = target
     this.#options = options
     this.#signal = signal
+    if (target === undefined) this.#cluster = process.env.TSUNAGI_CLUSTER || undefined
+    this.#isGuessed = target === undefined && this.#cluster === undefined
   }
 
   /** The nodes on this machine that have registered under the chosen cluster's name. */
@@ -96,8 +99,28 @@ export class ClusterContacts {
       // A node that was dialed under a wrongly guessed host name rejects that name.
       const rejection = errors.find((error) => isRejection(error) && error.code !== 'ERR_CONNECT_NAME')
       const advice = 'specify one, as in tsunagi status app@10.0.0.5'
-      throw rejection ?? errors[0] ?? new TsunagiError('ERR_NOT_FOUND', `no node is running on this host: ${advice}`)
+      throw (
+        rejection ??
+        errors[0] ??
+        new TsunagiError(
+          'ERR_NOT_FOUND',
+          `no node ${this.#cluster ? `of ${this.#cluster} ` : ''}is running on this host: ${advice}`,
+        )
+      )
     }
+  }
+
+  /** Whether the user may have meant another named cluster on this machine, because it accepts the same cookie. */
+  async isAmbiguous(checked: readonly string[]): Promise<boolean> {
+    if (!this.#isGuessed) return false
+    const others = [...this.otherClusters(checked).values()]
+    for (const { cluster, name } of this.local) {
+      if (!others.includes(name) || cluster === undefined || cluster.includes('/')) continue
+      const outcome = await this.#dial(name, CANDIDATE_TIMEOUT_MS, cluster)
+      if (!(outcome instanceof TsunagiError)) await outcome.cliNode.close()
+      if (!isRejection(outcome)) return true
+    }
+    return false
   }
 
   /** Describes the nodes on this machine that are not among the `checked` ones, with one node for each cluster. */
@@ -128,11 +151,16 @@ export class ClusterContacts {
     return [...local, ...known.map((name) => ({ name, cluster: this.#cluster }))]
   }
 
-  async #dial(address: string, timeout: number): Promise<Contact | TsunagiError> {
+  async #dial(address: string, timeout: number, cluster = this.#cluster): Promise<Contact | TsunagiError> {
     const cliNode = await startCliNode(address, this.#options, { mesh: true })
     try {
       await cliNode.connect(address, { timeout, signal: this.#signal })
-      return { cliNode, asked: parsePeer(address, 'node').name }
+      const asked = parsePeer(address, 'node').name
+      // A remembered name may have been reused. The node announces its cluster before it answers the ping.
+      if (cluster) await cliNode.ping(asked, { timeout, signal: this.#signal })
+      const { tags } = internalsOf(cliNode).clusters.links.affiliation
+      if (!cluster || tags.length === 0 || tags.includes(cluster)) return { cliNode, asked }
+      throw new ConnectError('ERR_CONNECT_OTHER_CLUSTER', asked, `${asked} no longer belongs to the cluster ${cluster}`)
     } catch (error) {
       await cliNode.close()
       if (error instanceof TsunagiError) return error

@@ -49,6 +49,12 @@ export function noEvidence(reason: string): StatusProblem {
   return uncheckedProblem('the cluster could not be checked', reason, advice, [], STARTED_AT)
 }
 
+/** The problem of a check that had to guess which cluster the user meant. */
+export function ambiguousCluster(): StatusProblem {
+  const advice = 'Choose one with TSUNAGI_CLUSTER=NAME, or name one of its nodes.'
+  return uncheckedProblem('this host has several clusters', 'only one was checked', advice, [], STARTED_AT)
+}
+
 /** Whether a connection failed because the node has no address that this host can use. */
 export function isOutOfReach({ error }: LinkView): boolean {
   return error !== null && OUT_OF_REACH.has(error.code)

@@ -17,6 +17,8 @@ import type { OddPair } from './view.ts'
 const BEAM_DEPARTURE_TTL_MS = 10 * 60_000
 /** Nodes that become unresponsive within this time of each other are assumed to share a cause. */
 const CORRELATION_WINDOW_MS = 30_000
+/** How long a deploy may take to restart a member of a store. */
+const MEMBER_RESTART_MS = 30_000
 
 /**
  * Finds nodes that are lost, unresponsive, partitioned or rejected.
@@ -68,7 +70,35 @@ export function findAbsentNodes(
   found.push(...classifyUnreachableNodes(unreachable, model, nameOf))
   const explained = new Set(unreachable.map(({ node }) => node))
   const others = pairs.filter(({ from, to }) => !explained.has(from) && !explained.has(to))
-  return [...found, ...findDisconnectedPairs(others, model, nameOf), ...findMissingNodes(departed, model, nameOf)]
+  found.push(...findDisconnectedPairs(others, model, nameOf), ...findMissingNodes(departed, model, nameOf))
+  const named = new Set(found.flatMap(({ nodes }) => nodes))
+  return [...found, ...findMissingMembers(model, now, nameOf).filter(({ nodes }) => !nodes.some((it) => named.has(it)))]
+}
+
+/** A store's fixed members are expected even after a graceful shutdown, because its quorum depends on them. */
+function findMissingMembers(model: ClusterModel, now: number, nameOf: NodeNameFormatter): Finding[] {
+  const departures = new Map(Array.from(model.departures, (it) => [it.node, it]))
+  const found = new Map<string, Finding>()
+  for (const { facts, stores } of [...model.nodes].filter(isCurrent)) {
+    for (const { members, name } of stores) {
+      for (const member of members.filter((it) => !model.isUp(it) && departures.get(it)?.reason !== 'dismissed')) {
+        const since = departures.get(member)?.at ?? facts.startedAt ?? now
+        if (now - since < MEMBER_RESTART_MS) continue
+        const reason = `it is a member of store ${name}`
+        const advice = 'Start it before you stop another member.'
+        found.set(member, {
+          kind: 'missing',
+          subject: nameOf(member),
+          nodes: [member],
+          reason,
+          advice,
+          since,
+          noted: true,
+        })
+      }
+    }
+  }
+  return [...found.values()]
 }
 
 const LOSS_DESCRIPTIONS: Readonly<Record<string, string>> = {

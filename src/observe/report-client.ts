@@ -42,7 +42,7 @@ export interface ObserveRequestOptions {
 export async function sendRequest(
   node: LocalNode,
   name: string,
-  kind: 'report' | 'page' | 'act',
+  kind: 'report' | 'page' | 'act' | 'problems',
   question: object,
   options: ObserveRequestOptions,
 ): Promise<unknown> {

@@ -30,7 +30,7 @@ it.each(['healthy', 'broken'])(
       const env = { ERL_EPMD_PORT: String(place.epmdPort), TSUNAGI_COOKIE: place.cookie, BROKEN: broken }
       const child = startNodeProcess(['--input-type=module', '--eval', program], { env })
       onTestFinished(() => child[Symbol.asyncDispose]())
-      await child.waitForOutput(/^ready/)
+      await child.waitForOutput(/^ready/, { timeout: 120_000 })
       return child
     }
     const nodes = [await start(0), await start(1), await start(2)]

@@ -56,7 +56,10 @@ it('names the other clusters on a host, and never passes one in place of another
   await using cluster = await Cluster.create()
   const shop = await cluster.start('shop', named('shop'))
   const blog = await cluster.start('blog', named('blog'))
-  const { text } = await runCommand(['status'], cluster)
+  const chosen = await runCommand(['status'], { ...cluster, env: { TSUNAGI_CLUSTER: 'shop' } })
+  expect(chosen).toMatchObject({ code: 0, text: expect.stringContaining('in cluster shop') })
+  const { code, text } = await runCommand(['status'], cluster)
+  expect(code).toBe(1)
   expect(text).toMatch(new RegExp(`in cluster blog.*not checked: shop.*tsunagi status ${shop.name}`, 's'))
 
   blog.on('nodeup', () => void blog.leave())
@@ -79,4 +82,14 @@ it('--watch warns while no node is running, and finds the next one', async () =>
   await watching.waitForOutput(/the cluster could not be checked/)
   await cluster.start('new', named('shop'))
   expect(await watching.waitForOutput(/"node":"new@127.0.0.1"/)).toContain('"level":"good"')
+})
+
+it('reports the problems of a node that only the asked node can reach', async () => {
+  await using cluster = await Cluster.create()
+  const asked = await cluster.start('asked')
+  const worker = await cluster.start('worker', { listen: false })
+  await worker.connect(asked.name)
+  breakPayments(worker)
+  const outcome = await runCommand(['status', '--timeout', '4000'], cluster)
+  expect(outcome).toMatchObject({ code: 1, text: expect.stringContaining('✖ payments are failing') })
 })

@@ -47,6 +47,20 @@ tests:
               summary: 'shop needs attention: at-risk'
               description: tsunagi status says what is wrong, since when and what to do. So does the dashboard.
 
+  - name: service discovery removes all targets
+    interval: 15s
+    input_series:
+      - { series: 'up{job="shop", instance="a"}', values: 1x10 stale }
+      - { series: 'tsunagi_node_info{job="shop", instance="a"}', values: 1x10 stale }
+    alert_rule_test:
+      - eval_time: 2h
+        alertname: TsunagiSilent
+        exp_alerts:
+          - exp_labels: { severity: critical, job: shop }
+            exp_annotations:
+              summary: No node of shop answers
+              description: Either all nodes are down, or Prometheus cannot reach their dashboards.
+
   - name: a deploy replaces all nodes, one after the other
     interval: 15s
     input_series:

@@ -187,6 +187,15 @@ describe('the list of problems', () => {
       })
     })
 
+    it('reports a member that has left and does not come back', () => {
+      const cluster = new FakeCluster()
+      const left = { node: 'b@h', at: cluster.now, left: true, reason: '', ours: true, hidden: true, heardAt: null }
+      cluster.report('a@h', [], { stores: [store({ members: ['a@h', 'b@h'] })], departures: [left] })
+      expect(cluster.verdict().problems).toEqual([])
+      cluster.now += 30_000
+      expect(cluster.verdict().text).toBe('b is not connected: it is a member of store rates')
+    })
+
     it('keeps the reasons and advice of grouped conditions', () => {
       const cluster = new FakeCluster()
       const conditions = ['x', 'x', 'y'].map((reason, i) => raised('failing-rpc', `f${i}`, 7, reason))

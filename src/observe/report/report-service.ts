@@ -49,6 +49,7 @@ export function checkObservable(value: boolean | Observable): Observable | undef
  * |---|---|
  * | `{report, 1, Json}` | `{ok, Json}`: the state of the node, see `report.ts` |
  * | `{page, 1, Json}` | `{ok, Json}`: one page of a list, such as the keys of a store |
+ * | `{problems, 1, Json}` | `{ok, Json}`: the cluster's problems, as this node sees them |
  * | `{act, 1, Json}` | `{ok, Json}`: the result of an action; only with `observable: { actions: true }` |
  *
  * The cast `{dismiss, 1, Node}` makes the node forget the loss of `Node`, for example after that node has been
@@ -66,6 +67,7 @@ export class ReportService {
   /** The cost of each peer's requests in the current second. */
   readonly #spent = new Map<Atom, number>()
   #second = 0
+  #problems: Promise<string> | undefined
 
   /** @throws TsunagiError `ERR_NAME_TAKEN` */
   constructor(node: ObservedNode, { actions = false }: Observable) {
@@ -81,7 +83,10 @@ export class ReportService {
       if (!isTuple(request) || request.length !== 3 || request[1] !== 1) return
       const [kind, , text] = request
       if (typeof text !== 'string' || (peer !== undefined && internals.clusters.isForeign(peer.name))) return
-      if (kind === DISMISS) forget(node, text)
+      // The CLI may not reach every node, so its dismissals are passed on.
+      if (kind === DISMISS && peer !== undefined && isCliNode(peer.name) && !isCliNode(node.name))
+        runGuarded(node, () => dismiss(node, text))
+      else if (kind === DISMISS) forget(node, text)
       else if (kind === NODE_LOSS && peer !== undefined) runGuarded(node, () => this.#adoptNodeLoss(peer, text))
       else if (kind === DATA_LOSS) runGuarded(node, () => adoptDataLoss(node.conditions, text, this.#clock.now()))
     })
@@ -118,7 +123,8 @@ export class ReportService {
   #answer(request: Term, from: From, peer: Atom | undefined): Term | typeof noReply {
     if (!isTuple(request) || request.length !== 3) return errorReply('badarg')
     const [kind, version, json] = request
-    if (kind !== atom('report') && kind !== atom('page') && kind !== atom('act')) return errorReply('badarg')
+    if (kind !== atom('report') && kind !== atom('page') && kind !== atom('act') && kind !== atom('problems'))
+      return errorReply('badarg')
     if (version !== 1) return errorReply('version')
     if (typeof json !== 'string') return errorReply('badarg')
     if (!this.#admits(peer, kind === atom('page') ? PAGE_COST : 1)) return errorReply('busy')
@@ -129,6 +135,7 @@ export class ReportService {
 
   async #answerAsync(kind: string, json: string, peer: string): Promise<Term> {
     try {
+      if (kind === 'problems') return tuple(OK, await this.#findProblems())
       const { handleRequest: answerOf } = await import('./request-handler.ts')
       return tuple(OK, await answerOf(this.#node, this.#actions, kind, json, peer))
     } catch (error) {
@@ -136,6 +143,16 @@ export class ReportService {
       const text = error instanceof TsunagiError ? error.message : 'the request failed'
       return tuple(ERROR, tuple(atom('failed'), text))
     }
+  }
+
+  /** Concurrent requests share one observation, because it polls the whole cluster. */
+  #findProblems(): Promise<string> {
+    this.#problems ??= import('../relayed-problems.ts')
+      .then(({ answerProblems }) => answerProblems(this.#node))
+      .finally(() => {
+        this.#problems = undefined
+      })
+    return this.#problems
   }
 
   #admits(peer: Atom | undefined, cost: number): boolean {
