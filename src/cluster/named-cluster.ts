@@ -3,7 +3,7 @@ import { isIP } from 'node:net'
 import { basename, dirname, extname } from 'node:path'
 import { OptionError } from '../base/errors.ts'
 import { isLoopbackHost } from '../base/node-name.ts'
-import { boolean, listOf, parseBooleanFlag, plainObject, rejectUnknownOptions, string } from '../base/options.ts'
+import { boolean, parseBooleanFlag, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { redactUrl } from '../base/redact.ts'
 import { clusterName, tagsMatch } from '../erlang/peers/cluster-links.ts'
 import { type NodeOptions, resolveNodeOptions } from '../erlang/peers/node-options.ts'
@@ -30,11 +30,11 @@ export interface ClusterOptions {
    */
   readonly apart?: boolean
   /**
-   * The modules and actor classes that this node calls in another connected cluster when its own has no provider. If it
-   * is set, `connectTo`, `connect`, `syncNodes` and topologies reach other clusters without linking them.
-   * Default: any that its own cluster is not known to have provided, with a warning. See `docs/clusters.md`.
+   * The modules and actor classes that this node calls in other clusters, each with that cluster's name, as in
+   * `{ pdf: 'documents' }`. A node with `imports`, even empty ones, calls nothing else there, and no connection links it
+   * to another cluster. See `docs/clusters.md` for the default.
    */
-  readonly imports?: readonly string[]
+  readonly imports?: Readonly<Record<string, string>>
 }
 
 /** {@link ClusterOptions} after validation. */
@@ -47,7 +47,7 @@ export interface NamedCluster {
   /** A warning about invalid peers, which are ignored. */
   readonly warning?: string
   readonly apart: boolean
-  readonly imports?: readonly string[] | undefined
+  readonly imports?: ReadonlyMap<string, string> | undefined
   /** See {@link clusterTag}. */
   readonly mark: string
 }
@@ -57,18 +57,21 @@ export function resolveCluster(cluster: string | ClusterOptions): NamedCluster {
   const options = typeof cluster === 'string' ? { name: cluster } : cluster
   plainObject(options, 'cluster', 'a name such as "shop", or { name, peers }')
   rejectUnknownOptions(options, ['name', 'peers', 'apart', 'imports'], 'cluster.')
-  const { name } = options
-  if (typeof name !== 'string' || !/^[\w.-]{1,64}$/.test(name)) {
-    const option = typeof cluster === 'string' ? 'cluster' : 'cluster.name'
-    throw new OptionError(option, name, 'a name of 1 to 64 letters, digits, ".", "_" and "-"')
-  }
+  const name = checkClusterName(options.name, typeof cluster === 'string' ? 'cluster' : 'cluster.name')
   const location = resolvePeers(options.peers)
   const apart = isApart(options.apart) ?? (isTestRun(location.peers.length === 0) || isBuildStep())
-  const imports =
-    options.imports === undefined
-      ? undefined
-      : listOf(string, 'a list of module and actor class names')(options.imports, 'cluster.imports')
+  const imports = options.imports === undefined ? undefined : checkImports(options.imports)
   return { name, ...location, apart, imports, mark: clusterTag(name, apart) }
+}
+
+function checkClusterName(name: unknown, option: string): string {
+  if (typeof name === 'string' && /^[\w.-]{1,64}$/.test(name)) return name
+  throw new OptionError(option, name, 'a name of 1 to 64 letters, digits, ".", "_" and "-"')
+}
+
+function checkImports(given: unknown): Map<string, string> {
+  const imports = plainObject<object>(given, 'cluster.imports', "cluster names by module, such as { pdf: 'documents' }")
+  return new Map(Object.entries(imports).map(([key, name]) => [key, checkClusterName(name, `cluster.imports.${key}`)]))
 }
 
 function resolvePeers(given: ClusterOptions['peers']): Pick<NamedCluster, 'peers' | 'database' | 'warning'> {

@@ -179,9 +179,9 @@ describe.concurrent("another cluster's provider", () => {
     expect(await ownersSeenBy(shop)).toEqual(['shop'])
   })
 
-  it('is used only for the listed imports, which can move to a third cluster', async ({ expect }) => {
+  it('is used only for the listed imports, even while their cluster is down', async ({ expect }) => {
     await using cluster = await Cluster.create()
-    const shop = await startApp(cluster, 'shop', { cluster: { name: 'shop', imports: ['users'] } })
+    const shop = await startApp(cluster, 'shop', { cluster: { name: 'shop', imports: { users: 'billing' } } })
     const [billing, accounts] = [await startApp(cluster, 'billing'), await startApp(cluster, 'accounts')]
     await shop.expose({ users: { owner: () => 'shop' } }).close()
     await provide(billing, 'billing')
@@ -191,8 +191,20 @@ describe.concurrent("another cluster's provider", () => {
     await expect(room(shop, '0', BRIEFLY).owner()).rejects.toThrow('cluster.imports')
     accounts.expose({ users: { owner: () => 'accounts' } })
     await billing.leave()
-    expect(await users(shop).owner()).toBe('accounts')
+    await expect(users(shop, BRIEFLY).owner()).rejects.toThrow('belongs to the cluster accounts')
     expect(cluster.lines('warn', 'cluster')).toEqual([])
+  })
+
+  it('is not guessed if two clusters have one', async ({ expect }) => {
+    await using cluster = await Cluster.create()
+    const shop = await startApp(cluster, 'shop')
+    for (const name of ['billing', 'accounts']) {
+      const other = await cluster.start(name, { cluster: name })
+      other.expose({ users: { owner: () => name } })
+      await meet(shop, other)
+    }
+    await shop.discovered()
+    await expect(users(shop, BRIEFLY).owner()).rejects.toThrow('cluster.imports')
   })
 
   it('is not used once this cluster has had its own, even after a restart', async ({ expect }) => {
@@ -210,7 +222,7 @@ describe.concurrent("another cluster's provider", () => {
   })
 })
 
-describe.concurrent('tsunagi status', () => {
+describe('tsunagi status', { tags: ['build'] }, () => {
   it("ignores another cluster's nodes", async ({ expect }) => {
     await using cluster = await Cluster.create()
     const [shop, billing] = [await startApp(cluster, 'shop'), await startApp(cluster, 'billing')]
@@ -219,6 +231,7 @@ describe.concurrent('tsunagi status', () => {
 
     const flags = ['--cookie', cluster.cookie, '--epmd-port', `${cluster.epmdPort}`]
     const { code, text } = await runCommand(['status', shop.name, ...flags])
+    expect(text).toContain('cluster shop')
     expect(text).not.toContain(BILLING)
     expect(code, text).toBe(0)
   })

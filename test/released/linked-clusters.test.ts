@@ -61,6 +61,17 @@ describeRelease('0.6.0', 'an upgrade', (released) => {
     },
   )
 
+  it('does not link a node with imports, which can still call an old cluster', async () => {
+    await using cluster = await Cluster.create()
+    const billing = await startApp(cluster, 'billing', {}, released)
+    billing.expose({ users: { owner: () => 'billing' } })
+    const options = { cluster: { name: 'shop', imports: { users: 'billing' } }, connectTo: billing.name }
+    const shop = await startApp(cluster, 'shop', options)
+
+    expect(await users(shop).owner()).toBe('billing')
+    await expectOneStore(shop)
+  })
+
   it('links clusters through an old node without a name only if it replicates a store with both', async () => {
     await using cluster = await Cluster.create()
     const [shop, billing] = [await startApp(cluster, 'shop'), await startApp(cluster, 'billing')]

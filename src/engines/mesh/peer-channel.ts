@@ -1,6 +1,5 @@
 import { TsunagiError } from '../../base/errors.ts'
 import { PROCESS_FEATURE, processState } from '../../base/os-process.ts'
-import { STORE_OWNER } from '../../erlang/peers/clusters.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { type Atom, atom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
@@ -65,7 +64,7 @@ export class PeerChannel {
   /** Introduces the replica to current and future peers. */
   join(): void {
     const { members = [], loader = [] } = this.#context.options
-    for (const name of [...members, ...loader]) this.#host.clusters.intend(name, STORE_OWNER, 'chosen')
+    for (const name of [...members, ...loader]) this.#host.clusters.intend(name, 'store', 'chosen')
     this.#stopFollowing = this.#host.followCluster({
       joined: (peer) => this.#connected(peer),
       left: ({ name }) => this.#disconnected(name),

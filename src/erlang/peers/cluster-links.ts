@@ -19,6 +19,9 @@
 // | has a name   | is legacy    | also if the peer already shares with a member, or by chance                      |
 // | has no tags  | has tags     | if either chose the other, or by chance                                          |
 // | has joined   | has tags     | if the sets overlap, or the peer is legacy and already shares with a member      |
+//
+// An isolated node (one with `imports`) has opted out of all that: no choice or chance links it. It only follows the links
+// that its cluster already has, and nodes without a name can still join it on purpose.
 
 /** The maximum length of each list in an announcement. */
 export const MAX_LINKED_CLUSTERS = 1000
@@ -27,6 +30,8 @@ export const MAX_LINKED_CLUSTERS = 1000
 export interface Affiliation {
   /** How the node got its cluster: from the `cluster` option, by a deliberate connection, by chance, or not yet. */
   readonly origin: 'named' | 'joined' | 'chance' | 'none'
+  /** Whether the node has `imports`, and so takes part in no new link. */
+  readonly isIsolated: boolean
   /** The tag of the node's own cluster, followed by those of the linked clusters. */
   readonly tags: readonly string[]
   /** The tags of clusters that are known to be separate from it. New nodes inherit them. */
@@ -53,6 +58,7 @@ export type LegacyStage = 'identifying' | 'identified' | 'settled'
 export interface ClusterLinksHost {
   /** This node's name. */
   readonly name: string
+  readonly isIsolated: boolean
   /** Whether the application has asked to connect to this peer. */
   isChosen(peer: string): boolean
   /** Whether the application made the connection by pinging the peer. */
@@ -82,7 +88,7 @@ interface Peer {
 /** The affiliation of a node that has met no other node. */
 export function initialAffiliation(tag: string | undefined): Affiliation {
   const tags = tag === undefined ? [] : [tag]
-  return { origin: tag === undefined ? 'none' : 'named', tags, apart: [], guests: [], bridges: [] }
+  return { origin: tag === undefined ? 'none' : 'named', isIsolated: false, tags, apart: [], guests: [], bridges: [] }
 }
 
 export class ClusterLinks {
@@ -95,7 +101,7 @@ export class ClusterLinks {
   #origin: Affiliation['origin']
 
   constructor(tag: string | undefined, host: ClusterLinksHost) {
-    this.affiliation = initialAffiliation(tag)
+    this.affiliation = { ...initialAffiliation(tag), isIsolated: host.isIsolated }
     this.#origin = this.affiliation.origin
     this.#tags = [...this.affiliation.tags]
     this.#host = host
@@ -147,6 +153,7 @@ export class ClusterLinks {
 
     const affiliation = {
       origin: this.#origin,
+      isIsolated: this.#host.isIsolated,
       tags: [...this.#tags],
       apart: [...this.#apart].filter((tag) => !this.includes(tag)),
       guests: peers.filter(({ isGuest }) => isGuest).map(({ name }) => name),
@@ -200,7 +207,7 @@ export class ClusterLinks {
   #linkCause({ affiliation, legacy, name }: Peer): LinkCause | undefined {
     if (this.isNamed && affiliation.origin !== 'named') return undefined
     if (affiliation.tags.some((tag) => this.includes(tag))) return 'overlap'
-    if (this.isNamed && this.#host.isChosen(name)) return 'chosen'
+    if (this.isNamed && this.#wants(name) && !affiliation.isIsolated) return 'chosen'
     if (legacy === undefined) return affiliation.bridges.some((it) => this.peer(it)?.isBridge) ? 'legacy' : undefined
 
     const isByChance = this.isNamed && this.#host.isDiscovered() && !this.#isSeparated
@@ -219,10 +226,12 @@ export class ClusterLinks {
     for (const tag of others) if (this.#apart.size < MAX_LINKED_CLUSTERS) this.#apart.add(tag)
   }
 
-  /** Whether separate clusters are known to be around, so that a chance meeting means nothing. */
+  /** Whether separate or isolated clusters are known to be around, so that a chance meeting means nothing. */
   get #isSeparated(): boolean {
     const isOther = (tag: string): boolean => !this.includes(tag)
     return (
+      this.#host.isIsolated ||
+      this.#some(({ affiliation }) => affiliation.isIsolated) ||
       [...this.#apart].some(isOther) ||
       this.#some(({ affiliation: { apart, tags } }) => apart.length > 0 && [...tags, ...apart].some(isOther))
     )
@@ -234,9 +243,18 @@ export class ClusterLinks {
 
   #takesIn(peer: Peer): boolean {
     const { legacy, name } = peer
-    if (legacy === undefined) return this.#origin !== 'none' && this.#host.isChosen(name)
+    if (legacy === undefined) return this.#origin !== 'none' && this.#wants(name)
     const mayClaim = legacy !== 'identifying' && this.#isSeparated && this.#host.isDiscovered()
     return mayClaim && this.#relationTo(peer) !== 'foreign'
+  }
+
+  /** Whether this node has chosen a peer in order to share with it. */
+  #wants(name: string): boolean {
+    return !this.#host.isIsolated && this.#host.isChosen(name)
+  }
+
+  #isBridgeOfMember(name: string): boolean {
+    return this.#some((peer) => peer.affiliation.bridges.includes(name) && this.#relationTo(peer) === 'shared')
   }
 
   #isClaimedElsewhere(guest: string): boolean {
@@ -265,7 +283,9 @@ export class ClusterLinks {
 
   /** Such a node dials every cluster that it learns of. It belongs to the first, or to none if two claim it at once. */
   #relationToUnnamedLegacy({ legacy, name, relation }: Peer): Relation {
-    if (relation === 'shared' || this.#host.isChosen(name)) return 'shared'
+    if (relation === 'shared' || this.#wants(name)) return 'shared'
+    if (this.#host.isIsolated)
+      return this.#host.isVouchedFor(name) || this.#isBridgeOfMember(name) ? 'shared' : 'foreign'
     if (!this.#isSeparated) return !this.isNamed || this.#host.isDiscovered() ? 'shared' : 'pending'
     if (relation === 'foreign' || this.#isClaimedElsewhere(name)) return 'foreign'
     return legacy === 'settled' && this.#host.isDiscovered() ? 'shared' : 'pending'

@@ -17,9 +17,6 @@ import type { Peers } from './peers.ts'
  */
 export type PeerIntent = 'chosen' | 'member' | 'any'
 
-/** The owner of the intents that come from a store's `members` and `loader`. */
-export const STORE_OWNER = 'store'
-
 const DISCOVERY_POLL_MS = 20
 /** How many disconnected peers' clusters are remembered. */
 const MAX_FORMER_PEERS = 1000
@@ -52,6 +49,7 @@ export class Clusters {
     this.#peers = peers
     this.links = new ClusterLinks(options.cluster, {
       name: options.name.full,
+      isIsolated: options.imports !== undefined,
       isVisited: (peer) => this.visiting.has(peer),
       isDiscovered: () => this.#checkDiscovery(),
       hasDirectory: () => this.hasDirectory,
@@ -114,9 +112,7 @@ export class Clusters {
   /** Records what `owner` expects of a peer. `any` withdraws an earlier intent, but does not undo a link. */
   intend(peer: string, owner: string, intent: PeerIntent): void {
     const intents = getOrAdd(this.#intents, peer, () => new Map())
-    // A node with `imports` has said what it wants from other clusters, so it connects to them without linking.
-    const isMerelyConnected = intent === 'chosen' && owner !== STORE_OWNER && this.#options.imports !== undefined
-    if (intent === 'any' || isMerelyConnected) intents.delete(owner)
+    if (intent === 'any') intents.delete(owner)
     else intents.set(owner, intent)
     if (intents.size === 0) this.#intents.delete(peer)
 
@@ -197,15 +193,18 @@ export class Clusters {
     const other = this.describe(peer)
     const apart = `${peer} shares no store with this node`
     if (known.legacy !== undefined) {
-      const why = 'it runs version 0.6.0 or earlier, and would merge separate clusters'
+      const why = 'it runs version 0.6.0 or earlier, and would merge separate clusters. Nor can it call modules here'
       const advice = "If it belongs to this node's cluster, give it the same `cluster` name"
       this.#warnOnce(`legacy ${other}`, peer, `${apart}, because ${why}. ${advice}`)
     } else if (this.names.length === 0) {
       const advice = namingAdvice(other)
       this.#warnOnce('unnamed', peer, `${apart}, which cannot tell whether it belongs to ${other}. ${advice}`)
-    } else if (this.#hasIntent(peer, 'chosen') && known.affiliation.origin !== 'none') {
+    } else if (this.#hasIntent(peer, 'chosen') && known.affiliation.origin !== 'none' && !this.#options.imports) {
       const unnamed = this.links.isNamed ? peer : 'this node'
-      const why = `Without a \`cluster\` name, ${unnamed} joined the first cluster that it met: give it a name`
+      const why =
+        this.links.isNamed && known.affiliation.isIsolated
+          ? 'That cluster sets `imports`, so it cannot be linked'
+          : `Without a \`cluster\` name, ${unnamed} joined the first cluster that it met: give it a name`
       this.#warnOnce(`apart from ${other}`, peer, `${apart}, because it is in ${other}, not ${this.names[0]}. ${why}`)
     }
   }

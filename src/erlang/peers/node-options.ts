@@ -188,7 +188,7 @@ export interface ResolvedNodeOptions extends Resolved<typeof RULES> {
   /** The program's name if the node name was generated for this process; undefined if the node has a fixed name. */
   readonly program: string | undefined
   /** See `ClusterOptions.imports`. */
-  readonly imports: readonly string[] | undefined
+  readonly imports: ReadonlyMap<string, string> | undefined
   /** Additional features that the node advertises to Tsunagi peers, besides the protocol's own. */
   readonly features: readonly string[]
   /** Undefined for a node that uses TCP. */

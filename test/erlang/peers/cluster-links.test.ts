@@ -22,6 +22,7 @@ class SimulatedNode {
     if (tag !== undefined) this.data.add(tag)
     this.links = new ClusterLinks(tag, {
       name,
+      isIsolated: tag === 'mail',
       isVisited: () => false,
       isDiscovered: () => this.isDiscovered,
       hasDirectory: () => name === 'n0',
@@ -96,7 +97,8 @@ function simulate(random: Random) {
       a.chosen.add(b.name)
       a.links.evaluate()
       const [from, to] = [groups.get(a.tag), groups.get(b.tag)]
-      for (const [tag, group] of groups) if (from && to && group === from) groups.set(tag, to)
+      for (const [tag, group] of groups)
+        if (from && to && ![from, to].includes('mail') && group === from) groups.set(tag, to)
     }
   }
 

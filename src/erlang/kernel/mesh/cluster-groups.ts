@@ -3,7 +3,7 @@
 import type { Timer } from '../../../base/clock.ts'
 import { Callbacks } from '../../../base/events.ts'
 import { getOrAdd, setLatest } from '../../../base/maps.ts'
-import { MAX_LINKED_CLUSTERS } from '../../peers/cluster-links.ts'
+import { MAX_LINKED_CLUSTERS, tagsMatch } from '../../peers/cluster-links.ts'
 import type { NodeCore } from '../../peers/node-core.ts'
 import { isAtom, type Term } from '../../term/index.ts'
 
@@ -32,16 +32,6 @@ const PROVIDER_SCOPES: ReadonlyMap<string, ProviderKind> = new Map([
   ['tsunagi_service', 'service'],
 ])
 
-/** A module or an actor class that may come from another cluster. */
-interface Import {
-  /** Whether a call has found no provider since the current source was chosen or last gained one. */
-  isMissing: boolean
-  /** The tags of the clusters that have served the calls. The last one is current. */
-  readonly sources: readonly string[]
-  /** Clusters that already had the name when another was chosen. They do not stand in while that one restarts. */
-  readonly rivals: readonly string[]
-}
-
 export class ClusterGroups {
   /** Called when {@link ClusterGroups.shows} may have a new answer for a peer. */
   readonly changed = new Callbacks<[peer: string]>()
@@ -57,8 +47,11 @@ export class ClusterGroups {
    * this knowledge survives rolling deploys, and a restart of the whole cluster while another one keeps running.
    */
   readonly #provided = new Map<string | undefined, Set<string>>()
-  /** The modules and actor classes that this node has called without finding a provider. */
-  readonly #imports = new Map<string, Import>()
+  /**
+   * Without `imports`: what this node has called without finding a provider, and the tag of the cluster that serves it
+   * instead. That choice is final, because a second cluster's provider of the same name may be unrelated.
+   */
+  readonly #fallbacks = new Map<string, string | undefined>()
   #timer: Timer | undefined
 
   constructor(core: NodeCore) {
@@ -78,7 +71,7 @@ export class ClusterGroups {
 
   /** Declares that this node provides something, or is a candidate to, with its state in `store`. */
   provide(kind: ProviderKind, name: string, store = ''): void {
-    if (kind !== 'service') this.#recordProvider(OWN, `${kind}:${name}`)
+    if (kind !== 'service') this.#remember(OWN, `${kind}:${name}`)
     this.#declare(`${kind}:${name}`, store)
   }
 
@@ -95,18 +88,17 @@ export class ClusterGroups {
   /** Called when a call finds no provider. Another cluster's providers may then appear in the group. */
   borrow(kind: 'module' | 'actor class', name: string): void {
     const key = `${kind}:${name}`
-    if (this.#imports.get(key)?.isMissing || this.#imports.size >= MAX_FACTS || !this.#mayImport(key)) return
-    const known = getOrAdd(this.#imports, key, () => ({ isMissing: true, sources: [], rivals: [] }))
-    // A module can move to another cluster, but an actor's state stays where it is.
-    known.isMissing ||= kind === 'module'
-    this.#chooseSourcesSoon()
+    if (this.#core.options.imports !== undefined || this.#provided.get(OWN)?.has(key)) return
+    if (this.#fallbacks.has(key) || this.#fallbacks.size >= MAX_FACTS) return
+    this.#fallbacks.set(key, undefined)
+    this.#chooseFallbacksSoon()
   }
 
   /** Explains why another cluster's provider is not used, as a clause to append. Empty if there is no such provider. */
   explainUnused(kind: ProviderKind, name: string): string {
     const peer = this.#foreignProviders(`${kind}:${name}`)[0]
     if (peer === undefined || this.uses(peer, kind, name)) return ''
-    const hint = kind === 'service' || this.#mayImport(`${kind}:${name}`) ? '' : ' (see cluster.imports)'
+    const hint = kind === 'service' ? '' : ' (see cluster.imports)'
     return `; ${peer} does not count, because it belongs to the cluster ${this.#core.clusters.describe(peer)}${hint}`
   }
 
@@ -119,19 +111,19 @@ export class ClusterGroups {
       const [, hearsay, provided] = /^(once )?((?:module|actor class):.*)$/s.exec(key) ?? []
       if (provided === undefined) continue
 
-      if (hearsay === undefined) this.#recordProvider(isMember ? OWN : this.#tagOf(peer), provided)
+      if (hearsay === undefined) this.#remember(isMember ? OWN : this.#tagOf(peer), provided)
       else if (isMember || clusters.links.isNamed) this.#remember(OWN, provided)
     }
     this.#refresh()
   }
 
   disconnected(peer: string): void {
-    this.#byPeer.delete(peer)
+    if (this.#byPeer.delete(peer)) this.#refresh()
   }
 
   close(): void {
     this.#timer?.cancel()
-    this.#imports.clear()
+    this.#fallbacks.clear()
   }
 
   /** Whether this node sees a peer's members of a group. The application's own groups span clusters, as in Erlang. */
@@ -166,12 +158,14 @@ export class ClusterGroups {
 
   /** Whether this node may send calls to a peer's module, actor class or service. */
   uses(peer: string, kind: ProviderKind, name: string): boolean {
-    const { clusters } = this.#core
+    const { clusters, options } = this.#core
     if (clusters.shares(peer)) return true
 
     const key = `${kind}:${name}`
-    if (this.#isInCluster(peer, this.#imports.get(key)?.sources.at(-1))) return true
-    return this.#sharesState(peer, key)
+    const source = kind === 'service' ? undefined : (options.imports?.get(name) ?? this.#fallbacks.get(key))
+    // An actor has one state, so a class cannot have hosts with different stores.
+    const isHostedHere = (): boolean => kind === 'actor class' && this.#members.some((facts) => facts.has(key))
+    return (this.#isInCluster(peer, source) && !isHostedHere()) || this.#sharesState(peer, key)
   }
 
   /** Whether a peer keeps an actor class or a service in the same store, on the same server, as this cluster does. */
@@ -212,24 +206,10 @@ export class ClusterGroups {
     this.#refresh()
   }
 
-  #recordProvider(cluster: string | undefined, key: string): void {
-    this.#remember(cluster, key)
-    const known = this.#imports.get(key)
-    if (cluster === OWN) this.#imports.delete(key)
-    else if (known !== undefined && known.sources.at(-1) === cluster) known.isMissing = false
-  }
-
   #remember(cluster: string | undefined, key: string): void {
     const keys = this.#provided.get(cluster) ?? new Set()
     if (keys.size < MAX_FACTS) setLatest(this.#provided, cluster, keys.add(key), MAX_LINKED_CLUSTERS)
-  }
-
-  #mayImport(key: string): boolean {
-    const name = key.slice(key.indexOf(':') + 1)
-    const { imports } = this.#core.options
-    if (imports === undefined) return !this.#provided.get(OWN)?.has(key)
-    // A host hands its actors to the other hosts that it sees, so it must see only those of its own store.
-    return imports.includes(name) && !this.#own.get(key)
+    if (cluster === OWN) this.#fallbacks.delete(key)
   }
 
   /** The tag is empty for a peer without a cluster. */
@@ -237,52 +217,48 @@ export class ClusterGroups {
     return this.#core.clusters.links.peer(peer)?.affiliation.tags[0] ?? ''
   }
 
-  #isInCluster(peer: string, tag: string | undefined): boolean {
-    const tags = this.#core.clusters.links.peer(peer)?.affiliation.tags ?? []
-    return tag !== undefined && (tags.includes(tag) || tag === this.#tagOf(peer))
+  /** A source is a name or a tag. In a test run, a name also matches that run's cluster. */
+  #isInCluster(peer: string, source: string | undefined): boolean {
+    if (source === undefined) return false
+    const { links } = this.#core.clusters
+    const inOwnRun = (links.tags[0] ?? '').replace(/^[^/]*/, source)
+    const tags = [this.#tagOf(peer), ...(links.peer(peer)?.affiliation.tags ?? [])]
+    return tags.some((tag) => tag === source || tagsMatch(tag, inOwnRun))
   }
 
   #refresh(): void {
     for (const peer of [...this.#byPeer.keys()]) if (!this.#core.clusters.shares(peer)) this.changed.call(peer)
-    this.#chooseSourcesSoon()
+    this.#chooseFallbacksSoon()
   }
 
-  /** The clusters that a missing import could come from, by name. */
-  #candidates(key: string, { isMissing, rivals, sources }: Import): string[] {
-    const providers = isMissing && this.#mayImport(key) ? this.#foreignProviders(key) : []
-    if (providers.some((peer) => this.#sharesState(peer, key))) return []
-    const tags = providers.map((peer) => this.#tagOf(peer))
-    return [...new Set(tags)].filter((tag) => tag !== sources.at(-1) && !rivals.includes(tag)).sort()
+  /** The missing modules and actor classes that exactly one other cluster provides, each with that cluster's tag. */
+  get #possibleFallbacks(): [key: string, tag: string][] {
+    return [...this.#fallbacks].flatMap(([key, chosen]) => {
+      const providers = chosen === undefined ? this.#foreignProviders(key) : []
+      if (providers[0] === undefined) return []
+      const tag = this.#tagOf(providers[0])
+      return providers.every((peer) => this.#isInCluster(peer, tag) && !this.#sharesState(peer, key))
+        ? [[key, tag]]
+        : []
+    })
   }
 
-  #chooseSourcesSoon(): void {
-    if (this.#timer !== undefined || ![...this.#imports].some((it) => this.#candidates(...it).length > 0)) return
-    this.#timer = this.#core.options.clock.after(DISCOVERY_POLL_MS, () => {
+  #chooseFallbacksSoon(): void {
+    if (this.#timer !== undefined || this.#possibleFallbacks.length === 0) return
+    const { clock, logger } = this.#core.options
+    this.#timer = clock.after(DISCOVERY_POLL_MS, () => {
       this.#timer = undefined
-      if (!this.isDiscovered()) return this.#chooseSourcesSoon()
-      for (const [key, known] of this.#imports) this.#chooseSource(key, known)
+      if (!this.isDiscovered()) return this.#chooseFallbacksSoon()
+
+      for (const [key, cluster] of this.#possibleFallbacks) {
+        this.#fallbacks.set(key, cluster)
+        logger.warn(
+          { cluster },
+          `this cluster does not provide the ${key.replace(':', ' ')}, so its calls go to the cluster ` +
+            `${cluster || 'without a name'}. Set cluster.imports to confirm or prevent that`,
+        )
+      }
       this.#refresh()
     })
-  }
-
-  /** Settles on one cluster, because two clusters' providers of the same name may be unrelated. */
-  #chooseSource(key: string, known: Import): void {
-    const [source, ...rivals] = this.#candidates(key, known)
-    if (source === undefined) return
-    const { imports, logger } = this.#core.options
-    const isExpected = known.sources.includes(source) || (imports !== undefined && rivals.length === 0)
-    this.#imports.set(key, {
-      isMissing: false,
-      sources: [...known.sources.filter((tag) => tag !== source), source],
-      rivals: [...known.rivals, ...rivals],
-    })
-    if (isExpected) return
-
-    const others = rivals.length === 0 ? '' : `, and not to ${rivals.join(' or ')}`
-    logger.warn(
-      { cluster: source },
-      `this cluster does not provide the ${key.replace(':', ' ')}, so its calls go to the cluster ` +
-        `${source || 'without a name'}${others}. List what may come from other clusters in cluster.imports`,
-    )
   }
 }

@@ -40,7 +40,15 @@ const names = stringList(MAX_NAMES, (name) => splitNodeName(name) !== undefined)
 const MAX_TAG_LENGTH = 255
 const tags = stringList(MAX_LINKED_CLUSTERS, (tag) => tag.length <= MAX_TAG_LENGTH)
 const origin = guarded((term) => term === 'named' || term === 'joined' || term === 'chance' || term === 'none')
-const affiliation: Form<Affiliation> = tupleOf({ origin, tags, apart: tags, guests: tags, bridges: tags, _more: rest })
+const affiliation: Form<Affiliation> = tupleOf({
+  origin,
+  isIsolated: isTrue,
+  tags,
+  apart: tags,
+  guests: tags,
+  bridges: tags,
+  _more: rest,
+})
 
 /** Versions up to 0.6.0 send no affiliation. */
 const optionalAffiliation: Form<Affiliation | undefined> = {
