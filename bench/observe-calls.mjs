@@ -1,6 +1,7 @@
 /**
  * Measures the CPU time that monitoring adds to a call, on both of its nodes. The same two nodes make short batches of
  * calls with monitoring switched off and on in turn, so that the machine's load and the JIT affect all modes alike.
+ * Each side reads the clock at the end of a call even while monitoring is off, so that cost is not included.
  */
 import { openDashboard, openObservatory } from '../dist/observe/index.js'
 import { startCluster } from '../dist/testing/index.js'
@@ -58,11 +59,11 @@ function createSwitch(caller, provider) {
   const { core, stats } = provider.serviceHost.calls
   const method = stats.add('bench', ['echo'], false).get('echo')
   if (method === undefined) throw new Error('the method has no statistics')
-  const [{ succeeded }, { time }, skip] = [responseTimes, method, () => {}]
+  const [recordResponse, recordMethod, skip] = [responseTimes.record, method.record, () => {}]
 
   return (/** @type {Mode} */ mode) => {
-    responseTimes.succeeded = mode === 'off' ? skip : succeeded
-    method.time = mode === 'off' ? skip : time
+    responseTimes.record = mode === 'off' ? skip : recordResponse
+    method.record = mode === 'off' ? skip : recordMethod
     for (const it of [durations.outgoing, core.processes.durations.served]) it.isEnabled = mode === MODES[2]
   }
 }

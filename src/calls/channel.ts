@@ -145,7 +145,7 @@ export class CallChannel implements NodeService {
 
     if (kind === wire.CALL) return this.#server.accept(node, id, message, bytes)
     if (kind === wire.ACK) return this.#server.find(node, id)?.acknowledge(message[2])
-    if (kind === wire.CANCEL) return this.#server.find(node, id)?.withdraw()
+    if (kind === wire.CANCEL) return this.#server.find(node, id)?.withdraw(message[2] === true)
     if (kind === wire.EXTEND) return this.#server.find(node, id)?.extend(message[2])
     if (kind === wire.CHUNK) return this.#server.find(node, id)?.uploads?.push(message[2], message.slice(3), bytes)
     if (kind === wire.UPLOADED) return this.#server.find(node, id)?.uploads?.end(message[2])

@@ -71,6 +71,7 @@ export interface ServedCall extends ProviderCall {
   readonly isCanceled: boolean
   /** Whether the call has ended and its method has returned. Nested calls then inherit only its `meta`. */
   readonly isFinished: boolean
+  readonly scopeState?: string
   readonly uploads?: IncomingUploads | undefined
   /** Whether the method's schema has accepted the arguments. If this is false, the method has not run. */
   hasValidArgs: boolean | undefined

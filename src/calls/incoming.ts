@@ -31,6 +31,7 @@ export class IncomingCall extends ProviderScope {
   #methods: MethodTable | undefined
   /** What the method has returned, which may be a pending promise. */
   #result: unknown
+  #hasSentItems = false
   #producer: StreamProducer | undefined
   #deadlineWatchers: Set<() => void> | undefined
 
@@ -231,9 +232,10 @@ export class IncomingCall extends ProviderScope {
   }
 
   /** Handles a `cancel` message. */
-  withdraw(): void {
+  withdraw(hasFailed: boolean): void {
     this.isWithdrawn = true
-    this.cancel()
+    // Leaving the loop is a normal way to end a stream.
+    this.cancel(undefined, this.#hasSentItems && !hasFailed ? SUCCEEDED : undefined)
   }
 
   protected finished(): void {
@@ -247,7 +249,7 @@ export class IncomingCall extends ProviderScope {
     const sink: StreamSink = {
       encode: (value) => this.#encode(value, 'item'),
       send: (items) => {
-        this.hasSentItems = true
+        this.#hasSentItems = true
         served.failures.streamed(this, this.arrivedAt)
         return (
           this.#inOrder(() => transport.sendItems(node, [wire.ITEM, this.#id], items)) ?? transport.whenWritable(node)

@@ -45,13 +45,27 @@ export function createStub(target: ProxyMethod): (...args: unknown[]) => Promise
     try {
       if (isPlain && currentContext() === undefined) return send(args, settings)
       const call = new InterceptedCall(target, args)
-      return asIterable(intercept === undefined ? call.send() : call.run(intercept))
+      return asIterable(withoutLateStream(intercept === undefined ? call.send() : call.run(intercept)))
     } catch (error) {
       return asIterable(Promise.reject(noteCallFailure(error)))
     }
   }
   stub[TARGET] = target
   return stub
+}
+
+/**
+ * A canceled generator runs on until its next `yield`. Its calls do not inherit the cancellation, because they may come
+ * from a `finally` block. But a stream that it opens has no timeout, and could keep it from ever stopping.
+ */
+function withoutLateStream(result: Promise<unknown>): Promise<unknown> {
+  const context = currentContext()
+  if (context?.isDetached !== false || !context.call.isCanceled || context.call.scopeState !== 'closing') return result
+  if (!context.call.isFinished) return result
+  return result.then((value) => {
+    discardResult(value)
+    return isAsyncIterable(value) ? Promise.reject(context.call.signal.reason) : value
+  })
 }
 
 /**

@@ -329,7 +329,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
     if (!Number.isNaN(this.#startedAt)) this.#account(end)
 
     if (this.node !== undefined) {
-      this.#channel.transport.notify(this.node, [wire.CANCEL, this.#id])
+      this.#channel.transport.notify(this.node, [wire.CANCEL, this.#id, end.outcome !== 'canceled'])
       this.#endAttempt(false)
     }
     this.#uploads?.close()

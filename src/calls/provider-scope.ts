@@ -2,7 +2,7 @@ import { withoutContext } from '../base/async-context.ts'
 import { wallClock } from '../base/timers.ts'
 import { nextTurn } from '../base/turn.ts'
 import type { Term } from '../erlang/term/index.ts'
-import { CANCELED, type CallEnd, CallScope, type Failure, SUCCEEDED } from './call-scope.ts'
+import { CANCELED, type CallEnd, CallScope, type Failure } from './call-scope.ts'
 import type { MethodStats } from './call-stats.ts'
 import type { CallMeta, ServedCall } from './current-call.ts'
 import { isRegisteredError } from './errors.ts'
@@ -30,7 +30,6 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
   protected readonly arrivedAt: number
   /** When the method started. Set only while the node measures the durations of its handlers. */
   protected ranAt: number | undefined = undefined
-  protected hasSentItems = false
   readonly #served: ServedCalls
   #meta: CallMeta | undefined
   #ticket: Ticket | undefined
@@ -87,13 +86,12 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
   }
 
   /** Called when the caller gives up or disconnects, or this node shuts down. */
-  cancel(reason?: unknown): void {
+  cancel(reason?: unknown, end = CANCELED): void {
     if (this.hasEnded) return
     this.isCanceled = true
     withoutContext(() => this.#controller?.abort(reason))
     if (this.#ticket?.isStarted === false) this.returned()
-    // Leaving the loop is a normal way to end a stream.
-    this.finish(this.hasSentItems ? SUCCEEDED : CANCELED)
+    this.finish(end)
   }
 
   override finish(end: CallEnd): void {

@@ -101,6 +101,13 @@ function assertComplete({ aborted, truncated }: Readable & { aborted?: unknown; 
   if (truncated === true) throw new TsunagiError('ERR_LIMIT', "the file exceeds its multipart parser's size limit")
 }
 
+/** Resolves when a stream has released its resources, or immediately if it is not going to report that. */
+export async function destroy(stream: Readable): Promise<void> {
+  stream.destroy()
+  const { closed, destroyed, emitClose } = Reflect.get(stream, '_readableState') ?? {}
+  if (destroyed && emitClose && closed === false) await new Promise((resolve) => stream.once('close', resolve))
+}
+
 /** The destinations of a Node.js stream. */
 export function pipesOf(stream: object): Writable[] {
   return [].concat(Reflect.get(stream, '_readableState')?.pipes ?? [])

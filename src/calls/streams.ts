@@ -6,7 +6,7 @@ import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import type { CallScope } from './call-scope.ts'
 import { withPlainInstances } from './call-values.ts'
 import * as guards from './source-guards.ts'
-import { encodeValue } from './wire.ts'
+import { decodeValue, encodeValue } from './wire.ts'
 
 export const DONE: IteratorResult<unknown> = Object.freeze({ done: true, value: undefined })
 /** The longest stream that is returned as a list. */
@@ -78,7 +78,7 @@ function claimSource(source: AsyncIterable<unknown>, isUpload: boolean): SourceR
   // An iterator's `return` waits behind a pending `next`, which takes forever if the source is idle. So Node.js streams
   // and web streams are closed through their own methods.
   if (isNodeStream) {
-    const close = async (): Promise<void> => void (guards.isRequestBody(source) ? drain(iterator) : source.destroy())
+    const close = async () => (guards.isRequestBody(source) ? void drain(iterator) : guards.destroy(source))
     return createReader(guards.readExclusively(source, iterator), close)
   }
   const close = async (): Promise<void> => {
@@ -192,9 +192,10 @@ export async function collectStream(
     while (items.length <= MAX_COLLECTED_ITEMS && bytes <= maxBytes) {
       const { done, value } = await abortable(reader.next, signal)
       if (done === true) return items
-      const item = withPlainInstances(value, types)
-      bytes += encodeValue(item, types).bytes.length
-      items.push(item)
+      const item = encodeValue(withPlainInstances(value, types), types).bytes
+      bytes += item.length
+      // The source may reuse its item.
+      items.push(decodeValue(item, { floats: 'exact' }, types))
     }
     const limit = bytes > maxBytes ? `${maxBytes} bytes` : `${MAX_COLLECTED_ITEMS} items`
     throw new TsunagiError('ERR_LIMIT', `a stream of more than ${limit} cannot be returned as a list; use node.proxy`)

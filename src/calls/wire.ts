@@ -6,7 +6,7 @@
 //     [chunk, Id, Index, Value]  an item of the upload in the argument with that index
 //     [uploaded, Id, Index]  ends that upload; if its source fails, the call is canceled instead
 //     [ack, Id, Count]       the consumer has read Count more items
-//     [cancel, Id]
+//     [cancel, Id, HasFailed]  the optional flag tells a timeout or an error from a reader that has left, for metrics
 //     [extend, Id, Timeout]  the call has outlived the deadline that it inherited; nodes before 0.6.0 ignore this
 //     [time, Now]            answers `ask_time`; like StartedAt, Now is on the caller's monotonic clock
 //

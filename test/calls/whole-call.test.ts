@@ -259,3 +259,49 @@ it('a method that an interceptor has given up on keeps its slot, and its signal 
   await setImmediate()
   await expect(db.query()).rejects.toThrow('too slow')
 })
+
+it('a stream that is returned as a list keeps each state of a reused item', async () => {
+  const [caller, provider] = (await clusterOf(2)).nodes
+  async function* list() {
+    for (const item = { done: 0.5 }; item.done < 2; item.done++) yield item
+  }
+  provider.expose({ feed: { list } })
+  expect(await caller.rpc(provider.name, 'feed', 'list')).toEqual([{ done: 0.5 }, { done: 1.5 }])
+})
+
+it('a canceled generator keeps no stream open, but can still make calls to clean up', async () => {
+  const [node] = (await clusterOf(1)).nodes
+  const [source, outcome] = [new PassThrough(), deferred<unknown[]>()]
+  const feed = { follow: () => source, ping: () => 'pong' }
+  const remote = node.proxy<typeof feed>('feed')
+  async function* follow() {
+    await once(currentCall().signal, 'abort')
+    yield outcome.resolve([await remote.follow().catch(({ name }) => name), await remote.ping()])
+  }
+  node.expose({ feed, hop: { follow } }, { context: true })
+
+  await (await node.proxy<{ follow: typeof follow }>('hop').follow()).return?.()
+  expect([...(await outcome.promise), source.destroyed]).toEqual(['AbortError', 'pong', true])
+})
+
+it('cleanup waits until a canceled Node.js stream has closed', async () => {
+  const [node] = (await clusterOf(1)).nodes
+  const source = new PassThrough({ destroy: (_, done) => void setImmediate(null).then(done) })
+  const wasClosed = deferred<boolean>()
+  const intercept: Interceptor = (_, next) => guardCall(next, { cleanup: () => wasClosed.resolve(source.closed) })
+  node.expose({ feed: { follow: () => source } }, { intercept })
+  await (await node.proxy<{ follow(): Rows }>('feed').follow()).return?.()
+  expect(await wasClosed.promise).toBe(true)
+})
+
+it('a provider counts a stream that times out after an item as canceled, and one that is left as ok', async () => {
+  const [caller, provider] = (await clusterOf(2)).nodes
+  provider.expose({ feed: { follow: () => wrap(range(1000)) } })
+  for (const name of ['TimeoutError', 'AbortError']) {
+    const controller = new AbortController()
+    await (await caller.proxy<{ follow(): Rows }>('feed', { signal: controller.signal }).follow()).next()
+    controller.abort(new DOMException('stop', name))
+  }
+  await roundTrip(caller)
+  expect(provider.serviceHost.calls.stats.report()).toMatchObject([{ ok: 1, canceled: 1 }])
+})
