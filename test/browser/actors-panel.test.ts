@@ -45,8 +45,8 @@ describeTools("the dashboard's actors and calls panels", ['chromium'], () => {
 
     const cells = (table: string, row: string) => viewer.row(table, row).getByRole('cell').allTextContents()
     const name = host.name.split('@')[0] as string
-    await expect.poll(() => cells('Actor classes', 'Room'), POLL_OPTIONS).toEqual(['1', '1', '0', '2'])
-    expect(await cells('Actors by node', name)).toEqual(['Room', '1', '0', '2'])
+    await expect.poll(() => cells('Actor classes', 'Room'), POLL_OPTIONS).toEqual(['1', '1', '0', '2', '0', '0'])
+    expect(await cells('Actors by node', name)).toEqual(['Room', '1', '0', '2', '0', '0'])
     await expect
       .poll(() => cells('Slowest actors', `Room:${HOSTILE}`), POLL_OPTIONS)
       .toEqual(['save', expect.stringContaining(name), expect.stringMatching(/ m?s$/)])
