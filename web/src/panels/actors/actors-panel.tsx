@@ -13,7 +13,7 @@ function address(actor: SlowActorView): string {
 
 function loadColumn(id: keyof ActorLoad, label: string, hint: string): Column<ActorLoad> {
   const value = (row: ActorLoad): number => row[id]
-  const minor = id === 'turns' || id === 'runningTasks'
+  const minor = id !== 'actors' && id !== 'queued'
   return { id, label, hint, numeric: true, minor, cell: (row) => formatCount(value(row)), value }
 }
 
