@@ -7,6 +7,9 @@ import { FrozenValues } from '../engine/stored-entry.ts'
 import { type Key, keyText, MAX_KEY_BYTES } from '../values/keys.ts'
 import type { Draft } from './draft.ts'
 
+/** On a full store, a value may still grow to this size, so that counters keep working. */
+const SMALL_VALUE_BYTES = 16
+
 /** What the store imposes on a {@link ServiceState}. */
 interface StateLimits {
   /** Precedes each key in the store, and counts toward its length. */
@@ -58,7 +61,7 @@ export class ServiceState {
    * @param key at most 4,086 bytes, minus the length of the service's name
    * @param value the new value, or undefined to delete the key
    * @throws EncodeError if the value is not a term; OptionError for an invalid key; TsunagiError `ERR_LIMIT` if the
-   *   changes of one call exceed 63 MiB, or if the key is new and the store is full. The state is then unchanged
+   *   changes of one call exceed 63 MiB, or if the store is full and the value is new or larger. The state is then unchanged
    */
   set(key: Key, value: Sendable): this
   set(key: Key, value: Sendable, lifetime?: number | { readonly ttl?: unknown }): this {
@@ -72,7 +75,7 @@ export class ServiceState {
     }
 
     const full = value === undefined ? undefined : this.#limits?.full()
-    if (full !== undefined && !this.has(text)) throw new TsunagiError('ERR_LIMIT', full)
+    if (full !== undefined && this.#grows(text, value)) throw new TsunagiError('ERR_LIMIT', full)
 
     if (value === undefined) this.#draft.set(text, undefined)
     else if (this.#keepsText && typeof value === 'string' && value.isWellFormed()) {
@@ -84,6 +87,11 @@ export class ServiceState {
     }
     this.#changed()
     return this
+  }
+
+  #grows(key: string, value: Sendable): boolean {
+    const sizeOf = (it: Sendable): number => encodeMarked(toOutgoingTerm(it, this.#terms)).length
+    return !this.has(key) || sizeOf(value) > Math.max(SMALL_VALUE_BYTES, sizeOf(this.get(key)))
   }
 
   /** Deletes a key and returns whether it had a value. */

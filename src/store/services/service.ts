@@ -64,7 +64,7 @@ export interface ServiceInstance<Request extends Sendable = Term, Reply = unknow
    */
   readonly asyncRollback?: boolean
   /**
-   * Default false: while `store.status.full` is set, a handler that adds a key gets `ERR_LIMIT`. Set this to true if
+   * Default false: while `store.status.full` is set, a handler that adds data gets `ERR_LIMIT`. Set this to true if
    * the instance checks that status itself.
    */
   readonly limitsGrowth?: boolean

@@ -90,6 +90,29 @@ describe('a store', () => {
     expect(stage.cluster.lines('error', 'without saving')).toHaveLength(isRepaired ? 0 : 1)
   })
 
+  it('keeps its limit while another store on the volume is compacting', async () => {
+    await using stage = await DiskStage.start(['a'])
+    stage.disk.freeBytes = 1_000_000
+    const small = stage.open('a')
+    const large = stage.nodes.get('a')?.store({ name: 'large', directory: stage.directory('large') }) as Store
+    stage.disk.inject = ({ name }) => (name.startsWith('rename ') ? 'hang' : undefined)
+    for (let i = 0; i < 2; i++) await stage.finish(large.put('k', Buffer.alloc(300_000)))
+    stage.disk.freeBytes = 100_000
+    await stage.pass(5000)
+    await expect(stage.finish(small.put('k', 1))).resolves.toBeDefined()
+  })
+
+  it("stops a service's values from growing when it is full", async () => {
+    await using stage = await DiskStage.start(['a'])
+    stage.disk.freeBytes = 100_000
+    const store = stage.open('a')
+    store.service('text', (state) => ({ handleCall: (size: number) => void state.set('k', 'x'.repeat(size)) }))
+    const resize = (size: number) => stage.finish(stage.nodes.get('a')?.service('text').call(size) as Promise<unknown>)
+    await resize(60_000)
+    await expect(resize(61_000)).rejects.toThrow('is full')
+    await resize(1000)
+  })
+
   it('warns if it starts empty while an unconnected process has the data', async () => {
     await using stage = await DiskStage.start(['a'])
     await stage.finish(stage.open('a').put('k', 1))
@@ -144,6 +167,19 @@ describe('a member', () => {
     expect([...rejoined.keys()].sort()).toEqual(['later', 'shared'])
     const logged = stage.cluster.lines('error', `without the \`members\` option`)
     expect(logged).toEqual([expect.stringMatching(count > 1 ? /discarded 50\d\d .*solo0/ : /discarded 1 .*solo0/)])
+  })
+
+  it.each(['closing', 'a disk failure'])('serves committed writes without a majority after %s', async (event) => {
+    await using stage = await DiskStage.start(members)
+    const stores = members.map((name) => stage.open(name, members))
+    await stage.pass(0)
+    await stage.finish((stores[0] as Store).put('k', 1, { durability: 'all' }))
+    if (event !== 'closing') {
+      await stage.pass(1000)
+      stage.disk.inject = ({ isAsync }) => (isAsync ? 'EIO' : undefined)
+    }
+    await stage.finish(Promise.all(stores.map((store) => store.close())))
+    expect(stage.open('b', members).peek('k')).toBe(1)
   })
 
   it('fails the quorum probe while it cannot vote', async () => {

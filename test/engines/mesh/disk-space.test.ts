@@ -25,7 +25,7 @@ it.each([
 })
 
 it('data may take a third of the capacity, as long as a new table fits', () => {
-  expect(dataLimit({ data: 10, used: 79, free: 11 })).toBe(30)
-  expect(dataLimit({ data: 10, used: 10, free: 62 }, [{ data: 15, used: 18, free: 62 }])).toBe(15)
-  expect(dataLimit({ data: 10, used: 81, free: 9 })).toBe(0)
+  expect(dataLimit({ data: 10, used: 79, free: 11 }, 90, 0)).toBe(30)
+  expect(dataLimit({ data: 10, used: 10, free: 62 }, 90, 15)).toBe(15)
+  expect(dataLimit({ data: 10, used: 81, free: 9 }, 90, 0)).toBe(0)
 })

@@ -188,7 +188,8 @@ class LogReplay {
     const state = this.#hasTable ? this.#table.state() : undefined
     const entries = this.#unapplied.after(this.#unapplied.base.sequence, Number.POSITIVE_INFINITY)
     if (this.#meta === undefined && state === undefined && entries.length === 0) return undefined
-    return { meta: this.#meta ?? noMeta, state, entries }
+    const hasCommitted = !this.#isLogCommitted && this.#commitIndex > this.#unapplied.base.sequence
+    return { meta: this.#meta ?? noMeta, state, entries, ...(hasCommitted && { commitIndex: this.#commitIndex }) }
   }
 
   #append(all: readonly LogEntry[]): void {

@@ -52,14 +52,11 @@ const MAX_TABLE_SHARE = 0.45
 /**
  * How much data the volume can hold. Zero if other files have taken the reserve, so that only deletions can help.
  *
- * @param neighbors this process's other stores on the volume, which share the third that data may take
+ * @param capacity the free space plus the files of this process's stores on the volume
+ * @param otherData the data of the other stores, which share the third that data may take
  */
-export function dataLimit({ data, free, used }: Space, neighbors: readonly Space[] = []): number {
-  if (data >= free) return 0
-  return Math.max(
-    1,
-    neighbors.reduce((limit, other) => limit + other.used / 3 - other.data, (free + used) / 3),
-  )
+export function dataLimit({ data, free }: Space, capacity: number, otherData: number): number {
+  return data < free ? Math.max(1, capacity / 3 - otherData) : 0
 }
 
 /** Whether appending the batch would cut into the space for the next table. */
@@ -80,7 +77,7 @@ export function planWrite(load: Workload): WritePlan {
 
 /** The error of a volume that has no room for a new table. */
 export function noSpaceError({ data, free, used }: Space): Error {
-  const needed = Math.max(TABLE_MARGIN * data, 3 * data - used)
+  const needed = Math.max(TABLE_MARGIN * data, 3 * data - used, free + 1)
   const message = `ENOSPC: the store needs ${formatMiB(needed)} of free space, and the volume has ${formatMiB(free)}`
   return Object.assign(new Error(message), { code: 'ENOSPC' })
 }

@@ -2,7 +2,7 @@ import { type Clock, every, type Timer } from '../../../base/clock.ts'
 import { deferred } from '../../../base/wait.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
 import { storedBytes } from '../replication/growth.ts'
-import { type LogEntry, sizeOf } from '../replication/log.ts'
+import { isOpenTerm, type LogEntry, sizeOf } from '../replication/log.ts'
 import type { DiskFault } from '../replication/persistence.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { Directories, OpenDirectory } from './directories.ts'
@@ -59,6 +59,11 @@ export class DiskWriter {
   /** When the current retry started. */
   #retriedAt: number | undefined
   #isMeasureDue = false
+  /**
+   * The highest capacity that was measured in each of the last two ticks. Another store's compaction takes space only
+   * briefly, and must not lower the limit.
+   */
+  #capacityPeaks = { previous: 0, current: 0 }
   /** See {@link Workload.overhead}. */
   #overheadBytes = 0
   /** Ends the wait of {@link close}. Undefined until the writer closes. */
@@ -101,14 +106,24 @@ export class DiskWriter {
     return { free: freeBytes, used: usedBytes, data: storedBytes(this.#replica.table) }
   }
 
-  /** See {@link dataLimit}. */
-  get limit(): number {
-    const { device } = this.#opened.disk
-    const neighbors = [...openWriters].filter((other) => other !== this && other.#opened.disk.device === device)
+  /** Returns the {@link dataLimit}. Call it right after a measurement. */
+  updateLimit(): number {
+    const { space } = this
+    const others = this.#neighbors.map((writer) => writer.space)
+    const capacity = others.reduce((sum, { used }) => sum + used, space.free + space.used)
+    const peaks = this.#capacityPeaks
+    peaks.current = Math.max(peaks.current, capacity)
     return dataLimit(
-      this.space,
-      neighbors.map(({ space }) => space),
+      space,
+      Math.max(peaks.previous, peaks.current),
+      others.reduce((sum, { data }) => sum + data, 0),
     )
+  }
+
+  /** The writers of this process's other stores on the same volume. */
+  get #neighbors(): DiskWriter[] {
+    const { device } = this.#opened.disk
+    return [...openWriters].filter((other) => other !== this && other.#opened.disk.device === device)
   }
 
   /** Marks the directory as about to be freed. */
@@ -142,6 +157,7 @@ export class DiskWriter {
       await this.#run(this.#write())
     }
     const { disk, lock } = this.#opened
+    if (this.#retryAt === undefined) await this.#markCommitted().catch(() => {})
     await disk.close()
     // Releasing the lock is synchronous, so this write first shows that the disk responds.
     await disk.stalls.watch(lock.setBusy(true))
@@ -158,6 +174,9 @@ export class DiskWriter {
     // A released table exists only in the directory, so the files must not be replaced: see `OutdatedTable`.
     if (this.#abandon !== undefined || this.#replica.outdated.isReleased) return
     this.#isMeasureDue = true
+    if (this.#capacityPeaks.current > 0 && !this.#neighbors.some((other) => other.#opened.disk.isCompacting)) {
+      this.#capacityPeaks = { previous: this.#capacityPeaks.current, current: 0 }
+    }
     this.#task ??= this.#run(this.#retryAt === undefined ? this.#write() : this.#recover())
   }
 
@@ -176,6 +195,7 @@ export class DiskWriter {
     const { disk } = this.#opened
     let load = this.#workload()
     if (isTight(load) || load.hasTable || ((this.#isMeasureDue || disk.isMeasureDue) && !disk.isCompacting)) {
+      if (this.#isMeasureDue) await this.#markCommitted()
       this.#isMeasureDue = false
       await disk.measure()
       if (this.#retryAt !== undefined || this.#replica.outdated.isReleased) return
@@ -214,6 +234,13 @@ export class DiskWriter {
     else if (checkpoint !== undefined) {
       await disk.compact(checkpoint, (error) => (error === undefined ? tableWritten() : this.#fail('failed', error)))
     }
+  }
+
+  /** Lets a member that restarts without a majority serve what it had applied. Without members, every entry is final. */
+  async #markCommitted(): Promise<void> {
+    const { log, persistence, table } = this.#replica
+    const version = log.at(Math.min(table.lastApplied.sequence, persistence.savedIndex))
+    if (version?.sequence && !isOpenTerm(version)) await this.#opened.disk.markCommitted(version)
   }
 
   #workload(): Workload {

@@ -60,6 +60,7 @@ export class Disk {
   /** Bytes in the earlier logs that follow the table. */
   #inheritedLogBytes = 0
   #bytesSinceCommitMark = 0
+  #marked: Version | undefined
   /** The last write to the log failed, so the log may end with a partial record. */
   #isTorn = false
   #tableBytes = 0
@@ -117,8 +118,9 @@ export class Disk {
     return this.#inheritedLogBytes + this.#logBytes > Math.max(COMPACTION_THRESHOLD_BYTES, this.#tableBytes)
   }
 
+  /** A table is being written. */
   get isCompacting(): boolean {
-    return this.#compacting !== undefined
+    return this.#compacting !== undefined || this.#isIncomplete
   }
 
   get tableBytes(): number {
@@ -205,6 +207,13 @@ export class Disk {
       this.#bytesSinceCommitMark = 0
     }
     await this.#append(records)
+  }
+
+  /** Records that the log is committed up to an entry that it has, unless that is recorded already. */
+  async markCommitted(version: Version): Promise<void> {
+    if (this.#log === undefined || version.equals(this.#marked)) return
+    await this.#append([commitMark(version)])
+    this.#marked = version
   }
 
   /**

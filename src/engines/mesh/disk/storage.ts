@@ -7,6 +7,7 @@ import { StoreError } from '../../../store/engine/store-error.ts'
 import { deadlines, type Obstacle } from '../lifecycle.ts'
 import type { Saved } from '../replication/actions.ts'
 import { DISK_FAULT_QUOTA } from '../replication/growth.ts'
+import { hasStaleRank } from '../replication/leader-choice.ts'
 import { replaySaved } from '../replication/merge-saved.ts'
 import { OpenReplica } from '../replication/open-replica.ts'
 import type { Replica } from '../replication/replica.ts'
@@ -172,9 +173,10 @@ export class Storage {
     this.#loading = undefined
 
     // Writes that an earlier loader has acknowledged may now exist only in this process.
-    const { lastLeader, outdated, role } = this.#replica
+    const { lastLeader, outdated, peers } = this.#replica
     const { logger, name, options } = this.#context
-    const mayBeLastCopy = !options.members && lastLeader !== undefined && role !== 'follower' && !outdated.isReleased
+    const hasHealthyPeer = [...peers.values()].some((hello) => hello.hasData && !hasStaleRank(hello))
+    const mayBeLastCopy = !options.members && lastLeader !== undefined && !hasHealthyPeer && !outdated.isReleased
     if ((await this.#writer?.close(mayBeLastCopy)) !== false || !mayBeLastCopy) return
     const fate = `They are lost unless another node, such as ${lastLeader}, has them in memory or in its directory`
     logger.error({ store: name }, `store ${name} has closed without saving its latest writes to ${this.#path}. ${fate}`)
@@ -298,7 +300,7 @@ export class Storage {
     if (this.#replica instanceof OpenReplica) this.#replica.outdated.reload = () => this.#reload(lock.directory)
     if (mustSave) this.#replica.saveSnapshot(this.#context.clock.now())
     void lock.setBusy(false)
-    this.#host.measured(this.#writer.limit, lock.directory)
+    this.#host.measured(this.#writer.updateLimit(), lock.directory)
     // The application has already seen the store empty, so report the loaded values as changes.
     if (isLate) this.#replica.table.announce(this.#context.host.name)
     this.#host.opened()
@@ -314,7 +316,7 @@ export class Storage {
     const describe = (cause: unknown): string => `${writer.directory}: ${errorMessage(cause)}`
     const measured = (): void => {
       if (!replica.persistence.isWorking) return
-      const { limit } = writer
+      const limit = writer.updateLimit()
       if (limit === 0) return report(noSpaceError(writer.space))
       this.#host.measured(limit, writer.directory)
       this.#report(undefined)

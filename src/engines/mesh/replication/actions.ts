@@ -24,6 +24,8 @@ export interface Saved {
   readonly state: TableState | undefined
   /** The log entries that follow `state`. */
   readonly entries: readonly LogEntry[]
+  /** The entries up to this index are known to be committed. */
+  readonly commitIndex?: number
 }
 
 /**

@@ -70,6 +70,7 @@ export abstract class Voter extends Replica {
     if (meta.recovered || meta.incarnation > 0) this.#incarnation = meta.incarnation
     this.members.learn(meta.incarnations)
     this.restoreLog(saved)
+    this.applyTo(saved.commitIndex ?? 0, this.options.self)
     this.currentTerm = laterTerm(meta.currentTerm, this.log.last)
     this.#recovered = meta.recovered
     this.#hasPartialLog = !meta.recovered && this.log.last.sequence > 0
