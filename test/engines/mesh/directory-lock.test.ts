@@ -73,7 +73,7 @@ describe('a directory lock', () => {
     const { pid } = process
     expect(tryToTake()).toMatchObject({ isRunning: true, store: 'sessions', busy: true })
     expect(tryToTake()).toMatchObject({ process: expect.stringContaining(`process ${pid} on `) })
-    first.setBusy(false)
+    await first.setBusy(false)
     await vi.waitUntil(() => (tryToTake() as DirectoryHolder).busy === false)
     expect(await first.isHeld()).toBe(true)
     first.release()
@@ -136,7 +136,7 @@ describe('a directory lock', () => {
     await vi.waitUntil(() => statSync(join(directory, 'lock')).mtimeMs > mtimeMs, { timeout: 30_000 })
     rewrite({ host: 'elsewhere' })
     expect(tryToTake()).toMatchObject({ isRunning: false })
-    lock.setBusy(false)
+    await lock.setBusy(false)
     await vi.waitUntil(() => (tryToTake() as DirectoryHolder).isRunning)
   }, 60_000)
 
