@@ -19,12 +19,15 @@ export class ErpcCall extends ProviderScope {
   readonly method: string
   readonly caller: string
   readonly remainingMs = Number.POSITIVE_INFINITY
+  /** Aborts when the process that runs the call exits. */
+  readonly #exited: AbortSignal
 
   constructor(served: ServedCalls, { caller, signal }: CallContext, module: string, method: string, args: unknown[]) {
     super(served, args, served.core.options.clock.now())
     this.module = module
     this.method = method
     this.caller = caller
+    this.#exited = signal
     served.erpc.add(this)
     this.onEnd(onAnyAbort([signal], (reason) => this.cancel(reason)))
     if (signal.aborted) this.cancel(signal.reason)
@@ -61,6 +64,8 @@ export class ErpcCall extends ProviderScope {
     } finally {
       this.returned()
       this.finish(end)
+      // A method that a shutdown has canceled may return half a result. Its caller must see the node go down instead.
+      if (this.isCanceled) await abortable(new Promise(() => {}), this.#exited)
     }
   }
 
