@@ -5,12 +5,14 @@ import type { HostEnvironment } from './environment.ts'
 import { GracePeriod } from './grace-period.ts'
 import { decide, type HostEvent, type HostPhase, type Verdict } from './host-phase.ts'
 import type { HostedClass } from './hosted-class.ts'
-import type { Turn } from './turn.ts'
+import { type Invocation, STOP, type Turn } from './turn.ts'
 
 /** How long a chain of `onStop` hooks that start further actors can be. The chain may be endless. */
 const MAX_STOP_ROUNDS = 10
 /** How long a slow actor can delay the next search for actors to stop. */
 const SWEEP_INTERVAL_MS = 250
+/** A class whose `onStop` takes this long cannot count on having the time for a second round. */
+const SLOW_HOOK_MS = 1000
 
 /** The parts of an `ActorHost` that its departure uses. */
 interface Host {
@@ -25,7 +27,9 @@ interface Host {
 
 /** What a leaving host needs from its node. */
 export interface DepartureEnvironment {
-  readonly shutdown: Pick<Shutdown, 'awaitCleanup' | 'cutShort' | 'expectsCalls' | 'hasReached'>
+  readonly shutdown: Pick<Shutdown, 'awaitCleanup' | 'cutShort' | 'expectsCalls' | 'has' | 'hasReached'>
+  /** Whether a peer has not announced that it is leaving. */
+  isStaying(peer: string): boolean
   /** See `Situation.hasSuccessor`. */
   hasSuccessor(className: string): boolean
   /** Tells the other hosts that this one is in its grace period, so that two such hosts do not trade actors. */
@@ -63,6 +67,8 @@ export class Departure implements ShutdownParticipant {
   /** In the `stopping` phase: the actors that its first sweep found busy, and the methods that they are running. */
   #stragglers: Activation[] = []
   #stragglingMethods = new Set<string>()
+  /** The classes whose `onStop` hooks are running now, or have been slow at any time. */
+  readonly #hooks = new Map<HostedClass, 'running' | 'slow'>()
 
   constructor(host: Host, environment: DepartureEnvironment) {
     this.#host = host
@@ -81,14 +87,20 @@ export class Departure implements ShutdownParticipant {
   // New work
 
   /** Decides what happens to an event, and starts to move its actor if the verdict requires that. */
-  route(event: HostEvent, type: HostedClass, address: string, isNested = false): Verdict {
+  route(
+    event: HostEvent,
+    type: HostedClass,
+    address: string,
+    isNested = false,
+    endangersHooks = this.#hooks.has(type),
+  ): Verdict {
     const phase = this.#phase
     if (phase === 'serving') return 'run'
 
     const live = this.#host.find(address)
     const activity = live?.activity ?? 'idle'
     const hasSuccessor = this.#environment.hasSuccessor(type.name)
-    const verdict = decide({ phase, event, activity, hasSuccessor, isNested })
+    const verdict = decide({ phase, event, activity, hasSuccessor, isNested, endangersHooks })
     if (verdict === 'run' || !hasSuccessor) return verdict
 
     if (verdict === 'move') live?.stop()
@@ -98,14 +110,22 @@ export class Departure implements ShutdownParticipant {
     return verdict
   }
 
-  /**
-   * Whether a running turn may be waiting for a call. A call that has passed through a module does not show that it
-   * comes from a turn, so any call counts while a straggler runs. Calls to the stragglers' own methods are the
-   * exception: they are far more likely to be new requests, which would become stragglers in turn.
-   */
-  isNested({ name }: HostedClass, method: string, isFromTurn: boolean): boolean {
-    if (isFromTurn) return this.#rounds < MAX_STOP_ROUNDS
-    return this.#stragglingMethods.size > 0 && !this.#stragglingMethods.has(`${name}.${method}`)
+  routeCall({ caller, method }: Invocation, type: HostedClass, address: string, isFromTurn: boolean): Verdict {
+    if (this.#phase === 'serving') return 'run'
+    if (isFromTurn) return this.route('call', type, address, this.#rounds < MAX_STOP_ROUNDS, false)
+
+    // A call that has passed through a module does not show that it comes from a turn, so any call may be nested while
+    // a straggler runs. Calls to the stragglers' own methods are the exception: they are far more likely to be new
+    // requests, which would become stragglers in turn.
+    const isNested = this.#stragglingMethods.size > 0 && !this.#stragglingMethods.has(`${type.name}.${method}`)
+    return this.route('call', type, address, isNested, this.#hooks.has(type) && !this.#isFinishingWork(caller))
+  }
+
+  /** Whether a node is leaving, and may be calling on behalf of work that it has to finish. */
+  #isFinishingWork(node: string): boolean {
+    const { isStaying, shutdown } = this.#environment
+    if (node !== this.#host.environment.node.name) return !isStaying(node)
+    return (['call', 'socket', 'cleanup', 'handler'] as const).some((kind) => shutdown.has(kind))
   }
 
   /** Called before a turn joins a mailbox. */
@@ -146,7 +166,12 @@ export class Departure implements ShutdownParticipant {
   has(kind: WorkKind): boolean {
     if (kind === 'background') return this.#grace?.isOver === false
     if (kind === 'last-host') return this.#isLastHost
-    return kind === 'actor' && (this.#phase === 'stopping' || this.#operation !== undefined || this.#stopping.size > 0)
+    if (kind !== 'actor') return false
+    if (this.#phase === 'stopping' || this.#operation !== undefined || this.#stopping.size > 0) return true
+
+    // The last turns, such as `onClose`, can start work too. It is awaited only once new calls cannot add to it.
+    const isLate = this.#environment.shutdown.hasReached('stop')
+    return isLate && [...this.#host.backgroundWork].some(({ owner }) => owner.type.gracePeriod > 0)
   }
 
   advance(nodePhase: ShutdownPhase): void {
@@ -162,6 +187,8 @@ export class Departure implements ShutdownParticipant {
       this.#enter('draining')
     }
     if (this.#phase === 'draining' && shutdown.hasReached('stop')) this.#enter('stopping')
+
+    this.#watchHooks()
 
     // Until its peers have confirmed the withdrawal, the host does not know which of them are leaving too.
     if (shutdown.hasReached('drain') && this.#phase !== 'left' && this.#operation === undefined) this.#stopActors()
@@ -197,6 +224,15 @@ export class Departure implements ShutdownParticipant {
     for (const work of this.#host.backgroundWork) {
       const { gracePeriod } = work.owner.type
       if (gracePeriod > 0 && work.isStarted) work.cutShort(`it outlasted the \`gracePeriod\` of ${gracePeriod} ms`)
+    }
+  }
+
+  #watchHooks(): void {
+    const now = this.#host.environment.clock.now()
+    for (const [type, state] of this.#hooks) if (state === 'running') this.#hooks.delete(type)
+    for (const { running, type } of this.#stopping) {
+      if (running?.name !== STOP || this.#hooks.get(type) === 'slow') continue
+      this.#hooks.set(type, now - running.startedAt < SLOW_HOOK_MS ? 'running' : 'slow')
     }
   }
 

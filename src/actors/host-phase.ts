@@ -40,9 +40,14 @@ export interface Situation {
   readonly hasSuccessor: boolean
   /** Whether running work may be waiting for the event. */
   readonly isNested: boolean
+  /**
+   * Whether the class's `onStop` hooks are running or have been slow, and the event does not come from a turn or a
+   * leaving node's work. An actor that started again for it might have no time left to save what it acknowledges.
+   */
+  readonly endangersHooks: boolean
 }
 
-export function decide({ phase, event, activity, hasSuccessor, isNested }: Situation): Verdict {
+export function decide({ phase, event, activity, hasSuccessor, isNested, endangersHooks }: Situation): Verdict {
   if (phase === 'serving') return 'run'
 
   if (phase === 'grace') {
@@ -54,6 +59,7 @@ export function decide({ phase, event, activity, hasSuccessor, isNested }: Situa
   }
 
   if (hasSuccessor) return 'move'
+  if (endangersHooks) return 'refuse'
   // The host is aborting background work by now, so a background task would only be started twice.
   if (phase === 'draining') return event === 'background-task' ? 'wait' : 'run'
   return phase === 'stopping' && event === 'call' && isNested ? 'run' : 'refuse'

@@ -90,8 +90,7 @@ export class ActorHost implements ActivationHost {
     if (type === undefined) return call.refuse(UNAVAILABLE)
 
     const isFromTurn = (header.flags & FROM_TURN) !== 0
-    const isNested = this.departure.isNested(type, call.method, isFromTurn)
-    const verdict = this.departure.route('call', type, header.address, isNested)
+    const verdict = this.departure.routeCall(call, type, header.address, isFromTurn)
     if (isFromTurn && known?.isFinishing) {
       known.park(new CallTurn(call, header, type.errors))
       return startProbe(known, this.environment)

@@ -286,6 +286,7 @@ export class ActorServer {
       shutdown: internalsOf(this.#node).shutdown,
       hasSuccessor: (className) =>
         !scope.closed && this.#client.hosts(className).some((host) => this.#canSucceed(host)),
+      isStaying: (peer) => internalsOf(this.#node).isStaying(peer),
       announceGrace: () => canJoin() && scope.join(IN_GRACE_PERIOD, pid),
       offer: (className, isOffered) => {
         if (!canJoin() || isOffered === scope.localMembers(className).length > 0) return

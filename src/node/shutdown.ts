@@ -18,7 +18,8 @@ const PHASES = [
   'withdraw',
   // Running work finishes, actors stop, and stores start copying. The last host of a class still runs new calls.
   'drain',
-  // Singletons and lock holders are told to stop, and clean up. The last host also stays for other leaving nodes.
+  // Singletons and lock holders (see `abortsLocks`) are told to stop, and clean up. The last host also stays for other
+  // leaving nodes.
   'release',
   // The last host stops the actors that have started since the drain began.
   'stop',
@@ -72,7 +73,7 @@ export type WorkKind =
   | 'output'
   /** Messages and close events of this node's sockets, for which a host may still exist. */
   | 'socket'
-  /** Actors that are finishing their turns and `onStop`, and the release of their host's lock. */
+  /** Actors that are finishing their turns and `onStop`, the release of their lock, and late work with a `gracePeriod`. */
   | 'actor'
   /** Code whose signal has aborted: see {@link Shutdown.awaitCleanup}. */
   | 'cleanup'
@@ -244,6 +245,12 @@ export class Shutdown {
   /** Whether this node or another leaving node is waiting for work that may call actors. */
   get expectsCalls(): boolean {
     return this.#remainingWork === 'calls' || this.#environment.peerWork().includes('calls')
+  }
+
+  /** Whether it is time to abort lock holders. A call or a turn may be one, so they keep their locks while they have time. */
+  get abortsLocks(): boolean {
+    if (!this.hasReached('release')) return false
+    return this.hasReached('cancel') || !(this.has('actor') || (this.#elapsedMs < this.#callsMs && this.has('call')))
   }
 
   /** The milliseconds until the deadline. */

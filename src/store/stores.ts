@@ -35,9 +35,12 @@ export class Stores {
     const { shutdown } = internalsOf(host)
     shutdown.add({
       has: () => false,
-      advance: (phase) => {
-        for (const store of phase === 'release' ? this.list() : []) {
-          storeInternals(store).roles.stopApplication((name, stopped) => shutdown.awaitCleanup('lock', name, stopped))
+      advance: () => {
+        if (shutdown.hasReached('close')) return
+        const onAborted = (name: string, stopped: Promise<void>): void => shutdown.awaitCleanup('lock', name, stopped)
+        for (const { roles } of this.list().map(storeInternals)) {
+          if (shutdown.hasReached('release')) roles.stopApplication('singleton', onAborted)
+          if (shutdown.abortsLocks) roles.stopApplication('lock', onAborted)
         }
       },
     })

@@ -139,6 +139,40 @@ it.each(['a singleton', 'a lock holder', 'background work'])(
   },
 )
 
+it('the last host restarts no actor for a new request while its class is saving', async () => {
+  const [saving, proceed] = [deferred(), deferred()]
+  class Doc extends Log {
+    protected override onStop(): Promise<void> {
+      saving.resolve()
+      return proceed.promise
+    }
+  }
+  const { caller, host } = await startHosts({ Doc })
+  await caller.actor<Log>('Doc', 'a').add(1)
+  const left = host.leave()
+  await saving.promise
+  await setTimeout(100)
+
+  await expect(caller.actor<Log>('Doc', 'b', { timeout: 300 }).add(1)).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+  proceed.resolve()
+  await left
+})
+
+it('a `gracePeriod` covers the work that the last turns start', async () => {
+  let isSaved = false
+  class Doc extends Log {
+    protected override onStop(): void {
+      this.runInBackground(async (signal) => (isSaved = await setTimeout(500, true, { signal })))
+    }
+  }
+  const { host } = await startHosts({ Doc }, { gracePeriod: 20_000 })
+  await host.actor<Log>('Doc', 'a').add(1)
+
+  await host.leave()
+
+  expect(isSaved).toBe(true)
+})
+
 describe('a frozen peer', { tags: ['long'], timeout: 60_000 }, () => {
   it.each(['gateway', 'host'])('that is a %s costs a leaving node no socket events', async (role) => {
     const handled = new Set<string>()

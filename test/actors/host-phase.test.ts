@@ -9,7 +9,7 @@ const ALL: Situation[] = PHASES.flatMap((phase) =>
   ACTIVITIES.flatMap((activity) =>
     EVENTS.flatMap((event) =>
       [true, false].flatMap((hasSuccessor) =>
-        [true, false].map((isNested) => ({ phase, activity, event, hasSuccessor, isNested })),
+        [true, false].map((isNested) => ({ phase, activity, event, hasSuccessor, isNested, endangersHooks: false })),
       ),
     ),
   ),
@@ -60,6 +60,13 @@ describe('a host', () => {
 
   it('runs everything for an actor that its background work keeps from moving', () => {
     expect(verdictsIf(({ activity, phase }) => phase === 'grace' && activity === 'working')).toEqual(['run'])
+  })
+
+  it('protects slow `onStop` hooks only as the last host, and only after its grace period', () => {
+    for (const each of ALL) {
+      const isProtected = !each.hasSuccessor && each.phase !== 'serving' && each.phase !== 'grace'
+      expect(decide({ ...each, endangersHooks: true })).toBe(isProtected ? 'refuse' : decide(each))
+    }
   })
 
   it('refuses no nested call while it has actors', () => {

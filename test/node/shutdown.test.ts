@@ -72,6 +72,21 @@ describe('the shutdown sequence', () => {
     expect(await leave(40_000)).toMatchObject({ [phase]: 10_000 + end })
   })
 
+  it.each([
+    ['call', 'cancel'],
+    ['actor', 'cancel'],
+    ['copy', 'release'],
+  ] as const)(
+    'with unfinished work of the kind %s, aborts lock holders no earlier than needed',
+    async (kind, phase) => {
+      const { leave, shutdown } = createNode([kind])
+      const leftMs: number[] = []
+      shutdown.add({ has: () => false, advance: () => shutdown.abortsLocks && leftMs.push(shutdown.leftMs) })
+      const starts = await leave(1000)
+      expect(leftMs[0]).toBe(1000 - (starts[phase] as number))
+    },
+  )
+
   it('lists all losses in one warning', async () => {
     const { leave, shutdown, warn } = createNode([])
     shutdown.during('flush', never, () => shutdown.cutShort('broadcasts were lost'))

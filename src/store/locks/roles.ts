@@ -141,7 +141,7 @@ export class Roles {
   /** When the store lost its loader. Infinite while it has one, and undefined until it has had one. */
   #loaderLostAt: number | undefined
   #isActionDue = false
-  #isLeaving = false
+  readonly #stoppedKinds = new Set<RoleKind>()
   #isClosing = false
 
   /** @param self the name of this node @param onLost called when this node loses a role that it holds */
@@ -244,7 +244,7 @@ export class Roles {
   ): Promise<T> {
     const { signal } = options
     signal?.throwIfAborted()
-    const isRetired = this.#isLeaving && options.isApplication && kind === 'singleton'
+    const isRetired = this.#stoppedKinds.has(kind) && options.isApplication && kind === 'singleton'
     if (this.#isClosing || isRetired) throw this.#core.closedError()
     if (this.#timer === undefined) withoutContext(() => this.#tick())
 
@@ -300,14 +300,14 @@ export class Roles {
   }
 
   /**
-   * Aborts the application's singletons and lock holders, while the leaving node can still serve their cleanup. New
+   * Aborts the application's singletons or lock holders, while the leaving node can still serve their cleanup. New
    * locks can be taken until the store closes, because cleanup code may need them. Idempotent.
    */
-  stopApplication(onAborted: (description: string, stopped: Promise<void>) => void): void {
-    if (this.#isLeaving) return
-    this.#isLeaving = true
+  stopApplication(kind: RoleKind, onAborted: (description: string, stopped: Promise<void>) => void): void {
+    if (this.#stoppedKinds.has(kind)) return
+    this.#stoppedKinds.add(kind)
     for (const request of [...this.#requests.values()]) {
-      if (!request.isApplication || (request.kind === 'lock' && request.fence === 0)) continue
+      if (!request.isApplication || request.kind !== kind || (kind === 'lock' && request.fence === 0)) continue
       onAborted(request.description, new Promise((resolve) => (request.onStopped = resolve)))
       request.abort(this.#core.closedError())
     }

@@ -239,6 +239,7 @@ export class SimulatedNode implements CallingNode {
     return {
       shutdown: this.#shutdown,
       hasSuccessor: () => this.#hasSuccessor,
+      isStaying: (peer) => this.#statuses.get(peer)?.stage !== 'withdrawn',
       announceGrace: () => this.#announce({ stage: 'grace' }),
       offer: (_, isOffered) => isOffered === this.#status.isOffered || this.#announce({ isOffered }),
       wake: (address) => this.call(address, WAKE_METHOD, [], WAKE_TIMEOUT_MS, () => {}),
