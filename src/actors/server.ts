@@ -147,11 +147,11 @@ export class ActorServer {
     }
     if (this.store.closed) throw storeInternals(this.store).core.closedError()
 
+    for (const type of types) internalsOf(this.#node).groups.provide('actor class', type.name, this.store.name)
     for (const type of types) {
       type.methods.stats = internalsOf(this.#node).calls.stats.add(type.name, type.methods.names, true)
       this.#host.add(type)
       this.#taskHosts.withdraw(type.name)
-      internalsOf(this.#node).groups.provide('actor class', type.name, this.store.name)
       if (this.#hasLock && added.includes(type)) this.#client.scope.join(type.name, this.#process.pid)
     }
     await this.#ready.promise

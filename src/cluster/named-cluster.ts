@@ -6,6 +6,7 @@ import { isLoopbackHost } from '../base/node-name.ts'
 import { boolean, parseBooleanFlag, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { redactUrl } from '../base/redact.ts'
 import { clusterName, tagsMatch } from '../erlang/peers/cluster-links.ts'
+import { hostsBeyondLoopback } from '../erlang/peers/listen-address.ts'
 import { type NodeOptions, resolveNodeOptions } from '../erlang/peers/node-options.ts'
 import { ownAddress, resolveAddresses } from '../erlang/peers/own-address.ts'
 import { readPeerHosts } from './peer-hosts.ts'
@@ -31,8 +32,8 @@ export interface ClusterOptions {
   readonly apart?: boolean
   /**
    * The modules and actor classes that this node calls in other clusters, each with that cluster's name, as in
-   * `{ pdf: 'documents' }`. A node with `imports`, even empty ones, calls nothing else there, and no connection links it
-   * to another cluster. See `docs/clusters.md` for the default.
+   * `{ pdf: 'documents' }`. A node with `imports`, even empty ones, calls nothing else there, and its connections link no
+   * clusters. See `docs/clusters.md` for the default.
    */
   readonly imports?: Readonly<Record<string, string>>
 }
@@ -61,6 +62,8 @@ export function resolveCluster(cluster: string | ClusterOptions): NamedCluster {
   const location = resolvePeers(options.peers)
   const apart = isApart(options.apart) ?? (isTestRun(location.peers.length === 0) || isBuildStep())
   const imports = options.imports === undefined ? undefined : checkImports(options.imports)
+  // Applications can share one table of imports.
+  for (const [key, source] of imports ?? []) if (source === name) imports?.delete(key)
   return { name, ...location, apart, imports, mark: clusterTag(name, apart) }
 }
 
@@ -127,11 +130,12 @@ export async function defaultNodeName(
   { peers, database }: NamedCluster,
   attempt: number,
 ): Promise<string> {
-  const listed = resolveNodeOptions(options).peerHosts.filter((host) => !isLoopbackHost(host))
   // The cluster's own peers decide if there are any, because a listed BEAM node may be on another network.
   const own = database === undefined ? peers : await databaseHosts(database)
   // Options such as `loader` may refer to a given name in full, so listed nodes never change its host.
-  const hosts = name === undefined && own.every(isLoopbackHost) ? [...own, ...listed] : own
+  const onLoopback = resolveNodeOptions({ ...options, name: 'node@127.0.0.1' })
+  const mayMove = name === undefined && own.every(isLoopbackHost)
+  const hosts = mayMove ? [...own, ...(await hostsBeyondLoopback(onLoopback.peerHosts, onLoopback.name))] : own
   const host = hosts.length === 0 ? '127.0.0.1' : await ownAddress(hosts)
   return `${name ?? `${programName()}-${process.pid}${attempt === 1 ? '' : `-${attempt}`}`}@${host}`
 }

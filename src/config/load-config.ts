@@ -79,7 +79,12 @@ export async function loadConfig(options: LoadConfigOptions = {}): Promise<Confi
 /** Overrides `options` with `given`. A long name also replaces a short name, and vice versa. */
 export function override(options: StartOptions, given: StartOptions): StartOptions {
   const { name: _, sname: __, ...unnamed } = options
-  return { ...(given.name === undefined && given.sname === undefined ? options : unnamed), ...given }
+  const merged = { ...(given.name === undefined && given.sname === undefined ? options : unnamed), ...given }
+
+  // A name from a variable or a flag keeps the file's `imports`, without which the cluster could be linked to others.
+  const imports = typeof options.cluster === 'object' ? options.cluster.imports : undefined
+  if (imports === undefined || typeof given.cluster !== 'string') return merged
+  return { ...merged, cluster: { name: given.cluster, imports } }
 }
 
 async function readFile(

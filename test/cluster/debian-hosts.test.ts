@@ -100,6 +100,8 @@ const body = (): void => {
 
     const named = await start(web2, { cluster: { name: 'shop', peers: [] }, connectTo: 'y@10.84.0.3' })
     expect(named.output.join()).toContain('@10.84.0.2 on 10.84.0.2')
+    const local = await start(web2, { cluster: { name: 'wiki', peers: [] }, connectTo: 'y@web2' })
+    expect(local.output.join()).toContain('@127.0.0.1 on 127.0.0.1')
     const fixed = await start(web2, { cluster: { name: 'blog', peers: [] }, name: 'api', connectTo: 'y@10.84.0.3' })
     expect(fixed.output.join()).toMatch(/only on loopback.*started api@127.0.0.1/)
     const long = await start(web1, { connectTo: ['x@127.0.0.1', 'y@10.84.0.2'] })

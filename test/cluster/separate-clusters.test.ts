@@ -1,5 +1,6 @@
 import { describe, it } from 'vitest'
 import { gossip, localEpmd, postgres, staticNodes } from '../../src/cluster/index.ts'
+import { override } from '../../src/config/load-config.ts'
 import type { StartOptions } from '../../src/index.ts'
 import { runCommand } from '../cli/support.ts'
 import { Folder } from '../config/folder.ts'
@@ -191,8 +192,22 @@ describe.concurrent("another cluster's provider", () => {
     await expect(room(shop, '0', BRIEFLY).owner()).rejects.toThrow('cluster.imports')
     accounts.expose({ users: { owner: () => 'accounts' } })
     await billing.leave()
-    await expect(users(shop, BRIEFLY).owner()).rejects.toThrow('belongs to the cluster accounts')
+    await expect(users(shop, BRIEFLY).owner()).rejects.toThrow('imported from billing')
     expect(cluster.lines('warn', 'cluster')).toEqual([])
+  })
+
+  it('is the only one for an imported actor class', async ({ expect }) => {
+    await using cluster = await Cluster.create()
+    const [host, billing] = [await startApp(cluster, 'shop1'), await startApp(cluster, 'billing')]
+    await Promise.all([provide(host, 'shop'), provide(billing, 'billing')])
+    const file = { cluster: { name: 'unset', imports: { Room: 'billing' } }, connectTo: [host.name, BILLING] }
+    const named = override(file, { cluster: 'shop' })
+    expect(named.cluster).toEqual({ ...file.cluster, name: 'shop' })
+
+    const options = { ...named, cluster: { ...file.cluster, name: 'shop', apart: false } }
+    const caller = await startApp(cluster, 'shop2', options)
+    for (const id of 'abcdef') expect(await room(caller, id).owner()).toBe('billing')
+    await expect(provide(caller, 'shop')).rejects.toThrow('cluster.imports.Room')
   })
 
   it('is not guessed if two clusters have one', async ({ expect }) => {

@@ -203,7 +203,7 @@ export class Clusters {
       const unnamed = this.links.isNamed ? peer : 'this node'
       const why =
         this.links.isNamed && known.affiliation.isIsolated
-          ? 'That cluster sets `imports`, so it cannot be linked'
+          ? 'It sets `imports`, so connecting to it links no clusters'
           : `Without a \`cluster\` name, ${unnamed} joined the first cluster that it met: give it a name`
       this.#warnOnce(`apart from ${other}`, peer, `${apart}, because it is in ${other}, not ${this.names[0]}. ${why}`)
     }

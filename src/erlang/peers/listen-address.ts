@@ -56,7 +56,7 @@ async function resolveOwnHost({ hasRandomName, name: { host } }: ResolvedNodeOpt
  * machine, so only a host that is certainly elsewhere counts. With a host name, loopback is probably an accident, so
  * any host that is not on loopback counts, even one that does not resolve yet.
  */
-async function hostsBeyondLoopback(hosts: readonly string[], self: NodeName): Promise<string[]> {
+export async function hostsBeyondLoopback(hosts: readonly string[], self: NodeName): Promise<string[]> {
   const others = hosts.filter((host) => host !== self.host && !isLoopbackHost(host))
   const limits = { clock: systemClock, timeout: LOOKUP_TIMEOUT_MS }
   const found = await Promise.all(

@@ -1,6 +1,7 @@
 // Calls, actors, services and adapters all find their peers through process groups. This file decides which members of
 // those groups a node sees when they run in another cluster, so none of those layers has a rule of its own.
 import type { Timer } from '../../../base/clock.ts'
+import { OptionError } from '../../../base/errors.ts'
 import { Callbacks } from '../../../base/events.ts'
 import { getOrAdd, setLatest } from '../../../base/maps.ts'
 import { MAX_LINKED_CLUSTERS, tagsMatch } from '../../peers/cluster-links.ts'
@@ -69,8 +70,12 @@ export class ClusterGroups {
     return [...this.#own, ...Array.from(provided, (key): Fact => [HEARSAY + key, ''])]
   }
 
-  /** Declares that this node provides something, or is a candidate to, with its state in `store`. */
+  /** Declares that this node provides something, or is a candidate to, with its state in `store`. @throws OptionError */
   provide(kind: ProviderKind, name: string, store = ''): void {
+    const source = this.#core.options.imports?.get(name)
+    if (kind === 'actor class' && source !== undefined) {
+      throw new OptionError(`cluster.imports.${name}`, source, 'no import of an actor class that this node hosts')
+    }
     if (kind !== 'service') this.#remember(OWN, `${kind}:${name}`)
     this.#declare(`${kind}:${name}`, store)
   }
@@ -96,6 +101,9 @@ export class ClusterGroups {
 
   /** Explains why another cluster's provider is not used, as a clause to append. Empty if there is no such provider. */
   explainUnused(kind: ProviderKind, name: string): string {
+    const source = kind === 'service' ? undefined : this.#core.options.imports?.get(name)
+    if (source !== undefined) return `; it is imported from ${source}, which connectTo or a topology must reach`
+
     const peer = this.#foreignProviders(`${kind}:${name}`)[0]
     if (peer === undefined || this.uses(peer, kind, name)) return ''
     const hint = kind === 'service' ? '' : ' (see cluster.imports)'
@@ -128,12 +136,11 @@ export class ClusterGroups {
 
   /** Whether this node sees a peer's members of a group. The application's own groups span clusters, as in Erlang. */
   shows(peer: string, scope: string, group: Term): boolean {
-    if (this.#core.clusters.shares(peer)) return true
-
     const name = isAtom(group) ? group.name : typeof group === 'string' ? group : ''
     const kind = PROVIDER_SCOPES.get(scope)
     // Actor hosts also join groups named by tuples, which only say more about the hosts of a class.
     if (kind !== undefined) return (kind === 'actor class' && name === '') || this.uses(peer, kind, name)
+    if (this.#core.clusters.shares(peer)) return true
 
     switch (scope) {
       case 'bullmq_workers':
@@ -159,13 +166,13 @@ export class ClusterGroups {
   /** Whether this node may send calls to a peer's module, actor class or service. */
   uses(peer: string, kind: ProviderKind, name: string): boolean {
     const { clusters, options } = this.#core
+    const imported = kind === 'service' ? undefined : options.imports?.get(name)
+    // An actor has one state, so its calls never go to two clusters.
+    if (kind === 'actor class' && imported !== undefined) return this.#isInCluster(peer, imported)
     if (clusters.shares(peer)) return true
 
     const key = `${kind}:${name}`
-    const source = kind === 'service' ? undefined : (options.imports?.get(name) ?? this.#fallbacks.get(key))
-    // An actor has one state, so a class cannot have hosts with different stores.
-    const isHostedHere = (): boolean => kind === 'actor class' && this.#members.some((facts) => facts.has(key))
-    return (this.#isInCluster(peer, source) && !isHostedHere()) || this.#sharesState(peer, key)
+    return this.#isInCluster(peer, imported ?? this.#fallbacks.get(key)) || this.#sharesState(peer, key)
   }
 
   /** Whether a peer keeps an actor class or a service in the same store, on the same server, as this cluster does. */
