@@ -122,7 +122,7 @@ it('finds a blocked actor, and a stopped one without starting it', async () => {
     activity: { method: 'block', runningMs: expect.any(Number), mailbox: 1, connections: 1 },
   }
   expect(await json('actors', web.name, 'Room', 'lobby')).toEqual(live)
-  expect((await run('actors', web.name)).text).toMatch(new RegExp(`^Room +${node} +1 +1$`, 'm'))
+  expect((await run('actors', web.name)).text).toMatch(new RegExp(`^Room +${node} +1 +1 +0 +0$`, 'm'))
   expect((await run('actors', web.name, 'Room')).text).toBe('lobby\n')
 
   await using observatory = openObservatory(web)
