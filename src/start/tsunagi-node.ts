@@ -188,7 +188,8 @@ export class TsunagiNode extends LocalNode {
     this.#topologies = new Topologies(internalsOf(this))
     this.#pubsubs = new PubSubs(this)
     this.#stores = new Stores(this, storeDefaults, mesh())
-    if (observable !== undefined) new ReportService(this, observable)
+    const observe = async (): Promise<string> => (await import('../observe/relayed-problems.ts')).answerProblems(this)
+    if (observable !== undefined) new ReportService(this, observable, observe)
     announceCleanExit(this, this.core, this.services)
   }
 

@@ -63,6 +63,8 @@ export function checkObservable(value: boolean | Observable): Observable | undef
 export class ReportService {
   readonly #node: ObservedNode
   readonly #actions: boolean
+  /** Answers a `problems` request. It is injected, because the observatory that it needs is a client of this service. */
+  readonly #observe: () => Promise<string>
   readonly #clock: Clock
   /** The cost of each peer's requests in the current second. */
   readonly #spent = new Map<Atom, number>()
@@ -70,7 +72,8 @@ export class ReportService {
   #problems: Promise<string> | undefined
 
   /** @throws TsunagiError `ERR_NAME_TAKEN` */
-  constructor(node: ObservedNode, { actions = false }: Observable) {
+  constructor(node: ObservedNode, { actions = false }: Observable, observe: () => Promise<string>) {
+    this.#observe = observe
     const internals = internalsOf(node)
     this.#node = node
     this.#actions = actions
@@ -147,11 +150,9 @@ export class ReportService {
 
   /** Concurrent requests share one observation, because it polls the whole cluster. */
   #findProblems(): Promise<string> {
-    this.#problems ??= import('../relayed-problems.ts')
-      .then(({ answerProblems }) => answerProblems(this.#node))
-      .finally(() => {
-        this.#problems = undefined
-      })
+    this.#problems ??= this.#observe().finally(() => {
+      this.#problems = undefined
+    })
     return this.#problems
   }
 
