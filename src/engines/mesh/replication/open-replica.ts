@@ -460,7 +460,10 @@ export class OpenReplica extends OpenFollower {
       // A follower relies on its leader to reach the other nodes.
       const version = this.isMerged && !this.#unresponsive.has(peer) ? table.lastApplied : confirmed
       const isOtherSide = needsMerge && (isLeader || leading?.mergingPeers.includes(peer) === true)
-      this.#copies.record(peer, version, isOtherSide || (isLeaving && openedAt === LEAVING_RANKS.leaderWithSuccessor))
+      // A leader resigns because of its disk only if it has a successor, which a leaving node may never meet.
+      const hasResigned = peer === this.selectedLeader && !isLeader && hasStaleRank({ openedAt })
+      const hasSuccessor = hasResigned || openedAt === LEAVING_RANKS.leaderWithSuccessor
+      this.#copies.record(peer, version, isOtherSide || (isLeaving && hasSuccessor))
     }
   }
 

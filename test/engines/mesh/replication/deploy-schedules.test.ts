@@ -61,6 +61,10 @@ describe('random lifecycles', () => {
     expect(checkLifecycles({ seed: pinned, durable: true }).acknowledged).toBeGreaterThan(0)
   })
 
+  it('lose no write silently when a loader with a bad disk resigns in favor of an unknown node', () => {
+    expect(checkLifecycles({ seed: 1930, durable: true, diskFaults: true }).lost).toBeGreaterThan(0)
+  })
+
   it.each([
     ['nodes close without waiting for their merge', { seals: false }],
     ['nodes do not log what they lose', { logs: false }],
