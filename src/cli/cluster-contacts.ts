@@ -1,3 +1,4 @@
+import { systemClock } from '../base/clock.ts'
 import { type ErrorCode, TsunagiError } from '../base/errors.ts'
 import { hostOf } from '../base/node-name.ts'
 import { ConnectError } from '../erlang/link/errors.ts'
@@ -76,6 +77,7 @@ export class ClusterContacts {
 
   /** Connects a new CLI node. @throws the most informative error, if no node accepts it */
   async connect(): Promise<Contact> {
+    const deadline = systemClock.now() + this.#options.timeout
     for (let retries = 0; ; retries++) {
       const errors: TsunagiError[] = []
       const candidates = await this.#candidates(errors)
@@ -92,7 +94,9 @@ export class ClusterContacts {
         errors.push(outcome)
       }
 
-      if (retries < MAX_RETRIES && errors.some((error) => EXIT_CODES.has(error.code) && !isTimeout(error))) {
+      // With no other way into the cluster, wait for the EPMD. Its failover can take seconds on a busy machine.
+      const mayRetry = retries < MAX_RETRIES || (candidates.length === 0 && systemClock.now() < deadline)
+      if (mayRetry && errors.some((error) => EXIT_CODES.has(error.code) && !isTimeout(error))) {
         await pause(RETRY_DELAY_MS, this.#signal)
         continue
       }

@@ -98,11 +98,12 @@ export class AlertScenario implements AsyncDisposable {
     await expect.poll(line, POLL_OPTIONS).toMatch(text)
   }
 
-  /** Asserts that both the dashboard's headline and the first line of `tsunagi status` match `text`. */
+  /** Asserts that both the dashboard's headline and the first entry of `tsunagi status` match `text`. */
   async expectStatus(text: RegExp, asked: string, env: Readonly<Record<string, string>> = {}): Promise<void> {
     await this.expectHeadline(text)
     const { code, output } = await this.status([asked], env)
-    expect(output[0]).toMatch(text)
+    // A reason that does not fit follows the headline and its time.
+    expect(`${output[0]?.replace(/ {2,}\S.*$/, '')}: ${output[1]?.trim()}`).toMatch(text)
     expect(code).toBe(text === HEALTHY ? 0 : 1)
   }
 

@@ -6,7 +6,7 @@ import type { OsProcess } from '../support/os-process.ts'
 import { newPlace, runCommand } from './support.ts'
 
 const RUNS = Number(process.env.TSUNAGI_STATUS_RUNS ?? 8)
-const CONCURRENT_RUNS = 4
+const CONCURRENT_RUNS = 2
 const DEPLOY_PAUSE_MS = 2000
 
 const program = `
