@@ -151,6 +151,8 @@ function findOverload(
   if (!(turn instanceof CallTurn)) return undefined
 
   dropCanceledCalls(activation)
-  if (activation.mailbox.length + (running === undefined ? 0 : 1) <= type.queue) return undefined
+  // Background tasks can queue many exclusive functions, which must not crowd out calls.
+  const calls = activation.mailbox.reduce((count, each) => count + (each instanceof CallTurn ? 1 : 0), 0)
+  if (calls + (running === undefined ? 0 : 1) <= type.queue) return undefined
   return ['ERR_OVERLOADED', `the actor ${address} is overloaded: its queue of ${type.queue} calls is full`]
 }

@@ -228,6 +228,11 @@ export class ActorProblems {
     this.#log('error', address, `crash ${name}`, LOG_INTERVAL_MS, `${message}. ${outlook}`)
   }
 
+  taskIgnored(actor: { readonly address: string }, name: string): void {
+    const message = `a run of task ${name} scheduled its own key after it was replaced or canceled, which has no effect`
+    this.warnOnce(actor, `ignored ${name}`, `${message}. Check signal.aborted first`)
+  }
+
   taskUnknown(address: string, name: string): void {
     const message = `the class defines no task ${name} on any host, so the task waits`
     const advice = 'To discard such tasks, define it with an empty function'

@@ -5,7 +5,7 @@ import { deferred } from '../../src/base/wait.ts'
 import { Actor, defineTask, type TsunagiNode } from '../../src/index.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
 import { collectLogs, EVENTUALLY, range, startHosts } from './hosts.ts'
-import { type Body, definePuppet, start } from './puppet.ts'
+import { type Body, type Controls, definePuppet, start } from './puppet.ts'
 
 afterEach(() => void vi.restoreAllMocks())
 
@@ -32,8 +32,8 @@ async function startTimed(...[classes, setup]: Parameters<typeof startHosts>) {
   return { ...hosts, clock, logged, pass, until }
 }
 
-async function startPuppets(hosts: number) {
-  const { Puppet, register } = definePuppet()
+async function startPuppets(hosts: number, onStart?: (actor: Controls) => void) {
+  const { Puppet, register } = definePuppet(onStart)
   const timed = await startTimed({ Puppet }, { hosts, idleTimeout: 2000 })
   const call = (body: Body) => timed.caller.actor<InstanceType<typeof Puppet>>('Puppet', 'a').run(register(body))
   const attempts: number[] = []
@@ -95,6 +95,16 @@ describe('a task that crashes its host', () => {
     await pass(20_000)
     expect(attempts).toHaveLength(2)
     expect(kindsOn(...hosts)).toContain('crashing-task')
+  })
+
+  it('backs off even if onStart and calls keep replacing it', async () => {
+    const replace = (actor: Controls): void => actor.background(crash, { key: 'k', delay: 200 })
+    const { attempts, call, crash, pass } = await startPuppets(4, replace)
+    for (const _ of range(5)) {
+      call(replace).catch(() => {})
+      await pass(4000)
+    }
+    expect(attempts).toHaveLength(2)
   })
 
   it.for([true, false])('waits for a second copy of the store, which arrives: %s', async (arrives) => {

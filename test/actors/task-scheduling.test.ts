@@ -147,7 +147,7 @@ describe('background tasks', () => {
     ['replaced', 'deletion'],
     ['canceled', 'retry'],
   ])('that were %s cannot change their task through a %s, but can change others', async ([event, reaction]) => {
-    const { call, pass, ran, sleep } = await start()
+    const { call, logged, pass, ran, sleep } = await start()
     const outdated: Body = async (actor, { signal }) => {
       const react = () =>
         actor.exclusive(() => {
@@ -169,6 +169,14 @@ describe('background tasks', () => {
     )
     await pass(4000)
     expect(ran.toSorted()).toEqual([...(event === 'canceled' ? [] : ['new']), 'other key', 'other name'])
+    if (reaction === 'retry') expect(logged).toEqual([expect.stringContaining('has no effect')])
+  })
+
+  it('do not fill the queue for calls with their exclusive functions', async () => {
+    const { call, pass, sleep } = await start({ queue: 2 })
+    await call((actor) => void range(8).map(() => actor.background(() => actor.exclusive(() => sleep(500)))))
+    await pass(1000)
+    expect(await call(() => 'answered')).toBe('answered')
   })
 
   it('leave timers behind that can schedule their task, even if they were replaced', async () => {

@@ -6,10 +6,14 @@
 //
 // A run can also crash its process after it has ended, through an unhandled rejection. So its mark *lingers* for a
 // while on its retry, or on the repetition that it has scheduled.
+//
+// Code such as `onStart` often schedules the same key again, for the same work. A replacement is therefore judged by the
+// entry that it has replaced. Only a cancellation clears a key.
 import { createHash } from 'node:crypto'
+import { setLatest } from '../../base/maps.ts'
 import type { HostEnvironment } from '../environment.ts'
 import type { Queue } from './format.ts'
-import type { CrashMark, LoadedTask } from './task-store.ts'
+import type { CrashMark, ListedEntry, LoadedTask } from './task-store.ts'
 
 /** Long enough for a supervisor to restart a process, and for that process to copy the store. */
 export const MIN_CRASH_DELAY_MS = 30_000
@@ -17,15 +21,17 @@ export const MIN_CRASH_DELAY_MS = 30_000
 const MAX_CRASH_DELAY_MS = 900_000
 /** Tasks must resume within 15 seconds of a failover. */
 const MAX_COPY_WAIT_MS = 12_000
+const MAX_REMEMBERED_SUSPECTS = 1000
 
 /**
  * - `run`: the task is not a suspect.
  * - `mark`: it may run once its start is committed.
  * - `wait`: it is a suspect, and another crash would destroy the only copy of the store.
+ * - `postponed`: it has replaced a task that is still backing off.
  * - `crashed`: its last run was marked, and has lost its host.
  * - `interrupted`: the same, but this host is the one that dropped the actor, as it does when a commit fails.
  */
-type CrashVerdict = 'run' | 'mark' | 'wait' | 'crashed' | 'interrupted'
+type CrashVerdict = 'run' | 'mark' | 'wait' | 'postponed' | 'crashed' | 'interrupted'
 
 /** Judges the due tasks of one instance. */
 export class CrashGuard {
@@ -36,6 +42,8 @@ export class CrashGuard {
   readonly #isSameHost: boolean
   /** How many more tasks of each queue may have been running on the lost host. */
   readonly #suspects: Record<Queue, number>
+  /** By id: the entries of the suspects that have not run in this instance. */
+  readonly #evidence = new Map<string, ListedEntry>()
 
   constructor(
     environment: HostEnvironment,
@@ -56,8 +64,33 @@ export class CrashGuard {
     return Math.max(dueAt, this.#environment.wallClock()) < until
   }
 
+  /** Remembers a suspect's entry, which may be stale already, or become so before it is due. */
+  remember({ dueAt, fence, id, mark, position }: ListedEntry): void {
+    if (this.#isSameHost || mark?.startedBy === this.#fence) return
+    if (mark !== undefined || (fence < this.#fence && this.awaits(dueAt) && !this.#evidence.has(id)))
+      setLatest(this.#evidence, id, { dueAt, fence, id, mark, position }, MAX_REMEMBERED_SUSPECTS)
+  }
+
+  forget(id: string): void {
+    this.#evidence.delete(id)
+  }
+
+  /** Returns a task with the history of the suspect that it has replaced, if any. */
+  withHistory(task: LoadedTask): LoadedTask {
+    const entry = this.#evidence.get(task.id)
+    if (entry === undefined) return task
+    return {
+      ...task,
+      fence: entry.fence,
+      mark: entry.mark,
+      dueAt: entry.mark?.startedBy === 0 ? Math.max(entry.dueAt, task.dueAt) : task.dueAt,
+    }
+  }
+
   judge({ dueAt, fence, mark, position }: LoadedTask): CrashVerdict {
     const lostAt = this.#lostAt ?? Number.NEGATIVE_INFINITY
+    if (mark?.startedBy === 0 && dueAt > this.#environment.wallClock()) return 'postponed'
+
     const isLingering = mark?.until !== undefined
     if (this.#lostAt !== undefined && mark?.startedBy && mark.startedBy < this.#fence) {
       if (!this.#isSameHost && lostAt < (mark.until ?? Number.POSITIVE_INFINITY)) return 'crashed'

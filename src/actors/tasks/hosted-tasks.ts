@@ -73,12 +73,12 @@ interface Pass {
  */
 export class HostedTasks implements TaskBackend {
   readonly definitions = new Map<string, TaskDefinition>()
+  readonly guard: CrashGuard
   readonly #activation: Instance
   readonly #host: TaskHost
   readonly #record: ActorRecord
   readonly #store: TaskStore
   readonly #runner: TaskRunner
-  readonly #guard: CrashGuard
   /** By id: the tasks that `onStart` has scheduled past the next idle stop, and those that work may be waiting for. */
   #origins: Map<string, typeof START | typeof EXCLUSIVE> | undefined
   /** The running turn's changes: the new due time by id, or `NEVER` for a cancellation. */
@@ -98,7 +98,7 @@ export class HostedTasks implements TaskBackend {
     this.#store = new TaskStore(activation, record, host.environment)
     this.#runner = new TaskRunner(activation, host, record, this.#store, this)
     const maxSuspects = { [FOREGROUND]: BATCH_TASKS, [BACKGROUND]: slotsOf(host.environment) }
-    this.#guard = new CrashGuard(host.environment, activation.fence, record, maxSuspects)
+    this.guard = new CrashGuard(host.environment, activation.fence, record, maxSuspects)
     this.#wakeAt = record.storageId === undefined ? NEVER : undefined
   }
 
@@ -114,7 +114,7 @@ export class HostedTasks implements TaskBackend {
 
   /** Such an actor must not stop when idle, because releasing its claim would erase the evidence of the crash. */
   get hasSuspects(): boolean {
-    return this.#guard.awaits(this.#wakeAt ?? 0)
+    return this.guard.awaits(this.#wakeAt ?? 0)
   }
 
   get runningCount(): number {
@@ -130,11 +130,11 @@ export class HostedTasks implements TaskBackend {
   schedule({ name, isBackground }: TaskDefinition, key: string, value: unknown, dueAt: number): void {
     const [turn, changes] = this.#joinTurn()
     const id = taskId(name, key)
-    if (turn.queuedBy?.mayChange(this, id) === false) return
+    if (turn.queuedBy?.mayChange(this, id) === false) return this.#host.problems.taskIgnored(this.#activation, name)
     if (turn.deletesActor || this.#activation.isDeleted) throw this.#deletionError()
 
     const data = encodeValue(value, this.#host.environment.types).bytes
-    const task = { id, dueAt, failures: 0, data, mark: this.#runner.markFor(turn, name, dueAt) }
+    const task = { id, dueAt, failures: 0, data, mark: this.#runner.markFor(turn, id, dueAt) }
     this.#store.put(this.#store.inTurn, isBackground ? BACKGROUND : FOREGROUND, task)
     changes.set(id, dueAt)
 
@@ -187,6 +187,7 @@ export class HostedTasks implements TaskBackend {
         for (const [id, dueAt] of changes) {
           const run = this.#runner.runs.get(id)
           if (run?.taskChanged(queuedBy, dueAt === NEVER)) aborted.push(run)
+          if (dueAt === NEVER) this.guard.forget(id)
           this.#host.problems.tasks.ended(this.#activation.address, id)
           this.changed(id, dueAt)
           // The task may have been the earliest one, which would leave the wake time too early.
@@ -307,6 +308,7 @@ export class HostedTasks implements TaskBackend {
     pass: Pass,
   ): Promise<{ earliest: number; due: LoadedTask[] }> {
     const all = await this.#listFront(queue)
+    for (const entry of all) this.guard.remember(entry)
     const now = this.now()
     // A task that has replaced a running one waits for it. The end of each background run requests a pass.
     const waiting = all.filter(({ id }) => !this.#runner.runs.has(id))
@@ -358,21 +360,22 @@ export class HostedTasks implements TaskBackend {
   /** Acts on the verdicts of the {@link CrashGuard}, and returns the tasks that may run in this pass. */
   #guardAgainstCrashes(tasks: readonly LoadedTask[], pass: Pass): LoadedTask[] {
     const allowed: LoadedTask[] = []
-    for (const task of this.#activation.isRunning ? tasks : []) {
+    for (const loaded of this.#activation.isRunning ? tasks : []) {
+      const task = this.guard.withHistory(loaded)
       const isForeground = task.position[0] === FOREGROUND
-      const verdict = this.#guard.judge(task)
+      const verdict = this.guard.judge(task)
       if (pass.changedIds.has(task.id)) this.#requestPass(0)
-      else if (verdict === 'crashed' || verdict === 'interrupted') {
+      else if (verdict === 'crashed' || verdict === 'interrupted' || verdict === 'postponed') {
         if (!this.#record.isBacklogged) this.#runner[verdict](task)
         this.#requestPass(0)
-      } else if (verdict === 'run' || (!isForeground && this.#isHeldBack(task))) allowed.push(task)
+      } else if (verdict === 'run' || (!isForeground && this.#isHeldBack(task))) allowed.push(loaded)
       else if (verdict === 'wait') {
         this.#requestPass(this.now() + LAZY_PASS_MS)
         if (isForeground) break
       } else {
         // A foreground suspect runs alone, so that no other task takes the blame.
         if (isForeground && allowed.at(-1)?.position[0] === FOREGROUND) break
-        const marked = this.#guard.mark(task)
+        const marked = this.guard.mark(task)
         this.#store.setMark(task.position, marked.mark)
         allowed.push(marked)
         if (isForeground) break

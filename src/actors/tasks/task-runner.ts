@@ -8,7 +8,7 @@ import type { HostedStorage, StorageOwner } from '../storage.ts'
 import type { Turn } from '../turn.ts'
 import type { TaskDefinition } from './backend.ts'
 import { BackgroundRun, currentRun, isAbort } from './background-run.ts'
-import { crashDelayMs, lingeringMark } from './crash-guard.ts'
+import { type CrashGuard, crashDelayMs, lingeringMark } from './crash-guard.ts'
 import { type Queue, splitTaskId } from './format.ts'
 import type { CrashMark, ListedEntry, LoadedTask, TaskStore } from './task-store.ts'
 import { TaskTurns, type TurnQueue } from './task-turns.ts'
@@ -30,6 +30,7 @@ export interface Instance extends StorageOwner, TurnQueue {
 
 /** The parts of `HostedTasks` that its runner uses. */
 interface Scheduler {
+  readonly guard: CrashGuard
   now(): number
   definitionOf(id: string): TaskDefinition | undefined
   changed(id: string, dueAt: number): void
@@ -74,10 +75,11 @@ export class TaskRunner {
     return this.runs.size + (this.#inTurn === undefined ? 0 : 1)
   }
 
-  /** The mark for a task that the running turn schedules. A suspect passes its own on to an early repetition. */
-  markFor({ queuedBy }: Turn, name: string, dueAt: number): CrashMark | undefined {
-    const parent = queuedBy instanceof HostedRun && queuedBy.state !== 'ended' ? queuedBy.task : this.#inTurn
-    if (parent?.mark === undefined || splitTaskId(parent.id)[0] !== name) return undefined
+  /** The mark for a task that the running turn schedules. A suspect passes its own on to an early repetition or replacement. */
+  markFor({ queuedBy }: Turn, id: string, dueAt: number): CrashMark | undefined {
+    const caller = queuedBy instanceof HostedRun && queuedBy.state !== 'ended' ? queuedBy.task : this.#inTurn
+    const parent = this.runs.get(id)?.task ?? caller
+    if (parent?.mark === undefined || splitTaskId(parent.id)[0] !== splitTaskId(id)[0]) return undefined
     const mark = lingeringMark(parent.mark, this.#scheduler.now())
     return dueAt < (mark?.until ?? 0) ? mark : undefined
   }
@@ -128,6 +130,11 @@ export class TaskRunner {
   }
 
   /** Acts on the `CrashGuard`'s verdict of the same name. */
+  postponed(task: LoadedTask): void {
+    this.#retry(task, task.dueAt - Math.ceil(this.#scheduler.now()), task.mark)
+  }
+
+  /** Acts on the `CrashGuard`'s verdict of the same name. */
   crashed(task: LoadedTask): void {
     const { address } = this.#activation
     const crashes = (task.mark?.crashes ?? 0) + 1
@@ -172,6 +179,7 @@ export class TaskRunner {
   #call({ data, failures, id }: LoadedTask, signal: AbortSignal): unknown {
     const { run } = this.#scheduler.definitionOf(id) as TaskDefinition
     const [, key] = splitTaskId(id)
+    this.#scheduler.guard.forget(id)
     return run(restoreValue(data, this.#host.environment.types), { key, attempt: failures + 1, signal })
   }
 
@@ -194,6 +202,7 @@ export class TaskRunner {
     const retry = { ...task, dueAt: Math.ceil(this.#scheduler.now()) + delayMs, mark }
     this.#store.finish(this.#store.outsideTurn, task)
     this.#store.put(this.#store.outsideTurn, task.position[0] as Queue, retry)
+    if (mark?.startedBy === 0) this.#scheduler.guard.remember(retry)
     this.#scheduler.changed(task.id, retry.dueAt)
     this.#host.problems.tasks.failing(this.#activation.address, retry, thrown)
   }

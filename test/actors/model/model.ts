@@ -162,6 +162,8 @@ export class ModelActor {
   readonly failedTasks = new Set<number>()
   /** How often the task of each turn has started. */
   readonly taskRuns = new Map<number, number>()
+  /** The keys whose replacements may inherit a delay after a crash. */
+  readonly suspectKeys = new Set<string>()
   readonly #lastCalls = new Map<string, number>()
 
   /** The keys of the tasks that must still run. */

@@ -57,9 +57,10 @@ export class ActorObserver {
     if (fence <= (this.instances.at(-1)?.fence ?? 0)) this.#world.violated(`the fence ${fence} is not new`)
 
     // After two lost hosts in a row, an overdue task can count as failed.
-    for (const { at, scheduledBy } of this.instances.length > 0 ? Object.values(this.model.data.tasks) : []) {
+    for (const [key, { at, scheduledBy }] of this.instances.length > 0 ? Object.entries(this.model.data.tasks) : []) {
       const mayHaveStarted = EPOCH_MS + at <= node.wallClock() && node.host.find(this.address)?.record.abandonedBy
       if (mayHaveStarted) this.model.failedTasks.add(scheduledBy)
+      if (mayHaveStarted && this.#world.losesHosts) this.model.suspectKeys.add(key)
     }
 
     const instance = new InstanceObserver(this.#world, node, fence, this.model, this.model.start(!this.#expires))
@@ -186,7 +187,8 @@ export class InstanceObserver {
   #checkTaskOrder({ at }: Task, violated: (what: string) => void): void {
     for (const [key, other] of Object.entries(this.model.data.tasks)) {
       const isWaiting = key.startsWith('foreground') && !this.#actor.failedTasks.has(other.scheduledBy)
-      if (isWaiting && other.at < at) violated(`before the earlier task of turn ${other.scheduledBy}`)
+      if (isWaiting && !this.#actor.suspectKeys.has(key) && other.at < at)
+        violated(`before the earlier task of turn ${other.scheduledBy}`)
     }
   }
 
