@@ -1,4 +1,5 @@
 import { isCliNode } from '../base/node-name.ts'
+import { wallClock } from '../base/timers.ts'
 import { formatList } from '../observe/finding.ts'
 import { NOT_OBSERVABLE } from '../observe/node-poller.ts'
 import type { Observatory } from '../observe/observatory.ts'
@@ -27,7 +28,7 @@ const OUT_OF_REACH: ReadonlySet<unknown> = new Set([
 /** These problems already say that a node cannot report. */
 const EXPLANATIONS: ReadonlySet<ProblemKind> = new Set(['split', 'lost', 'silent', 'gone', 'invalid'])
 
-export const STARTED_AT = Date.now()
+export const STARTED_AT = wallClock()
 
 export function isUp({ state }: NodeView): boolean {
   return state === 'connected' || state === 'remote'

@@ -62,7 +62,7 @@ export class HeartbeatClock implements Clock {
 }
 
 /**
- * The fake date starts at the real one. An application computes `Date.now() + delay`, so its times are converted as
+ * The fake date starts at the real one. An application adds a delay to the real date, so its times are converted as
  * durations. Otherwise a repeating alarm would always be overdue once the fake date was ahead.
  */
 export function createFakeTime(clock: Clock, heartbeats: Clock, jumpEnd: () => number): FakeTime {
@@ -74,7 +74,7 @@ export function createFakeTime(clock: Clock, heartbeats: Clock, jumpEnd: () => n
     jumpLeftMs: () => jumpEnd() - clock.now(),
     wallClock: now,
     fromDate(date) {
-      const delayMs = date - Date.now()
+      const delayMs = date - wallClock()
       const time = delayMs > 0 ? Math.floor(now()) + delayMs : Math.min(date, Math.floor(now()))
       setLatest(dates, time, date, MAX_REMEMBERED_DATES)
       return time

@@ -21,7 +21,7 @@ import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { every, systemClock, type Timer } from '../../../base/clock.ts'
 import { startTime, systemId } from '../../../base/os-process.ts'
-import { monotonicNow } from '../../../base/timers.ts'
+import { monotonicNow, wallClock } from '../../../base/timers.ts'
 import { isNoSpace } from './disk-space.ts'
 
 /** The process that holds a lock, as the lock file describes it. */
@@ -183,7 +183,8 @@ export class DirectoryLock {
     for (let written: Buffer | undefined; written !== this.#bytes; ) {
       written = this.#bytes
       const error = await new Promise((done) => write(this.#file, this.#bytes, 0, this.#bytes.length, 0, done))
-      if (error !== null) await new Promise((done) => futimes(this.#file, new Date(), new Date(), done))
+      const now = new Date(wallClock())
+      if (error !== null) await new Promise((done) => futimes(this.#file, now, now, done))
       // Network file systems flush pending writes when the file's attributes are requested.
       await new Promise((done) => fstat(this.#file, done))
     }

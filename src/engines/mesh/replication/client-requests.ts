@@ -304,7 +304,7 @@ interface ClientBacklog {
  * The leader's record of each peer's writes that are appended but not yet applied. Per-node limits keep one node from
  * starving the rest.
  */
-export class Backlog {
+export class RequestBacklog {
   readonly #limits: PeerLimits
   readonly #clients = new Map<string, ClientBacklog>()
 

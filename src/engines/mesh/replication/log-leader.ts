@@ -2,7 +2,7 @@ import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
 import type { RaftTerm } from '../../../store/engine/version.ts'
 import { compareTerms, Version } from '../../../store/engine/version.ts'
 import type { Refusal, ReplicaAction, ReplicaOptions } from './actions.ts'
-import { Backlog, type ClientRequests } from './client-requests.ts'
+import { type ClientRequests, RequestBacklog } from './client-requests.ts'
 import { LeaderComparison } from './comparison.ts'
 import { ComputeLeaseTable } from './compute-leases.ts'
 import type { EphemeralOwners } from './ephemeral.ts'
@@ -85,7 +85,7 @@ export abstract class LogLeader {
   protected exactIndex = 0
   /** Every follower gets a message at the end of this turn, even if there is nothing new. */
   protected heartbeatDue = false
-  readonly #backlog: Backlog
+  readonly #backlog: RequestBacklog
   readonly #expiries: LeaderExpiries
   readonly #evictions: LruIndex | undefined
   /** The inherited entries that still have to be indexed. Undefined once indexing is complete. */
@@ -105,7 +105,7 @@ export abstract class LogLeader {
     const { cache, limits, wallOffset } = options
     this.replica = replica
     this.facts = facts
-    this.#backlog = new Backlog(limits)
+    this.#backlog = new RequestBacklog(limits)
     this.#expiries = new LeaderExpiries(table, wallOffset)
     this.#evictions = cache && new LruIndex(cache)
     this.#speculative = new SpeculativeTable(table)
