@@ -55,6 +55,7 @@ const coverage: Readonly<Record<string, Readonly<Record<string, readonly string[
     'warns a visible node that reaches only part of the cluster': ['mesh'],
   },
   'cluster/diagnose': {
+    'reports a name that another cluster has taken over': ['name ERR_CONNECT_OTHER_CLUSTER'],
     'detects an unknown host, and the node itself': ['names ERR_CONNECT_SELF', 'host ERR_CONNECT_HOST'],
     'detects a silent EPMD, and a port that is not an EPMD': ['epmd ERR_CONNECT_EPMD'],
     'nothing before it closes': ['protocol ERR_CONNECT_CLOSED'],

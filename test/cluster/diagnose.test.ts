@@ -266,3 +266,18 @@ describe('diagnose', () => {
     await expect(diagnose(a, name, ample)).rejects.toMatchObject({ code: 'ERR_CLOSED' })
   })
 })
+
+it('reports a name that another cluster has taken over', async () => {
+  await using cluster = await Cluster.create()
+  const old = await cluster.start('peer', { cluster: 'shop' })
+  const node = await cluster.start('node', { cluster: 'shop' })
+  await node.ping(old.name)
+  // Keeps the stale name among the discovered ones.
+  node.topology('cluster:shop').pause()
+  await old.close()
+  await cluster.start('peer', { cluster: 'blog' })
+  expect(failed(await diagnose(node, old.name, ample))).toMatchObject({
+    step: 'name',
+    code: 'ERR_CONNECT_OTHER_CLUSTER',
+  })
+})

@@ -93,7 +93,11 @@ export async function dial(
  * all hosts (OTP's `-erl_epmd_port`): the port that the listed peers share, or else this node's own. Returns undefined
  * if there is no such port, or if another node is known to have it on the peer's host.
  */
-export function assumedPort(options: ResolvedNodeOptions, peerName: string): number | undefined {
+export function assumedPort(
+  options: ResolvedNodeOptions,
+  peerName: string,
+  connectors: Iterable<{ readonly peer: { readonly name: string }; readonly port: number | undefined }> = [],
+): number | undefined {
   const { epmd, listen, name } = options
   if (epmd !== false) return undefined
 
@@ -101,6 +105,7 @@ export function assumedPort(options: ResolvedNodeOptions, peerName: string): num
   const listed = listedPeers(options).filter(({ port }) => port !== undefined)
   const port = new Set(listed.map(({ port }) => port)).size === 1 ? listed[0]?.port : own
   const others = [{ host: name.host, port: own }, ...listed.filter((peer) => peer.name !== peerName)]
+  for (const it of connectors) if (it.peer.name !== peerName) others.push({ host: hostOf(it.peer.name), port: it.port })
   return others.some((other) => other.host === hostOf(peerName) && other.port === port) ? undefined : port
 }
 

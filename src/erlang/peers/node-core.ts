@@ -162,7 +162,10 @@ export class NodeCore {
     const transport: Transport = {
       dial: (peer, port, signal, reached) => {
         void loopbackWarning.check([hostOf(peer)])
-        const known = { assumedPort: assumedPort(options, peer), lastError: this.peers.find(atom(peer))?.lastError }
+        const known = {
+          assumedPort: assumedPort(options, peer, this.peers.connectors),
+          lastError: this.peers.find(atom(peer))?.lastError,
+        }
         return dial({ ...dialOptions, ...known, refusal }, peer, port, signal, reached)
       },
       isAccepting: (peer) => this.listener.isAccepting(peer),
