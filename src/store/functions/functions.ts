@@ -36,7 +36,7 @@ export interface VersionedSource<F = Distributable> {
   /** A function, or the JavaScript source of a function expression. */
   readonly source: F | string
   /**
-   * A non-negative integer. A lower version never replaces a higher one. Without versions, the last definition wins.
+   * A non-negative integer. `define` rejects a lower version than the current one. Without versions, the last definition wins.
    */
   readonly version?: number
 }
@@ -360,6 +360,14 @@ export class Functions {
 
   /** Writes a definition only if it is newer than the current one. */
   async #replaceOlder(definition: FunctionDefinition, options: DefineOptions): Promise<void> {
+    // Writing the same version again could win a merge against a newer version from the other side of a partition.
+    const isInstalled = (): boolean => {
+      const { hash, version } = this.#library.definition(definition.name) ?? {}
+      return version === definition.version && hash === definition.hash && !this.#library.isRefused(definition.name)
+    }
+    if (isInstalled()) await this.#catchUp(options)
+    if (isInstalled()) return
+
     const put = toPut(definition)
     for (let attempt = 1; ; attempt++) {
       const entry = this.#engine.read(put.key)

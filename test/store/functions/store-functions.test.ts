@@ -164,3 +164,10 @@ it('a definition that an unlisted loader has relayed runs only for a caller with
   await expect(b.functions.call('f', [], () => () => 2)).rejects.toThrow(/script@host.*relayed it.*`define`/)
   expect(await b.functions.call('f', [], () => () => 1)).toBe(1)
 })
+
+it('defining the current version again writes nothing that could conflict in a merge', async () => {
+  const { cluster, a, b } = two()
+  await using _ = cluster
+  for (const { functions } of [a, b, a]) await functions.define('f', { source: '() => 1', version: 1 })
+  expect(cluster.log).toHaveLength(1)
+})
