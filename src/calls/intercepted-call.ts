@@ -45,7 +45,7 @@ export function createStub(target: ProxyMethod): (...args: unknown[]) => Promise
     try {
       if (isPlain && currentContext() === undefined) return send(args, settings)
       const call = new InterceptedCall(target, args)
-      return asIterable(withoutLateStream(intercept === undefined ? call.send() : call.run(intercept)))
+      return asIterable(intercept === undefined ? call.send() : call.run(intercept))
     } catch (error) {
       return asIterable(Promise.reject(noteCallFailure(error)))
     }
@@ -56,17 +56,9 @@ export function createStub(target: ProxyMethod): (...args: unknown[]) => Promise
 
 /**
  * A canceled generator runs on until its next `yield`. Its calls do not inherit the cancellation, because they may come
- * from a `finally` block. But a stream that it opens has no timeout, and could keep it from ever stopping.
+ * from a `finally` block. But an idle stream could keep it from ever stopping, so its streams get this long.
  */
-function withoutLateStream(result: Promise<unknown>): Promise<unknown> {
-  const context = currentContext()
-  if (context?.isDetached !== false || !context.call.isCanceled || context.call.scopeState !== 'closing') return result
-  if (!context.call.isFinished) return result
-  return result.then((value) => {
-    discardResult(value)
-    return isAsyncIterable(value) ? Promise.reject(context.call.signal.reason) : value
-  })
-}
+const LATE_STREAM_MS = 3000
 
 /**
  * The calls whose result is a stream that an interceptor has made. They must outlive an abandoned stream, in order to
@@ -253,11 +245,21 @@ class InterceptedCall extends CallScope implements OwningCall {
       const meta = snapshotMeta(this.#meta, core.options.limits.callMetaBytes, core.options.types)
       const inherited = outerMs < ownMs ? { outer: this.#outer as ServedCall, expiresAt: now + ownMs } : undefined
       this.#handOverUploads()
-      return send(this.args, { ...settings, timeout, signals: this.#signals, meta, inherited })
+      return this.#limitLateStream(send(this.args, { ...settings, timeout, signals: this.#signals, meta, inherited }))
     } catch (error) {
       if (settings.intercept === undefined) this.finish(ENDED)
       return Promise.reject(noteCallFailure(error))
     }
+  }
+
+  #limitLateStream(result: Promise<unknown>): Promise<unknown> {
+    const context = currentContext()
+    if (context?.isDetached !== false || !context.call.isCanceled) return result
+    if (!context.call.isFinished || context.call.scopeState !== 'closing') return result
+    return result.then((value) => {
+      if (isAsyncIterable(value)) this.#target.core.options.clock.after(LATE_STREAM_MS, () => closeUnread(value))
+      return value
+    })
   }
 
   #adoptUploads(): void {

@@ -1,6 +1,7 @@
 // A call reads its source later than a local method would, and whoever gets the items cannot see the source. These
 // guards keep the items until then, and recognize a source whose items have gone elsewhere.
 import type { IncomingMessage } from 'node:http'
+import { systemClock } from '../base/clock.ts'
 import type { Readable, Writable } from 'node:stream'
 import { TsunagiError } from '../base/errors.ts'
 import { nextTick } from '../base/timers.ts'
@@ -17,6 +18,9 @@ type Read = () => Promise<IteratorResult<unknown>>
 
 /** Smaller chunks are cheaper to join than to send separately. */
 const LARGE_CHUNK_BYTES = 16 * 1024
+
+/** Some streams never finish closing, such as a database cursor whose connection is lost. */
+const CLOSE_TIMEOUT_MS = 5000
 
 const holds = new WeakMap<object, Hold>()
 
@@ -105,7 +109,11 @@ function assertComplete({ aborted, truncated }: Readable & { aborted?: unknown; 
 export async function destroy(stream: Readable): Promise<void> {
   stream.destroy()
   const { closed, destroyed, emitClose } = Reflect.get(stream, '_readableState') ?? {}
-  if (destroyed && emitClose && closed === false) await new Promise((resolve) => stream.once('close', resolve))
+  if (!destroyed || !emitClose || closed !== false) return
+  await new Promise<void>((resolve) => {
+    const timer = systemClock.after(CLOSE_TIMEOUT_MS, resolve)
+    stream.once('close', () => resolve(timer.cancel()))
+  })
 }
 
 /** The destinations of a Node.js stream. */

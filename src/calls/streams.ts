@@ -71,7 +71,8 @@ function claimSource(source: AsyncIterable<unknown>, isUpload: boolean): SourceR
   const isNodeStream = guards.isNodeStream(source)
   const state = isNodeStream ? source : iterator
   if (opened.has(state) && (isUpload || isNodeStream || nodeTypes.isGeneratorObject(state))) throw guards.alreadyRead()
-  if (isUpload || !(source instanceof CallIterator)) opened.add(state)
+  if (source instanceof CallIterator) source.claim()
+  else opened.add(state)
   // A stream with a scope is canceled when its iterator is collected, so the iterator must not be bypassed.
   if (source instanceof CallIterator && source.scope === undefined) return source.reader
 
@@ -140,6 +141,8 @@ export class CallIterator implements AsyncIterableIterator<unknown> {
   readonly #scope: CallScope | undefined
   /** Whether it has been read or closed. */
   isUsed = false
+  /** Whether it has no rest for a call to take over, because it is exhausted, is closed or belongs to another call. */
+  #isSpent = false
 
   /** @param scope the caller's scope, if this is the result of a proxy's method */
   constructor(reader: SourceReader, scope?: CallScope) {
@@ -156,13 +159,26 @@ export class CallIterator implements AsyncIterableIterator<unknown> {
   }
 
   next(): Promise<IteratorResult<unknown>> {
+    // A stream that ends at its first read has lost nothing.
+    const mayBecomeSpent = this.isUsed && !this.#isSpent
     this.isUsed = true
-    return this.#reader.next(this)
+    if (!mayBecomeSpent) return this.#reader.next(this)
+    return this.#reader.next(this).then((step) => {
+      this.#isSpent ||= step.done === true
+      return step
+    })
+  }
+
+  /** Gives the remaining items to a call. @throws TsunagiError `ERR_CLOSED` */
+  claim(): void {
+    if (this.#isSpent) throw guards.alreadyRead()
+    this.#isSpent = true
   }
 
   /** A caller waits for its interceptors to clean up. Nobody waits for a method, which stops only at its next `yield`. */
   async return(): Promise<IteratorResult<unknown>> {
     this.isUsed = true
+    this.#isSpent = true
     const closed = this.#reader.close()
     if (this.#scope !== undefined) await closed
     return DONE

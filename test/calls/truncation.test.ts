@@ -85,3 +85,23 @@ it.each(['drains', 'closes'])('an upload waits until a pipe of its source %s', a
   else copy.destroy()
   expect(await call).toHaveLength(100)
 })
+
+it.each(['read', 'closed', 'returned'])("a method cannot return a call's stream that has been %s", async (how) => {
+  const [node] = (await clusterOf(1)).nodes
+  const rows = (module: string) => node.proxy<{ rows(): Chunks }>(module).rows()
+  node.expose({ db: { rows: () => Readable.from([1, 2]) } })
+  const stream = await rows('db')
+  node.expose({ hop: { rows: () => stream } })
+
+  await (how === 'read' ? toArray(stream) : how === 'closed' ? stream.return?.() : rows('hop'))
+  await expect(rows('hop')).rejects.toMatchObject({ code: 'ERR_CLOSED' })
+})
+
+it('a stream that never finishes closing gives up its slot', { tags: ['long'], timeout: 60_000 }, async () => {
+  const [node] = (await clusterOf(1)).nodes
+  const db = { rows: (): Chunks => new PassThrough({ destroy() {} }), ping: () => 'pong' }
+  node.expose({ db }, { concurrency: 1 })
+  const remote = node.proxy<typeof db>('db', { timeout: 20_000 })
+  await (await remote.rows()).return?.()
+  expect(await remote.ping()).toBe('pong')
+})

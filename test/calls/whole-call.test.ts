@@ -269,19 +269,22 @@ it('a stream that is returned as a list keeps each state of a reused item', asyn
   expect(await caller.rpc(provider.name, 'feed', 'list')).toEqual([{ done: 0.5 }, { done: 1.5 }])
 })
 
-it('a canceled generator keeps no stream open, but can still make calls to clean up', async () => {
-  const [node] = (await clusterOf(1)).nodes
-  const [source, outcome] = [new PassThrough(), deferred<unknown[]>()]
-  const feed = { follow: () => source, ping: () => 'pong' }
+it('a canceled generator can read a stream to clean up, but cannot keep one open', async () => {
+  const clock = new FakeClock()
+  const [node] = (await clusterOf(1, { clock })).nodes
+  const outcome = deferred<unknown[]>()
+  const feed = { follow: (): Rows => new PassThrough(), list: () => wrap([1]) }
   const remote = node.proxy<typeof feed>('feed')
   async function* follow() {
     await once(currentCall().signal, 'abort')
-    yield outcome.resolve([await remote.follow().catch(({ name }) => name), await remote.ping()])
+    const [listed, idle] = [await toArray(remote.list()), await remote.follow()]
+    clock.advance(3000)
+    yield outcome.resolve([listed, await idle.next().catch(({ code }) => code)])
   }
   node.expose({ feed, hop: { follow } }, { context: true })
 
   await (await node.proxy<{ follow: typeof follow }>('hop').follow()).return?.()
-  expect([...(await outcome.promise), source.destroyed]).toEqual(['AbortError', 'pong', true])
+  expect(await outcome.promise).toEqual([[1], 'ERR_CLOSED'])
 })
 
 it('cleanup waits until a canceled Node.js stream has closed', async () => {
