@@ -3,12 +3,13 @@ import { isIP } from 'node:net'
 import { basename, dirname, extname } from 'node:path'
 import { OptionError } from '../base/errors.ts'
 import { isLoopbackHost } from '../base/node-name.ts'
-import { boolean, parseBooleanFlag, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import { boolean, instance, parseBooleanFlag, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { redactUrl } from '../base/redact.ts'
 import { clusterName, tagsMatch } from '../erlang/peers/cluster-links.ts'
 import { hostsBeyondLoopback } from '../erlang/peers/listen-address.ts'
 import { type NodeOptions, resolveNodeOptions } from '../erlang/peers/node-options.ts'
 import { ownAddress, resolveAddresses } from '../erlang/peers/own-address.ts'
+import { isPlainObject } from '../erlang/term/type-guards.ts'
 import { readPeerHosts } from './peer-hosts.ts'
 import { EpmdHosts } from './strategies/epmd.ts'
 import { combinedError } from './strategies/staggered-race.ts'
@@ -73,7 +74,8 @@ function checkClusterName(name: unknown, option: string): string {
 }
 
 function checkImports(given: unknown): Map<string, string> {
-  const imports = plainObject<object>(given, 'cluster.imports', "cluster names by module, such as { pdf: 'documents' }")
+  const expected = "cluster names by module, such as { pdf: 'documents' }"
+  const imports = instance<object>(given, 'cluster.imports', expected, isPlainObject)
   return new Map(Object.entries(imports).map(([key, name]) => [key, checkClusterName(name, `cluster.imports.${key}`)]))
 }
 

@@ -50,9 +50,10 @@ export type LinkCause = 'joined' | 'chance' | 'overlap' | 'chosen' | 'legacy'
 
 /**
  * `identifying`: EPMD has not given the peer's tag yet. `identified`: another cluster's claim to the peer may still be
- * in transit. `settled`: such a claim would have arrived.
+ * in transit. `settled`: such a claim would have arrived. `stranger`: the peer's tag cannot be read, and the peer could
+ * not have reached this node's predecessor, so there is no earlier sharing to preserve.
  */
-export type LegacyStage = 'identifying' | 'identified' | 'settled'
+export type LegacyStage = 'identifying' | 'identified' | 'settled' | 'stranger'
 
 /** When one of these answers changes, call {@link ClusterLinks.evaluate}. */
 export interface ClusterLinksHost {
@@ -284,7 +285,8 @@ export class ClusterLinks {
   /** Such a node dials every cluster that it learns of. It belongs to the first, or to none if two claim it at once. */
   #relationToUnnamedLegacy({ legacy, name, relation }: Peer): Relation {
     if (relation === 'shared' || this.#wants(name)) return 'shared'
-    if (this.#host.isIsolated)
+    if (this.#host.isIsolated && legacy === 'identifying') return 'pending'
+    if (this.#host.isIsolated || legacy === 'stranger')
       return this.#host.isVouchedFor(name) || this.#isBridgeOfMember(name) ? 'shared' : 'foreign'
     if (!this.#isSeparated) return !this.isNamed || this.#host.isDiscovered() ? 'shared' : 'pending'
     if (relation === 'foreign' || this.#isClaimedElsewhere(name)) return 'foreign'

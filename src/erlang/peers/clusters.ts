@@ -106,7 +106,7 @@ export class Clusters {
    */
   introduces(a: string, b: string): boolean {
     if (this.shares(a) && this.shares(b)) return true
-    return this.links.isNamed && ![a, b].some((peer) => this.links.peer(peer)?.legacy)
+    return this.links.isNamed && [a, b].every((peer) => this.#keepsToItsCluster(peer))
   }
 
   /** Records what `owner` expects of a peer. `any` withdraws an earlier intent, but does not undo a link. */
@@ -142,6 +142,11 @@ export class Clusters {
     if (tag !== undefined) setLatest(this.#formerPeers, peer, tag, MAX_FORMER_PEERS)
     else if (known !== undefined) this.#formerPeers.delete(peer)
     this.links.disconnected(peer)
+  }
+
+  #keepsToItsCluster(peer: string): boolean {
+    const known = this.links.peer(peer)
+    return known === undefined || (known.legacy === undefined && known.affiliation.origin !== 'none')
   }
 
   #hasIntent(peer: string, intent: PeerIntent): boolean {

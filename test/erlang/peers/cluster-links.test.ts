@@ -148,6 +148,14 @@ describe('links between clusters', () => {
     expect(links.affiliation.tags).toEqual(['shop'])
   })
 
+  it('leave out a legacy node that could not have met this cluster before', () => {
+    const node = new SimulatedNode('a', 'shop')
+    node.finishDiscovery()
+    node.links.update('remote', initialAffiliation(undefined), 'stranger')
+    node.links.update('local', initialAffiliation(undefined), 'settled')
+    expect(['remote', 'local'].map((name) => node.links.peer(name)?.relation)).toEqual(['foreign', 'shared'])
+  })
+
   it('are bounded in number', () => {
     const { links } = new SimulatedNode('a', 'shop')
     links.update('b', named('shop', ...Array.from({ length: MAX_LINKED_CLUSTERS }, (_, i) => `c${i}`)))

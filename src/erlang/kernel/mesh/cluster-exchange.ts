@@ -1,5 +1,6 @@
 import { setMaxListeners } from 'node:events'
 import type { Timer } from '../../../base/clock.ts'
+import { hostOf, isLoopbackHost } from '../../../base/node-name.ts'
 import type { Link } from '../../link/link.ts'
 import { initialAffiliation, type LegacyStage } from '../../peers/cluster-links.ts'
 import type { Connector } from '../../peers/connector.ts'
@@ -55,6 +56,11 @@ export class ClusterExchange {
     const reach = (stage: LegacyStage): void => {
       if (!link.down) clusters.links.update(link.peer.name, initialAffiliation(tag), stage)
     }
+
+    // Up to 0.6.0, generated names were on loopback unless the cluster had peers, so such nodes on two machines never met.
+    const { remoteAddress = '127.0.0.1' } = link
+    const isRemote = !isLoopbackHost(remoteAddress) && remoteAddress !== options.name.host
+    if (isRemote && options.program !== undefined && isLoopbackHost(hostOf(link.peer.name))) return reach('stranger')
 
     if (tag === undefined && isListening) {
       reach('identifying')

@@ -74,9 +74,10 @@ export class Mesh implements NodeService {
     this.#learned = new LearnedNames(self.name, peers, clock, listening)
     this.#announcer = new Announcer(clock, this.#sender, this.#learned, (a, b) => clusters.introduces(a, b))
     const lookUp = { epmdPort: options.resolvedEpmd?.port, setupTimeout: options.setupTimeout, clock: options.clock }
+    // Without EPMD, services that share only a BEAM node did not meet before 0.7.0. Only `imports` makes that safe.
     const marks = new EpmdMarkCache(clock, meshRefresh, async (name, signal) =>
       epmd === false
-        ? mayHaveCommonPort(options, name, core.nodes('known'))
+        ? options.imports !== undefined && mayHaveCommonPort(options, name, core.nodes('known'))
         : (await findPeer(lookUp, name, signal)).ours,
     )
     this.#beam = new BeamPeerPoller(clock, meshRefresh, ask, this.#learned, marks)
