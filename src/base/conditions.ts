@@ -147,7 +147,9 @@ export class Conditions {
    * @internal Like `report`, for a failure that the next success clears. If failures keep recurring more slowly than
    * `ttl`, the third one reports the condition, so a short `ttl` hides neither them nor the end of a burst.
    */
-  recordFailure(given: BuiltInCondition): void {
+  recordFailure(condition: BuiltInCondition | Condition): void {
+    // Version 0.6.0 published this method for any kind. An unknown kind gets the default definition.
+    const given = condition as BuiltInCondition
     this.#record(applyDefinition(given), FAILURE_MEMORY_MS, given.about)
   }
 
