@@ -147,10 +147,13 @@ export class Conditions {
    * @internal Like `report`, for a failure that the next success clears. If failures keep recurring more slowly than
    * `ttl`, the third one reports the condition, so a short `ttl` hides neither them nor the end of a burst.
    */
-  recordFailure(condition: BuiltInCondition | Condition): void {
-    // Version 0.6.0 published this method for any kind. An unknown kind gets the default definition.
-    const given = condition as BuiltInCondition
+  reportFailure(given: BuiltInCondition): void {
     this.#record(applyDefinition(given), FAILURE_MEMORY_MS, given.about)
+  }
+
+  /** @internal @deprecated Use `reportFailure`. */
+  recordFailure(given: Condition): void {
+    this.#record(given, FAILURE_MEMORY_MS)
   }
 
   #record(given: Condition, memoryMs: number, about?: readonly string[]): void {

@@ -26,7 +26,7 @@ export class FailureStreak {
     if (this.#failures < MIN_FAILURES || now - this.#raisedAt < RAISE_INTERVAL_MS) return
 
     this.#raisedAt = now
-    this.#conditions.recordFailure({ ...this.#condition, error, age: now - this.#firstAt })
+    this.#conditions.reportFailure({ ...this.#condition, error, age: now - this.#firstAt })
   }
 
   /** Call it on a success, or when the callback is removed. */

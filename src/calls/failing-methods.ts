@@ -42,7 +42,7 @@ export class FailingMethods {
     })
     if (subject === undefined) return
 
-    this.#core.processes.conditions.recordFailure({
+    this.#core.processes.conditions.reportFailure({
       kind: FAILING_METHOD,
       subject,
       message: `${subject} fails on nearly every call`,

@@ -155,7 +155,7 @@ export class PubSubReports {
 
   /** Unlike other losses, refusals matter at any rate, because they recur until the permissions change. */
   #reportRefusal(error: unknown): void {
-    this.#conditions.recordFailure({
+    this.#conditions.reportFailure({
       kind: 'refused-broadcasts',
       subject: this.#name,
       message: `the broker keeps refusing broadcasts of pub/sub ${this.#name}`,

@@ -81,7 +81,7 @@ export function reportFallbackReads(conditions: Conditions, clock: Clock, store:
 
     if (raisedAt !== undefined && clock.now() - raisedAt < FALLBACK_RAISE_INTERVAL_MS) return
     raisedAt = clock.now()
-    conditions.recordFailure({
+    conditions.reportFailure({
       kind: FALLBACK_READS,
       subject: store,
       message: `consistent reads of store ${store} keep falling back to the local copy`,

@@ -6,8 +6,8 @@ import { clusterOf, roundTrip } from './support.ts'
 
 /** Reports a node's conditions without the usual delay. Returns a function that lists their messages. */
 function watchConditions({ conditions }: TsunagiNode): () => string[] {
-  const record = conditions.recordFailure.bind(conditions)
-  vi.spyOn(conditions, 'recordFailure').mockImplementation((condition) => record({ ...condition, after: 0 }))
+  const record = conditions.reportFailure.bind(conditions)
+  vi.spyOn(conditions, 'reportFailure').mockImplementation((condition) => record({ ...condition, after: 0 }))
   return () => conditions.list().map(({ message }) => message)
 }
 

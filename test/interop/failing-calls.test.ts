@@ -8,8 +8,8 @@ describeOtp('a function on a BEAM node', (release) => {
     const [erl, node] = [await scene.erl(), await scene.node()]
     await node.connect(erl.name)
     // Skip the delay before a condition is reported.
-    const record = node.conditions.recordFailure.bind(node.conditions)
-    vi.spyOn(node.conditions, 'recordFailure').mockImplementation((it) => record({ ...it, after: 0, ttl: 60_000 }))
+    const record = node.conditions.reportFailure.bind(node.conditions)
+    vi.spyOn(node.conditions, 'reportFailure').mockImplementation((it) => record({ ...it, after: 0, ttl: 60_000 }))
     const reported = () => node.conditions.list().map(({ message, reason }) => `${message}: ${reason}`)
 
     await node.rpcMulticall([erl.name], 'optional', 'flush')
@@ -28,8 +28,8 @@ describeOtp('a GenServer on a BEAM node', (release) => {
     await using scene = await Scene.open(release)
     const [erl, node] = [await scene.erl(), await scene.node()]
     await node.connect(erl.name)
-    const record = node.conditions.recordFailure.bind(node.conditions)
-    vi.spyOn(node.conditions, 'recordFailure').mockImplementation((it) => record({ ...it, after: 0, ttl: 60_000 }))
+    const record = node.conditions.reportFailure.bind(node.conditions)
+    vi.spyOn(node.conditions, 'reportFailure').mockImplementation((it) => record({ ...it, after: 0, ttl: 60_000 }))
     const reported = () => node.conditions.list().map(({ message, reason }) => `${message}: ${reason}`)
     const call = () => node.call({ name: 'billing', node: erl.name }, 'charge')
     const start = (onCall: string) =>

@@ -33,7 +33,7 @@ const made = [
 ]
 
 /** Internal types that a node passes to its own services. */
-const internal = ['DiscoveryHost', 'Foundation', 'ServiceHost']
+const internal = ['DiscoveryHost', 'Foundation', 'NodeCore', 'ServiceHost']
 
 describeReleased('types', () => {
   it('have every export of the released build, and programs written against those compile', () => {

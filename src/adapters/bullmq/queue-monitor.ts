@@ -138,7 +138,7 @@ export class QueueMonitor {
     details: Omit<BuiltInCondition, 'kind' | 'subject' | 'message'>,
   ): void {
     const message = `queue ${displayName(queue)} ${what}`
-    this.#host.node.conditions.recordFailure({ kind, subject: queue.key, message, ...details })
+    this.#host.node.conditions.reportFailure({ kind, subject: queue.key, message, ...details })
   }
 
   #clear(key: string, kinds: readonly string[]): void {

@@ -11,7 +11,7 @@ export const FAILING_SERVER = 'failing-server'
  * @param isMissing whether there was no such process, as opposed to one that exited during the call
  */
 export function recordServerFailure(conditions: Conditions, target: string, peer: string, isMissing: boolean): void {
-  conditions.recordFailure({
+  conditions.reportFailure({
     kind: FAILING_SERVER,
     subject: target,
     message: `calls to ${target} keep failing`,

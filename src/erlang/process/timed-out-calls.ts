@@ -22,7 +22,7 @@ export function recordCallTimeout(
   kind: ConditionKind = TIMED_OUT_CALLS,
   about?: readonly string[],
 ): boolean {
-  conditions.recordFailure({
+  conditions.reportFailure({
     kind,
     subject: target,
     message: `calls to ${target} keep timing out`,
@@ -68,7 +68,7 @@ export function clearTimeouts(conditions: Conditions, call: TypedTarget): void {
 
 /** Like {@link recordCallTimeout}, for a typed call that every provider has refused because it lacks the method. */
 export function recordMissingMethod(conditions: Conditions, target: string): void {
-  conditions.recordFailure({
+  conditions.reportFailure({
     kind: TIMED_OUT_CALLS,
     subject: target,
     message: `calls to ${target} find no provider with that method`,
@@ -78,7 +78,7 @@ export function recordMissingMethod(conditions: Conditions, target: string): voi
 
 /** Like {@link recordCallTimeout}, for a typed call that had no node to go to. */
 export function recordMissingProvider(conditions: Conditions, target: string, timeoutMs: number): void {
-  conditions.recordFailure({
+  conditions.reportFailure({
     kind: TIMED_OUT_CALLS,
     subject: target,
     message: `calls to ${target} find no provider`,

@@ -33,7 +33,7 @@ export class WriteFailures {
       : "Check the server's log, its load and the network."
 
     this.isFailing = true
-    host.conditions.recordFailure({
+    host.conditions.reportFailure({
       kind: FAILING_WRITES,
       subject: name,
       message,

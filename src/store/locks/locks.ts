@@ -82,7 +82,7 @@ function recordLockTimeout(
   holder: string,
   timeoutMs: number,
 ): void {
-  conditions.recordFailure({
+  conditions.reportFailure({
     kind: LOCK_TIMEOUTS,
     subject: `${store} ${lock}`,
     message: `waits for the lock ${lock} keep timing out`,

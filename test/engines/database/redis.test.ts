@@ -88,12 +88,12 @@ describeServer(REDIS, 'the driver', (shared) => {
     await using nodes = await readyStores([redis(full.url)], { lease: 60_000 })
     const [store] = nodes.stores
     const { conditions } = nodes.cluster.nodes[0]
-    const recordFailure = vi.spyOn(conditions, 'recordFailure')
+    const reportFailure = vi.spyOn(conditions, 'reportFailure')
     await full.command('config', 'set', 'maxmemory', '1')
 
     await expect(store.put('k', 1)).rejects.toMatchObject(refusal(/OOM/))
     await store.lock('job', () => store.delete('k'))
-    expect(recordFailure.mock.calls).toMatchObject([[{ reason: expect.stringContaining('maxmemory') }]])
+    expect(reportFailure.mock.calls).toMatchObject([[{ reason: expect.stringContaining('maxmemory') }]])
     expect(conditions.has('failing-writes')).toBe(true)
 
     await full.command('config', 'set', 'maxmemory', '0')

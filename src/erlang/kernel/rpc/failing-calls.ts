@@ -23,7 +23,7 @@ export async function reportFailures<T>(
     const isMissing = hasCode(error, 'ERR_RPC_UNDEF')
     if (!isMissing && !hasCode(error, 'ERR_RPC_EXCEPTION')) throw error
 
-    conditions.recordFailure({
+    conditions.reportFailure({
       kind: FAILING_RPC,
       subject: target,
       message: `calls to ${target} keep failing`,
