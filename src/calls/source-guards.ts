@@ -1,8 +1,8 @@
 // A call reads its source later than a local method would, and whoever gets the items cannot see the source. These
 // guards keep the items until then, and recognize a source whose items have gone elsewhere.
 import type { IncomingMessage } from 'node:http'
-import { systemClock } from '../base/clock.ts'
 import type { Readable, Writable } from 'node:stream'
+import { systemClock } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { nextTick } from '../base/timers.ts'
 import { isForeignStream, mayHaveLostChunks, watchForeignStream } from './foreign-streams.ts'

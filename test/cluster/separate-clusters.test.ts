@@ -247,7 +247,8 @@ describe('tsunagi status', { tags: ['build'] }, () => {
     const flags = ['--cookie', cluster.cookie, '--epmd-port', `${cluster.epmdPort}`]
     const { code, text } = await runCommand(['status', shop.name, ...flags])
     expect(text).toContain('cluster shop')
-    expect(text).not.toContain(BILLING)
+    expect(text).toContain('1 node is up')
+    expect(text).not.toContain('billing is stuck')
     expect(code, text).toBe(0)
   })
 })
