@@ -1,3 +1,4 @@
+import { applicationNow } from '../adapters/expiry.ts'
 import { type Clock, type FakeTime, systemClock, type Timer } from '../base/clock.ts'
 import { setLatest } from '../base/maps.ts'
 import { setImmediate, wallClock } from '../base/timers.ts'
@@ -62,7 +63,7 @@ export class HeartbeatClock implements Clock {
 }
 
 /**
- * The fake date starts at the real one. An application adds a delay to the real date, so its times are converted as
+ * The fake date starts at the real one. An application adds a delay to its own date, so its times are converted as
  * durations. Otherwise a repeating alarm would always be overdue once the fake date was ahead.
  */
 export function createFakeTime(clock: Clock, heartbeats: Clock, jumpEnd: () => number): FakeTime {
@@ -74,7 +75,7 @@ export function createFakeTime(clock: Clock, heartbeats: Clock, jumpEnd: () => n
     jumpLeftMs: () => jumpEnd() - clock.now(),
     wallClock: now,
     fromDate(date) {
-      const delayMs = date - wallClock()
+      const delayMs = date - applicationNow()
       const time = delayMs > 0 ? Math.floor(now()) + delayMs : Math.min(date, Math.floor(now()))
       setLatest(dates, time, date, MAX_REMEMBERED_DATES)
       return time

@@ -10,6 +10,12 @@ import { type Body, definePuppet } from '../actors/puppet.ts'
 const HOUR = 3_600_000
 
 describe('a fake clock', () => {
+  it("measures times from the application's Date, even if that is faked too", () => {
+    const { fake } = new FakeClock()
+    using _ = vi.spyOn(Date, 'now').mockReturnValue(0)
+    expect((fake.fromDate(HOUR) - fake.wallClock()) / HOUR).toBeCloseTo(1)
+  })
+
   it.for([1, 3])('runs idle stops, tasks and repeating alarms on %i hosts', async (count) => {
     const events: string[] = []
     class Trial extends Actor {
