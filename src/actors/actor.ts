@@ -169,7 +169,7 @@ export abstract class Actor {
 
   /**
    * Deletes the state, the alarm and all tasks when the current method succeeds. A later call starts from the initial
-   * state. It has no effect in a background task that other code has replaced.
+   * state. It has no effect in a background task that other code has replaced or canceled.
    *
    * @throws TsunagiError `ERR_UNSUPPORTED` if the method has scheduled a task
    */

@@ -87,8 +87,11 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
 
   deleteSelf(): void {
     if (this.turn === undefined) return void this.runExclusive(() => this.deleteSelf())
-    if (this.turn.queuedBy?.mayDeleteActor(this.usedTasks) === false) return
-    this.usedTasks?.checkDeletion()
+    if (this.turn.queuedBy?.mayDeleteActor(this.usedTasks) === false) {
+      const message = 'deleteSelf() has no effect in a task that was replaced or canceled. Check signal.aborted first'
+      return this.host.problems.warnOnce(this, 'outdated deletion', message)
+    }
+    this.usedTasks?.checkDeletion(this.turn)
     this.turn.deletesActor = true
   }
 

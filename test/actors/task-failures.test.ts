@@ -132,6 +132,10 @@ describe("a task that its host's code lacks", () => {
     class Old extends Actor {
       override state = { calls: 0 }
       readonly #known = defineTask(this, 'known', () => ran.push('known'))
+      readonly #close = defineTask(this, 'close', () => this.deleteSelf())
+      close(): void {
+        this.#close.schedule(undefined, { delay: 1000 })
+      }
       count(): number {
         return ++this.state.calls
       }
@@ -162,6 +166,13 @@ describe("a task that its host's code lacks", () => {
     expect(ran).toEqual(range(50).map((i) => [i, 1]))
     expect(await Promise.all(calls)).toEqual(calls.map((_, i) => i + 2))
     expect([logged, kindsOn(...cluster.nodes)]).toEqual([[], []])
+  })
+
+  it('is not deleted by a later task', async () => {
+    const { addHost, New, ran, shop, until } = await startRolledBack()
+    await shop.close()
+    await addHost({ Shop: New })
+    await until(() => ran.length === 50, 20_000)
   })
 
   it('is reported while no host has it, and does not hold up other tasks', async () => {

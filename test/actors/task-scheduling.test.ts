@@ -145,6 +145,7 @@ describe('background tasks', () => {
     ['replaced', 'cancel'],
     ['replaced', 'listener'],
     ['replaced', 'deletion'],
+    ['canceled', 'deletion'],
     ['canceled', 'retry'],
   ])('that were %s cannot change their task through a %s, but can change others', async ([event, reaction]) => {
     const { call, logged, pass, ran, sleep } = await start()

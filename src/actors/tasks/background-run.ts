@@ -10,10 +10,10 @@ export class BackgroundRun {
   /**
    * - `current`: the run's outcome decides whether its task is deleted or retried.
    * - `detached`: the run has replaced or canceled its own task. Its outcome is ignored, but it may do so again.
-   * - `replaced`, `canceled`: other code has done that, so the run is *outdated*, and cannot change its task.
+   * - `outdated`: other code has done that, so the run can neither change its task nor delete its actor.
    * - `ended`: the run has returned. Timers and listeners that it has left behind are like any other code.
    */
-  state: 'current' | 'detached' | 'replaced' | 'canceled' | 'ended' = 'current'
+  state: 'current' | 'detached' | 'outdated' | 'ended' = 'current'
   readonly #tasks: object
   readonly #id: string
   readonly #controller: AbortController
@@ -26,19 +26,17 @@ export class BackgroundRun {
   }
 
   mayChange(tasks: object, id: string): boolean {
-    const isOutdated = this.state === 'replaced' || this.state === 'canceled'
-    return !isOutdated || tasks !== this.#tasks || id !== this.#id
+    return id !== this.#id || this.mayDeleteActor(tasks)
   }
 
-  /** Deleting the actor would also delete the run's replacement. */
+  /** Deleting the actor would also delete whatever has made the run outdated. */
   mayDeleteActor(tasks: object | undefined): boolean {
-    return this.state !== 'replaced' || tasks !== this.#tasks
+    return this.state !== 'outdated' || tasks !== this.#tasks
   }
 
   /** Records that the run's task was replaced or canceled. Returns whether the run must be aborted. */
   taskChanged(by: BackgroundRun | undefined, isCanceled: boolean): boolean {
-    if (by === this) this.state = 'detached'
-    else this.state = isCanceled ? 'canceled' : 'replaced'
+    this.state = by === this ? 'detached' : 'outdated'
     return isCanceled || by !== this
   }
 

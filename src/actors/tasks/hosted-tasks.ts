@@ -32,7 +32,7 @@ import { encodeValue } from '../../calls/wire.ts'
 import type { BackgroundHost } from '../background.ts'
 import type { HostEnvironment } from '../environment.ts'
 import type { ActorRecord } from '../record.ts'
-import { EXCLUSIVE, START, stoppedError, type Turn, type TurnEffect } from '../turn.ts'
+import { EXCLUSIVE, START, stoppedError, TaskTurn, type Turn, type TurnEffect } from '../turn.ts'
 import type { TaskBackend, TaskDefinition } from './backend.ts'
 import type { BackgroundRun } from './background-run.ts'
 import { CrashGuard, MIN_CRASH_DELAY_MS } from './crash-guard.ts'
@@ -86,6 +86,8 @@ export class HostedTasks implements TaskBackend {
   /** No task is due before this time. Undefined until the first pass has read the queues. */
   #wakeAt: number | undefined
   #pass: Pass | undefined
+  /** From the last pass that has read the queues. */
+  #unknownNames: Iterable<string> = []
   #nextPassAt = NEVER
   #timer: Timer | undefined
   /** Stale entries tend to come in runs, so after finding one, the next pass checks a whole batch. */
@@ -155,7 +157,13 @@ export class HostedTasks implements TaskBackend {
   }
 
   /** Called before the running turn asks to delete the actor. @throws TsunagiError `ERR_UNSUPPORTED` */
-  checkDeletion(): void {
+  checkDeletion(turn: Turn): void {
+    // A last task can overtake one that waits for other code. Failing it lets the actor move first.
+    const [unknown] = turn instanceof TaskTurn || turn.queuedBy !== undefined ? this.#unknownNames : []
+    if (unknown !== undefined) {
+      const message = `${this.#activation.address} cannot be deleted by a task while its task ${unknown} is due`
+      throw new TsunagiError('ERR_UNSUPPORTED', `${message}, which this host's code does not define`)
+    }
     for (const dueAt of this.#changes?.values() ?? []) if (dueAt !== NEVER) throw this.#deletionError()
   }
 
@@ -269,6 +277,7 @@ export class HostedTasks implements TaskBackend {
     this.#nextPassAt = NEVER
     try {
       const tasks = this.#guardAgainstCrashes(await this.#findDueTasks(pass), pass)
+      this.#unknownNames = pass.unknownNames
       if (await this.#record.flush()) await this.#runAll(tasks, pass)
       if (this.#activation.isRunning) this.#host.taskHandover.update(this.#activation.address, pass.unknownNames)
       if (pass.unknownNames.size > 0) this.#requestPass(this.now() + HANDOVER_INTERVAL_MS)

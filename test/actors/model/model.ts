@@ -103,9 +103,9 @@ export class ModelTurn {
   }
 
   has(kind: Step[0]): boolean {
-    // A replaced run cannot delete its replacement along with the actor.
+    // An outdated run cannot delete its actor.
     const outdatedKey = this.cause.kind === 'runExclusive' ? this.cause.outdatedKey : undefined
-    if (kind === 'delete' && outdatedKey !== undefined && outdatedKey in this.before.tasks) return false
+    if (kind === 'delete' && outdatedKey !== undefined) return false
     return this.script.some((step) => step[0] === kind)
   }
 
