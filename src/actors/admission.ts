@@ -59,9 +59,9 @@ export function admit(activation: MailboxOwner, turn: Turn, { environment, probl
   return false
 }
 
-/** Called when a call has run. A backlog lasts until a call no longer has to wait. */
+/** Called when a call has run. A backlog lasts until a call finishes promptly, or leaves none waiting. */
 export function measureBacklog(activation: MailboxOwner, turn: CallTurn, now: number): void {
-  const hasWaited = turn.startedAt - (turn.queuedAt ?? turn.startedAt) >= MIN_BACKLOG_WAIT_MS
+  const hasWaited = now - (turn.queuedAt ?? turn.startedAt) >= MIN_BACKLOG_WAIT_MS
   const hasBacklog = hasWaited && activation.mailbox.length > 0
   activation.backlog = hasBacklog ? (activation.backlog ?? new Backlog(turn.startedAt)) : undefined
   activation.backlog?.finished(toWaitingCall(turn, now), now)

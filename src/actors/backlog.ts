@@ -7,7 +7,7 @@
 // 3. The call itself is at risk, because it has less time left than the slower calls of its method take.
 // 4. A later call can use the time. In a burst, all calls are equally late, so they run for as long as they can.
 //
-// The evidence comes only from calls that have waited in the same queue, never from other actors or earlier incidents.
+// The evidence comes only from calls that have run since the queue formed, never from other actors or earlier incidents.
 // No estimate depends on the single slowest call.
 
 /** The share of a call's wait that is set aside for its commit and its reply. */

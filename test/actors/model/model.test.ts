@@ -64,6 +64,10 @@ describe('random actor programs', () => {
     await expect(checkProgram(1_745_164_092)).resolves.toBeDefined()
   })
 
+  it('keep answering under overload although the actor keeps restarting', async () => {
+    await expect(checkProgram(7785)).resolves.toBeDefined()
+  })
+
   it('do the same for the same seed', async () => {
     const summarize = (turns: readonly ModelTurn[]) => turns.map(({ cause, data, outcome }) => [cause, data, outcome])
     expect(summarize(await checkProgram(seed))).toEqual(summarize(await checkProgram(seed)))
