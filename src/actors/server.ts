@@ -133,6 +133,8 @@ export class ActorServer {
       this.#rebalancer?.close()
       this.#host.close()
       this.#closing.abort()
+      // Nothing awaits the promise if `add` has rejected its classes.
+      this.#ready.promise.catch(() => {})
       this.#ready.reject(core.closedError())
     })
   }

@@ -13,8 +13,3 @@ export function toApplicationTime(expiresAt: number): number {
   // The clock can tick between the two readings.
   return Math.abs(offset) > 1 ? expiresAt + offset : expiresAt
 }
-
-/** The current time on the application's clock. */
-export function applicationNow(): number {
-  return Date.now()
-}

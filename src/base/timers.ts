@@ -77,3 +77,6 @@ export const timeOrigin: number = performance.timeOrigin
 export const wallClock: () => number = Function.prototype.toString.call(Date.now).includes('[native code]')
   ? Date.now
   : process.getBuiltinModule('node:vm').runInNewContext('Date.now')
+
+/** The date as the application sees it, which its tests may fake. Use it only to interpret the application's timestamps. */
+export const applicationNow = (): number => Date.now()

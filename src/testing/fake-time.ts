@@ -1,7 +1,6 @@
-import { applicationNow } from '../adapters/expiry.ts'
 import { type Clock, type FakeTime, systemClock, type Timer } from '../base/clock.ts'
 import { setLatest } from '../base/maps.ts'
-import { setImmediate, wallClock } from '../base/timers.ts'
+import { applicationNow, setImmediate, wallClock } from '../base/timers.ts'
 
 /** Messages need a few turns of the event loop, which must not add up to a lease. */
 const MAX_SKIP_PER_TURN_MS = 250
