@@ -310,7 +310,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
     this.finish({ outcome: isAborted ? outcomeOf(error, true) : 'error', failure: { error } })
   }
 
-  /** Cancels the call's stream. Unlike leaving the loop, this fails further reads. It is no failure of the call. */
+  /** Cancels the call's stream. Unlike leaving the loop, this fails further reads. The call does not fail. */
   interrupt(): void {
     if (!this.hasEnded) this.#consumer?.abort({ error: alreadyRead() })
     this.finish(CANCELED)
