@@ -113,7 +113,7 @@ export class Activation extends HostedContext<ActivationHost> {
 
   /** Whether the actor can be dropped without running or committing anything. */
   get isAtRest(): boolean {
-    if (this.usedTasks?.needsRelease) return false
+    if (this.usedTasks?.needsRelease || (this.isRunning && this.record.alarmCrashes !== undefined)) return false
     const needsCleanup = this.type.hasStopHook || this.lifetime !== undefined || this.connections?.isEmpty === false
     const mayBeEmpty = this.usedStorage?.hasDeleted === true && this.record.state === undefined
     return this.isRunning && this.#isUnused && !needsCleanup && !mayBeEmpty && this.record.isCommitted
@@ -430,7 +430,8 @@ export class Activation extends HostedContext<ActivationHost> {
   /** The work of a wake's turn. If the alarm is due, runs it and returns the next time or null. */
   fireAlarm(): unknown {
     const turn = this.running as Turn
-    if (this.alarm === null || this.alarm > this.host.environment.wallClock()) return this.record.repairAlarm()
+    const dueAt = this.record.alarmDueAt
+    if (dueAt === null || dueAt > this.host.environment.wallClock()) return this.record.repairAlarm()
 
     this.alarm = null
     turn.firesAlarm = true

@@ -6,6 +6,7 @@ import { UNAVAILABLE } from '../calls/wire.ts'
 import { type Term, tuple } from '../erlang/term/index.ts'
 import { RECORD_PREFIX } from '../store/engine/actor-keys.ts'
 import { Activation, type ActivationHost } from './activation.ts'
+import { suspectAlarm } from './alarm-crashes.ts'
 import type { BackgroundWork } from './background.ts'
 import { CONNECTION_METHODS } from './connections/protocol.ts'
 import { receiveProbe, startProbe } from './cycles.ts'
@@ -307,6 +308,7 @@ export class ActorHost implements ActivationHost {
 
     record.owner = hostLock
     record.replies.expire(environment.wallClock())
+    suspectAlarm(address, record, this)
     record.save()
     this.#claims++
     try {

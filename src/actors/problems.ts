@@ -188,6 +188,19 @@ export class ActorProblems {
     })
   }
 
+  alarmCrashed(address: string, crashes: number, delayMs: number): void {
+    this.crashed(address, 'onAlarm()', delayMs)
+    this.#environment.node.conditions.report({
+      kind: FAILING_ALARM,
+      subject: address,
+      message: `the alarm of actor ${address} may be crashing its hosts`,
+      reason: `${crashes} hosts were lost while it was due`,
+      advice: 'Find out why those processes exited or froze. Fix onAlarm(), or cancel the alarm.',
+      after: 0,
+      ttl: delayMs + FAILING_ALARM_TTL_MS,
+    })
+  }
+
   alarmPostponed(actor: { readonly address: string }): void {
     const message = 'onStart() postponed an alarm that was due. If it does so at each start, onAlarm() never runs'
     this.warnOnce(actor, 'postponed', `${message}. Set the alarm there only if this.alarm is null`)
@@ -222,10 +235,10 @@ export class ActorProblems {
     this.tasks.unknown(address)
   }
 
-  taskCrashed(address: string, name: string, delayMs: number): void {
-    const message = `task ${name} may crash its process: its host was lost while it ran, and not for the first time`
+  crashed(address: string, what: string, delayMs: number): void {
+    const message = `${what} may crash its process: its host was lost while it ran, and not for the first time`
     const outlook = `The next attempt is in ${Math.round(delayMs / 1000)} s`
-    this.#log('error', address, `crash ${name}`, LOG_INTERVAL_MS, `${message}. ${outlook}`)
+    this.#log('error', address, `crash ${what}`, LOG_INTERVAL_MS, `${message}. ${outlook}`)
   }
 
   taskIgnored(actor: { readonly address: string }, name: string): void {

@@ -1,8 +1,9 @@
 // An actor has up to two keys in the store, besides its storage (`store/engine/actor-keys.ts`) and tasks (`tasks/format.ts`):
 //
 //   actor:Class:Id   [Format, Owner, Alarm, [] | [State], [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]],
-//                     AlarmFailures, StorageId, [CreatedAt, Deletions, FirstVersion?], LastChanges]. The last four are optional.
-//   alarm:Class:Id   Alarm, in milliseconds since 1970. Hosts watch these keys, so they need not read every record.
+//                     AlarmFailures, StorageId, [CreatedAt, Deletions, FirstVersion?], LastChanges, [Crashes, NotBefore]].
+//                    The last five are optional.
+//   alarm:Class:Id   When the alarm is due, in milliseconds since 1970. Hosts watch these keys instead of every record.
 import { randomBytes } from 'node:crypto'
 import { TsunagiError } from '../base/errors.ts'
 import { asBuffer } from '../base/layout.ts'
@@ -34,6 +35,9 @@ export function nextLastChanges(previous: LastChanges, version: Version | undefi
   return Array.from({ length: ChangeWeight.state - weight }, (_, i) => previous[i] ?? version.toString())
 }
 
+/** How many hosts in a row were lost while the alarm was due, and when it may run again. A 0.6.0 host drops this. */
+export type AlarmCrashes = readonly [crashes: number, notBefore: number]
+
 /** Hosts before 0.6.0 ignore the origin and do not write it back. Their actors count as the oldest. */
 const UNKNOWN_ORIGIN: Origin = [0, 0]
 
@@ -48,6 +52,7 @@ type StoredRecord = readonly [
   storageId?: string | undefined,
   origin?: Origin | undefined,
   lastChanges?: LastChanges,
+  alarmCrashes?: AlarmCrashes,
 ]
 
 /** The contents of a record. `ActorRecord` describes the fields. */
@@ -60,6 +65,7 @@ export interface RecordFields {
   readonly storageId: string | undefined
   readonly origin: Origin | undefined
   readonly lastChanges?: LastChanges
+  readonly alarmCrashes?: AlarmCrashes | undefined
 }
 
 /** A record without data expires, so that ids that were only read, or were deleted, leave nothing behind. */
@@ -83,20 +89,22 @@ export function parseRecord(address: string, entry: Pick<Entry, 'bytes'> | undef
     storageId,
     known,
     lastChanges = [],
+    alarmCrashes,
   ] = entry === undefined ? [] : parse(address, entry)
   const state = stored.length === 0 ? undefined : encodeValue(stored[0])
   const origin = known ?? (hasData({ state, alarm, storageId }) ? UNKNOWN_ORIGIN : undefined)
-  return { owner, alarm, state, replies, alarmFailures, storageId, origin, lastChanges }
+  return { owner, alarm, state, replies, alarmFailures, storageId, origin, lastChanges, alarmCrashes }
 }
 
 /** The write that replaces the record with version `expected`, or creates it. */
 export function recordWrite(address: string, fields: RecordFields, expected: Version | undefined): Put {
-  const { owner, alarm, state, replies, alarmFailures, storageId, origin, lastChanges = [] } = fields
+  const { owner, alarm, state, replies, alarmFailures, storageId, origin, lastChanges = [], alarmCrashes } = fields
   const format = storageId === undefined ? RECORD_FORMAT : STORAGE_FORMAT
   const required = [format, owner, alarm, state === undefined ? [] : [state], replies] satisfies StoredRecord
   const isShort = format === RECORD_FORMAT && alarmFailures === 0 && origin === undefined
   const changes = lastChanges.length === 0 || origin === undefined ? [] : [lastChanges]
-  const value = exact(isShort ? required : [...required, alarmFailures, storageId, origin, ...changes])
+  const rest = alarmCrashes === undefined ? changes : [lastChanges, alarmCrashes]
+  const value = exact(isShort ? required : [...required, alarmFailures, storageId, origin, ...rest])
   const ttl = hasData(fields) ? undefined : REPLY_TTL_MS
   return { kind: 'put', key: RECORD_PREFIX + address, value, expected: expected ?? 'absent', ttl }
 }

@@ -9,6 +9,7 @@ import type { Delete, Entry, Put } from '../store/engine/engine.ts'
 import type { Version } from '../store/engine/version.ts'
 import { AGAIN, REJECTED, refusalWithError } from './protocol.ts'
 import {
+  type AlarmCrashes,
   alarmWrite,
   hasData,
   type LastChanges,
@@ -48,6 +49,7 @@ export class ActorRecord {
   state: EncodedTerm | undefined
   /** How often the current alarm has failed. */
   alarmFailures: number
+  alarmCrashes: AlarmCrashes | undefined
   /** Undefined until the actor first writes to its storage. */
   storageId: string | undefined
   /** The lock of the previous instance's host, if that instance never released its claim, as after a crash. */
@@ -88,11 +90,13 @@ export class ActorRecord {
     committer: Committer,
     activation: { readonly isStopped: boolean; abort(reason: Term): void },
   ) {
-    const { owner, alarm, state, replies, alarmFailures, storageId, origin, lastChanges } = parseRecord(address, entry)
+    const fields = parseRecord(address, entry)
+    const { owner, alarm, state, replies, alarmFailures, alarmCrashes, storageId, origin, lastChanges } = fields
     this.owner = owner
     this.abandonedBy = owner
     this.alarm = alarm
     this.alarmFailures = alarmFailures
+    this.alarmCrashes = alarmCrashes
     this.storageId = storageId
     this.state = state
     this.#origin = origin
@@ -108,6 +112,11 @@ export class ActorRecord {
   /** See {@link hasData}. */
   get expires(): boolean {
     return !hasData(this)
+  }
+
+  /** Later than `alarm` after a crash. */
+  get alarmDueAt(): number | null {
+    return this.alarm === null ? null : Math.max(this.alarm, this.alarmCrashes?.[1] ?? this.alarm)
   }
 
   get wasDeleted(): boolean {
@@ -212,7 +221,7 @@ export class ActorRecord {
     this.#writingKeys = keys
     this.#queuedKeys = undefined
 
-    const { owner, alarm, state, alarmFailures, storageId } = this
+    const { owner, alarm, state, alarmFailures, alarmCrashes, alarmDueAt, storageId } = this
     this.#updateOrigin()
     this.#lastChanges = nextLastChanges(this.#lastChanges, this.version, this.#weight)
     this.#weight = ChangeWeight.none
@@ -222,15 +231,16 @@ export class ActorRecord {
       state,
       replies: this.replies.toStored(),
       alarmFailures,
+      alarmCrashes,
       storageId,
       origin: this.#origin,
       lastChanges: this.#lastChanges,
     }
     const writes: (Put | Delete)[] = [recordWrite(this.#address, fields, this.version)]
 
-    if (alarm !== this.#indexedAlarm) {
-      writes.push(alarmWrite(this.#address, alarm))
-      this.#indexedAlarm = alarm
+    if (alarmDueAt !== this.#indexedAlarm) {
+      writes.push(alarmWrite(this.#address, alarmDueAt))
+      this.#indexedAlarm = alarmDueAt
     }
     if (this.#wakeTime !== undefined) {
       writes.push(wakeTimeWrite(this.#address, this.#wakeTime))

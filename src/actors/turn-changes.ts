@@ -74,6 +74,10 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
     record.alarmFailures = 0
     host.problems.alarmRecovered(activation.address)
   }
+  if (record.alarmCrashes !== undefined && (turn.firesAlarm || activation.alarm === null)) {
+    record.alarmCrashes = undefined
+    host.problems.alarmRecovered(activation.address)
+  }
   if (turn.name === START && skipsDueAlarm(activation)) host.problems.alarmPostponed(activation)
   record.alarm = activation.alarm
   record.noteChange(isIncidental(turn) ? ChangeWeight.incidental : weight)
@@ -88,6 +92,7 @@ export function rollBack(activation: Instance, turn: Turn): void {
   activation.alarm = record.alarm
   if (!isReadOnly(type, turn)) activation.state?.rollBack()
   if (turn.firesAlarm) {
+    record.alarmCrashes = undefined
     host.problems.alarmFailed(address, ++record.alarmFailures, turn.outcome)
     record.save()
   }

@@ -225,3 +225,44 @@ describe('operators', () => {
     expect([node.conditions.notices(), node.actors().classes[0]?.runningTasks]).toEqual([[], 0])
   })
 })
+
+describe('an alarm that crashes its host', () => {
+  async function startCrashing(hosts: number, crashes: number) {
+    const runs: number[] = []
+    class Export extends Actor {
+      begin() {
+        this.setAlarm(1)
+      }
+      protected override onAlarm() {
+        if (runs.push(timed.clock.now()) > crashes) return
+        setImmediate(() => void timed.cluster.stop(timed.named(this.node.name)))
+        return deferred().promise
+      }
+    }
+    const timed = await startTimed({ Export }, { hosts, idleTimeout: 2000 })
+    return { ...timed, runs, begin: () => timed.caller.actor<Export>('Export', 'a').begin() }
+  }
+
+  it('backs off after two crashes, and is named until it has run', async () => {
+    const { begin, hosts, pass, runs, until } = await startCrashing(4, 2)
+    await begin()
+
+    await until(() => runs.length === 2, 15_000)
+    await pass(29_000)
+    expect(runs).toHaveLength(2)
+    expect(kindsOn(...hosts)).toContain('failing-alarm')
+
+    await until(() => runs.length === 3, 30_000)
+    expect(kindsOn(...hosts)).not.toContain('failing-alarm')
+    await begin()
+    await until(() => runs.length === 4, 5000)
+  })
+
+  it('gives a second host time to start, if the store has only one copy left', async () => {
+    const { begin, runs, until } = await startCrashing(2, 1)
+    await begin()
+
+    await until(() => runs.length === 1)
+    expect(await until(() => runs.length === 2, 20_000)).toBeGreaterThanOrEqual(12_000)
+  })
+})

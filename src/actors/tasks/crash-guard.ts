@@ -20,7 +20,7 @@ export const MIN_CRASH_DELAY_MS = 30_000
 /** Kubernetes resets its own restart backoff once a container has run for 10 minutes. */
 const MAX_CRASH_DELAY_MS = 900_000
 /** Tasks must resume within 15 seconds of a failover. */
-const MAX_COPY_WAIT_MS = 12_000
+export const MAX_COPY_WAIT_MS = 12_000
 const MAX_REMEMBERED_SUSPECTS = 1000
 
 /**

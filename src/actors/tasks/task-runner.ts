@@ -139,7 +139,7 @@ export class TaskRunner {
     const { address } = this.#activation
     const crashes = (task.mark?.crashes ?? 0) + 1
     const delayMs = crashDelayMs(address, task.id, crashes)
-    this.#host.problems.taskCrashed(address, splitTaskId(task.id)[0], delayMs)
+    this.#host.problems.crashed(address, `task ${splitTaskId(task.id)[0]}`, delayMs)
     // The run behind a lingering mark has already been counted.
     const failures = task.failures + (task.mark?.until === undefined ? 1 : 0)
     this.#retry({ ...task, failures }, delayMs, { startedBy: 0, crashes })

@@ -84,17 +84,17 @@ export function summarize(bytes: Uint8Array | undefined): RecordSummary | undefi
 }
 
 /**
- * A record without its list of last changes, so that a merge treats it as a change. The other fields are not encoded
+ * A record that ends before its list of last changes, so that a merge treats it as a change. The fields are not encoded
  * again, because a state may not survive that. Any other value is returned as it is.
  */
 export function withoutLastChanges(bytes: Uint8Array): Uint8Array {
   const fields = decodeList(bytes)
-  if (fields.length !== 9 || !summarize(bytes)?.lastChanges.length) return bytes
+  if (!summarize(bytes)?.lastChanges.length) return bytes
 
   // A list is a tag, a 32-bit length, the items and an end marker.
-  const size = encode(fields[8] as string[]).length - 1
+  const size = fields.slice(8).reduce((sum: number, field) => sum + encode(field as string[]).length - 1, 0)
   const shortened = Buffer.concat([bytes.subarray(0, -size - 1), bytes.subarray(-1)])
-  shortened.writeUInt32BE(fields.length - 1, 2)
+  shortened.writeUInt32BE(8, 2)
   return summarize(shortened) === undefined ? bytes : shortened
 }
 
