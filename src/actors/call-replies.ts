@@ -8,7 +8,6 @@ import type { ActorLifetime } from './lifetime.ts'
 import type { ReportingHost } from './problems.ts'
 import { AGAIN, REPEATED } from './protocol.ts'
 import type { ActorRecord } from './record.ts'
-import { isLargeOutcome } from './reply-cache.ts'
 import { type CallTurn, stoppedError } from './turn.ts'
 
 /** The parts of an `Activation` that its replies use. */
@@ -62,7 +61,7 @@ export function saveReply(activation: Instance, turn: CallTurn, isChange: boolea
     record.replies.add(turn.header, true, describeError(stoppedError(address)), isStored, now)
   } else record.replies.add(turn.header, turn.isError, turn.outcome as Term, isStored, now)
 
-  if (isLargeOutcome(turn.outcome)) awaitReceipt(activation, turn.call.caller, turn.header.caller)
+  if (record.replies.needsReceipt(turn.outcome)) awaitReceipt(activation, turn.call.caller, turn.header.caller)
   return true
 }
 

@@ -113,7 +113,7 @@ export class ActorClient implements CallRouter<ActorCall> {
     try {
       this.#receipts.send(node, message)
     } catch {
-      // The connection is full. The host asks again after its next commit.
+      // The connection is full. The reply stays until the host asks again, or the caller makes its next call.
     }
   }
 

@@ -96,7 +96,7 @@ export type Probe = readonly [
 
 /**
  * Every commit rewrites the stored replies, and normally only a caller's next call shows that it has its last reply.
- * So after storing a large reply, a host sends `[Address, Caller]` to this process on the calling node, which answers
+ * So after storing a sizable reply, a host sends `[Address, Caller]` to this process on the calling node, which answers
  * with `[Address, Caller, Oldest]`. Before 0.6.0, nodes have no such process, and their replies stay.
  */
 export const RECEIPTS = atom('tsunagi_actor_receipts')

@@ -181,7 +181,7 @@ export class ActorRecord {
     this.save()
   }
 
-  /** Calls `request` after each commit that has stored a large reply for `caller`, until the reply is dropped. */
+  /** Calls `request` once a reply to `caller` is stored. For a large reply, that repeats until the reply is dropped. */
   awaitReceipt(caller: number, request: () => void): void {
     this.#receiptRequests ??= new Map()
     this.#receiptRequests.set(caller, request)
@@ -274,9 +274,11 @@ export class ActorRecord {
 
     if (this.#receiptRequests === undefined) return
     for (const [caller, request] of this.#receiptRequests) {
-      if (this.replies.storesLargeReply(caller)) request()
+      const place = this.replies.findUnconfirmed(caller)
       // A reply that changed nothing is stored only once a later call from its caller makes a change.
-      else if (!this.replies.hasLargeReply(caller)) this.#receiptRequests.delete(caller)
+      if (place === 'in-memory') continue
+      if (place === 'stored') request()
+      if (!this.replies.storesLargeReply(caller)) this.#receiptRequests.delete(caller)
     }
   }
 

@@ -9,11 +9,13 @@ import { type CallHeader, MAX_TIMEOUT_MS } from './protocol.ts'
 /** How long a caller's replies are kept. The margin beyond the longest timeout allows for clock skew between hosts. */
 export const REPLY_TTL_MS = 2 * MAX_TIMEOUT_MS
 
+/** Such a reply is worth a commit of its own to drop it. */
 const LARGE_REPLY_BYTES = 4096
+/** A smaller reply costs less to rewrite than to confirm. */
+const MIN_CONFIRMED_BYTES = 256
 
-export function isLargeOutcome(outcome: unknown): boolean {
-  const { length } = outcome instanceof EncodedTerm ? outcome.bytes : typeof outcome === 'string' ? outcome : ''
-  return length >= LARGE_REPLY_BYTES
+function sizeOf(outcome: unknown): number {
+  return (outcome instanceof EncodedTerm ? outcome.bytes : typeof outcome === 'string' ? outcome : '').length
 }
 
 /** The outcome of a call that its caller may send again. */
@@ -127,14 +129,21 @@ export class ReplyCache {
     if (entry !== undefined) entry.replies = entry.replies.filter(([number]) => number >= oldest)
   }
 
-  hasLargeReply(caller: number): boolean {
-    return this.#find(caller)?.replies.some(([, , outcome]) => isLargeOutcome(outcome)) === true
+  /** Whether to ask the caller to confirm a reply; see `RECEIPTS`. An only caller's next call confirms it soon enough. */
+  needsReceipt(outcome: unknown): boolean {
+    return sizeOf(outcome) >= (this.#callers.length > 1 ? MIN_CONFIRMED_BYTES : LARGE_REPLY_BYTES)
   }
 
-  /** Whether commits include a reply to this caller that is too large to be rewritten with each of them. */
+  /** Where a caller's oldest reply that {@link needsReceipt} is kept, if it has one. */
+  findUnconfirmed(caller: number): 'stored' | 'in-memory' | undefined {
+    const { lastStored = 0, replies = [] } = this.#find(caller) ?? {}
+    const reply = replies.find(([, , outcome]) => this.needsReceipt(outcome))
+    return reply && (reply[0] <= lastStored ? 'stored' : 'in-memory')
+  }
+
   storesLargeReply(caller: number): boolean {
-    const entry = this.#find(caller)
-    return entry?.replies.some(([number, , outcome]) => number <= entry.lastStored && isLargeOutcome(outcome)) === true
+    const { lastStored = 0, replies = [] } = this.#find(caller) ?? {}
+    return replies.some(([number, , outcome]) => number <= lastStored && sizeOf(outcome) >= LARGE_REPLY_BYTES)
   }
 
   /** Includes a saved reply in the next commit. Returns false if it was included already. */

@@ -390,6 +390,26 @@ describe("an actor's lifecycle", () => {
     expect(await outcome.promise).toMatchObject({ code: 'ERR_ACTOR_CYCLE' })
   })
 
+  it('drops the confirmed replies of several callers with the next commit, without causing one', async () => {
+    class Cart extends Log {
+      checkOut(): string {
+        this.add(0)
+        return 'x'.repeat(2000)
+      }
+    }
+    const { caller, host, addHost } = await startHosts({ Cart })
+    const stored = () => coreOf(host).read('actor:Cart:a')
+    await host.actor<Cart>('Cart', 'a').add(0)
+
+    for (const node of [caller, await addHost({ Log })]) {
+      await node.actor<Cart>('Cart', 'a').checkOut()
+      // Receipts travel ahead of these pings.
+      for (const _ of range(2)) await host.ping(node.name)
+      expect((await stored())?.bytes.length).toBeGreaterThan(2000)
+      expect((await stored())?.bytes.length).toBeLessThan(3000)
+    }
+  })
+
   it('stops rewriting a large reply once its caller has it', async () => {
     class Archive extends Log {
       export(): string {

@@ -47,7 +47,11 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
 
   /** Replies with the id of its turn. */
   run(caller: string, number: number, script: Script, reply: 'small' | 'large'): unknown {
-    const toReply = (id: number) => [id, reply === 'large' ? largeReplyMarker(id).padStart(LARGE_REPLY_BYTES) : '']
+    // Some small replies are long enough for a receipt.
+    const toReply = (id: number) => [
+      id,
+      reply === 'large' ? largeReplyMarker(id).padStart(LARGE_REPLY_BYTES) : ' '.repeat(150 * (id % 3)),
+    ]
     const id = this.#turn({ kind: 'call', caller, number }, script)
     return typeof id === 'number' ? toReply(id) : id.then(toReply)
   }
