@@ -1,8 +1,11 @@
+import { performance } from 'node:perf_hooks'
 import { withoutContext } from '../../base/async-context.ts'
 import { systemClock, type Timer } from '../../base/clock.ts'
 import { SLOW_EVENT_LOOP_MS } from './condition-start-times.ts'
 
 const TICK_INTERVAL_MS = 100
+/** Waking up is most of what an idle process costs. */
+const IDLE_TICK_INTERVAL_MS = 2000
 /** Blocks are remembered for this long. */
 const WINDOW_MS = 60_000
 /** A single freeze or a busy startup is not a pattern, which takes this many blocks over this much time. */
@@ -96,12 +99,25 @@ let history = new BlockHistory()
 let timer: Timer | undefined
 let dueAt = 0
 let openMeterCount = 0
+let intervalMs = TICK_INTERVAL_MS
+/** When the event loop was last busy or blocked. */
+let busyAt = 0
+/** The event loop's total active time at the last tick. */
+let activeMs = 0
 
 function tick(): void {
   const now = systemClock.now()
-  history.add(dueAt, now)
-  dueAt = now + TICK_INTERVAL_MS
-  timer = systemClock.after(TICK_INTERVAL_MS, tick)
+  const workMs = performance.eventLoopUtilization().active - activeMs
+  activeMs += workMs
+  // A block can fit between two idle ticks, so the work that ends an idle period counts as a single block.
+  const blockedMs = Math.max(now - dueAt, intervalMs === IDLE_TICK_INTERVAL_MS ? workMs : 0)
+  history.add(now - blockedMs, now)
+  if (blockedMs > SLOW_EVENT_LOOP_MS || workMs > BLOCKED_SHARE.end * intervalMs) busyAt = now
+
+  intervalMs = now - busyAt < RECENT_MS ? TICK_INTERVAL_MS : IDLE_TICK_INTERVAL_MS
+  dueAt = now + intervalMs
+  timer?.cancel()
+  timer = systemClock.after(intervalMs, tick)
 }
 
 /** Watches the event loop of this process for blocks until it is closed. */
@@ -112,17 +128,15 @@ export class BlockMeter {
     if (openMeterCount++ > 0) return
     history = new BlockHistory()
     dueAt = systemClock.now()
+    busyAt = dueAt
+    intervalMs = TICK_INTERVAL_MS
     withoutContext(tick)
   }
 
   read(): Blocking {
     // A request that waited for a block can be handled before the overdue timer.
-    const now = systemClock.now()
-    if (now > dueAt) {
-      history.add(dueAt, now)
-      dueAt = now
-    }
-    return history.read(now)
+    if (this.#isOpen) withoutContext(tick)
+    return history.read(systemClock.now())
   }
 
   /** Idempotent. */
