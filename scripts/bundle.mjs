@@ -34,12 +34,23 @@ for (const [name, program] of Object.entries(threads)) {
 // Tests that run from source need only the scripts above.
 if (process.argv.includes('--workers')) process.exit()
 
-const chunks = await bundle(Object.fromEntries([...entries, ...programs].map((name) => [name, name])), {}, [
-  // Files that a module reads from the package directory when run from source are inlined into the build.
-  replace('base/thread-programs.ts', `export const threadPrograms = ${JSON.stringify(texts)}`),
-  replace('observe/version.ts', `export const version = ${JSON.stringify(manifest.version)}`),
-  replace('observe/http/page-files.ts', `export const pageFiles = ${JSON.stringify(pageFiles())}`),
-])
+// Loading a file has a fixed cost, so these entry points each share a chunk with all that they import.
+const groups = Object.entries({ term: 'erlang/term/index.ts', core: 'index.ts' }).map(([name, file]) => ({
+  name,
+  test: (id) => normalizePath(id) === normalizePath(`${top}src/${file}`),
+}))
+const codeSplitting = { groups }
+
+const chunks = await bundle(
+  Object.fromEntries([...entries, ...programs].map((name) => [name, name])),
+  { codeSplitting },
+  [
+    // Files that a module reads from the package directory when run from source are inlined into the build.
+    replace('base/thread-programs.ts', `export const threadPrograms = ${JSON.stringify(texts)}`),
+    replace('observe/version.ts', `export const version = ${JSON.stringify(manifest.version)}`),
+    replace('observe/http/page-files.ts', `export const pageFiles = ${JSON.stringify(pageFiles())}`),
+  ],
+)
 
 write('package.json', '{ "type": "commonjs" }\n')
 for (const entry of entries) {

@@ -35,8 +35,14 @@ export function hostOf(name: string): string {
   return name.slice(name.indexOf('@') + 1)
 }
 
+/** Created on first use, because it takes about 20 ms. */
+let collator: Intl.Collator | undefined
+
 /** Compares names in natural order: `big2` before `big10`. */
-export const compareNames: (a: string, b: string) => number = new Intl.Collator('en', { numeric: true }).compare
+export function compareNames(a: string, b: string): number {
+  collator ??= new Intl.Collator('en', { numeric: true })
+  return collator.compare(a, b)
+}
 
 /**
  * Sorts nodes into the order in which `self` dials them: by name, starting after its own. If nodes with the same list

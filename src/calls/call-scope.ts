@@ -95,6 +95,9 @@ export abstract class CallScope {
     this.dropHold()
   }
 
+  /** Defined if the scope's stream comes straight from a provider. Cancels the stream, and fails further reads. */
+  interrupt?(): void
+
   /** @param stream what the application reads. The scope must not reference it, or it could never be collected. */
   protected startStreaming(stream?: object): void {
     this.#state = 'streaming'

@@ -9,7 +9,6 @@ import type { CallSettings, OwningCall } from './call-settings.ts'
 import type { CallInfo, CallMeta, Interceptor, ServedCall } from './current-call.ts'
 import { currentContext, remainingMsOf } from './current-call.ts'
 import { noteCallFailure } from './errors.ts'
-import { TypedCall } from './outgoing.ts'
 import { isUpload } from './outgoing-uploads.ts'
 import { isConsumed, isNodeStream } from './source-guards.ts'
 import type { SourceReader } from './streams.ts'
@@ -179,7 +178,7 @@ class InterceptedCall extends CallScope implements OwningCall {
     const finish = this.finish.bind(this, ENDED)
     this.#streams?.delete(result)
     let stream = result
-    if (result instanceof CallIterator && result.scope instanceof TypedCall) {
+    if (result instanceof CallIterator && result.scope?.interrupt !== undefined) {
       // The result comes straight from a provider, so nothing can be reading the other streams.
       this.#streams?.forEach(closeUnread)
       this.startStreaming()
@@ -305,6 +304,6 @@ class InterceptedCall extends CallScope implements OwningCall {
 /** An interceptor that is still reading the stream gets an error, so that it does not take the stream for complete. */
 function closeUnread(stream: AsyncIterable<unknown>): void {
   const scope = stream instanceof CallIterator ? stream.scope : undefined
-  if (scope instanceof TypedCall) scope.interrupt()
-  else discardResult(stream)
+  if (scope?.interrupt === undefined) discardResult(stream)
+  else scope.interrupt()
 }

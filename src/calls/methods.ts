@@ -9,6 +9,7 @@ import type { Term } from '../erlang/term/index.ts'
 import type { MethodStats } from './call-stats.ts'
 import { type Interceptor, runInContext, type ServedCall, swapCurrentCall } from './current-call.ts'
 import { resolveInterceptors } from './interceptors.ts'
+import { NOT_REMOTE } from './proxy.ts'
 import { CallIterator, isAsyncIterable, openSource, streamOwners, toIterable } from './streams.ts'
 import { FROM_BEAM, insertSignal, splitSignals } from './wire.ts'
 
@@ -213,22 +214,6 @@ function bindLaterStream(result: unknown, call: ServedCall): Promise<unknown> {
   call.onEnd(() => hasResolved || bound.catch(() => {}))
   return bound
 }
-
-/** Methods that `await`, `JSON.stringify`, test matchers and NestJS look for on any object, and call if they exist. */
-const PROBED_METHODS = [
-  'then',
-  'toJSON',
-  'asymmetricMatch',
-  'onModuleInit',
-  'onApplicationBootstrap',
-  'onModuleDestroy',
-  'beforeApplicationShutdown',
-  'onApplicationShutdown',
-] as const
-
-/** The names that a proxy does not offer. */
-export type NotRemote = (typeof PROBED_METHODS)[number]
-export const NOT_REMOTE: ReadonlySet<string> = new Set(PROBED_METHODS)
 
 /** Lists own and inherited methods without running any getter. */
 function findMethods(source: object, base: object): Set<string> {

@@ -311,7 +311,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
   }
 
   /** Cancels the call's stream. Unlike leaving the loop, this fails further reads. The call does not fail. */
-  interrupt(): void {
+  override interrupt(): void {
     if (!this.hasEnded) this.#consumer?.abort({ error: alreadyRead() })
     this.finish(CANCELED)
   }

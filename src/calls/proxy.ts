@@ -1,7 +1,25 @@
 import { inspect } from 'node:util'
 import { OptionError } from '../base/errors.ts'
 import { listOf, string } from '../base/options.ts'
-import { NOT_REMOTE } from './methods.ts'
+
+/** Methods that `await`, `JSON.stringify`, test matchers and NestJS look for on any object, and call if they exist. */
+const PROBED_METHODS = [
+  'then',
+  'toJSON',
+  'asymmetricMatch',
+  'onModuleInit',
+  'onApplicationBootstrap',
+  'onModuleDestroy',
+  'beforeApplicationShutdown',
+  'onApplicationShutdown',
+] as const
+
+/** The names that a proxy does not offer. */
+export type NotRemote = (typeof PROBED_METHODS)[number]
+export const NOT_REMOTE: ReadonlySet<string> = new Set(PROBED_METHODS)
+
+/** The proxies that call through `erpc`, which carries neither `meta` nor a deadline. */
+export const rpcProxies = new WeakSet<object>()
 
 /** A function that calls a remote method. */
 export type Stub = (...args: unknown[]) => unknown

@@ -6,7 +6,7 @@ import type { RpcOptions } from '../erlang/kernel/rpc/rpc.ts'
 import { checkSchemas, type StandardSchemaV1, validateArgs, validateResult } from '../erlang/kernel/rpc/schema.ts'
 import type { Term } from '../erlang/term/index.ts'
 import { noteCallFailure } from './errors.ts'
-import { createProxy } from './proxy.ts'
+import { createProxy, rpcProxies } from './proxy.ts'
 
 // biome-ignore lint/suspicious/noExplicitAny: any function is meant.
 type AnyFunction = (...args: any[]) => unknown
@@ -80,11 +80,4 @@ export function createRpcProxy<Api>(
   })
   rpcProxies.add(proxy)
   return proxy as RemoteModule<Api>
-}
-
-const rpcProxies = new WeakSet<object>()
-
-/** Whether a proxy calls through `erpc`, which carries neither `meta` nor a deadline. */
-export function isRpcProxy(proxy: object): boolean {
-  return rpcProxies.has(proxy)
 }

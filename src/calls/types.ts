@@ -2,7 +2,7 @@ import type { EventEmitter } from 'node:events'
 import type { StandardSchemaV1 } from '../erlang/kernel/rpc/schema.ts'
 import type { Term } from '../erlang/term/index.ts'
 import type { UploadedFile } from './incoming-uploads.ts'
-import type { NotRemote } from './methods.ts'
+import type { NotRemote } from './proxy.ts'
 
 type Method = (...args: never[]) => unknown
 

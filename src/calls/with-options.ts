@@ -4,8 +4,7 @@ import { asIterable } from './call-promise.ts'
 import { resolveCallSettings } from './call-settings.ts'
 import type { CallMeta } from './current-call.ts'
 import { createStub, targetOf } from './intercepted-call.ts'
-import { createProxy, type Stub } from './proxy.ts'
-import { isRpcProxy } from './rpc-proxy.ts'
+import { createProxy, rpcProxies, type Stub } from './proxy.ts'
 
 /** Options for {@link withOptions}. */
 export interface PerCallOptions {
@@ -26,7 +25,7 @@ export interface PerCallOptions {
  * await withOptions(orders, { timeout: 30_000, meta: { user } }).place(cart)
  */
 export function withOptions<Proxy extends object>(proxy: Proxy, options: PerCallOptions): Proxy {
-  instance(proxy, 'proxy', 'the result of node.proxy(module) or node.actor', (given) => !isRpcProxy(given))
+  instance(proxy, 'proxy', 'the result of node.proxy(module) or node.actor', (given) => !rpcProxies.has(given))
   rejectUnknownOptions(plainObject(options, 'options', '{ timeout, signal, meta }'), ['timeout', 'signal', 'meta'])
   const { meta, signal, timeout } = options
   const { signals } = resolveCallSettings({ signal, ...(timeout !== undefined && { timeout }) })

@@ -10,7 +10,6 @@
 // One more key, outside the storage, wakes the actor:
 //
 //   tasks:CLASS:ID                  A time that is no later than any task's. Absent if the actor has no tasks.
-import { randomBytes } from 'node:crypto'
 import { OptionError } from '../../base/errors.ts'
 import { LAST_CHARACTER, TASKS_PREFIX } from '../../store/engine/actor-keys.ts'
 import type { Delete, Put } from '../../store/engine/engine.ts'
@@ -64,7 +63,8 @@ export function wakeTimeWrite(address: string, time: number | null): Put | Delet
 }
 
 export function newTaskKey(): string {
-  return randomBytes(12).toString('base64url')
+  // A static import would slow down every import of the package.
+  return process.getBuiltinModule('node:crypto').randomBytes(12).toString('base64url')
 }
 
 /** @throws OptionError */
