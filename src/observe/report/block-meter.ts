@@ -104,15 +104,18 @@ let intervalMs = TICK_INTERVAL_MS
 let busyAt = 0
 /** The event loop's total active time at the last tick. */
 let activeMs = 0
+/** A moving average of the active time per idle interval. */
+let recentWorkMs = 0
 
 function tick(): void {
   const now = systemClock.now()
   const workMs = performance.eventLoopUtilization().active - activeMs
   activeMs += workMs
+  recentWorkMs = recentWorkMs * (1 - intervalMs / IDLE_TICK_INTERVAL_MS) + workMs
   // A block can fit between two idle ticks, so the work that ends an idle period counts as a single block.
   const blockedMs = Math.max(now - dueAt, intervalMs === IDLE_TICK_INTERVAL_MS ? workMs : 0)
   history.add(now - blockedMs, now)
-  if (blockedMs > SLOW_EVENT_LOOP_MS || workMs > BLOCKED_SHARE.end * intervalMs) busyAt = now
+  if (Math.max(blockedMs, recentWorkMs) > SLOW_EVENT_LOOP_MS) busyAt = now
 
   intervalMs = now - busyAt < RECENT_MS ? TICK_INTERVAL_MS : IDLE_TICK_INTERVAL_MS
   dueAt = now + intervalMs
