@@ -57,6 +57,22 @@ async function start(node: TestClusterOptions = {}) {
 }
 
 function testEngine(options: () => TestClusterOptions): void {
+  it('gives each of many concurrent lists its own keys', async () => {
+    const { caller } = await start(options())
+    const shelves = range(12).map((i) => ({
+      shelf: caller.actor<Shelf>('Shelf', `${i}`),
+      keys: range(i % 5).map((key) => `${i}-${key}`),
+      listing: { reverse: i % 2 === 1, limit: i < 8 ? 10 : 2 },
+    }))
+    await Promise.all(shelves.map(({ keys, shelf }) => shelf.write({ ...withKeys(keys), other: 1 })))
+
+    const lists = await Promise.all(shelves.map(({ listing, shelf }, i) => shelf.keys({ ...listing, prefix: `${i}` })))
+
+    expect(lists).toEqual(
+      shelves.map(({ keys, listing }) => (listing.reverse ? keys.toReversed() : keys).slice(0, listing.limit)),
+    )
+  })
+
   it('keeps the writes of methods that succeed, with their types, for each actor', async () => {
     const { caller, shelf } = await start(options())
     const values = { bytes: Buffer.from('a'), count: 1, big: 1n, '': new Set([new Date(0)]), ['😀'.repeat(250)]: null }

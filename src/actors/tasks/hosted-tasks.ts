@@ -61,6 +61,8 @@ export interface TaskHost extends BackgroundHost {
 interface Pass {
   /** The names of the due tasks that the class does not define. */
   readonly unknownNames: Set<string>
+  /** The front of each queue. */
+  readonly queues: (readonly ListedEntry[])[]
   readonly changedIds: Set<string>
   earliest: number
   earliestInForeground: number
@@ -272,7 +274,13 @@ export class HostedTasks implements TaskBackend {
   }
 
   async #runPass(): Promise<void> {
-    const pass: Pass = { unknownNames: new Set(), changedIds: new Set(), earliest: NEVER, earliestInForeground: NEVER }
+    const pass: Pass = {
+      unknownNames: new Set(),
+      queues: [],
+      changedIds: new Set(),
+      earliest: NEVER,
+      earliestInForeground: NEVER,
+    }
     this.#pass = pass
     this.#nextPassAt = NEVER
     try {
@@ -317,6 +325,7 @@ export class HostedTasks implements TaskBackend {
     pass: Pass,
   ): Promise<{ earliest: number; due: LoadedTask[] }> {
     const all = await this.#listFront(queue)
+    pass.queues.push(all)
     for (const entry of all) this.guard.remember(entry)
     const now = this.now()
     // A task that has replaced a running one waits for it. The end of each background run requests a pass.
@@ -405,8 +414,13 @@ export class HostedTasks implements TaskBackend {
       else this.#runInBackground(task)
     }
     // More tasks may be due than a batch holds, and free slots must not wait for a run to end.
-    if (steps.length > 0 || (tasks.length >= BATCH_TASKS && this.#runner.runs.size > wereRunning)) this.#requestPass(0)
-    if (steps.length > 0) await this.#runner.turns.runSeries(steps)
+    if (tasks.length >= BATCH_TASKS && this.#runner.runs.size > wereRunning) this.#requestPass(0)
+    if (steps.length === 0) return
+
+    await this.#runner.turns.runSeries(steps)
+    const time = earliestAfter(pass)
+    if (this.#activation.isRunning && time > this.now()) this.#setWakeTime(time)
+    this.#requestPass(time)
   }
 
   #stepOf(task: LoadedTask, pass: Pass): TaskStep {
@@ -435,6 +449,16 @@ export class HostedTasks implements TaskBackend {
   definitionOf(id: string): TaskDefinition | undefined {
     return this.definitions.get(splitTaskId(id)[0])
   }
+}
+
+/** A time that is no later than any task that a pass has left. This saves reading the queues again. */
+function earliestAfter({ changedIds, earliest, queues }: Pass): number {
+  const times = queues.map((entries) => {
+    // A queue can continue beyond a list that is longer than a batch.
+    const next = entries.find(({ id }, index) => index >= BATCH_TASKS || !changedIds.has(id))
+    return next?.dueAt ?? NEVER
+  })
+  return Math.min(earliest, ...times)
 }
 
 /** The number of background tasks that one actor may run at a time. */

@@ -171,8 +171,8 @@ export interface ServerConnection {
   get(store: string, keys: readonly string[]): Promise<Row[]>
   /** Returns the rows that follow the key `after`, or none at the end. A very long prefix may be truncated. */
   scan(store: string, prefix: string, after: string | undefined, withValues: boolean): Promise<Row[]>
-  /** Returns the first page of a range's rows, with their values. */
-  range(store: string, range: KeyRange): Promise<Row[]>
+  /** Returns the first page of each range's rows, with their values. The ranges have the same direction and limit. */
+  ranges(store: string, ranges: readonly KeyRange[]): Promise<Row[][]>
   /** Reads the change log. Returns undefined if the server has forgotten the session, or has rewound. */
   changes(session: SessionRef, cursor: number, prefixes: readonly string[]): Promise<ChangePage | undefined>
 }

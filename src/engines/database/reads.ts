@@ -2,12 +2,14 @@ import type { WaitOptions } from '../../base/wait.ts'
 import type { Entry, EntryPage, KeyRange } from '../../store/engine/engine.ts'
 import { FrozenValues, type ValueReader } from '../../store/engine/stored-entry.ts'
 import type { Commits } from './commits.ts'
-import type { Row, ServerConnection } from './driver.ts'
+import { PAGE_ROWS, type Row, type ServerConnection } from './driver.ts'
 import { toEntry } from './encoding.ts'
 import { type QueuedRequest, RequestQueue, within } from './request-queue.ts'
 import type { Session } from './session.ts'
 
 const MAX_GROUP_KEYS = 256
+/** The most rows that one group of ranges asks for. */
+const MAX_GROUP_ROWS = 8 * PAGE_ROWS
 
 /** Reads entries from the server. */
 export class Reads {
@@ -16,12 +18,14 @@ export class Reads {
   readonly #session: Session
   readonly #commits: Commits
   readonly #queue: RequestQueue<string, Entry | undefined>
+  readonly #ranges: RequestQueue<KeyRange, readonly Row[]>
 
   constructor(session: Session, commits: Commits) {
     this.reader = new FrozenValues(session.context.terms)
     this.#session = session
     this.#commits = commits
     this.#queue = new RequestQueue(session, () => session.retry(() => this.#sendGroup()))
+    this.#ranges = new RequestQueue(session, () => session.retry(() => this.#sendRanges()))
   }
 
   /** Reads a key's live entry, after this node's pending writes to the key. */
@@ -47,7 +51,7 @@ export class Reads {
 
   /** See `RemoteValues.range`. */
   async range(range: KeyRange): Promise<EntryPage> {
-    const rows = await this.#page((connection) => connection.range(this.#session.ref.store, range))
+    const rows = await this.#ranges.add(range, {})
     const [page, last] = [liveEntries(this.reader, rows), rows.at(-1)?.key]
     if (page.length > 0 || last === undefined) return page
     return this.range(range.reverse ? { ...range, end: last } : { ...range, start: `${last}\0` })
@@ -68,6 +72,20 @@ export class Reads {
 
     const entries = new Map(rows.map((row) => [row.key, toEntry(this.reader, row)]))
     for (const request of group) request.resolve(entries.get(request.input))
+  }
+
+  async #sendRanges(): Promise<void> {
+    const group: QueuedRequest<KeyRange, readonly Row[]>[] = []
+    const pages = await this.#request(async (connection) => {
+      for (const request of this.#ranges.requests) {
+        const { limit, reverse } = (group[0] ?? request).input
+        if (request.input.limit !== limit || request.input.reverse !== reverse) continue
+        if (group.push(request) >= Math.min(MAX_GROUP_KEYS, MAX_GROUP_ROWS / Math.min(limit, PAGE_ROWS))) break
+      }
+      const ranges = group.map(({ input }) => input)
+      return ranges.length === 0 ? [] : connection.ranges(this.#session.ref.store, ranges)
+    })
+    for (const [index, request] of group.entries()) request.resolve(pages[index] as Row[])
   }
 
   /** Earlier watches are registered first. Otherwise a change between the read and the registration would be missed. */

@@ -134,11 +134,18 @@ export class PostgresConnection implements ServerConnection {
     return (await this.#query(this.#statements[withValues ? 'scanValues' : 'scanSizes'], parameters)).map(toRow)
   }
 
-  async range(store: string, { start, end, reverse, limit }: KeyRange): Promise<Row[]> {
+  async ranges(store: string, ranges: readonly KeyRange[]): Promise<Row[][]> {
     // A caller continues after a key by appending U+0000, which must not change the hash of a long key.
-    const from = start.endsWith('\0') ? idAfter(start.slice(0, -1)) : toId(Buffer.from(start))
-    const parameters = [store, from, toId(Buffer.from(end)), Math.min(limit, PAGE_ROWS)]
-    return (await this.#query(this.#statements[reverse ? 'scanBackward' : 'scanValues'], parameters)).map(toRow)
+    const starts = ranges.map(({ start }) =>
+      start.endsWith('\0') ? idAfter(start.slice(0, -1)) : toId(Buffer.from(start)),
+    )
+    const { limit, reverse } = ranges[0] as KeyRange
+    const parameters = [store, byteaArray(starts), idArray(ranges.map(({ end }) => end)), Math.min(limit, PAGE_ROWS)]
+    const rows = await this.#query(this.#statements[reverse ? 'rangesBackward' : 'ranges'], parameters)
+
+    const pages = ranges.map((): Row[] => [])
+    for (const row of rows) pages[Number(row.at(-1)) - 1]?.push(toRow(row))
+    return pages
   }
 
   async changes(session: SessionRef, cursor: number, prefixes: readonly string[]): Promise<ChangePage | undefined> {
@@ -215,7 +222,11 @@ function idAfter(key: string): Buffer {
 
 /** Formats a `bytea[]` parameter. */
 function idArray(keys: readonly string[]): string {
-  return `{${keys.map((key) => `"\\\\x${toId(Buffer.from(key)).toString('hex')}"`)}}`
+  return byteaArray(keys.map((key) => toId(Buffer.from(key))))
+}
+
+function byteaArray(items: readonly Buffer[]): string {
+  return `{${items.map((item) => `"\\\\x${item.toString('hex')}"`)}}`
 }
 
 /** Formats an element of a `tsunagi_step[]` parameter. The array and the row each double the backslash of a `bytea`. */

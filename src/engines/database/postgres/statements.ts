@@ -50,8 +50,13 @@ export interface Statements {
   readonly get: string
   /** Store, the range of IDs, and the maximum number of rows. */
   readonly scanValues: string
-  readonly scanBackward: string
   readonly scanSizes: string
+  /**
+   * The same, with arrays of bounds. A row ends with the number of its range, from 1. The ranges share their limit,
+   * because the planner would otherwise expect to read a fixed share of the table for each.
+   */
+  readonly ranges: string
+  readonly rangesBackward: string
 }
 
 /** @param lockTimeout a value for the server's `lock_timeout`, which replaces both default timeouts */
@@ -95,12 +100,19 @@ export function createStatements(installation: Installation, lockTimeout: string
       from (select base from ${sessions} s where ${canPut} for share) s where ${IS_RECEIPT}`
     : `update ${sessions} s set ${receipt} where ${canPut} and ${hasLastCommit}`
 
-  const scan = (value: string, maxBytes: number, order = 'id'): string => `
-    select coalesce(long_key, id), version, case when ${IS_LIVE} then ${value} end, stale_at, expires_at, owner
-    from (
-      select *, sum(length(value)) over (order by ${order} rows unbounded preceding) - length(value) as bytes_before
-      from ${entries} where ${isSameTable} and store = $1 and id >= $2 and id < $3 order by ${order} limit $4
-    ) page where bytes_before < ${maxBytes} order by ${order}`
+  const columns = (value: string): string =>
+    `coalesce(long_key, id), version, case when ${IS_LIVE} then ${value} end, stale_at, expires_at, owner`
+  const page = (order: string, from: string, to: string): string => `(
+    select *, sum(length(value)) over (order by ${order} rows unbounded preceding) - length(value) as bytes_before
+    from ${entries} where ${isSameTable} and store = $1 and id >= ${from} and id < ${to} order by ${order} limit $4
+  ) page`
+  const scan = (value: string, maxBytes: number): string => `
+    select ${columns(value)} from ${page('id', '$2', '$3')} where bytes_before < ${maxBytes} order by id`
+  const ranges = (order: string): string => `
+    select ${columns('value')}, n
+    from unnest($2::bytea[], $3::bytea[]) with ordinality r (from_id, to_id, n),
+      lateral ${page(order, 'from_id', 'to_id')}
+    where bytes_before < ${PAGE_BYTES} / cardinality($2) order by n, ${order}`
 
   return {
     heartbeat: `
@@ -134,7 +146,8 @@ export function createStatements(installation: Installation, lockTimeout: string
       select coalesce(long_key, id), version, value, stale_at, expires_at, owner
       from ${entries} where ${isSameTable} and store = $1 and id = any($2) and ${IS_LIVE}`,
     scanValues: scan('value', PAGE_BYTES),
-    scanBackward: scan('value', PAGE_BYTES, 'id desc'),
+    ranges: ranges('id'),
+    rangesBackward: ranges('id desc'),
     scanSizes: scan('length(value)', Number.MAX_SAFE_INTEGER),
   }
 }

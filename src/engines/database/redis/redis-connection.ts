@@ -135,9 +135,12 @@ export class RedisConnection implements ServerConnection {
     return this.#scan(store, [after === undefined ? `[${prefix}` : `(${after}`, to], PAGE_ROWS, withValues)
   }
 
-  range(store: string, { start, end, reverse, limit }: KeyRange): Promise<Row[]> {
-    const bounds = reverse ? [`(${end}`, `[${start}`, 'REV'] : [`[${start}`, `(${end}`]
-    return this.#scan(store, bounds, Math.min(limit, PAGE_ROWS), true)
+  ranges(store: string, ranges: readonly KeyRange[]): Promise<Row[][]> {
+    const pages = ranges.map(({ start, end, reverse, limit }) => {
+      const bounds = reverse ? [`(${end}`, `[${start}`, 'REV'] : [`[${start}`, `(${end}`]
+      return this.#scan(store, bounds, Math.min(limit, PAGE_ROWS), true)
+    })
+    return Promise.all(pages)
   }
 
   async changes(session: SessionRef, cursor: number, prefixes: readonly string[]): Promise<ChangePage | undefined> {
