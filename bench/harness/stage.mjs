@@ -227,7 +227,7 @@ export async function freePort() {
 }
 
 /** @param {number} port */
-async function accepting(port) {
+export async function accepting(port) {
   for (let left = 100; left > 0; left--) {
     const answered = await new Promise((resolve) => {
       const socket = connect(port, '127.0.0.1')
