@@ -177,6 +177,13 @@ export function generateProgram(random: Random): Program {
   const complete = random.pick(NAMES)
   const others = random.chance(0.4) ? NAMES.filter((name) => name !== complete) : []
   const missingTasks = Object.fromEntries(others.map((name) => [name, random.pick(['foreground', 'background'])]))
+
+  // Only sockets that just listen are left to notice that a host has frozen.
+  if (ticks && conditions === 'faults' && random.chance(0.3)) {
+    events.length = 0
+    for (const node of NAMES) for (const id of ACTOR_IDS) events.push([1000, node, id, ['connect']])
+    events.push([ACTIVE_MS - 1, random.pick(NAMES), '1', ['fault', 'freeze', 30_000]])
+  }
   return {
     conditions,
     options,
