@@ -2,11 +2,13 @@ import { types } from 'node:util'
 import { OptionError } from '../base/errors.ts'
 import { boolean, duration, fn, integer, listOf, string } from '../base/options.ts'
 import { TimeSlice } from '../base/time-slice.ts'
+import { keepContext } from '../calls/current-call.ts'
 import type { ErrorDetails } from '../calls/errors.ts'
 import { MethodTable, type ProviderOptions } from '../calls/methods.ts'
 import { Actor } from './actor.ts'
 import { ConnectedActor } from './connections/connected-actor.ts'
 import { checkClassName, decodeHeader, splitAddress } from './protocol.ts'
+import { keepTurn } from './turn.ts'
 
 /** Checking a state for mistakes costs more than a turn, so a class checks its first turns and then a sample. */
 const SAMPLE_BURST_MS = 100_000
@@ -96,6 +98,7 @@ export class HostedClass {
       intercept,
       context,
       adaptArgs,
+      bindNext: (next) => keepTurn(keepContext(next)),
       actorIdOf: (target) => splitAddress(decodeHeader(target)?.address ?? '')[1],
     })
     this.#slice = queue === undefined ? undefined : new TimeSlice()

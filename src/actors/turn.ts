@@ -247,3 +247,9 @@ export function runInTurn<T>(turn: Turn | undefined, isAsync: boolean, work: () 
     syncTurn = outer
   }
 }
+
+/** Binds a function to the current turn. */
+export function keepTurn<T>(work: () => T): () => T {
+  const turn = currentTurn()
+  return () => (currentTurn() === turn ? work() : runInTurn(turn, true, work))
+}

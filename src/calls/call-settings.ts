@@ -2,7 +2,7 @@
 import { duration, instance, integer } from '../base/options.ts'
 import type { WaitOptions } from '../base/wait.ts'
 import type { Term } from '../erlang/term/index.ts'
-import type { Interceptor, ProxyCall, ServedCall } from './current-call.ts'
+import { type Interceptor, keepContext, type ProxyCall, type ServedCall } from './current-call.ts'
 import { checkErrorClasses, type ErrorClass } from './errors.ts'
 import { MAX_WINDOW_ITEMS, WINDOW_ITEMS } from './flow-control.ts'
 import { resolveInterceptors } from './interceptors.ts'
@@ -65,7 +65,7 @@ export function resolveCallSettings(options: TypedCallOptions): CallSettings {
     timeout: duration(timeout, 'timeout'),
     signals: signal === undefined ? [] : [signal],
     errors: checkErrorClasses(errors, 'errors'),
-    intercept: resolveInterceptors<OwningCall>(intercept, (call, inner) => () => call.adopt(inner())),
+    intercept: resolveInterceptors<OwningCall>(intercept, (call, inner) => keepContext(() => call.adopt(inner()))),
     readAhead: checkReadAhead(readAhead, 'readAhead'),
     // An intercepted call copies these settings, which V8 does slowly if the copy has more properties.
     meta: undefined,

@@ -139,6 +139,18 @@ export function runInContext<T>(call: ServedCall, work: () => T, isDetached = fa
   return shared.scopes.run({ call, isDetached }, work)
 }
 
+/** Whether {@link outsideCall} is on the stack. */
+let isOutside = false
+
+/**
+ * Binds an interceptor's `next` to the current call, because a queue would run it as whichever call has freed a slot.
+ * Other async storages are left alone, since an interceptor may set them for `next`.
+ */
+export function keepContext<T>(next: () => T): () => T {
+  const context = currentContext()
+  return () => (isOutside || currentContext() === context ? next() : (shared.scopes?.run(context, next) as T))
+}
+
 /**
  * Runs `work` as if no call were being handled, so that the calls it makes inherit no `meta`, deadline or cancellation.
  * Use it to start a timer or a loop that serves all users, from a method whose provider has the `context` option.
@@ -147,11 +159,13 @@ export function runInContext<T>(call: ServedCall, work: () => T, isDetached = fa
  * timer ??= outsideCall(() => setInterval(refreshPrices, 60_000))
  */
 export function outsideCall<T>(work: () => T): T {
-  const outer = swapCurrentCall(undefined)
+  const [outer, wasOutside] = [swapCurrentCall(undefined), isOutside]
+  isOutside = true
   try {
     return shared.scopes === undefined ? work() : shared.scopes.run(undefined, work)
   } finally {
     swapCurrentCall(outer)
+    isOutside = wasOutside
   }
 }
 

@@ -324,5 +324,6 @@ export function throwWithCallerStack(error: Error): never {
 
 /** Whether an error, as {@link describeError} returns it, has a registered type. Those are thrown on purpose. */
 export function isRegisteredError(description: Term): boolean {
-  return ((description as { types?: string[] } | undefined)?.types?.length ?? 0) > 0
+  const { types, encoded, packed } = (description ?? {}) as Fields
+  return Array.isArray(types) && (types.length > 0 || (encoded ?? packed) !== undefined)
 }

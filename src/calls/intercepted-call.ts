@@ -7,7 +7,7 @@ import { asIterable } from './call-promise.ts'
 import { type CallEnd, CallScope, type Failure } from './call-scope.ts'
 import type { CallSettings, OwningCall } from './call-settings.ts'
 import type { CallInfo, CallMeta, Interceptor, ServedCall } from './current-call.ts'
-import { currentContext, remainingMsOf } from './current-call.ts'
+import { currentContext, keepContext, remainingMsOf } from './current-call.ts'
 import { noteCallFailure } from './errors.ts'
 import { isUpload } from './outgoing-uploads.ts'
 import { isConsumed, isNodeStream } from './source-guards.ts'
@@ -80,7 +80,8 @@ class InterceptedCall extends CallScope implements OwningCall {
   /** The signals besides those in the arguments. */
   #signals: readonly AbortSignal[]
   #combinedSignal: AbortSignal | undefined
-  /** The call's own deadline, on the node's clock. */
+  /** The call's start and its own deadline, on the node's clock. */
+  readonly #startedAt: number
   #expiresAt: number
   /** The call whose deadline also applies while it runs. */
   #outer: ServedCall | undefined
@@ -110,7 +111,8 @@ class InterceptedCall extends CallScope implements OwningCall {
     const { signals, timeout } = target.settings
     this.#meta = { ...context?.call.meta, ...target.meta }
     this.#signals = outer === undefined ? signals : [...signals, outer.signal]
-    this.#expiresAt = this.#now + timeout
+    this.#startedAt = this.#now
+    this.#expiresAt = this.#startedAt + timeout
     this.#outer = outer
     this.#adoptUploads()
   }
@@ -155,7 +157,10 @@ class InterceptedCall extends CallScope implements OwningCall {
 
   async run(intercept: Interceptor<OwningCall>): Promise<unknown> {
     try {
-      const result = await intercept(this, () => this.adopt(this.send()))
+      const result = await intercept(
+        this,
+        keepContext(() => this.adopt(this.send())),
+      )
       return isAsyncIterable(result) ? this.#stream(result) : result
     } finally {
       if (this.scopeState === 'running') this.finish(ENDED)
@@ -238,6 +243,8 @@ class InterceptedCall extends CallScope implements OwningCall {
       // Rounding lets calls share the timer for their timeout.
       const timeout = Math.min(settings.timeout, Math.ceil(Math.min(ownMs, outerMs)))
       if (timeout <= 0) {
+        const kind = this.actorId === undefined ? 'module' : 'actor'
+        core.processes.responseTimes.record(kind, this.module, this.method, now - this.#startedAt, 'timeout', undefined)
         throw new TsunagiError('ERR_TIMEOUT', `${this.module}.${this.method} was not called: its deadline has passed`)
       }
 

@@ -7,7 +7,7 @@ import { isPromiseLike } from '../base/promise-like.ts'
 import { checkSchemas, type SchemaPair, validateArgs, validateResult } from '../erlang/kernel/rpc/schema.ts'
 import type { Term } from '../erlang/term/index.ts'
 import type { MethodStats } from './call-stats.ts'
-import { type Interceptor, runInContext, type ServedCall, swapCurrentCall } from './current-call.ts'
+import { type Interceptor, keepContext, runInContext, type ServedCall, swapCurrentCall } from './current-call.ts'
 import { resolveInterceptors } from './interceptors.ts'
 import { NOT_REMOTE } from './proxy.ts'
 import { CallIterator, isAsyncIterable, openSource, streamOwners, toIterable } from './streams.ts'
@@ -40,6 +40,8 @@ export const PROVIDER_OPTIONS = ['intercept', 'context', 'replace', 'adaptArgs']
 export interface MethodTableOptions extends Pick<ProviderOptions, 'intercept' | 'context' | 'adaptArgs'> {
   /** Reads the actor's id from the target of a call. */
   readonly actorIdOf?: (target: Term) => string
+  /** Replaces `keepContext`, for a provider that has more context to keep. */
+  readonly bindNext?: typeof keepContext
   /** The `schemas` option, by method name. */
   readonly schemas?: unknown
   /** The name of that option, for error messages. Default `schemas`. */
@@ -64,6 +66,7 @@ export class MethodTable {
   readonly #schemas: ReadonlyMap<string, SchemaPair>
   readonly #intercept: Interceptor<ServedCall> | undefined
   readonly #hasContext: boolean
+  readonly #bindNext: typeof keepContext
 
   /** @param source an object, a class instance or a prototype @throws OptionError */
   constructor(name: string, source: object, options: MethodTableOptions = {}) {
@@ -72,8 +75,9 @@ export class MethodTable {
     this.names = findMethods(source, base)
     this.#schemas = checkSchemas(schemas, schemasOption)
     this.actorIdOf = options.actorIdOf
+    this.#bindNext = options.bindNext ?? keepContext
     this.#intercept = resolveInterceptors(options.intercept, (call, inner) =>
-      guardRerun(call, () => bindLaterStream(inner(), call)),
+      this.#bindNext(guardRerun(call, () => bindLaterStream(inner(), call))),
     )
     this.adaptArgs = options.adaptArgs === undefined ? undefined : fn(options.adaptArgs, 'adaptArgs')
     this.#hasContext = boolean(options.context ?? false, 'context')
@@ -109,8 +113,8 @@ export class MethodTable {
     })
     const intercept = this.#intercept
     if (intercept === undefined) return runInContext(call, next)
-    if (!this.#hasContext) return invoke(intercept, undefined, [call, next], call)
-    return runInContext(call, () => bindLaterStream(intercept(call, next), call))
+    if (!this.#hasContext) return invoke(intercept, undefined, [call, this.#bindNext(next)], call)
+    return runInContext(call, () => bindLaterStream(intercept(call, this.#bindNext(next)), call))
   }
 
   /** Replaces the call's arguments, and returns the positions of their signals. */

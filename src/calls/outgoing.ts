@@ -299,7 +299,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
   /** Fails the call with an error, which gets the caller's stack trace. @param description see {@link CallEnd} */
   fail(error: unknown, description?: Term): void {
     const isInvalid = error instanceof SchemaError && error.of === 'args'
-    const isRegistered = error instanceof Error && this.#channel.core.options.types.errorTypes(error).length > 0
+    const isRegistered = error instanceof Error && this.#channel.core.options.types.knowsError(error)
     if (error instanceof Error) this.#result?.resolve(rejectWithCallerStack(error))
     const outcome = isInvalid || isRegistered ? 'expected' : outcomeOf(error, false)
     this.finish({ outcome, failure: { error }, description })

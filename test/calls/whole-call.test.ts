@@ -308,3 +308,20 @@ it('a provider counts a stream that times out after an item as canceled, and one
   await roundTrip(caller)
   expect(provider.serviceHost.calls.stats.report()).toMatchObject([{ ok: 1, canceled: 1 }])
 })
+
+it('treats an error with a registered codec as expected', async () => {
+  class NotFound extends Error {}
+  const types = {
+    NotFound: { is: (it: unknown) => it instanceof NotFound, encode: () => 0, decode: () => new NotFound() },
+  }
+  const logged: unknown[] = []
+  const log = (_: unknown, message: string) => void logged.push(message)
+  const [node] = (await clusterOf(1, { types, logger: { debug() {}, info() {}, warn: log, error: log } })).nodes
+  node.expose({ users: { get: () => Promise.reject(new NotFound()) } })
+
+  await expect(node.proxy<{ get(): void }>('users').get()).rejects.toBeInstanceOf(NotFound)
+
+  expect(node.serviceHost.calls.core.processes.responseTimes.report()).toMatchObject([{ expected: 1, error: 0 }])
+  expect(node.serviceHost.calls.stats.report()).toMatchObject([{ expected: 1, error: 0 }])
+  expect(logged).toEqual([])
+})

@@ -61,7 +61,7 @@ export class ExceptionLog {
    * Tsunagi's own, which name their cause and have their own reports.
    */
   #isExplained(error: Error): boolean {
-    if (this.#options.types.errorTypes(error).length > 0) return true
+    if (this.#options.types.knowsError(error)) return true
     return !isUnexpected(error) && (error instanceof TsunagiError || error.name === 'AbortError')
   }
 

@@ -128,6 +128,15 @@ export class TypeRegistry {
     return new OpaqueValue(type.name, Object.fromEntries(parts.filter(([, part]) => part !== undefined)))
   }
 
+  /** Whether an error's class or a codec for it is registered. Never throws. */
+  knowsError(error: object): boolean {
+    try {
+      return this.errorTypes(error).length > 0 || this.encodeWithCodec(error) !== undefined
+    } catch {
+      return false
+    }
+  }
+
   /** The registrations of an error's class and superclasses, closest first. */
   errorTypes(error: object): NamedErrorType[] {
     const found: NamedErrorType[] = []
