@@ -1,6 +1,6 @@
 import { HostedClass } from '../../../src/actors/hosted-class.ts'
 import { STOP_METHOD } from '../../../src/actors/protocol.ts'
-import { valueBytes } from '../../../src/actors/record-format.ts'
+import { parseRecord, valueBytes } from '../../../src/actors/record-format.ts'
 import { decodeValue } from '../../../src/calls/wire.ts'
 import { RECORD_PREFIX, STORAGE_PREFIX, storageIdOf, storagePrefix } from '../../../src/store/engine/actor-keys.ts'
 import { expectedStorage, History, ITEM_STEP, Ledger, type LedgerWorld, type Observation } from './ledger.ts'
@@ -117,6 +117,10 @@ class ActorSchedule extends SimulatedCluster {
     while (this.#unfinished() !== undefined && this.now < FAULTS_END_MS + RECOVERY_MS)
 
     this.violated(this.#unfinished())
+    while ([...this.#histories.values()].some(({ hasAlarm }) => hasAlarm)) {
+      await this.runFor(3000)
+      this.violated(this.#findLateAlarm())
+    }
     if (this.#clients !== undefined) await this.#checkRoom(this.#clients)
     for (const history of this.#histories.values()) this.check(() => history.checkEnd())
     this.throwIfViolated()
@@ -135,9 +139,21 @@ class ActorSchedule extends SimulatedCluster {
     return this.#histories.get(address) as History
   }
 
+  /** An alarm that has lost two hosts backs off, and its recovery counts from the end of that delay. */
+  #findLateAlarm(): string | undefined {
+    for (const [address, { hasAlarm }] of this.#histories) {
+      const [crashes, notBefore] = parseRecord(address, this.store.read(RECORD_PREFIX + address, false))
+        .alarmCrashes ?? [0, 0]
+      const isBackingOff =
+        crashes > 1 && [...this.nodes.values()].some((node) => node.wallClock() < notBefore + RECOVERY_MS)
+      if (hasAlarm && !isBackingOff) return `the alarm of ${address} has not fired`
+    }
+    return undefined
+  }
+
   #unfinished(): string | undefined {
-    for (const [address, history] of this.#histories)
-      if (history.hasAlarm) return `the alarm of ${address} has not fired`
+    const lateAlarm = this.#findLateAlarm()
+    if (lateAlarm !== undefined) return lateAlarm
     for (const node of this.nodes.values()) {
       if (node.isCalling) return `a call of ${node.incarnation} has no reply`
       if (node.isLeaving) return `${node.incarnation} has not finished leaving`
