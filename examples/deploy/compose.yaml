@@ -27,7 +27,7 @@ services:
       interval: 5s
       start_period: 60s
     # node.leave() may need 25 s to hand over its data. The default is 10 s.
-    stop_grace_period: 30s
+    stop_grace_period: 35s
     restart: unless-stopped
 
 volumes:

@@ -34,8 +34,8 @@ spec:
       labels:
         app: tsunagi
     spec:
-      # 5 s for preStop, 5 s to drain HTTP, and up to 25 s for node.leave() to hand over its data.
-      terminationGracePeriodSeconds: 35
+      # 5 s for preStop, 5 s to drain HTTP, and up to 27 s for node.leave() to hand over its data.
+      terminationGracePeriodSeconds: 40
       # Prefers separate machines, so that one failure does not take every copy of the data.
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname

@@ -32,7 +32,7 @@ spec:
       labels:
         app: tsunagi
     spec:
-      terminationGracePeriodSeconds: 35
+      terminationGracePeriodSeconds: 40
       # Prefers separate machines, so that one failure does not take the quorum.
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname

@@ -125,7 +125,7 @@ export class Departure implements ShutdownParticipant {
   #isFinishingWork(node: string): boolean {
     const { isStaying, shutdown } = this.#environment
     if (node !== this.#host.environment.node.name) return !isStaying(node)
-    return (['call', 'socket', 'cleanup', 'handler'] as const).some((kind) => shutdown.has(kind))
+    return (['call', 'stream', 'socket', 'cleanup', 'handler'] as const).some((kind) => shutdown.has(kind))
   }
 
   /** Called before a turn joins a mailbox. */
@@ -223,7 +223,12 @@ export class Departure implements ShutdownParticipant {
     this.#enter('draining')
     for (const work of this.#host.backgroundWork) {
       const { gracePeriod } = work.owner.type
-      if (gracePeriod > 0 && work.isStarted) work.cutShort(`it outlasted the \`gracePeriod\` of ${gracePeriod} ms`)
+      if (gracePeriod === 0 || !work.isStarted) continue
+      const period = `the \`gracePeriod\` of ${gracePeriod} ms`
+      const advice = 'if calls keep starting such work, make it a background task'
+      work.cutShort(
+        work.requestedIn === 'serving' ? `it outlasted ${period}` : `it started too late in ${period}: ${advice}`,
+      )
     }
   }
 

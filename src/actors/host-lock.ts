@@ -21,7 +21,8 @@ export function ignoresTasks(hostLock: string): boolean {
 /** Follows a {@link HostLock}. */
 export interface HostLockObserver {
   acquired(): void
-  lost(): void
+  /** `reason` is undefined if the host has released the lock. */
+  lost(reason: unknown): void
 }
 
 /**
@@ -99,7 +100,7 @@ export class HostLock {
         removeAbortCallback(signal, end)
         removeAbortCallback(this.#closing.signal, end)
         this.#held = undefined
-        observer.lost()
+        observer.lost(signal.reason)
         resolve()
       }
       if (this.#closing.signal.aborted) return resolve()

@@ -1,5 +1,5 @@
 import { pollingClock } from '../base/clock.ts'
-import { errorMessage, OptionError, TsunagiError } from '../base/errors.ts'
+import { errorMessage, hasCode, OptionError, TsunagiError } from '../base/errors.ts'
 import { queueMicrotask } from '../base/timers.ts'
 import { nextTurn, takeTurn } from '../base/turn.ts'
 import { abortable, deferred, withTimeout } from '../base/wait.ts'
@@ -243,7 +243,14 @@ export class ActorServer {
   #createLock(): HostLock {
     return new HostLock(storeInternals(this.store), {
       acquired: () => this.#setHasLock(true),
-      lost: () => this.#setHasLock(false),
+      lost: (reason) => {
+        const skipped = hasCode(reason, 'ERR_LOCK_LOST')
+          ? this.#host.activations.filter(({ type }) => type.hasStopHook)
+          : []
+        for (const { address } of skipped)
+          this.#host.workLost(address, 'onStop()', 'was skipped, because the host lost its lock')
+        this.#setHasLock(false)
+      },
     })
   }
 

@@ -101,6 +101,7 @@ export class CallServer {
     this.#isClosed = true
     if (!this.#hasServed) return
 
+    for (const call of this.calls) if (call.isQueued) call.refuse(UNAVAILABLE)
     for (const { peer, ours } of this.#served.core.peers.connectors) {
       if (ours) this.#transport.notify(peer, [CLOSED, this.#callers.get(peer)?.lastId ?? 0])
     }

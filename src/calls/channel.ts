@@ -59,7 +59,18 @@ export class CallChannel implements NodeService {
    * calling would never let it finish.
    */
   get busy(): boolean {
-    return this.callsToDrain > 0 || this.#server.calls.some((call) => call.delaysLeave)
+    return (
+      this.callsToDrain > 0 || this.#server.calls.some((call) => call.delaysLeave && call.scopeState !== 'streaming')
+    )
+  }
+
+  get isStreaming(): boolean {
+    return this.#server.calls.some((call) => call.delaysLeave && call.scopeState === 'streaming')
+  }
+
+  /** Makes callers send the calls that wait for a slot to other providers, once this node has left its groups. */
+  moveQueued(): void {
+    for (const call of this.#server.calls) if (call.isQueued && call.canMove?.()) call.refuse(wire.UNAVAILABLE)
   }
 
   /** Passes the calls for a service to `handler`, until the returned function is called. */

@@ -22,6 +22,8 @@ export class IncomingCall extends ProviderScope {
   isWithdrawn = false
   /** Whether a leaving node waits for the call. */
   delaysLeave = true
+  /** Whether another node provides the module of a call that waits for a slot. */
+  canMove: (() => boolean) | undefined = undefined
   uploads: IncomingUploads | undefined = undefined
   readonly #caller: Caller
   readonly #id: number

@@ -238,6 +238,7 @@ export class ModuleDirectory {
     else if (limiter === undefined) call.runAndReply(methods, receiver, errors)
     else if (limiter.rejects()) call.refuse(OVERLOADED)
     else {
+      call.canMove = () => this.#openScope().members(call.target).length > 0
       call.waitFor(limiter, () =>
         call.remainingMs > 0 ? call.runAndReply(methods, receiver, errors) : call.refuse(EXPIRED),
       )

@@ -78,6 +78,10 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
     return this.#ticket?.isStarted === true
   }
 
+  get isQueued(): boolean {
+    return this.#ticket?.isStarted === false
+  }
+
   /** Calls `start` when the limiter has a free slot, unless the call ends first. */
   waitFor(limiter: ConcurrencyLimiter, start: () => void): void {
     const lateAt = this.#served.core.options.clock.now() + this.remainingMs / 2
@@ -90,7 +94,7 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
     if (this.hasEnded) return
     this.isCanceled = true
     withoutContext(() => this.#controller?.abort(reason))
-    if (this.#ticket?.isStarted === false) this.returned()
+    if (this.isQueued) this.returned()
     this.finish(end)
   }
 

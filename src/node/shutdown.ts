@@ -14,7 +14,8 @@ const PHASES = [
   'grace',
   // The deadline starts. Broadcasts that were waiting for discovery are sent.
   'flush',
-  // The node tells its peers, frees its names, groups and port, and closes its actors' sockets.
+  // The node tells its peers, frees its names, groups and port, and closes its actors' sockets. From now on, it
+  // dials the new nodes that its peers report, because they cannot dial it.
   'withdraw',
   // Running work finishes, actors stop, and stores start copying. The last host of a class still runs new calls.
   'drain',
@@ -42,6 +43,8 @@ export type ShutdownPhase = (typeof PHASES)[number]
 export const DEFAULT_DEADLINE_MS = 25_000
 /** How long calls are awaited by default. With a `deadline`, they get all of it. */
 const DEFAULT_CALLS_MS = 5000
+/** A module's queue gets this long to drain, because the other providers may have no room for it. */
+const QUEUED_CALLS_MS = 1000
 /** The drain leaves a quarter of the deadline, up to this much, for the `release` and `stop` phases. */
 const MAX_STOP_RESERVE_MS = 5000
 /** How long peers have to confirm the withdrawal. */
@@ -67,8 +70,10 @@ export type WorkKind =
   | 'background'
   /** An operation that belongs to the current phase: see {@link Shutdown.during}. */
   | 'step'
-  /** Incoming calls and their streams, busy GenServers, and outgoing calls from before the withdrawal. */
+  /** Incoming calls without a result, busy GenServers, and outgoing calls from before the withdrawal. */
   | 'call'
+  /** The open streams of incoming calls. They get as long as calls, but may never end. */
+  | 'stream'
   /** Bytes that are queued for a peer. */
   | 'output'
   /** Messages and close events of this node's sockets, for which a host may still exist. */
@@ -138,6 +143,7 @@ function waitsOf(phase: ShutdownPhase, start: number, deadline: number, callsEnd
       return {
         step: drainEnd,
         call: drainedCallsEnd,
+        stream: drainedCallsEnd,
         handler: handlersEnd,
         actor: drainEnd,
         // Longer than for calls, because these events may have to outlast the failover from a frozen node.
@@ -150,6 +156,7 @@ function waitsOf(phase: ShutdownPhase, start: number, deadline: number, callsEnd
     case 'handover':
       return {
         call: callsEnd,
+        stream: callsEnd,
         output: callsEnd,
         cleanup: deadline,
         copy: deadline,
@@ -251,6 +258,11 @@ export class Shutdown {
   get abortsLocks(): boolean {
     if (!this.hasReached('release')) return false
     return this.hasReached('cancel') || !(this.has('actor') || (this.#elapsedMs < this.#callsMs && this.has('call')))
+  }
+
+  /** Whether it is time to pass the calls that wait for a `concurrency` slot to other providers. */
+  get movesQueuedCalls(): boolean {
+    return this.hasReached('drain') && this.#elapsedMs >= QUEUED_CALLS_MS
   }
 
   /** The milliseconds until the deadline. */
@@ -371,7 +383,7 @@ export class Shutdown {
    * `writes` and announces `none`.
    */
   get #remainingWork(): RemainingWork {
-    const mayCallActors = (['call', 'socket', 'actor', 'cleanup', 'handler'] as const).some((kind) =>
+    const mayCallActors = (['call', 'stream', 'socket', 'actor', 'cleanup', 'handler'] as const).some((kind) =>
       this.#awaits(kind),
     )
     if (!this.hasReached('drain')) return 'calls'

@@ -48,6 +48,45 @@ describe('leave', () => {
     expect(warnings.filter((text) => text.includes('leave() is still waiting'))).toHaveLength(1)
   })
 
+  it('stays reachable for a node that starts during its drain', async () => {
+    await using cluster = await Cluster.create()
+    const staying = await cluster.start('staying')
+    const old = await cluster.start('old', { connectTo: staying.name })
+    old.store().service('receipts', () => ({ handleCall: () => 'old' }))
+    await old.service('receipts').call(1, ample)
+    await staying.store().ready(ample)
+    const work = slow()
+    old.expose('m', { work: work.run })
+    const call = staying.rpc(old.name, 'm', 'work', [], ample)
+    await work.running
+    const left = old.leave(patient)
+    await expect.poll(() => staying.nodes(), ample).toEqual([])
+
+    const fresh = await cluster.start('fresh', { connectTo: staying.name })
+
+    expect(await fresh.service('receipts').call(1)).toBe('old')
+    work.finish('done')
+    await Promise.all([call, left])
+  })
+
+  it.for(['during', 'after'])('hands queued calls to a provider that is there %s its drain', async (when) => {
+    await using cluster = await startCluster(2, { logger: silentLogger })
+    const [old, staying] = cluster.nodes
+    const work = slow()
+    old.expose({ m: { work: work.run } }, { concurrency: 1 })
+    const proxy = staying.proxy<{ work(): string }>('m', { timeout: 15_000 })
+    const [running, queued] = [proxy.work().catch(() => {}), proxy.work()]
+    await work.running
+
+    const left = old.leave(when === 'during' ? patient : { deadline: 0 })
+    if (when === 'after') await Promise.race([left, queued])
+    staying.expose({ m: { work: () => 'moved' } })
+
+    expect(await queued).toBe('moved')
+    work.finish('done')
+    await Promise.all([running, left])
+  })
+
   it('releases the name immediately, keeps links until in-flight calls finish, and then closes', async () => {
     await using cluster = await Cluster.create()
     // This node runs the EPMD, and stays.

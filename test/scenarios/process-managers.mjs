@@ -8,7 +8,7 @@ import { until } from './clock.mjs'
 import { request } from './ledger.mjs'
 import { freePort, launch } from './servers.mjs'
 
-/** The kill timeout that docs/deployment.md asks for. */
+/** Kubernetes' default, which is a little stricter than what docs/deployment.md asks for. */
 const KILL_TIMEOUT_MS = 30_000
 const PROBE_TIMEOUT_MS = 5000
 const START_TIMEOUT_MS = 60_000

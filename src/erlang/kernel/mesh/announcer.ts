@@ -70,6 +70,11 @@ export class Announcer {
 
   down(name: string): void {
     this.#subscribers.delete(name)
+    this.withdraw(name)
+  }
+
+  /** Stops reporting a node, which still gets reports itself. */
+  withdraw(name: string): void {
     if (!this.#nodes.delete(name)) return
     // Report the loss even if the node reconnects before the batch is sent: that is how peers learn of a restart.
     for (const { reported, gone } of this.#subscribers.values()) {

@@ -49,7 +49,7 @@ export class Mesh implements NodeService {
   readonly #announcer: Announcer
   readonly #beam: BeamPeerPoller
   #remainingWork: RemainingWork = 'none'
-  #closed = false
+  #phase: 'running' | 'leaving' | 'closed' = 'running'
 
   constructor(core: NodeCore, ask: ErlangCall) {
     const { clusters, self, options, peers, processes } = core
@@ -107,7 +107,7 @@ export class Mesh implements NodeService {
     const mayBeTsunagi = hasTsunagiFlags(link)
     if (mayBeTsunagi) this.#sendHello(link)
     if (this.#remainingWork !== 'none') this.#announce(link.peer, { kind: 'finishing', work: this.#remainingWork })
-    if (this.#closed) return this.announceDisconnect(link.peer, true)
+    if (this.#phase !== 'running') return this.announceDisconnect(link.peer, true)
     if (this.#hello.active && !connector.ours) this.#beam.up(link, mayBeTsunagi && link.hidden)
   }
 
@@ -153,12 +153,13 @@ export class Mesh implements NodeService {
 
   /** @param soon whether connections stay up until in-flight calls have finished */
   #shutDown(soon: boolean): void {
-    if (this.#closed) return
-    this.#closed = true
+    const wasRunning = this.#phase === 'running'
+    this.#phase = soon ? 'leaving' : 'closed'
+    this.#learned.close()
+    if (!wasRunning) return
     for (const { peer } of this.#peers.links) this.announceDisconnect(peer, soon)
     this.#beam.close()
     this.#announcer.close()
-    this.#learned.close()
   }
 
   /** A BEAM peer is connected to `name`, but this node is not: `name` may have just come up. */
@@ -196,8 +197,8 @@ export class Mesh implements NodeService {
       connector.leaving ??= decoded.soon ? 'soon' : 'now'
       this.#learned.departed(link.peer.name)
       // Stop reporting the peer, so that other nodes do not dial it in vain.
-      this.#announcer.down(link.peer.name)
-    } else if (this.#hello.active && !this.#closed) this.#learn(link.peer.name, decoded)
+      this.#announcer.withdraw(link.peer.name)
+    } else if (this.#hello.active && this.#phase !== 'closed') this.#learn(link.peer.name, decoded)
   }
 
   #sendHello(link: Link): void {
@@ -219,7 +220,7 @@ export class Mesh implements NodeService {
     this.onGreeted(link.peer)
 
     // Services keep working during a graceful shutdown, so only the mesh's own handling is skipped.
-    if (this.#closed) return
+    if (this.#phase !== 'running') return
     this.#beam.drop(link.peer)
     if (link.hidden && listening) {
       this.#announcer.up(link.peer.name, active ? 'active' : 'passive', link.supports(INTRODUCED_FEATURE))
@@ -233,7 +234,8 @@ export class Mesh implements NodeService {
       this.#announcer.lostBy(reporter, name)
     }
     for (const name of passive) this.#learned.add(reporter, name, 'passive')
-    for (const name of active) this.#learned.add(reporter, name, 'active')
+    // A leaving node has closed its port, but a node that starts now may still need its stores, services and actors.
+    for (const name of active) this.#learned.add(reporter, name, this.#phase === 'leaving' ? 'passive' : 'active')
     if (![...passive, ...active].every((name) => this.#clusters.shares(name))) this.#clusters.links.evaluate()
   }
 }
