@@ -1,5 +1,8 @@
 // Decides which turns may wait in an actor's mailbox.
+
 import { TsunagiError } from '../base/errors.ts'
+import { estimateBytes } from '../base/estimate-bytes.ts'
+import { defaultLimits, type Limits } from '../base/limits.ts'
 import { Backlog, type WaitingCall } from './backlog.ts'
 import { CONNECT_METHOD, CONNECTION_METHODS } from './connections/protocol.ts'
 import type { HostedClass } from './hosted-class.ts'
@@ -47,7 +50,9 @@ export function needsInstance(activation: MailboxOwner, turn: Turn, wasDeleted: 
 
 /** Returns whether the mailbox has room for a turn. Otherwise the turn has been rejected. */
 export function admit(activation: MailboxOwner, turn: Turn, { environment, problems }: ReportingHost): boolean {
-  const error = findOverload(activation, turn, environment.limits.actorMailbox)
+  const error =
+    findOverload(activation, turn, environment.limits.actorMailbox) ??
+    findExcessBytes(activation, turn, environment.limits)
   if (error === undefined) {
     problems.admitted(activation, turn)
     return true
@@ -133,6 +138,24 @@ export function dropCanceledCalls(activation: MailboxOwner): void {
   }
 
   for (const turn of activation.removeQueued(isCanceled)) turn.refuse(AGAIN)
+}
+
+function findExcessBytes(
+  { address, mailbox, type }: MailboxOwner,
+  turn: Turn,
+  limits: Pick<Limits, 'actorMailbox' | 'mailboxBytes'>,
+): ['ERR_LIMIT', string] | undefined {
+  if (mailbox.length === 0 || !(turn instanceof CallTurn) || !type.methods.has(turn.name)) return undefined
+  turn.bytes = estimateBytes(turn.call.args)
+  // The limit on their number bounds small calls, so only large ones pay for the sum.
+  if (turn.bytes * Math.min(limits.actorMailbox, defaultLimits.actorMailbox) <= limits.mailboxBytes) return undefined
+
+  const bytes = mailbox.reduce((sum, each) => sum + (each instanceof CallTurn ? each.bytes : 0), turn.bytes)
+  if (bytes <= limits.mailboxBytes) return undefined
+  return [
+    'ERR_LIMIT',
+    `the calls waiting for the actor ${address} exceed ${limits.mailboxBytes} bytes (limits.mailboxBytes)`,
+  ]
 }
 
 function findOverload(

@@ -32,6 +32,7 @@ export interface HostEnvironment extends CommitterHost {
     | 'actors'
     | 'actorBackgroundTasks'
     | 'actorMailbox'
+    | 'mailboxBytes'
     | 'actorStateBytes'
     | 'actorWriteBytes'
     | 'connectionDataBytes'

@@ -146,6 +146,8 @@ export abstract class Turn implements CommitWaiter {
 export class CallTurn extends Turn {
   readonly call: Invocation
   header: CallHeader
+  /** The estimated size of the arguments, if the call waits behind others. */
+  bytes = 0
   readonly #errors: ErrorDetails
 
   /** @param errors what the caller learns about an error that ends a stream */

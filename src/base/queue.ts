@@ -1,9 +1,13 @@
+import { estimateBytes } from './estimate-bytes.ts'
+import { defaultLimits } from './limits.ts'
 import { addAbortCallback, removeAbortCallback } from './wait.ts'
 
 /** Options for {@link AsyncQueue}. */
 export interface QueueOptions {
   /** The maximum number of items buffered for a slow reader. When full, the oldest item is dropped. Default 1000. */
   readonly capacity?: number
+  /** @internal The maximum estimated size of the buffered items, unless there is only one. Default 256 MiB. */
+  readonly maxBytes?: number
   /** Stops the iteration when aborted. */
   readonly signal?: AbortSignal | undefined
   /** Called once when the queue closes: by `close`, by the signal, or because its reader left the loop. */
@@ -18,7 +22,9 @@ export class AsyncQueue<T> implements AsyncIterableIterator<T>, AsyncDisposable 
   readonly #capacity: number
   readonly #signal: AbortSignal | undefined
   readonly #onClose: (() => void) | undefined
-  #items: T[] = []
+  readonly #maxBytes: number
+  #items: { readonly item: T; readonly bytes: number }[] = []
+  #bytes = 0
   #waiting: ((result: IteratorResult<T>) => void)[] = []
   #closed = false
   /** The number of items dropped because the reader was too slow. */
@@ -26,6 +32,7 @@ export class AsyncQueue<T> implements AsyncIterableIterator<T>, AsyncDisposable 
 
   constructor(options: QueueOptions = {}) {
     this.#capacity = options.capacity ?? 1000
+    this.#maxBytes = options.maxBytes ?? defaultLimits.mailboxBytes
     this.#signal = options.signal
     this.#onClose = options.onClose
     if (this.#signal?.aborted) this.#closed = true
@@ -44,15 +51,18 @@ export class AsyncQueue<T> implements AsyncIterableIterator<T>, AsyncDisposable 
     if (this.#closed) return
     const waiting = this.#waiting.shift()
     if (waiting !== undefined) return waiting({ value: item, done: false })
-    this.#items.push(item)
-    if (this.#items.length > this.#capacity) {
-      this.#items.shift()
+
+    const bytes = estimateBytes(item)
+    this.#items.push({ item, bytes })
+    this.#bytes += bytes
+    while (this.length > this.#capacity || (this.length > 1 && this.#bytes > this.#maxBytes)) {
+      this.#shift()
       this.dropped++
     }
   }
 
   next(): Promise<IteratorResult<T>> {
-    if (this.#items.length > 0) return Promise.resolve({ value: this.#items.shift() as T, done: false })
+    if (this.#items.length > 0) return Promise.resolve({ value: this.#shift(), done: false })
     if (this.#closed) return Promise.resolve({ value: undefined, done: true })
     return new Promise((resolve) => this.#waiting.push(resolve))
   }
@@ -78,6 +88,12 @@ export class AsyncQueue<T> implements AsyncIterableIterator<T>, AsyncDisposable 
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.close()
+  }
+
+  #shift(): T {
+    const { item, bytes } = this.#items.shift() as { item: T; bytes: number }
+    this.#bytes -= bytes
+    return item
   }
 
   readonly #abort = (): void => {

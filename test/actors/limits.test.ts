@@ -32,6 +32,19 @@ describe('a host', () => {
     expect(await blocked.items()).toEqual(range(3))
   })
 
+  it('is limited by limits.mailboxBytes', async () => {
+    const release = deferred()
+    class Blocked extends Log {
+      upload(_text: string): Promise<void> {
+        return release.promise
+      }
+    }
+    const { caller } = await startHosts({ Blocked }, { node: { limits: { mailboxBytes: 1_000_000 } } })
+    const calls = range(10).map(() => caller.actor<Blocked>('Blocked', 'a').upload('x'.repeat(300_000)))
+    await expect(Promise.all(calls).finally(release.resolve)).rejects.toThrow('limits.mailboxBytes')
+    await calls[0]
+  })
+
   it('drops calls that their callers have abandoned behind a method that hangs', async () => {
     const release = deferred()
     class Hanging extends Log {

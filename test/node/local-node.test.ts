@@ -418,6 +418,13 @@ describe('sending to a node that is not connected', () => {
     await expect(a.call(clock, 'now')).rejects.toThrow(/has no Erlang form.*, at \.at$/)
   })
 
+  it('is limited by limits.linkMax', async () => {
+    const a = await cluster.start('a', { limits: { linkMax: 3_000_000 } })
+    const send = () => a.send({ name: 'sink', node: 'gone@127.0.0.1' }, 'x'.repeat(2_000_000))
+    expect([send(), send()]).toEqual([true, true])
+    expect(send).toThrow(expect.objectContaining({ code: 'ERR_LINK_FULL' }))
+  })
+
   it('is limited by limits.dialQueue', async () => {
     const a = await cluster.start('a', { limits: { dialQueue: 2 } })
     const to = { name: 'sink', node: 'gone@127.0.0.1' }

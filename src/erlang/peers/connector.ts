@@ -237,15 +237,17 @@ export class Connector implements DialRequest {
    * Queues a signal until there is a link, and dials. Returns false if the queue is full. With `force`, the signal is
    * always queued because the caller relies on its effect, as with a process link or a monitor.
    */
-  hold(signal: QueuedSignal, force = false): boolean {
+  hold(signal: QueuedSignal, force = false, bytes = 0): boolean {
     if (this.#link !== undefined) {
       signal(this.#link)
       return true
     }
 
-    if (!force && (this.#waiters?.held ?? 0) >= this.#options.dialQueue) return false
+    const { dialQueue, dialQueueBytes = Number.POSITIVE_INFINITY } = this.#options
+    if (!force && ((this.#waiters?.held ?? 0) >= dialQueue || (this.#waiters?.bytes ?? 0) > dialQueueBytes))
+      return false
     this.#waiters ??= new LinkWaiters()
-    this.#waiters.hold(signal)
+    this.#waiters.hold(signal, bytes)
     this.#requestDial()
     return true
   }
@@ -504,6 +506,8 @@ export interface ConnectorOptions extends ConnectorEvents {
   readonly gate: DialGate
   /** The maximum number of signals queued for a peer while connecting. */
   readonly dialQueue: number
+  /** No more signals are queued once their total size exceeds this. */
+  readonly dialQueueBytes?: number
   /** How long to wait for a peer's incoming dial after yielding to it, in milliseconds. */
   readonly yieldTimeoutMs: number
   /** Returns an error if dialing the peer is not allowed. */

@@ -9,6 +9,8 @@ export type QueuedSignal = (link: Link) => void
 export class LinkWaiters {
   readonly #held: QueuedSignal[] = []
   #connected: Deferred<Link> | undefined
+  /** The encoded size of the messages that have been queued. */
+  bytes = 0
 
   /** The number of queued signals. */
   get held(): number {
@@ -21,7 +23,8 @@ export class LinkWaiters {
     return this.#connected.promise
   }
 
-  hold(signal: QueuedSignal): void {
+  hold(signal: QueuedSignal, bytes: number): void {
+    this.bytes += bytes
     this.#held.push(signal)
   }
 

@@ -128,9 +128,9 @@ export class Outbound implements Router {
    * Queues a message. Returns true even if dialing is not allowed, because false would signal temporary backpressure.
    */
   #queueMessage(node: Atom, message: Term, send: QueuedSignal, requester?: Requester): boolean {
-    this.#peers.checkTerm(message)
+    const bytes = this.#peers.checkTerm(message)
     const signal = requester === undefined ? send : reportErrorsTo(send, requester)
-    if (node !== this.nodeAtom) this.#peers.hold(node, signal)
+    if (node !== this.nodeAtom) this.#peers.hold(node, signal, false, bytes)
     return true
   }
 }

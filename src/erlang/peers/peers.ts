@@ -62,6 +62,7 @@ export class Peers {
       clock: options.clock,
       gate: new DialGate(options.clock),
       dialQueue: options.limits.dialQueue,
+      dialQueueBytes: options.limits.linkMax,
       yieldTimeoutMs: options.setupTimeout * 2,
       refusal: ({ peer: { name } }) => (this.allowed.allows(name) ? undefined : notAllowed(name)),
       createLink: (dialled, connector) => this.#createLink(dialled, connector),
@@ -116,7 +117,7 @@ export class Peers {
    *
    * @throws TsunagiError `ERR_LINK_FULL`
    */
-  hold(peer: Atom, signal: QueuedSignal, force = false): boolean {
+  hold(peer: Atom, signal: QueuedSignal, force = false, bytes = 0): boolean {
     const { distAutoConnect } = this.#options
     const connector = this.#connectors.get(peer)
     const barred =
@@ -131,18 +132,19 @@ export class Peers {
       return false
     }
 
-    if (this.connector(peer.name).hold(signal, force)) return true
+    if (this.connector(peer.name).hold(signal, force, bytes)) return true
     throw new TsunagiError('ERR_LINK_FULL', `too many messages are queued while connecting to ${peer.name}`)
   }
 
   /**
    * Rejects a term that no peer could decode, as the link would. Terms that only BEAM nodes cannot decode fail later,
-   * once the peer's type is known.
+   * once the peer's type is known. Returns the encoded size.
    *
    * @throws EncodeError
    */
-  checkTerm(term: Term): void {
-    encodeTerm(term, { keys: this.#options.terms.keys ?? 'atoms', forTsunagi: true }, this.#options.types)
+  checkTerm(term: Term): number {
+    return encodeTerm(term, { keys: this.#options.terms.keys ?? 'atoms', forTsunagi: true }, this.#options.types).bytes
+      .length
   }
 
   /** Queues a signal for a peer only if a dial is pending. The signal must not throw. */

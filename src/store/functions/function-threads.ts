@@ -10,6 +10,7 @@ import { describeFunction, FunctionError } from './definition.ts'
 
 /** The maximum number of calls waiting for a thread. */
 const MAX_QUEUED_CALLS = 10_000
+const MAX_QUEUED_BYTES = 256 * 2 ** 20
 
 /** A pool of worker threads that run a node's functions. Threads start on demand and are replaced when they exit. */
 export class FunctionThreads {
@@ -18,6 +19,7 @@ export class FunctionThreads {
   readonly #all = new Set<FunctionThread>()
   #idle: FunctionThread[] = []
   readonly #waiting = new Set<Pending<FunctionThread>>()
+  #waitingBytes = 0
   #closed = false
 
   constructor(options: { readonly workers: number; readonly memory: number }) {
@@ -34,7 +36,7 @@ export class FunctionThreads {
    */
   async run(what: Compilable, args: readonly unknown[], signal: AbortSignal): Promise<Term> {
     const encoded = encodeValue(args as readonly Term[], {})
-    const thread = await this.#acquire(signal)
+    const thread = await this.#acquire(signal, encoded.length)
     const end = (): void => void thread.end()
     if (signal.aborted) end()
     addAbortCallback(signal, end)
@@ -58,7 +60,7 @@ export class FunctionThreads {
     await Promise.all(Array.from(this.#all, (thread) => thread.end()))
   }
 
-  async #acquire(signal: AbortSignal): Promise<FunctionThread> {
+  async #acquire(signal: AbortSignal, bytes: number): Promise<FunctionThread> {
     signal.throwIfAborted()
     if (this.#closed) throw closedError()
 
@@ -66,14 +68,18 @@ export class FunctionThreads {
     if (idle !== undefined) return idle
     if (this.#all.size < this.#maxThreads) return this.#start()
 
-    if (this.#waiting.size >= MAX_QUEUED_CALLS) {
-      throw new TsunagiError('ERR_LIMIT', `${MAX_QUEUED_CALLS} function calls are already waiting for a thread`)
+    if (this.#waiting.size >= MAX_QUEUED_CALLS || this.#waitingBytes > MAX_QUEUED_BYTES) {
+      throw new TsunagiError('ERR_LIMIT', `${this.#waiting.size} function calls are already waiting for a thread`)
     }
     const { promise, resolve, reject } = deferred<FunctionThread>()
     const waiting = new Pending(resolve, reject)
     this.#waiting.add(waiting)
     waiting.abortOn(signal)
-    return promise.finally(() => this.#waiting.delete(waiting))
+    this.#waitingBytes += bytes
+    return promise.finally(() => {
+      this.#waiting.delete(waiting)
+      this.#waitingBytes -= bytes
+    })
   }
 
   #start(): FunctionThread {

@@ -1,0 +1,33 @@
+import { types } from 'node:util'
+
+const VALUE_BYTES = 16
+const OBJECT_BYTES = 48
+
+/**
+ * Estimates the memory that a value keeps alive, for buffers that hold values without encoding them. It never throws,
+ * and accepts circular references.
+ */
+export function estimateBytes(root: unknown): number {
+  // Iterating over a set also visits the items that are added meanwhile.
+  const objects = new Set<object>()
+  let bytes = 0
+  const count = (value: unknown): void => {
+    bytes += VALUE_BYTES
+    if (typeof value === 'string') bytes += value.length
+    else if (typeof value === 'object' && value !== null) objects.add(value)
+  }
+
+  count(root)
+  for (const object of objects) {
+    bytes += OBJECT_BYTES
+    try {
+      if (Array.isArray(object)) object.forEach(count)
+      else if (ArrayBuffer.isView(object) || types.isAnyArrayBuffer(object)) bytes += object.byteLength
+      else if (object instanceof Map || object instanceof Set) for (const item of object) count(item)
+      else Object.values(object).forEach(count)
+    } catch {
+      // A getter has thrown, which is for the value's reader to find.
+    }
+  }
+  return bytes
+}
