@@ -1,4 +1,5 @@
 import { createRequire } from 'node:module'
+import { INTERNAL_PROTOCOL } from '../base/internal-protocol.ts'
 import { withNode } from '../base/node-argument.ts'
 import { requireOptional } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
@@ -52,7 +53,7 @@ export class TsunagiPubSub extends PubSubEngine {
   async publish(trigger: string, payload: unknown): Promise<void> {
     const { pubsub, discovered } = await this.#opened
     await discovered
-    pubsub.broadcast(text(trigger), JSON.stringify(payload))
+    pubsub.broadcast(text(trigger), JSON.stringify(payload), INTERNAL_PROTOCOL)
   }
 
   /** Resolves once the subscription is active, so that it receives later events from any node. */

@@ -1,5 +1,6 @@
 import { randomUUID } from 'node:crypto'
 import { systemClock } from '../base/clock.ts'
+import { INTERNAL_PROTOCOL } from '../base/internal-protocol.ts'
 import { pause } from '../base/wait.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { EngineFactory, PubSub, Subscription } from '../pubsub/index.ts'
@@ -125,6 +126,8 @@ export class PubSubEndpoint implements NestEndpoint {
   #send(message: Message, to?: EndpointAddress): boolean {
     if (this.#pubsub.closed) return true
     const json = JSON.stringify(message)
-    return to ? this.#pubsub.directBroadcast(to.node, to.key, json) : this.#pubsub.broadcast(DIRECTORY_TOPIC, json)
+    return to
+      ? this.#pubsub.directBroadcast(to.node, to.key, json, INTERNAL_PROTOCOL)
+      : this.#pubsub.broadcast(DIRECTORY_TOPIC, json, INTERNAL_PROTOCOL)
   }
 }

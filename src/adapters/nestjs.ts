@@ -181,6 +181,8 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
   readonly #requests = new Map<string, PendingRequest>()
   readonly #started: Promise<TsunagiNode>
   #running: Running | undefined
+  /** Replies that have arrived, but are still being deserialized. */
+  readonly #arrivedReplies = new Set<unknown>()
   #connected: Promise<void> | undefined
 
   /** @throws OptionError */
@@ -258,7 +260,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     const node = await this.#started
     const endpoint = await openEndpoint(node, this.#options, this._status$, {
       reply: (packet) => this.#receive(packet),
-      serverDown: (server) => this.#serverDown(server),
+      serverDown: (server) => void this.#serverDown(server),
     })
     this.#running = { node, endpoint }
     await endpoint.discover()
@@ -273,11 +275,19 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
   }
 
   async #receive(packet: string): Promise<void> {
-    const { id, err, response, isDisposed } = await this.deserializer.deserialize(JSON.parse(packet))
-    this.#requests.get(id)?.callback({ err, response, isDisposed: isDisposed || Boolean(err) })
+    const reply = this.deserializer.deserialize(JSON.parse(packet))
+    this.#arrivedReplies.add(reply)
+    try {
+      const { id, err, response, isDisposed } = await reply
+      this.#requests.get(id)?.callback({ err, response, isDisposed: isDisposed || Boolean(err) })
+    } finally {
+      this.#arrivedReplies.delete(reply)
+    }
   }
 
-  #serverDown({ key, node }: EndpointAddress): void {
+  async #serverDown({ key, node }: EndpointAddress): Promise<void> {
+    // A server's last replies can arrive together with the news that it has stopped.
+    if (this.#arrivedReplies.size > 0) await Promise.allSettled(this.#arrivedReplies)
     const error = new TsunagiError('ERR_NOCONNECTION', `the microservice on ${node} stopped before it replied`)
     this.#fail((request) => request.server.key === key, error)
   }

@@ -1,3 +1,4 @@
+import { estimateBytes } from '../base/estimate-bytes.ts'
 import { type Atom, atom, DecodeError, type DecodeOptions, type Term } from '../erlang/term/index.ts'
 
 /** Phoenix.PubSub's default dispatcher: every subscriber gets the message. */
@@ -57,4 +58,9 @@ export function tryDecode(terms: DecodeOptions, as: DecodeAs): Term | DecodeErro
     if (error instanceof DecodeError) return error
     throw error
   }
+}
+
+/** The size of a message that has to wait in a buffer. @param wireBytes 0 for a local message, which has no wire size */
+export function bufferedBytes({ message }: Delivery, wireBytes: number): number {
+  return wireBytes || estimateBytes(message)
 }

@@ -62,6 +62,8 @@ export interface Outgoing {
   readonly stringKeys: boolean
   /** Set if the receiving nodes should retain the message. */
   readonly retained: RetainedStamp | undefined
+  /** @internal Set for Tsunagi's own messages, which must be split if they exceed the engine's size limit. */
+  readonly isSplittable?: boolean
 }
 
 /** A message received from another node. */

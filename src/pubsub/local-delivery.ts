@@ -6,6 +6,7 @@ import { setImmediate } from '../base/timers.ts'
 import { type Atom, DecodeError, type DecodeOptions } from '../erlang/term/index.ts'
 import { fromIncomingTerm } from '../erlang/term/json-values.ts'
 import {
+  bufferedBytes,
   type DecodeAs,
   type Delivery,
   type Dispatcher,
@@ -139,17 +140,18 @@ export class LocalDelivery {
   }
 
   #enqueue(dispatch: Dispatch): void {
-    const { delivery, bytes, as, except, dispatcher } = dispatch
+    const { delivery, as, except, dispatcher } = dispatch
+    const bytes = bufferedBytes(delivery, dispatch.bytes)
     const { mailboxMessages, mailboxBytes } = this.#limits
     const { length } = this.#queue
     if (length >= mailboxMessages || (length > 0 && this.#queuedBytes + bytes > mailboxBytes)) {
       return this.#reports.lost('slow-subscriber', 1, { topic: delivery.topic })
     }
     this.#queuedBytes += bytes
-    if (as === undefined) this.#queue.push(dispatch)
     // A remote message can be decoded again only while its frame is being handled, so decode it now.
-    else
-      this.#queue.push(new Dispatch(delivery, bytes, this.#subscribers.decodeAhead(delivery, as), except, dispatcher))
+    this.#queue.push(
+      new Dispatch(delivery, bytes, as && this.#subscribers.decodeAhead(delivery, as), except, dispatcher),
+    )
   }
 }
 

@@ -85,9 +85,6 @@ function checkDispatchers(given: unknown, option: string): ReadonlyMap<string, D
   return dispatchers
 }
 
-/** Broadcast options that mark a message from an internal protocol, which is sent without conversion. */
-export const INTERNAL_PROTOCOL: BroadcastOptions = Object.freeze({})
-
 /** The closest options that can represent every term: `maps: 'object'` cannot represent all keys. */
 export function tolerantTerms(terms: DecodeOptions): DecodeOptions {
   return terms.maps === 'object' ? { ...terms, maps: 'auto' } : terms
@@ -131,8 +128,7 @@ export interface SubscribeOptions extends DecodeOptions {
 /** Options for a subscription that is read with `for await`. */
 export interface StreamOptions extends SubscribeOptions {
   /**
-   * Messages buffered for a slow reader. Default: the pub/sub's. `limits.mailboxBytes` also limits the size of messages
-   * from other nodes.
+   * Messages buffered for a slow reader. Default: the pub/sub's. `limits.mailboxBytes` also limits their total size.
    */
   readonly capacity?: number
   /** The policy when the buffer is full. Default: the pub/sub's. */

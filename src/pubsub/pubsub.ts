@@ -2,6 +2,7 @@ import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { warnAboutUnknownEvents } from '../base/events.ts'
+import { INTERNAL_PROTOCOL } from '../base/internal-protocol.ts'
 import { boolean, instance, integer, plainObject, rejectUnknownOptions, string } from '../base/options.ts'
 import { deferred, WAIT_OPTIONS, type WaitOptions } from '../base/wait.ts'
 import { checkSchema, type StandardSchemaV1 } from '../erlang/kernel/rpc/schema.ts'
@@ -32,7 +33,6 @@ import {
   type CallbackOptions,
   checkTopic,
   differingOption,
-  INTERNAL_PROTOCOL,
   type ProcessOptions,
   type StreamOptions,
   tolerantTerms,
@@ -239,7 +239,11 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     checkTopic(name)
     if (schema !== undefined) checkSchema(schema, 'schema')
     return new Topic<T>(name, this, (options) =>
-      this.#subscribe(name, options, schema === undefined ? undefined : new SchemaGate(schema)),
+      this.#subscribe(
+        name,
+        options,
+        schema === undefined ? undefined : new SchemaGate(schema, internalsOf(this.#host).limits.mailboxBytes),
+      ),
     )
   }
 
@@ -444,6 +448,8 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     checkTopic(topic)
     const stringKeys = this.#options.terms.keys === 'strings'
     if (options === undefined) return { topic, message, dispatcher: undefined, stringKeys, retained: undefined }
+    if (options === INTERNAL_PROTOCOL)
+      return { topic, message, dispatcher: undefined, stringKeys, retained: undefined, isSplittable: true }
     rejectUnknownOptions(options, toAll ? ['dispatcher', 'retain'] : ['dispatcher'])
     const dispatcher = this.#resolveDispatcher(options, message)
     return { topic, message, dispatcher, stringKeys, retained: this.#stamp(options) }

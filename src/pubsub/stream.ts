@@ -1,5 +1,5 @@
 import type { Term } from '../erlang/term/index.ts'
-import type { Delivery, Overflow } from './delivery.ts'
+import { bufferedBytes, type Delivery, type Overflow } from './delivery.ts'
 import { Subscription, type SubscriptionSettings } from './subscription.ts'
 
 type Waiter = (delivery: Delivery | undefined) => void
@@ -14,14 +14,14 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
   readonly #overflow: Overflow
   /** A ring buffer whose oldest message is at `#head`. */
   #buffer: (Delivery | undefined)[] = []
-  /** The wire size of each message in `#buffer`. */
+  /** The size of each message in `#buffer`. */
   #sizes: number[] = []
   #bytes = 0
   #head = 0
   #length = 0
   readonly #waiters: Waiter[] = []
 
-  /** @param maxBytes limit on the buffered messages from other nodes, by their size on the wire */
+  /** @param maxBytes the limit on the total size of the buffered messages */
   constructor(settings: SubscriptionSettings, capacity: number, overflow: Overflow, maxBytes: number) {
     super(settings)
     this.#capacity = capacity
@@ -34,9 +34,11 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
     return this.#length
   }
 
-  override receive(delivery: Delivery, bytes: number): void {
+  override receive(delivery: Delivery, wireBytes: number): void {
     const waiting = this.#waiters.shift()
     if (waiting !== undefined) return waiting(delivery)
+
+    const bytes = bufferedBytes(delivery, wireBytes)
     if (this.#fits(bytes)) return this.#push(delivery, bytes)
     if (this.#overflow === 'drop-oldest') {
       while (!this.#fits(bytes)) {
@@ -71,15 +73,24 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
    * Yields each message with its topic and sending node, for patterns. Takes messages from the same buffer as the
    * subscription's own iterator.
    */
-  async *deliveries(): AsyncGenerator<Delivery, void, undefined> {
-    try {
-      for (;;) {
-        const { value, done } = await this.#next((delivery) => delivery)
-        if (done === true) return
-        yield value
+  deliveries(): AsyncGenerator<Delivery, void, undefined> {
+    const generator = this.#deliveries()
+    // A generator queues these calls behind a pending `next()`, which only closing the subscription can end.
+    for (const method of ['return', 'throw'] as const) {
+      const finish = generator[method].bind(generator)
+      generator[method] = (value: undefined) => {
+        void this.return()
+        return finish(value)
       }
-    } finally {
-      await this.return()
+    }
+    return generator
+  }
+
+  async *#deliveries(): AsyncGenerator<Delivery, void, undefined> {
+    for (;;) {
+      const { value, done } = await this.#next((delivery) => delivery)
+      if (done === true) return
+      yield value
     }
   }
 

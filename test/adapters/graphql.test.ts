@@ -1,19 +1,20 @@
 import { buildSchema, type ExecutionResult, parse, subscribe } from 'graphql'
 import { withFilter } from 'graphql-subscriptions'
-import { describe, expect, it } from 'vitest'
+import { expect, it } from 'vitest'
 import { TsunagiPubSub } from '../../src/adapters/graphql.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { nats } from '../../src/engines/nats/pubsub/index.ts'
 import { Cluster } from '../support/cluster.ts'
 import { NatsServer } from '../support/nats-server.ts'
+import { describeEngines } from '../support/pubsub-engines.ts'
 import { SlowPort } from '../support/slow-network.ts'
 import { describeTools } from '../support/tools.ts'
 import { twoNodes } from './two-nodes.ts'
 
-describe('the pub/sub for GraphQL subscriptions', () => {
+describeEngines('the pub/sub for GraphQL subscriptions', (on) => {
   it('delivers payloads to all nodes as JSON, and shares them among local subscribers', async () => {
     await using scene = await twoNodes()
-    const [here, there] = [new TsunagiPubSub(scene.a), new TsunagiPubSub(scene.b)]
+    const [here, there] = [new TsunagiPubSub(scene.a, on), new TsunagiPubSub(scene.b, on)]
     const payload = { at: new Date(0), photo: Buffer.from('text'), text: 'Ünï\ud800', none: undefined }
     for (const pubsub of [here, there]) {
       const [first, second] = [deferred<unknown>(), deferred<unknown>()]
@@ -27,7 +28,7 @@ describe('the pub/sub for GraphQL subscriptions', () => {
 
   it('accepts any trigger', async () => {
     await using scene = await twoNodes()
-    const [here, there] = [new TsunagiPubSub(scene.a), new TsunagiPubSub(scene.b)]
+    const [here, there] = [new TsunagiPubSub(scene.a, on), new TsunagiPubSub(scene.b, on)]
     for (const trigger of [4711, '', '\ud83c', 'x'.repeat(5000)] as string[]) {
       const received = deferred<unknown>()
       await there.subscribe(trigger, received.resolve)
@@ -38,9 +39,10 @@ describe('the pub/sub for GraphQL subscriptions', () => {
 
   it('closes iterators without leaking subscriptions', async () => {
     await using scene = await twoNodes()
-    const [here, there] = [new TsunagiPubSub(scene.a), new TsunagiPubSub(scene.b)]
+    const [here, there] = [new TsunagiPubSub(scene.a, on), new TsunagiPubSub(scene.b, on)]
     const events = there.asyncIterableIterator<number>(['one', 'two'])
     const first = events.next()
+    await there.subscribe('barrier', () => {}).then((id) => there.unsubscribe(id))
     await here.publish('one', 1)
     await here.publish('two', 2)
     expect(await first).toEqual({ value: 1, done: false })
@@ -54,7 +56,7 @@ describe('the pub/sub for GraphQL subscriptions', () => {
 
   it('delivers a mutation on another node to a filtered schema subscription', async () => {
     await using scene = await twoNodes()
-    const [here, there] = [new TsunagiPubSub(scene.a), new TsunagiPubSub(scene.b)]
+    const [here, there] = [new TsunagiPubSub(scene.a, on), new TsunagiPubSub(scene.b, on)]
     const schema = buildSchema('type Query { ok: Boolean } type Subscription { posted(room: Int): String }')
     const posted = withFilter(
       () => there.asyncIterableIterator('POSTED'),
@@ -64,6 +66,7 @@ describe('the pub/sub for GraphQL subscriptions', () => {
     const rootValue = { posted: (args: object) => posted(undefined, args) }
     const results = (await subscribe({ schema, document, rootValue })) as AsyncGenerator<ExecutionResult>
     const result = results.next()
+    await there.subscribe('barrier', () => {})
     await here.publish('POSTED', { room: 1, posted: 'elsewhere' })
     await here.publish('POSTED', { room: 7, posted: 'hello' })
     expect((await result).value).toEqual({ data: { posted: 'hello' } })
@@ -74,12 +77,12 @@ describe('the pub/sub for GraphQL subscriptions', () => {
     await using scene = await twoNodes()
     const received = [scene.a, scene.b].map(async (node) => {
       const event = deferred<unknown>()
-      await new TsunagiPubSub(node).subscribe('PAID', event.resolve)
+      await new TsunagiPubSub(node, on).subscribe('PAID', event.resolve)
       return await event.promise
     })
-    await scene.b.pubsub('graphql').ready()
+    for (const node of [scene.a, scene.b]) await node.pubsub('graphql').ready()
     const job = await scene.cluster.start('job', { connectTo: [scene.a.name] })
-    await new TsunagiPubSub(job).publish('PAID', 1)
+    await new TsunagiPubSub(job, on).publish('PAID', 1)
     expect(await Promise.all(received)).toEqual([1, 1])
   })
 
@@ -87,10 +90,10 @@ describe('the pub/sub for GraphQL subscriptions', () => {
     await using cluster = await Cluster.create()
     const a = await cluster.start('a')
     const received = deferred<unknown>()
-    await new TsunagiPubSub(a).subscribe('started', received.resolve)
+    await new TsunagiPubSub(a, on).subscribe('started', received.resolve)
     const answer = deferred<string[]>()
     const b = await cluster.start('b', { topologies: { app: { strategy: () => answer.promise } } })
-    const published = new TsunagiPubSub(b).publish('started', b.name)
+    const published = new TsunagiPubSub(b, on).publish('started', b.name)
     answer.resolve([a.name])
     await published
     expect(await received.promise).toBe(b.name)

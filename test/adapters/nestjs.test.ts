@@ -1,9 +1,10 @@
+import { describeEngines } from '../support/pubsub-engines.ts'
 import 'reflect-metadata'
 import { Controller, Module } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
 import { Ctx, EventPattern, MessagePattern, Payload, RpcException, Transport } from '@nestjs/microservices'
 import { firstValueFrom, from, lastValueFrom, NEVER, toArray } from 'rxjs'
-import { describe, expect, it } from 'vitest'
+import { expect, it } from 'vitest'
 import {
   TSUNAGI,
   TsunagiClient,
@@ -64,13 +65,15 @@ async function threeNodes() {
   return { cluster, a, b, c, [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose]() }
 }
 
-describe('Nest microservices', () => {
+describeEngines('Nest microservices', (on) => {
+  const start: typeof serve = (node, handlers, options) => serve(node, handlers, { ...options, ...on })
+
   it("handle a request on one node, with every value of a stream and the sender's context", async () => {
     await using scene = await threeNodes()
     const { a, b, c } = scene
     const asked: string[] = []
     for (const node of [b, c]) {
-      await serve(node, {
+      await start(node, {
         requests: {
           sum: (numbers: number[], context) => {
             asked.push(`${context.getNode()} ${context.getPattern()}`)
@@ -81,7 +84,7 @@ describe('Nest microservices', () => {
         },
       })
     }
-    const client = new TsunagiClient({ node: a })
+    const client = new TsunagiClient({ node: a, ...on })
     expect(await firstValueFrom(client.send({ cmd: 'sum' }, [1, 2, 3]))).toBe(6)
     expect(asked).toEqual([`${a.name} {"cmd":"sum"}`])
     expect(await lastValueFrom(client.send({ cmd: 'count' }, 3).pipe(toArray()))).toEqual([0, 1, 2])
@@ -96,8 +99,8 @@ describe('Nest microservices', () => {
     const { a, b, c } = scene
     const received: string[] = []
     for (const node of [a, b, c])
-      await serve(node, { events: { created: (id: number) => received.push(`${node.name} ${id}`) } })
-    const client = new TsunagiClient({ node: b })
+      await start(node, { events: { created: (id: number) => received.push(`${node.name} ${id}`) } })
+    const client = new TsunagiClient({ node: b, ...on })
     await lastValueFrom(client.emit({ cmd: 'created' }, 7))
     await expect.poll(() => received.sort()).toEqual([a, b, c].map(({ name }) => `${name} 7`))
     await lastValueFrom(client.emit({ cmd: 'nobody' }, 7))
@@ -106,9 +109,9 @@ describe('Nest microservices', () => {
   it('receive the first request and event from a new process that knows only one peer', async () => {
     await using scene = await threeNodes()
     const [created, sum] = [deferred<string>(), (numbers: number[]) => numbers.length]
-    await serve(scene.c, { requests: { sum }, events: { created: created.resolve } })
+    await start(scene.c, { requests: { sum }, events: { created: created.resolve } })
     const job = await scene.cluster.start('job', { connectTo: [scene.a.name] })
-    const client = new TsunagiClient({ node: job })
+    const client = new TsunagiClient({ node: job, ...on })
     client.emit({ cmd: 'created' }, 'first')
     expect(await firstValueFrom(client.send({ cmd: 'sum' }, [1, 2]))).toBe(2)
     expect(await created.promise).toBe('first')
@@ -119,10 +122,10 @@ describe('Nest microservices', () => {
     const fail = (error: Error) => () => {
       throw error
     }
-    await serve(scene.b, {
+    await start(scene.b, {
       requests: { known: fail(new RpcException({ code: 7 })), secret: fail(new Error('secret')) },
     })
-    const client = new TsunagiClient({ node: scene.a })
+    const client = new TsunagiClient({ node: scene.a, ...on })
     await expect(firstValueFrom(client.send({ cmd: 'known' }, 1))).rejects.toEqual({ code: 7 })
     const hidden = { status: 'error', message: 'Internal server error' }
     await expect(firstValueFrom(client.send({ cmd: 'secret' }, 1))).rejects.toEqual(hidden)
@@ -131,8 +134,8 @@ describe('Nest microservices', () => {
 
   it('reply with an error if a result cannot be sent, and log events that cannot be sent', async () => {
     await using scene = await threeNodes()
-    await serve(scene.b, { requests: { count: () => 10n ** 20n }, events: { created: () => expect.unreachable() } })
-    const client = new TsunagiClient({ node: scene.a })
+    await start(scene.b, { requests: { count: () => 10n ** 20n }, events: { created: () => expect.unreachable() } })
+    const client = new TsunagiClient({ node: scene.a, ...on })
     const hidden = { status: 'error', message: 'Internal server error' }
     await expect(firstValueFrom(client.send({ cmd: 'count' }, 1))).rejects.toEqual(hidden)
     expect(scene.cluster.lines('error', 'the reply to {"cmd":"count"} could not be sent')).toHaveLength(1)
@@ -156,9 +159,9 @@ describe('Nest microservices', () => {
     }
     class App {}
     Module({ controllers: [handlers(Transport.TCP), handlers(TSUNAGI)] })(App)
-    const strategy = new TsunagiServer({ node: scene.b })
+    const strategy = new TsunagiServer({ node: scene.b, ...on })
     await (await NestFactory.createMicroservice(App, { strategy, logger: false })).listen()
-    const client = new TsunagiClient({ node: scene.a })
+    const client = new TsunagiClient({ node: scene.a, ...on })
     await expect(firstValueFrom(client.send('reset 0', 1))).rejects.toMatchObject({ code: 'ERR_NOPROC' })
     expect(await firstValueFrom(client.send('reset Symbol(tsunagi)', 1))).toBe('Symbol(tsunagi)')
   })
@@ -166,8 +169,8 @@ describe('Nest microservices', () => {
   it('fail pending requests immediately when they go down, and fail over', async () => {
     await using scene = await threeNodes()
     const { a, b, c } = scene
-    await serve(b, { requests: { wait: () => NEVER } })
-    const client = new TsunagiClient({ node: a })
+    await start(b, { requests: { wait: () => NEVER } })
+    const client = new TsunagiClient({ node: a, ...on })
     const statuses: string[] = []
     client.status.subscribe((status) => statuses.push(status))
     const pending = expect(firstValueFrom(client.send({ cmd: 'wait' }, 1))).rejects.toMatchObject({
@@ -177,7 +180,7 @@ describe('Nest microservices', () => {
     await client.connect()
     await b.close()
     await Promise.all([down, pending])
-    await serve(c, { requests: { wait: () => 'done' } })
+    await start(c, { requests: { wait: () => 'done' } })
     await expect.poll(() => firstValueFrom(client.send({ cmd: 'wait' }, 1)).catch(() => {})).toBe('done')
     client.close()
     await expect.poll(() => statuses).toEqual(['connected', 'disconnected'])
@@ -191,8 +194,8 @@ describe('Nest microservices', () => {
       asked.resolve()
       return answer.promise
     }
-    const app = await serve(scene.b, { requests: { wait: handler } }, { gracefulShutdown: true })
-    const client = new TsunagiClient({ node: scene.a })
+    const app = await start(scene.b, { requests: { wait: handler } }, { gracefulShutdown: true })
+    const client = new TsunagiClient({ node: scene.a, ...on })
     const reply = firstValueFrom(client.send({ cmd: 'wait' }, 1))
     await asked.promise
     const closed = app.close()

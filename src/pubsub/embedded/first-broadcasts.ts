@@ -41,7 +41,7 @@ export class FirstBroadcasts {
     if (this.#buffered.length >= MAX_MESSAGES || this.#bytes >= MAX_BYTES) return
     const keys = outgoing.stringKeys ? 'strings' : 'atoms'
     const encoded = encodeTerm(outgoing.message, { keys, forTsunagi: true }, this.#types)
-    this.#buffered.push({ outgoing, encoded, to })
+    this.#buffered.push({ outgoing: { ...outgoing, message: null }, encoded, to })
     this.#bytes += encoded.bytes.length
   }
 

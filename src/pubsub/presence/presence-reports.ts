@@ -1,9 +1,9 @@
 import type { EventEmitter } from 'node:events'
 import { emit } from '../../base/events.ts'
+import { INTERNAL_PROTOCOL } from '../../base/internal-protocol.ts'
 import { childLogger, type Logger } from '../../base/logger.ts'
 import { AsyncQueue, type QueueOptions } from '../../base/queue.ts'
 import { internalsOf } from '../../node/internals.ts'
-import { INTERNAL_PROTOCOL } from '../pubsub-options.ts'
 import type { Diff, Entry } from './entry.ts'
 import type { ResolvedPresenceOptions } from './presence-options.ts'
 import { byTopic, type Meta, type PresenceDiff, type Present, presenceDiffBroadcast, type Views } from './present.ts'
@@ -58,7 +58,11 @@ export class PresenceReports {
       watches.delete(watch)
       if (watches.size === 0) this.#watches.delete(topic)
     }
-    const watch = new PresenceWatch(present, { ...options, onClose })
+    const watch = new PresenceWatch(present, {
+      ...options,
+      onClose,
+      maxBytes: internalsOf(this.#host.node).limits.mailboxBytes,
+    })
     if (watch.closed) return watch
     watches.add(watch)
     this.#watches.set(topic, watches)
@@ -111,7 +115,7 @@ export class PresenceReports {
     // The loop includes diffs that listeners add during it.
     for (const { shard, diff } of this.#pending) {
       for (const { topic, joins, leaves } of byTopic(diff, (entry, topic) => this.#accepts(shard, entry, topic))) {
-        this.#emitDiff({ topic, joins: joins.map(view), leaves: leaves.map(view) })
+        if (this.#isObserved(topic)) this.#emitDiff({ topic, joins: joins.map(view), leaves: leaves.map(view) })
       }
     }
     this.#pending = []
@@ -122,6 +126,12 @@ export class PresenceReports {
     if (shardNumber(topic, this.#options.poolSize) === shard) return true
     this.#onMismatch(replicaName(replica), topic)
     return false
+  }
+
+  /** Converting entries is costly, so it is skipped if nobody would see them. */
+  #isObserved(topic: string): boolean {
+    if (this.#watches.has(topic) || (this.#options.broadcastDiffs && this.#host.hasSubscribers(topic))) return true
+    return (['join', 'leave', 'diff'] as const).some((event) => this.#emitter.listenerCount(event) > 0)
   }
 
   #emitDiff(diff: PresenceDiff): void {

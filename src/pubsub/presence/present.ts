@@ -65,7 +65,8 @@ export class Views {
   }
 
   present(entry: Entry): Present {
-    return new EntryView(entry, this)
+    const { topic, key, pid, replica } = entry
+    return { topic: topic as string, key: this.of(key), meta: this.meta(entry), pid, node: replicaName(replica) }
   }
 
   /** Returns the same object each time. Treat it as immutable. */
@@ -82,37 +83,6 @@ export class Views {
       if (error instanceof DecodeError) return term
       throw error
     }
-  }
-}
-
-/** An entry as users see it. */
-class EntryView implements Present {
-  readonly #entry: Entry
-  readonly #views: Views
-
-  constructor(entry: Entry, views: Views) {
-    this.#entry = entry
-    this.#views = views
-  }
-
-  get topic(): string {
-    return this.#entry.topic as string
-  }
-
-  get key(): Term {
-    return this.#views.of(this.#entry.key)
-  }
-
-  get meta(): Meta {
-    return this.#views.meta(this.#entry)
-  }
-
-  get pid(): Pid {
-    return this.#entry.pid
-  }
-
-  get node(): string {
-    return replicaName(this.#entry.replica)
   }
 }
 

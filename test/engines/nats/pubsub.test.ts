@@ -1,4 +1,5 @@
 /** @module-tag long */
+
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { type AddressInfo, createConnection, createServer, type Server, type Socket } from 'node:net'
@@ -15,6 +16,7 @@ import { blocksOf } from '../../docs/pages.ts'
 import { event, Inbox } from '../../pubsub/inbox.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { NatsServer } from '../../support/nats-server.ts'
+import { SlowPort } from '../../support/slow-network.ts'
 import { describeTools } from '../../support/tools.ts'
 
 const patience = 20_000
@@ -247,6 +249,37 @@ describeTools('the NATS engine', ['nats-server'], () => {
     await scene.server.resume('max_payload: 1000')
     const [loss] = await dropped
     expect(loss).toMatchObject({ cause: 'too-large', count: 1 })
+  })
+
+  it('keeps the node unready until the first connection, but not during a later outage', async () => {
+    await using scene = await NatsFixture.prepare()
+    const node = await scene.cluster.start('a')
+    await node.discovered()
+    const pubsub = node.pubsub('App', { engine: nats({ servers: scene.server.address }) })
+    await event(pubsub, 'engine-down')
+    expect(node.isReady()).toBe(false)
+    await Promise.all([event(pubsub, 'engine-up'), scene.server.resume()])
+    await Promise.all([event(pubsub, 'engine-down'), scene.server.stop()])
+    expect(node.isReady()).toBe(true)
+
+    pubsub.broadcast('sensors', 'lost')
+    await node.leave({ deadline: 200 })
+    expect(scene.cluster.lines('warn', 'broadcasts may not have reached NATS')).toHaveLength(1)
+  })
+
+  it('connects before it leaves, and sends a whole batch that is too large for the server', async () => {
+    await using scene = await NatsFixture.create('max_payload: 1000')
+    await using slow = await SlowPort.to(scene.server.port, () => 100)
+    const subscriber = await scene.pubsub('app')
+    const inbox = new Inbox(subscriber, 'sensors')
+    await subscriber.ready({ timeout: patience })
+
+    const script = await scene.cluster.start('script')
+    const pubsub = script.pubsub('MyApp.PubSub', { engine: nats({ servers: `127.0.0.1:${slow.port}` }) })
+    const messages = ['before', 'x'.repeat(5000), 'after']
+    for (const message of messages) pubsub.broadcast('sensors', message)
+    await script.leave()
+    await expect.poll(() => inbox.messages, { timeout: patience }).toEqual(messages)
   })
 
   it('reports missing permissions, and continues with the rest', async () => {

@@ -1,5 +1,6 @@
 import { once } from 'node:events'
-import { afterEach, beforeEach, describe, expect, it } from 'vitest'
+import { inspect } from 'node:util'
+import { afterEach, beforeEach, expect, it } from 'vitest'
 import { atom, type Term, tuple } from '../../../src/erlang/term/index.ts'
 import type { Presence } from '../../../src/pubsub/presence/presence.ts'
 import { Presences } from '../../../src/pubsub/presence/presence.ts'
@@ -7,6 +8,7 @@ import type { Meta } from '../../../src/pubsub/presence/present.ts'
 import type { PubSub } from '../../../src/pubsub/pubsub.ts'
 import type { TsunagiNode } from '../../../src/start/tsunagi.ts'
 import { Cluster } from '../../support/cluster.ts'
+import { describeEngines } from '../../support/pubsub-engines.ts'
 import { openProcess } from '../../support/scene.ts'
 
 const NAME = 'MyApp.Presence'
@@ -18,7 +20,7 @@ const bare = (meta: Meta | undefined): Record<string, Term> => {
   return rest
 }
 
-describe('a presence', () => {
+describeEngines('a presence', (on) => {
   let cluster: Cluster
   let node: TsunagiNode
   let pubsub: PubSub
@@ -27,7 +29,7 @@ describe('a presence', () => {
   beforeEach(async () => {
     cluster = await Cluster.create()
     node = await cluster.start('a')
-    pubsub = node.pubsub('MyApp.PubSub')
+    pubsub = node.pubsub('MyApp.PubSub', on)
     presence = pubsub.presence({ name: NAME, ...times })
   })
 
@@ -54,6 +56,19 @@ describe('a presence', () => {
     expect([phone.closed, phone.meta, phone.ref]).toEqual([true, undefined, undefined])
     expect(presence.list('room').get('ann')).toHaveLength(1)
     expect(presence.size).toBe(3)
+  })
+
+  it('returns entries that are plain data', async () => {
+    const watch = presence.watch('room')
+    const { pid, meta } = presence.track('room', 'ann', { device: 'phone' })
+    const data = { topic: 'room', key: 'ann', meta, node: node.name }
+    for (const entry of [presence.present('room')[0], (await watch.next()).value.joins[0]]) {
+      expect({ ...entry }).toStrictEqual({ ...data, pid })
+      expect(JSON.parse(JSON.stringify(entry))).toEqual({ ...data, pid: `${pid}` })
+      expect(structuredClone(entry)).toMatchObject(data)
+      expect(inspect(entry)).toContain('phone')
+      expect(pubsub.broadcast('entries', entry)).toBe(true)
+    }
   })
 
   it('gives each update a new reference, and keeps the previous one', () => {
@@ -199,7 +214,7 @@ describe('a presence', () => {
   it('is the same on all nodes, and synced immediately', async () => {
     for (let i = 0; i < 20; i++) presence.track('room', i, { i })
     const other = await cluster.start('b', { connectTo: [node.name] })
-    const there = other.pubsub('MyApp.PubSub').presence({ name: `Elixir.${NAME}`, ...times })
+    const there = other.pubsub('MyApp.PubSub', on).presence({ name: `Elixir.${NAME}`, ...times })
     await there.ready()
     expect([...there.list('room').keys()]).toHaveLength(20)
     expect(there.nodes()).toEqual([{ name: node.name, up: true, synced: true }])
@@ -301,7 +316,7 @@ describe('a presence', () => {
 
   it('rejects a key that cannot be encoded', async () => {
     const other = await cluster.start('b', { connectTo: node.name })
-    const there = other.pubsub('MyApp.PubSub').presence({ name: NAME, ...times })
+    const there = other.pubsub('MyApp.PubSub', on).presence({ name: NAME, ...times })
     for (const key of [() => {}, Number.NaN, Symbol('key'), [() => {}], undefined]) {
       expect(() => presence.track('room', key as never)).toThrow(
         expect.objectContaining({ code: expect.stringMatching(/^ERR_(ENCODE|INVALID_OPTION)$/) }),
@@ -340,7 +355,7 @@ describe('a presence', () => {
     expect(() => pubsub.presence({ name: NAME })).toThrow(expect.objectContaining({ code: 'ERR_CLOSED' }))
     await expect(presence.ready()).rejects.toMatchObject({ code: 'ERR_CLOSED' })
     presence.close()
-    const again = node.pubsub('MyApp.PubSub').presence({ name: NAME })
+    const again = node.pubsub('MyApp.PubSub', on).presence({ name: NAME })
     await expect(again.ready({ timeout: 1 })).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
     expect(again.track('room', 'k').closed).toBe(false)
   })

@@ -5,6 +5,8 @@ import { integer, string, withoutUndefined } from '../../../base/options.ts'
 import { abortable, deferred, type WaitOptions, withTimeout } from '../../../base/wait.ts'
 import { typesOf } from '../../../erlang/term/type-registry.ts'
 import { internalsOf } from '../../../node/internals.ts'
+import type { ReadinessSource } from '../../../node/readiness.ts'
+import type { ShutdownParticipant } from '../../../node/shutdown.ts'
 import type {
   Engine,
   EngineCapabilities,
@@ -98,6 +100,10 @@ class NatsEngine implements Engine {
   readonly #interests: NatsInterests
   readonly #members: NatsMembers
   readonly #session: NatsClient
+  readonly #maxSplitBytes: number
+  /** Keeps the node unready until the first connection. A later outage affects all nodes, so it must not. */
+  readonly #firstConnection: ReadinessSource
+  readonly #leaveShutdown: () => void
   /** Why there is no connection. */
   #reason: TsunagiError | undefined
   /** Resolved and replaced when the connection or the members change. */
@@ -105,10 +111,18 @@ class NatsEngine implements Engine {
   #closed: Promise<void> | undefined
 
   constructor(context: EngineContext, setup: NatsSetup<typeof RULES>) {
-    const { limits } = internalsOf(context.host)
+    const { limits, readiness, shutdown } = internalsOf(context.host)
     const node = context.host.name
     const subjects = new Subjects(setup.prefix, context.name)
     this.#context = context
+    this.#maxSplitBytes = limits.fragmentedBytes
+    this.#firstConnection = {
+      description: `the NATS connection of pub/sub ${context.name}`,
+      needsQuorum: false,
+      hasCaughtUp: false,
+    }
+    readiness.add(this.#firstConnection)
+    this.#leaveShutdown = shutdown.add(this.#finalFlush())
 
     this.#outbox = new NatsOutbox({
       limits,
@@ -152,13 +166,13 @@ class NatsEngine implements Engine {
     this.#interests.set(kind, topic, on)
   }
 
-  broadcast({ topic, message, stringKeys }: Outgoing): boolean {
-    this.#publisher.publish(topic, message, stringKeys)
+  broadcast({ topic, message, stringKeys, isSplittable }: Outgoing): boolean {
+    this.#publisher.publish(topic, message, stringKeys, isSplittable ? this.#maxSplitBytes : 0)
     return !this.#outbox.isFull
   }
 
-  direct(node: string, { topic, message, stringKeys }: Outgoing): boolean {
-    this.#publisher.publishTo(node, topic, message, stringKeys)
+  direct(node: string, { topic, message, stringKeys, isSplittable }: Outgoing): boolean {
+    this.#publisher.publishTo(node, topic, message, stringKeys, isSplittable ? this.#maxSplitBytes : 0)
     return !this.#outbox.isFull
   }
 
@@ -167,6 +181,8 @@ class NatsEngine implements Engine {
   }
 
   count(topic: string, options: WaitOptions): Promise<ReadonlyMap<string, number>> {
+    // The replies then confirm that earlier broadcasts have arrived, as on the mesh.
+    this.#publisher.flush()
     return this.#members.count(topic, options)
   }
 
@@ -178,6 +194,7 @@ class NatsEngine implements Engine {
   }
 
   withdraw(): void {
+    this.#publisher.flush()
     this.#members.leave()
     this.#interests.withdraw()
   }
@@ -187,7 +204,35 @@ class NatsEngine implements Engine {
     return this.#closed
   }
 
+  /**
+   * Makes a leaving node wait until the server has confirmed its broadcasts, even if it has to connect first. This
+   * happens after the drain, so that it covers the last calls' broadcasts, and an outage does not use up their time.
+   */
+  #finalFlush(): ShutdownParticipant {
+    let state: 'due' | 'running' | 'settled' = 'due'
+    const { shutdown } = internalsOf(this.#context.host)
+    const settle = (): void => {
+      state = 'settled'
+      shutdown.poll()
+    }
+
+    return {
+      has: (kind) => kind === 'output' && state === 'running',
+      advance: (phase) => {
+        if (phase === 'close' && state === 'running')
+          shutdown.cutShort('broadcasts may not have reached NATS', [this.#context.name])
+        if (phase !== 'handover' || state !== 'due') return
+        this.#publisher.flush()
+        if (this.#outbox.isEmpty) return
+        state = 'running'
+        this.#untilReady(0, new AbortController().signal).then(settle, settle)
+      },
+    }
+  }
+
   async #close(): Promise<void> {
+    internalsOf(this.#context.host).readiness.delete(this.#firstConnection)
+    this.#leaveShutdown()
     this.#publisher.flush()
     this.#members.close()
     this.#interests.close()
@@ -197,6 +242,7 @@ class NatsEngine implements Engine {
   }
 
   #up(connection: NatsConnection): void {
+    internalsOf(this.#context.host).readiness.delete(this.#firstConnection)
     this.#reason = undefined
     this.#interests.open(connection)
     this.#members.open()

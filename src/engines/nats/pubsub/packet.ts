@@ -7,7 +7,7 @@ import { createHash } from 'node:crypto'
  * | bytes | |
  * |---|---|
  * | 1 | version of the format, 1 |
- * | 1 | kind: 0 for messages; `members.ts` defines the other kinds |
+ * | 1 | kind: 0 for messages; `members.ts` and `fragments.ts` define the other kinds |
  * | 1 | flags: 1 the packet contains the topic, 2 the sequence restarts |
  * | 6 | sender: a random number that identifies the engine instance |
  * | 6 | sequence: the number of the first message, counted for each sender and subject |

@@ -9,6 +9,7 @@ import type { Term } from '../../../erlang/term/index.ts'
 import type { TypeRegistry } from '../../../erlang/term/type-registry.ts'
 import { Writer } from '../../../erlang/term/writer.ts'
 import type { DropCause } from '../../../pubsub/engine.ts'
+import { splitPacket } from './fragments.ts'
 import { header, MESSAGES_KIND, type Subjects, stamp } from './packet.ts'
 
 /** Maximum size of a packet that holds several messages. */
@@ -64,6 +65,8 @@ export class NatsPublisher {
   #route: Route | undefined
   #topic = ''
   #messages = 0
+  /** Whether the current packet may be split. A batch may, so that a large message cannot take the others with it. */
+  #isSplittable = false
 
   constructor(options: PublisherOptions) {
     this.#options = options
@@ -72,20 +75,25 @@ export class NatsPublisher {
     this.#plainHeader = header(MESSAGES_KIND, options.sender, options.node, undefined)
   }
 
-  /** Sends to all subscribers of a topic. @throws EncodeError; TsunagiError `ERR_LIMIT`, before sending anything */
-  publish(topic: string, message: Term, stringKeys: boolean): void {
+  /**
+   * Sends to all subscribers of a topic.
+   *
+   * @param maxSplitBytes up to this size, a message that exceeds the server's limit is sent in fragments
+   * @throws EncodeError; TsunagiError `ERR_LIMIT`, before sending anything
+   */
+  publish(topic: string, message: Term, stringKeys: boolean, maxSplitBytes = 0): void {
     const known = this.#topics.get(topic)
-    if (known !== undefined) return this.#add(known, topic, message, stringKeys)
+    if (known !== undefined) return this.#add(known, topic, message, stringKeys, maxSplitBytes)
     const { subject, named } = this.#options.subjects.ofTopic(topic)
-    if (named) return this.#add(this.#namedRoute(subject), topic, message, stringKeys)
+    if (named) return this.#add(this.#namedRoute(subject), topic, message, stringKeys, maxSplitBytes)
     const route = this.#newRoute(subject, false)
     setLatest(this.#topics, topic, route, MAX_ROUTES)
-    this.#add(route, topic, message, stringKeys)
+    this.#add(route, topic, message, stringKeys, maxSplitBytes)
   }
 
   /** Sends to one node. @throws EncodeError; TsunagiError `ERR_LIMIT`, before sending anything */
-  publishTo(node: string, topic: string, message: Term, stringKeys: boolean): void {
-    this.#add(this.#namedRoute(this.#options.subjects.ofNode(node)), topic, message, stringKeys)
+  publishTo(node: string, topic: string, message: Term, stringKeys: boolean, maxSplitBytes = 0): void {
+    this.#add(this.#namedRoute(this.#options.subjects.ofNode(node)), topic, message, stringKeys, maxSplitBytes)
   }
 
   /** Sends the current packet. */
@@ -103,7 +111,7 @@ export class NatsPublisher {
     route.sequence += messages
     route.first = false
     this.#route = undefined
-    this.#options.outbox.send(route.subject, packet, messages)
+    this.#options.outbox.send(route.subject, packet, messages, this.#isSplittable)
   }
 
   #namedRoute(subject: string): Route {
@@ -118,7 +126,7 @@ export class NatsPublisher {
     return { subject, named, sequence: this.#total, first: true }
   }
 
-  #add(route: Route, topic: string, message: Term, stringKeys: boolean): void {
+  #add(route: Route, topic: string, message: Term, stringKeys: boolean, maxSplitBytes = 0): void {
     // Encode first: a getter in the message may publish something itself and change the current packet.
     const term = this.#encoding
       ? encodeReentrant(message, stringKeys, this.#options.types)
@@ -130,7 +138,7 @@ export class NatsPublisher {
       const head = route.named
         ? header(MESSAGES_KIND, this.#options.sender, this.#options.node, topic)
         : this.#plainHeader
-      if (head.length + size > max) throw tooLargeError(head.length + size, max)
+      if (head.length + size > Math.max(max, maxSplitBytes)) throw tooLargeError(head.length + size, max, maxSplitBytes)
       this.flush()
       this.#packet.position = 0
       this.#packet.raw(head)
@@ -143,6 +151,7 @@ export class NatsPublisher {
     this.#packet.u32(term.length)
     this.#packet.raw(term)
     this.#messages++
+    this.#isSplittable = maxSplitBytes > 0 || this.#messages > 1
     this.#total++
   }
 
@@ -171,8 +180,12 @@ function encodeReentrant(message: Term, stringKeys: boolean, types: TypeRegistry
   return Buffer.concat([Uint8Array.of(TERM_VERSION), bytes])
 }
 
-function tooLargeError(bytes: number, max: number): TsunagiError {
-  const text = `the message is ${bytes} bytes with its header, but the NATS server allows ${max} (max_payload)`
+function tooLargeError(bytes: number, maxPayload: number, maxSplitBytes: number): TsunagiError {
+  const limit =
+    maxSplitBytes > maxPayload
+      ? `limits.fragmentedBytes is ${maxSplitBytes}`
+      : `the NATS server allows ${maxPayload} (max_payload)`
+  const text = `the message is ${bytes} bytes with its header, but ${limit}`
   return new TsunagiError('ERR_LIMIT', text)
 }
 
@@ -193,6 +206,7 @@ interface Packet {
   readonly subject: string
   readonly bytes: Buffer
   readonly messages: number
+  readonly isSplittable: boolean
 }
 
 /**
@@ -228,6 +242,11 @@ export class NatsOutbox {
     return this.#waitingBytes + this.#unconfirmed > this.#options.limits.linkHighWater
   }
 
+  /** Whether the server has confirmed every packet that has not been dropped. */
+  get isEmpty(): boolean {
+    return this.#waitingBytes + this.#unconfirmed === 0
+  }
+
   /** Sends the waiting packets, and all later ones, over a new connection. */
   open(connection: NatsConnection): void {
     this.#connection = connection
@@ -235,10 +254,7 @@ export class NatsOutbox {
     const waiting = this.#waiting
     this.#waiting = []
     this.#waitingBytes = 0
-    for (const packet of waiting) {
-      if (packet.bytes.length > this.maxBytes) this.#options.dropped('too-large', packet.messages)
-      else this.#write(connection, packet)
-    }
+    for (const packet of waiting) this.#write(connection, packet)
     this.#wake()
   }
 
@@ -266,8 +282,8 @@ export class NatsOutbox {
   }
 
   /** Sends a packet that contains `messages` messages. The caller must not modify `bytes` afterward. */
-  send(subject: string, bytes: Buffer, messages: number): void {
-    const packet = { subject, bytes, messages }
+  send(subject: string, bytes: Buffer, messages: number, isSplittable: boolean): void {
+    const packet = { subject, bytes, messages, isSplittable }
     if (this.#connection === undefined) this.#enqueue(packet)
     else if (this.#unconfirmed + bytes.length > this.#options.limits.linkMax)
       this.#options.dropped('link-full', messages)
@@ -284,8 +300,14 @@ export class NatsOutbox {
   }
 
   #write(connection: NatsConnection, packet: Packet): void {
+    // The limit is checked again, because the packet may have been built before the server was known.
+    const { maxBytes } = this
+    const { bytes, isSplittable } = packet
+    const payloads = bytes.length <= maxBytes ? [bytes] : isSplittable ? splitPacket(bytes, maxBytes) : []
+    if (payloads.length === 0) return this.#options.dropped('too-large', packet.messages)
+
     try {
-      connection.publish(packet.subject, packet.bytes)
+      for (const payload of payloads) connection.publish(packet.subject, payload)
     } catch {
       // The connection was closed, and the session has not reported it yet.
       return this.#enqueue(packet)

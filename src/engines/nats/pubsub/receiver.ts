@@ -4,6 +4,7 @@ import { Decoder } from '../../../erlang/term/decoder.ts'
 import { DecodeError, type DecodeOptions, type Term } from '../../../erlang/term/index.ts'
 import { internalsOf } from '../../../node/internals.ts'
 import type { EngineContext } from '../../../pubsub/engine.ts'
+import { FRAGMENT_KIND, PacketAssembler } from './fragments.ts'
 import type { NatsMembers } from './members.ts'
 import { countEntries, eachEntry, MESSAGES_KIND, type Packet, readPacket, type Subjects } from './packet.ts'
 
@@ -28,25 +29,35 @@ export class NatsReceiver {
   readonly #options: NatsReceiverOptions
   readonly #decoder: Decoder
   readonly #directSubject: string
+  readonly #assembler: PacketAssembler
 
   constructor(options: NatsReceiverOptions) {
     const { host } = options.context
     this.#options = options
     this.#decoder = new Decoder(internalsOf(host).terms, internalsOf(host).limits)
+    this.#assembler = new PacketAssembler(internalsOf(host).limits.fragmentedBytes)
     this.#directSubject = options.subjects.ofNode(host.name)
   }
 
   /** Handles a message from the server. Never throws. */
-  readonly receive = (message: Msg): void => {
+  readonly receive = ({ subject, data }: Msg): void => this.#handlePacket(subject, asBuffer(data), false)
+
+  #handlePacket(subject: string, bytes: Buffer, isReassembled: boolean): void {
     const { context, members, sender, sequences, subjects } = this.#options
-    const { subject, data } = message
-    const bytes = asBuffer(data)
     const packet = readPacket(bytes)
     if (packet === undefined) return this.#undecodable(undefined)
     if (packet.sender === sender) return
 
+    if (packet.kind === FRAGMENT_KIND && !isReassembled) {
+      const result = this.#assembler.add(subject, packet, bytes, context.clock.now())
+      if (typeof result === 'string') context.dropped(result, 1, { node: packet.node })
+      else if (result !== undefined) this.#handlePacket(subject, result, true)
+      return
+    }
+
     const isDirect = subject === this.#directSubject
     if (packet.kind !== MESSAGES_KIND) {
+      this.#assembler.trim(context.clock.now())
       const isMemberSubject = isDirect || subject === subjects.members
       if (!isMemberSubject || !this.#handleMemberMessage(members, packet, bytes)) this.#undecodable(packet)
       return

@@ -1,0 +1,5 @@
+/**
+ * The broadcast options that mark a pub/sub message as Tsunagi's own, such as presence's or an adapter's. It is sent
+ * without conversion. The application cannot control its size, so an engine with a size limit splits it.
+ */
+export const INTERNAL_PROTOCOL: Readonly<Record<string, never>> = Object.freeze({})
