@@ -1,4 +1,5 @@
 /** Socket.IO broadcasts, through a Tsunagi node or, if only a port is given, through the Redis adapter. */
+import { createServer } from 'node:http'
 import { createAdapter as redisAdapter } from '@socket.io/redis-adapter'
 import { Redis } from 'ioredis'
 import { Server } from 'socket.io'
@@ -27,7 +28,7 @@ await broadcaster({
       drained = () => publisher.ping()
     } else {
       node = await startNode({ name, cookie, epmd: { port: Number(epmdPort) } })
-      io = new Server({ adapter: createAdapter(node) })
+      io = new Server(createServer(), { adapter: createAdapter(node) })
       const pubsub = node.pubsub('socket.io')
       drained = () => pubsub.drained()
     }

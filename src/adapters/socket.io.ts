@@ -8,25 +8,38 @@ import type {
 } from 'socket.io-adapter'
 import { bindContext } from '../base/async-context.ts'
 import { errorMessage } from '../base/errors.ts'
-import { stderrLogger } from '../base/logger.ts'
-import { checkNode, withNode } from '../base/node-argument.ts'
+import { getOrAdd } from '../base/maps.ts'
+import { checkNode } from '../base/node-argument.ts'
 import { duration, plainObject, rejectUnknownOptions } from '../base/options.ts'
-import { queueMicrotask, yieldToEventLoop } from '../base/timers.ts'
+import { queueMicrotask } from '../base/timers.ts'
 import { jsonTerm, type Term } from '../erlang/term/index.ts'
 import type { TsunagiNode } from '../index.ts'
-import type { Delivery, EngineFactory, PubSub, Subscription } from '../pubsub/index.ts'
-import { ClientRecovery, type RestoredSession } from './socket-io/client-recovery.ts'
+import type { EngineFactory } from '../pubsub/index.ts'
+import { ClientRecovery } from './socket-io/client-recovery.ts'
 import {
   type AdapterMessage,
+  type BroadcastMessage,
   ClusterAdapterWithHeartbeat,
-  expandMessage,
+  EVENT,
+  type EventPacket,
   fromTerm,
+  HANDOVER,
+  isOperation,
+  isVolatile,
   MessageType,
-  type SavedSession,
+  RESTORE,
   SESSION,
+  type SocketOperation,
   stripUnserializable,
   toTerm,
 } from './socket-io/messages.ts'
+import type { SavedSession } from './socket-io/missed-events.ts'
+import { NamespaceChannel } from './socket-io/namespace-channel.ts'
+import { type ClaimReply, PeerServers } from './socket-io/peer-servers.ts'
+import { RecoveryBudget } from './socket-io/recovery-log.ts'
+import { isServer, onBecomingServer } from './socket-io/server-role.ts'
+import type { ServerSocket } from './socket-io/socket-histories.ts'
+import { senderName } from './socket-io/vector-clock.ts'
 
 /** Options of {@link createAdapter}. */
 export interface TsunagiAdapterOptions extends ClusterAdapterOptions {
@@ -38,15 +51,6 @@ export interface TsunagiAdapterOptions extends ClusterAdapterOptions {
   /** The engine of that pub/sub, such as `nats()`. Default `mesh()`: the links between the nodes. */
   readonly engine?: EngineFactory
 }
-
-/** Term options that make payloads behave like JSON, with arbitrary string keys, regardless of the node's options. */
-const TERM_OPTIONS = { keys: 'strings', maps: 'object', binaries: 'auto', floats: 'number' } as const
-
-/** A batch is flushed as soon as its JSON exceeds this many characters. */
-const MAX_BATCH_CHARS = 16_384
-
-/** How long a starting server buffers its messages while it discovers the other servers. */
-const DISCOVERY_TIMEOUT_MS = 2_000
 
 /**
  * Connects the Socket.IO servers of all nodes of a cluster, so that rooms, broadcasts and `fetchSockets` span them.
@@ -74,50 +78,40 @@ function checkArguments(node: unknown, options: TsunagiAdapterOptions): void {
   rejectUnknownOptions(options, ['name', 'engine', 'heartbeatInterval', 'heartbeatTimeout'])
 }
 
-/** The server-side event that requests a session from the other servers. */
-const RESTORE = 'tsunagi:restore'
-
-/** The timers of Socket.IO's adapter. */
-interface Timers {
+/** The private members of Socket.IO's adapter that this one needs. */
+interface BaseAdapter {
   readonly heartbeatTimer?: NodeJS.Timeout
   readonly cleanupTimer?: NodeJS.Timeout
+  /** The servers whose replies a request waits for. */
+  readonly nodesMap: Map<string, number>
+  apply(opts: BroadcastOptions, visit: (socket: ServerSocket) => void): void
 }
 
-/** The arguments of a broadcast, a join, a leave or a disconnect. */
-interface Operation {
-  readonly packet?: { readonly data: unknown[] }
-  readonly rooms?: readonly string[]
-  readonly close?: boolean
-}
+/** These messages describe their sender. */
+const HEARTBEAT_TYPES: readonly unknown[] = [
+  MessageType.INITIAL_HEARTBEAT,
+  MessageType.HEARTBEAT,
+  MessageType.ADAPTER_CLOSE,
+]
 
-/** The node, pub/sub and subscriptions through which an adapter reaches its peers. */
-interface AdapterConnection {
-  readonly node: TsunagiNode
-  readonly pubsub: PubSub
-  readonly messages: Subscription
-  readonly responses: Subscription
-}
+const budgets = new WeakMap<Namespace['server'], RecoveryBudget>()
 
 /** The adapter of one namespace of a Socket.IO server. Usually created by {@link createAdapter}. */
 export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
-  /** Undefined until the node has started. */
-  #connection: AdapterConnection | undefined
-  /** Messages buffered until the node has started. Undefined if the node failed to start. */
-  #unsent: Term[] | undefined = []
-  /** The node of each other server, by the server's ID. */
-  readonly #servers = new Map<string, string>()
-  readonly #recovery: ClientRecovery | undefined
-  /** The current batch of JSON messages. One broadcast per batch is much cheaper than one per message. */
-  #batch = ''
-  /** Resolves once broadcasts reach all nodes, and is then reset to undefined. */
-  #connecting: Promise<void> | undefined
-  /** Whether to buffer messages until `#connecting` resolves. The mesh engine buffers early messages itself. */
-  readonly #buffersUntilConnected: boolean
-  /** Resolves when the servers of all nodes are known. Rejects if the node did not start. */
-  readonly #peersDiscovered: Promise<void>
+  readonly #base = this as unknown as BaseAdapter
+  readonly #channel: NamespaceChannel
+  readonly #peers = new PeerServers(
+    (uid) => this.#base.nodesMap.has(uid),
+    (requestId, ...args) => this.#publish(MessageType.SERVER_SIDE_EMIT, { requestId, packet: [RESTORE, ...args] }),
+  )
+  /** `maxDisconnectionDuration`, or 0 without recovery. */
+  readonly #retentionMs: number
+  #recovery: ClientRecovery | undefined
+  /** Defined while this server is only an emitter. */
+  #stopWatchingRole: (() => void) | undefined
+  /** Operations are numbered even without recovery, because other servers may use it. */
+  #lastNumber = 0
   #isInitialized = false
-  /** The serialization error for the event that is currently being emitted. */
-  #encodeFailure: { readonly error: unknown } | undefined
   /** Errors that were already logged, so that each is logged only once. */
   readonly #logged = new Set<string>()
 
@@ -130,24 +124,27 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
       heartbeatTimeout: duration(heartbeatTimeout, 'heartbeatTimeout'),
     })
 
+    this.#channel = new NamespaceChannel(node, {
+      name,
+      engine,
+      namespace: namespace.name,
+      uid: this.uid,
+      onMessage: (message, from) => this.#handleMessage(message, from),
+      onResponse: (term) => this.#handleResponse(fromTerm(term)),
+      onSendError: (error) => this.#logFailure(error),
+      events: {
+        nodeup: (peer) => this.#announce(peer),
+        nodedown: (peer) => this.#nodeDown(peer),
+        leaving: () => this.#retire(),
+        'engine-up': () => this.#recovery?.setOnline(true),
+        'engine-down': () => this.#recovery?.setOnline(false),
+      },
+    })
+
     const { connectionStateRecovery } = this.nsp.server.opts
-    if (connectionStateRecovery) {
-      this.#recovery = new ClientRecovery(this.uid, connectionStateRecovery)
-      this.nsp.on(RESTORE, this.#handleRestore)
-    }
-
-    const opened = withNode(node, (node) =>
-      this.#open(node, node.pubsub(name, { ...TERM_OPTIONS, ...(engine !== undefined && { engine }) })),
-    )
-    const connecting = this.#connect(opened)
-    this.#connecting = connecting
-    this.#buffersUntilConnected = engine !== undefined
-
-    // Nodes reply in order, so their heartbeats to a new server arrive before their reply to `count`.
-    this.#peersDiscovered = opened.then(({ pubsub }) =>
-      connecting.then(() => pubsub.count(namespace.name, { timeout: DISCOVERY_TIMEOUT_MS })).then(noop, noop),
-    )
-    this.#peersDiscovered.catch(noop)
+    this.#retentionMs = connectionStateRecovery ? (connectionStateRecovery.maxDisconnectionDuration ?? 120_000) : 0
+    if (connectionStateRecovery) this.#recovery = this.#startRecovery()
+    if (!isServer(namespace)) this.#stopWatchingRole = onBecomingServer(namespace, () => this.#becomeServer())
     // Socket.IO versions before 4.8.2 do not call `init`.
     queueMicrotask(() => this.init())
   }
@@ -158,62 +155,52 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     this.#isInitialized = true
     super.init()
     // Like the node, the adapter does not keep the process alive: the HTTP server does.
-    const { heartbeatTimer, cleanupTimer } = this as unknown as Timers
-    heartbeatTimer?.unref()
-    cleanupTimer?.unref()
+    this.#base.heartbeatTimer?.unref()
+    this.#base.cleanupTimer?.unref()
+  }
+
+  /** Adds a socket to rooms. Socket.IO also calls it when a socket connects, with the socket's own room. */
+  override addAll(id: string, rooms: Set<string>): Promise<void> | void {
+    this.#becomeServer()
+    const socket = this.#recovery?.histories.has(id) === false ? this.nsp.sockets.get(id) : undefined
+    if (socket !== undefined) this.#recovery?.connected(socket)
+    return super.addAll(id, rooms)
+  }
+
+  /** Removes a socket that has disconnected, or that the middleware has rejected. */
+  override delAll(id: string): void {
+    this.#recovery?.removed(id)
+    super.delAll(id)
   }
 
   /** @throws the same error as a standalone Socket.IO server if the event cannot be serialized as JSON */
   override broadcast(packet: unknown, opts: BroadcastOptions): Promise<void> {
-    this.#encodeFailure = undefined
-    const done = super.broadcast(packet, this.#sendToOthers(MessageType.BROADCAST, opts, { packet } as Operation))
-    const failure = this.#encodeFailure as { readonly error: unknown } | undefined
+    const event = packet as EventPacket
+    const offset = this.#share(this.#operation(MessageType.BROADCAST, opts, { packet }))
+    // Clients read the offset from the last argument. The children of a dynamic namespace share the original packet.
+    const sent = offset === undefined ? event : { ...event, data: [...event.data, offset] }
     // Socket.IO ignores the promise.
-    if (failure === undefined) return done.catch((error) => this.#logFailure(error))
-
-    done.catch(noop)
-    // A custom parser may support non-JSON values, so local clients still get the event.
-    if (this.nsp.server.opts.parser !== undefined) return done
-    throw failure.error
+    return super.broadcast(sent, locally(opts)).catch((error) => this.#logFailure(error))
   }
 
   override addSockets(opts: BroadcastOptions, rooms: string[]): Promise<void> {
-    return super.addSockets(this.#sendToOthers(MessageType.SOCKETS_JOIN, opts, { rooms }), rooms)
+    this.#share(this.#operation(MessageType.SOCKETS_JOIN, opts, { rooms }))
+    return super.addSockets(locally(opts), rooms)
   }
 
   override delSockets(opts: BroadcastOptions, rooms: string[]): Promise<void> {
-    return super.delSockets(this.#sendToOthers(MessageType.SOCKETS_LEAVE, opts, { rooms }), rooms)
+    this.#share(this.#operation(MessageType.SOCKETS_LEAVE, opts, { rooms }))
+    return super.delSockets(locally(opts), rooms)
   }
 
   override disconnectSockets(opts: BroadcastOptions, close: boolean): Promise<void> {
-    return super.disconnectSockets(this.#sendToOthers(MessageType.DISCONNECT_SOCKETS, opts, { close }), close)
-  }
-
-  /**
-   * Sends an operation to the other servers, and returns options that restrict it to this server.
-   *
-   * The base class awaits the publication before it applies an operation locally, but applies a local one
-   * synchronously. Without this detour, `io.to(room).emit(…); socket.leave(room)` would skip the socket, and local
-   * clients would receive a payload that was modified after `emit`.
-   */
-  #sendToOthers(type: ClusterMessage['type'], opts: BroadcastOptions, operation: Operation): BroadcastOptions {
-    const { rooms, except = [], flags } = opts
-    if (flags?.local || this.#isBuffering) return opts
-
-    const data = { ...operation, opts: { rooms: [...rooms], except: [...except], flags } }
-    try {
-      const offset = this.#publish({ type, uid: this.uid, nsp: this.nsp.name, data } as AdapterMessage)
-      // Clients read the recovery offset from the event's last argument.
-      if (offset !== undefined) operation.packet?.data.push(offset)
-    } catch (error) {
-      this.#logFailure(error)
-    }
-    return { ...opts, flags: { ...flags, local: true } }
+    this.#share(this.#operation(MessageType.DISCONNECT_SOCKETS, opts, { close }))
+    return super.disconnectSockets(locally(opts), close)
   }
 
   /** The number of servers with this namespace. The first call waits until the servers of all nodes are known. */
   override async serverCount(): Promise<number> {
-    await this.#peersDiscovered
+    await this.#channel.discovered
     return await super.serverCount()
   }
 
@@ -222,7 +209,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     if (typeof answer !== 'function') return await super.serverSideEmit(packet)
 
     try {
-      await this.#peersDiscovered
+      await this.#channel.discovered
     } catch (error) {
       // Socket.IO ignores the promise.
       return (answer as (error: unknown, answers: unknown[]) => void)(error, [])
@@ -237,225 +224,242 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     onClientCount: (count: number) => void,
     ack: (...args: unknown[]) => void,
   ): void {
+    // The base class passes all other broadcasts to `doPublish`.
+    if (opts.flags?.local) this.#share(this.#operation(MessageType.BROADCAST, opts, { packet, requestId: '' }))
     super.broadcastWithAck(packet, opts, bindContext(onClientCount), bindContext(ack))
   }
 
-  /** Flushes pending messages and unsubscribes from the pub/sub. */
+  /** Hands saved sessions over to another server, flushes pending messages and unsubscribes from the pub/sub. */
   override async close(): Promise<void> {
-    if (this.#connecting !== undefined) await this.#connecting
+    if (this.#channel.connecting !== undefined) await this.#channel.connecting
+    this.#retire()
     super.close()
-    this.#flush()
-    this.nsp.off(RESTORE, this.#handleRestore)
-
-    if (this.#connection === undefined) return
-    const { pubsub, messages, responses } = this.#connection
-    messages.close()
-    responses.close()
-    pubsub.off('nodeup', this.#announce).off('nodedown', this.#nodeDown).off('leaving', this.#flush)
+    this.#channel.close()
+    this.#stopWatchingRole?.()
+    this.#recovery?.log.close()
+    this.#recovery = undefined
   }
 
-  /** Replicates the session, so that the client can resume on any server. */
+  /** Saves a copy of the session, with which the client can resume once, on any server. */
   override persistSession(data: SavedSession): void {
-    this.publish({ type: SESSION, data } as never)
+    this.#recovery?.save(fromTerm<{ data: SavedSession }>(this.#encode(this.#message(SESSION, data))).data)
   }
 
   override async restoreSession(pid: string, offset: string): Promise<Session> {
-    const restored = this.#recovery?.restore(pid, offset) ?? (await this.#restoreFromPeers(pid, offset))
+    await this.#channel.discovered.catch(() => {})
+    const session = await this.#recovery?.restore(pid, offset)
+    try {
+      // If Socket.IO's parser rejected one of these events later, the error would crash the process.
+      for (const data of session?.missedPackets ?? [])
+        this.nsp.server.encoder.encode({ type: EVENT, nsp: this.nsp.name, data })
+    } catch (error) {
+      this.#recovery?.removed(session?.sid ?? '')
+      throw error
+    }
     // Null makes Socket.IO start a new session, although the type does not say so.
-    if (restored === undefined) return null as unknown as Session
-
-    const { session, missed } = restored
-    // Only the last event carries the new offset, because only then has the client caught up.
-    const missedPackets = missed.map((data, i) => [...data, i === missed.length - 1 ? restored.offset : offset])
-    return { ...session, missedPackets }
-  }
-
-  /**
-   * Asks the other servers for a session. This is needed if this server started after the client disconnected, or after
-   * an event that the client missed.
-   */
-  async #restoreFromPeers(pid: string, offset: string): Promise<RestoredSession | undefined> {
-    const answers = await new Promise<(RestoredSession | null)[]>((resolve) => {
-      void this.serverSideEmit([
-        RESTORE,
-        pid,
-        offset,
-        (_error: unknown, answers: (RestoredSession | null)[]) => resolve(answers),
-      ])
-    })
-
-    const known = answers.find((answer) => answer !== null)
-    if (known === undefined) return undefined
-    // Add the events that were emitted after the other server replied.
-    const since = this.#recovery?.restore(pid, known.offset, known.session)
-    return since === undefined ? undefined : { ...since, missed: [...known.missed, ...since.missed] }
-  }
-
-  readonly #handleRestore = (pid: string, offset: string, answer: (restored: RestoredSession | null) => void): void => {
-    answer(this.#recovery?.restore(pid, offset) ?? null)
+    return session ?? (null as unknown as Session)
   }
 
   protected override async doPublish(message: ClusterMessage): Promise<string> {
-    try {
-      if (!this.#isBuffering || message.type === MessageType.INITIAL_HEARTBEAT) return this.#publish(message) ?? ''
-      const copy = this.#copy(message)
-      await this.#connecting
-      return this.#publish(copy) ?? ''
-    } catch (error) {
-      this.#logFailure(error)
-      throw error
-    }
-  }
-
-  /** Whether messages are held back, because the engine has not connected yet. */
-  get #isBuffering(): boolean {
-    return this.#buffersUntilConnected && this.#connecting !== undefined
-  }
-
-  /** Copies a message before it is buffered, because the application may modify the payload afterwards. */
-  #copy(message: AdapterMessage): AdapterMessage {
-    return fromTerm(this.#encode(message))
-  }
-
-  /** Returns the offset of an event that clients can recover. */
-  #publish(given: AdapterMessage): string | undefined {
-    const message = this.#recovery === undefined ? given : this.#copy(given)
-    const isClosed = this.#connection?.pubsub.closed === true
-    if (isClosed && given.type === MessageType.BROADCAST) this.#logFailure(new Error('the node is closed'))
-    const offset = this.#recovery?.record(message)
-
-    const term = this.#encode(message)
-    if (typeof term === 'string') this.#addToBatch(term)
-    else {
-      this.#flush()
-      this.#send(term)
-    }
-    return offset
-  }
-
-  /** Adds a message to the current batch, which is flushed in a microtask. */
-  #addToBatch(json: string): void {
-    if (this.#batch === '') {
-      this.#batch = json
-      queueMicrotask(this.#flush)
-    } else this.#batch += `,${json}`
-    if (this.#batch.length > MAX_BATCH_CHARS) this.#flush()
-  }
-
-  readonly #flush = (): void => {
-    const messages = this.#batch
-    this.#batch = ''
-    if (messages === '') return
-    try {
-      this.#send(`[${messages}]`)
-    } catch (error) {
-      this.#logFailure(error)
-    }
-  }
-
-  #send(term: Term): void {
-    if (this.#connection === undefined) return void this.#unsent?.push(term)
-    const { pubsub, messages } = this.#connection
-    if (!pubsub.closed) pubsub.broadcastFrom(messages, this.nsp.name, term)
+    // The base class postpones its heartbeat after each of these messages.
+    this.#recovery?.log.touch(senderName(this.uid))
+    if (isOperation(message)) return this.#share(message) ?? ''
+    this.#channel.broadcast(this.#encode(this.#describeSender(message)))
+    return ''
   }
 
   protected override async doPublishResponse(uid: string, response: ClusterResponse): Promise<void> {
-    const node = this.#servers.get(uid)
-    this.#flush()
-    try {
-      if (node !== undefined) this.#connection?.pubsub.directBroadcast(node, uid, this.#encode(response))
-    } catch (error) {
-      this.#logFailure(error)
-    }
+    const peer = this.#peers.get(uid)
+    if (peer !== undefined) this.#channel.sendTo(peer.node, uid, this.#encode(response))
   }
 
-  #open(node: TsunagiNode, pubsub: PubSub): AdapterConnection {
-    const messages = pubsub.subscribe(this.nsp.name, { onMessage: this.#receive })
-    const responses = pubsub.subscribe(this.uid, { onMessage: (response) => this.onResponse(fromTerm(response)) })
-    // Each namespace adds listeners, so there is no sensible limit.
-    pubsub.setMaxListeners(0).on('nodeup', this.#announce).on('nodedown', this.#nodeDown).on('leaving', this.#flush)
-    this.#connection = { node, pubsub, messages, responses }
-    for (const term of this.#unsent?.splice(0) ?? []) this.#send(term)
-    return this.#connection
-  }
-
-  async #connect(opened: Promise<AdapterConnection>): Promise<void> {
-    const limit = { timeout: DISCOVERY_TIMEOUT_MS }
-    try {
-      const { node, pubsub } = await opened
-      await node.discovered(limit).catch(noop)
-      await pubsub.ready({ nodes: 0, ...limit }).catch(noop)
-    } catch {
-      // The node failed to start, and `onNode` has logged the error. This server runs standalone.
-      this.#unsent = undefined
-    }
-
-    // Yield first, so that buffered messages are sent before newer ones.
-    void yieldToEventLoop().then(() => {
-      this.#connecting = undefined
+  #startRecovery(): ClientRecovery {
+    const budget = getOrAdd(budgets, this.nsp.server, () => new RecoveryBudget())
+    const limit = `${Math.round(budget.maxBytes / 2 ** 20)} MiB`
+    const advice = 'Lower maxDisconnectionDuration, or emit large events as volatile'
+    const recovery = new ClientRecovery({
+      uid: this.uid,
+      retentionMs: this.#retentionMs,
+      budget,
+      peers: this.#peers,
+      publish: (type, data) => this.#publish(type, data),
+      forEachSocket: ({ rooms, except }, visit) =>
+        this.#base.apply({ rooms: new Set(rooms), except: new Set(except) }, visit),
+      onFull: () =>
+        this.#logOnce('warn', `recovery data exceeds ${limit}, so some clients will not recover. ${advice}`),
     })
-  }
 
-  readonly #receive = (term: Term, { node = '' }: Delivery): void => {
-    if (typeof term !== 'string' || !term.startsWith('[')) return this.#handleMessage(fromTerm(term), node)
-    for (const message of JSON.parse(term)) this.#handleMessage(expandMessage<AdapterMessage>(message), node)
-  }
-
-  #handleMessage(message: AdapterMessage, node: string): void {
-    const offset = this.#recovery?.record(message)
-    this.#servers.set(message.uid, node)
-    switch (message.type) {
-      case SESSION:
-        return
-      case MessageType.INITIAL_HEARTBEAT:
-        // Reply only to the sender's node. Socket.IO would reply to all servers.
-        this.#announce(node)
-        return this.onMessage({ ...message, type: MessageType.HEARTBEAT })
-      case MessageType.ADAPTER_CLOSE:
-        this.#servers.delete(message.uid)
-        return this.onMessage(message)
-      default:
-        return this.onMessage(message, offset)
+    this.on('join-room', (room, id) => recovery.histories.roomChanged(id, room, true))
+    this.on('leave-room', (room, id) => recovery.histories.roomChanged(id, room, false))
+    const started = (): void => {
+      recovery.log.isStarting = false
     }
+    this.#channel.discovered.then(started, started)
+    return recovery
+  }
+
+  #becomeServer(): void {
+    if (this.#stopWatchingRole === undefined) return
+    this.#stopWatchingRole()
+    this.#stopWatchingRole = undefined
+    this.#publish(MessageType.HEARTBEAT)
+  }
+
+  #retire(): void {
+    this.#recovery?.retire()
+    this.#channel.flush()
+  }
+
+  // --- Sending ---
+
+  #message(type: AdapterMessage['type'], data?: unknown): AdapterMessage {
+    return { type, uid: this.uid, nsp: this.nsp.name, data, number: undefined, isEmitter: undefined } as AdapterMessage
+  }
+
+  #operation(
+    type: SocketOperation['type'],
+    { rooms, except, flags }: BroadcastOptions,
+    data: Record<string, unknown>,
+  ): SocketOperation {
+    data.opts = { rooms: [...rooms], except: [...(except ?? [])], flags }
+    return this.#message(type, data) as SocketOperation
+  }
+
+  #describeSender(message: AdapterMessage): AdapterMessage {
+    if (this.#stopWatchingRole !== undefined) message.isEmitter = true
+    if (HEARTBEAT_TYPES.includes(message.type)) {
+      message.heard = [this.#recovery?.log.heard, `${senderName(this.uid)}:${this.#lastNumber}`].filter(Boolean).join()
+      message.retentionMs = Math.min(this.#retentionMs, Number.MAX_SAFE_INTEGER)
+      this.#recovery?.observe(message)
+    }
+    return message
+  }
+
+  #publish(type: AdapterMessage['type'], data?: unknown): void {
+    this.#channel.broadcast(this.#encode(this.#describeSender(this.#message(type, data))))
   }
 
   /** Announces this server to the servers on a node. */
-  readonly #announce = (node: string): void => {
-    const heartbeat: AdapterMessage = { type: MessageType.HEARTBEAT, uid: this.uid, nsp: this.nsp.name }
-    this.#recovery?.record(heartbeat)
-    this.#flush()
-    this.#connection?.pubsub.directBroadcast(node, this.nsp.name, this.#encode(heartbeat))
+  #announce(node: string): void {
+    this.#channel.sendTo(node, this.nsp.name, this.#encode(this.#describeSender(this.#message(MessageType.HEARTBEAT))))
   }
 
-  readonly #nodeDown = (name: string): void => {
-    for (const [uid, node] of this.#servers) {
-      if (node === name) this.#handleMessage({ type: MessageType.ADAPTER_CLOSE, uid, nsp: this.nsp.name }, node)
+  /** Sends an operation to the other servers unless it is local, and logs it for recovery. Returns an event's offset. */
+  #share(message: SocketOperation): string | undefined {
+    const isLocal = message.data.opts.flags?.local === true
+    if (isLocal && this.#recovery === undefined) return undefined
+    if (!isLocal && !isVolatile(message)) message.number = this.#lastNumber + 1
+
+    let term: Term
+    try {
+      term = this.#encode(this.#describeSender(message))
+    } catch (error) {
+      if (!isLocal) this.#logFailure(error)
+      // A custom parser may support non-JSON values, so local clients still get the event.
+      if (this.nsp.server.opts.parser !== undefined) return this.#recovery?.record({ ...message, number: undefined })
+      if (isLocal) return undefined
+      throw error
     }
+
+    const isBroadcast = message.type === MessageType.BROADCAST
+    if (!isLocal) {
+      if (isBroadcast && this.#channel.isNodeClosed) this.#logFailure(new Error('the node is closed'))
+      this.#channel.broadcast(term)
+      this.#lastNumber = message.number ?? this.#lastNumber
+    }
+    return this.#recovery?.record(
+      message,
+      isBroadcast ? (fromTerm<BroadcastMessage>(term).data.packet as EventPacket).data : undefined,
+    )
   }
 
+  /** @throws if an event cannot be serialized. Other messages are sent without the offending values */
   #encode(message: AdapterMessage | ClusterResponse): Term {
     try {
       return toTerm(message)
     } catch (error) {
-      if (message.type !== MessageType.BROADCAST) {
-        return jsonTerm(
-          stripUnserializable(message, (reason) => this.#logFailure(reason, 'was sent with a value omitted')),
-        )
+      if (message.type === MessageType.BROADCAST) throw error
+      return jsonTerm(
+        stripUnserializable(message, (reason) => this.#logFailure(reason, 'was sent with a value omitted')),
+      )
+    }
+  }
+
+  // --- Receiving ---
+
+  #handleMessage(message: AdapterMessage, node: string): void {
+    this.#peers.heardFrom(message, node)
+    try {
+      if (isOperation(message)) this.#applyOperation(message)
+      else this.#handleControl(message, node)
+    } finally {
+      // The base class counts every sender as a server.
+      if (message.isEmitter) this.#base.nodesMap.delete(message.uid)
+    }
+  }
+
+  #applyOperation(message: SocketOperation): void {
+    const offset = this.#recovery?.record(message)
+    // The base class appends the offset to all other events.
+    if (offset !== undefined && isVolatile(message))
+      ((message as BroadcastMessage).data.packet as EventPacket).data.push(offset)
+    this.onMessage(message, offset)
+  }
+
+  #handleControl(message: AdapterMessage, node: string): void {
+    this.#recovery?.observe(message)
+    if (message.type === SESSION || message.type === HANDOVER) return
+
+    if (message.type === MessageType.INITIAL_HEARTBEAT) {
+      // Reply only to the sender's node. Socket.IO would reply to all servers.
+      this.#announce(node)
+      this.onMessage({ ...message, type: MessageType.HEARTBEAT })
+    } else if (message.type === MessageType.SERVER_SIDE_EMIT && message.data.packet[0] === RESTORE) {
+      const [, pid, offset] = message.data.packet
+      const reply = this.#recovery?.release(pid, offset) ?? null
+      // 0.6.0 takes every reply other than null for a session.
+      const data = {
+        requestId: message.data.requestId,
+        packet: this.#peers.isLegacy(message.uid) ? reply || null : reply,
       }
-      this.#encodeFailure = { error }
-      throw error
+      this.publishResponse(message.uid, { type: MessageType.SERVER_SIDE_EMIT_RESPONSE, data } as never)
+    } else this.onMessage(message)
+  }
+
+  #handleResponse(response: ClusterResponse): void {
+    // Emitters still reply, because 0.6.0 servers wait for them.
+    if (this.#peers.get(response.uid)?.isEmitter) return
+    if (response.type === MessageType.SERVER_SIDE_EMIT_RESPONSE) {
+      this.#peers.replied(response.uid, response.data.requestId, response.data.packet as ClaimReply)
+    }
+    this.onResponse(response)
+  }
+
+  #nodeDown(node: string): void {
+    for (const uid of this.#peers.onNode(node)) {
+      this.#handleMessage({ type: MessageType.ADAPTER_CLOSE, uid, nsp: this.nsp.name }, node)
     }
   }
 
   /** Logs an error that Socket.IO only reports with `DEBUG=socket.io-adapter`. */
   #logFailure(err: unknown, what = 'cannot be sent'): void {
-    const namespace = this.nsp.name
-    const text = `socket.io: a message of ${namespace} ${what}: ${errorMessage(err)}`
+    this.#logOnce('error', `a message of ${this.nsp.name} ${what}: ${errorMessage(err)}`, { err })
+  }
+
+  #logOnce(level: 'warn' | 'error', text: string, fields: object = {}): void {
     if (this.#logged.has(text) || this.#logged.size === 1000) return
     this.#logged.add(text)
-    const logger = this.#connection?.node.logger ?? stderrLogger
-    logger.error({ err, namespace }, text)
+    this.#channel.logger[level]({ ...fields, namespace: this.nsp.name }, `socket.io: ${text}`)
   }
 }
 
-function noop(): void {}
+/**
+ * Restricts an operation to this server, once it has been sent to the others.
+ *
+ * The base class awaits the publication before it applies an operation locally, but applies a local one synchronously.
+ * Without this detour, `io.to(room).emit(…); socket.leave(room)` would skip the socket, and local clients would receive
+ * a payload that was modified after `emit`.
+ */
+function locally(opts: BroadcastOptions): BroadcastOptions {
+  return { ...opts, flags: { ...opts.flags, local: true } }
+}

@@ -1,4 +1,5 @@
 /** @module-tag build */
+
 import { EventEmitter, once } from 'node:events'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -12,6 +13,7 @@ import { createAdapter, type TsunagiAdapterOptions } from '../../src/adapters/so
 import { staticNodes } from '../../src/cluster/index.ts'
 import type { TsunagiNode } from '../../src/index.ts'
 import { startNodeProcess } from '../support/child.ts'
+import { describeEngines } from '../support/pubsub-engines.ts'
 import { Scene, type TestNode } from '../support/scene.ts'
 
 type ClientOptions = Partial<ManagerOptions & SocketOptions>
@@ -59,12 +61,18 @@ const customParser = {
   },
 }
 
+/** Waits until the servers know each other. */
+async function meet(servers: readonly { readonly io: Server }[]): Promise<void> {
+  for (const { io } of servers)
+    await expect.poll(() => io.sockets.adapter.serverCount(), { timeout: 20_000 }).toBe(servers.length)
+}
+
 /** The arguments of the next event of this name. */
 function next(client: Socket, event: string): Promise<unknown[]> {
   return new Promise((resolve) => client.once(event, (...args) => resolve(args)))
 }
 
-describe('the Socket.IO servers of three nodes', () => {
+describeEngines('the Socket.IO servers of three nodes', (on) => {
   const scene = Scene.forAll()
   let nodes: readonly TestNode[]
   let names = 0
@@ -78,7 +86,8 @@ describe('the Socket.IO servers of three nodes', () => {
   /** Starts a server with a client on each node, isolated from other tests. */
   async function three(stage: Stage, options: Partial<ServerOptions> = {}, path = '/', client: ClientOptions = {}) {
     const name = `socket.io ${++names}`
-    const servers = await Promise.all(nodes.map((node) => stage.serve(node, options, { name })))
+    const servers = await Promise.all(nodes.map((node) => stage.serve(node, options, { name, ...on })))
+    if (on.engine) await meet(servers)
     const clients = await Promise.all(servers.map(({ connect }) => connect(path, client)))
     const [a, b, c] = servers.map(({ io }) => io) as [Server, Server, Server]
     return { name, servers, a, b, c, clients: clients as [Socket, Socket, Socket] }
@@ -226,6 +235,35 @@ describe('the Socket.IO servers of three nodes', () => {
     expect(answers).toEqual(expect.arrayContaining(['1 MB', Buffer.from('2')]))
   })
 
+  it.each(['is attached', 'has a listener'])('do not wait for an emitter until it %s', async (change) => {
+    await using stage = new Stage()
+    const { name, a, b, c, clients } = await three(stage)
+    const emitter = new Server({ adapter: createAdapter(nodes[1] as TsunagiNode, { name, ...on }) })
+    for (const io of [b, c]) io.on('load', (answer) => answer(7))
+    for (const client of clients) client.on('number', (answer) => answer(1))
+    expect(await emitter.fetchSockets()).toHaveLength(3)
+    expect(await a.serverSideEmitWithAck('load')).toEqual([7, 7])
+    for (const io of [a, emitter]) expect(await io.timeout(20_000).emitWithAck('number')).toEqual([1, 1, 1])
+
+    if (change === 'is attached') emitter.attach(createServer())
+    else emitter.on('load', () => {})
+    await expect.poll(() => a.sockets.adapter.serverCount()).toBe(4)
+    await emitter.sockets.adapter.close()
+  })
+
+  it('deliver the rest of a batch after a listener has thrown, or an event was very large', async () => {
+    await using stage = new Stage()
+    const { a, b, clients } = await three(stage)
+    const heard: string[] = []
+    clients[1].onAny((event) => heard.push(event))
+    b.on('fail', () => expect.unreachable('the listener has failed'))
+    a.serverSideEmit('fail')
+    a.emit('before')
+    a.emit('large', 'x'.repeat(2 ** 21))
+    a.emit('after')
+    await expect.poll(() => heard, { timeout: 10_000 }).toEqual(['before', 'large', 'after'])
+  })
+
   it('isolate namespaces, including dynamic ones', async () => {
     await using stage = new Stage()
     const { servers, clients } = await three(stage)
@@ -259,7 +297,7 @@ describe('the Socket.IO servers of three nodes', () => {
     await using stage = new Stage()
     const recovery = { connectionStateRecovery: {} }
     const { name, a, clients } = await three(stage, recovery)
-    const { connect } = await stage.serve(nodes[1] as TsunagiNode, recovery, { name })
+    const { connect } = await stage.serve(nodes[1] as TsunagiNode, recovery, { name, ...on })
     const received = Promise.all([...clients, await connect()].map((client) => next(client, 'news')))
     a.emit('news', 1)
     for (const args of await received) expect(args).toEqual([1, expect.any(String)])
@@ -475,6 +513,25 @@ describe('a Socket.IO server', () => {
     expect(await io.fetchSockets()).toHaveLength(1)
   })
 
+  it('drops only the event that exceeds the size limit', async () => {
+    await using stage = new Stage()
+    await using scene = await Scene.open()
+    const limits = { fragmentedBytes: 200_000 }
+    const [a, b] = [await scene.node({ limits }), await scene.node({ limits })]
+    await a.connect(b.name)
+    const [one, two] = [await stage.serve(a), await stage.serve(b)]
+    const heard: string[] = []
+    const client = await two.connect()
+    client.onAny((event) => heard.push(event))
+    await meet([one, two])
+    one.io.emit('before')
+    one.io.emit('large', 'x'.repeat(300_000))
+    one.io.emit('after')
+    await next(client, 'after')
+    expect(heard).toEqual(['before', 'after'])
+    expect(a.log.messages('error').join()).toContain('cannot be sent')
+  })
+
   it('rejects invalid arguments', async () => {
     await using scene = await Scene.open()
     const node = await scene.node()
@@ -483,15 +540,16 @@ describe('a Socket.IO server', () => {
   })
 })
 
-describe('connection state recovery', () => {
+describeEngines('connection state recovery', (on) => {
   const connectionStateRecovery = { maxDisconnectionDuration: 60_000 }
 
   /** Servers on two nodes, and a client on the first server that has joined `blue` and received one event. */
   async function begin(stage: Stage, scene: Scene) {
     const [a, b] = [await scene.node(), await scene.node()]
     await a.connect(b.name)
-    const one = await stage.serve(a, { connectionStateRecovery })
-    const two = await stage.serve(b, { connectionStateRecovery })
+    const one = await stage.serve(a, { connectionStateRecovery }, on)
+    const two = await stage.serve(b, { connectionStateRecovery }, on)
+    await meet([one, two])
     const client = await one.connect('/', { reconnection: false })
     const socket = one.io.of('/').sockets.get(client.id as string)
     await socket?.join('blue')
@@ -558,7 +616,7 @@ describe('connection state recovery', () => {
     await gone
     two.io.emit('missed')
     const c = await scene.node({ topologies: { all: { strategy: staticNodes([a.name, b.name]) } } })
-    const three = await stage.serve(c, { connectionStateRecovery })
+    const three = await stage.serve(c, { connectionStateRecovery }, on)
     expect(await three.io.of('/').adapter.serverCount()).toBe(3)
     expect(await move(client, three.port)).toEqual([['missed']])
     expect([client.recovered, client.id]).toEqual([true, id])

@@ -1,188 +1,276 @@
-import { monotonicNow } from '../../base/timers.ts'
+import type { Session } from 'socket.io-adapter'
+import { systemClock } from '../../base/clock.ts'
+import { monotonicNow, queueMicrotask } from '../../base/timers.ts'
+import { pause } from '../../base/wait.ts'
 import {
   type AdapterMessage,
-  type BroadcastMessage,
+  EVENT,
+  type EventPacket,
+  HANDOVER,
   isEvent,
+  isVolatile,
   MessageType,
-  type SavedSession,
   SESSION,
+  type SocketOperation,
 } from './messages.ts'
+import { catchUp, type RestoredSession, type SavedSession } from './missed-events.ts'
+import type { ClaimReply, PeerServers } from './peer-servers.ts'
+import { type RecoveryBudget, RecoveryLog, type SocketEffect } from './recovery-log.ts'
+import { LegacySessions, SessionCustody } from './session-custody.ts'
+import { type ServerSocket, SocketHistories } from './socket-histories.ts'
+import { mergeClocks, parseClock, senderName, type VectorClock } from './vector-clock.ts'
 
-/** The state restored for a reconnecting client. */
-export interface RestoredSession {
+const POLL_MS = 50
+
+/** What recovery needs from its adapter. */
+export interface RecoveryHost {
+  readonly uid: string
+  readonly retentionMs: number
+  readonly budget: RecoveryBudget
+  readonly peers: PeerServers
+  publish(type: typeof SESSION | typeof HANDOVER, data: unknown): void
+  forEachSocket(target: Pick<SocketEffect, 'rooms' | 'except'>, visit: (socket: ServerSocket) => void): void
+  /** Called when events or sessions are dropped early. */
+  onFull(): void
+}
+
+/** A restored session whose socket is passing through the middleware, and receives no broadcasts yet. */
+interface Reconnecting {
   readonly session: SavedSession
-  /** The events that the client missed, without offsets. */
-  readonly missed: readonly (readonly unknown[])[]
-  /** The client's offset once it has received all missed events. */
+  readonly seen: VectorClock
+  /** The offset that the client holds once it has received the missed events. */
   readonly offset: string
 }
 
-/** An event that clients may have missed. */
-interface RecoverableEvent {
-  readonly sender: string
-  readonly number: number
-  readonly rooms: readonly string[]
-  readonly except: readonly string[]
-  /** The event's name and its arguments. */
-  readonly data: readonly unknown[]
-  readonly at: number
-}
-
-/** The range of events received from one server. */
-interface Sender {
-  /** The start of the gap-free range that runs to `last`. Clients missing an earlier event cannot recover here. */
-  first: number
-  last: number
-  /** Whether the server has left the cluster. */
-  gone: boolean
-  /** When the server was last seen. */
-  at: number
-}
-
 /**
- * Connection state recovery on any server. Each server keeps the events of all servers for `maxDisconnectionDuration`,
- * and the sessions of the clients that have disconnected.
+ * Connection state recovery on any server. A client either gets exactly the events that it missed, or a new session.
  *
- * Servers receive events in different orders, so the offset sent with each event is a vector clock. It holds the last
- * sequence number that the client's server had received from each server: `1f0c77a9:12,9be5d02e:7`. From that offset,
- * any server can determine which events the client missed.
+ * Every server logs all recent messages, and sends its clock to clients as each event's offset. When a client
+ * reconnects, the missed events come from three sources, each of which continues from the previous one's clock:
+ *
+ * 1. The session's owner gives it up, along with the events in its own log.
+ * 2. The client's new server adds the events that the owner had not received yet.
+ * 3. Once the middleware has accepted the socket, that server adds the events that have arrived since.
  */
 export class ClientRecovery {
-  readonly #self: string
-  readonly #retentionMs: number
-  readonly #senders = new Map<string, Sender>()
-  readonly #sessions = new Map<string, { readonly session: SavedSession; readonly at: number }>()
-  #events: RecoverableEvent[] = []
+  readonly log: RecoveryLog
+  readonly histories: SocketHistories
+  readonly #host: RecoveryHost
+  readonly #custody: SessionCustody
+  readonly #legacy: LegacySessions
+  readonly #reconnecting = new Map<string, Reconnecting>()
+  /** Only a `serving` server restores sessions. An `offline` one has lost its broker, and a `retired` one is closing. */
+  #state: 'serving' | 'offline' | 'retired' = 'serving'
+  #hasUnsentSessions = false
   #nextSweep = 0
 
-  constructor(uid: string, { maxDisconnectionDuration = 120_000 }: { readonly maxDisconnectionDuration?: number }) {
-    this.#self = shortServerId(uid)
-    this.#retentionMs = maxDisconnectionDuration
-    this.#senders.set(this.#self, { first: 1, last: 0, gone: false, at: 0 })
+  constructor(host: RecoveryHost) {
+    const { uid, retentionMs, budget } = host
+    this.#host = host
+    this.log = new RecoveryLog(senderName(uid), retentionMs, budget)
+    this.histories = new SocketHistories(this.log)
+    this.#custody = new SessionCustody(uid, this.log, retentionMs, budget.maxBytes)
+    this.#legacy = new LegacySessions(this.log, retentionMs)
   }
 
-  /** This server's vector clock: the last sequence number from each sender. */
-  get offset(): string {
-    return Array.from(this.#senders, ([name, { last }]) => `${name}:${last}`).join()
-  }
+  // --- Messages ---
 
   /**
-   * Records a message that this server sends or receives, and assigns sequence numbers to its own events. Returns the
-   * offset if the message is a recoverable event.
-   */
-  record(message: AdapterMessage): string | undefined {
-    const now = monotonicNow()
-    this.#sweep(now)
-
-    const name = shortServerId(message.uid)
-    const sender = this.#senders.get(name)
-    if (sender !== undefined) {
-      sender.gone = message.type === MessageType.ADAPTER_CLOSE
-      sender.at = now
-    }
-
-    switch (message.type) {
-      case SESSION:
-        this.#sessions.delete(message.data.pid)
-        this.#sessions.set(message.data.pid, { session: message.data, at: now })
-        return undefined
-      case MessageType.HEARTBEAT:
-        if (name === this.#self) message.heard = this.offset
-        else if (message.heard !== undefined) this.#mergeOffset(name, message.heard, now)
-        return undefined
-      case MessageType.BROADCAST: {
-        if (!isRecoverable(message)) return undefined
-        if (name === this.#self) message.number = (sender?.last ?? 0) + 1
-        return message.number === undefined ? undefined : this.#recordEvent(name, message.number, message, now)
-      }
-      default:
-        return undefined
-    }
-  }
-
-  /**
-   * Returns undefined if this server does not have the session, or lacks some of the events that the client missed.
+   * Logs an operation that this server is about to apply, and excludes the sockets that it has already reached. Returns
+   * the offset to append to an event.
    *
-   * @param session the session, if it was retrieved from another server
+   * @param copy the event's name and arguments, if the application can still modify those in the message
    */
-  restore(pid: string, offset: string, session = this.#findSession(pid)): RestoredSession | undefined {
-    if (session === undefined) return undefined
-
-    const oldest = monotonicNow() - this.#retentionMs
-    const seen = parseOffset(offset)
-    for (const [name, { first, gone, at }] of this.#senders) {
-      if (first > (seen.get(name) ?? 0) + 1 && !(gone && at < oldest)) return undefined
+  record(message: SocketOperation, copy?: readonly unknown[]): string | undefined {
+    const { log, histories } = this
+    const { opts, packet } = message.data as typeof message.data & { readonly packet: EventPacket }
+    if (isVolatile(message)) {
+      // A client takes any trailing string for its offset.
+      return isEvent(message) && typeof packet.data.at(-1) === 'string' ? log.offset : undefined
     }
 
-    const rooms = new Set(session.rooms)
-    const missed = this.#events.filter(
-      (event) =>
-        event.number > (seen.get(event.sender) ?? 0) &&
-        (event.rooms.length === 0 || event.rooms.some((room) => rooms.has(room))) &&
-        !event.except.some((room) => rooms.has(room)),
-    )
-    return { session, missed: missed.map(({ data }) => data), offset: this.offset }
-  }
+    const { number = 0 } = message
+    const sender = senderName(message.uid)
+    const isNumbered = number > log.last(sender)
+    // Without a number, as from a 0.6.0 worker, two servers cannot tell whether they hold the same event.
+    const repeatableBy = isNumbered ? 'all' : message.uid === this.#host.uid ? 'self' : 'none'
+    const effect = effectOf(message, repeatableBy !== 'none', copy)
+    this.#sweep()
+    if (isNumbered) log.append(effect, sender, number)
+    else log.append(effect)
+    if (this.#host.budget.enforce()) this.#host.onFull()
 
-  #findSession(pid: string): SavedSession | undefined {
-    const saved = this.#sessions.get(pid)
-    return saved === undefined || saved.at < monotonicNow() - this.#retentionMs ? undefined : saved.session
-  }
-
-  #recordEvent(sender: string, number: number, { data: { packet, opts } }: BroadcastMessage, at: number): string {
-    const known = this.#senders.get(sender)
-    if (known !== undefined && known.last === number - 1) known.last = number
-    else this.#senders.set(sender, { first: number, last: number, gone: false, at })
-    // A copy, because Socket.IO appends the offset to the original.
-    const data = [...(packet as { readonly data: readonly unknown[] }).data]
-    this.#events.push({ sender, number, rooms: opts.rooms, except: opts.except, data, at })
-    return this.offset
-  }
-
-  /** Merges the vector clock from another server's heartbeat. Events that never arrived here are marked as a gap. */
-  #mergeOffset(from: string, heard: string, at: number): void {
-    for (const [name, last] of parseOffset(heard)) {
-      const known = this.#senders.get(name)
-      if (known === undefined) this.#senders.set(name, { first: last + 1, last, gone: name !== from, at })
-      else if (name === from && last > known.last) Object.assign(known, { first: last + 1, last })
+    const reached = number === 0 ? undefined : histories.alreadyReached(sender, number)
+    if (reached !== undefined) opts.except = [...opts.except, ...reached]
+    if (message.type !== MessageType.BROADCAST) return undefined
+    if (isEvent(message)) {
+      this.#host.forEachSocket(opts, ({ id }) => histories.sent(id, repeatableBy))
+      return log.offset
     }
+
+    this.#host.forEachSocket(opts, (socket) => {
+      const watch = histories.asked(socket)
+      // Socket.IO assigns the ID when it sends the packet.
+      queueMicrotask(() => watch(packet.id ?? -1))
+    })
+    return undefined
   }
 
-  /** Evicts expired events, senders and sessions, at most ten times per `maxDisconnectionDuration`. */
-  #sweep(now: number): void {
+  /** Handles a message that is not an operation on sockets. */
+  observe(message: AdapterMessage): void {
+    this.log.touch(senderName(message.uid))
+    if (message.heard !== undefined) {
+      this.log.compare(senderName(message.uid), parseClock(message.heard), message.retentionMs)
+    } else if (message.type === HANDOVER && this.#state !== 'retired') {
+      this.#custody.receive(message.uid, message.data)
+    } else if (message.type === SESSION && this.#host.peers.isLegacy(message.uid)) {
+      this.#custody.drop(message.data.pid)
+      this.#legacy.add(message.data)
+    }
+    this.#sweep()
+  }
+
+  /** A broker keeps nothing for a disconnected server, so any client may have missed events during an outage. */
+  setOnline(isOnline: boolean): void {
+    if (this.#state !== (isOnline ? 'offline' : 'serving')) return
+    this.#state = isOnline ? 'serving' : 'offline'
+    this.#custody.validFrom = isOnline ? monotonicNow() : Number.POSITIVE_INFINITY
+    this.log.gaps++
+  }
+
+  // --- Disconnecting ---
+
+  save(session: SavedSession): void {
+    const suspended = this.histories.suspend(session)
+    if (suspended !== undefined && !this.#custody.hold(suspended)) this.#host.onFull()
+    // The copies on 0.6.0 servers cannot be revoked, only replaced.
+    if (this.#legacy.has(session.pid) && this.#host.peers.hasLegacy) {
+      this.#legacy.markClaimed(session.pid)
+      this.#host.publish(SESSION, session)
+    }
+
+    if (this.#state !== 'retired' || this.#hasUnsentSessions) return
+    this.#hasUnsentSessions = true
+    queueMicrotask(() => this.retire())
+  }
+
+  removed(sid: string): void {
+    this.#reconnecting.delete(sid)
+    this.histories.close(sid)
+  }
+
+  /** Hands all sessions over to the other servers, including those that are saved later. */
+  retire(): void {
+    if (this.#state === 'retired' && !this.#hasUnsentSessions) return
+    this.#state = 'retired'
+    this.#hasUnsentSessions = false
+
+    const { peers, publish } = this.#host
+    const handover = this.#custody.handOver(peers.successors)
+    if (handover.successors.length > 0) return publish(HANDOVER, handover)
+    publish(HANDOVER, { ...handover, sessions: [] })
+    if (peers.hasLegacy) for (const [{ session }] of handover.sessions) publish(SESSION, session)
+  }
+
+  // --- Reconnecting ---
+
+  /** Answers a client's claim to a session, on behalf of this server or another one. */
+  release(pid: string, offset: string): ClaimReply {
+    const isOwner = this.histories.closeAbandoned(pid, offset) || this.#custody.has(pid)
+    return isOwner ? (this.#custody.take(pid, offset) ?? false) : (this.#legacy.take(pid, offset) ?? null)
+  }
+
+  async restore(pid: string, offset: string): Promise<Session | undefined> {
+    const { log } = this
+    const startedAt = monotonicNow()
+    while (log.awaitsMessages(startedAt)) await pauseBriefly()
+
+    const { claimed, position } = await this.#claim(pid, offset)
+    if (!claimed || this.#state === 'offline') return undefined
+    const clock = parseClock(claimed.offset)
+    const current = catchUp(log, claimed.session, mergeClocks(clock, log.unrelatedTo(clock, position)))
+    if (current === undefined) return undefined
+
+    const { session } = current
+    const missed = [...claimed.missed, ...current.missed]
+    const seen = parseClock(current.offset).set(log.name, log.position)
+    this.#reconnecting.set(session.sid, { session, seen, offset: missed.length > 0 ? log.offset : offset })
+    // A client buffers these events until it is connected, so it processes either all of them or none.
+    return { ...session, missedPackets: missed.map((args) => [...args, log.offset]) }
+  }
+
+  /** Called when a socket starts receiving broadcasts, just before its client is told that it is connected. */
+  connected(socket: ServerSocket): void {
+    const reconnecting = this.#reconnecting.get(socket.id)
+    if (reconnecting === undefined) {
+      const { offset } = socket.handshake.auth
+      return this.histories.open(socket, typeof offset === 'string' ? offset : undefined)
+    }
+
+    const current = catchUp(this.log, { ...reconnecting.session, rooms: [...socket.rooms] }, reconnecting.seen)
+    // It is too late to start a new session. The client reconnects, and gets one then.
+    if (current === undefined) return void socket.conn.close()
+
+    const { offset } = this.log
+    this.#reconnecting.delete(socket.id)
+    this.histories.open(socket, current.missed.length > 0 ? offset : reconnecting.offset, parseClock(current.offset))
+    for (const args of current.missed) socket.packet({ type: EVENT, data: [...args, offset] })
+
+    const rooms = new Set(current.session.rooms)
+    for (const room of [...socket.rooms]) if (!rooms.delete(room)) void socket.leave(room)
+    if (rooms.size > 0) void socket.join([...rooms])
+  }
+
+  /** Takes a session from its owner. This log's private messages after `position` are not included. */
+  async #claim(pid: string, offset: string): Promise<{ readonly claimed: ClaimReply; readonly position: number }> {
+    const { peers } = this.#host
+    const trustsLegacy = !this.#legacy.isClaimed(pid) && parseClock(offset).size > 0
+
+    while (this.#state === 'serving') {
+      const own = this.release(pid, offset)
+      const { position } = this.log
+      // The claim also makes the other servers drop their copies of a 0.6.0 session.
+      if (own !== null && this.#legacy.has(pid)) void peers.claim(pid, offset)
+      if (own !== null) return { claimed: own, position }
+
+      const { reply, legacyCopy } = await peers.claim(pid, offset)
+      if (reply !== null) return { claimed: reply, position }
+      if (this.#custody.isInTransit(pid)) await pauseBriefly()
+      else if (!this.#custody.has(pid))
+        return { claimed: trustsLegacy && this.#takeLegacy(pid, offset, legacyCopy), position }
+    }
+    return { claimed: false, position: 0 }
+  }
+
+  /** This server's own copy may have arrived while it was asking the others. */
+  #takeLegacy(pid: string, offset: string, copy: RestoredSession | undefined): ClaimReply {
+    const restored = this.#legacy.take(pid, offset) ?? copy
+    if (restored !== undefined) this.#legacy.markClaimed(pid)
+    return restored ?? null
+  }
+
+  /** Releases what has expired, at most ten times per `maxDisconnectionDuration`. */
+  #sweep(): void {
+    const now = monotonicNow()
     if (now < this.#nextSweep) return
-    this.#nextSweep = now + this.#retentionMs / 10
-
-    const oldest = now - this.#retentionMs
-    const firstKept = this.#events.findIndex(({ at }) => at >= oldest)
-    for (const { sender, number } of this.#events.splice(0, firstKept === -1 ? this.#events.length : firstKept)) {
-      const known = this.#senders.get(sender)
-      if (known !== undefined && known.first <= number) known.first = number + 1
-    }
-
-    for (const [name, { gone, at }] of this.#senders) if (gone && at < oldest) this.#senders.delete(name)
-    for (const [pid, { at }] of this.#sessions) {
-      if (at >= oldest) break
-      this.#sessions.delete(pid)
-    }
+    this.#nextSweep = now + this.#host.retentionMs / 10
+    for (const part of [this.log, this.#custody, this.#legacy]) part.expire(now)
   }
 }
 
-/** Shortens a server ID, because the offset is sent to clients with every event. */
-function shortServerId(uid: string): string {
-  return uid.slice(0, 8)
+function effectOf(message: SocketOperation, isRepeatable: boolean, copy?: readonly unknown[]): SocketEffect {
+  const { rooms, except } = message.data.opts
+  if (message.type === MessageType.SOCKETS_JOIN || message.type === MessageType.SOCKETS_LEAVE) {
+    const kind = message.type === MessageType.SOCKETS_JOIN ? 'join' : 'leave'
+    return { kind, args: [...message.data.rooms], rooms, except }
+  }
+  if (message.type !== MessageType.BROADCAST || !isEvent(message) || !isRepeatable) {
+    return { kind: 'unrepeatable', args: [], rooms, except }
+  }
+  // Socket.IO appends the offset to the original array.
+  return { kind: 'event', args: copy ?? [...(message.data.packet as EventPacket).data], rooms, except }
 }
 
-function parseOffset(offset: string): Map<string, number> {
-  return new Map(
-    offset.split(',').map((part) => {
-      const [name = '', number] = part.split(':')
-      return [name, Number(number)]
-    }),
-  )
-}
-
-/** Whether Socket.IO adds an offset to this event. */
-function isRecoverable(message: BroadcastMessage): boolean {
-  return isEvent(message) && message.data.opts.flags.volatile === undefined
+function pauseBriefly(): Promise<void> {
+  return pause(POLL_MS, systemClock, new AbortController().signal)
 }

@@ -1,10 +1,12 @@
 // The messages that the Socket.IO servers of a namespace exchange, and their encoding.
 import { createRequire } from 'node:module'
 import { types } from 'node:util'
-import type { ClusterMessage, ClusterResponse, Session } from 'socket.io-adapter'
+import type { ClusterMessage, ClusterResponse } from 'socket.io-adapter'
 import { requireOptional } from '../../base/optional-package.ts'
 import { jsonTerm, type Term, withBuffers } from '../../erlang/term/index.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
+import type { SavedSession } from './missed-events.ts'
+import type { SessionHandover } from './session-custody.ts'
 
 const require = createRequire(import.meta.url)
 export const { ClusterAdapterWithHeartbeat, MessageType } = requireOptional<typeof import('socket.io-adapter')>(
@@ -13,27 +15,58 @@ export const { ClusterAdapterWithHeartbeat, MessageType } = requireOptional<type
   () => require('socket.io-adapter'),
 )
 
-/** The message type sent when a client disconnects. All other message types are defined by Socket.IO. */
+/** The message type with which a 0.6.0 server copies a session to all others. */
 export const SESSION = 'session'
-
-export type SavedSession = Omit<Session, 'missedPackets'>
+/** The message type with which a closing server passes on its sessions. All other types are defined by Socket.IO. */
+export const HANDOVER = 'handover'
+/** The server-side event that claims a session from its owner. */
+export const RESTORE = 'tsunagi:restore'
 
 /** A message between the servers of a namespace. */
-export type AdapterMessage = { readonly uid: string; readonly nsp: string } & (
-  | { readonly type: typeof SESSION; readonly data: SavedSession }
-  | (ClusterMessage & Recoverable)
-)
+export type AdapterMessage = Envelope &
+  (
+    | { readonly type: typeof SESSION; readonly data: SavedSession }
+    | { readonly type: typeof HANDOVER; readonly data: SessionHandover }
+    | ClusterMessage
+  )
 
-/** The fields that `ClientRecovery` adds to a message. */
-interface Recoverable {
-  /** The sequence number of a recoverable event. Each server has its own sequence. */
-  number?: number
-  /** The sender's vector clock, sent in heartbeats. See `ClientRecovery.offset`. */
+interface Envelope {
+  readonly uid: string
+  readonly nsp: string
+  /** Set if other servers must not wait for the sender. See `server-role.ts`. */
+  isEmitter?: boolean | undefined
+  /** The sequence number of a {@link SocketOperation} that is not volatile. Each sender has its own sequence. */
+  number?: number | undefined
+  /** In heartbeats: the sender's vector clock. */
   heard?: string
+  /** In heartbeats: the sender's `maxDisconnectionDuration`, or 0 without recovery. 0.6.0 does not send it. */
+  retentionMs?: number
+}
+
+type OperationType = (typeof MessageType)['BROADCAST' | 'SOCKETS_JOIN' | 'SOCKETS_LEAVE' | 'DISCONNECT_SOCKETS']
+
+/** A message that acts on the sockets in some rooms. */
+export type SocketOperation = Extract<AdapterMessage, { readonly type: OperationType }>
+
+export function isOperation(message: AdapterMessage): message is SocketOperation {
+  const { type } = message
+  return typeof type === 'number' && type >= MessageType.BROADCAST && type <= MessageType.DISCONNECT_SOCKETS
+}
+
+export function isVolatile({ type, data }: SocketOperation): boolean {
+  return type === MessageType.BROADCAST && data.opts.flags?.volatile !== undefined
 }
 
 /** The packet type for events in the Socket.IO protocol. */
-const EVENT = 2
+export const EVENT = 2
+
+export interface EventPacket {
+  readonly type: number
+  /** The event's name and arguments. */
+  readonly data: unknown[]
+  /** Set if the client must acknowledge the event. */
+  readonly id?: number
+}
 
 /** The maximum nesting depth when searching a value for binary data. */
 const MAX_DEPTH = 200
@@ -99,31 +132,28 @@ type CompactEvent = [
   rooms: Options['rooms'],
   except: Options['except'],
   flags: Options['flags'],
-  number?: number,
+  number?: number | undefined,
+  isEmitter?: 1,
 ]
 
-export function isEvent({ data }: BroadcastMessage): boolean {
-  const { type, id } = data.packet as { readonly type: number; readonly id?: number }
-  return type === EVENT && id === undefined && data.requestId === undefined
+/** Whether an operation is an event that needs no acknowledgment. */
+export function isEvent(message: SocketOperation): boolean {
+  if (message.type !== MessageType.BROADCAST) return false
+  const { type, id } = message.data.packet as EventPacket
+  return type === EVENT && id === undefined && message.data.requestId === undefined
 }
 
-function compactEvent({ uid, nsp, data: { packet, opts }, number }: BroadcastMessage): CompactEvent {
-  const { data } = packet as { readonly data: readonly unknown[] }
-  const event: CompactEvent = [uid, nsp, data, opts.rooms, opts.except, opts.flags]
-  if (number !== undefined) event.push(number)
+function compactEvent({ uid, nsp, data: { packet, opts }, number = 0, isEmitter }: BroadcastMessage): CompactEvent {
+  const event: CompactEvent = [uid, nsp, (packet as EventPacket).data, opts.rooms, opts.except, opts.flags, number]
+  if (isEmitter) event.push(1)
   return event
 }
 
 export function expandMessage<T>(received: CompactEvent | T): T {
   if (!Array.isArray(received)) return received as T
-  const [uid, nsp, data, rooms, except, flags, number] = received as CompactEvent
-  const message = {
-    uid,
-    nsp,
-    type: MessageType.BROADCAST,
-    data: { packet: { type: EVENT, data }, opts: { rooms, except, flags } },
-  }
-  return (number === undefined ? message : { ...message, number }) as T
+  const [uid, nsp, args, rooms, except, flags, number, isEmitter] = received as CompactEvent
+  const data = { packet: { type: EVENT, data: args }, opts: { rooms, except, flags } }
+  return { uid, nsp, type: MessageType.BROADCAST, data, number, isEmitter: isEmitter === 1 } as T
 }
 
 /** @throws RangeError if the value is nested so deeply that it is probably circular */

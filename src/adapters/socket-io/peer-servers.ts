@@ -1,0 +1,110 @@
+import { systemClock } from '../../base/clock.ts'
+import { type AdapterMessage, HANDOVER, MessageType } from './messages.ts'
+import type { RestoredSession } from './missed-events.ts'
+
+/** Socket.IO's own limit for requests between servers. */
+const CLAIM_TIMEOUT_MS = 5_000
+
+/** The session; false if its owner cannot restore it; or null from a server that does not own it. */
+export type ClaimReply = RestoredSession | false | null
+
+interface ClaimResult {
+  reply: ClaimReply
+  /** The reply of a 0.6.0 server, which may be outdated. */
+  legacyCopy?: RestoredSession
+}
+
+interface PeerServer {
+  readonly node: string
+  isEmitter: boolean
+  /** How the server takes part in recovery. It is `unknown` until its first heartbeat, and for a 0.6.0 server without. */
+  recovery: 'unknown' | 'none' | 'legacy' | 'owner' | 'retired'
+}
+
+/** The other servers and emitters of a namespace, and the requests for their sessions. */
+export class PeerServers {
+  /** In order of discovery, so the servers with the longest logs come first. */
+  readonly #peers = new Map<string, PeerServer>()
+  readonly #claims = new Map<string, (uid: string, reply: ClaimReply) => void>()
+  readonly #isAlive: (uid: string) => boolean
+  readonly #sendClaim: (requestId: string, pid: string, offset: string) => void
+  #lastClaim = 0
+
+  /** @param isAlive whether a peer is a server, and has been heard from within `heartbeatTimeout` */
+  constructor(isAlive: (uid: string) => boolean, sendClaim: (requestId: string, pid: string, offset: string) => void) {
+    this.#isAlive = isAlive
+    this.#sendClaim = sendClaim
+  }
+
+  get(uid: string): Readonly<PeerServer> | undefined {
+    return this.#peers.get(uid)
+  }
+
+  onNode(name: string): string[] {
+    return [...this.#peers].filter(([, { node }]) => node === name).map(([uid]) => uid)
+  }
+
+  /** The servers that can adopt sessions. */
+  get successors(): string[] {
+    return this.#alive('owner')
+  }
+
+  get hasLegacy(): boolean {
+    return this.#alive('legacy').length > 0
+  }
+
+  isLegacy(uid: string): boolean {
+    const { recovery = 'unknown' } = this.#peers.get(uid) ?? {}
+    return recovery === 'legacy' || recovery === 'unknown'
+  }
+
+  heardFrom({ uid, type, isEmitter = false, heard, retentionMs }: AdapterMessage, node: string): void {
+    let peer = this.#peers.get(uid)
+    if (peer === undefined) {
+      peer = { node, isEmitter, recovery: 'unknown' }
+      this.#peers.set(uid, peer)
+    }
+    peer.isEmitter = isEmitter
+
+    if (type === HANDOVER || type === MessageType.ADAPTER_CLOSE) {
+      peer.recovery = 'retired'
+      for (const settle of this.#claims.values()) settle(uid, null)
+      if (type !== HANDOVER) this.#peers.delete(uid)
+    } else if (heard !== undefined && peer.recovery !== 'retired') {
+      peer.recovery = retentionMs === undefined ? 'legacy' : retentionMs === 0 ? 'none' : 'owner'
+    }
+  }
+
+  /** Asks all servers for a session. Resolves as soon as its owner replies, so other servers cannot delay it. */
+  claim(pid: string, offset: string): Promise<ClaimResult> {
+    const result: ClaimResult = { reply: null }
+    const awaited = new Set([...this.#alive('owner'), ...this.#alive('legacy')])
+    if (awaited.size === 0) return Promise.resolve(result)
+
+    return new Promise((resolve) => {
+      const requestId = `claim ${++this.#lastClaim}`
+      const finish = (): void => {
+        timer.cancel()
+        this.#claims.delete(requestId)
+        resolve(result)
+      }
+      const timer = systemClock.after(CLAIM_TIMEOUT_MS, finish)
+      this.#claims.set(requestId, (uid, reply) => {
+        awaited.delete(uid)
+        if (!this.isLegacy(uid)) result.reply = reply
+        else if (reply) result.legacyCopy = reply
+        if (result.reply !== null || awaited.size === 0) finish()
+      })
+      this.#sendClaim(requestId, pid, offset)
+    })
+  }
+
+  /** Ignores the replies to other requests. */
+  replied(uid: string, requestId: string, reply: ClaimReply): void {
+    this.#claims.get(requestId)?.(uid, reply)
+  }
+
+  #alive(kind: PeerServer['recovery']): string[] {
+    return [...this.#peers].filter(([uid, { recovery }]) => recovery === kind && this.#isAlive(uid)).map(([uid]) => uid)
+  }
+}

@@ -1,0 +1,106 @@
+import { describe, expect, it } from 'vitest'
+import { SimulatedClient, SimulatedNetwork, type SimulatedServer } from './simulation.ts'
+
+/** Three servers, and a client of the first that is in the room `admins` and has received one event. */
+async function begin() {
+  const network = new SimulatedNetwork()
+  const [a, b, c] = [await network.server(), await network.server(), await network.server()]
+  const client = new SimulatedClient()
+  const connect = async (server: SimulatedServer, who = client): Promise<boolean> => {
+    who.connect(server)
+    while (who.state === 'connecting') await network.settle()
+    return who.recovered
+  }
+  const disconnect = (): Promise<void> => {
+    client.socket.conn.close()
+    return network.settle()
+  }
+
+  await connect(a)
+  await client.socket.join('admins')
+  client.socket.emit('hello')
+  await network.settle()
+  return { network, a, b, c, client, connect, disconnect, [Symbol.asyncDispose]: () => network[Symbol.asyncDispose]() }
+}
+
+describe('a saved session', () => {
+  it('is restored once, even if all servers are asked at the same time', async () => {
+    await using scene = await begin()
+    await scene.disconnect()
+    const claim = (server: SimulatedServer) =>
+      scene.connect(server, Object.assign(new SimulatedClient(), { auth: { ...scene.client.auth } }))
+    expect((await Promise.all([scene.b, scene.c, scene.a].map(claim))).sort()).toEqual([false, false, true])
+    expect(await claim(scene.b)).toBe(false)
+  })
+
+  it('survives if its server and the successor close at the same time', async () => {
+    await using scene = await begin()
+    await Promise.all([scene.a.stop('gracefully'), scene.b.stop('gracefully')])
+    scene.c.io.emit('missed')
+    expect([await scene.connect(scene.c), scene.client.received]).toEqual([true, ['hello', 'missed']])
+  })
+
+  it('follows socketsJoin and socketsLeave, and ends with disconnectSockets', async () => {
+    await using scene = await begin()
+    const { io } = scene.b
+    await scene.disconnect()
+    io.in('admins').socketsJoin('guests')
+    io.socketsLeave('admins')
+    io.to('admins').emit('secret')
+    io.to('guests').emit('welcome')
+    await scene.network.settle()
+    expect([await scene.connect(scene.c), scene.client.received]).toEqual([true, ['hello', 'welcome']])
+
+    await scene.disconnect()
+    io.in('guests').disconnectSockets()
+    await scene.network.settle()
+    expect(await scene.connect(scene.a)).toBe(false)
+  })
+
+  it('includes local events, unless their server has closed', async () => {
+    await using scene = await begin()
+    await scene.disconnect()
+    scene.a.io.local.emit('local')
+    expect([await scene.connect(scene.b), scene.client.received]).toEqual([true, ['hello', 'local']])
+
+    await scene.disconnect()
+    scene.b.io.local.emit('lost')
+    await scene.b.stop('gracefully')
+    expect(await scene.connect(scene.c)).toBe(false)
+  })
+
+  it('survives a request that the client has acknowledged, but not one that it has missed', async () => {
+    await using scene = await begin()
+    await scene.client.socket.emitWithAck('answered')
+    await scene.disconnect()
+    expect(await scene.connect(scene.b)).toBe(true)
+
+    scene.client.vanish()
+    scene.client.socket.emit('missed', () => {})
+    await scene.disconnect()
+    expect(await scene.connect(scene.b)).toBe(false)
+  })
+
+  it('is not restored with an invalid offset', async () => {
+    await using scene = await begin()
+    await scene.disconnect()
+    scene.client.auth.offset = 'typing'
+    expect(await scene.connect(scene.a)).toBe(false)
+  })
+
+  it('is not restored after its server has lost the broker', async () => {
+    await using scene = await begin()
+    await scene.disconnect()
+    scene.a.emit('engine-down')
+    scene.a.emit('engine-up')
+    expect(await scene.connect(scene.a)).toBe(false)
+  })
+
+  it('is not restored once large events have exceeded the memory limit', { tags: ['long'] }, async () => {
+    await using scene = await begin()
+    await scene.disconnect()
+    for (let i = 0; i < 260; i++) scene.a.io.local.emit('large', 'x'.repeat(2 ** 20))
+    expect(await scene.connect(scene.a)).toBe(false)
+    expect(scene.a.log.messages('warn')).toEqual([expect.stringContaining('recovery data exceeds')])
+  })
+})
