@@ -57,3 +57,6 @@ export function requestCollection(): void {
     // A failed allocation has caused a collection, too.
   }
 }
+
+/** Each function returns the size of data that a service keeps beside its store. It counts toward the stores' memory limit. */
+export const serviceHeapBytes = new Set<() => number>()

@@ -45,6 +45,7 @@ import { checkStoreDefaults, type StoreDefaults } from '../store/store-defaults.
 import { resolveStoreOptions, type StoreOptions } from '../store/store-options.ts'
 import { Stores } from '../store/stores.ts'
 import { announceCleanExit } from './clean-exit.ts'
+import { addNamedNode } from './named-nodes.ts'
 import { checkStoreUrl, resolveStoreDefaults } from './tsunagi-store-url.ts'
 
 /** Options for `startNode`: the node's own options, plus options for the components that start with it. */
@@ -392,6 +393,7 @@ export class TsunagiNode extends LocalNode {
 
   /** Resolves when the nodes that the first lookup found are connected, or after {@link FIRST_LOOKUP_TIMEOUT_MS}. */
   async #join(cluster: NamedCluster): Promise<void> {
+    internalsOf(this).closeFirst(addNamedNode(this, cluster.name))
     reportOtherCheckout(internalsOf(this), cluster)
     const { clock, epmd, logger } = internalsOf(this)
     if (cluster.warning !== undefined) logger.warn({ cluster: cluster.name }, cluster.warning)

@@ -56,7 +56,8 @@ type TsunagiBackendFactory = BackendFactory<RedisQueueBackend> & BackendFactory<
 export const createTsunagiBackend = function (this: unknown, name, opts, kind = {}) {
   const given = opts as FactoryOptions
   const role = kind.blocking ? 'reader' : kind.withBlockingConnection ? workerSettings(given) : undefined
-  const backend = new TsunagiBackend(connect(given.connection), name, given.prefix ?? 'bull', role)
+  const connection = connect(given.connection)
+  const backend = new TsunagiBackend(connection, name, given.prefix ?? 'bull', role)
 
   if (this instanceof EventEmitter) identifyJobsOf(this)
 
@@ -64,6 +65,9 @@ export const createTsunagiBackend = function (this: unknown, name, opts, kind = 
   if (this instanceof EventEmitter && kind.withBlockingConnection) {
     this.on('paused', () => backend.emit(WORKER_PAUSED, true))
     this.on('resumed', () => backend.emit(WORKER_PAUSED, false))
+    this.on('failed', (job: MinimalJob | undefined, error: unknown) => {
+      connection.client.then((client) => client.explainFailure(name, job?.id, error)).catch(() => {})
+    })
     this.once('closing', () => backend.emit(WORKER_CLOSING))
   }
   return backend

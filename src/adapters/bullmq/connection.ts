@@ -4,6 +4,7 @@ import { withNode } from '../../base/node-argument.ts'
 import { checkNodeName } from '../../base/node-name.ts'
 import { boolean, type Check, listOf, plainObject, resolveOptions, string } from '../../base/options.ts'
 import type { StartOptions, TsunagiNode } from '../../index.ts'
+import { watchSiblings } from '../../start/named-nodes.ts'
 import { startNode } from '../../start/tsunagi.ts'
 import { QueueClient, type QueueStoreOptions } from './queue-client.ts'
 
@@ -83,10 +84,20 @@ function borrowNode(options: StartOptions): { node: Promise<TsunagiNode>; releas
   // A node that is still leaving holds its name and directory.
   const owned = isShared
     ? known
-    : { options, node: Promise.resolve(known?.left).then(() => startNode(options)), users: 0 }
+    : { options, node: Promise.resolve(known?.left).then(() => startOwnNode(name, options)), users: 0 }
   ownedNodes.set(name, owned)
   owned.users++
   return { node: owned.node, release: () => releaseNode(name, owned) }
+}
+
+async function startOwnNode(cluster: string, options: StartOptions): Promise<TsunagiNode> {
+  const node = await startNode(options)
+  watchSiblings(node, (other) => {
+    const problem = `BullMQ's \`connection: { cluster }\` has started a second node of the cluster ${cluster} in this process`
+    const advice = "It ignores the other node's options, such as `stores`. Pass that node instead: `connection: node`"
+    node.logger.warn({ cluster, other }, `${problem}. ${advice}`)
+  })
+  return node
 }
 
 async function releaseNode(name: unknown, owned: OwnedNode): Promise<void> {

@@ -26,25 +26,35 @@ export function identifyJobsOf(owner: object): void {
   Object.defineProperty(owner, 'Job', { get, configurable: true })
 }
 
+/**
+ * The key of a job's name and timestamp as the server knows them. A `#private` field would be unreachable through a
+ * `Proxy`, in which tracing libraries and dependency injection wrap jobs.
+ */
+const ORIGINAL = Symbol('original')
+
+interface Original {
+  timestamp: number
+  name: string
+  /** False if the job came from `add`, which returns the id of an existing job for a duplicate. */
+  wasRead: boolean
+}
+
+type JobWithOriginal = Pick<Job, 'id' | 'repeatJobKey' | 'deduplicationId' | 'token' | 'finishedOn' | 'opts'> & {
+  readonly [ORIGINAL]?: Original
+}
+
 function withIdentity(Base: typeof Job): typeof Job {
   class IdentifiedJob extends Base {
-    #timestamp = this.timestamp
-    #name = this.name
-    /** False if the job came from `add`, which returns the id of an existing job for a duplicate. */
-    #wasRead = false
+    constructor(...args: ConstructorParameters<typeof Job<unknown>>) {
+      super(...args)
+      setOriginal(this, { timestamp: this.timestamp, name: this.name, wasRead: false })
+    }
 
     static override fromJSON<T, R, N extends string>(queue: MinimalQueue, json: JobJson, id?: string): Job<T, R, N> {
       // biome-ignore lint/complexity/noThisInStatic: the base class must construct this subclass
       const job = super.fromJSON<T, R, N>(queue, json, id)
-      IdentifiedJob.#markRead(job, json)
+      setOriginal(job, { timestamp: json.timestamp, name: json.name, wasRead: true })
       return job
-    }
-
-    static #markRead(job: object, { name, timestamp }: JobJson): void {
-      if (!(#wasRead in job)) return
-      job.#wasRead = true
-      job.#timestamp = timestamp
-      job.#name = name
     }
 
     protected override createBackend(): void {
@@ -53,32 +63,37 @@ function withIdentity(Base: typeof Job): typeof Job {
         get: (backend, key) => {
           const value: unknown = Reflect.get(backend, key)
           if (typeof value !== 'function' || key === 'constructor') return value
-          return (...args: unknown[]) => this.#send(() => Reflect.apply(value, backend, args))
+          return (...args: unknown[]) => sendFor(this, this.queue, () => Reflect.apply(value, backend, args))
         },
       })
     }
 
     /** The only method that uses the queue's backend instead of the job's. */
     override log(row: string): Promise<number> {
-      return this.#send(() => super.log(row))
-    }
-
-    #send<Result>(send: () => Result): Result {
-      const backend = this.queue.backend as IdentifyingBackend
-      return backend[SEND_FOR_JOB] === undefined ? send() : backend[SEND_FOR_JOB](this.#identity, send)
-    }
-
-    /** Undefined if the id alone names the job: as with Redis, an application can reuse its own id once a job has ended. */
-    get #identity(): JobIdentity | undefined {
-      // Both sides of a partition create a scheduler's jobs, at different times.
-      if (this.id === undefined || this.repeatJobKey) return undefined
-      if (!this.#wasRead && this.deduplicationId) return undefined
-
-      const id = `${this.id}`
-      const isRunning = this.#wasRead && this.token !== undefined && !this.finishedOn
-      if (!isRunning && !hasAutomaticId({ id, opts: this.opts })) return undefined
-      return [id, Number(this.#timestamp), `${this.#name ?? ''}`.toWellFormed()]
+      return sendFor(this, this.queue, () => super.log(row))
     }
   }
   return Object.defineProperty(IdentifiedJob, 'name', { value: Base.name }) as typeof Job
+}
+
+function setOriginal(job: object, value: Original): void {
+  Object.defineProperty(job, ORIGINAL, { value, configurable: true })
+}
+
+function sendFor<Result>(job: JobWithOriginal, queue: Pick<MinimalQueue, 'backend'>, send: () => Result): Result {
+  const backend = queue.backend as IdentifyingBackend
+  return backend[SEND_FOR_JOB] === undefined ? send() : backend[SEND_FOR_JOB](identityOf(job), send)
+}
+
+/** Undefined if the id alone names the job: as with Redis, an application can reuse its own id once a job has ended. */
+function identityOf(job: JobWithOriginal): JobIdentity | undefined {
+  const original = job[ORIGINAL]
+  // Both sides of a partition create a scheduler's jobs, at different times.
+  if (original === undefined || job.id === undefined || job.repeatJobKey) return undefined
+  if (!original.wasRead && job.deduplicationId) return undefined
+
+  const id = `${job.id}`
+  const isRunning = original.wasRead && job.token !== undefined && !job.finishedOn
+  if (!isRunning && !hasAutomaticId({ id, opts: job.opts })) return undefined
+  return [id, Number(original.timestamp), `${original.name ?? ''}`.toWellFormed()]
 }

@@ -11,7 +11,7 @@ import type { JobIdentity } from './queues/job-ids.ts'
 import { QueueError, type WorkerSettings } from './queues/operation.ts'
 import type { Arguments, OperationName, OperationResult } from './queues/operations.ts'
 import { checkRequestSize, countFitting, type SizedRequest } from './request-size.ts'
-import { isSandbox } from './sandbox.ts'
+import { explainSandboxTimeout, isSandbox } from './sandbox.ts'
 import { type LongPoll, type QueueReply, type QueueRequest, QueueServer, type ServerHost } from './server.ts'
 import { WorkerNames } from './worker-names.ts'
 
@@ -224,6 +224,12 @@ export class QueueClient {
       { queue },
       `a worker of ${queue} is closing without a reply from the queues. ${outcome}. Check that ${check}`,
     )
+  }
+
+  /** Logs why a job has failed, if the cause lies with the queues rather than the job. */
+  explainFailure(queue: string, jobId: string | undefined, error: unknown): void {
+    const cause = explainSandboxTimeout(errorMessage(error))
+    if (cause !== undefined) this.#node.logger.warn({ queue, jobId }, `job ${jobId} of ${queue} failed: ${cause}`)
   }
 
   #sendPending(): void {

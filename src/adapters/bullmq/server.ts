@@ -1,4 +1,5 @@
 import { errorMessage } from '../../base/errors.ts'
+import { serviceHeapBytes } from '../../base/heap.ts'
 import { pause } from '../../base/wait.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import type { TsunagiNode } from '../../index.ts'
@@ -146,7 +147,12 @@ export class QueueServer implements ServiceInstance {
     )
     const onNodeDown = (name: string): void => this.#handleNodeDown(name)
     node.on('nodedown', onNodeDown)
-    this.#removeListeners = () => node.off('nodedown', onNodeDown)
+    const eventBytes = (): number => queues.eventBytes
+    serviceHeapBytes.add(eventBytes)
+    this.#removeListeners = () => {
+      node.off('nodedown', onNodeDown)
+      serviceHeapBytes.delete(eventBytes)
+    }
 
     // A server without peers records itself only with its first change, so that starting it does not fork the state.
     if (host.store.status.nodes.length > 1) this.#recordServer()
@@ -330,6 +336,7 @@ export class QueueServer implements ServiceInstance {
     const { ids } = this.#queues
     for (;;) {
       this.#warnAboutJobCount()
+      this.#warnAboutLostEvents()
       this.#monitor.check()
       await pause(SWEEP_INTERVAL_MS, this.#node.clock, signal)
       await runInSlices(this.#persistEachStep(this.#queues.sweep()), signal)
@@ -345,6 +352,17 @@ export class QueueServer implements ServiceInstance {
     this.#nextWarningAt = jobs * 2
     const advice = 'if most of them have finished, set `removeOnComplete` and `removeOnFail`'
     this.#node.logger.warn({ jobs }, `the queues keep ${jobs} jobs in memory: ${advice}`)
+  }
+
+  #warnAboutLostEvents(): void {
+    for (const queue of this.#queues.withLostEvents) {
+      const advice = 'Return smaller results, or raise --max-old-space-size'
+      this.#node.logger.warn(
+        { queue },
+        `a QueueEvents of ${queue} has stopped or fallen behind, and its unread events were dropped to save memory. ${advice}`,
+      )
+    }
+    this.#queues.withLostEvents.clear()
   }
 
   // --- Client failures ---

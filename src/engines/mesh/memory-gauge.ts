@@ -1,5 +1,5 @@
 import { totalmem } from 'node:os'
-import { heapLimitBytes, heapUsedBytes } from '../../base/heap.ts'
+import { heapLimitBytes, heapUsedBytes, serviceHeapBytes } from '../../base/heap.ts'
 
 /** The data that one store holds in memory. */
 export interface Footprint {
@@ -75,7 +75,8 @@ export class MemoryGauge {
   }
 
   #totals(): { heapBytes: number; residentBytes: number; isLoading: boolean } {
-    const totals = { heapBytes: 0, residentBytes: 0, isLoading: false }
+    const serviceBytes = [...serviceHeapBytes].reduce((sum, bytes) => sum + bytes(), 0)
+    const totals = { heapBytes: serviceBytes, residentBytes: serviceBytes, isLoading: false }
     for (const footprint of this.#stores) {
       const { entries, bytes, isLoading } = footprint()
       totals.heapBytes += entries * ENTRY_HEAP_BYTES + Math.min(bytes, entries * VALUE_HEAP_BYTES)

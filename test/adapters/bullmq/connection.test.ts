@@ -39,6 +39,18 @@ describe('a connection that names a cluster', () => {
     await expect.poll(() => observer.nodes(), WAIT).toEqual([])
   })
 
+  it.each(['before', 'after'])('warns if the process starts its own node %s the queue', async (when) => {
+    await using cluster = await Cluster.create()
+    const warnings: string[] = []
+    const logger = { ...silent, warn: (_: object, text: string) => warnings.push(text) }
+    if (when === 'before') await cluster.start('app', ownNode(cluster))
+    const queue = new Queue('mails', { connection: { ...ownNode(cluster), logger } }, createTsunagiBackend)
+    await queue.waitUntilReady()
+    if (when === 'after') await cluster.start('app', ownNode(cluster))
+    await queue.close()
+    expect(warnings.filter((text) => text.includes('second node'))).toHaveLength(1)
+  })
+
   it('finishes the requests in flight, and can be opened again while its node is leaving', async () => {
     await using cluster = await Cluster.create()
     const directory = await mkdtemp(join(tmpdir(), 'queues-'))

@@ -1,6 +1,7 @@
+import { heapLimitBytes } from '../../../base/heap.ts'
 import { getOrAdd } from '../../../base/maps.ts'
 import { EntryChanges, entryKey } from './entries.ts'
-import type { QueueEvent } from './event-log.ts'
+import { eventBytes, type QueueEvent } from './event-log.ts'
 import type { Job } from './job.ts'
 import { JobIds } from './job-ids.ts'
 import { JobLog } from './job-log.ts'
@@ -15,6 +16,18 @@ export const DEFAULT_LOCK_MS = 30_000
 /** Events are dropped at this age, even if the queue holds fewer than its maximum. */
 const EVENT_TTL_MS = 3_600_000
 
+/** Limits on the total size of all queues' events, which contain the jobs' results. */
+export interface EventLimits {
+  /** Beyond this size, the oldest events that no reader is waiting for are dropped. */
+  readonly read: number
+  /** Beyond this size, slow readers lose events. */
+  readonly any: number
+}
+
+function defaultEventLimits(): EventLimits {
+  return { read: Math.min(64 * 2 ** 20, heapLimitBytes() / 16), any: heapLimitBytes() / 5 }
+}
+
 /**
  * All queues of a cluster, in memory. Operations run one at a time, so they need no locks, even across queues. Their
  * changes collect in `changes` until the server stores them.
@@ -27,10 +40,16 @@ export class Queues {
   readonly now: () => number
   readonly #queues = new Map<string, Queue>()
   readonly #storedEvents: StoredEvents
+  readonly #eventLimits: EventLimits
+  /** The keys of the queues that have dropped unread events. The server reports and removes them. */
+  readonly withLostEvents = new Set<string>()
+  /** The size of the events that were added since the limits were last checked. */
+  #uncheckedBytes = 0
   #order = 0
   #client: string | undefined
 
-  constructor(now: () => number) {
+  constructor(now: () => number, eventLimits = defaultEventLimits()) {
+    this.#eventLimits = eventLimits
     this.now = now
     this.#storedEvents = new StoredEvents(this.changes, now)
   }
@@ -88,11 +107,38 @@ export class Queues {
 
   recordEvent(queue: Queue, event: QueueEvent): void {
     this.#storedEvents.add(queue, event)
+    this.#uncheckedBytes += eventBytes(event)
+  }
+
+  get eventBytes(): number {
+    let bytes = 0
+    for (const { events } of this.all) bytes += events.bytes
+    return bytes
   }
 
   /** Adds the new events of queues with a reader to `changes`. */
   saveEvents(): void {
     this.#storedEvents.save()
+    if (this.#uncheckedBytes > this.#eventLimits.read / 16) this.#limitEvents()
+  }
+
+  /** Gives each queue an equal share of the limit. What the smaller logs leave unused goes to the larger ones. */
+  #limitEvents(): void {
+    this.#uncheckedBytes = 0
+    for (const which of ['read', 'any'] as const) {
+      let available = this.#eventLimits[which]
+      if (this.eventBytes <= available) return
+
+      const queues = [...this.all].sort((a, b) => a.events.bytes - b.events.bytes)
+      for (const [i, queue] of queues.entries()) {
+        const { events, key } = queue
+        const share = available / (queues.length - i)
+        if (which === 'any' && events.bytes > share) this.withLostEvents.add(key)
+        events.trimBytes(share, which, this.now())
+        this.#storedEvents.trim(queue)
+        available -= Math.min(share, events.bytes)
+      }
+    }
   }
 
   // --- Releasing memory ---
@@ -109,6 +155,7 @@ export class Queues {
 
   /** Deletes expired deduplication ids, old events and unused queues. */
   *sweep(): QueueSteps {
+    this.#limitEvents()
     for (const queue of this.all) {
       const now = this.now()
       for (const [id, deduplication] of queue.deduplications) {

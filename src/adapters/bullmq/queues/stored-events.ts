@@ -76,7 +76,8 @@ export class StoredEvents {
     if (isExpired) this.#streams.delete(queue)
 
     const maxSize = isExpired ? 0 : queue.events.size
-    while (stream.size > maxSize) {
+    // A batch stays while the queue holds any of its events, because a reader may still need those.
+    while (stream.batches[0] !== undefined && stream.size - stream.batches[0].size >= maxSize) {
       const { number, size } = stream.batches.shift() as Stream['batches'][number]
       stream.size -= size
       this.#changes.set(entryKey('events', queue.key, `${number}`), undefined)
@@ -85,6 +86,8 @@ export class StoredEvents {
 
   /** Restores one batch. Batches must be restored in the order of their numbers. */
   restore(queue: Queue, number: number, events: readonly QueueEvent[]): void {
+    // The previous server's readers may need any of its events.
+    if (queue.events.size === 0) queue.events.expectReader('0-0', '', this.#now())
     queue.events.restore(events)
     this.markRead(queue)
 

@@ -33,25 +33,36 @@ export function readEvents(op: QueueOperation, id: string, end: (events: ReadEve
   op.queues.markRead(op.queue)
   const from = id === '$' ? events.last : id
   events.skipTo(from)
+  events.readerReturned(from, op.queues.now())
 
-  const findEvents = (): ReadEvents | undefined => {
-    const list = events.after(from)
-    return list.length === 0 ? undefined : [[`${key}:events`, list]]
+  const reply = (list: QueueEvent[]): void => {
+    events.expectReader(from, list.at(-1)?.[0] ?? from, op.queues.now())
+    end(list.length === 0 ? undefined : [[`${key}:events`, list]])
   }
 
-  const available = findEvents()
-  if (available === undefined) {
-    return add(op.queue.readers, {
-      client: op.client,
-      end: (last) => end(last === undefined ? undefined : findEvents()),
-    })
+  const available = events.after(from)
+  if (available.length > 0) {
+    reply(available)
+    return () => {}
   }
-  end(available)
-  return () => {}
+
+  const { readers } = op.queue
+  const reader: Waiter<string> = {
+    client: op.client,
+    end: (last) => reply(last === undefined ? [] : events.after(from)),
+  }
+  const remove = add(readers, reader)
+  return () => {
+    // A reader whose poll has timed out polls again.
+    if (readers.includes(reader)) events.expectReader(from, from, op.queues.now())
+    remove()
+  }
 }
 
 /** Returns the id from which a reader starts in order to receive all future events. */
 export function lastEvent({ queue, queues }: QueueOperation): string {
   queues.markRead(queue)
-  return queue.events.last
+  const { last } = queue.events
+  queue.events.expectReader(last, last, queues.now())
+  return last
 }

@@ -5,7 +5,7 @@ import {
   type OperationResult,
   run,
 } from '../../../../src/adapters/bullmq/queues/operations.ts'
-import { Queues } from '../../../../src/adapters/bullmq/queues/queues.ts'
+import { type EventLimits, Queues } from '../../../../src/adapters/bullmq/queues/queues.ts'
 import { waitForJob } from '../../../../src/adapters/bullmq/queues/waiting.ts'
 
 const QUEUE = 'bull:mails'
@@ -14,7 +14,13 @@ const QUEUE = 'bull:mails'
 export class World {
   now = 1_000_000
   readonly stored = new Map<string, string>()
-  queues = new Queues(() => this.now)
+  queues: Queues
+  readonly #limits: EventLimits | undefined
+
+  constructor(limits?: EventLimits) {
+    this.#limits = limits
+    this.queues = new Queues(() => this.now, limits)
+  }
 
   /** Runs an operation, and stores its changes. */
   do<Name extends OperationName>(name: Name, ...args: Arguments<Name>): OperationResult<Name> {
@@ -52,7 +58,7 @@ export class World {
 
   /** Simulates a failover: a new server restores the stored entries. */
   takeOver(): void {
-    this.queues = new Queues(() => this.now)
+    this.queues = new Queues(() => this.now, this.#limits)
     for (const _ of this.queues.restore(this.stored));
   }
 
