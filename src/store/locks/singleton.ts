@@ -16,6 +16,7 @@ export type StartSingleton = (handle: LockHandle) => Promise<unknown> | Stop | v
 export class Singleton implements AsyncDisposable {
   readonly name: string
   readonly #start: StartSingleton
+  readonly #failed: (error: unknown) => void
   readonly #candidacy: Candidacy
   #isRunning = false
 
@@ -23,6 +24,7 @@ export class Singleton implements AsyncDisposable {
   constructor(core: StoreCore, roles: Roles, name: string, start: StartSingleton, failed: (error: unknown) => void) {
     this.name = name
     this.#start = start
+    this.#failed = failed
     const run = (handle: LockHandle): Promise<void> => this.#run(handle)
     this.#candidacy = new Candidacy(roles, core.clock, ['singleton', name, true], run, failed)
   }
@@ -53,8 +55,12 @@ export class Singleton implements AsyncDisposable {
       await aborted(signal)
       await stop?.()
     } catch (error) {
-      // Many functions stop by throwing the signal's abort reason, which is not a failure.
-      if (signal.aborted) return
+      if (signal.aborted) {
+        // Many functions stop by throwing the signal's abort reason. Any other error comes from their cleanup.
+        const { name, cause } = (error ?? {}) as Partial<Error>
+        if (error !== signal.reason && cause !== signal.reason && name !== 'AbortError') this.#failed(error)
+        return
+      }
       // Cancel any work that the instance started before it failed.
       failure.abort(error)
       throw error
