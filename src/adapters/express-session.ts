@@ -121,6 +121,33 @@ export class TsunagiSessionStore extends SessionStore {
   }
 
   /**
+   * Saves a session unless another request has destroyed or regenerated it, as `@fastify/session` requires.
+   *
+   * @throws an error with the code `ENOENT` if the stored session is missing or has another generation
+   */
+  compareAndSet(id: string, generation: string, session: object, done?: Callback<void>): Promise<void> {
+    const encoded = attempt(() => encodeSession(session as SessionData, this.#ttlMs))
+
+    return this.#run(done, async (sessions) => {
+      const key = storeKey(id)
+      const next = encoded()
+      let isSaved = false
+      const save = async (entry: SessionEntry | undefined): Promise<void> => {
+        if (
+          entry === undefined ||
+          (JSON.parse(entry.value).__fastifySessionMetadata?.generation ?? id) !== generation
+        ) {
+          throw Object.assign(new Error('the session was destroyed or regenerated'), { code: 'ENOENT' })
+        }
+        isSaved = await replace(sessions, key, entry, next)
+      }
+
+      // A conflict means that another request has saved the session. Within one generation, the last save wins.
+      while (!isSaved) await this.#access.update(sessions, key, () => sessions.getEntry<string>(key), save)
+    })
+  }
+
+  /**
    * Extends the lifetime of a session. The stored data is preserved, because another request may have changed it. The
    * stored cookie is also preserved, unless this request changed it.
    */
@@ -137,7 +164,8 @@ export class TsunagiSessionStore extends SessionStore {
         if (loaded !== undefined && isUpToDate(loaded, renewed(loaded, this.#ttlMs))) return
 
         const entry = await sessions.getEntry<string>(key)
-        return entry && replace(sessions, key, entry, renewed(entry, this.#ttlMs))
+        if (entry !== undefined) await replace(sessions, key, entry, renewed(entry, this.#ttlMs))
+        return
       }
 
       const touched = (entry: SessionEntry): EncodedSession => {
@@ -149,7 +177,9 @@ export class TsunagiSessionStore extends SessionStore {
         sessions,
         key,
         () => sessions.getEntry<string>(key),
-        async (entry) => entry && replace(sessions, key, entry, touched(entry)),
+        async (entry) => {
+          if (entry !== undefined) await replace(sessions, key, entry, touched(entry))
+        },
       )
     })
   }
@@ -234,12 +264,13 @@ async function write(sessions: Store, key: string, next: EncodedSession, expecte
   else await sessions.delete(key, { expected })
 }
 
-/** Writes a session, unless another request has saved or destroyed it since `entry` was read. */
-async function replace(sessions: Store, key: string, entry: SessionEntry, next: EncodedSession): Promise<void> {
-  if (isUpToDate(entry, next)) return
+/** Writes a session. Returns false if another request has saved or destroyed it since `entry` was read. */
+async function replace(sessions: Store, key: string, entry: SessionEntry, next: EncodedSession): Promise<boolean> {
   try {
-    await write(sessions, key, next, entry.version)
+    if (!isUpToDate(entry, next)) await write(sessions, key, next, entry.version)
+    return true
   } catch (error) {
-    if (!(error instanceof StoreError && error.code === 'ERR_VERSION')) throw error
+    if (error instanceof StoreError && error.code === 'ERR_VERSION') return false
+    throw error
   }
 }

@@ -33,7 +33,11 @@ export function encodeSession(session: SessionData, defaultLifetimeMs: number): 
   if (!(lifetimeMs > 0)) return EXPIRED
 
   const { cookie, ...data }: SessionData = JSON.parse(JSON.stringify(session))
-  const settings = cookie && { ...cookie, originalMaxAge, expires: expires ? undefined : cookie.expires }
+  // `@fastify/session` would turn a fixed expiry date into a rolling one if the cookie had a maximum age.
+  const hasFixedExpiry = cookie?.originalMaxAge === null && 'originalExpires' in cookie
+  const settings = hasFixedExpiry
+    ? cookie
+    : cookie && { ...cookie, originalMaxAge, expires: expires ? undefined : cookie.expires }
   const text = JSON.stringify({ cookie: settings, ...data })
   return { text, lifetimeMs, graceMs: graceFor(originalMaxAge ?? defaultLifetimeMs) }
 }

@@ -225,3 +225,17 @@ describe('the express-session store', () => {
     expect(await shop.get('/', cookie)).toMatchObject({ status: 500, text: 'ERR_CLOSED' })
   })
 })
+
+it('saves a Fastify session only while its generation is stored, and keeps a fixed expiry date', async () => {
+  await using cluster = await Cluster.create()
+  const store = new TsunagiSessionStore(await cluster.start('a'))
+  const expires = new Date(Date.now() + HOUR)
+  const cookie = { expires, originalExpires: expires, originalMaxAge: null }
+  const save = (expected: string, generation: string) =>
+    store.compareAndSet('id', expected, { cookie, __fastifySessionMetadata: { generation } }).catch(({ code }) => code)
+
+  expect(await save('id', 'first')).toBe('ENOENT')
+  await store.set('id', { cookie })
+  expect(await Promise.all([save('id', 'first'), save('id', 'second')])).toEqual([undefined, 'ENOENT'])
+  expect((await store.get('id'))?.cookie).toEqual(JSON.parse(JSON.stringify(cookie)))
+})

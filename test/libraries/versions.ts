@@ -7,9 +7,12 @@ const nest = ['common', 'core', 'platform-express', 'platform-socket.io', 'webso
 export const oldest: Record<string, string> = {
   ...Object.fromEntries(supported.map(([name, { oldest }]) => [name, oldest])),
   ...Object.fromEntries(nest.map((name) => [`@nestjs/${name}`, '11.0.0'])),
+  '@fastify/cookie': '11',
+  '@fastify/session': '11.2.2',
   '@opentelemetry/sdk-trace-base': '1.0.1',
   'cache-manager': '6.0.0',
   express: '4.18.0',
+  fastify: '5',
   graphql: '15.7.2',
   'reflect-metadata': '0.1.13',
   rxjs: '7.1.0',
