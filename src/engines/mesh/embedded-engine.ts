@@ -174,12 +174,8 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       throw error
     }
 
-    const { readiness, shutdown } = internalsOf(host)
-    readiness.add(this)
-    this.#unregister = shutdown.add({
-      has: (kind) => this.#lifecycle.has(kind),
-      advance: () => shutdown.hasReached('drain') && this.#handle(() => this.#lifecycle.handOver(shutdown.leftMs)),
-    })
+    internalsOf(host).readiness.add(this)
+    this.#unregister = this.#joinShutdown()
   }
 
   get hasCaughtUp(): boolean {
@@ -330,6 +326,20 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#channel.join()
     this.#scheduleTick(0)
     this.#waiters.check()
+  }
+
+  #joinShutdown(): () => void {
+    const { shutdown } = internalsOf(this.#context.host)
+    let hasPendingWrites: (() => boolean) | undefined
+    return shutdown.add({
+      has: (kind) => this.#lifecycle.has(kind),
+      advance: (phase) => {
+        if (!shutdown.hasReached('drain')) return
+        // Later writes are not awaited, because code that never stops writing would use up the deadline.
+        if (phase === 'handover') hasPendingWrites ??= this.#calls.trackWrites()
+        this.#handle(() => this.#lifecycle.handOver(shutdown.leftMs, hasPendingWrites?.()))
+      },
+    })
   }
 
   #lifecycleHost(): LifecycleHost {

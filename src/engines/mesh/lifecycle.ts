@@ -94,6 +94,8 @@ export class StoreLifecycle {
   #handover: HandoverState = 'done'
   /** This node leads, and a successor has everything but its last writes. */
   #isCopied = false
+  /** Callers on this leaving node wait for writes that can still finish. */
+  #awaitsWrites = false
   #sealedAt = 0
   #closesAt = 0
 
@@ -208,12 +210,14 @@ export class StoreLifecycle {
   // Leaving and closing
 
   /** Called repeatedly while the node is leaving, with the time until its deadline. */
-  handOver(leftMs: number): HandoverState {
+  handOver(leftMs: number, hasPendingWrites = false): HandoverState {
     const replica = this.#replica
-    if (!(replica instanceof OpenReplica)) return 'done'
-    this.#phase = 'leaving'
     this.#reservedMs ??= Math.min(this.deadlines.lastWrites, LAST_WRITES_SHARE * leftMs)
+    const canWrite = replica.leading === undefined ? replica.leader !== undefined : replica.persistence.isWorking
+    this.#awaitsWrites = hasPendingWrites && canWrite && leftMs > this.#reservedMs
+    if (!(replica instanceof OpenReplica)) return 'done'
 
+    this.#phase = 'leaving'
     const state = this.#handoverState(replica)
     this.#isCopied = state === 'done' && replica.acceptsWrites
     // A store waits for another loader only once it is sealed. Otherwise, two nodes that lead different stores would
@@ -225,7 +229,7 @@ export class StoreLifecycle {
 
   /** See `ShutdownParticipant.has`. */
   has(kind: WorkKind): boolean {
-    if (kind === 'copy') return this.#handover === 'copying'
+    if (kind === 'copy') return this.#handover === 'copying' || this.#awaitsWrites
     if (kind === 'successor') return this.#handover === 'expecting'
     return kind === 'vote' && this.#isNeededForQuorum
   }

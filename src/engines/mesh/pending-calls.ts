@@ -81,6 +81,12 @@ export class PendingCalls {
     return this.#writes.isEmpty && this.#leases.isEmpty && this.#held.size === 0
   }
 
+  /** Returns a function that tells whether any of the writes submitted so far is still pending. */
+  trackWrites(): () => boolean {
+    const last = this.#lastRequest
+    return () => this.#writes.oldest <= last
+  }
+
   /** Encodes the writes of a command. @throws EncodeError; TsunagiError `ERR_LIMIT` */
   encode(command: Command): Write[] {
     const commands = command.kind === 'batch' ? command.writes : [command]

@@ -61,6 +61,11 @@ export class RequestWaiters<T> {
     return this.#waiting.size
   }
 
+  /** The lowest request number that a caller waits for. Infinite if there is none. */
+  get oldest(): number {
+    return this.#waiting.keys().next().value ?? Number.POSITIVE_INFINITY
+  }
+
   /** @throws OptionError for an invalid timeout; the signal's reason if it has aborted */
   add(
     request: number,

@@ -121,6 +121,17 @@ describe('a store', () => {
     expect(stage.cluster.lines('warn', 'starts empty')).toEqual([expect.stringContaining(stage.directory('a'))])
   })
 
+  it.each([undefined, ['a']])('finishes a slow write before its node leaves (members: %s)', async (members) => {
+    await using stage = await DiskStage.start(['a'])
+    const store = stage.open('a', members)
+    await stage.finish(store.put('before', 1))
+    stage.disk.inject = ({ name }) => (name.startsWith('datasync') ? 'hang' : undefined)
+    const outcomes = Promise.allSettled([store.put('slow', 1), stage.nodes.get('a')?.leave()])
+    await stage.pass(3000)
+    stage.disk.repair()
+    expect(await stage.finish(outcomes)).toMatchObject([{ status: 'fulfilled' }, { status: 'fulfilled' }])
+  })
+
   it('keeps the process alive only while a write is pending', async () => {
     await using stage = await DiskStage.start(['a'])
     const store = stage.open('a')
@@ -192,6 +203,24 @@ describe('a member', () => {
     expect(reason()).toContain('cannot write to its disk')
     stage.disk.repair()
     await stage.until(() => reason() === undefined)
+  })
+
+  it("rejects an 'all' write without applying it while another member's disk has failed", async () => {
+    await using stage = await DiskStage.start(members)
+    const [store, , failing] = members.map((name) => stage.open(name, members)) as [Store, Store, Store]
+    await stage.pass(0)
+    await stage.finish(store.put('k', 1, { durability: 'all' }))
+    stage.disk.inject = (_operation, path) => (path.startsWith(stage.directory('c')) ? 'EIO' : undefined)
+    await stage.finish(store.put('k', 2))
+    await expect(stage.finish(store.put('k', 3, { durability: 'all' }))).rejects.toMatchObject({
+      code: 'ERR_NO_QUORUM',
+      message: expect.stringContaining('the disk of c@'),
+    })
+    expect(store.peek('k')).toBe(2)
+
+    stage.disk.repair()
+    await stage.until(() => failing.status.failure === undefined)
+    await stage.finish(store.put('k', 4, { durability: 'all' }))
   })
 
   it('rejects a single attempt at a lock while it is connected but has no loader', async () => {

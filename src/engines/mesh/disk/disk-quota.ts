@@ -1,5 +1,5 @@
 import type { EngineContext } from '../../../store/engine/engine.ts'
-import { storedBytes } from '../replication/growth.ts'
+import { DISK_FAULT_QUOTA, storedBytes } from '../replication/growth.ts'
 import type { Replica } from '../replication/replica.ts'
 import { formatMiB } from './disk-space.ts'
 
@@ -86,7 +86,7 @@ export class DiskQuota {
       bytes <= 0
         ? `store ${name} cannot store values, because the disk of ${node} is full or has failed`
         : `store ${name} is full and rejects writes that add data: the volume of ${node} has room for ${formatMiB(bytes)} of data. Delete keys, or enlarge the volume`
-    replica.quota = { bytes, reason }
+    replica.quota = { bytes, reason, failedMember: members?.find((member) => limitOf(member) === DISK_FAULT_QUOTA) }
   }
 
   close(): void {

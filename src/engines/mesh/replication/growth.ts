@@ -17,6 +17,8 @@ export interface Quota {
   /** {@link DISK_FAULT_QUOTA} if too few disks work. */
   readonly bytes: number
   readonly reason: string
+  /** A member whose disk is not working, so that no write can reach all members. */
+  readonly failedMember?: string | undefined
 }
 
 /** The quota of a disk that cannot even store a deletion. */

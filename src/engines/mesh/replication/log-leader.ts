@@ -126,8 +126,8 @@ export abstract class LogLeader {
   protected abstract get grantsLeases(): boolean
   /** Whether a request can be appended now. */
   protected abstract canAppend(request: Request): boolean
-  /** Whether all nodes needed for `all` durability are connected. */
-  protected abstract canReachAll(): boolean
+  /** Explains why a write cannot get `all` durability. Undefined if it can. */
+  protected abstract explainMissingCopy(): string | undefined
   /**
    * Requests acknowledgments from the followers that are needed to commit the next entries.
    *
@@ -304,7 +304,8 @@ export abstract class LogLeader {
     const noRoom = quotaRefusal(operation, table, options.cache, this.replica.quota)
     if (noRoom !== undefined && !table.isOver(request.client, request.request))
       return refuse(noRoom.code, noRoom.message)
-    if (request.all && !this.canReachAll()) return refuse('ERR_NO_QUORUM', 'not all members are connected')
+    const missingCopy = request.all ? this.explainMissingCopy() : undefined
+    if (missingCopy !== undefined) return refuse('ERR_NO_QUORUM', missingCopy)
 
     const uncommitted = log.last.sequence - table.lastApplied.sequence
     if (uncommitted > MAX_UNCOMMITTED || (uncommitted > 1000 && log.bytes > MAX_UNCOMMITTED_BYTES)) {

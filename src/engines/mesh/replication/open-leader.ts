@@ -115,8 +115,8 @@ export class OpenLeader extends LogLeader {
     })
   }
 
-  protected canReachAll(): boolean {
-    return true
+  protected explainMissingCopy(): undefined {
+    return undefined
   }
 
   override takeRequests(): void {

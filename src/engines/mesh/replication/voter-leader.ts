@@ -138,10 +138,11 @@ export class VoterLeader extends LogLeader {
     if (entry.version.sequence >= this.facts.termStart) this.#uncommittedBytes -= sizeOf(entry)
   }
 
-  /** Being connected is enough, because a lagging member will catch up. */
-  protected canReachAll(): boolean {
-    const { connectedMembers, members } = this.replica
-    return connectedMembers === members.names.length
+  /** A member that only lags is not missing, because it will catch up. */
+  protected explainMissingCopy(): string | undefined {
+    const { connectedMembers, members, quota } = this.replica
+    if (connectedMembers < members.names.length) return 'not all members are connected'
+    return quota.failedMember && `not all members can store the write: the disk of ${quota.failedMember} is not working`
   }
 
   /**
