@@ -1,6 +1,6 @@
 /**
  * Compares writes to a store with a directory between this build and another one, in interleaved rounds. All nodes run in
- * this process, so the CPU time covers every replica.
+ * this process, so the CPU time covers every replica. To see the noise, compare a build with a copy of itself.
  *
  *     node bench/disk-writes.mjs OTHER_CHECKOUT
  */
@@ -9,8 +9,10 @@ import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 
-const ROUNDS = 21
-const WRITES_PER_WRITER = 100
+const ROUNDS = 41
+/** These rounds are discarded, because the compiler's threads would be charged to whichever build runs next. */
+const WARMUP_ROUNDS = 10
+const WRITES_PER_WRITER = 50
 const value = 'x'.repeat(100)
 const builds = [resolve(import.meta.dirname, '..'), resolve(process.argv[2] ?? '.')]
 
@@ -59,10 +61,16 @@ for (const { size, hasMembers } of [
   if (own === undefined || other === undefined) break
   for (const writers of [64, 1]) {
     const rounds = []
-    for (let round = 0; round < ROUNDS; round++) {
-      const early = round % 2 === 0 ? await other.measure(writers) : undefined
-      const [a, b] = [await own.measure(writers), early ?? (await other.measure(writers))]
-      rounds.push({ cpu: a.cpu / b.cpu, wall: a.wall / b.wall })
+    for (let round = -WARMUP_ROUNDS; round < ROUNDS; round++) {
+      // Each round is symmetric, so that neither build gains from running first.
+      const a = { build: own, cpu: 0, wall: 0 }
+      const b = { build: other, cpu: 0, wall: 0 }
+      for (const total of round % 2 === 0 ? [a, b, b, a] : [b, a, a, b]) {
+        const { cpu, wall } = await total.build.measure(writers)
+        total.cpu += cpu
+        total.wall += wall
+      }
+      if (round >= 0) rounds.push({ cpu: a.cpu / b.cpu, wall: a.wall / b.wall })
     }
     const [cpu, wall] = [quartiles(rounds.map((it) => it.cpu)), quartiles(rounds.map((it) => it.wall))]
     console.log(`${size} ${hasMembers ? 'members' : 'nodes'}, ${writers} writers: CPU ratio ${cpu}, time ratio ${wall}`)

@@ -245,8 +245,10 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     options.signal?.throwIfAborted()
     const writes = this.#calls.encode(command)
     // The leader checks guarded writes. A remote leader does so when it receives them.
-    if (this.#replica.acceptsWrites) await this.#admission.admitOwn(command)
-    this.#checkOpen()
+    if (this.#replica.acceptsWrites && writes.some(({ key }) => isGuarded(this.#context, key))) {
+      await this.#admission.admitOwn(command)
+      this.#checkOpen()
+    }
     return this.#calls.submit(writes, options)
   }
 

@@ -41,6 +41,8 @@ const MAX_VALUE_BYTES = 64 * 1024 * 1024
 const MAX_COMMAND_BYTES = 250 * 1024 * 1024
 /** Maximum number of pending writes on this node. */
 const MAX_PENDING_WRITES = 1_000_000
+/** One timer keeps the process alive for all calls in this period, because a timer for each write would be costly. */
+const KEEP_ALIVE_MS = 50
 
 interface Written extends Applied {
   /** See the `settled` action. */
@@ -168,16 +170,18 @@ export class PendingCalls {
 
   /** Keeps the process from exiting while a caller is waiting. Call it at the end of each turn. */
   keepProcessAlive(): void {
-    if (this.#writes.isEmpty && this.#leases.isEmpty) {
-      this.#keepAlive?.cancel()
+    if (this.#keepAlive !== undefined || (this.#writes.isEmpty && this.#leases.isEmpty)) return
+    const renew = (): void => {
       this.#keepAlive = undefined
-    } else this.#keepAlive ??= this.#context.clock.after(MAX_HOLD_MS, () => {}, { keepAlive: true })
+      this.keepProcessAlive()
+    }
+    this.#keepAlive = this.#context.clock.after(KEEP_ALIVE_MS, renew, { keepAlive: true })
   }
 
   close(error: Error): void {
     this.#writes.rejectAll(error)
     this.#leases.rejectAll(error)
-    this.keepProcessAlive()
+    this.#keepAlive?.cancel()
     this.#holds.clear()
     for (const lease of this.#held.values()) lease.lose(error)
     this.#held.clear()

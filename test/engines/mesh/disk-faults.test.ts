@@ -139,16 +139,17 @@ describe('a store', () => {
     const holding = new Set<object>()
     const after = stage.clock.after.bind(stage.clock)
     stage.clock.after = (ms, callback, options?: { keepAlive?: boolean }) => {
-      const timer = after(ms, callback)
+      const timer = after(ms, () => [holding.delete(timer), callback()])
       if (options?.keepAlive) holding.add(timer)
       return { cancel: () => void [holding.delete(timer), timer.cancel()] }
     }
     stage.disk.inject = () => 'hang'
     const written = store.put('k', 1)
-    await stage.pass(0)
+    await stage.pass(1000)
     expect(holding.size).toBe(1)
     stage.disk.repair()
     await stage.finish(written)
+    await stage.pass(500)
     expect(holding.size).toBe(0)
   })
 })

@@ -251,7 +251,7 @@ export class Disk {
   async #append(records: readonly Buffer[], flushes = this.#sync): Promise<void> {
     if (records.length === 0) return
     if (this.#log === undefined) await this.#startLog()
-    const bytes = Buffer.concat(records)
+    const bytes = records.length === 1 ? (records[0] as Buffer) : Buffer.concat(records)
     this.#isTorn = true
     await this.stalls.watch(writeAll(this.#log as FileHandle, bytes, flushes))
     this.#isTorn = false

@@ -51,6 +51,9 @@ const CHUNK_BYTES = 256 * 1024
 /** Bytes that are neither a header nor the zeros that an interrupted write can leave. */
 export const INVALID_HEADER = Buffer.alloc(HEADER_BYTES, 0xaa)
 
+/** Shared by all records, so that its buffer does not have to grow again for each one. */
+const packer = new Packer()
+
 /** A table file is corrupt. */
 export class DamagedError extends Error {
   static {
@@ -66,9 +69,9 @@ export class DamagedError extends Error {
  * Integers are little-endian.
  */
 export function frameRecord(given: RecordContent): Buffer {
-  const to = new Packer(given.kind === 'values' ? 65_536 : 1024)
-  content(to, given)
-  const payload = to.finish()
+  packer.reset()
+  content(packer, given)
+  const payload = packer.finish()
   if (payload.length > MAX_RECORD_BYTES) throw new PackError(`a record of ${payload.length} bytes is too large`)
 
   const bytes = Buffer.allocUnsafe(HEADER_BYTES + payload.length)
