@@ -45,7 +45,7 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
       yield {
         kind: code === 'ENOSPC' ? 'disk-full' : 'disk-failed',
         subject: `for ${directory} on ${nameOf(node.name)}`,
-        reason: `store ${name} cannot write${code === 'ENOSPC' ? '' : detail}`,
+        reason: `store ${name} cannot save its copy there${code === 'ENOSPC' ? '' : detail}`,
         nodes: [node.name],
         item: directory,
         since: problemStart([{ node, store }]),

@@ -263,7 +263,7 @@ describe('the list of problems', () => {
       expect(problems).toMatchObject([
         {
           kind: 'disk-full',
-          text: 'the disk for /data/rates on a is full: store rates cannot write',
+          text: 'the disk for /data/rates on a is full: store rates cannot save its copy there',
           item: '/data/rates',
         },
       ])

@@ -145,6 +145,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     if (replica.options.durable) {
       this.#storage = new Storage(context, options.directory as string, replica, {
         handle: (event) => this.#handle(event),
+        saved: (id) => this.#saved(id),
         pending: (reason, obstacle) => this.#lifecycle.directoryPending(reason, obstacle, context.clock.now()),
         measured: (limit, directory) => this.#isClosed || this.#quota.measured(limit, directory),
         opened: () => this.#join(),
@@ -372,6 +373,13 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     const { ticks } = this.#replica
     if (!ticks.isSlow || this.#isQuiet(now)) return
     this.#scheduleTick(ticks.next(now, false))
+  }
+
+  /** A save already covers a whole batch, so its acknowledgments gain nothing by waiting for the end of the turn. */
+  #saved(id: number): void {
+    if (!this.#isFlushDue) nextTick(this.#flush)
+    this.#isFlushDue = true
+    this.#handle((now) => this.#replica.saved(id, now))
   }
 
   /** Whether no deadline can expire before the next heartbeat. */

@@ -1,5 +1,5 @@
 /** @module-tag isolated */
-import { linkSync, readFileSync, utimesSync, writeFileSync } from 'node:fs'
+import { linkSync, readFileSync, rmSync, truncateSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import * as osProcess from '../../../src/base/os-process.ts'
@@ -62,6 +62,38 @@ describe('a store', () => {
     await stage.finish(store.close())
     expect([...stage.open('a').keys()]).toEqual(['second', 'pending'])
     expect(stage.cluster.lines('error', '')).toEqual([])
+  })
+
+  describe.each([
+    ['deleted', '1.log', rmSync],
+    ['deleted', '2.log', rmSync],
+    ['truncated', '2.log', truncateSync],
+  ])('after another program has %s %s', (_what, file, damage) => {
+    it.each(['running', 'closing', 'once there is room'])('rewrites its files: %s', async (when) => {
+      await using stage = await DiskStage.start(['a'])
+      await stage.finish(stage.open('a').put('first', Buffer.alloc(100_000)))
+      await stage.finish(stage.open('a').close())
+      const store = stage.open('a')
+      await stage.finish(store.put('second', 1))
+      damage(join(stage.directory('a'), file))
+      await stage.finish(store.put('third', 1))
+
+      if (when === 'once there is room') {
+        stage.disk.freeBytes = 50_000
+        await stage.pass(8000)
+        await expect(stage.finish(store.delete('third'))).rejects.toMatchObject({ code: 'ERR_STORE_DISK' })
+        stage.disk.freeBytes = undefined
+      }
+      if (when !== 'closing') {
+        await stage.pass(8000)
+        // As in a crash, closing cannot save anything.
+        stage.disk.inject = ({ isAsync }) => (isAsync ? 'EIO' : undefined)
+      }
+      await stage.finish(store.close())
+      stage.disk.repair()
+      expect([...stage.open('a').keys()]).toEqual(['first', 'second', 'third'])
+      expect(stage.cluster.lines('error', 'deleted or truncated')).toEqual([expect.stringContaining(file)])
+    })
   })
 
   it('does not let a node without a directory stand in for a disk', async () => {

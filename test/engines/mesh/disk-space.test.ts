@@ -3,7 +3,7 @@ import { dataLimit, planWrite, type Workload } from '../../../src/engines/mesh/d
 
 const usual: Workload = {
   ...{ data: 20, used: 20, free: 80, batch: 1, unapplied: 0, overhead: 0 },
-  ...{ hasTable: false, isLogLong: false, isDispensable: false },
+  ...{ hasTable: false, hasLostFile: false, isLogLong: false, isDispensable: false },
 }
 
 it.each([
@@ -14,6 +14,8 @@ it.each([
   ['the batch would take the room for a table', 'rewrite', { batch: 60 }],
   ['that batch is not committed yet', 'append', { batch: 50, unapplied: 50 }],
   ['other files have taken the room for a table', 'append', { free: 5, isLogLong: true, isDispensable: true }],
+  ['a file is lost', 'rewrite', { hasLostFile: true }],
+  ['a file is lost, and no table fits', 'refuse', { hasLostFile: true, free: 5 }],
   ['a table fits', 'append', { hasTable: true, isLogLong: true }],
   ['a table fits only without the entries', 'rewrite', { hasTable: true, batch: 70 }],
   ['a table does not fit', 'refuse', { hasTable: true, free: 19 }],

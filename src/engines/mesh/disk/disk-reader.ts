@@ -65,6 +65,12 @@ function currentFiles(directory: string): {
   }
 }
 
+/** The names of the files that a restart would read. */
+export function currentFileNames(directory: string): string[] {
+  const { table, logs } = currentFiles(directory)
+  return [...(table === undefined ? [] : [`${table}.table`]), ...logs.map((number) => `${number}.log`)]
+}
+
 /** Reads a directory without changing it. @throws DamagedError if its table is damaged */
 export function* readDirectory(directory: string, options: DiskReadOptions): Steps<DirectoryContents> {
   const { table, tablePath, logs } = currentFiles(directory)

@@ -32,6 +32,8 @@ export interface Workload extends Space {
   readonly hasTable: boolean
   /** The log is due for compaction regardless of the free space. */
   readonly isLogLong: boolean
+  /** The files no longer hold all the data, so appending to them would save nothing. */
+  readonly hasLostFile: boolean
   /** Enough other nodes have room for the data. */
   readonly isDispensable: boolean
 }
@@ -68,7 +70,8 @@ export function planWrite(load: Workload): WritePlan {
   const { batch, data, free, hasTable, overhead, unapplied, used } = load
   // The store is outgrowing this node. Stopping now keeps the room that it needs to return once keys are deleted.
   if (load.isDispensable && data > MAX_TABLE_SHARE * (free + used) && free > used / 2) return 'refuse'
-  if (data + unapplied >= free) return hasTable ? 'refuse' : 'append'
+  if (data + unapplied >= free) return hasTable || load.hasLostFile ? 'refuse' : 'append'
+  if (load.hasLostFile) return 'rewrite'
 
   const garbage = used + batch - data - unapplied - overhead
   if (isTight(load)) return hasTable || garbage > data / 8 ? 'rewrite' : 'append'

@@ -30,6 +30,8 @@ export interface DiskObserver {
   retry(isFull: boolean): void
   /** Called when {@link DiskWriter.space} is up to date. */
   measured(): void
+  /** Called when another program has deleted or truncated a file. The writer then saves the full state. */
+  lost(file: string): void
 }
 
 /**
@@ -151,13 +153,16 @@ export class DiskWriter {
   async #release(retries: boolean): Promise<void> {
     // A finishing write can start another.
     while (this.#task !== undefined) await this.#task
+    if (this.#retryAt === undefined && !this.#replica.outdated.isReleased) {
+      await this.#run(this.#checkFiles().then((isIntact) => (isIntact ? undefined : this.#write())))
+    }
     if (retries && this.#retryAt !== undefined) {
       this.#retryAt = undefined
       this.add({ id: 0, ...this.#replica.checkpoint() })
       await this.#run(this.#write())
     }
     const { disk, lock } = this.#opened
-    if (this.#retryAt === undefined) await this.#markCommitted().catch(() => {})
+    await this.#markCommitted().catch(() => {})
     await disk.close()
     // Releasing the lock is synchronous, so this write first shows that the disk responds.
     await disk.stalls.watch(lock.setBusy(true))
@@ -195,7 +200,7 @@ export class DiskWriter {
     const { disk } = this.#opened
     let load = this.#workload()
     if (isTight(load) || load.hasTable || ((this.#isMeasureDue || disk.isMeasureDue) && !disk.isCompacting)) {
-      if (this.#isMeasureDue) await this.#markCommitted()
+      if (this.#isMeasureDue && (await this.#checkFiles())) await this.#markCommitted()
       this.#isMeasureDue = false
       await disk.measure()
       if (this.#retryAt !== undefined || this.#replica.outdated.isReleased) return
@@ -236,8 +241,22 @@ export class DiskWriter {
     }
   }
 
+  /** Returns whether the files still hold everything that was written to them. */
+  async #checkFiles(): Promise<boolean> {
+    const { disk } = this.#opened
+    if (disk.lostFile !== undefined) return false
+    await disk.checkFiles()
+    if (disk.lostFile === undefined) return true
+
+    // A process that has taken over the directory deletes these files too.
+    await this.#checkLock()
+    this.#observer.lost(disk.lostFile)
+    return false
+  }
+
   /** Lets a member that restarts without a majority serve what it had applied. Without members, every entry is final. */
   async #markCommitted(): Promise<void> {
+    if (this.#retryAt !== undefined) return
     const { log, persistence, table } = this.#replica
     const version = log.at(Math.min(table.lastApplied.sequence, persistence.savedIndex))
     if (version?.sequence && !isOpenTerm(version)) await this.#opened.disk.markCommitted(version)
@@ -255,6 +274,7 @@ export class DiskWriter {
       overhead: this.#overheadBytes,
       hasTable: this.#saves.some(({ state }) => state !== undefined),
       isLogLong: this.#opened.disk.isLogLong,
+      hasLostFile: this.#opened.disk.lostFile !== undefined,
       isDispensable: quota.bytes >= data,
     }
   }

@@ -1,5 +1,5 @@
 import { mkdirSync, readdirSync, rmSync, type StatsFs, statfsSync, statSync } from 'node:fs'
-import { type FileHandle, open, readdir, rename, rm, statfs } from 'node:fs/promises'
+import { type FileHandle, open, readdir, rename, rm, stat, statfs } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Version } from '../../../store/engine/version.ts'
 import type { ReplicaMeta } from '../replication/actions.ts'
@@ -7,7 +7,7 @@ import { type LogEntry, sizeOf } from '../replication/log.ts'
 import type { Snapshot } from '../replication/snapshot.ts'
 import type { Steps } from '../sliced-task.ts'
 import { withMergeOrigins, withOrigin } from './disk-origins.ts'
-import { type DiskReadOptions, fileNumbers, readDirectory } from './disk-reader.ts'
+import { currentFileNames, type DiskReadOptions, fileNumbers, readDirectory } from './disk-reader.ts'
 import { discardFiles, type Repaired, repairLog } from './disk-repair.ts'
 import { DamagedError, frameRecord, type RecordContent } from './records.ts'
 import { StallDetector } from './stall-detector.ts'
@@ -51,10 +51,14 @@ export class Disk {
   readonly stalls = new StallDetector()
   /** Identifies the volume. */
   readonly device: number
+  /** A file that another program has deleted or truncated. The directory lacks data until a new table is written. */
+  lostFile: string | undefined
   readonly #directory: string
   readonly #sync: boolean
   /** The highest file number in use. */
   #number: number
+  /** The names of the table and the logs that hold the data. */
+  #files = new Set<string>()
   #log: FileHandle | undefined
   #logBytes = 0
   /** Bytes in the earlier logs that follow the table. */
@@ -96,7 +100,9 @@ export class Disk {
       disk.#tableBytes = contents.tableBytes
       disk.#inheritedLogBytes = contents.logBytes
       disk.#measureSync()
-      return { disk, ...(yield* repairLog(directory, contents, sync)) }
+      const repaired = yield* repairLog(directory, contents, sync)
+      disk.#files = new Set(currentFileNames(directory))
+      return { disk, ...repaired }
     } catch (error) {
       if (!(error instanceof DamagedError)) throw error
       return { disk, ...discardFiles(directory, error) }
@@ -161,6 +167,17 @@ export class Disk {
   #setFree(stats: StatsFs | undefined): void {
     const free = stats?.blocks ? stats.bavail * stats.bsize - SLACK_BYTES : Number.POSITIVE_INFINITY
     this.#measured = { free, used: this.usedBytes }
+  }
+
+  /** Looks for a {@link lostFile}. Log cleanup jobs match `*.log`, and writing to a deleted file raises no error. */
+  async checkFiles(): Promise<void> {
+    await this.#compacting
+    const names = new Set(await this.stalls.watch(readdir(this.#directory)))
+    this.lostFile ??= [...this.#files].find((name) => !names.has(name))
+    if (this.lostFile !== undefined || this.#log === undefined) return
+
+    const { size } = await this.stalls.watch(stat(this.#logPath))
+    if (size < this.#logBytes) this.lostFile = this.#logName
   }
 
   /** Removes what a failed write has left behind. The next write starts a new log. */
@@ -263,6 +280,7 @@ export class Disk {
     await this.#endLog()
     this.#number++
     this.#log = await this.stalls.watch(open(this.#logPath, 'ax'))
+    this.#files.add(this.#logName)
     this.#isIncomplete = true
     if (this.#sync) await this.stalls.watch(syncDirectory(this.#directory))
     this.#isIncomplete = false
@@ -271,9 +289,11 @@ export class Disk {
   /** Closes the current log and removes any torn write, because only the last log may end with a partial record. */
   async #endLog(): Promise<void> {
     await this.#closeLog()
-    if (this.#isIncomplete) await this.stalls.watch(rm(this.#logPath, { force: true }))
-    else {
-      if (this.#isTorn) await this.stalls.watch(truncateFile(this.#logPath, this.#logBytes))
+    if (this.#isIncomplete) {
+      this.#files.delete(this.#logName)
+      await this.stalls.watch(rm(this.#logPath, { force: true }))
+    } else {
+      if (this.#isTorn) await this.stalls.watch(truncateFile(this.#logPath, this.#logBytes)).catch(ignoreMissing)
       this.#inheritedLogBytes += this.#logBytes
     }
     this.#logBytes = 0
@@ -286,8 +306,12 @@ export class Disk {
     this.#log = undefined
   }
 
+  get #logName(): string {
+    return `${this.#number}.log`
+  }
+
   get #logPath(): string {
-    return join(this.#directory, `${this.#number}.log`)
+    return join(this.#directory, this.#logName)
   }
 
   /** Writes the table that the current log continues. */
@@ -309,6 +333,8 @@ export class Disk {
 
     // A restart now reads this table, so its log must stay, whatever fails next.
     this.#isIncomplete = false
+    this.#files = new Set([`${this.#number}.table`, this.#logName])
+    this.lostFile = undefined
     this.#hasLeftovers = true
     this.#inheritedLogBytes = 0
     await stalls.watch(syncDirectory(this.#directory))
@@ -378,6 +404,10 @@ async function truncateFile(path: string, length: number): Promise<void> {
   } finally {
     await file.close()
   }
+}
+
+function ignoreMissing(error: NodeJS.ErrnoException): void {
+  if (error.code !== 'ENOENT') throw error
 }
 
 /** Makes new file names survive a crash. Windows cannot do this, and does not need it. */

@@ -8,14 +8,12 @@ export const STALL_SECONDS = 10
 export class StallDetector {
   readonly #pending = new Set<{ ticks: number }>()
 
-  async watch<T>(operation: Promise<T>): Promise<T> {
+  watch<T>(operation: Promise<T>): Promise<T> {
     const pending = { ticks: 0 }
     this.#pending.add(pending)
-    try {
-      return await operation
-    } finally {
-      this.#pending.delete(pending)
-    }
+    const forget = (): boolean => this.#pending.delete(pending)
+    operation.then(forget, forget)
+    return operation
   }
 
   /** Call it once per second. Returns whether an operation is stalled. */

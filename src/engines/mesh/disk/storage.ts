@@ -31,6 +31,8 @@ const RELOAD_RETRY_MS = 5000
 interface StorageHost {
   /** Runs a function that changes the replica. */
   handle(event: (now: number) => void): void
+  /** See `Replica.saved`. */
+  saved(id: number): void
   /** See `StoreLifecycle.directoryPending`. */
   pending(reason: string, obstacle: Obstacle): void
   /** See `DiskQuota.measured`. */
@@ -324,7 +326,7 @@ export class Storage {
 
     const writer = new DiskWriter(this.#directories, found, replica, this.#context.clock, {
       saved: (id) => {
-        this.#host.handle((now) => replica.saved(id, now))
+        this.#host.saved(id)
         if (this.#reportedCode !== undefined) measured()
       },
       failed: (fault, cause) => {
@@ -333,6 +335,14 @@ export class Storage {
       },
       retry: (isFull) => this.#host.handle((now) => (isFull ? replica.saveSnapshot(now) : replica.saveBacklog())),
       measured,
+      lost: (file) => {
+        const { logger, name } = this.#context
+        const what = `another program has deleted or truncated ${file} in ${writer.directory}`
+        logger.error(
+          { store: name },
+          `store ${name} must rewrite its files, because ${what}. Exclude this directory from log cleanup`,
+        )
+      },
     })
     return writer
   }
