@@ -6,6 +6,12 @@ import type { StoreReport } from './report/report.ts'
 /** A store elects a new loader within one lease (5 s by default), and writes wait for the election. */
 const LOADER_FAILOVER_MS = 8000
 
+/** Advice by error code, where it differs from that of the problem's kind. */
+const DISK_ADVICE: ReadonlyMap<string, string> = new Map([
+  ['ENOSPC', 'Free up disk space or inodes, or enlarge the volume. Stores then recover automatically.'],
+  ['ERR_STORE_LOCKED', "The node has lost the directory's lock. Restart it, and give each member its own directory."],
+])
+
 interface StoreOnNode {
   readonly node: KnownNode
   readonly store: StoreReport
@@ -50,6 +56,7 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
         item: directory,
         since: problemStart([{ node, store }]),
         source: diskOf(node, directory),
+        ...(DISK_ADVICE.has(code) && { advice: DISK_ADVICE.get(code) as string }),
         cause: 'store-outage',
       }
     } else if (isBlocked(store)) rest.push({ node, store })

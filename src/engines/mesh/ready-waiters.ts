@@ -41,7 +41,7 @@ export class ReadyWaiters {
 
   ready({ nodes = 0, ...options }: ReadyOptions): Promise<void> {
     const isReady = (): boolean => this.#lifecycle.isReady && this.#replica.nodes.length >= nodes
-    return this.#wait(isReady, options, defaultTimeout(this.#context.options))
+    return this.#wait(isReady, options, defaultTimeout(this.#context.options), nodes)
   }
 
   closed(): Promise<void> {
@@ -60,7 +60,7 @@ export class ReadyWaiters {
   }
 
   /** The default timeout restarts whenever the store makes progress. */
-  async #wait(isMet: () => boolean, { timeout, signal }: WaitOptions, defaultMs: number): Promise<void> {
+  async #wait(isMet: () => boolean, { timeout, signal }: WaitOptions, defaultMs: number, nodes = 0): Promise<void> {
     const { clock } = this.#context
     const { promise, resolve } = deferred()
     const check = (): void => {
@@ -72,7 +72,7 @@ export class ReadyWaiters {
       this.#checks.add(check)
       check()
       try {
-        return await withTimeout({ clock, timeout: leftMs, signal }, () => this.#timeoutError(limitMs), promise)
+        return await withTimeout({ clock, timeout: leftMs, signal }, () => this.#timeoutError(limitMs, nodes), promise)
       } catch (error) {
         leftMs = this.#lifecycle.obstacle === 'loading' ? limitMs : this.#progressAt + limitMs - clock.now()
         if (timeout !== undefined || signal?.aborted || leftMs <= 0) throw error
@@ -82,14 +82,16 @@ export class ReadyWaiters {
     }
   }
 
-  #timeoutError(timeoutMs: number): Error {
+  #timeoutError(timeoutMs: number, nodes: number): Error {
     const { missing, obstacle, phase } = this.#lifecycle
     if (obstacle === 'disk') return new StoreError('ERR_STORE_DISK', missing as string)
     if (obstacle === 'lock') return new StoreError('ERR_STORE_LOCKED', missing as string)
 
     const state = phase === 'opening' ? phase : this.#replica.role
     const what = `the store ${this.#context.name} was not ready (${state}) within ${Math.round(timeoutMs)} ms`
-    const why = missing ?? this.#replica.diskRefusal?.message
+    const peers = this.#replica.nodes.length
+    const tooFew = peers < nodes ? `it is open on ${peers} of ${nodes} other nodes` : undefined
+    const why = missing ?? tooFew ?? this.#replica.diskRefusal?.message
     return new TsunagiError('ERR_TIMEOUT', why === undefined ? what : `${what}: ${why}`)
   }
 }

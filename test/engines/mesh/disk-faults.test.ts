@@ -26,6 +26,47 @@ describe('a store', () => {
     expect([...stage.open('a').keys()]).toEqual(['before', 'late', 'after'])
   })
 
+  it('reports a slow disk once, until it is fast again', async () => {
+    await using stage = await DiskStage.start(['a'])
+    const store = stage.open('a')
+    const conditions = () => stage.nodes.get('a')?.conditions.list()
+    await stage.finish(store.put('k', 0))
+    for (const value of [1, 2]) {
+      stage.disk.inject = ({ name }) => (name.startsWith('datasync') ? 'hang' : undefined)
+      const written = store.put('k', value)
+      await stage.pass(6000)
+      stage.disk.repair()
+      await stage.finish(written)
+      await stage.pass(1000)
+    }
+    expect(stage.cluster.lines('warn', 'slow')).toEqual([expect.stringContaining(stage.directory('a'))])
+    expect(conditions()).toMatchObject([{ kind: 'store-disk-slow' }])
+    await stage.until(() => conditions()?.length === 0)
+  })
+
+  it('does not mistake the jump of a fake clock for a bad disk', async () => {
+    await using stage = await DiskStage.start(['a'])
+    await stage.finish(stage.open('a').put('k', 1))
+    stage.disk.inject = () => 'hang'
+    await stage.pass(1000)
+    stage.clock.advance(60_000)
+    stage.disk.repair()
+    await stage.pass(2000)
+    expect(stage.cluster.lines('warn', 'disk')).toEqual([])
+  })
+
+  it.each([1, 60])('counts keys in UTF-8 bytes, in batches of %i', async (length) => {
+    await using stage = await DiskStage.start(['a'])
+    stage.disk.freeBytes = 120_000
+    const store = stage.open('a')
+    await stage.finish(store.ready())
+    const fill = async () => {
+      for (let n = 0; n < 60; n += length)
+        await store.putMany(Array.from({ length }, (_, i) => ['鍵'.repeat(300) + (n + i), 1]))
+    }
+    await expect(fill()).rejects.toMatchObject({ code: 'ERR_LIMIT' })
+  })
+
   it('closes on a stalled disk without a synchronous operation, which would block the process', async () => {
     await using stage = await DiskStage.start(['a'])
     const store = stage.open('a')

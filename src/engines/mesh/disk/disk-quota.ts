@@ -1,5 +1,5 @@
 import type { EngineContext } from '../../../store/engine/engine.ts'
-import { DISK_FAULT_QUOTA, storedBytes } from '../replication/growth.ts'
+import { DISK_FAULT_QUOTA } from '../replication/growth.ts'
 import type { Replica } from '../replication/replica.ts'
 import { formatMiB } from './disk-space.ts'
 
@@ -37,7 +37,7 @@ export class DiskQuota {
   /** Explains why the store cannot grow. Undefined while it can. */
   get full(): string | undefined {
     const { quota, table } = this.#replica
-    return storedBytes(table) >= FULL_SHARE * quota.bytes ? quota.reason : undefined
+    return table.storedBytes >= FULL_SHARE * quota.bytes ? quota.reason : undefined
   }
 
   /** Records this node's limit: see `dataLimit`. It is `DISK_FAULT_QUOTA` while the disk is not working. */
@@ -85,7 +85,7 @@ export class DiskQuota {
     const reason =
       bytes <= 0
         ? `store ${name} cannot store values, because the disk of ${node} is full or has failed`
-        : `store ${name} is full and rejects writes that add data: the volume of ${node} has room for ${formatMiB(bytes)} of data. Delete keys, or enlarge the volume`
+        : `store ${name} is full and rejects writes that add data: the volume of ${node} has room for ${formatMiB(bytes)} of data. ${this.#remedy}`
     replica.quota = { bytes, reason, failedMember: members?.find((member) => limitOf(member) === DISK_FAULT_QUOTA) }
   }
 
@@ -94,9 +94,13 @@ export class DiskQuota {
     for (const kind of [DISK_LOW, DISK_FULL]) host.conditions.clear(kind, `${name} ${host.name}`)
   }
 
+  get #remedy(): string {
+    return `${this.#replica.options.cache ? 'Lower maxBytes or maxEntries' : 'Delete keys'}, or enlarge the volume`
+  }
+
   #warnEarly(limit: number, directory: string): void {
     const { host, logger, name } = this.#context
-    const data = storedBytes(this.#replica.table)
+    const data = this.#replica.table.storedBytes
     const isFull = this.full !== undefined && data >= (FULL_SHARE - HYSTERESIS) * limit
     const hadWarned = this.#hasWarned
     // A disk without any room is reported as a disk failure.
@@ -105,7 +109,7 @@ export class DiskQuota {
 
     const message = `store ${name} ${isFull ? 'has run' : 'is running'} out of disk space on ${host.name}`
     const reason = `${directory} has ${formatMiB(data)} of data, and room for ${formatMiB(limit)}`
-    const advice = 'Delete keys, or enlarge the volume. It needs four times the data of all its stores.'
+    const advice = `${this.#remedy}. It needs four times the data of all its stores, for each process that has shared it.`
     const subject = `${name} ${host.name}`
     const [kind, other] = isFull ? [DISK_FULL, DISK_LOW] : [DISK_LOW, DISK_FULL]
     host.conditions.clear(other, subject)

@@ -1,8 +1,8 @@
 import { type Clock, every, type Timer } from '../../../base/clock.ts'
 import { deferred } from '../../../base/wait.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
-import { storedBytes } from '../replication/growth.ts'
-import { isOpenTerm, type LogEntry, sizeOf } from '../replication/log.ts'
+import { storedSize } from '../replication/growth.ts'
+import { isOpenTerm, type LogEntry } from '../replication/log.ts'
 import type { DiskFault } from '../replication/persistence.ts'
 import type { Replica } from '../replication/replica.ts'
 import type { Directories, OpenDirectory } from './directories.ts'
@@ -32,6 +32,8 @@ export interface DiskObserver {
   measured(): void
   /** Called when another program has deleted or truncated a file. The writer then saves the full state. */
   lost(file: string): void
+  /** Called when an operation has taken so long that writes may time out, although the disk still works. */
+  slow(): void
 }
 
 /**
@@ -105,7 +107,7 @@ export class DiskWriter {
 
   get space(): Space {
     const { freeBytes, usedBytes } = this.#opened.disk
-    return { free: freeBytes, used: usedBytes, data: storedBytes(this.#replica.table) }
+    return { free: freeBytes, used: usedBytes, data: this.#replica.table.storedBytes }
   }
 
   /** Returns the {@link dataLimit}. Call it right after a measurement. */
@@ -170,7 +172,11 @@ export class DiskWriter {
   }
 
   #tick(): void {
-    if (this.#opened.disk.stalls.tick()) {
+    // No operation can return while a fake clock jumps.
+    if ((this.#clock.fake?.jumpLeftMs() ?? 0) >= TICK_MS) return
+    const speed = this.#opened.disk.stalls.tick()
+    if (speed === 'slow') this.#observer.slow()
+    if (speed === 'stalled') {
       const message = `the disk is stalled: an operation has been pending for more than ${STALL_SECONDS} s`
       this.#fail('stalled', Object.assign(new Error(message), { code: 'ETIMEDOUT' }))
       return this.#abandon?.()
@@ -320,5 +326,5 @@ export class DiskWriter {
 }
 
 function totalSize(entries: readonly LogEntry[]): number {
-  return entries.reduce((sum, entry) => sum + sizeOf(entry), 0)
+  return entries.reduce((sum, entry) => sum + storedSize(entry), 0)
 }

@@ -19,6 +19,7 @@ import type { Damage } from './disk-repair.ts'
 import { isNoSpace, noSpaceError } from './disk-space.ts'
 import { DiskWriter } from './disk-writer.ts'
 import { SoloWrites } from './solo-writes.ts'
+import { SLOW_SECONDS } from './stall-detector.ts'
 
 /** How often a store retries a directory that it cannot use yet. */
 const OPEN_RETRY_MS = 250
@@ -335,6 +336,7 @@ export class Storage {
       },
       retry: (isFull) => this.#host.handle((now) => (isFull ? replica.saveSnapshot(now) : replica.saveBacklog())),
       measured,
+      slow: () => this.#warnSlow(writer.directory),
       lost: (file) => {
         const { logger, name } = this.#context
         const what = `another program has deleted or truncated ${file} in ${writer.directory}`
@@ -345,6 +347,19 @@ export class Storage {
       },
     })
     return writer
+  }
+
+  /** A slow disk still counts as a copy. Treating it as failed would add the load of rewriting its files. */
+  #warnSlow(directory: string): void {
+    const { host, logger, name } = this.#context
+    const kind = 'store-disk-slow'
+    const subject = `${name} ${host.name}`
+    const message = `store ${name} has a slow disk on ${host.name}`
+    const reason = `an operation in ${directory} took more than ${SLOW_SECONDS} s, so writes may time out`
+    const advice = "Check the volume's load and I/O limits, and whether other work fills Node.js's thread pool."
+    if (!host.conditions.isReported(kind, subject))
+      logger.warn({ store: name, directory }, `${message}: ${reason}. ${advice}`)
+    host.conditions.report({ kind, subject, message, reason, advice, after: 0 })
   }
 
   /** Reports a disk error, a change of its cause and the recovery once each, rather than on every retry. */

@@ -9,8 +9,8 @@ import type { Table } from './table.ts'
 const ENTRY_OVERHEAD_BYTES = 300
 /** Smaller values are rounded up to this size, so that a counter can still be updated when it grows by a byte. */
 const MIN_VALUE_BYTES = 16
-/** Approximate size of an entry's version, lifetime and lengths in a table file. */
-const STORED_OVERHEAD_BYTES = 24
+/** A UTF-16 code unit takes at most this many bytes in UTF-8. */
+const MAX_BYTES_PER_CHARACTER = 3
 
 /** How much data the nodes' volumes can hold, and the message for writes beyond that. See `DiskQuota`. */
 export interface Quota {
@@ -24,9 +24,12 @@ export interface Quota {
 /** The quota of a disk that cannot even store a deletion. */
 export const DISK_FAULT_QUOTA = -1
 
-/** Estimates the size of a table on disk. */
-export function storedBytes({ bytes, size }: Table): number {
-  return bytes + size * STORED_OVERHEAD_BYTES
+/** Estimates the size of an operation on disk. Unlike `sizeOf`, it measures the written keys in bytes. */
+export function storedSize(entry: { readonly operation: Operation | Increment }): number {
+  let bytes = sizeOf(entry)
+  if ('writes' in entry.operation)
+    for (const { key } of entry.operation.writes) bytes += Buffer.byteLength(key) - key.length
+  return bytes
 }
 
 /**
@@ -39,7 +42,9 @@ export function quotaRefusal(
   cache: CacheLimits | undefined,
   { bytes, reason: message }: Quota,
 ): Pick<Refused, 'code' | 'message'> | undefined {
-  if (storedBytes(table) + sizeOf({ operation }) <= bytes) return undefined
+  const room = bytes - table.storedBytes
+  // The first test only saves time.
+  if (MAX_BYTES_PER_CHARACTER * sizeOf({ operation }) <= room || storedSize({ operation }) <= room) return undefined
   if (bytes === DISK_FAULT_QUOTA) return { code: 'ERR_STORE_DISK', message }
   const grows = addsData(operation, table, cache)
   if (bytes > 0) return grows ? { code: 'ERR_LIMIT', message } : undefined

@@ -1,5 +1,8 @@
 import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
 
+/** Approximate size of a record's version, lifetime and lengths in a table file. */
+const STORED_OVERHEAD_BYTES = 24
+
 /**
  * The entries of a table by key, with the aggregates that would otherwise take a full scan. A table that is built in
  * slices can therefore be installed, and can change its leader, in constant time.
@@ -8,6 +11,7 @@ import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
  */
 export class TableEntries extends Map<string, StoredEntry> {
   #bytes = 0
+  #extraStoredBytes = 0
   readonly #ephemeral = new Map<string, StoredEntry>()
 
   /** Returns `entries` itself if it already has the aggregates, and otherwise a copy. */
@@ -22,6 +26,11 @@ export class TableEntries extends Map<string, StoredEntry> {
   /** The size of all keys and values: see `StoredEntry.size`. */
   get bytes(): number {
     return this.#bytes
+  }
+
+  /** The estimated size of the entries in a table file. */
+  get storedBytes(): number {
+    return this.#bytes + this.#extraStoredBytes
   }
 
   /** The entries that have an owner. */
@@ -39,7 +48,22 @@ export class TableEntries extends Map<string, StoredEntry> {
     else this.set(key, entry)
 
     this.#bytes += (entry?.size ?? 0) - (previous?.size ?? 0)
+    if (recordCount(entry) !== recordCount(previous))
+      this.#extraStoredBytes += extraStoredBytes(entry) - extraStoredBytes(previous)
     if (entry?.owner !== undefined) this.#ephemeral.set(key, entry)
     else if (previous?.owner !== undefined) this.#ephemeral.delete(key)
   }
+}
+
+/** How many records an entry takes in a table file. A merged value has a second one for its origin. */
+function recordCount(entry: StoredEntry | undefined): number {
+  if (entry === undefined) return 0
+  // Identity: `withOrigin` decides in the same way.
+  return entry.origin === entry.version ? 1 : 2
+}
+
+/** What a file needs beyond `StoredEntry.size`, which counts the key only once, and in characters. */
+function extraStoredBytes(entry: StoredEntry | undefined): number {
+  if (entry === undefined) return 0
+  return recordCount(entry) * (STORED_OVERHEAD_BYTES + Buffer.byteLength(entry.key)) - entry.key.length
 }

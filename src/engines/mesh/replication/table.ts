@@ -103,6 +103,10 @@ export class Table {
     return this.#entries.bytes
   }
 
+  get storedBytes(): number {
+    return this.#entries.storedBytes
+  }
+
   /** The entries that have an owner, by key. */
   get ephemeral(): ReadonlyMap<string, StoredEntry> {
     return this.#entries.ephemeral
