@@ -213,7 +213,7 @@ export class StoreLifecycle {
   handOver(leftMs: number, hasPendingWrites = false): HandoverState {
     const replica = this.#replica
     this.#reservedMs ??= Math.min(this.deadlines.lastWrites, LAST_WRITES_SHARE * leftMs)
-    const canWrite = replica.leading === undefined ? replica.leader !== undefined : replica.persistence.isWorking
+    const canWrite = replica.acceptsWrites ? replica.persistence.isWorking : replica.leader !== undefined
     this.#awaitsWrites = hasPendingWrites && canWrite && leftMs > this.#reservedMs
     if (!(replica instanceof OpenReplica)) return 'done'
 
