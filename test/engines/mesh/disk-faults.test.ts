@@ -137,6 +137,16 @@ describe('a store', () => {
     })
   })
 
+  it('accepts its next write after a process that took over has replaced its files', async () => {
+    await using stage = await DiskStage.start(['a'])
+    const store = stage.open('a')
+    await stage.finish(store.put('before', 1))
+    writeFileSync(join(stage.directory('a'), '3.table'), '')
+    for (const file of ['lock', '1.log']) rmSync(join(stage.directory('a'), file))
+    await stage.pass(1000)
+    await expect(stage.finish(store.put('after', 1))).resolves.toBeDefined()
+  })
+
   it('does not let a node without a directory stand in for a disk', async () => {
     await using stage = await DiskStage.start(['a', 'b'])
     stage.disk.freeBytes = 100_000

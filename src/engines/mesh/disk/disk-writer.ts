@@ -254,8 +254,6 @@ export class DiskWriter {
     await disk.checkFiles()
     if (disk.lostFile === undefined) return true
 
-    // A process that has taken over the directory deletes these files too.
-    await this.#checkLock()
     this.#observer.lost(disk.lostFile)
     return false
   }

@@ -173,6 +173,8 @@ export class Disk {
   async checkFiles(): Promise<void> {
     await this.#compacting
     const names = new Set(await this.stalls.watch(readdir(this.#directory)))
+    // A process that has taken over has copied the data to its own table. The next write notices the lost lock.
+    if ([...names].some((name) => name.endsWith('.table') && Number.parseInt(name, 10) > this.#number)) return
     this.lostFile ??= [...this.#files].find((name) => !names.has(name))
     if (this.lostFile !== undefined || this.#log === undefined) return
 
