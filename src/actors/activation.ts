@@ -305,7 +305,8 @@ export class Activation extends HostedContext<ActivationHost> {
     if (this.record.state === undefined && this.record.storageId !== undefined) await this.storage.dropIfEmpty()
     if (this.isStopped) return
 
-    this.record.owner = null
+    // An abandoned claim is the evidence of a crash; see `tasks/crash-guard.ts`.
+    if (!(this.host.departure.isCrash && this.usedTasks?.needsRelease)) this.record.owner = null
     this.record.save()
     if (this.#stopCause instanceof CallTurn) this.record.afterCommit(this.#stopCause)
     this.#stopCause = undefined

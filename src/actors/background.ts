@@ -19,6 +19,7 @@ export interface BackgroundHost extends ReportingHost {
   readonly departure: {
     readonly phase: HostPhase
     readonly isPastGrace: boolean
+    readonly isCrash: boolean
     awaitCleanup(address: string, stopped: Promise<void>): void
     route(event: HostEvent, type: HostedClass, address: string, isNested: boolean): Verdict
   }

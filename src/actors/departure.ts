@@ -13,6 +13,8 @@ const MAX_STOP_ROUNDS = 10
 const SWEEP_INTERVAL_MS = 250
 /** A class whose `onStop` takes this long cannot count on having the time for a second round. */
 const SLOW_HOOK_MS = 1000
+/** Covers an application's own draining between an uncaught exception and its call to `leave()`. */
+const CRASH_WINDOW_MS = 30_000
 
 /** The parts of an `ActorHost` that its departure uses. */
 interface Host {
@@ -69,6 +71,8 @@ export class Departure implements ShutdownParticipant {
   #stragglingMethods = new Set<string>()
   /** The classes whose `onStop` hooks are running now, or have been slow at any time. */
   readonly #hooks = new Map<HostedClass, 'running' | 'slow'>()
+  /** When the process had an uncaught exception that may be the reason for leaving. */
+  #crashedAt: number | undefined
 
   constructor(host: Host, environment: DepartureEnvironment) {
     this.#host = host
@@ -82,6 +86,15 @@ export class Departure implements ShutdownParticipant {
   /** Whether the grace period, if any, is over. */
   get isPastGrace(): boolean {
     return this.#phase !== 'serving' && this.#phase !== 'grace'
+  }
+
+  /** Whether the node is leaving because of an uncaught exception. The next host must then treat it as crashed. */
+  get isCrash(): boolean {
+    return this.#phase !== 'serving' && this.#crashedAt !== undefined
+  }
+
+  noteUncaughtException(): void {
+    if (this.#phase === 'serving') this.#crashedAt = this.#host.environment.clock.now()
   }
 
   // New work
@@ -205,6 +218,8 @@ export class Departure implements ShutdownParticipant {
   }
 
   #enter(phase: HostPhase): void {
+    const isOld = this.#host.environment.clock.now() - (this.#crashedAt ?? 0) > CRASH_WINDOW_MS
+    if (this.#phase === 'serving' && isOld) this.#crashedAt = undefined
     this.#phase = phase
     this.#grace = undefined
     this.#sweptAt = undefined

@@ -86,7 +86,11 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
   }
 
   deleteSelf(): void {
-    if (this.turn === undefined) return void this.runExclusive(() => this.deleteSelf())
+    if (this.turn === undefined) {
+      const [run, deletion] = [currentRun.getStore(), this.runExclusive(() => this.deleteSelf())]
+      if (run !== undefined) run.deletion = deletion
+      return
+    }
     if (this.turn.queuedBy?.mayDeleteActor(this.usedTasks) === false) {
       const message = 'deleteSelf() has no effect in a task that was replaced or canceled. Check signal.aborted first'
       return this.host.problems.warnOnce(this, 'outdated deletion', message)

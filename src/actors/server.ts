@@ -54,6 +54,7 @@ import { StorageIndex } from './storage-index.ts'
 import { StorageMoves } from './storage-moves.ts'
 import { GroupTaskHosts } from './tasks/task-hosts.ts'
 import { TaskWakes } from './tasks/task-wakes.ts'
+import { onUncaughtException } from './uncaught-exceptions.ts'
 import { UnknownClasses } from './unknown-classes.ts'
 
 const WATCH_RETRY_DELAY_MS = 1000
@@ -126,6 +127,7 @@ export class ActorServer {
         this.#host.departure.advance(phase)
       },
     })
+    core.onClose(onUncaughtException(() => this.#host.departure.noteUncaughtException()))
     core.onClose(() => {
       stopServing()
       internals.calls.stats.removeClasses()

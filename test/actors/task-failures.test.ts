@@ -46,6 +46,23 @@ async function startPuppets(hosts: number, onStart?: (actor: Controls) => void) 
 }
 
 describe('a task that crashes its host', () => {
+  it('backs off although its hosts leave gracefully after an uncaught exception', async () => {
+    const { attempts, call, hosts, named, pass, until } = await startPuppets(3)
+    const crash: Body = (actor, { attempt }) => {
+      attempts.push(attempt)
+      process.emit('uncaughtExceptionMonitor', new Error('no error listener'))
+      setImmediate(() => void named(actor.host()).leave())
+      return deferred().promise
+    }
+    await call((actor) => actor.background(crash))
+
+    await until(() => attempts.length === 2, 15_000)
+    await pass(20_000)
+
+    expect(attempts).toEqual([1, 1])
+    expect(kindsOn(...hosts)).toContain('crashing-task')
+  })
+
   it.for(['foreground', 'background'] as const)(
     'backs off in the %s, and is named until it is canceled',
     { tags: ['long'] },
@@ -133,6 +150,10 @@ describe("a task that its host's code lacks", () => {
       override state = { calls: 0 }
       readonly #known = defineTask(this, 'known', () => ran.push('known'))
       readonly #close = defineTask(this, 'close', () => this.deleteSelf())
+      readonly #purge = defineTask(this, 'purge', () => this.deleteSelf(), { background: true })
+      purge(): void {
+        this.#purge.schedule(undefined, { delay: 2000 })
+      }
       close(): void {
         this.#close.schedule(undefined, { delay: 1000 })
       }
@@ -156,6 +177,14 @@ describe("a task that its host's code lacks", () => {
     await shop.count()
     return { ...timed, New, Old, ran, shop }
   }
+
+  it('retries a background task whose deletion it has held up', async () => {
+    const { host, pass, shop } = await startRolledBack()
+    await shop.purge()
+    await pass(4000)
+
+    expect(host.actors().classes).toMatchObject([{ failingTasks: 1 }])
+  })
 
   it('moves a busy actor to a host that has it, and keeps its order and attempt', async () => {
     const { addHost, cluster, logged, New, Old, ran, shop, until } = await startRolledBack()

@@ -14,6 +14,8 @@ export class BackgroundRun {
    * - `ended`: the run has returned. Timers and listeners that it has left behind are like any other code.
    */
   state: 'current' | 'detached' | 'outdated' | 'ended' = 'current'
+  /** The outcome of the run's `deleteSelf()`, which gives the application nothing to await. */
+  deletion: Promise<void> | undefined
   readonly #tasks: object
   readonly #id: string
   readonly #controller: AbortController

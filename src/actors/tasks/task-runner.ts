@@ -162,6 +162,7 @@ export class TaskRunner {
         // The changes that the run has queued are a part of it, even if it has not awaited them.
         await this.turns.afterExclusiveTurns()
       }
+      if (counts() && run.deletion !== undefined) await run.deletion
       if (!counts()) return
       this.#store.finish(this.#store.outsideTurn, task)
       this.#succeeded(task)
