@@ -109,7 +109,13 @@ export const failures = {
   async 'frozen-machine'(shop, startUsers) {
     await open(shop)
     await startUsers()
-    await Promise.all(shop.up.slice(0, 2).map((server) => shop.disturb(server, freeze)))
+    // A machine's processes freeze together. If one froze first, the other could not drain, and would freeze in mid-failover.
+    const drained = []
+    const freezeTogether = async (child) => {
+      await new Promise((resolve) => drained.push(resolve) === 2 && drained.map((resume) => resume()))
+      await freeze(child)
+    }
+    await Promise.all(shop.up.slice(0, 2).map((server) => shop.disturb(server, freezeTogether)))
   },
 
   async 'cut-link'(shop, startUsers) {
@@ -135,6 +141,15 @@ export const failures = {
     const haveMerged = async () => new Set(await Promise.all(shop.up.map(fetchLoaders))).size === 1
     if (!(await until(haveMerged))) shop.notice('stores did not merge', '30 s after the link was healed')
     shop.apart[1] = now()
+    // Both sides have counted orders, so the operator must learn that one count is lost.
+    const dismissal = await shop.run([
+      'node_modules/tsunagi/dist/cli/main.js',
+      'status',
+      '--dismiss',
+      'discarded-writes',
+    ])
+    if (dismissal.text.includes('cannot be dismissed'))
+      shop.notice('status did not show the discarded writes', dismissal.text)
   },
 
   async 'restart-all'(shop, startUsers) {
