@@ -43,7 +43,11 @@ const LAYERS = {
   'store/backup': { layers: [...UP_TO_LOCKS, 'store/functions'] },
   store: { layers: UP_TO_STORE },
   'engines/mesh': { layers: [...UP_TO_NODE, 'store/engine'] },
-  'engines/nats': { layers: [...UP_TO_ENGINE, 'pubsub'], files: ['node/internals.ts'], packages: ['@nats-io/*'] },
+  'engines/nats': {
+    layers: [...UP_TO_ENGINE, 'pubsub'],
+    files: ['node/{internals,readiness,shutdown}.ts'],
+    packages: ['@nats-io/*'],
+  },
   'engines/database': {
     layers: UP_TO_ENGINE,
     files: ['node/internals.ts', 'cluster/strategies/postgres-{database,client}.ts'],
