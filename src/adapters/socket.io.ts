@@ -388,7 +388,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   // --- Receiving ---
 
   #handleMessage(message: AdapterMessage, node: string): void {
-    this.#peers.heardFrom(message, node)
+    if (this.#peers.heardFrom(message, node)) this.#recovery?.histories.startPeriod()
     try {
       if (isOperation(message)) this.#applyOperation(message)
       else this.#handleControl(message, node)

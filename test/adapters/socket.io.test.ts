@@ -580,17 +580,21 @@ describeEngines('connection state recovery', (on) => {
     await gone
     await expect.poll(() => one.io.of('/').sockets.size).toBe(0)
     one.io.to('blue').emit('missed', 1)
-    two.io.emit('missed', Buffer.from('2'))
+    const reused = Buffer.from('2')
+    two.io.emit('missed', reused)
+    one.io.to('blue').emit('missed', reused.fill('3'))
+    reused.fill(0)
     two.io.to('red').emit('not for it')
     two.io.except('blue').emit('not for it')
     two.io.volatile.emit('not for it')
     await one.io.close()
     const heard = await move(client, two.port)
-    expect(heard).toHaveLength(2)
+    expect(heard).toHaveLength(3)
     expect(heard).toEqual(
       expect.arrayContaining([
         ['missed', 1],
         ['missed', Buffer.from('2')],
+        ['missed', Buffer.from('3')],
       ]),
     )
     expect([client.recovered, client.id]).toEqual([true, id])

@@ -96,6 +96,7 @@ export class ClientRecovery {
     const repeatableBy = isNumbered ? 'all' : message.uid === this.#host.uid ? 'self' : 'none'
     const effect = effectOf(message, repeatableBy !== 'none', copy)
     this.#sweep()
+    const previousOffset = log.offset
     if (isNumbered) log.append(effect, sender, number)
     else log.append(effect)
     if (this.#host.budget.enforce()) this.#host.onFull()
@@ -104,7 +105,7 @@ export class ClientRecovery {
     if (reached !== undefined) opts.except = [...opts.except, ...reached]
     if (message.type !== MessageType.BROADCAST) return undefined
     if (isEvent(message)) {
-      this.#host.forEachSocket(opts, ({ id }) => histories.sent(id, repeatableBy))
+      this.#host.forEachSocket(opts, ({ id }) => histories.sent(id, repeatableBy, previousOffset))
       return log.offset
     }
 
@@ -209,7 +210,11 @@ export class ClientRecovery {
 
     const current = catchUp(this.log, { ...reconnecting.session, rooms: [...socket.rooms] }, reconnecting.seen)
     // It is too late to start a new session. The client reconnects, and gets one then.
-    if (current === undefined) return void socket.conn.close()
+    if (current === undefined) {
+      socket.conn.close()
+      // The connection does not know this socket yet, so it cannot close it.
+      return queueMicrotask(() => socket._onclose('forced close'))
+    }
 
     const { offset } = this.log
     this.#reconnecting.delete(socket.id)
@@ -254,6 +259,7 @@ export class ClientRecovery {
     const now = monotonicNow()
     if (now < this.#nextSweep) return
     this.#nextSweep = now + this.#host.retentionMs / 10
+    this.histories.startPeriod()
     for (const part of [this.log, this.#custody, this.#legacy]) part.expire(now)
   }
 }

@@ -4,7 +4,7 @@ import { types } from 'node:util'
 import type { ClusterMessage, ClusterResponse } from 'socket.io-adapter'
 import { requireOptional } from '../../base/optional-package.ts'
 import { jsonTerm, type Term, withBuffers } from '../../erlang/term/index.ts'
-import { isPlainObject } from '../../erlang/term/type-guards.ts'
+import { isBytes, isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { SavedSession } from './missed-events.ts'
 import type { SessionHandover } from './session-custody.ts'
 
@@ -87,7 +87,16 @@ export function toTerm(message: AdapterMessage | ClusterResponse): Term {
     // The event has a circular reference. Fall through to `jsonTerm`, whose error includes the path.
     if (!(error instanceof RangeError) || message.type !== MessageType.BROADCAST) throw error
   }
-  return jsonTerm(message)
+  return copyBytes(jsonTerm(message))
+}
+
+/** Replaces the binary data in a fresh term with copies. A message may be kept, and the application may reuse its buffers. */
+function copyBytes<T>(term: T): T {
+  if (isBytes(term)) return new Uint8Array(term) as T
+  if (Array.isArray(term) || isPlainObject(term)) {
+    for (const key of Object.keys(term)) term[key as keyof T] = copyBytes(term[key as keyof T]) as never
+  }
+  return term
 }
 
 /**

@@ -21,6 +21,8 @@ export interface ConnectionHistory {
   required: number
   /** Oldest first. An event that was lost in transit is matched against the rooms that the socket had at the time. */
   readonly roomChanges: [offset: string, room: string, hasJoined: boolean][]
+  /** Oldest first. Nothing was sent between the position and the offset, so a client at one is also at the other. */
+  readonly quietSpans: [position: number, offset: string][]
 }
 
 /** The session of a disconnected client. */
@@ -28,6 +30,8 @@ export interface SuspendedSession extends ConnectionHistory {
   readonly session: SavedSession
   /** The log's offset when the connection ended. */
   readonly end: string
+  /** It is no longer known which events were sent up to this position. */
+  readonly forgotten: number
 }
 
 /** A session that has been brought up to date with a log. Servers exchange it in this form, as 0.6.0 does. */
@@ -58,7 +62,9 @@ export function resume(log: RecoveryLog, suspended: SuspendedSession, offset: st
   if (restored === undefined || position >= suspended.lastSent) return restored
 
   // The server kept sending after the connection had broken.
-  const seen = offset === suspended.initialOffset ? start : mergeClocks(start, parseClock(offset))
+  const [, quietUntil = ''] = suspended.quietSpans.findLast(([from]) => from <= position) ?? []
+  const seen = mergeClocks(start, parseClock(offset === suspended.initialOffset ? '' : offset), parseClock(quietUntil))
+  if ((seen.get(suspended.log) ?? 0) < suspended.forgotten) return undefined
   for (const [sender, number] of end) {
     if (sender !== suspended.log && number > Math.max(seen.get(sender) ?? 0, log.last(sender))) return undefined
   }

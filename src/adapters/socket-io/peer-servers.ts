@@ -58,12 +58,14 @@ export class PeerServers {
     return recovery === 'legacy' || recovery === 'unknown'
   }
 
-  heardFrom({ uid, type, isEmitter = false, heard, retentionMs }: AdapterMessage, node: string): void {
+  /** Returns true if the sender has just become a possible successor. */
+  heardFrom({ uid, type, isEmitter = false, heard, retentionMs }: AdapterMessage, node: string): boolean {
     let peer = this.#peers.get(uid)
     if (peer === undefined) {
       peer = { node, isEmitter, recovery: 'unknown' }
       this.#peers.set(uid, peer)
     }
+    const wasSuccessor = peer.recovery === 'owner' && !peer.isEmitter
     peer.isEmitter = isEmitter
 
     if (type === HANDOVER || type === MessageType.ADAPTER_CLOSE) {
@@ -73,6 +75,7 @@ export class PeerServers {
     } else if (heard !== undefined && peer.recovery !== 'retired') {
       peer.recovery = retentionMs === undefined ? 'legacy' : retentionMs === 0 ? 'none' : 'owner'
     }
+    return !wasSuccessor && peer.recovery === 'owner' && !isEmitter
   }
 
   /** Asks all servers for a session. Resolves as soon as its owner replies, so other servers cannot delay it. */

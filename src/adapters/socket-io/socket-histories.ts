@@ -5,6 +5,7 @@ import type { RecoveryLog } from './recovery-log.ts'
 import { formatClock, mergeClocks, parseClock, type VectorClock } from './vector-clock.ts'
 
 const MAX_ROOM_CHANGES = 256
+const MAX_QUIET_SPANS = 8
 
 /** A socket, with the private members that recovery needs. They are the same in all supported versions. */
 export type ServerSocket = Pick<Socket, 'id' | 'conn' | 'handshake' | 'rooms' | 'join' | 'leave'> & {
@@ -22,6 +23,8 @@ interface LiveHistory extends ConnectionHistory {
   unacknowledged: number
   /** The offset of the last room change that is no longer listed. */
   forgottenChange: string
+  /** The period in which the last event was sent. */
+  period: number
 }
 
 /** Records what this server sends to each connected socket. */
@@ -31,9 +34,18 @@ export class SocketHistories {
   readonly #byPid = new Map<string, LiveHistory>()
   /** By sender and socket ID: the last message that a recovered client already has, if it has not arrived here yet. */
   readonly #ahead = new Map<string, Map<string, number>>()
+  #period = 0
 
   constructor(log: RecoveryLog) {
     this.#log = log
+  }
+
+  /**
+   * Marks a point where a log may begin, because a server has started or old events will expire. Each socket's next
+   * event records the quiet span before it, so that an idle client does not depend on earlier parts of the log.
+   */
+  startPeriod(): void {
+    this.#period++
   }
 
   has(sid: string): boolean {
@@ -45,7 +57,18 @@ export class SocketHistories {
     const { name: log, offset, gaps } = this.#log
     const start = seen === undefined ? offset : formatClock(mergeClocks(parseClock(offset), seen))
     const positions = { lastSent: 0, lastLocal: 0, required: 0, unacknowledged: 0 }
-    const history = { socket, log, gaps, initialOffset, start, roomChanges: [], forgottenChange: '', ...positions }
+    const history = {
+      socket,
+      log,
+      gaps,
+      initialOffset,
+      start,
+      roomChanges: [],
+      quietSpans: [],
+      period: this.#period,
+      forgottenChange: '',
+      ...positions,
+    }
     this.#bySid.set(socket.id, history)
     this.#byPid.set(socket.pid, history)
 
@@ -71,9 +94,13 @@ export class SocketHistories {
   }
 
   /** Records that the log's last event is sent to a socket, and which servers could send it again. */
-  sent(sid: string, repeatableBy: 'all' | 'self' | 'none'): void {
+  sent(sid: string, repeatableBy: 'all' | 'self' | 'none', previousOffset: string): void {
     const history = this.#bySid.get(sid)
     if (history === undefined) return
+    if (history.period !== this.#period) {
+      history.period = this.#period
+      if (history.quietSpans.push([history.lastSent, previousOffset]) > MAX_QUIET_SPANS) history.quietSpans.shift()
+    }
     history.lastSent = this.#log.position
     if (repeatableBy === 'self') history.lastLocal = history.lastSent
     else if (repeatableBy === 'none') history.required = history.lastSent
@@ -109,15 +136,15 @@ export class SocketHistories {
     const live = this.#bySid.get(session.sid)
     if (live?.gaps !== log.gaps) return undefined
 
-    const { socket, gaps, unacknowledged, forgottenChange, ...history } = live
+    const { socket, gaps, unacknowledged, forgottenChange, period, ...history } = live
     const positionAt = (offset: string): number => parseClock(offset).get(log.name) ?? 0
-    const forgotten = Math.min(history.lastSent, Math.max(log.evicted, positionAt(forgottenChange)))
     return {
       ...history,
       session,
       start: formatClock(mergeClocks(parseClock(history.start), log.baseline)),
       end: log.offset,
-      required: Math.max(history.required, unacknowledged, forgotten),
+      required: Math.max(history.required, unacknowledged),
+      forgotten: Math.max(log.evicted, positionAt(forgottenChange)),
       roomChanges: history.roomChanges.filter(([offset]) => positionAt(offset) > log.evicted),
     }
   }

@@ -16,9 +16,9 @@ class ModelClient extends SimulatedClient {
   owed = new Set<string>()
   /** The events that it may receive, such as those that were in transit while its rooms changed. */
   optional = new Set<string>()
-  /** The servers that were running when it last connected. */
+  /** The servers that were running when it lost its connection. */
   witnesses: SimulatedServer[] = []
-  /** Whether its server has lost messages since then. */
+  /** Whether its server has lost messages since it connected. */
   mayHaveLost = false
 }
 
@@ -44,6 +44,7 @@ class Program {
 
     for (let i = 0; i < 120; i++) {
       const client = this.#random.pick(this.#clients)
+      for (const each of this.#clients) if (each.state === 'connected') each.witnesses = this.#servers
       const roll = this.#random.below(this.#hasFaults ? 100 : 92)
       if (roll < 50) this.#traffic()
       else if (roll < 60) this.#changeRoom(client)
@@ -138,7 +139,6 @@ class Program {
     }
 
     if (!this.#hasFaults && client.witnesses.some(({ closed }) => !closed)) expect(client.recovered).toBe(true)
-    client.witnesses = this.#servers
     client.mayHaveLost = false
     if (client.recovered) {
       this.recoveries++

@@ -40,6 +40,26 @@ describe('a saved session', () => {
     expect([await scene.connect(scene.c), scene.client.received]).toEqual([true, ['hello', 'missed']])
   })
 
+  it('recovers an event that was lost in transit, on a server that started while the client was idle', async () => {
+    await using scene = await begin()
+    scene.a.io.to('others').emit('unrelated')
+    await scene.network.settle()
+    const fresh = await scene.network.server()
+    scene.client.vanish()
+    scene.a.io.emit('lost')
+    for (const server of [scene.c, scene.b, scene.a]) await server.stop('gracefully')
+    expect([await scene.connect(fresh), scene.client.received]).toEqual([true, ['hello', 'lost']])
+  })
+
+  it('leaves no socket behind if it becomes unrecoverable during the middleware', async () => {
+    await using scene = await begin()
+    const server = await scene.network.server({ skipMiddlewares: false })
+    server.io.use((_socket, next) => next(void server.io.disconnectSockets()))
+    await scene.disconnect()
+    await scene.connect(server)
+    expect([scene.client.state, server.io.sockets.sockets.size]).toEqual(['away', 0])
+  })
+
   it('follows socketsJoin and socketsLeave, and ends with disconnectSockets', async () => {
     await using scene = await begin()
     const { io } = scene.b

@@ -119,9 +119,10 @@ export class SimulatedClient {
       readyState: 'open',
       transport: { writable: true },
       close: () => {
+        if (connection.readyState === 'closed') return
         connection.readyState = 'closed'
         if (this.#connection === connection) this.vanish()
-        queueMicrotask(() => connection.emit('close', 'transport close'))
+        connection.emit('close', 'transport close')
       },
       write: (text: string) => {
         if (this.#connection !== connection) return
