@@ -1,5 +1,5 @@
 import type { Actor } from '../actors/actor.ts'
-import { MemoryTasks } from '../actors/tasks/backend.ts'
+import { copyData, MemoryTasks } from '../actors/tasks/backend.ts'
 import { BackgroundRun, currentRun, isAbort } from '../actors/tasks/background-run.ts'
 import { taskId } from '../actors/tasks/format.ts'
 import { tasksOf } from '../actors/tasks/task.ts'
@@ -47,7 +47,8 @@ export async function runTasks(actor: Actor): Promise<void> {
 
     const controller = new AbortController()
     const run = new BackgroundRun(tasks, id, controller)
-    const work = (): unknown => definition.run(data, { key, attempt: failures + 1, signal: controller.signal })
+    const work = (): unknown =>
+      definition.run(copyData(data), { key, attempt: failures + 1, signal: controller.signal })
     if (definition.isBackground) tasks.runs.set(id, run)
     try {
       await currentRun.run(run, () => turns.runTask(definition.name, definition.isBackground, work))

@@ -98,6 +98,15 @@ describe('runTasks', () => {
     return { call, puppet }
   }
 
+  it('gives a retry the original data', async () => {
+    class Sender extends Actor {
+      readonly task = defineTask(this, 'send', (names: string[]) => Promise.reject(new Error(names.shift())))
+    }
+    const sender = new Sender()
+    sender.task.schedule(['ada', 'bob'])
+    for (let attempt = 0; attempt < 2; attempt++) await expect(runTasks(sender)).rejects.toThrow('ada')
+  })
+
   it('rejects tasks that wait for themselves', async () => {
     class Waiter extends Actor {
       readonly task = defineTask(this, 'wait', async () => await this.waitForState(() => false))

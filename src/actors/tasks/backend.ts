@@ -41,7 +41,7 @@ interface MemoryTask {
 }
 
 /** Copies data as a host would. Only a node knows which classes are registered, so their instances are shared. */
-function copyData(value: unknown): unknown {
+export function copyData(value: unknown): unknown {
   const instances: unknown[] = []
   const instance: TypeCodec<unknown, number> = {
     is: (it) => ![Date, Map, Set, RegExp, ArrayBuffer, Promise].some((type) => it instanceof type),
