@@ -2,7 +2,7 @@ import fs from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { basename } from 'node:path'
 
-export type FileFault = 'ENOSPC' | 'EIO' | 'hang'
+export type FileFault = 'ENOSPC' | 'EIO' | 'EMFILE' | 'hang'
 
 export interface FileOperation {
   /** Such as `datasync 1.log`. */

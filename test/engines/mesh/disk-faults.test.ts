@@ -1,5 +1,5 @@
 /** @module-tag isolated */
-import { linkSync, readFileSync, rmSync, truncateSync, utimesSync, writeFileSync } from 'node:fs'
+import { linkSync, readFileSync, rmSync, statSync, truncateSync, utimesSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, it, vi } from 'vitest'
 import * as osProcess from '../../../src/base/os-process.ts'
@@ -42,6 +42,47 @@ describe('a store', () => {
     expect(stage.cluster.lines('warn', 'slow')).toEqual([expect.stringContaining(stage.directory('a'))])
     expect(conditions()).toMatchObject([{ kind: 'store-disk-slow' }])
     await stage.until(() => conditions()?.length === 0)
+  })
+
+  it('keeps writing on a disk that needs a minute for its table', async () => {
+    await using stage = await DiskStage.start(['a'])
+    const store = stage.open('a')
+    await stage.finish(store.ready())
+    const bytesPerMs = 50
+    const flushed = new Map<string, number>()
+    const throttle: typeof stage.disk.inject = ({ name }, path) => {
+      if (!name.startsWith('datasync')) return undefined
+      const { size } = stage.disk.bypass(() => statSync(path))
+      stage.clock.after((size - (flushed.get(path) ?? 0)) / bytesPerMs, () => {
+        stage.disk.repair()
+        stage.disk.inject = throttle
+      })
+      flushed.set(path, size)
+      return 'hang'
+    }
+    stage.disk.inject = throttle
+    await expect(stage.finish(store.put('large', Buffer.alloc(3_000_000)))).rejects.toThrow()
+    await stage.pass(60_000)
+    await stage.until(() => store.status.failure === undefined)
+    await stage.finish(store.put('small', 1))
+  })
+
+  it('keeps writing while the process has no free file descriptor', async () => {
+    await using stage = await DiskStage.start(['a'])
+    const store = stage.open('a')
+    await stage.finish(store.put('k', 1))
+    stage.disk.inject = ({ name }) => (/^(open|readdir) /.test(name) ? 'EMFILE' : undefined)
+    await stage.pass(2000)
+    await expect(stage.finish(store.put('k', 2))).resolves.toBeDefined()
+  })
+
+  it('raises a problem when it drops damaged data', async () => {
+    await using stage = await DiskStage.start(['a'])
+    await stage.finish(stage.open('a').put('k', 1))
+    await stage.finish(stage.open('a').close())
+    writeFileSync(join(stage.directory('a'), '1.log'), 'damage', { flag: 'r+' })
+    stage.open('a')
+    expect(stage.nodes.get('a')?.conditions.list()).toMatchObject([{ kind: 'discarded-writes' }])
   })
 
   it('does not mistake the jump of a fake clock for a bad disk', async () => {

@@ -11,6 +11,8 @@ import { dataLimit, isTight, noSpaceError, planWrite, type Space, type Workload 
 import { STALL_SECONDS } from './stall-detector.ts'
 
 const TICK_MS = 1000
+/** A batch that takes longer is slow. A write can wait for two batches, so timeouts start at 5 s per batch. */
+export const SLOW_SECONDS = 4
 /** Minimum delay before retrying after a failed write. */
 const MIN_RETRY_DELAY_MS = 5000
 /**
@@ -32,7 +34,7 @@ export interface DiskObserver {
   measured(): void
   /** Called when another program has deleted or truncated a file. The writer then saves the full state. */
   lost(file: string): void
-  /** Called when an operation has taken so long that writes may time out, although the disk still works. */
+  /** Called while a batch takes so long that writes may time out, although the disk still works. */
   slow(): void
 }
 
@@ -62,6 +64,8 @@ export class DiskWriter {
   #retryAt: number | undefined
   /** When the current retry started. */
   #retriedAt: number | undefined
+  /** How long the current batch has taken. Undefined if there is none, or if it has a table, which can take any time. */
+  #batchTicks: number | undefined
   #isMeasureDue = false
   /**
    * The highest capacity that was measured in each of the last two ticks. Another store's compaction takes space only
@@ -174,13 +178,12 @@ export class DiskWriter {
   #tick(): void {
     // No operation can return while a fake clock jumps.
     if ((this.#clock.fake?.jumpLeftMs() ?? 0) >= TICK_MS) return
-    const speed = this.#opened.disk.stalls.tick()
-    if (speed === 'slow') this.#observer.slow()
-    if (speed === 'stalled') {
+    if (this.#opened.disk.stalls.tick()) {
       const message = `the disk is stalled: an operation has been pending for more than ${STALL_SECONDS} s`
       this.#fail('stalled', Object.assign(new Error(message), { code: 'ETIMEDOUT' }))
       return this.#abandon?.()
     }
+    if (this.#batchTicks !== undefined && ++this.#batchTicks > SLOW_SECONDS) this.#observer.slow()
 
     // A released table exists only in the directory, so the files must not be replaced: see `OutdatedTable`.
     if (this.#abandon !== undefined || this.#replica.outdated.isReleased) return
@@ -198,6 +201,7 @@ export class DiskWriter {
       this.#fail('failed', error)
     }
     this.#task = undefined
+    this.#batchTicks = undefined
     this.start()
   }
 
@@ -205,6 +209,7 @@ export class DiskWriter {
   async #write(): Promise<void> {
     const { disk } = this.#opened
     let load = this.#workload()
+    if (!load.hasTable) this.#batchTicks = 0
     if (isTight(load) || load.hasTable || ((this.#isMeasureDue || disk.isMeasureDue) && !disk.isCompacting)) {
       if (this.#isMeasureDue && (await this.#checkFiles())) await this.#markCommitted()
       this.#isMeasureDue = false
@@ -212,6 +217,7 @@ export class DiskWriter {
       if (this.#retryAt !== undefined || this.#replica.outdated.isReleased) return
       this.#observer.measured()
       load = this.#workload()
+      if (load.hasTable) this.#batchTicks = undefined
     }
 
     const plan = planWrite(load)
@@ -291,6 +297,7 @@ export class DiskWriter {
   }
 
   #fail(fault: DiskFault, cause: unknown): void {
+    this.#batchTicks = undefined
     const now = this.#clock.now()
     const backoffMs = Math.max(MIN_RETRY_DELAY_MS, RETRY_BACKOFF_FACTOR * (now - (this.#retriedAt ?? now)))
     this.#retryAt ??= fault === 'stalled' ? now : now + backoffMs

@@ -25,10 +25,11 @@ const TARGET_RECORD_BYTES = 4 * 1024 * 1024
 const COMPACTION_THRESHOLD_BYTES = 64 * 1024 * 1024
 /** Bytes of log between two commit marks. */
 const COMMIT_MARK_INTERVAL_BYTES = 1024 * 1024
-/** A table is flushed in steps of this size, so that one long flush does not look like a stall. */
-const TABLE_FLUSH_BYTES = 32 * 1024 * 1024
 /** Free space that is not counted, because files take whole blocks. */
 const SLACK_BYTES = 16 * 1024
+
+/** Housekeeping can wait while the process is out of file descriptors, because the open log still works. */
+const ignoreDescriptorLimit = ignoring('EMFILE', 'ENFILE')
 
 /**
  * A store's files: a snapshot of the table as of some log entry, and the log of later entries. Both consist of {@link
@@ -151,7 +152,7 @@ export class Disk {
   /** Waits for a running compaction, and then measures the free space. */
   async measure(): Promise<void> {
     await this.#compacting
-    if (this.#hasLeftovers) await this.#deleteReplaced()
+    if (this.#hasLeftovers) await this.#deleteReplaced().catch(ignoreDescriptorLimit)
     this.#setFree(await this.stalls.watch(statfs(this.#directory)).catch(() => undefined))
   }
 
@@ -172,10 +173,11 @@ export class Disk {
   /** Looks for a {@link lostFile}. Log cleanup jobs match `*.log`, and writing to a deleted file raises no error. */
   async checkFiles(): Promise<void> {
     await this.#compacting
-    const names = new Set(await this.stalls.watch(readdir(this.#directory)))
+    const names = await this.stalls.watch(readdir(this.#directory)).catch(ignoreDescriptorLimit)
+    if (names === undefined) return
     // A process that has taken over has copied the data to its own table. The next write notices the lost lock.
-    if ([...names].some((name) => name.endsWith('.table') && Number.parseInt(name, 10) > this.#number)) return
-    this.lostFile ??= [...this.#files].find((name) => !names.has(name))
+    if (names.some((name) => name.endsWith('.table') && Number.parseInt(name, 10) > this.#number)) return
+    this.lostFile ??= [...this.#files].find((name) => !names.includes(name))
     if (this.lostFile !== undefined || this.#log === undefined) return
 
     const { size } = await this.stalls.watch(stat(this.#logPath))
@@ -272,10 +274,17 @@ export class Disk {
     if (this.#log === undefined) await this.#startLog()
     const bytes = records.length === 1 ? (records[0] as Buffer) : Buffer.concat(records)
     this.#isTorn = true
-    await this.stalls.watch(writeAll(this.#log as FileHandle, bytes, flushes))
+    await this.#writeInSteps(this.#log as FileHandle, bytes, flushes)
     this.#isTorn = false
     this.#logBytes += bytes.length
     this.#bytesSinceCommitMark += bytes.length
+  }
+
+  #writeInSteps(file: FileHandle, bytes: Buffer, flushes: boolean): Promise<void> {
+    const { stalls } = this
+    const step = bytes.length > stalls.stepBytes ? bytes.subarray(0, stalls.stepBytes) : bytes
+    const written = stalls.watch(writeAll(file, step, flushes), flushes ? step.length : 0)
+    return step === bytes ? written : written.then(() => this.#writeInSteps(file, bytes.subarray(step.length), flushes))
   }
 
   async #startLog(): Promise<void> {
@@ -295,7 +304,7 @@ export class Disk {
       this.#files.delete(this.#logName)
       await this.stalls.watch(rm(this.#logPath, { force: true }))
     } else {
-      if (this.#isTorn) await this.stalls.watch(truncateFile(this.#logPath, this.#logBytes)).catch(ignoreMissing)
+      if (this.#isTorn) await this.stalls.watch(truncateFile(this.#logPath, this.#logBytes)).catch(ignoring('ENOENT'))
       this.#inheritedLogBytes += this.#logBytes
     }
     this.#logBytes = 0
@@ -348,8 +357,8 @@ export class Disk {
     const write = (content: RecordContent): Promise<void> => {
       const bytes = frameRecord(content)
       written += bytes.length
-      if (content.kind === 'end' || written - flushed >= TABLE_FLUSH_BYTES) flushed = written
-      return this.stalls.watch(writeAll(file, bytes, flushed === written))
+      if (content.kind === 'end' || written - flushed >= this.stalls.stepBytes) flushed = written
+      return this.#writeInSteps(file, bytes, flushed === written)
     }
     const { lastIncluded, vector, sessions } = state
     await write({ kind: 'position', lastIncluded })
@@ -408,8 +417,10 @@ async function truncateFile(path: string, length: number): Promise<void> {
   }
 }
 
-function ignoreMissing(error: NodeJS.ErrnoException): void {
-  if (error.code !== 'ENOENT') throw error
+function ignoring(...codes: string[]): (error: NodeJS.ErrnoException) => undefined {
+  return (error) => {
+    if (!codes.includes(error.code ?? '')) throw error
+  }
 }
 
 /** Makes new file names survive a crash. Windows cannot do this, and does not need it. */

@@ -17,9 +17,8 @@ import type { Save } from './disk.ts'
 import { noMeta, readDirectory } from './disk-reader.ts'
 import type { Damage } from './disk-repair.ts'
 import { isNoSpace, noSpaceError } from './disk-space.ts'
-import { DiskWriter } from './disk-writer.ts'
+import { DiskWriter, SLOW_SECONDS } from './disk-writer.ts'
 import { SoloWrites } from './solo-writes.ts'
-import { SLOW_SECONDS } from './stall-detector.ts'
 
 /** How often a store retries a directory that it cannot use yet. */
 const OPEN_RETRY_MS = 250
@@ -281,7 +280,7 @@ export class Storage {
   }
 
   #logDamage(directory: string, { message, isDataLoss, ...details }: Damage): void {
-    const { logger, name, options } = this.#context
+    const { host, logger, name, options } = this.#context
     const data = { store: name, directory, ...details }
     if (!isDataLoss) return logger.info(data, `store ${name}: ${message}`)
 
@@ -290,6 +289,13 @@ export class Storage {
         ? 'The dropped writes are lost unless another process has them'
         : 'This member does not vote until it has caught up'
     logger.error(data, `store ${name}: ${message}. ${outlook}`)
+    host.conditions.report({
+      kind: 'discarded-writes',
+      subject: `${name} ${host.name}`,
+      message: `store ${name} found damaged or missing files on ${host.name}`,
+      reason: message,
+      advice: 'Check the disk. If no other node has the dropped writes, restore a backup.',
+    })
   }
 
   #load(found: OpenDirectory, isLate: boolean): void {
@@ -355,8 +361,9 @@ export class Storage {
     const kind = 'store-disk-slow'
     const subject = `${name} ${host.name}`
     const message = `store ${name} has a slow disk on ${host.name}`
-    const reason = `an operation in ${directory} took more than ${SLOW_SECONDS} s, so writes may time out`
-    const advice = "Check the volume's load and I/O limits, and whether other work fills Node.js's thread pool."
+    const reason = `saving to ${directory} takes more than ${SLOW_SECONDS} s, so writes may time out`
+    const advice =
+      "Check the volume's load and I/O limits, and whether the event loop or the thread pool is overloaded."
     if (!host.conditions.isReported(kind, subject))
       logger.warn({ store: name, directory }, `${message}: ${reason}. ${advice}`)
     host.conditions.report({ kind, subject, message, reason, advice, after: 0 })
@@ -364,10 +371,11 @@ export class Storage {
 
   /** Reports a disk error, a change of its cause and the recovery once each, rather than on every retry. */
   #report(error: StoreError | undefined): void {
-    const { logger, name, observer } = this.#context
+    const { host, logger, name, observer } = this.#context
     const code = error && String((error.cause as NodeJS.ErrnoException).code)
     if (code === this.#reportedCode) return
     this.#reportedCode = code
+    host.conditions.clear('store-disk-slow', `${name} ${host.name}`)
     if (error === undefined) logger.info({ store: name }, `store ${name} can write to its disk again`)
     observer.failed?.(error)
   }
