@@ -85,7 +85,7 @@ export class DiskQuota {
     const reason =
       bytes <= 0
         ? `store ${name} cannot store values, because the disk of ${node} is full or has failed`
-        : `store ${name} is full and rejects writes that add data: the volume of ${node} has room for ${formatMiB(bytes)} of data. ${this.#remedy}`
+        : `store ${name} is full and rejects writes that add data: the volume of ${node} has room for ${formatMiB(bytes)} of its data, after other stores and files. ${this.#remedy}`
     replica.quota = { bytes, reason, failedMember: members?.find((member) => limitOf(member) === DISK_FAULT_QUOTA) }
   }
 
