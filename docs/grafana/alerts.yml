@@ -1,6 +1,6 @@
 # Rules for Prometheus: rule_files: ['alerts.yml']
 #
-# Every node reports the same list of problems as tsunagi status and the dashboard: an alert lasts as long as its problem.
+# Every node reports the whole cluster's problems, as it sees them. An alert lasts as long as its problem.
 groups:
   - name: tsunagi
     rules:

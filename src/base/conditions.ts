@@ -30,7 +30,7 @@ export interface Condition {
   readonly after?: number | undefined
   /** The condition clears when it has not been raised for this many milliseconds, or `Infinity`. Default 60,000. */
   readonly ttl?: number | undefined
-  /** The node that the work depends on. While that node is down or unresponsive, only the node is reported. */
+  /** The node that the work depends on. An alarm that this node is down or unresponsive replaces the condition. */
   readonly peer?: string | undefined
 }
 
@@ -61,7 +61,9 @@ export interface ActiveNotice extends Omit<ActiveCondition, 'level'> {
 
 interface RaisedCondition {
   readonly condition: ActiveCondition | ActiveNotice
-  readonly isActive: boolean
+  isActive: boolean
+  /** Whether each failed attempt raises the condition again. */
+  readonly isFailure: boolean
   readonly expiresAt: number
   /** Until then, a new failure counts as a recurrence of an expired condition. */
   readonly forgottenAt: number
@@ -172,7 +174,8 @@ export class Conditions {
     const forgottenAt = now + Math.max(ttl, memoryMs)
     const [since, expiresAt] = lapses >= MIN_LAPSES ? [firstAt, forgottenAt] : [startedAt, now + ttl]
     const condition = { ...described, since, ...(about && { about }) }
-    subjects.set(subject, { condition, isActive: now - since >= after, expiresAt, forgottenAt, firstAt, lapses })
+    const isActive = now - since >= after
+    subjects.set(subject, { condition, isActive, isFailure: memoryMs > 0, expiresAt, forgottenAt, firstAt, lapses })
     this.#raised.set(kind, subjects)
   }
 
@@ -185,6 +188,16 @@ export class Conditions {
     // Drop expired entries too, so that `has` becomes false again.
     subjects.prune()
     if (subjects.size === 0) this.#raised.delete(kind)
+  }
+
+  /**
+   * @internal Called when a peer connects or disconnects. Earlier failures may concern a process that has been replaced,
+   * and no success would ever clear them, so they are reported again only if they recur.
+   */
+  suspendFailures(peer: string): void {
+    for (const [, subjects] of this.#raised) {
+      for (const [, raised] of subjects) if (raised.isFailure && raised.condition.peer === peer) raised.isActive = false
+    }
   }
 
   /** Whether a condition of this kind may be raised. A hot path can check this before it builds a subject to clear. */

@@ -47,7 +47,8 @@ export class ClusterContacts {
   readonly #signal: AbortSignal
   /** The chosen cluster's tag, which is empty if it has no name. */
   #cluster: string | undefined
-  readonly #isGuessed: boolean
+  /** The name of the cluster that the user has asked for. */
+  readonly requested: string | undefined = process.env.TSUNAGI_CLUSTER || undefined
   #formerPeers: readonly string[] = []
   /** The nodes on this machine, as of the last lookup. */
   local: readonly Candidate[] = []
@@ -57,8 +58,7 @@ export class ClusterContacts {
     this.#target = target
     this.#options = options
     this.#signal = signal
-    if (target === undefined) this.#cluster = process.env.TSUNAGI_CLUSTER || undefined
-    this.#isGuessed = target === undefined && this.#cluster === undefined
+    if (target === undefined) this.#cluster = this.requested
   }
 
   /** The nodes on this machine that have registered under the chosen cluster's name. */
@@ -96,7 +96,7 @@ export class ClusterContacts {
 
       // With no other way into the cluster, wait for the EPMD. Its failover can take seconds on a busy machine.
       const mayRetry = retries < MAX_RETRIES || (candidates.length === 0 && systemClock.now() < deadline)
-      if (mayRetry && errors.some((error) => EXIT_CODES.has(error.code) && !isTimeout(error))) {
+      if (mayRetry && errors.some(hasExited)) {
         await pause(RETRY_DELAY_MS, this.#signal)
         continue
       }
@@ -114,27 +114,30 @@ export class ClusterContacts {
     }
   }
 
-  /** Whether the user may have meant another named cluster on this machine, because it accepts the same cookie. */
+  /** Whether the user may have meant another cluster on this machine, because it accepts the same cookie. */
   async isAmbiguous(checked: readonly string[]): Promise<boolean> {
-    if (!this.#isGuessed) return false
-    const others = [...this.otherClusters(checked).values()]
-    for (const { cluster, name } of this.local) {
-      if (!others.includes(name) || cluster === undefined || cluster.includes('/')) continue
+    if (this.#target !== undefined || this.requested !== undefined) return false
+    for (const { cluster = '', name } of this.#otherNodes(checked)) {
+      const isTestRun = cluster.includes('/')
+      if (isTestRun) continue
       const outcome = await this.#dial(name, CANDIDATE_TIMEOUT_MS, cluster)
       if (!(outcome instanceof TsunagiError)) await outcome.cliNode.close()
-      if (!isRejection(outcome)) return true
+      else if (isRejection(outcome) || hasExited(outcome)) continue
+      return true
     }
     return false
   }
 
   /** Describes the nodes on this machine that are not among the `checked` ones, with one node for each cluster. */
   otherClusters(checked: readonly string[]): Map<string, string> {
-    const others = this.local.filter(
-      ({ isGuess, name }) => !isGuess && ![...checked, ...this.localMembers].includes(name),
-    )
     const label = ({ cluster }: Candidate): string =>
       cluster?.includes('/') ? `a test run of ${clusterName(cluster)}` : (cluster ?? UNNAMED_CLUSTER)
-    return new Map(others.map((node) => [label(node), node.name]))
+    return new Map(this.#otherNodes(checked).map((node) => [label(node), node.name]))
+  }
+
+  #otherNodes(checked: readonly string[]): Candidate[] {
+    const members = new Set([...checked, ...this.localMembers])
+    return this.local.filter(({ isGuess, name }) => !isGuess && !members.has(name))
   }
 
   /** @param errors receives the error of a failed lookup */
@@ -171,6 +174,10 @@ export class ClusterContacts {
       throw error
     }
   }
+}
+
+function hasExited(error: TsunagiError): boolean {
+  return EXIT_CODES.has(error.code) && !isTimeout(error)
 }
 
 function isRejection(outcome: unknown): boolean {

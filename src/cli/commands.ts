@@ -228,10 +228,17 @@ export function createCommands(): Command[] {
       timeout: 10_000,
     })
       .option('--watch', 'keep running and show each change until you press q')
-      .option('--dismiss <node>', 'stop reporting a lost node or lost data ("all" for every loss)')
+      .option('--dismiss <node>', 'stop reporting an absent node or lost data ("all": all lost nodes and lost data)')
       .option('--allow-unchecked', 'do not fail if a node does not answer')
       .action(lazily(async () => (await import('./status.ts')).status))
-      .addHelpText('after', example('tsunagi status', 'tsunagi status app@127.0.0.1 --cookie secret')),
+      .addHelpText(
+        'after',
+        example(
+          'tsunagi status',
+          'TSUNAGI_CLUSTER=shop tsunagi status',
+          'tsunagi status app@127.0.0.1 --cookie secret',
+        ),
+      ),
     remoteCommand('top', "Show a node's connections, with traffic and errors, until you press q.", {
       json: 'print a line of JSON at each update',
     })

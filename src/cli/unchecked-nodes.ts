@@ -1,8 +1,8 @@
 import { isCliNode } from '../base/node-name.ts'
 import { wallClock } from '../base/timers.ts'
 import { formatList } from '../observe/finding.ts'
-import { NOT_OBSERVABLE } from '../observe/node-poller.ts'
 import type { Observatory } from '../observe/observatory.ts'
+import { declinesToReport, findWitnesses, type Relay } from '../observe/relayed-problems.ts'
 import type { LinkView, NodeView, Problem, ProblemKind } from '../observe/view.ts'
 
 /** A problem of the cluster, or a gap in what the command could check. */
@@ -12,7 +12,7 @@ export interface StatusProblem extends Omit<Problem, 'kind'> {
 
 /** What the command could not check. */
 export interface Gaps {
-  /** Nodes that do not report or listen. Their configuration must not fail every deploy. */
+  /** Nodes that choose not to report, that a peer has checked, or that only BEAM nodes know, such as remote shells. */
   readonly expected: StatusProblem[]
   readonly unexpected: StatusProblem[]
 }
@@ -34,11 +34,6 @@ export function isUp({ state }: NodeView): boolean {
   return state === 'connected' || state === 'remote'
 }
 
-/** Whether a node has `observable: false`, or is a foreign node that cannot be queried. */
-export function declinesToReport({ answer, runtime }: NodeView): boolean {
-  return answer.state === 'refused' && (runtime !== 'typescript' || answer.reason === NOT_OBSERVABLE)
-}
-
 /** Whether any node of the cluster has a current report. Without one, the verdict describes only the CLI node. */
 export function hasEvidence(observatory: Observatory): boolean {
   return observatory.section('nodes').nodes.some((it) => it.state === 'connected' && it.answer.state === 'answers')
@@ -56,6 +51,18 @@ export function ambiguousCluster(): StatusProblem {
   return uncheckedProblem('this host has several clusters', 'only one was checked', advice, [], STARTED_AT)
 }
 
+/** The problem of a check that has reached another cluster than the one in `TSUNAGI_CLUSTER`. */
+export function wrongCluster(requested: string, asked: string): StatusProblem {
+  const advice = 'Name one of its nodes, or correct TSUNAGI_CLUSTER.'
+  return uncheckedProblem(
+    `cluster ${requested} was not checked`,
+    `${asked} does not belong to it`,
+    advice,
+    [],
+    STARTED_AT,
+  )
+}
+
 /** Whether a connection failed because the node has no address that this host can use. */
 export function isOutOfReach({ error }: LinkView): boolean {
   return error !== null && OUT_OF_REACH.has(error.code)
@@ -66,11 +73,12 @@ export function isOutOfReach({ error }: LinkView): boolean {
  *
  * @param graceMs how long a node that has just joined may take to answer
  */
-export function findUncheckedNodes(observatory: Observatory, graceMs = 0): Gaps {
+export function findUncheckedNodes(observatory: Observatory, relays: readonly Relay[], graceMs = 0): Gaps {
   const { at, verdict } = observatory.section('overview')
   const { nodes } = observatory.section('nodes')
   const { links } = observatory.section('links')
   const explained = new Set(verdict.problems.flatMap((it) => (EXPLANATIONS.has(it.kind) ? it.nodes : [])))
+  const relayed = new Set(relays.flatMap(({ checked }) => checked))
 
   const [expected, unexpected] = [new Map<string, string>(), new Map<string, string>()]
   for (const node of nodes) {
@@ -80,8 +88,13 @@ export function findUncheckedNodes(observatory: Observatory, graceMs = 0): Gaps 
     const link = links.find(({ from, to }) => from === observatory.self && to === name)
     // Peers do not pass on a node that does not listen, so there has been no attempt to connect.
     const hasNoAddress = node.state === 'remote' && (link === undefined || isOutOfReach(link))
-    const reasons = declinesToReport(node) || hasNoAddress ? expected : unexpected
+    const isCovered = relayed.has(name) || findWitnesses(node, nodes).length === 0
+    const reasons = declinesToReport(node) || (hasNoAddress && isCovered) ? expected : unexpected
     reasons.set(name, link?.error?.reason ?? answer.reason ?? 'it did not answer in time')
+  }
+  for (const name of relays.flatMap(({ unchecked }) => unchecked)) {
+    if (relayed.has(name) || nodes.some((it) => it.name === name)) continue
+    unexpected.set(name, 'only unreachable nodes are connected to it')
   }
 
   const summarize = (reasons: ReadonlyMap<string, string>): StatusProblem[] => {
@@ -97,12 +110,10 @@ export function findUncheckedNodes(observatory: Observatory, graceMs = 0): Gaps 
   return { expected: summarize(expected), unexpected: summarize(unexpected) }
 }
 
-/** Returns a warning if the command's timeout has expired while a suspected problem was still being confirmed. */
-export function findUnsettledVerdict(observatory: Observatory): StatusProblem[] {
-  const { at, verdict } = observatory.section('overview')
-  if (verdict.settled || verdict.level !== 'good') return []
+/** The problem of a check whose timeout has expired before its verdict was final. */
+export function unfinishedCheck(): StatusProblem {
   const advice = 'Run the command again, or raise --timeout.'
-  return [uncheckedProblem('the check did not finish', 'a suspected problem is not confirmed yet', advice, [], at)]
+  return uncheckedProblem('the check did not finish', 'a possible problem is not ruled out yet', advice, [], STARTED_AT)
 }
 
 function uncheckedProblem(what: string, reason: string, advice: string, nodes: string[], since: number): StatusProblem {

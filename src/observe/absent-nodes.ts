@@ -1,4 +1,5 @@
 import { compareNames, isCliNode, splitNodeName } from '../base/node-name.ts'
+import { DEPLOY_GRACE_MS } from '../erlang/peers/node-reports.ts'
 import type { ClusterModel } from './cluster-model.ts'
 import {
   type Finding,
@@ -10,15 +11,14 @@ import {
   nodeFinding,
 } from './finding.ts'
 import { inferIsRunning } from './report/absences.ts'
-import type { DepartureReport } from './report/report.ts'
 import type { OddPair } from './view.ts'
 
 /** How long a BEAM node that closed its connections is reported. */
 const BEAM_DEPARTURE_TTL_MS = 10 * 60_000
 /** Nodes that become unresponsive within this time of each other are assumed to share a cause. */
 const CORRELATION_WINDOW_MS = 30_000
-/** How long a deploy may take to restart a member of a store. */
-const MEMBER_RESTART_MS = 30_000
+/** How long a deploy may take to restart a node that others expect by name. */
+const RESTART_GRACE_MS = 30_000
 
 /**
  * Finds nodes that are lost, unresponsive, partitioned or rejected.
@@ -32,18 +32,19 @@ export function findAbsentNodes(
   alarmed: ReadonlySet<string>,
   nameOf: NodeNameFormatter,
 ): Finding[] {
-  const departed = [...model.departures]
   const restarting = new Set(
-    [...model.nodes].flatMap(({ vitals }) => {
-      return (
-        vitals?.relapses.flatMap(({ kind, node, until }) => (kind === 'restarts' && now < until ? [node] : [])) ?? []
-      )
-    }),
+    liveMembers(model)
+      .filter(isCurrent)
+      .flatMap(({ vitals }) => {
+        return (
+          vitals?.relapses.flatMap(({ kind, node, until }) => (kind === 'restarts' && now < until ? [node] : [])) ?? []
+        )
+      }),
   )
 
   const found: Finding[] = []
   const unreachable: Unreachable[] = findUnresponsiveNodes(model)
-  for (const departure of departed) {
+  for (const departure of model.departures) {
     const { at, heardAt, hidden, left, node, ours, reason } = departure
     // Hidden BEAM nodes are usually short-lived tools, so their disconnects are expected.
     if (left || (hidden && !ours)) continue
@@ -70,20 +71,28 @@ export function findAbsentNodes(
   found.push(...classifyUnreachableNodes(unreachable, model, nameOf))
   const explained = new Set(unreachable.map(({ node }) => node))
   const others = pairs.filter(({ from, to }) => !explained.has(from) && !explained.has(to))
-  found.push(...findDisconnectedPairs(others, model, nameOf), ...findMissingNodes(departed, model, nameOf))
-  const named = new Set(found.flatMap(({ nodes }) => nodes))
-  return [...found, ...findMissingMembers(model, now, nameOf).filter(({ nodes }) => !nodes.some((it) => named.has(it)))]
+  found.push(...findDisconnectedPairs(others, model, nameOf))
+
+  // Each absent node is reported once, by the most specific finding.
+  const crashLooping = [...model.departures].flatMap(({ left, node }) => (!left && restarting.has(node) ? node : []))
+  const named = new Set([...crashLooping, ...found.flatMap(({ nodes }) => nodes)])
+  const missing = findMissingNodes(model, now, nameOf)
+  for (const [member, finding] of findMissingMembers(model, now, nameOf)) {
+    // A store's member cannot simply be dismissed, because the quorum would still count it.
+    if (!missing.has(member) || missing.get(member)?.dismissible) missing.set(member, finding)
+  }
+  return [...found, ...[...missing].flatMap(([node, finding]) => (named.has(node) ? [] : finding))]
 }
 
 /** A store's fixed members are expected even after a graceful shutdown, because its quorum depends on them. */
-function findMissingMembers(model: ClusterModel, now: number, nameOf: NodeNameFormatter): Finding[] {
+function findMissingMembers(model: ClusterModel, now: number, nameOf: NodeNameFormatter): Map<string, Finding> {
   const departures = new Map(Array.from(model.departures, (it) => [it.node, it]))
   const found = new Map<string, Finding>()
   for (const { facts, stores } of [...model.nodes].filter(isCurrent)) {
     for (const { members, name } of stores) {
       for (const member of members.filter((it) => !model.isUp(it) && departures.get(it)?.reason !== 'dismissed')) {
         const since = departures.get(member)?.at ?? facts.startedAt ?? now
-        if (now - since < MEMBER_RESTART_MS) continue
+        if (now - since < RESTART_GRACE_MS) continue
         const reason = `it is a member of store ${name}`
         const advice = 'Start it before you stop another member.'
         found.set(member, {
@@ -98,7 +107,7 @@ function findMissingMembers(model: ClusterModel, now: number, nameOf: NodeNameFo
       }
     }
   }
-  return [...found.values()]
+  return found
 }
 
 const LOSS_DESCRIPTIONS: Readonly<Record<string, string>> = {
@@ -207,16 +216,7 @@ function classifyUnreachableNodes(
   const found = single.map(({ isConnected, node, since }): Finding => {
     const base = { subject: nameOf(node), nodes: [node], since }
     if (isConnected) return { ...base, kind: 'silent', reason: null }
-    const command = isShellSafe(node) ? `tsunagi status --dismiss ${node}` : null
-    return {
-      ...base,
-      kind: 'silent',
-      reason: null,
-      noted: true,
-      advice: TIMED_OUT_ADVICE,
-      command,
-      dismissible: [node],
-    }
+    return { ...base, ...dismissal(node), kind: 'silent', reason: null, noted: true, advice: TIMED_OUT_ADVICE }
   })
   if (split.length === 0) return found
 
@@ -227,6 +227,10 @@ function classifyUnreachableNodes(
   const since = times.length === 0 ? undefined : Math.min(...times)
   const noted = split.some(({ isConnected }) => !isConnected)
   return [{ kind: 'split', subject: '', reason, nodes, since, noted }, ...found]
+}
+
+function dismissal(node: string): Pick<Finding, 'command' | 'dismissible'> {
+  return { command: isShellSafe(node) ? `tsunagi status --dismiss ${node}` : null, dismissible: [node] }
 }
 
 /** Advice for a node whose connections have timed out. */
@@ -290,13 +294,18 @@ function disconnectedSince(from: string, to: string, model: ClusterModel): numbe
   return Math.max(lost, ...reached)
 }
 
-/** Finds expected nodes that never connected, and nodes that return but are rejected, such as for a wrong cookie. */
-function findMissingNodes(
-  departed: readonly DepartureReport[],
-  model: ClusterModel,
-  nameOf: NodeNameFormatter,
-): Finding[] {
-  const gone = new Map(departed.map((departure) => [departure.node, departure]))
+/** How long a node may stay away after it has disconnected. It is unlimited if no configuration expects the node. */
+function absenceGraceMs(name: string, model: ClusterModel): number {
+  const interests = liveMembers(model)
+    .filter(isCurrent)
+    .flatMap(({ links }) => links.find(({ to }) => to === name)?.wantedBy ?? [])
+  if (interests.includes('connectTo')) return RESTART_GRACE_MS
+  return interests.some((it) => it.startsWith('topology:')) ? DEPLOY_GRACE_MS : Number.POSITIVE_INFINITY
+}
+
+/** Finds expected nodes that are not connected, and nodes that are rejected, such as for a wrong cookie. */
+function findMissingNodes(model: ClusterModel, now: number, nameOf: NodeNameFormatter): Map<string, Finding> {
+  const gone = new Map(Array.from(model.departures, (it) => [it.node, it]))
   const found = new Map<string, Finding>()
   for (const node of model.nodes) {
     if (node.state !== 'connecting') continue
@@ -304,11 +313,16 @@ function findMissingNodes(
     const failure = findConnectFailure(node.name, model)
     const departure = gone.get(node.name)
 
-    // A node that shut down gracefully is reported only if it is running again.
-    if (departure !== undefined && (!departure.left || failure?.runs !== true)) continue
+    const base = nodeFinding(node, 'missing', nameOf, failure?.reason ?? null)
+    if (departure !== undefined && failure?.runs !== true) {
+      const { at: since, reason } = departure
+      if (reason === 'dismissed' || now - since < absenceGraceMs(node.name, model)) continue
+      const advice = 'Other nodes still expect it. Start it, or remove it from their configuration and dismiss it.'
+      found.set(node.name, { ...base, ...dismissal(node.name), advice, since, noted: true })
+      continue
+    }
 
     const cure = failure?.runs === true ? failure.cure : {}
-    const base = nodeFinding(node, 'missing', nameOf, failure?.reason ?? null)
     const times = [...model.nodes].flatMap(({ links, name }) => {
       // Until an attempt fails, the node may have only just been discovered.
       return links.some(({ error, to, wantedBy }) => to === node.name && wantedBy.length > 0 && error !== null)
@@ -321,11 +335,11 @@ function findMissingNodes(
 
   for (const { refusals } of model.nodes) {
     for (const { at, node, reason } of refusals) {
-      if (found.has(node) || model.isUp(node) || gone.get(node)?.left === false) continue
+      if (found.has(node) || model.isUp(node)) continue
       const base = { subject: nameOf(node), reason: stripNodeName(reason, node), nodes: [node], since: at }
       found.set(node, { ...base, kind: 'missing', noted: true })
     }
   }
 
-  return [...found.values()]
+  return found
 }

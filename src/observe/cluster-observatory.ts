@@ -16,6 +16,7 @@ import { NodePoller } from './node-poller.ts'
 import type { Action, ActionResult, Observatory, PageOf, PageQuery, TailMessage, Update } from './observatory.ts'
 import { PROBLEM_DEFINITIONS } from './problem-kinds.ts'
 import { runGuarded } from './report/guard.ts'
+import { UNRESPONSIVE_AFTER_MS } from './report/meters.ts'
 import type { ObservedNode } from './report/observed-node.ts'
 import type { Report, Sample } from './report/report.ts'
 import { getReporter, type Reporter } from './report/reporter.ts'
@@ -107,6 +108,7 @@ class ClusterObservatory implements Observatory {
   readonly #sections: Sections
   readonly #followers = new UpdateFollowers()
   readonly #stop: (() => void)[]
+  readonly #openedAt: number
   #verdict: Verdict
   #nextRound: Timer | undefined
   #roundTimeout: Timer | undefined
@@ -124,6 +126,7 @@ class ClusterObservatory implements Observatory {
     this.#reporter = getReporter(node, wallClock)
 
     const now = this.#now
+    this.#openedAt = now
     this.#model = new ClusterModel(node.name, now, (name) => internalsOf(node).clusters.isForeign(name))
     this.#timeline = new Timeline(now, 1000, (name) => createNameFormatter(this.#model)(name))
     this.#charts = new Charts(now)
@@ -331,7 +334,9 @@ class ClusterObservatory implements Observatory {
     this.#pairs.update(this.#model, now)
 
     const verdict = this.#verdicts.write(this.#model, this.#pairs.pairs, now)
-    this.#verdict = { ...verdict, settled: verdict.settled && !this.#pairs.isPending }
+    // Nodes ping each other only while they are observed, so at first a connection that carries no data looks healthy.
+    const isProbing = [...this.#model.nodes].some((it) => it.hasUnverifiedLink(this.#openedAt - UNRESPONSIVE_AFTER_MS))
+    this.#verdict = { ...verdict, settled: verdict.settled && !this.#pairs.isPending && !isProbing }
     this.#recordProblems()
     this.#sections.invalidate()
 

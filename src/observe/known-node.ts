@@ -1,4 +1,4 @@
-import { compareNames } from '../base/node-name.ts'
+import { compareNames, isCliNode } from '../base/node-name.ts'
 import type { BeamIdentity, BeamState } from './beam-node.ts'
 import { KnownActors } from './known-actors.ts'
 import { KnownCalls } from './known-calls.ts'
@@ -200,6 +200,14 @@ export class KnownNode {
     return Object.hasOwn(this.vitals?.onsets ?? {}, condition) ? this.vitals?.onsets[condition] : undefined
   }
 
+  /** Whether one of the node's connections has neither answered a ping since the given time nor been found silent. */
+  hasUnverifiedLink(since: number): boolean {
+    if (!this.isTsunagi || this.answer.state !== 'answers') return false
+    return (this.#report?.links ?? []).some(
+      ({ silentSince, to, verifiedAt }) => !isCliNode(to) && silentSince === null && (verifiedAt ?? since) < since,
+    )
+  }
+
   /** Applies the state read from a BEAM node. */
   applyBeamState(identity: BeamIdentity, state: BeamState, now: number): void {
     const { hidden, memory, nameCount, names, processes, runQueue, visible } = state
@@ -310,7 +318,7 @@ export class KnownNode {
   }
 
   #toLinkView(link: LinkReport): LinkView {
-    const { dialled, hidden, ours: _, tls, ups, ...same } = link
+    const { dialled, hidden, ours: _, tls, ups, verifiedAt: _verifiedAt, ...same } = link
     return {
       ...same,
       from: this.name,

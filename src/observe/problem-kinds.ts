@@ -96,7 +96,8 @@ const ALL = {
     level: 'alarm',
     one: (node) => `${node} is not responding`,
     many: (count) => `${count} nodes are not responding`,
-    advice: 'Its process is suspended or blocked, or its host is overloaded. Restart it if this persists.',
+    advice:
+      'Its process is suspended or blocked, or its host is overloaded or cut off. Check the network, then restart it.',
     clears: 'when it responds',
     steady: 2000,
   },
@@ -245,7 +246,7 @@ const ALL = {
     level: 'warning',
     one: (topology) => `topology ${topology} cannot look up nodes`,
     many: (count) => `${count} topologies cannot look up nodes`,
-    advice: 'Check the service that its strategy queries. Known nodes stay connected.',
+    advice: 'Check the hosts or the service that its strategy queries. Known nodes stay connected.',
     clears: 'when a lookup succeeds',
     steady: 0,
     inJournal: true,
@@ -278,7 +279,7 @@ const ALL = {
  * - `stalled`: work has stopped, such as a queue without a worker. Raised with `node.conditions`.
  *
  * Warnings:
- * - `missing`: an expected node has not connected.
+ * - `missing`: an expected node is not connected.
  * - `restarts`: an application is in a crash loop.
  * - `crashes`: a supervised process keeps crashing.
  * - `memory`: a process or its host is about to run out of memory.

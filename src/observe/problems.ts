@@ -12,6 +12,9 @@ import type { OddPair } from './view.ts'
 /**
  * Finds every problem in the latest reports, including transient ones.
  *
+ * A finding may be left out only in favor of another one in the same result that is at least as severe. Assuming that
+ * something else explains it would turn the verdict green once that explanation expires, or if there never was one.
+ *
  * @param alarmed nodes that already have an alarm-level problem
  */
 export function findProblems(
@@ -40,9 +43,15 @@ export function findProblems(
   ]
 
   // Failing writes are the vaguest sign of an outage, so any other report about the same server replaces them.
+  // A blocked server needs no entry of its own once its stores give it as their reason.
   const isVague = ({ group }: Finding): boolean => group === ('failing-writes' satisfies ConditionKind)
   const outages = all.flatMap((it) =>
     it.cause === 'store-outage' && !isVague(it) ? [it.source, ...(it.about ?? [])] : [],
   )
-  return withCauseAdvice(all.filter((it) => !isVague(it) || it.source === undefined || !outages.includes(it.source)))
+  const isReplaced = (it: Finding): boolean =>
+    isVague(it)
+      ? it.source !== undefined && outages.includes(it.source)
+      : it.group === ('store-blocked' satisfies ConditionKind) &&
+        stores.some(({ reason }) => reason?.includes(it.subject))
+  return withCauseAdvice(all.filter((it) => !isReplaced(it)))
 }

@@ -3,31 +3,29 @@ import { isCliNode } from '../base/node-name.ts'
 import type { ClusterModel } from './cluster-model.ts'
 import { type Finding, formatList, isCurrent, type NodeNameFormatter } from './finding.ts'
 import { interleaveKinds } from './report/condition-reports.ts'
-import type { Notice } from './view.ts'
+import type { Notice, ProblemKind } from './view.ts'
 
 const MAX_NOTICES = 10
+const UNAVAILABLE: ReadonlySet<ProblemKind> = new Set(['lost', 'silent', 'split'])
 
 /**
  * Finds the conditions that nodes have raised with `node.conditions`. Each is reported once for the whole cluster.
  *
- * @param absent the findings about absent nodes, which already explain why calls to those nodes fail
+ * @param absent the findings about absent nodes, whose alarms replace the conditions that depend on those nodes
  */
 export function findRaisedConditions(
   model: ClusterModel,
   absent: readonly Finding[],
   nameOf: NodeNameFormatter,
 ): Finding[] {
-  // Peers can report a node as unresponsive before this observer's own request to it has timed out.
-  const silent = new Set(absent.flatMap(({ kind, nodes }) => (kind === 'silent' || kind === 'split' ? nodes : [])))
-  const isResponding = (name: string): boolean =>
-    model.isUp(name) && !silent.has(name) && model.find(name)?.answer.state !== 'late'
+  const unavailable = new Set(absent.flatMap(({ kind, nodes }) => (UNAVAILABLE.has(kind) ? nodes : [])))
   const found = new Map<string, Finding>()
 
   for (const node of model.nodes) {
     if (!isCurrent(node) || isCliNode(node.name)) continue
 
     for (const { about, advice, kind, level, message, peer, reason, since, subject } of node.vitals?.conditions ?? []) {
-      if (peer !== null && !isResponding(peer)) continue
+      if (peer !== null && unavailable.has(peer)) continue
 
       const item = `${kind} ${subject}`
       const known = found.get(item)
@@ -35,7 +33,7 @@ export function findRaisedConditions(
       const { cause, isDataLoss, isPerStore, namesNodes, symptomOf = [] } = conditionDefinition(kind)
       const store = isPerStore && node.stores.find(({ name }) => name === subject)
       found.set(item, {
-        kind: level === 'alarm' ? 'stalled' : 'at-risk',
+        kind: level === 'alarm' || known?.kind === 'stalled' ? 'stalled' : 'at-risk',
         group: kind,
         subject: namesNodes ? `${message} (on ${formatList(nodes.map(nameOf), 3)})` : message,
         reason,
@@ -71,9 +69,7 @@ export function findNotices(model: ClusterModel): Notice[] {
   for (const node of model.nodes) {
     if (!isCurrent(node) || isCliNode(node.name)) continue
 
-    for (const { advice, kind, message, peer, reason, since, subject } of node.vitals?.notices ?? []) {
-      if (peer !== null && !model.isUp(peer)) continue
-
+    for (const { advice, kind, message, reason, since, subject } of node.vitals?.notices ?? []) {
       const id = `${kind} ${subject}`
       const known = found.get(id)
       const text = reason === null ? message : `${message}: ${reason}`

@@ -1,5 +1,5 @@
 import type { ClusterModel } from './cluster-model.ts'
-import { diskOf, type Finding, isCurrent, type NodeNameFormatter } from './finding.ts'
+import { diskOf, type Finding, formatList, isCurrent, type NodeNameFormatter } from './finding.ts'
 import type { KnownNode } from './known-node.ts'
 import type { StoreReport } from './report/report.ts'
 
@@ -68,15 +68,19 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
 
   const { node, store } = withReason ?? first
   const shownAt = Math.max(...rest.map(({ node }) => node.storesAt))
+  const since = problemStart(rest)
+  // A missing loader is conclusive only once a failover is overdue. The nodes may have waited longer than this observer.
+  const isConclusive = withReason !== undefined || shownAt - (since ?? shownAt) >= LOADER_FAILOVER_MS
+  const names = rest.map(({ node }) => nameOf(node.name))
+  const where = store.engine !== 'mesh' && rest.length < open.length ? `on ${formatList(names, 3)}, ` : ''
   yield {
     kind: 'store',
     subject: name,
-    reason: store.missing ?? `it has no loader on ${nameOf(node.name)}`,
+    reason: store.missing === null ? `it has no loader on ${nameOf(node.name)}` : where + store.missing,
     nodes: rest.map(({ node }) => node.name),
     item: name,
-    since: problemStart(rest),
-    // Only an explicit reason is conclusive. Otherwise, a loader may have been elected since the report was made.
-    shownAt: withReason === undefined ? shownAt - LOADER_FAILOVER_MS : shownAt,
+    since,
+    shownAt: isConclusive ? shownAt : shownAt - LOADER_FAILOVER_MS,
     cause: 'store-outage',
     ...(store.engine === 'mesh'
       ? { symptomOf: ['absent-node'] }
@@ -89,6 +93,7 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
 
 function adviceForServer({ engine, missing, server }: StoreReport): string {
   if (missing?.includes(' is read-only: ')) return 'Make the server writable, or point its address at the primary.'
+  if (missing?.includes(' is blocked: ')) return 'End the blocking transaction, or restore the standby.'
   if (missing?.includes(' cannot be used: ')) return 'The server is reachable. Check the credentials and permissions.'
   return `Check ${server ?? `the ${engine} server`} and the network.`
 }

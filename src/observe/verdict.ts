@@ -220,8 +220,8 @@ function describe(findings: readonly Finding[]): Pick<Problem, 'what' | 'reason'
 
   const listOf = (texts: string[]): string => formatList([...new Set(texts)].sort(compareNames), MAX_NAMED_MEMBERS)
   if (source !== undefined && kind !== 'store') {
-    const what = group === undefined ? one(source) : `${subject} (and ${findings.length - 1} more on its server)`
-    return { what, reason }
+    if (group !== undefined) return { what: `${subject} (and ${findings.length - 1} more on its server)`, reason }
+    return { what: one(source), reason: `${reason}; it affects ${listOf(findings.flatMap(({ nodes }) => nodes))}` }
   }
 
   const isShared = findings.every((it) => it.reason === reason)

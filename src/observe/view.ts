@@ -90,7 +90,7 @@ export interface Verdict {
   readonly problems: readonly Problem[]
   /** Observations that may be harmless, oldest first; at most 10. They do not affect `level`. */
   readonly notices: readonly Notice[]
-  /** False while a suspected problem has not yet persisted long enough to be reported. */
+  /** False until the connections have been tested, and while a suspected problem is too recent to be reported. */
   readonly settled: boolean
 }
 

@@ -81,6 +81,7 @@ function makeLink(link: LinkOverrides): LinkReport {
     full: false,
     rtt: null,
     silentSince: null,
+    verifiedAt: null,
     tls: null,
     ...link,
   }

@@ -196,6 +196,62 @@ describe('the list of problems', () => {
       expect(cluster.verdict().text).toBe('b is not connected: it is a member of store rates')
     })
 
+    describe.each([
+      ['a node that has left', { left: true, ours: true, hidden: true }],
+      ['a killed node', { left: false, ours: true, hidden: true }],
+      ['a BEAM node', { left: false, ours: false, hidden: false }],
+      ['a hidden BEAM node', { left: false, ours: false, hidden: true }],
+    ])('%s', (_, how) => {
+      const levels = (wantedBy: string[], more = {}, reason = 'connection_closed') =>
+        [61_000, 3_600_000].map((downMs) => {
+          const cluster = new FakeCluster()
+          const departures = [{ ...how, node: 'b@h', at: cluster.now, reason, heardAt: null }]
+          cluster.now += downMs
+          const links = [{ to: 'b@h', state: 'waiting', wantedBy } as const]
+          return cluster.lasting(() => cluster.report('a@h', links, { departures, ...more })).level
+        })
+
+      it.each(['connectTo', 'topology:app'])('is a problem for as long as %s expects it', (interest) => {
+        expect(levels([interest])).not.toContain('good')
+      })
+
+      it('never hides or lowers an alarm that depends on it', () => {
+        const conditions = [{ ...raised('provider', 'pay', 7), peer: 'b@h' }]
+        expect(levels([], { vitals: vitals({ conditions }) })).toEqual(['alarm', 'alarm'])
+      })
+
+      if (how.left) {
+        it('is no problem if it is dismissed, or only known from peers', () => {
+          expect(new Set([...levels(['mesh']), ...levels(['connectTo'], {}, 'dismissed')])).toEqual(new Set(['good']))
+        })
+      }
+    })
+
+    it('reports the worst level at which any node has raised a condition', () => {
+      const cluster = new FakeCluster()
+      const alarm = raised('provider', 'pay', 7)
+      cluster.report('a@h', ['b@h'], { vitals: vitals({ conditions: [alarm] }) })
+      cluster.report('b@h', ['a@h'], { vitals: vitals({ conditions: [{ ...alarm, level: 'warning' }] }) })
+      expect(cluster.verdict().problems).toMatchObject([{ level: 'alarm', nodes: ['a@h', 'b@h'] }])
+    })
+
+    it('does not wait for a failover that is already overdue', () => {
+      const cluster = new FakeCluster()
+      const more = { stores: [store({ loader: null })], vitals: vitals({ onsets: { 'store rates': 9 } }) }
+      expect(cluster.lasting(() => cluster.report('a@h', [], more)).problems).toMatchObject([
+        { kind: 'store', since: 9 },
+      ])
+    })
+
+    it('names the node that cannot use a server, if the others can', () => {
+      const cluster = new FakeCluster()
+      const { text } = cluster.lasting(() => {
+        cluster.report('a@h', ['b@h'], { stores: [store({ engine: 'redis' })] })
+        cluster.report('b@h', ['a@h'], { stores: [store({ engine: 'redis', missing: 'db is down' })] })
+      })
+      expect(text).toContain('on b, db is down')
+    })
+
     it('keeps the reasons and advice of grouped conditions', () => {
       const cluster = new FakeCluster()
       const conditions = ['x', 'x', 'y'].map((reason, i) => raised('failing-rpc', `f${i}`, 7, reason))

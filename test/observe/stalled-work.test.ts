@@ -2,6 +2,7 @@ import { Queue, Worker } from 'bullmq'
 import { describe, expect, it } from 'vitest'
 import { createTsunagiBackend } from '../../src/adapters/bullmq/index.ts'
 import { deferred } from '../../src/base/wait.ts'
+import { recordCallTimeout } from '../../src/erlang/process/timed-out-calls.ts'
 import { Actor, noReply, type TsunagiNode } from '../../src/index.ts'
 import { openObservatory } from '../../src/observe/index.ts'
 import { Cluster } from '../support/cluster.ts'
@@ -183,14 +184,24 @@ describe('stalled work', () => {
 })
 
 describe('an observatory', () => {
+  it('forgets failed calls to a node that has left, unless they continue', async () => {
+    const { a, b, elapse, elapseUntil } = await openScene()
+    const fail = async () => recordCallTimeout(a.conditions, 'pay', 1000, b.name)
+    await elapse(25, fail)
+    expect(reported(a)).toHaveLength(1)
+    await elapseUntil(b.leave())
+    await elapse(1)
+    expect(reported(a)).toEqual([])
+    await fail()
+    expect(reported(a)).toHaveLength(1)
+  })
+
   it('reports a condition once for all nodes that raise it, until they clear it', async () => {
     await using cluster = await Cluster.create()
     const nodes = [await cluster.start('a'), await cluster.join('b')] as const
     await nodes[1].ready()
     const condition = { kind: 'provider', subject: 'payments', message: 'payments fail', advice: 'Check.', after: 0 }
     for (const node of nodes) node.conditions.raise({ ...condition, reason: 'HTTP 503' })
-    // A node that is down is reported itself.
-    nodes[1].conditions.raise({ ...condition, subject: 'shipping', peer: 'replaced@127.0.0.1' })
 
     await using observatory = openObservatory(nodes[0])
     const problems = () => observatory.section('overview').verdict.problems.filter(({ kind }) => kind === 'stalled')

@@ -222,7 +222,7 @@ const PING_TIMEOUT_MS = 5000
 const PING_DELAY_MS = 100
 
 /** A node is reported as unresponsive once a ping has gone unanswered for this long. */
-const UNRESPONSIVE_AFTER_MS = 3000
+export const UNRESPONSIVE_AFTER_MS = 3000
 
 interface PingedPeer {
   /** Oldest first, in milliseconds. */
@@ -231,6 +231,7 @@ interface PingedPeer {
   pingedAt: number
   /** When the first unanswered ping was sent, or undefined if the last ping was answered. */
   silentSince: number | undefined
+  repliedAt?: number
 }
 
 /**
@@ -277,6 +278,16 @@ export class RoundTripMeter {
     return silence < UNRESPONSIVE_AFTER_MS ? undefined : silence
   }
 
+  /**
+   * Returns how many milliseconds ago the connection last proved to work, by a ping or by its handshake. Undefined for
+   * a node that is not pinged, such as one that is leaving.
+   */
+  verifiedAgo(name: string, upForMs: number | undefined): number | undefined {
+    const peer = this.#peers.get(name)
+    if (peer === undefined || upForMs === undefined) return undefined
+    return Math.min(upForMs, internalsOf(this.#node).clock.now() - (peer.repliedAt ?? Number.NEGATIVE_INFINITY))
+  }
+
   #schedulePing(name: string, peer: PingedPeer): void {
     const { clock } = internalsOf(this.#node)
     peer.isWaiting = true
@@ -301,6 +312,7 @@ export class RoundTripMeter {
       await this.#node.call({ name: 'net_kernel', node: name }, request, { timeout: PING_TIMEOUT_MS })
       peer.times.push(clock.now() - sentAt)
       peer.silentSince = undefined
+      peer.repliedAt = clock.now()
       if (peer.times.length > RTT_SAMPLE_SIZE) peer.times.shift()
     } catch {
       // The link is down or the ping timed out: there is nothing to record.

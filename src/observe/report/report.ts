@@ -121,6 +121,8 @@ const link = fields({
   error: maybe(fields(linkErrorFields)),
   totals: maybe(fields(trafficFields)),
   rtt: maybe(fields(rttFields)),
+  /** When the connection last proved to work. Null if it is not pinged, and up to version 0.6.0. */
+  verifiedAt: maybe(time),
   tls: maybe(fields({ ...linkTlsFields, subject: maybe(text(200)) })),
 })
 

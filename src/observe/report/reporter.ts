@@ -52,7 +52,7 @@ import {
 } from './report.ts'
 import type { ReportRequest } from './requests.ts'
 import type { ResourceUsage } from './resource-usage.ts'
-import { getVitals } from './vitals.ts'
+import { getVitals, isUnhealthyStore } from './vitals.ts'
 
 /** The node stops recording samples when no report has been requested for this long. */
 const SAMPLING_IDLE_TIMEOUT_MS = 15 * 60_000
@@ -130,7 +130,7 @@ export class Reporter {
     const links = this.#linkReports()
 
     this.#recordConditions(survey.top)
-    const topologies = wants('topologies') ? node.topologies().slice(0, REPORT_LIMITS.topologies) : null
+    const topologies = wants('topologies') ? node.topologies().map((it) => topologyReport(node, it, times)) : null
     return {
       version: REPORT_VERSION,
       at: times.now,
@@ -138,10 +138,12 @@ export class Reporter {
       node: this.#nodeReport(survey.whole ? survey.messages : null),
       links: links.slice(0, REPORT_LIMITS.links),
       linkCount: links.length,
-      topologies: topologies?.map((topology) => topologyReport(node, topology, times)) ?? null,
+      topologies: topologies && keepProblems(topologies, REPORT_LIMITS.topologies, (it) => it.errors.length > 0),
       processes: wants('processes') ? processesReport(node, survey.top, times) : null,
       pubsubs: wants('pubsubs') ? node.pubsubs().slice(0, REPORT_LIMITS.pubsubs).map(pubsubReport) : null,
-      stores: wants('stores') ? node.stores().slice(0, REPORT_LIMITS.stores).map(storeReport) : null,
+      stores: wants('stores')
+        ? keepProblems(node.stores(), REPORT_LIMITS.stores, isUnhealthyStore).map(storeReport)
+        : null,
       events: this.journal.since(run === this.#run ? revision : 0, REPORT_LIMITS.events),
       ...absenceReport(node, times),
       failures: failureReports(node, times),
@@ -223,6 +225,7 @@ export class Reporter {
         full: link !== undefined && link.queuedBytes > linkHighWater,
         rtt: this.#roundTrips.of(peer.node) ?? null,
         silentSince: this.#silentSince(peer.node),
+        verifiedAt: this.times.ago(this.#roundTrips.verifiedAgo(peer.node, peer.upFor)),
         tls: tlsReport(link),
       }
     })
@@ -295,18 +298,20 @@ const OS_INFO = {
   pid,
 }
 
+/** Truncates a list for a report. Healthy items are dropped first, so that the limit hides no problem. */
+function keepProblems<T>(items: readonly T[], limit: number, isProblem: (item: T) => boolean): readonly T[] {
+  if (items.length <= limit) return items
+  return [...items.filter(isProblem), ...items.filter((it) => !isProblem(it))].slice(0, limit)
+}
+
 function absenceReport(node: ObservedNode, times: WallTime): Pick<Report, 'departures' | 'refusals'> {
   const { departures, refusals } = getAbsenceTracker(node)
   const wallTime = (at: number): number => times.at(at)
   return {
-    // Lost nodes come first, so that they survive if the list is truncated.
-    departures: departures
-      .toSorted((a, b) => Number(a.left) - Number(b.left))
-      .slice(0, REPORT_LIMITS.departures)
-      .map((it) => {
-        const heardAt = getVitals(node).heardAt(it.node)
-        return { ...it, at: wallTime(it.at), heardAt: heardAt === undefined ? null : wallTime(heardAt) }
-      }),
+    departures: keepProblems(departures, REPORT_LIMITS.departures, ({ left }) => !left).map((it) => {
+      const heardAt = getVitals(node).heardAt(it.node)
+      return { ...it, at: wallTime(it.at), heardAt: heardAt === undefined ? null : wallTime(heardAt) }
+    }),
     refusals: refusals.map(({ at, node, reason }) => ({ node, at: wallTime(at), reason: truncateReason(reason) })),
   }
 }
@@ -341,15 +346,13 @@ function vitalsReport(node: ObservedNode, times: WallTime): VitalsReport {
 
 function failureReports(node: ObservedNode, times: WallTime): FailureReport[] {
   const { clock, processes } = internalsOf(node)
-  return processes.failures
-    .current(clock.now())
-    .slice(0, REPORT_LIMITS.failures)
-    .map((it) => ({
-      ...it,
-      reason: truncateReason(it.reason),
-      firstAt: times.at(it.firstAt),
-      lastAt: times.at(it.lastAt),
-    }))
+  const failures = processes.failures.current(clock.now())
+  return keepProblems(failures, REPORT_LIMITS.failures, ({ gaveUp }) => gaveUp).map((it) => ({
+    ...it,
+    reason: truncateReason(it.reason),
+    firstAt: times.at(it.firstAt),
+    lastAt: times.at(it.lastAt),
+  }))
 }
 
 function tlsReport(link: LinkInfo | undefined): LinkReport['tls'] {

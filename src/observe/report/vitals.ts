@@ -100,12 +100,14 @@ export class Vitals {
 
     internals.follow({
       up: (peer) => {
+        node.conditions.suspendFailures(peer.name)
         this.#lastReceived.delete(peer.name)
         this.#lastReceived.set(peer.name, { bytes: 0, at: clock.now() })
         if (this.#lastReceived.size > MAX_TRACKED_PEERS) this.#forgetDisconnectedPeer(peer.name)
         this.#flapDetector.up(peer.name, internals.linkTo(peer)?.peerCreation ?? 0, clock.now())
       },
       down: ({ name }, { announced, hidden, autoNamed, ours, reason }) => {
+        node.conditions.suspendFailures(name)
         // Hidden BEAM nodes are usually short-lived tools, so their disconnects are expected.
         const isGraceful = announced || reason === 'replaced' || (hidden && !ours) || internals.clusters.isForeign(name)
         this.#flapDetector.down(name, isGraceful, autoNamed, clock.now())
@@ -170,10 +172,7 @@ export class Vitals {
     this.#heldLocks.check(this.#node.stores())
     checkFileDescriptors(this.#node.name, this.#node.conditions, logger)
 
-    const isUnhealthy = ({ status: { excluded, missing } }: Store): boolean => {
-      return missing !== undefined || (excluded ?? []).length > 0
-    }
-    const unhealthy = this.#node.stores().filter(isUnhealthy)
+    const unhealthy = this.#node.stores().filter(isUnhealthyStore)
 
     const { top } = this.#node.survey({ top: REPORT_LIMITS.mailboxes, scan: REPORT_LIMITS.scan })
     this.onsets.note([...unhealthy.map(({ name }) => `store ${name}`), ...findBacklogs(this.#node, top)], now)
@@ -255,6 +254,12 @@ export class Vitals {
 
     for (const key of this.#forecasts.keys()) if (!present.has(key)) this.#forecasts.delete(key)
   }
+}
+
+/** Whether an observer may find a problem in the store's report. */
+export function isUnhealthyStore({ engine, status: { excluded = [], failure, loader, missing } }: Store): boolean {
+  const lacksLoader = engine === 'mesh' && loader === undefined
+  return lacksLoader || missing !== undefined || excluded.length > 0 || failure?.code === 'ERR_STORE_DISK'
 }
 
 function isBelow(
