@@ -2,8 +2,10 @@ import { describe, expect, it } from 'vitest'
 import { Conditions } from '../../src/base/conditions.ts'
 import { TsunagiError } from '../../src/base/errors.ts'
 import { reportFailures } from '../../src/erlang/kernel/rpc/failing-calls.ts'
+import { NOPROC } from '../../src/erlang/process/exit-reason.ts'
 import { recordServerFailure } from '../../src/erlang/process/failing-servers.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
+import { openScene, reported } from './fake-time-scene.ts'
 
 const TARGET = 'billing on app@host'
 const raised = new TsunagiError('ERR_RPC_EXCEPTION', 'badarg')
@@ -14,7 +16,7 @@ describe.each<[string, string, (conditions: Conditions) => unknown]>([
     'it raises an exception',
     (it) => reportFailures(it, TARGET, 'app@host', Promise.reject(raised)).catch(() => {}),
   ],
-  ['GenServer calls', 'there is no such process', (it) => recordServerFailure(it, TARGET, 'app@host', true)],
+  ['GenServer calls', 'there is no such process', (it) => recordServerFailure(it, TARGET, 'app@host', NOPROC)],
 ])('%s to a BEAM node', (_title, reason, fail) => {
   async function failEvery(intervalMs: number, durationMs: number) {
     const clock = new FakeClock()
@@ -67,4 +69,11 @@ it('a successful RPC clears the failures before it', async () => {
   expect(conditions.list()).toHaveLength(1)
   await reportFailures(conditions, TARGET, 'app@host', Promise.resolve())
   expect(conditions.list()).toEqual([])
+})
+
+it('calls that keep finding their node down are reported', async () => {
+  const { a, b, elapse, elapseUntil } = await openScene()
+  await elapseUntil(b.leave())
+  await elapse(30, () => Promise.all([a.rpc(b.name, 'pay', 'charge'), a.call({ name: 'pay', node: b.name }, 1)]))
+  expect(reported(a)).toEqual(Array(2).fill(expect.stringContaining('the node is not connected')))
 })

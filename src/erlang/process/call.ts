@@ -275,8 +275,8 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     this.#target = undefined
     const { conditions, router } = this.#table
     const node = nodeOf(this.#to)
-    if (this.#reportsFailures && reason !== NOCONNECTION && router.isForeign?.(node)) {
-      recordServerFailure(conditions, formatTarget(this.#to), node.name, reason === NOPROC)
+    if (this.#reportsFailures && (reason === NOCONNECTION || router.isForeign?.(node))) {
+      recordServerFailure(conditions, formatTarget(this.#to), node.name, reason)
     }
     this.fail(callErrorFromExit(this.#to, reason))
   }

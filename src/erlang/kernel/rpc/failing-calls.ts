@@ -1,19 +1,22 @@
 import { type Conditions, FAILURE_BURST_GAP_MS } from '../../../base/conditions.ts'
 import { hasCode } from '../../../base/errors.ts'
+import { NODE_DOWN } from '../../process/failing-servers.ts'
 
-const FAILING_RPC = 'failing-rpc'
+export const FAILING_RPC = 'failing-rpc'
 
 /**
- * Follows a call to a BEAM node, and reports its function if all calls to it fail. A Tsunagi node reports its failing
- * functions itself, but a BEAM node cannot.
+ * Follows a call, and reports its function if all calls to it fail. A Tsunagi node reports its failing
+ * functions itself, but a BEAM node cannot, and neither can a node that is down.
  *
  * @param target describes what was called, such as `billing:charge/1 on app@host`
+ * @param isBeam whether the function's own errors count
  */
 export async function reportFailures<T>(
   conditions: Conditions,
   target: string,
   peer: string,
   call: Promise<T>,
+  isBeam = true,
 ): Promise<T> {
   try {
     const result = await call
@@ -21,7 +24,8 @@ export async function reportFailures<T>(
     return result
   } catch (error) {
     const isMissing = hasCode(error, 'ERR_RPC_UNDEF')
-    if (!isMissing && !hasCode(error, 'ERR_RPC_EXCEPTION')) throw error
+    const isDown = hasCode(error, 'ERR_NOCONNECTION')
+    if (!isDown && !(isBeam && (isMissing || hasCode(error, 'ERR_RPC_EXCEPTION')))) throw error
 
     conditions.reportFailure({
       kind: FAILING_RPC,
@@ -32,6 +36,7 @@ export async function reportFailures<T>(
       advice: isMissing
         ? 'Check the name and arity, and that the module is deployed on that node.'
         : 'Check the errors that its callers get. For expected failures, return an error tuple instead of raising.',
+      ...(isDown && NODE_DOWN),
       ttl: FAILURE_BURST_GAP_MS,
       peer,
     })

@@ -24,7 +24,7 @@ import {
 import { TERM_OPTIONS } from '../../term/term.ts'
 import { ElixirTracing, TRACED_EXECUTE_CALL } from './elixir-tracing.ts'
 import { checkAtom } from './exposed.ts'
-import { reportFailures } from './failing-calls.ts'
+import { FAILING_RPC, reportFailures } from './failing-calls.ts'
 import { GroupLeader, type InternalCall, LOSSLESS } from './group-leader.ts'
 import { type RpcTarget, readRpcReply, timedOut } from './outcome.ts'
 import { PendingPid, type PendingRequest, PendingResult } from './pending-request.ts'
@@ -90,9 +90,11 @@ export class Rpc implements NodeService {
     checkCallOptions(options)
     const rpcRequest = { ...checkRequest(node, module, name, args), wrapper }
     const { peers, processes } = this.#core
-    const isForeign = peers.linkTo(rpcRequest.peer) !== undefined && peers.find(rpcRequest.peer)?.ours !== true
+    const isConnected = peers.linkTo(rpcRequest.peer) !== undefined
+    const isBeam = isConnected && peers.find(rpcRequest.peer)?.ours !== true
     const result = this.#call(rpcRequest, options, true)
-    return await (isForeign ? reportFailures(processes.conditions, formatTarget(rpcRequest), node, result) : result)
+    if (isConnected && !isBeam && !processes.conditions.has(FAILING_RPC)) return await result
+    return await reportFailures(processes.conditions, formatTarget(rpcRequest), node, result, isBeam)
   }
 
   /** Like {@link Rpc.call}, and counts toward the response times. */
