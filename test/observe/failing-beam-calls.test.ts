@@ -75,5 +75,5 @@ it('calls that keep finding their node down are reported', async () => {
   const { a, b, elapse, elapseUntil } = await openScene()
   await elapseUntil(b.leave())
   await elapse(30, () => Promise.all([a.rpc(b.name, 'pay', 'charge'), a.call({ name: 'pay', node: b.name }, 1)]))
-  expect(reported(a)).toEqual(Array(2).fill(expect.stringContaining('the node is not connected')))
+  expect(reported(a)).toEqual(new Array(2).fill(expect.stringContaining('the node is not connected')))
 })
