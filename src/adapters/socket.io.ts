@@ -420,7 +420,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
       // 0.6.0 takes every reply other than null for a session.
       const data = {
         requestId: message.data.requestId,
-        packet: this.#peers.isLegacy(message.uid) ? reply || null : reply,
+        packet: this.#peers.isLegacy(message.uid) && typeof reply !== 'object' ? null : reply,
       }
       this.publishResponse(message.uid, { type: MessageType.SERVER_SIDE_EMIT_RESPONSE, data } as never)
     } else this.onMessage(message)

@@ -3,6 +3,11 @@ import { types } from 'node:util'
 const VALUE_BYTES = 16
 const OBJECT_BYTES = 48
 
+/** V8 stores a string in two bytes per character if any character needs them. Short strings are not worth checking. */
+export function stringBytes(text: string): number {
+  return text.length > 256 && /[\u0100-\uffff]/.test(text) ? 2 * text.length : text.length
+}
+
 /**
  * Estimates the memory that a value keeps alive, for buffers that hold values without encoding them. It never throws,
  * and accepts circular references.
@@ -13,7 +18,7 @@ export function estimateBytes(root: unknown): number {
   let bytes = 0
   const count = (value: unknown): void => {
     bytes += VALUE_BYTES
-    if (typeof value === 'string') bytes += value.length
+    if (typeof value === 'string') bytes += stringBytes(value)
     else if (typeof value === 'object' && value !== null) objects.add(value)
   }
 

@@ -288,15 +288,15 @@ export class QueueServer implements ServiceInstance {
     const op = new QueueOperation(this.#queues, this.#queues.get(queue), { now: 0, client })
 
     return new Promise((resolve) => {
-      let stop = (): void => {}
-      const end = (result?: unknown): void => {
+      let stop = (_isCanceled: boolean): void => {}
+      const end = (result?: unknown, isCanceled = false): void => {
         timer.cancel()
         this.#waits.delete(id)
-        stop()
+        stop(isCanceled)
         resolve(unchanged(JSON.stringify(result ?? null), { early: after === undefined }))
       }
       const timer = clock.after(timeout, () => end())
-      this.#waits.set(id, end)
+      this.#waits.set(id, () => end(undefined, true))
       stop = after === undefined ? waitForJob(op, end) : readEvents(op, after, end)
     })
   }

@@ -20,7 +20,9 @@ import { LegacySessions, SessionCustody } from './session-custody.ts'
 import { type ServerSocket, SocketHistories } from './socket-histories.ts'
 import { mergeClocks, parseClock, senderName, type VectorClock } from './vector-clock.ts'
 
-const POLL_MS = 50
+const POLL_MS = 100
+/** A client can reconnect this much sooner than its previous server notices that it has closed the connection. */
+const CLOSE_DELAY_MS = 1_000
 
 /** What recovery needs from its adapter. */
 export interface RecoveryHost {
@@ -177,8 +179,10 @@ export class ClientRecovery {
 
   /** Answers a client's claim to a session, on behalf of this server or another one. */
   release(pid: string, offset: string): ClaimReply {
-    const isOwner = this.histories.closeAbandoned(pid, offset) || this.#custody.has(pid)
-    return isOwner ? (this.#custody.take(pid, offset) ?? false) : (this.#legacy.take(pid, offset) ?? null)
+    if (this.histories.closeAbandoned(pid, offset)) return 'connected'
+    return this.#custody.has(pid)
+      ? (this.#custody.take(pid, offset) ?? false)
+      : (this.#legacy.take(pid, offset) ?? null)
   }
 
   async restore(pid: string, offset: string): Promise<Session | undefined> {
@@ -186,8 +190,14 @@ export class ClientRecovery {
     const startedAt = monotonicNow()
     while (log.awaitsMessages(startedAt)) await pauseBriefly()
 
-    const { claimed, position } = await this.#claim(pid, offset)
-    if (!claimed || this.#state === 'offline') return undefined
+    let claim = await this.#claim(pid, offset)
+    for (const since = monotonicNow(); claim.claimed === 'connected' && monotonicNow() - since < CLOSE_DELAY_MS; ) {
+      await pauseBriefly()
+      claim = await this.#claim(pid, offset)
+    }
+
+    const { claimed, position } = claim
+    if (!claimed || claimed === 'connected' || this.#state === 'offline') return undefined
     const clock = parseClock(claimed.offset)
     const current = catchUp(log, claimed.session, mergeClocks(clock, log.unrelatedTo(clock, position)))
     if (current === undefined) return undefined

@@ -5,8 +5,11 @@ import type { RestoredSession } from './missed-events.ts'
 /** Socket.IO's own limit for requests between servers. */
 const CLAIM_TIMEOUT_MS = 5_000
 
-/** The session; false if its owner cannot restore it; or null from a server that does not own it. */
-export type ClaimReply = RestoredSession | false | null
+/**
+ * The session; false if its owner cannot restore it; `connected` if the owner still considers the client connected; or
+ * null from a server that does not own it.
+ */
+export type ClaimReply = RestoredSession | false | 'connected' | null
 
 interface ClaimResult {
   reply: ClaimReply
@@ -95,7 +98,7 @@ export class PeerServers {
       this.#claims.set(requestId, (uid, reply) => {
         awaited.delete(uid)
         if (!this.isLegacy(uid)) result.reply = reply
-        else if (reply) result.legacyCopy = reply
+        else if (reply && reply !== 'connected') result.legacyCopy = reply
         if (result.reply !== null || awaited.size === 0) finish()
       })
       this.#sendClaim(requestId, pid, offset)

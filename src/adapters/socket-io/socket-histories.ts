@@ -151,7 +151,7 @@ export class SocketHistories {
 
   /**
    * Closes a half-open connection whose client is reconnecting, which saves its session. The offset must come from that
-   * connection, so that repeating an earlier claim has no effect. Returns whether the session was connected here.
+   * connection, so that repeating an earlier claim has no effect. Returns whether the session is still connected.
    */
   closeAbandoned(pid: string, offset: string): boolean {
     const history = this.#byPid.get(pid)
@@ -162,6 +162,6 @@ export class SocketHistories {
       socket._onclose('transport close')
       socket.conn.close(true)
     }
-    return true
+    return this.#byPid.has(pid)
   }
 }

@@ -60,6 +60,17 @@ describe('a saved session', () => {
     expect([scene.client.state, server.io.sockets.sockets.size]).toEqual(['away', 0])
   })
 
+  it('is restored if the client reconnects just before its server sees the connection close', async () => {
+    await using scene = await begin()
+    await scene.disconnect()
+    await scene.connect(scene.b)
+    const { conn } = scene.client.socket
+    const recovered = scene.connect(scene.c)
+    await scene.network.settle()
+    conn.close()
+    expect(await recovered).toBe(true)
+  })
+
   it('follows socketsJoin and socketsLeave, and ends with disconnectSockets', async () => {
     await using scene = await begin()
     const { io } = scene.b

@@ -1,3 +1,5 @@
+import { stringBytes } from '../../../base/estimate-bytes.ts'
+
 /** The time when an event was added, and its sequence number within that millisecond. */
 export type EventId = readonly [time: number, number: number]
 /** An event in BullMQ's format: its id as a string, and a flat list of alternating field names and values. */
@@ -129,7 +131,7 @@ export class EventLog {
 
 export function eventBytes([, fields]: QueueEvent): number {
   let bytes = EVENT_OVERHEAD_BYTES
-  for (const field of fields) bytes += field.length
+  for (const field of fields) bytes += stringBytes(field)
   return bytes
 }
 

@@ -28,7 +28,11 @@ export function waitForJob(op: QueueOperation, end: (marker: Marker | undefined)
 }
 
 /** Calls `end` as soon as there are events after `id`. Returns a function that cancels the wait. */
-export function readEvents(op: QueueOperation, id: string, end: (events: ReadEvents | undefined) => void): () => void {
+export function readEvents(
+  op: QueueOperation,
+  id: string,
+  end: (events: ReadEvents | undefined) => void,
+): (isReaderGone?: boolean) => void {
   const { events, key } = op.queue
   op.queues.markRead(op.queue)
   const from = id === '$' ? events.last : id
@@ -52,9 +56,9 @@ export function readEvents(op: QueueOperation, id: string, end: (events: ReadEve
     end: (last) => reply(last === undefined ? [] : events.after(from)),
   }
   const remove = add(readers, reader)
-  return () => {
+  return (isReaderGone = false) => {
     // A reader whose poll has timed out polls again.
-    if (readers.includes(reader)) events.expectReader(from, from, op.queues.now())
+    if (!isReaderGone && readers.includes(reader)) events.expectReader(from, from, op.queues.now())
     remove()
   }
 }

@@ -5,11 +5,11 @@ import { World } from './world.ts'
 
 const LIMITS = { read: 350_000, any: 2_050_000 }
 
-function completeLargeJobs(world: World, count: number): void {
+function completeLargeJobs(world: World, count: number, character = 'x'): void {
   for (let i = 0; i < count; i++) {
     const id = world.add()
     world.take()
-    world.do('finish', id, 'completed', JSON.stringify('x'.repeat(100_000)), true, 'token', false)
+    world.do('finish', id, 'completed', JSON.stringify(character.repeat(100_000)), true, 'token', false)
   }
 }
 
@@ -37,6 +37,20 @@ function reader(world: World): () => number {
 describe('events with large results', () => {
   it('are trimmed by size', () => {
     const world = new World(LIMITS)
+    completeLargeJobs(world, 10)
+    expect(keptResults(world)).toBe(3)
+  })
+
+  it('count two bytes per character outside Latin-1', () => {
+    const world = new World(LIMITS)
+    completeLargeJobs(world, 10, '’')
+    expect(keptResults(world)).toBe(1)
+  })
+
+  it('are not kept for a reader that has closed', () => {
+    const world = new World(LIMITS)
+    const op = new QueueOperation(world.queues, world.queues.get('bull:mails'), { now: 0, client: 'reader' })
+    readEvents(op, world.do('lastEvent'), () => {})(true)
     completeLargeJobs(world, 10)
     expect(keptResults(world)).toBe(3)
   })
