@@ -168,7 +168,7 @@ function waitsOf(phase: ShutdownPhase, start: number, deadline: number, callsEnd
       // This covers the `cancel` phase of a peer with the same deadline.
       return { vote: forPeer(deadline + CLEANUP_MS) }
     case 'services':
-      return { handler: handlersEnd, step: handlersEnd }
+      return { handler: handlersEnd, step: handlersEnd, cleanup: deadline }
     default:
       return {}
   }
@@ -254,9 +254,9 @@ export class Shutdown {
     return this.#remainingWork === 'calls' || this.#environment.peerWork().includes('calls')
   }
 
-  /** Whether it is time to abort lock holders. A call or a turn may be one, so they keep their locks while they have time. */
+  /** Whether it is time to abort lock holders. A call, turn or handler may be one, so they keep their locks while they have time. */
   get abortsLocks(): boolean {
-    if (!this.hasReached('release')) return false
+    if (!this.hasReached('release') || this.has('handler')) return false
     return this.hasReached('cancel') || !(this.has('actor') || (this.#elapsedMs < this.#callsMs && this.has('call')))
   }
 

@@ -38,10 +38,12 @@ export class Stores {
       advance: () => {
         if (shutdown.hasReached('close')) return
         const onAborted = (name: string, stopped: Promise<void>): void => shutdown.awaitCleanup('lock', name, stopped)
-        for (const { roles } of this.list().map(storeInternals)) {
-          if (shutdown.hasReached('release')) roles.stopApplication('singleton', onAborted)
-          if (shutdown.abortsLocks) roles.stopApplication('lock', onAborted)
+        const stop = (kind: 'lock' | 'singleton'): void => {
+          for (const store of this.list()) storeInternals(store).roles.stopApplication(kind, onAborted)
         }
+        // Locks come first, so that those of a singleton's cleanup are not aborted.
+        if (shutdown.abortsLocks) stop('lock')
+        if (shutdown.hasReached('release')) stop('singleton')
       },
     })
     void shutdown.expired.then(() => {

@@ -87,6 +87,25 @@ describe('leave', () => {
     await Promise.all([running, left])
   })
 
+  it('does not grant a lock to a waiter once it has aborted the holder', async () => {
+    await using cluster = await startCluster(1)
+    const [node] = cluster.nodes
+    const work = slow()
+    const held = node.store().lock('export', ({ signal }) => {
+      signal.addEventListener('abort', () => work.finish('stopped'))
+      return work.run()
+    })
+    await work.running
+    const waiting = node
+      .store()
+      .lock('export', () => 'started')
+      .catch((error: unknown) => error)
+
+    await node.leave()
+
+    expect(await Promise.all([held, waiting])).toMatchObject(['stopped', { code: 'ERR_CLOSED' }])
+  })
+
   it('releases the name immediately, keeps links until in-flight calls finish, and then closes', async () => {
     await using cluster = await Cluster.create()
     // This node runs the EPMD, and stays.

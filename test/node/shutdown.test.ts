@@ -89,6 +89,14 @@ describe('the shutdown sequence', () => {
     },
   )
 
+  it("leaves locks alone while a service's handler may hold one", async () => {
+    const { leave, shutdown } = createNode(['handler'])
+    const phases: string[] = []
+    shutdown.add({ has: () => false, advance: (phase) => shutdown.abortsLocks && phases.push(phase) })
+    await leave()
+    expect(phases).toEqual([])
+  })
+
   it('lists all losses in one warning', async () => {
     const { leave, shutdown, warn } = createNode([])
     shutdown.during('flush', never, () => shutdown.cutShort('broadcasts were lost'))

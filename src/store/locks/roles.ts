@@ -300,14 +300,14 @@ export class Roles {
   }
 
   /**
-   * Aborts the application's singletons or lock holders, while the leaving node can still serve their cleanup. New
+   * Aborts the application's singletons or lock requests, while the leaving node can still serve their cleanup. New
    * locks can be taken until the store closes, because cleanup code may need them. Idempotent.
    */
   stopApplication(kind: RoleKind, onAborted: (description: string, stopped: Promise<void>) => void): void {
     if (this.#stoppedKinds.has(kind)) return
     this.#stoppedKinds.add(kind)
     for (const request of [...this.#requests.values()]) {
-      if (!request.isApplication || request.kind !== kind || (kind === 'lock' && request.fence === 0)) continue
+      if (!request.isApplication || request.kind !== kind) continue
       onAborted(request.description, new Promise((resolve) => (request.onStopped = resolve)))
       request.abort(this.#core.closedError())
     }
