@@ -68,6 +68,10 @@ describe('random actor programs', () => {
     await expect(checkProgram(7785)).resolves.toBeDefined()
   })
 
+  it('keep an actor whose host lacks a due task', async () => {
+    await expect(checkProgram(514)).resolves.toBeDefined()
+  })
+
   it('do the same for the same seed', async () => {
     const summarize = (turns: readonly ModelTurn[]) => turns.map(({ cause, data, outcome }) => [cause, data, outcome])
     expect(summarize(await checkProgram(seed))).toEqual(summarize(await checkProgram(seed)))

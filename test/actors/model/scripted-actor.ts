@@ -196,6 +196,18 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
     throw error
   }
 
+  /** While a task that the host's code lacks is due, "other tasks run, but fail if they call `deleteSelf()`". */
+  #delete(turn: ModelTurn): void {
+    try {
+      this.deleteSelf()
+    } catch (error) {
+      const isTask = turn.cause.kind === 'task' || turn.cause.kind === 'runExclusive'
+      if (isTask && Object.keys(turn.before.tasks).some((key) => this.#taskOf(key) === undefined))
+        this.#fail(turn, error)
+      throw error
+    }
+  }
+
   #step(turn: ModelTurn, step: Step): Promise<void> | void {
     switch (step[0]) {
       case 'change':
@@ -214,7 +226,7 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
       case 'cancel':
         return this.#taskOf(step[1])?.cancel(step[1])
       case 'delete':
-        return this.deleteSelf()
+        return this.#delete(turn)
       case 'broadcast':
         return this.broadcast(`turn ${turn.id}`)
       case 'read':
