@@ -32,16 +32,6 @@ export function findAbsentNodes(
   alarmed: ReadonlySet<string>,
   nameOf: NodeNameFormatter,
 ): Finding[] {
-  const restarting = new Set(
-    liveMembers(model)
-      .filter(isCurrent)
-      .flatMap(({ vitals }) => {
-        return (
-          vitals?.relapses.flatMap(({ kind, node, until }) => (kind === 'restarts' && now < until ? [node] : [])) ?? []
-        )
-      }),
-  )
-
   const found: Finding[] = []
   const unreachable: Unreachable[] = findUnresponsiveNodes(model)
   for (const departure of model.departures) {
@@ -63,7 +53,7 @@ export function findAbsentNodes(
       const silent = unreachable.findIndex((it) => it.node === node)
       if (silent !== -1) unreachable.splice(silent, 1)
       unreachable.push({ node, since: heardAt ?? at, isConnected: false })
-    } else if (!restarting.has(node)) {
+    } else {
       found.push({ ...base, kind: 'lost', reason: LOSS_DESCRIPTIONS[reason] ?? reason })
     }
   }
@@ -74,8 +64,7 @@ export function findAbsentNodes(
   found.push(...findDisconnectedPairs(others, model, nameOf))
 
   // Each absent node is reported once, by the most specific finding.
-  const crashLooping = [...model.departures].flatMap(({ left, node }) => (!left && restarting.has(node) ? node : []))
-  const named = new Set([...crashLooping, ...found.flatMap(({ nodes }) => nodes)])
+  const named = new Set(found.flatMap(({ nodes }) => nodes))
   const missing = findMissingNodes(model, now, nameOf)
   for (const [member, finding] of findMissingMembers(model, now, nameOf)) {
     // A store's member cannot simply be dismissed, because the quorum would still count it.
@@ -84,17 +73,17 @@ export function findAbsentNodes(
   return [...found, ...[...missing].flatMap(([node, finding]) => (named.has(node) ? [] : finding))]
 }
 
-/** A store's fixed members are expected even after a graceful shutdown, because its quorum depends on them. */
+/** A store's fixed members are expected even after a shutdown or a dismissal, because its quorum counts them. */
 function findMissingMembers(model: ClusterModel, now: number, nameOf: NodeNameFormatter): Map<string, Finding> {
   const departures = new Map(Array.from(model.departures, (it) => [it.node, it]))
   const found = new Map<string, Finding>()
   for (const { facts, stores } of [...model.nodes].filter(isCurrent)) {
     for (const { members, name } of stores) {
-      for (const member of members.filter((it) => !model.isUp(it) && departures.get(it)?.reason !== 'dismissed')) {
+      for (const member of members.filter((it) => !model.isUp(it))) {
         const since = departures.get(member)?.at ?? facts.startedAt ?? now
-        if (now - since < RESTART_GRACE_MS) continue
+        if (now - since < RESTART_GRACE_MS && departures.get(member)?.reason !== 'dismissed') continue
         const reason = `it is a member of store ${name}`
-        const advice = 'Start it before you stop another member.'
+        const advice = 'Start it, or change the members option, before you stop another member.'
         found.set(member, {
           kind: 'missing',
           subject: nameOf(member),

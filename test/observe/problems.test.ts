@@ -194,6 +194,10 @@ describe('the list of problems', () => {
       expect(cluster.verdict().problems).toEqual([])
       cluster.now += 30_000
       expect(cluster.verdict().text).toBe('b is not connected: it is a member of store rates')
+
+      const dismissed = { ...left, at: cluster.now, reason: 'dismissed' }
+      cluster.report('a@h', [], { departures: [dismissed] })
+      expect(cluster.verdict().text).toBe('b is not connected: it is a member of store rates')
     })
 
     describe.each([
@@ -375,7 +379,7 @@ describe('the list of problems', () => {
     expect(cluster.verdict().level).toBe('good')
   })
 
-  it('does not report a node in a crash loop as lost', () => {
+  it('reports a node that stays down as lost, even during a crash loop', () => {
     const cluster = new FakeCluster()
     cluster.full('a@h', 'b@h')
     const lost: DepartureReport = {
@@ -390,7 +394,7 @@ describe('the list of problems', () => {
     const until = cluster.now + 10_000
     const crashes = { kind: 'restarts', subject: 'b@h', node: 'b@h', times: 3, firstAt: 1, lastAt: cluster.now, until }
     const look = () => cluster.report('a@h', [], { departures: [lost], vitals: vitals({ relapses: [crashes] }) })
-    expect(cluster.lasting(look).text).toMatch(/^b keeps crashing/)
+    expect(cluster.lasting(look).problems).toMatchObject([{ kind: 'lost' }, { kind: 'restarts' }])
     expect(cluster.lasting(look).text).toBe('b is lost: it was killed or crashed')
   })
 
