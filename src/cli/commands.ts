@@ -102,6 +102,7 @@ export function createCommands(): Command[] {
       .option('--infer', 'infer types where there is no spec (default: on, unless the file was generated without)')
       .option('--no-infer', 'use only specs')
       .option('--upgrade', 'give an existing file the newer types that change how values are converted')
+      .option('--verbose', 'list every function in the summary')
       .action(lazily(async () => (await import('./types.ts')).types))
       .addHelpText('after', example('tsunagi types my_app@127.0.0.1 MyApp.Accounts --out accounts.ts --cookie secret')),
     remoteCommand('send', 'Send a message to a registered process.', { hasValues: true })

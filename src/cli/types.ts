@@ -2,8 +2,9 @@ import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { printable } from '../base/terminal-text.ts'
 import { moduleAlias, moduleAtomText } from '../elixir/client/names.ts'
-import { GENERATED_MARK, INFERENCE_MARK, printClientFile, UPGRADE_MARK } from '../elixir/codegen/client-file.ts'
+import { GENERATED_MARK, optionsOf, printClientFile } from '../elixir/codegen/client-file.ts'
 import { readModules } from '../elixir/codegen/module-reader.ts'
+import { CONVERSIONS } from '../elixir/codegen/shape.ts'
 import { summarize } from '../elixir/codegen/summary.ts'
 import { type CliNodeOptions, withCliNode } from './cli-node.ts'
 import { report } from './output.ts'
@@ -14,6 +15,7 @@ interface TypesOptions extends CliNodeOptions {
   readonly check?: boolean
   readonly infer?: boolean
   readonly upgrade?: boolean
+  readonly verbose?: boolean
 }
 
 /** Implements `tsunagi types`. */
@@ -26,16 +28,17 @@ export async function types(target: string, modules: readonly string[], options:
   }
 
   // Types affect conversions, so an existing client keeps its settings.
-  const isMarked = (mark: string): boolean => !existing || existing.split(/\r?\n/).includes(mark)
-  const { infer = isMarked(INFERENCE_MARK), upgrade = isMarked(UPGRADE_MARK) } = options
+  const previous = existing ? optionsOf(existing) : { infer: true, conversions: CONVERSIONS.latest }
+  const infer = options.infer ?? previous.infer
+  const conversions = options.upgrade ? CONVERSIONS.latest : previous.conversions
   const apis = await withCliNode(target, options, (cliNode, node) =>
     readModules(
       (module, name, args) => cliNode.rpc(node, module, name, args, { timeout, terms: { floats: 'exact' } }),
       modules.map(moduleAtomText),
-      { infer, upgrade, checkSpecs: infer && !check },
+      { infer, conversions, checkSpecs: infer && !check },
     ),
   )
-  const source = printClientFile(apis, { infer, upgrade })
+  const source = printClientFile(apis, { infer, conversions })
   const unspecified = apis.flatMap((api) => api.unspecified.map((name) => `${moduleAlias(api.module)}.${name}`))
   const contradictions = apis.flatMap((api) => api.contradictions)
 
@@ -55,11 +58,11 @@ export async function types(target: string, modules: readonly string[], options:
   }
 
   if (check || options.json === true) return
-  const lines = summarize(apis, infer)
+  const lines = summarize(apis, options)
   if (unspecified.length > 0 && !infer && options.infer !== false)
     lines.push('Add --infer to infer their types from the code.')
-  if (infer && !upgrade)
-    lines.push('Add --upgrade to type options, atoms and custom Ecto types, which changes how they are converted.')
+  if (infer && conversions < CONVERSIONS.latest)
+    lines.push('Add --upgrade for the newest types, which change how some values are converted.')
   if (lines.length > 0) process.stderr.write(lines.map((line) => `${printable(line)}\n`).join(''))
 }
 

@@ -45,7 +45,7 @@ describeOtp(
 
       expect(await types('Shop.Catalog', '--out', file, '--no-infer')).toMatchObject({
         code: 0,
-        error: 'These functions have no @spec, so their types are unknown:\n  Shop.Catalog.untyped/2\n',
+        error: expect.stringContaining('\n  Shop.Catalog.untyped/2\n'),
       })
       const source = readFileSync(file, 'utf8')
       expect((await types('Elixir.Shop.Catalog', '--no-infer')).text).toContain(source)
@@ -85,18 +85,22 @@ describeOtp(
         true,
         true,
       ])
+
+      writeFileSync(file, readFileSync(file, 'utf8').replace('Conversions: 3', 'Conversions: 2'))
+      expect(await sendsAtoms()).toBe(true)
+      expect(readFileSync(file, 'utf8')).toContain('Conversions: 2')
     })
 
     it('ends with the specs to correct and to write', { tags: ['long'] }, async () => {
       expect((await types('Untyped.Specified')).error.split('\n')).toEqual([
         'These functions seem to return something that their @spec leaves out:',
         '  Untyped.Specified.stale/1 can return {:error, _}',
-        'These functions have no @spec, and their results could not be inferred:',
+        'The results of these functions are unknown, in whole or in part:',
         '  Untyped.Specified.first/0',
         '  Untyped.Specified.second/0',
         'A @spec for one of these functions would help the most:',
         '  Untyped.Specified.setting/1 (called by 2 of them)',
-        '3 of 3 parameters and 3 of 5 results have a type.',
+        '3 of 3 parameters and 3 of 5 results have a type without unknown.',
         '',
       ])
     })

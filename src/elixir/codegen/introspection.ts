@@ -110,9 +110,14 @@ export class Introspection {
     return ids.every((id) => exported.has(id))
   }
 
+  /** The default of each of a struct's fields, or undefined if the module defines no struct. */
+  async structDefaults(module: string): Promise<Map<string, Term> | undefined> {
+    return atomFields(await this.#ask(module, '__struct__', []))
+  }
+
   /** The sorted names of a struct's fields, or undefined if the module defines no struct. */
   async structFields(module: string): Promise<string[] | undefined> {
-    const fields = atomFields(await this.#ask(module, '__struct__', []))
+    const fields = await this.structDefaults(module)
     return fields && [...fields.keys()].filter((name) => name !== '__struct__').sort()
   }
 

@@ -146,6 +146,7 @@ async function readSignatures(
       required--
     }
     return [...calls, full].map((positions) => ({
+      arity,
       parameters: positions.map((i) => parameter(i, positions === full && i >= required)),
       result,
       doc: doc?.text,

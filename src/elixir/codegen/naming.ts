@@ -60,7 +60,11 @@ export interface TypeNames {
 }
 
 /** A type's name starts with its module's, unless the client is for that module and the name is unambiguous. */
-export function nameTypes(modules: readonly string[], declarations: readonly Declaration[]): TypeNames {
+export function nameTypes(
+  modules: readonly string[],
+  declarations: readonly Declaration[],
+  inputs: ReadonlyMap<Declaration, Declaration>,
+): TypeNames {
   const taken = new Set(RESERVED_TYPES)
   const clients = assignNames(new Map(modules.map((module) => [module, qualifiedNames(module, 'client')])), taken)
 
@@ -74,7 +78,10 @@ export function nameTypes(modules: readonly string[], declarations: readonly Dec
     )
     return [declaration, isOverload ? names.map((it) => `${it}Of`) : names] as const
   })
-  return { clients, declarations: assignNames(new Map(candidates), taken), taken }
+  const names = assignNames(new Map(candidates), taken)
+  // Input types are named last, so that they never take the name of an application's type.
+  for (const [declaration, input] of inputs) names.set(input, claim(`${names.get(declaration)}Input`, taken))
+  return { clients, declarations: names, taken }
 }
 
 /**

@@ -94,6 +94,8 @@ export interface ClauseShapes {
 
 /** One way to call a function: a clause of its spec, with some of its default arguments left out. */
 export interface Signature {
+  /** The function's arity with all of its default arguments. */
+  readonly arity: number
   readonly parameters: readonly Parameter[]
   readonly result: Shape
   readonly doc: string | undefined
@@ -101,11 +103,21 @@ export interface Signature {
   readonly isInferred: boolean
 }
 
+/** The generations of types that change how values are converted. An existing file advances only with `--upgrade`. */
+export const CONVERSIONS = {
+  original: 1,
+  /** Options, compared atoms, the specs of callees and custom Ecto types. */
+  arguments: 2,
+  /** The params of a record from `Ecto.build_assoc/3`. */
+  associations: 3,
+  latest: 3,
+} as const
+
 export interface GeneratorOptions {
   /** Whether to infer types from the code. */
   readonly infer: boolean
-  /** Whether to use the types that would change how a client from version 0.5 or earlier converts values. */
-  readonly upgrade: boolean
+  /** The newest of the {@link CONVERSIONS} to use. */
+  readonly conversions: number
   /** Whether to compare specs with the code. */
   readonly checkSpecs?: boolean
 }

@@ -2,7 +2,9 @@
 import { optionAliases, propertyAlias, propertyNames } from '../client/names.ts'
 import { alternatives, block, type Code, flat, group, propertyKey, quote, withoutDuplicates } from './layout.ts'
 import {
+  children,
   type Declaration,
+  descendants,
   type Field,
   isScalar,
   type ScalarName,
@@ -13,9 +15,9 @@ import {
 } from './shape.ts'
 
 export interface TypeContext {
-  readonly names: ReadonlyMap<Declaration, string>
+  readonly names: Pick<ReadonlyMap<Declaration, string>, 'get'>
   /** The TypeScript names of the type variables. */
-  readonly variables: ReadonlyMap<string, string>
+  readonly variables: Pick<ReadonlyMap<string, string>, 'get'>
   /** Arguments may be read-only and have `undefined` properties. A declaration is used in both directions. */
   readonly position: 'argument' | 'result' | 'declaration'
   /** Collects the names that the file must import. */
@@ -62,6 +64,30 @@ export function printAtom(atom: string): string {
 export function printType(shape: Shape, context: TypeContext): Code {
   const members = printMembers(shape, context)
   return members.length === 1 ? members : alternatives(members)
+}
+
+/**
+ * Whether a type contains `unknown`, itself or in a named type. The columns of an Ecto schema do not count, because a
+ * function's spec cannot change them, and a `:map` column is within reach of nearly every record.
+ */
+export function containsUnknown(root: Shape, position: TypeContext['position']): boolean {
+  const reached = new Set([root])
+  for (const shape of reached) {
+    const parts = descendants(shape)
+    const targets = parts.flatMap((it) => (it.kind === 'reference' ? [it.target] : []))
+    const context: TypeContext = {
+      names: { get: () => 'Name' },
+      variables: { get: () => 'Name' },
+      position: shape === root ? position : 'declaration',
+      imports: new Set(),
+    }
+    // An atom or a property can be called `unknown` too.
+    if (/(?<!['\w])unknown(?!['\w?:])/.test(flat(printType(shape, context)))) return true
+
+    for (const { isSchema, shape: body = TERM } of targets)
+      if (!isSchema || children(body).every((it) => isScalar(it, 'term'))) reached.add(body)
+  }
+  return false
 }
 
 /** The distinct members of the TypeScript union for a shape, with `null` last. */

@@ -5,6 +5,7 @@ import type { Introspection } from './introspection.ts'
 import { BUILT_IN_TYPES, KNOWN_TYPES } from './known-types.ts'
 import { type DeclaredField, keepMapKeys, readSchemaFields } from './schemas.ts'
 import {
+  CONVERSIONS,
   compareText,
   type Declaration,
   type Field,
@@ -83,6 +84,11 @@ export class TypeReader {
     this.#introspection = introspection
   }
 
+  /** Whether the client has opted in to a generation of conversions. */
+  converts(generation: keyof typeof CONVERSIONS): boolean {
+    return this.options.conversions >= CONVERSIONS[generation]
+  }
+
   async read(form: AbstractForm, scope: Scope = NO_VARIABLES): Promise<Shape> {
     switch (form.kind) {
       case 'atom':
@@ -145,7 +151,7 @@ export class TypeReader {
         isNullable: members.some(({ form }) => allowsNil(form)),
         hasNullableItems: await this.#containsNil(members),
         isBigInteger: members.some(({ form }) => isBigInteger(form)),
-        read: this.options.upgrade ? () => this.read(value) : undefined,
+        read: this.converts('arguments') ? () => this.read(value) : undefined,
       })
     }
     return declared

@@ -4,6 +4,7 @@ import { fileURLToPath } from 'node:url'
 import { printClientFile } from '../../../src/elixir/codegen/client-file.ts'
 import type { RemoteCall } from '../../../src/elixir/codegen/introspection.ts'
 import { readModules } from '../../../src/elixir/codegen/module-reader.ts'
+import { CONVERSIONS } from '../../../src/elixir/codegen/shape.ts'
 import type { OtpNode } from '../../support/otp.ts'
 import type { TestNode } from '../../support/scene.ts'
 
@@ -41,9 +42,9 @@ export async function generate(
   call: RemoteCall,
   modules: readonly string[],
   infer = false,
-  upgrade = false,
+  conversions: number = CONVERSIONS.original,
 ): Promise<string> {
-  return printClientFile(await readModules(call, modules, { infer, upgrade }), { infer, upgrade })
+  return printClientFile(await readModules(call, modules, { infer, conversions }), { infer, conversions })
     .replace("from 'tsunagi/elixir'", "from '../../../../src/elixir/client/index.ts'")
     .replace("from 'tsunagi/term'", "from '../../../../src/erlang/term/index.ts'")
 }

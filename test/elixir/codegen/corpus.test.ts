@@ -1,4 +1,5 @@
 // Checks inferred types against what the functions in `corpus/` returned when they ran on Ecto and PostgreSQL.
+
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -7,6 +8,7 @@ import { type ClientNode, fromElixir, t, type UntypedClient } from '../../../src
 import { text } from '../../../src/elixir/codegen/forms.ts'
 import { readModules } from '../../../src/elixir/codegen/module-reader.ts'
 import { nameMethods } from '../../../src/elixir/codegen/naming.ts'
+import { CONVERSIONS } from '../../../src/elixir/codegen/shape.ts'
 import { summarize } from '../../../src/elixir/codegen/summary.ts'
 import { atom, type Term } from '../../../src/erlang/term/index.ts'
 import { recordedApp } from '../client/recorded-app.ts'
@@ -17,6 +19,45 @@ const CONTEXTS = ['Logic', 'Queries', 'Writes', 'Edges']
 const moduleOf = (context: string): string => `Elixir.MyApp.Shop.${context}`
 const sources = ['schemas', ...CONTEXTS].map((name) => `../../codegen/corpus/${name.toLowerCase()}.ex`)
 const call = recordedApp('corpus', sources)
+
+/** These hide a query's `select` inside preloads that are computed at run time, which is left to the warning. */
+const HIDDEN_SELECTS = ['preload_unknown', 'preload_in_embed']
+
+/** Written for a client from version 0.5.0. */
+const RELEASED_PROGRAM = `
+  export async function restock(queries: all.QueriesClient, writes: all.WritesClient): Promise<all.Item | undefined> {
+    const item: all.Item = await queries.preloadGiven()
+    const [other] = await queries.preloadGivenNested([])
+    const updated = await writes.update(item, { name: item.maker?.name ?? other?.maker?.coupons?.[0]?.token })
+    await writes.update(await writes.blank(), { stock: 1 })
+    const deleted = await writes.delete(updated.ok ? updated.value : await writes.upsert())
+    return deleted.ok ? deleted.value : undefined
+  }`
+
+/** Types that pick the forms of a struct out of a result. They are the objects that have exactly its keys. */
+const FORMS = `
+  type Forms<Value, Struct> = Value extends Date | Uint8Array ? never
+    : Value extends readonly (infer Item)[] ? Forms<Item, Struct>
+    : Value extends { ok: true; value: infer Item } | { entries: infer Item } ? Forms<Item, Struct>
+    : [keyof Value, keyof Struct] extends [keyof Struct, keyof Value] ? Value : never
+  type Returned<Client, Struct> = {
+    [Name in keyof Client]: Client[Name] extends (...args: never) => Promise<infer Value> ? Forms<Value, Struct> : never
+  }[keyof Client]
+  declare function returned<Struct>(): ${CONTEXTS.map((it) => `Returned<all.${it}Client, Struct>`).join(' | ')}`
+
+/** Statements that pass every returned form of a struct to every parameter that takes the struct. */
+async function pairs(): Promise<string[]> {
+  const apis = await readModules(call, CONTEXTS.map(moduleOf), { infer: true, conversions: CONVERSIONS.latest })
+  const nameOf = (module: string): string => `all.${module.split('.').at(-1)}`
+  return apis.flatMap(({ module, functions }) =>
+    [...nameMethods([...functions.keys()])].flatMap(([name, method]) =>
+      (functions.get(name)?.at(-1)?.parameters ?? []).flatMap(({ shape }, i) => {
+        if (shape.kind !== 'reference' || shape.target.shape?.kind !== 'struct') return []
+        return `fits<Parameters<${nameOf(module)}Client['${method}']>[${i}]>(returned<${nameOf(shape.target.module)}>())`
+      }),
+    ),
+  )
+}
 
 /** The TypeScript source of a converted value. */
 function literal(value: unknown): string {
@@ -46,12 +87,13 @@ async function replay(context: string, file: string): Promise<string[]> {
     const node = { serviceHost: { selectors: { call: async () => result } } } as unknown as ClientNode
     const method = methods.get(text(name)) as string
     const value = await create(node, 'my_app@*')[method]?.(...args.map((arg) => fromElixir(arg, argument)))
+    if (HIDDEN_SELECTS.includes(text(name))) continue
     statements.push(`fits<Awaited<ReturnType<all.${context}Client['${method}']>>>(${literal(value)})`)
   }
   return statements
 }
 
-it('infers no type that a returned value contradicts', { timeout: 240_000 }, async () => {
+it('infers no type that a returned value contradicts, and accepts what it returns', { timeout: 240_000 }, async () => {
   const folder = mkdtempSync(join(tmpdir(), 'tsunagi-corpus-'))
   const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
   onTestFinished(() => {
@@ -59,16 +101,21 @@ it('infers no type that a returned value contradicts', { timeout: 240_000 }, asy
     rmSync(folder, { recursive: true })
   })
 
-  const source = await generate(call, CONTEXTS.map(moduleOf), true, true)
+  const source = await generate(call, CONTEXTS.map(moduleOf), true, CONVERSIONS.latest)
   const file = join(folder, 'client.mts')
   writeFileSync(file, source.replaceAll('../../../../', top.replaceAll('\\', '/')))
   const statements: string[] = []
   for (const context of CONTEXTS) statements.push(...(await replay(context, file)))
 
+  const accepted = await pairs()
   const lines = [
     "import type * as all from './client.mts'",
     'declare function fits<Type>(value: Type): void',
     ...statements,
+    ...accepted,
+    '// @ts-expect-error: some forms are wider than the struct',
+    'fits<all.Item>(returned<all.Item>())',
+    ...(FORMS + RELEASED_PROGRAM).split('\n'),
   ]
   writeFileSync(join(folder, 'results.mts'), lines.join('\n'))
   const errors = (await compile(folder, 'es2024')).replace(
@@ -76,7 +123,8 @@ it('infers no type that a returned value contradicts', { timeout: 240_000 }, asy
     (_, line) => `${lines[line - 1]}`,
   )
   expect(errors).toBe('')
-  expect(warn.mock.calls).toEqual([])
+  expect(accepted.length).toBeGreaterThan(25)
+  expect(warn.mock.calls.map(([message]) => /\.(\w+)\/\d/.exec(String(message))?.[1])).toEqual(HIDDEN_SELECTS)
   const secret = fromElixir({ __struct__: atom('Elixir.MyApp.Vault.Secret'), id: 1, hash: 'secret' })
   expect(JSON.stringify(secret)).toBe('{"id":1}')
   expect(new Set(statements.map((it) => it.split('>>>')[0])).size).toBeGreaterThan(150)
@@ -85,15 +133,36 @@ it('infers no type that a returned value contradicts', { timeout: 240_000 }, asy
 it('infers the committed signatures', { timeout: 240_000 }, async () => {
   const lines: string[] = []
   for (const context of CONTEXTS)
-    lines.push(`# ${context}`, ...signaturesIn(await generate(call, [moduleOf(context)], true, true)))
+    lines.push(`# ${context}`, ...signaturesIn(await generate(call, [moduleOf(context)], true, CONVERSIONS.latest)))
   await expect(`${lines.join('\n')}\n`).toMatchFileSnapshot('corpus/signatures.txt')
 })
 
 it('reports the nil of a lookup but not of a field, and suggests only specs that help twice', async () => {
-  const apis = await readModules(call, [moduleOf('Specified')], { infer: true, upgrade: true, checkSpecs: true })
+  const apis = await readModules(call, [moduleOf('Specified')], {
+    infer: true,
+    conversions: CONVERSIONS.latest,
+    checkSpecs: true,
+  })
 
-  expect(summarize(apis, true).filter((line) => /can return|called by/.test(line))).toEqual([
+  expect(summarize(apis).filter((line) => /can return|called by/.test(line))).toEqual([
     '  MyApp.Shop.Specified.find/1 can return nil',
     '  MyApp.Shop.Specified.shared/1 (called by 2 of them)',
   ])
+})
+
+it('follows build_assoc only after an upgrade', { timeout: 240_000 }, async () => {
+  const signatures = signaturesIn(await generate(call, [moduleOf('Writes')], true, CONVERSIONS.arguments))
+  expect(signatures.filter((it) => /^createFor(Any)?\(.*attrs: object\)/.test(it))).toHaveLength(2)
+})
+
+it('counts no result that contains unknown, and lists them all only on request', { timeout: 240_000 }, async () => {
+  const modules = [moduleOf('Writes')]
+  const apis = await readModules(call, modules, { infer: true, conversions: CONVERSIONS.latest })
+  const signatures = signaturesIn(await generate(call, modules, true, CONVERSIONS.latest))
+  const untyped = new Set(signatures.filter((it) => /Promise<.*unknown/.test(it)).map((it) => it.split('(')[0])).size
+  const total = apis[0]?.functions.size ?? 0
+
+  expect(summarize(apis).at(-1)).toContain(`${total - untyped} of ${total} results`)
+  expect(summarize(apis)).toContain(`  and ${untyped - 5} more (--verbose lists them)`)
+  expect(summarize(apis, { verbose: true }).filter((line) => /^ .*\/\d$/.test(line))).toHaveLength(untyped)
 })

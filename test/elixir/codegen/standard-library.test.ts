@@ -6,6 +6,7 @@ import { promisify } from 'node:util'
 import { expect, it, onTestFinished } from 'vitest'
 import { printClientFile } from '../../../src/elixir/codegen/client-file.ts'
 import { readModules } from '../../../src/elixir/codegen/module-reader.ts'
+import { CONVERSIONS } from '../../../src/elixir/codegen/shape.ts'
 import { describeOtp } from '../../support/releases.ts'
 import { Scene } from '../../support/scene.ts'
 import { remoteCall } from '../client/support.ts'
@@ -17,7 +18,7 @@ const ELIXIR_MODULES =
   System Task Time URI Version`.split(/\s+/)
 const MODULES = [...ELIXIR_MODULES.map((name) => `Elixir.${name}`), 'calendar', 'lists', 'maps', 'queue']
 
-const OPTIONS = { infer: true, upgrade: true }
+const OPTIONS = { infer: true, conversions: CONVERSIONS.latest }
 
 describeOtp(
   'clients for the standard library',

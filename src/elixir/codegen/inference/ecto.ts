@@ -63,19 +63,26 @@ function maySkip(options: Value | undefined): boolean {
   })
 }
 
-/** Records what `cast/4`, called in `module`, requires of its arguments. Returns the schema that it casts to. */
+/**
+ * Records what `cast/4`, called in `module`, requires of its arguments. Returns the schema that it casts to.
+ *
+ * @param mayBeBuilt whether the data may come from `build_assoc` on an owner of unknown type. The schema is then the one
+ * that casts its own columns.
+ */
 export async function demandCast(
   module: string,
   [data, params, permitted]: readonly Value[],
   path: Path,
   types: ValueTypes,
+  mayBeBuilt: boolean,
 ): Promise<string | undefined> {
   const names = only('list', permitted)?.item ?? UNKNOWN
   const columns = await mapInOrder(names, (name) => types.column(module, only('atom', [name])?.name))
-  if (columns.length > 0 && !columns.includes(undefined))
-    path.demand(data, [{ kind: 'unknown', role: 'data', schema: module }])
+  const areOwnColumns = columns.length > 0 && !columns.includes(undefined)
+  if (areOwnColumns) path.demand(data, [{ kind: 'unknown', role: 'data', schema: module }])
 
-  const schema = only('map', applied(draftsIn(data, path)))?.module
+  const schema =
+    only('map', applied(draftsIn(data, path)))?.module ?? (mayBeBuilt && areOwnColumns ? module : undefined)
   path.demand(params, [{ kind: 'unknown', role: 'params', schema }])
   return schema
 }

@@ -18,7 +18,7 @@ import { callChangeset, callRepo, demandCast, hasTag, isRepoFunction, transactio
 import { demandSpecified, readOption } from './parameters.ts'
 import { Matcher } from './patterns.ts'
 import { buildQuery } from './queries.ts'
-import { CHANGESET, draftsIn } from './records.ts'
+import { built, CHANGESET, draftsIn } from './records.ts'
 import { amendValue, deviationsIn } from './specified-structs.ts'
 import { ArgumentUses } from './uses.ts'
 import type { ValueTypes } from './value-types.ts'
@@ -98,6 +98,8 @@ export class Evaluator {
   #deferredRollbacks: Value = []
   /** Whether a changeset has a `prepare_changes` callback that may roll back. */
   #mayAbortWrites = false
+  /** Whether `build_assoc` has returned a record of an unknown schema. */
+  #hasBuiltUnknown = false
   #transactionDepth = 0
   #callbackDepth = 0
   #steps = 0
@@ -345,7 +347,9 @@ export class Evaluator {
       this.uses.test(args[0] ?? UNKNOWN, second.name)
       return BOOLEAN
     }
-    const option = this.#types.reader.options.upgrade ? readOption(module, name, args, path, this.uses) : undefined
+    const option = this.#types.reader.converts('arguments')
+      ? readOption(module, name, args, path, this.uses)
+      : undefined
     if (option !== undefined) return option
     if (isRepo && isRepoFunction(name, args.length) && isRepoFunction(name, args.length - 1) && name !== 'aggregate')
       this.uses.option(args.at(-1))
@@ -388,6 +392,11 @@ export class Evaluator {
       if (name === 'apply') this.#rollbacks = UNKNOWN
       return callErlang(module, name, args)
     }
+    if (module === 'Elixir.Ecto' && name === 'build_assoc' && this.#types.reader.converts('associations')) {
+      const record = await built(args, path, this.#types.introspection)
+      this.#hasBuiltUnknown ||= record === UNKNOWN
+      return record
+    }
     if (module !== CHANGESET) return name === '__schema__' ? UNKNOWN : buildQuery(module, name, args)
 
     const key = only('atom', args[1])?.name
@@ -395,7 +404,7 @@ export class Evaluator {
     if (name === 'prepare_changes')
       this.#mayAbortWrites ||= this.#deferredRollbacks.length > 0 || !isFunction(args[1] ?? UNKNOWN)
     if (name === 'cast') {
-      const schema = await demandCast(this.#module, args, path, this.#types)
+      const schema = await demandCast(this.#module, args, path, this.#types, this.#hasBuiltUnknown)
       const index = only('argument', args[1])?.index ?? -1
       // No one schema describes params that are cast to several.
       if (this.#casts.has(index) && this.#casts.get(index) !== schema) this.uses.inspected.add(index)
@@ -421,7 +430,7 @@ export class Evaluator {
       else if (await this.#passesCallback(module, id, args)) this.#deferredRollbacks = UNKNOWN
     }
 
-    if (this.#types.reader.options.upgrade) demandSpecified(args, await this.#types.parameters(module, id), path)
+    if (this.#types.reader.converts('arguments')) demandSpecified(args, await this.#types.parameters(module, id), path)
 
     // A spec cannot say which schema a changeset or a query is for.
     if (result?.length && result.every((it) => it.kind === 'map' && it.module?.startsWith('Elixir.Ecto.')))

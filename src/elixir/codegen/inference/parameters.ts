@@ -64,7 +64,7 @@ export async function argumentShape(
 ): Promise<Shape> {
   const known = await types.toShape(path.args[index] ?? UNKNOWN, path)
   const shape = parameterShape(known)
-  if (!types.reader.options.upgrade) return shape
+  if (!types.reader.converts('arguments')) return shape
 
   const options = uses.options.get(index)
   const isList = known.kind === 'keyword' || known.kind === 'list' || (isScalar(known, 'term') && fallback === '[]')

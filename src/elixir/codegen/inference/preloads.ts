@@ -1,10 +1,12 @@
 // Works out what preloads put into a struct's associations. A name loads the association's own records, whereas a query
-// can select anything, and a function can return anything.
+// can select anything, and a function can return anything. Preloads that the code does not spell out, such as an
+// argument, are nearly always names, so they keep the association's type. The client warns about the exceptions.
 import { field } from '../../client/terms.ts'
 import { items, text } from '../forms.ts'
 import type { Introspection } from '../introspection.ts'
+import { isScalar } from '../shape.ts'
 import { mergeFields } from './records.ts'
-import { type InferredFields, join, listOf, mapInOrder, only, structOf, UNKNOWN, type Value } from './values.ts'
+import { type InferredFields, listOf, mapInOrder, only, structOf, UNKNOWN, type Value } from './values.ts'
 
 /** The records that a query or a join supplies to the association of a schema. Undefined for nested preloads. */
 type ReadSource = (source: Value) => Promise<Value | undefined>
@@ -21,7 +23,7 @@ export async function preloaded(
     Object.fromEntries((await preloadable(module, introspection)).map((name) => [name, UNKNOWN]))
 
   const found = await mapInOrder(preloads, async (variant): Promise<InferredFields> => {
-    if (namesOnly([variant])) return {}
+    if (loadsOwnRecords([variant])) return {}
     if (variant.kind === 'list') return await preloaded(module, variant.item, introspection, readSource)
     const [key, source = UNKNOWN] = only('tuple', [variant])?.items ?? []
     const name = only('atom', key)?.name
@@ -55,10 +57,15 @@ async function preloadable(
   return names
 }
 
-/** Whether preloads consist of names alone, as in `[:maker, items: [:notes]]`. */
-function namesOnly(preloads: Value): boolean {
+/** Whether preloads show no function, no join and no query with a `select`, as in `[:maker, items: [:notes]]`. */
+function loadsOwnRecords(preloads: Value = []): boolean {
   return preloads.every((it) => {
-    if (it.kind === 'list') return namesOnly(it.item)
-    return it.kind === 'tuple' ? namesOnly(join(...it.items)) : it.kind === 'atom'
+    if (it.kind === 'list') return loadsOwnRecords(it.item)
+    if (it.kind === 'tuple') return it.items.every((item) => loadsOwnRecords(item))
+    // A join is identified by its position.
+    if (it.kind === 'leaf') return it.constant === undefined && !isScalar(it.shape, 'fun')
+    if (it.kind !== 'map') return true
+    const { select = [], preloads: nested, assocs } = it.fields
+    return select.every(({ kind }) => kind !== 'map') && loadsOwnRecords(nested) && loadsOwnRecords(assocs)
   })
 }

@@ -139,7 +139,7 @@ function joinedFields(
   return preloaded(module, assocs, types.introspection, async (joined) => {
     const [position, nested = UNKNOWN] = itemsOf(joined)
     const source = sourceAt(position, sources)
-    if (source?.schema === undefined) return UNKNOWN
+    if (source?.schema === undefined) return []
     const loaded = await joinedFields(source.schema, nested, sources, types)
     return await recordOf({ ...source, missing: [], loaded }, types)
   })

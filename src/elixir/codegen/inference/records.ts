@@ -138,6 +138,29 @@ export function changed(draft: Draft, name: string, args: readonly Value[], path
   return { ...draft, changes: mergeFields(draft.changes, added), present }
 }
 
+/** The result of `Ecto.build_assoc/3`: a new struct with its defaults, its owner's key and the given attributes. */
+export async function built(
+  [owner, name, attributes]: readonly Value[],
+  path: Path,
+  introspection: Introspection,
+): Promise<Value> {
+  const [parent, key] = [only('map', applied(draftsIn(owner, path)))?.module, only('atom', name)?.name]
+  if (parent === undefined || key === undefined) return UNKNOWN
+  const association = await introspection.schema(parent, 'association', key)
+  const related = field(association, 'related')
+  if (related === undefined) return UNKNOWN
+
+  const module = text(related)
+  const ownerKey = text(field(association, 'relationship')) === 'child' ? text(field(association, 'related_key')) : ''
+  const data: Record<string, Value> = { __meta__: UNKNOWN }
+  for (const [column, value] of (await introspection.structDefaults(module)) ?? []) {
+    if (column.startsWith('__') || column === ownerKey) continue
+    if (value === null) data[column] = NIL_VALUE
+    else if (typeof value !== 'object' && (await holdsCustomType(introspection, module, column))) data[column] = UNKNOWN
+  }
+  return structOf(module, {}, mergeFields(data, attributes && changesBy('change', [UNKNOWN, attributes], path)))
+}
+
 /** The fields that have a value after an insert although the struct had none. */
 async function filledOnInsert(module: string, introspection: Introspection): Promise<string[]> {
   // {Field, Source, Type}
@@ -175,7 +198,7 @@ export async function written(
   const [virtual, keys] = [await names('virtual_fields'), await names('primary_key')]
   const valuesOf = (fields: InferredFields, name: string): Value => join(fields[name] ?? [], fields[ANY_FIELD] ?? [])
 
-  // Only a struct literal sets `__meta__`, and `insert_or_update` inserts such a struct.
+  // Only a new struct sets `__meta__`, and `insert_or_update` inserts such a struct.
   const isInsert = operation === 'insert' || (operation === 'insert_or_update' && Object.hasOwn(data, '__meta__'))
   const filled = isInsert ? await filledOnInsert(module, introspection) : keys
   const skipped = maySkip && operation !== 'update' ? [...keys, ...(await names('read_after_writes'))] : []

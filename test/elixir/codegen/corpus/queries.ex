@@ -54,6 +54,10 @@ defmodule MyApp.Shop.Queries do
   def preload_names, do: Repo.preload(Repo.get!(Item, 1), maker: [:coupons, items: :maker])
   def preload_function, do: Repo.preload(Repo.get!(Maker, 1), items: fn ids -> Enum.map(ids, &{&1, %{n: 1}}) end)
   def preload_unknown, do: Repo.preload(Repo.get!(Maker, 1), Enum.to_list(items: names()))
+  @calls [[[]], [[:maker]], [[maker: :coupons]]]
+  def preload_given(preloads \\ []), do: Item |> Repo.get!(1) |> Repo.preload(preloads)
+  @calls [[[:coupons]]]
+  def preload_given_nested(preloads), do: Repo.all(from i in Item, preload: ^[maker: preloads])
   def preload_other_join, do: Repo.all(from i in Item, join: c in Coupon, on: true, preload: [maker: c])
   def coupons, do: Repo.all(Coupon)
 

@@ -17,6 +17,11 @@ defmodule MyApp.Shop.Writes do
   def with_labels, do: %Item{name: "pot", labels: [%Label{}]}
   def from_fields, do: struct(Item, name: "pot")
   def associated, do: Ecto.build_assoc(Repo.get!(Maker, 1), :items)
+  @calls [[{:load, Maker, 1}, %{"name" => "pot"}], [{:load, Maker, 1}, %{}]]
+  def create_for(%Maker{} = maker, attrs), do: maker |> Ecto.build_assoc(:items) |> Item.changeset(attrs) |> Repo.insert()
+  @calls [[{:load, Maker, 1}, %{"name" => "pot"}]]
+  def create_for_any(owner, attrs), do: owner |> Ecto.build_assoc(:items) |> Item.changeset(attrs) |> Repo.insert()
+  def associated_with, do: Ecto.build_assoc(Repo.get!(Maker, 1), :items, stock: "many")
   def matched, do: %Item{} = struct(Item)
   def total, do: %Total{count: 1, label: "one"}
   def blank_total, do: %Total{}
