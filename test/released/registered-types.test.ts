@@ -1,10 +1,9 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { fromElixir } from '../../src/elixir/client/index.ts'
-import { atom, RpcError, type StartOptions } from '../../src/index.ts'
+import { RpcError, type StartOptions } from '../../src/index.ts'
 import { Money, NotFound, types } from '../calls/backend/domain.ts'
 import { Cluster } from '../support/cluster.ts'
-import { describeRelease, requireReleased } from './build.ts'
+import { describeRelease } from './build.ts'
 
 const price = new Money(5n)
 
@@ -59,17 +58,5 @@ describeRelease('0.4.0', 'a node without registered types', (released) => {
 
     await expect(node.proxy('before', { errors: [RpcError] }).pay?.()).rejects.toMatchObject(nested)
     await expect(old.proxy('after').pay?.()).rejects.toMatchObject(nested)
-  })
-
-  it('can use a copy of an Ecto record as before', async () => {
-    await using cluster = await Cluster.create()
-    const { old, node } = await pair(cluster)
-    const __meta__ = { __struct__: atom('Elixir.Ecto.Schema.Metadata'), state: atom('loaded'), source: 'tags' }
-    node.expose({ tags: { get: () => fromElixir({ __struct__: atom('Elixir.Tag'), __meta__, id: 1 }) } })
-    const copy = await old.proxy('tags').get?.()
-
-    const { t, toElixir } = requireReleased('tsunagi/elixir', '0.4.0')
-    expect(JSON.stringify(copy)).toBe('{"id":1}')
-    expect(toElixir(copy, t.struct('Tag', { id: t.integer })).size).toBe(2)
   })
 })

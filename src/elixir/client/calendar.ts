@@ -19,13 +19,13 @@ type Clock = { readonly hour: number; readonly minute: number; readonly second: 
 const ISO = atom('Elixir.Calendar.ISO')
 const DAY_FIELDS = ['year', 'month', 'day']
 const CLOCK_FIELDS = ['hour', 'minute', 'second']
-const UTC = { time_zone: 'Etc/UTC', zone_abbr: 'UTC', utc_offset: 0, std_offset: 0 }
+export const UTC = { time_zone: 'Etc/UTC', zone_abbr: 'UTC', utc_offset: 0, std_offset: 0 }
 
 const read = (term: Term, name: string): number => field(term, name) as number
 const pad = (value: number, width = 2): string => String(value).padStart(width, '0')
 
 /** The microseconds of a time, and how many of their digits are significant. */
-function fraction(term: Term): readonly [microseconds: number, digits: number] {
+export function fraction(term: Term): readonly [microseconds: number, digits: number] {
   return field(term, 'microsecond') as readonly [number, number]
 }
 
@@ -128,11 +128,27 @@ function isDateTime(term: Term): boolean {
   return isCalendarStruct(term, 'Elixir.DateTime', DATE_TIME_FIELDS)
 }
 
-function toEpochMs(term: Term): number {
+export function toEpochMs(term: Term): number {
   const midnight = startOfDayMs(read(term, 'year'), read(term, 'month'), read(term, 'day'))
   const seconds = read(term, 'hour') * 3600 + read(term, 'minute') * 60 + read(term, 'second')
   const offset = read(term, 'utc_offset') + read(term, 'std_offset')
   return midnight + (seconds - offset) * 1000 + Math.floor(fraction(term)[0] / 1000)
+}
+
+/** The `DateTime` for an instant in a time zone. */
+export function dateTimeTerm(epochMs: number, microsecond: Term, zone = UTC): Term {
+  const local = new Date(epochMs + (zone.utc_offset + zone.std_offset) * 1000)
+  return structTerm('Elixir.DateTime', {
+    calendar: ISO,
+    year: local.getUTCFullYear(),
+    month: local.getUTCMonth() + 1,
+    day: local.getUTCDate(),
+    hour: local.getUTCHours(),
+    minute: local.getUTCMinutes(),
+    second: local.getUTCSeconds(),
+    microsecond,
+    ...zone,
+  })
 }
 
 /** The microseconds within the second. A received Date has more of them than it shows. */
@@ -159,17 +175,7 @@ export function dateTime(precision?: Precision): Type {
     encode(value, _, original) {
       if (precision === undefined && isDateTime(original) && toEpochMs(original) === value.getTime()) return original
 
-      return structTerm('Elixir.DateTime', {
-        calendar: ISO,
-        year: value.getUTCFullYear(),
-        month: value.getUTCMonth() + 1,
-        day: value.getUTCDate(),
-        hour: value.getUTCHours(),
-        minute: value.getUTCMinutes(),
-        second: value.getUTCSeconds(),
-        microsecond: withPrecision(microsecondsOf(value, original), 6, precision),
-        ...UTC,
-      })
+      return dateTimeTerm(value.getTime(), withPrecision(microsecondsOf(value, original), 6, precision))
     },
     decode: (term) => remember(new Date(toEpochMs(term)), term, precision === undefined ? type : dateTime()),
   })

@@ -6,7 +6,7 @@ import type { Term } from '../../erlang/term/term.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 import { decode } from './convert.ts'
-import { addDefaults } from './defaults.ts'
+import { completeStructs } from './defaults.ts'
 import { raisedError } from './exception.ts'
 import { decodeResult } from './mismatch.ts'
 import { moduleAlias, moduleAtomText, toSnakeCase } from './names.ts'
@@ -84,7 +84,7 @@ export function createClient<Client extends object = UntypedClient>(
     const declared = Object.hasOwn(specs, method) ? specs[method] : undefined
     const clauses = declared ?? spec(elixirName(method), new Array(values.length).fill(term))
     const { clause, args } = prepareCall([clauses].flat(), values)
-    await addDefaults(args, (struct, name, given) => rpc(struct, name, given, true))
+    await completeStructs(args, (struct, name, given) => rpc(struct, name, given, true))
 
     const called = `${moduleAlias(moduleAtom)}.${clause.name}/${args.length}`
     try {

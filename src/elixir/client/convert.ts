@@ -4,18 +4,18 @@ import { describe } from '../../base/errors.ts'
 import { isAtom } from '../../erlang/term/atom.ts'
 import { EncodeError } from '../../erlang/term/errors.ts'
 import { Float, isList, isMapLike, isTuple, type Term } from '../../erlang/term/term.ts'
-import { isBytes, isMap, isPlainObject, isTermObject } from '../../erlang/term/type-guards.ts'
+import { isBytes, isMap, isPlainObject } from '../../erlang/term/type-guards.ts'
 import { date, dateTime, detectPrecision, naiveDateTime, time } from './calendar.ts'
 import { changeset } from './changeset.ts'
 import { isArray, list, map, record, set, tuple } from './collections.ts'
 import { decimal } from './decimal.ts'
 import { exception } from './exception.ts'
-import { knownStruct, object, range, struct } from './objects.ts'
-import { findOrigin } from './origin.ts'
+import { object } from './objects.ts'
+import { findOrigin, moduleOf } from './origin.ts'
 import { json } from './params.ts'
-import { prefixedModule } from './record-meta.ts'
 import { atom, number, string } from './scalars.ts'
-import { field, structModule } from './terms.ts'
+import { knownStruct, range, struct } from './structs.ts'
+import { isRawTerm, structModule } from './terms.ts'
 import { term as anyTerm, canDecode, type Decode, type Encoding, type Type } from './type.ts'
 import { result } from './unions.ts'
 import { uri } from './uri.ts'
@@ -69,12 +69,6 @@ function inferFromValue(value: unknown): Type | undefined {
   return [anySet, uri, exception].find((type) => type.accepts(value))
 }
 
-/** Whether a value is already a term: an atom, a tuple, a `Float`, a pid, or a struct with an atom as its module. */
-function isRawTerm(value: unknown): boolean {
-  if (typeof value !== 'object' || value === null) return false
-  return isTermObject(value) || isAtom(field(value as Term, '__struct__'))
-}
-
 /** Converts a term to JavaScript. A term that does not match its type is still converted, because specs can be wrong. */
 export const decode: Decode = createDecode()
 
@@ -93,9 +87,14 @@ export function createDecode(onSuspect?: () => void): Decode {
 /** One conversion from JavaScript to Elixir. */
 export class ValueEncoder implements Encoding {
   readonly decode = decode
+  readonly canAskNode: boolean
   readonly #steps: (string | number)[] = []
   /** The objects that contain the current value. */
   readonly #ancestors = new Set<unknown>()
+
+  constructor({ canAskNode = false } = {}) {
+    this.canAskNode = canAskNode
+  }
 
   encode(step: string | number, value: unknown, type?: Type, original?: Term): Term {
     const isNested = step !== ''
@@ -152,7 +151,7 @@ export class ValueEncoder implements Encoding {
 
   /** A new value takes the type of the term that it replaces, if it fits: `'member'` in place of `:admin` is an atom. */
   #infer(value: unknown, replaced: Term): Type | undefined {
-    const module = isPlainObject(value) ? prefixedModule(value) : undefined
+    const module = moduleOf(value)
     if (module !== undefined) return knownStruct(module)
 
     const previous = replaced === undefined ? undefined : inferFromTerm(replaced)

@@ -8,38 +8,65 @@ import { redactedFields } from '../../erlang/term/redaction.ts'
 import { entries, type MapLike, type Term } from '../../erlang/term/term.ts'
 import { isMap } from '../../erlang/term/type-guards.ts'
 import { moduleAlias } from './names.ts'
-import { type CallElixir, type MetaFields, putMeta, rejectLostPrefixes } from './record-meta.ts'
+import { type CallElixir, callIfDefined, type MetaFields, putMeta, rejectLostPrefixes } from './record-meta.ts'
 import { isNotLoaded, structModule } from './terms.ts'
 
 type Struct = Map<Term, Term>
 
-const builtInJavaScript = new WeakMap<object, MetaFields | undefined>()
+/** Asks the node about one field, and resolves to the term to send. */
+export type FieldCheck = (call: CallElixir) => Promise<Term>
 
-/** Marks a struct that may lack fields. `meta` says which Ecto record it is, if that is known. */
-export function needsDefaults(struct: Struct, meta?: MetaFields): Term {
-  builtInJavaScript.set(struct, meta)
+/** What is known about a struct that may lack fields. */
+interface Incomplete {
+  /** Which Ecto record it is. */
+  readonly meta?: MetaFields
+  readonly copy?: {
+    /** The outline of each field that the original had. Version 0.6.0 did not record them. */
+    readonly received: ReadonlyMap<string, unknown> | undefined
+    /** The fields whose values only stand in for the defaults. */
+    readonly placeholders: readonly string[]
+  }
+}
+
+const incomplete = new WeakMap<object, Incomplete>()
+const unchecked = new WeakMap<object, ReadonlyMap<string, FieldCheck>>()
+
+/** Marks a struct that may lack fields. */
+export function needsDefaults(struct: Struct, known: Incomplete = {}): Struct {
+  incomplete.set(struct, { ...incomplete.get(struct), ...known })
   return struct
 }
 
-function collect(term: Term, found: Map<string, Struct[]>): void {
-  if (Array.isArray(term)) for (const item of term) collect(item, found)
-  if (!isMap(term)) return
-  if (builtInJavaScript.has(term)) getOrAdd(found, structModule(term) as string, () => []).push(term as Struct)
-  for (const pair of term) collect(pair, found)
+/** Marks the fields of a struct whose terms are only a guess. */
+export function needsChecks(struct: Struct, checks: ReadonlyMap<string, FieldCheck>): Struct {
+  if (checks.size > 0) unchecked.set(struct, checks)
+  return struct
+}
+
+export function isCopy(struct: object): boolean {
+  return incomplete.get(struct)?.copy !== undefined
+}
+
+/** The structs in a term that have an entry in `marks`, each after those inside it. */
+function collect(term: Term, marks: WeakMap<object, unknown>, found = new Set<Struct>()): Set<Struct> {
+  if (Array.isArray(term) || isMap(term)) for (const item of term) collect(item, marks, found)
+  if (isMap(term) && marks.has(term)) found.add(term as Struct)
+  return found
 }
 
 /**
- * Redacted fields are not enumerable, so every copy drops them. A struct is a copy if it has the state of a received
- * record or, because JSON loses that too, all the other fields.
+ * Redacted fields are not enumerable, so every copy drops them. A struct is a copy if Tsunagi has labeled it or,
+ * because JSON loses the label, if it has all the other fields.
  */
 function warnOfLostFields(module: string, struct: Struct, defaults: Struct): void {
-  const redacted = [...(redactedFields.get(module) ?? [])]
+  const outlined = [...(incomplete.get(struct)?.copy?.received ?? [])].filter(([, it]) => it === 'redacted')
+  const redacted = [...new Set([...(redactedFields.get(module) ?? []), ...outlined.map(([key]) => key)])]
   const lost = redacted.filter((name) => !struct.has(atom(name)) && defaults.has(atom(name)))
   if (lost.length === 0) return
 
   const hidden = new Set<Term>(['__meta__', ...redacted].map((name) => atom(name)))
   const isComplete = [...defaults].every(([key, value]) => struct.has(key) || hidden.has(key) || isNotLoaded(value))
-  if (!isComplete && builtInJavaScript.get(struct)?.state === undefined) return
+  if (!isComplete && !isCopy(struct)) return
   warnOnce(
     `a copy of a %${moduleAlias(module)}{} was sent to Elixir without its redacted fields (${lost.join(', ')}), so ` +
       'they have their defaults there. Load the record again where it is used, or set these fields on the copy',
@@ -47,29 +74,61 @@ function warnOfLostFields(module: string, struct: Struct, defaults: Struct): voi
   )
 }
 
+function addDefaults(module: string, struct: Struct, defaults: Struct): void {
+  const { meta, copy } = incomplete.get(struct) ?? {}
+  for (const key of copy?.placeholders ?? []) struct.delete(atom(key))
+  // A stored copy can outlive one of its fields.
+  for (const key of copy?.received?.keys() ?? []) if (!defaults.has(atom(key))) struct.delete(atom(key))
+
+  const unknown = [...struct.keys()].find((key) => !defaults.has(key))
+  if (unknown !== undefined) throw new EncodeError(`%${moduleAlias(module)}{} has no field ${unknown}`)
+  warnOfLostFields(module, struct, defaults)
+  for (const [key, value] of defaults) if (!struct.has(key)) struct.set(key, value)
+  if (meta !== undefined) putMeta(struct, meta)
+}
+
+async function completeModule(module: string, structs: readonly Struct[], call: CallElixir): Promise<void> {
+  // Like its original, a copy can go to an application that does not have its module.
+  const areWhole = structs.every((struct) => incomplete.get(struct)?.copy?.received !== undefined)
+  const blank = await (areWhole ? callIfDefined(call, module, '__struct__', []) : call(module, '__struct__', []))
+  if (blank === undefined) return
+
+  const defaults = new Map(entries(blank as MapLike))
+  const withoutOrigin = structs.filter((struct) => incomplete.get(struct)?.meta === undefined)
+  await rejectLostPrefixes(withoutOrigin, defaults, call)
+  for (const struct of structs) addDefaults(module, struct, defaults)
+}
+
+/** A list of records raises the same questions for each of them. */
+function memoize(call: CallElixir): CallElixir {
+  const replies = new Map<string, Promise<Term>>()
+  return (...request) => getOrAdd(replies, JSON.stringify(request), () => call(...request))
+}
+
 /**
- * Adds the missing fields to the marked structs in a term.
+ * Checks the marked structs in a term against the node, and adds their missing fields.
  *
- * @throws EncodeError if a struct has a field that its module does not define, or has lost its prefix
+ * @throws EncodeError if a struct has a field or a value that its module does not define, or has lost its prefix
  */
-export async function addDefaults(term: Term, call: CallElixir): Promise<void> {
-  const found = new Map<string, Struct[]>()
-  collect(term, found)
-
-  const complete = async ([module, structs]: [string, Struct[]]): Promise<void> => {
-    const defaults = new Map(entries((await call(module, '__struct__', [])) as MapLike))
-    const withoutOrigin = structs.filter((struct) => builtInJavaScript.get(struct) === undefined)
-    await rejectLostPrefixes(withoutOrigin, defaults, call)
-
-    for (const struct of structs) {
-      const unknown = [...struct.keys()].find((key) => !defaults.has(key))
-      if (unknown !== undefined) throw new EncodeError(`%${moduleAlias(module)}{} has no field ${unknown}`)
-      warnOfLostFields(module, struct, defaults)
-      for (const [key, value] of defaults) if (!struct.has(key)) struct.set(key, value)
-
-      const meta = builtInJavaScript.get(struct)
-      if (meta !== undefined) putMeta(struct, meta)
+export async function completeStructs(term: Term, call: CallElixir): Promise<void> {
+  const ask = memoize(call)
+  const checked = new Set<Struct>()
+  const checkAll = async (root: Term): Promise<void> => {
+    for (const struct of collect(root, unchecked)) {
+      if (checked.has(struct)) continue
+      checked.add(struct)
+      for (const [key, check] of unchecked.get(struct) ?? []) {
+        const field = await check(ask)
+        // A check may convert the field again, and with it the structs inside the field.
+        await checkAll(field)
+        struct.set(atom(key).value, field)
+      }
     }
   }
-  await Promise.all(Array.from(found, complete))
+  await checkAll(term)
+
+  const byModule = new Map<string, Struct[]>()
+  for (const struct of collect(term, incomplete))
+    getOrAdd(byModule, structModule(struct) as string, () => []).push(struct)
+  await Promise.all(Array.from(byModule, ([module, structs]) => completeModule(module, structs, call)))
 }

@@ -11,11 +11,11 @@ export {
 } from './client.ts'
 export { fromElixir, toElixir } from './convert.ts'
 export { ElixirError } from './exception.ts'
-export type { Range, StructOptions } from './objects.ts'
 export { structName } from './origin.ts'
 export type { Params, ParamValue, PropertyAlias } from './params.ts'
 export type { Opaque } from './scalars.ts'
 export type { OptionalParameter, Spec } from './spec.ts'
+export type { Range, StructOptions } from './structs.ts'
 // biome-ignore lint/performance/noReExportAll: unlike an object, a namespace keeps its members' docstrings.
 export * as t from './t.ts'
 export type { Fields, Type } from './type.ts'

@@ -1,8 +1,9 @@
 // Converts between Elixir's snake_case names and JavaScript's camelCase names.
 
-/** `insertedAt` becomes `inserted_at`. A name that starts with a capital letter, such as `ETag`, is left alone. */
+/** `insertedAt` becomes `inserted_at`. A key that would not convert back, such as `en-US` or `ETag`, is left alone. */
 export function toSnakeCase(name: string): string {
-  return /^[A-Z]/.test(name) ? name : name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
+  const converted = name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`)
+  return toCamelCase(converted) === name ? converted : name
 }
 
 /** `inserted_at` becomes `insertedAt`. An underscore stays where removing it could not be undone, as in `line_1`. */

@@ -1,15 +1,11 @@
-// Structs, keyword lists and maps with atom keys. All three are objects with camelCase properties.
+// Keyword lists and maps with atom keys. Like structs, both are objects with camelCase properties.
 import { getOrAdd } from '../../base/maps.ts'
 import { atom, atomName } from '../../erlang/term/atom.ts'
-import { redactedFields } from '../../erlang/term/redaction.ts'
 import { isList, isTuple, type Term, type Tuple, tuple } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { definedEntries, isBareObject } from './collections.ts'
-import { needsDefaults } from './defaults.ts'
-import { keyFor, moduleAlias, moduleAtomText, optionAliases, propertyNames, toCamelCase } from './names.ts'
-import { findOrigin, remember, rememberStruct, structName } from './origin.ts'
-import { copiedMeta, prefixedModule } from './record-meta.ts'
-import { integer } from './scalars.ts'
+import { keyFor, optionAliases, propertyNames, toCamelCase } from './names.ts'
+import { remember } from './origin.ts'
 import { atomFields, atomMap, isBareMap, isNotLoaded, present, structModule } from './terms.ts'
 import {
   term as anyTerm,
@@ -23,18 +19,18 @@ import {
 } from './type.ts'
 
 /** Converts the fields of one object type. */
-class FieldConverter {
+export class FieldConverter {
   readonly #types: ReadonlyMap<string, Type>
   readonly #declaredNames: ReadonlyMap<string, string>
   readonly #rest: Type | undefined
   /** Whether a property that is neither declared nor received is an error. */
-  readonly #isClosed: boolean
+  readonly isClosed: boolean
 
   constructor(fields: Fields | undefined, rest?: Type) {
     this.#types = new Map(Object.entries(fields ?? {}))
     this.#declaredNames = propertyNames([...this.#types.keys()])
     this.#rest = rest
-    this.#isClosed = fields !== undefined && rest === undefined
+    this.isClosed = fields !== undefined && rest === undefined
   }
 
   /** Whether each field that has a declared type matches it. */
@@ -47,44 +43,45 @@ class FieldConverter {
   }
 
   parts(fields: ReadonlyMap<string, Term>): Part[] {
-    return [...this.#names(fields)].flatMap(([name, key]): Part[] => {
-      const [item, type] = [fields.get(key), this.#typeOf(key)]
+    return [...this.names(fields)].flatMap(([name, key]): Part[] => {
+      const [item, type] = [fields.get(key), this.typeOf(key)]
       return item === undefined || type === undefined || isNotLoaded(item) ? [] : [[`.${name}`, item, type]]
     })
   }
 
   /** Declared fields come first, in the order of their declaration. */
   decode(fields: ReadonlyMap<string, Term>, decode: Decode): Record<string, unknown> {
-    const names = [...this.#names(fields)].filter(([, key]) => fields.has(key))
-    return Object.fromEntries(names.map(([name, key]) => [name, decode(fields.get(key), this.#typeOf(key))]))
+    const names = [...this.names(fields)].filter(([, key]) => fields.has(key))
+    return Object.fromEntries(names.map(([name, key]) => [name, decode(fields.get(key), this.typeOf(key))]))
   }
 
   encode(properties: [string, unknown][], encoding: Encoding, before: ReadonlyMap<string, Term>): Map<string, Term> {
-    const names = this.#names(before)
+    const names = this.names(before)
     return new Map(
       properties.map(([name, value]) => {
         const key = keyFor(name, names)
-        if (this.#isClosed && !this.#types.has(key) && !before.has(key)) {
+        if (this.isClosed && !this.#types.has(key) && !before.has(key)) {
           const known = [...this.#declaredNames.keys()].join(', ') || 'none'
           throw encoding.error(`${JSON.stringify(name)} is not a known key (known keys: ${known})`)
         }
-        return [key, encoding.encode(name, value, this.#typeOf(key), before.get(key))]
+        return [key, encoding.encode(name, value, this.typeOf(key), before.get(key))]
       }),
     )
   }
 
-  #names(fields: ReadonlyMap<string, Term>): ReadonlyMap<string, string> {
+  /** Maps property names to the keys that are declared or in `fields`. */
+  names(fields: ReadonlyMap<string, unknown>): ReadonlyMap<string, string> {
     const others = [...fields.keys()].filter((key) => !this.#types.has(key))
     return others.length === 0 ? this.#declaredNames : propertyNames([...this.#types.keys(), ...others])
   }
 
-  #typeOf(key: string): Type | undefined {
+  typeOf(key: string): Type | undefined {
     return this.#types.get(key) ?? this.#rest
   }
 }
 
 /** A part without a term for each of these keys that a map lacks. */
-function missingParts(keys: readonly string[], fields: ReadonlyMap<string, Term>): Part[] {
+export function missingParts(keys: readonly string[], fields: ReadonlyMap<string, Term>): Part[] {
   return keys.filter((key) => !fields.has(key)).map((key) => [`.${toCamelCase(key)}`, undefined, PRESENT])
 }
 
@@ -197,100 +194,3 @@ export function keyword(fields?: Fields, rest?: Type): Type {
   })
   return type
 }
-
-/** Options for `t.struct`. */
-export interface StructOptions {
-  /** Fields that are not enumerable, so that neither `console.log` nor `JSON.stringify` prints them. */
-  readonly redact?: readonly string[]
-}
-
-const declaredStructs = new Map<string, Type>()
-
-/**
- * The fields that JavaScript can see and change. The others select a struct's module and its table, so
- * `{ ...user, ...request.body }` must not reach them.
- */
-function dataFields(term: Term): Map<string, Term> {
-  const fields = atomFields(term) ?? new Map<string, Term>()
-  for (const key of ['__struct__', '__meta__', '__exception__']) fields.delete(key)
-  return fields
-}
-
-/**
- * A struct: an object. A received struct keeps its hidden fields, even after a spread. When a client sends any other
- * object, the missing fields get the struct's defaults.
- *
- * @example
- * t.struct('MyApp.User', { email: t.string, inserted_at: t.dateTime('second') })
- */
-export function struct(name: string, fields?: Fields, { redact = [] }: StructOptions = {}): Type {
-  const module = moduleAtomText(name)
-  const converter = new FieldConverter(fields)
-  // The fields that `dataFields` hides are not checked.
-  const keys = Object.keys(fields ?? {}).filter((key) => !key.startsWith('__'))
-  for (const key of redact) getOrAdd(redactedFields, module, () => new Set<string>()).add(key)
-  const redactedNames = (): string[] => [...propertyNames([...(redactedFields.get(module) ?? [])]).keys()]
-
-  const type: Type = defineType<Readonly<Record<string, unknown>>, Term>({
-    expected: `a %${moduleAlias(module)}{}`,
-    accepts: (value) =>
-      isPlainObject(value) && (structModule(findOrigin(value)?.term) ?? prefixedModule(value) ?? module) === module,
-    matches: (term) => structModule(term) === module && atomFields(term) !== undefined,
-    parts(term) {
-      const received = type.matches(term) ? dataFields(term) : undefined
-      return received && [...converter.parts(received), ...missingParts(keys, received)]
-    },
-    encode(value, encoding, original) {
-      const names = new Set([...Object.keys(value), ...redactedNames()].filter((it) => value[it] !== undefined))
-      const properties = Array.from(names, (it): [string, unknown] => [it, value[it]])
-      const before = structModule(original) === module ? dataFields(original) : NO_FIELDS
-      const given = converter.encode(properties, encoding, before)
-
-      // A new object must not inherit the fields of the struct that it replaces.
-      if (structName(value) === undefined) {
-        return needsDefaults(atomMap([...given, ['__struct__', atom(module)]]), copiedMeta(value, module))
-      }
-
-      const unknown = [...given.keys()].find((key) => !before.has(key))
-      if (unknown !== undefined) throw encoding.error(`%${moduleAlias(module)}{} has no field ${unknown}`)
-      return atomMap([...(atomFields(original) ?? NO_FIELDS), ...given])
-    },
-    decode(term, decode) {
-      const received = dataFields(term)
-      if (keys.some((key) => !received.has(key))) decode.onSuspect?.()
-      const loaded = [...received].filter(([, it]) => !isNotLoaded(it))
-      const value = converter.decode(new Map(loaded), decode)
-      for (const it of redactedNames()) if (it in value) Object.defineProperty(value, it, { enumerable: false })
-      return rememberStruct(value, term, type)
-    },
-    fields: () => fields,
-  })
-  if (fields !== undefined) declaredStructs.set(module, type)
-  return type
-}
-
-/**
- * A struct in which some fields may differ from their types, such as the id of a record that is not saved. It is
- * converted like `type`, and these fields cause no warning.
- *
- * @param fields Elixir names, such as `inserted_at`
- */
-export function unchecked(type: Type, fields: readonly string[]): Type {
-  const skipped = new Set(fields.flatMap((key) => [`.${key}`, `.${toCamelCase(key)}`]))
-  return { ...type, parts: (term) => type.parts?.(term)?.filter(([step]) => !skipped.has(step)) }
-}
-
-/** The type for a struct in a place without a declared type: the module's latest declaration, if there is one. */
-export function knownStruct(name: string): Type {
-  return declaredStructs.get(moduleAtomText(name)) ?? struct(name)
-}
-
-/** `first..last//step`. */
-export interface Range {
-  readonly first: number
-  readonly last: number
-  readonly step: number
-}
-
-/** `Range.t()`: a {@link Range}. */
-export const range: Type = struct('Range', { first: integer, last: integer, step: integer })

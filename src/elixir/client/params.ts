@@ -6,7 +6,8 @@ import { isMap, isPlainObject } from '../../erlang/term/type-guards.ts'
 import { formatInstant } from './calendar.ts'
 import { definedEntries, isArray, list, record } from './collections.ts'
 import { keyFor, propertyNames } from './names.ts'
-import { findOrigin } from './origin.ts'
+import { findOrigin, moduleOf } from './origin.ts'
+import { copiedOutlines, RestoredField } from './outline.ts'
 import { atom, string } from './scalars.ts'
 import { present } from './terms.ts'
 import { defineType, type Encoding, type Type, term } from './type.ts'
@@ -76,7 +77,8 @@ function verbatim(value: object, encoding: Encoding): Term {
 /** Whether a value came from Elixir and has a form to return to. An empty map or a list does not tell its keys' type. */
 function hasReceivedForm(value: unknown): boolean {
   const received = findOrigin(value)?.term
-  if (received === undefined || types.isDate(value) || (isArray(value) && isList(received))) return false
+  if (received === undefined) return moduleOf(value) !== undefined
+  if (types.isDate(value) || (isArray(value) && isList(received))) return false
   return !isMapLike(received) || [...entries(received)].length > 0
 }
 
@@ -97,10 +99,18 @@ const anyParams: Type = stringKeyed((value, encoding) => snakeCased(value, encod
 function snakeCased(value: object, encoding: Encoding, schema: Type | undefined): Term {
   const fields = schema?.fields?.() ?? {}
   const keys = propertyNames(Object.keys(fields))
+  const outlines = copiedOutlines(value)
   return new Map(
-    definedEntries(value).map(([name, item]) => {
+    definedEntries(value).map(([name, given]) => {
       const key = keyFor(name, keys)
-      return [key, encoding.encode(name, item, Object.hasOwn(fields, key) ? forField(fields[key]) : anyParams)]
+      const declared = Object.hasOwn(fields, key) ? fields[key] : undefined
+      const type = declared === undefined ? anyParams : forField(declared)
+
+      // The dates and maps in a copy get back the origins that those in its original have.
+      const outline = declared?.fields?.() === undefined ? outlines?.get(key) : undefined
+      const restored = outline && typeof given === 'object' && new RestoredField(name, given, outline, encoding)
+      const item = restored && restored.fits && !restored.hasStructs ? encoding.decode(restored.term, declared) : given
+      return [key, encoding.encode(name, item, type)]
     }),
   )
 }
@@ -119,7 +129,7 @@ function forSchema(schema: Type): Type {
 }
 
 /**
- * `map()`: an object. Its keys are sent as snake_case strings at every level, and dates as ISO 8601 strings. A `Map`
+ * `map()`: an object. Its camelCase keys are sent as snake_case strings at every level, and dates as ISO 8601 strings. A `Map`
  * and its contents keep their keys.
  *
  * @param schema the struct that the params are cast to. With it, the keys inside `:map` fields keep their case.

@@ -14,6 +14,16 @@ export type MetaFields = Readonly<Partial<Record<'state' | 'source' | 'prefix', 
 /** Calls a function on the Elixir node. */
 export type CallElixir = (module: string, name: string, args: readonly Term[]) => Promise<Term>
 
+/** Resolves to undefined if the function does not exist. */
+export async function callIfDefined(call: CallElixir, ...request: Parameters<CallElixir>): Promise<Term> {
+  try {
+    return await call(...request)
+  } catch (error) {
+    if (hasCode(error, 'ERR_RPC_UNDEF')) return undefined
+    throw error
+  }
+}
+
 /** Returns undefined unless the term is an Ecto struct. */
 export function readMeta(struct: Term): RecordMeta | undefined {
   const meta = field(struct, '__meta__')
@@ -27,12 +37,6 @@ export function copiedMeta(value: object, module: string): MetaFields | undefine
   const meta = recordMeta(value)
   if (meta?.[0] !== module) return undefined
   return { state: parse(meta[1]), source: parse(meta[2]), prefix: parse(meta[3]) }
-}
-
-/** The module of a copy whose schema uses prefixes. Other copies can stand for any map or struct. */
-export function prefixedModule(value: object): string | undefined {
-  const module = recordMeta(value)?.[0]
-  return module !== undefined && seenRecords.prefixes.has(module) ? module : undefined
 }
 
 /** Changes the `__meta__` of a struct that has its defaults. */
@@ -66,11 +70,6 @@ export async function rejectLostPrefixes(structs: readonly Term[], defaults: Ter
 }
 
 async function primaryKey(module: string, call: CallElixir): Promise<string[]> {
-  try {
-    const keys = await call(module, '__schema__', [atom('primary_key')])
-    return isList(keys) ? keys.flatMap((key) => atomName(key) ?? []) : []
-  } catch (error) {
-    if (hasCode(error, 'ERR_RPC_UNDEF')) return ['id']
-    throw error
-  }
+  const keys = (await callIfDefined(call, module, '__schema__', [atom('primary_key')])) ?? [atom('id')]
+  return isList(keys) ? keys.flatMap((key) => atomName(key) ?? []) : []
 }

@@ -56,7 +56,7 @@ export function prepareCall(clauses: readonly Spec[], given: readonly unknown[])
 
   let firstError: EncodeError | undefined
   for (const clause of clauses.filter((it) => takes(it, values.length))) {
-    const encoder = new ValueEncoder()
+    const encoder = new ValueEncoder({ canAskNode: true })
     const types = clause.parameters.map((parameter) => ('optional' in parameter ? parameter.optional : parameter))
     try {
       return { clause, args: values.map((value, i) => encoder.encode(i, value, types[i])) }

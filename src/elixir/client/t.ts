@@ -4,7 +4,7 @@ export { changeset } from './changeset.ts'
 export { list, map, record, set, tuple } from './collections.ts'
 export { decimal } from './decimal.ts'
 export { exception } from './exception.ts'
-export { keyword, object, range, required, struct, unchecked } from './objects.ts'
+export { keyword, object, required } from './objects.ts'
 export { data, json, params } from './params.ts'
 export {
   atom,
@@ -27,6 +27,7 @@ export {
   string,
 } from './scalars.ts'
 export { optional, spec } from './spec.ts'
+export { range, struct, unchecked } from './structs.ts'
 export { term } from './type.ts'
 export { error, lazy, nullable, ok, result, union } from './unions.ts'
 export { uri } from './uri.ts'

@@ -1,8 +1,8 @@
 // Reads and builds the raw terms behind Elixir's maps and structs.
-import { atom, atomName } from '../../erlang/term/atom.ts'
+import { atom, atomName, isAtom } from '../../erlang/term/atom.ts'
 import { UnmarkedMaps } from '../../erlang/term/js-values.ts'
 import { entries, isList, isMapLike, isTuple, type MapLike, type Term, type Tuple } from '../../erlang/term/term.ts'
-import { isMap } from '../../erlang/term/type-guards.ts'
+import { isMap, isTermObject } from '../../erlang/term/type-guards.ts'
 
 const STRUCT = atom('__struct__')
 
@@ -29,6 +29,22 @@ export function atomFields(map: Term): Map<string, Term> | undefined {
     fields.set(name, present(value))
   }
   return fields
+}
+
+/** These select a struct's module and its table, so `{ ...user, ...request.body }` must not reach them. */
+export const HIDDEN_FIELDS: readonly string[] = ['__struct__', '__meta__', '__exception__']
+
+/** The fields of a struct that JavaScript can see and change. */
+export function dataFields(term: Term): Map<string, Term> {
+  const fields = atomFields(term) ?? new Map<string, Term>()
+  for (const key of HIDDEN_FIELDS) fields.delete(key)
+  return fields
+}
+
+/** Whether a value is already a term: an atom, a tuple, a `Float`, a pid, or a struct with an atom as its module. */
+export function isRawTerm(value: unknown): boolean {
+  if (typeof value !== 'object' || value === null) return false
+  return isTermObject(value) || isAtom(field(value as Term, '__struct__'))
 }
 
 /** The module of a struct as atom text, such as `Elixir.Date`. Undefined for other terms. */

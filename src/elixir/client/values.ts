@@ -6,8 +6,8 @@ import type { Precision } from './calendar.ts'
 import { toElixir } from './convert.ts'
 import { needsDefaults } from './defaults.ts'
 import { moduleAtomText } from './names.ts'
-import { knownStruct } from './objects.ts'
 import { copiedMeta } from './record-meta.ts'
+import { knownStruct } from './structs.ts'
 import * as t from './t.ts'
 
 const checkPrecision = (precision: Precision | undefined): Precision | undefined =>
@@ -75,5 +75,5 @@ export function struct(module: string, fields: object = {}, meta: { readonly pre
 
   const prefix = meta.prefix === null ? null : string(meta.prefix, 'prefix')
   const term = toElixir(fields, knownStruct(module)) as Map<Term, Term>
-  return needsDefaults(term, { ...copiedMeta(fields, moduleAtomText(module)), prefix })
+  return needsDefaults(term, { meta: { ...copiedMeta(fields, moduleAtomText(module)), prefix } })
 }

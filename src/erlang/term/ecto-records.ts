@@ -1,21 +1,26 @@
-// `tsunagi/elixir` converts an Ecto struct to a plain object, and keeps its `__meta__` under a symbol. A copy without
-// that would be written to the wrong table or tenant, so the codec carries it between Tsunagi nodes as a label:
+// `tsunagi/elixir` converts a struct to a plain object, and keeps its origin under a symbol. A copy without that would
+// reach Elixir as a bare map, or be written to the wrong tenant, so the codec carries it between Tsunagi nodes as a label:
 //
-//   three wire marks, then %{"__meta__ TAB Module TAB State TAB Source TAB Prefix": :undefined, ...fields}
+//   three wire marks, then %{"__meta__ TAB Module TAB State TAB Source TAB Prefix": Outline, ...fields}
 //
-// State, source and prefix are Erlang text. The label is a key without a value because version 0.4.0 then sees the same
-// record as before: JSON and its Elixir client skip undefined properties. No application data can produce the marks, so
-// a request's body cannot choose a tenant.
+// State, source and prefix are Erlang text. The outline is a string that only `elixir/client/outline.ts` reads. Version
+// 0.6.0 ignores it, and writes `:undefined` instead. No application data can produce the marks, so a request's body
+// cannot pose as a struct or choose a tenant.
 import { getOrAdd } from '../../base/maps.ts'
 import { sharedAcrossCopies } from '../../base/package-copies.ts'
 import { type Atom, atom, atomName } from './atom.ts'
-import { UnmarkedMaps } from './js-values.ts'
+import { text, UnmarkedMaps } from './js-values.ts'
 
 /** The key of a converted struct's origin. It is enumerable, so that it survives a spread. */
 export const ORIGIN: unique symbol = Symbol.for('tsunagi.elixir')
 
-/** Which table an Ecto struct belongs to. All parts but `module` are Erlang text. */
+/**
+ * Which table an Ecto struct belongs to. All parts but `module` are Erlang text. For a struct without a table, they are
+ * `nil`, and `module` starts with `%`, so that version 0.6.0 does not treat it as a schema.
+ */
 export type RecordMeta = readonly [module: string, state: string, source: string, prefix: string]
+
+type Labeled = { readonly [ORIGIN]?: { readonly meta?: RecordMeta; readonly outline?: string } }
 
 interface SeenRecords {
   /** Until this is set, the encoder does not look for origins. */
@@ -27,7 +32,7 @@ interface SeenRecords {
 const LABEL_START = '__meta__\t'
 const MAX_SCHEMAS = 10_000
 
-/** The Ecto structs that this process has received. */
+/** The structs that this process has received. */
 export const seenRecords: SeenRecords = sharedAcrossCopies<SeenRecords>('records.1', () => ({
   any: false,
   prefixes: new Map(),
@@ -40,13 +45,19 @@ export function noteRecord([module, , , prefix]: RecordMeta): void {
   if (prefixes.size < 2) prefixes.add(prefix)
 }
 
-/** Returns undefined unless the value is a converted Ecto struct, or a copy of one. */
+/** Returns undefined unless the value is a converted struct, or a copy of one. */
 export function recordMeta(value: object): RecordMeta | undefined {
-  return seenRecords.any ? (value as { [ORIGIN]?: { readonly meta?: RecordMeta } })[ORIGIN]?.meta : undefined
+  return seenRecords.any ? (value as Labeled)[ORIGIN]?.meta : undefined
 }
 
-export function setRecordMeta<Value extends object>(value: Value, meta: RecordMeta): Value {
-  return Object.assign(value, { [ORIGIN]: Object.freeze({ meta: Object.freeze(meta) }) })
+export function recordOutline(value: object): string | undefined {
+  return (value as Labeled)[ORIGIN]?.outline
+}
+
+/** The outline is not enumerable, to keep it out of logs and comparisons. */
+export function setRecordMeta<Value extends object>(value: Value, meta: RecordMeta, outline?: string): Value {
+  const origin = Object.defineProperty({ meta: Object.freeze(meta) }, 'outline', { value: outline })
+  return Object.assign(value, { [ORIGIN]: Object.freeze(origin) })
 }
 
 export function recordLabel(meta: RecordMeta): Atom {
@@ -62,8 +73,8 @@ export function restoreRecord(map: object): object {
   if (meta?.length !== 4) return map
 
   noteRecord(meta)
-  pairs.splice(index, 1)
+  const outline = text(pairs.splice(index, 1)[0]?.[1])
   const record = map instanceof Map ? new Map(pairs) : Object.fromEntries(pairs)
   if (UnmarkedMaps.has(map)) UnmarkedMaps.add(record)
-  return setRecordMeta(record, meta)
+  return setRecordMeta(record, meta, outline)
 }

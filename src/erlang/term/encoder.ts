@@ -1,6 +1,6 @@
 import { types } from 'node:util'
 import { type Atom, AtomClass, atom, fitsAtom, isAtom } from './atom.ts'
-import { ORIGIN, recordLabel, recordMeta, seenRecords } from './ecto-records.ts'
+import { ORIGIN, recordLabel, recordMeta, recordOutline, seenRecords } from './ecto-records.ts'
 import { EncodeError, MAX_ENCODE_DEPTH, tooDeep } from './errors.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
 import {
@@ -386,9 +386,11 @@ export class Encoder {
     if (meta === undefined) return false
 
     const label = recordLabel(meta)
+    const outline = recordOutline(value)
     this.#mark(3)
-    if (isMap(value)) this.#pairs(new Map([[label, undefined], ...value]), depth)
-    else this.#plain({ [label.name]: undefined, ...value, [ORIGIN]: undefined }, depth)
+    // The label is the first key, and is set again so that a property with its name cannot supply the outline.
+    if (isMap(value)) this.#pairs(new Map([[label, outline], ...value, [label, outline]]), depth)
+    else this.#plain({ [label.name]: outline, ...value, [label.name]: outline, [ORIGIN]: undefined }, depth)
     return true
   }
 

@@ -3,7 +3,7 @@ import { types } from 'node:util'
 import { asBuffer } from '../../base/layout.ts'
 import { isAtom } from './atom.ts'
 import { setProperty } from './decoder.ts'
-import { recordMeta, setRecordMeta } from './ecto-records.ts'
+import { recordMeta, recordOutline, setRecordMeta } from './ecto-records.ts'
 import { EncodeError } from './errors.ts'
 import { type DecodeOptions, type EncodeOptions, isTuple, type Term, Tuple } from './term.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from './type-guards.ts'
@@ -14,6 +14,8 @@ interface PathNode {
   /** The path from the parent to this object, such as `.rows` or `[3]`. */
   readonly step: string
   readonly parent: PathNode | undefined
+  /** Whether a `Map` or a `Set` inside this object keeps its contents. */
+  readonly keepsCollections: boolean
 }
 
 /**
@@ -31,6 +33,11 @@ interface PathNode {
  */
 export function jsonTerm(value: unknown): Term {
   return convert(value, '', '', undefined)
+}
+
+/** Like {@link jsonTerm}, but a `Map` becomes a map, and a `Set` becomes a list. */
+export function jsonTermWithCollections(value: unknown): Term {
+  return convert(value, '', '', { value: {}, step: '', parent: undefined, keepsCollections: true })
 }
 
 /** Converts an outgoing value to a term according to the `values` option. */
@@ -61,14 +68,16 @@ function convertObject(value: object, step: string, parent: PathNode | undefined
   if (types.isBoxedPrimitive(value)) return convert(value.valueOf(), '', step, parent)
   if (isTermObject(value) && !isTuple(value)) return value as Term
 
-  const current: PathNode = { value, step, parent }
+  const current: PathNode = { value, step, parent, keepsCollections: parent?.keepsCollections ?? false }
   for (let node = parent; node !== undefined; node = node.parent) {
     if (node.value === value)
       throw new EncodeError('an object that contains itself has no Erlang form', formatPath(current))
   }
 
   if (isTuple(value)) return Tuple.from(value, (item, i) => convert(item, String(i), `[${i}]`, current)) as Tuple
-  if (Array.isArray(value)) return Array.from(value, (item, i) => convert(item, String(i), `[${i}]`, current) ?? null)
+  if (Array.isArray(value) || (current.keepsCollections && types.isSet(value)))
+    return Array.from(value, (item, i) => convert(item, String(i), `[${i}]`, current) ?? null)
+  if (current.keepsCollections && isMap(value)) return convertMap(value, current)
 
   const result: Record<string, Term> = {}
   for (const key of Object.keys(value)) {
@@ -76,7 +85,18 @@ function convertObject(value: object, step: string, parent: PathNode | undefined
     if (item !== undefined) setProperty(result, key, item)
   }
   const meta = recordMeta(value)
-  return meta === undefined ? result : setRecordMeta(result, meta)
+  return meta === undefined ? result : setRecordMeta(result, meta, recordOutline(value))
+}
+
+function convertMap(map: ReadonlyMap<unknown, unknown>, current: PathNode): Term {
+  const result = new Map<Term, Term>()
+  for (const [name, value] of map) {
+    const key = convert(name, '', '.keys()', current) ?? null
+    const item = convert(value, '', typeof key === 'string' ? `.${key}` : '.values()', current)
+    if (result.has(key)) throw new EncodeError('two keys of a Map are equal once converted', formatPath(current))
+    if (item !== undefined) result.set(key, item)
+  }
+  return result
 }
 
 function hasToJSON(value: unknown): value is { toJSON(key: string): unknown } {

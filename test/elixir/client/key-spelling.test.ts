@@ -33,3 +33,8 @@ it('accepts an option without its question mark, unless that is another option',
   expect(sent({ withDeleted: true }, 'with_deleted?')).toEqual([tuple(atom('with_deleted?'), true)])
   expect(sent({ all: true }, 'all?', 'all')).toEqual([tuple(atom('all'), true)])
 })
+
+it.each(['en-US', 'zh_Hant', 'x-Request-Id', 'ETag', 'first Name', 'a.B'])('does not rename the key %s', (key) => {
+  expect(toElixir({ shortName: { [key]: 1 } }, t.params())).toEqual(new Map([['short_name', new Map([[key, 1]])]]))
+  expect(fromElixir(toElixir({ [key]: 1 }))).toEqual({ [key]: 1 })
+})

@@ -1,0 +1,90 @@
+// A generated client can be older than the application, and a client without specs knows no schema at all. Where
+// neither a declared type nor the received term vouches for a field's value, the running node decides. Its questions
+// contain no atom that came from the value, because the BEAM would create that atom on arrival.
+import { hasCode } from '../../base/errors.ts'
+import { atom, atomName, isAtom } from '../../erlang/term/atom.ts'
+import { EncodeError } from '../../erlang/term/errors.ts'
+import { ExternalFun, entries, isList, isMapLike, isTuple, type Term } from '../../erlang/term/term.ts'
+import { date, dateTime, naiveDateTime, time } from './calendar.ts'
+import { list, record } from './collections.ts'
+import { decimal } from './decimal.ts'
+import { isCopy } from './defaults.ts'
+import { json } from './params.ts'
+import { type CallElixir, callIfDefined } from './record-meta.ts'
+import { float, literal, string } from './scalars.ts'
+import { field, tuplesIn } from './terms.ts'
+import type { Type } from './type.ts'
+import { nullable } from './unions.ts'
+
+/** The Ecto types that a JavaScript value alone does not determine. */
+const COLUMN_TYPES = new Map<string | undefined, Type>([
+  ['date', date],
+  ['decimal', decimal],
+  ['float', float],
+  ['map', record(string, json)],
+  ['naive_datetime', naiveDateTime('second')],
+  ['naive_datetime_usec', naiveDateTime('microsecond')],
+  ['time', time('second')],
+  ['time_usec', time('microsecond')],
+  ['utc_datetime', dateTime('second')],
+  ['utc_datetime_usec', dateTime('microsecond')],
+])
+
+interface Column {
+  readonly type: Type
+  /** Whether the column holds one or more values of an `Ecto.Enum`. */
+  readonly isEnum: boolean
+}
+
+function toColumn(reflection: Term): Column | undefined {
+  if (!isTuple(reflection)) {
+    const type = COLUMN_TYPES.get(atomName(reflection))
+    return type && { type, isEnum: false }
+  }
+
+  const [tag, inner] = reflection
+  if (atomName(tag) === 'parameterized') {
+    // `{:parameterized, {module, params}}` since Ecto 3.12, and `{:parameterized, module, params}` before.
+    const [module, params] = isTuple(inner) ? inner : [inner, reflection[2]]
+    if (atomName(module) !== 'Elixir.Ecto.Enum') return undefined
+    return { type: literal(...tuplesIn(field(params, 'mappings')).map(([name]) => String(name))), isEnum: true }
+  }
+
+  const { type = json, isEnum = false } = toColumn(inner) ?? {}
+  if (atomName(tag) === 'map') return { type: record(string, nullable(type)), isEnum }
+  return type === json ? undefined : { type: list(nullable(type)), isEnum }
+}
+
+/** Undefined unless the module is an Ecto schema, and the field is a column that needs a conversion. */
+export async function fetchColumn(module: string, key: string, call: CallElixir): Promise<Column | undefined> {
+  const columns = await callIfDefined(call, module, '__schema__', [atom('fields')])
+  if (!isList(columns) || !columns.includes(atom(key))) return undefined
+  return toColumn(await call(module, '__schema__', [atom('type'), atom(key)]))
+}
+
+/** Nested copies are skipped, because their fields are checked separately. */
+function atomsIn(term: Term, found = new Set<string>()): Set<string> {
+  if (isAtom(term)) found.add(term.name)
+  else if (Array.isArray(term)) for (const item of term) atomsIn(item, found)
+  else if (isMapLike(term) && !isCopy(term)) for (const pair of entries(term)) atomsIn(pair, found)
+  return found
+}
+
+const TO_EXISTING_ATOM = new ExternalFun(atom('erlang'), atom('binary_to_existing_atom'), 1)
+
+/**
+ * Makes sure that the node already has the atoms that `term` adds to the `received` term.
+ *
+ * @param place names the field in the error
+ * @throws EncodeError
+ */
+export async function rejectNewAtoms(term: Term, received: Term, place: string, call: CallElixir): Promise<void> {
+  const known = atomsIn(received)
+  const added = [...atomsIn(term)].filter((name) => !known.has(name))
+  try {
+    if (added.length > 0) await call('lists', 'foreach', [TO_EXISTING_ATOM, added])
+  } catch (error) {
+    if (!hasCode(error, 'ERR_RPC_EXCEPTION')) throw error
+    throw new EncodeError(`${place} would create an atom. Wrap user input in params(), or a new atom in atom()`)
+  }
+}

@@ -1,0 +1,152 @@
+// Converts an object to a struct. The object is one of three things:
+//
+// - An original, or a spread of one, remembers its term. Unchanged fields are sent from there.
+// - A copy that Tsunagi made remembers an outline, from which the same terms are rebuilt. See `outline.ts`.
+// - Any other object has only the declared types.
+//
+// A changed field is converted in the same way for an original and its copy: by its declared type, or else by the
+// running schema, or else like the term that it replaces.
+import { atom, isAtom } from '../../erlang/term/atom.ts'
+import { equal } from '../../erlang/term/equal.ts'
+import { EncodeError } from '../../erlang/term/errors.ts'
+import type { Term } from '../../erlang/term/term.ts'
+import { isArray } from './collections.ts'
+import { type FieldCheck, needsChecks, needsDefaults } from './defaults.ts'
+import { keyFor, moduleAlias } from './names.ts'
+import type { FieldConverter } from './objects.ts'
+import { findOrigin, moduleOf } from './origin.ts'
+import { copiedOutlines, type Outline, RestoredField } from './outline.ts'
+import { copiedMeta } from './record-meta.ts'
+import { fetchColumn, rejectNewAtoms } from './running-schema.ts'
+import { atomFields, atomMap, dataFields, HIDDEN_FIELDS, isRawTerm, structModule, structTerm } from './terms.ts'
+import { term as anyTerm, type Encoding, type Type } from './type.ts'
+
+type Property = [name: string, value: unknown]
+
+/** Converts one object. */
+export class StructEncoder {
+  readonly #module: string
+  readonly #converter: FieldConverter
+  readonly #encoding: Encoding
+  readonly #checks = new Map<string, FieldCheck>()
+
+  constructor(module: string, converter: FieldConverter, encoding: Encoding) {
+    this.#module = module
+    this.#converter = converter
+    this.#encoding = encoding
+  }
+
+  /** @param received the object's own term, or the term that the object replaces */
+  encode(value: object, properties: Property[], received: Term): Term {
+    const before = structModule(received) === this.#module ? dataFields(received) : new Map<string, Term>()
+    if (moduleOf(value) === undefined) {
+      // A new object must not inherit the fields of the struct that it replaces.
+      const given = this.#converter.encode(properties, this.#encoding, before)
+      return needsDefaults(atomMap([...given, ['__struct__', atom(this.#module)]]))
+    }
+    if (findOrigin(value) === undefined) return needsChecks(this.#copy(value, properties), this.#checks)
+
+    const names = this.#converter.names(before)
+    const given = properties.map(([name, item]) => {
+      const key = keyFor(name, names)
+      if (!before.has(key)) throw this.#unknownField(key)
+      return [key, this.#convert(key, [name, item], before.get(key))] as const
+    })
+    return needsChecks(atomMap([...(atomFields(received) ?? []), ...given]), this.#checks)
+  }
+
+  #copy(value: object, properties: readonly Property[]): Map<Term, Term> {
+    const outlines = copiedOutlines(value)
+    const names = this.#converter.names(outlines ?? new Map())
+    const given = new Map(
+      properties.map((property) => {
+        const key = keyFor(property[0], names)
+        const outline = outlines?.get(key)
+        if (HIDDEN_FIELDS.includes(key)) throw this.#unknownField(key)
+        if (outline !== undefined) return [key, this.#restore(key, property, outline)]
+        if (outlines === undefined && this.#encoding.canAskNode) return [key, this.#withoutOutline(key, property)]
+
+        const isKnown = this.#converter.typeOf(key) !== undefined || (!outlines && !this.#converter.isClosed)
+        if (!isKnown) throw this.#unknownField(key)
+        return [key, this.#convert(key, property, undefined)]
+      }),
+    )
+
+    const meta = copiedMeta(value, this.#module)
+    const placeholders = outlines ? this.#placeholders(outlines, meta).filter(([key]) => !given.has(key)) : []
+    return needsDefaults(atomMap([...given, ...placeholders, ['__struct__', atom(this.#module)]]), {
+      ...(meta && { meta }),
+      copy: { received: outlines, placeholders: placeholders.map(([key]) => key) },
+    })
+  }
+
+  /** The fields that a copy does not show. They make it a whole struct even where no client adds the defaults. */
+  #placeholders(outlines: ReadonlyMap<string, Outline>, meta: object | undefined): [string, Term][] {
+    const schema = atom(this.#module)
+    const fields = Array.from(outlines, ([key, outline]): [string, Term] => {
+      if (outline !== 'one' && outline !== 'many') return [key, null]
+      const association = { __field__: atom(key), __owner__: schema, __cardinality__: atom(outline) }
+      return [key, structTerm('Elixir.Ecto.Association.NotLoaded', association)]
+    })
+    if (meta === undefined) return fields
+    return [...fields, ['__meta__', structTerm('Elixir.Ecto.Schema.Metadata', { ...meta, schema, context: null })]]
+  }
+
+  #restore(key: string, property: Property, outline: Outline): Term {
+    const { term, fits } = new RestoredField(...property, outline, this.#encoding)
+    if (!fits) return this.#convert(key, property, term)
+
+    // An enum value that the client does not know may also have been removed since the copy was made.
+    const isForeign = (it: unknown): boolean => isAtom(it) && !this.#declared(key)?.matches(isArray(term) ? [it] : it)
+    if ((isArray(term) ? term : [term]).some(isForeign)) {
+      this.#checks.set(key, async (call) => {
+        const column = await fetchColumn(this.#module, key, call)
+        return column?.isEnum ? this.#encoding.encode(...property, column.type) : term
+      })
+    }
+    return term
+  }
+
+  /** Version 0.6.0 stored no outlines, so a value that contradicts its declared type may still be the received one. */
+  #withoutOutline(key: string, property: Property): Term {
+    if (property[1] === null) return null
+    try {
+      return this.#convert(key, property, undefined)
+    } catch (error) {
+      if (!(error instanceof EncodeError)) throw error
+      this.#checks.set(key, async (call) => {
+        const column = await fetchColumn(this.#module, key, call)
+        if (column === undefined) throw error
+        return this.#encoding.encode(...property, column.type)
+      })
+      return null
+    }
+  }
+
+  #convert(key: string, [name, value]: Property, received: Term): Term {
+    const declared = this.#declared(key)
+    const term = this.#encoding.encode(name, value, declared, received)
+    const keepsKind = term === received || (typeof term !== 'object' && typeof term === typeof received)
+    const isCertain = declared !== undefined || keepsKind || value === null || typeof value === 'boolean'
+    if (isCertain || isRawTerm(value) || moduleOf(value) !== undefined) return term
+    if (findOrigin(value) !== undefined && equal(term, received)) return term
+
+    this.#checks.set(key, async (call) => {
+      const column = await fetchColumn(this.#module, key, call)
+      if (column?.isEnum || column?.type.accepts(value))
+        return this.#encoding.encode(name, value, column.type, received)
+      await rejectNewAtoms(term, received, `the ${key} field of a %${moduleAlias(this.#module)}{}`, call)
+      return term
+    })
+    return term
+  }
+
+  #declared(key: string): Type | undefined {
+    const type = this.#converter.typeOf(key)
+    return type === anyTerm ? undefined : type
+  }
+
+  #unknownField(key: string): Error {
+    return this.#encoding.error(`%${moduleAlias(this.#module)}{} has no field ${key}`)
+  }
+}

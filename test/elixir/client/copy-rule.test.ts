@@ -1,0 +1,229 @@
+// The rule: Elixir receives the same term for a struct and for any copy that Tsunagi has made of it.
+import fc from 'fast-check'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import * as elixir from '../../../src/elixir/client/index.ts'
+import { raised } from '../../../src/erlang/kernel/rpc/outcome.ts'
+import { type RecordMeta, recordLabel, recordMeta, setRecordMeta } from '../../../src/erlang/term/ecto-records.ts'
+import { encodeMarked } from '../../../src/erlang/term/encode.ts'
+import { atom, decode, equal, Float, print, type Term, tuple } from '../../../src/erlang/term/index.ts'
+import { Actor } from '../../../src/index.ts'
+import { clusterOf } from '../../calls/support.ts'
+import { seed } from '../../support/seed.ts'
+
+const { t, fromElixir, toElixir } = elixir
+type Fields = Record<string, Term>
+type Loose = Record<string, unknown>
+
+const map = (fields: Fields) => new Map(Object.entries(fields).map(([key, it]): [Term, Term] => [atom(key), it]))
+const struct = (module: string, fields: Fields) => map({ __struct__: atom(`Elixir.${module}`), ...fields })
+const scope = (fields: Fields = {}) => struct('Rule.Scope', { current_user: null, extra: null, ...fields })
+
+function user(fields: Fields = {}, state = 'loaded') {
+  const schema = atom('Elixir.Rule.User')
+  const meta = { state: atom(state), source: 'users', prefix: null, schema, context: null }
+  const association = { __field__: atom('posts'), __owner__: schema, __cardinality__: atom('many') }
+  return struct('Rule.User', {
+    __meta__: struct('Ecto.Schema.Metadata', meta),
+    posts: struct('Ecto.Association.NotLoaded', association),
+    ...{ id: null, status: null, plan: null, due_on: null, extra: null, ...fields },
+  })
+}
+
+function enumOf(...names: string[]): Term {
+  const mappings = names.map((name) => tuple(atom(name), name))
+  return tuple(atom('parameterized'), tuple(atom('Elixir.Ecto.Enum'), map({ mappings })))
+}
+
+// The client is older than the schema: it knows neither `plan` and `due_on`, nor the `banned` status.
+const userType = t.struct('Rule.User', { id: t.integer, status: t.nullable(t.literal('active')), extra: t.term })
+const COLUMNS: Fields = { status: enumOf('active', 'banned'), plan: enumOf('free', 'pro'), due_on: atom('date') }
+const DEFAULTS: Fields = {
+  'Elixir.MapSet': struct('MapSet', { map: new Map() }),
+  'Elixir.Rule.Login': struct('Rule.Login', { secret: null }),
+  'Elixir.Rule.Scope': scope(),
+  'Elixir.Rule.User': user({}, 'built'),
+}
+
+/** Resolves to the argument that Elixir receives. The node has every atom except those that start with `evil`. */
+async function sent(value: unknown, type = t.term): Promise<Term> {
+  let received: Term
+  const call = async (_: unknown, module: string, name: string, [first, second]: Term[]): Promise<Term> => {
+    expect(print([first, second])).not.toMatch(/(?<!")evil/)
+    if (name === '__struct__') return DEFAULTS[module]
+    if (name === '__schema__') return second ? COLUMNS[String(second)] : Object.keys(COLUMNS).map(atom)
+    if (name === 'run') received = first
+    else if (String(second).includes('evil'))
+      throw raised({ node: 'app@host', module: atom(module), name: atom(name), arity: 2 }, 'error', atom('badarg'), [])
+    return null
+  }
+  const node = { serviceHost: { selectors: { call } } } as unknown as elixir.ClientNode
+  await elixir.createClient(node, 'app@*', 'Rule', { specs: { run: t.spec('run', [type]) } }).run?.(value)
+  return received
+}
+
+const copyOf = (value: unknown) => decode(encodeMarked(value as Term)) as Loose
+const copyWithoutOutline = (value: Loose) => setRecordMeta(copyOf(value), recordMeta(value) as RecordMeta)
+
+function expectSame(actual: Term, expected: Term): void {
+  if (!equal(actual, expected)) expect.fail(`${print(actual)}\nis not\n${print(expected)}`)
+}
+
+const BERLIN = { time_zone: 'Europe/Berlin', zone_abbr: 'CEST', utc_offset: 3600, std_offset: 3600 }
+const instant = fc
+  .tuple(
+    fc.date({ min: new Date('1900-01-01'), max: new Date('2100-01-01'), noInvalidDate: true }),
+    fc.constantFrom(tuple(0, 0), tuple(120_000, 3), tuple(123_456, 6)),
+    fc.constantFrom({}, BERLIN),
+  )
+  .map(
+    ([at, microsecond, zone]) =>
+      new Map([...(elixir.dateTime(at) as Map<Term, Term>), ...map({ microsecond, ...zone })]),
+  )
+
+const leaf = fc.constantFrom<Term>(
+  ...[null, true, 1, 2n ** 70n, 0.5, new Float(1), '', 'admin', '10.50', Uint8Array.of(255), atom('admin')],
+  ...[elixir.decimal('10.50'), elixir.date('2026-05-17'), elixir.time('09:30:00.120'), elixir.uri('https://a.test/b')],
+  elixir.naiveDateTime('2026-05-17T09:30:00'),
+)
+
+const { record } = fc.letrec<{ term: Term; record: Term }>((tie) => {
+  const few = fc.array(tie('term'), { maxLength: 3 })
+  const keyed = (...keys: Term[]) => few.map((items) => new Map(items.map((it, i) => [keys[i], it])))
+  const choice = (...names: string[]) => fc.constantFrom(null, ...names.map(atom))
+  const columns = { id: fc.option(fc.nat()), status: choice('active', 'banned'), plan: choice('pro') }
+  return {
+    record: fc.record({ ...columns, extra: tie('term') }).map((fields) => user(fields)),
+    term: fc.oneof(
+      { maxDepth: 3, depthSize: 'max' },
+      leaf,
+      instant,
+      few,
+      few.map((items) => tuple(...items)),
+      tie('term').map((it) => tuple(atom('ok'), it)),
+      tie('term').map((it) => struct('MapSet', { map: new Map([[it, []]]) })),
+      keyed(atom('user_id'), atom('line_1'), atom('userId')),
+      keyed('user_id', 'en-US', '__proto__'),
+      keyed(1, tuple(atom('a'), 2), 'b'),
+      tie('record'),
+      fc.record({ current_user: tie('record'), extra: tie('term') }).map(scope),
+    ),
+  }
+})
+
+/** Parameters, each with a way to put a record into it. */
+const places = fc.constantFrom<[elixir.Type, (record: unknown) => unknown]>(
+  [userType, (it) => it],
+  [t.term, (it) => it],
+  [t.term, (it) => [{ owner: it }]],
+  [t.object({}, t.term), (it) => it],
+  [t.keyword(), (it) => ({ actor: it })],
+  [t.params(), (it) => it],
+  [t.params(), (it) => ({ owner: it })],
+  [t.union(t.struct('Rule.Scope'), userType), (it) => it],
+)
+
+class Keeper extends Actor {
+  override state: { value?: unknown } = {}
+
+  swap(value: unknown) {
+    const previous = this.state.value
+    this.state.value = value
+    return previous
+  }
+}
+
+describe('a copy of a struct', () => {
+  it('reaches Elixir like its original, in any parameter and after the same changes', async () => {
+    const changes = fc.constantFrom({}, { id: 7 }, { status: 'active' }, { plan: 'free', dueOn: '2026-01-01' })
+    const property = fc.asyncProperty(record, places, changes, async (term, [type, place], change) => {
+      const original = fromElixir<Loose>(term, userType)
+      expectSame(toElixir(copyOf(original)), term)
+
+      const expected = await sent(place({ ...original, ...change }), type)
+      expectSame(await sent(place({ ...copyOf(original), ...change }), type), expected)
+      expectSame(await sent(place(copyOf(copyOf({ ...original, ...change }))), type), expected)
+    })
+    await fc.assert(property, { seed, numRuns: Number(process.env.TSUNAGI_FUZZ_RUNS ?? 150) })
+  })
+
+  it('is the same after a call, a stream, the store and the move of an actor', { tags: ['long'] }, async () => {
+    const [a, b] = (await clusterOf(2)).nodes
+    const copier = {
+      echo: (value: unknown) => value,
+      async *each(values: unknown[]) {
+        yield* values
+      },
+    }
+    b.expose({ copier })
+    await b.hostActors({ Keeper })
+    const terms = fc.sample(record, { seed, numRuns: 50 })
+    const originals = fromElixir<unknown[]>(terms, t.list(userType))
+
+    const streamed: unknown[] = []
+    for await (const item of a.proxy<typeof copier>('copier').each(originals)) streamed.push(item)
+    await a.store().put('users', originals)
+    await a.actor<Keeper>('Keeper', '1').swap(originals)
+    const copies = [streamed, await a.proxy<typeof copier>('copier').echo(originals), await a.store().get('users')]
+    await a.hostActors({ Keeper })
+    await b.leave()
+    copies.push(await a.actor<Keeper>('Keeper', '1').swap(null))
+
+    for (const copy of copies) expectSame(await sent(copy), terms)
+  })
+
+  it('gives a changed collection the types of the one that it replaces', async () => {
+    const copy = copyOf(fromElixir(scope({ extra: [atom('read')] })))
+    expectSame(await sent({ ...copy, extra: ['read', 'write'] }), scope({ extra: [atom('read'), atom('write')] }))
+  })
+
+  it('gives the same params as its original', async () => {
+    const original = fromElixir(user({ plan: new Map([['fontSize', 1]]), extra: map({ a_b: atom('c') }) }), userType)
+    expectSame(await sent(copyOf(original), t.params(userType)), await sent(original, t.params(userType)))
+  })
+
+  it('keeps only the fields and enum values that the running schema has', async () => {
+    expectSame(await sent(copyOf(fromElixir(user({ removed: 1 })))), user())
+    await expect(sent(copyOf(fromElixir(user({ status: atom('removed') }))))).rejects.toThrow("'active' or 'banned'")
+  })
+
+  it('takes its types from the running schema if it has no outline', async () => {
+    const term = user({ status: atom('banned'), plan: atom('pro'), due_on: elixir.date('2026-05-17') })
+    for (const type of [t.term, userType]) expectSame(await sent(copyWithoutOutline(fromElixir(term)), type), term)
+  })
+
+  it('holds neither redacted nor overwritten data', async () => {
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+    onTestFinished(() => warn.mockRestore())
+    t.struct('Rule.Login', undefined, { redact: ['secret'] })
+    const login = (secret: Term) => struct('Rule.Login', { secret })
+    const value = { ...fromElixir<Loose>(scope({ current_user: login(atom('hunter2')), extra: 'hunter2' })), extra: '' }
+
+    expect(encodeMarked(value).includes('hunter2')).toBe(false)
+    expectSame(await sent(copyOf(value)), scope({ current_user: login(null), extra: '' }))
+    expect(String(warn.mock.calls)).toContain('redacted fields (secret)')
+  })
+})
+
+describe.each([
+  ['an original', (it: Loose) => it],
+  ['a copy', copyOf],
+  ['a copy without an outline', copyWithoutOutline],
+])('a request body that is spread over %s', (_, prepare) => {
+  const original = fromElixir<Loose>(user({ plan: atom('pro'), extra: atom('admin') }), userType)
+
+  it.each([
+    { evil: 1 },
+    { status: 'evil' },
+    { plan: 'evil' },
+    { extra: { evil: 1 } },
+    { __struct__: 'Elixir.Rule.Scope' },
+    { __meta__: { prefix: 'other' } },
+  ])('is rejected if it is %j', async (body) => {
+    await expect(sent({ ...prepare(original), ...body })).rejects.toMatchObject({ code: 'ERR_ENCODE' })
+  })
+
+  it('cannot supply the outline', async () => {
+    const body = { [recordLabel(recordMeta(original) as RecordMeta).name]: '{"id":":evil"}', id: 'evil' }
+    await expect(sent(copyOf({ ...prepare(original), ...body }))).rejects.toThrow('expected an integer')
+  })
+})
