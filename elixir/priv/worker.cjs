@@ -31,6 +31,7 @@ node_timers = __toESM(node_timers, 1);
 let node_timers_promises = process.getBuiltinModule("node:timers/promises");
 let node_async_hooks = process.getBuiltinModule("node:async_hooks");
 let node_net = process.getBuiltinModule("node:net");
+let node_tty = process.getBuiltinModule("node:tty");
 let node_stream = process.getBuiltinModule("node:stream");
 // src/base/package-copies.ts
 function sharedAcrossCopies(name, create) {
@@ -1381,8 +1382,12 @@ function noteRecord([module, , , prefix]) {
 function recordMeta(value) {
 	return seenRecords.any ? value[ORIGIN]?.meta : void 0;
 }
-function setRecordMeta(value, meta) {
-	return Object.assign(value, { [ORIGIN]: Object.freeze({ meta: Object.freeze(meta) }) });
+function recordOutline(value) {
+	return value[ORIGIN]?.outline;
+}
+function setRecordMeta(value, meta, outline) {
+	const origin = Object.defineProperty({ meta: Object.freeze(meta) }, "outline", { value: outline });
+	return Object.assign(value, { [ORIGIN]: Object.freeze(origin) });
 }
 function recordLabel(meta) {
 	return atom(LABEL_START + meta.join("	"));
@@ -1394,10 +1399,10 @@ function restoreRecord(map) {
 	const meta = keys[index]?.split("	").slice(1);
 	if (meta?.length !== 4) return map;
 	noteRecord(meta);
-	pairs.splice(index, 1);
+	const outline = text(pairs.splice(index, 1)[0]?.[1]);
 	const record = map instanceof Map ? new Map(pairs) : Object.fromEntries(pairs);
 	if (UnmarkedMaps.has(map)) UnmarkedMaps.add(record);
-	return setRecordMeta(record, meta);
+	return setRecordMeta(record, meta, outline);
 }
 // src/erlang/term/identifiers.ts
 var Identifier = class {
@@ -2048,6 +2053,14 @@ function setProperty(result, name, value) {
 function jsonTerm(value) {
 	return convert(value, "", "", void 0);
 }
+function jsonTermWithCollections(value) {
+	return convert(value, "", "", {
+		value: {},
+		step: "",
+		parent: void 0,
+		keepsCollections: true
+	});
+}
 function toOutgoingTerm(value, options) {
 	return options.values === "json" ? jsonTerm(value) : value;
 }
@@ -2070,18 +2083,30 @@ function convertObject(value, step, parent) {
 	const current = {
 		value,
 		step,
-		parent
+		parent,
+		keepsCollections: parent?.keepsCollections ?? false
 	};
 	for (let node = parent; node !== void 0; node = node.parent) if (node.value === value) throw new EncodeError("an object that contains itself has no Erlang form", formatPath(current));
 	if (isTuple(value)) return Tuple.from(value, (item, i) => convert(item, String(i), `[${i}]`, current));
-	if (Array.isArray(value)) return Array.from(value, (item, i) => convert(item, String(i), `[${i}]`, current) ?? null);
+	if (Array.isArray(value) || current.keepsCollections && node_util.types.isSet(value)) return Array.from(value, (item, i) => convert(item, String(i), `[${i}]`, current) ?? null);
+	if (current.keepsCollections && isMap(value)) return convertMap(value, current);
 	const result = {};
 	for (const key of Object.keys(value)) {
 		const item = convert(value[key], key, `.${key}`, current);
 		if (item !== void 0) setProperty(result, key, item);
 	}
 	const meta = recordMeta(value);
-	return meta === void 0 ? result : setRecordMeta(result, meta);
+	return meta === void 0 ? result : setRecordMeta(result, meta, recordOutline(value));
+}
+function convertMap(map, current) {
+	const result = new Map();
+	for (const [name, value] of map) {
+		const key = convert(name, "", ".keys()", current) ?? null;
+		const item = convert(value, "", typeof key === "string" ? `.${key}` : ".values()", current);
+		if (result.has(key)) throw new EncodeError("two keys of a Map are equal once converted", formatPath(current));
+		if (item !== void 0) result.set(key, item);
+	}
+	return result;
 }
 function hasToJSON(value) {
 	return (typeof value === "object" && value !== null || typeof value === "function") && typeof value.toJSON === "function";
@@ -2599,11 +2624,17 @@ var Encoder = class {
 		const meta = this.markBytes ? recordMeta(value) : void 0;
 		if (meta === void 0) return false;
 		const label = recordLabel(meta);
+		const outline = recordOutline(value);
 		this.#mark(3);
-		if (isMap(value)) this.#pairs(new Map([[label, void 0], ...value]), depth);
-		else this.#plain({
-			[label.name]: void 0,
+		if (isMap(value)) this.#pairs(new Map([
+			[label, outline],
 			...value,
+			[label, outline]
+		]), depth);
+		else this.#plain({
+			[label.name]: outline,
+			...value,
+			[label.name]: outline,
 			[ORIGIN]: void 0
 		}, depth);
 		return true;
@@ -2832,7 +2863,6 @@ var { now = node_perf_hooks.performance.now } = Object.getPrototypeOf(node_perf_
 var monotonicNow = now.bind(node_perf_hooks.performance);
 node_perf_hooks.performance.timeOrigin;
 Function.prototype.toString.call(Date.now).includes("[native code]") ? Date.now : process.getBuiltinModule("node:vm").runInNewContext("Date.now");
-// src/base/clock.ts
 var systemClock = {
 	now: monotonicNow,
 	after(ms, callback, options) {
@@ -3139,7 +3169,7 @@ var Handlers = class {
 		this.#next = number % 4294967295 + 1;
 		const head = Buffer.alloc(5, 1);
 		head.writeUInt32BE(number, 1);
-		const term = encode(tuple(name, jsonTerm(args)), { keys: "strings" });
+		const term = encode(tuple(name, jsonTermWithCollections(args)), { keys: "strings" });
 		const reply = await new Promise((resolve) => {
 			this.#replies.set(number, resolve);
 			this.#send(this.#call?.getStore() ?? 0, Buffer.concat([head, term]));
@@ -3251,6 +3281,14 @@ function writeFrame(id, body) {
 		Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1);
 	}
 }
+function releaseTerminal() {
+	process.stdout, process.stderr;
+	for (const fd of [
+		0,
+		1,
+		2
+	]) if ((0, node_tty.isatty)(fd)) (0, node_fs.closeSync)(fd);
+}
 // src/elixir/serve/stream.ts
 var MAX_UNACKED_PARTS = 2;
 var PART_BYTES = 65536;
@@ -3310,7 +3348,7 @@ var ServedStream = class {
 				const { done, value } = await this.#source.next();
 				if (this.#isClosed) return;
 				if (done === true) break;
-				this.#add(encode(jsonTerm(value) ?? null, { keys: "strings" }));
+				this.#add(encode(jsonTermWithCollections(value) ?? null, { keys: "strings" }));
 				while (this.#size >= PART_BYTES && !this.#isClosed) await new Promise((done) => this.#proceed = done);
 				if (performance.now() - sliceStart < TIME_SLICE_MS) continue;
 				await (0, node_timers_promises.setImmediate)();
@@ -3404,7 +3442,7 @@ function errorTerm(error, isOurs, details, depth = 0) {
 function encodeCause(cause, isOurs, depth) {
 	if (cause instanceof Error) return errorTerm(cause, isOurs, true, depth);
 	try {
-		const value = jsonTerm(cause) ?? null;
+		const value = jsonTermWithCollections(cause) ?? null;
 		encode(value);
 		return tuple(VALUE, value);
 	} catch {
@@ -3461,6 +3499,7 @@ async function serve(modules) {
 		}
 		writeFrame(id, EMPTY);
 	});
+	process.once("exit", releaseTerminal);
 	await new Promise((resolve) => input.once("close", resolve));
 }
 var ownFile;
@@ -3494,7 +3533,7 @@ var Calls = class {
 			const answer = (result) => {
 				if (view === STREAM_VIEW) return this.#stream(id, result, fail);
 				if (isStream(result)) throw rejectStream(result, path);
-				const term = view === JSON_VIEW ? JSON.parse(JSON.stringify(result) ?? "null") : jsonTerm(result) ?? null;
+				const term = view === JSON_VIEW ? JSON.parse(JSON.stringify(result) ?? "null") : jsonTermWithCollections(result) ?? null;
 				this.#answer(id, encode(tuple(OK, term), { keys: "strings" }));
 			};
 			const apply = (module) => this.#handlers.run(id, () => callFunction(module, path, args));

@@ -28,6 +28,7 @@ defmodule Tsunagi.JS do
   | integer of any size | `number`, or `bigint` if a `number` would lose precision |
   | non-UTF-8 binary (as an argument) | `Uint8Array` |
   | binary (as a result) | `Uint8Array`, `Buffer` |
+  | map, list (as a result) | `Map`, `Set` |
 
   Dates and times become ISO 8601 strings. Other structs are encoded with `Jason` or Elixir's `JSON`, so `@derive` can
   hide fields. To choose the library, set `config :tsunagi, json_library: JSON`. If neither library is available, every
@@ -50,7 +51,7 @@ defmodule Tsunagi.JS do
   `result` to the metadata: either `:ok` or the error's `reason`.
   """
 
-  alias Tsunagi.JS.{Error, Handlers, Inputs, Pool, Reader, Telemetry}
+  alias Tsunagi.JS.{Error, Guard, Handlers, Inputs, Pool, Reader, Telemetry}
 
   # `mix.exs` uses this setting to decide whether to compile `NodeJS`. Reading it here tells Mix that changing it
   # requires recompilation.
@@ -97,7 +98,7 @@ defmodule Tsunagi.JS do
   end
 
   @doc """
-  Starts a pool of Node.js processes.
+  Starts a pool of Node.js processes. Raises if Node.js or `/bin/sh` is missing.
 
   ## Options
 
@@ -127,6 +128,7 @@ defmodule Tsunagi.JS do
     path == nil || File.dir?(path) || raise ArgumentError, "path: there is no folder #{path}"
     node = System.find_executable(options[:node] || "node")
     node || raise ArgumentError, "node: #{options[:node] || "node"} is not installed, or not in PATH"
+    Guard.ensure_shell!()
     worker = options[:worker] || Application.app_dir(:tsunagi, "priv/worker.cjs")
     env = Enum.into(options[:env], mode(), fn {name, value} -> {to_string(name), value} end)
     handlers = Handlers.new(options[:handlers])

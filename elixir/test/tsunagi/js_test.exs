@@ -324,4 +324,8 @@ defmodule Tsunagi.JSTest do
     assert_raise ArgumentError, ~r/there is no folder .*missing/, fn -> JS.start_link(path: "missing") end
     assert_raise ArgumentError, ~r/nodejs0 is not installed/, fn -> JS.start_link(path: ".", node: "nodejs0") end
   end
+
+  test "a missing shell is named in the error" do
+    assert_raise RuntimeError, ~r"needs /missing/sh", fn -> JS.Guard.ensure_shell!("/missing/sh") end
+  end
 end

@@ -1,6 +1,6 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { encode } from '../../erlang/term/encode.ts'
-import { jsonTerm } from '../../erlang/term/json-values.ts'
+import { jsonTermWithCollections } from '../../erlang/term/json-values.ts'
 import { type Term, tuple } from '../../erlang/term/term.ts'
 
 /** `[true, result]`, or `[false, name, message, stack]` for an Elixir exception. */
@@ -55,7 +55,7 @@ export class Handlers {
 
     const head = Buffer.alloc(5, 1)
     head.writeUInt32BE(number, 1)
-    const term = encode(tuple(name, jsonTerm(args)), { keys: 'strings' })
+    const term = encode(tuple(name, jsonTermWithCollections(args)), { keys: 'strings' })
     const reply = await new Promise<HandlerReply>((resolve) => {
       this.#replies.set(number, resolve)
       this.#send(this.#call?.getStore() ?? 0, Buffer.concat([head, term]))

@@ -1,5 +1,6 @@
-import { fstatSync, writeSync } from 'node:fs'
+import { closeSync, fstatSync, writeSync } from 'node:fs'
 import { Socket } from 'node:net'
+import { isatty } from 'node:tty'
 import { TsunagiError } from '../../base/errors.ts'
 
 const INPUT_FD = 3
@@ -71,4 +72,15 @@ export function writeFrame(id: number, body: Buffer): void {
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1)
     }
   }
+}
+
+/**
+ * Closes the standard streams that are terminals. When Node.js exits, it restores the terminal settings that it found
+ * at startup, unless the streams are closed. Under IEx those settings are raw mode, and a worker exits after the BEAM,
+ * so the user's shell would be left without echo.
+ */
+export function releaseTerminal(): void {
+  // Once they exist, these streams have their own descriptors for the terminal, so later exit listeners can still print.
+  void [process.stdout, process.stderr]
+  for (const fd of [0, 1, 2]) if (isatty(fd)) closeSync(fd)
 }

@@ -2,12 +2,12 @@ import { isPromiseLike } from '../../base/promise-like.ts'
 import { type Atom, atom } from '../../erlang/term/atom.ts'
 import { decode } from '../../erlang/term/decode.ts'
 import { encode } from '../../erlang/term/encode.ts'
-import { jsonTerm } from '../../erlang/term/json-values.ts'
+import { jsonTermWithCollections } from '../../erlang/term/json-values.ts'
 import { isTuple, type Term, tuple } from '../../erlang/term/term.ts'
 import { type HandlerReply, Handlers } from './handlers.ts'
 import { StreamArgument } from './input.ts'
 import { ModuleFolder, type ModuleNamespace } from './module-folder.ts'
-import { readFrames, writeFrame } from './pipes.ts'
+import { readFrames, releaseTerminal, writeFrame } from './pipes.ts'
 import { isStream, ServedStream } from './stream.ts'
 import { errorTerm, type IsInternalFrame } from './thrown-error.ts'
 
@@ -113,6 +113,7 @@ export async function serve(modules: ModuleFolder | ServedModules): Promise<void
     writeFrame(id, EMPTY)
   })
 
+  process.once('exit', releaseTerminal)
   await new Promise((resolve) => input.once('close', resolve))
 }
 
@@ -166,7 +167,8 @@ class Calls {
       const answer = (result: unknown): void => {
         if (view === STREAM_VIEW) return this.#stream(id, result, fail)
         if (isStream(result)) throw rejectStream(result, path)
-        const term = view === JSON_VIEW ? JSON.parse(JSON.stringify(result) ?? 'null') : (jsonTerm(result) ?? null)
+        const term =
+          view === JSON_VIEW ? JSON.parse(JSON.stringify(result) ?? 'null') : (jsonTermWithCollections(result) ?? null)
         this.#answer(id, encode(tuple(OK, term as Term), { keys: 'strings' }))
       }
 

@@ -2,7 +2,7 @@ import { PassThrough } from 'node:stream'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { types } from 'node:util'
 import { encode } from '../../erlang/term/encode.ts'
-import { jsonTerm } from '../../erlang/term/json-values.ts'
+import { jsonTermWithCollections } from '../../erlang/term/json-values.ts'
 
 /** Yields items, one at a time. */
 interface Source {
@@ -98,7 +98,7 @@ export class ServedStream {
         if (this.#isClosed) return
         if (done === true) break
 
-        this.#add(encode(jsonTerm(value) ?? null, { keys: 'strings' }))
+        this.#add(encode(jsonTermWithCollections(value) ?? null, { keys: 'strings' }))
         while (this.#size >= PART_BYTES && !this.#isClosed) await new Promise<void>((done) => (this.#proceed = done))
 
         if (performance.now() - sliceStart < TIME_SLICE_MS) continue

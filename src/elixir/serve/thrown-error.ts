@@ -2,7 +2,7 @@ import { inspect } from 'node:util'
 import { errorMessage } from '../../base/errors.ts'
 import { atom } from '../../erlang/term/atom.ts'
 import { encode } from '../../erlang/term/encode.ts'
-import { jsonTerm } from '../../erlang/term/json-values.ts'
+import { jsonTermWithCollections } from '../../erlang/term/json-values.ts'
 import { type Term, tuple } from '../../erlang/term/term.ts'
 import { mapStackFrame } from './source-maps.ts'
 
@@ -34,7 +34,7 @@ export function errorTerm(error: unknown, isOurs: IsInternalFrame, details: bool
 function encodeCause(cause: unknown, isOurs: IsInternalFrame, depth: number): Term {
   if (cause instanceof Error) return errorTerm(cause, isOurs, true, depth)
   try {
-    const value = jsonTerm(cause) ?? null
+    const value = jsonTermWithCollections(cause) ?? null
     encode(value)
     return tuple(VALUE, value)
   } catch {

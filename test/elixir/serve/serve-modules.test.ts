@@ -188,6 +188,17 @@ describe('a served function', () => {
     expect(await served.call(['echo.mjs', 'echo'], [long])).toEqual([OK, long])
   })
 
+  it('converts a Map to a map and a Set to a list', async () => {
+    write(
+      'collections.mjs',
+      `export const nested = () => [new Map([['a', new Set([new Date(0)])], [1, 2]])]
+       export const ambiguous = () => new Map([[NaN, 1], [null, 2]])`,
+    )
+    const expected = new Map<Term, Term>().set('a', ['1970-01-01T00:00:00.000Z']).set(1, 2)
+    expect(await served.call(['collections.mjs', 'nested'])).toEqual([OK, [expected]])
+    expect(await served.call(['collections.mjs', 'ambiguous'])).toContain('EncodeError')
+  })
+
   it('converts any other result as JSON would', async () => {
     write(
       'values.mjs',

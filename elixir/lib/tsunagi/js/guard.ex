@@ -5,6 +5,8 @@ defmodule Tsunagi.JS.Guard do
   # BEAM has exited, which works even if the BEAM was killed or a Node.js process is stuck in an infinite loop. The BEAM
   # starts each port program as a process group leader, so the script can kill the whole group.
 
+  @shell "/bin/sh"
+
   @script """
   pids=
   while read -r verb pid; do
@@ -21,10 +23,18 @@ defmodule Tsunagi.JS.Guard do
   fi
   """
 
+  @doc "Raises unless the shell that runs the script exists."
+  @spec ensure_shell!(Path.t()) :: Path.t()
+  def ensure_shell!(shell \\ @shell) do
+    System.find_executable(shell) ||
+      raise "Tsunagi.JS needs #{shell} to stop its Node.js processes, but it is missing. " <>
+              "Use an image that has a shell, or WSL on Windows"
+  end
+
   @spec open([pos_integer]) :: port
   def open(pids \\ []) do
     args = ["-c", "exec 2>/dev/null\n" <> @script]
-    guard = Port.open({:spawn_executable, "/bin/sh"}, [:binary, :exit_status, args: args])
+    guard = Port.open({:spawn_executable, @shell}, [:binary, :exit_status, args: args])
     Enum.each(pids, &watch(guard, &1))
     guard
   end
