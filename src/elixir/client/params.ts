@@ -108,8 +108,9 @@ function snakeCased(value: object, encoding: Encoding, schema: Type | undefined)
 
       // The dates and maps in a copy get back the origins that those in its original have.
       const outline = declared?.fields?.() === undefined ? outlines?.get(key) : undefined
-      const restored = outline && typeof given === 'object' && new RestoredField(name, given, outline, encoding)
-      const item = restored && restored.fits && !restored.hasStructs ? encoding.decode(restored.term, declared) : given
+      const restored =
+        outline && typeof given === 'object' ? new RestoredField(name, given, outline, encoding) : undefined
+      const item = restored?.fits && !restored.hasStructs ? encoding.decode(restored.term, declared) : given
       return [key, encoding.encode(name, item, type)]
     }),
   )
