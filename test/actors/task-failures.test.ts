@@ -46,6 +46,16 @@ async function startPuppets(hosts: number, onStart?: (actor: Controls) => void) 
 }
 
 describe('a task that crashes its host', () => {
+  it('holds back the other suspects of its name', async () => {
+    const { attempts, call, crash, pass, until } = await startPuppets(3)
+    await call((actor) => void ['a', 'b'].map((key) => actor.foreground(crash, { key, delay: 200 })))
+
+    await until(() => attempts.length === 2, 15_000)
+    await pass(25_000)
+
+    expect(attempts).toHaveLength(2)
+  })
+
   it('backs off although its hosts leave gracefully after an uncaught exception', async () => {
     const { attempts, call, hosts, named, pass, until } = await startPuppets(3)
     const crash: Body = (actor, { attempt }) => {

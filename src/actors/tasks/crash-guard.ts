@@ -12,7 +12,7 @@
 import { createHash } from 'node:crypto'
 import { setLatest } from '../../base/maps.ts'
 import type { HostEnvironment } from '../environment.ts'
-import type { Queue } from './format.ts'
+import { type Queue, splitTaskId } from './format.ts'
 import type { CrashMark, ListedEntry, LoadedTask } from './task-store.ts'
 
 /** Long enough for a supervisor to restart a process, and for that process to copy the store. */
@@ -26,7 +26,8 @@ const MAX_REMEMBERED_SUSPECTS = 1000
 /**
  * - `run`: the task is not a suspect.
  * - `mark`: it may run once its start is committed.
- * - `wait`: it is a suspect, and another crash would destroy the only copy of the store.
+ * - `wait`: it is a suspect, and another crash would destroy the only copy of the store, or come before a supervisor has
+ *   restarted the hosts that a task of the same name has crashed.
  * - `postponed`: it has replaced a task that is still backing off.
  * - `crashed`: its last run was marked, and has lost its host.
  * - `interrupted`: the same, but this host is the one that dropped the actor, as it does when a commit fails.
@@ -44,6 +45,8 @@ export class CrashGuard {
   readonly #suspects: Record<Queue, number>
   /** By id: the entries of the suspects that have not run in this instance. */
   readonly #evidence = new Map<string, ListedEntry>()
+  /** The names of the tasks that have crashed the previous host. Other keys often fail in the same way. */
+  #culprits: Set<string> | undefined
 
   constructor(
     environment: HostEnvironment,
@@ -87,13 +90,16 @@ export class CrashGuard {
     }
   }
 
-  judge({ dueAt, fence, mark, position }: LoadedTask): CrashVerdict {
+  judge({ dueAt, fence, id, mark, position }: LoadedTask): CrashVerdict {
     const lostAt = this.#lostAt ?? Number.NEGATIVE_INFINITY
     if (mark?.startedBy === 0 && dueAt > this.#environment.wallClock()) return 'postponed'
 
     const isLingering = mark?.until !== undefined
     if (this.#lostAt !== undefined && mark?.startedBy && mark.startedBy < this.#fence) {
-      if (!this.#isSameHost && lostAt < (mark.until ?? Number.POSITIVE_INFINITY)) return 'crashed'
+      if (!this.#isSameHost && lostAt < (mark.until ?? Number.POSITIVE_INFINITY)) {
+        this.#culprits = (this.#culprits ?? new Set<string>()).add(splitTaskId(id)[0])
+        return 'crashed'
+      }
       if (!isLingering) return 'interrupted'
     }
 
@@ -103,6 +109,7 @@ export class CrashGuard {
 
     const waitsUntil = (mark?.crashes ? Math.max(lostAt, dueAt) : lostAt) + MAX_COPY_WAIT_MS
     const { isOnlyCopy, wallClock } = this.#environment
+    if (this.#culprits?.has(splitTaskId(id)[0]) && wallClock() < lostAt + MIN_CRASH_DELAY_MS) return 'wait'
     return !this.#isSameHost && wallClock() < waitsUntil && isOnlyCopy() ? 'wait' : 'mark'
   }
 
