@@ -20,10 +20,12 @@ import {
   type AdapterMessage,
   type BroadcastMessage,
   ClusterAdapterWithHeartbeat,
+  checkDepth,
   EVENT,
   type EventPacket,
   fromTerm,
   HANDOVER,
+  hasCollection,
   isOperation,
   isVolatile,
   MessageType,
@@ -112,6 +114,8 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   /** Operations are numbered even without recovery, because other servers may use it. */
   #lastNumber = 0
   #isInitialized = false
+  /** A server that has closed, or whose node is leaving, receives no requests. It can still emit. */
+  #isRetired = false
   /** Errors that were already logged, so that each is logged only once. */
   readonly #logged = new Set<string>()
 
@@ -242,7 +246,16 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
 
   /** Saves a copy of the session, with which the client can resume once, on any server. */
   override persistSession(data: SavedSession): void {
-    this.#recovery?.save(fromTerm<{ data: SavedSession }>(this.#encode(this.#message(SESSION, data))).data)
+    try {
+      const copy = fromTerm<{ data: SavedSession }>(this.#encode(this.#message(SESSION, data))).data
+      checkDepth(copy.data)
+      this.#recovery?.save(copy)
+      if (hasCollection(data.data))
+        this.#logOnce('warn', 'socket.data has a Map or a Set, which is recovered as {}. Use an array or an object')
+    } catch (err) {
+      // The data often comes from a client, and Socket.IO does not catch errors here.
+      this.#logOnce('error', `a session of ${this.nsp.name} cannot be saved: ${errorMessage(err)}`, { err })
+    }
   }
 
   override async restoreSession(pid: string, offset: string): Promise<Session> {
@@ -264,13 +277,17 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
     // The base class postpones its heartbeat after each of these messages.
     this.#recovery?.log.touch(senderName(this.uid))
     if (isOperation(message)) return this.#share(message) ?? ''
-    this.#channel.broadcast(this.#encode(this.#describeSender(message)))
+    this.#send(message)
     return ''
   }
 
   protected override async doPublishResponse(uid: string, response: ClusterResponse): Promise<void> {
     const peer = this.#peers.get(uid)
-    if (peer !== undefined) this.#channel.sendTo(peer.node, uid, this.#encode(response))
+    try {
+      if (peer !== undefined) this.#channel.sendTo(peer.node, uid, this.#encode(response))
+    } catch (error) {
+      this.#logFailure(error)
+    }
   }
 
   #startRecovery(): ClientRecovery {
@@ -307,6 +324,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
 
   #retire(): void {
     this.#recovery?.retire()
+    this.#isRetired = true
     this.#channel.flush()
   }
 
@@ -326,7 +344,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   }
 
   #describeSender(message: AdapterMessage): AdapterMessage {
-    if (this.#stopWatchingRole !== undefined) message.isEmitter = true
+    if (this.#stopWatchingRole !== undefined || this.#isRetired) message.isEmitter = true
     if (HEARTBEAT_TYPES.includes(message.type)) {
       message.heard = [this.#recovery?.log.heard, `${senderName(this.uid)}:${this.#lastNumber}`].filter(Boolean).join()
       message.retentionMs = Math.min(this.#retentionMs, Number.MAX_SAFE_INTEGER)
@@ -336,7 +354,15 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   }
 
   #publish(type: AdapterMessage['type'], data?: unknown): void {
-    this.#channel.broadcast(this.#encode(this.#describeSender(this.#message(type, data))))
+    this.#send(this.#message(type, data))
+  }
+
+  #send(message: AdapterMessage): void {
+    try {
+      this.#channel.broadcast(this.#encode(this.#describeSender(message)))
+    } catch (error) {
+      this.#logFailure(error)
+    }
   }
 
   /** Announces this server to the servers on a node. */
@@ -427,8 +453,8 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
   }
 
   #handleResponse(response: ClusterResponse): void {
-    // Emitters still reply, because 0.6.0 servers wait for them.
-    if (this.#peers.get(response.uid)?.isEmitter) return
+    // Emitters still reply, because 0.6.0 servers wait for them. A retired server may have clients that acknowledge.
+    if (this.#peers.get(response.uid)?.isEmitter && response.type !== MessageType.BROADCAST_ACK) return
     if (response.type === MessageType.SERVER_SIDE_EMIT_RESPONSE) {
       this.#peers.replied(response.uid, response.data.requestId, response.data.packet as ClaimReply)
     }

@@ -110,6 +110,8 @@ export function stripUnserializable(
   ancestors: readonly unknown[] = [],
 ): unknown {
   if (typeof value !== 'object' || value === null) return value
+  // The cost grows quadratically with the depth, which a client may control.
+  if (ancestors.length > 3 * MAX_DEPTH) throw new RangeError('a value is nested too deeply')
   // Skip cycles, and handles such as timers and sockets, which reference all other handles of their kind.
   if (ancestors.includes(value) || 'unref' in value) return undefined
 
@@ -123,6 +125,23 @@ export function stripUnserializable(
     onLoss(error)
     return undefined
   }
+}
+
+/** Whether a value contains a `Map` or a `Set`, which JSON turns into an empty object. Other classes are not searched. */
+export function hasCollection(root: unknown): boolean {
+  const values = new Set([root])
+  for (const value of values) {
+    if ((value instanceof Map || value instanceof Set) && !('toJSON' in value)) return true
+    if (Array.isArray(value) || isPlainObject(value)) for (const part of Object.values(value)) values.add(part)
+  }
+  return false
+}
+
+/** @throws RangeError if decoded data is nested so deeply that encoding it again, with other sessions, might fail */
+export function checkDepth(value: unknown, depth = 0): void {
+  if (!Array.isArray(value) && !isPlainObject(value)) return
+  if (depth === MAX_DEPTH) throw new RangeError(`it is nested more than ${MAX_DEPTH} levels deep`)
+  for (const part of Object.values(value)) checkDepth(part, depth + 1)
 }
 
 /** Decodes a message into a new object. Servers on one node share the term, and Socket.IO mutates received messages. */

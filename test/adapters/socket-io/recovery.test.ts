@@ -71,6 +71,24 @@ describe('a saved session', () => {
     expect(await recovered).toBe(true)
   })
 
+  it.each([1000, 100_000])(
+    'is dropped with an error in the log if its data is nested %i levels deep',
+    async (depth) => {
+      await using scene = await begin()
+      scene.client.socket.data = JSON.parse('['.repeat(depth) + ']'.repeat(depth))
+      await scene.disconnect()
+      expect(await scene.connect(scene.b)).toBe(false)
+      expect(scene.a.log.messages('error').join()).toContain('cannot be saved')
+    },
+  )
+
+  it('warns if JSON empties a collection in its data', async () => {
+    await using scene = await begin()
+    scene.client.socket.data = { user: { roles: new Set(['admin']) } }
+    await scene.disconnect()
+    expect(scene.a.log.messages('warn')).toEqual([expect.stringContaining('a Map or a Set')])
+  })
+
   it('follows socketsJoin and socketsLeave, and ends with disconnectSockets', async () => {
     await using scene = await begin()
     const { io } = scene.b
@@ -134,4 +152,12 @@ describe('a saved session', () => {
     expect(await scene.connect(scene.a)).toBe(false)
     expect(scene.a.log.messages('warn')).toEqual([expect.stringContaining('recovery data exceeds')])
   })
+})
+
+it('nobody waits for a server that emits after it has closed', async () => {
+  await using scene = await begin()
+  await scene.b.io.close()
+  scene.b.io.emit('late')
+  await scene.network.settle()
+  expect([await scene.a.io.sockets.adapter.serverCount(), scene.client.received]).toEqual([2, ['hello', 'late']])
 })
