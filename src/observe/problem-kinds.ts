@@ -195,7 +195,7 @@ const ALL = {
     level: 'warning',
     one: (node) => `the event loop of ${node} is slow`,
     many: (count) => `${count} event loops are slow`,
-    advice: 'CPU-bound code is blocking the event loop. Find it with node --cpu-prof.',
+    advice: 'Its host is short of CPU, or code is blocking the event loop. Find such code with node --cpu-prof.',
     clears: 'when timers fire on time',
     steady: 4000,
   },
