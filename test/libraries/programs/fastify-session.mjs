@@ -1,3 +1,4 @@
+// biome-ignore-all lint/correctness/noUndeclaredDependencies: versions.ts installs Fastify for this program
 // Two Fastify servers share a session, and a slow request cannot bring it back after a logout.
 import assert from 'node:assert/strict'
 import fastifyCookie from '@fastify/cookie'
@@ -23,7 +24,7 @@ const [one, two] = [a, b].map((node) => {
 
 const cookie = (await one.inject('/in')).headers['set-cookie'].split(';')[0]
 const get = async (app, url) => (await app.inject({ url, headers: { cookie } })).body
-assert.deepEqual(await Promise.all([two, one, two, one].map((app) => get(app, '/'))), Array(4).fill('Ada'))
+assert.deepEqual(await Promise.all([two, one, two, one].map((app) => get(app, '/'))), new Array(4).fill('Ada'))
 await get(one, '/slow')
 assert.equal(await get(one, '/'), 'nobody')
 process.exit()

@@ -8,5 +8,5 @@ it('limits the size of the calls that wait for a thread', async () => {
   const args = [Buffer.alloc(60 * 2 ** 20)]
   const calls = Array.from({ length: 6 }, () => threads.run({} as never, args, signal).catch(({ code }) => code))
   await threads.close()
-  expect(await Promise.all(calls)).toEqual([...Array(5).fill('ERR_CLOSED'), 'ERR_LIMIT'])
+  expect(await Promise.all(calls)).toEqual([...new Array(5).fill('ERR_CLOSED'), 'ERR_LIMIT'])
 })
