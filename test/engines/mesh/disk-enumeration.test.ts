@@ -62,6 +62,8 @@ class Trial {
     await this.#act()
     if (injection === undefined) return stage.disk.repair()
 
+    // An election can take fewer operations than in the run that counted them, so the fault may still lie ahead.
+    while (this.operations.length <= injection.index && this.#stores.has(this.#victim)) await this.#writeEverywhere()
     this.#checkFiles()
     if (injection.isPermanent || injection.fault === 'hang') await this.#checkDuringFault(injection)
     stage.disk.repair()
