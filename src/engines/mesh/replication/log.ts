@@ -238,7 +238,9 @@ export function sizeOf({ operation }: { readonly operation: Operation | Incremen
       return 96 + operation.key.length
     case 'write': {
       let bytes = 64
-      for (const write of operation.writes) bytes += 32 + write.key.length + (write.bytes?.length ?? 0)
+      for (const write of operation.writes) {
+        bytes += 32 + (write instanceof SharedWrite ? write.size : write.key.length + (write.bytes?.length ?? 0))
+      }
       return bytes
     }
     case 'merge': {
@@ -300,6 +302,11 @@ class SharedWrite implements Write {
 
   get bytes(): Uint8Array {
     return this.#entry.bytes
+  }
+
+  /** The length of the key and the value. Reading `bytes` for that would copy a value that is stored as a string. */
+  get size(): number {
+    return this.#entry.size
   }
 }
 
