@@ -389,6 +389,7 @@ describe('a directory lock', () => {
     const names: string[] = []
     stage.disk.inject = ({ name }) => void names.push(name)
     expect(await Promise.all([first.isHeld(), second.isHeld()])).toEqual([false, true])
+    expect([first.isHeldSync(), second.isHeldSync()]).toEqual([false, true])
     expect(names).toContain('fstat lock')
     for (const lock of [first, second]) lock.release()
   })

@@ -11,6 +11,7 @@ import {
   readFileSync,
   renameSync,
   rmSync,
+  type Stats,
   statSync,
   unlinkSync,
   write,
@@ -147,12 +148,17 @@ export class DirectoryLock {
   isHeld(): Promise<boolean> {
     return new Promise((resolve, reject) => {
       fstat(this.#file, (error, stats) => {
-        if (error === null) resolve(stats.nlink > 0 && (stats.mode & 0o777) !== 0)
+        if (error === null) resolve(isInPlace(stats))
         // On network file systems, the file may be gone altogether.
         else if (error.code === 'ESTALE') resolve(false)
         else reject(error)
       })
     })
+  }
+
+  /** Like {@link isHeld}, without a trip through the thread pool. It can block on a network file system. */
+  isHeldSync(): boolean {
+    return isInPlace(fstatSync(this.#file))
   }
 
   /** Idempotent, and never throws. A lock file that cannot be deleted expires like that of a crashed process. */
@@ -258,6 +264,11 @@ function openLinked(temporary: string, path: string, { token }: LockFile): numbe
   }
   closeSync(file)
   return undefined
+}
+
+/** Whether an open lock file has been neither deleted nor marked by {@link removeIfSame}. */
+function isInPlace({ mode, nlink }: Stats): boolean {
+  return nlink > 0 && (mode & 0o777) !== 0
 }
 
 function isOpenAs(file: number, path: string): boolean {

@@ -291,7 +291,7 @@ export class DiskWriter {
 
   async #checkLock(): Promise<void> {
     const { disk, lock } = this.#opened
-    if (await disk.stalls.watch(lock.isHeld())) return
+    if (disk.isLocal ? lock.isHeldSync() : await disk.stalls.watch(lock.isHeld())) return
     const why = 'another process has taken over the directory while this one was suspended, or has deleted its lock'
     throw new StoreError('ERR_STORE_LOCKED', this.#directories.canChange ? why : `${why}: restart this process`)
   }

@@ -27,6 +27,8 @@ const COMPACTION_THRESHOLD_BYTES = 64 * 1024 * 1024
 const COMMIT_MARK_INTERVAL_BYTES = 1024 * 1024
 /** Free space that is not counted, because files take whole blocks. */
 const SLACK_BYTES = 16 * 1024
+/** Linux's `statfs` types for ext4, XFS, Btrfs, OverlayFS and tmpfs. */
+const LOCAL_FILE_SYSTEMS = new Set([0xef53, 0x58465342, 0x9123683e, 0x794c7630, 0x01021994])
 
 /** Housekeeping can wait while the process is out of file descriptors, because the open log still works. */
 const ignoreDescriptorLimit = ignoring('EMFILE', 'ENFILE')
@@ -52,6 +54,8 @@ export class Disk {
   readonly stalls = new StallDetector()
   /** Identifies the volume. */
   readonly device: number
+  /** The kernel has an open file's attributes in memory, so `fstat` returns at once even if the disk is stalled. */
+  isLocal = false
   /** A file that another program has deleted or truncated. The directory lacks data until a new table is written. */
   lostFile: string | undefined
   readonly #directory: string
@@ -168,6 +172,7 @@ export class Disk {
   #setFree(stats: StatsFs | undefined): void {
     const free = stats?.blocks ? stats.bavail * stats.bsize - SLACK_BYTES : Number.POSITIVE_INFINITY
     this.#measured = { free, used: this.usedBytes }
+    this.isLocal = LOCAL_FILE_SYSTEMS.has(stats?.type ?? 0)
   }
 
   /** Looks for a {@link lostFile}. Log cleanup jobs match `*.log`, and writing to a deleted file raises no error. */
