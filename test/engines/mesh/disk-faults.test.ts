@@ -188,6 +188,33 @@ describe('a store', () => {
     await expect(stage.finish(store.put('after', 1))).resolves.toBeDefined()
   })
 
+  it.each([true, false])('saves or reports a log that was deleted from a full disk (room: %s)', async (hasRoom) => {
+    await using stage = await DiskStage.start(['a'])
+    const store = stage.open('a')
+    await stage.finish(store.put('k', 1))
+    stage.disk.inject = ({ name }) => (name.startsWith('write ') ? 'ENOSPC' : undefined)
+    await expect(stage.finish(store.put('more', 1, { timeout: 100 }))).rejects.toThrow()
+    rmSync(join(stage.directory('a'), '1.log'))
+    if (hasRoom) stage.disk.repair()
+    await stage.finish(store.close())
+    stage.disk.repair()
+    expect(stage.open('a').has('k')).toBe(hasRoom)
+    expect(stage.cluster.lines('error', 'without saving')).toHaveLength(hasRoom ? 0 : 1)
+  })
+
+  it('confirms no strict read of a write that its failed disk lacks', async () => {
+    await using stage = await DiskStage.start(['a'])
+    const store = stage.open('a')
+    const read = () => stage.finish(store.get('k', { consistent: 'strict' }))
+    await stage.finish(store.put('k', 1))
+    stage.disk.inject = () => 'ENOSPC'
+    await expect(stage.finish(store.put('k', 2))).rejects.toThrow()
+    await expect(read()).rejects.toThrow()
+    stage.disk.repair()
+    await stage.until(() => store.status.failure === undefined)
+    expect(await read()).toBe(2)
+  })
+
   it('does not let a node without a directory stand in for a disk', async () => {
     await using stage = await DiskStage.start(['a', 'b'])
     stage.disk.freeBytes = 100_000

@@ -109,6 +109,11 @@ export class DiskWriter {
     return this.#opened.lock.directory
   }
 
+  /** See `Disk.lostFile`. */
+  get hasLostFile(): boolean {
+    return this.#opened.disk.lostFile !== undefined
+  }
+
   get space(): Space {
     const { freeBytes, usedBytes } = this.#opened.disk
     return { free: freeBytes, used: usedBytes, data: this.#replica.table.storedBytes }
@@ -159,10 +164,9 @@ export class DiskWriter {
   async #release(retries: boolean): Promise<void> {
     // A finishing write can start another.
     while (this.#task !== undefined) await this.#task
-    if (this.#retryAt === undefined && !this.#replica.outdated.isReleased) {
-      await this.#run(this.#checkFiles().then((isIntact) => (isIntact ? undefined : this.#write())))
-    }
-    if (retries && this.#retryAt !== undefined) {
+    const hasData = !this.#replica.outdated.isReleased
+    if (hasData) await this.#run(this.#checkFiles())
+    if (hasData && (this.hasLostFile || (retries && this.#retryAt !== undefined))) {
       this.#retryAt = undefined
       this.add({ id: 0, ...this.#replica.checkpoint() })
       await this.#run(this.#write())
@@ -194,7 +198,7 @@ export class DiskWriter {
     this.#task ??= this.#run(this.#retryAt === undefined ? this.#write() : this.#recover())
   }
 
-  async #run(task: Promise<void>): Promise<void> {
+  async #run(task: Promise<unknown>): Promise<void> {
     try {
       await task
     } catch (error) {
@@ -284,7 +288,7 @@ export class DiskWriter {
       overhead: this.#overheadBytes,
       hasTable: this.#saves.some(({ state }) => state !== undefined),
       isLogLong: this.#opened.disk.isLogLong,
-      hasLostFile: this.#opened.disk.lostFile !== undefined,
+      hasLostFile: this.hasLostFile,
       isDispensable: quota.bytes >= data,
     }
   }
@@ -316,6 +320,7 @@ export class DiskWriter {
     } else {
       await this.#checkLock()
       await disk.cleanUp()
+      await this.#checkFiles()
       if (this.#clock.now() < (this.#retryAt as number)) return
       await disk.measure()
     }

@@ -179,8 +179,11 @@ export class Storage {
     const { logger, name, options } = this.#context
     const hasHealthyPeer = [...peers.values()].some((hello) => hello.hasData && !hasStaleRank(hello))
     const mayBeLastCopy = !options.members && lastLeader !== undefined && !hasHealthyPeer && !outdated.isReleased
-    if ((await this.#writer?.close(mayBeLastCopy)) !== false || !mayBeLastCopy) return
-    const fate = `They are lost unless another node, such as ${lastLeader}, has them in memory or in its directory`
+    if ((await this.#writer?.close(mayBeLastCopy)) !== false) return
+    if (!mayBeLastCopy && !this.#writer?.hasLostFile) return
+
+    const other = lastLeader === undefined ? 'another node' : `another node, such as ${lastLeader},`
+    const fate = `They are lost unless ${other} has them in memory or in its directory`
     logger.error({ store: name }, `store ${name} has closed without saving its latest writes to ${this.#path}. ${fate}`)
   }
 

@@ -1,4 +1,4 @@
-import type { TermProgress } from '../../../store/engine/version.ts'
+import type { TermProgress, Version } from '../../../store/engine/version.ts'
 import { compareTerms } from '../../../store/engine/version.ts'
 import { LeaderComparison } from './comparison.ts'
 import { type Copy, FollowerProgress } from './followers.ts'
@@ -6,7 +6,8 @@ import { isConditional } from './held-requests.ts'
 import { hasStaleRank } from './leader-choice.ts'
 import type { LeadershipClaim } from './leadership-claim.ts'
 import { LeadershipTransfer, transferMessages } from './leadership-transfer.ts'
-import { type LeaderContext, LogLeader } from './log-leader.ts'
+import type { LogEntry } from './log.ts'
+import { type IndexQuery, type LeaderContext, LogLeader } from './log-leader.ts'
 import { Merge } from './merge.ts'
 import type { Tombstones } from './merge-history.ts'
 import type { Appended, CompareReply, Hello, Join, MergePart, Request } from './messages.ts'
@@ -40,6 +41,8 @@ export class OpenLeader extends LogLeader {
   #awaitedUntil: number
   /** The index of this leader's first entry. */
   readonly #firstIndex: number
+  /** The last entry that this leader has appended for a client. */
+  #lastRequestIndex = 0
   readonly #transfer: LeadershipTransfer
   /** The previous leader, if it handed over to this node. */
   readonly #predecessor: string | undefined
@@ -90,6 +93,12 @@ export class OpenLeader extends LogLeader {
 
   protected get grantsLeases(): boolean {
     return this.ready && !this.#isHandingOver
+  }
+
+  /** After a disk fault, the table can hold writes that no disk has, and a restart would undo. No read may confirm them. */
+  override readIndexFor(node: string, query: IndexQuery): Version | undefined {
+    const { commitIndex, persistence } = this.replica
+    return persistence.isWorking || commitIndex >= this.#lastRequestIndex ? super.readIndexFor(node, query) : undefined
   }
 
   /** Conditional requests wait until all nodes are merged, because an unmerged write could change their outcome. */
@@ -151,7 +160,8 @@ export class OpenLeader extends LogLeader {
   }
 
   /** Entries are applied immediately. */
-  protected override entryAppended(): void {
+  protected override entryAppended({ client, version }: LogEntry): void {
+    if (client !== '') this.#lastRequestIndex = version.sequence
     this.replica.applyTo(this.replica.log.last.sequence, this.replica.options.self)
   }
 
