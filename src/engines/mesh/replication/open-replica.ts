@@ -454,7 +454,8 @@ export class OpenReplica extends OpenFollower {
     const { leading, log, table } = this
     const isLeaving = this.#leavingRank !== undefined
     const needsMerge = !this.isMerged && (isLeaving || this.isUploading)
-    for (const [peer, { isLeader, openedAt }] of this.peers) {
+    const lacksLeader = isLeaving && leading === undefined && ![...this.peers.values()].some((it) => it.isLeader)
+    for (const [peer, { highestTerm, isLeader, openedAt }] of this.peers) {
       const matchIndex = leading?.followers.get(peer)?.matchIndex
       const confirmed = matchIndex ? log.at(matchIndex) : undefined
       // A follower relies on its leader to reach the other nodes.
@@ -462,7 +463,9 @@ export class OpenReplica extends OpenFollower {
       const isOtherSide = needsMerge && (isLeader || leading?.mergingPeers.includes(peer) === true)
       // A leader resigns because of its disk only if it has a successor, which a leaving node may never meet.
       const hasResigned = peer === this.selectedLeader && !isLeader && hasStaleRank({ openedAt })
-      const hasSuccessor = hasResigned || openedAt === LEAVING_RANKS.leaderWithSuccessor
+      // Likewise, a later term without a leader in sight may belong to a node that started after this one began to leave.
+      const followsStranger = lacksLeader && highestTerm > table.lastApplied.epoch
+      const hasSuccessor = hasResigned || followsStranger || openedAt === LEAVING_RANKS.leaderWithSuccessor
       this.#copies.record(peer, version, isOtherSide || (isLeaving && hasSuccessor))
     }
   }

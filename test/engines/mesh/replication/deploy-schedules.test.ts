@@ -61,8 +61,11 @@ describe('random lifecycles', () => {
     expect(checkLifecycles({ seed: pinned, durable: true }).acknowledged).toBeGreaterThan(0)
   })
 
-  it('lose no write silently when a loader with a bad disk resigns in favor of an unknown node', () => {
-    expect(checkLifecycles({ seed: 1930, durable: true, diskFaults: true }).lost).toBeGreaterThan(0)
+  it.each([
+    ['a loader with a bad disk resigns in favor of an unknown node', 1930],
+    ['that happens while the leaving node is paused', 11692],
+  ])('lose no write silently when %s', (_name, pinned) => {
+    expect(checkLifecycles({ seed: pinned, durable: true, diskFaults: true }).lost).toBeGreaterThan(0)
   })
 
   it.each([
