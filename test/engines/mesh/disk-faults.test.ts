@@ -215,6 +215,19 @@ describe('a store', () => {
     expect(await read()).toBe(2)
   })
 
+  it('does not use the space of replaced files before they are deleted', async () => {
+    await using stage = await DiskStage.start(['a'])
+    stage.disk.freeBytes = 100_000
+    stage.disk.inject = ({ name }) => (name.startsWith('rm ') ? 'hang' : undefined)
+    const store = stage.open('a')
+    const overwrite = async () => {
+      for (let i = 0; i < 20; i++) await stage.finish(store.put('k', Buffer.alloc(20_000)))
+    }
+    await expect(overwrite()).rejects.toThrow()
+    // The new table and the last batch of the old log have taken the rest.
+    expect(statSync(join(stage.directory('a'), '2.log')).size).toBeLessThan(60_000)
+  })
+
   it('does not let a node without a directory stand in for a disk', async () => {
     await using stage = await DiskStage.start(['a', 'b'])
     stage.disk.freeBytes = 100_000

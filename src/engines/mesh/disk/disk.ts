@@ -68,6 +68,8 @@ export class Disk {
   #logBytes = 0
   /** Bytes in the earlier logs that follow the table. */
   #inheritedLogBytes = 0
+  /** Bytes in files that a table has replaced since the last measurement, and that are not deleted yet. */
+  #replacedBytes = 0
   #bytesSinceCommitMark = 0
   #marked: Version | undefined
   /** The last write to the log failed, so the log may end with a partial record. */
@@ -145,7 +147,7 @@ export class Disk {
 
   /** The volume's free space, assuming that only this store has written since the last measurement. */
   get freeBytes(): number {
-    return Math.max(0, this.#measured.free + this.#measured.used - this.usedBytes)
+    return Math.max(0, this.#measured.free + this.#measured.used - this.usedBytes - this.#replacedBytes)
   }
 
   /** Whether this store has written so much that others on the volume may have used up the rest. */
@@ -172,6 +174,7 @@ export class Disk {
   #setFree(stats: StatsFs | undefined): void {
     const free = stats?.blocks ? stats.bavail * stats.bsize - SLACK_BYTES : Number.POSITIVE_INFINITY
     this.#measured = { free, used: this.usedBytes }
+    this.#replacedBytes = 0
     this.isLocal = LOCAL_FILE_SYSTEMS.has(stats?.type ?? 0)
   }
 
@@ -338,6 +341,7 @@ export class Disk {
       const file = await stalls.watch(open(`${path}.new`, 'w'))
       const written = await this.#writeValues(file, state).finally(() => stalls.watch(file.close()))
       await stalls.watch(rename(`${path}.new`, path))
+      this.#replacedBytes += this.#tableBytes + this.#inheritedLogBytes
       this.#tableBytes = written
     } catch (error) {
       // Free the space, since the disk may be full.
@@ -389,6 +393,7 @@ export class Disk {
     if (replaced.length > 0) await this.stalls.watch(syncDirectory(this.#directory))
     for (const name of replaced) await this.stalls.watch(rm(join(this.#directory, name), { force: true }))
     this.#hasLeftovers = false
+    this.#replacedBytes = 0
   }
 }
 
