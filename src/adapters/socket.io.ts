@@ -25,7 +25,7 @@ import {
   type EventPacket,
   fromTerm,
   HANDOVER,
-  hasCollection,
+  hasInstance,
   isOperation,
   isVolatile,
   MessageType,
@@ -250,8 +250,11 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
       const copy = fromTerm<{ data: SavedSession }>(this.#encode(this.#message(SESSION, data))).data
       checkDepth(copy.data)
       this.#recovery?.save(copy)
-      if (hasCollection(data.data))
-        this.#logOnce('warn', 'socket.data has a Map or a Set, which is recovered as {}. Use an array or an object')
+      if (hasInstance(data.data))
+        this.#logOnce(
+          'warn',
+          'socket.data is recovered as JSON, so its Dates, Maps, Sets and other instances will change',
+        )
     } catch (err) {
       // The data often comes from a client, and Socket.IO does not catch errors here.
       this.#logOnce('error', `a session of ${this.nsp.name} cannot be saved: ${errorMessage(err)}`, { err })

@@ -127,12 +127,13 @@ export function stripUnserializable(
   }
 }
 
-/** Whether a value contains a `Map` or a `Set`, which JSON turns into an empty object. Other classes are not searched. */
-export function hasCollection(root: unknown): boolean {
+/** Whether a value contains an object that loses its class in JSON, such as a `Set` or a `Date`. */
+export function hasInstance(root: unknown): boolean {
   const values = new Set([root])
   for (const value of values) {
-    if ((value instanceof Map || value instanceof Set) && !('toJSON' in value)) return true
-    if (Array.isArray(value) || isPlainObject(value)) for (const part of Object.values(value)) values.add(part)
+    if (typeof value !== 'object' || value === null || isBytes(value)) continue
+    if (!Array.isArray(value) && !isPlainObject(value)) return true
+    for (const part of Object.values(value)) values.add(part)
   }
   return false
 }

@@ -34,6 +34,8 @@ interface Sender {
   /** The last message that was sent before this server had started. */
   baseline: number
   seenAt: number
+  /** When a message last came from the sender itself, rather than news of it from another server. */
+  contactAt: number
 }
 
 /** The memory limit that the logs of a server's namespaces share. */
@@ -99,9 +101,13 @@ export class RecoveryLog {
     return this.#clockOf(({ baseline }) => baseline)
   }
 
-  /** The clock for heartbeats. Without its expired senders, servers cannot keep reminding each other of them. */
+  /**
+   * The clock for heartbeats, from which a new server also learns of senders that are too busy to introduce themselves.
+   * It omits a silent sender well before any server forgets it, so that they cannot keep reminding each other.
+   */
   get heard(): string {
-    return formatClock(this.#clockOf(({ first, last }) => (first <= last ? last : 0)))
+    const since = monotonicNow() - this.#longestRetentionMs - SENDER_GRACE_MS / 2
+    return formatClock(this.#clockOf(({ contactAt, last }) => (contactAt > since ? last : 0)))
   }
 
   /** The position of the last message that is no longer held. */
@@ -116,7 +122,11 @@ export class RecoveryLog {
   /** Without a sender and a number, the message is private. */
   append({ kind, args, rooms, except }: SocketEffect, sender = this.name, number = this.position + 1): void {
     const at = monotonicNow()
-    if (sender !== this.name) this.#skipTo(sender, number - 1, at).last = number
+    if (sender !== this.name) {
+      const known = this.#skipTo(sender, number - 1, at)
+      known.last = number
+      known.contactAt = at
+    }
 
     const bytes = ENTRY_OVERHEAD_BYTES + estimateBytes(args) + 40 * (rooms.length + except.length)
     this.#entries.push({ kind, args, rooms, except, sender, number, at, bytes })
@@ -129,7 +139,7 @@ export class RecoveryLog {
   /** Records that a sender is still running, so that it stays in the clock. */
   touch(name: string): void {
     const sender = this.#senders.get(name)
-    if (sender !== undefined) sender.seenAt = monotonicNow()
+    if (sender !== undefined) sender.seenAt = sender.contactAt = monotonicNow()
   }
 
   /** Compares the log with the clock in a heartbeat, which reveals the loss of a sender's last messages. */
@@ -218,7 +228,13 @@ export class RecoveryLog {
 
   /** Records that a sender's messages up to `number` will not arrive anymore. */
   #skipTo(name: string, number: number, now: number): Sender {
-    const sender = getOrAdd(this.#senders, name, () => ({ first: 1, last: 0, baseline: 0, seenAt: now }))
+    const sender = getOrAdd(this.#senders, name, () => ({
+      first: 1,
+      last: 0,
+      baseline: 0,
+      seenAt: now,
+      contactAt: Number.NEGATIVE_INFINITY,
+    }))
     sender.seenAt = now
     if (number <= sender.last) return sender
 

@@ -1,4 +1,6 @@
 import { describe, expect, it } from 'vitest'
+import { RecoveryBudget, RecoveryLog } from '../../../src/adapters/socket-io/recovery-log.ts'
+import { parseClock } from '../../../src/adapters/socket-io/vector-clock.ts'
 import { SimulatedClient, SimulatedNetwork, type SimulatedServer } from './simulation.ts'
 
 /** Three servers, and a client of the first that is in the room `admins` and has received one event. */
@@ -82,11 +84,11 @@ describe('a saved session', () => {
     },
   )
 
-  it('warns if JSON empties a collection in its data', async () => {
+  it.each([new Set(), new Date(0)])('warns if JSON changes %o in its data', async (value) => {
     await using scene = await begin()
-    scene.client.socket.data = { user: { roles: new Set(['admin']) } }
+    scene.client.socket.data = { user: { value } }
     await scene.disconnect()
-    expect(scene.a.log.messages('warn')).toEqual([expect.stringContaining('a Map or a Set')])
+    expect(scene.a.log.messages('warn')).toEqual([expect.stringContaining('recovered as JSON')])
   })
 
   it('follows socketsJoin and socketsLeave, and ends with disconnectSockets', async () => {
@@ -160,4 +162,17 @@ it('nobody waits for a server that emits after it has closed', async () => {
   scene.b.io.emit('late')
   await scene.network.settle()
   expect([await scene.a.io.sockets.adapter.serverCount(), scene.client.received]).toEqual([2, ['hello', 'late']])
+})
+
+it('a new server does not count the expired events of a worker that replies late as lost', () => {
+  const [old, fresh] = ['aaaaaaaa', 'bbbbbbbb'].map((name) => new RecoveryLog(name, 60_000, new RecoveryBudget())) as [
+    RecoveryLog,
+    RecoveryLog,
+  ]
+  old.append({ kind: 'event', args: ['done'], rooms: [], except: [] }, 'cccccccc', 1)
+  old.shrink()
+  fresh.compare('aaaaaaaa', parseClock(old.heard))
+  fresh.isStarting = false
+  fresh.compare('cccccccc', parseClock('cccccccc:1'))
+  expect(fresh.gaps).toBe(0)
 })
