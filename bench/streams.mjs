@@ -1,5 +1,5 @@
 /**
- * `node bench/streams.mjs [--rounds 7] [--only items,delayed,upload,download]`: streams and uploads, relative to piping
+ * `node bench/streams.mjs [--rounds 7] [--only items,joined,delayed,upload,download]`: streams and uploads, relative to piping
  * HTTP and to the last release. Needs `npm run build` and `scripts/released-setup.sh` in the root first.
  *
  * Each participant has a server and a client process, and each ratio is the median over alternating rounds. HTTP sends
@@ -23,6 +23,7 @@ const CHUNK = Buffer.alloc(65_536, 'tsunagi')
 const READ_AHEAD = 4096
 const WORKLOADS = [
   { name: 'items', label: 'Small items', amount: 50_000, goal: 0.5 },
+  { name: 'joined', label: 'The same, if the HTTP server joins lines into 16 KiB chunks', amount: 50_000, goal: 0.5 },
   {
     name: 'delayed',
     label: `With \`readAhead: ${READ_AHEAD}\` and 1 ms of delay each way`,
@@ -33,7 +34,7 @@ const WORKLOADS = [
   { name: 'download', label: 'A 256 MiB download', amount: 2 ** 28, goal: 0.8 },
 ]
 
-/** @typedef {{ kind: string, port: number, target?: number, isDelayed?: boolean }} Setup */
+/** @typedef {{ kind: string, port: number, target?: number, isDelayed?: boolean, isJoined?: boolean }} Setup */
 
 const service = {
   async *items(/** @type {number} */ count) {
@@ -50,7 +51,7 @@ const service = {
 
 const { values } = parseArgs({
   options: {
-    only: { type: 'string', default: 'items,delayed,upload,download' },
+    only: { type: 'string', default: 'items,joined,delayed,upload,download' },
     rounds: { type: 'string', default: '7' },
     child: { type: 'string' },
   },
@@ -58,7 +59,9 @@ const { values } = parseArgs({
 
 if (values.child !== undefined) await runChild(JSON.parse(values.child))
 else {
-  console.log('| Streams | Throughput, relative to HTTP | Target | | CPU, relative to HTTP | To the last release |')
+  console.log(
+    '| Streams | Throughput, relative to HTTP | Target | | CPU, relative to HTTP | CPU, relative to the last release |',
+  )
   console.log('|---|--:|--:|---|--:|--:|')
   for (const workload of WORKLOADS) if (values.only.includes(workload.name)) await measure(workload)
   process.exit()
@@ -66,17 +69,18 @@ else {
 
 /** @param {typeof WORKLOADS[number]} workload */
 async function measure({ amount, goal, label, name }) {
-  const isDelayed = name === 'delayed'
+  const [isDelayed, isJoined] = [name === 'delayed', name === 'joined']
   const start = async (/** @type {string} */ kind) => {
     const port = await freePort()
-    const server = await startChild(import.meta.url, { kind, port })
+    const server = await startChild(import.meta.url, { kind, port, isJoined })
     const target = isDelayed ? await freePort() : port
     if (isDelayed) await startChild(import.meta.url, { kind: 'relay', port: target, target: port })
     const client = await startChild(import.meta.url, { kind, port: await freePort(), target, isDelayed })
     const cpu = async () => (await server('cpu')) + (await client('cpu'))
     return async () => {
       const [before, startedAt] = [await cpu(), performance.now()]
-      if ((await client(isDelayed ? 'items' : name, amount)) !== amount) throw new Error(`${kind} has lost data`)
+      if ((await client(isDelayed || isJoined ? 'items' : name, amount)) !== amount)
+        throw new Error(`${kind} has lost data`)
       return { ms: performance.now() - startedAt, cpu: (await cpu()) - before }
     }
   }
@@ -86,7 +90,8 @@ async function measure({ amount, goal, label, name }) {
   const rounds = []
   // The first two rounds warm up.
   for (let round = -2; round < Number(values.rounds); round++) {
-    const [today, piped, before] = [await runToday(), await runHttp(), await runReleased()]
+    const first = round % 2 === 0 ? await runToday() : undefined
+    const [piped, before, today] = [await runHttp(), await runReleased(), first ?? (await runToday())]
     if (round >= 0) rounds.push([piped.ms / today.ms, today.cpu / piped.cpu, today.cpu / before.cpu])
   }
   const [speed, ...cpu] = [0, 1, 2].map((i) => median(rounds.map((ratios) => ratios[i] ?? 0)).toFixed(2))
@@ -128,11 +133,12 @@ async function startTsunagi({ isDelayed, kind, port, target }) {
 }
 
 /** @param {Setup} setup */
-async function startHttp({ port, target }) {
+async function startHttp({ isJoined, port, target }) {
   const server = http.createServer({ keepAliveTimeout: 3_600_000 }, async (request, response) => {
     const [, method, amount] = String(request.url).split('/')
     if (method === 'download') return pipeline(service.download(Number(amount)), response)
     if (method === 'upload') return response.end(String(await service.upload(request)))
+    if (isJoined) return pipeline(joinLines(service.items(Number(amount))), response)
     for await (const item of service.items(Number(amount))) {
       if (response.writableCorked === 0) {
         response.cork()
@@ -159,6 +165,18 @@ async function startHttp({ port, target }) {
       }
     },
   }
+}
+
+/** @param {AsyncIterable<unknown>} items */
+async function* joinLines(items) {
+  let lines = ''
+  for await (const item of items) {
+    lines += `${JSON.stringify(item)}\n`
+    if (lines.length < 16_384) continue
+    yield lines
+    lines = ''
+  }
+  yield lines
 }
 
 /** @param {Setup} setup */

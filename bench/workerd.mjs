@@ -2,12 +2,12 @@
  * `node bench/workerd.mjs [--rounds 5]`: a durable counter over HTTP, as an actor and as a Durable Object on a local workerd.
  * Needs Linux, PostgreSQL, and `npm run build` in the root.
  *
- * Each side is one process that flushes to the local disk before it replies. CPU time is the server's and its database's,
- * without the client. Memory is the growth of the server's resident set.
+ * Each side flushes to the local disk before it replies. CPU time is the server's and its database's,
+ * without the client. The temporary directory must be on a real disk.
  */
 import { equal } from 'node:assert/strict'
 import { spawn } from 'node:child_process'
-import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
+import { copyFileSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
@@ -22,7 +22,6 @@ const CALLERS = 64
 const CALLS = 3000
 const SEQUENTIAL_CALLS = 300
 const IDS = 300
-const ADDED_IDS = 2000
 const WARM_UP_ROUNDS = 2
 
 const CONFIG = `using Workerd = import "/workerd/workerd.capnp";
@@ -46,20 +45,18 @@ async function startWorkerd(port) {
   const require = createRequire(import.meta.url)
   const server = spawn(require('workerd').default, ['serve', 'config.capnp'], { cwd, stdio: 'inherit' })
   process.prependListener('exit', () => server.kill('SIGKILL'))
-  const pid = Number(server.pid)
-  return { pid, cpuUs: () => processTreeCpuUs(pid) }
+  return { cpuUs: () => processTreeCpuUs(Number(server.pid)) }
 }
 
 /** @param {string} name @param {typeof startWorkerd} start */
 async function open(name, start) {
   const port = await freePort()
-  const { cpuUs, pid } = await start(port)
+  const { cpuUs } = await start(port)
   await accepting(port)
   const pool = new Pool(`http://127.0.0.1:${port}`, { connections: CALLERS })
   /** @param {number} id */
   const increment = async (id) => Number(await (await pool.request({ method: 'POST', path: `/${id}` })).body.text())
-  const residentKiB = () => Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1])
-  return { name, cpuUs, increment, residentKiB, samples: /** @type {number[][]} */ ([]) }
+  return { name, cpuUs, increment, samples: /** @type {number[][]} */ ([]) }
 }
 
 const rounds = Number(parseArgs({ options: { rounds: { type: 'string', default: '5' } } }).values.rounds)
@@ -80,17 +77,14 @@ for (let round = -WARM_UP_ROUNDS; round < rounds; round++) {
   }
 }
 
-console.log(`| | CPU per write, µs | Writes/s, ${IDS} ids | Writes/s, one id | Mean latency, ms | KiB per live actor |`)
-console.log('|---|--:|--:|--:|--:|--:|')
-for (const { increment, name, residentKiB, samples } of servers) {
+console.log(`| | CPU per write, µs | Writes/s, ${IDS} ids | Writes/s, one id | Mean latency, ms |`)
+console.log('|---|--:|--:|--:|--:|')
+for (const { increment, name, samples } of servers) {
   let total = 0
   for (let id = 0; id < IDS; id++) total += (await increment(id)) - 1
   equal(total, (rounds + WARM_UP_ROUNDS) * (2 * CALLS + SEQUENTIAL_CALLS), `${name} has miscounted`)
 
-  const before = residentKiB()
-  await repeat(ADDED_IDS, CALLERS, (i) => increment(IDS + i))
   const cells = [0, 1, 2, 3].map((column) => median(samples.map((sample) => Number(sample[column]))))
-  cells.push((residentKiB() - before) / ADDED_IDS)
   console.log(`| ${name} | ${cells.map((cell) => Number(cell.toPrecision(3))).join(' | ')} |`)
 }
 await finish()

@@ -34,5 +34,5 @@ export async function startActorHost(store, build = thisBuild, httpPort = undefi
   const ask = await startChild(script, { build, port, httpPort, directory, url: server?.url })
   const pid = await ask('pid')
   const cpuUs = () => processTreeCpuUs(pid) + (server === undefined ? 0 : processTreeCpuUs(server.pid))
-  return { ask, cpuUs, pid, port }
+  return { ask, cpuUs, port }
 }
