@@ -7,7 +7,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { startNode } from '../dist/index.mjs'
+import { startNode } from '../dist/index.js'
 import { repeat } from './harness/repeat.mjs'
 import { median } from './harness/statistics.mjs'
 import { finish, startActorHost, thisBuild } from './participants/actor-host.mjs'
