@@ -9,7 +9,7 @@ function setUp() {
   const clock = new FakeClock()
   const lines: string[] = []
   const logger = createLogger((level, _data, message) => lines.push(`${level} ${message}`))
-  const types = { errorTypes: () => [] } as unknown as TypeRegistry
+  const types = { knowsError: () => false } as unknown as TypeRegistry
   return { clock, lines, log: new ExceptionLog({ clock, logger, types }) }
 }
 
