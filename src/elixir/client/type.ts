@@ -50,7 +50,7 @@ export interface Decode {
 export interface Encoding {
   readonly decode: Decode
   /** Whether a client will check the structs against the running node before it sends them. */
-  readonly canAskNode: boolean
+  readonly canAskNode?: boolean
   /** Converts a nested value. `step` extends the path in error messages: an index, a property, or '' for neither. */
   encode(step: string | number, value: unknown, type?: Type, original?: Term): Term
   /** Converts a value with the first type that fits. Throws the first type's error if none does. */
