@@ -16,6 +16,8 @@ import { released } from './participants/nodes.mjs'
 const IDS = 64
 const NODES = 32
 const DUE_AT_ONCE = 10_000
+/** The time for setting them, except in the warm-up round. */
+const LEAD_MS = 15_000
 
 const { values } = parseArgs({
   options: { rounds: { type: 'string', default: '5' }, only: { type: 'string', default: 'callers,tasks' } },
@@ -53,14 +55,13 @@ async function startTimers(kind) {
     await ask('dueAt', dueAt)
     const armedInMs = await ask(kind, DUE_AT_ONCE)
     if (leadMs > 0 && armedInMs > leadMs - 2000) throw new Error(`the ${kind} were set too late`)
-    // The warm-up round shows how long the setup takes.
-    leadMs ||= 1.5 * armedInMs + 4000
+    leadMs = LEAD_MS
 
     await sleep(Math.max(0, dueAt - Date.now() - 200))
     const before = cpuUs()
     while ((await ask('fired')) < expected) await sleep(100)
     // Commits and cleanup continue after the last run.
-    for (let last = 0; cpuUs() - last > 100_000; await sleep(1500)) last = cpuUs()
+    await sleep(2000)
     return (cpuUs() - before) / DUE_AT_ONCE
   }
 }

@@ -9,7 +9,7 @@ import { median } from './harness/statistics.mjs'
 import { startActorHost, thisBuild } from './participants/actor-host.mjs'
 import { released } from './participants/nodes.mjs'
 
-const STARTS = 15
+const STARTS = 16
 /** V8 keeps collecting garbage for a while after a start. */
 const SETTLE_MS = 50_000
 const IDLE_MS = 60_000
@@ -33,7 +33,9 @@ function print(label, [ours = 0, previous = 0]) {
 }
 
 console.log('| | This build | Last release | Ratio |\n|---|--:|--:|--:|')
-const starts = Array.from({ length: STARTS }, () => builds.map(timeStart))
+const starts = Array.from({ length: STARTS }, (_, round) =>
+  round % 2 === 0 ? builds.map(timeStart) : builds.toReversed().map(timeStart).reverse(),
+)
 for (const [step, label] of ['Import, ms', 'Import and start, ms'].entries()) {
   print(
     label,
