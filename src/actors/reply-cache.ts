@@ -9,7 +9,7 @@ import { type CallHeader, MAX_TIMEOUT_MS } from './protocol.ts'
 /** How long a caller's replies are kept. The margin beyond the longest timeout allows for clock skew between hosts. */
 export const REPLY_TTL_MS = 2 * MAX_TIMEOUT_MS
 
-/** Such a reply is worth a commit of its own to drop it. */
+/** Dropping such a reply is worth an extra commit. */
 const LARGE_REPLY_BYTES = 4096
 /** A smaller reply costs less to rewrite than to confirm. */
 const MIN_CONFIRMED_BYTES = 256

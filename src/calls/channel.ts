@@ -68,7 +68,7 @@ export class CallChannel implements NodeService {
     return this.#server.calls.some((call) => call.delaysLeave && call.scopeState === 'streaming')
   }
 
-  /** Makes callers send the calls that wait for a slot to other providers, once this node has left its groups. */
+  /** Makes callers send their queued calls to other providers, once this node has left its groups. */
   moveQueued(): void {
     for (const call of this.#server.calls) if (call.isQueued && call.canMove?.()) call.refuse(wire.UNAVAILABLE)
   }

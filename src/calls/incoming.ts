@@ -22,7 +22,7 @@ export class IncomingCall extends ProviderScope {
   isWithdrawn = false
   /** Whether a leaving node waits for the call. */
   delaysLeave = true
-  /** Whether another node provides the module of a call that waits for a slot. */
+  /** Whether another node provides the module of a queued call. */
   canMove: (() => boolean) | undefined = undefined
   uploads: IncomingUploads | undefined = undefined
   readonly #caller: Caller

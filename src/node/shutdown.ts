@@ -260,7 +260,7 @@ export class Shutdown {
     return this.hasReached('cancel') || !(this.has('actor') || (this.#elapsedMs < this.#callsMs && this.has('call')))
   }
 
-  /** Whether it is time to pass the calls that wait for a `concurrency` slot to other providers. */
+  /** Whether it is time to pass calls in a `concurrency` queue to other providers. */
   get movesQueuedCalls(): boolean {
     return this.hasReached('drain') && this.#elapsedMs >= QUEUED_CALLS_MS
   }

@@ -41,7 +41,7 @@ export class Stores {
         const stop = (kind: 'lock' | 'singleton'): void => {
           for (const store of this.list()) storeInternals(store).roles.stopApplication(kind, onAborted)
         }
-        // Locks come first, so that those of a singleton's cleanup are not aborted.
+        // Locks come first, so that a singleton's cleanup can take new ones.
         if (shutdown.abortsLocks) stop('lock')
         if (shutdown.hasReached('release')) stop('singleton')
       },
