@@ -51,6 +51,10 @@ export class Commits {
     return this.#lastWrites.get(key)
   }
 
+  get hasPendingWrites(): boolean {
+    return this.#lastWrites.size > 0
+  }
+
   /** Resolves when all pending writes have settled. */
   async flush(): Promise<void> {
     await Promise.allSettled(new Set(this.#lastWrites.values()))

@@ -211,7 +211,7 @@ class ServerEngine implements StoreEngine {
   /** A leaving node waits for the writes that it has made so far, unless it has lost the server. */
   #handOver(phase: ShutdownPhase): void {
     const { shutdown } = internalsOf(this.#context.host)
-    if (phase === 'close' && this.#handover === 'copying') {
+    if (phase === 'close' && this.#handover === 'copying' && this.#commits.hasPendingWrites) {
       shutdown.cutShort("the database did not confirm a store's last writes", [this.#context.name])
     }
     if (phase !== 'handover' || this.#handover !== undefined) return

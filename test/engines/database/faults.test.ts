@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it, vi } from 'vitest'
 import { PAGE_BYTES } from '../../../src/engines/database/driver.ts'
 import type { Session } from '../../../src/engines/database/session.ts'
+import { internalsOf } from '../../../src/node/internals.ts'
 import type { EngineFactory } from '../../../src/store/index.ts'
 import { aborted } from '../../../src/store/locks/roles.ts'
 import { storeInternals } from '../../../src/store/store.ts'
@@ -140,6 +141,16 @@ for (const kind of [POSTGRES, REDIS, VALKEY]) {
       await Promise.all([nodes.cluster.nodes[0].leave(), sleep(500).then(() => proxy.heal()), written])
 
       expect(await nodes.stores[1].get('k', { consistent: true })).toBe(1)
+    })
+
+    it('does not blame the server when a node without pending writes runs out of time to leave', async () => {
+      await using nodes = await readyStores(direct(1))
+      const [node] = nodes.cluster.nodes
+      const cutShort = vi.spyOn(internalsOf(node).shutdown, 'cutShort')
+
+      await node.leave({ deadline: 0 })
+
+      expect(cutShort).not.toHaveBeenCalled()
     })
 
     it('pages the change log by size for a node that has fallen behind', async () => {
