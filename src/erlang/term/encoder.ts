@@ -122,6 +122,8 @@ export class Encoder {
             return this.#tuple(value as Tuple, depth)
           case Array.prototype:
             return this.#list(value as unknown[], depth)
+          case ExactValue.prototype:
+            return this.#exact(value as ExactValue, depth)
           default:
             return this.#object(value, depth)
         }
