@@ -198,7 +198,8 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
       let handled: PromiseLike<void> | undefined
       try {
         if (this.#continues !== undefined && this.#continues.length > 0) {
-          handled = ifPromise(withoutContext(() => this.#handlers.handleContinue?.(this.#continues?.shift(), this)))
+          if (!takeTurn()) return nextTurn(() => this.#run())
+          handled = withoutContext(() => this.#handleContinue(this.#continues?.shift()))
         } else if (this.#urgent !== undefined) {
           if (this.#urgent.length > 0) withoutContext(() => this.#handleUrgent(this.#urgent?.shift()))
           else if (this.#suspended) return this.#becomeIdle()
@@ -277,6 +278,11 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     }
 
     return this.#handleInfo(message)
+  }
+
+  #handleContinue(argument: Term): PromiseLike<void> | undefined {
+    if (this.#handlers.handleContinue === undefined) throw new ExitError(tuple(atom('bad_continue'), argument))
+    return ifPromise(this.#handlers.handleContinue(argument, this))
   }
 
   #handleInfo(message: Term): PromiseLike<void> | undefined {

@@ -225,6 +225,22 @@ describe('a GenServer', () => {
     expect(events).toEqual(['first', 'a', 'after a', 'b', 'after b'])
   })
 
+  it('crashes a server that continues without a handleContinue', async () => {
+    const server = await a.system.start({ handleCast: (_: Term, self: ServerProcess) => self.continue('next') })
+    const reason = (await observer(a.system))(server.pid)
+    server.cast('go')
+    expect(await reason).toEqual(tuple(atom('bad_continue'), 'next'))
+  })
+
+  it('lets the event loop run during an endless chain of continuations', async () => {
+    const server = await a.system.start({
+      init: (self: ServerProcess) => self.continue(0),
+      handleContinue: (_: Term, self: ServerProcess) => self.continue(0),
+    })
+    await new Promise(setImmediate)
+    await expect(server.close()).resolves.toBeUndefined()
+  })
+
   it('replies before it stops, runs terminate, and logs the reason once', async () => {
     const counter = new Counter()
     const server = await a.system.start(counter, { name: 'counter' })
