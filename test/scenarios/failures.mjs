@@ -66,6 +66,9 @@ export const libfaketime = existsSync('/usr/lib')
       .find(existsSync)
   : undefined
 
+const dismissDiscardedWrites = (shop) =>
+  shop.run(['node_modules/tsunagi/dist/cli/main.js', 'status', '--dismiss', 'discarded-writes'])
+
 export const failures = {
   async quiet(shop, startUsers) {
     await open(shop)
@@ -116,6 +119,9 @@ export const failures = {
       await freeze(child)
     }
     await Promise.all(shop.up.slice(0, 2).map((server) => shop.disturb(server, freezeTogether)))
+    // A write that was in flight can end up on both sides, and the merge then reports its older copy. The users' own
+    // records show whether an acknowledged write was lost.
+    await dismissDiscardedWrites(shop)
   },
 
   async 'cut-link'(shop, startUsers) {
@@ -142,12 +148,7 @@ export const failures = {
     if (!(await until(haveMerged))) shop.notice('stores did not merge', '30 s after the link was healed')
     shop.apart[1] = now()
     // Both sides have counted orders, so the operator must learn that one count is lost.
-    const dismissal = await shop.run([
-      'node_modules/tsunagi/dist/cli/main.js',
-      'status',
-      '--dismiss',
-      'discarded-writes',
-    ])
+    const dismissal = await dismissDiscardedWrites(shop)
     if (dismissal.text.includes('cannot be dismissed'))
       shop.notice('status did not show the discarded writes', dismissal.text)
   },

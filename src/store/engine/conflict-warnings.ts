@@ -70,8 +70,9 @@ export class ConflictWarnings {
     this.#conditions.report({
       kind: 'discarded-writes',
       subject: store,
-      message: `a merge discarded acknowledged writes to store ${store}`,
-      reason: `at least ${this.#dataCount.toLocaleString('en')}, made during a network partition`,
+      // A merge cannot tell an acknowledged write from one that its client has since resent to the other side.
+      message: `a merge discarded conflicting writes to store ${store}`,
+      reason: `at least ${this.#dataCount.toLocaleString('en')}, made during a network partition or a long freeze`,
       advice: "The nodes' logs name the keys. To prevent this, use `members`, PostgreSQL or Redis.",
     })
     this.#dataCount = 0
