@@ -181,6 +181,8 @@ export interface Engine {
   nodes(): readonly string[]
   /** The number of subscriptions to a topic on each other node. Nodes that do not reply in time are omitted. */
   count?(topic: string, options: WaitOptions): Promise<ReadonlyMap<string, number>>
+  /** @internal Whether the broker confirms that a node is not connected to it. Must not reject. */
+  isDetached?(node: string): Promise<boolean>
   /** Resolves when no broadcast is waiting for node discovery. Must not reject. */
   flush?(): Promise<void>
   /** Stops receiving. Local broadcasts are still sent to other nodes. Called when the node is about to stop. */

@@ -356,6 +356,11 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     return this.#reports.events(options.signal)
   }
 
+  /** @internal Whether the broker confirms that a node is not connected to it. Undefined if the engine cannot ask. */
+  isDetached(node: string): Promise<boolean> | undefined {
+    return this.#engine.isDetached?.(node)
+  }
+
   /** @internal Resolves when the broadcasts buffered during discovery have been sent to the discovered nodes. */
   async flush(): Promise<void> {
     await this.#engine.flush?.()

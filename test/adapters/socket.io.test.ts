@@ -11,8 +11,10 @@ import { type ManagerOptions, io as open, type Socket, type SocketOptions } from
 import { beforeAll, describe, expect, it } from 'vitest'
 import { createAdapter, type TsunagiAdapterOptions } from '../../src/adapters/socket.io.ts'
 import { staticNodes } from '../../src/cluster/index.ts'
+import { nats } from '../../src/engines/nats/pubsub/index.ts'
 import type { TsunagiNode } from '../../src/index.ts'
 import { startNodeProcess } from '../support/child.ts'
+import { NatsServer } from '../support/nats-server.ts'
 import { describeEngines } from '../support/pubsub-engines.ts'
 import { Scene, type TestNode } from '../support/scene.ts'
 
@@ -359,22 +361,22 @@ describeEngines('the Socket.IO servers of three nodes', (on) => {
   })
 })
 
-describe('a Socket.IO server', () => {
-  const fixture = fileURLToPath(new URL('fixtures/socket.io-server.mjs', import.meta.url))
+const fixture = fileURLToPath(new URL('fixtures/socket.io-server.mjs', import.meta.url))
 
-  /** Starts a server in a separate process, with a client. Its node connects to `node`. */
-  async function startProcess(scene: Scene, stage: Stage, node: TestNode) {
-    const options = {
-      name: scene.name('other'),
-      cookie: 'secret',
-      connectTo: [node.name],
-      epmd: { port: scene.epmdPort, serve: false },
-    }
-    const other = scene.own(startNodeProcess([fixture, JSON.stringify(options)]))
-    const port = Number((await other.waitForOutput(/^port /)).slice('port '.length))
-    return { other, client: await stage.connect(port) }
+/** Starts a server in a separate process, with a client. Its node connects to `node`. */
+async function startProcess(scene: Scene, stage: Stage, node: TestNode, ...args: string[]) {
+  const options = {
+    name: scene.name('other'),
+    cookie: 'secret',
+    connectTo: [node.name],
+    epmd: { port: scene.epmdPort, serve: false },
   }
+  const other = scene.own(startNodeProcess([fixture, JSON.stringify(options), ...args]))
+  const port = Number((await other.waitForOutput(/^port /)).slice('port '.length))
+  return { other, client: await stage.connect(port, '/', { reconnection: false }) }
+}
 
+describe('a Socket.IO server', () => {
   it('sees all sockets in its first query, and reaches all clients with its first broadcast', async () => {
     await using stage = new Stage()
     await using scene = await Scene.open()
@@ -610,6 +612,58 @@ describeEngines('connection state recovery', (on) => {
     expect(await move(client, two.port)).toEqual([])
     expect(client.recovered).toBe(true)
   })
+
+  it('restores a session whose server was killed after the disconnect', async () => {
+    await using broker = on.engine && (await NatsServer.start())
+    await using stage = new Stage()
+    await using scene = await Scene.open()
+    const node = await scene.node()
+    const { io, port } = await stage.serve(
+      node,
+      { connectionStateRecovery },
+      broker && { engine: nats({ servers: broker.address }) },
+    )
+    const { other, client } = await startProcess(scene, stage, node, broker?.address ?? '')
+    await expect.poll(() => io.fetchSockets(), { timeout: 20_000 }).toHaveLength(1)
+    io.emit('first')
+    await next(client, 'first')
+    client.io.engine.close()
+    await expect.poll(() => io.fetchSockets(), { timeout: 20_000 }).toEqual([])
+    other.kill('SIGKILL')
+    await other.exited
+    io.emit('missed')
+    expect([await move(client, port), client.recovered]).toEqual([[['missed']], true])
+  })
+
+  it.each([false, true])(
+    'restores a session in a dynamic namespace that only a closed server had (cleanup: %s)',
+    async (cleanupEmptyChildNamespaces) => {
+      await using stage = new Stage()
+      await using scene = await Scene.open()
+      const [a, b] = [await scene.node(), await scene.node()]
+      await a.connect(b.name)
+      const serve = (node: TestNode) =>
+        stage.serve(node, { connectionStateRecovery, cleanupEmptyChildNamespaces }, { ...on, heartbeatInterval: 100 })
+      const [one, two] = [await serve(a), await serve(b)]
+      await meet([one, two])
+      for (const { io } of [one, two]) io.of((_name, _auth, allow) => allow(null, true))
+      const client = await one.connect('/tenant', { reconnection: false })
+      const tenant = one.io.of('/tenant')
+      const subscribers = async () => (await a.pubsub('socket.io').count('/tenant')).get(b.name)
+      await expect.poll(subscribers, { timeout: 5000 }).toBe(1)
+      expect([await tenant.serverSideEmitWithAck('anyone'), two.io._nsps.has('/tenant')]).toEqual([[], false])
+      tenant.emit('first')
+      await next(client, 'first')
+
+      await Promise.all([next(client, 'disconnect'), one.io.close()])
+      tenant.emit('missed')
+      await setImmediate()
+      await subscribers()
+      expect([await move(client, two.port), client.recovered]).toEqual([[['missed']], true])
+      client.close()
+      await expect.poll(subscribers, { timeout: 5000 }).toBe(cleanupEmptyChildNamespaces ? 0 : 1)
+    },
+  )
 
   it('asks its peers for events that a client missed before this server started', async () => {
     await using stage = new Stage()

@@ -16,7 +16,9 @@ import {
 import { catchUp, type RestoredSession, type SavedSession } from './missed-events.ts'
 import type { ClaimReply, PeerServers } from './peer-servers.ts'
 import { type RecoveryBudget, RecoveryLog, type SocketEffect } from './recovery-log.ts'
+import { type BackupHost, SessionBackups } from './session-backups.ts'
 import { LegacySessions, SessionCustody } from './session-custody.ts'
+import { restoredData } from './session-data.ts'
 import { type ServerSocket, SocketHistories } from './socket-histories.ts'
 import { mergeClocks, parseClock, senderName, type VectorClock } from './vector-clock.ts'
 
@@ -25,7 +27,7 @@ const POLL_MS = 100
 const CLOSE_DELAY_MS = 1_000
 
 /** What recovery needs from its adapter. */
-export interface RecoveryHost {
+export interface RecoveryHost extends BackupHost {
   readonly uid: string
   readonly retentionMs: number
   readonly budget: RecoveryBudget
@@ -57,6 +59,7 @@ interface Reconnecting {
 export class ClientRecovery {
   readonly log: RecoveryLog
   readonly histories: SocketHistories
+  readonly backups: SessionBackups
   readonly #host: RecoveryHost
   readonly #custody: SessionCustody
   readonly #legacy: LegacySessions
@@ -73,6 +76,11 @@ export class ClientRecovery {
     this.histories = new SocketHistories(this.log)
     this.#custody = new SessionCustody(uid, this.log, retentionMs, budget.maxBytes)
     this.#legacy = new LegacySessions(this.log, retentionMs)
+    this.backups = new SessionBackups(host, this.#custody, this.log)
+  }
+
+  get hasSessions(): boolean {
+    return this.#custody.pids.length > 0
   }
 
   // --- Messages ---
@@ -100,7 +108,11 @@ export class ClientRecovery {
     this.#sweep()
     const previousOffset = log.offset
     if (isNumbered) log.append(effect, sender, number)
-    else log.append(effect)
+    else {
+      log.append(effect)
+      // The heir could not repeat this message.
+      this.backups.revoke()
+    }
     if (this.#host.budget.enforce()) this.#host.onFull()
 
     const reached = number === 0 ? undefined : histories.alreadyReached(sender, number)
@@ -125,6 +137,7 @@ export class ClientRecovery {
     if (message.heard !== undefined) {
       this.log.compare(senderName(message.uid), parseClock(message.heard), message.retentionMs)
     } else if (message.type === HANDOVER && this.#state !== 'retired') {
+      this.backups.discard(message.uid)
       this.#custody.receive(message.uid, message.data)
     } else if (message.type === SESSION && this.#host.peers.isLegacy(message.uid)) {
       this.#custody.drop(message.data.pid)
@@ -169,6 +182,7 @@ export class ClientRecovery {
     this.#hasUnsentSessions = false
 
     const { peers, publish } = this.#host
+    this.backups.revoke()
     const handover = this.#custody.handOver(peers.successors)
     if (handover.successors.length > 0) return publish(HANDOVER, handover)
     publish(HANDOVER, { ...handover, sessions: [] })
@@ -203,11 +217,12 @@ export class ClientRecovery {
     if (current === undefined) return undefined
 
     const { session } = current
+    const data = restoredData(session)
     const missed = [...claimed.missed, ...current.missed]
     const seen = parseClock(current.offset).set(log.name, log.position)
     this.#reconnecting.set(session.sid, { session, seen, offset: missed.length > 0 ? log.offset : offset })
     // A client buffers these events until it is connected, so it processes either all of them or none.
-    return { ...session, missedPackets: missed.map((args) => [...args, log.offset]) }
+    return { ...session, data, missedPackets: missed.map((args) => [...args, log.offset]) }
   }
 
   /** Called when a socket starts receiving broadcasts, just before its client is told that it is connected. */
@@ -248,8 +263,10 @@ export class ClientRecovery {
       if (own !== null && this.#legacy.has(pid)) void peers.claim(pid, offset)
       if (own !== null) return { claimed: own, position }
 
+      const inherited = this.backups.awaitInheritance(pid)
       const { reply, legacyCopy } = await peers.claim(pid, offset)
       if (reply !== null) return { claimed: reply, position }
+      await inherited
       if (this.#custody.isInTransit(pid)) await pauseBriefly()
       else if (!this.#custody.has(pid))
         return { claimed: trustsLegacy && this.#takeLegacy(pid, offset, legacyCopy), position }

@@ -6,6 +6,7 @@ import { requireOptional } from '../../base/optional-package.ts'
 import { jsonTerm, type Term, withBuffers } from '../../erlang/term/index.ts'
 import { isBytes, isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { SavedSession } from './missed-events.ts'
+import type { BackupUpdate } from './session-backups.ts'
 import type { SessionHandover } from './session-custody.ts'
 
 const require = createRequire(import.meta.url)
@@ -17,8 +18,12 @@ export const { ClusterAdapterWithHeartbeat, MessageType } = requireOptional<type
 
 /** The message type with which a 0.6.0 server copies a session to all others. */
 export const SESSION = 'session'
-/** The message type with which a closing server passes on its sessions. All other types are defined by Socket.IO. */
+/** The message type with which a closing server passes on its sessions. */
 export const HANDOVER = 'handover'
+/** The message type with which a server updates the copies of its sessions on its heir. */
+export const BACKUP = 'backup'
+/** The message type that asks a server to stand by for a namespace. All other types are defined by Socket.IO. */
+export const STANDBY = 'standby'
 /** The server-side event that claims a session from its owner. */
 export const RESTORE = 'tsunagi:restore'
 
@@ -27,6 +32,8 @@ export type AdapterMessage = Envelope &
   (
     | { readonly type: typeof SESSION; readonly data: SavedSession }
     | { readonly type: typeof HANDOVER; readonly data: SessionHandover }
+    | { readonly type: typeof BACKUP; readonly data: BackupUpdate }
+    | { readonly type: typeof STANDBY; readonly data: string }
     | ClusterMessage
   )
 
@@ -35,6 +42,10 @@ interface Envelope {
   readonly nsp: string
   /** Set if other servers must not wait for the sender. See `server-role.ts`. */
   isEmitter?: boolean | undefined
+  /** Set along with `isEmitter` if the sender can nevertheless adopt sessions. See `standbys.ts`. */
+  isStandby?: boolean
+  /** Set if the message is for only one of the servers on a node. */
+  to?: string
   /** The sequence number of a {@link SocketOperation} that is not volatile. Each sender has its own sequence. */
   number?: number | undefined
   /** In heartbeats: the sender's vector clock. */
@@ -69,7 +80,7 @@ export interface EventPacket {
 }
 
 /** The maximum nesting depth when searching a value for binary data. */
-const MAX_DEPTH = 200
+export const MAX_DEPTH = 200
 
 /**
  * Encodes a message as JSON, which is the fastest format in V8, or as a term if the message contains binary data.
@@ -125,24 +136,6 @@ export function stripUnserializable(
     onLoss(error)
     return undefined
   }
-}
-
-/** Whether a value contains an object that loses its class in JSON, such as a `Set` or a `Date`. */
-export function hasInstance(root: unknown): boolean {
-  const values = new Set([root])
-  for (const value of values) {
-    if (typeof value !== 'object' || value === null || isBytes(value)) continue
-    if (!Array.isArray(value) && !isPlainObject(value)) return true
-    for (const part of Object.values(value)) values.add(part)
-  }
-  return false
-}
-
-/** @throws RangeError if decoded data is nested so deeply that encoding it again, with other sessions, might fail */
-export function checkDepth(value: unknown, depth = 0): void {
-  if (!Array.isArray(value) && !isPlainObject(value)) return
-  if (depth === MAX_DEPTH) throw new RangeError(`it is nested more than ${MAX_DEPTH} levels deep`)
-  for (const part of Object.values(value)) checkDepth(part, depth + 1)
 }
 
 /** Decodes a message into a new object. Servers on one node share the term, and Socket.IO mutates received messages. */

@@ -3,7 +3,10 @@ import type { Session } from 'socket.io-adapter'
 import type { LoggedEffect, RecoveryLog } from './recovery-log.ts'
 import { formatClock, includes, mergeClocks, parseClock, type VectorClock } from './vector-clock.ts'
 
-export type SavedSession = Omit<Session, 'missedPackets'>
+export interface SavedSession extends Omit<Session, 'missedPackets'> {
+  /** Set if JSON has changed `data`. See `session-data.ts`. */
+  readonly exactData?: string
+}
 
 /** What a server has sent over one connection. Positions refer to that server's log. */
 export interface ConnectionHistory {
@@ -58,6 +61,8 @@ export function resume(log: RecoveryLog, suspended: SuspendedSession, offset: st
   const { session, roomChanges } = suspended
   const start = parseClock(suspended.start)
   const end = mergeClocks(start, parseClock(suspended.end))
+  // The client has had a later connection, so this session is outdated.
+  if (position > (end.get(suspended.log) ?? 0)) return undefined
   const restored = catchUp(log, session, end)
   if (restored === undefined || position >= suspended.lastSent) return restored
 

@@ -8,6 +8,8 @@ import { queueMicrotask } from '../../base/timers.ts'
 import { pause } from '../../base/wait.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import type { TsunagiNode } from '../../index.ts'
+import { internalsOf } from '../../node/internals.ts'
+import { probePort } from '../../node/port-probe.ts'
 import type { Delivery, EngineFactory, PubSub, PubSubEvents, Subscription } from '../../pubsub/index.ts'
 import { type AdapterMessage, expandMessage, fromTerm } from './messages.ts'
 
@@ -47,7 +49,9 @@ export class NamespaceChannel {
   logger: Logger = stderrLogger
   readonly #options: ChannelOptions
   /** Undefined until the node has started. */
-  #link: { readonly pubsub: PubSub; readonly messages: Subscription; close(): void } | undefined
+  #link:
+    | { readonly node: TsunagiNode; readonly pubsub: PubSub; readonly messages: Subscription; close(): void }
+    | undefined
   /** Messages that wait until the engine can take them. Undefined from then on. */
   #unsent: Term[] | undefined = []
   #unsentBytes = 0
@@ -86,6 +90,31 @@ export class NamespaceChannel {
 
   get isNodeClosed(): boolean {
     return this.#link?.pubsub.closed === true
+  }
+
+  /** Undefined until the node has started. */
+  get node(): TsunagiNode | undefined {
+    return this.#link?.node
+  }
+
+  /**
+   * Whether the servers on another node can no longer restore sessions, because its process has exited, or it has lost
+   * its broker. Silence proves neither: the node may be frozen, or serving clients on the other side of a partition.
+   *
+   * @param port the port on which that node listens, or 0
+   */
+  async isDown(peer: string, port: number): Promise<boolean> {
+    if (this.#link === undefined) return false
+    const { node, pubsub } = this.#link
+    const isDetached = pubsub.isDetached(peer)
+    if (isDetached !== undefined) return await isDetached
+    if (pubsub.engine !== 'mesh' || pubsub.closed || pubsub.nodes().includes(peer)) return false
+    if (port || node.listening)
+      return (await probePort(peer, port, systemClock, new AbortController().signal)) === 'refused'
+
+    // Two nodes without ports are connected in memory, by `startCluster`.
+    await node.ping(peer).catch(noop)
+    return internalsOf(node).linkState(peer).error?.code === 'ERR_CONNECT_NOT_REGISTERED'
   }
 
   /** Sends a message to all other servers, at the latest in a microtask. */
@@ -143,7 +172,7 @@ export class NamespaceChannel {
     }
 
     this.logger = node.logger
-    this.#link = { pubsub, messages, close }
+    this.#link = { node, pubsub, messages, close }
     if (BUFFERING_ENGINES.includes(pubsub.engine)) this.#sendUnsent()
     return pubsub
   }

@@ -1,4 +1,5 @@
 import { systemClock } from '../../base/clock.ts'
+import { monotonicNow } from '../../base/timers.ts'
 import { type AdapterMessage, HANDOVER, MessageType } from './messages.ts'
 import type { RestoredSession } from './missed-events.ts'
 
@@ -20,7 +21,8 @@ interface ClaimResult {
 interface PeerServer {
   readonly node: string
   isEmitter: boolean
-  /** How the server takes part in recovery. It is `unknown` until its first heartbeat, and for a 0.6.0 server without. */
+  heardAt: number
+  /** How the server takes part in recovery. It is `unknown` until its first heartbeat, and stays so for a 0.6.0 server without recovery. */
   recovery: 'unknown' | 'none' | 'legacy' | 'owner' | 'retired'
 }
 
@@ -29,13 +31,13 @@ export class PeerServers {
   /** In order of discovery, so the servers with the longest logs come first. */
   readonly #peers = new Map<string, PeerServer>()
   readonly #claims = new Map<string, (uid: string, reply: ClaimReply) => void>()
-  readonly #isAlive: (uid: string) => boolean
+  readonly #timeoutMs: number
   readonly #sendClaim: (requestId: string, pid: string, offset: string) => void
   #lastClaim = 0
 
-  /** @param isAlive whether a peer is a server, and has been heard from within `heartbeatTimeout` */
-  constructor(isAlive: (uid: string) => boolean, sendClaim: (requestId: string, pid: string, offset: string) => void) {
-    this.#isAlive = isAlive
+  /** @param timeoutMs how long a silent peer counts as running */
+  constructor(timeoutMs: number, sendClaim: (requestId: string, pid: string, offset: string) => void) {
+    this.#timeoutMs = timeoutMs
     this.#sendClaim = sendClaim
   }
 
@@ -61,14 +63,15 @@ export class PeerServers {
     return recovery === 'legacy' || recovery === 'unknown'
   }
 
-  /** Returns true if the sender has just become a possible successor. */
-  heardFrom({ uid, type, isEmitter = false, heard, retentionMs }: AdapterMessage, node: string): boolean {
+  /** Returns true if the sender has become a possible successor, or is no longer one. */
+  heardFrom({ uid, type, isEmitter = false, isStandby, heard, retentionMs }: AdapterMessage, node: string): boolean {
     let peer = this.#peers.get(uid)
     if (peer === undefined) {
-      peer = { node, isEmitter, recovery: 'unknown' }
+      peer = { node, isEmitter, heardAt: 0, recovery: 'unknown' }
       this.#peers.set(uid, peer)
     }
-    const wasSuccessor = peer.recovery === 'owner' && !peer.isEmitter
+    const wasSuccessor = peer.recovery === 'owner'
+    peer.heardAt = monotonicNow()
     peer.isEmitter = isEmitter
 
     if (type === HANDOVER || type === MessageType.ADAPTER_CLOSE) {
@@ -76,9 +79,10 @@ export class PeerServers {
       for (const settle of this.#claims.values()) settle(uid, null)
       if (type !== HANDOVER) this.#peers.delete(uid)
     } else if (heard !== undefined && peer.recovery !== 'retired') {
-      peer.recovery = retentionMs === undefined ? 'legacy' : retentionMs === 0 ? 'none' : 'owner'
+      if (retentionMs === undefined) peer.recovery = 'legacy'
+      else peer.recovery = retentionMs === 0 || (isEmitter && !isStandby) ? 'none' : 'owner'
     }
-    return !wasSuccessor && peer.recovery === 'owner' && !isEmitter
+    return wasSuccessor !== (peer.recovery === 'owner')
   }
 
   /** Asks all servers for a session. Resolves as soon as its owner replies, so other servers cannot delay it. */
@@ -111,6 +115,9 @@ export class PeerServers {
   }
 
   #alive(kind: PeerServer['recovery']): string[] {
-    return [...this.#peers].filter(([uid, { recovery }]) => recovery === kind && this.#isAlive(uid)).map(([uid]) => uid)
+    const since = monotonicNow() - this.#timeoutMs
+    return [...this.#peers]
+      .filter(([, { recovery, heardAt }]) => recovery === kind && heardAt >= since)
+      .map(([uid]) => uid)
   }
 }

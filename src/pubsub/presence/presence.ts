@@ -97,7 +97,13 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     const { clock } = internalsOf(node)
     try {
       this.#shards = Array.from({ length: options.poolSize }, (_, number) => {
-        const setup = { replica: replicaKey(node.name, freshVersion()), pid: this.#owners.pid, options, clock }
+        const setup = {
+          replica: replicaKey(node.name, freshVersion()),
+          pid: this.#owners.pid,
+          options,
+          clock,
+          totalSize: () => this.size,
+        }
         return new Shard(number, setup, host, this.#reports.ofShard(number))
       })
     } catch (error) {
@@ -190,7 +196,7 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     if (given !== undefined && this.#findHandle(given, topic, keyId) !== undefined) {
       throw new OptionError('key', key, 'one that this process does not already have on this topic')
     }
-    if (tracker.state.size >= this.#options.maxEntries) {
+    if (this.size >= this.#options.maxEntries) {
       throw new TsunagiError(
         'ERR_LIMIT',
         `the presence ${this.name} has ${this.#options.maxEntries} entries (maxEntries)`,

@@ -54,6 +54,8 @@ export interface TrackerSetup {
   readonly clock: Clock
   readonly transport: TrackerTransport
   readonly events: TrackerEvents
+  /** The number of entries in all shards, which `maxEntries` limits. */
+  totalSize(): number
 }
 
 /** Maximum transfer requests per node and broadcast period. A tracker normally sends one every two periods. */
@@ -223,7 +225,7 @@ export class Tracker {
 
   #merge(remote: Mergeable, node: string): boolean {
     const { maxEntries } = this.#setup.options
-    if (this.#state.size + this.#state.countNew(remote) > maxEntries || this.#state.looseTags > maxEntries) {
+    if (this.#setup.totalSize() + this.#state.countNew(remote) > maxEntries || this.#state.looseTags > maxEntries) {
       this.#reject('limit', node)
       return false
     }

@@ -84,11 +84,55 @@ describe('a saved session', () => {
     },
   )
 
-  it.each([new Set(), new Date(0)])('warns if JSON changes %o in its data', async (value) => {
+  it('keeps the built-in types in its data', async () => {
     await using scene = await begin()
-    scene.client.socket.data = { user: { value } }
+    const data = { roles: new Set(['a']), seen: new Map([[1n, new Date(0)]]), quota: Infinity, key: Buffer.from('k') }
+    scene.client.socket.data = data
+    for (const server of [scene.a, scene.b]) {
+      await scene.disconnect()
+      await scene.connect(server)
+      expect(scene.client.socket.data).toStrictEqual(data)
+    }
+    expect(scene.a.log.messages('warn')).toEqual([])
+  })
+
+  it('warns if an instance in its data loses its class', async () => {
+    await using scene = await begin()
+    class User {
+      since = new Date(0)
+    }
+    scene.client.socket.data = { user: new User(), home: new URL('http://localhost/') }
     await scene.disconnect()
-    expect(scene.a.log.messages('warn')).toEqual([expect.stringContaining('recovered as JSON')])
+    await scene.connect(scene.b)
+    expect(scene.client.socket.data).toStrictEqual({ user: { since: new Date(0) }, home: 'http://localhost/' })
+    expect(scene.a.log.messages('warn')).toEqual([expect.stringContaining('User'), expect.stringContaining('URL')])
+  })
+
+  it.each(['killed', 'gracefully'] as const)('survives a crash of its next owner (first stop: %s)', async (how) => {
+    await using scene = await begin()
+    await scene.disconnect()
+    await scene.a.stop(how)
+    await scene.network.settle()
+    await scene.b.stop('killed')
+    scene.c.io.emit('missed')
+    expect([await scene.connect(scene.c), scene.client.received]).toEqual([true, ['hello', 'missed']])
+  })
+
+  it.each(['was restored', 'missed a local event'])('does not survive a crash if it %s', async (what) => {
+    await using scene = await begin()
+    await scene.disconnect()
+    if (what === 'was restored') await scene.connect(scene.a)
+    else scene.a.io.local.emit('lost')
+    await scene.a.stop('killed')
+    expect(await scene.connect(scene.b)).toBe(false)
+  })
+
+  it('is not taken over from a server that is only unreachable', async () => {
+    await using scene = await begin()
+    await scene.disconnect()
+    scene.b.emit('nodedown', scene.a.name)
+    await scene.network.settle()
+    expect([await scene.connect(scene.a), await scene.connect(scene.b)]).toEqual([true, false])
   })
 
   it('follows socketsJoin and socketsLeave, and ends with disconnectSockets', async () => {

@@ -27,6 +27,10 @@ export class SimulatedServer extends EventEmitter {
 
   async ready(): Promise<void> {}
 
+  async isDetached(name: string): Promise<boolean> {
+    return !this.#others.some((other) => other.name === name) && !this.#network.links.has(`${name}>${this.name}`)
+  }
+
   async count(): Promise<void> {
     const roundTrip = (peer: SimulatedServer) =>
       new Promise<void>((done) => this.#network.send(this, peer, () => this.#network.send(peer, this, done)))

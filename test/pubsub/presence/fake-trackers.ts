@@ -111,6 +111,7 @@ export class FakeTrackers {
     member.tracker = new Tracker({
       replica: replicaKey(name, ++member.version),
       pid: newPid(name),
+      totalSize: () => member.tracker?.state.size ?? 0,
       options: resolvePresenceOptions(this.#options, {}),
       clock: {
         now: () => this.clock.now() + member.still,

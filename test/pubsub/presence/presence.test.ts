@@ -335,11 +335,11 @@ describeEngines('a presence', (on) => {
     expect(node.counts).toEqual(before)
   })
 
-  it('limits the number of entries', () => {
-    const small = pubsub.presence({ name: 'small', maxEntries: 2 })
-    small.track('room', 1)
-    small.track('room', 2)
-    expect(() => small.track('room', 3)).toThrow(expect.objectContaining({ code: 'ERR_LIMIT' }))
+  it('limits the number of entries in all shards together', () => {
+    const small = pubsub.presence({ name: 'small', maxEntries: 2, poolSize: 8 })
+    small.track('red', 1)
+    small.track('green', 2)
+    expect(() => small.track('blue', 3)).toThrow(expect.objectContaining({ code: 'ERR_LIMIT' }))
   })
 
   it('closes its handles when it, its pub/sub or its node is closed, and tracks nothing more', async () => {

@@ -1,4 +1,5 @@
 import { randomInt } from 'node:crypto'
+import type { NatsConnection, RequestError } from '@nats-io/transport-node'
 import type { Timer } from '../../../base/clock.ts'
 import { hasCode } from '../../../base/errors.ts'
 import { type WaitOptions, withTimeout } from '../../../base/wait.ts'
@@ -8,6 +9,7 @@ import { header, lengthPrefixed, type Packet, type Subjects } from './packet.ts'
 
 /** Maximum number of known nodes, and of remembered replies. */
 const MAX_MEMBERS = 10_000
+const PROBE_TIMEOUT_MS = 1_000
 
 /** To all nodes: asks each node to reply with HEARTBEAT. */
 const DISCOVER = 1
@@ -126,6 +128,20 @@ export class NatsMembers {
     return answers
   }
 
+  /** Sends a node a request that it ignores. The server itself replies if nobody subscribes to the node's subject. */
+  async isDetached(node: string, connection: NatsConnection): Promise<boolean> {
+    const { sender, subjects } = this.#options
+    // The pub/sub's permissions need not cover the usual inbox.
+    const reply = subjects.ofNode(`probe-${sender}-${++this.#lastQueryId}`)
+    const packet = this.#packet(COUNT_REPLY, [0, 0])
+    return await connection
+      .request(subjects.ofNode(node), packet, { noMux: true, reply, timeout: PROBE_TIMEOUT_MS })
+      .then(
+        () => false,
+        (error: Partial<RequestError>) => error.isNoResponders?.() === true,
+      )
+  }
+
   /**
    * Handles a publish that the server rejected. If it was a direct reply, that reply and all later replies are
    * broadcast instead. Returns false for any other message.
@@ -217,15 +233,19 @@ export class NatsMembers {
   /** Sends to one node, or to all if `node` is undefined. */
   #send(kind: number, term?: Term, node?: string): void {
     if (this.#closed) return
-    const { sender, subjects } = this.#options
-    const head = header(kind, sender, this.#context.host.name, undefined)
+    const { subjects } = this.#options
     const toAll = node === undefined || !this.#canReplyDirectly
     const subject = toAll ? subjects.members : subjects.ofNode(node)
-    const packet = term === undefined ? head : Buffer.concat([head, lengthPrefixed(encode(term))])
+    const packet = this.#packet(kind, term)
     if (!toAll && this.#recentReplies.length < MAX_MEMBERS) {
       this.#recentReplies.push({ subject, packet, at: this.#context.clock.now() })
     }
     this.#options.send(subject, packet)
+  }
+
+  #packet(kind: number, term: Term | undefined): Buffer {
+    const head = header(kind, this.#options.sender, this.#context.host.name, undefined)
+    return term === undefined ? head : Buffer.concat([head, lengthPrefixed(encode(term))])
   }
 
   #warnOfDuplicate(): void {

@@ -186,6 +186,11 @@ class NatsEngine implements Engine {
     return this.#members.count(topic, options)
   }
 
+  async isDetached(node: string): Promise<boolean> {
+    const { connection } = this.#session
+    return connection !== undefined && (await this.#members.isDetached(node, connection))
+  }
+
   /** Resolves when the outbox is below its high-water mark. */
   async drained(options: WaitOptions): Promise<void> {
     const limits = { clock: this.#context.clock, ...options }

@@ -1,0 +1,353 @@
+import type { Server } from 'socket.io'
+import type { BroadcastOptions, ClusterResponse } from 'socket.io-adapter'
+import { errorMessage } from '../../base/errors.ts'
+import { getOrAdd } from '../../base/maps.ts'
+import { jsonTerm, type Term } from '../../erlang/term/index.ts'
+import type { TsunagiNode } from '../../index.ts'
+import type { EngineFactory } from '../../pubsub/index.ts'
+import { ClientRecovery, type RecoveryHost } from './client-recovery.ts'
+import {
+  type AdapterMessage,
+  BACKUP,
+  type BroadcastMessage,
+  type EventPacket,
+  fromTerm,
+  isOperation,
+  isVolatile,
+  MessageType,
+  RESTORE,
+  SESSION,
+  type SocketOperation,
+  stripUnserializable,
+  toTerm,
+} from './messages.ts'
+import type { SavedSession } from './missed-events.ts'
+import { NamespaceChannel } from './namespace-channel.ts'
+import { type ClaimReply, PeerServers } from './peer-servers.ts'
+import { RecoveryBudget } from './recovery-log.ts'
+import { withExactData } from './session-data.ts'
+import { senderName } from './vector-clock.ts'
+
+/** These messages describe their sender. */
+const HEARTBEAT_TYPES: readonly unknown[] = [
+  MessageType.INITIAL_HEARTBEAT,
+  MessageType.HEARTBEAT,
+  MessageType.ADAPTER_CLOSE,
+]
+
+const budgets = new WeakMap<Server, RecoveryBudget>()
+
+/** What the namespaces of a Socket.IO server have in common. */
+export interface ServerSetup {
+  readonly server: Server
+  readonly node: TsunagiNode | Promise<TsunagiNode>
+  /** The name of the pub/sub. */
+  readonly name: string
+  readonly engine: EngineFactory | undefined
+  readonly heartbeatInterval: number
+  readonly heartbeatTimeout: number
+}
+
+/** The adapter or standby on whose behalf a participant acts. */
+export interface ParticipantOwner extends Partial<Pick<RecoveryHost, 'forEachSocket'>> {
+  onMessage?(message: AdapterMessage, offset?: string): void
+  onResponse?(response: ClusterResponse): void
+  onSuccessorsChanged(): void
+}
+
+/** One server's side of the protocol between the servers of a namespace. It has no sockets of its own. */
+export class Participant {
+  readonly namespace: string
+  readonly channel: NamespaceChannel
+  readonly peers: PeerServers
+  /** Undefined if the server has no `connectionStateRecovery`, or has closed. */
+  recovery: ClientRecovery | undefined
+  /** Peers wait only for a `server`. A `retired` one has closed, or its node is leaving, but it can still emit. */
+  role: 'emitter' | 'server' | 'standby' | 'retired' = 'emitter'
+  readonly #uid: string
+  readonly #owner: ParticipantOwner
+  readonly #hasCustomParser: boolean
+  /** `maxDisconnectionDuration`, or 0 without recovery. */
+  readonly #retentionMs: number
+  /** Operations are numbered even without recovery, because other servers may use it. */
+  #lastNumber = 0
+  /** Errors that were already logged, so that each is logged only once. */
+  readonly #logged = new Set<string>()
+
+  /** @throws like `node.pubsub` */
+  constructor(
+    { server, node, name, engine, heartbeatTimeout }: ServerSetup,
+    namespace: string,
+    uid: string,
+    owner: ParticipantOwner,
+  ) {
+    this.namespace = namespace
+    this.#uid = uid
+    this.#owner = owner
+    this.peers = new PeerServers(heartbeatTimeout, (requestId, ...args) =>
+      this.publish(MessageType.SERVER_SIDE_EMIT, { requestId, packet: [RESTORE, ...args] }),
+    )
+    this.channel = new NamespaceChannel(node, {
+      name,
+      engine,
+      namespace,
+      uid,
+      onMessage: (message, from) => this.#handleMessage(message, from),
+      onResponse: (term) => this.#handleResponse(fromTerm(term)),
+      onSendError: (error) => this.logFailure(error),
+      events: {
+        nodeup: (peer) => this.#announce(peer),
+        nodedown: (peer) => this.#nodeDown(peer),
+        leaving: () => this.retire(),
+        'engine-up': () => this.recovery?.setOnline(true),
+        'engine-down': () => this.recovery?.setOnline(false),
+      },
+    })
+
+    const { connectionStateRecovery, parser } = server._opts
+    this.#hasCustomParser = parser !== undefined
+    this.#retentionMs = connectionStateRecovery ? (connectionStateRecovery.maxDisconnectionDuration ?? 120_000) : 0
+    if (connectionStateRecovery)
+      this.recovery = this.#startRecovery(getOrAdd(budgets, server, () => new RecoveryBudget()))
+  }
+
+  /** The possible successors that would outlive this process. */
+  get remoteSuccessors(): string[] {
+    return this.peers.successors.filter((uid) => this.peers.get(uid)?.node !== this.channel.node?.name)
+  }
+
+  /** Never throws, because the data often comes from a client, and Socket.IO does not catch errors here. */
+  saveSession(session: SavedSession): void {
+    const warn = (name: string): void =>
+      this.#logOnce(
+        'warn',
+        `a recovered socket does not get back the ${name} instance in socket.data: store plain data`,
+      )
+    try {
+      const copy = fromTerm<{ data: SavedSession }>(this.#encode(this.#message(SESSION, session))).data
+      this.recovery?.save(withExactData(copy, session.data, warn))
+    } catch (err) {
+      this.#logOnce('error', `a session of ${this.namespace} cannot be saved: ${errorMessage(err)}`, { err })
+    }
+  }
+
+  /** Hands saved sessions over to another server. */
+  retire(): void {
+    this.recovery?.retire()
+    this.role = 'retired'
+    this.channel.flush()
+  }
+
+  close(): void {
+    this.channel.close()
+    this.recovery?.log.close()
+    this.recovery = undefined
+  }
+
+  #startRecovery(budget: RecoveryBudget): ClientRecovery {
+    const limit = `${Math.round(budget.maxBytes / 2 ** 20)} MiB`
+    const advice = 'Lower maxDisconnectionDuration, or emit large events as volatile'
+    const recovery = new ClientRecovery({
+      uid: this.#uid,
+      retentionMs: this.#retentionMs,
+      budget,
+      peers: this.peers,
+      publish: (type, data) => this.publish(type, data),
+      forEachSocket: (target, visit) => this.#owner.forEachSocket?.(target, visit),
+      onFull: () =>
+        this.#logOnce('warn', `recovery data exceeds ${limit}, so some clients will not recover. ${advice}`),
+      heir: () => (this.role === 'retired' ? undefined : this.remoteSuccessors[0]),
+      sendBackup: (heir, update) =>
+        this.sendTo(heir, BACKUP, { ...update, port: this.channel.node?.listening?.port ?? 0 }),
+      isDown: (node, port) => this.channel.isDown(node, port),
+      onDown: (node) => this.#nodeDown(node),
+    })
+
+    const started = (): void => {
+      recovery.log.isStarting = false
+    }
+    this.channel.discovered.then(started, started)
+    return recovery
+  }
+
+  // --- Sending ---
+
+  #message(type: AdapterMessage['type'], data?: unknown): AdapterMessage {
+    return {
+      type,
+      uid: this.#uid,
+      nsp: this.namespace,
+      data,
+      number: undefined,
+      isEmitter: undefined,
+    } as AdapterMessage
+  }
+
+  operation(
+    type: SocketOperation['type'],
+    { rooms, except, flags }: BroadcastOptions,
+    data: Record<string, unknown>,
+  ): SocketOperation {
+    data.opts = { rooms: [...rooms], except: [...(except ?? [])], flags }
+    return this.#message(type, data) as SocketOperation
+  }
+
+  #describeSender(message: AdapterMessage): AdapterMessage {
+    if (this.role !== 'server') message.isEmitter = true
+    if (this.role === 'standby') message.isStandby = true
+    if (HEARTBEAT_TYPES.includes(message.type)) {
+      message.heard = [this.recovery?.log.heard, `${senderName(this.#uid)}:${this.#lastNumber}`].filter(Boolean).join()
+      message.retentionMs = Math.min(this.#retentionMs, Number.MAX_SAFE_INTEGER)
+      this.recovery?.observe(message)
+    }
+    return message
+  }
+
+  publish(type: AdapterMessage['type'], data?: unknown): void {
+    this.send(this.#message(type, data))
+  }
+
+  send(message: AdapterMessage): void {
+    try {
+      this.channel.broadcast(this.#encode(this.#describeSender(message)))
+    } catch (error) {
+      this.logFailure(error)
+    }
+  }
+
+  sendTo(uid: string, type: AdapterMessage['type'], data: unknown): void {
+    this.#sendToNodeOf(uid, this.namespace, this.#describeSender({ ...this.#message(type, data), to: uid }))
+  }
+
+  respond(uid: string, response: ClusterResponse): void {
+    this.#sendToNodeOf(uid, uid, response)
+  }
+
+  #sendToNodeOf(uid: string, topic: string, message: AdapterMessage | ClusterResponse): void {
+    const peer = this.peers.get(uid)
+    try {
+      if (peer !== undefined && !this.channel.isNodeClosed) this.channel.sendTo(peer.node, topic, this.#encode(message))
+    } catch (error) {
+      this.logFailure(error)
+    }
+  }
+
+  /** Announces this server to the servers on a node. */
+  #announce(node: string): void {
+    this.channel.sendTo(node, this.namespace, this.#encode(this.#describeSender(this.#message(MessageType.HEARTBEAT))))
+  }
+
+  /** Sends an operation to the other servers unless it is local, and logs it for recovery. Returns an event's offset. */
+  share(message: SocketOperation): string | undefined {
+    const isLocal = message.data.opts.flags?.local === true
+    if (isLocal && this.recovery === undefined) return undefined
+    if (!isLocal && !isVolatile(message)) message.number = this.#lastNumber + 1
+
+    let term: Term
+    try {
+      term = this.#encode(this.#describeSender(message))
+    } catch (error) {
+      if (!isLocal) this.logFailure(error)
+      // A custom parser may support non-JSON values, so local clients still get the event.
+      if (this.#hasCustomParser) return this.recovery?.record({ ...message, number: undefined })
+      if (isLocal) return undefined
+      throw error
+    }
+
+    const isBroadcast = message.type === MessageType.BROADCAST
+    if (!isLocal) {
+      if (isBroadcast && this.channel.isNodeClosed) this.logFailure(new Error('the node is closed'))
+      this.channel.broadcast(term)
+      this.#lastNumber = message.number ?? this.#lastNumber
+    }
+    return this.recovery?.record(
+      message,
+      isBroadcast ? (fromTerm<BroadcastMessage>(term).data.packet as EventPacket).data : undefined,
+    )
+  }
+
+  /** @throws if an event cannot be serialized. Other messages are sent without the offending values */
+  #encode(message: AdapterMessage | ClusterResponse): Term {
+    try {
+      return toTerm(message)
+    } catch (error) {
+      if (message.type === MessageType.BROADCAST) throw error
+      return jsonTerm(
+        stripUnserializable(message, (reason) => this.logFailure(reason, 'was sent with a value omitted')),
+      )
+    }
+  }
+
+  // --- Receiving ---
+
+  #handleMessage(message: AdapterMessage, node: string): void {
+    if (message.uid === this.#uid || (message.to ?? this.#uid) !== this.#uid) return
+    const haveSuccessorsChanged = this.peers.heardFrom(message, node)
+    if (isOperation(message)) return this.#applyOperation(message)
+
+    this.#handleControl(message, node)
+    if (!haveSuccessorsChanged) return
+    this.recovery?.histories.startPeriod()
+    this.recovery?.backups.update()
+    this.#owner.onSuccessorsChanged()
+  }
+
+  #applyOperation(message: SocketOperation): void {
+    const offset = this.recovery?.record(message)
+    // The base class appends the offset to all other events.
+    if (offset !== undefined && isVolatile(message))
+      ((message as BroadcastMessage).data.packet as EventPacket).data.push(offset)
+    this.#owner.onMessage?.(message, offset)
+  }
+
+  #handleControl(message: AdapterMessage, node: string): void {
+    this.recovery?.observe(message)
+    if (message.type === BACKUP) {
+      this.recovery?.backups.receive(message.uid, node, message.data)
+    } else if (message.type === MessageType.INITIAL_HEARTBEAT) {
+      // Reply only to the sender's node. Socket.IO would reply to all servers.
+      this.#announce(node)
+      this.#owner.onMessage?.({ ...message, type: MessageType.HEARTBEAT })
+    } else if (message.type === MessageType.SERVER_SIDE_EMIT && message.data.packet[0] === RESTORE) {
+      const [, pid, offset] = message.data.packet
+      this.#answerClaim(message.uid, message.data.requestId, pid, offset).catch((error) => this.logFailure(error))
+    } else this.#owner.onMessage?.(message)
+  }
+
+  async #answerClaim(from: string, requestId: string | undefined, pid: string, offset: string): Promise<void> {
+    const { recovery } = this
+    // If the owner has answered meanwhile, the client may already have a later session on this server.
+    const isAnswered = recovery?.backups.ownerOf(pid) !== undefined && !(await recovery.backups.awaitInheritance(pid))
+    const reply = isAnswered ? null : (recovery?.release(pid, offset) ?? null)
+    // 0.6.0 treats every reply other than null as a session.
+    const packet = this.peers.isLegacy(from) && typeof reply !== 'object' ? null : reply
+    this.respond(from, this.#message(MessageType.SERVER_SIDE_EMIT_RESPONSE as never, { requestId, packet }) as never)
+  }
+
+  #handleResponse(response: ClusterResponse): void {
+    if (response.type === MessageType.SERVER_SIDE_EMIT_RESPONSE) {
+      this.peers.replied(response.uid, response.data.requestId, response.data.packet as ClaimReply)
+    }
+    // Emitters still reply, because 0.6.0 servers wait for them. A retired server may have clients that acknowledge.
+    if (this.peers.get(response.uid)?.isEmitter && response.type !== MessageType.BROADCAST_ACK) return
+    this.#owner.onResponse?.(response)
+  }
+
+  #nodeDown(node: string): void {
+    for (const uid of this.peers.onNode(node)) {
+      this.#handleMessage({ type: MessageType.ADAPTER_CLOSE, uid, nsp: this.namespace }, node)
+      void this.recovery?.backups.lost(uid)
+    }
+  }
+
+  /** Logs an error that Socket.IO only reports with `DEBUG=socket.io-adapter`. */
+  logFailure(err: unknown, what = 'cannot be sent'): void {
+    this.#logOnce('error', `a message of ${this.namespace} ${what}: ${errorMessage(err)}`, { err })
+  }
+
+  #logOnce(level: 'warn' | 'error', text: string, fields: object = {}): void {
+    if (this.#logged.has(text) || this.#logged.size === 1000) return
+    this.#logged.add(text)
+    this.channel.logger[level]({ ...fields, namespace: this.namespace }, `socket.io: ${text}`)
+  }
+}

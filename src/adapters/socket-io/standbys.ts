@@ -1,0 +1,89 @@
+import { randomBytes } from 'node:crypto'
+import { systemClock } from '../../base/clock.ts'
+import { MessageType, STANDBY } from './messages.ts'
+import { Participant, type ServerSetup } from './participant.ts'
+
+/**
+ * A dynamic namespace exists only on the servers where it has been used, so its sessions may have no successor. Its
+ * server therefore asks others, through the main namespace, to stand by: to log the namespace's events, and to adopt
+ * its sessions. A standby creates no Socket.IO namespace, which would bypass the application's check of new names.
+ *
+ * Each Socket.IO server with recovery has one instance, which both makes and serves these requests.
+ */
+export class Standbys {
+  readonly #setup: ServerSetup
+  readonly #main: Participant
+  /** This server's other namespaces that have had a client. */
+  readonly #covered = new Set<Participant>()
+  /** The standbys that this server runs, by namespace. */
+  readonly #running = new Map<string, Participant>()
+
+  constructor(setup: ServerSetup, main: Participant) {
+    this.#setup = setup
+    this.#main = main
+  }
+
+  /** Finds successors for a namespace, until it closes. */
+  cover(participant: Participant): void {
+    if (participant === this.#main || this.#covered.has(participant)) return
+    this.#covered.add(participant)
+    this.#request(participant)
+  }
+
+  successorsChanged(participant: Participant): void {
+    const affected = participant === this.#main ? [...this.#covered, ...this.#running.values()] : [participant]
+    for (const each of affected) {
+      if (this.#covered.has(each) || (each.recovery?.hasSessions && each.remoteSuccessors.length === 0))
+        this.#request(each)
+    }
+  }
+
+  closed(participant: Participant): void {
+    this.#covered.delete(participant)
+    if (participant === this.#main) for (const standby of this.#running.values()) this.#stop(standby)
+  }
+
+  /** Serves another server's request. */
+  start(namespace: string): void {
+    if (this.#main.role !== 'server' || this.#running.has(namespace) || this.#setup.server._nsps.has(namespace)) return
+    const standby: Participant = new Participant(this.#setup, namespace, randomBytes(8).toString('hex'), {
+      onSuccessorsChanged: () => this.successorsChanged(standby),
+    })
+    standby.role = 'standby'
+    this.#running.set(namespace, standby)
+    standby.publish(MessageType.INITIAL_HEARTBEAT)
+    this.#scheduleHeartbeat(standby)
+  }
+
+  /** Asks the oldest server, which outlives a scale-down, and the newest, which outlives a deploy. */
+  #request({ namespace, peers, role }: Participant): void {
+    // A 0.6.0 server would wait for a standby's replies.
+    if (role === 'retired' || this.#main.peers.hasLegacy) return
+    const servers = this.#main.remoteSuccessors
+    const nodes = peers.successors.map((uid) => peers.get(uid)?.node)
+    for (const uid of new Set([...servers.slice(0, 1), ...servers.slice(-1)])) {
+      if (!nodes.includes(this.#main.peers.get(uid)?.node)) this.#main.sendTo(uid, STANDBY, namespace)
+    }
+  }
+
+  #scheduleHeartbeat(standby: Participant): void {
+    systemClock.after(this.#setup.heartbeatInterval, () => {
+      if (!this.#isNeeded(standby)) return this.#stop(standby)
+      standby.publish(MessageType.HEARTBEAT)
+      this.#scheduleHeartbeat(standby)
+    })
+  }
+
+  #isNeeded({ namespace, peers, recovery, role }: Participant): boolean {
+    if (recovery === undefined || role === 'retired' || this.#main.peers.hasLegacy) return false
+    if (recovery.hasSessions || !recovery.backups.isEmpty) return true
+    return !this.#setup.server._nsps.has(namespace) && peers.successors.some((uid) => !peers.get(uid)?.isEmitter)
+  }
+
+  #stop(standby: Participant): void {
+    if (!this.#running.delete(standby.namespace)) return
+    standby.retire()
+    standby.publish(MessageType.ADAPTER_CLOSE)
+    standby.close()
+  }
+}
