@@ -6,8 +6,7 @@ import type { RecoveryLog } from './recovery-log.ts'
 import type { PortableSession, SessionCustody } from './session-custody.ts'
 import { formatClock, parseClock } from './vector-clock.ts'
 
-/** An heir checks this often on an owner that does not answer a claim. */
-const PROBES = 3
+const PROBES = 4
 const PROBE_DELAY_MS = 100
 
 /** The changes to an owner's sessions. */
@@ -120,11 +119,16 @@ export class SessionBackups {
   async awaitInheritance(pid: string): Promise<boolean> {
     const owner = this.ownerOf(pid) ?? ''
     const backup = this.#backups.get(owner)
-    for (let i = 0; i < PROBES && this.ownerOf(pid) === owner; i++) {
-      await pause(PROBE_DELAY_MS, systemClock, new AbortController().signal)
-      if (this.ownerOf(pid) === owner) await this.#inherit(owner)
-    }
+    await this.#watch(owner, () => this.ownerOf(pid) === owner)
     return backup?.isInherited === true && backup.copies.has(pid)
+  }
+
+  /** Probes an owner repeatedly, because an exiting process can close its connections before its port. */
+  async #watch(owner: string, isUndecided: () => boolean): Promise<void> {
+    for (let i = 0; i < PROBES && isUndecided(); i++) {
+      await pause(PROBE_DELAY_MS, systemClock, new AbortController().signal)
+      if (isUndecided()) await this.#inherit(owner)
+    }
   }
 
   /** Adopts an owner's sessions if it is down. */
@@ -145,9 +149,9 @@ export class SessionBackups {
   /** An owner that is cut off can restore sessions without telling its heir, so the copies are adopted now or never. */
   async lost(owner: string): Promise<void> {
     const backup = this.#backups.get(owner)
-    // The first probe may have started before the owner was lost, or just before its port was closed.
+    if (backup === undefined) return
     await this.#inherit(owner)
-    await this.#inherit(owner)
+    await this.#watch(owner, () => this.#backups.get(owner) === backup)
     if (this.#backups.get(owner) === backup) this.discard(owner)
   }
 }
