@@ -238,7 +238,9 @@ describe('a GenServer', () => {
       handleContinue: (_: Term, self: ServerProcess) => self.continue(0),
     })
     await new Promise(setImmediate)
-    await expect(server.close()).resolves.toBeUndefined()
+    const reason = (await observer(a.system))(server.pid)
+    await server.close(BOOM)
+    expect(await reason).toBe(BOOM)
   })
 
   it('replies before it stops, runs terminate, and logs the reason once', async () => {
