@@ -1,5 +1,6 @@
 import { withoutContext } from '../base/async-context.ts'
 import { OptionError } from '../base/errors.ts'
+import { estimateBytes } from '../base/estimate-bytes.ts'
 import { integer } from '../base/options.ts'
 import { TimeSlice } from '../base/time-slice.ts'
 import { nextTurn } from '../base/turn.ts'
@@ -30,6 +31,8 @@ export interface Ticket {
   readonly lateAt: number
   /** Set by the limiter. */
   isStarted: boolean
+  /** Set by the limiter: the size of the arguments, if the call has to wait. */
+  bytes: number
   /** Must not throw. */
   start(): void
 }
@@ -49,6 +52,7 @@ export class ConcurrencyLimiter {
   readonly #waiting: Ticket[] = []
   readonly #slice = new TimeSlice()
   #running = 0
+  #waitingBytes = 0
   /** Whether `#drain` is running or scheduled. */
   #isDraining = false
   #reportedAt = Number.NEGATIVE_INFINITY
@@ -65,13 +69,17 @@ export class ConcurrencyLimiter {
 
   /** Returns whether a new call must be rejected, and if so tells the operator. */
   rejects(): boolean {
-    const isFull = this.#running + this.#waiting.length >= this.#capacity
+    const isFull =
+      this.#running + this.#waiting.length >= this.#capacity ||
+      this.#waitingBytes > this.#core.options.limits.mailboxBytes
     if (isFull) this.#report()
     return isFull
   }
 
   /** Starts a call, now or later. Check {@link ConcurrencyLimiter.rejects} first. */
-  add(ticket: Ticket): void {
+  add(ticket: Ticket, args: readonly unknown[]): void {
+    if (this.#running + this.#waiting.length >= this.#concurrency) ticket.bytes = estimateBytes(args)
+    this.#waitingBytes += ticket.bytes
     this.#waiting.push(ticket)
     if (!this.#isDraining) this.#drain()
   }
@@ -79,7 +87,10 @@ export class ConcurrencyLimiter {
   /** Frees a call's slot, or its place in the queue. Call it once for each ticket. */
   remove(ticket: Ticket): void {
     if (ticket.isStarted) this.#running--
-    else this.#waiting.splice(this.#waiting.indexOf(ticket), 1)
+    else {
+      this.#waiting.splice(this.#waiting.indexOf(ticket), 1)
+      this.#waitingBytes -= ticket.bytes
+    }
     if (!this.#isDraining) this.#drain()
   }
 
@@ -109,6 +120,7 @@ export class ConcurrencyLimiter {
       const isLate = this.#waiting.length > 1 && (this.#waiting[0] as Ticket).lateAt <= this.#core.options.clock.now()
       const ticket = (isLate ? this.#waiting.pop() : this.#waiting.shift()) as Ticket
       ticket.isStarted = true
+      this.#waitingBytes -= ticket.bytes
       this.#running++
       withoutContext(ticket.start)
     }

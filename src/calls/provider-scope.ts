@@ -85,8 +85,8 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
   /** Calls `start` when the limiter has a free slot, unless the call ends first. */
   waitFor(limiter: ConcurrencyLimiter, start: () => void): void {
     const lateAt = this.#served.core.options.clock.now() + this.remainingMs / 2
-    this.#ticket = { limiter, start, isStarted: false, lateAt }
-    limiter.add(this.#ticket)
+    this.#ticket = { limiter, start, isStarted: false, bytes: 0, lateAt }
+    limiter.add(this.#ticket, this.args)
   }
 
   /** Called when the caller gives up or disconnects, or this node shuts down. */

@@ -49,6 +49,22 @@ async function setup(options: ConcurrencyOptions = {}) {
 }
 
 describe('a provider with a concurrency limit', () => {
+  it('rejects calls while the arguments of waiting calls exceed mailboxBytes', async () => {
+    const cluster = await clusterOf(0, { logger: silentLogger, limits: { mailboxBytes: 150_000 } })
+    const [caller, provider] = [await cluster.add(), await cluster.add()]
+    const gate = deferred()
+    const worker = { save: (_text: string) => gate.promise }
+    provider.expose({ worker }, { concurrency: 1 })
+    await knowsProviders(caller)
+    const save = () => caller.proxy<typeof worker>('worker').save('x'.repeat(100_000))
+
+    const accepted = Promise.all(range(3).map(save))
+    await expect(Promise.race([save(), accepted])).rejects.toMatchObject({ code: 'ERR_OVERLOADED' })
+    gate.resolve()
+    await accepted
+    await save()
+  })
+
   it('queues calls in order, and rejects the rest on every route', async () => {
     const { caller, provider, remote, worker } = await setup({ concurrency: 2, queue: 2 })
     const calls = range(4).map((id) => remote.work(id))

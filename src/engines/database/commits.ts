@@ -1,5 +1,6 @@
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import type { WaitOptions } from '../../base/wait.ts'
+import { PendingBytes } from '../../store/engine/pending-bytes.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
 import { isWrite, REFUSED, type ServerConnection, type SessionRef, type WriteStep } from './driver.ts'
 import { type QueuedRequest, RequestQueue } from './request-queue.ts'
@@ -24,6 +25,7 @@ export class Commits {
   readonly #lastWrites = new Map<string, Promise<unknown>>()
   /** The commands of a refused group. Each is sent again on its own, so that only the culprit fails. */
   readonly #suspects = new WeakSet<Commit>()
+  readonly #pendingBytes = new PendingBytes()
   #serial = 0
 
   constructor(session: Session) {
@@ -33,10 +35,15 @@ export class Commits {
 
   /** Commits the steps of one command, and returns their results. */
   async run(steps: readonly WriteStep[], options: WaitOptions): Promise<readonly string[]> {
-    if (sizeOf(steps) > MAX_COMMAND_BYTES) {
+    const bytes = sizeOf(steps)
+    if (bytes > MAX_COMMAND_BYTES) {
       throw new TsunagiError('ERR_LIMIT', `a store cannot write more than ${MAX_COMMAND_BYTES} bytes at once`)
     }
 
+    return await this.#pendingBytes.track(bytes, () => this.#enqueue(steps, options))
+  }
+
+  async #enqueue(steps: readonly WriteStep[], options: WaitOptions): Promise<readonly string[]> {
     const results = this.#queue.add(steps, options)
     for (const step of steps) if (isWrite(step)) this.#lastWrites.set(step.key, results)
     try {

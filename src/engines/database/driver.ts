@@ -167,7 +167,10 @@ export interface ServerConnection {
    * @returns undefined, having done nothing, if the session must be renewed first
    */
   commit(session: SessionRef, serial: number, steps: readonly WriteStep[]): Promise<string | undefined>
-  /** Returns the rows of those keys that exist. */
+  /**
+   * Returns the rows of those keys that exist. Beyond about `PAGE_BYTES`, a row's value is 0, and its key must be requested
+   * again. The first key is always answered.
+   */
   get(store: string, keys: readonly string[]): Promise<Row[]>
   /** Returns the rows that follow the key `after`, or none at the end. A very long prefix may be truncated. */
   scan(store: string, prefix: string, after: string | undefined, withValues: boolean): Promise<Row[]>

@@ -71,7 +71,9 @@ export class Reads {
     })
 
     const entries = new Map(rows.map((row) => [row.key, toEntry(this.reader, row)]))
-    for (const request of group) request.resolve(entries.get(request.input))
+    // The keys that did not fit in the reply stay at the front of the queue.
+    const unanswered = new Set(rows.filter(({ value }) => value === 0).map(({ key }) => key))
+    for (const request of group) if (!unanswered.has(request.input)) request.resolve(entries.get(request.input))
   }
 
   async #sendRanges(): Promise<void> {

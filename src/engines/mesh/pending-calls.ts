@@ -14,6 +14,7 @@ import type {
   Put,
   SubmitOptions,
 } from '../../store/engine/engine.ts'
+import { PendingBytes } from '../../store/engine/pending-bytes.ts'
 import { isConflict, StoreError } from '../../store/engine/store-error.ts'
 import { encodeValue, FrozenValues, StoredEntry } from '../../store/engine/stored-entry.ts'
 import { Version } from '../../store/engine/version.ts'
@@ -62,6 +63,7 @@ export class PendingCalls {
   /** The hold time of each requested lease, in milliseconds. */
   readonly #holds = new Map<number, number>()
   readonly #held = new Map<number, HeldLease>()
+  readonly #pendingBytes = new PendingBytes()
   #lastRequest = 0
   #keepAlive: Timer | undefined
 
@@ -100,7 +102,10 @@ export class PendingCalls {
 
   /** @param lease the request number of the lease that this write completes */
   submit(writes: readonly Write[], options: SubmitOptions, lease?: number): Promise<Applied> {
-    return this.#submit({ kind: 'write', writes }, writes[0]?.key, options, lease)
+    const operation: Operation = { kind: 'write', writes }
+    // A rejected write would leave its lease held.
+    const bytes = lease === undefined ? sizeOf({ operation }) : 0
+    return this.#pendingBytes.track(bytes, () => this.#submit(operation, writes[0]?.key, options, lease))
   }
 
   /** See {@link StoreEngine.increment}. */

@@ -60,6 +60,8 @@ export class Update extends Pending<StoreEntry> {
   /** Its `change` callback took so long that the other updates went ahead without it. */
   wasSlow = false
   isBeingWritten = false
+  /** Lowered when the store refuses a batch with this update, until only the update at fault fails. */
+  maxBatchSize = 1000
   /** What the last run of `change` threw. It counts only once the value that `change` saw is confirmed. */
   failure: { readonly cause: unknown } | undefined
   /** Whether reads now reflect every write that was acknowledged before this update was requested. */

@@ -12,8 +12,8 @@ import { type Changed, deleteKey, KEEP_VALUE, Update, type UpdateRequest } from 
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 import { type NormalizedValue, ValueNormalizer } from './value-normalizer.ts'
 
-/** The maximum number of updates to one key that are combined into one write. */
-const MAX_BATCH_SIZE = 1000
+/** A batch holds every update's result until it is written, so it ends once those have this size. */
+const MAX_BATCH_BYTES = 16 * 2 ** 20
 /** The maximum number of pending updates on this node. */
 const MAX_PENDING_UPDATES = 1_000_000
 /** How long other updates to a key wait for an asynchronous `change` callback. */
@@ -149,7 +149,7 @@ export class Updates {
   async #write(key: string, queue: Update[]): Promise<boolean> {
     const [first] = queue as [Update]
     let count = 1
-    while (count < Math.min(queue.length, MAX_BATCH_SIZE) && first.hasSameOptions(queue[count] as Update)) count++
+    while (count < Math.min(queue.length, first.maxBatchSize) && first.hasSameOptions(queue[count] as Update)) count++
     const updates = queue.splice(0, count)
 
     const failed = new Set<Update>()
@@ -168,6 +168,15 @@ export class Updates {
     } catch (error) {
       const unwritten = updates.filter((update) => (update.isBeingWritten || failed.has(update)) && !update.isSettled)
       for (const update of unwritten) update.isBeingWritten = false
+      if (
+        unwritten.length > 1 &&
+        !first.isForLoader &&
+        (hasCode(error, 'ERR_LIMIT') || hasCode(error, 'ERR_STORE_REFUSED'))
+      ) {
+        for (const update of unwritten) update.maxBatchSize = unwritten.length >> 1
+        queue.unshift(...unwritten)
+        return true
+      }
       if (!isConflict(error)) {
         const rejected = this.#core.closed
           ? [...updates, ...queue.splice(0)]
@@ -269,7 +278,13 @@ export class Updates {
   ): Promise<Result[]> {
     const results: Result[] = []
     let entry = current === undefined || this.#core.isExpired(current) ? undefined : toStoreEntry<Term>(current)
+    const bytesBefore = this.#normalizer.convertedBytes
     for (let i = 0; i < updates.length; i++) {
+      if (this.#normalizer.convertedBytes - bytesBefore > MAX_BATCH_BYTES) {
+        queue.unshift(...updates.slice(i))
+        break
+      }
+
       const update = updates[i] as Update
       if (update.isSettled) continue
       try {

@@ -26,6 +26,8 @@ const NOT_PATCHABLE = Symbol('not patchable')
  * round trip.
  */
 export class ValueNormalizer {
+  /** The encoded size of all that has been converted so far. */
+  convertedBytes = 0
   readonly #terms: TermOptions
   readonly #reader: FrozenValues
 
@@ -44,7 +46,9 @@ export class ValueNormalizer {
   }
 
   #roundTrip(value: Term): NormalizedValue {
-    return this.#reader.read(encodeValue(value, this.#terms))
+    const bytes = encodeValue(value, this.#terms)
+    this.convertedBytes += bytes.length
+    return this.#reader.read(bytes)
   }
 
   #patch(given: Term, previous: Term, depth: number): Term | typeof NOT_PATCHABLE {

@@ -62,3 +62,16 @@ describeTools('permissions of a store on NATS', ['nats-server'], () => {
     expect([...(await nodes.store('app', 'b')).store.keys()]).toHaveLength(40)
   })
 })
+
+describeTools('the limits of a NATS server', ['nats-server'], () => {
+  it('let a node load large values that follow many small ones', { tags: ['long'], timeout: 180_000 }, async () => {
+    await using nodes = await scene('max_pending: 40MB')
+    const { store } = await nodes.store('writer')
+    await store.putMany(
+      Array.from({ length: 520 }, (_, i) => [`small${i}`, i] as const),
+      wait,
+    )
+    for (let i = 0; i < 120; i++) await store.put(`large${i}`, Buffer.alloc(900_000), wait)
+    expect([...(await nodes.store('reader')).store.keys()]).toHaveLength(640)
+  })
+})

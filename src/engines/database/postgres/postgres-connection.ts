@@ -123,7 +123,8 @@ export class PostgresConnection implements ServerConnection {
   }
 
   async get(store: string, keys: readonly string[]): Promise<Row[]> {
-    return (await this.#query(this.#statements.get, [store, idArray(keys)])).map(toRow)
+    const rows = (await this.#query(this.#statements.get, [store, idArray(keys)])).map(toRow)
+    return rows.map((row) => (row.value === undefined ? { ...row, value: 0 } : row))
   }
 
   async scan(store: string, prefix: string, after: string | undefined, withValues: boolean): Promise<Row[]> {

@@ -143,7 +143,9 @@ export function createStatements(installation: Installation, lockTimeout: string
       ? `select c.* from ${oneRow}, ${prefix}tsunagi_changes_v2(case when ${canCall} then $1::text end, $2, $3, $4, $5, $6, $7) c`
       : pageRows(prefix, pageEnd(prefix), `${isSameTable} and ${hasLastCommit}`),
     get: `
-      select coalesce(long_key, id), version, value, stale_at, expires_at, owner
+      select coalesce(long_key, id), version,
+        case when id = ($2::bytea[])[1] or sum(length(value)) over (rows unbounded preceding) <= ${PAGE_BYTES} then value end,
+        stale_at, expires_at, owner
       from ${entries} where ${isSameTable} and store = $1 and id = any($2) and ${IS_LIVE}`,
     scanValues: scan('value', PAGE_BYTES),
     ranges: ranges('id'),

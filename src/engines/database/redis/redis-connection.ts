@@ -126,7 +126,11 @@ export class RedisConnection implements ServerConnection {
 
   async get(store: string, keys: readonly string[]): Promise<Row[]> {
     const records = (await this.#run('get', [store], keys)) as (Buffer | null)[]
-    return records.flatMap((record, i) => (record === null ? [] : [toRow(keys[i] as string, record)]))
+    return keys.flatMap((key, i) => {
+      const record = records[i]
+      if (record === undefined) return { ...toRow(key, Buffer.alloc(HEADER_BYTES)), value: 0 }
+      return record === null ? [] : toRow(key, record)
+    })
   }
 
   scan(store: string, prefix: string, after: string | undefined, withValues: boolean): Promise<Row[]> {

@@ -247,10 +247,14 @@ local function liveRecord(key)
   return record and isLive(struct.unpack('>d', record, 17)) and record
 end`
 
-/** Arguments: the keys. */
+/** Arguments: the keys. Returns the records of as many as fit in a page. */
 const GET = `${READ_ONLY}
-local records = {}
-for i, key in ipairs(ARGV) do records[i] = liveRecord(key) end
+local records, bytes = {}, 0
+for i, key in ipairs(ARGV) do
+  records[i] = liveRecord(key)
+  bytes = bytes + #(records[i] or '')
+  if bytes > ${PAGE_BYTES} then break end
+end
 return records`
 
 /** Arguments: 1 for values, then the `ZRANGE` arguments. Returns each key with its record and size; an expired key has no record. */

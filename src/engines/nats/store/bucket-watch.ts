@@ -20,6 +20,8 @@ const CONSUMER_EXPIRY_SECONDS = 30
 /** The number of messages in the first pull request, and the limit for later requests. */
 const INITIAL_BATCH_SIZE = 4
 const MAX_BATCH_SIZE = 4096
+/** Half of the server's default `max_pending`, beyond which it closes the connection. */
+const MAX_BATCH_BYTES = 32 * 2 ** 20
 /** The batch size doubles after a batch that arrives faster than this. */
 const FAST_BATCH_MS = 500
 /** During the initial load, the batch size is halved after a batch that takes longer than this. */
@@ -63,8 +65,10 @@ export interface WatchListener {
  * The `@nats-io/jetstream` consumers are not used, because they detect a deleted consumer only through missed
  * heartbeats, although the server reports it immediately. Requests do not set `max_bytes`, because nats-server 2.9
  * skips messages that do not fit. Instead, the batch size adapts to the speed of the connection, so that the server can
- * send each batch in time.
+ * send each batch in time, and to the largest message so far.
  *
+ * @param isRetry whether the last load was interrupted. Unexpectedly large messages may be why, so this load assumes that
+ *   every message has the maximum size
  * @throws StoreError if the watch failed and must be restarted; nats.js errors
  */
 export async function watchBucket(
@@ -73,6 +77,7 @@ export async function watchBucket(
   listener: WatchListener,
   clock: Clock,
   signal: AbortSignal,
+  isRetry = false,
 ): Promise<void> {
   const { connection, jsm, stream, prefix, last } = bucket
   const { createInbox } = await loadOptional('@nats-io/transport-node', 'A store on NATS', () => {
@@ -99,8 +104,11 @@ export async function watchBucket(
   let batch = INITIAL_BATCH_SIZE
   let left = 0
   let requestedAt = 0
+  let largestBytes = 1
   const request = (): void => {
     if (mode === 'push') return
+    const expectedBytes = isRetry && !complete ? (connection.info?.max_payload ?? 2 ** 20) : largestBytes
+    batch = Math.min(batch, Math.ceil(MAX_BATCH_BYTES / expectedBytes))
     left = batch
     requestedAt = clock.now()
     const wanted = {
@@ -139,6 +147,7 @@ export async function watchBucket(
 
     lastRevision = position.revision
     const { headers, data, subject } = message
+    largestBytes = Math.max(largestBytes, data.length)
 
     // A marker (tombstone) replaces a deleted or expired entry. Unknown operations are treated as markers.
     const isMarker = (headers?.get('KV-Operation') || headers?.get('Nats-Marker-Reason') || 'PUT') !== 'PUT'

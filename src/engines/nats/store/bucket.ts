@@ -105,6 +105,8 @@ export class Bucket {
   /** The last transient server error. Cleared when a request succeeds. */
   #transientError: TsunagiError | undefined
   #mode: WatchMode = 'pull'
+  /** How many loads have started since the last complete one. */
+  #loadAttempts = 0
   #listInterval = MIN_LIST_INTERVAL_MS
   #nextListAt = 0
   /** A snapshot of the stream state, kept until the local copy catches up with it. */
@@ -323,6 +325,7 @@ export class Bucket {
       },
       complete: (): void => {
         complete = true
+        this.#loadAttempts = 0
         for (const kvKey of missing) this.#forget(kvKey, 'resync')
         this.#revisions.advance(last)
         this.#synced = true
@@ -331,7 +334,7 @@ export class Bucket {
       },
       state: (state: StreamState) => this.#reconcile(open, state),
     }
-    await watchBucket(open, this.#mode, listener, this.#clock, signal)
+    await watchBucket(open, this.#mode, listener, this.#clock, signal, ++this.#loadAttempts > 1)
   }
 
   /** Finds the entries that the stream no longer has, and removes them from the copy. */

@@ -26,6 +26,7 @@ import type {
   SubmitOptions,
 } from '../../../store/engine/engine.ts'
 import { Expiries } from '../../../store/engine/expiries.ts'
+import { PendingBytes } from '../../../store/engine/pending-bytes.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
 import { encodeValue, FrozenValues, StoredEntry } from '../../../store/engine/stored-entry.ts'
 import { defaultTimeout } from '../../../store/engine/timeout.ts'
@@ -57,6 +58,7 @@ export class NatsStoreEngine implements StoreEngine {
   /** Resolved by the next change of a key. */
   readonly #changes = new Map<string, Deferred<void>>()
   readonly #pendingWrites = new Set<Promise<Applied>>()
+  readonly #pendingBytes = new PendingBytes()
   readonly #writeFailures: WriteFailures
   #failing = false
 
@@ -138,7 +140,8 @@ export class NatsStoreEngine implements StoreEngine {
       }
     }
 
-    const applied = this.within(options, work, () => sent)
+    const bytes = encoded.reduce((sum, value) => sum + (value?.bytes.length ?? 0), 0)
+    const applied = this.#pendingBytes.track(bytes, () => this.within(options, work, () => sent))
     this.#pendingWrites.add(applied)
     try {
       return await applied
