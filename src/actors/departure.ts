@@ -138,7 +138,7 @@ export class Departure implements ShutdownParticipant {
   #isFinishingWork(node: string): boolean {
     const { isStaying, shutdown } = this.#environment
     if (node !== this.#host.environment.node.name) return !isStaying(node)
-    return (['call', 'stream', 'socket', 'cleanup', 'handler'] as const).some((kind) => shutdown.has(kind))
+    return (['call', 'transfer', 'socket', 'cleanup', 'handler'] as const).some((kind) => shutdown.has(kind))
   }
 
   /** Called before a turn joins a mailbox. */

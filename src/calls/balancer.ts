@@ -35,6 +35,8 @@ export interface BalancedCall {
   readonly methodKey?: string | undefined
   /** The nodes that did not run the call, with their reasons. */
   refusals: Map<Atom, Term> | undefined
+  /** Whether a provider has withdrawn from under the call. The call may have been queued there, so it waits out an overload. */
+  isDisplaced?: boolean
   /** How often the call was sent again although it may have run. */
   reruns: number
   /** Sends the call to a connected node. Earlier attempts keep running, and the first reply wins. */
@@ -90,6 +92,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
 
   refused(call: BalancedCall, node: Atom, reason: Term): void {
     call.refusals ??= new Map()
+    call.isDisplaced ||= reason === UNAVAILABLE
     // A provider that has misjudged the deadline has corrected its estimate by now.
     if (reason !== EXPIRED) call.refusals.set(node, reason)
     if (this.#nodesRunning(call).length === 0) this.dispatch(call)
@@ -133,7 +136,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     const reason = atom(reruns === 0 ? 'no_provider' : 'timeout')
 
     const names = pool.providers().map(({ nodeAtom }) => nodeAtom.name)
-    const why = names.length === 0 ? pool.explainAbsence() : `leaving or unresponsive: ${names.join(', ')}`
+    const why = names.length === 0 ? pool.explainAbsence() : `overloaded, leaving or unresponsive: ${names.join(', ')}`
     const failure = { code: 'ERR_TIMEOUT', class: 'error', reason } as const
     return new RpcError(target, failure, `found no provider within ${Math.round(timeout)} ms (${why})`)
   }
@@ -245,7 +248,7 @@ function refusalError(call: BalancedCall): unknown {
   const find = (kind: Atom) => refusals.find(([, reason]) => (isTuple(reason) ? reason[0] : reason) === kind)
   // An overloaded provider might have accepted the call, and a schema says more than a provider that lacks the method.
   const [node, reason] = find(OVERLOADED) ?? find(INVALID) ?? refusals[0] ?? []
-  if (node === undefined) return undefined
+  if (node === undefined || (reason === OVERLOADED && call.isDisplaced)) return undefined
 
   const target = { ...call.target, node: node.name }
   const [kind, detail, message] = isTuple(reason) ? reason : [reason]

@@ -54,17 +54,16 @@ export class CallChannel implements NodeService {
     return this.#isClosed
   }
 
-  /**
-   * A leaving node also waits for the results of its own calls, but not of later ones: an application that keeps
-   * calling would never let it finish.
-   */
   get busy(): boolean {
-    return (
-      this.callsToDrain > 0 || this.#server.calls.some((call) => call.delaysLeave && call.scopeState !== 'streaming')
-    )
+    return this.#server.calls.some((call) => call.delaysLeave && call.scopeState !== 'streaming')
   }
 
-  get isStreaming(): boolean {
+  /**
+   * A leaving node also waits for its streams and the results of its own calls, but not of later calls: an application
+   * that keeps calling would never let it finish.
+   */
+  get hasTransfers(): boolean {
+    if (this.callsToDrain > 0) return true
     return this.#server.calls.some((call) => call.delaysLeave && call.scopeState === 'streaming')
   }
 

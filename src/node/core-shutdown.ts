@@ -18,7 +18,7 @@ export function createShutdown(core: NodeCore, mesh: Mesh, calls: CallChannel): 
   const hasOutput = (): boolean => [...core.peers.links].some(({ stats }) => stats.queuedBytes > 0)
   shutdown.add({ has: (kind) => (kind === 'call' && core.busy) || (kind === 'output' && hasOutput()) })
   shutdown.add({
-    has: (kind) => kind === 'stream' && calls.isStreaming,
+    has: (kind) => kind === 'transfer' && calls.hasTransfers,
     advance: () => shutdown.movesQueuedCalls && calls.moveQueued(),
   })
   shutdown.add(silentPeerReporter(core))
@@ -29,7 +29,7 @@ export function createShutdown(core: NodeCore, mesh: Mesh, calls: CallChannel): 
       running.length > 0
         ? 'calls were canceled'
         : 'outgoing calls, or calls to GenServers and RPC functions, had no reply yet'
-    if (core.busy || calls.isStreaming) shutdown.cutShort(what, running)
+    if (core.busy || calls.hasTransfers) shutdown.cutShort(what, running)
     return calls.cancelRunning()
   }
   shutdown.during('cancel', cancelCalls, () => shutdown.cutShort('canceled calls did not stop in time', calls.running))

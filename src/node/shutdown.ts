@@ -70,10 +70,10 @@ export type WorkKind =
   | 'background'
   /** An operation that belongs to the current phase: see {@link Shutdown.during}. */
   | 'step'
-  /** Incoming calls without a result, busy GenServers, and outgoing calls from before the withdrawal. */
+  /** Incoming calls without a result, and busy GenServers. */
   | 'call'
-  /** The open streams of incoming calls. They get as long as calls, but may never end. */
-  | 'stream'
+  /** Open result streams, and outgoing calls from before the withdrawal. They get as long as calls, but protect no lock. */
+  | 'transfer'
   /** Bytes that are queued for a peer. */
   | 'output'
   /** Messages and close events of this node's sockets, for which a host may still exist. */
@@ -143,7 +143,7 @@ function waitsOf(phase: ShutdownPhase, start: number, deadline: number, callsEnd
       return {
         step: drainEnd,
         call: drainedCallsEnd,
-        stream: drainedCallsEnd,
+        transfer: drainedCallsEnd,
         handler: handlersEnd,
         actor: drainEnd,
         // Longer than for calls, because these events may have to outlast the failover from a frozen node.
@@ -156,7 +156,7 @@ function waitsOf(phase: ShutdownPhase, start: number, deadline: number, callsEnd
     case 'handover':
       return {
         call: callsEnd,
-        stream: callsEnd,
+        transfer: callsEnd,
         output: callsEnd,
         cleanup: deadline,
         copy: deadline,
@@ -383,7 +383,7 @@ export class Shutdown {
    * `writes` and announces `none`.
    */
   get #remainingWork(): RemainingWork {
-    const mayCallActors = (['call', 'stream', 'socket', 'actor', 'cleanup', 'handler'] as const).some((kind) =>
+    const mayCallActors = (['call', 'transfer', 'socket', 'actor', 'cleanup', 'handler'] as const).some((kind) =>
       this.#awaits(kind),
     )
     if (!this.hasReached('drain')) return 'calls'

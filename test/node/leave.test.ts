@@ -6,6 +6,7 @@ import { staticNodes } from '../../src/cluster/index.ts'
 import { listNames } from '../../src/erlang/epmd/client.ts'
 import { atom } from '../../src/erlang/term/index.ts'
 import { type From, guardCall, noReply, type Pid, type TsunagiNode } from '../../src/index.ts'
+import { internalsOf } from '../../src/node/internals.ts'
 import { storeInternals } from '../../src/store/store.ts'
 import { startCluster } from '../../src/testing/index.ts'
 import { Cluster, event } from '../support/cluster.ts'
@@ -85,6 +86,47 @@ describe('leave', () => {
     expect(await queued).toBe('moved')
     work.finish('done')
     await Promise.all([running, left])
+  })
+
+  it('lets a queued call that it has handed back wait for a provider that is overloaded', async () => {
+    const warn = vi.fn()
+    await using cluster = await startCluster(2, { logger: { ...silentLogger, warn } })
+    const [old, staying] = cluster.nodes
+    const [here, there] = [slow(), slow()]
+    old.expose({ m: { work: here.run } }, { concurrency: 1 })
+    const proxy = staying.proxy<{ work(): string }>('m', ample)
+    const results = Promise.allSettled([proxy.work(), proxy.work()])
+    await here.running
+    staying.expose({ m: { work: there.run } }, { concurrency: 1, queue: 0 })
+    const other = proxy.work()
+    await there.running
+
+    const left = old.leave(patient)
+    await vi.waitUntil(() => warn.mock.calls.some(([, message]) => message.includes('overloaded')), ample)
+    await pause(0)
+    here.finish('old')
+    there.finish('moved')
+
+    expect(await results).toMatchObject([{ value: 'old' }, { value: 'moved' }])
+    await Promise.all([other, left])
+  })
+
+  it("aborts a lock holder that waits for another node's method before it cancels calls", async () => {
+    await using cluster = await startCluster(2, { logger: silentLogger })
+    const [node, other] = cluster.nodes
+    const work = slow()
+    other.expose({ m: { work: work.run } })
+    const wasLate = node.store().lock('export', async ({ signal }) => {
+      let isLate: boolean | undefined
+      signal.addEventListener('abort', () => (isLate = internalsOf(node).shutdown.hasReached('stop')))
+      await Promise.allSettled([node.proxy<{ work(): string }>('m', { ...ample, signal }).work()])
+      return isLate
+    })
+    await work.running
+
+    const [isLate] = await Promise.all([wasLate, node.leave({ deadline: 2000 })])
+
+    expect(isLate).toBe(false)
   })
 
   it('does not grant a lock to a waiter once it has aborted the holder', async () => {

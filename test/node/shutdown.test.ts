@@ -33,7 +33,7 @@ describe('the shutdown sequence', () => {
 
   it.each([
     ['call', { stop: 5000, cancel: 5000 }],
-    ['stream', { stop: 5000, cancel: 5000 }],
+    ['transfer', { stop: 5000, cancel: 5000 }],
     ['handler', { stop: 1000, close: 2000 }],
     ['socket', { stop: 20_000, close: 20_000 }],
     ['actor', { stop: 20_000, handover: 25_000 }],
@@ -77,7 +77,7 @@ describe('the shutdown sequence', () => {
     ['call', 'cancel'],
     ['actor', 'cancel'],
     ['copy', 'release'],
-    ['stream', 'release'],
+    ['transfer', 'release'],
   ] as const)(
     'with unfinished work of the kind %s, aborts lock holders no earlier than needed',
     async (kind, phase) => {
