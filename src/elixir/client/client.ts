@@ -83,12 +83,13 @@ export function createClient<Client extends object = UntypedClient>(
   const call = async (method: string, values: readonly unknown[]): Promise<unknown> => {
     const declared = Object.hasOwn(specs, method) ? specs[method] : undefined
     const clauses = declared ?? spec(elixirName(method), new Array(values.length).fill(term))
-    const { clause, args } = prepareCall([clauses].flat(), values)
+    const prepared = prepareCall([clauses].flat(), values)
+    const { clause, args } = prepared
     await completeStructs(args, (struct, name, given) => rpc(struct, name, given, true))
 
     const called = `${moduleAlias(moduleAtom)}.${clause.name}/${args.length}`
     try {
-      return decodeResult(await rpc(moduleAtom, clause.name, args, idempotent.includes(method)), clause.result, called)
+      return decodeResult(await rpc(moduleAtom, clause.name, args, idempotent.includes(method)), prepared, called)
     } catch (error) {
       // The RpcError is not kept as the cause, because its message prints the terms in the exception, such as arguments.
       const isRaised = error instanceof RpcError && error.code === 'ERR_RPC_EXCEPTION' && error.class === 'error'

@@ -5,6 +5,7 @@ import { Float, isList, isMapLike, isTuple, type Term } from '../../erlang/term/
 import { isBytes } from '../../erlang/term/type-guards.ts'
 import { createDecode, decode } from './convert.ts'
 import { moduleAlias } from './names.ts'
+import type { PreparedCall } from './spec.ts'
 import { isInteger, structModule } from './terms.ts'
 import { canDecode, type Type } from './type.ts'
 
@@ -61,6 +62,14 @@ export function findMismatch(term: Term, type: Type): Mismatch | undefined {
   return closest ?? { path: '', expected: type.expected, actual: kindOf(term) }
 }
 
+/** Whether an argument differs from its type in the same way, as when a function returns the unsaved struct that it got. */
+function wasPassedIn({ path, actual }: Mismatch, { args, types }: PreparedCall): boolean {
+  return args.some((arg, i) => {
+    const given = findMismatch(arg, types[i] as Type)
+    return given?.actual === actual && given.path !== '' && path.endsWith(given.path)
+  })
+}
+
 /** The functions that have been reported. Only specs add entries, so the program's source bounds the set. */
 const reported = new Set<string>()
 
@@ -69,7 +78,8 @@ const reported = new Set<string>()
  *
  * @param called the function, as `Module.name/arity`
  */
-export function decodeResult(result: Term, type: Type, called: string): unknown {
+export function decodeResult(result: Term, call: PreparedCall, called: string): unknown {
+  const type = call.clause.result
   if (reported.has(called)) return decode(result, type)
 
   // The conversion notices a mismatch at no cost, so only a suspect result is searched.
@@ -78,7 +88,7 @@ export function decodeResult(result: Term, type: Type, called: string): unknown 
     isSuspect = true
   })(result, type)
   const mismatch = isSuspect ? findMismatch(result, type) : undefined
-  if (mismatch === undefined) return value
+  if (mismatch === undefined || wasPassedIn(mismatch, call)) return value
 
   reported.add(called)
   const hint = mismatch.actual === BIG_INTEGER ? ' with a range such as 0..9_223_372_036_854_775_807' : ''

@@ -36,6 +36,8 @@ export function optional(type: Type): OptionalParameter {
 export interface PreparedCall {
   readonly clause: Spec
   readonly args: readonly Term[]
+  /** The type of each argument. */
+  readonly types: readonly Type[]
 }
 
 function takes({ parameters }: Spec, count: number): boolean {
@@ -59,7 +61,7 @@ export function prepareCall(clauses: readonly Spec[], given: readonly unknown[])
     const encoder = new ValueEncoder({ canAskNode: true })
     const types = clause.parameters.map((parameter) => ('optional' in parameter ? parameter.optional : parameter))
     try {
-      return { clause, args: values.map((value, i) => encoder.encode(i, value, types[i])) }
+      return { clause, types, args: values.map((value, i) => encoder.encode(i, value, types[i])) }
     } catch (error) {
       if (!(error instanceof EncodeError)) throw error
       firstError ??= error

@@ -1,12 +1,13 @@
 // Writes the generated file: first the types and clients that a reader looks for, then the converters behind them.
 import { moduleAlias } from '../client/names.ts'
 import { type ConverterContext, call, printConverter } from './converter-printer.ts'
-import { InputTypes } from './input-types.ts'
+import { InputTypes, type Overload } from './input-types.ts'
 import {
   block,
   type Code,
   commentText,
   docComment,
+  flat,
   group,
   literalKey,
   propertyKey,
@@ -150,12 +151,19 @@ class ClientFile {
   }
 
   /** Names type parameters so that they shadow no type. An unused one starts with `_`, for `noUnusedParameters`. */
-  #generics(all: readonly string[], used = all): { variables: Map<string, string>; code: string } {
+  #generics(
+    all: readonly string[],
+    used: readonly string[],
+    bounds?: Overload['bounds'],
+  ): { variables: Map<string, string>; code: string } {
     const taken = new Set(this.#names.taken)
     const name = (variable: string): string =>
       claim(`${used.includes(variable) ? '' : '_'}${pascalCase(variable)}`, taken)
-    const names = all.map(name)
-    const variables = new Map(all.map((variable, i) => [variable, names[i] as string]))
+    const variables = new Map(all.map((variable) => [variable, name(variable)]))
+    const names = Array.from(variables, ([variable, printed]) => {
+      const bound = bounds?.get(variable)
+      return bound ? `${printed} extends ${flat(printType(bound, this.#typeContext('argument', variables)))}` : printed
+    })
     return { variables, code: all.length === 0 ? '' : `<${names.join(', ')}>` }
   }
 
@@ -186,21 +194,22 @@ class ClientFile {
 
   #clientInterface(api: ModuleApi): Code {
     const methods = Array.from(nameMethods([...api.functions.keys()]), ([name, method]) => {
-      const overloads = (api.functions.get(name) ?? []).map((signature) => this.#method(method, signature))
+      const overloads = (api.functions.get(name) ?? []).flatMap((signature) => this.#inputs.overloads(signature))
       // Clauses that differ only in Elixir, such as those for integers and floats, are one overload.
-      return withoutDuplicates(overloads)
+      return withoutDuplicates(overloads.map((overload) => this.#method(method, overload)))
     })
     const comment = docComment(summary(api.doc), commentText(`\`${moduleAlias(api.module)}\``))
     return [comment, `export interface ${this.#clientName(api)} `, block(methods.flat(), ';')]
   }
 
-  #method(method: string, signature: Signature): Code {
-    const { parameters, result, doc, deprecation, isInferred } = signature
-    const generics = this.#generics(usedVariables(signatureShapes(signature)))
+  #method(method: string, signature: Overload): Code {
+    const { parameters, result, doc, deprecation, isInferred, bounds } = signature
+    const variables = usedVariables([...signatureShapes(signature), ...(bounds?.values() ?? [])])
+    const generics = this.#generics(variables, variables, bounds)
     const taken = new Set<string>()
     const printed = parameters.map(({ name, shape, isOptional }) => [
       `${nameParameter(name, taken)}${isOptional ? '?' : ''}: `,
-      printType(this.#inputs.widen(shape), this.#typeContext('argument', generics.variables)),
+      printType(shape, this.#typeContext('argument', generics.variables)),
     ])
     return [
       docComment(

@@ -2,12 +2,28 @@
 // parameters use a second type that covers every such form in the file. It exists only in TypeScript: a received value
 // goes back as it came, whatever its converter declares.
 import { getOrAdd } from '../../base/maps.ts'
-import { children, type Declaration, descendants, type Field, mapChildren, type Shape, TERM, union } from './shape.ts'
+import {
+  children,
+  type Declaration,
+  descendants,
+  type Field,
+  mapChildren,
+  type Shape,
+  type Signature,
+  TERM,
+  union,
+} from './shape.ts'
 
 /** The named types in a parameter. Params only borrow the names of a schema's fields. */
 function targetsIn(shape: Shape): Declaration[] {
   if (shape.kind === 'params') return []
   return [...(shape.kind === 'reference' ? [shape.target] : []), ...children(shape).flatMap(targetsIn)]
+}
+
+/** A signature as TypeScript declares it. */
+export interface Overload extends Signature {
+  /** The constraints of its type variables. */
+  readonly bounds?: ReadonlyMap<string, Shape>
 }
 
 export class InputTypes {
@@ -21,6 +37,31 @@ export class InputTypes {
       if (shape.kind === 'amended' && shape.items[0]?.kind === 'reference')
         getOrAdd(this.#changes, shape.items[0].target, () => []).push(...shape.changes)
     }
+  }
+
+  /**
+   * The overloads that let a function take wider forms. If it returns a struct that it also takes, it may return the
+   * form that it was given, so it gets a second overload: `<Given extends UserInput>(user: Given): User | Given`.
+   */
+  overloads(signature: Signature): Overload[] {
+    const returned = targetsIn(signature.result).map((it) => this.declarations.get(it))
+    const bounds = new Map<string, Extract<Shape, { kind: 'reference' }>>()
+    const generalize = (shape: Shape): Shape => {
+      if (shape.kind !== 'reference' || !returned.includes(shape.target)) return mapChildren(shape, generalize)
+      // The space keeps the name apart from the variables of a spec.
+      const name = `given ${bounds.size > 0 ? bounds.size + 1 : ''}`
+      bounds.set(name, shape)
+      return { kind: 'variable', name }
+    }
+    const addGiven = (shape: Shape): Shape => {
+      const input = shape.kind === 'reference' && this.declarations.get(shape.target)
+      const given = [...bounds].filter(([, it]) => it.target === input)
+      return union([mapChildren(shape, addGiven), ...given.map(([name]): Shape => ({ kind: 'variable', name }))])
+    }
+
+    const parameters = signature.parameters.map((it) => ({ ...it, shape: generalize(this.widen(it.shape)) }))
+    if (bounds.size === 0) return [{ ...signature, parameters }]
+    return [signature, { ...signature, parameters, result: addGiven(signature.result), bounds }]
   }
 
   /** A parameter's type, with input types in place of the declarations that have wider forms. */

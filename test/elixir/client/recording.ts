@@ -99,7 +99,7 @@ export class Recording {
       }
 
       try {
-        const reply = await node.rpc(peer, module, name, args, { timeout: 60_000, terms: TERMS })
+        const reply = await node.rpc(peer, module, name, args, { timeout: 240_000, terms: TERMS })
         const result = name === 'chunks' ? withoutLibraryCode(reply) : reply
         const kept = scrub(name === 'all_available' ? applicationModules(result) : result, keepsDocs)
         note('ok', kept)

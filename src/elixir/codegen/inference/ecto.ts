@@ -126,7 +126,7 @@ export async function callRepo(
     case 'exists?':
       return BOOLEAN
     case 'preload':
-      return await preload(path.resolve(first), path.resolve(second), path, types)
+      return await preload(path.resolve(first), second ?? UNKNOWN, path, types)
     default:
       return undefined
   }

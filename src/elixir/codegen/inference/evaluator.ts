@@ -17,6 +17,7 @@ import { callErlang, concatenate, correctSpecified } from './builtins.ts'
 import { callChangeset, callRepo, demandCast, hasTag, isRepoFunction, transactionResult } from './ecto.ts'
 import { demandSpecified, readOption } from './parameters.ts'
 import { Matcher } from './patterns.ts'
+import { distrustComputed } from './preloads.ts'
 import { buildQuery } from './queries.ts'
 import { built, CHANGESET, draftsIn } from './records.ts'
 import { amendValue, deviationsIn } from './specified-structs.ts'
@@ -100,6 +101,8 @@ export class Evaluator {
   #mayAbortWrites = false
   /** Whether `build_assoc` has returned a record of an unknown schema. */
   #hasBuiltUnknown = false
+  /** Whether the code has built a query with a `select`, or a pair with a function. Either can be a preload. */
+  #hasCustomSource = false
   #transactionDepth = 0
   #callbackDepth = 0
   #steps = 0
@@ -145,6 +148,7 @@ export class Evaluator {
       case 'variable':
         return this.uses.read(path.get(name))
       case '{}':
+        this.#hasCustomSource ||= second.form === 'fn' || second.form === '&'
         return tupleOf(...(await this.#all(args, path)))
       case 'list':
         return await this.#list(args, path)
@@ -200,6 +204,7 @@ export class Evaluator {
     const { __struct__: tag, ...fields } = Object.fromEntries(entries)
     const module = only('atom', tag)?.name
     if (tag !== undefined && module === undefined) return UNKNOWN
+    this.#hasCustomSource ||= (module ?? struct) === 'Elixir.Ecto.Query.SelectExpr'
     return join(
       ...bases.map((it) =>
         it.kind === 'map' ? structOf(module ?? it.module, { ...it.fields, ...fields }, it.deviations) : UNKNOWN,
@@ -380,7 +385,7 @@ export class Evaluator {
       return []
     }
 
-    const result = await callRepo(name, args, path, this.#types)
+    const result = await callRepo(name, this.#hasCustomSource ? distrustComputed(name, args) : args, path, this.#types)
     if (result === undefined || !WRITES.test(name) || draftsIn(args[0], path) !== undefined) return result
     // A changeset of unknown origin can have `prepare_changes` callbacks.
     if (this.#transactionDepth > 0) this.#deferredRollbacks = UNKNOWN

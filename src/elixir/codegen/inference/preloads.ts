@@ -1,12 +1,12 @@
 // Works out what preloads put into a struct's associations. A name loads the association's own records, whereas a query
 // can select anything, and a function can return anything. Preloads that the code does not spell out, such as an
-// argument, are nearly always names, so they keep the association's type. The client warns about the exceptions.
+// argument, are nearly always names, so they keep the association's type. `distrustComputed` covers the exception.
 import { field } from '../../client/terms.ts'
 import { items, text } from '../forms.ts'
 import type { Introspection } from '../introspection.ts'
 import { isScalar } from '../shape.ts'
 import { mergeFields } from './records.ts'
-import { type InferredFields, listOf, mapInOrder, only, structOf, UNKNOWN, type Value } from './values.ts'
+import { type InferredFields, leaf, listOf, mapInOrder, only, structOf, UNKNOWN, type Value } from './values.ts'
 
 /** The records that a query or a join supplies to the association of a schema. Undefined for nested preloads. */
 type ReadSource = (source: Value) => Promise<Value | undefined>
@@ -68,4 +68,23 @@ function loadsOwnRecords(preloads: Value = []): boolean {
     const { select = [], preloads: nested, assocs } = it.fields
     return select.every(({ kind }) => kind !== 'map') && loadsOwnRecords(nested) && loadsOwnRecords(assocs)
   })
+}
+
+/**
+ * The arguments of a repo's function, with each computed preload replaced by a function, which can load anything. This
+ * is for code that has built a custom source of records, which may have ended up in those preloads.
+ */
+export function distrustComputed(name: string, args: readonly Value[]): Value[] {
+  const inQueries = (value: Value): Value =>
+    value.map((it) => {
+      if (it.kind !== 'map' || it.module !== 'Elixir.Ecto.Query') return it
+      return { ...it, fields: { ...it.fields, preloads: inPreloads(it.fields.preloads ?? UNKNOWN) } }
+    })
+  const inPreloads = (value: Value): Value =>
+    inQueries(value).flatMap((it): Value => {
+      if (it.kind === 'list') return listOf(inPreloads(it.item))
+      if (it.kind === 'tuple') return [{ ...it, items: it.items.map(inPreloads) }]
+      return it.kind === 'unknown' ? leaf('fun') : [it]
+    })
+  return args.map((arg, i) => (name === 'preload' && i === 1 ? inPreloads(arg) : inQueries(arg)))
 }

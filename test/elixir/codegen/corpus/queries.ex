@@ -58,6 +58,11 @@ defmodule MyApp.Shop.Queries do
   def preload_given(preloads \\ []), do: Item |> Repo.get!(1) |> Repo.preload(preloads)
   @calls [[[:coupons]]]
   def preload_given_nested(preloads), do: Repo.all(from i in Item, preload: ^[maker: preloads])
+  @calls [[[]], [[preload: :maker]]]
+  def preload_option(opts), do: Repo.preload(Repo.get!(Item, 1), List.wrap(opts[:preload]))
+  @calls [[[:coupons]]]
+  def preload_appended(more), do: Repo.all(from m in Maker, preload: ^([items: names()] ++ more))
+  def preload_capture, do: Repo.preload(Repo.get!(Maker, 1), items: &numbered/1)
   def preload_other_join, do: Repo.all(from i in Item, join: c in Coupon, on: true, preload: [maker: c])
   def coupons, do: Repo.all(Coupon)
 
@@ -121,6 +126,7 @@ defmodule MyApp.Shop.Queries do
   def insert_all, do: Repo.insert_all(Maker, [%{name: "Bo"}], returning: true)
 
   defp names, do: from(i in Item, select: i.name)
+  defp numbered(ids), do: Enum.map(ids, &{&1, %{n: 1}})
   defp stocks, do: from(i in Item, select: i.stock)
   defp stock_ids, do: from(i in Item, select: %{id: i.stock})
 end
