@@ -85,9 +85,9 @@ export function createClient<Client extends object = UntypedClient>(
     const clauses = declared ?? spec(elixirName(method), new Array(values.length).fill(term))
     const prepared = prepareCall([clauses].flat(), values)
     const { clause, args } = prepared
-    await completeStructs(args, (struct, name, given) => rpc(struct, name, given, true))
-
     const called = `${moduleAlias(moduleAtom)}.${clause.name}/${args.length}`
+    await completeStructs({ called, args }, (struct, name, given) => rpc(struct, name, given, true))
+
     try {
       return decodeResult(await rpc(moduleAtom, clause.name, args, idempotent.includes(method)), prepared, called)
     } catch (error) {

@@ -2,7 +2,7 @@
 import { types } from 'node:util'
 import { entries, isList, isMapLike, isTuple, type MapLike, type Term, Tuple } from '../../erlang/term/term.ts'
 import { isMap, isPlainObject } from '../../erlang/term/type-guards.ts'
-import { needsDefaults } from './defaults.ts'
+import { lacksDefaults, needsDefaults } from './defaults.ts'
 import { findOrigin, remember, structName } from './origin.ts'
 import { field, isBareMap, present, structModule, structTerm } from './terms.ts'
 import { canDecode, type Decode, defineType, type Part, type Type, term } from './type.ts'
@@ -119,7 +119,7 @@ export function set(item: Type = term): Type {
 
       // The other fields of a MapSet depend on the Elixir version.
       const struct = structTerm('Elixir.MapSet', { map })
-      if (members(original) === undefined) return needsDefaults(struct)
+      if (members(original) === undefined || lacksDefaults(original as object)) return needsDefaults(struct)
       return new Map([...entries(original as MapLike), ...struct])
     },
     decode: (received, decode) =>

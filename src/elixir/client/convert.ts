@@ -12,6 +12,7 @@ import { decimal } from './decimal.ts'
 import { exception } from './exception.ts'
 import { object } from './objects.ts'
 import { findOrigin, moduleOf } from './origin.ts'
+import { isRestoredFrom } from './outline.ts'
 import { json } from './params.ts'
 import { atom, number, string } from './scalars.ts'
 import { knownStruct, range, struct } from './structs.ts'
@@ -135,6 +136,7 @@ export class ValueEncoder implements Encoding {
   /** @param replaced the term that was received in this position of the enclosing value */
   #convert(value: unknown, declared: Type | undefined, replaced: Term): Term {
     if (isRawTerm(value)) return value as Term
+    if (isRestoredFrom(replaced, value)) return replaced
     const origin = findOrigin(value)
     const original = origin === undefined ? replaced : origin.term
     if (replaced !== undefined && original === replaced && isUnchanged(value, replaced, declared)) return replaced

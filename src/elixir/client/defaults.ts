@@ -16,6 +16,13 @@ type Struct = Map<Term, Term>
 /** Asks the node about one field, and resolves to the term to send. */
 export type FieldCheck = (call: CallElixir) => Promise<Term>
 
+/** The call that the structs are completed for. */
+export interface PendingCall {
+  /** `Module.name/arity`. */
+  readonly called: string
+  readonly args: readonly Term[]
+}
+
 /** What is known about a struct that may lack fields. */
 interface Incomplete {
   /** Which Ecto record it is. */
@@ -43,6 +50,10 @@ export function needsChecks(struct: Struct, checks: ReadonlyMap<string, FieldChe
   return struct
 }
 
+export function lacksDefaults(struct: object): boolean {
+  return incomplete.has(struct)
+}
+
 export function isCopy(struct: object): boolean {
   return incomplete.get(struct)?.copy !== undefined
 }
@@ -58,36 +69,50 @@ function collect(term: Term, marks: WeakMap<object, unknown>, found = new Set<St
  * Redacted fields are not enumerable, so every copy drops them. A struct is a copy if Tsunagi has labeled it or,
  * because JSON loses the label, if it has all the other fields.
  */
-function warnOfLostFields(module: string, struct: Struct, defaults: Struct): void {
+function reportLostFields(module: string, struct: Struct, defaults: Struct, { called, args }: PendingCall): void {
   const outlined = [...(incomplete.get(struct)?.copy?.received ?? [])].filter(([, it]) => it === 'redacted')
   const redacted = [...new Set([...(redactedFields.get(module) ?? []), ...outlined.map(([key]) => key)])]
   const lost = redacted.filter((name) => !struct.has(atom(name)) && defaults.has(atom(name)))
   if (lost.length === 0) return
 
+  // Ecto would compare the param with the default, find no change, and leave the secret in the database.
+  for (const [name] of outlined.filter(([it]) => lost.includes(it))) {
+    if (!args.some((arg) => isMap(arg) && ['', defaults.get(atom(name))].includes(arg.get(name) as Term))) continue
+    throw new EncodeError(
+      `${called} cannot clear ${name} through a copy of a %${moduleAlias(module)}{}, which lacks its redacted ` +
+        'fields. Load the record again',
+    )
+  }
+
   const hidden = new Set<Term>(['__meta__', ...redacted].map((name) => atom(name)))
   const isComplete = [...defaults].every(([key, value]) => struct.has(key) || hidden.has(key) || isNotLoaded(value))
   if (!isComplete && !isCopy(struct)) return
   warnOnce(
-    `a copy of a %${moduleAlias(module)}{} was sent to Elixir without its redacted fields (${lost.join(', ')}), so ` +
-      'they have their defaults there. Load the record again where it is used, or set these fields on the copy',
+    `a copy of a %${moduleAlias(module)}{} was sent to ${called} without its redacted fields (${lost.join(', ')}), so ` +
+      'they have their defaults there, and clearing them writes nothing. ' +
+      'Load the record again where it is used, or set these fields on the copy',
     'TSUNAGI_LOST_FIELD',
   )
 }
 
-function addDefaults(module: string, struct: Struct, defaults: Struct): void {
+function addDefaults(module: string, struct: Struct, defaults: Struct, pending: PendingCall): void {
   const { meta, copy } = incomplete.get(struct) ?? {}
   for (const key of copy?.placeholders ?? []) struct.delete(atom(key))
-  // A stored copy can outlive one of its fields.
-  for (const key of copy?.received?.keys() ?? []) if (!defaults.has(atom(key))) struct.delete(atom(key))
 
-  const unknown = [...struct.keys()].find((key) => !defaults.has(key))
+  // A received key is always kept. It may come from `Map.put/3`, or from a node that is newer than the one that was asked.
+  const unknown = [...struct.keys()].find((key) => !defaults.has(key) && !copy?.received?.has(String(key)))
   if (unknown !== undefined) throw new EncodeError(`%${moduleAlias(module)}{} has no field ${unknown}`)
-  warnOfLostFields(module, struct, defaults)
+  reportLostFields(module, struct, defaults, pending)
   for (const [key, value] of defaults) if (!struct.has(key)) struct.set(key, value)
   if (meta !== undefined) putMeta(struct, meta)
 }
 
-async function completeModule(module: string, structs: readonly Struct[], call: CallElixir): Promise<void> {
+async function completeModule(
+  module: string,
+  structs: readonly Struct[],
+  pending: PendingCall,
+  call: CallElixir,
+): Promise<void> {
   // Like its original, a copy can go to an application that does not have its module.
   const areWhole = structs.every((struct) => incomplete.get(struct)?.copy?.received !== undefined)
   const blank = await (areWhole ? callIfDefined(call, module, '__struct__', []) : call(module, '__struct__', []))
@@ -96,7 +121,7 @@ async function completeModule(module: string, structs: readonly Struct[], call: 
   const defaults = new Map(entries(blank as MapLike))
   const withoutOrigin = structs.filter((struct) => incomplete.get(struct)?.meta === undefined)
   await rejectLostPrefixes(withoutOrigin, defaults, call)
-  for (const struct of structs) addDefaults(module, struct, defaults)
+  for (const struct of structs) addDefaults(module, struct, defaults, pending)
 }
 
 /** A list of records raises the same questions for each of them. */
@@ -106,11 +131,11 @@ function memoize(call: CallElixir): CallElixir {
 }
 
 /**
- * Checks the marked structs in a term against the node, and adds their missing fields.
+ * Checks the marked structs in a call's arguments against the node, and adds their missing fields.
  *
  * @throws EncodeError if a struct has a field or a value that its module does not define, or has lost its prefix
  */
-export async function completeStructs(term: Term, call: CallElixir): Promise<void> {
+export async function completeStructs(pending: PendingCall, call: CallElixir): Promise<void> {
   const ask = memoize(call)
   const checked = new Set<Struct>()
   const checkAll = async (root: Term): Promise<void> => {
@@ -125,10 +150,10 @@ export async function completeStructs(term: Term, call: CallElixir): Promise<voi
       }
     }
   }
-  await checkAll(term)
+  await checkAll(pending.args)
 
   const byModule = new Map<string, Struct[]>()
-  for (const struct of collect(term, incomplete))
+  for (const struct of collect(pending.args, incomplete))
     getOrAdd(byModule, structModule(struct) as string, () => []).push(struct)
-  await Promise.all(Array.from(byModule, ([module, structs]) => completeModule(module, structs, call)))
+  await Promise.all(Array.from(byModule, ([module, structs]) => completeModule(module, structs, pending, call)))
 }

@@ -16,8 +16,8 @@
 //   ["DateTime", Digits, Microseconds, Checksum, Zone, Abbreviation, UtcOffset, StdOffset]    without the zone for UTC
 //   ["URI", HasAuthority]
 //
-// A struct's outline is an object with an outline for each field, or "redacted", or "one" or "many" for an association
-// that is not loaded.
+// A struct's outline is an object with an outline for each field, or "redacted" for a secret that is not nil, or "one"
+// or "many" for an association that is not loaded.
 import { types } from 'node:util'
 import { atom, atomName, isAtom } from '../../erlang/term/atom.ts'
 import { recordOutline } from '../../erlang/term/ecto-records.ts'
@@ -41,8 +41,8 @@ type PairOutline = readonly ['tuple', key: Outline, value: Outline]
 /** A prime, so that a `Date` that has moved by a round amount gets another checksum. */
 const CHECKSUM_MODULUS = 999_983
 
-/** Also stops at an object that contains itself. */
-const MAX_JSON_DEPTH = 100
+/** Bounds the search for the outline of an item that has moved. */
+const MAX_ITEM_FORMS = 64
 
 const anyDateTime = dateTime()
 
@@ -58,7 +58,7 @@ const STRING_STRUCTS = new Map<string, readonly [type: Type, sample: string]>([
 /** The outline of a struct with these fields, as JSON. */
 export function outlineStruct(fields: ReadonlyMap<string, Term>, redacted: ReadonlySet<string> | undefined): string {
   const outlines = Array.from(fields, ([key, term]) => {
-    if (redacted?.has(key)) return [key, 'redacted']
+    if (redacted?.has(key) && term !== null) return [key, 'redacted']
     return [key, isNotLoaded(term) ? atomName(field(term, '__cardinality__')) : outlineOf(term)]
   })
   return JSON.stringify(Object.fromEntries(outlines))
@@ -125,6 +125,33 @@ function keyName(key: Outline): string | undefined {
   return typeof key === 'string' && /^[:=]/.test(key) ? key.slice(1) : undefined
 }
 
+const restoredValues = new WeakMap<object, unknown>()
+
+/** Whether a term was rebuilt from exactly this part of a copy, which therefore needs no further conversion. */
+export function isRestoredFrom(term: Term, value: unknown): boolean {
+  return typeof term === 'object' && term !== null && restoredValues.get(term) === value
+}
+
+function dateTimesIn(outline: unknown): unknown[][] {
+  if (!Array.isArray(outline)) return []
+  return outline[0] === 'DateTime' ? [outline.slice(1)] : outline.flatMap(dateTimesIn)
+}
+
+/** The outlines that differ in more than their times. */
+function distinctForms(outlines: readonly Outline[]): Outline[] {
+  const form = (outline: Outline): string => JSON.stringify(outline, (_, it) => (it[0] === 'DateTime' ? it[0] : it))
+  return [...new Map(outlines.map((it) => [form(it), it])).values()].slice(0, MAX_ITEM_FORMS)
+}
+
+/** One attempt to restore a value. */
+interface Attempt {
+  readonly term: Term
+  /** How many of its parts did not fit the outline. */
+  readonly misfits: number
+  /** How many of its strings were taken as plain strings. Any string fits those, so they prove nothing. */
+  readonly strings: number
+}
+
 /**
  * Rebuilds the term of one field of a copy. It creates no atom that the outline does not name.
  *
@@ -132,25 +159,41 @@ function keyName(key: Outline): string | undefined {
  * that was received. The caller then converts the value as it would convert a changed field of the original.
  */
 export class RestoredField {
-  fits = true
   /** Whether `term` contains other copies or sets, which still lack their defaults. */
   hasStructs = false
   readonly term: Term
   readonly #name: string
   readonly #encoding: Encoding
+  /** The details of each `DateTime` in the field by its checksum, so that they follow an item that has moved. */
+  readonly #dateTimes: ReadonlyMap<unknown, readonly unknown[]>
+  #misfits = 0
+  #strings = 0
 
   constructor(name: string, value: unknown, outline: Outline, encoding: Encoding) {
     this.#name = name
     this.#encoding = encoding
+    this.#dateTimes = new Map(dateTimesIn(outline).map((parts) => [parts[2], parts]))
     this.term = this.#restore(value, outline)
   }
 
+  get fits(): boolean {
+    return this.#misfits === 0
+  }
+
   #standIn(term: Term): Term {
-    this.fits = false
+    this.#misfits++
     return term
   }
 
   #restore(value: unknown, outline: Outline): Term {
+    const before = this.#misfits
+    const term = this.#rebuild(value, outline)
+    if (this.#misfits === before && typeof value === 'object' && (isMap(term) || Array.isArray(term)))
+      restoredValues.set(term, value)
+    return term
+  }
+
+  #rebuild(value: unknown, outline: Outline): Term {
     if (typeof value === 'object' && value !== null && isTermObject(value)) return value as Term
     const [kind, ...parts] = (typeof outline === 'string' ? [outline] : outline) as [string, ...unknown[]]
     const items = parts as Outline[]
@@ -163,13 +206,14 @@ export class RestoredField {
       case 'b':
         return typeof value === 'boolean' ? value : this.#standIn(false)
       case 's':
+        this.#strings++
         return typeof value === 'string' || isBytes(value) ? value : this.#standIn('')
       case 'i':
         return isInteger(value) ? value || 0 : this.#standIn(0)
       case 'f':
         return Number.isFinite(value) ? new Float(value as number) : this.#standIn(new Float(0))
       case 'json':
-        return isBareObject(value) ? this.#json(value, 0) : this.#standIn(new Map([['', null]]))
+        return isBareObject(value) ? this.#json(value, []) : this.#standIn(new Map([['', null]]))
       case 'DateTime':
         return this.#dateTime(value, parts)
       case 'list':
@@ -182,8 +226,9 @@ export class RestoredField {
         return needsDefaults(structTerm('Elixir.MapSet', { map: new Map(members.map((it) => [it, []])) }))
       }
       case 'map': {
-        const pairs = isMap(value) ? this.#each([...value], items) : this.#properties(value, items as PairOutline[])
-        return new Map(pairs as [Term, Term][])
+        const pairs = isMap(value) ? this.#items([...value], items) : this.#properties(value, items as PairOutline[])
+        // The stand-in for an added entry repeats another key, and must not replace that key's entry.
+        return new Map((this.fits ? pairs : pairs.toReversed()) as [Term, Term][])
       }
       default:
         return this.#named(value, kind.charAt(0), kind.slice(1))
@@ -203,24 +248,48 @@ export class RestoredField {
 
   #each(value: unknown, outlines: readonly Outline[]): Term[] {
     const items = isArray(value) ? value : undefined
-    if (items?.length !== outlines.length) this.fits = false
+    if (items?.length !== outlines.length) this.#misfits++
     return outlines.map((outline, i) => this.#restore(items?.[i], outline))
   }
 
   #list(value: unknown, outlines: readonly Outline[]): Term[] {
-    const [first, second] = outlines
-    if (isArray(value) && first !== undefined && second === undefined)
-      return Array.from(value, (item) => this.#restore(item, first))
+    if (isArray(value)) return this.#items(value, outlines)
 
     const isPair = (it: Outline): it is PairOutline => it[0] === 'tuple' && it.length === 3
-    const isKeywordList = first !== undefined && isBareObject(value) && outlines.every(isPair)
+    const isKeywordList = outlines.length > 0 && isBareObject(value) && outlines.every(isPair)
     return isKeywordList ? this.#properties(value, outlines) : this.#each(value, outlines)
+  }
+
+  /** Items keep their positions if all of them fit there. Otherwise, each gets the outline that it fits best. */
+  #items(values: readonly unknown[], outlines: readonly Outline[]): Term[] {
+    if (outlines.length === 0) return this.#each(values, outlines)
+    const attempts = Array.from(values, (it, i) => this.#attempt(it, (outlines[i] ?? outlines[0]) as Outline))
+    const isInPlace = values.length === outlines.length && attempts.every((it) => it.misfits === 0)
+    const forms = isInPlace || outlines.length === 1 ? [] : distinctForms(outlines)
+
+    return attempts.map((inPlace, i) => {
+      const [best = inPlace] = [inPlace, ...forms.map((form) => this.#attempt(values[i], form))].sort(
+        (a, b) => a.misfits - b.misfits || a.strings - b.strings,
+      )
+      this.#misfits += best.misfits
+      this.#strings += best.strings
+      return best.term
+    })
+  }
+
+  #attempt(value: unknown, outline: Outline): Attempt {
+    const [misfits, strings] = [this.#misfits, this.#strings]
+    const term = this.#restore(value, outline)
+    const attempt = { term, misfits: this.#misfits - misfits, strings: this.#strings - strings }
+    this.#misfits = misfits
+    this.#strings = strings
+    return attempt
   }
 
   /** The pairs of a map or a keyword list that became an object. */
   #properties(value: unknown, outlines: readonly PairOutline[]): Term[] {
     const given = new Map(isBareObject(value) ? definedEntries(value) : [])
-    if (!isBareObject(value) || given.size !== outlines.length) this.fits = false
+    if (!isBareObject(value) || given.size !== outlines.length) this.#misfits++
     return outlines.map(([, key, item]) => {
       const name = keyName(key) ?? ''
       const property = given.has(name) ? name : toCamelCase(name)
@@ -228,12 +297,13 @@ export class RestoredField {
     })
   }
 
-  #json(value: unknown, depth: number): Term {
+  #json(value: unknown, ancestors: readonly unknown[]): Term {
     if (isJsonScalar(value)) return value as Term
-    if (!this.fits || depth > MAX_JSON_DEPTH) return this.#standIn(null)
-    if (isArray(value)) return Array.from(value, (item) => this.#json(item, depth + 1))
+    if (ancestors.includes(value)) return this.#standIn(null)
+    const path = [...ancestors, value]
+    if (isArray(value)) return Array.from(value, (item) => this.#json(item, path))
     if (!isBareObject(value)) return this.#standIn(null)
-    return new Map(definedEntries(value).map(([key, item]) => [key, this.#json(item, depth + 1)]))
+    return new Map(definedEntries(value).map(([key, item]) => [key, this.#json(item, path)]))
   }
 
   /** @param detail the digits of a time, or whether a URI has an authority */
@@ -245,11 +315,13 @@ export class RestoredField {
     return this.#standIn(replace('microsecond', tuple(0, detail)))
   }
 
-  #dateTime(value: unknown, parts: readonly unknown[]): Term {
-    const [digits, microseconds, checksum] = parts as [number, number, number]
+  #dateTime(value: unknown, inPlace: readonly unknown[]): Term {
     // With `values: 'json'`, a Date has become a string.
     const epochMs = types.isDate(value) ? value.getTime() : typeof value === 'string' ? Date.parse(value) : Number.NaN
-    if (epochMs % CHECKSUM_MODULUS !== checksum) return this.#standIn(dateTimeTerm(0, tuple(0, digits)))
+    const checksum = epochMs % CHECKSUM_MODULUS
+    const parts = inPlace[2] === checksum ? inPlace : this.#dateTimes.get(checksum)
+    const [digits, microseconds] = (parts ?? inPlace) as [number, number]
+    if (parts === undefined) return this.#standIn(dateTimeTerm(0, tuple(0, digits)))
 
     const zone = Object.entries(UTC).map(([key, utc], i) => [key, parts[3 + i] ?? utc])
     const withinSecond = new Date(epochMs).getUTCMilliseconds() * 1000 + microseconds

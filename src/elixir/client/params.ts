@@ -48,7 +48,7 @@ export type Params<Schema, Casts = unknown> =
     }
   | ReadonlyMap<string, unknown>
 
-type ConvertObject = (value: object, encoding: Encoding) => Term
+type ConvertObject = (value: object, encoding: Encoding, original: Term) => Term
 
 /** Converts a value with strings for dates and keys. `convertObject` handles objects other than a `Map`. */
 function stringKeyed(convertObject: ConvertObject, keeps: (value: unknown) => boolean): Type {
@@ -62,16 +62,19 @@ function stringKeyed(convertObject: ConvertObject, keeps: (value: unknown) => bo
         const before = isList(original) ? original.map(present) : []
         return Array.from(value, (item, i) => encoding.encode(i, item, type, before[i]))
       }
-      if (isMap(value)) return verbatim(value, encoding)
-      return isPlainObject(value) ? convertObject(value, encoding) : encoding.encode('', value)
+      if (isMap(value)) return verbatim(value, encoding, original)
+      return isPlainObject(value) ? convertObject(value, encoding, original) : encoding.encode('', value)
     },
   }
   return type
 }
 
-function verbatim(value: object, encoding: Encoding): Term {
+function verbatim(value: object, encoding: Encoding, original: Term): Term {
+  const before = (key: unknown): Term => (isMap(original) ? original.get(key as Term) : undefined)
   const pairs = isMap(value) ? [...value].filter(([, item]) => item !== undefined) : definedEntries(value)
-  return new Map(pairs.map(([key, item]) => [encoding.encode('', key), encoding.encode(String(key), item, json)]))
+  return new Map(
+    pairs.map(([key, item]) => [encoding.encode('', key), encoding.encode(String(key), item, json, before(key))]),
+  )
 }
 
 /** Whether a value came from Elixir and has a form to return to. An empty map or a list does not tell its keys' type. */

@@ -1,10 +1,11 @@
 // A generated client can be older than the application, and a client without specs knows no schema at all. Where
 // neither a declared type nor the received term vouches for a field's value, the running node decides. Its questions
 // contain no atom that came from the value, because the BEAM would create that atom on arrival.
+import { types } from 'node:util'
 import { hasCode } from '../../base/errors.ts'
 import { atom, atomName, isAtom } from '../../erlang/term/atom.ts'
-import { EncodeError } from '../../erlang/term/errors.ts'
 import { ExternalFun, entries, isList, isMapLike, isTuple, type Term } from '../../erlang/term/term.ts'
+import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { date, dateTime, naiveDateTime, time } from './calendar.ts'
 import { list, record } from './collections.ts'
 import { decimal } from './decimal.ts'
@@ -12,11 +13,11 @@ import { isCopy } from './defaults.ts'
 import { json } from './params.ts'
 import { type CallElixir, callIfDefined } from './record-meta.ts'
 import { float, literal, string } from './scalars.ts'
-import { field, tuplesIn } from './terms.ts'
+import { field, isRawTerm, tuplesIn } from './terms.ts'
 import type { Type } from './type.ts'
 import { nullable } from './unions.ts'
 
-/** The Ecto types that a JavaScript value alone does not determine. */
+/** The Ecto types whose JavaScript values could also stand for another term. */
 const COLUMN_TYPES = new Map<string | undefined, Type>([
   ['date', date],
   ['decimal', decimal],
@@ -24,6 +25,7 @@ const COLUMN_TYPES = new Map<string | undefined, Type>([
   ['map', record(string, json)],
   ['naive_datetime', naiveDateTime('second')],
   ['naive_datetime_usec', naiveDateTime('microsecond')],
+  ['string', string],
   ['time', time('second')],
   ['time_usec', time('microsecond')],
   ['utc_datetime', dateTime('second')],
@@ -70,21 +72,26 @@ function atomsIn(term: Term, found = new Set<string>()): Set<string> {
   return found
 }
 
+/** The atoms that the program has spelled out in a value, with `atom()` or a helper. */
+function explicitAtoms(value: unknown, found: Set<string>): Set<string> {
+  if (isRawTerm(value)) return atomsIn(value as Term, found)
+  const isCollection = Array.isArray(value) || types.isMap(value) || types.isSet(value)
+  const items = isCollection ? (value as Iterable<unknown>) : isPlainObject(value) ? Object.values(value) : []
+  for (const item of items) explicitAtoms(item, found)
+  return found
+}
+
 const TO_EXISTING_ATOM = new ExternalFun(atom('erlang'), atom('binary_to_existing_atom'), 1)
 
-/**
- * Makes sure that the node already has the atoms that `term` adds to the `received` term.
- *
- * @param place names the field in the error
- * @throws EncodeError
- */
-export async function rejectNewAtoms(term: Term, received: Term, place: string, call: CallElixir): Promise<void> {
-  const known = atomsIn(received)
+/** Whether converting `value` to `term`, in place of `received`, has turned a string or a key into an atom that the node lacks. */
+export async function createsAtoms(value: unknown, term: Term, received: Term, call: CallElixir): Promise<boolean> {
+  const known = explicitAtoms(value, atomsIn(received))
   const added = [...atomsIn(term)].filter((name) => !known.has(name))
   try {
     if (added.length > 0) await call('lists', 'foreach', [TO_EXISTING_ATOM, added])
+    return false
   } catch (error) {
-    if (!hasCode(error, 'ERR_RPC_EXCEPTION')) throw error
-    throw new EncodeError(`${place} would create an atom. Wrap user input in params(), or a new atom in atom()`)
+    if (hasCode(error, 'ERR_RPC_EXCEPTION')) return true
+    throw error
   }
 }

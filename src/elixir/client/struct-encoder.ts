@@ -6,22 +6,34 @@
 //
 // A changed field is converted in the same way for an original and its copy: by its declared type, or else by the
 // running schema, or else like the term that it replaces.
+import { warnOnce } from '../../base/options.ts'
 import { atom, isAtom } from '../../erlang/term/atom.ts'
 import { equal } from '../../erlang/term/equal.ts'
 import { EncodeError } from '../../erlang/term/errors.ts'
-import type { Term } from '../../erlang/term/term.ts'
+import { isList, type Term } from '../../erlang/term/term.ts'
 import { isArray } from './collections.ts'
 import { type FieldCheck, needsChecks, needsDefaults } from './defaults.ts'
 import { keyFor, moduleAlias } from './names.ts'
 import type { FieldConverter } from './objects.ts'
 import { findOrigin, moduleOf } from './origin.ts'
 import { copiedOutlines, type Outline, RestoredField } from './outline.ts'
-import { copiedMeta } from './record-meta.ts'
-import { fetchColumn, rejectNewAtoms } from './running-schema.ts'
+import { type CallElixir, copiedMeta } from './record-meta.ts'
+import { createsAtoms, fetchColumn } from './running-schema.ts'
 import { atomFields, atomMap, dataFields, HIDDEN_FIELDS, isRawTerm, structModule, structTerm } from './terms.ts'
 import { term as anyTerm, type Encoding, type Type } from './type.ts'
 
 type Property = [name: string, value: unknown]
+
+const NEW_ATOM_ADVICE = 'Wrap user input in params(), or a new atom in atom()'
+
+function rejectNewAtom(place: string): void {
+  throw new EncodeError(`${place} would create an atom. ${NEW_ATOM_ADVICE}`)
+}
+
+/** Programs for version 0.6.0 can put any atom into an original's untyped field, so that cannot be an error. */
+function warnOfNewAtom(place: string): void {
+  warnOnce(`${place} has created an atom, which the BEAM never frees. ${NEW_ATOM_ADVICE}`, 'TSUNAGI_NEW_ATOM')
+}
 
 /** Converts one object. */
 export class StructEncoder {
@@ -50,7 +62,7 @@ export class StructEncoder {
     const given = properties.map(([name, item]) => {
       const key = keyFor(name, names)
       if (!before.has(key)) throw this.#unknownField(key)
-      return [key, this.#convert(key, [name, item], before.get(key))] as const
+      return [key, this.#convert(key, [name, item], before.get(key), warnOfNewAtom)] as const
     })
     return needsChecks(atomMap([...(atomFields(received) ?? []), ...given]), this.#checks)
   }
@@ -96,13 +108,13 @@ export class StructEncoder {
     const { term, fits } = new RestoredField(...property, outline, this.#encoding)
     if (!fits) return this.#convert(key, property, term)
 
-    // An enum value that the client does not know may also have been removed since the copy was made.
-    const isForeign = (it: unknown): boolean => isAtom(it) && !this.#declared(key)?.matches(isArray(term) ? [it] : it)
-    if ((isArray(term) ? term : [term]).some(isForeign)) {
-      this.#checks.set(key, async (call) => {
-        const column = await fetchColumn(this.#module, key, call)
-        return column?.isEnum ? this.#encoding.encode(...property, column.type) : term
-      })
+    // A stored copy can outlive a deploy that removes an enum value, or turns a string column into an enum. The client
+    // may be the outdated one instead, so the running schema decides where the two disagree.
+    const declared = this.#declared(key)
+    const isForeign = (it: Term): boolean => (declared ? !declared.matches(isArray(term) ? [it] : it) : isAtom(it))
+    const isText = [property[1]].flat().every((it) => typeof it === 'string')
+    if (isText && (isList(term) ? term : [term]).some(isForeign)) {
+      this.#checks.set(key, async (call) => (await this.#byColumn(key, property, undefined, call)) ?? term)
     }
     return term
   }
@@ -115,15 +127,15 @@ export class StructEncoder {
     } catch (error) {
       if (!(error instanceof EncodeError)) throw error
       this.#checks.set(key, async (call) => {
-        const column = await fetchColumn(this.#module, key, call)
-        if (column === undefined) throw error
-        return this.#encoding.encode(...property, column.type)
+        const term = await this.#byColumn(key, property, undefined, call)
+        if (term === undefined) throw error
+        return term
       })
       return null
     }
   }
 
-  #convert(key: string, [name, value]: Property, received: Term): Term {
+  #convert(key: string, [name, value]: Property, received: Term, onNewAtom = rejectNewAtom): Term {
     const declared = this.#declared(key)
     const term = this.#encoding.encode(name, value, declared, received)
     const keepsKind = term === received || (typeof term !== 'object' && typeof term === typeof received)
@@ -132,13 +144,20 @@ export class StructEncoder {
     if (findOrigin(value) !== undefined && equal(term, received)) return term
 
     this.#checks.set(key, async (call) => {
-      const column = await fetchColumn(this.#module, key, call)
-      if (column?.isEnum || column?.type.accepts(value))
-        return this.#encoding.encode(name, value, column.type, received)
-      await rejectNewAtoms(term, received, `the ${key} field of a %${moduleAlias(this.#module)}{}`, call)
+      const column = await this.#byColumn(key, [name, value], received, call)
+      if (column !== undefined) return column
+      if (await createsAtoms(value, term, received, call))
+        onNewAtom(`the ${key} field of a %${moduleAlias(this.#module)}{}`)
       return term
     })
     return term
+  }
+
+  /** Converts a value by the running schema. Undefined if the schema says nothing about such a value. */
+  async #byColumn(key: string, [name, value]: Property, received: Term, call: CallElixir): Promise<Term> {
+    const column = await fetchColumn(this.#module, key, call)
+    const applies = column !== undefined && (column.isEnum || column.type.accepts(value))
+    return applies ? this.#encoding.encode(name, value, column.type, received) : undefined
   }
 
   #declared(key: string): Type | undefined {

@@ -60,6 +60,12 @@ export function setRecordMeta<Value extends object>(value: Value, meta: RecordMe
   return Object.assign(value, { [ORIGIN]: Object.freeze(origin) })
 }
 
+/** Marks an object that was rebuilt from the properties of `source` as a copy, if `source` is a struct. */
+export function copyRecordMeta<Value extends object>(source: object, rebuilt: Value): Value {
+  const meta = recordMeta(source)
+  return meta === undefined ? rebuilt : setRecordMeta(rebuilt, meta, recordOutline(source))
+}
+
 export function recordLabel(meta: RecordMeta): Atom {
   return atom(LABEL_START + meta.join('\t'))
 }

@@ -3,7 +3,7 @@ import { types } from 'node:util'
 import { asBuffer } from '../../base/layout.ts'
 import { isAtom } from './atom.ts'
 import { setProperty } from './decoder.ts'
-import { recordMeta, recordOutline, setRecordMeta } from './ecto-records.ts'
+import { copyRecordMeta } from './ecto-records.ts'
 import { EncodeError } from './errors.ts'
 import { type DecodeOptions, type EncodeOptions, isTuple, type Term, Tuple } from './term.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from './type-guards.ts'
@@ -84,8 +84,7 @@ function convertObject(value: object, step: string, parent: PathNode | undefined
     const item = convert((value as Record<string, unknown>)[key], key, `.${key}`, current)
     if (item !== undefined) setProperty(result, key, item)
   }
-  const meta = recordMeta(value)
-  return meta === undefined ? result : setRecordMeta(result, meta, recordOutline(value))
+  return copyRecordMeta(value, result)
 }
 
 function convertMap(map: ReadonlyMap<unknown, unknown>, current: PathNode): Term {

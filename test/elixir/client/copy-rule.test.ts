@@ -1,11 +1,16 @@
 // The rule: Elixir receives the same term for a struct and for any copy that Tsunagi has made of it.
+
+import { execFileSync } from 'node:child_process'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import * as elixir from '../../../src/elixir/client/index.ts'
 import { raised } from '../../../src/erlang/kernel/rpc/outcome.ts'
 import { type RecordMeta, recordLabel, recordMeta, setRecordMeta } from '../../../src/erlang/term/ecto-records.ts'
 import { encodeMarked } from '../../../src/erlang/term/encode.ts'
-import { atom, decode, equal, Float, print, type Term, tuple } from '../../../src/erlang/term/index.ts'
+import { atom, decode, encode, equal, Float, print, type Term, tuple } from '../../../src/erlang/term/index.ts'
 import { Actor } from '../../../src/index.ts'
 import { clusterOf } from '../../calls/support.ts'
 import { seed } from '../../support/seed.ts'
@@ -44,20 +49,22 @@ const DEFAULTS: Fields = {
   'Elixir.Rule.User': user({}, 'built'),
 }
 
-/** Resolves to the argument that Elixir receives. The node has every atom except those that start with `evil`. */
-async function sent(value: unknown, type = t.term): Promise<Term> {
+/** Resolves to the argument that Elixir receives. The node has every atom except those that start with `evil` or `new`. */
+async function sent(value: unknown, type = t.term, ...params: object[]): Promise<Term> {
   let received: Term
   const call = async (_: unknown, module: string, name: string, [first, second]: Term[]): Promise<Term> => {
     expect(print([first, second])).not.toMatch(/(?<!")evil/)
     if (name === '__struct__') return DEFAULTS[module]
     if (name === '__schema__') return second ? COLUMNS[String(second)] : Object.keys(COLUMNS).map(atom)
     if (name === 'run') received = first
-    else if (String(second).includes('evil'))
+    else if (/evil|new/.test(String(second)))
       throw raised({ node: 'app@host', module: atom(module), name: atom(name), arity: 2 }, 'error', atom('badarg'), [])
     return null
   }
   const node = { serviceHost: { selectors: { call } } } as unknown as elixir.ClientNode
-  await elixir.createClient(node, 'app@*', 'Rule', { specs: { run: t.spec('run', [type]) } }).run?.(value)
+  await elixir
+    .createClient(node, 'app@*', 'Rule', { specs: { run: t.spec('run', [type, t.optional(t.params())]) } })
+    .run?.(value, ...params)
   return received
 }
 
@@ -65,7 +72,7 @@ const copyOf = (value: unknown) => decode(encodeMarked(value as Term)) as Loose
 const copyWithoutOutline = (value: Loose) => setRecordMeta(copyOf(value), recordMeta(value) as RecordMeta)
 
 function expectSame(actual: Term, expected: Term): void {
-  if (!equal(actual, expected)) expect.fail(`${print(actual)}\nis not\n${print(expected)}`)
+  expect(equal(actual, expected) || `${print(actual)}\nis not\n${print(expected)}`).toBe(true)
 }
 
 const BERLIN = { time_zone: 'Europe/Berlin', zone_abbr: 'CEST', utc_offset: 3600, std_offset: 3600 }
@@ -147,7 +154,7 @@ describe('a copy of a struct', () => {
   })
 
   it('is the same after a call, a stream, the store and the move of an actor', { tags: ['long'] }, async () => {
-    const [a, b] = (await clusterOf(2)).nodes
+    const [a, b] = (await clusterOf(2, { instances: 'json' })).nodes
     const copier = {
       echo: (value: unknown) => value,
       async *each(values: unknown[]) {
@@ -171,9 +178,72 @@ describe('a copy of a struct', () => {
     for (const copy of copies) expectSame(await sent(copy), terms)
   })
 
+  it('is the same after the process that stored it has exited', { tags: ['long', 'build'] }, async () => {
+    const directory = mkdtempSync(join(tmpdir(), 'tsunagi-copies-'))
+    onTestFinished(() => rmSync(directory, { recursive: true }))
+    const run = (code: string, input: Uint8Array = new Uint8Array()) => {
+      const program = `
+        import { readFileSync } from 'node:fs'
+        import { fromElixir, toElixir } from 'tsunagi/elixir'
+        import { decode, encode } from 'tsunagi/term'
+        import { startCluster } from 'tsunagi/testing'
+        const cluster = await startCluster(1, { stores: { directory: process.argv[1] } })
+        const store = cluster.nodes[0].store()
+        ${code}
+        await cluster.close()`
+      return execFileSync(process.execPath, ['--input-type=module', '-e', program, directory], {
+        input,
+        timeout: 60_000,
+      })
+    }
+
+    const terms = fc.sample(record, { seed, numRuns: 50 })
+    run(`await store.put('users', fromElixir(decode(readFileSync(0), { floats: 'exact' })))`, encode(terms))
+    const restored = run(`process.stdout.write(encode(toElixir(await store.get('users'))))`)
+    expectSame(decode(restored, { floats: 'exact' }), terms)
+  })
+
   it('gives a changed collection the types of the one that it replaces', async () => {
     const copy = copyOf(fromElixir(scope({ extra: [atom('read')] })))
     expectSame(await sent({ ...copy, extra: ['read', 'write'] }), scope({ extra: [atom('read'), atom('write')] }))
+  })
+
+  it('keeps the types of items when their list is filtered, sorted or edited', async () => {
+    const price = fc.constantFrom<Term>(null, 'free', elixir.decimal('1.50'), new Float(1))
+    const line = fc.record({
+      n: fc.nat(),
+      hold: fc.constantFrom<Term>(null, 'note', atom('age'), atom('gift')),
+      price,
+      at: instant,
+    })
+    const edits = fc.constantFrom<(lines: Loose[]) => Loose[]>(
+      (lines) => lines.slice(1),
+      (lines) => lines.toReversed(),
+      (lines) => [...lines, ...lines],
+      (lines) => lines.slice(1).map((it) => Object.assign(it, { added: 1 })),
+    )
+    const property = fc.asyncProperty(fc.array(line, { maxLength: 4 }), edits, async (lines, edit) => {
+      const terms = lines.map((it, i) => map({ ...it, at: new Map([...it.at, ...map({ year: 2000 + i * 4 })]) }))
+      const original = fromElixir<Loose>(scope({ extra: terms }))
+      const edited = (it: Loose) => ({ ...it, extra: edit(it.extra as Loose[]) })
+      const copy = copyOf(original)
+
+      const expected = await sent(edited(original))
+      expectSame(await sent(edited(copy)), expected)
+      expectSame(await sent(copyOf(edited(original))), expected)
+    })
+    await fc.assert(property, { seed, numRuns: 50 })
+  })
+
+  it('keeps the untouched values of a map that gains a key', async () => {
+    const pairs: [Term, Term][] = [['tea', map({ hold: atom('age'), rate: new Float(1) })]]
+    const copy = copyOf(fromElixir(scope({ extra: new Map(pairs) })))
+    const changed = { ...copy, extra: { ...(copy.extra as Loose), gin: 1 } }
+    expectSame(await sent(changed), scope({ extra: new Map([...pairs, ['gin', 1]]) }))
+  })
+
+  it('follows a column that has become an enum since it was stored', async () => {
+    expectSame(await sent(copyOf(fromElixir(user({ status: 'active' })))), user({ status: atom('active') }))
   })
 
   it('gives the same params as its original', async () => {
@@ -181,8 +251,8 @@ describe('a copy of a struct', () => {
     expectSame(await sent(copyOf(original), t.params(userType)), await sent(original, t.params(userType)))
   })
 
-  it('keeps only the fields and enum values that the running schema has', async () => {
-    expectSame(await sent(copyOf(fromElixir(user({ removed: 1 })))), user())
+  it('keeps every key that it arrived with, but only the enum values that the running schema has', async () => {
+    expectSame(await sent(copyOf(fromElixir(user({ added: 1 })))), user({ added: 1 }))
     await expect(sent(copyOf(fromElixir(user({ status: atom('removed') }))))).rejects.toThrow("'active' or 'banned'")
   })
 
@@ -200,7 +270,30 @@ describe('a copy of a struct', () => {
 
     expect(encodeMarked(value).includes('hunter2')).toBe(false)
     expectSame(await sent(copyOf(value)), scope({ current_user: login(null), extra: '' }))
-    expect(String(warn.mock.calls)).toContain('redacted fields (secret)')
+    expect(String(warn.mock.calls)).toContain('Rule.run/1 without its redacted fields (secret)')
+
+    const clear = (secret: Term) => sent(copyOf(fromElixir(login(secret))), t.term, { secret: null })
+    await expect(clear('hunter2')).rejects.toThrow('cannot clear')
+    expectSame(await clear(null), login(null))
+  })
+})
+
+describe('a new atom in a field without a type', () => {
+  const original = fromElixir<Loose>(user({ extra: atom('admin') }), userType)
+
+  it('is sent from an original, as in version 0.6.0, with a warning', async () => {
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+    onTestFinished(() => warn.mockRestore())
+
+    expectSame(await sent({ ...original, extra: 'newcomer' }), user({ extra: atom('newcomer') }))
+    expectSame(await sent({ ...original, extra: { newKey: 1 } }), user({ extra: map({ new_key: 1 }) }))
+    expect(warn.mock.calls).toEqual([[expect.stringContaining('the extra field'), { code: 'TSUNAGI_NEW_ATOM' }]])
+  })
+
+  it.each([copyOf, copyWithoutOutline])('is sent from a copy only if it is explicit (%#)', async (copy) => {
+    await expect(sent({ ...copy(original), extra: { evil: 1 } })).rejects.toMatchObject({ code: 'ERR_ENCODE' })
+    const roles = [atom('newcomer')]
+    expectSame(await sent({ ...copy(original), extra: { roles } }), user({ extra: map({ roles }) }))
   })
 })
 
@@ -215,7 +308,6 @@ describe.each([
     { evil: 1 },
     { status: 'evil' },
     { plan: 'evil' },
-    { extra: { evil: 1 } },
     { __struct__: 'Elixir.Rule.Scope' },
     { __meta__: { prefix: 'other' } },
   ])('is rejected if it is %j', async (body) => {
