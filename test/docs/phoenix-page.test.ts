@@ -52,7 +52,7 @@ describeOtp(
         await elixir.waitForOutput(/^<h1>Invoice 42<\/h1>$/)
         await service.waitForOutput(/^received \{order_paid,42\}$/)
 
-        // Calls, topics and channels.
+        // Calls in both directions.
         await elixir.eval(`${elixirBlock('defmodule MyApp.Stock').replace('{:ok, _} =', '{:ok, supervisor} =')}
           Process.unlink(supervisor)`)
         const programs = new Programs(join(folder, 'programs'))
@@ -62,12 +62,9 @@ describeOtp(
         await using calls = startNodeProcess([programs.compiled('run'), elixir.name], { env, cwd: programs.folder })
         await calls.waitForOutput(/^3$/)
         await calls.waitForOutput(/^\[ 'tea', 'toast' \]$/)
-        await calls.waitForOutput(/^new_msg \{ body: 'hello from Node\.js' \}$/)
         const other = await elixir.eval(
           'hd(for n <- Node.list(:hidden), String.starts_with?(to_string(n), "calls"), do: n)',
         )
-        const [erpc] = elixirBlock('service =').split('#=>')
-        expect(await elixir.eval((erpc ?? '').replace(/:"service@127\.0\.0\.1"/, other))).toBe('4.5')
 
         // The Elixir package's client for any instance.
         await compileElixir(elixir, ...['trace.ex', 'rpc/error.ex', 'rpc.ex'].map(packageFile))
@@ -75,6 +72,7 @@ describeOtp(
           '{:ok, pid} = Supervisor.start_link([Tsunagi.RPC], strategy: :one_for_one); Process.unlink(pid)',
         )
         await sees(elixir, 'length(Tsunagi.RPC.instances(:pricing))', '1')
+        expect(await elixir.eval(elixirBlock(':erpc.call').replace(':"service@127.0.0.1"', other))).toBe('4.5')
         expect(await elixir.eval(elixirBlock('Tsunagi.RPC.call'))).toBe('{:ok, 4.5}')
 
         // The calls that LiveDashboard makes for its Home page, and the fields that it reads from the replies.
