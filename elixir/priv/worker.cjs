@@ -1389,6 +1389,10 @@ function setRecordMeta(value, meta, outline) {
 	const origin = Object.defineProperty({ meta: Object.freeze(meta) }, "outline", { value: outline });
 	return Object.assign(value, { [ORIGIN]: Object.freeze(origin) });
 }
+function copyRecordMeta(source, rebuilt) {
+	const meta = recordMeta(source);
+	return meta === void 0 ? rebuilt : setRecordMeta(rebuilt, meta, recordOutline(source));
+}
 function recordLabel(meta) {
 	return atom(LABEL_START + meta.join("	"));
 }
@@ -2095,8 +2099,7 @@ function convertObject(value, step, parent) {
 		const item = convert(value[key], key, `.${key}`, current);
 		if (item !== void 0) setProperty(result, key, item);
 	}
-	const meta = recordMeta(value);
-	return meta === void 0 ? result : setRecordMeta(result, meta, recordOutline(value));
+	return copyRecordMeta(value, result);
 }
 function convertMap(map, current) {
 	const result = new Map();
@@ -2405,6 +2408,7 @@ var Encoder = class {
 					case AtomClass.prototype: return this.atom(value);
 					case Tuple.prototype: return this.#tuple(value, depth);
 					case Array.prototype: return this.#list(value, depth);
+					case ExactValue.prototype: return this.#exact(value, depth);
 					default: return this.#object(value, depth);
 				}
 			case "boolean": return this.atom(value ? TRUE : FALSE);
