@@ -72,11 +72,15 @@ test('a failed export keeps the previous file, and a successful one makes it pri
   expect(statSync(path).mode & 0o777).toBe(0o600)
 })
 
-test('a file that lacks only its final newline is complete', async () => {
-  const [whole, cut] = [join(home.path, 'whole'), join(home.path, 'without-newline')]
-  writeFileSync(whole, original)
-  writeFileSync(cut, original.slice(0, -1))
-  expect(await read(cut)).toEqual(await read(whole))
+test.each<[string, (text: string) => string]>([
+  ['without its final newline', (text) => text.slice(0, -1)],
+  ['with a byte order mark', (text) => `\ufeff${text}`],
+  ['with CRLF line endings', (text) => text.replaceAll('\n', '\r\n')],
+  ['with blank lines and trailing spaces', (text) => `\n${text.replaceAll('\n', ' \n\n')} `],
+])('a file %s is intact', async (_title, resave) => {
+  const path = join(home.path, 'resaved')
+  writeFileSync(path, resave(original))
+  expect(await read(path)).toEqual([entry('apple', 1), entry('pear', 2)])
 })
 
 test('a file that is cut at any other byte is reported as truncated', async () => {
@@ -89,8 +93,6 @@ test('a file that is cut at any other byte is reported as truncated', async () =
 
 test.each<[string, (text: string) => string | Buffer, RegExp]>([
   ['that is empty', () => '', /is empty/],
-  ['with a byte order mark', (text) => `\ufeff${text}`, /byte order mark/],
-  ['with CRLF line endings', (text) => text.replaceAll('\n', '\r\n'), /CRLF line endings/],
   ['in UTF-16', (text) => Buffer.from(`\ufeff${text}`, 'utf16le'), /UTF-16/],
   ['that is compressed', (text) => gzipSync(text), /gzip: decompress it first/],
   ['from Redis', () => 'REDIS0011', /Redis dump/],

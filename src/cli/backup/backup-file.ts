@@ -3,6 +3,9 @@
 //   {"format":"tsunagi-store","version":1,"store":…,"engine":…,"exportedAt":…,"fence":…}
 //   {"key":…,"value":…,"staleAt":…,"expiresAt":…}     once per entry
 //   {"entries":…,"sha256":…}                          the checksum covers all preceding bytes
+//
+// Editors and Git add byte order marks, CRs and blank lines. A reader drops all whitespace around a record before it
+// computes the checksum, so such a file is still verified.
 import { createHash, randomBytes } from 'node:crypto'
 import { type FileHandle, open, rename, rm, stat } from 'node:fs/promises'
 import { errorMessage } from '../../base/errors.ts'
@@ -12,14 +15,13 @@ const FORMAT = 'tsunagi-store'
 const VERSION = 1
 const SIGNATURE = `{"format":"${FORMAT}"`
 const LF = 0x0a
-const CR = 0x0d
+const SIGNATURE_SEARCH_BYTES = 1024
 const CHUNK_BYTES = 256 * 1024
 /** Enough for the largest value, 64 MiB, in Base64. */
 const MAX_LINE_BYTES = 96 * 1024 * 1024
 
 /** What a file is, by its first bytes in Latin-1, and what to do about it. */
 const OTHER_FORMATS: readonly (readonly [start: string, problem: string])[] = [
-  ['\xef\xbb\xbf', 'starts with a byte order mark (BOM), so an editor has rewritten it: use the original file'],
   ['\xff\xfe', 'was converted to UTF-16: use the original file'],
   ['\xfe\xff', 'was converted to UTF-16: use the original file'],
   ['\x1f\x8b', 'is compressed with gzip: decompress it first'],
@@ -108,8 +110,8 @@ export class BackupFile {
     const file = await open(path)
     try {
       await checkSignature(path, file)
-      const { value: line } = await readLines(path, file).next()
-      return new BackupFile(path, file, checkHeader(path, parseLine(path, line as Buffer, 1)))
+      const { value: first } = await readRecords(path, file).next()
+      return new BackupFile(path, file, checkHeader(path, first?.record ?? {}))
     } catch (error) {
       await file.close()
       throw error
@@ -129,23 +131,21 @@ export class BackupFile {
   async *entries(): AsyncGenerator<BackupEntry, void, undefined> {
     const path = this.#path
     const hash = createHash('sha256')
-    let number = 0
+    let [count, lastLine] = [0, 0]
     let isComplete = false
 
-    for await (const line of readLines(path, this.#file)) {
-      number++
+    for await (const { record, text, number } of readRecords(path, this.#file)) {
       if (isComplete) throw backupError(`${path} was edited: line ${number} follows its checksum`)
-
-      const record = parseLine(path, line, number)
+      lastLine = number
       if ('sha256' in record) {
-        this.#checkTrailer(record, number - 2, hash.digest('hex'))
+        this.#checkTrailer(record, count - 1, hash.digest('hex'))
         isComplete = true
       } else {
-        hash.update(line)
-        if (number > 1) yield parseEntry(path, record, number)
+        hash.update(`${text}\n`)
+        if (count++ > 0) yield parseEntry(path, record, number)
       }
     }
-    if (!isComplete) throw backupError(`${path} is truncated: it ends after line ${number}, without a checksum`)
+    if (!isComplete) throw backupError(`${path} is truncated: it ends after line ${lastLine}, without a checksum`)
   }
 
   close(): Promise<void> {
@@ -164,10 +164,12 @@ export class BackupFile {
 type JsonObject = Readonly<Record<string, unknown>>
 
 async function checkSignature(path: string, file: FileHandle): Promise<void> {
-  const { buffer, bytesRead } = await file.read(Buffer.alloc(SIGNATURE.length), 0, SIGNATURE.length, 0)
+  const { buffer, bytesRead } = await file.read(Buffer.alloc(SIGNATURE_SEARCH_BYTES), 0, SIGNATURE_SEARCH_BYTES, 0)
+  const text = buffer.toString('utf8', 0, bytesRead).trimStart()
+  if (text === '') throw backupError(`${path} is empty`)
+  if (SIGNATURE.startsWith(text.slice(0, SIGNATURE.length))) return
+
   const start = buffer.toString('latin1', 0, bytesRead)
-  if (start === '') throw backupError(`${path} is empty`)
-  if (SIGNATURE.startsWith(start)) return
 
   const [, problem] = OTHER_FORMATS.find(([signature]) => start.startsWith(signature)) ?? []
   throw backupError(`${path} ${problem ?? 'is not a file from `tsunagi store export`, or was reformatted'}`)
@@ -184,14 +186,23 @@ function checkHeader(path: string, { version, store, engine, exportedAt, fence }
   throw backupError(`${path} was edited or damaged: its header is invalid`)
 }
 
-function parseLine(path: string, line: Buffer, number: number): JsonObject {
-  const hasNewline = line.at(-1) === LF
-  if (hasNewline && line.at(-2) === CR) {
-    throw backupError(`${path} has CRLF line endings, so an editor or Git has rewritten it: convert them back to LF`)
+/** Yields each line that is not blank, with its number. */
+async function* readRecords(
+  path: string,
+  file: FileHandle,
+): AsyncGenerator<{ record: JsonObject; text: string; number: number }, undefined> {
+  let number = 0
+  for await (const line of readLines(path, file)) {
+    number++
+    // This also removes a byte order mark.
+    const text = line.toString().trim()
+    if (text !== '') yield { record: parseLine(path, text, line.at(-1) === LF, number), text, number }
   }
+}
 
+function parseLine(path: string, text: string, hasNewline: boolean, number: number): JsonObject {
   try {
-    const record: unknown = JSON.parse(line.toString())
+    const record: unknown = JSON.parse(text)
     // Editors and shells strip a final newline. The checksum's line is the last, and is not part of the hash.
     if (typeof record === 'object' && record !== null && (hasNewline || 'sha256' in record)) return record as JsonObject
   } catch {

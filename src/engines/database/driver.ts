@@ -11,6 +11,7 @@ import type { ConditionKind } from '../../base/condition-kinds.ts'
 import type { KeyRange } from '../../store/engine/engine.ts'
 import { FUNCTION_PREFIX } from '../../store/engine/function-keys.ts'
 import { ROLE_PREFIX } from '../../store/engine/role-rules.ts'
+import { StoreError } from '../../store/engine/store-error.ts'
 
 /** The version of the stored layouts. */
 export const FORMAT_VERSION = 1
@@ -197,8 +198,9 @@ export interface ConnectContext {
   warn(message: string): void
   /** Reports that data is gone. */
   error(message: string): void
-  /** Logs an error, and reports a problem for as long as the connection lasts. */
+  /** Logs an error, and reports a problem until it is cleared or the connection closes. */
   hazard(hazard: Hazard): void
+  clearHazard(kind: ConditionKind): void
   /**
    * Registers a function that asks the server why requests are slow. It describes what they wait for, or returns
    * undefined if they are not waiting. Connections that wait are kept, because their replacements would wait too.
@@ -219,6 +221,11 @@ export interface Driver {
   connect(context: ConnectContext): Promise<ServerConnection>
   /** Classifies an error of the client library. When in doubt, a commit is never `refused`. */
   classify(error: unknown, step: RequestStep): Failure
+}
+
+/** Creates the error for a server that cannot be used, or for a request that was certainly not applied. */
+export function refusal(message: string): StoreError {
+  return new StoreError('ERR_STORE_REFUSED', message)
 }
 
 export function isWrite({ op }: WriteStep): boolean {

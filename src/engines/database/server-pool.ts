@@ -189,6 +189,7 @@ export class ServerPool {
       warn: (message) => this.#logOnce('warn', message),
       error: (message) => this.#logOnce('error', message),
       hazard: (hazard) => this.#reportHazard(hazard, closer.signal),
+      clearHazard: (kind) => this.#conditions.clear(kind, this.driver.address),
       explainWaits: (explain) => {
         waits.explain = explain
       },

@@ -22,7 +22,7 @@ export interface BackupEntry {
 const HIDDEN_PREFIX = statePrefix('')
 /** Exists while an import is incomplete. Its value identifies the file, and how many of its entries were written. */
 export const IMPORT_MARKER_KEY = `${HIDDEN_PREFIX}import`
-/** Written by an export to find out the current fencing token of a server. */
+/** Deleted by an export to find out the current fencing token of a server. */
 export const EXPORT_PROBE_KEY = `${HIDDEN_PREFIX}export`
 
 /** Leaves room for about 200,000 more epochs before fencing tokens are no longer safe integers. */

@@ -70,8 +70,9 @@ async function currentFence({ engine, options }: StoreCore): Promise<number> {
   const { epoch, sequence, server } = engine.status()
   if (server === undefined || !options.engine.ephemeral) return toFencingToken({ epoch, sequence })
 
-  // A node is not told about all of a server's writes, so only a new write reveals the latest version.
-  const { version } = await engine.submit({ kind: 'put', key: EXPORT_PROBE_KEY, value: null, ephemeral: true, ttl: 0 })
+  // A node is not told about all of a server's writes, so only a new write reveals the latest version. Even a full
+  // server accepts a deletion.
+  const { version } = await engine.submit({ kind: 'delete', key: EXPORT_PROBE_KEY })
   return toFencingToken(version)
 }
 
@@ -110,7 +111,7 @@ async function* scanServer(core: StoreCore, startFence: number): AsyncGenerator<
   for (const key of headKeys) {
     const head = await core.read(key)
     if (head === undefined || toFencingToken(head.version) <= startFence) continue
-    const advice = 'stop the service, or export from a node that runs it'
+    const advice = 'stop the service, or export from a node that keeps all values'
     throw backupError(`the state of the service ${splitStateKey(key)[0]} changed during the export: ${advice}`)
   }
 }

@@ -3,6 +3,7 @@ import { Redis } from 'ioredis'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { redis } from '../../../src/engines/database/redis/index.ts'
 import type { Session } from '../../../src/engines/database/session.ts'
+import { startExport } from '../../../src/store/backup/store-export.ts'
 import { aborted } from '../../../src/store/locks/roles.ts'
 import { type Store, storeInternals } from '../../../src/store/store.ts'
 import { Authority } from '../../support/certificates.ts'
@@ -81,6 +82,32 @@ describeServer(REDIS, 'the driver', (shared) => {
     expect(await Promise.allSettled(calls)).toMatchObject([refused, { value: true }, refused, { value: 'held' }])
     expect(await store.count()).toBe(0)
     await new Promise<void>((started) => store.singleton('cleanup', () => started()))
+  })
+
+  it('can export a full server', async () => {
+    await using full = await RedisServer.start()
+    await using nodes = await readyStores([redis(full.url)], { lease: 60_000 })
+    await nodes.stores[0].put('k', 1)
+    await full.command('config', 'set', 'maxmemory', '1')
+    const { pages } = await startExport(storeInternals(nodes.stores[0]).core)
+    expect((await pages.next()).value).toMatchObject([{ key: 'k' }])
+  })
+
+  it('reports an eviction policy that is set while the node is connected', async () => {
+    await using changing = await RedisServer.start()
+    await using nodes = await readyStores([redis(changing.url)], { heartbeat: 20, lease: 60_000 })
+    for (const policy of ['allkeys-lru', 'noeviction']) {
+      await changing.command('config', 'set', 'maxmemory-policy', policy)
+      const isReported = () => nodes.cluster.nodes[0].conditions.has('store-evictable')
+      await expect.poll(isReported, EVENTUALLY).toBe(policy !== 'noeviction')
+    }
+  })
+
+  it("combines the URL's user name with the client's password", async () => {
+    await server().command('acl', 'setuser', 'shop', 'on', '>secret', '~*', '&*', '+@all')
+    const engine = redis(server().url.replace('//', '//shop@'), { client: { password: 'secret' } })
+    await using nodes = await readyStores([engine])
+    expect(await nodes.stores[0].increment('n')).toBe(1)
   })
 
   it('reports a full server until it stores data again, although locks and deletions succeed', async () => {

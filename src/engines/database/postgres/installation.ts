@@ -1,6 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import { StoreError } from '../../../store/engine/store-error.ts'
-import { type ConnectContext, FORMAT_VERSION } from '../driver.ts'
+import { type ConnectContext, FORMAT_VERSION, refusal } from '../driver.ts'
 import { LOCKED_ROW_OBJECTS } from './locked-rows.ts'
 import { PARALLEL_OBJECTS } from './parallel-commits.ts'
 import { DEFAULT_SCHEMA, identifier, OBJECTS, REQUIRED_OBJECTS, setupSql, TABLES } from './schema.ts'
@@ -117,10 +116,6 @@ export async function openInstallation(
     context.warn(`a locked row can delay all nodes, because this role can use only the SQL functions of 0.5.0: ${fix}`)
   }
   return { schema, entriesOid: objects.get('tsunagi_entries')?.oid ?? 0, isParallel, avoidsLockedRows }
-}
-
-export function refusal(message: string): StoreError {
-  return new StoreError('ERR_STORE_REFUSED', message)
 }
 
 /** Nodes share an installation exactly if they did with 0.4.0, except that the default schema takes the place of `public`. */

@@ -1,8 +1,7 @@
 import { randomUUID } from 'node:crypto'
 import { type NotifyListener, openNotifyClient } from '../../../cluster/strategies/postgres-client.ts'
 import { readDatabase } from '../../../cluster/strategies/postgres-database.ts'
-import type { ConnectContext } from '../driver.ts'
-import { refusal } from './installation.ts'
+import { type ConnectContext, refusal } from '../driver.ts'
 import { PARALLEL_SUFFIX } from './parallel-commits.ts'
 import { explainWait } from './waits.ts'
 

@@ -3,7 +3,6 @@ import { errorMessage } from '../../../base/errors.ts'
 import { soon } from '../../../base/turn.ts'
 import type { KeyRange } from '../../../store/engine/engine.ts'
 import { isStartupKey } from '../../../store/engine/role-rules.ts'
-import { StoreError } from '../../../store/engine/store-error.ts'
 import {
   type ChangePage,
   type ConnectContext,
@@ -21,6 +20,7 @@ import {
 import { type Argument, type Client, connect, isErrorReply, type RedisClientOptions } from './client.ts'
 import { BEGIN_SKIPPED, SCRIPTS } from './scripts.ts'
 import { followPrimary } from './sentinel.ts'
+import { type CheckedServer, checkServer } from './server-checks.ts'
 import { readUrl } from './url.ts'
 
 /** A record's version, timestamps and owner. */
@@ -29,8 +29,8 @@ const HEADER_BYTES = 32
 const STEP_BYTES = 34
 /** The ordinal and the key's length, which precede the key in a row of the change log. */
 const CHANGE_BYTES = 8
-/** No key has a TTL, so these policies evict nothing of a store. */
-const SAFE_EVICTION_POLICY = /^(noeviction|volatile-(lru|lfu|lrm|random|ttl))$/
+/** The eviction policy can change at any time, so it is read again after this many heartbeat requests. */
+const POLICY_CHECK_HEARTBEATS = 30
 
 /** A heartbeat that waits for others to share its request. */
 interface QueuedHeartbeat {
@@ -57,21 +57,22 @@ export class RedisConnection implements ServerConnection {
   readonly #client: Client
   readonly #prefix: string
   readonly #channel: string
-  readonly #serverRun: string
+  readonly #server: CheckedServer
   readonly #hashes: ReadonlyMap<string, string>
+  #sentHeartbeats = 0
 
   private constructor(
     client: Client,
     prefix: string,
     channel: string | undefined,
-    serverRun: string,
+    server: CheckedServer,
     hashes: ReadonlyMap<string, string>,
   ) {
     this.hasNotifications = channel !== undefined
     this.#client = client
     this.#prefix = prefix
     this.#channel = channel ?? ''
-    this.#serverRun = serverRun
+    this.#server = server
     this.#hashes = hashes
   }
 
@@ -81,7 +82,7 @@ export class RedisConnection implements ServerConnection {
     const options = given.sentinels ? await followPrimary(given, context) : given
     const open = () => connect(options, context.signal, context.lost)
     const [client, subscriber] = await Promise.all([open(), open()])
-    const serverRun = await checkServer(client, context)
+    const server = await checkServer(client, context)
 
     const channel = `${settings.prefix}wake:${randomUUID()}`
     subscriber.on('message', (_: string, id: string) => context.wake(Number(id)))
@@ -93,7 +94,7 @@ export class RedisConnection implements ServerConnection {
 
     const load = async ([name, lua]: [string, string]) => [name, `${await client.call('script', 'load', lua)}`] as const
     const hashes = new Map(await Promise.all(Object.entries(SCRIPTS).map(load)))
-    return new RedisConnection(client, settings.prefix, isSubscribed ? channel : undefined, serverRun, hashes)
+    return new RedisConnection(client, settings.prefix, isSubscribed ? channel : undefined, server, hashes)
   }
 
   async heartbeat(session: SessionRef, { prefixes, ...heartbeat }: Heartbeat): Promise<ServerSessionState | undefined> {
@@ -109,7 +110,7 @@ export class RedisConnection implements ServerConnection {
 
     const [joined = 0, subscribed = 0, now = 0, expired, lastChange = 0] = reply.slice(1).map((it) => Number(`${it}`))
     const hasBacklog = expired === PAGE_ROWS
-    return { storeId: `${reply[0]}`, serverRun: this.#serverRun, joined, subscribed, now, hasBacklog, lastChange }
+    return { storeId: `${reply[0]}`, serverRun: this.#server.runId, joined, subscribed, now, hasBacklog, lastChange }
   }
 
   async commit(session: SessionRef, serial: number, steps: readonly WriteStep[]): Promise<string | undefined> {
@@ -170,6 +171,7 @@ export class RedisConnection implements ServerConnection {
   }
 
   async #sendHeartbeats(group: readonly QueuedHeartbeat[]): Promise<void> {
+    if (++this.#sentHeartbeats % POLICY_CHECK_HEARTBEATS === 0) this.#server.recheckPolicy()
     const stores = group.map(({ store }) => store)
     const allArgs = group.flatMap(({ args }) => [args.length, ...args])
     try {
@@ -188,40 +190,6 @@ export class RedisConnection implements ServerConnection {
     const keys = stores.map((store) => `${this.#prefix}{${store}}`)
     return this.#client.callBuffer('evalsha', [this.#hashes.get(script) as string, keys.length, ...keys, ...args])
   }
-}
-
-/** Returns the server's run ID. @throws StoreError `ERR_STORE_REFUSED` if the server cannot keep a store safely */
-async function checkServer(client: Client, context: ConnectContext): Promise<string> {
-  const text = String(await client.call('info'))
-  const info = (name: string): string => new RegExp(`^${name}:(.*)$`, 'm').exec(text)?.[1] ?? ''
-  const refusal = (message: string): StoreError => new StoreError('ERR_STORE_REFUSED', message)
-
-  if (Number.parseInt(info('redis_version'), 10) < 7)
-    throw refusal(`it runs Redis ${info('redis_version')}, not 7 or later`)
-  if (info('cluster_enabled') === '1') throw refusal('Redis Cluster is not supported')
-  // During a failover, the address may briefly lead to a replica.
-  if (info('role') === 'slave') throw new Error('it is a replica')
-  // While it loads its append-only file, the server reports that it has none.
-  if (info('loading') === '1') throw new Error('it is loading its data')
-
-  const policy = info('maxmemory_policy')
-  if (policy.startsWith('allkeys') && info('maxmemory') !== '0') {
-    throw refusal(`maxmemory-policy ${policy} can evict a whole store: use noeviction or volatile-*`)
-  }
-  // A `maxmemory` of 0 proves nothing: it can be set at any time, and a hosted server may enforce its own limit.
-  if (policy !== '' && !SAFE_EVICTION_POLICY.test(policy)) {
-    const message = `maxmemory-policy ${policy} may evict a whole store`
-    context.hazard({ kind: 'store-evictable', message, advice: 'Turn eviction off for this database.' })
-  }
-
-  // Hosted servers often disable CONFIG.
-  const appendFsync = await client.call('config', 'get', 'appendfsync').then(JSON.stringify, () => 'always')
-  if (info('aof_enabled') === '0') {
-    context.warn('appendonly is off, so a restart of the server loses all writes since its last snapshot')
-  } else if (!appendFsync.includes('always')) {
-    context.warn('appendfsync is not always, so a crash of the server can lose acknowledged writes')
-  }
-  return info('run_id')
 }
 
 /** Whether a full server must refuse a step. The keys of roles are small, and are exempt. */

@@ -1,7 +1,6 @@
 import { errorMessage } from '../../../base/errors.ts'
 import { addAbortCallback, deferred, pause, removeAbortCallback } from '../../../base/wait.ts'
-import { StoreError } from '../../../store/engine/store-error.ts'
-import type { ConnectContext } from '../driver.ts'
+import { type ConnectContext, refusal } from '../driver.ts'
 import { connect, isErrorReply, type RedisAddress, type RedisClientOptions } from './client.ts'
 
 /** The Sentinel that leads a failover announces `+switch-master` only once it has reconfigured the other replicas. */
@@ -99,8 +98,4 @@ function followSentinel(
 
   follow().catch(answered.reject)
   return answered.promise
-}
-
-function refusal(message: string): StoreError {
-  return new StoreError('ERR_STORE_REFUSED', message)
 }

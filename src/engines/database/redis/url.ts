@@ -67,7 +67,8 @@ export async function readUrl(
     ...(hostname && { host: hostname.replace(/^\[|\]$/g, '') }),
     ...(port && { port: Number(port) }),
     ...(pathname.length > 1 && { db: pathname.slice(1) }),
-    ...((username || password) && { username: decodeURIComponent(username), password: decodeURIComponent(password) }),
+    ...(username && { username: decodeURIComponent(username) }),
+    ...(password && { password: decodeURIComponent(password) }),
     tls: usesTls ? tls : undefined,
   }
 }
