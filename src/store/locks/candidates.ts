@@ -150,8 +150,12 @@ export class Candidates {
 
   /** Removes a local candidate. If it holds the role, the role passes to the next candidate. */
   leave(key: string): void {
-    this.#held.delete(key)
-    if (this.#localCandidates.delete(key)) this.#emit({ kind: 'delete', key })
+    const own = this.#localCandidates.get(key)
+    if (own === undefined) return
+    this.#localCandidates.delete(key)
+    this.#emit({ kind: 'delete', key })
+    // A leader must stop leading now, because its successor can start before the deletion is applied here.
+    if (this.#held.delete(key) && own.queue.startsWith('leader')) this.#emit({ kind: 'changed', queue: own.queue })
   }
 
   /** Records that a candidate's key has been written. */

@@ -1,8 +1,9 @@
 import { EventEmitter } from 'node:events'
 import { emit, warnAboutUnknownEvents } from '../../base/events.ts'
 import type { StoreCore } from '../values/store-core.ts'
+import { Candidacy } from './candidacy.ts'
 import type { Holder } from './candidates.ts'
-import { aborted, Candidacy, type Roles } from './roles.ts'
+import { aborted, type Roles } from './roles.ts'
 
 /** Options of `store.leader`. */
 export interface LeaderOptions {

@@ -1,5 +1,6 @@
 import type { StoreCore } from '../values/store-core.ts'
-import { aborted, Candidacy, type LockHandle, type Roles } from './roles.ts'
+import { Candidacy } from './candidacy.ts'
+import { aborted, type LockHandle, type Roles } from './roles.ts'
 
 /** Stops a singleton instance. */
 export type Stop = (() => unknown) | Disposable | AsyncDisposable
@@ -63,7 +64,7 @@ export class Singleton implements AsyncDisposable {
       }
       // Cancel any work that the instance started before it failed.
       failure.abort(error)
-      throw error
+      this.#failed(error)
     } finally {
       this.#isRunning = false
     }

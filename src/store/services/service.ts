@@ -15,7 +15,8 @@ import { HEAD, SET_ASIDE_PREFIX, statePrefix } from '../engine/service-keys.ts'
 import { decodeChange } from '../engine/set-aside.ts'
 import { StoreError } from '../engine/store-error.ts'
 import { FrozenValues, StoredEntry } from '../engine/stored-entry.ts'
-import { aborted, Candidacy, type LockHandle, type Roles } from '../locks/roles.ts'
+import { Candidacy } from '../locks/candidacy.ts'
+import { aborted, type LockHandle, type Roles } from '../locks/roles.ts'
 import type { StoreCore } from '../values/store-core.ts'
 import { CallProcessor, type CallProcessorHost, type CheckedReply, REPLY_PREFIX } from './call-processor.ts'
 import { ServiceEndpoint } from './endpoint.ts'
@@ -115,6 +116,7 @@ export class Service implements AsyncDisposable {
   readonly #candidacy: Candidacy
   /** Registered process that forwards `GenServer.call`s to the current instance. */
   readonly #localEndpoint: ServiceProcess
+  readonly #onFailure: (error: unknown) => void
   readonly #onClose: () => void
   readonly #onConflict: (conflict: Conflict) => void
   #processor: CallProcessor | undefined
@@ -143,6 +145,7 @@ export class Service implements AsyncDisposable {
     this.#roles = roles
     this.#host = host
     this.#start = start
+    this.#onFailure = onFailure
     this.#onClose = onClose
     this.#onConflict = onConflict
     this.#prefix = statePrefix(name)
@@ -267,8 +270,10 @@ export class Service implements AsyncDisposable {
       await aborted(signal)
     } catch (error) {
       // Losing the role during the start is not a failure.
-      if (!handle.signal.aborted && !hasCode(error, 'ERR_LOCK_LOST')) throw error
-      return
+      if (handle.signal.aborted || hasCode(error, 'ERR_LOCK_LOST')) return
+      // The candidacy would take this for the end of its own store, and never try again.
+      if (hasCode(error, 'ERR_CLOSED') && !this.#core.closed) return this.#onFailure(error)
+      throw error
     } finally {
       ending.abort()
       this.#merges?.end()
