@@ -171,13 +171,16 @@ export class StoreServer {
       },
       has: {
         arity: [1],
-        call: (key: Key) => (this.#isRemote ? values.getEntry(key).then(Boolean) : values.has(key)),
+        call: (key: Key) =>
+          (!this.#isRemote && values.has(key)) || this.#core.read(keyText(space.prefix, key)).then(Boolean),
       },
       keys: {
         arity: [0, 1],
         call: (prefix: Term = '') => {
           if (typeof prefix !== 'string') return BAD_REQUEST
-          return this.#isRemote ? this.#remoteKeys(space, prefix) : tuple(OK, [...values.keys({ prefix })])
+          return this.#isRemote || this.#core.isLoading
+            ? this.#scanKeys(space, prefix)
+            : tuple(OK, [...values.keys({ prefix })])
         },
       },
       put: {
@@ -230,7 +233,7 @@ export class StoreServer {
     return this.#core.remote !== undefined
   }
 
-  async #remoteKeys(space: KeySpace, prefix: string): Promise<Term> {
+  async #scanKeys(space: KeySpace, prefix: string): Promise<Term> {
     const keys: string[] = []
     for await (const [key] of scanNamespace(this.#core, space.prefix, { prefix }, false)) keys.push(key)
     return tuple(OK, keys)
@@ -244,8 +247,8 @@ export class StoreServer {
 
     const entry = space.values.entry(key)
     if (entry !== undefined) return reply(this.#originalValue(space, key, entry.value), entry.version)
-    // With `keep: 'used'`, this node may have to fetch the value.
-    return space.values.has(key) ? space.values.get(key).then(() => this.#entry(space, key, reply)) : ERROR
+    // This node may still be loading the store or, with `keep: 'used'`, have to fetch the value.
+    return this.#core.read(keyText(space.prefix, key)).then((found) => (found ? this.#entry(space, key, reply) : ERROR))
   }
 
   /** Returns a key's value as it was written. `value` is the converted form that local readers see. */

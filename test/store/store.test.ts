@@ -478,7 +478,7 @@ describe('a watch', () => {
       const { value } = await watch.next()
       rest.push(value?.type === 'put' ? [value.key, value.value] : value?.type)
     }
-    expect(rest).toEqual([['c', 'old'], 'synced', ['b', 'new'], ['d', 'new']])
+    expect(rest).toEqual([['b', 'new'], ['c', 'old'], 'synced', ['d', 'new']])
   })
 
   it('throws if too many changes were not read', async () => {

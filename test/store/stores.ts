@@ -1,3 +1,5 @@
+import { expect } from 'vitest'
+import { deferred } from '../../src/base/wait.ts'
 import type { TsunagiNode } from '../../src/start/tsunagi.ts'
 import type { Store, StoreOptions } from '../../src/store/index.ts'
 import type { Cluster } from '../support/cluster.ts'
@@ -9,4 +11,19 @@ export async function openStores(cluster: Cluster, names: readonly string[], opt
   const stores = nodes.map((node) => node.store({ heartbeat: 50, ...options }))
   await Promise.all(stores.map((store) => store.ready({ nodes: names.length - 1 })))
   return { nodes, stores: stores as [Store, Store, Store] }
+}
+
+/** Deletes a key on one node while another is computing it. Only the earlier caller may get that result. */
+export async function expectInvalidation(reader: Store, deleter: Store): Promise<void> {
+  const [started, row] = [deferred(), deferred<string>()]
+  const before = reader.get('row', () => {
+    started.resolve()
+    return row.promise
+  })
+  await started.promise
+  expect(await deleter.delete('row')).toBe(false)
+  const after = [reader, deleter].map((store) => store.get('row', () => 'new'))
+  row.resolve('old')
+  expect(await Promise.all([before, ...after])).toEqual([expect.any(String), 'new', 'new'])
+  expect(await reader.get('row', { consistent: 'strict' })).toBe('new')
 }

@@ -11,7 +11,7 @@ import type {
 } from '../../store/engine/engine.ts'
 import { isConflict, StoreError } from '../../store/engine/store-error.ts'
 import { encodeValue, StoredEntry } from '../../store/engine/stored-entry.ts'
-import type { Version } from '../../store/engine/version.ts'
+import { NO_VERSION, type Version } from '../../store/engine/version.ts'
 import { LEASE_PREFIX } from './driver.ts'
 import { checkStep } from './encoding.ts'
 import type { Reads } from './reads.ts'
@@ -133,7 +133,11 @@ export class ComputeLeases {
             replace()
             return written
           }
-          if ((error as StoreError).key !== key) throw timeoutError()
+          if ((error as StoreError).key === key) continue
+          lost.signal.throwIfAborted()
+          // A deletion of the key has ended the lease early.
+          end()
+          return new StoredEntry(this.#reads.reader, key, NO_VERSION, bytes, undefined, undefined)
         }
       }
     }

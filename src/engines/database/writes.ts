@@ -1,5 +1,6 @@
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { addAbortCallback } from '../../base/wait.ts'
+import { internalsOf } from '../../node/internals.ts'
 import type { Applied, Counter, Delete, Lifetime, Put, SubmitOptions } from '../../store/engine/engine.ts'
 import { isRoleKey } from '../../store/engine/role-rules.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
@@ -7,7 +8,7 @@ import { defaultTimeout } from '../../store/engine/timeout.ts'
 import { WriteFailures } from '../../store/engine/write-failures.ts'
 import type { ChangeFeed } from './change-feed.ts'
 import type { Commits } from './commits.ts'
-import { isWrite, Op, type WriteStep } from './driver.ts'
+import { isWrite, LEASE_PREFIX, Op, type WriteStep } from './driver.ts'
 import { BEGIN, checkStep, toStoredLifetime, toVersion, writeStep } from './encoding.ts'
 import { within } from './request-queue.ts'
 import { isRefusal } from './server-pool.ts'
@@ -44,7 +45,7 @@ export class Writes {
     if (guard !== undefined) steps.push(guard)
     for (const { key, expected } of writes) if (expected !== undefined) steps.push(checkStep(key, expected))
     const firstChange = steps.length
-    const results = await this.#run(steps.concat(changes), options)
+    const results = await this.#run(steps.concat(changes, this.#invalidations(writes)), options)
 
     for (let i = 1; i < firstChange; i++) {
       if (results[i] === '') continue
@@ -95,6 +96,14 @@ export class Writes {
       return within(this.#session, { timeout, signal: options.signal }, 'could not read a write back', applied)
     })
     return results
+  }
+
+  /** Deleting a key also ends the lease of its computation. Internal keys and actors' keys are never computed. */
+  #invalidations(writes: readonly (Put | Delete)[]): WriteStep[] {
+    const { host, name } = this.#session.context
+    const deletions = writes.filter(({ kind, key }) => kind === 'delete' && !key.startsWith('\0'))
+    if (deletions.length === 0 || name === internalsOf(host).actorStore) return []
+    return deletions.map(({ key }) => ({ op: Op.delete, key: LEASE_PREFIX + key }))
   }
 
   /** A fencing token is the version of its holder's key, so a fenced write is conditional on that key. */

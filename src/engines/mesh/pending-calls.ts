@@ -17,7 +17,7 @@ import type {
 import { PendingBytes } from '../../store/engine/pending-bytes.ts'
 import { isConflict, StoreError } from '../../store/engine/store-error.ts'
 import { encodeValue, FrozenValues, StoredEntry } from '../../store/engine/stored-entry.ts'
-import { Version } from '../../store/engine/version.ts'
+import { NO_VERSION, type Version } from '../../store/engine/version.ts'
 import { checkKey, checkVersion } from './packer.ts'
 import type { Refusal } from './replication/actions.ts'
 import { keepExpiryMarkers } from './replication/keep-expiry.ts'
@@ -349,9 +349,6 @@ function checkBytes(size: number, limit: number): void {
   throw new TsunagiError('ERR_LIMIT', `the write has ${size} bytes, more than ${limit}: split it into smaller writes`)
 }
 
-/** Placeholder version for a value that was never written. */
-const noVersion = new Version(0, '', 0)
-
 /** A lease that this node holds. */
 class HeldLease implements Lease {
   readonly key: string
@@ -400,8 +397,8 @@ class HeldLease implements Lease {
       return this.#calls.read(key) ?? entry(version)
     } catch (error) {
       if (!(error instanceof StoreError)) throw error
-      // Another value was written first. It may have expired, too.
-      if (error.code === 'ERR_VERSION') return this.#calls.read(key) ?? entry(error.current ?? noVersion)
+      // The key was written or deleted first.
+      if (error.code === 'ERR_VERSION') return this.#calls.read(key) ?? entry(NO_VERSION)
       if (error.code === 'ERR_COMPUTE_TIMEOUT') return this.#currentOr(error)
       throw error
     } finally {

@@ -215,7 +215,8 @@ export interface Lease {
   readonly signal: AbortSignal
   /**
    * Writes the value and delivers it to all waiting callers. If the lease was lost and a different value has been
-   * written since, resolves with that value instead. Resolves with the value even if it has already expired.
+   * written since, resolves with that value instead. Resolves with the value even if it has already expired. If the key was
+   * deleted under the lease, the engine should not write the value, and should return it with the version `0, '', 0`.
    *
    * @throws EncodeError, in which case the lease is still held
    * @throws StoreError `ERR_NO_LOADER`, `ERR_NO_QUORUM`, `ERR_COMPUTE_TIMEOUT`

@@ -75,3 +75,6 @@ export function compareTerms(a: RaftTerm, b: RaftTerm): number {
   if (a.loader === b.loader) return 0
   return a.loader < b.loader ? -1 : 1
 }
+
+/** A placeholder for a value that was never stored, or for an empty log. No key ever has this version. */
+export const NO_VERSION = new Version(0, '', 0)

@@ -125,7 +125,7 @@ export class Functions {
     options?: RunOptions,
   ): Promise<Awaited<R>> {
     warnAboutUnknownOptions(options, RUN_OPTIONS, 'call')
-    if (this.#mayBeOnServer(name)) await this.#catchUp(options)
+    if (this.#mayBeInTransit(name) && this.#features.has.session) await this.#catchUp(options)
     if (this.#library.definition(name) === undefined) {
       this.#assertEnabled(name)
       if (typeof make !== 'function')
@@ -178,7 +178,7 @@ export class Functions {
   run(name: string, args: readonly unknown[], options?: RunOptions): Promise<unknown> {
     warnAboutUnknownOptions(options, RUN_OPTIONS, 'run')
     const run = (): Promise<unknown> => this.#library.run(name, args, options)
-    return this.#mayBeOnServer(name) ? this.#catchUp(options).then(run) : run()
+    return this.#mayBeInTransit(name) ? this.#catchUp(options).then(run) : run()
   }
 
   /**
@@ -292,14 +292,17 @@ export class Functions {
     if (this.#engine.opening === undefined) this.attach(this.#engine)
   }
 
-  /** A server acknowledges a definition before it has notified the other nodes, so a miss must be confirmed there. */
-  #mayBeOnServer(name: string): boolean {
-    return !this.has(name) && this.#from !== undefined && this.#features.has.session
+  /** A definition is acknowledged before every node has it, so the loader or the server must confirm a miss. */
+  #mayBeInTransit(name: string): boolean {
+    return !this.has(name) && this.#from !== undefined && this.#features.has.catchUp
   }
 
   async #catchUp({ timeout = DEFINITION_TIMEOUT_MS, signal }: DefineOptions = {}): Promise<void> {
     const limits = { timeout, clock: this.#context.clock, signal }
-    await withTimeout(limits, 'the definitions did not arrive', (limit) => this.#features.catchUp(limit))
+    await withTimeout(limits, 'the definitions did not arrive', async (limit) => {
+      await this.#engine.ready({ timeout: Number.POSITIVE_INFINITY, signal: limit })
+      await this.#features.catchUp(limit)
+    })
   }
 
   /** Handles an engine change. Returns whether the key belongs to a function. */

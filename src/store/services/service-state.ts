@@ -33,6 +33,8 @@ export class ServiceState {
   /** Whether strings survive encoding and decoding unchanged. */
   readonly #keepsText: boolean
   readonly #maxKeyBytes: number
+  /** The encoding of each uncommitted value that cannot be frozen, such as a `Map`. */
+  readonly #unfrozen = new WeakMap<object, Uint8Array>()
 
   /** Use `store.service`. */
   constructor(draft: Draft, terms: TermOptions, changed: () => void, limits?: StateLimits) {
@@ -47,7 +49,7 @@ export class ServiceState {
 
   /** Returns a key's value, or undefined if there is none. @throws OptionError for an invalid key */
   get<T extends Sendable = Term>(key: Key): T | undefined {
-    return this.#draft.read(keyText('', key)) as T | undefined
+    return this.#forReader(this.#draft.read(keyText('', key))) as T | undefined
   }
 
   /** Whether the key has a value. */
@@ -83,10 +85,18 @@ export class ServiceState {
     } else {
       // Round-trip the value, so that it reads the same before and after it is committed.
       const bytes = encodeMarked(toOutgoingTerm(value, this.#terms))
-      this.#draft.set(text, this.#values.read(bytes).value, bytes.length)
+      const stored = this.#values.read(bytes)
+      if (!stored.shared) this.#unfrozen.set(stored.value as object, bytes)
+      this.#draft.set(text, stored.value, bytes.length)
     }
     this.#changed()
     return this
+  }
+
+  /** Copies a value that its reader could change in place, because no rollback would undo that. */
+  #forReader(value: Term): Term {
+    const bytes = this.#unfrozen.get(value as object)
+    return bytes === undefined ? value : this.#values.read(bytes).value
   }
 
   #grows(key: string, value: Sendable): boolean {
@@ -101,10 +111,10 @@ export class ServiceState {
     return existed
   }
 
-  /** All keys with their values. Nothing is copied in advance, so a large state can be read over several turns. */
+  /** All entries, in no particular order. None is copied in advance, so a large state can be read over several turns. */
   *entries<T extends Sendable = Term>(): Generator<[key: string, value: T], void, undefined> {
     for (const [key, value] of this.#draft.entries())
-      if (value !== undefined && !isInternal(key)) yield [key, value as T]
+      if (value !== undefined && !isInternal(key)) yield [key, this.#forReader(value) as T]
   }
 
   /** Iterates over all keys. */

@@ -2,9 +2,10 @@ import { withoutContext } from '../../base/async-context.ts'
 import { errorMessageWithName, TsunagiError } from '../../base/errors.ts'
 import { abortable, addAbortCallback, removeAbortCallback, withTimeout } from '../../base/wait.ts'
 import type { Sendable, Term } from '../../erlang/term/index.ts'
-import type { Entry, Lease, Lifetime, SubmitOptions } from '../engine/engine.ts'
-import type { Version } from '../engine/version.ts'
+import type { Entry, Lease } from '../engine/engine.ts'
+import { NO_VERSION, type Version } from '../engine/version.ts'
 import type { StoreCore } from './store-core.ts'
+import { type ComputeOptions, resolveLifetime } from './write-options.ts'
 
 /** The argument of a compute function. */
 export interface ComputeContext {
@@ -20,14 +21,7 @@ export interface ComputeContext {
 /** Computes a missing or stale value. If it throws, every caller waiting for the value gets an error. */
 export type Compute<T extends Sendable = Term> = (context: ComputeContext) => T | Promise<T>
 
-/** Options that control how a value is computed and stored. */
-export interface ComputeOptions extends Lifetime, SubmitOptions {
-  /**
-   * Time limit for the computation in milliseconds, after which another caller takes over. Defaults to the store's
-   * `computeTimeout`.
-   */
-  readonly computeTimeout?: number | undefined
-}
+export type { ComputeOptions }
 
 /** A pending computation of one key, shared by all callers on this node. */
 class Computation {
@@ -42,6 +36,8 @@ class Computation {
   readonly abort = new AbortController()
   readonly entry: Promise<Entry>
   callers = 1
+  /** Whether `compute` has been called. */
+  hasStarted = false
   /** Set once the computed value is being written or the lease is lost. Other writes to the key are then ignored. */
   isDecided = false
   #resolve = (_entry: Entry | Promise<Entry>): void => {}
@@ -101,13 +97,23 @@ export class Computations {
    */
   async value(key: string, name: string, compute: Compute, options: ComputeOptions): Promise<Entry> {
     const computation = this.#join(key, name, compute, options)
+    const isLate = computation.hasStarted
     const { timeout = DEFAULT_TIMEOUT_MS, signal } = options
+    const { clock } = this.#core
+    const deadline = clock.now() + timeout
     try {
-      const limits = { clock: this.#core.clock, timeout, signal }
-      return await withTimeout(limits, `the value of ${name} was not computed`, computation.entry)
+      const entry = await withTimeout(
+        { clock, timeout, signal },
+        `the value of ${name} was not computed`,
+        computation.entry,
+      )
+      if (!isLate || !entry.version.equals(NO_VERSION)) return entry
+      this.#remove(computation)
     } finally {
       this.#leave(computation)
     }
+    // The result was not stored, because the key was deleted meanwhile. This call may have followed that deletion.
+    return this.value(key, name, compute, { ...options, timeout: Math.max(0, deadline - clock.now()) })
   }
 
   /** Recomputes a stale value in the background, unless a computation is already running. */
@@ -169,7 +175,7 @@ export class Computations {
   }
 
   async #compute(lease: Lease, computation: Computation): Promise<Entry> {
-    const { counts, options: defaults } = this.#core
+    const { counts } = this.#core
     const { compute, name: key, options } = computation
 
     const callers = computation.abort.signal
@@ -182,10 +188,12 @@ export class Computations {
     if (lease.signal.aborted || callers.aborted) end()
 
     counts.computed++
+    computation.hasStarted = true
     try {
       const value = await abortable(async (signal) => compute({ key, signal }), ended.signal)
       computation.isDecided = true
-      const { durability, ttl = defaults.ttl, stale = defaults.stale } = options
+      const { durability } = options
+      const { ttl, stale } = resolveLifetime(this.#core, options)
       return await lease.complete(value, { ttl, stale, durability, signal: callers, timeout: Number.POSITIVE_INFINITY })
     } catch (error) {
       // Cancellation by the local callers is not a failure: callers on other nodes may still want the value.

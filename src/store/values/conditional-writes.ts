@@ -6,14 +6,11 @@ import { lifetimeAfter } from '../engine/increment.ts'
 import { isConflict, type StoreError } from '../engine/store-error.ts'
 import { encodeValue } from '../engine/stored-entry.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
-import { Version } from '../engine/version.ts'
+import { NO_VERSION, type Version } from '../engine/version.ts'
 import type { StoreCore } from './store-core.ts'
 
 /** How long to wait for a version that the loader has and this node does not. */
 const CATCH_UP_TIMEOUT_MS = 5000
-
-/** A placeholder version for results that were never stored. No key ever has it. */
-export const NO_VERSION = new Version(0, '', 0)
 
 /**
  * Submits a batch in which some writes keep their key's expiry. Each such write is conditional on the version whose

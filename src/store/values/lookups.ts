@@ -44,9 +44,8 @@ export class Lookups {
     const { opening } = this.#core
     if (opening !== undefined) return this.get(key, compute, await opening(options))
 
-    const { synced } = this.#core
-    if (compute !== undefined || synced === undefined) return this.#compute(key, compute, options)
-    await synced
+    if (compute !== undefined || !this.#core.isLoading) return this.#compute(key, compute, options)
+    await this.#core.loaded(options)
     return this.get(key, undefined, options)
   }
 

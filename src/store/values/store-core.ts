@@ -189,14 +189,28 @@ export class StoreCore {
     return this.#engine?.remote
   }
 
-  /** Resolves when the initial sync with the other nodes has completed or timed out. Undefined after that. */
-  get synced(): Promise<void> | undefined {
-    if (this.#isSynced || this.#closed) return undefined
+  /** Whether this node may not have received the existing data yet, so that a missing key proves nothing. */
+  get isLoading(): boolean {
+    return this.opening !== undefined || !(this.#isSynced || this.#closed)
+  }
+
+  /**
+   * Waits until the directory or server has been read, and the initial sync has completed or timed out.
+   *
+   * @throws TsunagiError `ERR_TIMEOUT`; the signal's reason
+   */
+  async loaded(options: WaitOptions = {}): Promise<void> {
+    const { timeout = Number.POSITIVE_INFINITY, signal } = (await this.opening?.(options)) ?? options
+    if (this.#isSynced || this.#closed) return
     const end = (): void => {
       this.#isSynced = true
     }
     this.#synced ??= this.engine.ready().then(end, end)
-    return this.#synced
+    await withTimeout(
+      { clock: this.clock, timeout, signal },
+      `the store ${this.options.name} was not ready`,
+      this.#synced,
+    )
   }
 
   /** See `Store.ready`. Afterwards, a miss no longer waits for the other nodes, not even during a failover. */
@@ -270,7 +284,7 @@ export class StoreCore {
     void this.table
     if (this.remote !== undefined) return this.remote.get(key, options)
 
-    if (this.live(key) === undefined) await this.#loaded()
+    if (this.live(key) === undefined) await this.loaded(options)
     while (this.live(key)?.missingBytes !== undefined) await this.features.fetch(key, options)
     return this.live(key)
   }
@@ -286,7 +300,7 @@ export class StoreCore {
       return
     }
 
-    await this.#loaded()
+    await this.loaded()
     for (const [key, local] of this.table.entries()) {
       if (!takeTurn()) await yieldToEventLoop()
       if (!key.startsWith(prefix) || this.isExpired(local)) continue
@@ -353,10 +367,5 @@ export class StoreCore {
 
   closedError(): TsunagiError {
     return new TsunagiError('ERR_CLOSED', `the store ${this.options.name} is closed`)
-  }
-
-  async #loaded(): Promise<void> {
-    await this.opening?.({})
-    await this.synced
   }
 }

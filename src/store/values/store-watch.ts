@@ -61,6 +61,8 @@ export class StoreWatch<T extends Sendable = Term>
   #pages: AsyncIterator<EntryPage> | undefined
   /** The latest unread change of each key, in the order in which the keys first changed. */
   readonly #changes = new Map<string, Change>()
+  /** Kept while changes are waiting, because a new iterator would have to skip the slots of all delivered ones. */
+  #unread: Iterator<Change, undefined> | undefined
   readonly #stopListening: () => void
   readonly #pendingReads: Deferred<IteratorResult<WatchEvent<T>, undefined>>['resolve'][] = []
   /** The next value or page is not on this node, and is being fetched. */
@@ -82,7 +84,8 @@ export class StoreWatch<T extends Sendable = Term>
     if (subscription !== undefined) {
       const options = { signal: subscription.signal, onGap: (error: Error) => this.#fail(error) }
       this.#pages = core.engine.remote?.watch(scope.prefix + scope.keyPrefix, options)
-    } else if (scope.snapshot) this.#snapshot = core.engine.entries()[Symbol.iterator]()
+    } else if (scope.snapshot && core.isLoading) void this.#awaitExistingData()
+    else if (scope.snapshot) this.#takeSnapshot()
 
     const removeListener = core.onChange((change) => this.#changed(change))
     const removeCloser = core.onClose(() => this.close())
@@ -153,24 +156,42 @@ export class StoreWatch<T extends Sendable = Term>
       if (next === undefined || next.done === true) {
         if (this.#pages !== undefined) return void this.#fetchPage(this.#pages)
         this.#inSnapshot = false
+        this.#snapshot = undefined
         return { type: 'synced' }
       }
       const [key, entry] = next.value
       const name = this.#matchKey(key)
-      // If the key has changed since the watch started, it is delivered later as a change.
-      if (name === undefined || this.#changes.has(key) || this.#core.isExpired(entry)) continue
-      return this.#put(key, name, entry, 'snapshot')
+      if (name === undefined) continue
+
+      // A pending change is at least as new as the snapshot's entry, so it takes the entry's place.
+      const change = this.#changes.get(key)
+      if (change?.entry !== undefined) {
+        this.#changes.delete(key)
+        return this.#toEvent(change)
+      }
+      if (change === undefined && !this.#core.isExpired(entry)) return this.#put(key, name, entry, 'snapshot')
     }
 
-    for (const [key, change] of this.#changes) {
-      this.#changes.delete(key)
-      return this.#toEvent(change)
-    }
-    return undefined
+    if (this.#changes.size === 0) return undefined
+    this.#unread ??= this.#changes.values()
+    const change = this.#unread.next().value as Change
+    this.#changes.delete(change.key)
+    if (this.#changes.size === 0) this.#unread = undefined
+    return this.#toEvent(change)
+  }
+
+  /** The table's own iterator would never end on a busy store, and would retain memory while the reader is idle. */
+  #takeSnapshot(): void {
+    const prefix = this.#scope.prefix + this.#scope.keyPrefix
+    const entries: (readonly [string, Entry])[] = []
+    for (const entry of this.#core.engine.entries()) if (entry[0].startsWith(prefix)) entries.push(entry)
+    this.#snapshot = entries.values()
   }
 
   #changed(change: Change): void {
     if (this.#matchKey(change.key) === undefined) return
+    // A snapshot that has yet to be taken will include the change.
+    if (this.#inSnapshot && this.#snapshot === undefined && this.#core.remote === undefined) return
     this.#changes.set(change.key, change)
     this.#deliver()
 
@@ -219,6 +240,20 @@ export class StoreWatch<T extends Sendable = Term>
       if (entry?.version.equals(version)) this.#fetched = putEvent(name, entry, cause)
     } catch {
       // The watch or the store was closed.
+    }
+    this.#fetching = undefined
+    this.#deliver()
+  }
+
+  /** Delays the snapshot, which would otherwise be empty on a node that has just opened the store. */
+  async #awaitExistingData(): Promise<void> {
+    this.#fetching = new AbortController()
+    try {
+      await this.#core.loaded({ timeout: Number.POSITIVE_INFINITY, signal: this.#fetching.signal })
+      this.#takeSnapshot()
+    } catch (error) {
+      this.#inSnapshot = false
+      this.#fail(error)
     }
     this.#fetching = undefined
     this.#deliver()

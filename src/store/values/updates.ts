@@ -6,8 +6,8 @@ import type { Term } from '../../erlang/term/index.ts'
 import type { Counter, Entry, Lease, Lifetime, Put, SubmitOptions } from '../engine/engine.ts'
 import { lifetimeAfter } from '../engine/increment.ts'
 import { isConflict, type StoreError } from '../engine/store-error.ts'
-import { Version } from '../engine/version.ts'
-import { awaitConflictingWrite, catchUpOnKey, isSameVersion, NO_VERSION } from './conditional-writes.ts'
+import { NO_VERSION, Version } from '../engine/version.ts'
+import { awaitConflictingWrite, catchUpOnKey, isSameVersion } from './conditional-writes.ts'
 import { type Changed, deleteKey, KEEP_VALUE, Update, type UpdateRequest } from './pending-update.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 import { type NormalizedValue, ValueNormalizer } from './value-normalizer.ts'
@@ -64,8 +64,12 @@ export class Updates {
   readonly #asyncCallingKey = new AsyncLocalStorage<string>()
   #pendingCount = 0
 
-  constructor(core: StoreCore) {
+  /** Undefined once it has been called. */
+  #warn: ((message: string) => void) | undefined
+
+  constructor(core: StoreCore, warn?: (message: string) => void) {
     this.#core = core
+    this.#warn = warn
     this.#normalizer = new ValueNormalizer(core.options.terms)
   }
 
@@ -247,6 +251,7 @@ export class Updates {
   async #add(key: string, by: number, options: Lifetime & SubmitOptions): Promise<Counter | undefined> {
     const { engine } = this.#core
     if (engine.remote !== undefined) return engine.remote.increment(key, by, options)
+    this.#warnIfEphemeral(engine.read(key))
     const value = await this.#core.features.increment(key, by, options)
     return value === undefined ? undefined : { value, expiresAt: this.#core.live(key)?.expiresAt }
   }
@@ -288,6 +293,15 @@ export class Updates {
       const update = updates[i] as Update
       if (update.isSettled) continue
       try {
+        // A `Map` or the like cannot be frozen. Each callback gets its own copy, which it may change before it throws.
+        const last = results.at(-1)
+        if (entry !== undefined && i > 0 && !last?.normalized?.shared) {
+          entry =
+            last === undefined
+              ? toStoreEntry(current as Entry)
+              : { ...entry, value: this.#normalizer.normalize(last.given).value }
+        }
+
         const result = this.#call(key, update, entry)
         const isInTime = !isPromiseLike(result) || (await this.#settlesInTime(update, result))
         if (!isInTime) {
@@ -416,6 +430,7 @@ export class Updates {
     const { update, given, normalized, lifetime, keep } = results.at(-1) as Result
     for (const { update } of results) update.isBeingWritten = true
     const options = { ...update.options, timeout: update.timeLeft, signal: undefined }
+    if (normalized !== undefined && keep === undefined) this.#warnIfEphemeral(current)
     const put: Put = { kind: 'put', key, value: given, ...lifetime, expected: current?.version ?? 'absent', keep }
     const version =
       normalized === undefined ? await this.#delete(key, current, options) : (await engine.submit(put, options)).version
@@ -442,6 +457,12 @@ export class Updates {
       if (current === undefined && isConflict(error) && (error as StoreError).current === undefined) return NO_VERSION
       throw error
     }
+  }
+
+  #warnIfEphemeral(replaced: Entry | undefined): void {
+    if (replaced?.owner === undefined) return
+    this.#warn?.("an update or increment makes an ephemeral key permanent: use update() with ttl: 'keep' instead")
+    this.#warn = undefined
   }
 
   #toTimestamps({ ttl, stale = 0 }: Lifetime): Pick<Entry, 'staleAt' | 'expiresAt'> {

@@ -122,7 +122,7 @@ export class ValueNormalizer {
 }
 
 /** Excludes subclasses such as tuples, Ecto records, and objects that `toJSON` would replace. */
-function isExactly(value: unknown, type: ArrayConstructor | ObjectConstructor): boolean {
+export function isExactly(value: unknown, type: ArrayConstructor | ObjectConstructor): boolean {
   if (typeof value !== 'object' || value === null) return false
   return Object.getPrototypeOf(value) === type.prototype && !('toJSON' in value) && recordMeta(value) === undefined
 }

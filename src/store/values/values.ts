@@ -205,12 +205,12 @@ export class Values {
     compute: Compute<T>,
     options?: ComputeOptions & ReadOptions,
   ): Promise<T[]>
-  getMany<T extends Sendable>(
+  async getMany<T extends Sendable>(
     keys: Iterable<Key>,
     compute?: Compute<T> | ReadOptions,
     options?: ComputeOptions & ReadOptions,
   ): Promise<(T | undefined)[]> {
-    return Promise.all(Array.from(keys, (key) => this.get(key, compute as Compute<T>, options)))
+    return Promise.all(Array.from(checkList(keys, 'keys'), (key) => this.get(key, compute as Compute<T>, options)))
   }
 
   /**
@@ -260,7 +260,9 @@ export class Values {
     rejectUnknownOptions(options, UPDATE_OPTIONS)
     resolveLifetime(this.#core, options)
 
-    const puts = Array.from(changes.put ?? [], ([key, value, own]): Put => {
+    const puts = Array.from(checkList(changes.put ?? [], 'entries'), (entry): Put => {
+      if (!Array.isArray(entry as unknown)) throw new OptionError('entries', entry, 'a [key, value] pair')
+      const [key, value, own] = entry
       if (own === undefined) return this.#put(key, value, options)
       rejectUnknownOptions(
         instance(own, 'entries', '{ ttl, stale } after a value', () => true),
@@ -432,7 +434,7 @@ export class Values {
   watch<T extends Sendable = Term>(options?: WatchOptions): StoreWatch<T>
   watch<T extends Sendable = Term>(key: Key, options?: Omit<WatchOptions, 'prefix'>): StoreWatch<T>
   watch<T extends Sendable = Term>(first: Key | WatchOptions = {}, second: WatchOptions = {}): StoreWatch<T> {
-    const [key, options] = isKey(first) ? [first, second] : [undefined, first]
+    const [key, options] = isKey(first) ? [first, second] : [undefined, { ...second, ...first }]
     rejectUnknownOptions(
       options,
       key === undefined ? ['prefix', 'snapshot', 'signal', 'capacity'] : ['snapshot', 'signal', 'capacity'],
@@ -460,8 +462,7 @@ export class Values {
   }
 
   #deletions(keys: Iterable<Key>): Delete[] {
-    if (typeof keys === 'string') throw new OptionError('keys', keys, 'a list of keys')
-    return Array.from(keys, (key) => ({ kind: 'delete', key: this.#engineKey(key) }))
+    return Array.from(checkList(keys, 'keys'), (key) => ({ kind: 'delete', key: this.#engineKey(key) }))
   }
 
   #engineKey(key: Key): string {
@@ -497,6 +498,12 @@ export class Values {
     }
     return lifetime.ttl === 'keep' ? { ...write, keep: 'expiry' } : write
   }
+}
+
+/** `Array.from` would split a string, and take a plain object or an async iterator for an empty list. */
+function checkList<T>(given: Iterable<T>, option: string): Iterable<T> {
+  if (typeof given === 'object' && given !== null && Symbol.iterator in given) return given
+  throw new OptionError(option, given, `a list of ${option}`)
 }
 
 function isReadOptions(second: unknown): second is ReadOptions {

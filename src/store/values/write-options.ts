@@ -3,8 +3,8 @@ import { duration, integer, oneOf, rejectUnknownOptions } from '../../base/optio
 import { WAIT_OPTIONS } from '../../base/wait.ts'
 import type { Sendable, Term } from '../../erlang/term/index.ts'
 import type { Lifetime, Put, SubmitOptions } from '../engine/engine.ts'
+import { NO_EXPIRY_MS } from '../engine/stored-entry.ts'
 import { Version } from '../engine/version.ts'
-import type { ComputeOptions } from './computations.ts'
 import type { Key } from './keys.ts'
 import type { StoreCore } from './store-core.ts'
 
@@ -48,6 +48,15 @@ export interface DeleteOptions extends SubmitOptions {
 /** Options of `store.update`, `store.putMany` and `store.write`. */
 export interface UpdateOptions extends WriteLifetime, SubmitOptions {}
 
+/** Options that control how a value is computed and stored. */
+export interface ComputeOptions extends Lifetime, SubmitOptions {
+  /**
+   * Time limit for the computation in milliseconds, after which another caller takes over. Defaults to the store's
+   * `computeTimeout`.
+   */
+  readonly computeTimeout?: number | undefined
+}
+
 /** Options of `store.expire`. */
 export interface ExpireOptions extends Pick<Lifetime, 'stale'>, SubmitOptions {}
 
@@ -75,7 +84,8 @@ export function resolveLifetime(core: StoreCore, given: WriteLifetime): Lifetime
   const { ttl = core.options.ttl, stale = core.options.stale } = given
   if (ttl !== undefined) duration(ttl, 'ttl')
   duration(stale, 'stale')
-  return ttl === undefined || ttl === Number.POSITIVE_INFINITY ? {} : { ttl, stale }
+  // A longer lifetime would overflow a timestamp, or be mistaken for the owner of an ephemeral value.
+  return ttl === undefined || ttl > NO_EXPIRY_MS ? {} : { ttl, stale: Math.min(stale, NO_EXPIRY_MS) }
 }
 
 /** The store's default lifetime does not apply to ephemeral values. */

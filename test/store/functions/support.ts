@@ -113,6 +113,7 @@ export class Cluster implements AsyncDisposable {
       submit,
       read: (key) => member.entries.get(key),
       entries: () => member.entries,
+      ready: async () => {},
     } as Partial<StoreEngine> as StoreEngine
   }
 }

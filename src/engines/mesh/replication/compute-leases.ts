@@ -1,4 +1,5 @@
 import type { Version } from '../../../store/engine/version.ts'
+import { NO_VERSION, type Operation } from './log.ts'
 import type { LeaseAnswer, LeaseLost, LeaseRequest, Refused } from './messages.ts'
 
 /** A request that holds the lease of its key, or waits for the key's value. */
@@ -7,6 +8,8 @@ interface LeaseClaim {
   readonly request: LeaseRequest
   /** Undefined until the leader starts granting leases. */
   readonly lease: KeyLease | undefined
+  /** The key was deleted while this claim held the lease. */
+  isInvalidated?: boolean
 }
 
 interface KeyLease {
@@ -98,6 +101,21 @@ export class ComputeLeaseTable {
   isHeld(node: string, request: number, key: string): boolean {
     const claim = this.#claims.get(node)?.get(request)
     return claim !== undefined && claim.lease?.holder === claim && claim.lease.key === key
+  }
+
+  /**
+   * Called with each request before it is appended. Deleting a key invalidates its running computation, which may have
+   * read its source too early. A missing key has no version that would show this, so the computed value is made to
+   * expect a version that no key has.
+   */
+  screen(node: string, lease: number | undefined, operation: Operation): Operation {
+    if (this.#leases.size === 0 || operation.kind !== 'write') return operation
+    for (const { key, bytes } of operation.writes) {
+      const holder = bytes === undefined ? this.#leases.get(key)?.holder : undefined
+      if (holder !== undefined) holder.isInvalidated = true
+    }
+    if (lease === undefined || !this.#claims.get(node)?.get(lease)?.isInvalidated) return operation
+    return { kind: 'write', writes: operation.writes.map((write) => ({ ...write, expected: NO_VERSION })) }
   }
 
   /** The holder's value was appended to the log. The waiting requests are answered when it is applied. */

@@ -29,9 +29,11 @@ export class LruIndex {
   readonly #sizes = new Map<string, number>()
   /**
    * A long-lived iterator: every key before its position has been evicted or used again. A fresh iterator would have to
-   * skip the slots of all deleted keys.
+   * skip the slots of all deleted keys. An idle iterator keeps every earlier hash table of its map alive, so it is dropped
+   * once there have been more insertions than keys since it last moved.
    */
-  #oldest = this.#sizes.keys()
+  #oldest: Iterator<string> | undefined
+  #idleInsertions = 0
   #bytes = 0
   /**
    * The keys used while a new leader is still indexing its table, in order. They are more recent than the keys that
@@ -54,7 +56,7 @@ export class LruIndex {
   add(entry: StoredEntry): void {
     this.#forget(entry.key)
     if (entry.owner !== undefined || this.#limits.isExempt(entry.key)) return
-    this.#sizes.set(entry.key, entry.size)
+    this.#append(entry.key, entry.size)
     this.#bytes += entry.size
   }
 
@@ -77,21 +79,28 @@ export class LruIndex {
     const size = this.#sizes.get(key)
     if (size === undefined) return
     this.#sizes.delete(key)
-    this.#sizes.set(key, size)
+    this.#append(key, size)
   }
 
   /** Removes and returns up to `limit` least recently used keys, while the store exceeds its limits. */
   take(limit: number): string[] {
     const evicted: string[] = []
     while (this.isDue && evicted.length < limit) {
+      this.#oldest ??= this.#sizes.keys()
+      this.#idleInsertions = 0
       const next = this.#oldest.next()
-      if (next.done) this.#oldest = this.#sizes.keys()
+      if (next.done) this.#oldest = undefined
       else {
         evicted.push(next.value)
         this.#forget(next.value)
       }
     }
     return evicted
+  }
+
+  #append(key: string, size: number): void {
+    this.#sizes.set(key, size)
+    if (++this.#idleInsertions > this.#sizes.size) this.#oldest = undefined
   }
 
   #forget(key: string): void {
@@ -101,31 +110,31 @@ export class LruIndex {
 }
 
 /** Limits on the number of keys in one read report, and on their total length. */
-const MAX_REPORT_KEYS = 2500
-const MAX_REPORT_CHARACTERS = 64 * 1024
+const MAX_REPORT_KEYS = 10_000
+const MAX_REPORT_CHARACTERS = 256 * 1024
+/** Further reads do not count as a use until the reports have caught up. */
+const MAX_UNREPORTED_KEYS = 100_000
 
-/** The keys that were read on this node since its last report to the leader. */
+/** The keys that were read on this node, and have yet to be reported to the leader. */
 export class ReadKeys {
   #report = 1
-  #keys: string[] = []
-  #characters = 0
+  readonly #unreported = new Set<string>()
 
   add(entry: StoredEntry): void {
-    if (
-      entry.reportedIn === this.#report ||
-      this.#keys.length >= MAX_REPORT_KEYS ||
-      this.#characters > MAX_REPORT_CHARACTERS
-    )
-      return
+    if (entry.reportedIn === this.#report || this.#unreported.size >= MAX_UNREPORTED_KEYS) return
     entry.reportedIn = this.#report
-    this.#keys.push(entry.key)
-    this.#characters += entry.key.length
+    this.#unreported.add(entry.key)
   }
 
+  /** Returns the next report, which has the keys that have waited longest. */
   take(): readonly string[] {
-    const keys = this.#keys
-    this.#keys = []
-    this.#characters = 0
+    const keys: string[] = []
+    let characters = 0
+    for (const key of this.#unreported) {
+      this.#unreported.delete(key)
+      characters += key.length
+      if (keys.push(key) === MAX_REPORT_KEYS || characters > MAX_REPORT_CHARACTERS) break
+    }
     this.#report++
     return keys
   }

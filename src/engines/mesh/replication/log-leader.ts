@@ -328,17 +328,17 @@ export abstract class LogLeader {
       return refuse('ERR_LIMIT', 'this node has too many pending writes')
     }
 
+    const at = this.#expiries.wallTime(this.replica.now)
+    const appended =
+      operation.kind === 'increment'
+        ? this.#resolveIncrement(request, operation, at)
+        : this.keyLeases.screen(node, lease, keepExpiries(operation, this.#speculative, at))
     if (lease !== undefined) {
       // This must precede the append, because a store without members applies the entry immediately.
       const version = new Version(leaderTerm.epoch, leaderTerm.loader, log.last.sequence + 1)
       this.keyLeases.completed(node, lease, version)
     }
 
-    const at = this.#expiries.wallTime(this.replica.now)
-    const appended =
-      operation.kind === 'increment'
-        ? this.#resolveIncrement(request, operation, at)
-        : keepExpiries(operation, this.#speculative, at)
     this.#append(request, appended, at)
     if (lease !== undefined || isLagExempt(request)) this.exactIndex = log.last.sequence
     this.#markWaiting(node, request)

@@ -60,6 +60,36 @@ describe('a discarded deletion is reported', () => {
     return scene
   }
 
+  it.each([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12])('and never defeats a write, with three sides (seed %i)', (seed) => {
+    const scene = new Scene({ others: [...'abcde'], seed })
+    // A key spells out what a, c and e do with it: put, delete, both, or nothing.
+    const plans = ['', 'p', 'd', 'pd']
+    const keys = plans.flatMap((a) => plans.flatMap((c) => plans.map((e) => `${a},${c},${e}`)))
+    for (const key of keys) scene.put('a', key, 'old')
+    scene.run(3000)
+    regroup(scene, 'ab', 'cd')
+    scene.run(seed % 2 === 0 ? 15_000 : 0)
+    for (const key of keys) {
+      for (const [side, name] of [...'ace'].entries()) {
+        for (const step of key.split(',')[side] as string) {
+          if (step === 'p') scene.put(name, key, 'new')
+          else
+            scene.simulation.submit(scene.process(name), { kind: 'write', writes: [{ ...deletion, key }] }, 'majority')
+        }
+      }
+    }
+    scene.run(15_000)
+    regroup(scene, 'ab', 'cd', ['abcd', 'abe', 'cde', 'bd', 'be', 'abcde'][(seed >> 1) % 6] as string)
+    scene.run(15_000)
+    regroup(scene, 'abcde')
+    scene.run(30_000)
+
+    scene.expectEqual()
+    const written = keys.filter((key) => key.split(',').includes('p'))
+    expect(written.filter((key) => scene.process('a').replica.table.read(key)?.value !== 'new')).toEqual([])
+    expect(scene.conflicts).toContainEqual(expect.objectContaining({ ...report, key: 'p,d,' }))
+  })
+
   it('when the value comes from a node whose side was merged through another node', () => {
     const scene = deletedOn('a')
     scene.put('c', 'k', 'new')
