@@ -2,24 +2,22 @@
 import { every, type Timer } from '../../base/clock.ts'
 import { isCliNode } from '../../base/node-name.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
+import { reportRewind } from '../../store/engine/external-server.ts'
 import { STARTUP_GRACE_MS } from '../../store/engine/role-rules.ts'
 import type { SessionLoss } from './session.ts'
 
 const CONNECTION_CHECK_INTERVAL_MS = 2500
 
 /** Tells the operator why a node gives up its locks and reloads a store. */
-export function reportSessionLoss({ host, logger, name }: EngineContext, server: string, loss: SessionLoss): void {
+export function reportSessionLoss(context: EngineContext, server: string, loss: SessionLoss): void {
+  const { logger, name } = context
   const reaction = 'This node gives up its locks and ephemeral keys, and reloads'
   if (loss === 'forgotten') {
     const cause = `${server} has forgotten this node, after a long disconnection or a restore`
     return logger.warn({ store: name, server }, `store ${name}: ${cause}. ${reaction}`)
   }
 
-  const message = `store ${name} was rewound, and may have lost acknowledged writes`
-  const reason = `${server} returned to an earlier state, as after a restore, crash, failover or flush`
-  const advice = "If that was not intended, check the server's persistence and replication settings."
-  logger.error({ store: name, server }, `${message}: ${reason}. ${reaction}`)
-  host.conditions.report({ kind: 'store-rewound', subject: name, message, reason, advice })
+  reportRewind(context, server, reaction)
 }
 
 /**

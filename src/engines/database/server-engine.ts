@@ -3,7 +3,6 @@ import { errorMessage } from '../../base/errors.ts'
 import { Callbacks } from '../../base/events.ts'
 import { until, type WaitOptions } from '../../base/wait.ts'
 import { decode } from '../../erlang/term/index.ts'
-import { internalsOf, type ShutdownPhase } from '../../node/internals.ts'
 import type {
   Applied,
   Command,
@@ -20,6 +19,7 @@ import type {
   StoreEngine,
   SubmitOptions,
 } from '../../store/engine/engine.ts'
+import { flushBeforeLeaving } from '../../store/engine/external-server.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
 import { ChangeFeed } from './change-feed.ts'
 import { Commits } from './commits.ts'
@@ -78,7 +78,6 @@ class ServerEngine implements StoreEngine {
   /** The server's address while the session is valid. It takes the place of the loader. */
   #loader: string | undefined
   #failure: StoreError | undefined
-  #handover: 'copying' | 'done' | undefined
   #closing: Promise<void> | undefined
 
   constructor(driver: Driver, context: EngineContext) {
@@ -107,10 +106,11 @@ class ServerEngine implements StoreEngine {
     this.#leases = new ComputeLeases(this.session, reads, this.#writes)
     this.remote =
       context.options.keep === 'none' ? remoteValues(this.#commits, reads, this.#writes, this.#feed) : undefined
-    this.#unregister = internalsOf(context.host).shutdown.add({
-      has: (kind) => kind === 'copy' && this.#handover === 'copying' && this.session.isValid,
-      advance: (phase) => this.#handOver(phase),
-    })
+    this.#unregister = flushBeforeLeaving(
+      context,
+      () => this.session.isValid,
+      () => this.#commits.flush(),
+    )
     const others = () => (this.session.isValid ? this.#otherNodes : [])
     this.#connectionCheck = watchUnconnectedNodes(context, driver.address, others)
     this.session.start()
@@ -206,21 +206,6 @@ class ServerEngine implements StoreEngine {
     this.#loader = undefined
     this.#closing ??= this.session.close()
     return this.#closing
-  }
-
-  /** A leaving node waits for the writes that it has made so far, unless it has lost the server. */
-  #handOver(phase: ShutdownPhase): void {
-    const { shutdown } = internalsOf(this.#context.host)
-    if (phase === 'close' && this.#handover === 'copying' && this.#commits.hasPendingWrites) {
-      shutdown.cutShort("the database did not confirm a store's last writes", [this.#context.name])
-    }
-    if (phase !== 'handover' || this.#handover !== undefined) return
-
-    this.#handover = 'copying'
-    void this.#commits.flush().then(() => {
-      this.#handover = 'done'
-      shutdown.poll()
-    })
   }
 
   get #nodes(): string[] {

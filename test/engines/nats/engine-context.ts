@@ -8,7 +8,7 @@ export function engineContext(
   store: string,
   { node = 'a@host', observer = {} as EngineObserver, clock = systemClock as Clock } = {},
 ): EngineContext {
-  const host = { name: node, conditions: new Conditions(clock) }
+  const host = { name: node, conditions: new Conditions(clock), serviceHost: { shutdown: { add: () => () => {} } } }
   return {
     ...{ name: store, host, clock, wallClock: Date.now, logger: silentLogger },
     ...{ terms: {}, observer, options: { lease: 5000 } },

@@ -6,9 +6,9 @@ import { Kvm } from '@nats-io/kv'
 import { connect } from '@nats-io/transport-node'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import type { Bucket } from '../../../src/engines/nats/store/bucket.ts'
+import { BucketSweeper } from '../../../src/engines/nats/store/bucket-sweeper.ts'
 import { MarkerPurger, watchBucket } from '../../../src/engines/nats/store/bucket-watch.ts'
 import { nats } from '../../../src/engines/nats/store/index.ts'
-import { BucketSweeper } from '../../../src/engines/nats/store/nats-store-engine.ts'
 import type { OpenBucket } from '../../../src/engines/nats/store/open-bucket.ts'
 import type { EngineContext } from '../../../src/store/engine/engine.ts'
 import { encodeValue, FrozenValues, StoredEntry } from '../../../src/store/engine/stored-entry.ts'
@@ -224,7 +224,7 @@ describe('an expired value in a bucket', () => {
       },
     }
     const context = { clock, wallClock: () => clock.now() + wall.offset } as unknown as EngineContext
-    const sweep = new BucketSweeper(context, bucket as unknown as Bucket, (key) => entries.get(key))
+    const sweep = new BucketSweeper(context, bucket as unknown as Bucket, entries)
     const add = (key: string, expiresAt: number): void => {
       const bytes = encodeValue(1, {})
       const entry = new StoredEntry(new FrozenValues({}), key, new Version(0, '', 1), bytes, expiresAt, expiresAt)

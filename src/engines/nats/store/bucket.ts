@@ -54,6 +54,9 @@ export interface BucketListener {
   changed(key: string, slot: Slot | undefined, cause: 'resync' | 'expire' | undefined): void
   /** Called when another application wrote data that is not a valid record. */
   dropped(key: string): void
+  /** Called when the bucket turns out to have been replaced or restored. */
+  rewound(): void
+  warn(message: string): void
   /** Called when the watch fails, and with undefined once it has recovered and the local copy is complete. */
   failed(error: TsunagiError | undefined): void
 }
@@ -308,8 +311,12 @@ export class Bucket {
     const { created, last } = open
     // If the bucket was replaced or restored from a backup, the same revision numbers now refer to different writes.
     const isReplaced = this.#created !== undefined && (this.#created !== created || last < this.applied)
+    if (this.#created !== created && open.warning !== undefined) this.#listener.warn(open.warning)
     this.#created = created
-    if (isReplaced) this.#revisions.restart()
+    if (isReplaced) {
+      this.#revisions.restart()
+      this.#listener.rewound()
+    }
     this.#open = open
     this.#changes.call()
 
@@ -447,6 +454,12 @@ export class Bucket {
             .seq
         } catch (error) {
           if (isSent && isConflict(error)) return await this.#findWritten(open, kvKey, msgID)
+          // The refusal of a retry says nothing about the first attempt.
+          if (isSent && !isTemporary(error) && bucketError(error).code === 'ERR_STORE_REFUSED') {
+            throw new TsunagiError('ERR_TIMEOUT', 'the NATS server did not respond, and refused a retry', {
+              cause: error,
+            })
+          }
           isSent ||= isUnanswered(error)
           throw error
         }

@@ -1,12 +1,10 @@
 import { randomUUID } from 'node:crypto'
 import { setMaxListeners } from 'node:events'
-import type { Timer } from '../../../base/clock.ts'
 import { TsunagiError } from '../../../base/errors.ts'
 import { getOrAdd } from '../../../base/maps.ts'
 import { duration } from '../../../base/options.ts'
-import { type Deferred, deferred, pause, type WaitOptions, withTimeout } from '../../../base/wait.ts'
+import { abortable, type Deferred, deferred, type WaitOptions, withTimeout } from '../../../base/wait.ts'
 import { decode } from '../../../erlang/term/decode.ts'
-import type { Term } from '../../../erlang/term/index.ts'
 import { withTypes } from '../../../erlang/term/type-registry.ts'
 import type {
   Applied,
@@ -16,16 +14,14 @@ import type {
   EngineContext,
   EngineStatus,
   Entry,
-  Lease,
   LeaseOptions,
   LeaseOutcome,
-  Lifetime,
   Put,
   ReadyOptions,
   StoreEngine,
   SubmitOptions,
 } from '../../../store/engine/engine.ts'
-import { Expiries } from '../../../store/engine/expiries.ts'
+import { flushBeforeLeaving, reportRewind } from '../../../store/engine/external-server.ts'
 import { PendingBytes } from '../../../store/engine/pending-bytes.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
 import { encodeValue, FrozenValues, StoredEntry } from '../../../store/engine/stored-entry.ts'
@@ -33,8 +29,10 @@ import { defaultTimeout } from '../../../store/engine/timeout.ts'
 import { Version } from '../../../store/engine/version.ts'
 import { WriteFailures } from '../../../store/engine/write-failures.ts'
 import { Bucket, type BucketSetup, carryOverValue, type Slot } from './bucket.ts'
-import type { BucketRecord, RecordFailure, RecordLease, RecordValue } from './bucket-record.ts'
-import { bucketError, isConflict, isForbidden } from './open-bucket.ts'
+import type { BucketRecord, RecordValue } from './bucket-record.ts'
+import { BucketSweeper } from './bucket-sweeper.ts'
+import { leaseRemainingMs, NatsLease, record } from './nats-lease.ts'
+import { bucketError, isConflict } from './open-bucket.ts'
 
 /** Maximum number of unacknowledged writes in a batch. */
 const MAX_PIPELINED_WRITES = 256
@@ -60,6 +58,9 @@ export class NatsStoreEngine implements StoreEngine {
   readonly #pendingWrites = new Set<Promise<Applied>>()
   readonly #pendingBytes = new PendingBytes()
   readonly #writeFailures: WriteFailures
+  /** The last pending command of each key. A plain one is a single unconditional put that waits for no other command. */
+  readonly #lastCommands = new Map<string, { readonly settled: Promise<unknown>; readonly isPlain: boolean }>()
+  readonly #unregister: () => void
   #failing = false
 
   constructor(context: EngineContext, setup: BucketSetup) {
@@ -69,9 +70,16 @@ export class NatsStoreEngine implements StoreEngine {
     this.bucket = new Bucket(setup.bucket ?? context.name, setup, context.clock, {
       changed: (key, slot, cause) => this.#changed(key, slot, cause),
       dropped: (key) => this.#dropped(key),
+      rewound: () => reportRewind(context, `nats://${this.bucket.servers}`, 'This node reloads'),
+      warn: (message) => context.logger.warn({ store: context.name }, `store ${context.name}: ${message}`),
       failed: (error) => this.#failed(error),
     })
-    this.#sweep = new BucketSweeper(context, this.bucket, (key) => this.#entries.get(key))
+    this.#sweep = new BucketSweeper(context, this.bucket, this.#entries)
+    this.#unregister = flushBeforeLeaving(
+      context,
+      () => this.bucket.synced,
+      () => Promise.allSettled(this.#pendingWrites),
+    )
   }
 
   get size(): number {
@@ -101,8 +109,15 @@ export class NatsStoreEngine implements StoreEngine {
   async submit(command: Command, options: SubmitOptions = {}): Promise<Applied> {
     const writes = command.kind === 'batch' ? command.writes : [command]
     const encoded = writes.map((write) => (write.kind === 'put' ? this.encode(write) : undefined))
+
+    // Any other command takes several steps or retries, so a later write to its keys could overtake it.
+    const earlier = [...new Set(writes.flatMap(({ key }) => this.#lastCommands.get(key) ?? []))]
+    const isPlain = writes.length === 1 && isUnconditionalPut(writes[0]) && earlier.every((it) => it.isPlain)
+    const turn = earlier.length > 0 && Promise.all(earlier.map(({ settled }) => settled))
+
     let sent = false
     const work = async (signal: AbortSignal): Promise<Applied> => {
+      if (turn && !isPlain) await abortable(turn, signal)
       await this.bucket.writable(signal)
       sent = true
       for (const [i, { key }] of writes.entries()) this.bucket.checkSize(key, encoded[i]?.bytes.length ?? 0)
@@ -143,6 +158,12 @@ export class NatsStoreEngine implements StoreEngine {
     const bytes = encoded.reduce((sum, value) => sum + (value?.bytes.length ?? 0), 0)
     const applied = this.#pendingBytes.track(bytes, () => this.within(options, work, () => sent))
     this.#pendingWrites.add(applied)
+    const forget = (): void => {
+      for (const { key } of writes) if (this.#lastCommands.get(key) === pending) this.#lastCommands.delete(key)
+    }
+    const pending = { settled: Promise.allSettled([turn, applied]).then(forget), isPlain }
+    for (const { key } of writes) this.#lastCommands.set(key, pending)
+
     try {
       return await applied
     } catch (error) {
@@ -199,6 +220,7 @@ export class NatsStoreEngine implements StoreEngine {
   }
 
   async close(): Promise<void> {
+    this.#unregister()
     this.#sweep.close()
     await this.bucket.close()
     this.#writeFailures.end()
@@ -276,7 +298,7 @@ export class NatsStoreEngine implements StoreEngine {
     return this.#compareAndSet(key, expected ?? 'any', signal, async (previous) => {
       const changed = this.#liveEntry(key) !== undefined
       const { lease, failure } = this.bucket.slot(key)?.record ?? {}
-      // Keep the lease: deleting the value does not cancel a running computation.
+      // The lease stays, and its holder learns of the deletion from the new revision.
       const revision = await (lease === undefined
         ? this.bucket.remove(key, previous, signal)
         : this.bucket.put(key, { ...record(undefined), lease, failure }, signal, previous))
@@ -338,7 +360,7 @@ export class NatsStoreEngine implements StoreEngine {
       }
 
       await this.bucket.reached(revision, signal)
-      return new NatsLease(this, key, lease, hold)
+      return new NatsLease(this, key, lease, hold, revision)
     } catch (error) {
       if (!isConflict(error)) throw error
       await this.bucket.catchUp(key, signal)
@@ -426,243 +448,4 @@ function inferCause(entry: Entry | undefined, previous: Entry | undefined, now: 
 
 function closedError(): TsunagiError {
   return new TsunagiError('ERR_CLOSED', 'the store is closed')
-}
-
-/**
- * The holder renews its lease every 1.5 s. After 5 s without a renewal, another node can take the lease. Each node
- * measures this time locally, so clocks do not need to be synchronized.
- */
-const LEASE_RENEWAL_MS = 1500
-const LEASE_TIMEOUT_MS = 5000
-
-/** Returns the milliseconds until another node can take the lease, unless the holder renews it. */
-function leaseRemainingMs(slot: Slot | undefined, now: number): number {
-  return slot?.record?.lease === undefined ? 0 : Math.max(0, slot.at + LEASE_TIMEOUT_MS - now)
-}
-
-/** How long the record of a failed computation is kept, so that slow nodes can read it. */
-const FAILURE_RETENTION_MS = 10_000
-
-/** Builds the next record from the current record's value and failure. */
-type RecordBuilder = (value: RecordValue | undefined, failure?: RecordFailure) => BucketRecord
-
-/**
- * A lease stored in the record of its key. The value is written with a compare-and-set on the lease's last revision, so
- * at most one result is accepted.
- */
-class NatsLease implements Lease {
-  readonly key: string
-  readonly #engine: NatsStoreEngine
-  readonly #lease: RecordLease
-  /** Aborts if the lease is lost. */
-  readonly #lost = new AbortController()
-  readonly #finished = new AbortController()
-  /** The last write of this lease. Writes are serialized, because each one replaces the previous revision. */
-  #writing: Promise<unknown> = Promise.resolve()
-
-  constructor(engine: NatsStoreEngine, key: string, lease: RecordLease, hold: number) {
-    this.#engine = engine
-    this.key = key
-    this.#lease = lease
-    void this.#renew(hold)
-  }
-
-  get signal(): AbortSignal {
-    return this.#lost.signal
-  }
-
-  async complete(value: Term, options: Lifetime & SubmitOptions = {}): Promise<Entry> {
-    const { bucket } = this.#engine
-    const encoded = this.#engine.encode({ key: this.key, value, ...options })
-    return this.#engine.within(options, async (signal) => {
-      const revision = await this.#write(() => record(encoded), signal)
-      await bucket.reached(revision ?? (await bucket.catchUp(this.key, signal)), signal)
-      this.#end()
-      const entry = this.#engine.read(this.key)
-      if (entry !== undefined) return entry
-      // A value with a short lifetime may have expired already.
-      if (revision !== undefined) return this.#engine.entry(this.key, encoded, revision)
-      throw new StoreError('ERR_COMPUTE_TIMEOUT', 'the lease was lost, and no other value was written', {
-        key: this.key,
-      })
-    })
-  }
-
-  fail(message: string): void {
-    const failure = { ...this.#lease, message }
-    void this.#finish((value) => ({ ...record(value), failure }))
-  }
-
-  release(): void {
-    void this.#finish(record)
-  }
-
-  /** Removes the lease from the record. Later deletes the record if it has no value and no new lease. */
-  async #finish(build: RecordBuilder): Promise<void> {
-    const { bucket, context } = this.#engine
-    this.#end()
-    const { signal } = new AbortController()
-    try {
-      const revision = await this.#write(build, signal)
-      const { failure, value } = build(carryOverValue(bucket.slot(this.key)))
-      if (revision === undefined || value !== undefined) return
-      if (failure !== undefined) await pause(FAILURE_RETENTION_MS, context.clock, signal)
-      if (!bucket.closed) await bucket.remove(this.key, revision, signal)
-    } catch {
-      // Another node has replaced the record, or will take the lease after its timeout.
-    }
-  }
-
-  /**
-   * Replaces the record if it still holds this lease, retrying on a conflict with another node's write. Returns the new
-   * revision, or undefined if the lease was lost.
-   */
-  #write(build: RecordBuilder, signal: AbortSignal): Promise<number | undefined> {
-    const write = this.#writing.then(() => this.#tryToWrite(build, signal))
-    this.#writing = write.catch(() => {})
-    return write
-  }
-
-  async #tryToWrite(build: RecordBuilder, signal: AbortSignal): Promise<number | undefined> {
-    const { bucket } = this.#engine
-    for (;;) {
-      await bucket.ready(signal)
-      const slot = bucket.slot(this.key)
-      if (slot?.record?.lease?.id !== this.#lease.id) return undefined
-
-      try {
-        const revision = await bucket.put(
-          this.key,
-          build(carryOverValue(slot), slot.record.failure),
-          signal,
-          slot.revision,
-        )
-        // The next write replaces this revision, so the local copy must have it.
-        await bucket.reached(revision, signal)
-        return revision
-      } catch (error) {
-        if (!isConflict(error)) throw error
-        await bucket.catchUp(this.key, signal)
-      }
-    }
-  }
-
-  /** Renews the lease until it is completed, released or lost. */
-  async #renew(hold: number): Promise<void> {
-    const { clock } = this.#engine.context
-    const until = clock.now() + hold
-    const { signal } = this.#finished
-    while (!signal.aborted) {
-      await pause(Math.min(LEASE_RENEWAL_MS, Math.max(until - clock.now(), 0)), clock, signal).catch(() => {})
-      if (signal.aborted) return
-      if (clock.now() >= until) {
-        this.#end(
-          new StoreError('ERR_COMPUTE_TIMEOUT', `the value was not computed within ${Math.round(hold)} ms`, {
-            key: this.key,
-          }),
-        )
-        this.release()
-        return
-      }
-
-      const renewed = this.#write((value, failure) => ({ ...record(value), lease: this.#lease, failure }), signal)
-      // A failed request does not mean that the lease is lost: only the stored record is authoritative.
-      const kept = await renewed.catch(() => 0)
-      if (kept !== undefined || signal.aborted) continue
-      this.#end(new StoreError('ERR_COMPUTE_TIMEOUT', 'another node has taken the lease', { key: this.key }))
-    }
-  }
-
-  /** @param reason why the lease is lost */
-  #end(reason?: StoreError): void {
-    this.#finished.abort()
-    if (reason !== undefined) this.#lost.abort(reason)
-  }
-}
-
-function record(value: RecordValue | undefined): BucketRecord {
-  return { value, lease: undefined, failure: undefined, key: undefined }
-}
-
-/** Maximum random jitter before a node removes expired values. Also the delay before a retry. */
-const SWEEP_DELAY_MS = 1000
-/** Maximum time between runs, because the wall clock may be adjusted while the timer is pending. */
-const MAX_SWEEP_DELAY_MS = 60_000
-/** Maximum number of values removed in one run. */
-const MAX_REMOVALS_PER_RUN = 1000
-
-/** Removes expired values from the bucket. Every node tries, with jitter, and the first attempt wins. */
-export class BucketSweeper {
-  readonly #context: EngineContext
-  readonly #bucket: Bucket
-  readonly #entry: (key: string) => StoredEntry | undefined
-  readonly #expiries = new Expiries()
-  #timer: Timer | undefined
-  /** When the next run is due, as Unix time in milliseconds. */
-  #at = Number.POSITIVE_INFINITY
-  #running = false
-  #closed = false
-
-  /** @param entry returns the entry of a key on this node */
-  constructor(context: EngineContext, bucket: Bucket, entry: (key: string) => StoredEntry | undefined) {
-    this.#context = context
-    this.#bucket = bucket
-    this.#entry = entry
-  }
-
-  add(entry: StoredEntry): void {
-    if (entry.expiresAt === undefined || this.#closed) return
-    this.#expiries.add(entry)
-    this.#schedule(0)
-  }
-
-  close(): void {
-    this.#closed = true
-    this.#timer?.cancel()
-    this.#expiries.clear()
-  }
-
-  /** @param delay the minimum time until the next run, in milliseconds */
-  #schedule(delay: number): void {
-    const { clock, wallClock } = this.#context
-    const { next } = this.#expiries
-    if (next === undefined || this.#closed || this.#running || next >= this.#at) return
-
-    this.#timer?.cancel()
-    this.#at = next
-    const wait = Math.min(Math.max(next - wallClock(), delay), MAX_SWEEP_DELAY_MS)
-    this.#timer = clock.after(wait + Math.random() * SWEEP_DELAY_MS, () => {
-      this.#running = true
-      void this.#removeExpired().then((isDone) => {
-        this.#running = false
-        this.#at = Number.POSITIVE_INFINITY
-        this.#schedule(isDone ? 0 : SWEEP_DELAY_MS)
-      })
-    })
-  }
-
-  /** Returns whether all expired values were removed. */
-  async #removeExpired(): Promise<boolean> {
-    const retries: StoredEntry[] = []
-    let isUnreachable = false
-    for (const { key, version } of this.#expiries.takeExpired(this.#context.wallClock(), MAX_REMOVALS_PER_RUN)) {
-      const entry = this.#entry(key)
-      const slot = this.#bucket.slot(key)
-      if (entry === undefined || slot === undefined || !version.equals(entry.version)) continue
-
-      // A stale value that is being recomputed is kept until the computation finishes.
-      if (isUnreachable || leaseRemainingMs(slot, this.#context.clock.now()) > 0) retries.push(entry)
-      else {
-        await this.#bucket.remove(key, slot.revision).catch((error: unknown) => {
-          // A node without write permission leaves the removal to other nodes.
-          if (isForbidden(error)) return this.close()
-          isUnreachable = !isConflict(error)
-          retries.push(entry)
-        })
-      }
-    }
-
-    if (!this.#closed) for (const entry of retries) this.#expiries.add(entry)
-    return retries.length === 0
-  }
 }

@@ -26,6 +26,8 @@ export interface OpenBucket {
   readonly last: number
   /** The age at which the server deletes an entry, in nanoseconds; 0 means never. */
   readonly maxAge: number
+  /** Set if the bucket already existed, and is less durable than the options ask for. */
+  readonly warning: string | undefined
 }
 
 const FEATURE_NAME = 'A store on NATS'
@@ -58,6 +60,8 @@ export async function openBucket(connection: NatsConnection, options: BucketOpti
     throw new StoreError('ERR_STORE_REFUSED', text)
   }
 
+  const isWeaker = config.num_replicas < replicas || (storage === 'file' && config.storage !== storage)
+  const settings = `replicas ${config.num_replicas}, storage ${config.storage}`
   return {
     connection,
     js: jetstream(connection),
@@ -67,6 +71,7 @@ export async function openBucket(connection: NatsConnection, options: BucketOpti
     created: String(created),
     last: state.last_seq,
     maxAge: config.max_age,
+    warning: isWeaker ? `the existing bucket ${name} keeps its settings: ${settings}. Change them in NATS` : undefined,
   }
 }
 

@@ -1,0 +1,77 @@
+/** @module-tag long */
+import { jetstreamManager } from '@nats-io/jetstream'
+import { connect } from '@nats-io/transport-node'
+import { afterAll, beforeAll, expect, it, vi } from 'vitest'
+import { nats } from '../../../src/engines/nats/store/index.ts'
+import { Expiries } from '../../../src/store/engine/expiries.ts'
+import { expectInvalidation } from '../../store/stores.ts'
+import { Cluster } from '../../support/cluster.ts'
+import { NatsServer } from '../../support/nats-server.ts'
+import { describeTools } from '../../support/tools.ts'
+
+describeTools('a store on NATS, like one on any other engine,', ['nats-server'], () => {
+  let server: NatsServer
+  let cluster: Cluster
+  let nodes = 0
+  beforeAll(async () => {
+    server = await NatsServer.start('jetstream: { store_dir: "js" }')
+    cluster = await Cluster.create()
+  })
+  afterAll(async () => {
+    await cluster[Symbol.asyncDispose]()
+    await server[Symbol.asyncDispose]()
+  })
+
+  async function open(name: string, storage: 'memory' | 'file' = 'memory') {
+    const node = await cluster.start(`n${++nodes}`)
+    const store = node.store({ name, engine: nats({ servers: server.address, storage }) })
+    await store.ready({ timeout: 60_000 })
+    return { node, store }
+  }
+  const log = () => cluster.log.map(({ text }) => text).join('\n')
+
+  it('invalidates a running computation when its key is deleted', async () => {
+    await expectInvalidation((await open('cache')).store, (await open('cache')).store)
+  })
+
+  it('applies the writes to a key in the order of their calls', async () => {
+    const { store } = await open('order')
+    await store.put('k', 0)
+    await Promise.all([store.delete('k'), store.put('k', 1), store.put('k', 2)])
+    expect(store.peek('k')).toBe(2)
+  })
+
+  it('finishes pending writes before its node leaves', async () => {
+    const { node, store } = await open('leaving')
+    const keys = Array.from({ length: 200 }, (_, i) => `k${i}`)
+    await store.putMany(keys.map((key) => [key, 1]))
+    expect((await Promise.all([store.deleteMany(keys), node.leave()]))[0]).toBe(200)
+  })
+
+  it('forgets the expiry times of overwritten values', async () => {
+    const { store } = await open('sessions')
+    using add = vi.spyOn(Expiries.prototype, 'add')
+    for (let i = 0; i < 20; i++)
+      await store.putMany(
+        Array.from({ length: 100 }, (_, k) => [`k${k}`, i]),
+        { ttl: 1e9 },
+      )
+    expect((add.mock.contexts[0] as Expiries).size).toBeLessThan(1500)
+  })
+
+  it('warns that the server is less durable than requested', async () => {
+    await open('single')
+    await open('single', 'file')
+    expect(log()).toContain('keeps its settings: replicas 1, storage memory')
+  })
+
+  it('reports that the server has lost its data', async () => {
+    const { node, store } = await open('lost')
+    await store.put('k', 1)
+    const admin = await connect({ servers: server.address })
+    await (await jetstreamManager(admin)).streams.delete('KV_lost')
+    await admin.close()
+    await expect.poll(() => store.has('k'), { timeout: 50_000 }).toBe(false)
+    expect(node.conditions.has('store-rewound')).toBe(true)
+  })
+})
