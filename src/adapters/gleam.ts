@@ -13,7 +13,7 @@ import {
   tuple,
 } from '../erlang/term/term.ts'
 import { isBytes, isTermObject } from '../erlang/term/type-guards.ts'
-import { CallError, type CallOptions, ExitError, type NamedAddress, type TsunagiNode } from '../index.ts'
+import { CallError, type CallOptions, ExitError, type NamedAddress, type Process, type TsunagiNode } from '../index.ts'
 
 // biome-ignore lint/suspicious/noExplicitAny: the constructors of custom types take any arguments
 type Class = new (...fields: any[]) => object
@@ -31,10 +31,10 @@ export interface GleamPrelude {
   toList(items: readonly unknown[]): unknown
 }
 
-/** `gleam/dict`. */
-interface DictModule {
-  from_list(pairs: unknown): unknown
-  to_list(dict: unknown): Iterable<readonly [unknown, unknown]>
+/** `gleam/dict` or `gleam/set`. Their types are opaque, so these functions stand in for a constructor. */
+interface CollectionModule<Item> {
+  from_list(items: unknown): unknown
+  to_list(collection: unknown): Iterable<Item>
   new$(): object
 }
 
@@ -42,6 +42,7 @@ interface DictModule {
 export type GleamSubject = Tuple | readonly unknown[] | NamedAddress
 
 const SUBJECT = atom('subject')
+const SET = atom('set')
 const NIL = atom('nil')
 const UNDEFINED = atom('undefined')
 const DEFAULT_TIMEOUT_MS = 5000
@@ -71,18 +72,23 @@ export function subject(pid: Pid): Tuple {
  */
 export class Gleam {
   readonly #prelude: GleamPrelude
-  readonly #dict: DictModule | undefined
+  readonly #dict: CollectionModule<readonly [unknown, unknown]> | undefined
+  readonly #set: CollectionModule<unknown> | undefined
   readonly #atoms = new Map<unknown, Atom>()
   /** Constructors by name and arity. The value is undefined if several modules define the same constructor. */
   readonly #classes = new Map<string, Class | undefined>()
 
   /**
    * @param prelude `build/dev/javascript/prelude.mjs`
-   * @param modules the modules that define the custom types you receive, plus `gleam/dict` if you use dictionaries
+   * @param modules the modules that define the custom types you receive, including `gleam/option`, `gleam/dict` and `gleam/set`
    */
   constructor(prelude: GleamPrelude, ...modules: readonly object[]) {
     this.#prelude = prelude
-    this.#dict = modules.find((it): it is DictModule => 'from_list' in it && 'to_list' in it && 'new$' in it)
+    const collections = modules.filter(
+      (it): it is CollectionModule<never> => 'from_list' in it && 'to_list' in it && 'new$' in it,
+    )
+    this.#dict = collections.find((it) => !(it.new$() instanceof prelude.CustomType))
+    this.#set = collections.find((it) => 'is_disjoint' in it)
     this.#add('Ok', prelude.Ok)
     this.#add('Error', prelude.Error)
 
@@ -114,6 +120,9 @@ export class Gleam {
     if (isTermObject(value)) return value as Term
     if (value instanceof List) return Array.from(value as unknown as Iterable<unknown>, (it) => this.toTerm(it))
 
+    if (this.#set !== undefined && value instanceof this.#set.new$().constructor) {
+      return tuple(SET, new Map(Array.from(this.#set.to_list(value), (member) => [this.toTerm(member), []])))
+    }
     if (value instanceof CustomType) {
       const tag = this.#atoms.get(value.constructor) ?? atom(erlangName(value.constructor.name))
       const fields = Object.values(value)
@@ -144,6 +153,10 @@ export class Gleam {
       const [tag, ...fields] = term
       const type = isAtom(tag) && fields.length > 0 ? this.#findClass(tag, fields.length) : undefined
       if (type !== undefined) return new type(...fields.map((it) => this.toGleam(it)))
+      const [members] = tag === SET && fields.length === 1 ? fields : []
+      if (this.#set !== undefined && isMapLike(members)) {
+        return this.#set.from_list(toList(Array.from(entries(members), ([member]) => this.toGleam(member))))
+      }
       return Array.from(term, (it) => this.toGleam(it))
     }
 
@@ -151,7 +164,8 @@ export class Gleam {
     if (isAtom(term)) {
       const type = this.#findClass(term, 0)
       if (type !== undefined) return new type()
-      return term === UNDEFINED ? undefined : term
+      // An object's keys are atoms even if they are `true` or `false`.
+      return term.value
     }
 
     if (isBytes(term)) return new BitArray(term)
@@ -174,23 +188,25 @@ export class Gleam {
     options: CallOptions = {},
   ): Promise<unknown> {
     const { address, tag } = resolveSubject(to)
-    const { timeout = DEFAULT_TIMEOUT_MS } = options
+    const { timeout = DEFAULT_TIMEOUT_MS, signal } = options
 
     return new Promise((resolve, reject) => {
-      node.spawn(async (self) => {
+      signal?.throwIfAborted()
+      const ask = async (self: Process): Promise<void> => {
         try {
           // The monitor reference doubles as the reply tag.
           const monitor = self.monitor(address)
           self.send(address, tuple(tag, this.toTerm(request(tuple(SUBJECT, self.pid, monitor)))))
 
           const isReply = (it: Term): it is Tuple => isTuple(it) && (monitor.equals(it[0]) || monitor.equals(it[1]))
-          const reply = await self.receive(isReply, { timeout })
+          const reply = await self.receive(isReply, { timeout, signal })
           if (monitor.equals(reply[0])) resolve(this.toGleam(reply[1]))
           else reject(toCallError(address, reply[4]))
         } catch (error) {
           reject(error)
         }
-      })
+      }
+      node.spawn(ask, { terms: {} })
     })
   }
 
