@@ -28,11 +28,14 @@ export function createShutdown(core: NodeCore, mesh: Mesh, calls: CallChannel): 
     const what =
       running.length > 0
         ? 'calls were canceled'
-        : 'outgoing calls, or calls to GenServers and RPC functions, had no reply yet'
+        : 'outgoing calls, global transactions, or calls to GenServers and RPC functions, had not finished'
     if (core.busy || calls.hasTransfers) shutdown.cutShort(what, running)
     return calls.cancelRunning()
   }
   shutdown.during('cancel', cancelCalls, () => shutdown.cutShort('canceled calls did not stop in time', calls.running))
+
+  const onKill = (): boolean => shutdown.cutShort('GenServers were killed')
+  shutdown.during('servers', () => core.processes.stopServers(shutdown.serversMs, onKill))
   return shutdown
 }
 

@@ -6,7 +6,7 @@ import type { Logger } from '../base/logger.ts'
 import { checkNodeName, inDialOrder } from '../base/node-name.ts'
 import { duration, integer, oneOf, rejectUnknownOptions } from '../base/options.ts'
 import { setImmediate } from '../base/timers.ts'
-import { until, WAIT_OPTIONS, type WaitOptions, withTimeout } from '../base/wait.ts'
+import { abortable, until, WAIT_OPTIONS, type WaitOptions, withTimeout } from '../base/wait.ts'
 import type { Global } from '../erlang/kernel/global/global.ts'
 import type { PgScope } from '../erlang/kernel/pg/pg-scope.ts'
 import type { LinkTls } from '../erlang/link/carrier.ts'
@@ -354,26 +354,25 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
 
   /**
    * Resolves when the link to a node is below its high-water mark.
-   * @throws TsunagiError `ERR_NOCONNECTION` without a link
+   * @throws TsunagiError `ERR_NOCONNECTION` if the node is neither connected nor connecting, or the connection fails
    */
   async drained(name: string, options: WaitOptions = {}): Promise<void> {
     rejectUnknownOptions(options, WAIT_OPTIONS)
-    const peer = atom(name)
-    const link = this.core.peers.linkTo(peer)
-    if (link === undefined && name !== this.name) {
-      throw new TsunagiError('ERR_NOCONNECTION', `there is no connection to ${name}`)
-    }
-
-    if (link === undefined || !link.send.full) return
     const { drained, options: own, peers } = this.core
-    const hasRoom = (): boolean => {
-      if (peers.linkTo(peer) === link) return !link.send.full
-      throw new TsunagiError('ERR_NOCONNECTION', `the connection to ${name} is gone`)
-    }
+    const peer = atom(name)
+    if (name === this.name || peers.linkTo(peer)?.send.full === false) return
+
     const unlimited = { clock: own.clock, timeout: Number.POSITIVE_INFINITY, ...options }
-    await withTimeout(unlimited, `the link to ${name} did not drain`, (signal) =>
-      until(hasRoom, (changed) => drained.add(changed), signal),
-    )
+    await withTimeout(unlimited, `the link to ${name} did not drain`, async (signal) => {
+      const connector = peers.find(peer)
+      if (connector?.pending) await abortable(Promise.allSettled([connector.connect()]), signal)
+      const link = peers.linkTo(peer)
+      const hasRoom = (): boolean => {
+        if (link !== undefined && peers.linkTo(peer) === link) return !link.send.full
+        throw new TsunagiError('ERR_NOCONNECTION', `there is no connection to ${name}`)
+      }
+      await until(hasRoom, (changed) => drained.add(changed), signal)
+    })
   }
 
   /**

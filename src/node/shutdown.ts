@@ -32,7 +32,9 @@ const PHASES = [
   'quorum',
   // Services, which other leaving nodes could use until now, finish their handlers and take no more remote calls.
   'services',
-  // Services move, stores confirm their last writes, GenServers terminate, and connections close.
+  // GenServers and supervisors terminate. They can still use each other, the stores and other nodes.
+  'servers',
+  // Services move, stores confirm their last writes, and connections close.
   'close',
   'closed',
 ] as const
@@ -70,7 +72,7 @@ export type WorkKind =
   | 'background'
   /** An operation that belongs to the current phase: see {@link Shutdown.during}. */
   | 'step'
-  /** Incoming calls without a result, and busy GenServers. */
+  /** Incoming calls without a result, busy GenServers and `global` transactions. */
   | 'call'
   /** Open result streams, and outgoing calls from before the withdrawal. They get as long as calls, but protect no lock. */
   | 'transfer'
@@ -169,6 +171,8 @@ function waitsOf(phase: ShutdownPhase, start: number, deadline: number, callsEnd
       return { vote: forPeer(deadline + CLEANUP_MS) }
     case 'services':
       return { handler: handlersEnd, step: handlersEnd, cleanup: deadline }
+    case 'servers':
+      return { step: deadline }
     default:
       return {}
   }
@@ -275,7 +279,12 @@ export class Shutdown {
     return this.#phase === 'close' ? Math.max(0, this.#closeLeftMs - DISCONNECT_MS) : 0
   }
 
-  /** How long a store's remaining roles, or a GenServer, may take to stop. The steps after it need the other half of the time. */
+  /** How long GenServers may take to terminate: as long as calls, but counted from the start of their phase. */
+  get serversMs(): number {
+    return Math.max(TERMINATE_MS, this.#callsMs)
+  }
+
+  /** How long a store's remaining roles, or a remaining GenServer, may take to stop. The steps after it need the other half of the time. */
   get terminateMs(): number {
     return this.#phase === 'close' ? Math.min(TERMINATE_MS, this.#closeLeftMs / 2) : TERMINATE_MS
   }

@@ -255,6 +255,41 @@ describe('leave', () => {
     await left
   })
 
+  it('waits for a running global transaction', async () => {
+    await using cluster = await Cluster.create()
+    const a = await cluster.start('a', { visible: true })
+    const work = slow()
+    const result = a.global.trans('ledger', work.run).catch((error: unknown) => error)
+    await work.running
+
+    const left = a.leave(patient)
+    await pause(300)
+    work.finish('done')
+
+    expect(await result).toBe('done')
+    await left
+  })
+
+  it('gives terminate the deadline, its earlier siblings and the stores', async () => {
+    await using cluster = await startCluster(2)
+    const [node, other] = cluster.nodes
+    await Promise.all(cluster.nodes.map((each) => each.store().ready({ nodes: 1, ...ample })))
+    const terminate = async () => {
+      await pause(5200)
+      await node.store().put('saved', await node.call('source', 'get'))
+    }
+    await node.supervise({
+      children: [
+        { id: 'source', name: 'source', server: () => ({ handleCall: () => 7 }) },
+        { id: 'buffer', server: () => ({ terminate }), trapExit: true, shutdown: 60_000 },
+      ],
+    })
+
+    await node.leave(patient)
+
+    expect(await other.store().get('saved', { consistent: true })).toBe(7)
+  })
+
   it('waits no longer than the deadline', async () => {
     await using cluster = await Cluster.create()
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]

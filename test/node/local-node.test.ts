@@ -421,14 +421,26 @@ describe('sending to a node that is not connected', () => {
   it('is limited by limits.linkMax', async () => {
     const a = await cluster.start('a', { limits: { linkMax: 3_000_000 } })
     const send = () => a.send({ name: 'sink', node: 'gone@127.0.0.1' }, 'x'.repeat(2_000_000))
-    expect([send(), send()]).toEqual([true, true])
+    expect([send(), send()]).toEqual([true, false])
     expect(send).toThrow(expect.objectContaining({ code: 'ERR_LINK_FULL' }))
+  })
+
+  it('applies backpressure while it connects', async () => {
+    const [a, b] = [await cluster.start('a', { limits: { dialQueue: 2 } }), await cluster.start('b')]
+    const received: unknown[] = []
+    await b.start({ handleInfo: (message) => void received.push(message), handleCall: () => 0 }, { name: 'sink' })
+    const to = { name: 'sink', node: b.name }
+
+    for (const message of [1, 2, 3, 4]) if (!a.send(to, message)) await a.drained(b.name)
+
+    await a.call(to, 'sync')
+    expect(received).toEqual([1, 2, 3, 4])
   })
 
   it('is limited by limits.dialQueue', async () => {
     const a = await cluster.start('a', { limits: { dialQueue: 2 } })
     const to = { name: 'sink', node: 'gone@127.0.0.1' }
-    expect([a.send(to, 1), a.send(to, 2)]).toEqual([true, true])
+    expect([a.send(to, 1), a.send(to, 2)]).toEqual([true, false])
     expect(() => a.send(to, 3)).toThrow(expect.objectContaining({ code: 'ERR_LINK_FULL' }))
     expect(await event(a, 'send-failed')).toMatchObject(['gone@127.0.0.1', 2, {}])
   })

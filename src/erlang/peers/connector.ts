@@ -243,13 +243,17 @@ export class Connector implements DialRequest {
       return true
     }
 
-    const { dialQueue, dialQueueBytes = Number.POSITIVE_INFINITY } = this.#options
-    if (!force && ((this.#waiters?.held ?? 0) >= dialQueue || (this.#waiters?.bytes ?? 0) > dialQueueBytes))
-      return false
+    if (!force && this.isQueueFull) return false
     this.#waiters ??= new LinkWaiters()
     this.#waiters.hold(signal, bytes)
     this.#requestDial()
     return true
+  }
+
+  /** Whether no more messages can wait for the link. */
+  get isQueueFull(): boolean {
+    const { dialQueue, dialQueueBytes = Number.POSITIVE_INFINITY } = this.#options
+    return (this.#waiters?.held ?? 0) >= dialQueue || (this.#waiters?.bytes ?? 0) > dialQueueBytes
   }
 
   /** Starts the dial. Called by the gate. */

@@ -131,7 +131,7 @@ export class Outbound implements Router {
     const bytes = this.#peers.checkTerm(message)
     const signal = requester === undefined ? send : reportErrorsTo(send, requester)
     if (node !== this.nodeAtom) this.#peers.hold(node, signal, false, bytes)
-    return true
+    return this.#peers.find(node)?.isQueueFull !== true
   }
 }
 

@@ -72,7 +72,7 @@ export interface ServerRef<Request extends Sendable = Term, Reply extends Sendab
   /** Casts to the server. */
   cast(message: Cast): boolean
   /**
-   * Stops the server: waits for the running handler, then runs `terminate`. Resolves when the server has exited,
+   * Stops the server: lets it handle the messages that it has received so far, then runs `terminate`. Resolves when the server has exited,
    * regardless of the reason.
    *
    * @param reason default `shutdown`.
@@ -165,7 +165,7 @@ export type ServerSource<Request extends Sendable = Term, Reply extends Sendable
 /** Creates the handlers from a source and binds them to their process. */
 export function makeServer(source: ServerSource, self: ServerProcess): ServerHandlers {
   const handlers = typeof source === 'function' ? construct(source) : source
-  if (typeof handlers !== 'object' || handlers === null) {
+  if (typeof handlers !== 'object' || handlers === null || handlers instanceof Promise) {
     throw new OptionError(
       'server',
       source,

@@ -160,8 +160,12 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
 
   override deliver(message: Term, bytes: number, _peer?: Atom, _as?: unknown, token?: Term): void {
     if (token !== undefined && tracesIncoming(this.table.tracer)) attachCarrier(message, readTraceToken(token))
-    if (!this.#suspended || !this.#isUrgent(message)) return super.deliver(message, bytes)
-    this.#urgent?.push(message)
+    if (!this.#isUrgent(message)) return super.deliver(message, bytes)
+    // A request to stop keeps its place in the mailbox, but must not be lost if that is full.
+    if (!this.#suspended && (message as Tuple)[0] === SYSTEM) return super.deliver(message, bytes)
+    if (!this.#suspended && this.push(message, bytes)) return
+    this.#urgent ??= []
+    this.#urgent.push(message)
     this.wake()
   }
 
@@ -335,7 +339,11 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     this.#busy = true
     this.#terminate(reason).then(
       () => this.#logAndExit(reason, thrown),
-      (error: unknown) => this.#logAndExit(toExitReason(error), error),
+      (error: unknown) => {
+        if (thrown instanceof Error)
+          this.log('error', `crashed with ${thrown.name}: ${thrown.message}`, { err: thrown })
+        this.#logAndExit(toExitReason(error), error)
+      },
     )
   }
 
@@ -456,7 +464,9 @@ export class LocalServerRef implements ServerRef {
   }
 
   close(reason: Term = SHUTDOWN): Promise<void> {
-    this.#server.stop(reason)
+    const server = this.#server
+    if (server.length === 0) server.stop(reason)
+    else server.deliver(tuple(EXIT, server.parent, reason), 0)
     return whenExited(this.#server)
   }
 

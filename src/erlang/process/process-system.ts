@@ -331,36 +331,52 @@ export class ProcessSystem {
     return this.#closed
   }
 
-  /** Supervised children are left to their supervisors, which stop them in the right order. */
+  /** Like {@link close}, but only for the application's servers and their children. */
+  stopServers(graceMs: number, onKill: () => void): Promise<void> {
+    const servers = this.#roots().filter((process) => process instanceof LocalServer)
+    return this.#stop(
+      servers.filter(({ name }) => name !== 'net_kernel'),
+      graceMs,
+      onKill,
+    )
+  }
+
   async #terminateAll(grace: number, onKill?: () => void): Promise<void> {
-    const [table, outside] = [this.#table, this.#outside]
-    const supervised = new Set<ProcessEntry | undefined>()
-    for (const process of table.processes) {
-      for (const child of asSupervisor(process)?.children ?? []) supervised.add(child.process)
-    }
+    const roots = this.#roots()
+    for (const process of roots) if (!(process instanceof LocalServer)) process.end(SHUTDOWN)
+    await this.#stop(
+      roots.filter((process) => process instanceof LocalServer),
+      grace,
+      onKill,
+    )
 
-    const servers: LocalServer[] = []
-    for (const process of [...table.processes]) {
-      if (process === outside || supervised.has(process)) continue
-      if (process instanceof LocalServer) servers.push(process)
-      else process.end(SHUTDOWN)
-    }
+    // Kill the processes that servers spawned while stopping, and children that unlinked from their supervisor.
+    for (const process of [...this.#table.processes]) if (process !== this.#outside) process.end(KILLED)
+    this.#outside.end(SHUTDOWN)
+  }
 
-    const kill = (): void => {
-      for (const process of [...table.processes]) if (process !== outside) process.end(KILLED)
+  /** The processes without a supervisor. The others are left to their supervisors, which stop them in the right order. */
+  #roots(): ProcessEntry[] {
+    const all = [...this.#table.processes]
+    const supervised = new Set(all.flatMap(childrenOf))
+    return all.filter((process) => process !== this.#outside && !supervised.has(process))
+  }
+
+  async #stop(servers: readonly LocalServer[], graceMs: number, onKill?: () => void): Promise<void> {
+    const kill = (process: ProcessEntry): void => {
+      const children = childrenOf(process)
+      process.end(KILLED)
+      children.forEach(kill)
     }
-    const timer = table.clock.after(grace, () => {
+    const expire = (): void => {
       onKill?.()
-      kill()
-    })
+      servers.forEach(kill)
+    }
+    const timer = Number.isFinite(graceMs) ? this.#table.clock.after(graceMs, expire) : undefined
     const ended = servers.map(whenExited)
     for (const server of servers) server.stop(SHUTDOWN)
     await Promise.all(ended)
-    timer.cancel()
-
-    // Kill the processes that servers spawned while stopping, and children that unlinked from their supervisor.
-    kill()
-    outside.end(SHUTDOWN)
+    timer?.cancel()
   }
 
   #createProcess<P extends LocalProcess>(
@@ -381,6 +397,10 @@ function closedError(): TsunagiError {
  */
 function asSupervisor(process: ProcessEntry | undefined): SupervisorServer | undefined {
   return process instanceof LocalServer && process.handlers instanceof SupervisorServer ? process.handlers : undefined
+}
+
+function childrenOf(process: ProcessEntry): ProcessEntry[] {
+  return [...(asSupervisor(process)?.children ?? [])].flatMap((child) => child.process ?? [])
 }
 
 function describeProcess(process: ProcessEntry): ProcessInfo {

@@ -225,6 +225,21 @@ describe('a GenServer', () => {
     expect(events).toEqual(['first', 'a', 'after a', 'b', 'after b'])
   })
 
+  it('handles earlier casts before it closes', async () => {
+    const handled: Term[] = []
+    const server = await a.system.start({ handleCast: async (message: Term) => void handled.push(message) })
+    server.cast(1)
+    server.cast(2)
+    const closed = server.close()
+    server.cast(3)
+    await closed
+    expect(handled).toEqual([1, 2])
+  })
+
+  it('rejects an async factory', async () => {
+    await expect(a.system.start((async () => new Counter()) as never)).rejects.toThrow('server')
+  })
+
   it('crashes a server that continues without a handleContinue', async () => {
     const server = await a.system.start({ handleCast: (_: Term, self: ServerProcess) => self.continue('next') })
     const reason = (await observer(a.system))(server.pid)
@@ -280,7 +295,7 @@ describe('a GenServer', () => {
     const reason = ended(server.pid)
     server.cast(1)
     expect(await reason).toMatchObject([[atom('RangeError'), 'second'], expect.any(Array)])
-    expect(a.log.messages('error')).toHaveLength(1)
+    expect(a.log.messages('error')).toEqual([expect.stringContaining('first'), expect.stringContaining('second')])
   })
 
   it('exits if its reply is not a valid term, so that a remote caller does not hang', async () => {

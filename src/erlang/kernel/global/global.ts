@@ -200,8 +200,10 @@ export class Global {
           const id: LockId = { resource, requester: requester === undefined ? holder.pid : requester }
           if (!(await client.set(id, nodes, lock))) return resolve('aborted')
           try {
+            service.lockHolders.add(holder)
             resolve(await run(holder))
           } finally {
+            service.lockHolders.delete(holder)
             await client.delete(id, nodes)
           }
         } catch (error) {

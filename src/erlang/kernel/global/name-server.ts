@@ -131,6 +131,8 @@ export class NameServer implements NodeService {
   readonly join: PartitionJoin
   readonly partitions: PartitionGuard
   readonly registrar: Registrar
+  /** The processes that are running a `trans` function under its lock. */
+  readonly lockHolders = new Set<object>()
   readonly #exposure: Exposure
 
   constructor(
@@ -158,6 +160,10 @@ export class NameServer implements NodeService {
       return await methods.run(method, name, pid1, pid2)
     }
     this.#exposure = exposed.expose('global', { resolve_it: { arity: 4, call: resolveIt } }, { terms: EXACT })
+  }
+
+  get busy(): boolean {
+    return this.lockHolders.size > 0
   }
 
   /** True during a join, because `global` then connects the nodes of the two partitions. */

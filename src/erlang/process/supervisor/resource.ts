@@ -1,5 +1,6 @@
 import { OptionError } from '../../../base/errors.ts'
 import { addAbortCallback } from '../../../base/wait.ts'
+import type { Atom } from '../../term/atom.ts'
 import { isTuple, type Term } from '../../term/term.ts'
 import { EXIT, NORMAL } from '../exit-reason.ts'
 import type { ServerHandlers, ServerProcess } from '../gen-server.ts'
@@ -56,7 +57,9 @@ export class ResourceServer implements ServerHandlers {
   }
 
   handleInfo(message: Term, self: ServerProcess): void {
-    if (isTuple(message) && message[0] === EXIT && message[2] !== NORMAL) self.stop(message[2])
+    // With `atoms: 'strings'`, the atoms have been converted.
+    const is = (term: Term, expected: Atom): boolean => term === expected || term === expected.name
+    if (isTuple(message) && is(message[0], EXIT) && !is(message[2], NORMAL)) self.stop(message[2])
   }
 
   async terminate(): Promise<void> {
