@@ -1,4 +1,5 @@
-// An activation is one instance of an actor on one host. Its phase only moves down this list, and can skip entries:
+// An activation is one instance of an actor on one host. It runs the actor's code in *turns*: one method, hook or
+// exclusive function at a time. Its phase only moves down this list, and can skip entries:
 //
 //   claiming  The host is writing its lock into the actor's record. Turns queue up, but none runs, and `record` may be
 //             unset.
@@ -78,7 +79,9 @@ export class Activation extends HostedContext<ActivationHost> {
    * deleted it. That call is answered once the claim is released.
    */
   #stopCause: 'idle' | CallTurn | undefined
-  /** Turns wait, because the store has fallen behind or the event loop needs a turn. */
+  /**
+   * Set while queued turns must wait, because commits have fallen behind or the actor is yielding to the event loop.
+   */
   #isPaused = false
   #usedAt = 0
   /** When the expiry of a record without data was last extended. */
@@ -123,7 +126,7 @@ export class Activation extends HostedContext<ActivationHost> {
     return (this.lifetime?.backgroundWork.size ?? 0) > 0
   }
 
-  /** The one definition of what an actor is busy with. */
+  /** What the actor is busy with. Idle stops and the host's shutdown both decide from this value. */
   get activity(): Activity {
     if (this.hasBackgroundWork) {
       for (const { requestedIn } of this.ensureLifetime().backgroundWork)
@@ -178,7 +181,7 @@ export class Activation extends HostedContext<ActivationHost> {
   /** Stops gracefully: the running turn finishes, `onStop` runs, and the claim is released. Queued calls move on. */
   stop(): void {
     if (this.#phase === 'claiming') return this.abort()
-    // The last turns before a stop can still delete the actor, and those behind them would bring it back.
+    // A turn that runs during the stop can still delete the actor, and the turns queued behind it would recreate it.
     if (this.#phase === 'stopping' && this.isDeleted) this.#refuseQueued(({ name }) => name !== STOP)
     if (!this.isRunning) return
     this.#phase = 'stopping'
@@ -198,7 +201,9 @@ export class Activation extends HostedContext<ActivationHost> {
     for (const turn of this.removeQueued(isRefused)) turn.refuse(AGAIN)
   }
 
-  /** Stops after the turns that are queued now, if `shouldStop` then agrees. Resolves with whether it has. */
+  /**
+   * Stops after the turns that are queued now, if `shouldStop` then returns true. Resolves with whether it has stopped.
+   */
   stopAfterQueued(shouldStop: () => boolean): Promise<boolean> {
     const turn = new LocalTurn(MOVE, this.address, () => {
       if (!this.isRunning || !shouldStop()) return false
@@ -305,7 +310,7 @@ export class Activation extends HostedContext<ActivationHost> {
     if (this.record.state === undefined && this.record.storageId !== undefined) await this.storage.dropIfEmpty()
     if (this.isStopped) return
 
-    // An abandoned claim is the evidence of a crash; see `tasks/crash-guard.ts`.
+    // After an uncaught exception, keep the claim, which tells the next host about the crash (`tasks/crash-guard.ts`).
     if (!(this.host.departure.isCrash && this.usedTasks?.needsRelease)) this.record.owner = null
     this.record.save()
     if (this.#stopCause instanceof CallTurn) this.record.afterCommit(this.#stopCause)
@@ -365,7 +370,7 @@ export class Activation extends HostedContext<ActivationHost> {
     if (this.#phase === 'dormant' && this.#isUnused) this.stop()
   }
 
-  /** Runs a turn whose time has come, unless the lock is lost, or its call is late or has run before. */
+  /** Runs the next turn, unless the host has lost its lock, or the turn's call is too late or has already run. */
   #take(turn: Turn): void {
     const { environment } = this.host
     turn.startedAt = environment.clock.now()
@@ -394,7 +399,8 @@ export class Activation extends HostedContext<ActivationHost> {
     if (!isReadOnly(this.type, turn))
       turn.isSampled = this.state?.checkBetweenTurns(turn.startedAt, turn.name === STOP) === true
 
-    // An untracked turn claims all of the actor's code, so a turn is always tracked if other code may run meanwhile.
+    // Without async tracking, all of the actor's code is attributed to the running turn. That would be wrong if other
+    // code, such as background work, can run meanwhile.
     const isAsync = this.type.isAsync || this.lifetime !== undefined || this.usedTasks !== undefined
     let result: unknown
     try {
@@ -428,7 +434,7 @@ export class Activation extends HostedContext<ActivationHost> {
     return isStopRequest(turn) ? undefined : turn.call.run(this.type.methods, this.actor as HostedActor)
   }
 
-  /** The work of a wake's turn. If the alarm is due, runs it and returns the next time or null. */
+  /** Runs `onAlarm` if the alarm is due, and then returns the next alarm's time or null. Called within a turn. */
   fireAlarm(): unknown {
     const turn = this.running as Turn
     const dueAt = this.record.alarmDueAt
@@ -450,7 +456,8 @@ export class Activation extends HostedContext<ActivationHost> {
     this.connections?.turnEnded(turn, this.actor)
     turn.isUntracked = false
     if (turn.effects !== undefined) for (const effect of turn.effects) effect.ended?.()
-    // The lost write stays in the old copy, where a retry would change nothing and go unnoticed.
+    // The turn wrote to an old copy of the state, so the actor must restart. A retry would write the same value to that
+    // copy, and the check would not notice it.
     const hasStaleFields = !isError && turn.isError && hasCode(turn.outcome, 'ERR_ACTOR_STATE')
 
     this.running = undefined

@@ -95,7 +95,7 @@ export function shedLateCalls(
     if (turn.state === 'shed') return true
 
     if (!backlog.mustReject(toWaitingCall(turn, next.startedAt), startsInMs, newest, count)) return false
-    // The rejection promises that the call has not run.
+    // `ERR_OVERLOADED` guarantees that the call has not run, so it cannot be used if an earlier attempt may have.
     if ((turn.header.flags & REPEATED) !== 0 || turn.call.isCanceled || replies.hasPassed(turn.header)) return false
 
     const reason = 'its waiting calls cannot finish within their timeouts'
@@ -106,14 +106,15 @@ export function shedLateCalls(
   }
 
   if (shedIfLate(next, 0, mailbox.length + 1)) return
-  // These calls would time out before their own turn came to reject them.
+  // Also reject the calls behind it that would time out while it runs.
   const startsInMs = backlog.typicalMs(next.name)
   for (let i = 0; i < mailbox.length - 1 && shedIfLate(mailbox[i], startsInMs, mailbox.length - i); i++);
 }
 
 /**
- * Whether its caller's later calls may run without this one. Refusing them would send them to the back of the mailbox,
- * where under overload the oldest expires again, and their node starves.
+ * Whether the caller has permanently abandoned this call, so that its later calls may run without it. Otherwise they
+ * would be refused as out of order, and resent to the back of the mailbox. Under overload, the oldest of them would
+ * then time out too, and the calling node would never get a reply.
  *
  * A lost connection also cancels a call, but that call is sent again. Connection events never
  * qualify, because a connection's messages must have no holes.
@@ -147,7 +148,7 @@ function findExcessBytes(
 ): ['ERR_LIMIT', string] | undefined {
   if (mailbox.length === 0 || !(turn instanceof CallTurn) || !type.methods.has(turn.name)) return undefined
   turn.bytes = estimateBytes(turn.call.args)
-  // The limit on their number bounds small calls, so only large ones pay for the sum.
+  // Small calls reach `limits.actorMailbox` before the byte limit, so add up the mailbox only for large calls.
   if (turn.bytes * Math.min(limits.actorMailbox, defaultLimits.actorMailbox) <= limits.mailboxBytes) return undefined
 
   const bytes = mailbox.reduce((sum, each) => sum + (each instanceof CallTurn ? each.bytes : 0), turn.bytes)

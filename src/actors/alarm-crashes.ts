@@ -1,7 +1,9 @@
-// Like a task (see `tasks/crash-guard.ts`), an alarm that crashes its process would do the same on each next host.
+// An alarm that crashes its process would also crash each host that takes over. Tasks have the same problem, which
+// `tasks/crash-guard.ts` solves.
 //
-// An actor has only one alarm, so its claim can carry the evidence: a host that takes over an abandoned actor whose alarm
-// was due counts a crash, in the commit that precedes any code. The count ends when a run does, or with the alarm.
+// An actor has only one alarm, so the crashes can be counted in the actor's record. If the previous host never released
+// the actor and the alarm was due, the next host increments the count. It commits the count with its claim, before any
+// of the actor's code runs. The count is reset when `onAlarm` returns or throws, or the alarm is canceled.
 import type { ReportingHost } from './problems.ts'
 import type { ActorRecord } from './record.ts'
 import { crashDelayMs, MAX_COPY_WAIT_MS } from './tasks/crash-guard.ts'

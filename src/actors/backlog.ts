@@ -3,7 +3,7 @@
 // rejected only if all of the following hold:
 //
 // 1. It has waited for half of its timeout. The actor therefore always keeps enough work.
-// 2. The queue cannot drain in time. A queue that one slow call has left behind usually can.
+// 2. The queue cannot drain in time. A queue that formed behind a single slow call usually can.
 // 3. The call itself is at risk, because it has less time left than the slower calls of its method take.
 // 4. A later call can use the time. In a burst, all calls are equally late, so they run for as long as they can.
 //
@@ -13,9 +13,9 @@
 /** The share of a call's wait that is set aside for its commit and its reply. */
 const REPLY_SHARE = 0.05
 const MAX_SAMPLES = 128
-/** The number of samples that reflect a sudden change. */
+/** Only this many of the latest samples are used to detect a sudden change in speed. */
 const RECENT_SAMPLES = 8
-/** Overload is predicted only if at least four calls have been slow. */
+/** Fewer samples never predict overload. Of this many, at least four must be slow to raise the lower quartile. */
 const MIN_SAMPLES = 5
 const MIN_LATE_CALLS = 2
 /** An actor that is barely keeping up has no time for replies, so it counts as overloaded. */
@@ -53,7 +53,12 @@ export class Backlog {
     return recent[recent.length >> 2] ?? 0
   }
 
-  /** @param last the newest waiting call @param count the number of calls from `call` to `last` */
+  /**
+   * Whether `call`, which would start in `startsInMs`, meets the conditions at the top of this file.
+   *
+   * @param last the newest waiting call
+   * @param count the number of calls from `call` to `last`
+   */
   mustReject(call: WaitingCall, startsInMs: number, last: WaitingCall, count: number): boolean {
     const { method, waitedMs, leftMs } = call
     if (leftMs >= waitedMs) return false
@@ -68,7 +73,9 @@ export class Backlog {
     return leftMs < (last.leftMs > leftMs + minimumMs && last.leftMs > slowMs ? safeMs : minimumMs)
   }
 
-  /** A few slow calls distort a mean, so it is trusted only once calls have really been late. */
+  /**
+   * The expected time per call. A few slow calls distort a mean, so the lower quartile is used until calls are late.
+   */
   #msPerCall(): number {
     if (this.#lateCalls < MIN_LATE_CALLS) return this.#samples.length < MIN_SAMPLES ? 0 : this.typicalMs()
     const all = this.#durations()

@@ -7,13 +7,15 @@ import { decide, type HostEvent, type HostPhase, type Verdict } from './host-pha
 import type { HostedClass } from './hosted-class.ts'
 import { type Invocation, STOP, type Turn } from './turn.ts'
 
-/** How long a chain of `onStop` hooks that start further actors can be. The chain may be endless. */
+/** An `onStop` hook can call, and so start, another actor, which must then stop too. This limits such chains. */
 const MAX_STOP_ROUNDS = 10
 /** How long a slow actor can delay the next search for actors to stop. */
 const SWEEP_INTERVAL_MS = 250
-/** A class whose `onStop` takes this long cannot count on having the time for a second round. */
+/** If a class's `onStop` takes this long, an actor that restarts may not have the time to run it again. */
 const SLOW_HOOK_MS = 1000
-/** Covers an application's own draining between an uncaught exception and its call to `leave()`. */
+/**
+ * A `leave()` this soon after an uncaught exception is treated as a crash. The application may drain its server first.
+ */
 const CRASH_WINDOW_MS = 30_000
 
 /** The parts of an `ActorHost` that its departure uses. */
@@ -34,7 +36,7 @@ export interface DepartureEnvironment {
   isStaying(peer: string): boolean
   /** See `Situation.hasSuccessor`. */
   hasSuccessor(className: string): boolean
-  /** Tells the other hosts that this one is in its grace period, so that two such hosts do not trade actors. */
+  /** Announces this host's grace period, so that two hosts in their grace periods do not pass actors back and forth. */
   announceGrace(): void
   /** Makes callers see this node as a host of a class, or not. */
   offer(className: string, isOffered: boolean): void
@@ -45,10 +47,11 @@ export interface DepartureEnvironment {
 }
 
 /**
- * A host's part in the shutdown of its node. It owns the {@link HostPhase}.
+ * Stops a host's actors while its node shuts down. It owns the {@link HostPhase}.
  *
- * Releasing the host's lock frees all of its actors with one write. So a *sweep* stops only the actors that are not at
- * rest, and the lock is released once no such actor is left.
+ * Releasing the host's lock frees all of its actors with one write. Most actors are *at rest*: they have nothing to run
+ * or commit, and can simply be dropped. A *sweep* visits all actors and stops the others, and the lock is released once
+ * only actors at rest are left.
  */
 export class Departure implements ShutdownParticipant {
   readonly #host: Host
@@ -58,13 +61,13 @@ export class Departure implements ShutdownParticipant {
   #grace: GracePeriod | undefined
   /** The actors that will decide whether to move once their queued turns have run. */
   readonly #undecided = new WeakSet<Activation>()
-  /** The actors that a sweep has told to stop, until they have. */
+  /** The actors that a sweep has told to stop, and that have not stopped yet. */
   readonly #stopping = new Set<Activation>()
-  /** A sweep or the release of the lock. They take several turns of the event loop, and never overlap. */
+  /** The sweep or lock release in progress. Each takes several turns of the event loop, and they never overlap. */
   #operation: Promise<void> | undefined
   /** When the last sweep of this phase started. */
   #sweptAt: number | undefined
-  /** How often in this phase all actors have stopped, only for new ones to need stopping. */
+  /** How many sweeps of this phase have started with no actor still stopping. See {@link MAX_STOP_ROUNDS}. */
   #rounds = 0
   /** In the `stopping` phase: the actors that its first sweep found busy, and the methods that they are running. */
   #stragglers: Activation[] = []
@@ -118,7 +121,8 @@ export class Departure implements ShutdownParticipant {
 
     if (verdict === 'move') live?.stop()
     else if (live !== undefined && activity === 'turns') this.#moveUnlessWorking(live)
-    // A task has no caller that would take it to the successor, which might not look for it for several seconds.
+    // A refused call is resent to the successor, but a task has no caller. Start its actor there now, because the
+    // successor might not look for due tasks for several seconds.
     if ((event === 'task' || event === 'background-task') && phase !== 'left') this.#environment.wake(address)
     return verdict
   }
@@ -127,9 +131,9 @@ export class Departure implements ShutdownParticipant {
     if (this.#phase === 'serving') return 'run'
     if (isFromTurn) return this.route('call', type, address, this.#rounds < MAX_STOP_ROUNDS, false)
 
-    // A call that has passed through a module does not show that it comes from a turn, so any call may be nested while
-    // a straggler runs. Calls to the stragglers' own methods are the exception: they are far more likely to be new
-    // requests, which would become stragglers in turn.
+    // A straggler may be waiting for this call. If it called a module that then called an actor, the call is not marked
+    // as coming from a turn, so every call is treated as nested while a straggler runs. Calls to the stragglers' own
+    // methods are the exception: they are far more likely to be new requests, which would also delay the shutdown.
     const isNested = this.#stragglingMethods.size > 0 && !this.#stragglingMethods.has(`${type.name}.${method}`)
     return this.route('call', type, address, isNested, this.#hooks.has(type) && !this.#isFinishingWork(caller))
   }
@@ -182,7 +186,7 @@ export class Departure implements ShutdownParticipant {
     if (kind !== 'actor') return false
     if (this.#phase === 'stopping' || this.#operation !== undefined || this.#stopping.size > 0) return true
 
-    // The last turns, such as `onClose`, can start work too. It is awaited only once new calls cannot add to it.
+    // Final turns, such as `onClose`, can start background work too. Wait for it only once new calls cannot add more.
     const isLate = this.#environment.shutdown.hasReached('stop')
     return isLate && [...this.#host.backgroundWork].some(({ owner }) => owner.type.gracePeriod > 0)
   }
@@ -278,7 +282,10 @@ export class Departure implements ShutdownParticipant {
     this.#start(this.#host.visitAll((activation) => activation.isAtRest || this.#stop(activation, hasDrainJustEnded)))
   }
 
-  /** Queued calls move if they can. Otherwise they run first, unless the drain has ended without getting to them. */
+  /**
+   * Stops an actor. Its queued calls move to a successor. If there is none, they run first, unless the drain has just
+   * run out of time.
+   */
   #stop(activation: Activation, hasDrainJustEnded: boolean): void {
     const isKnown = this.#stopping.has(activation)
     this.#stopping.add(activation)

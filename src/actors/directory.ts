@@ -70,7 +70,10 @@ export function watchUnhostedClasses(
     }
   }
 
-  /** Without alarms or tasks, the class may be retired, and otherwise its callers report it. */
+  /**
+   * Only waiting alarms and tasks are a problem here. A class without them may be retired, and callers report their own
+   * timeouts.
+   */
   async function reportWaiting(name: string, prefix: string, what: string): Promise<boolean> {
     for await (const _ of core.scan(`${prefix}${name}:`, false)) {
       if (client.hosts(name).length > 0 || core.closed) return true

@@ -10,7 +10,10 @@ interface GracedActor {
   readonly mailbox: readonly Turn[]
 }
 
-/** The time before a host drains. It lasts while there is background work, or an included turn that may start some. */
+/**
+ * The first phase of a host's shutdown. It lasts while background work is running, or while a turn that may start such
+ * work is unfinished. Only the turns that existed at the start or were passed to `include` are awaited.
+ */
 export class GracePeriod {
   readonly #clock: Clock
   readonly #work: ReadonlySet<BackgroundWork>

@@ -129,7 +129,10 @@ export function watchHostLocks(
   return endedAt
 }
 
-/** A host takes its lock only after it has copied the store, and loses the lock if it freezes. */
+/**
+ * Whether another node holds a host lock. That proves a second copy of the store, because a host takes its lock only
+ * after it has copied the store, and loses the lock if it freezes.
+ */
 export function hasOtherHost({ roles }: StoreInternals, self: string): boolean {
   return roles.list.some(({ name }) => name.startsWith(LOCK_PREFIX) && roles.holder('lock', name)?.node !== self)
 }

@@ -3,9 +3,9 @@
 /**
  * - `serving`: the node is not leaving.
  * - `grace`: the host waits for background work. Actors without such work move when they are next needed.
- * - `draining`: every actor stops once. If a class has no successor, new calls start its actors again, because the
- *   work that leaving nodes are finishing may depend on any of those calls.
- * - `stopping`: the drain is over, and the remaining actors stop for good.
+ * - `draining`: every actor stops once. If a class has no successor (a host that is staying), new calls start its
+ *   actors again, because the work that leaving nodes are finishing may depend on any of those calls.
+ * - `stopping`: the drain is over, and the remaining actors stop permanently.
  * - `left`: the host has no actors, and gives up its lock. A host whose classes all have successors gets here straight
  *   from `draining`, and returns there if it loses a successor while its node is still draining.
  */
@@ -41,8 +41,9 @@ export interface Situation {
   /** Whether running work may be waiting for the event. */
   readonly isNested: boolean
   /**
-   * Whether the class's `onStop` hooks are running or have been slow, and the event does not come from a turn or a
-   * leaving node's work. An actor that started again for it might have no time left to save what it acknowledges.
+   * Whether restarting the actor for this event risks losing data: the shutdown may have no time left for a second
+   * `onStop`, which would save what the actor has acknowledged. True if the class's `onStop` hooks are running or have
+   * been slow, unless the event comes from a turn or from a leaving node's work.
    */
   readonly endangersHooks: boolean
 }

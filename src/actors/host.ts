@@ -360,7 +360,7 @@ function accepts({ methods, takesConnections }: HostedClass, method: string): bo
   )
 }
 
-/** Most store errors pass with a failover, so the caller tries again until its timeout. */
+/** Most store errors are resolved by a failover, so the caller tries again until its timeout. */
 function toRefusal(error: unknown): Term {
   return hasCode(error, 'ERR_UNSUPPORTED') ? refusalWithError(REJECTED, 'ERR_UNSUPPORTED', errorMessage(error)) : AGAIN
 }

@@ -105,7 +105,7 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
     if (this.isStopped && this.lifetime?.keepsAlive !== true) this.host.problems.usedAfterStop(this)
     const turn = new LocalTurn(EXCLUSIVE, this.address, work, captureContext())
     turn.queuedBy = currentRun.getStore()
-    // A failure is logged. If a timer ignores the promise, it must not end the process, and then the next host's too.
+    // The failure is logged. If a timer ignores the promise, an unhandled rejection would crash each host in turn.
     turn.result.catch(() => {})
     this.enqueue(turn)
     return turn.result as Promise<Awaited<T>>

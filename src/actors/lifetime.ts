@@ -60,7 +60,7 @@ export class ActorLifetime {
     await until(bindContext(isOver), (check) => this.changes.add(check), signal ?? this.signal)
   }
 
-  /** Wraps the stream that a method has returned. It keeps the actor alive until it ends. */
+  /** Wraps the stream that a method has returned. The actor stays alive while the stream is open. */
   guardStream(source: AsyncIterable<unknown>, record: ActorRecord, types?: TypeRegistry): AsyncIterable<unknown> {
     const stream = new CommittedStream(source, record, this.signal, () => this.#streams--, types)
     this.#streams++

@@ -88,7 +88,9 @@ export type Probe = readonly [
   address: string,
   caller: number,
   number: number,
-  /** When the first turn started, on its host's clock. It tells that turn from later ones of the same actor. */
+  /**
+   * When the first turn started, on its host's clock. It distinguishes that turn from later turns of the same actor.
+   */
   origin: number,
   /** The actors that the probe has passed. */
   path: readonly string[],

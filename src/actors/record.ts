@@ -114,7 +114,7 @@ export class ActorRecord {
     return !hasData(this)
   }
 
-  /** Later than `alarm` after a crash. */
+  /** When the alarm may run. This is later than `alarm` while the alarm backs off after a crash. */
   get alarmDueAt(): number | null {
     return this.alarm === null ? null : Math.max(this.alarm, this.alarmCrashes?.[1] ?? this.alarm)
   }
@@ -254,7 +254,9 @@ export class ActorRecord {
     return { record: this, writes, bytes: (this.state?.bytes.length ?? 0) + (keys?.bytes ?? 0) }
   }
 
-  /** The first version must be one with data: a side that has only seen a record expire has not deleted the actor. */
+  /**
+   * Records the first version that has data. Otherwise a merge would mistake an empty record's expiry for a deletion.
+   */
   #updateOrigin(): void {
     const [origin, hadData] = [this.#origin, this.#hadData]
     this.#hadData = hasData(this)

@@ -9,9 +9,9 @@ import { type CallHeader, MAX_TIMEOUT_MS } from './protocol.ts'
 /** How long a caller's replies are kept. The margin beyond the longest timeout allows for clock skew between hosts. */
 export const REPLY_TTL_MS = 2 * MAX_TIMEOUT_MS
 
-/** Dropping such a reply is worth an extra commit. */
+/** A reply of this size is dropped with an extra commit as soon as its caller confirms it. */
 const LARGE_REPLY_BYTES = 4096
-/** A smaller reply costs less to rewrite than to confirm. */
+/** A smaller reply is cheaper to rewrite with each commit than to have its caller confirm it. */
 const MIN_CONFIRMED_BYTES = 256
 
 function sizeOf(outcome: unknown): number {
@@ -60,8 +60,8 @@ interface CallerReplies {
 /**
  * Remembers each caller's unacknowledged replies, so that its calls run once and in order.
  *
- * Replies are stored up to the caller's last change, including those of calls that changed nothing. Otherwise, after a
- * crash, a `remove(x)` that had found nothing would run again after the `add(x)` that followed it.
+ * Replies are stored up to the caller's last change, including replies to calls that changed nothing. Otherwise, after
+ * a crash, a `remove(x)` that had found nothing would run again after the `add(x)` that followed it.
  */
 export class ReplyCache {
   /** A list, because there is one entry per calling node, and a map would cost more memory per actor. */
@@ -129,7 +129,10 @@ export class ReplyCache {
     if (entry !== undefined) entry.replies = entry.replies.filter(([number]) => number >= oldest)
   }
 
-  /** Whether to ask the caller to confirm a reply; see `RECEIPTS`. An only caller's next call confirms it soon enough. */
+  /**
+   * Whether to ask the caller to confirm a reply; see `RECEIPTS`. With a single caller, the threshold is higher,
+   * because its next call confirms the reply anyway.
+   */
   needsReceipt(outcome: unknown): boolean {
     return sizeOf(outcome) >= (this.#callers.length > 1 ? MIN_CONFIRMED_BYTES : LARGE_REPLY_BYTES)
   }

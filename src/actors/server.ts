@@ -312,7 +312,10 @@ export class ActorServer {
     }
   }
 
-  /** Whether a host can take this one's actors. A host in its grace period outlasts only hosts that are past theirs. */
+  /**
+   * Whether `host` can take over this host's actors. A host in its grace period is leaving too, so it qualifies only
+   * once this host's own grace period is over.
+   */
   #canSucceed(host: string): boolean {
     const internals = internalsOf(this.#node)
     if (host === this.#node.name || !internals.isStaying(host) || internals.calls.core.health.isSuspect(host))

@@ -100,7 +100,7 @@ export function rollBack(activation: Instance, turn: Turn): void {
   if (LOGGED_TURNS.includes(turn.label)) host.problems.failed(address, turn.label, turn.outcome)
 }
 
-/** Whether such a turn also runs on a side of a partition where nobody asks for a change. */
+/** Whether such a turn runs without a caller asking for it, and therefore on both sides of a partition. */
 function isIncidental(turn: Turn): boolean {
   if (turn instanceof CallTurn) return turn.firesAlarm || turn.name === CLOSE_METHOD
   return turn.name !== EXCLUSIVE || turn.queuedBy !== undefined

@@ -69,7 +69,7 @@ type TurnState = 'queued' | 'shed' | 'running' | 'stuck' | 'succeeded' | 'failed
 export abstract class Turn implements CommitWaiter {
   /** The name of the method or hook. */
   readonly name: string
-  /** When the turn began to wait. Set for calls that wait, and for other turns that join a long queue. */
+  /** When the turn was queued. Set for all queued calls, and for other turns that join a long queue. */
   queuedAt: number | undefined
   startedAt = 0
   state: TurnState = 'queued'

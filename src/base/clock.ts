@@ -18,11 +18,11 @@ export interface Clock {
   readonly fake?: FakeTime | undefined
 }
 
-/** @internal What actors need from a clock that stands still, and then jumps by hours. */
+/** @internal Lets actors run under a `FakeClock`, which stands still until a test advances it, possibly by hours. */
 export interface FakeTime {
   /** Keeps running and never jumps, so that the actors' store can elect a loader, and keeps its leases. */
   readonly heartbeats: Clock
-  /** How much of a jump in progress is left. */
+  /** While a test is advancing the clock (a *jump*), the time that remains to be advanced. */
   jumpLeftMs(): number
   /** The fake date, in milliseconds since 1970. */
   wallClock(): number
@@ -49,7 +49,10 @@ export function pollingClock(clock: Clock): Clock {
   }
 }
 
-/** The clock for a periodic health check. It skips most of a fake clock's jump, during which nothing can look. */
+/**
+ * The clock for a periodic health check. When a test advances a fake clock, the checks run only for the last two
+ * minutes, because nothing could read the earlier results.
+ */
 export function healthCheckClock(clock: Clock): Clock {
   const { fake } = clock
   if (fake === undefined) return clock

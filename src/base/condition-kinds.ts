@@ -7,13 +7,13 @@
  */
 export type Cause = 'store-outage' | 'absent-node' | 'actor-overload'
 
-/** What holds for every condition of one kind. */
+/** The properties that all conditions with the same `kind` share. */
 export interface ConditionDefinition {
   /** The severity. A single condition may lower it to a notice, if it may be harmless. */
   readonly level: 'alarm' | 'warning' | 'notice'
-  /** The fault that this condition is. */
+  /** Set if this condition can cause others, which list the same value in `symptomOf`. */
   readonly cause?: Cause
-  /** The faults that can lead to this condition. They are listed above it. */
+  /** The faults that can lead to this condition. `tsunagi status` lists them first. */
   readonly symptomOf?: readonly Cause[]
   /**
    * Whether the reason may quote an error's message. Otherwise it names only the error's class, because the message may
@@ -102,7 +102,7 @@ const CONDITIONS = {
 /** The kind of a condition that Tsunagi raises. Applications may use any other string. */
 export type ConditionKind = keyof typeof CONDITIONS
 
-/** Returns the definition of a kind. An application's kind, or one from a newer node, has the defaults. */
+/** Looks up a kind's definition. An application's kind, or one from a newer node, has the defaults. */
 export function conditionDefinition(kind: string): ConditionDefinition {
   return Object.hasOwn(CONDITIONS, kind) ? CONDITIONS[kind as ConditionKind] : { level: 'alarm' }
 }

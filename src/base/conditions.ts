@@ -30,7 +30,7 @@ export interface Condition {
   readonly after?: number | undefined
   /** The condition clears when it has not been raised for this many milliseconds, or `Infinity`. Default 60,000. */
   readonly ttl?: number | undefined
-  /** The node that the work depends on. An alarm that this node is down or unresponsive replaces the condition. */
+  /** The peer that the work depends on. While that peer is down or unresponsive, only its alarm is reported. */
   readonly peer?: string | undefined
 }
 
@@ -146,8 +146,9 @@ export class Conditions {
   }
 
   /**
-   * @internal Like `report`, for a failure that the next success clears. If failures keep recurring more slowly than
-   * `ttl`, the third one reports the condition, so a short `ttl` hides neither them nor the end of a burst.
+   * @internal Like `report`, for a failure that the next success clears. A short `ttl` makes a burst of failures clear
+   * quickly, but would hide failures that are further apart. So failures are remembered beyond their `ttl`, and the
+   * third one reports the condition.
    */
   reportFailure(given: BuiltInCondition): void {
     this.#record(applyDefinition(given), FAILURE_MEMORY_MS, given.about)

@@ -31,7 +31,7 @@ export function estimateBytes(root: unknown): number {
       else if (object instanceof Map || object instanceof Set) for (const item of object) count(item)
       else Object.values(object).forEach(count)
     } catch {
-      // A getter has thrown, which is for the value's reader to find.
+      // A getter has thrown. The code that reads the value will get the same error.
     }
   }
   return bytes

@@ -58,5 +58,8 @@ export function requestCollection(): void {
   }
 }
 
-/** Each function returns the size of data that a service keeps beside its store. It counts toward the stores' memory limit. */
+/**
+ * Each function returns the size of data that a service keeps outside its store. It counts toward the stores' memory
+ * limit.
+ */
 export const serviceHeapBytes = new Set<() => number>()

@@ -87,7 +87,7 @@ const defaults = {
   storeLeases: 100_000,
   /** The maximum number of live actors on this node. Further actors start on other hosts. Default 250,000. */
   actors: 250_000,
-  /** The maximum number of calls that wait for one actor. Default 5,000. */
+  /** The maximum number of calls queued for one actor. Default 5,000. */
   actorMailbox: 5_000,
   /** The maximum size of an actor's encoded state. Default 1 MiB. */
   actorStateBytes: MiB,
@@ -97,7 +97,7 @@ const defaults = {
   /** The maximum size of a message from a WebSocket to an actor. Default 1 MiB. */
   connectionMessageBytes: MiB,
   /**
-   * The maximum size of a socket's messages that wait for its actor. Each counts as at least 1 KiB, or 64 bytes while
+   * The maximum size of a socket's messages queued for its actor. Each counts as at least 1 KiB, or 64 bytes while
    * the socket is paused, which happens at half of the limit. Default 4 MiB.
    */
   connectionReceiveBytes: 4 * MiB,

@@ -38,8 +38,8 @@ export interface Contact {
 }
 
 /**
- * Finds a node to ask about a cluster, and another one when that node leaves. Once it has chosen a cluster, it never
- * turns to another, whose health would say nothing about the first.
+ * Finds a node to ask about a cluster, and a replacement if that node leaves. Replacements always come from the same
+ * cluster, because another cluster's status would be mistaken for the first one's.
  */
 export class ClusterContacts {
   readonly #target: string | undefined
@@ -88,7 +88,8 @@ export class ClusterContacts {
           name,
           Math.min(this.#options.timeout, isLast ? Number.POSITIVE_INFINITY : CANDIDATE_TIMEOUT_MS),
         )
-        // Only a deliberate rejection, such as for the cookie, shows that the user has another cluster in mind.
+        // Commit to this cluster even if its node is unreachable. Only a deliberate rejection, such as for a wrong
+        // cookie, shows that the user means another cluster.
         if (this.#target === undefined && !isRejection(outcome)) this.#cluster ??= cluster
         if (!(outcome instanceof TsunagiError)) return outcome
         errors.push(outcome)
@@ -153,7 +154,7 @@ export class ClusterContacts {
       // A development cluster on this machine can have the same name as a remote target's.
       this.local = listed.filter(({ name }) => target === undefined || hostOf(name) === parsePeer(target, 'node').host)
     }
-    // Without a name, nothing shows that a local node belongs to the cluster that was being checked.
+    // If the cluster has no name, there is no way to tell which local nodes belong to it, so try only known nodes.
     const local = known.length > 0 && !this.#cluster ? [] : this.local
     return [...local, ...known.map((name) => ({ name, cluster: this.#cluster }))]
   }

@@ -60,7 +60,7 @@ export async function runCheck(
 ): Promise<Check> {
   const { cliNode } = contact
   const observatory = openObservatory(cliNode, { actions: true })
-  // Followed sections are built together with the verdict. Otherwise they could show a report that it has not seen.
+  // Following the sections keeps them in sync with the verdict. Otherwise they could include a newer report.
   observatory.follow(() => {}, SECTIONS)
   const check: Check = { ...contact, contacts, observatory, options, relays: [], isAmbiguous: false }
   const dial = (name: string): void => void cliNode.ping(name).catch(() => {})

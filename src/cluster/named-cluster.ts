@@ -63,7 +63,7 @@ export function resolveCluster(cluster: string | ClusterOptions): NamedCluster {
   const location = resolvePeers(options.peers)
   const apart = isApart(options.apart) ?? (isTestRun(location.peers.length === 0) || isBuildStep())
   const imports = options.imports === undefined ? undefined : checkImports(options.imports)
-  // Applications can share one table of imports.
+  // Ignore imports from this node's own cluster, so that several applications can use the same `imports` object.
   for (const [key, source] of imports ?? []) if (source === name) imports?.delete(key)
   return { name, ...location, apart, imports, mark: clusterTag(name, apart) }
 }
@@ -132,9 +132,10 @@ export async function defaultNodeName(
   { peers, database }: NamedCluster,
   attempt: number,
 ): Promise<string> {
-  // The cluster's own peers decide if there are any, because a listed BEAM node may be on another network.
+  // Choose the address that reaches the cluster's peers, because a BEAM node in `connectTo` may be on another network.
   const own = database === undefined ? peers : await databaseHosts(database)
-  // Options such as `loader` may refer to a given name in full, so listed nodes never change its host.
+  // Hosts in `connectTo` and `syncNodes` affect only a generated name. Options such as `loader` may refer to a given
+  // name together with its host, which therefore must not change.
   const onLoopback = resolveNodeOptions({ ...options, name: 'node@127.0.0.1' })
   const mayMove = name === undefined && own.every(isLoopbackHost)
   const hosts = mayMove ? [...own, ...(await hostsBeyondLoopback(onLoopback.peerHosts, onLoopback.name))] : own

@@ -67,7 +67,7 @@ export interface StrategyContext {
 export interface PullStrategy {
   /** A name for logs and events, such as `dns`. */
   readonly name: string
-  /** @internal What finding a node says about its cluster. Default `chosen`. */
+  /** @internal Whether connecting to a discovered node links the two nodes' clusters. Default `chosen`, which does. */
   readonly intent?: PeerIntent
   /** Returns all nodes. Must throw or reject if the lookup fails. */
   discover(context: StrategyContext): Promise<Answer> | Answer
@@ -76,7 +76,7 @@ export interface PullStrategy {
 /** A strategy that pushes changes. It yields the full node list immediately, and again after each change. */
 export interface PushStrategy {
   readonly name: string
-  /** @internal What finding a node says about its cluster. Default `chosen`. */
+  /** @internal See `PullStrategy.intent`. */
   readonly intent?: PeerIntent
   /**
    * Yields answers until its signal aborts. The topology reads an answer at most every 250 ms, and then uses the

@@ -20,7 +20,10 @@ function isExpectedInDeploy(error: unknown): boolean {
 
 const topologiesInGrace = new WeakSet<object>()
 
-/** Whether a deploy may still explain a topology's failed lookups. The log and `tsunagi status` both wait for that. */
+/**
+ * Whether a deploy may still explain a topology's failed lookups. If so, neither the log nor `tsunagi status` warns
+ * yet.
+ */
 export function isInDeployGrace(topology: object): boolean {
   return topologiesInGrace.has(topology)
 }

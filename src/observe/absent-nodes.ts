@@ -67,7 +67,7 @@ export function findAbsentNodes(
   const named = new Set(found.flatMap(({ nodes }) => nodes))
   const missing = findMissingNodes(model, now, nameOf)
   for (const [member, finding] of findMissingMembers(model, now, nameOf)) {
-    // A store's member cannot simply be dismissed, because the quorum would still count it.
+    // Prefer the finding about a store's member, which cannot be dismissed, because the quorum would still count it.
     if (!missing.has(member) || missing.get(member)?.dismissible) missing.set(member, finding)
   }
   return [...found, ...[...missing].flatMap(([node, finding]) => (named.has(node) ? [] : finding))]

@@ -1,7 +1,9 @@
 import type { Cause } from '../base/condition-kinds.ts'
 import type { Finding } from './finding.ts'
 
-/** Calls start to fail before an outage is detected. A problem that is older than this has another cause. */
+/**
+ * Calls start to fail before an outage is detected. A problem that began longer than this before it has another cause.
+ */
 const DETECTION_MS = 30_000
 
 interface CauseRule {
@@ -20,7 +22,8 @@ const RULES: Readonly<Record<Cause, CauseRule>> = {
     applies: ({ about = [] }, symptom) => about.some((name) => symptom.about?.includes(name)),
     advice: ({ advice }) => advice,
   },
-  // Nobody knows what an absent node would provide, and its predecessor may have stopped long before it started.
+  // An absent node can explain any symptom. What it would provide is unknown, and the times cannot be compared, because
+  // an earlier instance may have stopped long before this absence was noticed.
   'absent-node': { applies: () => true },
 }
 

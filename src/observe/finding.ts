@@ -12,9 +12,9 @@ export interface Finding extends Pick<ConditionDefinition, 'cause' | 'symptomOf'
   readonly reason: string | null
   readonly nodes: readonly string[]
   readonly item?: string
-  /** Many problems of one kind are collapsed into a single entry only if they also have the same group. */
+  /** Problems with the same `kind` are collapsed into a single entry only if they also have the same group. */
   readonly group?: string
-  /** The disk or server that is at fault. Findings of one kind and group with the same source are one problem. */
+  /** The disk or server that is at fault. Findings with the same `kind`, `group` and `source` become one problem. */
   readonly source?: string | undefined
   /** See `BuiltInCondition`. */
   readonly about?: readonly string[]

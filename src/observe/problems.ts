@@ -12,8 +12,8 @@ import type { OddPair } from './view.ts'
 /**
  * Finds every problem in the latest reports, including transient ones.
  *
- * A finding may be left out only in favor of another one in the same result that is at least as severe. Assuming that
- * something else explains it would turn the verdict green once that explanation expires, or if there never was one.
+ * A finding may be left out only if the same result contains another finding that explains it and is at least as
+ * severe. Otherwise the cluster would be reported as healthy if the assumed explanation has expired or never existed.
  *
  * @param alarmed nodes that already have an alarm-level problem
  */
@@ -42,8 +42,8 @@ export function findProblems(
     ...findRaisedConditions(model, absent, nameOf),
   ]
 
-  // Failing writes are the vaguest sign of an outage, so any other report about the same server replaces them.
-  // A blocked server needs no entry of its own once its stores give it as their reason.
+  // Failing writes are the vaguest sign of an outage, so any other report about the same server replaces them. A
+  // blocked server needs no separate entry once its stores give it as their reason.
   const isVague = ({ group }: Finding): boolean => group === ('failing-writes' satisfies ConditionKind)
   const outages = all.flatMap((it) =>
     it.cause === 'store-outage' && !isVague(it) ? [it.source, ...(it.about ?? [])] : [],

@@ -29,13 +29,13 @@ const relayShape = fields({ problems: list(100, problemShape), settled: flag, ch
 export interface Relay {
   readonly problems: readonly Problem[]
   readonly settled: boolean
-  /** The nodes that have answered the peer, if only to decline. */
+  /** The nodes that have replied to the peer, including nodes that decline to report. */
   readonly checked: readonly string[]
   /** The nodes that are up, but that the peer is not connected to. */
   readonly unchecked: readonly string[]
 }
 
-/** Whether a node has `observable: false`, or is a foreign node that cannot be queried. */
+/** Whether a node has `observable: false`, or is not a Tsunagi node and rejects the queries. */
 export function declinesToReport({ answer, runtime }: NodeView): boolean {
   return answer.state === 'refused' && (runtime !== 'typescript' || answer.reason === NOT_OBSERVABLE)
 }

@@ -6,7 +6,7 @@ import type { StoreReport } from './report/report.ts'
 /** A store elects a new loader within one lease (5 s by default), and writes wait for the election. */
 const LOADER_FAILOVER_MS = 8000
 
-/** Advice by error code, where it differs from that of the problem's kind. */
+/** Advice by error code, which replaces the problem's default advice. */
 const DISK_ADVICE: ReadonlyMap<string, string> = new Map([
   ['ENOSPC', 'Free up disk space or inodes, or enlarge the volume. Stores then recover automatically.'],
   ['ERR_STORE_LOCKED', "The node has lost the directory's lock. Restart it, and give each member its own directory."],
@@ -69,7 +69,8 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
   const { node, store } = withReason ?? first
   const shownAt = Math.max(...rest.map(({ node }) => node.storesAt))
   const since = problemStart(rest)
-  // A missing loader is conclusive only once a failover is overdue. The nodes may have waited longer than this observer.
+  // A missing loader is a problem only once a failover is overdue. Measure that from the start time that the nodes
+  // report, because this observer may have only just started.
   const isConclusive = withReason !== undefined || shownAt - (since ?? shownAt) >= LOADER_FAILOVER_MS
   const names = rest.map(({ node }) => nameOf(node.name))
   const where = store.engine !== 'mesh' && rest.length < open.length ? `on ${formatList(names, 3)}, ` : ''

@@ -85,7 +85,7 @@ export class VerdictWriter {
     this.#hadProblem = worst !== undefined
 
     const since = worst?.since ?? this.#stateSince
-    // The first problem can be a warning that causes an alarm.
+    // Causes are listed before their symptoms, so the first problem is not always the most severe.
     const level = problems.some((it) => it.level === 'alarm') ? 'alarm' : (worst?.level ?? 'good')
     const settled = confirmed.length === this.#tracked.size
     return {

@@ -86,7 +86,10 @@ export interface Verdict {
   readonly text: string
   /** When the cluster entered this state. */
   readonly since: number
-  /** The problems, most severe first; at most 20. The sentence describes the first one. */
+  /**
+   * The problems, most severe first, except that causes precede their symptoms; at most 20. The sentence describes the
+   * first one.
+   */
   readonly problems: readonly Problem[]
   /** Observations that may be harmless, oldest first; at most 10. They do not affect `level`. */
   readonly notices: readonly Notice[]

@@ -1,7 +1,7 @@
 /*
- * Scripts such as migrations often end with `process.exit(0)` instead of `node.leave()`. To its peers, that looks like a
- * crash. If the cluster loses nothing with the node, the node therefore announces its departure from the `exit` event.
- * No asynchronous work runs after that event, so the announcement is written to the sockets synchronously.
+ * Scripts such as migrations often end with `process.exit(0)` instead of `node.leave()`. To its peers, that looks like
+ * a crash. So a node that provides nothing and holds no unique data announces its departure from the `exit` event. No
+ * asynchronous work runs after that event, so the announcement is written to the sockets synchronously.
  */
 import { HOSTS_SCOPE } from '../actors/protocol.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
@@ -24,7 +24,7 @@ function onExit(code: number): void {
   if (Number(code) === 0) for (const announce of announcers) announce()
 }
 
-/** Makes a node that nobody depends on leave gracefully if its process exits with code 0. */
+/** Makes a node announce its departure if its process exits with code 0, unless other nodes depend on it. */
 export function announceCleanExit(node: ObservedNode, core: NodeCore, services: NodeServices): void {
   const announce = (): void => {
     if (providesSomething(node, services) || node.stores().some((store) => isNeededBy(store, node.name))) return

@@ -364,7 +364,7 @@ export class TsunagiNode extends LocalNode {
     return this.#actors.stop(className, id, false, options)
   }
 
-  /** Like `stopActor`, but also deletes the state, the storage and the alarm. It does not run `onStart`. */
+  /** Like `stopActor`, but also deletes the state, the storage, the alarm and all tasks. It does not run `onStart`. */
   deleteActor(className: string, id: string, options: ActorOptions = {}): Promise<void> {
     return this.#actors.stop(className, id, true, options)
   }

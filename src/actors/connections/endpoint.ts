@@ -19,7 +19,7 @@ import { CLOSE, CONNECT_METHOD, FLUSH, FLUSHED, type GatewayId } from './protoco
 import type { AcceptedSocket } from './socket.ts'
 
 const PROCESS_NAME = atom('tsunagi_actor_connections')
-/** An established connection outlasts a longer outage than a call does. */
+/** The events of an open socket have a longer timeout than calls, so that the socket survives a longer outage. */
 const EVENT_SETTINGS = { ...DEFAULT_CALL_SETTINGS, timeout: 60_000 }
 /** How long a gateway that does not respond can keep an actor from stopping. */
 const FLUSH_TIMEOUT_MS = 3000
@@ -113,7 +113,8 @@ export class ConnectionEndpoint implements GatewayLinks {
       this.#flushes.set(id, finish)
       if (!this.send(gateway, [FLUSH, id])) return finish(false)
 
-      // The actor handles no events meanwhile, so a frozen gateway must not use up the time of the healthy ones.
+      // The actor handles no events during a flush, so give up on a frozen gateway early, rather than delay all
+      // sockets.
       const { health } = internalsOf(this.#node).calls.core
       const isPending = (): boolean => {
         if (health.isSuspect(gateway[0])) finish(false)
@@ -156,7 +157,10 @@ export class ConnectionEndpoint implements GatewayLinks {
     })
   }
 
-  /** A connected host that has left its group returns when it regains its lock, or finds that it is the last host. */
+  /**
+   * Whether a connected node has ever hosted the actor's class. Such a host rejoins its group when it regains its lock,
+   * or finds that it is the last host.
+   */
   #mayHaveHost(address: string): boolean {
     const [className] = splitAddress(address)
     return [...this.#knownHosts].some(

@@ -31,7 +31,7 @@ export class BackgroundRun {
     return id !== this.#id || this.mayDeleteActor(tasks)
   }
 
-  /** Deleting the actor would also delete whatever has made the run outdated. */
+  /** An outdated run must not delete its own actor, because that would also delete the task that has replaced it. */
   mayDeleteActor(tasks: object | undefined): boolean {
     return this.state !== 'outdated' || tasks !== this.#tasks
   }
@@ -48,7 +48,7 @@ export class BackgroundRun {
   }
 }
 
-/** Whether `error` is how a task that honors its signal ends. */
+/** Whether a task has thrown `error` only because its signal aborted. */
 export function isAbort(error: unknown, { aborted }: AbortSignal): boolean {
   return aborted && (hasCode(error, 'ERR_ACTOR_STOPPED') || (error instanceof Error && error.name === 'AbortError'))
 }

@@ -1,14 +1,16 @@
-// A task that crashes its process would do the same on each next host, faster than a supervisor can restart them.
+// A task that crashes its process would also crash each host that takes over, faster than a supervisor can restart
+// them.
 //
-// Recording every start would cost a commit per task, so the first crash leaves no trace except an abandoned claim.
-// The tasks that may have been running then are *suspects*. A suspect is marked in the store before it runs again. If
-// another instance finds that mark in an abandoned actor, the task has lost two hosts, and backs off.
+// Recording every start would cost a commit per task, so the first crash leaves no trace except an *abandoned claim*:
+// the actor's record still names the lost host. The tasks that may have been running then are *suspects*. A suspect is
+// marked in the store before it runs again. If another instance finds that mark in an abandoned actor, the task has
+// lost two hosts, and backs off.
 //
-// A run can also crash its process after it has ended, through an unhandled rejection. So its mark *lingers* for a
+// A run can also crash its process after it has returned, through an unhandled rejection. So its mark *lingers* for a
 // while on its retry, or on the repetition that it has scheduled.
 //
-// Code such as `onStart` often schedules the same key again, for the same work. A replacement is therefore judged by the
-// entry that it has replaced. Only a cancellation clears a key.
+// Code such as `onStart` often schedules the same key again, for the same work. A replacement therefore inherits the
+// crash history of the entry that it has replaced. Only a cancellation clears that history.
 import { createHash } from 'node:crypto'
 import { setLatest } from '../../base/maps.ts'
 import type { HostEnvironment } from '../environment.ts'
@@ -19,7 +21,7 @@ import type { CrashMark, ListedEntry, LoadedTask } from './task-store.ts'
 export const MIN_CRASH_DELAY_MS = 30_000
 /** Kubernetes resets its own restart backoff once a container has run for 10 minutes. */
 const MAX_CRASH_DELAY_MS = 900_000
-/** Tasks must resume within 15 seconds of a failover. */
+/** How long a suspect waits for a second copy of the store. Tasks must resume within 15 seconds of a failover. */
 export const MAX_COPY_WAIT_MS = 12_000
 const MAX_REMEMBERED_SUSPECTS = 1000
 
@@ -34,11 +36,11 @@ const MAX_REMEMBERED_SUSPECTS = 1000
  */
 type CrashVerdict = 'run' | 'mark' | 'wait' | 'postponed' | 'crashed' | 'interrupted'
 
-/** Judges the due tasks of one instance. */
+/** Decides whether each due task of one instance may run, or may have crashed the previous host. */
 export class CrashGuard {
   readonly #environment: HostEnvironment
   readonly #fence: number
-  /** On the wall clock. Undefined if the previous instance stopped gracefully. */
+  /** When the previous host was lost, on the wall clock. Undefined if the previous instance stopped gracefully. */
   readonly #lostAt: number | undefined
   readonly #isSameHost: boolean
   /** How many more tasks of each queue may have been running on the lost host. */
@@ -121,13 +123,19 @@ export class CrashGuard {
   }
 }
 
-/** The mark that a run passes on. Later runs do not extend it, so a task whose host survives is cleared. */
+/**
+ * The mark that a finished run leaves on its retry or repetition. Later runs do not extend its expiry, so a task stops
+ * being a suspect if its host survives.
+ */
 export function lingeringMark(mark: CrashMark | undefined, now: number): CrashMark | undefined {
   const until = mark?.until ?? Math.ceil(now) + MIN_CRASH_DELAY_MS
   return mark !== undefined && now < until ? { ...mark, until } : undefined
 }
 
-/** Harmless tasks that ran beside the culprit are blamed too. The jitter keeps them from running beside it again. */
+/**
+ * The backoff after a crash. Harmless tasks that ran at the same time as the crashing task are blamed too, so the
+ * jitter keeps them from running together again.
+ */
 export function crashDelayMs(address: string, id: string, crashes: number): number {
   const jitter = createHash('sha256').update(`${address} ${id} ${crashes}`).digest().readUInt8() / 512
   return Math.ceil((1 + jitter) * Math.min(MAX_CRASH_DELAY_MS, MIN_CRASH_DELAY_MS * 2 ** (crashes - 1)))

@@ -81,7 +81,10 @@ export class HostedTasks implements TaskBackend {
   readonly #record: ActorRecord
   readonly #store: TaskStore
   readonly #runner: TaskRunner
-  /** By id: the tasks that `onStart` has scheduled past the next idle stop, and those that work may be waiting for. */
+  /**
+   * Which kind of turn has scheduled a task, by id. It covers only the tasks that `onStart` has scheduled past the next
+   * idle stop, and tasks from `runExclusive`, which background work may be waiting for.
+   */
   #origins: Map<string, typeof START | typeof EXCLUSIVE> | undefined
   /** The running turn's changes: the new due time by id, or `NEVER` for a cancellation. */
   #changes: Map<string, number> | undefined
@@ -116,7 +119,10 @@ export class HostedTasks implements TaskBackend {
     return (this.#wakeAt ?? 0) < this.now() + 2 * MIN_CRASH_DELAY_MS
   }
 
-  /** Such an actor must not stop when idle, because releasing its claim would erase the evidence of the crash. */
+  /**
+   * Whether a task may have crashed the previous host. The actor must then not stop when idle, because releasing its
+   * claim would erase the evidence of the crash.
+   */
   get hasSuspects(): boolean {
     return this.guard.awaits(this.#wakeAt ?? 0)
   }
@@ -129,7 +135,7 @@ export class HostedTasks implements TaskBackend {
     return this.#host.environment.wallClock()
   }
 
-  // What turns call
+  // Called by turns
 
   schedule({ name, isBackground }: TaskDefinition, key: string, value: unknown, dueAt: number): void {
     const [turn, changes] = this.#joinTurn()
@@ -160,7 +166,8 @@ export class HostedTasks implements TaskBackend {
 
   /** Called before the running turn asks to delete the actor. @throws TsunagiError `ERR_UNSUPPORTED` */
   checkDeletion(turn: Turn): void {
-    // A last task can overtake one that waits for other code. Failing it lets the actor move first.
+    // A task that deletes the actor can overtake an earlier task that this host's code lacks, and would delete it too.
+    // Failing the deletion lets the actor move to a host that can run both.
     const [unknown] = turn instanceof TaskTurn || turn.queuedBy !== undefined ? this.#unknownNames : []
     if (unknown !== undefined) {
       const message = `${this.#activation.address} cannot be deleted by a task while its task ${unknown} is due`
@@ -231,7 +238,10 @@ export class HostedTasks implements TaskBackend {
 
   // Passes
 
-  /** Called after `onStart`. The wake time would do, but it can be late after a merge or a restored backup. */
+  /**
+   * Called after `onStart`. It does not wait for the stored wake time, which can be too late after a merge or a
+   * restore.
+   */
   started(): void {
     for (const name of this.definitions.keys())
       this.#host.environment.taskHosts.announce(this.#activation.type.name, name, true)
@@ -332,7 +342,8 @@ export class HostedTasks implements TaskBackend {
     const waiting = all.filter(({ id }) => !this.#runner.runs.has(id))
     const due = waiting.filter(({ dueAt, id }) => dueAt <= now && this.definitionOf(id)).slice(0, count)
     const later = waiting.filter(({ dueAt }) => dueAt > now).slice(0, lookahead)
-    // One task of each unknown name is enough, unless their entries turn out to be stale.
+    // Loading one task per unknown name shows that the name is still in use. Load more only after finding stale
+    // entries.
     const unknown = waiting.filter((entry) => this.#isUnknownAndDue(entry, now))
     const oneOfEach = new Map(unknown.map((entry) => [splitTaskId(entry.id)[0], entry])).values()
     const entries = [...due, ...later, ...new Set([...unknown.slice(0, lookahead), ...oneOfEach])]
@@ -360,7 +371,7 @@ export class HostedTasks implements TaskBackend {
     return { earliest: all[0]?.dueAt ?? NEVER, due: tasks.slice(0, due.length).filter((task) => task !== undefined) }
   }
 
-  /** Lists enough entries for a batch, beyond those of running and unknown tasks. */
+  /** Lists enough entries for a full batch, not counting running and unknown tasks. */
   async #listFront(queue: Queue): Promise<ListedEntry[]> {
     const wanted = this.#runner.runs.size + BATCH_TASKS + 1
     for (let limit = wanted; ; limit *= 8) {
@@ -451,10 +462,10 @@ export class HostedTasks implements TaskBackend {
   }
 }
 
-/** A time that is no later than any task that a pass has left. This saves reading the queues again. */
+/** A lower bound on the due times of the tasks that remain after a pass. This saves reading the queues again. */
 function earliestAfter({ changedIds, earliest, queues }: Pass): number {
   const times = queues.map((entries) => {
-    // A queue can continue beyond a list that is longer than a batch.
+    // A list that is longer than a batch may be incomplete, so its last entries also stand for the unread ones.
     const next = entries.find(({ id }, index) => index >= BATCH_TASKS || !changedIds.has(id))
     return next?.dueAt ?? NEVER
   })

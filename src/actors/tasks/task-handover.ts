@@ -38,7 +38,7 @@ export class TaskHandover {
     const now = environment.clock.now()
     for (const name of unknownNames) {
       environment.taskHosts.announce(className, name, false)
-      // The time varies the choice, so that one broken host does not get every attempt.
+      // Hashing the time picks a different host for each attempt, so that a broken host does not get all of them.
       const target = pickOwner(environment.taskHosts.candidates(className, name), `${address} ${now}`)
       const reason = target === undefined ? 'no host defines it' : 'its host lacks it, and the actor has not moved'
       problems.tasks.unknown(address, name, reason)

@@ -10,9 +10,9 @@ import type { TaskHosts } from '../environment.ts'
 import { encodeHeader, splitAddress, WAKE_METHOD } from '../protocol.ts'
 
 const TASK = atom('task')
-/** The actor's calls wait for the start, so a frozen host must not take long to give up on. */
+/** The actor's calls wait while it starts on the other host, so give up quickly if that host is frozen. */
 const START_SETTINGS = resolveActorOptions({ timeout: 2000 })
-/** A class could derive names from its ids. */
+/** A class could derive task names from actor ids, which would make their number unbounded. */
 const MAX_ANNOUNCED_NAMES = 1000
 
 /** Announces a host's tasks through `pg` groups named `{task, Class, Name, IsDefined}`. A 0.6.0 host joins none. */
@@ -39,7 +39,8 @@ export class GroupTaskHosts implements TaskHosts {
   announce(className: string, name: string, isDefined: boolean): void {
     const names = getOrAdd(this.#announced, className, () => new Map<string, boolean>())
     const before = names.get(name)
-    // If only some instances define a task, the lack prevails, or two hosts would trade the others forever.
+    // If only some instances define a task, the host keeps announcing that it lacks the task. Otherwise two hosts would
+    // pass the instances without it back and forth forever.
     if (before === isDefined || before === false || (isDefined && names.size >= MAX_ANNOUNCED_NAMES)) return
     if (before !== undefined) this.#update('leave', groupOf(className, name, before))
     this.#update('join', groupOf(className, name, isDefined))

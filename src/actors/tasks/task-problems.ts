@@ -65,7 +65,7 @@ export class TaskProblems {
       return
     }
 
-    // The task has survived a run, even if it has thrown.
+    // The task has thrown without crashing its host, so it is no longer reported as crashing.
     const crashing = failures.reported['crashing-task']
     if (crashing.delete(key) && crashing.size === 0) node.conditions.clear('crashing-task', subject)
     if (task.failures >= MIN_REPORTED_FAILURES) {
@@ -125,7 +125,7 @@ export class TaskProblems {
     })
   }
 
-  /** Called repeatedly while a task is due, and this host's code lacks it. Without a name, that has ended. */
+  /** Called repeatedly while a task is due that this host's code lacks. Without `name`, clears the problem. */
   unknown(address: string, name?: string, reason?: string): void {
     const { conditions } = this.#environment.node
     if (name === undefined) return conditions.clear('unknown-task', address)

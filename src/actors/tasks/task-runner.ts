@@ -75,7 +75,10 @@ export class TaskRunner {
     return this.runs.size + (this.#inTurn === undefined ? 0 : 1)
   }
 
-  /** The mark for a task that the running turn schedules. A suspect passes its own on to an early repetition or replacement. */
+  /**
+   * The crash mark for a task that the running turn schedules. A marked task passes its mark on to a repetition or
+   * replacement that is due before the mark expires. See `crash-guard.ts`.
+   */
   markFor({ queuedBy }: Turn, id: string, dueAt: number): CrashMark | undefined {
     const caller = queuedBy instanceof HostedRun && queuedBy.state !== 'ended' ? queuedBy.task : this.#inTurn
     const parent = this.runs.get(id)?.task ?? caller
@@ -129,23 +132,23 @@ export class TaskRunner {
     tasks.blocking(address)
   }
 
-  /** Acts on the `CrashGuard`'s verdict of the same name. */
+  /** Reschedules a task for the end of the backoff that it has inherited from the task that it replaced. */
   postponed(task: LoadedTask): void {
     this.#retry(task, task.dueAt - Math.ceil(this.#scheduler.now()), task.mark)
   }
 
-  /** Acts on the `CrashGuard`'s verdict of the same name. */
+  /** Retries a task whose last run has lost its host, with the long backoff for crashes. */
   crashed(task: LoadedTask): void {
     const { address } = this.#activation
     const crashes = (task.mark?.crashes ?? 0) + 1
     const delayMs = crashDelayMs(address, task.id, crashes)
     this.#host.problems.crashed(address, `task ${splitTaskId(task.id)[0]}`, delayMs)
-    // The run behind a lingering mark has already been counted.
+    // A lingering mark comes from a run that has finished, and whose outcome has already been counted.
     const failures = task.failures + (task.mark?.until === undefined ? 1 : 0)
     this.#retry({ ...task, failures }, delayMs, { startedBy: 0, crashes })
   }
 
-  /** Acts on the `CrashGuard`'s verdict of the same name. */
+  /** Retries a task whose actor restarted on this host during its last run, like any other failed attempt. */
   interrupted(task: LoadedTask): void {
     const error = new TsunagiError('ERR_ACTOR_STOPPED', 'its actor restarted before the outcome was committed')
     this.#failed(task, error, { startedBy: 0, crashes: 0 })

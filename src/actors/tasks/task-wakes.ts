@@ -5,7 +5,7 @@ import type { ActorHost } from '../host.ts'
 /** While a task is due and another host has its actor, a host checks at least this often whether the actor is free. */
 const MAX_WAKE_DELAY_MS = 15_000
 
-/** Starts the actors whose tasks are due. A live actor keeps its own time. */
+/** Starts the actors whose tasks are due. A live actor has its own timer. */
 export class TaskWakes {
   readonly #host: ActorHost
   readonly #isResponsible: (address: string) => boolean
@@ -42,7 +42,7 @@ export class TaskWakes {
     for (const alarms of this.#alarms.values()) alarms.retryNow()
   }
 
-  /** This is all that a host learns about the tasks of an actor that has moved on. */
+  /** Clears the problems of an actor that does not run here. Its wake time is the only sign that its tasks have run. */
   #wakeTimeChanged(address: string, time: unknown): void {
     if (this.#host.isRunning(address)) return
     this.#host.problems.tasks.endedBefore(address, typeof time === 'number' ? time : Number.POSITIVE_INFINITY)

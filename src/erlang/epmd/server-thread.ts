@@ -68,7 +68,7 @@ export class ServerThread {
     })
     threads.set(options.port, this)
 
-    // The thread also stops with the process, and then emits no event.
+    // If the process exits, the worker emits no `exit` event, so the warning also needs the process's own event.
     let dependents: readonly string[] = []
     const onStop = (): void => warnAboutDependents(dependents, options.port, logger)
 

@@ -1,6 +1,7 @@
-// Decides which Tsunagi peers share stores, actors and modules with this node.
+// Decides which Tsunagi peers share stores, actors and modules with this node. A cluster is identified by its *tag*,
+// which is its name, plus a suffix in test runs. Clusters that share are *linked*.
 //
-// Sharing must be an equivalence: if A shared a store with B and B with C, but A did not with C, then A and C would each
+// Sharing must be transitive: if A shared a store with B and B with C, but A did not with C, then A and C would each
 // elect a loader. So nodes do not decide pair by pair. Each node keeps a set of cluster tags, which starts with its own
 // tag and only grows, and announces the set whenever it changes. Peers whose sets overlap take the union. Once the
 // announcements have arrived, two connected nodes have either the same set, and share, or disjoint sets.
@@ -9,8 +10,12 @@
 // therefore reached the same decision by the time that the first shared data arrives.
 //
 // Two kinds of nodes cannot say where they belong: those without a name, and legacy nodes (up to 0.6.0), which share
-// with every peer. Programs rely on them joining whatever they meet, and with one cluster that is unambiguous. So a
-// chance meeting counts, but only after discovery has shown that no separate clusters are around.
+// with every peer. Existing applications rely on them joining whichever cluster they connect to, which is unambiguous
+// if there is only one.
+//
+// A node has *chosen* a peer if the application asked for the connection, as with `connectTo`. Any other connection,
+// such as through a BEAM node, is *by chance*, and has an effect only after discovery has found no separate clusters. A
+// *bridge* is a legacy node without a name that replicates a store with this node.
 //
 // | This node    | The peer     | This node adds the peer's tags                                                   |
 // |--------------|--------------|----------------------------------------------------------------------------------|
@@ -30,13 +35,15 @@ export const MAX_LINKED_CLUSTERS = 1000
 export interface Affiliation {
   /** How the node got its cluster: from the `cluster` option, by a deliberate connection, by chance, or not yet. */
   readonly origin: 'named' | 'joined' | 'chance' | 'none'
-  /** Whether the node has `imports`, and so takes part in no new link. */
+  /** Whether the node has `imports`, and so never links to another cluster. */
   readonly isIsolated: boolean
-  /** The tag of the node's own cluster, followed by those of the linked clusters. */
+  /** The tag of the node's own cluster, followed by the tags of the linked clusters. */
   readonly tags: readonly string[]
   /** The tags of clusters that are known to be separate from it. New nodes inherit them. */
   readonly apart: readonly string[]
-  /** Peers without a cluster that the node takes in: those that it chose, and legacy ones that it saw first. */
+  /**
+   * Peers without a cluster that the node admits to its own: peers that it chose, and legacy peers that it saw first.
+   */
   readonly guests: readonly string[]
   /** Legacy peers without a name that replicate a store with the node, and so carry its data to their other peers. */
   readonly bridges: readonly string[]
@@ -49,13 +56,19 @@ export type Relation = 'shared' | 'foreign' | 'pending'
 export type LinkCause = 'joined' | 'chance' | 'overlap' | 'chosen' | 'legacy'
 
 /**
- * `identifying`: EPMD has not given the peer's tag yet. `identified`: another cluster's claim to the peer may still be
- * in transit. `settled`: such a claim would have arrived. `stranger`: the peer's tag cannot be read, and the peer could
- * not have reached this node's predecessor, so there is no earlier sharing to preserve.
+ * How much is known about a legacy peer's cluster.
+ *
+ * - `identifying`: EPMD has not returned the peer's tag yet.
+ * - `identified`: the lookup is over, but another cluster's announcement of the peer as its guest may be in transit.
+ * - `settled`: such an announcement would have arrived by now.
+ * - `stranger`: the peer's tag cannot be read. It could not have connected to this node before the upgrade either, so
+ *   the two have never shared data.
  */
 export type LegacyStage = 'identifying' | 'identified' | 'settled' | 'stranger'
 
-/** When one of these answers changes, call {@link ClusterLinks.evaluate}. */
+/**
+ * What {@link ClusterLinks} needs from its node. Call {@link ClusterLinks.evaluate} when any of these results changes.
+ */
 export interface ClusterLinksHost {
   /** This node's name. */
   readonly name: string
@@ -66,7 +79,7 @@ export interface ClusterLinksHost {
   isVisited(peer: string): boolean
   /** Whether a legacy peer is known to be connected to a node that this node shares with. */
   isVouchedFor(peer: string): boolean
-  /** Whether this node has heard from the peers that it found at startup. */
+  /** Whether this node's initial search for peers has finished. */
   isDiscovered(): boolean
   /** Whether this node has a store on disk, whose data may come from another cluster. */
   hasDirectory(): boolean
@@ -193,7 +206,7 @@ export class ClusterLinks {
   #joinCause({ affiliation, name, relation }: Peer): LinkCause | undefined {
     const host = this.#host
     if (host.isChosen(name) || host.isVisited(name) || affiliation.guests.includes(host.name)) return 'joined'
-    // The peer had no cluster either, and has just taken their common data into one.
+    // Neither node had a cluster, so they share data. The peer has now joined a cluster, and this node must follow it.
     if (relation === 'shared' && !this.#isSeparated) return 'chance'
     if (!host.isDiscovered()) return undefined
 
@@ -215,7 +228,9 @@ export class ClusterLinks {
     return isByChance || this.#host.isVouchedFor(name) ? 'legacy' : undefined
   }
 
-  /** Records the clusters that stay separate. A node that has joined one is only a visitor, and records nothing. */
+  /**
+   * Records the clusters that stay separate. A node without a name stops recording them once it has joined a cluster.
+   */
   #noteSeparation({ affiliation: { apart, origin, tags } }: Peer): void {
     if (this.isNamed ? origin !== 'named' : this.#origin !== 'none') return
     const others = [...tags, ...apart].filter((tag) => !this.includes(tag) && !this.#apart.has(tag))
@@ -227,7 +242,9 @@ export class ClusterLinks {
     for (const tag of others) if (this.#apart.size < MAX_LINKED_CLUSTERS) this.#apart.add(tag)
   }
 
-  /** Whether separate or isolated clusters are known to be around, so that a chance meeting means nothing. */
+  /**
+   * Whether separate or isolated clusters are known to exist. If so, a connection by chance must not link or join any.
+   */
   get #isSeparated(): boolean {
     const isOther = (tag: string): boolean => !this.includes(tag)
     return (
@@ -277,12 +294,16 @@ export class ClusterLinks {
       const mayLinkByChance = own === undefined || legacy !== undefined
       return mayLinkByChance && !this.#host.isDiscovered() ? 'pending' : 'foreign'
     }
-    // A named peer does not take this node's word for a link unless this node has a name too.
+    // A named peer ignores the links that an unnamed node announces, so it shares only if it already has this node's
+    // tag.
     const peerAgrees = this.isNamed || affiliation.origin !== 'named' || legacy || hasTag(affiliation.tags, own)
     return peerAgrees ? 'shared' : 'foreign'
   }
 
-  /** Such a node dials every cluster that it learns of. It belongs to the first, or to none if two claim it at once. */
+  /**
+   * A legacy node without a name dials every cluster that it learns of. It belongs to the first cluster that announces
+   * it as a guest, or to none if two do so concurrently.
+   */
   #relationToUnnamedLegacy({ legacy, name, relation }: Peer): Relation {
     if (relation === 'shared' || this.#wants(name)) return 'shared'
     if (this.#host.isIsolated && legacy === 'identifying') return 'pending'

@@ -101,8 +101,9 @@ export class Clusters {
   }
 
   /**
-   * Whether this node may tell one peer about another. Across clusters, a legacy node would link them, and a script that
-   * visits both would leave them connected for good.
+   * Whether this node may report one peer to another, which makes them connect. If they are in different clusters, a
+   * legacy peer would link those clusters. Nor may a script without a cluster name introduce them, because they would
+   * stay connected after it has exited.
    */
   introduces(a: string, b: string): boolean {
     if (this.shares(a) && this.shares(b)) return true
@@ -121,8 +122,8 @@ export class Clusters {
   }
 
   /**
-   * Returns an error if this node is dialing a node of its own cluster, and the name now belongs to a node with this tag.
-   * A visible node refuses nobody, because `global` would then disconnect other nodes.
+   * Returns an error if this node expects the peer to be in its cluster, but EPMD lists it with another `tag`. A
+   * visible node connects anyway, because `global` would otherwise disconnect other nodes.
    */
   refusal(peer: string, tag: string | undefined): ConnectError | undefined {
     if (tag === undefined || this.links.includes(tag) || this.#options.visible) return undefined
@@ -153,7 +154,10 @@ export class Clusters {
     return [...(this.#intents.get(peer)?.values() ?? [])].includes(intent)
   }
 
-  /** The peers that are known to be connected to a peer. A visible node gets no reports, but `global` connects all. */
+  /**
+   * The peers that are known to be connected to a peer. A visible node gets no mesh reports, but `global` connects all
+   * of its peers to each other.
+   */
   #neighborsOf(peer: string): string[] {
     return this.#options.visible ? Array.from(this.#peers.links, (link) => link.peer.name) : this.mesh.reportersOf(peer)
   }

@@ -157,7 +157,8 @@ async function runHandshake(
   signal: AbortSignal,
   isPortAssumed = false,
 ): Promise<Established> {
-  // An assumed port may belong to another of our peers. OTP would drop that connection before it reveals its name.
+  // An assumed port may belong to a different node that is already connected. OTP asks whether to replace the existing
+  // connection before it reveals its name, so agreeing could drop a healthy connection.
   const shouldReplace = (): boolean => !isPortAssumed
   const handshake = { role: 'dialler', own, flags, cookieFor, peerName, shouldReplace } as const
   const startedAt = clock.now()

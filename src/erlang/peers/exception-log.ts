@@ -47,7 +47,7 @@ export class ExceptionLog {
     try {
       if (error instanceof Error ? !this.#isExplained(error) : isPlainObject(error)) this.#log(method, error)
     } catch {
-      // One of the error's getters threw, which its caller is told.
+      // One of the error's getters threw. The method's caller still gets an error.
     }
   }
 

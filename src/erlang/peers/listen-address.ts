@@ -36,7 +36,8 @@ export async function chooseAddresses(options: ResolvedNodeOptions): Promise<{ n
   if (remote.length === 0) return resolved.length === 0 ? movedTo('localhost') : { name, addresses: resolved }
 
   const address = await ownAddress(remote)
-  // A short name cannot contain an address, and the nodes on this machine still resolve it to loopback.
+  // If the name has a host name, keep it, because a short name cannot contain an address. Keep listening on loopback
+  // too, because nodes on this machine resolve the name to it.
   return isLoopbackHost(name.host) ? movedTo(address) : { name, addresses: [...new Set([address, ...resolved])] }
 }
 
@@ -52,9 +53,9 @@ async function resolveOwnHost({ hasRandomName, name: { host } }: ResolvedNodeOpt
 }
 
 /**
- * Returns the hosts that show that loopback is not enough for this node. A name such as `a@127.0.0.1` is meant for one
- * machine, so only a host that is certainly elsewhere counts. With a host name, loopback is probably an accident, so
- * any host that is not on loopback counts, even one that does not resolve yet.
+ * Returns the peer hosts that need this node to listen beyond loopback. A node with a name such as `a@127.0.0.1` is
+ * meant for one machine, so only hosts that are certainly remote are returned. If the node has a host name, loopback is
+ * probably an accident, so every host that is not on loopback is returned, even if it does not resolve yet.
  */
 export async function hostsBeyondLoopback(hosts: readonly string[], self: NodeName): Promise<string[]> {
   const others = hosts.filter((host) => host !== self.host && !isLoopbackHost(host))

@@ -4,7 +4,7 @@ import { systemClock, type Timer } from '../../base/clock.ts'
 import { SLOW_EVENT_LOOP_MS } from './condition-start-times.ts'
 
 const TICK_INTERVAL_MS = 100
-/** Waking up is most of what an idle process costs. */
+/** An idle process is checked less often, because waking up accounts for most of its CPU time. */
 const IDLE_TICK_INTERVAL_MS = 2000
 /** Blocks are remembered for this long. */
 const WINDOW_MS = 60_000
@@ -112,7 +112,7 @@ function tick(): void {
   const workMs = performance.eventLoopUtilization().active - activeMs
   activeMs += workMs
   recentWorkMs = recentWorkMs * (1 - intervalMs / IDLE_TICK_INTERVAL_MS) + workMs
-  // A block can fit between two idle ticks, so the work that ends an idle period counts as a single block.
+  // A block can fit between two idle ticks without delaying either, so all work between them is treated as one block.
   const blockedMs = Math.max(now - dueAt, intervalMs === IDLE_TICK_INTERVAL_MS ? workMs : 0)
   history.add(now - blockedMs, now)
   if (Math.max(blockedMs, recentWorkMs) > SLOW_EVENT_LOOP_MS) busyAt = now

@@ -21,7 +21,7 @@ export function encodeDataLoss({ since, ...loss }: ActiveCondition, now: number)
   return JSON.stringify({ ...loss, age: now - since })
 }
 
-/** Raises a loss that a peer has reported, for the rest of its time. @throws if the report is malformed */
+/** Raises the warning for a loss that a peer has reported, with the same expiry. @throws if the report is malformed */
 export function adoptDataLoss(conditions: Conditions, json: string, now: number): void {
   const loss = lossShape(JSON.parse(json), '')
   const { age, kind, subject } = loss

@@ -169,7 +169,8 @@ const HISTOGRAM_RESOLUTION_MS = 50
 const LOOP_DELAY_WINDOW_MS = 1000
 
 // All nodes of a process share its event loop, and therefore these histograms. A reset drops the sample in progress,
-// and with it a block right before or after a reading. So readings alternate between two, and the other one records it.
+// and with it a block right before or after a reading. So readings alternate between two histograms, and the one that
+// was not reset records the block.
 let histograms: IntervalHistogram[] = []
 let openMeterCount = 0
 let lastDelay: LoopDelay | undefined

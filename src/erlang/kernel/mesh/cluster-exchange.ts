@@ -11,13 +11,19 @@ import { type HelloMessage, type MeshMessage, RESEND_DELAY_MS, sendMeshMessage }
 
 /** Keeps each message far below a peer's size limit. */
 const FACTS_PER_MESSAGE = 50
-/** How long other clusters get to claim a legacy node. It is well below the second after which its stores start alone. */
+/**
+ * How long to wait for another cluster to claim a legacy node that has no name. It must be well below one second, after
+ * which that node's stores start without any peer.
+ */
 const CLAIM_DELAY_MS = 250
 
 /** Asks the EPMD on a node's host for the node's cluster tag. */
 type TagLookup = (name: string, signal: AbortSignal) => Promise<string | undefined>
 
-/** Tells Tsunagi peers which cluster this node is in and what it provides, and finds out the cluster of legacy peers. */
+/**
+ * Tells Tsunagi peers which cluster this node is in and what it provides. Legacy peers (0.6.0 or earlier) send no such
+ * messages, so their cluster is looked up in EPMD.
+ */
 export class ClusterExchange {
   readonly #core: NodeCore
   readonly #groups: ClusterGroups
@@ -57,7 +63,8 @@ export class ClusterExchange {
       if (!link.down) clusters.links.update(link.peer.name, initialAffiliation(tag), stage)
     }
 
-    // Up to 0.6.0, generated names were on loopback unless the cluster had peers, so such nodes on two machines never met.
+    // Up to 0.6.0, a generated name was on loopback unless the cluster had peers. Two such nodes on different machines
+    // could not connect, so an upgrade must not make them start sharing data.
     const { remoteAddress = '127.0.0.1' } = link
     const isRemote = !isLoopbackHost(remoteAddress) && remoteAddress !== options.name.host
     if (isRemote && options.program !== undefined && isLoopbackHost(hostOf(link.peer.name))) return reach('stranger')

@@ -1,5 +1,5 @@
 // Calls, actors, services and adapters all find their peers through process groups. This file decides which members of
-// those groups a node sees when they run in another cluster, so none of those layers has a rule of its own.
+// those groups a node sees when they run in another cluster, so none of those layers needs its own rule.
 import type { Timer } from '../../../base/clock.ts'
 import { OptionError } from '../../../base/errors.ts'
 import { Callbacks } from '../../../base/events.ts'
@@ -22,7 +22,7 @@ const DEFAULT_PUBSUB = /^(?:socket\.io|graphql|nestjs)$/
 const PHOENIX_GROUP = /^Elixir\.(.+)\.Adapter(?:_\d+)?$/
 /** Precedes the key of something that the receiver's cluster provides, or once provided. */
 const HEARSAY = 'once '
-/** Stands for this node's cluster among the tags. */
+/** The key for this node's own cluster in maps that are keyed by cluster tag. */
 const OWN = undefined
 const DISCOVERY_POLL_MS = 50
 
@@ -38,7 +38,7 @@ export class ClusterGroups {
   readonly changed = new Callbacks<[peer: string]>()
   /** Called with facts that all peers must learn. */
   onDeclared: (facts: readonly Fact[]) => void = () => {}
-  /** Whether this node has met the running nodes of its own cluster. */
+  /** Whether this node has discovered the running nodes in its cluster. */
   isDiscovered: () => boolean = () => true
   readonly #core: NodeCore
   readonly #own = new Map<string, string>()
@@ -49,8 +49,9 @@ export class ClusterGroups {
    */
   readonly #provided = new Map<string | undefined, Set<string>>()
   /**
-   * Without `imports`: what this node has called without finding a provider, and the tag of the cluster that serves it
-   * instead. That choice is final, because a second cluster's provider of the same name may be unrelated.
+   * The fallbacks of a node without `imports`. Each key is a module or actor class for which a call found no provider,
+   * and its value is the tag of the other cluster that serves it, once one is chosen. That choice is final, because a
+   * provider with the same name in yet another cluster may be unrelated.
    */
   readonly #fallbacks = new Map<string, string | undefined>()
   #timer: Timer | undefined
@@ -63,14 +64,16 @@ export class ClusterGroups {
     })
   }
 
-  /** The facts for a peer with this tag that has just connected. A peer without one is likely to join this cluster. */
+  /** The facts to send to a new peer with this cluster tag. A peer without a tag is likely to join this cluster. */
   factsFor(tag: string | undefined): Fact[] {
     const isMember = tag === undefined || this.#core.clusters.links.includes(tag)
     const provided = this.#provided.get(isMember ? OWN : tag) ?? []
     return [...this.#own, ...Array.from(provided, (key): Fact => [HEARSAY + key, ''])]
   }
 
-  /** Declares that this node provides something, or is a candidate to, with its state in `store`. @throws OptionError */
+  /**
+   * Announces that this node provides something, or may take it over, with its state in `store`. @throws OptionError
+   */
   provide(kind: ProviderKind, name: string, store = ''): void {
     const source = this.#core.options.imports?.get(name)
     if (kind === 'actor class' && source !== undefined) {
@@ -138,7 +141,7 @@ export class ClusterGroups {
   shows(peer: string, scope: string, group: Term): boolean {
     const name = isAtom(group) ? group.name : typeof group === 'string' ? group : ''
     const kind = PROVIDER_SCOPES.get(scope)
-    // Actor hosts also join groups named by tuples, which only say more about the hosts of a class.
+    // Groups that are named by tuples only hold metadata about actor hosts, so they need not be hidden.
     if (kind !== undefined) return (kind === 'actor class' && name === '') || this.uses(peer, kind, name)
     if (this.#core.clusters.shares(peer)) return true
 
@@ -158,7 +161,7 @@ export class ClusterGroups {
     }
   }
 
-  /** Whether this node's members of a group are kept from a peer. Only a legacy node does not filter them itself. */
+  /** Whether to hide this node's members of a group from a peer. Peers after 0.6.0 filter what they receive instead. */
   conceals(peer: string, scope: string, group: Term): boolean {
     return this.#core.clusters.links.peer(peer)?.legacy !== undefined && !this.shows(peer, scope, group)
   }
@@ -224,7 +227,7 @@ export class ClusterGroups {
     return this.#core.clusters.links.peer(peer)?.affiliation.tags[0] ?? ''
   }
 
-  /** A source is a name or a tag. In a test run, a name also matches that run's cluster. */
+  /** `source` is a cluster's name or tag. In a test run, a name also matches that run's cluster. */
   #isInCluster(peer: string, source: string | undefined): boolean {
     if (source === undefined) return false
     const { links } = this.#core.clusters

@@ -74,7 +74,8 @@ export class Mesh implements NodeService {
     this.#learned = new LearnedNames(self.name, peers, clock, listening)
     this.#announcer = new Announcer(clock, this.#sender, this.#learned, (a, b) => clusters.introduces(a, b))
     const lookUp = { epmdPort: options.resolvedEpmd?.port, setupTimeout: options.setupTimeout, clock: options.clock }
-    // Without EPMD, services that share only a BEAM node did not meet before 0.7.0. Only `imports` makes that safe.
+    // Without EPMD, Tsunagi nodes did not find each other through a BEAM node before 0.7.0. Connecting them now could
+    // make unrelated services share data, so it requires `imports`, which rules that out.
     const marks = new EpmdMarkCache(clock, meshRefresh, async (name, signal) =>
       epmd === false
         ? options.imports !== undefined && mayHaveCommonPort(options, name, core.nodes('known'))
@@ -234,7 +235,8 @@ export class Mesh implements NodeService {
       this.#announcer.lostBy(reporter, name)
     }
     for (const name of passive) this.#learned.add(reporter, name, 'passive')
-    // A leaving node has closed its port, but a node that starts now may still need its stores, services and actors.
+    // A node that starts now may still need a leaving node's stores, services and actors. It cannot dial the closed
+    // port, so the leaving node treats it as passive, and dials it.
     for (const name of active) this.#learned.add(reporter, name, this.#phase === 'leaving' ? 'passive' : 'active')
     if (![...passive, ...active].every((name) => this.#clusters.shares(name))) this.#clusters.links.evaluate()
   }
