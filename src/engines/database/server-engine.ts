@@ -109,7 +109,7 @@ class ServerEngine implements StoreEngine {
     this.#unregister = flushBeforeLeaving(
       context,
       () => this.session.isValid,
-      () => this.#commits.flush(),
+      () => (this.#commits.hasPendingWrites ? this.#commits.flush() : undefined),
     )
     const others = () => (this.session.isValid ? this.#otherNodes : [])
     this.#connectionCheck = watchUnconnectedNodes(context, driver.address, others)

@@ -5,11 +5,13 @@ import type { EngineContext } from './engine.ts'
 /**
  * Makes a leaving node wait for the writes that it has made so far, unless it has lost the server. Returns a function to
  * call when the store closes.
+ *
+ * @param flush returns undefined if no write is pending, so that a late shutdown does not blame an idle server
  */
 export function flushBeforeLeaving(
   { host, name }: EngineContext,
   isConnected: () => boolean,
-  flush: () => Promise<unknown>,
+  flush: () => Promise<unknown> | undefined,
 ): () => void {
   const { shutdown } = internalsOf(host)
   let state: 'staying' | 'flushing' | 'done' = 'staying'
@@ -19,8 +21,9 @@ export function flushBeforeLeaving(
       if (phase === 'close' && state === 'flushing')
         shutdown.cutShort("the database did not confirm a store's last writes", [name])
       if (phase !== 'handover' || state !== 'staying') return
-      state = 'flushing'
-      void flush().then(() => {
+      const flushed = flush()
+      state = flushed === undefined ? 'done' : 'flushing'
+      void flushed?.then(() => {
         state = 'done'
         shutdown.poll()
       })

@@ -78,7 +78,7 @@ export class NatsStoreEngine implements StoreEngine {
     this.#unregister = flushBeforeLeaving(
       context,
       () => this.bucket.synced,
-      () => Promise.allSettled(this.#pendingWrites),
+      () => (this.#pendingWrites.size > 0 ? Promise.allSettled(this.#pendingWrites) : undefined),
     )
   }
 
