@@ -9,7 +9,7 @@ import type { HostedClass } from './hosted-class.ts'
 import type { ReportingHost } from './problems.ts'
 import {
   AGAIN,
-  CANCELS_FOR_GOOD,
+  CANCEL_IS_FINAL,
   type CallHeader,
   DELETE_METHOD,
   REJECTED,
@@ -120,7 +120,7 @@ export function shedLateCalls(
  * qualify, because a connection's messages must have no holes.
  */
 export function isGivenUp({ type }: MailboxOwner, { call, header, name }: CallTurn): boolean {
-  const isAborted = call.isWithdrawn === true && (header.flags & CANCELS_FOR_GOOD) !== 0
+  const isAborted = call.isWithdrawn === true && (header.flags & CANCEL_IS_FINAL) !== 0
   return type.methods.has(name) && (isAborted || (call.remainingMs ?? Number.POSITIVE_INFINITY) <= 0)
 }
 

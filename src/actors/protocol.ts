@@ -51,7 +51,7 @@ export const REDIRECTED = 2
 /** An earlier attempt ended without a refusal, so it may have run, or may still be on its way to a host. */
 export const REPEATED = 4
 /** The caller cancels an attempt only when it gives up the call. A 0.4.0 caller also does so before it sends it again. */
-export const CANCELS_FOR_GOOD = 8
+export const CANCEL_IS_FINAL = 8
 
 const MAX_ID_BYTES = 1024
 

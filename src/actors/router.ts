@@ -6,7 +6,7 @@ import { UNAVAILABLE } from '../calls/wire.ts'
 import { isTuple, type Term } from '../erlang/term/index.ts'
 import { pickOwner } from '../store/locks/rendezvous-hash.ts'
 import {
-  CANCELS_FOR_GOOD,
+  CANCEL_IS_FINAL,
   DECLINED,
   encodeHeader,
   FROM_TURN,
@@ -215,7 +215,7 @@ export class ActorRouter {
     const { caller } = this.#environment
     const oldest = (route.calls[0] as RoutedCall).number
     const flags =
-      CANCELS_FOR_GOOD |
+      CANCEL_IS_FINAL |
       (turn === undefined ? 0 : FROM_TURN) |
       (route.isRedirected ? REDIRECTED : 0) |
       (call.mayHaveRun ? REPEATED : 0)

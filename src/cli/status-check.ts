@@ -73,7 +73,7 @@ export async function runCheck(
 
   try {
     await collect(check, signal)
-    if (options.dismiss !== undefined && hasStayed(check) && doubtCluster(check) === undefined) {
+    if (options.dismiss !== undefined && hasStayed(check) && findClusterMismatch(check) === undefined) {
       const dismissed = await dismiss(check, options.dismiss)
       const isForgotten = (): boolean =>
         !listProblems(check).some((it) => it.dismissible.some((name) => dismissed.includes(name)))
@@ -167,7 +167,7 @@ export function findGaps(check: Check, isOngoing: boolean): Gaps {
   if (options.allowUnchecked === true) expected.push(...unexpected.splice(0))
 
   const isExcused = options.allowUnchecked === true && observatory.section('nodes').nodes.some(declinesToReport)
-  const doubt = doubtCluster(check)
+  const doubt = findClusterMismatch(check)
   if (!hasStayed(check)) unexpected.unshift(noEvidence(`${asked} has disconnected, and no other node answers`))
   else if (doubt !== undefined) unexpected.unshift(doubt)
   else if (unexpected.length === 0 && !hasEvidence(observatory) && !isExcused)
@@ -178,7 +178,7 @@ export function findGaps(check: Check, isOngoing: boolean): Gaps {
 }
 
 /** Returns a problem if the user may have meant another cluster than the one that was checked. */
-function doubtCluster(check: Check): StatusProblem | undefined {
+function findClusterMismatch(check: Check): StatusProblem | undefined {
   const {
     asked,
     cliNode,
@@ -197,7 +197,7 @@ function doubtCluster(check: Check): StatusProblem | undefined {
 export function foreignClusters({ cliNode }: Contact): Map<string, string> {
   const { clusters } = internalsOf(cliNode)
   const foreign = cliNode.nodes().filter((name) => clusters.isForeign(name))
-  return new Map(foreign.map((name) => [clusters.describe(name) || UNNAMED_CLUSTER, name]))
+  return new Map(foreign.map((name) => [clusters.describe(name, UNNAMED_CLUSTER), name]))
 }
 
 /** Dismisses an absent node or a kind of data loss, or every loss if `wanted` is `all`. Returns their names. */

@@ -64,7 +64,7 @@ export class CrashGuard {
   }
 
   /** Whether a task that is due at this time may be a suspect that has yet to be marked. */
-  awaits(dueAt: number): boolean {
+  mayBeSuspect(dueAt: number): boolean {
     const until = (this.#lostAt ?? Number.NEGATIVE_INFINITY) + MIN_CRASH_DELAY_MS
     return Math.max(dueAt, this.#environment.wallClock()) < until
   }
@@ -72,7 +72,7 @@ export class CrashGuard {
   /** Remembers a suspect's entry, which may be stale already, or become so before it is due. */
   remember({ dueAt, fence, id, mark, position }: ListedEntry): void {
     if (this.#isSameHost || mark?.startedBy === this.#fence) return
-    if (mark !== undefined || (fence < this.#fence && this.awaits(dueAt) && !this.#evidence.has(id)))
+    if (mark !== undefined || (fence < this.#fence && this.mayBeSuspect(dueAt) && !this.#evidence.has(id)))
       setLatest(this.#evidence, id, { dueAt, fence, id, mark, position }, MAX_REMEMBERED_SUSPECTS)
   }
 

@@ -124,7 +124,7 @@ export class HostedTasks implements TaskBackend {
    * claim would erase the evidence of the crash.
    */
   get hasSuspects(): boolean {
-    return this.guard.awaits(this.#wakeAt ?? 0)
+    return this.guard.mayBeSuspect(this.#wakeAt ?? 0)
   }
 
   get runningCount(): number {

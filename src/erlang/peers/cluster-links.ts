@@ -78,7 +78,7 @@ export interface ClusterLinksHost {
   /** Whether the application made the connection by pinging the peer. */
   isVisited(peer: string): boolean
   /** Whether a legacy peer is known to be connected to a node that this node shares with. */
-  isVouchedFor(peer: string): boolean
+  isNeighborOfLegacyMember(peer: string): boolean
   /** Whether this node's initial search for peers has finished. */
   isDiscovered(): boolean
   /** Whether this node has a store on disk, whose data may come from another cluster. */
@@ -225,7 +225,7 @@ export class ClusterLinks {
     if (legacy === undefined) return affiliation.bridges.some((it) => this.peer(it)?.isBridge) ? 'legacy' : undefined
 
     const isByChance = this.isNamed && this.#host.isDiscovered() && !this.#isSeparated
-    return isByChance || this.#host.isVouchedFor(name) ? 'legacy' : undefined
+    return isByChance || this.#host.isNeighborOfLegacyMember(name) ? 'legacy' : undefined
   }
 
   /**
@@ -308,7 +308,7 @@ export class ClusterLinks {
     if (relation === 'shared' || this.#wants(name)) return 'shared'
     if (this.#host.isIsolated && legacy === 'identifying') return 'pending'
     if (this.#host.isIsolated || legacy === 'stranger')
-      return this.#host.isVouchedFor(name) || this.#isBridgeOfMember(name) ? 'shared' : 'foreign'
+      return this.#host.isNeighborOfLegacyMember(name) || this.#isBridgeOfMember(name) ? 'shared' : 'foreign'
     if (!this.#isSeparated) return !this.isNamed || this.#host.isDiscovered() ? 'shared' : 'pending'
     if (relation === 'foreign' || this.#isClaimedElsewhere(name)) return 'foreign'
     return legacy === 'settled' && this.#host.isDiscovered() ? 'shared' : 'pending'

@@ -54,7 +54,8 @@ export class Clusters {
       isDiscovered: () => this.#checkDiscovery(),
       hasDirectory: () => this.hasDirectory,
       isChosen: (peer) => this.#hasIntent(peer, 'chosen'),
-      isVouchedFor: (peer) => this.#neighborsOf(peer).some((it) => this.isMember(it) && this.links.peer(it)?.legacy),
+      isNeighborOfLegacyMember: (peer) =>
+        this.#neighborsOf(peer).some((it) => this.isMember(it) && this.links.peer(it)?.legacy),
       announce: () => this.mesh.announce(),
       linked: (peer, cause) => this.#reportLink(peer, cause),
       relationChanged: (peer) => {
@@ -94,10 +95,8 @@ export class Clusters {
   }
 
   /** The names of a connected peer's cluster and of the clusters that are linked to it, for messages. */
-  describe(peer: string): string {
-    return (
-      [...new Set(this.links.peer(peer)?.affiliation.tags.map(clusterName))].sort().join(' and ') || 'without a name'
-    )
+  describe(peer: string, unnamed = 'without a name'): string {
+    return [...new Set(this.links.peer(peer)?.affiliation.tags.map(clusterName))].sort().join(' and ') || unnamed
   }
 
   /**

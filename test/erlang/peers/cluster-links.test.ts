@@ -27,7 +27,7 @@ class SimulatedNode {
       isDiscovered: () => this.isDiscovered,
       hasDirectory: () => name === 'n0',
       isChosen: (peer) => this.chosen.has(peer),
-      isVouchedFor: () => false,
+      isNeighborOfLegacyMember: () => false,
       announce: () => {
         for (const peer of this.outboxes.keys()) this.#announce(peer)
       },

@@ -21,7 +21,7 @@ export type ProviderKind = 'module' | 'actor class' | 'service'
 const DEFAULT_PUBSUB = /^(?:socket\.io|graphql|nestjs)$/
 const PHOENIX_GROUP = /^Elixir\.(.+)\.Adapter(?:_\d+)?$/
 /** Precedes the key of something that the receiver's cluster provides, or once provided. */
-const HEARSAY = 'once '
+const ONCE_PROVIDED_PREFIX = 'once '
 /** The key for this node's own cluster in maps that are keyed by cluster tag. */
 const OWN = undefined
 const DISCOVERY_POLL_MS = 50
@@ -68,7 +68,7 @@ export class ClusterGroups {
   factsFor(tag: string | undefined): Fact[] {
     const isMember = tag === undefined || this.#core.clusters.links.includes(tag)
     const provided = this.#provided.get(isMember ? OWN : tag) ?? []
-    return [...this.#own, ...Array.from(provided, (key): Fact => [HEARSAY + key, ''])]
+    return [...this.#own, ...Array.from(provided, (key): Fact => [ONCE_PROVIDED_PREFIX + key, ''])]
   }
 
   /**
