@@ -2,18 +2,15 @@ import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { warnAboutUnknownEvents } from '../base/events.ts'
-import { INTERNAL_PROTOCOL } from '../base/internal-protocol.ts'
-import { boolean, instance, integer, plainObject, rejectUnknownOptions, string } from '../base/options.ts'
+import { instance, integer, plainObject, rejectUnknownOptions, string } from '../base/options.ts'
 import { deferred, WAIT_OPTIONS, type WaitOptions } from '../base/wait.ts'
 import { checkSchema, type StandardSchemaV1 } from '../erlang/kernel/rpc/schema.ts'
-import { type Atom, atom, isAtom, Pid, type Sendable, type Term } from '../erlang/term/index.ts'
-import { fromIncomingTerm, toOutgoingTerm } from '../erlang/term/json-values.ts'
+import { Pid, type Sendable, type Term } from '../erlang/term/index.ts'
+import { fromIncomingTerm } from '../erlang/term/json-values.ts'
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import { typesOf } from '../erlang/term/type-registry.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
-import { checkBroadcast, makeBroadcast } from './channel-broadcast.ts'
-import { PHOENIX_CHANNEL } from './delivery.ts'
 import type {
   DropCause,
   Engine,
@@ -25,6 +22,7 @@ import type {
   ResolvedPubSubOptions,
 } from './engine.ts'
 import { type ExcludeFilter, LocalDelivery, Subscribers, type TopicCount } from './local-delivery.ts'
+import { OutgoingMessages } from './outgoing-messages.ts'
 import { type Presence, Presences } from './presence/presence.ts'
 import type { PresenceOptions } from './presence/presence-options.ts'
 import type { Meta } from './presence/present.ts'
@@ -44,6 +42,7 @@ import { type RetainedStamp, RetainedValues } from './retained.ts'
 import type { MessageStream } from './stream.ts'
 import { SchemaGate, Subscription } from './subscription.ts'
 import { SubscriptionFactory } from './subscription-factory.ts'
+import { Topic } from './topic.ts'
 
 /**
  * Topics that the nodes of a cluster share. Created by `node.pubsub`.
@@ -71,6 +70,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   /** Undefined, along with `#replay`, if this node does not retain values. */
   readonly #retained: RetainedValues | undefined
   readonly #replay: Replay | undefined
+  readonly #messages: OutgoingMessages
   readonly #engine: Engine
   readonly #presences: Presences
   #published = 0
@@ -112,6 +112,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
       this.#replay = new Replay(this.#retained, tolerantTerms(options.terms))
     }
 
+    this.#messages = new OutgoingMessages(host.name, options, this.#retained)
     this.#engine = options.engine.open(this.#context())
     this.#presences = new Presences({
       pubsub: this,
@@ -256,22 +257,22 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
    *   OptionError if the topic is invalid; TsunagiError `ERR_CLOSED`, `ERR_UNSUPPORTED`
    */
   broadcast(topic: string, message: Sendable, options?: BroadcastOptions): boolean {
-    return this.#broadcast(this.#outgoing(topic, this.#toTerm(message, options), options), undefined)
+    return this.#broadcast(this.#outgoing(topic, message, options), undefined)
   }
 
   /** Like {@link PubSub.broadcast}, but skips a subscription, or the subscriptions of a process, on this node. */
   broadcastFrom(from: Subscription | Pid, topic: string, message: Sendable, options?: BroadcastOptions): boolean {
-    return this.#broadcast(this.#outgoing(topic, this.#toTerm(message, options), options), exceptFor(from))
+    return this.#broadcast(this.#outgoing(topic, message, options), exceptFor(from))
   }
 
   /** Delivers a message to the subscribers on this node only. The message is not encoded. */
   localBroadcast(topic: string, message: Sendable, options?: BroadcastOptions): void {
-    this.#deliverLocally(this.#outgoing(topic, this.#toTerm(message, options), options, false), undefined)
+    this.#deliverLocally(this.#outgoing(topic, message, options, false), undefined)
   }
 
   /** Like {@link PubSub.localBroadcast}, but skips a subscription, or the subscriptions of a process. */
   localBroadcastFrom(from: Subscription | Pid, topic: string, message: Sendable, options?: BroadcastOptions): void {
-    this.#deliverLocally(this.#outgoing(topic, this.#toTerm(message, options), options, false), exceptFor(from))
+    this.#deliverLocally(this.#outgoing(topic, message, options, false), exceptFor(from))
   }
 
   /**
@@ -279,7 +280,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
    * node is not in the pub/sub.
    */
   directBroadcast(node: string, topic: string, message: Sendable, options?: BroadcastOptions): boolean {
-    const outgoing = this.#outgoing(topic, this.#toTerm(message, options), options, false)
+    const outgoing = this.#outgoing(topic, message, options, false)
     if (!this.capabilities.directBroadcast) throw unsupported('broadcasts to one node', this.#options.engine.name)
     if (string(node, 'node') !== this.#host.name) {
       const belowHighWater = this.#engine.direct(node, outgoing)
@@ -301,10 +302,11 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
    * pubsub.channelBroadcast('room:lobby', 'new_msg', { body: 'hello' })
    */
   channelBroadcast(topic: string, event: string, payload: object, from?: Subscription | Pid): boolean {
-    const message = makeBroadcast({ topic: checkTopic(topic), event: string(event, 'event'), payload })
-    const outgoing = this.#outgoing(topic, message as Term, { dispatcher: PHOENIX_CHANNEL })
-    // The keys of a struct are atoms, even if the pub/sub uses `keys: 'strings'`.
-    return this.#broadcast({ ...outgoing, stringKeys: false }, from === undefined ? undefined : exceptFor(from))
+    this.#assertOpen()
+    return this.#broadcast(
+      this.#messages.forChannel(topic, event, payload),
+      from === undefined ? undefined : exceptFor(from),
+    )
   }
 
   /**
@@ -441,43 +443,9 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     return subscription
   }
 
-  /**
-   * Checks the arguments of a broadcast.
-   *
-   * @param toAll false for a broadcast to a single node, which cannot be retained
-   * @throws OptionError; EncodeError for a message that would crash a Phoenix node; TsunagiError `ERR_CLOSED`,
-   *   `ERR_UNSUPPORTED`
-   */
-  #outgoing(topic: string, message: Term, options: BroadcastOptions | undefined, toAll = true): Outgoing {
+  #outgoing(topic: string, message: Sendable, options: BroadcastOptions | undefined, toAll = true): Outgoing {
     this.#assertOpen()
-    checkTopic(topic)
-    const stringKeys = this.#options.terms.keys === 'strings'
-    if (options === undefined) return { topic, message, dispatcher: undefined, stringKeys, retained: undefined }
-    if (options === INTERNAL_PROTOCOL)
-      return { topic, message, dispatcher: undefined, stringKeys, retained: undefined, isSplittable: true }
-    rejectUnknownOptions(options, toAll ? ['dispatcher', 'retain'] : ['dispatcher'])
-    const dispatcher = this.#resolveDispatcher(options, message)
-    return { topic, message, dispatcher, stringKeys, retained: this.#stamp(options) }
-  }
-
-  #toTerm(message: unknown, options: BroadcastOptions | undefined): Term {
-    return options === INTERNAL_PROTOCOL ? (message as Term) : toOutgoingTerm(message, this.#options.terms)
-  }
-
-  #resolveDispatcher({ dispatcher: given }: BroadcastOptions, message: Term): Atom | undefined {
-    if (given === undefined) return undefined
-    const dispatcher = isAtom(given) ? given : atom(string(given, 'dispatcher'))
-    const { name, capabilities } = this.#options.engine
-    if (!capabilities.dispatchers) throw unsupported('dispatchers', name)
-    if (dispatcher === PHOENIX_CHANNEL) checkBroadcast(message)
-    return dispatcher
-  }
-
-  #stamp({ retain = false }: BroadcastOptions): RetainedStamp | undefined {
-    if (!boolean(retain, 'retain')) return undefined
-    const { name, capabilities } = this.#options.engine
-    if (this.#retained === undefined || !capabilities.retained) throw unsupported('retained values', name)
-    return this.#retained.stamp(this.#host.name)
+    return this.#messages.create(topic, message, options, toAll)
   }
 
   #broadcast(outgoing: Outgoing, except: ExcludeFilter | undefined): boolean {
@@ -535,64 +503,4 @@ function exceptFor(from: Subscription | Pid): ExcludeFilter {
   if (from instanceof Subscription) return (subscription) => subscription === from
   if (from instanceof Pid) return ({ to }) => to?.equals(from) === true
   throw new OptionError('from', from, 'a subscription, or a pid')
-}
-
-/** Options for a typed topic, which cannot be a pattern. */
-type Plain<Options> = Omit<Options, 'pattern'>
-
-/**
- * A typed topic, created by `pubsub.topic`. With a schema, every message is validated, including messages from other
- * nodes, and subscribers get the schema's output. Messages that fail validation are dropped as `invalid`.
- */
-export class Topic<T = Term> {
-  readonly name: string
-  readonly #pubsub: PubSub
-  readonly #subscribe: (options: StreamOptions | CallbackOptions | ProcessOptions) => Subscription
-
-  /** Use `pubsub.topic`. */
-  constructor(
-    name: string,
-    pubsub: PubSub,
-    subscribe: (options: StreamOptions | CallbackOptions | ProcessOptions) => Subscription,
-  ) {
-    this.name = name
-    this.#pubsub = pubsub
-    this.#subscribe = subscribe
-  }
-
-  /** Like {@link PubSub.subscribe}. */
-  subscribe(options: Plain<CallbackOptions<T>> | Plain<ProcessOptions>): Subscription
-  subscribe(options?: Plain<StreamOptions>): MessageStream<T>
-  subscribe(options: Plain<StreamOptions> | Plain<CallbackOptions<T>> | Plain<ProcessOptions> = {}): Subscription {
-    return this.#subscribe(options as StreamOptions)
-  }
-
-  /** Like {@link PubSub.broadcast}. */
-  broadcast(message: T, options?: BroadcastOptions): boolean {
-    return this.#pubsub.broadcast(this.name, message as Term, options)
-  }
-
-  /** Like {@link PubSub.broadcastFrom}. */
-  broadcastFrom(from: Subscription | Pid, message: T, options?: BroadcastOptions): boolean {
-    return this.#pubsub.broadcastFrom(from, this.name, message as Term, options)
-  }
-
-  /** Like {@link PubSub.localBroadcast}. */
-  localBroadcast(message: T, options?: BroadcastOptions): void {
-    this.#pubsub.localBroadcast(this.name, message as Term, options)
-  }
-
-  /** Like {@link PubSub.directBroadcast}. */
-  directBroadcast(node: string, message: T, options?: BroadcastOptions): boolean {
-    return this.#pubsub.directBroadcast(node, this.name, message as Term, options)
-  }
-
-  /** Like {@link PubSub.count}. */
-  count(options?: WaitOptions): Promise<Map<string, number>> {
-    return this.#pubsub.count(this.name, options)
-  }
-
-  [inspect.custom](): string {
-    return `Topic<${this.name}>`
-  }
 }
