@@ -19,6 +19,7 @@ import {
   type EventPacket,
   isOperation,
   MessageType,
+  PARENT_EVENT,
   type SocketOperation,
   STANDBY,
 } from './socket-io/messages.ts'
@@ -255,6 +256,7 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
 
   #handleMessage(message: AdapterMessage, offset: string | undefined): void {
     if (message.type === STANDBY) this.#standbys?.start(message.data)
+    if (message.type === PARENT_EVENT) this.#standbys?.parentEmitted(message.data, message.uid)
     if (typeof message.type === 'string') return
     try {
       this.onMessage(message as ClusterMessage, offset)

@@ -665,6 +665,29 @@ describeEngines('connection state recovery', (on) => {
     },
   )
 
+  it.each([[[]], [['all']]])(
+    'refuses a session that has missed an event of its parent namespace to %j',
+    async (rooms) => {
+      await using stage = new Stage()
+      await using scene = await Scene.open()
+      const { a, b, one, two } = await begin(stage, scene)
+      one.io.of(/tenant/).on('connection', (socket) => socket.join(rooms))
+      const parent = two.io.of(/tenant/)
+      const client = await one.connect('/tenant', { reconnection: false })
+      const subscribers = async () => (await a.pubsub('socket.io').count('/tenant')).get(b.name)
+      await expect.poll(subscribers, { timeout: 5000 }).toBe(1)
+      one.io.of('/tenant').emit('first')
+      await Promise.all([next(client, 'first'), subscribers()])
+      await Promise.all([next(client, 'disconnect'), one.io.close()])
+      await subscribers()
+
+      if (rooms.length === 0) parent.emit('missed')
+      else parent.to(rooms).emit('missed')
+      await move(client, two.port)
+      expect(client.recovered).toBe(false)
+    },
+  )
+
   it('asks its peers for events that a client missed before this server started', async () => {
     await using stage = new Stage()
     await using scene = await Scene.open()

@@ -13,7 +13,7 @@ import type {
   StreamReadRaw,
   WorkerOptions,
 } from 'bullmq'
-import { hasCode } from '../../base/errors.ts'
+import { errorMessage, hasCode } from '../../base/errors.ts'
 import { checkPackage } from '../../base/optional-package.ts'
 import { type Connection, connect, type TsunagiConnection } from './connection.ts'
 import { identifyJobsOf, SEND_FOR_JOB } from './job-identity.ts'
@@ -79,7 +79,7 @@ const WORKER_CLOSING = Symbol('worker closing')
 /** Operations that BullMQ calls by a different name or with different arguments. The rest are forwarded as is. */
 const ADAPTED_OPERATIONS = [
   ...(['addFlow', 'addJobs', 'finish', 'getChildren'] as const),
-  ...(['getJobData', 'lastEvent', 'retryFinishedJob', 'retryJob', 'updateData'] as const),
+  ...(['getJobData', 'isFinished', 'lastEvent', 'retryFinishedJob', 'retryJob', 'updateData'] as const),
 ]
 type ForwardedName = Exclude<OperationName, (typeof ADAPTED_OPERATIONS)[number]>
 const Operations = EventEmitter as unknown as new () => EventEmitter & {
@@ -160,7 +160,7 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
 
   #send<Name extends OperationName>(name: Name, args: Arguments<Name>): Promise<OperationResult<Name>> {
     const reply = this.#request(name, args)
-    if (this.#worker !== undefined) return this.#workerRequests.track(reply)
+    if (this.#outlastsOutage(name)) return this.#workerRequests.track(reply)
     if (this.#connection.release === undefined) return reply
 
     this.#inFlight.add(reply)
@@ -173,12 +173,17 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     if (name === 'moveToActive') await (await this.#connection.client).replicated
     const client = await this.#open()
 
-    const options = this.#worker && { worker: this.#worker, timeoutMs: Number.POSITIVE_INFINITY }
+    const options = this.#outlastsOutage(name) && { worker: this.#worker, timeoutMs: Number.POSITIVE_INFINITY }
     try {
       return await client.send(name, this.qualifiedName, args, { ...options, job })
     } catch (error) {
       throw toConnectionError(error)
     }
+  }
+
+  /** Workers wait until the backend closes. So do the requests behind `waitUntilFinished`, which has its own time limit. */
+  #outlastsOutage(name: OperationName): boolean {
+    return this.#worker !== undefined || name === 'isFinished' || name === 'lastEvent'
   }
 
   static {
@@ -253,6 +258,12 @@ export class TsunagiBackend extends Operations implements IQueueBackend {
     if (isPaused) return await this.setName(name)
     const { names } = await this.#open()
     if (this.#names.delete(name)) names.delete(name)
+  }
+
+  async isFinished(id: string, withResult = false): Promise<number | [number, string]> {
+    const status = this.#execute('isFinished', id, withResult)
+    // `waitUntilFinished` would turn an error into an unhandled rejection, but passes this status to its caller.
+    return await (withResult ? status.catch((error): [number, string] => [-1, errorMessage(error)]) : status)
   }
 
   async setName(name: string): Promise<void> {

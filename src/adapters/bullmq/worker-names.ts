@@ -31,7 +31,7 @@ export class WorkerNames {
   }
 
   delete(name: string): void {
-    this.#scope.leave(name, this.pid)
+    if (!this.#scope.closed) this.#scope.leave(name, this.pid)
   }
 
   /** The nodes that run a worker for a queue. BullMQ names workers `<prefix>:<name in base64>[:w:<worker>]`. */

@@ -4,6 +4,7 @@ import { monotonicNow, queueMicrotask } from '../../base/timers.ts'
 import { pause } from '../../base/wait.ts'
 import {
   type AdapterMessage,
+  type Audience,
   EVENT,
   type EventPacket,
   HANDOVER,
@@ -33,7 +34,7 @@ export interface RecoveryHost extends BackupHost {
   readonly budget: RecoveryBudget
   readonly peers: PeerServers
   publish(type: typeof SESSION | typeof HANDOVER, data: unknown): void
-  forEachSocket(target: Pick<SocketEffect, 'rooms' | 'except'>, visit: (socket: ServerSocket) => void): void
+  forEachSocket(target: Audience, visit: (socket: ServerSocket) => void): void
   /** Called when events or sessions are dropped early. */
   onFull(): void
 }
@@ -129,6 +130,13 @@ export class ClientRecovery {
       queueMicrotask(() => watch(packet.id ?? -1))
     })
     return undefined
+  }
+
+  /** Records that an event has bypassed the log, so that the clients that it addresses cannot recover. */
+  recordLoss(audience: Audience): void {
+    this.log.append({ kind: 'unrepeatable', args: [], ...audience })
+    this.backups.revoke()
+    if (this.#host.budget.enforce()) this.#host.onFull()
   }
 
   /** Handles a message that is not an operation on sockets. */

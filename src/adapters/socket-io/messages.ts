@@ -22,6 +22,8 @@ export const SESSION = 'session'
 export const HANDOVER = 'handover'
 /** The message type with which a server updates the copies of its sessions on its heir. */
 export const BACKUP = 'backup'
+/** The message type that reports a broadcast through a parent namespace. See `standbys.ts`. */
+export const PARENT_EVENT = 'parent-event'
 /** The message type that asks a server to stand by for a namespace. All other types are defined by Socket.IO. */
 export const STANDBY = 'standby'
 /** The server-side event that claims a session from its owner. */
@@ -34,8 +36,15 @@ export type AdapterMessage = Envelope &
     | { readonly type: typeof HANDOVER; readonly data: SessionHandover }
     | { readonly type: typeof BACKUP; readonly data: BackupUpdate }
     | { readonly type: typeof STANDBY; readonly data: string }
+    | { readonly type: typeof PARENT_EVENT; readonly data: Audience }
     | ClusterMessage
   )
+
+/** The sockets in any of `rooms`, or all if it is empty, that are in none of `except`. */
+export interface Audience {
+  readonly rooms: readonly string[]
+  readonly except: readonly string[]
+}
 
 interface Envelope {
   readonly uid: string

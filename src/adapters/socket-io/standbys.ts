@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
+import type { Namespace, Server } from 'socket.io'
 import { systemClock } from '../../base/clock.ts'
-import { MessageType, STANDBY } from './messages.ts'
+import { type Audience, MessageType, PARENT_EVENT, STANDBY } from './messages.ts'
 import { Participant, type ServerSetup } from './participant.ts'
 
 /**
@@ -21,6 +22,10 @@ export class Standbys {
   constructor(setup: ServerSetup, main: Participant) {
     this.#setup = setup
     this.#main = main
+    onParentEvent(setup.server, (audience) => {
+      main.publish(PARENT_EVENT, audience)
+      this.parentEmitted(audience)
+    })
   }
 
   /** Finds successors for a namespace, until it closes. */
@@ -55,6 +60,20 @@ export class Standbys {
     this.#scheduleHeartbeat(standby)
   }
 
+  /**
+   * A parent namespace emits only to the children that exist on its server. The clients of any other child miss the
+   * event because they are away, so they must not recover.
+   *
+   * @param sender the ID of that server's main namespace, unless it is this server
+   */
+  parentEmitted(audience: Audience, sender?: string): void {
+    const node = sender === undefined ? this.#main.channel.node?.name : this.#main.peers.get(sender)?.node
+    for (const { peers, recovery } of this.#running.values()) {
+      if (!recovery?.hasSessions) continue
+      if (peers.onNode(node ?? '').every((uid) => peers.get(uid)?.isEmitter)) recovery.recordLoss(audience)
+    }
+  }
+
   /** Asks the oldest server, which outlives a scale-down, and the newest, which outlives a deploy. */
   #request({ namespace, peers, role }: Participant): void {
     // A 0.6.0 server would wait for a standby's replies.
@@ -86,4 +105,26 @@ export class Standbys {
     standby.publish(MessageType.ADAPTER_CLOSE)
     standby.close()
   }
+}
+
+/** Watches a server's present and future parent namespaces, whose broadcasts reach no adapter of ours. */
+function onParentEvent(server: Server, callback: (audience: Audience) => void): void {
+  const watch = (parent: Namespace): Namespace => {
+    const { emit, adapter } = parent
+    const { broadcast } = adapter
+    parent.emit = (...args) => {
+      callback({ rooms: [], except: [] })
+      return emit.apply(parent, args)
+    }
+    adapter.broadcast = (packet, opts) => {
+      if (!opts.flags?.volatile) callback({ rooms: [...opts.rooms], except: [...(opts.except ?? [])] })
+      broadcast.call(adapter, packet, opts)
+    }
+    return parent
+  }
+
+  const { parentNsps } = server as unknown as { readonly parentNsps: Map<unknown, Namespace> }
+  const { set } = parentNsps
+  parentNsps.forEach(watch)
+  parentNsps.set = (matcher, parent) => set.call(parentNsps, matcher, watch(parent))
 }

@@ -20,12 +20,12 @@ export interface PresenceOptions extends DecodeOptions {
    * other's entries, and emit `mismatch`. Default 1.
    *
    * A joining node receives each shard in one message, at about 80 bytes per entry plus metadata, so more shards make
-   * these messages smaller. On NATS, a message that exceeds `max_payload` emits `send-failed`.
+   * these messages smaller.
    */
   readonly poolSize?: number
   /** How often changes are sent to other nodes. Default 1500. */
   readonly broadcastPeriod?: number
-  /** The number of periods without changes after which a heartbeat is sent. Default 10. */
+  /** The number of periods without changes after which a heartbeat is sent. Default 10, and at most half of `downPeriod`. */
   readonly maxSilentPeriods?: number
   /**
    * How long another node can be silent before its entries are hidden. They reappear with its next message. Must be at
@@ -94,7 +94,14 @@ export function resolvePresenceOptions(options: PresenceOptions, terms: DecodeOp
   if (permdownPeriod <= downPeriod) {
     throw new OptionError('permdownPeriod', permdownPeriod, `more than the downPeriod of ${downPeriod}`)
   }
-  return { ...resolved, downPeriod, terms }
+  // Otherwise an idle node would be considered down between its heartbeats.
+  const periods = Math.floor(downPeriod / broadcastPeriod)
+  return {
+    ...resolved,
+    maxSilentPeriods: Math.min(maxSilentPeriods, Math.floor(periods / 2), periods - 2),
+    downPeriod,
+    terms,
+  }
 }
 
 /** The tracker's name as an atom. */

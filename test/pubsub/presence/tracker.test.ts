@@ -38,6 +38,16 @@ describe('a tracker', () => {
     expect(net.list(1)).toEqual(net.expected())
   })
 
+  it.each([3000, 10_000])('sends heartbeats often enough for a downPeriod of %i ms', (downPeriod) => {
+    const net = new FakeTrackers(['a', 'b'], { options: { downPeriod } })
+    net.join(0)
+    net.clock.advance(3000)
+    for (let i = 0; i < 80; i++) {
+      net.clock.advance(500)
+      expect(net.list(1)).toEqual(net.expected())
+    }
+  })
+
   it('sends a heartbeat only to the node that has joined', () => {
     const net = new FakeTrackers(['a', 'b', 'c'])
     net.clock.advance(400)

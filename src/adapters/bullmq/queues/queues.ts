@@ -8,13 +8,11 @@ import { JobLog } from './job-log.ts'
 import { Origins } from './origins.ts'
 import { isExpired, JobChildren, Queue } from './queue.ts'
 import type { QueueSteps } from './steps.ts'
-import { StoredEvents } from './stored-events.ts'
+import { EVENT_TTL_MS, StoredEvents } from './stored-events.ts'
 import { parseEntries, type ServerRecord, type StoredQueue } from './stored-queues.ts'
 
 /** The default lock duration, in milliseconds. */
 export const DEFAULT_LOCK_MS = 30_000
-/** Events are dropped at this age, even if the queue holds fewer than its maximum. */
-const EVENT_TTL_MS = 3_600_000
 
 /** Limits on the total size of all queues' events, which contain the jobs' results. */
 export interface EventLimits {

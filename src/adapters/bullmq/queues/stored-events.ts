@@ -2,8 +2,8 @@ import { type EntryChanges, entryKey } from './entries.ts'
 import type { QueueEvent } from './event-log.ts'
 import type { Queue } from './queue.ts'
 
-/** A queue's events are stored for this long after a reader last asked for them. */
-const READER_TIMEOUT_MS = 120_000
+/** Events are dropped at this age. They are also stored for this long after the last read, because a reader may resume. */
+export const EVENT_TTL_MS = 3_600_000
 
 /** The stored events of one queue. */
 interface Stream {
@@ -35,7 +35,7 @@ export class StoredEvents {
   /** Starts or keeps storing a queue's events. */
   markRead(queue: Queue): void {
     const stream = this.#streams.get(queue) ?? { expiresAt: 0, pending: [], batches: [], size: 0 }
-    stream.expiresAt = this.#now() + READER_TIMEOUT_MS
+    stream.expiresAt = this.#now() + EVENT_TTL_MS
     this.#streams.set(queue, stream)
   }
 

@@ -52,16 +52,17 @@ describe('a server after a failover', () => {
     expect(ids.size).toBe(2500)
   })
 
-  it('restores unread events, but only while the queue has a reader', () => {
+  it('restores unread events, but only for an hour after the last reader', () => {
     const world = new World()
     world.add()
     expect([...world.stored.keys()].filter((key) => key.startsWith('events'))).toEqual([])
     const start = world.do('lastEvent')
+    world.now += 3_000_000
     world.add()
     world.takeOver()
     world.complete(world.take() as string)
     expect(read(world, start)).toEqual(['added', 'waiting', 'active', 'completed'])
-    world.now += 300_000
+    world.now += 3_700_000
     world.add()
     expect([...world.stored.keys()].filter((key) => key.startsWith('events'))).toEqual([])
   })

@@ -22,7 +22,7 @@ describe('memory is released', () => {
     world.do('obliterate', { count: 10, force: true })
     expect([world.events(), storedKinds(world)]).toEqual([[], []])
 
-    world.now += HOUR_MS
+    world.now += HOUR_MS + 1
     sweep(world)
     expect([hasQueue(world), world.add()]).toEqual([false, '1'])
   })
@@ -42,6 +42,7 @@ describe('memory is released', () => {
   it('for the stored events of an idle queue whose readers are gone', () => {
     const world = new World()
     world.do('lastEvent')
+    world.now += HOUR_MS * 0.75
     world.add()
     sweep(world)
     expect(storedKinds(world)).toContain('events')
