@@ -33,6 +33,8 @@ export class AtomBudget {
    */
   readonly #known = new Set<string>()
   #keyCount = 0
+  /** What the current message has added. It counts only if the message is sent. */
+  readonly #unsent: { readonly name: string; readonly isKey: boolean }[] = []
   #unlimited = false
   /**
    * True while encoding the pids and names of a signal that the peer is waiting for. The peer already knows these
@@ -53,7 +55,7 @@ export class AtomBudget {
   /** @throws TsunagiError `ERR_ATOM_LIMIT` */
   admit(atom: Atom, isKey: boolean): void {
     if (this.#unlimited || this.exempt || this.#known.has(atom.name)) return
-    if (isKey && ++this.#keyCount > this.#limits.keyAtoms) {
+    if (isKey && this.#keyCount >= this.#limits.keyAtoms) {
       throw new TsunagiError(
         'ERR_ATOM_LIMIT',
         `more than ${this.#limits.keyAtoms} different object keys were sent to this node as atoms (the last one: ` +
@@ -68,6 +70,20 @@ export class AtomBudget {
       )
     }
     this.#known.add(atom.name)
+    this.#unsent.push({ name: atom.name, isKey })
+    if (isKey) this.#keyCount++
+  }
+
+  /** Starts a message, and forgets the atoms of an earlier one that failed to encode. */
+  begin(): void {
+    for (let added = this.#unsent.pop(); added !== undefined; added = this.#unsent.pop()) {
+      this.#known.delete(added.name)
+      if (added.isKey) this.#keyCount--
+    }
+  }
+
+  sent(): void {
+    if (this.#unsent.length > 0) this.#unsent.length = 0
   }
 }
 

@@ -413,12 +413,14 @@ export class LinkSender {
     const writer = mustWait
       ? this.#createWriter(new Writer(1024), new NoAtomCache(this.#options.budget))
       : this.#mainWriter
+    this.#options.budget?.begin()
     writer.begin(arity, operation)
     return writer
   }
 
   #end(writer: MessageWriter, from: Source, to: Target): boolean {
     const size = writer.end()
+    this.#options.budget?.sent()
     this.messages++
     if (writer === this.#mainWriter && size <= FRAGMENT_THRESHOLD_BYTES) this.#outbox.commit(size)
     else this.#queueLargeMessage(writer, from, to, size)

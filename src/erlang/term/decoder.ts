@@ -606,9 +606,9 @@ export class Decoder {
     for (let i = 0; i < pairs; i++) {
       const kind = this.bytes[this.position] as number
       if (!isAtomTag(kind)) {
-        if (this.#maps === 'object') return this.#fillObject(result, i, pairs, depth)
         const pairsSoFar = Object.entries(result).map(([name, value]) => [atom(name).value, value] as const)
-        return this.#fillMap(new Map(pairsSoFar), pairs - i, depth)
+        const map = this.#fillMap(new Map(pairsSoFar), pairs - i, depth)
+        return this.#maps === 'object' ? toObject(map) : map
       }
 
       this.position++
@@ -669,24 +669,17 @@ export class Decoder {
     }
     return result
   }
+}
 
-  /** Reads pairs into an object for `maps: 'object'`. Keys can be atoms, strings and numbers. */
-  #fillObject(result: Record<string, Term>, from: number, pairs: number, depth: number): Term {
-    for (let i = from; i < pairs; i++) {
-      const start = this.position
-      const kind = this.bytes[start] as number
-      const read = isAtomTag(kind) ? this.atom().name : this.#term(depth + 1)
-      const key = read instanceof Float ? read.value : read
-      if (typeof key !== 'string' && typeof key !== 'number' && typeof key !== 'bigint') {
-        this.position = start
-        throw this.fail("a map key is not an atom, string or number (maps: 'object')")
-      }
-      const name = String(key)
-      const value = this.#term(depth + 1)
-      setProperty(result, name, value)
-    }
-    return result
+/** Applies `maps: 'object'`. A map stays a `Map` if one of its keys cannot be a property name. */
+function toObject(map: Map<Term, Term>): Term {
+  const result: Record<string, Term> = {}
+  for (const [key, value] of map) {
+    const name = key instanceof AtomClass ? key.name : key instanceof Float ? key.value : key === null ? 'nil' : key
+    if (typeof name === 'object') return map
+    setProperty(result, String(name), value)
   }
+  return result
 }
 
 function isAtomTag(kind: number): boolean {

@@ -51,8 +51,8 @@ export interface DecodeOptions {
    */
   readonly binaries?: 'auto' | 'buffer' | 'string' | 'bytes'
   /**
-   * Maps. `'auto'` (default): a plain object if all keys are atoms, otherwise a `Map`; `'object'`: always a plain
-   * object, whose keys may be atoms, strings or numbers; `'map'`: always a `Map`.
+   * Maps. `'auto'` (default): a plain object if all keys are atoms, otherwise a `Map`; `'object'`: a plain
+   * object if all keys are atoms, strings or numbers; `'map'`: always a `Map`.
    */
   readonly maps?: 'auto' | 'object' | 'map'
   /**

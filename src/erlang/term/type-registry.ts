@@ -85,8 +85,18 @@ export class TypeRegistry {
 
     for (const [name, entry] of entries) {
       const type = checkType(entry, `types.${name}`)
-      if ('is' in type) this.#codecs.set(name, type)
+      if ('is' in type) this.#addCodec(name, type)
       else this.#addError({ ...type, name })
+    }
+  }
+
+  #addCodec(name: string, codec: TypeCodec): void {
+    this.#codecs.set(name, codec)
+    try {
+      if (codec.is(0n))
+        this.warnOnce(`types.${name} has no effect on a bigint, because codecs apply only to class instances`)
+    } catch {
+      // `is` may assume an object.
     }
   }
 

@@ -9,7 +9,7 @@ import { Pid, Port, Reference } from '../../erlang/term/identifiers.ts'
 import { decode, type Term, type TermOptions } from '../../erlang/term/index.ts'
 import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
 import { VERSION } from '../../erlang/term/tags.ts'
-import { Float, ImproperList } from '../../erlang/term/term.ts'
+import { Float, ImproperList, isTuple } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { typesOf } from '../../erlang/term/type-registry.ts'
 import { Writer } from '../../erlang/term/writer.ts'
@@ -176,7 +176,8 @@ function freeze(value: Term): boolean {
   for (let next = stack.pop(); next !== undefined; next = stack.pop()) {
     // These are immutable already.
     if (isAtom(next) || next instanceof Pid || next instanceof Reference || next instanceof Port) continue
-    if (Array.isArray(next)) {
+    // A registered subclass of `Array` can have other fields.
+    if (Array.isArray(next) && (Object.getPrototypeOf(next) === Array.prototype || isTuple(next))) {
       for (const item of next) if (typeof item === 'object' && item !== null) stack.push(item)
     } else if (next instanceof ImproperList) {
       stack.push(next.elements)

@@ -174,6 +174,15 @@ describe('a sender', () => {
     expect((await b.received.count(1))[0]?.slice(0, 3)).toEqual(['name', 'somebody', atom('sound')])
   })
 
+  it('does not count the atoms of a message that it has rejected', async () => {
+    const { a, b } = join({ limits: { keyAtoms: 2 }, more: { ours: false } })
+    const { send } = a.link
+    expect(() => send.sendToPid(from, to, { k1: 1, k2: 2, k3: 3 })).toThrow('object keys')
+    send.sendToPid(from, to, { k4: 4, k5: 5 })
+    expect(() => send.sendToPid(from, to, { k1: 1 })).toThrow('object keys')
+    await b.received.count(1)
+  })
+
   it('limits the atoms for a BEAM peer, until it turns out to be a Tsunagi node', async () => {
     const { a, b } = join({ limits: { keyAtoms: 3 }, more: { ours: false } })
     const { send } = a.link
