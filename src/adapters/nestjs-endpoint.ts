@@ -22,6 +22,10 @@ export interface EndpointListener {
 
 /** Sends and receives for one Nest client or server. */
 export interface NestEndpoint<A extends EndpointAddress = EndpointAddress> {
+  /** Whether the broker is unreachable, so that `servers` omits those on other nodes. */
+  readonly isCutOff?: boolean
+  /** Resolves when the clients have seen the last `serve`, and their earlier requests have arrived. Never rejects. */
+  roundTrip(timeout: number): Promise<unknown>
   /** Offers these patterns to clients, instead of the earlier ones. */
   serve(patterns: readonly string[]): void
   /** Resolves when a new client knows the running servers. */
@@ -60,8 +64,11 @@ export async function openMeshEndpoint(
     const run = async (self: Process): Promise<void> => {
       listener.status('connected')
       resolve(self)
-      for await (const message of self) withoutContext(() => receive(message)).catch(listener.failed)
-      listener.status('disconnected')
+      try {
+        for await (const message of self) withoutContext(() => receive(message)).catch(listener.failed)
+      } finally {
+        listener.status('disconnected')
+      }
     }
     withoutContext(() => node.spawn(run, { overflow: 'drop', terms: { binaries: 'string' } }))
   })
@@ -72,6 +79,7 @@ export async function openMeshEndpoint(
       for (const pattern of patterns) node.pg().join(`${name}:${pattern}`, process)
       offered = patterns
     },
+    roundTrip: (timeout) => Promise.allSettled(node.nodes().map((peer) => node.ping(peer, { timeout }))),
     async discover() {
       // Open `pg` first, so that remote group memberships are known once discovery completes.
       node.pg()
@@ -87,6 +95,8 @@ export async function openMeshEndpoint(
     async reply(client, packet) {
       if (!node.send(client, packet)) await node.drained(client.node)
     },
-    close: () => void node.exit(process.pid, SHUTDOWN),
+    close() {
+      if (!node.closed) node.exit(process.pid, SHUTDOWN)
+    },
   }
 }

@@ -22,6 +22,7 @@ const ROLL_CALL_WINDOW_MS = 250
 
 /** An endpoint on a pub/sub engine. Servers announce their patterns, and each client keeps a directory of them. */
 export class PubSubEndpoint implements NestEndpoint {
+  isCutOff = false
   readonly #pubsub: PubSub
   readonly #listener: EndpointListener
   readonly #address: EndpointAddress
@@ -54,8 +55,12 @@ export class PubSubEndpoint implements NestEndpoint {
   async discover(): Promise<void> {
     // If the broker is unreachable, requests fail until the engine has reconnected.
     await this.#pubsub.ready({ nodes: 0 }).catch(() => {})
-    this.#engineUp()
+    this.#send({ kind: 'roll-call', from: this.#address })
     await pause(ROLL_CALL_WINDOW_MS, systemClock, new AbortController().signal, { keepAlive: true })
+  }
+
+  roundTrip(timeout: number): Promise<unknown> {
+    return this.#pubsub.count(DIRECTORY_TOPIC, { timeout }).catch(() => {})
   }
 
   servers(pattern: string): readonly EndpointAddress[] {
@@ -103,14 +108,20 @@ export class PubSubEndpoint implements NestEndpoint {
     if (this.#patterns !== undefined) this.#send({ kind: 'serving', from: this.#address, patterns: this.#patterns })
   }
 
-  /** Announcements may have been lost while the engine was down. */
+  /** Announcements and requests may have been lost while the engine was down. */
   readonly #engineUp = (): void => {
     if (this.#patterns === undefined) this.#send({ kind: 'roll-call', from: this.#address })
-    else this.#announce()
+    // Clients would otherwise wait forever for the replies to lost requests.
+    else if (this.isCutOff) this.#send({ kind: 'closed', from: this.#address })
+    this.isCutOff = false
+    this.#announce()
   }
 
   /** Replies are lost while the engine is down, so pending requests must fail. */
-  readonly #engineDown = (): void => this.#forget(({ node }) => node !== this.#address.node)
+  readonly #engineDown = (): void => {
+    this.isCutOff = true
+    this.#forget(({ node }) => node !== this.#address.node)
+  }
 
   readonly #nodeDown = (name: string): void => this.#forget(({ node }) => node === name)
 

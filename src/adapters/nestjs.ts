@@ -24,6 +24,9 @@ const { BaseRpcContext, ClientProxy, Server } = requireOptional<typeof import('@
   () => require('@nestjs/microservices'),
 )
 
+/** How long a closing server waits for the requests that are on their way to it. */
+const TRANSIT_TIMEOUT_MS = 1_000
+
 /** Options for {@link TsunagiClient}. The client also accepts a promise of a node. */
 export interface TsunagiClientOptions<Node = TsunagiNode> {
   /** Returned by `startNode`, with or without `await`. */
@@ -119,6 +122,8 @@ export class TsunagiServer extends Server<NodeListeners> {
     if (running === undefined || running.node.closed) return
 
     running.endpoint.serve([])
+    await running.endpoint.roundTrip(TRANSIT_TIMEOUT_MS)
+    await yieldToEventLoop()
     if (gracefulShutdown) await this.waitForHandlersInFlight?.(gracePeriod)
     running.endpoint.close()
   }
@@ -150,7 +155,8 @@ export class TsunagiServer extends Server<NodeListeners> {
       } catch (err) {
         // For example, the result cannot be serialized as JSON. Nest 11 would leave the client waiting.
         logFailure(node, err, `the reply to ${pattern} could not be sent`)
-        await reply({ err: { status: 'error', message: 'Internal server error' }, isDisposed: true })
+        // This fails too if the connection is gone, and Nest 11 would leave that rejection unhandled.
+        await reply({ err: { status: 'error', message: 'Internal server error' }, isDisposed: true }).catch(() => {})
       }
     }
 
@@ -240,6 +246,8 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     const errors: unknown[] = []
     try {
       const { servers, send } = this.#prepare(packet)
+      if (this.#running?.endpoint.isCutOff)
+        errors.push(new TsunagiError('ERR_NOCONNECTION', 'the broker is unreachable'))
       for (const result of await Promise.allSettled(servers.map(async (server) => send(server)))) {
         if (result.status === 'rejected') errors.push(result.reason)
       }
@@ -258,10 +266,21 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
 
   async #connect(): Promise<void> {
     const node = await this.#started
-    const endpoint = await openEndpoint(node, this.#options, this._status$, {
-      reply: (packet) => this.#receive(packet),
-      serverDown: (server) => void this.#serverDown(server),
-    })
+    const next = (status: string): void => {
+      this._status$.next(status)
+      if (status === 'disconnected' && this.#running?.endpoint === endpoint) {
+        this.#fail(() => true, new TsunagiError('ERR_CLOSED', 'the client or its node was closed'))
+      }
+    }
+    const endpoint: NestEndpoint = await openEndpoint(
+      node,
+      this.#options,
+      { next },
+      {
+        reply: (packet) => this.#receive(packet),
+        serverDown: (server) => void this.#serverDown(server),
+      },
+    )
     this.#running = { node, endpoint }
     await endpoint.discover()
   }

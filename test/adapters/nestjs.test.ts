@@ -15,6 +15,7 @@ import {
 import { deferred } from '../../src/base/wait.ts'
 import { nats } from '../../src/engines/nats/pubsub/index.ts'
 import type { TsunagiNode } from '../../src/index.ts'
+import { InterruptibleProxy } from '../engines/nats/interruptible-proxy.ts'
 import { Cluster, event } from '../support/cluster.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { describeTools } from '../support/tools.ts'
@@ -187,6 +188,27 @@ describeEngines('Nest microservices', (on) => {
     expect(client.unwrap()).toBe(a)
   })
 
+  it('answer the requests that are in transit when a graceful shutdown starts', async () => {
+    await using scene = await threeNodes()
+    const app = await start(scene.b, { requests: { ping: () => 'pong' } }, { gracefulShutdown: true })
+    const client = new TsunagiClient({ node: scene.a, ...on })
+    const ping = () => firstValueFrom(client.send({ cmd: 'ping' }, 1))
+    await ping()
+    expect((await Promise.all([ping(), app.close()]))[0]).toBe('pong')
+  })
+
+  it("fail pending requests when the client's own node closes", async () => {
+    await using scene = await threeNodes()
+    const asked = deferred()
+    await start(scene.b, { requests: { wait: () => new Promise(() => asked.resolve()) } })
+    const client = new TsunagiClient({ node: scene.a, ...on })
+    let code: string | undefined
+    client.send({ cmd: 'wait' }, 1).subscribe({ error: (error) => ({ code } = error) })
+    await asked.promise
+    await scene.a.close()
+    await expect.poll(() => code).toMatch(/ERR_CLOSED|ERR_NOCONNECTION/)
+  })
+
   it('finish in-flight requests and accept no new ones during a graceful shutdown', async () => {
     await using scene = await threeNodes()
     const [asked, answer] = [deferred(), deferred<string>()]
@@ -231,6 +253,28 @@ describeTools('Nest microservices on NATS, without connections between the nodes
     await expect.poll(() => calls.sort(), wait).toEqual(['event on b', 'event on c', `request from ${node.name}`])
     await expect(firstValueFrom(client.send('none', 1))).rejects.toMatchObject({ code: 'ERR_NOPROC' })
     expect(node.nodes()).toEqual([])
+  })
+
+  it('report what is lost while only one node is cut off', { tags: ['long'] }, async () => {
+    await using server = await NatsServer.start()
+    await using proxy = await InterruptibleProxy.to(server.port)
+    await using cluster = await Cluster.create()
+    const [a, b] = [await cluster.start('a'), await cluster.start('b')]
+    const engine = nats({ servers: proxy.address })
+    await serve(b, { requests: { ping: () => 'pong' } }, { engine })
+    const client = new TsunagiClient({ node: a, engine: nats({ servers: server.address }) })
+    const cutOff = new TsunagiClient({ node: b, engine })
+    const ping = () => firstValueFrom(client.send({ cmd: 'ping' }, 1)).catch((error) => error.code)
+    await cutOff.connect()
+    await expect.poll(ping, wait).toBe('pong')
+
+    await new Promise((resolve) => b.pubsub('nestjs').once('engine-down', resolve) && proxy.cut())
+    const lost = ping()
+    await expect(lastValueFrom(cutOff.emit('created', 1))).rejects.toMatchObject({ code: 'ERR_NOCONNECTION' })
+    await a.pubsub('nestjs').ready()
+    proxy.mend()
+    expect(await lost).toBe('ERR_NOCONNECTION')
+    await expect.poll(ping, wait).toBe('pong')
   })
 
   it('fail pending requests when the broker or the server goes down, and recover', { tags: ['long'] }, async () => {
