@@ -1283,12 +1283,12 @@ function fromStruct(fields, charge) {
 		case void 0: return;
 		case "Number": return nonFiniteNumber(fields.value);
 		case "Invalid Date": return new Date(NaN);
-		case "Object": return toObject(fields);
+		case "Object": return toObject$1(fields);
 		case "RegExp": return toRegExp(fields, charge);
 		default: return isBytes(fields.bytes) ? toView(type, fields.bytes) : void 0;
 	}
 }
-function toObject({ keys, values }) {
+function toObject$1({ keys, values }) {
 	if (!Array.isArray(keys) || !Array.isArray(values) || keys.length !== values.length) return void 0;
 	if (!keys.every((key) => typeof key === "string")) return void 0;
 	return Object.fromEntries(keys.map((key, i) => [key, values[i]]));
@@ -1386,7 +1386,10 @@ function recordOutline(value) {
 	return value[ORIGIN]?.outline;
 }
 function setRecordMeta(value, meta, outline) {
-	const origin = Object.defineProperty({ meta: Object.freeze(meta) }, "outline", { value: outline });
+	const origin = Object.defineProperties({ meta: Object.freeze(meta) }, {
+		outline: { value: outline },
+		[Symbol.toStringTag]: { value: "Origin" }
+	});
 	return Object.assign(value, { [ORIGIN]: Object.freeze(origin) });
 }
 function copyRecordMeta(source, rebuilt) {
@@ -1980,9 +1983,9 @@ var Decoder = class {
 		for (let i = 0; i < pairs; i++) {
 			const kind = this.bytes[this.position];
 			if (!isAtomTag(kind)) {
-				if (this.#maps === "object") return this.#fillObject(result, i, pairs, depth);
 				const pairsSoFar = Object.entries(result).map(([name, value]) => [atom(name).value, value]);
-				return this.#fillMap(new Map(pairsSoFar), pairs - i, depth);
+				const map = this.#fillMap(new Map(pairsSoFar), pairs - i, depth);
+				return this.#maps === "object" ? toObject(map) : map;
 			}
 			this.position++;
 			const key = this.#readAtom(kind);
@@ -2023,21 +2026,16 @@ var Decoder = class {
 		}
 		return result;
 	}
-	#fillObject(result, from, pairs, depth) {
-		for (let i = from; i < pairs; i++) {
-			const start = this.position;
-			const kind = this.bytes[start];
-			const read = isAtomTag(kind) ? this.atom().name : this.#term(depth + 1);
-			const key = read instanceof Float ? read.value : read;
-			if (typeof key !== "string" && typeof key !== "number" && typeof key !== "bigint") {
-				this.position = start;
-				throw this.fail("a map key is not an atom, string or number (maps: 'object')");
-			}
-			setProperty(result, String(key), this.#term(depth + 1));
-		}
-		return result;
-	}
 };
+function toObject(map) {
+	const result = {};
+	for (const [key, value] of map) {
+		const name = key instanceof AtomClass ? key.name : key instanceof Float ? key.value : key === null ? "nil" : key;
+		if (typeof name === "object") return map;
+		setProperty(result, String(name), value);
+	}
+	return result;
+}
 function isAtomTag(kind) {
 	return kind === 82 || kind === 119 || kind === 118 || kind === 100 || kind === 115;
 }

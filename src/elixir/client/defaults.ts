@@ -8,8 +8,15 @@ import { redactedFields } from '../../erlang/term/redaction.ts'
 import { entries, type MapLike, type Term } from '../../erlang/term/term.ts'
 import { isMap } from '../../erlang/term/type-guards.ts'
 import { moduleAlias } from './names.ts'
-import { type CallElixir, callIfDefined, type MetaFields, putMeta, rejectLostPrefixes } from './record-meta.ts'
-import { isNotLoaded, structModule } from './terms.ts'
+import {
+  type CallElixir,
+  callIfDefined,
+  isColumn,
+  type MetaFields,
+  putMeta,
+  rejectLostPrefixes,
+} from './record-meta.ts'
+import { isNotLoaded, LOST_FIELD, structModule } from './terms.ts'
 
 type Struct = Map<Term, Term>
 
@@ -36,6 +43,7 @@ interface Incomplete {
 }
 
 const incomplete = new WeakMap<object, Incomplete>()
+const plainForms = new WeakMap<object, () => Struct>()
 const unchecked = new WeakMap<object, ReadonlyMap<string, FieldCheck>>()
 
 /** Marks a struct that may lack fields. */
@@ -47,6 +55,12 @@ export function needsDefaults(struct: Struct, known: Incomplete = {}): Struct {
 /** Marks the fields of a struct whose terms are only a guess. */
 export function needsChecks(struct: Struct, checks: ReadonlyMap<string, FieldCheck>): Struct {
   if (checks.size > 0) unchecked.set(struct, checks)
+  return struct
+}
+
+/** Marks a struct that will be stored as JSON. `plain` replaces it if its module implements no JSON encoder. */
+export function needsJsonEncoder(struct: Struct, plain: () => Struct): Struct {
+  plainForms.set(struct, plain)
   return struct
 }
 
@@ -65,44 +79,66 @@ function collect(term: Term, marks: WeakMap<object, unknown>, found = new Set<St
   return found
 }
 
+/** The redacted fields that had a value in a copy's original. */
+function secretsOf(struct: Struct): string[] {
+  return [...(incomplete.get(struct)?.copy?.received ?? [])].flatMap(([key, it]) => (it === 'redacted' ? [key] : []))
+}
+
+/**
+ * A lost field gets its default, except where that would corrupt a write. Ecto rewrites an embed as a whole, so it would
+ * store the default. And it would find no change in a param that clears the field, so it would keep the secret.
+ */
+async function markLostFields(
+  module: string,
+  struct: Struct,
+  defaults: Struct,
+  args: readonly Term[],
+  call: CallElixir,
+): Promise<void> {
+  for (const name of secretsOf(struct).filter((it) => !struct.has(atom(it)))) {
+    const isCleared = args.some(
+      (arg) => isMap(arg) && ['', defaults.get(atom(name)) ?? null].includes(arg.get(name) as never),
+    )
+    const isEmbedded = !defaults.has(atom('__meta__')) && (await isColumn(module, name, call))
+    if (isCleared || isEmbedded) struct.set(atom(name), LOST_FIELD)
+  }
+}
+
 /**
  * Redacted fields are not enumerable, so every copy drops them. A struct is a copy if Tsunagi has labeled it or,
  * because JSON loses the label, if it has all the other fields.
  */
-function reportLostFields(module: string, struct: Struct, defaults: Struct, { called, args }: PendingCall): void {
-  const outlined = [...(incomplete.get(struct)?.copy?.received ?? [])].filter(([, it]) => it === 'redacted')
-  const redacted = [...new Set([...(redactedFields.get(module) ?? []), ...outlined.map(([key]) => key)])]
+function warnOfLostFields(module: string, struct: Struct, defaults: Struct, called: string): void {
+  const redacted = [...new Set([...(redactedFields.get(module) ?? []), ...secretsOf(struct)])]
   const lost = redacted.filter((name) => !struct.has(atom(name)) && defaults.has(atom(name)))
   if (lost.length === 0) return
-
-  // Ecto would compare the param with the default, find no change, and leave the secret in the database.
-  for (const [name] of outlined.filter(([it]) => lost.includes(it))) {
-    if (!args.some((arg) => isMap(arg) && ['', defaults.get(atom(name))].includes(arg.get(name) as Term))) continue
-    throw new EncodeError(
-      `${called} cannot clear ${name} through a copy of a %${moduleAlias(module)}{}, which lacks its redacted ` +
-        'fields. Load the record again',
-    )
-  }
 
   const hidden = new Set<Term>(['__meta__', ...redacted].map((name) => atom(name)))
   const isComplete = [...defaults].every(([key, value]) => struct.has(key) || hidden.has(key) || isNotLoaded(value))
   if (!isComplete && !isCopy(struct)) return
   warnOnce(
     `a copy of a %${moduleAlias(module)}{} was sent to ${called} without its redacted fields (${lost.join(', ')}), so ` +
-      'they have their defaults there, and clearing them writes nothing. ' +
+      'Elixir cannot read them, and may fail to clear them. ' +
       'Load the record again where it is used, or set these fields on the copy',
     'TSUNAGI_LOST_FIELD',
   )
 }
 
-function addDefaults(module: string, struct: Struct, defaults: Struct, pending: PendingCall): void {
+async function addDefaults(
+  module: string,
+  struct: Struct,
+  defaults: Struct,
+  pending: PendingCall,
+  call: CallElixir,
+): Promise<void> {
   const { meta, copy } = incomplete.get(struct) ?? {}
   for (const key of copy?.placeholders ?? []) struct.delete(atom(key))
 
   // A received key is always kept. It may come from `Map.put/3`, or from a node that is newer than the one that was asked.
   const unknown = [...struct.keys()].find((key) => !defaults.has(key) && !copy?.received?.has(String(key)))
   if (unknown !== undefined) throw new EncodeError(`%${moduleAlias(module)}{} has no field ${unknown}`)
-  reportLostFields(module, struct, defaults, pending)
+  warnOfLostFields(module, struct, defaults, pending.called)
+  await markLostFields(module, struct, defaults, pending.args, call)
   for (const [key, value] of defaults) if (!struct.has(key)) struct.set(key, value)
   if (meta !== undefined) putMeta(struct, meta)
 }
@@ -121,7 +157,22 @@ async function completeModule(
   const defaults = new Map(entries(blank as MapLike))
   const withoutOrigin = structs.filter((struct) => incomplete.get(struct)?.meta === undefined)
   await rejectLostPrefixes(withoutOrigin, defaults, call)
-  for (const struct of structs) addDefaults(module, struct, defaults, pending)
+  for (const struct of structs) await addDefaults(module, struct, defaults, pending, call)
+}
+
+async function replaceUnencodable(term: Term, call: CallElixir): Promise<void> {
+  for (const struct of collect(term, plainForms)) {
+    const name = moduleAlias(structModule(struct) as string)
+    const encodes = (library: string) =>
+      call('Elixir.Code', 'ensure_loaded?', [atom(`Elixir.${library}.Encoder.${name}`)])
+    if ((await encodes('Jason')) || (await encodes('JSON'))) continue
+
+    const plain = plainForms.get(struct)?.() ?? []
+    for (const marks of [incomplete, unchecked, plainForms]) marks.delete(struct)
+    struct.clear()
+    for (const [key, value] of plain) struct.set(key, value)
+    await replaceUnencodable(struct, call)
+  }
 }
 
 /** A list of records raises the same questions for each of them. */
@@ -137,6 +188,8 @@ function memoize(call: CallElixir): CallElixir {
  */
 export async function completeStructs(pending: PendingCall, call: CallElixir): Promise<void> {
   const ask = memoize(call)
+  await replaceUnencodable(pending.args, ask)
+
   const checked = new Set<Struct>()
   const checkAll = async (root: Term): Promise<void> => {
     for (const struct of collect(root, unchecked)) {
@@ -155,5 +208,5 @@ export async function completeStructs(pending: PendingCall, call: CallElixir): P
   const byModule = new Map<string, Struct[]>()
   for (const struct of collect(pending.args, incomplete))
     getOrAdd(byModule, structModule(struct) as string, () => []).push(struct)
-  await Promise.all(Array.from(byModule, ([module, structs]) => completeModule(module, structs, pending, call)))
+  await Promise.all(Array.from(byModule, ([module, structs]) => completeModule(module, structs, pending, ask)))
 }

@@ -7,7 +7,7 @@ import { moduleAlias } from './names.ts'
 import { findOrigin, remember } from './origin.ts'
 import { chardata } from './scalars.ts'
 import { struct } from './structs.ts'
-import { atomFields, field, keywordGet, structModule, structTerm } from './terms.ts'
+import { atomFields, field, isLostField, keywordGet, structModule, structTerm } from './terms.ts'
 import { type Decode, defineType, type Type } from './type.ts'
 
 /**
@@ -51,8 +51,9 @@ export const exception: Type = defineType<Error, Term>({
     findOrigin(value)?.term ?? structTerm('Elixir.RuntimeError', { __exception__: true, message: value.message }),
   decode(term, decode) {
     const module = structModule(term) as string
-    const { message, ...rest } = decode(term, struct(module)) as Record<string, unknown>
+    let { message, ...rest } = decode(term, struct(module)) as Record<string, unknown>
     const fields = Object.fromEntries(Object.entries(rest))
+    if (isLostField(field(term, 'value'))) message = 'a copy has lost a redacted field. Load the record again'
     const text = typeof message === 'string' ? message : describeFields(moduleAlias(module), fields)
     return remember(new ElixirError(moduleAlias(module), text, fields), term, exception)
   },

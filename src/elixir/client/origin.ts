@@ -41,6 +41,11 @@ export class ValueOrigin {
     return this.#outline
   }
 
+  /** Deep clones, such as lodash's, share an object with an unknown tag. A clone would lack the private fields. */
+  get [Symbol.toStringTag](): string {
+    return 'Origin'
+  }
+
   [inspect.custom](): string {
     return `%${moduleAlias(structModule(this.#term) ?? '')}{}`
   }

@@ -15,12 +15,15 @@
 //   ["Time" | "NaiveDateTime", Digits]
 //   ["DateTime", Digits, Microseconds, Checksum, Zone, Abbreviation, UtcOffset, StdOffset]    without the zone for UTC
 //   ["URI", HasAuthority]
+//   ["hints", Outline, Checksum...]      only around a whole field. See `hintsFor`
 //
 // A struct's outline is an object with an outline for each field, or "redacted" for a secret that is not nil, or "one"
 // or "many" for an association that is not loaded.
 import { types } from 'node:util'
+import { getOrAdd } from '../../base/maps.ts'
 import { atom, atomName, isAtom } from '../../erlang/term/atom.ts'
 import { recordOutline } from '../../erlang/term/ecto-records.ts'
+import { phash2Binary } from '../../erlang/term/phash2.ts'
 import { entries, Float, isList, isMapLike, isTuple, type Term, Tuple, tuple } from '../../erlang/term/term.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from '../../erlang/term/type-guards.ts'
 import { date, dateTime, dateTimeTerm, fraction, naiveDateTime, time, toEpochMs, UTC } from './calendar.ts'
@@ -29,7 +32,18 @@ import { decimal } from './decimal.ts'
 import { needsDefaults } from './defaults.ts'
 import { toCamelCase } from './names.ts'
 import { findOrigin, moduleOf } from './origin.ts'
-import { atomFields, atomMap, field, isInteger, isNotLoaded, structModule, structTerm } from './terms.ts'
+import { float } from './scalars.ts'
+import {
+  atomFields,
+  atomMap,
+  field,
+  isBareMap,
+  isInteger,
+  isLostField,
+  isNotLoaded,
+  structModule,
+  structTerm,
+} from './terms.ts'
 import type { Encoding, Type } from './type.ts'
 import { uri } from './uri.ts'
 
@@ -58,8 +72,10 @@ const STRING_STRUCTS = new Map<string, readonly [type: Type, sample: string]>([
 /** The outline of a struct with these fields, as JSON. */
 export function outlineStruct(fields: ReadonlyMap<string, Term>, redacted: ReadonlySet<string> | undefined): string {
   const outlines = Array.from(fields, ([key, term]) => {
-    if (redacted?.has(key) && term !== null) return [key, 'redacted']
-    return [key, isNotLoaded(term) ? atomName(field(term, '__cardinality__')) : outlineOf(term)]
+    if (isLostField(term) || (redacted?.has(key) && term !== null)) return [key, 'redacted']
+    if (isNotLoaded(term)) return [key, atomName(field(term, '__cardinality__'))]
+    const hints = hintsFor(term)
+    return [key, hints.length === 0 ? outlineOf(term) : ['hints', outlineOf(term), ...hints]]
   })
   return JSON.stringify(Object.fromEntries(outlines))
 }
@@ -108,6 +124,34 @@ function outlineNestedStruct(term: Term, module: string): Outline {
   return isMapLike(members) ? ['set', ...outlineItems(Array.from(entries(members), ([it]) => it))] : `%${module}`
 }
 
+function hint(kind: string, value: unknown): number {
+  return phash2Binary(`${kind} ${value}`, CHECKSUM_MODULUS)
+}
+
+/**
+ * The items of a list can have different types in the same place that look alike in JavaScript, such as a string and a
+ * decimal, or 1 and 2.0. Once the program has moved the items, only a checksum of each such value tells its type.
+ */
+function hintsFor(root: Term): number[] {
+  if (typeof root !== 'object') return []
+  const places = new Map<string, [kind: string, value: unknown][]>()
+  const visit = (term: Term, path: string): void => {
+    if (Array.isArray(term)) for (const [i, item] of term.entries()) visit(item, `${path}.${isTuple(term) ? i : ''}`)
+    else if (isBareMap(term))
+      for (const [key, item] of entries(term)) visit(item, `${path}.${typeof key === 'string' ? key : atomName(key)}`)
+    else if (path !== '') {
+      const kind = String([outlineOf(term)].flat()[0])
+      const type = [STRING_STRUCTS.get(kind)?.[0], float].find((it) => it?.matches(term))
+      const value = type?.decode(term, String) ?? (isAtom(term) ? term.name : term)
+      if (typeof value !== 'object') getOrAdd(places, `${path} ${typeof value}`, () => []).push([kind, value])
+    }
+  }
+  visit(root, '')
+
+  const mixed = [...places.values()].filter((found) => new Set(found.map(([kind]) => kind[0])).size > 1)
+  return [...new Set(mixed.flat().map((it) => hint(...it)))]
+}
+
 function isJsonScalar(value: unknown): boolean {
   return value === null || Number.isFinite(value) || ['string', 'boolean', 'bigint'].includes(typeof value)
 }
@@ -148,8 +192,8 @@ interface Attempt {
   readonly term: Term
   /** How many of its parts did not fit the outline. */
   readonly misfits: number
-  /** How many of its strings were taken as plain strings. Any string fits those, so they prove nothing. */
-  readonly strings: number
+  /** How many of its parts have a hint that confirms their type. */
+  readonly confirmed: number
 }
 
 /**
@@ -166,14 +210,17 @@ export class RestoredField {
   readonly #encoding: Encoding
   /** The details of each `DateTime` in the field by its checksum, so that they follow an item that has moved. */
   readonly #dateTimes: ReadonlyMap<unknown, readonly unknown[]>
+  readonly #hints: ReadonlySet<unknown>
   #misfits = 0
-  #strings = 0
+  #confirmed = 0
 
   constructor(name: string, value: unknown, outline: Outline, encoding: Encoding) {
     this.#name = name
     this.#encoding = encoding
     this.#dateTimes = new Map(dateTimesIn(outline).map((parts) => [parts[2], parts]))
-    this.term = this.#restore(value, outline)
+    const [inner, ...hints] = outline[0] === 'hints' ? outline.slice(1) : [outline]
+    this.#hints = new Set(hints)
+    this.term = this.#restore(value, inner as Outline)
   }
 
   get fits(): boolean {
@@ -197,6 +244,7 @@ export class RestoredField {
     if (typeof value === 'object' && value !== null && isTermObject(value)) return value as Term
     const [kind, ...parts] = (typeof outline === 'string' ? [outline] : outline) as [string, ...unknown[]]
     const items = parts as Outline[]
+    this.#confirm(kind, value)
     const text = STRING_STRUCTS.get(kind)
     if (text !== undefined) return this.#stringStruct(value, ...text, parts[0])
 
@@ -206,7 +254,6 @@ export class RestoredField {
       case 'b':
         return typeof value === 'boolean' ? value : this.#standIn(false)
       case 's':
-        this.#strings++
         return typeof value === 'string' || isBytes(value) ? value : this.#standIn('')
       case 'i':
         return isInteger(value) ? value || 0 : this.#standIn(0)
@@ -235,6 +282,10 @@ export class RestoredField {
     }
   }
 
+  #confirm(kind: string, value: unknown): void {
+    if (this.#hints.size > 0 && isJsonScalar(value) && this.#hints.has(hint(kind, value))) this.#confirmed++
+  }
+
   #named(value: unknown, sigil: string, name: string): Term {
     if (sigil === '%') {
       if (moduleOf(value) !== name) return this.#standIn(structTerm(name, {}))
@@ -260,29 +311,30 @@ export class RestoredField {
     return isKeywordList ? this.#properties(value, outlines) : this.#each(value, outlines)
   }
 
-  /** Items keep their positions if all of them fit there. Otherwise, each gets the outline that it fits best. */
+  /** The program may have moved the items, so each gets the outline that fits best. Its position breaks a tie. */
   #items(values: readonly unknown[], outlines: readonly Outline[]): Term[] {
     if (outlines.length === 0) return this.#each(values, outlines)
     const attempts = Array.from(values, (it, i) => this.#attempt(it, (outlines[i] ?? outlines[0]) as Outline))
-    const isInPlace = values.length === outlines.length && attempts.every((it) => it.misfits === 0)
+    const isInPlace =
+      this.#hints.size === 0 && values.length === outlines.length && attempts.every((it) => it.misfits === 0)
     const forms = isInPlace || outlines.length === 1 ? [] : distinctForms(outlines)
 
     return attempts.map((inPlace, i) => {
       const [best = inPlace] = [inPlace, ...forms.map((form) => this.#attempt(values[i], form))].sort(
-        (a, b) => a.misfits - b.misfits || a.strings - b.strings,
+        (a, b) => a.misfits - b.misfits || b.confirmed - a.confirmed,
       )
       this.#misfits += best.misfits
-      this.#strings += best.strings
+      this.#confirmed += best.confirmed
       return best.term
     })
   }
 
   #attempt(value: unknown, outline: Outline): Attempt {
-    const [misfits, strings] = [this.#misfits, this.#strings]
+    const [misfits, confirmed] = [this.#misfits, this.#confirmed]
     const term = this.#restore(value, outline)
-    const attempt = { term, misfits: this.#misfits - misfits, strings: this.#strings - strings }
+    const attempt = { term, misfits: this.#misfits - misfits, confirmed: this.#confirmed - confirmed }
     this.#misfits = misfits
-    this.#strings = strings
+    this.#confirmed = confirmed
     return attempt
   }
 
@@ -298,6 +350,7 @@ export class RestoredField {
   }
 
   #json(value: unknown, ancestors: readonly unknown[]): Term {
+    this.#confirm(typeof value === 'string' ? 's' : isInteger(value) ? 'i' : 'f', value)
     if (isJsonScalar(value)) return value as Term
     if (ancestors.includes(value)) return this.#standIn(null)
     const path = [...ancestors, value]

@@ -5,6 +5,7 @@ import { entries, isList, isMapLike, type Term } from '../../erlang/term/term.ts
 import { isMap, isPlainObject } from '../../erlang/term/type-guards.ts'
 import { formatInstant } from './calendar.ts'
 import { definedEntries, isArray, list, record } from './collections.ts'
+import { needsJsonEncoder } from './defaults.ts'
 import { keyFor, propertyNames } from './names.ts'
 import { findOrigin, moduleOf } from './origin.ts'
 import { copiedOutlines, RestoredField } from './outline.ts'
@@ -69,11 +70,11 @@ function stringKeyed(convertObject: ConvertObject, keeps: (value: unknown) => bo
   return type
 }
 
-function verbatim(value: object, encoding: Encoding, original: Term): Term {
+function verbatim(value: object, encoding: Encoding, original: Term, items = json): Map<Term, Term> {
   const before = (key: unknown): Term => (isMap(original) ? original.get(key as Term) : undefined)
   const pairs = isMap(value) ? [...value].filter(([, item]) => item !== undefined) : definedEntries(value)
   return new Map(
-    pairs.map(([key, item]) => [encoding.encode('', key), encoding.encode(String(key), item, json, before(key))]),
+    pairs.map(([key, item]) => [encoding.encode('', key), encoding.encode(String(key), item, items, before(key))]),
   )
 }
 
@@ -96,6 +97,17 @@ export const data: Type = {
 
 const dataList = list(data)
 const dataMap = record(union(string, atom), data)
+
+/** A param for a column. Version 0.6.0 sent a copy there as plain data, which still works where the struct would raise. */
+const column: Type = stringKeyed(
+  (value, encoding) => {
+    const plain = () => verbatim(value, encoding, undefined, column)
+    return moduleOf(value) === undefined
+      ? plain()
+      : needsJsonEncoder(encoding.encode('', value) as Map<Term, Term>, plain)
+  },
+  (value) => findOrigin(value) !== undefined && hasReceivedForm(value),
+)
 
 const anyParams: Type = stringKeyed((value, encoding) => snakeCased(value, encoding, undefined), hasReceivedForm)
 
@@ -120,8 +132,10 @@ function snakeCased(value: object, encoding: Encoding, schema: Type | undefined)
 }
 
 /** The keys inside an embed or an association are field names. Inside any other field, they are data. */
-function forField(type: Type | undefined): Type {
-  return type?.fields?.() === undefined ? json : forSchema(type)
+function forField(type: Type): Type {
+  if (type.fields?.() !== undefined) return forSchema(type)
+  // A field that also takes strings is not a `:map` column, and its custom type may want the struct.
+  return type.accepts('') ? json : column
 }
 
 /** `cast/4` rejects structs, so the fields of a received struct are sent as params too. */

@@ -24,6 +24,12 @@ export async function callIfDefined(call: CallElixir, ...request: Parameters<Cal
   }
 }
 
+/** Whether a module is an Ecto schema that stores this field. */
+export async function isColumn(module: string, key: string, call: CallElixir): Promise<boolean> {
+  const columns = await callIfDefined(call, module, '__schema__', [atom('fields')])
+  return isList(columns) && columns.includes(atom(key))
+}
+
 /** Returns undefined unless the term is an Ecto struct. */
 export function readMeta(struct: Term): RecordMeta | undefined {
   const meta = field(struct, '__meta__')

@@ -4,14 +4,14 @@
 import { types } from 'node:util'
 import { hasCode } from '../../base/errors.ts'
 import { atom, atomName, isAtom } from '../../erlang/term/atom.ts'
-import { ExternalFun, entries, isList, isMapLike, isTuple, type Term } from '../../erlang/term/term.ts'
+import { ExternalFun, entries, isMapLike, isTuple, type Term } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { date, dateTime, naiveDateTime, time } from './calendar.ts'
 import { list, record } from './collections.ts'
 import { decimal } from './decimal.ts'
 import { isCopy } from './defaults.ts'
 import { json } from './params.ts'
-import { type CallElixir, callIfDefined } from './record-meta.ts'
+import { type CallElixir, isColumn } from './record-meta.ts'
 import { float, literal, string } from './scalars.ts'
 import { field, isRawTerm, tuplesIn } from './terms.ts'
 import type { Type } from './type.ts'
@@ -59,8 +59,7 @@ function toColumn(reflection: Term): Column | undefined {
 
 /** Undefined unless the module is an Ecto schema, and the field is a column that needs a conversion. */
 export async function fetchColumn(module: string, key: string, call: CallElixir): Promise<Column | undefined> {
-  const columns = await callIfDefined(call, module, '__schema__', [atom('fields')])
-  if (!isList(columns) || !columns.includes(atom(key))) return undefined
+  if (!(await isColumn(module, key, call))) return undefined
   return toColumn(await call(module, '__schema__', [atom('type'), atom(key)]))
 }
 

@@ -194,7 +194,9 @@ class ClientFile {
 
   #clientInterface(api: ModuleApi): Code {
     const methods = Array.from(nameMethods([...api.functions.keys()]), ([name, method]) => {
-      const overloads = (api.functions.get(name) ?? []).flatMap((signature) => this.#inputs.overloads(signature))
+      const overloads = (api.functions.get(name) ?? []).flatMap((signature, i, all) =>
+        this.#inputs.overloads(signature, i === all.length - 1),
+      )
       // Clauses that differ only in Elixir, such as those for integers and floats, are one overload.
       return withoutDuplicates(overloads.map((overload) => this.#method(method, overload)))
     })

@@ -43,7 +43,7 @@ export class InputTypes {
    * The overloads that let a function take wider forms. If it returns a struct that it also takes, it may return the
    * form that it was given, so it gets a second overload: `<Given extends UserInput>(user: Given): User | Given`.
    */
-  overloads(signature: Signature): Overload[] {
+  overloads(signature: Signature, isLast: boolean): Overload[] {
     const returned = targetsIn(signature.result).map((it) => this.declarations.get(it))
     const bounds = new Map<string, Extract<Shape, { kind: 'reference' }>>()
     const generalize = (shape: Shape): Shape => {
@@ -61,7 +61,14 @@ export class InputTypes {
 
     const parameters = signature.parameters.map((it) => ({ ...it, shape: generalize(this.widen(it.shape)) }))
     if (bounds.size === 0) return [{ ...signature, parameters }]
-    return [signature, { ...signature, parameters, result: addGiven(signature.result), bounds }]
+    const doc = 'Takes any form of the struct, and keeps that form in the result.'
+    const wider = { ...signature, parameters, result: addGiven(signature.result), bounds, doc, isInferred: false }
+    const repeated = {
+      ...signature,
+      doc: 'Repeated, because `ReturnType` and callbacks use the last overload.',
+      isInferred: false,
+    }
+    return [signature, wider, ...(isLast ? [repeated] : [])]
   }
 
   /** A parameter's type, with input types in place of the declarations that have wider forms. */

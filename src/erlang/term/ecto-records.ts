@@ -54,9 +54,12 @@ export function recordOutline(value: object): string | undefined {
   return (value as Labeled)[ORIGIN]?.outline
 }
 
-/** The outline is not enumerable, to keep it out of logs and comparisons. */
+/** The outline is not enumerable, to keep it out of logs and comparisons. The tag makes deep clones share the origin. */
 export function setRecordMeta<Value extends object>(value: Value, meta: RecordMeta, outline?: string): Value {
-  const origin = Object.defineProperty({ meta: Object.freeze(meta) }, 'outline', { value: outline })
+  const origin = Object.defineProperties(
+    { meta: Object.freeze(meta) },
+    { outline: { value: outline }, [Symbol.toStringTag]: { value: 'Origin' } },
+  )
   return Object.assign(value, { [ORIGIN]: Object.freeze(origin) })
 }
 

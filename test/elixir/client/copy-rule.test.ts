@@ -7,6 +7,7 @@ import { join } from 'node:path'
 import fc from 'fast-check'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import * as elixir from '../../../src/elixir/client/index.ts'
+import { LOST_FIELD } from '../../../src/elixir/client/terms.ts'
 import { raised } from '../../../src/erlang/kernel/rpc/outcome.ts'
 import { type RecordMeta, recordLabel, recordMeta, setRecordMeta } from '../../../src/erlang/term/ecto-records.ts'
 import { encodeMarked } from '../../../src/erlang/term/encode.ts'
@@ -44,6 +45,7 @@ const userType = t.struct('Rule.User', { id: t.integer, status: t.nullable(t.lit
 const COLUMNS: Fields = { status: enumOf('active', 'banned'), plan: enumOf('free', 'pro'), due_on: atom('date') }
 const DEFAULTS: Fields = {
   'Elixir.MapSet': struct('MapSet', { map: new Map() }),
+  'Elixir.Rule.Hook': struct('Rule.Hook', { secret: null }),
   'Elixir.Rule.Login': struct('Rule.Login', { secret: null }),
   'Elixir.Rule.Scope': scope(),
   'Elixir.Rule.User': user({}, 'built'),
@@ -55,6 +57,8 @@ async function sent(value: unknown, type = t.term, ...params: object[]): Promise
   const call = async (_: unknown, module: string, name: string, [first, second]: Term[]): Promise<Term> => {
     expect(print([first, second])).not.toMatch(/(?<!")evil/)
     if (name === '__struct__') return DEFAULTS[module]
+    if (name === 'ensure_loaded?') return first === atom('Elixir.Jason.Encoder.Rule.User')
+    if (module === 'Elixir.Rule.Hook') return [atom('secret')]
     if (name === '__schema__') return second ? COLUMNS[String(second)] : Object.keys(COLUMNS).map(atom)
     if (name === 'run') received = first
     else if (/evil|new/.test(String(second)))
@@ -209,7 +213,7 @@ describe('a copy of a struct', () => {
   })
 
   it('keeps the types of items when their list is filtered, sorted or edited', async () => {
-    const price = fc.constantFrom<Term>(null, 'free', elixir.decimal('1.50'), new Float(1))
+    const price = fc.constantFrom<Term>(null, 'free', '01234', 2, elixir.decimal('1.50'), new Float(1))
     const line = fc.record({
       n: fc.nat(),
       hold: fc.constantFrom<Term>(null, 'note', atom('age'), atom('gift')),
@@ -246,6 +250,31 @@ describe('a copy of a struct', () => {
     expectSame(await sent(copyOf(fromElixir(user({ status: 'active' })))), user({ status: atom('active') }))
   })
 
+  it('marks the lost secret of an embed, so that Ecto cannot overwrite it', async () => {
+    t.struct('Rule.Hook', undefined, { redact: ['secret'] })
+    const received = await sent(copyOf(fromElixir(struct('Rule.Hook', { secret: 'hunter2' }))))
+    expectSame(received, struct('Rule.Hook', { secret: LOST_FIELD }))
+    expect(fromElixir<Loose>(received).secret).toBeUndefined()
+  })
+
+  it('is plain data in a map column unless Elixir can encode its struct as JSON', async () => {
+    const type = t.params(t.struct('Rule.Audit', { data: t.record(t.string, t.json) }))
+    const data = { a: copyOf(fromElixir(user())), b: copyOf(fromElixir(scope())) }
+    const keyed = (fields: Fields) => new Map(Object.entries(fields))
+    const expected = keyed({ data: keyed({ a: user(), b: keyed({ currentUser: null, extra: null }) }) })
+    expectSame(await sent({ data }, type), expected)
+  })
+
+  it('survives a deep clone that copies symbols and prototypes, as does its original', async () => {
+    const clone = (it: Loose): unknown => {
+      if (Object.prototype.toString.call(it) !== '[object Object]') return it
+      const pairs = Reflect.ownKeys({ ...it }).map((key) => [key, clone(Reflect.get(it, key))])
+      return Object.setPrototypeOf(Object.fromEntries(pairs), Object.getPrototypeOf(it))
+    }
+    const term = scope({ extra: atom('admin') })
+    for (const it of [fromElixir<Loose>(term), copyOf(fromElixir(term))]) expectSame(await sent(clone(it)), term)
+  })
+
   it('gives the same params as its original', async () => {
     const original = fromElixir(user({ plan: new Map([['fontSize', 1]]), extra: map({ a_b: atom('c') }) }), userType)
     expectSame(await sent(copyOf(original), t.params(userType)), await sent(original, t.params(userType)))
@@ -273,7 +302,7 @@ describe('a copy of a struct', () => {
     expect(String(warn.mock.calls)).toContain('Rule.run/1 without its redacted fields (secret)')
 
     const clear = (secret: Term) => sent(copyOf(fromElixir(login(secret))), t.term, { secret: null })
-    await expect(clear('hunter2')).rejects.toThrow('cannot clear')
+    expectSame(await clear('hunter2'), login(LOST_FIELD))
     expectSame(await clear(null), login(null))
   })
 })

@@ -38,7 +38,7 @@ const PASSED_THROUGH = `
   const same = await writes.same(await writes.named())
   fits<typeof same.id>(null)
   fits<string>(same.name)
-  type FirstOfTwo<Method> = Method extends { (...args: never): infer Value; (...args: never): unknown } ? Value : never`
+  fits<all.Item[]>(await Promise.all([await writes.createWithNilItem()].map(writes.same)))`
 
 /** Types that pick the forms of a struct out of a result. They are the objects that have exactly its keys. */
 const FORMS = `
@@ -49,6 +49,7 @@ const FORMS = `
   type Returned<Client, Struct> = {
     [Name in keyof Client]: Client[Name] extends (...args: never) => Promise<infer Value> ? Forms<Value, Struct> : never
   }[keyof Client]
+  declare function some<Type>(): Type
   declare function returned<Struct>(): ${CONTEXTS.map((it) => `Returned<all.${it}Client, Struct>`).join(' | ')}`
 
 /** Statements that pass every returned form of a struct to every parameter that takes the struct. */
@@ -57,9 +58,10 @@ async function pairs(): Promise<string[]> {
   const nameOf = (module: string): string => `all.${module.split('.').at(-1)}`
   return apis.flatMap(({ module, functions }) =>
     [...nameMethods([...functions.keys()])].flatMap(([name, method]) =>
-      (functions.get(name)?.at(-1)?.parameters ?? []).flatMap(({ shape }, i) => {
+      (functions.get(name)?.at(-1)?.parameters ?? []).flatMap(({ shape }, i, parameters) => {
         if (shape.kind !== 'reference' || shape.target.shape?.kind !== 'struct') return []
-        return `fits<Parameters<${nameOf(module)}Client['${method}']>[${i}]>(returned<${nameOf(shape.target.module)}>())`
+        const args = parameters.map(() => 'some<never>()').with(i, `returned<${nameOf(shape.target.module)}>()`)
+        return `some<${nameOf(module)}Client>().${method}(${args})`
       }),
     ),
   )
@@ -80,7 +82,7 @@ const nodeReturning = (result: Term) =>
   ({ serviceHost: { selectors: { call: async () => result } } }) as unknown as ClientNode
 
 /** Makes each recorded call through a generated client. Returns statements that compile if the results fit. */
-async function replay(context: string, file: string, source: string): Promise<string[]> {
+async function replay(context: string, file: string): Promise<string[]> {
   const calls = (await call('Elixir.MyApp.Calls', 'run', [atom(moduleOf(context))])) as unknown as [
     Term,
     Term[],
@@ -91,17 +93,13 @@ async function replay(context: string, file: string, source: string): Promise<st
   const argument = t.union(generated.itemType, t.keyword())
   const create = generated[`create${context}Client`] as (node: ClientNode, target: string) => UntypedClient
 
-  const signatures = signaturesIn(source.slice(source.indexOf(`interface ${context}Client`)))
   const statements: string[] = []
   for (const [name, args, result] of calls) {
     const method = methods.get(text(name)) as string
     const value = await create(nodeReturning(result), 'my_app@*')[method]?.(
       ...args.map((arg) => fromElixir(arg, argument)),
     )
-    // The recorded arguments are loaded records, so the overload for wider forms does not apply.
-    const overloads = signatures.filter((it) => it.split(/[(<]/)[0] === method)
-    const resultOf = overloads.length === 2 && String(overloads).includes('<Given') ? 'FirstOfTwo' : 'ReturnType'
-    statements.push(`fits<Awaited<${resultOf}<all.${context}Client['${method}']>>>(${literal(value)})`)
+    statements.push(`fits<Awaited<ReturnType<all.${context}Client['${method}']>>>(${literal(value)})`)
   }
   return statements
 }
@@ -118,7 +116,7 @@ it('infers no type that a returned value contradicts, and accepts what it return
   const file = join(folder, 'client.mts')
   writeFileSync(file, source.replaceAll('../../../../', top.replaceAll('\\', '/')))
   const statements: string[] = []
-  for (const context of CONTEXTS) statements.push(...(await replay(context, file, source)))
+  for (const context of CONTEXTS) statements.push(...(await replay(context, file)))
   const { createWritesClient } = await import(file)
   const runs = (await call('Elixir.MyApp.Calls', 'run', [atom(moduleOf('Writes'))])) as Term[][]
   const writes = createWritesClient(nodeReturning(runs.find(([name]) => text(name) === 'named')?.[2]), 'my_app@*')
