@@ -688,6 +688,18 @@ describeEngines('connection state recovery', (on) => {
     },
   )
 
+  it('keeps a node unready until the other servers could hand their sessions over to it', async () => {
+    await using stage = new Stage()
+    await using scene = await Scene.open()
+    const [a, b] = [await scene.node(), await scene.node()]
+    await a.connect(b.name)
+    const old = await stage.serve(a, { connectionStateRecovery }, on)
+    await meet([old])
+    await stage.serve(b, { connectionStateRecovery }, on)
+    expect(b.isReady()).toBe(false)
+    await expect.poll(() => b.isReady(), { timeout: 20_000 }).toBe(true)
+  })
+
   it('asks its peers for events that a client missed before this server started', async () => {
     await using stage = new Stage()
     await using scene = await Scene.open()

@@ -295,7 +295,9 @@ export class ClientRecovery {
     if (now < this.#nextSweep) return
     this.#nextSweep = now + this.#host.retentionMs / 10
     this.histories.startPeriod()
-    for (const part of [this.log, this.#custody, this.#legacy]) part.expire(now)
+    this.log.expire(now, this.#host.peers.running.map(senderName))
+    this.#custody.expire(now)
+    this.#legacy.expire(now)
   }
 }
 

@@ -34,6 +34,8 @@ export interface ChannelOptions {
   readonly namespace: string
   /** The topic of responses to this server. */
   readonly uid: string
+  /** Whether the node is unready until the servers know each other. */
+  readonly delaysReadiness: boolean
   readonly events: { readonly [Name in keyof PubSubEvents]?: (...args: PubSubEvents[Name]) => void }
   onMessage(message: AdapterMessage, node: string): void
   onResponse(response: Term): void
@@ -63,8 +65,10 @@ export class NamespaceChannel {
   constructor(node: TsunagiNode | Promise<TsunagiNode>, options: ChannelOptions) {
     this.#options = options
     const limit = { timeout: DISCOVERY_TIMEOUT_MS }
+    const source = { description: 'Socket.IO recovery', needsQuorum: false, hasCaughtUp: false }
     const opened = withNode(node, (node) => {
       const pubsub = this.#open(node)
+      if (options.delaysReadiness) internalsOf(node).readiness.add(source)
       return { node, pubsub, needsRollCall: pubsub.engine !== 'mesh' && pubsub.nodes().length === 0 }
     })
 
@@ -79,11 +83,12 @@ export class NamespaceChannel {
         this.#sendUnsent()
       })
 
-    this.discovered = opened.then(async ({ pubsub, needsRollCall }) => {
+    this.discovered = opened.then(async ({ node, pubsub, needsRollCall }) => {
       await this.connecting
       if (needsRollCall) await pause(ROLL_CALL_WINDOW_MS, systemClock, new AbortController().signal)
       // Nodes reply in order, so their heartbeats to a new server arrive before their reply to `count`.
       await pubsub.count(options.namespace, limit).catch(noop)
+      internalsOf(node).readiness.delete(source)
     })
     this.discovered.catch(noop)
   }

@@ -81,6 +81,7 @@ export class Participant {
     uid: string,
     owner: ParticipantOwner,
   ) {
+    const { connectionStateRecovery, parser } = server._opts
     this.namespace = namespace
     this.#uid = uid
     this.#owner = owner
@@ -92,6 +93,8 @@ export class Participant {
       engine,
       namespace,
       uid,
+      // A deploy stops the old server next, which must know its successor. Other namespaces can be created at any time.
+      delaysReadiness: Boolean(connectionStateRecovery) && namespace === '/',
       onMessage: (message, from) => this.#handleMessage(message, from),
       onResponse: (term) => this.#handleResponse(fromTerm(term)),
       onSendError: (error) => this.logFailure(error),
@@ -104,7 +107,6 @@ export class Participant {
       },
     })
 
-    const { connectionStateRecovery, parser } = server._opts
     this.#hasCustomParser = parser !== undefined
     this.#retentionMs = connectionStateRecovery ? (connectionStateRecovery.maxDisconnectionDuration ?? 120_000) : 0
     if (connectionStateRecovery)

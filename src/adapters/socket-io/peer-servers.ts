@@ -49,6 +49,11 @@ export class PeerServers {
     return [...this.#peers].filter(([, { node }]) => node === name).map(([uid]) => uid)
   }
 
+  /** The peers that have introduced themselves and have not left, however long they have been silent. */
+  get running(): string[] {
+    return [...this.#peers].filter(([, { recovery }]) => recovery !== 'unknown').map(([uid]) => uid)
+  }
+
   /** The servers that can adopt sessions. */
   get successors(): string[] {
     return this.#alive('owner')
@@ -67,6 +72,7 @@ export class PeerServers {
   heardFrom({ uid, type, isEmitter = false, isStandby, heard, retentionMs }: AdapterMessage, node: string): boolean {
     let peer = this.#peers.get(uid)
     if (peer === undefined) {
+      this.#forgetClosed()
       peer = { node, isEmitter, heardAt: 0, recovery: 'unknown' }
       this.#peers.set(uid, peer)
     }
@@ -112,6 +118,14 @@ export class PeerServers {
   /** Ignores the replies to other requests. */
   replied(uid: string, requestId: string, reply: ClaimReply): void {
     this.#claims.get(requestId)?.(uid, reply)
+  }
+
+  /** An adapter that emits after it has closed looks like a new emitter, and never announces its end again. */
+  #forgetClosed(): void {
+    const since = monotonicNow() - this.#timeoutMs
+    for (const [uid, { recovery, isEmitter, heardAt }] of this.#peers) {
+      if (recovery === 'unknown' && isEmitter && heardAt < since) this.#peers.delete(uid)
+    }
   }
 
   #alive(kind: PeerServer['recovery']): string[] {

@@ -137,9 +137,9 @@ export class RecoveryLog {
   }
 
   /** Records that a sender is still running, so that it stays in the clock. */
-  touch(name: string): void {
+  touch(name: string, now = monotonicNow()): void {
     const sender = this.#senders.get(name)
-    if (sender !== undefined) sender.seenAt = sender.contactAt = monotonicNow()
+    if (sender !== undefined) sender.seenAt = sender.contactAt = now
   }
 
   /** Compares the log with the clock in a heartbeat, which reveals the loss of a sender's last messages. */
@@ -150,6 +150,7 @@ export class RecoveryLog {
       if (number === 0) continue
       if (sender === from || (this.isStarting && !this.#senders.has(sender))) this.#skipTo(sender, number, now)
       else if (number > this.last(sender)) getOrAdd(this.#expected, sender, () => ({ number, since: now }))
+      else (this.#senders.get(sender) as Sender).seenAt = now
     }
   }
 
@@ -194,7 +195,9 @@ export class RecoveryLog {
     return found.reverse()
   }
 
-  expire(now: number): void {
+  /** @param connected the senders that are still running, even if they are too busy to send heartbeats */
+  expire(now: number, connected: readonly string[]): void {
+    for (const name of connected) this.touch(name, now)
     const firstKept = this.#entries.findIndex(({ at }) => at >= now - this.#retentionMs)
     this.#evict(firstKept < 0 ? this.#entries.length : firstKept)
     this.awaitsMessages(now)

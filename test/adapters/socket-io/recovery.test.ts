@@ -220,3 +220,13 @@ it('a new server does not count the expired events of a worker that replies late
   fresh.compare('cccccccc', parseClock('cccccccc:1'))
   expect(fresh.gaps).toBe(0)
 })
+
+it('a log remembers a silent worker for as long as it is connected', () => {
+  const log = new RecoveryLog('aaaaaaaa', 1000, new RecoveryBudget())
+  const event = { kind: 'event', args: ['done'], rooms: [], except: [] } as const
+  log.isStarting = false
+  log.append(event, 'cccccccc', 1)
+  log.expire(performance.now() + 60_000, ['cccccccc'])
+  log.append(event, 'cccccccc', 2)
+  expect(log.gaps).toBe(0)
+})

@@ -21,7 +21,12 @@ export class SimulatedServer extends EventEmitter {
     super()
     this.name = name
     this.#network = network
-    const node = { serviceHost: {}, logger: this.log, discovered: async () => {}, pubsub: () => this }
+    const node = {
+      serviceHost: { readiness: new Set() },
+      logger: this.log,
+      discovered: async () => {},
+      pubsub: () => this,
+    }
     this.io = new Server({ adapter: createAdapter(node as never, { heartbeatTimeout: 600_000 }), ...options })
   }
 
