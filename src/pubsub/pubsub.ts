@@ -363,6 +363,14 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     return this.#engine.isDetached?.(node)
   }
 
+  /** @internal Keeps the node unready until the returned function is called, while an adapter finds its peers. */
+  delayReadiness(description: string): () => void {
+    const { readiness } = internalsOf(this.#host)
+    const source = { description, needsQuorum: false, hasCaughtUp: false }
+    readiness.add(source)
+    return () => readiness.delete(source)
+  }
+
   /** @internal Resolves when the broadcasts buffered during discovery have been sent to the discovered nodes. */
   async flush(): Promise<void> {
     await this.#engine.flush?.()

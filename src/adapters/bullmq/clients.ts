@@ -1,8 +1,8 @@
 import { Backoff } from '../../base/backoff.ts'
 import type { Clock } from '../../base/clock.ts'
+import { type ProbeResult, probePort } from '../../base/port-probe.ts'
 import { pause } from '../../base/wait.ts'
 import type { TsunagiNode } from '../../index.ts'
-import { type ProbeResult, probePort } from '../../node/port-probe.ts'
 
 /** How long an unreachable process has to reconnect before its jobs are retried. */
 const RECONNECT_TIMEOUT_MS = 2_000

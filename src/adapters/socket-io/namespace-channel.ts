@@ -4,12 +4,11 @@ import { addListeners } from '../../base/events.ts'
 import { INTERNAL_PROTOCOL } from '../../base/internal-protocol.ts'
 import { type Logger, stderrLogger } from '../../base/logger.ts'
 import { withNode } from '../../base/node-argument.ts'
+import { probePort } from '../../base/port-probe.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import { pause } from '../../base/wait.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import type { TsunagiNode } from '../../index.ts'
-import { internalsOf } from '../../node/internals.ts'
-import { probePort } from '../../node/port-probe.ts'
 import type { Delivery, EngineFactory, PubSub, PubSubEvents, Subscription } from '../../pubsub/index.ts'
 import { type AdapterMessage, expandMessage, fromTerm } from './messages.ts'
 
@@ -65,11 +64,10 @@ export class NamespaceChannel {
   constructor(node: TsunagiNode | Promise<TsunagiNode>, options: ChannelOptions) {
     this.#options = options
     const limit = { timeout: DISCOVERY_TIMEOUT_MS }
-    const source = { description: 'Socket.IO recovery', needsQuorum: false, hasCaughtUp: false }
     const opened = withNode(node, (node) => {
       const pubsub = this.#open(node)
-      if (options.delaysReadiness) internalsOf(node).readiness.add(source)
-      return { node, pubsub, needsRollCall: pubsub.engine !== 'mesh' && pubsub.nodes().length === 0 }
+      const markReady = options.delaysReadiness ? pubsub.delayReadiness('Socket.IO recovery') : noop
+      return { node, pubsub, markReady, needsRollCall: pubsub.engine !== 'mesh' && pubsub.nodes().length === 0 }
     })
 
     // If the node fails to start, `withNode` logs the error, and this server runs standalone.
@@ -83,12 +81,12 @@ export class NamespaceChannel {
         this.#sendUnsent()
       })
 
-    this.discovered = opened.then(async ({ node, pubsub, needsRollCall }) => {
+    this.discovered = opened.then(async ({ pubsub, markReady, needsRollCall }) => {
       await this.connecting
       if (needsRollCall) await pause(ROLL_CALL_WINDOW_MS, systemClock, new AbortController().signal)
       // Nodes reply in order, so their heartbeats to a new server arrive before their reply to `count`.
       await pubsub.count(options.namespace, limit).catch(noop)
-      internalsOf(node).readiness.delete(source)
+      markReady()
     })
     this.discovered.catch(noop)
   }
@@ -119,7 +117,7 @@ export class NamespaceChannel {
 
     // Two nodes without ports are connected in memory, by `startCluster`.
     await node.ping(peer).catch(noop)
-    return internalsOf(node).linkState(peer).error?.code === 'ERR_CONNECT_NOT_REGISTERED'
+    return node.peers().some((it) => it.node === peer && it.error?.code === 'ERR_CONNECT_NOT_REGISTERED')
   }
 
   /** Sends a message to all other servers, at the latest in a microtask. */

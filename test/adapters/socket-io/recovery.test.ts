@@ -1,6 +1,11 @@
+import { createServer } from 'node:http'
+import { Server } from 'socket.io'
 import { describe, expect, it } from 'vitest'
+import { createAdapter } from '../../../src/adapters/socket.io.ts'
 import { RecoveryBudget, RecoveryLog } from '../../../src/adapters/socket-io/recovery-log.ts'
 import { parseClock } from '../../../src/adapters/socket-io/vector-clock.ts'
+import { silentLogger } from '../../../src/base/logger.ts'
+import { startCluster } from '../../../src/testing/cluster.ts'
 import { SimulatedClient, SimulatedNetwork, type SimulatedServer } from './simulation.ts'
 
 /** Three servers, and a client of the first that is in the room `admins` and has received one event. */
@@ -230,3 +235,29 @@ it('a log remembers a silent worker for as long as it is connected', () => {
   log.append(event, 'cccccccc', 2)
   expect(log.gaps).toBe(0)
 })
+
+it.each(['crash', 'partition'])(
+  'in a test cluster, an heir restores a session only after a crash: %s',
+  async (fault) => {
+    await using cluster = await startCluster(2, { logger: silentLogger })
+    const [owner, heir] = cluster.nodes.map(
+      (node) => new Server(createServer(), { adapter: createAdapter(node), connectionStateRecovery: {} }),
+    ) as [Server, Server]
+    const client = new SimulatedClient()
+    const connect = async (io: Server): Promise<void> => {
+      await io.sockets.adapter.serverCount()
+      client.connect({ io })
+      await expect.poll(() => client.state, { timeout: 20_000 }).toBe('connected')
+    }
+    await connect(owner)
+    client.socket.emit('hello')
+    client.socket.conn.close()
+    await heir.fetchSockets()
+
+    if (fault === 'crash') await cluster.stop(cluster.nodes[0])
+    else cluster.partition([cluster.nodes[0]])
+    await connect(heir)
+    expect(client.recovered).toBe(fault === 'crash')
+    await Promise.all([owner.close(), heir.close()])
+  },
+)

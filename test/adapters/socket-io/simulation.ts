@@ -22,13 +22,15 @@ export class SimulatedServer extends EventEmitter {
     this.name = name
     this.#network = network
     const node = {
-      serviceHost: { readiness: new Set() },
+      serviceHost: {},
       logger: this.log,
       discovered: async () => {},
       pubsub: () => this,
     }
     this.io = new Server({ adapter: createAdapter(node as never, { heartbeatTimeout: 600_000 }), ...options })
   }
+
+  delayReadiness = () => () => {}
 
   async ready(): Promise<void> {}
 

@@ -1,7 +1,7 @@
 import { connect } from 'node:net'
-import type { Clock } from '../base/clock.ts'
-import { splitNodeName } from '../base/node-name.ts'
-import { addAbortCallback, removeAbortCallback } from '../base/wait.ts'
+import type { Clock } from './clock.ts'
+import { splitNodeName } from './node-name.ts'
+import { addAbortCallback, removeAbortCallback } from './wait.ts'
 
 const PROBE_TIMEOUT_MS = 1_000
 
