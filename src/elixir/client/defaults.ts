@@ -7,6 +7,7 @@ import { EncodeError } from '../../erlang/term/errors.ts'
 import { redactedFields } from '../../erlang/term/redaction.ts'
 import { entries, type MapLike, type Term } from '../../erlang/term/term.ts'
 import { isMap } from '../../erlang/term/type-guards.ts'
+import { paramsIn } from './given-params.ts'
 import { moduleAlias } from './names.ts'
 import {
   type CallElixir,
@@ -92,13 +93,11 @@ async function markLostFields(
   module: string,
   struct: Struct,
   defaults: Struct,
-  args: readonly Term[],
+  params: ReadonlyMap<string, Term[]>,
   call: CallElixir,
 ): Promise<void> {
   for (const name of secretsOf(struct).filter((it) => !struct.has(atom(it)))) {
-    const isCleared = args.some(
-      (arg) => isMap(arg) && ['', defaults.get(atom(name)) ?? null].includes(arg.get(name) as never),
-    )
+    const isCleared = params.get(name)?.some((it) => it === '' || it === defaults.get(atom(name)))
     const isEmbedded = !defaults.has(atom('__meta__')) && (await isColumn(module, name, call))
     if (isCleared || isEmbedded) struct.set(atom(name), LOST_FIELD)
   }
@@ -124,23 +123,14 @@ function warnOfLostFields(module: string, struct: Struct, defaults: Struct, call
   )
 }
 
-async function addDefaults(
-  module: string,
-  struct: Struct,
-  defaults: Struct,
-  pending: PendingCall,
-  call: CallElixir,
-): Promise<void> {
-  const { meta, copy } = incomplete.get(struct) ?? {}
+/** Leaves a struct with only the fields that it was given. */
+function checkGivenFields(module: string, struct: Struct, defaults: Struct): void {
+  const { copy } = incomplete.get(struct) ?? {}
   for (const key of copy?.placeholders ?? []) struct.delete(atom(key))
 
   // A received key is always kept. It may come from `Map.put/3`, or from a node that is newer than the one that was asked.
   const unknown = [...struct.keys()].find((key) => !defaults.has(key) && !copy?.received?.has(String(key)))
   if (unknown !== undefined) throw new EncodeError(`%${moduleAlias(module)}{} has no field ${unknown}`)
-  warnOfLostFields(module, struct, defaults, pending.called)
-  await markLostFields(module, struct, defaults, pending.args, call)
-  for (const [key, value] of defaults) if (!struct.has(key)) struct.set(key, value)
-  if (meta !== undefined) putMeta(struct, meta)
 }
 
 async function completeModule(
@@ -157,7 +147,16 @@ async function completeModule(
   const defaults = new Map(entries(blank as MapLike))
   const withoutOrigin = structs.filter((struct) => incomplete.get(struct)?.meta === undefined)
   await rejectLostPrefixes(withoutOrigin, defaults, call)
-  for (const struct of structs) await addDefaults(module, struct, defaults, pending, call)
+  const params = paramsIn(pending.args)
+  for (const struct of structs) {
+    checkGivenFields(module, struct, defaults)
+    warnOfLostFields(module, struct, defaults, pending.called)
+    await markLostFields(module, struct, defaults, params, call)
+
+    for (const [key, value] of defaults) if (!struct.has(key)) struct.set(key, value)
+    const { meta } = incomplete.get(struct) ?? {}
+    if (meta !== undefined) putMeta(struct, meta)
+  }
 }
 
 async function replaceUnencodable(term: Term, call: CallElixir): Promise<void> {

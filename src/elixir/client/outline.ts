@@ -107,6 +107,8 @@ function outlineOf(term: Term): Outline {
 
 function outlineItems(items: readonly Term[]): Outline[] {
   const outlines = items.map(outlineOf)
+  // A keyword list that became an object no longer shows its length.
+  if (isTuple(items[0]) && items[0].length === 2 && isAtom(items[0][0])) return outlines
   return new Set(outlines.map((it) => JSON.stringify(it))).size === 1 ? outlines.slice(0, 1) : outlines
 }
 
@@ -342,9 +344,14 @@ export class RestoredField {
   #properties(value: unknown, outlines: readonly PairOutline[]): Term[] {
     const given = new Map(isBareObject(value) ? definedEntries(value) : [])
     if (!isBareObject(value) || given.size !== outlines.length) this.#misfits++
+    const seen = new Set<Outline>()
     return outlines.map(([, key, item]) => {
       const name = keyName(key) ?? ''
       const property = given.has(name) ? name : toCamelCase(name)
+      // The object has only a key's first value, and the outline names the others only if they are atoms.
+      if (seen.has(key) && given.has(property) && keyName(item) === undefined)
+        throw this.#encoding.error(`a copy has lost the values of the repeated key ${name} in ${this.#name}`)
+      seen.add(key)
       return tuple(key === 'n' ? null : this.#restore(keyName(key), key), this.#restore(given.get(property), item))
     })
   }

@@ -19,7 +19,16 @@ import { findOrigin, moduleOf } from './origin.ts'
 import { copiedOutlines, type Outline, RestoredField } from './outline.ts'
 import { type CallElixir, copiedMeta } from './record-meta.ts'
 import { createsAtoms, fetchColumn } from './running-schema.ts'
-import { atomFields, atomMap, dataFields, HIDDEN_FIELDS, isRawTerm, structModule, structTerm } from './terms.ts'
+import {
+  atomFields,
+  atomMap,
+  dataFields,
+  HIDDEN_FIELDS,
+  isRawTerm,
+  LOST_FIELD,
+  structModule,
+  structTerm,
+} from './terms.ts'
 import { term as anyTerm, type Encoding, type Type } from './type.ts'
 
 type Property = [name: string, value: unknown]
@@ -96,6 +105,7 @@ export class StructEncoder {
   #placeholders(outlines: ReadonlyMap<string, Outline>, meta: object | undefined): [string, Term][] {
     const schema = atom(this.#module)
     const fields = Array.from(outlines, ([key, outline]): [string, Term] => {
+      if (outline === 'redacted') return [key, LOST_FIELD]
       if (outline !== 'one' && outline !== 'many') return [key, null]
       const association = { __field__: atom(key), __owner__: schema, __cardinality__: atom(outline) }
       return [key, structTerm('Elixir.Ecto.Association.NotLoaded', association)]

@@ -254,6 +254,7 @@ describe('a copy of a struct', () => {
     t.struct('Rule.Hook', undefined, { redact: ['secret'] })
     const received = await sent(copyOf(fromElixir(struct('Rule.Hook', { secret: 'hunter2' }))))
     expectSame(received, struct('Rule.Hook', { secret: LOST_FIELD }))
+    expectSame(toElixir(copyOf(fromElixir(struct('Rule.Hook', { secret: 'hunter2' })))), received)
     expect(fromElixir<Loose>(received).secret).toBeUndefined()
   })
 
@@ -273,6 +274,23 @@ describe('a copy of a struct', () => {
     }
     const term = scope({ extra: atom('admin') })
     for (const it of [fromElixir<Loose>(term), copyOf(fromElixir(term))]) expectSame(await sent(clone(it)), term)
+  })
+
+  it('is rejected if it has lost the values of a repeated keyword', async () => {
+    const filter = t.struct('Rule.Filter', { by: t.keyword() })
+    const term = struct('Rule.Filter', { by: ['a', 'b'].map((it) => tuple(atom('tag'), it)) })
+    await expect(sent(copyOf(fromElixir(term, filter)))).rejects.toThrow('repeated key tag')
+  })
+
+  it('warns, like its original, if a parameter without a schema renames the keys of its data', async () => {
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+    onTestFinished(() => warn.mockRestore())
+    const copy = copyOf(fromElixir(user({ extra: new Map([['darkMode', true]]) })))
+
+    await sent(copy, t.term, { extra: new Map([['darkMode', false]]) })
+    expect(warn).not.toHaveBeenCalled()
+    await sent(copy, t.term, { extra: { darkMode: false } })
+    expect(warn.mock.calls).toEqual([[expect.stringContaining('Rule.run/2'), { code: 'TSUNAGI_RENAMED_KEY' }]])
   })
 
   it('gives the same params as its original', async () => {
@@ -301,7 +319,8 @@ describe('a copy of a struct', () => {
     expectSame(await sent(copyOf(value)), scope({ current_user: login(null), extra: '' }))
     expect(String(warn.mock.calls)).toContain('Rule.run/1 without its redacted fields (secret)')
 
-    const clear = (secret: Term) => sent(copyOf(fromElixir(login(secret))), t.term, { secret: null })
+    const clear = (secret: Term) =>
+      sent(copyOf(fromElixir(login(secret))), t.term, { login: elixir.keyword({ secret: null }) })
     expectSame(await clear('hunter2'), login(LOST_FIELD))
     expectSame(await clear(null), login(null))
   })

@@ -20,8 +20,13 @@ defmodule Tsunagi.JS.Arguments do
     end
   end
 
-  def to_js(term) when is_map(term), do: :maps.map(fn _key, value -> to_js(value) end, term)
+  def to_js(term) when is_map(term), do: Map.new(term, fn {key, value} -> {key(key), to_js(value)} end)
   def to_js(term), do: raise(ArgumentError, "JavaScript has no value for #{inspect(term)}")
+
+  # Like Jason, this spells a struct such as a date with `to_string/1`.
+  defp key(key) when is_binary(key) or is_atom(key) or is_number(key), do: key
+  defp key(%_{} = struct), do: to_string(struct)
+  defp key(key), do: raise(ArgumentError, "JavaScript has no key for #{inspect(key)}")
 
   # The pool has already loaded whichever of these libraries are available.
   defp json_library do

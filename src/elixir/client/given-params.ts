@@ -1,0 +1,38 @@
+// Compares the params of a call with its structs. The client cannot know what the function does with either, so a match
+// never rejects the call.
+import { getOrAdd } from '../../base/maps.ts'
+import { warnOnce } from '../../base/options.ts'
+import { atomName } from '../../erlang/term/atom.ts'
+import { entries, isTuple, type Term } from '../../erlang/term/term.ts'
+import { toSnakeCase } from './names.ts'
+import { dataFields, isBareMap, structModule } from './terms.ts'
+
+/** The values in maps and keyword lists by their keys, at any depth, but not inside structs. */
+export function paramsIn(term: Term, found = new Map<string, Term[]>()): Map<string, Term[]> {
+  const pairs = isBareMap(term) ? entries(term) : isTuple(term) && term.length === 2 ? [term] : undefined
+  if (pairs === undefined && Array.isArray(term)) for (const item of term) paramsIn(item, found)
+  for (const [key, value] of pairs ?? []) {
+    const name = typeof key === 'string' ? key : atomName(key)
+    if (name !== undefined) getOrAdd(found, name, () => []).push(value)
+    paramsIn(value, found)
+  }
+  return found
+}
+
+/** Warns if a key in a struct's data, such as `darkMode`, is sent back as `dark_mode` in another argument. */
+export function warnOfRenamedKeys(called: string, args: readonly Term[]): void {
+  const structs = args.filter((arg) => structModule(arg) !== undefined)
+  const given = structs.length > 0 ? paramsIn(args) : undefined
+  if (!given?.size) return
+
+  for (const fields of structs.map(dataFields)) {
+    const stored = paramsIn([...fields.values()])
+    const renamed = [...stored.keys()].filter((key) => !given.has(key)).map(toSnakeCase)
+    if (!renamed.some((key) => given.has(key) && !stored.has(key) && !fields.has(key))) continue
+    warnOnce(
+      `an argument of ${called} has keys that were sent in snake_case, although the struct's data has them in ` +
+        'camelCase. Pass a Map to keep their spelling',
+      'TSUNAGI_RENAMED_KEY',
+    )
+  }
+}
