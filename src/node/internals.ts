@@ -1,7 +1,5 @@
 import type { ServiceHost } from './service-host.ts'
 
-export type { ShutdownPhase } from './shutdown.ts'
-
 /**
  * Returns the internals on which Tsunagi's own layers are built. It reads the deprecated property, because the public
  * `ClientNode` and `PubSubHost` types promise no other.

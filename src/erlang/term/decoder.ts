@@ -56,6 +56,8 @@ export class Decoder {
    * nothing else uses the input.
    */
   zeroCopy = false
+  /** Whether a map that `maps: 'object'` cannot represent stays a `Map`. Links set this, because an error would close them. */
+  fallsBackToMap = false
   /** The registered types of the node that is decoding. Without them, registered values stay opaque. */
   types: TypeRegistry | undefined
 
@@ -608,7 +610,9 @@ export class Decoder {
       if (!isAtomTag(kind)) {
         const pairsSoFar = Object.entries(result).map(([name, value]) => [atom(name).value, value] as const)
         const map = this.#fillMap(new Map(pairsSoFar), pairs - i, depth)
-        return this.#maps === 'object' ? toObject(map) : map
+        const converted = this.#maps === 'object' ? toObject(map) : map
+        if (converted !== undefined || this.fallsBackToMap) return converted ?? map
+        throw this.fail("a map key is not an atom, string or number (maps: 'object')")
       }
 
       this.position++
@@ -671,12 +675,12 @@ export class Decoder {
   }
 }
 
-/** Applies `maps: 'object'`. A map stays a `Map` if one of its keys cannot be a property name. */
+/** Applies `maps: 'object'`. Returns undefined if a key cannot be a property name. */
 function toObject(map: Map<Term, Term>): Term {
   const result: Record<string, Term> = {}
   for (const [key, value] of map) {
     const name = key instanceof AtomClass ? key.name : key instanceof Float ? key.value : key === null ? 'nil' : key
-    if (typeof name === 'object') return map
+    if (typeof name === 'object') return undefined
     setProperty(result, String(name), value)
   }
   return result

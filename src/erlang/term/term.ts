@@ -52,7 +52,8 @@ export interface DecodeOptions {
   readonly binaries?: 'auto' | 'buffer' | 'string' | 'bytes'
   /**
    * Maps. `'auto'` (default): a plain object if all keys are atoms, otherwise a `Map`; `'object'`: a plain
-   * object if all keys are atoms, strings or numbers; `'map'`: always a `Map`.
+   * object, whose keys may be atoms, strings or numbers. Other keys are an error, or give a `Map` in a message;
+   * `'map'`: always a `Map`.
    */
   readonly maps?: 'auto' | 'object' | 'map'
   /**

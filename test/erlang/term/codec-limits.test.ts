@@ -2,6 +2,18 @@ import { expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { TypeRegistry, withTypes } from '../../../src/erlang/term/type-registry.ts'
 import { encodeValue, FrozenValues } from '../../../src/store/engine/stored-entry.ts'
+import { startCluster } from '../../../src/testing/index.ts'
+
+it("delivers a map that `maps: 'object'` cannot represent, instead of closing the connection", async () => {
+  await using cluster = await startCluster(2, { maps: 'object' })
+  const [a, b] = cluster.nodes
+  const { pid } = await b.start({ handleCall: (request) => request })
+  const byPair = new Map([[['a', 'b'], 1]])
+
+  expect(await a.call(pid, byPair)).toEqual(byPair)
+  b.expose('echo', { back: (value) => value })
+  expect(await a.rpc(b.name, 'echo', 'back', [byPair])).toEqual(byPair)
+})
 
 it("does not share a registered Array subclass among a store's readers", () => {
   class Page extends Array {

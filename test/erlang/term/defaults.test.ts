@@ -75,8 +75,7 @@ it('decodes maps as objects, as Maps, or by key type', () => {
     3: 4,
     '1.5': 5,
   })
-  const mixed = '#{a => 1, 2 => 2, b => 3, {a} => 4, c => 5}'
-  expect(decoded(mixed, { maps: 'object' })).toEqual(decoded(mixed, {}))
+  expect(() => decoded('#{{a} => 1}', { maps: 'object' })).toThrow(/not an atom, string or number/)
 })
 
 it('with maps: object, loses key types and merges keys that become the same string', () => {
