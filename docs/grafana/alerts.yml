@@ -38,4 +38,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.instance }} is not ready'
-          description: Fewer nodes are connected than the option readyNodes asks for, or the node has been leaving for long.
+          description: Fewer nodes are connected than readyNodes requires, or the node is stuck while leaving.

@@ -1,5 +1,6 @@
 import { resolve } from 'node:path'
 import { plainObject, rejectUnknownOptions, string, withoutUndefined } from '../base/options.ts'
+import type { TlsOptions, TlsSource } from '../erlang/link/tls-options.ts'
 import { checkStartOptions, type StartOptions } from '../start/tsunagi-node.ts'
 import { ConfigError, withSource } from './config-error.ts'
 import { DEFAULT_FILES, readConfigFile } from './config-file.ts'
@@ -18,8 +19,8 @@ export interface LoadConfigOptions {
   /** The base directory for relative paths. Default: the working directory. */
   readonly cwd?: string
   /**
-   * Path of a TLS option file in the format of `erl -ssl_dist_optfile`. Replaces the `tls` option. Default:
-   * `TSUNAGI_SSL_DIST_OPTFILE`, then none.
+   * Path of a TLS option file in the format of `erl -ssl_dist_optfile`. Replaces the `tls` option, except for its
+   * `requireName` and `allowedNames`. Default: `TSUNAGI_SSL_DIST_OPTFILE`, then none.
    */
   readonly sslDistOptfile?: string
   /** Default: `process.env`. */
@@ -68,8 +69,8 @@ export async function loadConfig(options: LoadConfigOptions = {}): Promise<Confi
 
   return {
     options: {
-      ...override(fromFile, { ...fromEnvironment, ...withoutUndefined({ listen }) }),
-      ...(secured && { tls: secured.tls }),
+      ...override(fromFile, { ...fromEnvironment, ...withoutUndefined({ listen }) }, env),
+      ...(secured && { tls: withNameChecks(secured.tls, fromFile.tls) }),
     },
     file,
     ignored: [...ignored, ...(secured?.ignored ?? []).map((option) => `${optfile}: ${option}`)],
@@ -77,14 +78,25 @@ export async function loadConfig(options: LoadConfigOptions = {}): Promise<Confi
 }
 
 /** Overrides `options` with `given`. A long name also replaces a short name, and vice versa. */
-export function override(options: StartOptions, given: StartOptions): StartOptions {
+export function override(options: StartOptions, given: StartOptions, env = process.env): StartOptions {
   const { name: _, sname: __, ...unnamed } = options
   const merged = { ...(given.name === undefined && given.sname === undefined ? options : unnamed), ...given }
 
-  // A name from a variable or a flag keeps the file's `imports`, without which the cluster could be linked to others.
-  const imports = typeof options.cluster === 'object' ? options.cluster.imports : undefined
-  if (imports === undefined || typeof given.cluster !== 'string') return merged
-  return { ...merged, cluster: { name: given.cluster, imports } }
+  if (typeof options.cluster !== 'object' || typeof given.cluster !== 'string') return merged
+  // A name from a variable or a flag keeps the cluster's other settings, unless they have their own variables.
+  const cluster = { ...options.cluster, name: given.cluster }
+  if (env.TSUNAGI_PEERS) delete cluster.peers
+  if (env.TSUNAGI_APART) delete cluster.apart
+  return { ...merged, cluster }
+}
+
+/** An option file cannot express these checks, so it must not turn them off. */
+function withNameChecks(tls: TlsSource, replaced: TlsSource = {}): TlsSource {
+  const read = async (source: TlsSource): Promise<TlsOptions> => (typeof source === 'function' ? source() : source)
+  return async () => {
+    const { allowedNames, requireName } = await read(replaced)
+    return { ...(await read(tls)), ...withoutUndefined({ allowedNames, requireName }) }
+  }
 }
 
 async function readFile(

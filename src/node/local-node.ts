@@ -298,7 +298,9 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
    * @throws OptionError
    */
   setCookie(name: string, cookie: string): void {
-    this.core.cookies.set(checkNodeName(name, 'name').full, checkCookie(cookie, 'cookie'))
+    // The cookie is checked first. If it is missing, `name` is probably the cookie, which an error must not quote.
+    const checked = checkCookie(cookie, 'cookie')
+    this.core.cookies.set(checkNodeName(name, 'name').full, checked)
   }
 
   /** Why the last dial to a node failed; undefined if it succeeded, or if the node is not known. */

@@ -289,7 +289,9 @@ export class KnownNode {
   #toFacts({ links, node, vitals }: Report): NodeFacts {
     const { actions, creation, listening, loopDelay, memory, os, processes, servesEpmd, versions, visible } = node
     const { rss: total, ...heap } = memory
-    const own = node.certificates.map(({ subject, expires }): CertificateView => ({ subject, expires, of: 'own' }))
+    const own = node.certificates.map(
+      ({ subject, validFrom, expires }): CertificateView => ({ subject, validFrom, expires, of: 'own' }),
+    )
     const presented = links.slice(0, 100).flatMap(({ tls, to }): CertificateView[] => {
       return tls?.subject == null || tls.expires === null
         ? []

@@ -111,16 +111,18 @@ function* linkProblems(node: KnownNode, model: ClusterModel, nameOf: NodeNameFor
 }
 
 function* certificateProblems({ facts, name }: KnownNode, now: number, nameOf: NodeNameFormatter): Iterable<Finding> {
-  for (const { expires, of, subject } of facts.certificates) {
-    if (of !== 'own' || expires - now >= CERTIFICATE_WARNING_MS) continue
+  for (const { expires, of, subject, validFrom } of facts.certificates) {
+    // Tools such as cert-manager renew a certificate when a third of its lifetime is left.
+    const warningMs = Math.min(CERTIFICATE_WARNING_MS, (expires - (validFrom ?? 0)) / 4)
+    if (of !== 'own' || expires - now >= warningMs) continue
     const certificate = {
-      subject: `${subject} of ${nameOf(name)}`,
+      subject: `${subject} of ${nameOf(name)}`.trim(),
       nodes: [name],
       item: subject,
       reason: formatDay(expires),
     }
     if (expires < now) yield { ...certificate, kind: 'expired', since: expires, noted: true }
-    else yield { ...certificate, kind: 'expiring', since: expires - CERTIFICATE_WARNING_MS, noted: true }
+    else yield { ...certificate, kind: 'expiring', since: expires - warningMs, noted: true }
   }
 }
 

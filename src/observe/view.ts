@@ -283,6 +283,8 @@ export interface NodeMemory {
 /** A TLS certificate and its expiry time. */
 export interface CertificateView {
   readonly subject: string
+  /** Known only for the own certificates of nodes since 0.7.0. */
+  readonly validFrom?: number | null | undefined
   readonly expires: number
   /** `own`, or the peer that presented it. */
   readonly of: string

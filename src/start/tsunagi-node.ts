@@ -114,7 +114,7 @@ function splitOptions(options: StartOptions) {
   else if (stores !== undefined) checkStoreDefaults(stores)
   // Support for `keep: 'none'` depends on the default engine, so it is checked only when the store opens.
   if (store !== undefined) resolveStoreOptions(store?.keep === 'none' ? { ...store, keep: 'all' } : store, {}, mesh())
-  if (tracing !== undefined) instance(tracing, 'tracing', 'such as openTelemetry()', (it) => 'open' in it)
+  if (tracing !== undefined) instance(tracing, 'tracing', 'a tracer, such as openTelemetry()', (it) => 'open' in it)
   if (dashboard !== undefined) resolveDashboardOptions(dashboard)
 
   const named = cluster === undefined ? undefined : resolveCluster(cluster)

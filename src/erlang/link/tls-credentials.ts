@@ -7,6 +7,7 @@ import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import { decodeFile } from '../../base/text-file.ts'
 import { wallClock } from '../../base/timers.ts'
+import { withTimeout } from '../../base/wait.ts'
 import { type Certificate, describeCertificate, parseCertificates } from './tls-certificate.ts'
 import { type ResolvedTls, type ResolvedTlsRole, resolveTls, type TlsSource } from './tls-options.ts'
 
@@ -16,6 +17,8 @@ export interface OwnCertificate extends Certificate {
 }
 
 const HOUR_MS = 3_600_000
+/** Reloads run one at a time, so one that hangs must not stop the later ones. */
+const RELOAD_TIMEOUT_MS = 30_000
 
 /** The settings for new links. */
 export interface TlsSettings extends ResolvedTls {
@@ -110,9 +113,11 @@ export class TlsCredentials implements Disposable {
   }
 
   async #reload(): Promise<boolean> {
-    const { logger } = this.#options
+    const { clock, logger } = this.#options
     try {
-      const changed = await this.#load()
+      const changed = await withTimeout({ clock, timeout: RELOAD_TIMEOUT_MS }, 'they did not load', (signal) =>
+        this.#load(signal),
+      )
       if (changed) logger.info({ certificates: this.#settings.certificates }, 'loaded new certificates for new links')
       return changed
     } catch (error) {
@@ -124,11 +129,12 @@ export class TlsCredentials implements Disposable {
     }
   }
 
-  async #load(): Promise<boolean> {
+  async #load(signal?: AbortSignal): Promise<boolean> {
     const { source, listens } = this.#options
     const resolved = resolveTls(typeof source === 'function' ? await withoutContext(source) : source, listens)
     const client = await readPemData(resolved.client)
     const server = resolved.server === undefined ? undefined : await readPemData(resolved.server)
+    signal?.throwIfAborted()
 
     const digest = hashSettings(resolved, client, server)
     if (digest === this.#digest) return false
@@ -140,10 +146,21 @@ export class TlsCredentials implements Disposable {
       certificates: ownCertificates(client, server),
     }
 
+    if (this.#digest !== '' && this.#isCurrent(this.#settings) && !this.#isCurrent(settings)) {
+      throw credentialsError('the certificate has expired, or is not valid yet')
+    }
+
     this.#digest = digest
     this.#settings = settings
     this.#failure = undefined
     return true
+  }
+
+  #isCurrent({ certificates }: TlsSettings): boolean {
+    const now = (this.#options.wallClock ?? wallClock)()
+    return certificates.every(
+      ({ expires, use, validFrom }) => use === 'authority' || (validFrom <= now && now < expires),
+    )
   }
 }
 
@@ -245,10 +262,11 @@ function ownCertificates(client: PemData, server: PemData | undefined): OwnCerti
     found.set(own.fingerprint256, { ...describeCertificate(own), use: same === undefined ? use : 'both' })
 
     const authorities = [...intermediates, ...parseCertificates(material?.ca ?? '')]
-    for (let x509: X509Certificate | undefined = own; x509 !== undefined; ) {
-      const child: X509Certificate = x509
-      x509 = authorities.find((each) => !found.has(each.fingerprint256) && child.checkIssued(each))
-      if (x509 !== undefined) found.set(x509.fingerprint256, { ...describeCertificate(x509), use: 'authority' })
+    // A bundle may still have the old copy of a CA that was renewed with the same key.
+    authorities.sort((a, b) => Date.parse(b.validTo) - Date.parse(a.validTo))
+    const issuerOf = (child: X509Certificate) => authorities.find((each) => child.checkIssued(each))
+    for (let x509 = issuerOf(own); x509 !== undefined && !found.has(x509.fingerprint256); x509 = issuerOf(x509)) {
+      found.set(x509.fingerprint256, { ...describeCertificate(x509), use: 'authority' })
     }
   }
   return [...found.values()]

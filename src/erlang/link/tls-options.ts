@@ -100,6 +100,11 @@ const pem: Check<string | Uint8Array> = (value, option) => {
   throw redactedError(option, `expected PEM (the value is not shown)${hint}`)
 }
 
+const path: Check<string> = (value, option) => {
+  if (!String(value).includes('-----BEGIN ')) return string(value, option)
+  throw redactedError(option, 'expected a path, but got PEM (the value is not shown)')
+}
+
 const passphrase: Check<string> = (value, option) => {
   if (typeof value === 'string') return value
   throw redactedError(option, 'expected a string (the value is not shown)')
@@ -107,12 +112,12 @@ const passphrase: Check<string> = (value, option) => {
 
 const ROLE_RULES = {
   cert: [pem],
-  certFile: [string],
+  certFile: [path],
   key: [pem],
-  keyFile: [string],
+  keyFile: [path],
   passphrase: [passphrase],
   ca: [pem],
-  caFile: [string],
+  caFile: [path],
   verify: [oneOf('peer', 'none'), 'peer'],
   minVersion: [oneOf(...VERSIONS), 'TLSv1.2'],
   maxVersion: [oneOf(...VERSIONS), 'TLSv1.3'],

@@ -158,7 +158,7 @@ const node = fields({
   os: fields(osFields),
   listening: maybe(fields({ host: text(255), port: number(0, 65535), tls: flag })),
   servesEpmd: flag,
-  certificates: list(10, fields({ subject: text(200), expires: date, use: text(20) })),
+  certificates: list(10, fields({ subject: text(200), validFrom: maybe(date), expires: date, use: text(20) })),
   actions: flag,
 })
 

@@ -194,7 +194,7 @@ export class Reporter {
       servesEpmd: node.servesEpmd,
       certificates: certificates
         .slice(0, 10)
-        .map(({ subject, expires, use }) => ({ subject: truncate(subject, 200), expires, use })),
+        .map(({ subject, validFrom, expires, use }) => ({ subject: truncate(subject, 200), validFrom, expires, use })),
       actions: this.actions,
     }
   }

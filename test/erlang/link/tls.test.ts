@@ -429,6 +429,7 @@ describeWithAuthorities('certificates that change', () => {
     for (let day = 0; day < 42; day++) {
       now += 86_400_000
       await clock.advance(10_000)
+      await credentials.reload()
       await vi.waitFor(() => expect(clock.pending).toBeGreaterThan(0))
     }
     expect(told).toEqual([30, 7, 1, 0])

@@ -56,9 +56,10 @@ describeTools('with TLS', ['openssl'], () => {
     await scenario.watch()
     await scenario.start(b, { tls: tls('b'), connectTo: a })
     await scenario.expectHeadline(/2 nodes, fully connected/)
-    authority.write('b', { subject: '/CN=b', from: -2, until: -1 })
+    authority.write('b', { subject: '/CN=b', from: -2, until: 10 / 86_400 })
     await scenario.expectStatus(/the certificate (CN=b )?of b has expired/, a, env)
-    authority.write('b', { subject: '/CN=b', until: 300 })
+    // A short-lived certificate is no problem while it is fresh.
+    authority.write('b', { subject: '/CN=b', until: 7 })
     await scenario.expectStatus(HEALTHY, a, env)
   })
 })
