@@ -131,5 +131,5 @@ function hasStoredData(steps: readonly WriteStep[], results: readonly string[]):
 }
 
 function lockLost({ fence }: SubmitOptions): StoreError {
-  return new StoreError('ERR_LOCK_LOST', `no lock is held with the fencing token ${fence}`)
+  return new StoreError('ERR_LOCK_LOST', `no lock of this store is held with the fencing token ${fence}`)
 }

@@ -161,7 +161,12 @@ export class FunctionLibrary {
     const { fn, checked } = slot.current
     if (this.#options.isolate === 'worker' || options?.isolate === 'worker') {
       const what = { ...checked, name, modules: this.#options.imports }
-      return this.#withTimeout(name, options, (signal) => this.#threads.run(what, args, signal))
+      const limits = {
+        clock: this.#context.clock,
+        timeout: options?.timeout ?? this.#options.timeout,
+        signal: options?.signal,
+      }
+      return this.#withTimeout(name, options, (signal) => this.#threads.run(what, args, signal, limits))
     }
 
     const result = fn(...args)

@@ -1,8 +1,9 @@
 import { Worker } from 'node:worker_threads'
+import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { Pending } from '../../base/pending.ts'
 import { threadPrograms } from '../../base/thread-programs.ts'
-import { abortable, addAbortCallback, deferred, removeAbortCallback } from '../../base/wait.ts'
+import { abortable, deferred, withTimeout } from '../../base/wait.ts'
 import { decode, EncodeError, type Term } from '../../erlang/term/index.ts'
 import { encodeValue } from '../engine/stored-entry.ts'
 import type { Compilable } from './compile.ts'
@@ -28,26 +29,30 @@ export class FunctionThreads {
   }
 
   /**
-   * Runs a function in a worker thread. When `signal` aborts, the call rejects with its reason and the thread is
-   * terminated, because there is no other way to stop the function.
+   * Runs a function in a worker thread. `signal` ends only the wait for a thread. The `limits` apply from the function's
+   * start, and terminate its thread, because there is no other way to stop it. If waiting counted too, a backlog would
+   * terminate every thread just after it had started, and would never drain.
    *
    * @throws any error from the function; EncodeError if an argument or the result cannot be encoded; FunctionError
    *   `ERR_FUNCTION_ENDED`; TsunagiError `ERR_LIMIT`, `ERR_CLOSED`
    */
-  async run(what: Compilable, args: readonly unknown[], signal: AbortSignal): Promise<Term> {
+  async run(
+    what: Compilable,
+    args: readonly unknown[],
+    signal: AbortSignal,
+    limits: { readonly clock: Clock; readonly timeout: number; readonly signal: AbortSignal | undefined },
+  ): Promise<Term> {
     const encoded = encodeValue(args as readonly Term[], {})
     const thread = await this.#acquire(signal, encoded.length)
-    const end = (): void => void thread.end()
-    if (signal.aborted) end()
-    addAbortCallback(signal, end)
-
     try {
-      return await abortable(thread.run(what, encoded), signal)
+      await abortable(thread.started, signal)
+      signal.throwIfAborted()
+      return await withTimeout(limits, `${describeFunction(what.name)} did not return`, () => thread.run(what, encoded))
     } catch (error) {
       if (this.#closed && error instanceof FunctionError && error.code === 'ERR_FUNCTION_ENDED') throw closedError()
       throw error
     } finally {
-      removeAbortCallback(signal, end)
+      if (thread.isBusy) void thread.end()
       this.#release(thread)
     }
   }
@@ -148,6 +153,8 @@ const YOUNG_GENERATION_MIB = 16
 
 /** A worker thread that runs functions, one call at a time. */
 export class FunctionThread {
+  /** Resolves when the thread can run functions, or has exited. */
+  readonly started: Promise<void>
   readonly #worker: Worker
   readonly #compiled = new Set<string>()
   #call: Call | undefined
@@ -168,7 +175,13 @@ export class FunctionThread {
       },
     })
 
-    this.#worker.on('message', (reply: ThreadReply) => this.#handleReply(reply))
+    const started = deferred()
+    this.started = started.promise
+    this.#worker.on('message', (reply: ThreadReply | 'started') => {
+      if (reply !== 'started') return this.#handleReply(reply)
+      this.#worker.unref()
+      started.resolve()
+    })
     this.#worker.on('error', (error) => {
       this.#failure = error
     })
@@ -176,9 +189,13 @@ export class FunctionThread {
       this.#ended = true
       const call = this.#take()
       call?.reject(this.#exitError(call.name))
+      started.resolve()
       onEnd(this)
     })
-    this.#worker.unref()
+  }
+
+  get isBusy(): boolean {
+    return this.#call !== undefined
   }
 
   get usable(): boolean {
@@ -193,6 +210,7 @@ export class FunctionThread {
    *   `ERR_FUNCTION_ENDED`
    */
   run(what: Compilable, args: Uint8Array<ArrayBuffer>): Promise<Term> {
+    if (this.#ended) return Promise.reject(this.#exitError(what.name))
     const key = `${what.hash} ${what.name}`
     const known = this.#compiled.has(key)
     const reset = !known && this.#compiled.size >= MAX_COMPILED

@@ -17,6 +17,8 @@ parentPort?.on('message', (message: ThreadRequest) => {
   })
 })
 
+parentPort?.postMessage('started')
+
 async function run({ key, what, args }: ThreadRequest): Promise<ThreadReply> {
   let result: unknown
   try {

@@ -5,7 +5,7 @@ import type { Limits } from '../../base/limits.ts'
 import { encodeMarked } from '../../erlang/term/encode.ts'
 import { decode, type Pid, type Sendable, type Term, type TermOptions, type Tuple } from '../../erlang/term/index.ts'
 import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
-import { isExactly } from '../values/value-normalizer.ts'
+import { copyContainers } from '../values/value-normalizer.ts'
 
 /** A client's message: its pid, its incarnation ID, and the calls as `{slot, number, request}`. */
 export type ServiceCallMessage = Tuple & readonly [client: Pid, id: string, calls: readonly Tuple[]]
@@ -48,24 +48,6 @@ export function toPayload(given: Sendable, terms: TermOptions, limits: Limits): 
     decode(bytes, { limits: { termDepth: limits.termDepth - 3, termCount: limits.termCount - 16 } })
   }
   return { value: copyContainers(value) as Term, size }
-}
-
-/**
- * A payload is encoded only when it is sent, resent or stored, and its owner may have changed it by then. Copying its
- * containers costs far less than decoding it, because the strings are shared.
- */
-function copyContainers(value: unknown): unknown {
-  if (typeof value !== 'object' || value === null) return value
-  if (isExactly(value, Array)) return (value as unknown[]).map(copyContainers)
-  if (isExactly(value, Object)) {
-    const copy: Record<string, unknown> = { ...value }
-    for (const key of Object.keys(copy)) copy[key] = copyContainers(copy[key])
-    return copy
-  }
-  if (value.constructor === Map) return new Map(copyContainers([...value]) as [unknown, unknown][])
-  if (value.constructor === Set) return new Set(copyContainers([...value]) as unknown[])
-  if (value.constructor === Date) return structuredClone(value)
-  return value instanceof Uint8Array ? Uint8Array.prototype.slice.call(value) : value
 }
 
 /**

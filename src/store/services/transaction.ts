@@ -35,6 +35,11 @@ export class TransactionContext {
     return transaction?.isRunning ? transaction : undefined
   }
 
+  /** Whether the running code is the synchronous start of a handler, which cannot be shared with another call. */
+  get isSynchronous(): boolean {
+    return this.#synchronous !== undefined
+  }
+
   run<T>(transaction: Transaction, code: () => T): T {
     this.#synchronous = transaction
     try {

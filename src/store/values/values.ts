@@ -3,6 +3,7 @@ import { boolean, duration, fn, instance, integer, rejectUnknownOptions } from '
 import { isAtom, type Sendable, type Term } from '../../erlang/term/index.ts'
 import type { Counter, Delete, Put, SubmitOptions } from '../engine/engine.ts'
 import { safeSum } from '../engine/increment.ts'
+import { encodeValue } from '../engine/stored-entry.ts'
 import type { Version } from '../engine/version.ts'
 import { clear, countChanged } from './clear.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
@@ -14,6 +15,7 @@ import { catchUpForRead, checkReadOptions, READ_OPTIONS, type ReadOptions, warnI
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 import { StoreWatch, type WatchOptions } from './store-watch.ts'
 import type { Updates } from './updates.ts'
+import { copyContainers } from './value-normalizer.ts'
 import {
   type Changes,
   type CounterOptions,
@@ -234,8 +236,9 @@ export class Values {
     const write: Put = { kind: 'put', key: this.#engineKey(key), value: value as Term, ...lifetime, expected }
     if (options.ttl !== 'keep') return (await this.#core.submit(write, submitOptions)).version
 
-    if (expected === undefined) return (await this.#modify(key, () => value as Term, options)).version
-    return submitKeepingExpiry(this.#core, [{ ...write, keep: 'expiry' }], submitOptions)
+    const copy = this.#copy(value)
+    if (expected === undefined) return (await this.#modify(key, () => copy, options)).version
+    return submitKeepingExpiry(this.#core, [{ ...write, value: copy, keep: 'expiry' }], submitOptions)
   }
 
   /**
@@ -275,7 +278,12 @@ export class Values {
     if (writes.length === 0) return undefined
 
     const submitOptions = resolveSubmitOptions(this.#core, options)
-    if (puts.some(({ keep }) => keep !== undefined)) return submitKeepingExpiry(this.#core, writes, submitOptions)
+    if (puts.some(({ keep }) => keep !== undefined)) {
+      const copies = writes.map((write) =>
+        write.kind === 'put' ? { ...write, value: this.#copy(write.value) } : write,
+      )
+      return submitKeepingExpiry(this.#core, copies, submitOptions)
+    }
     return (await this.#core.submit({ kind: 'batch', writes }, submitOptions)).version
   }
 
@@ -421,7 +429,12 @@ export class Values {
       if (sum !== undefined) return sum
       throw new TsunagiError('ERR_NOT_INTEGER', `${name} is ${describe(value)}, and cannot be incremented by ${by}`)
     }
-    const { value, expiresAt } = await this.#modify(key, add, options, by)
+    // An engine gives an increment's lifetime to a permanent key too, but the store's default is only for new keys.
+    const usesDefault = this.#core.options.ttl !== undefined && (options.ttl ?? options.stale) === undefined
+    const mayBePermanent = usesDefault && this.#core.live(this.#engineKey(key))?.expiresAt === undefined
+    const { value, expiresAt } = await (mayBePermanent
+      ? this.#modify(key, add, { ...options, ttl: 'keep' })
+      : this.#modify(key, add, options, by))
     return withExpiry ? { value: value as number, expiresAt } : (value as number)
   }
 
@@ -463,6 +476,12 @@ export class Values {
 
   #deletions(keys: Iterable<Key>): Delete[] {
     return Array.from(checkList(keys, 'keys'), (key) => ({ kind: 'delete', key: this.#engineKey(key) }))
+  }
+
+  /** Copies the value of a write that reads its key first. @throws EncodeError */
+  #copy(value: Sendable): Term {
+    encodeValue(value as Term, this.#core.options.terms, false)
+    return copyContainers(value) as Term
   }
 
   #engineKey(key: Key): string {

@@ -1,4 +1,6 @@
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { setImmediate } from 'node:timers/promises'
+import { Worker } from 'node:worker_threads'
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { atom, type Term, tuple } from '../../../src/erlang/term/index.ts'
 import type { FunctionOptions } from '../../../src/store/functions/function-library.ts'
 import { Cluster, errorOf, type Member } from './support.ts'
@@ -93,7 +95,7 @@ describe('functions in a worker', () => {
     await functions.define('loop', '() => { for (;;); }')
     const call = errorOf(() => functions.run('loop', [], { timeout: 100 }))
     const waiting = functions.run('(a) => a', [2])
-    await Promise.resolve()
+    await setImmediate()
     clock.advance(100)
     expect(await call).toMatchObject({
       code: 'ERR_TIMEOUT',
@@ -109,6 +111,7 @@ describe('functions in a worker', () => {
     const running = functions.run('loop', [], { signal: first.signal })
     const queued = functions.run('loop', [], { signal: second.signal })
     const last = functions.run('(a) => a', [3])
+    await setImmediate()
     second.abort('second')
     await expect(queued).rejects.toBe('second')
     first.abort('first')
@@ -185,4 +188,15 @@ it('closing rejects running and waiting calls', async () => {
   await Promise.resolve()
   await functions.close()
   for (const call of calls) expect(await call).toMatchObject({ code: 'ERR_CLOSED' })
+})
+
+it('a timeout does not terminate a thread that is still starting', async () => {
+  await using cluster = new Cluster()
+  const { functions, clock } = cluster.join('a@host', base)
+  await functions.define('one', '() => 1')
+  using terminate = vi.spyOn(Worker.prototype, 'terminate')
+  const call = functions.run('one', [], { timeout: 1 })
+  clock.advance(1)
+  await expect(call).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
+  expect([await functions.run('one', []), terminate.mock.calls]).toEqual([1, []])
 })

@@ -1,3 +1,4 @@
+import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { atom, tuple } from '../../../src/index.ts'
 import type { StoreWatch } from '../../../src/store/index.ts'
@@ -15,6 +16,28 @@ async function untilSynced(watch: StoreWatch): Promise<Record<string, unknown>> 
 }
 
 describeEveryEngine('values', (open) => {
+  it("an increment applies the store's default TTL only to a new key", async () => {
+    await using nodes = await open({ ttl: 600_000 })
+    const store = nodes.stores[2]
+    await store.put('permanent', 1, { ttl: Number.POSITIVE_INFINITY })
+    expect(await store.increment('permanent', 1, { withExpiry: true })).toEqual({ value: 2, expiresAt: undefined })
+    expect(await store.increment('new', 1, { withExpiry: true })).toEqual({ value: 1, expiresAt: expect.any(Number) })
+  })
+
+  it("a write with ttl: 'keep' ignores later changes to its argument", async () => {
+    await using nodes = await open()
+    const [store, points] = [nodes.stores[2], [1]]
+    const options = { ttl: 'keep' } as const
+    const writes = [
+      store.put('a', 0, options),
+      store.put('a', points, options),
+      store.putMany([['b', points]], options),
+    ]
+    points.length = 0
+    await Promise.all(writes)
+    expect(await store.getMany(['a', 'b'])).toEqual([[1], [1]])
+  })
+
   it('a deletion invalidates a running computation', async () => {
     await using nodes = await open()
     await expectInvalidation(nodes.stores[1], nodes.stores[2])
@@ -126,4 +149,26 @@ it.each(['update', 'increment'] as const)('warns if %s makes an ephemeral key pe
   expect(warnings()).toEqual([])
   await (method === 'update' ? store.update('k', () => 3) : store.increment('k'))
   expect(warnings()).toHaveLength(1)
+})
+
+it.each([0, 5])('a failed service call does not undo its batch, %i microtasks later', async (delay) => {
+  await using cluster = await Cluster.create()
+  const node = await cluster.start('a')
+  node.store().service('rides', (state) => {
+    const queued: string[] = []
+    let batch: Promise<unknown>
+    return {
+      async handleCall(id: string) {
+        if (id === 'list') return [...state.keys()].sort()
+        if (queued.push(id) === 1) batch = setImmediate().then(() => queued.splice(0).map((it) => state.set(it, 1)))
+        await batch
+        if (id !== 'banned') return 'booked'
+        for (let i = 0; i < delay; i++) await null
+        throw new Error('refused')
+      },
+    }
+  })
+  const rides = node.service('rides')
+  await Promise.allSettled(['banned', 'ada', 'bob'].map((id) => rides.call(id)))
+  expect(await rides.call('list')).toEqual(['ada', 'bob'])
 })

@@ -314,7 +314,7 @@ export abstract class LogLeader {
 
     // Skip the fence check for a request that was already applied, so that it gets its original outcome.
     if (fence !== undefined && !this.#speculative.hasFence(fence) && !table.isOver(request.client, request.request)) {
-      return refuse('ERR_LOCK_LOST', 'the lock with this fence is no longer held')
+      return refuse('ERR_LOCK_LOST', 'the lock with this fence is no longer held, or belongs to another store')
     }
 
     if (lease !== undefined) {
