@@ -28,7 +28,7 @@ export function makeReport(
       os: { host: 'h', platform: 'linux', release: '1', arch: 'x64', cpus: 1, pid: 1 },
       listening: listening ? { host: '127.0.0.1', port: 1, tls: false } : null,
       servesEpmd: false,
-      certificates: validFrom: null, expires === undefined ? [] : [{ subject: `CN=${name}`, expires, use: 'both' }],
+      certificates: expires === undefined ? [] : [{ subject: `CN=${name}`, validFrom: null, expires, use: 'both' }],
       actions: false,
     },
     links: links.map(makeLink),
