@@ -300,7 +300,9 @@ export class Service implements AsyncDisposable {
     const { shutdown } = internalsOf(this.#host)
     let isAnswering = false
     const unregister = shutdown.add({
-      has: (kind) => (kind === 'handler' && processor.hasRunningHandlers) || (kind === 'step' && isAnswering),
+      has: (kind) =>
+        (kind === 'handler' && processor.hasRunningHandlers) ||
+        (kind === 'step' && isAnswering && !shutdown.hasReached('servers')),
       advance: (phase) => {
         const isBusy = processor.hasRunningHandlers
         if (phase === 'close' && isBusy) shutdown.cutShort('service handlers were still running', [this.name])
