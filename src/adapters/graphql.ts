@@ -28,11 +28,16 @@ export interface TsunagiPubSubOptions extends PubSubOptions {
  * await pubsub.publish('POSTED', { posted: { title: 'Hello' } })
  */
 export class TsunagiPubSub extends PubSubEngine {
-  readonly #opened: Promise<{ readonly pubsub: PubSub; readonly discovered: Promise<boolean> }>
+  readonly #opened: Promise<{
+    readonly node: TsunagiNode
+    readonly pubsub: PubSub
+    readonly discovered: Promise<boolean>
+  }>
   readonly #subscriptions = new Map<number, Subscription>()
   /** A broker routes events only to known subscribers, whereas the mesh sends every event to every node. */
   readonly #hasBroker: boolean
   #lastId = 0
+  #hasWarnedOfWildcard = false
   /** The most recent delivery and its parsed payload, cached so that all local subscribers share one parse. */
   #last: { readonly delivery: Delivery; readonly payload: unknown } | undefined
 
@@ -44,6 +49,7 @@ export class TsunagiPubSub extends PubSubEngine {
     super()
     this.#hasBroker = (options.engine?.name ?? 'mesh') !== 'mesh'
     this.#opened = withNode(node, (node) => ({
+      node,
       pubsub: node.pubsub(name, { binaries: 'string', ...options }),
       discovered: node.discovered(),
     }))
@@ -58,7 +64,16 @@ export class TsunagiPubSub extends PubSubEngine {
 
   /** Resolves once the subscription is active, so that it receives later events from any node. */
   async subscribe(trigger: string, onMessage: (payload: unknown) => void): Promise<number> {
-    const { pubsub } = await this.#opened
+    const { node, pubsub } = await this.#opened
+    // The base class drops `RedisPubSub`'s `pattern` option, so only the trigger reveals it.
+    if (!this.#hasWarnedOfWildcard && text(trigger).includes('*')) {
+      this.#hasWarnedOfWildcard = true
+      node.logger.warn(
+        { trigger },
+        'graphql: wildcard triggers are not supported, so "*" matches only itself. Use withFilter',
+      )
+    }
+
     const id = ++this.#lastId
     const subscription = pubsub.subscribe<string | undefined>(text(trigger), {
       onMessage: (json, delivery) => {

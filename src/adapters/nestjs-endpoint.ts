@@ -33,6 +33,8 @@ export interface NestEndpoint<A extends EndpointAddress = EndpointAddress> {
   servers(pattern: string): readonly A[]
   /** Reports the loss of this server to {@link EndpointListener.serverDown}. */
   monitor(server: A): void
+  /** Settles when a server's node has responded or is gone. Undefined if it is already gone. */
+  ping(node: string): Promise<unknown> | undefined
   /** Sends a request or an event. */
   request(server: A, pattern: string, packet: string): void
   /** Resolves when the connection can take the next reply. */
@@ -91,6 +93,7 @@ export async function openMeshEndpoint(
       monitored.add(server.key)
       process.monitor(server)
     },
+    ping: (peer) => (node.nodes().includes(peer) ? node.ping(peer, { timeout: Number.POSITIVE_INFINITY }) : undefined),
     request: (server, pattern, packet) => void node.send(server, tuple(process.pid, pattern, packet)),
     async reply(client, packet) {
       if (!node.send(client, packet)) await node.drained(client.node)

@@ -28,6 +28,8 @@ export class PubSubEndpoint implements NestEndpoint {
   readonly #address: EndpointAddress
   readonly #subscriptions: readonly Subscription[]
   readonly #directory = new Map<string, { readonly address: EndpointAddress; readonly patterns: ReadonlySet<string> }>()
+  /** Resolves the unanswered ping of each node. */
+  readonly #pings = new Map<string, () => void>()
   /** Undefined for a client. */
   #patterns: readonly string[] | undefined
 
@@ -70,6 +72,17 @@ export class PubSubEndpoint implements NestEndpoint {
   /** Every server in the directory is monitored already. */
   monitor(): void {}
 
+  ping(node: string): Promise<void> | undefined {
+    const server = [...this.#directory.values()].find(({ address }) => address.node === node)?.address
+    return (
+      server &&
+      new Promise((resolve) => {
+        this.#pings.set(node, resolve)
+        this.#send({ kind: 'roll-call', from: this.#address }, server)
+      })
+    )
+  }
+
   request(server: EndpointAddress, pattern: string, packet: string): void {
     this.#send({ kind: 'request', from: this.#address, pattern, packet }, server)
   }
@@ -90,9 +103,10 @@ export class PubSubEndpoint implements NestEndpoint {
   async #receive(json: string): Promise<void> {
     const message: Message = JSON.parse(json)
     const { from } = message
+    this.#settlePing(from.node)
     switch (message.kind) {
       case 'roll-call':
-        return this.#announce()
+        return this.#announceTo(from)
       case 'serving':
         return void this.#directory.set(from.key, { address: from, patterns: new Set(message.patterns) })
       case 'closed':
@@ -104,8 +118,16 @@ export class PubSubEndpoint implements NestEndpoint {
     }
   }
 
-  readonly #announce = (): void => {
-    if (this.#patterns !== undefined) this.#send({ kind: 'serving', from: this.#address, patterns: this.#patterns })
+  #settlePing(node: string): void {
+    this.#pings.get(node)?.()
+    this.#pings.delete(node)
+  }
+
+  readonly #announce = (): void => this.#announceTo(undefined)
+
+  #announceTo(client: EndpointAddress | undefined): void {
+    if (this.#patterns !== undefined)
+      this.#send({ kind: 'serving', from: this.#address, patterns: this.#patterns }, client)
   }
 
   /** Announcements and requests may have been lost while the engine was down. */
@@ -129,6 +151,7 @@ export class PubSubEndpoint implements NestEndpoint {
     for (const { address } of [...this.#directory.values()]) {
       if (!isGone(address)) continue
       this.#directory.delete(address.key)
+      this.#settlePing(address.node)
       this.#listener.serverDown?.(address)
     }
   }

@@ -14,6 +14,7 @@ import { requireOptional } from '../base/optional-package.ts'
 import { yieldToEventLoop } from '../base/timers.ts'
 import type { LocalNodeEvents, TsunagiNode } from '../index.ts'
 import type { EngineFactory } from '../pubsub/index.ts'
+import { NestBalancer } from './nestjs-balancer.ts'
 import { type EndpointAddress, type EndpointListener, type NestEndpoint, openMeshEndpoint } from './nestjs-endpoint.ts'
 import { PubSubEndpoint } from './nestjs-pubsub.ts'
 
@@ -186,7 +187,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
   /** Pending requests by ID. A request stays pending until its final reply. */
   readonly #requests = new Map<string, PendingRequest>()
   readonly #started: Promise<TsunagiNode>
-  #running: Running | undefined
+  #running: (Running & { readonly balancer: NestBalancer }) | undefined
   /** Replies that have arrived, but are still being deserialized. */
   readonly #arrivedReplies = new Set<unknown>()
   #connected: Promise<void> | undefined
@@ -207,6 +208,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
 
   override close(): void {
     this.#running?.endpoint.close()
+    this.#running?.balancer.close()
     this.#connected = undefined
     this.#running = undefined
     this.#fail(() => true, new TsunagiError('ERR_CLOSED', 'the client was closed'))
@@ -226,7 +228,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     const { id } = this.assignPacketId(packet)
     try {
       const { servers, send } = this.#prepare(packet)
-      const server = servers[Math.floor(Math.random() * servers.length)]
+      const server = this.#running?.balancer.choose(servers)
       if (server === undefined) {
         throw new TsunagiError('ERR_NOPROC', `no node handles the pattern ${this.normalizePattern(packet.pattern)}`)
       }
@@ -281,7 +283,7 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
         serverDown: (server) => void this.#serverDown(server),
       },
     )
-    this.#running = { node, endpoint }
+    this.#running = { node, endpoint, balancer: new NestBalancer(node.clock, endpoint) }
     await endpoint.discover()
   }
 

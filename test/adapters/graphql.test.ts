@@ -1,7 +1,8 @@
 import { buildSchema, type ExecutionResult, parse, subscribe } from 'graphql'
 import { withFilter } from 'graphql-subscriptions'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { TsunagiPubSub } from '../../src/adapters/graphql.ts'
+import { silentLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { nats } from '../../src/engines/nats/pubsub/index.ts'
 import { Cluster } from '../support/cluster.ts'
@@ -116,4 +117,14 @@ describeTools('the pub/sub for GraphQL subscriptions on NATS', ['nats-server'], 
     }
     await expect.poll(() => received, { timeout: 10_000 }).toEqual([1, 2, 3])
   })
+})
+
+it('warns once that a wildcard trigger is taken literally', async () => {
+  await using cluster = await Cluster.create()
+  const warn = vi.fn()
+  const pubsub = new TsunagiPubSub(await cluster.start('a', { logger: { ...silentLogger, warn } }))
+  for (const trigger of ['posts', 'posts.*', 'users.*']) await pubsub.subscribe(trigger, () => {})
+  expect(warn.mock.calls.filter(([, text]) => text.includes('wildcard'))).toEqual([
+    [{ trigger: 'posts.*' }, expect.any(String)],
+  ])
 })

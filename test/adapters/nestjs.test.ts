@@ -3,7 +3,7 @@ import 'reflect-metadata'
 import { Controller, Module } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
 import { Ctx, EventPattern, MessagePattern, Payload, RpcException, Transport } from '@nestjs/microservices'
-import { firstValueFrom, from, lastValueFrom, NEVER, toArray } from 'rxjs'
+import { firstValueFrom, from, lastValueFrom, NEVER, timeout, toArray } from 'rxjs'
 import { expect, it } from 'vitest'
 import {
   TSUNAGI,
@@ -12,9 +12,11 @@ import {
   TsunagiServer,
   type TsunagiServerOptions,
 } from '../../src/adapters/nestjs.ts'
+import { silentLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { nats } from '../../src/engines/nats/pubsub/index.ts'
 import type { TsunagiNode } from '../../src/index.ts'
+import { startCluster } from '../../src/testing/cluster.ts'
 import { InterruptibleProxy } from '../engines/nats/interruptible-proxy.ts'
 import { Cluster, event } from '../support/cluster.ts'
 import { NatsServer } from '../support/nats-server.ts'
@@ -228,6 +230,26 @@ describeEngines('Nest microservices', (on) => {
   })
 })
 
+/** The distinct results of a burst of requests. */
+async function burst(client: TsunagiClient): Promise<string[]> {
+  const ask = () => firstValueFrom(client.send({ cmd: 'who' }, 1).pipe(timeout(500))).catch(() => 'nobody')
+  return [...new Set(await Promise.all(Array.from({ length: 30 }, ask)))].sort()
+}
+
+it('a Nest client avoids a frozen server until it responds again', async () => {
+  await using cluster = await startCluster(2, { logger: silentLogger })
+  const [a, b] = cluster.nodes
+  await serve(a, { requests: { who: () => 'a' } })
+  await serve(b, { requests: { who: () => 'b' } })
+  const client = new TsunagiClient({ node: a })
+  const results = () => expect.poll(() => burst(client), { timeout: 10_000 })
+  await results().toEqual(['a', 'b'])
+  cluster.pause(b)
+  await results().toEqual(['a'])
+  cluster.resume(b)
+  await results().toEqual(['a', 'b'])
+})
+
 describeTools('Nest microservices on NATS, without connections between the nodes', ['nats-server'], () => {
   const wait = { timeout: 20_000 }
 
@@ -253,6 +275,23 @@ describeTools('Nest microservices on NATS, without connections between the nodes
     await expect.poll(() => calls.sort(), wait).toEqual(['event on b', 'event on c', `request from ${node.name}`])
     await expect(firstValueFrom(client.send('none', 1))).rejects.toMatchObject({ code: 'ERR_NOPROC' })
     expect(node.nodes()).toEqual([])
+  })
+
+  it('are avoided while they do not respond', { tags: ['long'] }, async () => {
+    await using server = await NatsServer.start()
+    await using proxy = await InterruptibleProxy.to(server.port)
+    await using cluster = await Cluster.create()
+    const [a, b] = [await cluster.start('a'), await cluster.start('b')]
+    const engine = nats({ servers: server.address })
+    await serve(a, { requests: { who: () => 'a' } }, { engine })
+    await serve(b, { requests: { who: () => 'b' } }, { engine: nats({ servers: proxy.address }) })
+    const client = new TsunagiClient({ node: a, engine })
+    const results = () => expect.poll(() => burst(client), { timeout: 10_000 })
+    await results().toEqual(['a', 'b'])
+    proxy.cut()
+    await results().toEqual(['a'])
+    proxy.mend()
+    await results().toEqual(['a', 'b'])
   })
 
   it('report what is lost while only one node is cut off', { tags: ['long'] }, async () => {

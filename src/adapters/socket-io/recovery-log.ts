@@ -110,6 +110,12 @@ export class RecoveryLog {
     return formatClock(this.#clockOf(({ contactAt, last }) => (contactAt > since ? last : 0)))
   }
 
+  /** The senders that stopped before the retention period, which 0.6.0 omits from its offsets. */
+  get departed(): VectorClock {
+    const since = monotonicNow() - this.#retentionMs
+    return this.#clockOf(({ contactAt, last }) => (Number.isFinite(contactAt) && contactAt < since ? last : 0))
+  }
+
   /** The position of the last message that is no longer held. */
   get evicted(): number {
     return this.position - this.#entries.length
@@ -148,9 +154,11 @@ export class RecoveryLog {
     this.#longestRetentionMs = Math.max(this.#longestRetentionMs, retentionMs)
     for (const [sender, number] of heard) {
       if (number === 0) continue
-      if (sender === from || (this.isStarting && !this.#senders.has(sender))) this.#skipTo(sender, number, now)
+      const known = this.#senders.get(sender)
+      if (sender === from || (this.isStarting && known === undefined)) this.#skipTo(sender, number, now)
       else if (number > this.last(sender)) getOrAdd(this.#expected, sender, () => ({ number, since: now }))
-      else (this.#senders.get(sender) as Sender).seenAt = now
+      // A sender that has been busy since before this server started is known only through the others.
+      else if (known?.contactAt === Number.NEGATIVE_INFINITY) known.seenAt = now
     }
   }
 

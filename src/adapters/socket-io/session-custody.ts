@@ -192,7 +192,7 @@ export class LegacySessions {
 
     const seen = parseClock(offset)
     if (seen.size === 0 || monotonicNow() - at > this.#retentionMs) return undefined
-    return catchUp(this.#log, copy.session, seen.set(this.#log.name, copy.position))
+    return catchUp(this.#log, copy.session, new Map([...this.#log.departed, ...seen, [this.#log.name, copy.position]]))
   }
 
   expire(now: number): void {
