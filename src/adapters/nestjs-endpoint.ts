@@ -24,13 +24,17 @@ export interface EndpointListener {
 export interface NestEndpoint<A extends EndpointAddress = EndpointAddress> {
   /** Whether the broker is unreachable, so that `servers` omits those on other nodes. */
   readonly isCutOff?: boolean
-  /** Resolves when the clients have seen the last `serve`, and their earlier requests have arrived. Never rejects. */
-  roundTrip(timeout: number): Promise<unknown>
-  /** Offers these patterns to clients, instead of the earlier ones. */
+  /** Stops offering patterns, and resolves when the requests that were in transit have arrived. */
+  withdraw(timeout: number): Promise<void>
+  /** Offers these patterns to clients. */
   serve(patterns: readonly string[]): void
   /** Resolves when a new client knows the running servers. */
   discover(): Promise<void>
   servers(pattern: string): readonly A[]
+  /** Resolves when a server for the pattern has introduced itself late, or is unlikely to. Undefined if none is due. */
+  awaitServer?(pattern: string): Promise<void> | undefined
+  /** Sends an event to all servers, known or not. Returns those that must still be sent their own copy. */
+  broadcast?(pattern: string, packet: string): readonly A[]
   /** Reports the loss of this server to {@link EndpointListener.serverDown}. */
   monitor(server: A): void
   /** Settles when a server's node has responded or is gone. Undefined if it is already gone. */
@@ -77,11 +81,13 @@ export async function openMeshEndpoint(
 
   return {
     serve(patterns) {
-      for (const pattern of offered) node.pg().leave(`${name}:${pattern}`, process)
       for (const pattern of patterns) node.pg().join(`${name}:${pattern}`, process)
       offered = patterns
     },
-    roundTrip: (timeout) => Promise.allSettled(node.nodes().map((peer) => node.ping(peer, { timeout }))),
+    async withdraw(timeout) {
+      for (const pattern of offered) node.pg().leave(`${name}:${pattern}`, process)
+      await Promise.allSettled(node.nodes().map((peer) => node.ping(peer, { timeout })))
+    },
     async discover() {
       // Open `pg` first, so that remote group memberships are known once discovery completes.
       node.pg()

@@ -9,7 +9,7 @@ import type { EndpointAddress, EndpointListener, NestEndpoint } from './nestjs-e
 /** Each message is sent as JSON, so that term options cannot change it. */
 type Message = { readonly from: EndpointAddress } & (
   | { readonly kind: 'roll-call' }
-  | { readonly kind: 'serving'; readonly patterns: readonly string[] }
+  | { readonly kind: 'serving'; readonly patterns: readonly string[]; readonly hasEventTopics?: true }
   | { readonly kind: 'closed' }
   | { readonly kind: 'request'; readonly pattern: string; readonly packet: string }
   | { readonly kind: 'reply'; readonly packet: string }
@@ -19,6 +19,16 @@ type Message = { readonly from: EndpointAddress } & (
 const DIRECTORY_TOPIC = 'directory'
 /** How long a new client collects the answers to its roll call. A broker does not know how many to expect. */
 const ROLL_CALL_WINDOW_MS = 250
+/** A busy server can answer a roll call this late, so requests for an unknown pattern wait until then. */
+const LATE_ANSWER_MS = 5_000
+const POLL_MS = 50
+
+interface KnownServer {
+  readonly address: EndpointAddress
+  readonly patterns: ReadonlySet<string>
+  /** Whether it subscribes to a topic per pattern. A 0.6.0 server receives only direct messages. */
+  readonly hasEventTopics: boolean
+}
 
 /** An endpoint on a pub/sub engine. Servers announce their patterns, and each client keeps a directory of them. */
 export class PubSubEndpoint implements NestEndpoint {
@@ -27,7 +37,9 @@ export class PubSubEndpoint implements NestEndpoint {
   readonly #listener: EndpointListener
   readonly #address: EndpointAddress
   readonly #subscriptions: readonly Subscription[]
-  readonly #directory = new Map<string, { readonly address: EndpointAddress; readonly patterns: ReadonlySet<string> }>()
+  readonly #directory = new Map<string, KnownServer>()
+  readonly #eventSubscriptions: Subscription[] = []
+  #rollCallAt = Number.NEGATIVE_INFINITY
   /** Resolves the unanswered ping of each node. */
   readonly #pings = new Map<string, () => void>()
   /** Undefined for a client. */
@@ -39,10 +51,7 @@ export class PubSubEndpoint implements NestEndpoint {
     this.#listener = listener
     this.#address = { node: node.name, key: randomUUID() }
 
-    const onMessage = (json: string): Promise<void> => this.#receive(json).catch(listener.failed)
-    this.#subscriptions = [DIRECTORY_TOPIC, this.#address.key].map((topic) => {
-      return this.#pubsub.subscribe<string>(topic, { onMessage })
-    })
+    this.#subscriptions = [DIRECTORY_TOPIC, this.#address.key].map((topic) => this.#subscribe(topic))
 
     this.#pubsub.setMaxListeners(0).on('engine-up', this.#engineUp).on('engine-down', this.#engineDown)
     this.#pubsub.on('nodeup', this.#announce).on('nodedown', this.#nodeDown).on('leaving', this.close)
@@ -51,18 +60,34 @@ export class PubSubEndpoint implements NestEndpoint {
 
   serve(patterns: readonly string[]): void {
     this.#patterns = patterns
+    for (const pattern of patterns) this.#eventSubscriptions.push(this.#subscribe(eventTopic(pattern)))
     this.#announce()
   }
 
   async discover(): Promise<void> {
     // If the broker is unreachable, requests fail until the engine has reconnected.
     await this.#pubsub.ready({ nodes: 0 }).catch(() => {})
-    this.#send({ kind: 'roll-call', from: this.#address })
+    this.#callRoll()
     await pause(ROLL_CALL_WINDOW_MS, systemClock, new AbortController().signal, { keepAlive: true })
   }
 
-  roundTrip(timeout: number): Promise<unknown> {
-    return this.#pubsub.count(DIRECTORY_TOPIC, { timeout }).catch(() => {})
+  async withdraw(timeout: number): Promise<void> {
+    this.serve([])
+    await this.#pubsub.count(DIRECTORY_TOPIC, { timeout }).catch(() => {})
+    for (const subscription of this.#eventSubscriptions) subscription.close()
+  }
+
+  awaitServer(pattern: string): Promise<void> | undefined {
+    if (systemClock.now() - this.#rollCallAt >= LATE_ANSWER_MS || this.servers(pattern).length > 0) return undefined
+    return pause(POLL_MS, systemClock, new AbortController().signal, { keepAlive: true }).then(() =>
+      this.awaitServer(pattern),
+    )
+  }
+
+  broadcast(pattern: string, packet: string): readonly EndpointAddress[] {
+    const message: Message = { kind: 'request', from: this.#address, pattern, packet }
+    this.#pubsub.broadcast(eventTopic(pattern), JSON.stringify(message), INTERNAL_PROTOCOL)
+    return this.servers(pattern).filter(({ key }) => !this.#directory.get(key)?.hasEventTopics)
   }
 
   servers(pattern: string): readonly EndpointAddress[] {
@@ -94,10 +119,21 @@ export class PubSubEndpoint implements NestEndpoint {
   readonly close = (): void => {
     if (this.#patterns !== undefined) this.#send({ kind: 'closed', from: this.#address })
     this.#patterns = undefined
-    for (const subscription of this.#subscriptions) subscription.close()
+    for (const subscription of [...this.#subscriptions, ...this.#eventSubscriptions]) subscription.close()
     this.#pubsub.off('engine-up', this.#engineUp).off('engine-down', this.#engineDown)
     this.#pubsub.off('nodeup', this.#announce).off('nodedown', this.#nodeDown).off('leaving', this.close)
     this.#listener.status('disconnected')
+  }
+
+  #subscribe(topic: string): Subscription {
+    return this.#pubsub.subscribe<string>(topic, {
+      onMessage: (json) => this.#receive(json).catch(this.#listener.failed),
+    })
+  }
+
+  #callRoll(): void {
+    this.#rollCallAt = systemClock.now()
+    this.#send({ kind: 'roll-call', from: this.#address })
   }
 
   async #receive(json: string): Promise<void> {
@@ -108,7 +144,11 @@ export class PubSubEndpoint implements NestEndpoint {
       case 'roll-call':
         return this.#announceTo(from)
       case 'serving':
-        return void this.#directory.set(from.key, { address: from, patterns: new Set(message.patterns) })
+        return void this.#directory.set(from.key, {
+          address: from,
+          patterns: new Set(message.patterns),
+          hasEventTopics: message.hasEventTopics === true,
+        })
       case 'closed':
         return this.#forget(({ key }) => key === from.key)
       case 'request':
@@ -127,12 +167,12 @@ export class PubSubEndpoint implements NestEndpoint {
 
   #announceTo(client: EndpointAddress | undefined): void {
     if (this.#patterns !== undefined)
-      this.#send({ kind: 'serving', from: this.#address, patterns: this.#patterns }, client)
+      this.#send({ kind: 'serving', from: this.#address, patterns: this.#patterns, hasEventTopics: true }, client)
   }
 
   /** Announcements and requests may have been lost while the engine was down. */
   readonly #engineUp = (): void => {
-    if (this.#patterns === undefined) this.#send({ kind: 'roll-call', from: this.#address })
+    if (this.#patterns === undefined) this.#callRoll()
     // Clients would otherwise wait forever for the replies to lost requests.
     else if (this.isCutOff) this.#send({ kind: 'closed', from: this.#address })
     this.isCutOff = false
@@ -164,4 +204,8 @@ export class PubSubEndpoint implements NestEndpoint {
       ? this.#pubsub.directBroadcast(to.node, to.key, json, INTERNAL_PROTOCOL)
       : this.#pubsub.broadcast(DIRECTORY_TOPIC, json, INTERNAL_PROTOCOL)
   }
+}
+
+function eventTopic(pattern: string): string {
+  return `event:${pattern}`.toWellFormed()
 }

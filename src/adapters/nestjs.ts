@@ -122,8 +122,7 @@ export class TsunagiServer extends Server<NodeListeners> {
     this.#running = undefined
     if (running === undefined || running.node.closed) return
 
-    running.endpoint.serve([])
-    await running.endpoint.roundTrip(TRANSIT_TIMEOUT_MS)
+    await running.endpoint.withdraw(TRANSIT_TIMEOUT_MS)
     await yieldToEventLoop()
     if (gracefulShutdown) await this.waitForHandlersInFlight?.(gracePeriod)
     running.endpoint.close()
@@ -226,31 +225,45 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
 
   protected override publish(packet: ReadPacket, callback: PendingRequest['callback']): () => void {
     const { id } = this.assignPacketId(packet)
+    const reply = bindContext(callback)
+    let isWanted = true
+    const lateServer = this.#running?.endpoint.awaitServer?.(this.normalizePattern(packet.pattern))
+    if (lateServer === undefined) this.#request(id, packet, reply)
+    else void lateServer.then(() => isWanted && this.#request(id, packet, reply))
+
+    return () => {
+      isWanted = false
+      this.#requests.delete(id)
+    }
+  }
+
+  #request(id: string, packet: ReadPacket, callback: PendingRequest['callback']): void {
     try {
-      const { servers, send } = this.#prepare(packet)
+      const { endpoint, pattern, text } = this.#prepare(packet)
+      const servers = endpoint.servers(pattern)
       const server = this.#running?.balancer.choose(servers)
       if (server === undefined) {
-        throw new TsunagiError('ERR_NOPROC', `no node handles the pattern ${this.normalizePattern(packet.pattern)}`)
+        throw new TsunagiError('ERR_NOPROC', `no node handles the pattern ${pattern}`)
       }
 
-      this.#requests.set(id, { server, callback: bindContext(callback) })
-      this.#running?.endpoint.monitor(server)
+      this.#requests.set(id, { server, callback })
+      endpoint.monitor(server)
       // As with the Redis transport, every microservice on the chosen node that handles the pattern replies.
-      for (const other of servers) if (other.node === server.node) send(other)
+      for (const other of servers) if (other.node === server.node) endpoint.request(other, pattern, text)
     } catch (err) {
       this.#requests.delete(id)
       callback({ err })
     }
-    return () => this.#requests.delete(id)
   }
 
   protected override async dispatchEvent(packet: ReadPacket): Promise<never> {
     const errors: unknown[] = []
     try {
-      const { servers, send } = this.#prepare(packet)
-      if (this.#running?.endpoint.isCutOff)
-        errors.push(new TsunagiError('ERR_NOCONNECTION', 'the broker is unreachable'))
-      for (const result of await Promise.allSettled(servers.map(async (server) => send(server)))) {
+      const { endpoint, pattern, text } = this.#prepare(packet)
+      const servers = endpoint.broadcast?.(pattern, text) ?? endpoint.servers(pattern)
+      const send = async (server: EndpointAddress) => endpoint.request(server, pattern, text)
+      if (endpoint.isCutOff) errors.push(new TsunagiError('ERR_NOCONNECTION', 'the broker is unreachable'))
+      for (const result of await Promise.allSettled(servers.map(send))) {
         if (result.status === 'rejected') errors.push(result.reason)
       }
     } catch (error) {
@@ -287,12 +300,12 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     await endpoint.discover()
   }
 
-  #prepare(packet: ReadPacket): { servers: readonly EndpointAddress[]; send: (server: EndpointAddress) => void } {
+  #prepare(packet: ReadPacket): { endpoint: NestEndpoint; pattern: string; text: string } {
     if (this.#running === undefined) throw new TsunagiError('ERR_CLOSED', 'the client is closed')
     const { endpoint } = this.#running
     const pattern = this.normalizePattern(packet.pattern)
     const text = JSON.stringify(this.serializer.serialize(packet as never))
-    return { servers: endpoint.servers(pattern), send: (server) => endpoint.request(server, pattern, text) }
+    return { endpoint, pattern, text }
   }
 
   async #receive(packet: string): Promise<void> {

@@ -4,7 +4,7 @@ import { Controller, Module } from '@nestjs/common'
 import { NestFactory } from '@nestjs/core'
 import { Ctx, EventPattern, MessagePattern, Payload, RpcException, Transport } from '@nestjs/microservices'
 import { firstValueFrom, from, lastValueFrom, NEVER, timeout, toArray } from 'rxjs'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import {
   TSUNAGI,
   TsunagiClient,
@@ -292,6 +292,29 @@ describeTools('Nest microservices on NATS, without connections between the nodes
     await results().toEqual(['a'])
     proxy.mend()
     await results().toEqual(['a', 'b'])
+  })
+
+  it("get a new client's first event and request, although they answer its roll call late", {
+    tags: ['long'],
+  }, async () => {
+    await using server = await NatsServer.start()
+    await using cluster = await Cluster.create()
+    const [a, b] = [await cluster.start('a'), await cluster.start('b')]
+    const engine = nats({ servers: server.address })
+    let events = 0
+    await serve(b, { requests: { count: () => events }, events: { created: () => events++ } }, { engine })
+    const pubsub = b.pubsub('nestjs')
+    await pubsub.ready()
+    const mutes = (['broadcast', 'directBroadcast'] as const).map((name) =>
+      vi.spyOn(pubsub, name).mockReturnValue(true),
+    )
+
+    const client = new TsunagiClient({ node: a, engine })
+    await lastValueFrom(client.emit({ cmd: 'created' }, 1))
+    const count = firstValueFrom(client.send({ cmd: 'count' }, 1))
+    for (const mute of mutes) mute.mockRestore()
+    pubsub.emit('nodeup', a.name)
+    expect(await count).toBe(1)
   })
 
   it('report what is lost while only one node is cut off', { tags: ['long'] }, async () => {
