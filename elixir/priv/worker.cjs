@@ -1399,6 +1399,7 @@ function copyRecordMeta(source, rebuilt) {
 function recordLabel(meta) {
 	return atom(LABEL_START + meta.join("	"));
 }
+var copiedFields = new WeakMap();
 function restoreRecord(map) {
 	const pairs = map instanceof Map ? [...map] : Object.entries(map);
 	const keys = pairs.map(([key]) => typeof key === "string" ? key : atomName(key));
@@ -1407,6 +1408,7 @@ function restoreRecord(map) {
 	if (meta?.length !== 4) return map;
 	noteRecord(meta);
 	const outline = text(pairs.splice(index, 1)[0]?.[1]);
+	for (const [key, value] of pairs) if (outline && typeof value === "object" && value !== null && !isAtom(value)) copiedFields.set(value, [outline, String(key)]);
 	const record = map instanceof Map ? new Map(pairs) : Object.fromEntries(pairs);
 	if (UnmarkedMaps.has(map)) UnmarkedMaps.add(record);
 	return setRecordMeta(record, meta, outline);
@@ -1561,6 +1563,7 @@ var Decoder = class {
 	refs;
 	refCount = 0;
 	zeroCopy = false;
+	fallsBackToMap = false;
 	types;
 	#binaries = "auto";
 	#maps = "auto";
@@ -1985,7 +1988,9 @@ var Decoder = class {
 			if (!isAtomTag(kind)) {
 				const pairsSoFar = Object.entries(result).map(([name, value]) => [atom(name).value, value]);
 				const map = this.#fillMap(new Map(pairsSoFar), pairs - i, depth);
-				return this.#maps === "object" ? toObject(map) : map;
+				const converted = this.#maps === "object" ? toObject(map) : map;
+				if (converted !== void 0 || this.fallsBackToMap) return converted ?? map;
+				throw this.fail("a map key is not an atom, string or number (maps: 'object')");
 			}
 			this.position++;
 			const key = this.#readAtom(kind);
@@ -2031,7 +2036,7 @@ function toObject(map) {
 	const result = {};
 	for (const [key, value] of map) {
 		const name = key instanceof AtomClass ? key.name : key instanceof Float ? key.value : key === null ? "nil" : key;
-		if (typeof name === "object") return map;
+		if (typeof name === "object") return void 0;
 		setProperty(result, String(name), value);
 	}
 	return result;

@@ -12,7 +12,7 @@ import { decimal } from './decimal.ts'
 import { exception } from './exception.ts'
 import { object } from './objects.ts'
 import { findOrigin, moduleOf } from './origin.ts'
-import { isRestoredFrom } from './outline.ts'
+import { isRestoredFrom, withOrigin } from './outline.ts'
 import { json } from './params.ts'
 import { atom, number, string } from './scalars.ts'
 import { knownStruct, range, struct } from './structs.ts'
@@ -105,7 +105,8 @@ export class ValueEncoder implements Encoding {
     if (isNested) this.#steps.push(step)
     if (isTracked) this.#ancestors.add(value)
     try {
-      return this.#convert(value ?? null, type === anyTerm ? undefined : type, original)
+      const given = original === undefined && !isRawTerm(value) ? withOrigin(value, this) : value
+      return this.#convert(given ?? null, type === anyTerm ? undefined : type, original)
     } finally {
       if (isNested) this.#steps.pop()
       if (isTracked) this.#ancestors.delete(value)

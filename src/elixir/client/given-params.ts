@@ -19,13 +19,18 @@ export function paramsIn(term: Term, found = new Map<string, Term[]>()): Map<str
   return found
 }
 
+function* fieldsOfStructs(term: Term): Generator<Map<string, Term>> {
+  const fields = structModule(term) === undefined ? undefined : dataFields(term)
+  if (fields !== undefined) yield fields
+  for (const item of fields?.values() ?? (Array.isArray(term) ? term : [])) yield* fieldsOfStructs(item)
+}
+
 /** Warns if a key in a struct's data, such as `darkMode`, is sent back as `dark_mode` in another argument. */
 export function warnOfRenamedKeys(called: string, args: readonly Term[]): void {
-  const structs = args.filter((arg) => structModule(arg) !== undefined)
-  const given = structs.length > 0 ? paramsIn(args) : undefined
+  const given = args.length > 1 ? paramsIn(args) : undefined
   if (!given?.size) return
 
-  for (const fields of structs.map(dataFields)) {
+  for (const fields of fieldsOfStructs(args)) {
     const stored = paramsIn([...fields.values()])
     const renamed = [...stored.keys()].filter((key) => !given.has(key)).map(toSnakeCase)
     if (!renamed.some((key) => given.has(key) && !stored.has(key) && !fields.has(key))) continue

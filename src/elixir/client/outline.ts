@@ -22,7 +22,7 @@
 import { types } from 'node:util'
 import { getOrAdd } from '../../base/maps.ts'
 import { atom, atomName, isAtom } from '../../erlang/term/atom.ts'
-import { recordOutline } from '../../erlang/term/ecto-records.ts'
+import { copiedFields, recordOutline } from '../../erlang/term/ecto-records.ts'
 import { phash2Binary } from '../../erlang/term/phash2.ts'
 import { entries, Float, isList, isMapLike, isTuple, type Term, Tuple, tuple } from '../../erlang/term/term.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from '../../erlang/term/type-guards.ts'
@@ -30,7 +30,7 @@ import { date, dateTime, dateTimeTerm, fraction, naiveDateTime, time, toEpochMs,
 import { definedEntries, isArray, isBareObject } from './collections.ts'
 import { decimal } from './decimal.ts'
 import { needsDefaults } from './defaults.ts'
-import { toCamelCase } from './names.ts'
+import { keyFor, propertyNames, toCamelCase } from './names.ts'
 import { findOrigin, moduleOf } from './origin.ts'
 import { float } from './scalars.ts'
 import {
@@ -55,8 +55,8 @@ type PairOutline = readonly ['tuple', key: Outline, value: Outline]
 /** A prime, so that a `Date` that has moved by a round amount gets another checksum. */
 const CHECKSUM_MODULUS = 999_983
 
-/** Bounds the search for the outline of an item that has moved. */
-const MAX_ITEM_FORMS = 64
+/** Bounds the search for the outlines of items that have moved: the number of items times their distinct forms. */
+const MAX_ATTEMPTS = 500_000
 
 const anyDateTime = dateTime()
 
@@ -186,7 +186,7 @@ function dateTimesIn(outline: unknown): unknown[][] {
 /** The outlines that differ in more than their times. */
 function distinctForms(outlines: readonly Outline[]): Outline[] {
   const form = (outline: Outline): string => JSON.stringify(outline, (_, it) => (it[0] === 'DateTime' ? it[0] : it))
-  return [...new Map(outlines.map((it) => [form(it), it])).values()].slice(0, MAX_ITEM_FORMS)
+  return [...new Map(outlines.map((it) => [form(it), it])).values()]
 }
 
 /** One attempt to restore a value. */
@@ -317,14 +317,20 @@ export class RestoredField {
   #items(values: readonly unknown[], outlines: readonly Outline[]): Term[] {
     if (outlines.length === 0) return this.#each(values, outlines)
     const attempts = Array.from(values, (it, i) => this.#attempt(it, (outlines[i] ?? outlines[0]) as Outline))
-    const isInPlace =
-      this.#hints.size === 0 && values.length === outlines.length && attempts.every((it) => it.misfits === 0)
-    const forms = isInPlace || outlines.length === 1 ? [] : distinctForms(outlines)
+    const isInPlace = values.length === outlines.length && attempts.every((it) => it.misfits === 0)
+    let forms = outlines.length === 1 || (isInPlace && this.#hints.size === 0) ? [] : distinctForms(outlines)
+    if (forms.length * values.length > MAX_ATTEMPTS) {
+      if (!isInPlace) throw this.#encoding.error(`${this.#name} has too many kinds of items to be changed in a copy`)
+      forms = []
+    }
 
     return attempts.map((inPlace, i) => {
-      const [best = inPlace] = [inPlace, ...forms.map((form) => this.#attempt(values[i], form))].sort(
-        (a, b) => a.misfits - b.misfits || b.confirmed - a.confirmed,
-      )
+      let best = inPlace
+      for (const form of forms) {
+        if (best.misfits === 0 && this.#hints.size === 0) break
+        const other = this.#attempt(values[i], form)
+        if ((best.misfits - other.misfits || other.confirmed - best.confirmed) > 0) best = other
+      }
       this.#misfits += best.misfits
       this.#confirmed += best.confirmed
       return best.term
@@ -347,7 +353,7 @@ export class RestoredField {
     const seen = new Set<Outline>()
     return outlines.map(([, key, item]) => {
       const name = keyName(key) ?? ''
-      const property = given.has(name) ? name : toCamelCase(name)
+      const property = given.has(name) || key[0] === '=' ? name : toCamelCase(name)
       // The object has only a key's first value, and the outline names the others only if they are atoms.
       if (seen.has(key) && given.has(property) && keyName(item) === undefined)
         throw this.#encoding.error(`a copy has lost the values of the repeated key ${name} in ${this.#name}`)
@@ -387,6 +393,18 @@ export class RestoredField {
     const withinSecond = new Date(epochMs).getUTCMilliseconds() * 1000 + microseconds
     return dateTimeTerm(epochMs, tuple(withinSecond, digits), Object.fromEntries(zone))
   }
+}
+
+/** Gives a value from a copy's field the origin that it has in the original. Any other value is returned as it is. */
+export function withOrigin(value: unknown, encoding: Encoding): unknown {
+  const [json, name = ''] = copiedFields.get(value as object) ?? []
+  if (json === undefined || moduleOf(value) !== undefined) return value
+  const outlines: Record<string, Outline> = JSON.parse(json)
+  const outline = outlines[keyFor(name, propertyNames(Object.keys(outlines)))]
+  // Structs keep their own types, and a keyword list would not become an object again.
+  const restored = outline === undefined ? undefined : new RestoredField(name, value, outline, encoding)
+  if (!restored?.fits || restored.hasStructs || (isList(restored.term) && !isArray(value))) return value
+  return isBytes(value) ? value : encoding.decode(restored.term)
 }
 
 /** The items of the tuple that `{ ok, value }` or `{ ok, error }` stands for. */

@@ -6,6 +6,7 @@ import type { Precision } from './calendar.ts'
 import { toElixir } from './convert.ts'
 import { needsDefaults } from './defaults.ts'
 import { moduleAtomText } from './names.ts'
+import { moduleOf } from './origin.ts'
 import { copiedMeta } from './record-meta.ts'
 import { knownStruct } from './structs.ts'
 import * as t from './t.ts'
@@ -20,7 +21,8 @@ export function keyword(options: object): Term {
 
 /** Params with string keys at every level: `params({ bornOn })` is `%{"born_on" => …}`. Dates become ISO 8601 strings. */
 export function params(values: object): Term {
-  return toElixir(values, t.params())
+  // Without its origin, a struct is only its fields.
+  return toElixir(moduleOf(values) === undefined ? values : Object.fromEntries(Object.entries(values)), t.params())
 }
 
 /** A float: `float(1)` is `1.0`. */

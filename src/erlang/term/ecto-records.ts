@@ -8,7 +8,7 @@
 // cannot pose as a struct or choose a tenant.
 import { getOrAdd } from '../../base/maps.ts'
 import { sharedAcrossCopies } from '../../base/package-copies.ts'
-import { type Atom, atom, atomName } from './atom.ts'
+import { type Atom, atom, atomName, isAtom } from './atom.ts'
 import { text, UnmarkedMaps } from './js-values.ts'
 
 /** The key of a converted struct's origin. It is enumerable, so that it survives a spread. */
@@ -73,6 +73,9 @@ export function recordLabel(meta: RecordMeta): Atom {
   return atom(LABEL_START + meta.join('\t'))
 }
 
+/** Where each object in a copy's fields came from, so that it keeps its Elixir type when it is sent alone. */
+export const copiedFields = new WeakMap<object, readonly [outline: string, property: string]>()
+
 /** Turns the label of a decoded map into its origin. */
 export function restoreRecord(map: object): object {
   const pairs: [unknown, unknown][] = map instanceof Map ? [...map] : Object.entries(map)
@@ -83,6 +86,9 @@ export function restoreRecord(map: object): object {
 
   noteRecord(meta)
   const outline = text(pairs.splice(index, 1)[0]?.[1])
+  for (const [key, value] of pairs)
+    if (outline && typeof value === 'object' && value !== null && !isAtom(value))
+      copiedFields.set(value, [outline, String(key)])
   const record = map instanceof Map ? new Map(pairs) : Object.fromEntries(pairs)
   if (UnmarkedMaps.has(map)) UnmarkedMaps.add(record)
   return setRecordMeta(record, meta, outline)

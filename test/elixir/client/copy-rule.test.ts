@@ -285,7 +285,7 @@ describe('a copy of a struct', () => {
   it('warns, like its original, if a parameter without a schema renames the keys of its data', async () => {
     const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
     onTestFinished(() => warn.mockRestore())
-    const copy = copyOf(fromElixir(user({ extra: new Map([['darkMode', true]]) })))
+    const copy = copyOf(fromElixir(scope({ current_user: user({ extra: new Map([['darkMode', true]]) }) })))
 
     await sent(copy, t.term, { extra: new Map([['darkMode', false]]) })
     expect(warn).not.toHaveBeenCalled()
@@ -293,9 +293,27 @@ describe('a copy of a struct', () => {
     expect(warn.mock.calls).toEqual([[expect.stringContaining('Rule.run/2'), { code: 'TSUNAGI_RENAMED_KEY' }]])
   })
 
+  it('keeps the types of sorted items that all have different forms', async () => {
+    const rows = Array.from({ length: 100 }, (_, i) =>
+      map({ state: atom(`s${i}`), on: i < 90 ? null : elixir.date('2026-05-17') }),
+    )
+    const copy = copyOf(fromElixir(scope({ extra: rows })))
+    expectSame(
+      await sent({ ...copy, extra: (copy.extra as Loose[]).toReversed() }),
+      scope({ extra: rows.toReversed() }),
+    )
+  })
+
+  it('has dates and maps that are arguments like those of its original', async () => {
+    for (const term of [...fc.sample(instant, { seed, numRuns: 10 }), new Map([['textAlign', 'left']])])
+      expectSame(await sent(copyOf(fromElixir(scope({ current_user: term }))).currentUser), term)
+  })
+
   it('gives the same params as its original', async () => {
     const original = fromElixir(user({ plan: new Map([['fontSize', 1]]), extra: map({ a_b: atom('c') }) }), userType)
     expectSame(await sent(copyOf(original), t.params(userType)), await sent(original, t.params(userType)))
+    expectSame(elixir.params(copyOf(original)), elixir.params(original as Loose))
+    expect((elixir.params({ ...copyOf(original), reason: 'moved' }) as Map<Term, Term>).get('reason')).toBe('moved')
   })
 
   it('keeps every key that it arrived with, but only the enum values that the running schema has', async () => {
