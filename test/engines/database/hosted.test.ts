@@ -3,9 +3,11 @@
  *
  * @module-tag long
  */
-import { expect, it, vi } from 'vitest'
+import connect from 'postgres'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { postgres } from '../../../src/engines/database/postgres/index.ts'
+import { openInstallation } from '../../../src/engines/database/postgres/installation.ts'
 import { PostgresConnection } from '../../../src/engines/database/postgres/postgres-connection.ts'
 import { redis } from '../../../src/engines/database/redis/index.ts'
 import type { Session } from '../../../src/engines/database/session.ts'
@@ -26,6 +28,16 @@ const dropSearchPath = replacing('search_path\0', 'search.path\0')
 const BACKEND_KEY_DATA = Buffer.from([0x4b, 0, 0, 0, 12])
 
 describeServer(POSTGRES, 'behind a proxy', (server) => {
+  it('finds its tables on a pooled connection whose search path pg_dump has emptied', async () => {
+    await using _nodes = await readyStores([postgres(server().url, { schema: 'app' })])
+    const sql = connect(server().url, { max: 1, connection: { search_path: 'app' } })
+    onTestFinished(() => sql.end())
+    await sql`select set_config('search_path', '', false)`
+    const location = { schema: undefined, searchPath: undefined }
+    const found = await openInstallation((text) => sql.unsafe(text).values(), location, {} as never)
+    expect(found.schema).toBe('app')
+  })
+
   it('uses notifications if they arrive, although the process ID is made up', async () => {
     await using proxy = await FaultyProxy.to(server().url)
     proxy.rewriteReply = (data) => {

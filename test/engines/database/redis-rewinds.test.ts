@@ -148,6 +148,31 @@ describeTools('Redis: Sentinel', ['redis-server'], () => {
     await nodes.stores[0].put('k', 1)
   })
 
+  it("follows a failover after the Sentinel's epoch was reset", async () => {
+    await using primary = await RedisServer.start()
+    await using replica = await primary.replica()
+    await using sentinel = await startSentinel(primary)
+    await using proxy = await FaultyProxy.to(sentinel.url)
+    proxy.rewriteReply = (data) => Buffer.from(`${data}`.replace(/(?<=config-epoch\s+\$1\s+)0/, '9'))
+    const client = { name: 'shop', sentinels: [{ host: '127.0.0.1', port: Number(new URL(proxy.url).port) }] }
+    await using nodes = await readyStores([redis(primary.url, { client })], OPTIONS)
+    const left = once(nodes.stores[0], 'loader')
+    // Otherwise the Sentinel would eventually close the node's connections.
+    await primary.command('acl', 'setuser', 'default', '-client|kill', '-slaveof', '-replicaof')
+
+    let replies = ''
+    proxy.rewriteReply = (data) => {
+      replies += data
+      return data
+    }
+    proxy.cut()
+    await expect.poll(() => replies, EVENTUALLY).toMatch(/config-epoch.*127\.0\.0\.1/s)
+    await sentinel.waitFor(/^OK/, 'sentinel', 'failover', 'shop')
+    await left
+    await nodes.stores[0].put('k', 1)
+    expect(await replica.command('hexists', 'tsunagi:{shop}:entries', 'k')).toBe('1')
+  })
+
   it('names a primary that no Sentinel knows', async () => {
     await using primary = await RedisServer.start()
     await using sentinel = await startSentinel(primary)

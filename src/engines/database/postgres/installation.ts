@@ -49,6 +49,10 @@ interface Catalog {
 
 export const INSUFFICIENT_PRIVILEGE = '42501'
 
+/**
+ * `pg_dump` and `pg_restore` leave an empty search path on a pooler's connection, which would hide the installation. The
+ * `having` clause is evaluated before the columns, and restores the default path for this statement.
+ */
 const CATALOG = `
   select json_build_object('role', current_user, 'canCreateSchema', has_database_privilege(current_database(), 'create'),
     'searchPath', current_setting('search_path'), 'visible', current_schemas(false),
@@ -65,7 +69,9 @@ const CATALOG = `
     union all
     select nspname, proname, p.oid::bigint, has_function_privilege(p.oid, 'execute'), false, false, false
     from pg_proc p join pg_namespace n on n.oid = pronamespace where proname = any('{${Object.keys(OBJECTS)}}')
-  ) objects`
+  ) objects
+  having (select count(set_config('search_path', reset_val, true)) >= 0
+    from pg_settings where name = 'search_path' and setting in ('', '""'))`
 
 /**
  * Finds the installation. A node's first connection also creates, extends or repairs it. Later ones never do, because

@@ -37,7 +37,13 @@ export async function followPrimary(options: RedisClientOptions, context: Connec
   const answers = sentinels.map((sentinel) => {
     const { family, sentinelUsername: username, sentinelPassword: password, sentinelTLS: tls } = options
     const login = { port: 26_379, family, username, password, tls, ...sentinel }
-    return followSentinel(login, name, context, learn)
+    let lastEpoch = -1
+    return followSentinel(login, name, context, (primary) => {
+      // A Sentinel that has lost its configuration file counts from 0 again, so its next failover would look outdated.
+      if (primary.epoch < lastEpoch && primary.host === newest.host && primary.port === newest.port) newest = primary
+      lastEpoch = primary.epoch
+      learn(primary)
+    })
   })
   await Promise.any(answers).catch(({ errors }: AggregateError) => {
     const message = `no Sentinel names the primary ${name}: ${[...new Set(errors.map(errorMessage))].join('; ')}`
