@@ -238,6 +238,11 @@ export class StoreWatch<T extends Sendable = Term>
       await this.#core.features.fetch(key, { timeout: Number.POSITIVE_INFINITY, signal: fetching.signal })
       const entry = this.#core.engine.read(key)
       if (entry?.version.equals(version)) this.#fetched = putEvent(name, entry, cause)
+      else if (this.#inSnapshot && entry !== undefined) {
+        // The key exists, so it must precede `synced`.
+        this.#changes.delete(key)
+        return await this.#fetch(key, name, entry.version, 'put')
+      }
     } catch {
       // The watch or the store was closed.
     }

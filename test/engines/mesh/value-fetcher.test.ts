@@ -127,7 +127,7 @@ describe("a node with keep: 'used'", () => {
     // Both are requested at once, and the second value is written meanwhile.
     const two = [next(), next(), next()]
     await cluster.loader.store.put('c', large('c2'))
-    expect(await Promise.all(two)).toEqual([['b', 'b1', 'snapshot'], 'synced', ['c', 'c2', 'put']])
+    expect(await Promise.all(two)).toEqual([['b', 'b1', 'snapshot'], ['c', 'c2', 'put'], 'synced'])
     await reader.putMany([
       ['a', large('a2')],
       ['b', large('b2')],
