@@ -114,7 +114,7 @@ describe.each(ROUTES)('%s', (route) => {
 
     let exited: Promise<unknown>
     const stdout = (): Source => {
-      const child = spawn('printf', ['abcdef'])
+      const child = spawn(process.execPath, ['-e', 'process.stdout.write("abcdef")'])
       exited = once(child, 'exit').then(() => nextTurn())
       return child.stdout
     }

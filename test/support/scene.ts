@@ -1,10 +1,12 @@
 import { afterAll, afterEach, beforeAll, beforeEach, vi } from 'vitest'
+import { startEpmd as startEmbeddedEpmd } from '../../src/erlang/epmd/server.ts'
 import type { Process, SpawnOptions } from '../../src/erlang/process/process.ts'
 import type { LocalNode } from '../../src/node/local-node.ts'
 import { type StartOptions, startNode, type TsunagiNode } from '../../src/start/tsunagi.ts'
 import { LogBook } from '../erlang/process/network.ts'
 import { type Epmd, type OtpNode, type OtpOptions, startElixir, startEpmd, startErl } from './otp.ts'
 import type { Release } from './releases.ts'
+import { hasTool } from './tools.ts'
 
 type ErlOptions = Omit<Extract<OtpOptions, { epmdPort: number | false }>, 'epmdPort' | 'release'> & {
   readonly epmdPort?: number | false
@@ -16,8 +18,8 @@ export type TestNode = TsunagiNode & { readonly log: LogBook }
 let scenes = 0
 
 /**
- * A test cluster of Tsunagi and BEAM nodes that share one real EPMD. The cookie defaults to `secret`, and node names
- * are unique in every run. Disposing of the scene stops the nodes in reverse start order.
+ * A test cluster of Tsunagi and BEAM nodes that share one EPMD, which is Erlang's if that is installed. The cookie
+ * defaults to `secret`, and node names are unique in every run. Disposing of the scene stops the nodes in reverse start order.
  */
 export class Scene implements AsyncDisposable {
   readonly release: Release | undefined
@@ -25,7 +27,7 @@ export class Scene implements AsyncDisposable {
   readonly #owned: AsyncDisposable[] = []
   readonly #number = ++scenes
   #names = 0
-  #epmd: Epmd | undefined
+  #epmd: Epmd | { readonly port: number } | undefined
 
   private constructor(release: Release | undefined) {
     this.release = release
@@ -54,16 +56,21 @@ export class Scene implements AsyncDisposable {
   }
 
   async #open(address = '127.0.0.1'): Promise<void> {
-    this.#epmd = this.own(await startEpmd(undefined, { address }))
+    const started = hasTool('epmd')
+      ? startEpmd(undefined, { address })
+      : startEmbeddedEpmd({ port: 0, address: [address] })
+    this.#epmd = this.own(await started)
   }
 
   get epmd(): Epmd {
-    if (this.#epmd === undefined) throw new Error('the scene is not open yet')
+    if (this.#epmd === undefined || !('process' in this.#epmd))
+      throw new Error("the scene is not running Erlang's EPMD")
     return this.#epmd
   }
 
   get epmdPort(): number {
-    return this.epmd.port
+    if (this.#epmd === undefined) throw new Error('the scene is not open yet')
+    return this.#epmd.port
   }
 
   /** Returns an unused node name. */

@@ -1,4 +1,5 @@
 /** @module-tag isolated */
+import { getHeapStatistics } from 'node:v8'
 import { describe, expect, it } from 'vitest'
 import { FrameReader } from '../../../src/erlang/link/link.ts'
 import { everySplit, type Sink } from '../../support/split.ts'
@@ -53,9 +54,9 @@ describe('a frame reader', () => {
   it('allocates little memory for a frame that is only announced', () => {
     const announced = Buffer.concat([Buffer.from([8, 0, 0, 0]), Buffer.alloc(100)])
     const readers = Array.from({ length: 16 }, () => new FrameReader(2 ** 27, () => {}))
-    const before = process.memoryUsage().arrayBuffers
+    const before = getHeapStatistics().external_memory
     for (const one of readers) one.push(announced)
-    expect(process.memoryUsage().arrayBuffers - before).toBeLessThan(readers.length * 2 * 2 ** 20)
+    expect(getHeapStatistics().external_memory - before).toBeLessThan(readers.length * 2 * 2 ** 20)
   })
 
   it('assembles a long frame as it arrives, in pieces of any size', () => {

@@ -1,4 +1,4 @@
-import { setFlagsFromString } from 'node:v8'
+import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { expect, it } from 'vitest'
 import { LruIndex, ReadKeys } from '../../../../src/engines/mesh/replication/eviction.ts'
@@ -14,7 +14,7 @@ it('reports the reads that do not fit into one report later', () => {
 
 it('does not grow while it has nothing to evict', () => {
   setFlagsFromString('--expose-gc')
-  const heapBytes = () => runInNewContext('gc')() ?? process.memoryUsage().heapUsed
+  const heapBytes = () => runInNewContext('gc')() ?? getHeapStatistics().used_heap_size
   const index = new LruIndex({ maxEntries: 999, maxBytes: 1e6, isExempt: () => false })
   const all = entries(1000)
   for (const entry of all) index.add(entry)
