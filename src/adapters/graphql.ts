@@ -36,6 +36,8 @@ export class TsunagiPubSub extends PubSubEngine {
   readonly #subscriptions = new Map<number, Subscription>()
   /** A broker routes events only to known subscribers, whereas the mesh sends every event to every node. */
   readonly #hasBroker: boolean
+  /** Resolves when the other nodes on the mesh know of this one. */
+  #introduced: Promise<unknown> | undefined
   #lastId = 0
   #hasWarnedOfWildcard = false
   /** The most recent delivery and its parsed payload, cached so that all local subscribers share one parse. */
@@ -64,7 +66,7 @@ export class TsunagiPubSub extends PubSubEngine {
 
   /** Resolves once the subscription is active, so that it receives later events from any node. */
   async subscribe(trigger: string, onMessage: (payload: unknown) => void): Promise<number> {
-    const { node, pubsub } = await this.#opened
+    const { node, pubsub, discovered } = await this.#opened
     // The base class drops `RedisPubSub`'s `pattern` option, so only the trigger reveals it.
     if (!this.#hasWarnedOfWildcard && text(trigger).includes('*')) {
       this.#hasWarnedOfWildcard = true
@@ -87,6 +89,10 @@ export class TsunagiPubSub extends PubSubEngine {
 
     // If the broker is unreachable, the subscription takes effect when the engine reconnects.
     if (this.#hasBroker) await pubsub.ready({ nodes: 0 }).catch(() => {})
+    else {
+      this.#introduced ??= discovered.then(() => introduce(pubsub)).catch(() => {})
+      await this.#introduced
+    }
     return id
   }
 
@@ -94,4 +100,11 @@ export class TsunagiPubSub extends PubSubEngine {
     this.#subscriptions.get(id)?.close()
     this.#subscriptions.delete(id)
   }
+}
+
+async function introduce(pubsub: PubSub): Promise<void> {
+  const limit = { timeout: 2_000 }
+  await pubsub.ready({ nodes: 0, ...limit })
+  // A node handles messages in order, so its reply confirms that it has seen this one join.
+  await pubsub.count('', limit)
 }

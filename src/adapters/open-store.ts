@@ -2,12 +2,6 @@ import { withNode } from '../base/node-argument.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Store, StoreOptions } from '../store/index.ts'
 
-/**
- * The `lag` option for rate limiter stores. The loader's count is always exact, and another node needs the count only
- * when the client sends a request to that node.
- */
-export const RATE_LIMIT_LAG_MS = 10
-
 /** An adapter's store and the node that it belongs to. */
 export interface OpenStore {
   readonly node: TsunagiNode

@@ -1,9 +1,9 @@
 import { checkPackage } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Counter, Store, StoreOptions, Values } from '../store/index.ts'
+import { CounterStore } from './counter-store.ts'
 import { toApplicationTime } from './expiry.ts'
 import { milliseconds, storeKey, text } from './input.ts'
-import { openStore, RATE_LIMIT_LAG_MS } from './open-store.ts'
 
 checkPackage('express-rate-limit', 'tsunagi/rate-limit')
 
@@ -32,7 +32,7 @@ export class TsunagiRateLimitStore {
   /** Tells express-rate-limit that instances with the same prefix share their counters. */
   readonly localKeys = false
   readonly prefix: string
-  readonly #open: ReturnType<typeof openStore>
+  readonly #counters: CounterStore
   #windowMs = 60_000
 
   /**
@@ -41,7 +41,7 @@ export class TsunagiRateLimitStore {
    * @throws like `node.store`
    */
   constructor(node: TsunagiNode | Promise<TsunagiNode>, { prefix, ...options }: TsunagiRateLimitOptions = {}) {
-    this.#open = openStore(node, { name: 'rate-limit', lag: RATE_LIMIT_LAG_MS, ...options })
+    this.#counters = new CounterStore(node, { name: 'rate-limit', ...options })
     this.prefix = text(prefix ?? 'rl:')
   }
 
@@ -51,13 +51,12 @@ export class TsunagiRateLimitStore {
   }
 
   async increment(client: string): Promise<RateLimitHits> {
-    const { hits, key } = await this.#locateCounter(client)
-    return toHits(await hits.increment(key, 1, { ttl: this.#windowMs, withExpiry: true }))
+    const options = { ttl: this.#windowMs, withExpiry: true } as const
+    return toHits(await this.#withCounter(client, (hits, key) => hits.increment(key, 1, options)))
   }
 
   async get(client: string): Promise<RateLimitHits | undefined> {
-    const { hits, key } = await this.#locateCounter(client)
-    const counter = await hits.getEntry<number>(key)
+    const counter = await this.#withCounter(client, (hits, key) => hits.getEntry<number>(key))
     return counter && toHits(counter)
   }
 
@@ -66,28 +65,28 @@ export class TsunagiRateLimitStore {
    * express-rate-limit does not await this call, so failures are logged instead of thrown.
    */
   async decrement(client: string): Promise<void> {
-    const opened = await this.#locateCounter(client).catch(() => undefined)
+    const opened = await this.#counters.open().catch(() => undefined)
     // If the store failed to open, the hit was never counted.
     if (opened === undefined) return
 
-    const { node, hits, key } = opened
     try {
-      if (!(await hits.getEntry(key))?.value) return
-      const remaining = await hits.increment(key, -1, { ttl: this.#windowMs })
-      // A concurrent request already decremented the counter to zero, so undo this decrement.
-      if (remaining < 0) await hits.increment(key, 1, { ttl: this.#windowMs })
+      await this.#withCounter(client, async (hits, key) => {
+        if (!(await hits.getEntry(key))?.value) return
+        const remaining = await hits.increment(key, -1, { ttl: this.#windowMs })
+        // A concurrent request already decremented the counter to zero, so undo this decrement.
+        if (remaining < 0) await hits.increment(key, 1, { ttl: this.#windowMs })
+      })
     } catch (err) {
-      node.logger.warn({ err, client }, 'rate limit: failed to decrement the hit count')
+      opened.node.logger.warn({ err, client }, 'rate limit: failed to decrement the hit count')
     }
   }
 
   async resetKey(client: string): Promise<void> {
-    const { hits, key } = await this.#locateCounter(client)
-    await hits.delete(key)
+    await this.#withCounter(client, (hits, key) => hits.delete(key))
   }
 
   async resetAll(): Promise<void> {
-    const hits = this.#hits((await this.#open()).store)
+    const hits = this.#hits((await this.#counters.open()).store)
     // Catch up first, or counters that have not been replicated to this node yet would survive.
     await hits.catchUp()
     await hits.clear()
@@ -97,10 +96,8 @@ export class TsunagiRateLimitStore {
     return this.prefix === '' ? store : store.namespace(this.prefix)
   }
 
-  async #locateCounter(client: string) {
-    const { node, store } = await this.#open()
-    const hits = this.#hits(store)
-    return { node, hits, key: storeKey(client, this.prefix) }
+  #withCounter<T>(client: string, operation: (hits: Values, key: string) => Promise<T>): Promise<T> {
+    return this.#counters.use((store) => operation(this.#hits(store), storeKey(client, this.prefix)))
   }
 }
 

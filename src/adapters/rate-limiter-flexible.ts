@@ -4,9 +4,9 @@ import { OptionError } from '../base/errors.ts'
 import { requireOptional } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { StoreOptions } from '../store/index.ts'
+import { CounterStore } from './counter-store.ts'
 import { remainingMs } from './expiry.ts'
 import { numeric, storeKey } from './input.ts'
-import { openStore, RATE_LIMIT_LAG_MS } from './open-store.ts'
 
 const require = createRequire(import.meta.url)
 const { RateLimiterRedis, RateLimiterRes } = requireOptional<typeof import('rate-limiter-flexible')>(
@@ -41,12 +41,12 @@ const NO_EXPIRY_TTL_MS = 3.2e12
  * await limiter.consume(request.ip)
  */
 export class RateLimiterTsunagi extends RateLimiterStore {
-  readonly #open: ReturnType<typeof openStore>
+  readonly #counters: CounterStore
 
   /** @throws like `node.store` */
   constructor({ store, ...options }: RateLimiterTsunagiOptions) {
     super(options)
-    this.#open = openStore(options.storeClient, { name: 'rate-limiter-flexible', lag: RATE_LIMIT_LAG_MS, ...store })
+    this.#counters = new CounterStore(options.storeClient, { name: 'rate-limiter-flexible', ...store })
   }
 
   /** Converts points that are given as a string, which the base class would concatenate to its limit. */
@@ -60,27 +60,26 @@ export class RateLimiterTsunagi extends RateLimiterStore {
     const points = numeric(givenPoints, 'points', 'an integer')
     if (!Number.isSafeInteger(points)) throw new OptionError('points', givenPoints, 'an integer')
 
-    const { store } = await this.#open()
     const key = toStoreKey(given)
     const ttl = duration > 0 ? duration : NO_EXPIRY_TTL_MS
     if (!isSet) {
-      const { value, expiresAt } = await store.increment(key, points, { ttl, withExpiry: true })
+      const { value, expiresAt } = await this.#counters.use((store) =>
+        store.increment(key, points, { ttl, withExpiry: true }),
+      )
       return [value, timeToExpiry(expiresAt, ttl)]
     }
 
-    await store.put(key, points, { ttl })
+    await this.#counters.use((store) => store.put(key, points, { ttl }))
     return [points, timeToExpiry(undefined, ttl)]
   }
 
   async _get(given: string): Promise<Consumed | null> {
-    const { store } = await this.#open()
-    const entry = await store.getEntry<number>(toStoreKey(given))
+    const entry = await this.#counters.use((store) => store.getEntry<number>(toStoreKey(given)))
     return entry === undefined ? null : [entry.value, timeToExpiry(entry.expiresAt)]
   }
 
   async _delete(given: string): Promise<boolean> {
-    const { store } = await this.#open()
-    return await store.delete(toStoreKey(given))
+    return await this.#counters.use((store) => store.delete(toStoreKey(given)))
   }
 
   _getRateLimiterRes(_key: string, added: number, [points, left]: Consumed): Result {

@@ -1,9 +1,9 @@
 import { checkPackage } from '../base/optional-package.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { StoreOptions } from '../store/index.ts'
+import { CounterStore } from './counter-store.ts'
 import { remainingMs } from './expiry.ts'
 import { milliseconds, numeric, storeKey, text } from './input.ts'
-import { openStore, RATE_LIMIT_LAG_MS } from './open-store.ts'
 
 checkPackage('@nestjs/throttler', 'tsunagi/throttler')
 
@@ -29,7 +29,7 @@ export interface ThrottledRequests {
  * ThrottlerModule.forRoot({ throttlers: [{ ttl: 60_000, limit: 100 }], storage: new TsunagiThrottlerStorage(node) })
  */
 export class TsunagiThrottlerStorage {
-  readonly #open: ReturnType<typeof openStore>
+  readonly #counters: CounterStore
 
   /**
    * @param node returned by `startNode`, with or without `await`
@@ -37,7 +37,7 @@ export class TsunagiThrottlerStorage {
    * @throws like `node.store`
    */
   constructor(node: TsunagiNode | Promise<TsunagiNode>, options: StoreOptions = {}) {
-    this.#open = openStore(node, { name: 'throttler', lag: RATE_LIMIT_LAG_MS, ...options })
+    this.#counters = new CounterStore(node, { name: 'throttler', ...options })
   }
 
   /**
@@ -57,21 +57,20 @@ export class TsunagiThrottlerStorage {
     // Like Redis, and like Nest's own storage, never block with a limit of NaN.
     const maxHits = Number.isNaN(limit) ? Number.POSITIVE_INFINITY : numeric(limit, 'limit')
 
-    const { store } = await this.#open()
     const key = storeKey(`${text(throttler)}:${text(client)}`)
 
-    const stored = await store.getEntry<number>(key)
+    const stored = await this.#counters.use((store) => store.getEntry<number>(key))
     const { value, expiresAt = 0 } =
       stored !== undefined && stored.value >= BLOCKED_OFFSET
         ? stored
-        : await store.increment(key, 1, { ttl: windowMs, withExpiry: true })
+        : await this.#counters.use((store) => store.increment(key, 1, { ttl: windowMs, withExpiry: true }))
 
     let counter = value
     let leftMs = remainingMs(expiresAt)
     if (counter < BLOCKED_OFFSET && counter > maxHits) {
       counter += BLOCKED_OFFSET
       leftMs = blockMs || leftMs
-      await store.put(key, counter, { ttl: leftMs })
+      await this.#counters.use((store) => store.put(key, counter, { ttl: leftMs }))
     }
 
     const isBlocked = counter >= BLOCKED_OFFSET

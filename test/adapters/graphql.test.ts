@@ -17,11 +17,11 @@ describeEngines('the pub/sub for GraphQL subscriptions', (on) => {
     await using scene = await twoNodes()
     const [here, there] = [new TsunagiPubSub(scene.a, on), new TsunagiPubSub(scene.b, on)]
     const payload = { at: new Date(0), photo: Buffer.from('text'), text: 'Ünï\ud800', none: undefined }
-    for (const pubsub of [here, there]) {
+    for (const [trigger, pubsub] of Object.entries({ here, there })) {
       const [first, second] = [deferred<unknown>(), deferred<unknown>()]
-      await pubsub.subscribe('POSTED', first.resolve)
-      await pubsub.subscribe('POSTED', second.resolve)
-      await here.publish('POSTED', payload)
+      await pubsub.subscribe(trigger, first.resolve)
+      await pubsub.subscribe(trigger, second.resolve)
+      await here.publish(trigger, payload)
       expect(await first.promise).toEqual(JSON.parse(JSON.stringify(payload)))
       expect(await second.promise).toBe(await first.promise)
     }
@@ -127,4 +127,11 @@ it('warns once that a wildcard trigger is taken literally', async () => {
   expect(warn.mock.calls.filter(([, text]) => text.includes('wildcard'))).toEqual([
     [{ trigger: 'posts.*' }, expect.any(String)],
   ])
+})
+
+it('resolves a first subscription only when the other nodes send to it', async () => {
+  await using scene = await twoNodes()
+  await new TsunagiPubSub(scene.a).publish('POSTED', 0)
+  await new TsunagiPubSub(scene.b).subscribe('POSTED', () => {})
+  expect(scene.a.pubsub('graphql').nodes()).toEqual([scene.b.name])
 })
