@@ -1,12 +1,13 @@
 // Maps with string keys at every level, like the params of a Phoenix controller. They create no atoms, so they are safe
 // for user input.
 import { types } from 'node:util'
+import { warnOnce } from '../../base/options.ts'
 import { entries, isList, isMapLike, type Term } from '../../erlang/term/term.ts'
 import { isMap, isPlainObject } from '../../erlang/term/type-guards.ts'
 import { formatInstant } from './calendar.ts'
 import { definedEntries, isArray, list, record } from './collections.ts'
 import { needsJsonEncoder } from './defaults.ts'
-import { keyFor, propertyNames } from './names.ts'
+import { keyFor, moduleAlias, propertyNames } from './names.ts'
 import { findOrigin, moduleOf } from './origin.ts'
 import { copiedOutlines, RestoredField } from './outline.ts'
 import { atom, string } from './scalars.ts'
@@ -78,10 +79,26 @@ function verbatim(value: object, encoding: Encoding, original: Term, items = jso
   )
 }
 
+/** A copy that has gained a key cannot be its struct, so among params it is a plain map, as in version 0.6.0. */
+function isSentAsStruct(value: unknown): boolean {
+  const module = moduleOf(value)
+  if (module === undefined) return false
+  const outlines = copiedOutlines(value as object)
+  if (outlines === undefined) return true
+
+  const names = propertyNames([...outlines.keys()])
+  if (definedEntries(value as object).every(([name]) => outlines.has(keyFor(name, names)))) return true
+  warnOnce(
+    `a copy of a %${moduleAlias(module)}{} has an extra key, so it was sent as a map. If you want that, use params()`,
+    'TSUNAGI_TYPE_MISMATCH',
+  )
+  return false
+}
+
 /** Whether a value came from Elixir and has a form to return to. An empty map or a list does not tell its keys' type. */
 function hasReceivedForm(value: unknown): boolean {
   const received = findOrigin(value)?.term
-  if (received === undefined) return moduleOf(value) !== undefined
+  if (received === undefined) return isSentAsStruct(value)
   if (types.isDate(value) || (isArray(value) && isList(received))) return false
   return !isMapLike(received) || [...entries(received)].length > 0
 }
@@ -102,9 +119,7 @@ const dataMap = record(union(string, atom), data)
 const column: Type = stringKeyed(
   (value, encoding) => {
     const plain = () => verbatim(value, encoding, undefined, column)
-    return moduleOf(value) === undefined
-      ? plain()
-      : needsJsonEncoder(encoding.encode('', value) as Map<Term, Term>, plain)
+    return !isSentAsStruct(value) ? plain() : needsJsonEncoder(encoding.encode('', value) as Map<Term, Term>, plain)
   },
   (value) => findOrigin(value) !== undefined && hasReceivedForm(value),
 )

@@ -309,6 +309,11 @@ describe('a copy of a struct', () => {
       expectSame(await sent(copyOf(fromElixir(scope({ current_user: term }))).currentUser), term)
   })
 
+  it('is a plain map among params if it has gained a key, as in version 0.6.0', async () => {
+    const value = { ...copyOf(fromElixir(scope())), reason: 'moved' }
+    expectSame(await sent(value, t.params()), elixir.params(value))
+  })
+
   it('gives the same params as its original', async () => {
     const original = fromElixir(user({ plan: new Map([['fontSize', 1]]), extra: map({ a_b: atom('c') }) }), userType)
     expectSame(await sent(copyOf(original), t.params(userType)), await sent(original, t.params(userType)))
