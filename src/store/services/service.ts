@@ -306,7 +306,6 @@ export class Service implements AsyncDisposable {
       advance: (phase) => {
         const isBusy = processor.hasRunningHandlers
         if (phase === 'close' && isBusy) shutdown.cutShort('service handlers were still running', [this.name])
-        if (phase !== 'services') isAnswering = false
         // An idle service keeps answering while the handlers of other services run, because they may need it.
         if (phase !== 'services' || endpoint.isLocalOnly || (!isBusy && shutdown.has('handler'))) return
 
