@@ -49,6 +49,7 @@ export interface ImportHost {
  * many tokens keeps the imported store ahead of it.
  */
 const FENCE_MARGIN = 1000 * 2 ** 32
+const MAX_CLOCK_SKEW_MS = 60_000
 const DELETES_PER_BATCH = 1000
 
 /**
@@ -97,7 +98,7 @@ export class StoreImport {
       else this.#position = this.#resumePosition(decode(marker.bytes))
     }
 
-    const floor = core.options.engine.ephemeral ? this.#plan.fence + FENCE_MARGIN : 0
+    const floor = core.options.engine.ephemeral ? this.#fenceFloor() : 0
     if (floor > 0) await this.#host.raiseFence(floor)
     if (toFencingToken(await this.#saveProgress()) <= floor) {
       throw backupError(`the fencing tokens of the store ${core.options.name} could not be raised: try again`)
@@ -134,6 +135,16 @@ export class StoreImport {
 
     const writes = heads.map((head): Put => ({ ...toPut(head, now), expected: this.#heads.get(head.key) }))
     await this.#submit([...writes, { kind: 'delete', key: IMPORT_MARKER_KEY, expected: this.#marker as Version }])
+  }
+
+  /**
+   * A server's tokens follow its clock in microseconds, which keeps them rising across a restore. The margin would put them
+   * 50 days ahead of the clock, so it is left out if the clock does its job.
+   */
+  #fenceFloor(): number {
+    const [{ fence }, { features, wallClock }] = [this.#plan, this.#core]
+    const followsClock = features.has.session && fence < (wallClock() + MAX_CLOCK_SKEW_MS) * 1000
+    return followsClock ? Math.max(fence, 1) : fence + FENCE_MARGIN
   }
 
   async #checkEmpty(): Promise<void> {

@@ -4,6 +4,7 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import { redis } from '../../../src/engines/database/redis/index.ts'
 import type { Session } from '../../../src/engines/database/session.ts'
 import { startExport } from '../../../src/store/backup/store-export.ts'
+import { StoreImport } from '../../../src/store/backup/store-import.ts'
 import { aborted } from '../../../src/store/locks/roles.ts'
 import { type Store, storeInternals } from '../../../src/store/store.ts'
 import { Authority } from '../../support/certificates.ts'
@@ -82,6 +83,16 @@ describeServer(REDIS, 'the driver', (shared) => {
     expect(await Promise.allSettled(calls)).toMatchObject([refused, { value: true }, refused, { value: 'held' }])
     expect(await store.count()).toBe(0)
     await new Promise<void>((started) => store.singleton('cleanup', () => started()))
+  })
+
+  it("keeps fencing tokens near the clock after an import of another server's tokens", async () => {
+    await using nodes = await readyStores([redis(server().url, { prefix: 'moved:' })])
+    const { core } = storeInternals(nodes.stores[0])
+    const plan = { checksum: '', fence: Date.now() * 1000, heads: [], functions: [], restart: false }
+    await new StoreImport(core, { raiseFence: async (floor) => core.features.raiseFence(floor) }, plan).start()
+    const fence = await nodes.stores[0].lock('job', (lock) => lock.fence)
+    expect(fence).toBeGreaterThan(plan.fence)
+    expect(fence).toBeLessThan((Date.now() + 1000) * 1000)
   })
 
   it('can export a full server', async () => {

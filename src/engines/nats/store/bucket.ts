@@ -75,6 +75,8 @@ const MAX_LIST_INTERVAL_MS = 5 * 60_000
 const SUBJECTS_PER_PAGE = 100_000
 /** A write with no reply after this long is retried, because its server may have failed. */
 const WRITE_TIMEOUT_MS = 3000
+/** Writes wait until a silent server is detected, which takes up to three pings. */
+const PING_INTERVAL_MS = 5000
 
 /**
  * A JetStream KV bucket with a complete copy in memory. A watch keeps the copy up to date, in revision order. After a
@@ -122,7 +124,10 @@ export class Bucket {
     this.#clock = clock
     this.#listener = listener
     this.#markers = new MarkerPurger(clock, (key, revision) => this.#purge(key, revision))
-    this.#session = new NatsClient(setup.source, clock, {
+    const { source } = setup
+    const pinging =
+      'options' in source ? { ...source, options: { pingInterval: PING_INTERVAL_MS, ...source.options } } : source
+    this.#session = new NatsClient(pinging, clock, {
       up: (connection) => this.#up(connection),
       down: (error) => this.#down(error),
       refused: (error) => this.#refused(error),

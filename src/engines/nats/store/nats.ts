@@ -23,7 +23,7 @@ const RULES = {
   storage: [oneOf('file', 'memory'), 'file'],
 } as const
 
-/** Options for {@link nats}, including the connection options. */
+/** Options for {@link nats}, including the connection options. Here, `pingInterval` defaults to 5,000 ms. */
 export interface NatsStoreOptions extends NatsConnectionOptions, EngineOptions {}
 
 const capabilities: StoreCapabilities = Object.freeze({
