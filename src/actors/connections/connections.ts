@@ -79,6 +79,11 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   })
   /** The output of the running turn. */
   #outbox: PendingFrames | undefined
+  /**
+   * Set once a running `onConnect` has sent its connection something, which may be a snapshot. Later broadcasts from
+   * outside the turn then join the turn's output, and are taken back if the hook closes the connection.
+   */
+  #joining: { readonly connection: HostedConnection; readonly broadcasts: Output[] } | undefined
   /** Set once `onStart` has succeeded. */
   #actor: Record<Hook, (...args: unknown[]) => unknown> | undefined
   #isFlushed = false
@@ -167,6 +172,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
 
   turnEnded({ isError, name }: Turn, actor: object | undefined): void {
     this.#outbox = undefined
+    this.#joining = undefined
     if (isError) this.#keptData.rollBack(this.#touched)
     else if (this.#touched.size > 0) this.#touched.clear()
     this.#keptData.turnEnded()
@@ -217,7 +223,15 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   broadcast(message: ConnectionMessage | ArrayBuffer, except: ConnectionSelection | undefined): void {
     const skipped = except === undefined || except === null ? undefined : selectedIds(except)
     const recipients = skipped === undefined ? this.list() : this.list().filter(({ id }) => !skipped.has(id))
-    this.#output(recipients, snapshotMessage(message, this.#host.environment.limits.connectionSendBytes))
+    const snapshot = snapshotMessage(message, this.#host.environment.limits.connectionSendBytes)
+    this.#output(recipients, snapshot)
+
+    const joining = this.#joining
+    if (!joining?.connection.isOpen || skipped?.has(joining.connection.id) || recipients.includes(joining.connection))
+      return
+    const output: Output = [snapshot, [joining.connection.socket]]
+    joining.broadcasts.push(output)
+    this.#outbox?.frame(joining.connection.outlet).push(output)
   }
 
   send(connection: HostedConnection, message: ConnectionMessage | ArrayBuffer): void {
@@ -231,6 +245,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
       this.#keptData.checkpoint(connection)
       this.#touched.add(connection)
       connection.closing = status
+      if (this.#joining?.connection === connection) for (const [, sockets] of this.#joining.broadcasts) sockets.shift()
       this.#output([connection], status)
     }
   }
@@ -248,7 +263,10 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     if (turn === undefined && isStopped) return this.#host.problems.warnOnce(this, 'late output', LATE_OUTPUT)
 
     const outbox = turn === undefined ? new PendingFrames() : this.#outboxOf(turn)
-    for (const { outlet, socket } of recipients) outbox.add(outlet, socket, action)
+    for (const connection of recipients) {
+      outbox.add(connection.outlet, connection.socket, action)
+      if (turn !== undefined && connection.snapshot === undefined) this.#joining ??= { connection, broadcasts: [] }
+    }
     if (turn !== undefined) return
     this.#hasSentOutsideTurn = true
     this.#record.afterCommit(outbox)
