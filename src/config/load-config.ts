@@ -1,6 +1,6 @@
 import { resolve } from 'node:path'
 import { plainObject, rejectUnknownOptions, string, withoutUndefined } from '../base/options.ts'
-import type { TlsOptions, TlsSource } from '../erlang/link/tls-options.ts'
+import type { TlsOptions, TlsSource } from '../index.ts'
 import { checkStartOptions, type StartOptions } from '../start/tsunagi-node.ts'
 import { ConfigError, withSource } from './config-error.ts'
 import { DEFAULT_FILES, readConfigFile } from './config-file.ts'
