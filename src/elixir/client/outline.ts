@@ -31,7 +31,7 @@ import { definedEntries, isArray, isBareObject } from './collections.ts'
 import { decimal } from './decimal.ts'
 import { needsDefaults } from './defaults.ts'
 import { keyFor, propertyNames, toCamelCase } from './names.ts'
-import { findOrigin, moduleOf } from './origin.ts'
+import { findOrigin, moduleOf, remember } from './origin.ts'
 import { float } from './scalars.ts'
 import {
   atomFields,
@@ -401,9 +401,16 @@ export function withOrigin(value: unknown, encoding: Encoding): unknown {
   if (json === undefined || moduleOf(value) !== undefined) return value
   const outlines: Record<string, Outline> = JSON.parse(json)
   const outline = outlines[keyFor(name, propertyNames(Object.keys(outlines)))]
+  if (outline === undefined) return value
+  const restored = new RestoredField(name, value, outline, encoding)
+
+  // An edited map still has string keys.
+  const hasStringKeys = isMap(restored.term) && typeof [...restored.term.keys()][0] === 'string'
+  const origin = !restored.fits && hasStringKeys ? findOrigin(encoding.decode(restored.term)) : undefined
+  if (origin !== undefined && isBareObject(value)) return remember({ ...value }, origin.term, origin.type)
+
   // Structs keep their own types, and a keyword list would not become an object again.
-  const restored = outline === undefined ? undefined : new RestoredField(name, value, outline, encoding)
-  if (!restored?.fits || restored.hasStructs || (isList(restored.term) && !isArray(value))) return value
+  if (!restored.fits || restored.hasStructs || (isList(restored.term) && !isArray(value))) return value
   return isBytes(value) ? value : encoding.decode(restored.term)
 }
 

@@ -314,6 +314,12 @@ describe('a copy of a struct', () => {
     expectSame(await sent(value, t.params()), elixir.params(value))
   })
 
+  it('has maps that keep their string keys when they are edited and sent alone', async () => {
+    const original = fromElixir<Loose>(scope({ extra: new Map([['taxRate', new Float(20)]]) }))
+    const edited = (it: Loose) => Object.assign(it.extra as Loose, { lateFee: 5 })
+    expectSame(await sent(edited(copyOf(original))), await sent(edited(original)))
+  })
+
   it('gives the same params as its original', async () => {
     const original = fromElixir(user({ plan: new Map([['fontSize', 1]]), extra: map({ a_b: atom('c') }) }), userType)
     expectSame(await sent(copyOf(original), t.params(userType)), await sent(original, t.params(userType)))
