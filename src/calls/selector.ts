@@ -47,6 +47,8 @@ export interface SelectorProxyOptions<Api> extends ProxyOptions<Api> {
 /** Options for {@link SelectorCalls.call}. */
 export interface SelectorCallOptions extends RpcOptions {
   readonly idempotent?: boolean
+  /** Calls that share this object go to the same node, for as long as it is available. */
+  readonly affinity?: { node?: Atom }
 }
 
 /** Calls functions through `erpc` on any node that matches a selector. */
@@ -73,7 +75,9 @@ export class SelectorCalls {
     args: readonly Term[],
     options: SelectorCallOptions = {},
   ): Promise<Term> {
-    return await new SelectorCall(this, new NodePool(this, selector, module), module, name, args, options).start([])
+    const pool = new NodePool(this, selector, module)
+    pool.isEjected = (node) => node !== (options.affinity?.node ?? node)
+    return await new SelectorCall(this, pool, module, name, args, options).start([])
   }
 
   /** @throws OptionError */
@@ -104,6 +108,7 @@ export class SelectorCalls {
 /** The connected nodes that match a selector, unless the module's application is known not to be running there. */
 class NodePool implements ProviderPool {
   cursor = randomInt(2 ** 16)
+  isEjected?: (node: Atom) => boolean
   readonly description: string
   readonly applicationOn: (node: Atom) => BeamApplication | undefined
   readonly #core: NodeCore
@@ -242,6 +247,7 @@ class SelectorCall extends Pending<Term> implements BalancedCall {
   attempt(node: Atom): void {
     const attempt = new AbortController()
     this.#attempts.set(node, attempt)
+    if (this.#options.affinity !== undefined) this.#options.affinity.node = node
     this.target = { ...this.target, node: node.name }
 
     const application = this.pool.applicationOn(node)

@@ -76,12 +76,14 @@ export function createClient<Client extends object = UntypedClient>(
     if (similar) warnOnce(`idempotent: the client of ${module} has no method ${name} (did you mean ${similar}?)`)
   }
 
-  const rpc = (of: string, name: string, args: readonly Term[], isIdempotent: boolean): Promise<Term> => {
-    const callOptions = { timeout, ...(signal && { signal }), terms: TERMS, idempotent: isIdempotent }
-    return internalsOf(node).selectors.call(selector, of, name, args, callOptions)
-  }
-
   const call = async (method: string, values: readonly unknown[]): Promise<unknown> => {
+    // During a deploy, nodes have different schemas, so the one that describes the structs must also run the function.
+    const affinity = {}
+    const rpc = (of: string, name: string, args: readonly Term[], isIdempotent: boolean): Promise<Term> => {
+      const callOptions = { timeout, ...(signal && { signal }), terms: TERMS, idempotent: isIdempotent, affinity }
+      return internalsOf(node).selectors.call(selector, of, name, args, callOptions)
+    }
+
     const declared = Object.hasOwn(specs, method) ? specs[method] : undefined
     const clauses = declared ?? spec(elixirName(method), new Array(values.length).fill(term))
     const prepared = prepareCall([clauses].flat(), values)
