@@ -113,7 +113,7 @@ function* linkProblems(node: KnownNode, model: ClusterModel, nameOf: NodeNameFor
 function* certificateProblems({ facts, name }: KnownNode, now: number, nameOf: NodeNameFormatter): Iterable<Finding> {
   for (const { expires, of, subject, validFrom } of facts.certificates) {
     // Tools such as cert-manager renew a certificate when a third of its lifetime is left.
-    const warningMs = Math.min(CERTIFICATE_WARNING_MS, (expires - (validFrom ?? 0)) / 4)
+    const warningMs = Math.min(CERTIFICATE_WARNING_MS, (expires - (validFrom ?? Number.NEGATIVE_INFINITY)) / 4)
     if (of !== 'own' || expires - now >= warningMs) continue
     const certificate = {
       subject: `${subject} of ${nameOf(name)}`.trim(),
