@@ -55,7 +55,7 @@ export interface ParticipantOwner extends Partial<Pick<RecoveryHost, 'forEachSoc
   onSuccessorsChanged(): void
 }
 
-/** One server's side of the protocol between the servers of a namespace. It has no sockets of its own. */
+/** One server's side of the protocol between the servers of a namespace. It holds no sockets. */
 export class Participant {
   readonly namespace: string
   readonly channel: NamespaceChannel

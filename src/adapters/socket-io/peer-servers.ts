@@ -22,7 +22,7 @@ interface PeerServer {
   readonly node: string
   isEmitter: boolean
   heardAt: number
-  /** How the server takes part in recovery. It is `unknown` until its first heartbeat, and stays so for a 0.6.0 server without recovery. */
+  /** The server's role in recovery. It is `unknown` until its first heartbeat, and stays so for a 0.6.0 server without recovery. */
   recovery: 'unknown' | 'none' | 'legacy' | 'owner' | 'retired'
 }
 
@@ -120,7 +120,7 @@ export class PeerServers {
     this.#claims.get(requestId)?.(uid, reply)
   }
 
-  /** An adapter that emits after it has closed looks like a new emitter, and never announces its end again. */
+  /** An adapter that emits after it has closed looks like a new emitter, and never reports that it has closed again. */
   #forgetClosed(): void {
     const since = monotonicNow() - this.#timeoutMs
     for (const [uid, { recovery, isEmitter, heardAt }] of this.#peers) {

@@ -101,7 +101,7 @@ export class SessionCustody {
     if (this.#held.delete(pid)) this.changes.call(pid)
   }
 
-  /** Copies those of the sessions that another server could restore, although it lacks this server's local events. */
+  /** Copies the sessions that another server could restore, although it lacks this server's local events. */
   export(pids: readonly string[]): PortableSession[] {
     return pids.flatMap((pid) => {
       const held = this.#held.get(pid)

@@ -271,7 +271,7 @@ export class Service implements AsyncDisposable {
     } catch (error) {
       // Losing the role during the start is not a failure.
       if (handle.signal.aborted || hasCode(error, 'ERR_LOCK_LOST')) return
-      // The candidacy would take this for the end of its own store, and never try again.
+      // The candidacy would assume that this store had closed, and never try again.
       if (hasCode(error, 'ERR_CLOSED') && !this.#core.closed) return this.#onFailure(error)
       throw error
     } finally {

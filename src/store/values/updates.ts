@@ -12,7 +12,7 @@ import { type Changed, deleteKey, KEEP_VALUE, Update, type UpdateRequest } from 
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 import { type NormalizedValue, ValueNormalizer } from './value-normalizer.ts'
 
-/** A batch holds every update's result until it is written, so it ends once those have this size. */
+/** A batch holds every update's result until it is written, so this limits their total size. */
 const MAX_BATCH_BYTES = 16 * 2 ** 20
 /** The maximum number of pending updates on this node. */
 const MAX_PENDING_UPDATES = 1_000_000
