@@ -9,8 +9,8 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: 'A part of {{ $labels.job }} does not work: {{ $labels.kind }}'
-          description: tsunagi status says what broke, since when and what to do. So does the dashboard.
+          summary: '{{ $labels.job }} has an alarm: {{ $labels.kind }}'
+          description: Run tsunagi status or open the dashboard for details and advice.
 
       # Keep `for` below ten minutes: warnings about lost data (at-risk) and departed BEAM nodes (gone) last only that long.
       - alert: TsunagiWarning
@@ -19,7 +19,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: '{{ $labels.job }} needs attention: {{ $labels.kind }}'
-          description: tsunagi status says what is wrong, since when and what to do. So does the dashboard.
+          description: Run tsunagi status or open the dashboard for details and advice.
 
       # Without any node, nobody reports problems. Silence this alert for a day when you retire a job.
       - alert: TsunagiSilent
@@ -29,7 +29,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: 'No node of {{ $labels.job }} answers'
+          summary: 'No {{ $labels.job }} node is responding'
           description: Either all nodes are down, or Prometheus cannot reach their dashboards.
 
       - alert: TsunagiNodeNotReady

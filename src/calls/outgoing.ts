@@ -438,9 +438,11 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
   }
 
   #startTrace(node: Atom): void {
-    const { processes, self } = this.#channel.core
+    const { options, processes, self } = this.#channel.core
     const describe = (): TracedCall => ({ kind: 'rpc', self: self.name, node: node.name, target: this.label })
-    this.#trace = this.#inCallerContext?.(() => OutgoingCall.begin(processes.tracer, describe))
+    this.#trace = this.#inCallerContext?.(() =>
+      OutgoingCall.begin(processes.tracer, describe, options.clock.now() - this.#startedAt),
+    )
   }
 
   #setAttemptAside(): void {

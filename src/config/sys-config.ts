@@ -117,6 +117,9 @@ export async function readTerm(path: string, example: string): Promise<Term> {
   } catch (cause) {
     if (!(cause instanceof ParseError)) throw cause
     const { offset, line, column } = cause
+    if (/^:?\w*\(/.test(text.slice(offset))) {
+      throw new ConfigError(path, `line ${line}, column ${column}: function calls are not supported`)
+    }
     if (!mayBeSecret(text, offset)) throw new ConfigError(path, cause.message, { cause })
     throw new ConfigError(
       path,

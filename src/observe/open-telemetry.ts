@@ -4,6 +4,7 @@ import { hostOf } from '../base/node-name.ts'
 import { loadOptional } from '../base/optional-package.ts'
 import { boolean, rejectUnknownOptions } from '../base/options.ts'
 import { onCompletion } from '../base/promise-like.ts'
+import { wallClock } from '../base/timers.ts'
 import type { CallSpan, CallTracer, TraceCarrier, TracedCall, Tracing } from '../erlang/process/call-trace.ts'
 
 type Api = typeof import('@opentelemetry/api')
@@ -12,6 +13,8 @@ type Api = typeof import('@opentelemetry/api')
 const ID = /(?<![a-z\d])(?:[\da-f]{8}(?:-[\da-f]{4,12}){4}|(?=[a-f]*\d)[\da-f]{8,}|\d+)(?![a-z\d])/gi
 /** Bounds the span names if ids cannot be recognized. */
 const MAX_SERVER_NAMES = 200
+/** A shorter wait is left out of a span, because the SDK measures a backdated span only in whole milliseconds. */
+const MIN_WAIT_MS = 10
 
 /** Options of {@link openTelemetry}. */
 export interface OpenTelemetryOptions {
@@ -79,10 +82,10 @@ class OpenTelemetryTracer implements CallTracer {
     this.#propagator = propagator ?? api.propagation
   }
 
-  call(call: TracedCall): CallSpan {
+  call(call: TracedCall, waitedMs = 0): CallSpan {
     const { context, defaultTextMapSetter, SpanKind, trace } = this.#api
     const active = context.active()
-    const span = this.#start(call, SpanKind.CLIENT, { 'server.address': hostOf(call.node) }, active)
+    const span = this.#start(call, SpanKind.CLIENT, { 'server.address': hostOf(call.node) }, active, waitedMs)
     const carrier: Record<string, string> = {}
     this.#propagator.inject(trace.setSpan(active, span), carrier, defaultTextMapSetter)
     return { carrier, beam: this.#beam, end: (failure) => this.#end(span, failure) }
@@ -100,7 +103,7 @@ class OpenTelemetryTracer implements CallTracer {
     )
   }
 
-  #start(call: TracedCall, kind: SpanKind, addresses: Attributes, parent: Context): Span {
+  #start(call: TracedCall, kind: SpanKind, addresses: Attributes, parent: Context, waitedMs = 0): Span {
     const { kind: what, node, self, target } = call
     const service = what === 'rpc' ? target.slice(0, target.indexOf(':')) : this.#serverName(target)
     const method = what === 'rpc' ? target : service === undefined ? 'call' : `${service}/call`
@@ -114,7 +117,8 @@ class OpenTelemetryTracer implements CallTracer {
       'tsunagi.peer': node,
     }
 
-    return this.#tracer.startSpan(method, { kind, attributes }, parent)
+    const start = waitedMs >= MIN_WAIT_MS && { startTime: wallClock() - Math.floor(waitedMs) }
+    return this.#tracer.startSpan(method, { kind, attributes, ...start }, parent)
   }
 
   /** A server's name without ids, because span names must have low cardinality. Undefined if there is no such name. */

@@ -1,5 +1,6 @@
 import { formatLocalDate } from '../base/local-time.ts'
 import { isCliNode } from '../base/node-name.ts'
+import { renewalOverdueAt } from '../erlang/link/tls-certificate.ts'
 import type { ClusterModel } from './cluster-model.ts'
 import { diskOf, type Finding, formatSize, isCurrent, type NodeNameFormatter, nodeFinding } from './finding.ts'
 import type { KnownNode } from './known-node.ts'
@@ -112,9 +113,9 @@ function* linkProblems(node: KnownNode, model: ClusterModel, nameOf: NodeNameFor
 
 function* certificateProblems({ facts, name }: KnownNode, now: number, nameOf: NodeNameFormatter): Iterable<Finding> {
   for (const { expires, of, subject, validFrom } of facts.certificates) {
-    // Tools such as cert-manager renew a certificate when a third of its lifetime is left.
-    const warningMs = Math.min(CERTIFICATE_WARNING_MS, (expires - (validFrom ?? Number.NEGATIVE_INFINITY)) / 4)
-    if (of !== 'own' || expires - now >= warningMs) continue
+    const overdueAt = renewalOverdueAt({ expires, validFrom: validFrom ?? Number.NEGATIVE_INFINITY })
+    const since = Math.max(overdueAt, expires - CERTIFICATE_WARNING_MS)
+    if (of !== 'own' || now <= since) continue
     const certificate = {
       subject: `${subject} of ${nameOf(name)}`.trim(),
       nodes: [name],
@@ -122,7 +123,7 @@ function* certificateProblems({ facts, name }: KnownNode, now: number, nameOf: N
       reason: formatDay(expires),
     }
     if (expires < now) yield { ...certificate, kind: 'expired', since: expires, noted: true }
-    else yield { ...certificate, kind: 'expiring', since: expires - warningMs, noted: true }
+    else yield { ...certificate, kind: 'expiring', since, noted: true }
   }
 }
 

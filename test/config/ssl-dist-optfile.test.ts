@@ -59,6 +59,11 @@ it('uses a common server name instead of the host names', async () => {
 
 it.each([
   ['verify_fun', '{verify_fun, {fun mydist:verify/3, "state"}}', /verify_fun: not supported: it is an Erlang function/],
+  [
+    'a call',
+    '{customize_hostname_check, [{match_fun, public_key:f(https)}]}',
+    /line 1.*function calls are not supported/,
+  ],
   ['crl_check', '{crl_check, true}', /crl_check: not supported/],
   ['verify', '{verify, verify_me}', /server\.verify: expected verify_peer or verify_none, got verify_me/],
   ['versions', "{versions, ['tlsv1.1']}", /server\.versions: expected 'tlsv1\.2', 'tlsv1\.3' or both/],

@@ -14,8 +14,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: shop, kind: lost }
             exp_annotations:
-              summary: 'A part of shop does not work: lost'
-              description: tsunagi status says what broke, since when and what to do. So does the dashboard.
+              summary: 'shop has an alarm: lost'
+              description: Run tsunagi status or open the dashboard for details and advice.
       - { eval_time: 11m, alertname: TsunagiProblem }
 
   - name: a BEAM node is gone, and the warning ends by itself after ten minutes
@@ -30,7 +30,7 @@ tests:
           - exp_labels: { severity: warning, job: shop, kind: gone }
             exp_annotations:
               summary: 'shop needs attention: gone'
-              description: tsunagi status says what is wrong, since when and what to do. So does the dashboard.
+              description: Run tsunagi status or open the dashboard for details and advice.
       - { eval_time: 16m, alertname: TsunagiWarning }
 
   - name: a merge discards writes, and the node that noticed it is replaced
@@ -45,7 +45,7 @@ tests:
           - exp_labels: { severity: warning, job: shop, kind: at-risk }
             exp_annotations:
               summary: 'shop needs attention: at-risk'
-              description: tsunagi status says what is wrong, since when and what to do. So does the dashboard.
+              description: Run tsunagi status or open the dashboard for details and advice.
 
   - name: service discovery removes all targets
     interval: 15s
@@ -58,7 +58,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: shop }
             exp_annotations:
-              summary: No node of shop answers
+              summary: No shop node is responding
               description: Either all nodes are down, or Prometheus cannot reach their dashboards.
 
   - name: a deploy replaces all nodes, one after the other
@@ -88,5 +88,5 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: shop }
             exp_annotations:
-              summary: No node of shop answers
+              summary: No shop node is responding
               description: Either all nodes are down, or Prometheus cannot reach their dashboards.

@@ -9,6 +9,7 @@ import {
 } from '@opentelemetry/sdk-trace-base'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
 import { GenServer, noReply } from '../../src/erlang/process/gen-server.ts'
+import { asInternalCall } from '../../src/erlang/process/response-times.ts'
 import type { Term } from '../../src/erlang/term/index.ts'
 import { openTelemetry } from '../../src/observe/open-telemetry.ts'
 import type { TsunagiNode } from '../../src/start/tsunagi.ts'
@@ -231,4 +232,23 @@ describe('OpenTelemetry traces', () => {
   it('reject an unknown option', () => {
     expect(() => openTelemetry({ tracer } as never)).toThrow(/tracer/)
   })
+})
+
+it("creates no spans for pings and for Tsunagi's own calls", async () => {
+  await a.ping(b.name)
+  await asInternalCall(() => a.call({ name: 'tsunagi_observe', node: b.name }, 'report'))
+  await asInternalCall(() => a.rpc(b.name, 'code', 'ensure_loaded', [])).catch(() => {})
+
+  expect(exporter.getFinishedSpans().map(({ name }) => name)).toEqual([])
+})
+
+it("includes the wait for a provider in the caller's span", async () => {
+  const { spans } = await traced(async () => {
+    const call = a.proxy<{ get(): number }>('missing', { timeout: 300 }).get()
+    await new Promise((resolve) => setTimeout(resolve, 100))
+    tracer.startSpan('meanwhile').end()
+    return await call
+  })
+
+  expect(spans.at(-1)?.name).toBe('meanwhile')
 })

@@ -29,11 +29,18 @@ export function describeCertificate(x509: X509Certificate): Certificate {
   }
 }
 
+/**
+ * When the last quarter of a certificate's lifetime starts. Its expiry is no concern until then, because tools such as
+ * cert-manager renew it when a third is left.
+ */
+export function renewalOverdueAt({ expires, validFrom }: Pick<Certificate, 'expires' | 'validFrom'>): number {
+  return expires - (expires - validFrom) / 4
+}
+
 /** Returns all certificates of a PEM file in order. @throws the error of `X509Certificate` for an invalid one */
 export function parseCertificates(pem: string): X509Certificate[] {
-  const blocks = pem.match(
-    /-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----[^-]*-----END (?:TRUSTED |X509 )?CERTIFICATE-----/g,
-  )
+  // The last line is optional here, so that a truncated certificate is an error rather than being skipped.
+  const blocks = pem.match(/-----BEGIN (?:TRUSTED |X509 )?CERTIFICATE-----[^-]*(?:-----END [A-Z\d ]+-----)?/g)
   return (blocks ?? []).map((block) => new X509Certificate(block))
 }
 

@@ -8,7 +8,7 @@ import type { Logger } from '../../base/logger.ts'
 import { decodeFile } from '../../base/text-file.ts'
 import { wallClock } from '../../base/timers.ts'
 import { withTimeout } from '../../base/wait.ts'
-import { type Certificate, describeCertificate, parseCertificates } from './tls-certificate.ts'
+import { type Certificate, describeCertificate, parseCertificates, renewalOverdueAt } from './tls-certificate.ts'
 import { type ResolvedTls, type ResolvedTlsRole, resolveTls, type TlsSource } from './tls-options.ts'
 
 /** One of the node's own certificates and the role it is used for, or the certificate of an issuing CA. */
@@ -100,11 +100,13 @@ export class TlsCredentials implements Disposable {
   }
 
   /** Reloads the certificates now. Resolves to true if they have changed. Errors are logged, not thrown. */
-  reload(): Promise<boolean> {
+  async reload(): Promise<boolean> {
+    // A reload that is already running may have read the files before the caller replaced them.
+    const changed = this.#reloading !== undefined && (await this.#reloading)
     this.#reloading ??= this.#reload().finally(() => {
       this.#reloading = undefined
     })
-    return this.#reloading
+    return (await this.#reloading) || changed
   }
 
   [Symbol.dispose](): void {
@@ -118,6 +120,7 @@ export class TlsCredentials implements Disposable {
       const changed = await withTimeout({ clock, timeout: RELOAD_TIMEOUT_MS }, 'they did not load', (signal) =>
         this.#load(signal),
       )
+      this.#failure = undefined
       if (changed) logger.info({ certificates: this.#settings.certificates }, 'loaded new certificates for new links')
       return changed
     } catch (error) {
@@ -152,7 +155,6 @@ export class TlsCredentials implements Disposable {
 
     this.#digest = digest
     this.#settings = settings
-    this.#failure = undefined
     return true
   }
 
@@ -285,7 +287,7 @@ const DAY_MS = 86_400_000
 /** Days before expiry at which a warning is logged. 0 is the expiry itself. */
 const WARNING_DAYS = [0, 1, 7, 30] as const
 
-/** Logs a warning 30 days, 7 days and 1 day before a certificate expires, and when it has expired. */
+/** Logs a warning 30 days, 7 days and 1 day before an overdue certificate expires, and when it has expired. */
 export class ExpiryWatch {
   readonly #logger: Logger
   readonly #wallClock: () => number
@@ -305,7 +307,9 @@ export class ExpiryWatch {
     for (const fingerprint of this.#stages.keys()) if (!known.has(fingerprint)) this.#stages.delete(fingerprint)
 
     for (const certificate of certificates) {
-      const daysLeft = (certificate.expires - this.#wallClock()) / DAY_MS
+      const now = this.#wallClock()
+      if (now < renewalOverdueAt(certificate)) continue
+      const daysLeft = (certificate.expires - now) / DAY_MS
       const stage = WARNING_DAYS.find((days) => daysLeft <= days)
       if (stage === undefined || stage >= (this.#stages.get(certificate.fingerprint) ?? Number.POSITIVE_INFINITY))
         continue
@@ -317,11 +321,13 @@ export class ExpiryWatch {
   }
 }
 
-function expiryMessage({ subject, use, expires }: OwnCertificate, daysLeft: number): string {
+function expiryMessage({ names, subject, use, expires }: OwnCertificate, daysLeft: number): string {
   const whose =
-    use === 'authority' ? `the CA ${subject} that issued this node's certificate` : `this node's certificate ${subject}`
+    use === 'authority'
+      ? `the CA ${subject} that issued this node's certificate`
+      : `this node's certificate ${subject || names.join(', ')}`
   const when = new Date(expires).toISOString()
   if (daysLeft <= 0) return `${whose} expired on ${when}: peers no longer accept it, but existing links stay open`
   const days = Math.ceil(daysLeft)
-  return `${whose} expires in ${days === 1 ? '1 day' : `${days} days`}, on ${when}`
+  return `${whose} expires ${days === 1 ? 'within a day' : `in ${days} days`}, on ${when}`
 }

@@ -298,7 +298,9 @@ export function coversHost(x509: X509Certificate, host: string): boolean {
 
 /** Whether one of the certificate's names, or `CN:` and its common name, matches one of the patterns. */
 export function matchesAllowedName({ names, subject }: Certificate, patterns: readonly string[]): boolean {
-  const commonNames = subject.split(', ').flatMap((part) => (part.startsWith('CN=') ? [`CN:${part.slice(3)}`] : []))
+  // A comma inside a field is escaped, and does not start another field.
+  const fields = [...subject.matchAll(/((?:\\.|[^\\,])+)(?:, |$)/g)]
+  const commonNames = fields.flatMap(([, part]) => (part?.startsWith('CN=') ? [`CN:${part.slice(3)}`] : []))
   return patterns.some((pattern) => [...names, ...commonNames].some((name) => matches(pattern, name)))
 }
 
@@ -343,7 +345,7 @@ const verificationErrors: Readonly<Record<string, Diagnosis>> = {
   ],
   ERR_TLS_CERT_ALTNAME_INVALID: ['ERR_CONNECT_TLS_HOST', 'has a certificate for other hosts'],
   HOSTNAME_MISMATCH: ['ERR_CONNECT_TLS_HOST', 'has a certificate for other hosts'],
-  UNABLE_TO_GET_ISSUER_CERT: ['ERR_CONNECT_TLS_UNTRUSTED', UNTRUSTED_MESSAGE],
+  UNABLE_TO_GET_ISSUER_CERT: ['ERR_CONNECT_TLS_UNTRUSTED', 'has a certificate whose root CA is missing from tls.ca'],
   UNABLE_TO_GET_ISSUER_CERT_LOCALLY: ['ERR_CONNECT_TLS_UNTRUSTED', UNTRUSTED_MESSAGE],
   UNABLE_TO_VERIFY_LEAF_SIGNATURE: ['ERR_CONNECT_TLS_UNTRUSTED', UNTRUSTED_MESSAGE],
   SELF_SIGNED_CERT_IN_CHAIN: ['ERR_CONNECT_TLS_UNTRUSTED', UNTRUSTED_MESSAGE],

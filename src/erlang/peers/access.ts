@@ -215,7 +215,7 @@ async function readCookieFile(path: string): Promise<string | undefined> {
 
 /** Validates that OTP can use a cookie: 1 to 255 ISO 8859-1 characters. Error messages never include the cookie. */
 export function checkCookie(value: unknown, option: string): string {
-  const problem = typeof value === 'string' ? describeCookieProblem(value) : `a ${typeof value}`
+  const problem = typeof value === 'string' ? describeCookieProblem(value) : `a value of type ${typeof value}`
   if (problem === undefined) return value as string
   const expected = 'a string of 1 to 255 printable ISO 8859-1 characters'
   throw new OptionError(

@@ -28,7 +28,7 @@ export interface LocalNodeEvents {
   'send-failed': [name: string, dropped: number, error: unknown]
   /**
    * This node's certificate, or an issuing CA's certificate, expires in `daysLeft` days. Emitted when 30, 7, 1 and 0
-   * days are left, and when the node starts with fewer than 30.
+   * days are left, and when the node starts with fewer than 30, but not before the last quarter of its lifetime.
    */
   'certificate-expiring': [certificate: OwnCertificate, daysLeft: number]
   /**

@@ -30,8 +30,8 @@ export interface CallSpan {
 
 /** Traces calls across nodes. Its methods must not throw. */
 export interface CallTracer {
-  /** Called when this node makes a call. */
-  call(call: TracedCall): CallSpan
+  /** Called when this node sends a call, which has waited `waitedMs` for a provider or an actor host. */
+  call(call: TracedCall, waitedMs?: number): CallSpan
   /** Runs a call's handler in the trace context that arrived with the call. */
   serve<T>(call: TracedCall, carrier: TraceCarrier | undefined, run: () => T): T
 }
@@ -64,20 +64,21 @@ const incomingChannels = createChannels('serve')
 export class OutgoingCall {
   readonly #call: TracedCall
   readonly #span: CallSpan | undefined
-  readonly #startedAt = monotonicNow()
+  readonly #startedAt: number
   readonly #inCallerContext = captureContext()
 
-  private constructor(call: TracedCall, span: CallSpan | undefined) {
+  private constructor(call: TracedCall, span: CallSpan | undefined, waitedMs: number) {
+    this.#startedAt = monotonicNow() - waitedMs
     this.#call = call
     this.#span = span
   }
 
   /** Returns undefined if there is no tracer and no channel subscriber. That check is cheap. */
-  static begin(tracer: CallTracer | undefined, describe: () => TracedCall): OutgoingCall | undefined {
+  static begin(tracer: CallTracer | undefined, describe: () => TracedCall, waitedMs = 0): OutgoingCall | undefined {
     if (!tracesOutgoing(tracer)) return undefined
     const call = describe()
     outgoingChannels.start.publish(call)
-    return new OutgoingCall(call, tracer?.call(call))
+    return new OutgoingCall(call, tracer?.call(call, waitedMs), waitedMs)
   }
 
   /** The trace token for a Tsunagi node. */

@@ -24,7 +24,7 @@ import { FAILING_SERVER, recordServerFailure } from './failing-servers.ts'
 import { callMessage, castMessage, GEN_CALL, isReply } from './gen.ts'
 import type { ProcessTable } from './process-table.ts'
 import type { ReferenceUse } from './references.ts'
-import { type CallOutcome, isApplicationCall, outcomeOf } from './response-times.ts'
+import { type CallOutcome, isApplicationCall, KERNEL_SERVERS, outcomeOf } from './response-times.ts'
 import type { MessageReceiver } from './router.ts'
 import { type Sender, sendMessage } from './send.ts'
 import { recordCallTimeout, TIMED_OUT_CALLS } from './timed-out-calls.ts'
@@ -33,8 +33,6 @@ import type { Watchable, Watcher, Watchers } from './watchers.ts'
 const DEFAULT_TIMEOUT_MS = 5_000
 const CALL_OPTIONS = ['timeout', 'signal', 'terms']
 const CALLING_SELF = atom('calling_self')
-/** Tsunagi calls these servers of Erlang's kernel application on its own behalf. */
-const KERNEL_SERVERS: ReadonlySet<string> = new Set(['net_kernel', 'rex', 'global_name_server'])
 /** The name under which all calls to pids are measured. */
 const UNNAMED = '(pid)'
 
@@ -149,7 +147,7 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
     return this
   }
 
-  /** Makes the call count toward the response times. */
+  /** Makes the call count toward the metrics and traces. */
   measure(reportsFailures: boolean): void {
     const name = this.#to instanceof Pid ? UNNAMED : this.#to.name.name
     if (KERNEL_SERVERS.has(name)) return
@@ -163,12 +161,14 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
       const to = this.#to
       const node = nodeOf(to)
       const { router, tracer } = this.#table
-      this.#outgoing = OutgoingCall.begin(tracer, () => ({
-        kind: 'call',
-        self: router.nodeAtom.name,
-        node: node.name,
-        target: to instanceof Pid ? String(to) : to.name.name,
-      }))
+      if (this.#measuredAs !== undefined) {
+        this.#outgoing = OutgoingCall.begin(tracer, () => ({
+          kind: 'call',
+          self: router.nodeAtom.name,
+          node: node.name,
+          target: to instanceof Pid ? String(to) : to.name.name,
+        }))
+      }
 
       if (node === router.nodeAtom) this.#sendLocal(callMessage(label, this.#caller.pid, this.ref, request))
       else this.#sendRemote(node, label, request)
@@ -249,10 +249,10 @@ export class PendingCall extends Pending<Term> implements Watcher, ReferenceUse,
   #account(outcome: CallOutcome, failure?: { readonly error: unknown }): void {
     const { durations, responseTimes } = this.#table
     this.#outgoing?.end(failure)
-    if (this.#measuredAs === undefined && !durations.outgoing.isEnabled) return
+    if (this.#measuredAs === undefined) return
     const ms = durations.outgoing.clock.now() - this.startedAt
     durations.outgoing.record('call', ms, resultLabel(failure))
-    if (this.#measuredAs !== undefined) responseTimes.record('server', this.#measuredAs, '', ms, outcome)
+    responseTimes.record('server', this.#measuredAs, '', ms, outcome)
   }
 
   timeOut(timeoutMs: number): void {

@@ -26,6 +26,7 @@ import {
 import { LocalProcess } from './local-process.ts'
 import type { ProcessKind } from './process-info.ts'
 import { reasonText, termText } from './reason-text.ts'
+import { KERNEL_SERVERS } from './response-times.ts'
 import { sendCast } from './send.ts'
 import { answerSystem, type SystemTarget } from './system-message.ts'
 import { whenExited } from './watchers.ts'
@@ -300,10 +301,11 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     const request = fromIncomingTerm(message[2], this.valueOptions)
     if (this.#handlers.handleCall === undefined) throw new ExitError(tuple(atom('bad_call'), request))
 
-    const { served } = this.table.durations
-    const reply = served.isEnabled
+    const { durations, tracer } = this.table
+    const isObserved = (durations.served.isEnabled || tracesIncoming(tracer)) && !KERNEL_SERVERS.has(this.name ?? '')
+    const reply = isObserved
       ? this.#measureCall(from, request, message)
-      : this.#runCallHandler(from, request, message)
+      : this.#handlers.handleCall(request, from, this)
     if (isPromiseLike(reply)) return reply.then((value) => sendReply(from, value))
     sendReply(from, reply)
     return undefined
@@ -313,7 +315,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     const { served } = this.table.durations
     const describe = (): string => this.#label
     const handle = () => this.#runCallHandler(from, request, message)
-    return served.run('call', describe, handle)
+    return served.isEnabled ? served.run('call', describe, handle) : handle()
   }
 
   #runCallHandler(from: From, request: Term, message: Tuple) {

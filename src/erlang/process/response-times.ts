@@ -39,6 +39,9 @@ interface Target {
   readonly latencies: LatencyHistogram
 }
 
+/** Tsunagi calls these servers of Erlang's kernel application on its own behalf. */
+export const KERNEL_SERVERS: ReadonlySet<string> = new Set(['net_kernel', 'rex', 'global_name_server'])
+
 let isCallInternal = false
 
 /** Runs a function that starts calls on Tsunagi's own behalf, which must not appear among the application's. */

@@ -27,13 +27,13 @@ const byResult = (calls: MeasuredCalls['served']): Series[] =>
 const HISTOGRAM_ROWS: readonly HistogramRow[] = [
   {
     name: 'tsunagi_response_time_seconds',
-    help: 'Time that callers on this node wait for a result, an error or a timeout; sampled.',
+    help: 'Time that callers on this node wait for a result, an error or a timeout.',
     boundsMs: LATENCY_BOUNDS_MS,
     series: ({ responses }) => responses.map((it) => [targetLabels(it), it]),
   },
   {
     name: 'tsunagi_method_duration_seconds',
-    help: 'Time from the arrival of a call to its reply; sampled.',
+    help: 'Time from the arrival of a call to its reply.',
     boundsMs: LATENCY_BOUNDS_MS,
     series: ({ methods }) => methods.map((it) => [methodLabels(it), it]),
   },

@@ -119,7 +119,7 @@ export function resolveMountOptions(given: MountOptions, path = ''): ResolvedMou
 function checkToken(value: unknown, option: string): string {
   if (typeof value === 'string' && /^[\x21-\x7e]{16,512}$/.test(value)) return value
   const expected = '16 to 512 printable ASCII characters without spaces, for example from `openssl rand -hex 16`'
-  const got = typeof value === 'string' ? `${value.length} characters` : `a ${typeof value}`
+  const got = typeof value === 'string' ? `${value.length} characters` : `a value of type ${typeof value}`
   throw new OptionError(option, undefined, expected, `${option}: expected ${expected}, got ${got} (not shown)`)
 }
 

@@ -9,8 +9,6 @@ const CALL_SAMPLE_SIZE = 200
 const MAX_SERVERS = 200
 /** A server that has handled no call for this long is dropped from the report. */
 const SERVER_IDLE_TIMEOUT_MS = 60_000
-/** Servers in Erlang's kernel application. They are hidden because our own round-trip pings call `net_kernel`. */
-const INTERNAL_SERVERS: ReadonlySet<string> = new Set(['net_kernel', 'rex', 'global_name_server'])
 
 interface Server {
   /** In milliseconds, oldest first. */
@@ -65,7 +63,7 @@ export class BusyMeter {
 
   #isInternal(name: string): boolean {
     const pid = this.#node.whereis(name)
-    return INTERNAL_SERVERS.has(name) || (pid !== undefined && this.#node.processInfo(pid)?.kind === 'service')
+    return pid !== undefined && this.#node.processInfo(pid)?.kind === 'service'
   }
 
   /** Returns the topics that this node broadcasts to most often, in messages per second since the previous call. */

@@ -152,7 +152,7 @@ export class JournalWriter {
       },
       'certificate-expiring': ({ subject }, days) => {
         const text = days <= 0 ? `the certificate of ${subject} has expired` : `the certificate of ${subject} expires`
-        const reason = days <= 0 ? null : `in ${days} ${days === 1 ? 'day' : 'days'}`
+        const reason = days <= 0 ? null : days <= 1 ? 'within a day' : `in ${Math.ceil(days)} days`
         journal.add({ kind: 'certificate', severity: days <= 0 ? 'error' : 'warning', text, reason })
       },
     })

@@ -1,16 +1,20 @@
 import { execFileSync } from 'node:child_process'
+import { X509Certificate } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
+import { deferred } from '../../../src/base/wait.ts'
 import { loadConfig } from '../../../src/config/index.ts'
+import { matchesAllowedName } from '../../../src/erlang/link/tls.ts'
+import { describeCertificate } from '../../../src/erlang/link/tls-certificate.ts'
 import { TlsCredentials } from '../../../src/erlang/link/tls-credentials.ts'
 import type { TlsSource } from '../../../src/index.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { Authority } from '../../support/certificates.ts'
 import { describeTools } from '../../support/tools.ts'
 
-const open = (source: TlsSource, clock = new FakeClock()) =>
-  TlsCredentials.open({ source, listens: true, clock, logger: silentLogger })
+const open = (source: TlsSource, clock = new FakeClock(), logger = silentLogger) =>
+  TlsCredentials.open({ source, listens: true, clock, logger })
 
 describeTools('certificates', ['openssl'], () => {
   it('are renewed after a call of the function has hung', { timeout: 10_000 }, async () => {
@@ -35,6 +39,60 @@ describeTools('certificates', ['openssl'], () => {
     using credentials = await open(() => ({ ...issued.shift(), ca: authority.ca }))
 
     expect(await credentials.reload()).toBe(false)
+  })
+
+  it('are read again by a reload that starts during another', async () => {
+    using authority = new Authority()
+    let issued = authority.issue()
+    const reading = deferred<void>()
+    let onRead = () => {}
+    using credentials = await open(() => {
+      onRead()
+      return { ...issued, ca: authority.ca }
+    })
+    onRead = reading.resolve
+    void credentials.reload()
+    await reading.promise
+
+    issued = authority.issue()
+
+    expect(await credentials.reload()).toBe(true)
+  })
+
+  it('are not replaced with a truncated bundle, which is logged for each outage', async () => {
+    using authority = new Authority()
+    const options = { ...authority.issue(), ca: authority.ca }
+    const logger = { ...silentLogger, warn: vi.fn() }
+    using credentials = await open(() => options, new FakeClock(), logger)
+
+    for (const length of [99, 99, 0, 99]) {
+      options.ca = authority.ca + authority.ca.slice(0, length)
+      expect(await credentials.reload()).toBe(false)
+    }
+
+    expect(logger.warn).toHaveBeenCalledTimes(2)
+  })
+
+  it.each([
+    [0, 0],
+    [-30, 1],
+  ])('that are valid from day %i to day 2 cause %i warnings', async (from, warnings) => {
+    using authority = new Authority()
+    const [clock, logger] = [new FakeClock(), { ...silentLogger, warn: vi.fn() }]
+    using credentials = await open({ ...authority.issue({ from }), ca: authority.ca }, clock, logger)
+
+    credentials.watch(() => {})
+    clock.advance(0)
+
+    expect(logger.warn).toHaveBeenCalledTimes(warnings)
+  })
+
+  it('get no common name from a comma in another field', () => {
+    using authority = new Authority()
+    const { cert } = authority.issue({ subject: '/CN=guest/O=x, CN=admin' })
+    const certificate = describeCertificate(new X509Certificate(cert))
+
+    expect(['CN:guest', 'CN:admin'].filter((name) => matchesAllowedName(certificate, [name]))).toEqual(['CN:guest'])
   })
 
   it('depend only on the latest copy of a renewed CA', async () => {

@@ -416,7 +416,7 @@ describeWithAuthorities('certificates that change', () => {
     const log = new LogBook()
     let now = Date.now()
     using credentials = await TlsCredentials.open({
-      source: { ...authority.issue({ until: 40 }), ca: authority.ca },
+      source: { ...authority.issue({ from: -300, until: 40 }), ca: authority.ca },
       listens: true,
       clock,
       logger: log,

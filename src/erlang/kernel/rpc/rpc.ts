@@ -92,7 +92,7 @@ export class Rpc implements NodeService {
     const { peers, processes } = this.#core
     const isConnected = peers.linkTo(rpcRequest.peer) !== undefined
     const isBeam = isConnected && peers.find(rpcRequest.peer)?.ours !== true
-    const result = this.#call(rpcRequest, options, true)
+    const result = this.#call(rpcRequest, options, isApplicationCall())
     if (isConnected && !isBeam && !processes.conditions.has(FAILING_RPC)) return await result
     return await reportFailures(processes.conditions, formatTarget(rpcRequest), node, result, isBeam)
   }
