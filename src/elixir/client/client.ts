@@ -90,7 +90,7 @@ export function createClient<Client extends object = UntypedClient>(
     const { clause, args } = prepared
     const called = `${moduleAlias(moduleAtom)}.${clause.name}/${args.length}`
     warnOfRenamedKeys(called, args)
-    await completeStructs({ called, args }, (struct, name, given) => rpc(struct, name, given, true))
+    await completeStructs({ called, module: moduleAtom, args }, (struct, name, given) => rpc(struct, name, given, true))
 
     try {
       return decodeResult(await rpc(moduleAtom, clause.name, args, idempotent.includes(method)), prepared, called)

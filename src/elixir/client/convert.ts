@@ -9,11 +9,13 @@ import { date, dateTime, detectPrecision, naiveDateTime, time } from './calendar
 import { changeset } from './changeset.ts'
 import { isArray, list, map, record, set, tuple } from './collections.ts'
 import { decimal } from './decimal.ts'
+import { allowExtraKeys } from './defaults.ts'
 import { exception } from './exception.ts'
 import { object } from './objects.ts'
 import { findOrigin, moduleOf } from './origin.ts'
 import { isRestoredFrom, withOrigin } from './outline.ts'
-import { json } from './params.ts'
+import { keyedData } from './params.ts'
+import { isSentAsStruct } from './plain-copies.ts'
 import { atom, number, string } from './scalars.ts'
 import { knownStruct, range, struct } from './structs.ts'
 import { isRawTerm, structModule } from './terms.ts'
@@ -28,7 +30,7 @@ const anyResult = result()
 const anySet = set()
 const anyTuple = tuple()
 const anyDateTime = dateTime()
-const stringKeyedMap = record(string, json)
+const stringKeyedMap = record(string, keyedData)
 
 /** The structs that have a JavaScript counterpart. A time that replaces a received one keeps its precision. */
 const KNOWN_STRUCTS = new Map<string, (term: Term) => Type>([
@@ -68,6 +70,12 @@ function inferFromValue(value: unknown): Type | undefined {
   if (isMap(value)) return anyMap
   if (types.isDate(value)) return anyDateTime
   return [anySet, uri, exception].find((type) => type.accepts(value))
+}
+
+/** Where no type names its struct, a copy can have extra keys, like a struct after `Map.put/3`. */
+function openStruct(module: string): Type {
+  const type = knownStruct(module)
+  return { ...type, encode: (...args) => allowExtraKeys(type.encode(...args) as Map<Term, Term>) }
 }
 
 /** Converts a term to JavaScript. A term that does not match its type is still converted, because specs can be wrong. */
@@ -155,7 +163,10 @@ export class ValueEncoder implements Encoding {
   /** A new value takes the type of the term that it replaces, if it fits: `'member'` in place of `:admin` is an atom. */
   #infer(value: unknown, replaced: Term): Type | undefined {
     const module = moduleOf(value)
-    if (module !== undefined) return knownStruct(module)
+    if (module !== undefined) {
+      const isStruct = replaced !== undefined || isSentAsStruct(value, 'untyped')
+      return isStruct ? openStruct(module) : anyObject
+    }
 
     const previous = replaced === undefined ? undefined : inferFromTerm(replaced)
     return previous?.accepts(value) ? previous : inferFromValue(value)

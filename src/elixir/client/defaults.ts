@@ -12,12 +12,13 @@ import { moduleAlias } from './names.ts'
 import {
   type CallElixir,
   callIfDefined,
+  hasAtoms,
   isColumn,
   type MetaFields,
   putMeta,
   rejectLostPrefixes,
 } from './record-meta.ts'
-import { isNotLoaded, LOST_FIELD, structModule } from './terms.ts'
+import { dataFields, isNotLoaded, LOST_FIELD, structModule } from './terms.ts'
 
 type Struct = Map<Term, Term>
 
@@ -28,6 +29,8 @@ export type FieldCheck = (call: CallElixir) => Promise<Term>
 export interface PendingCall {
   /** `Module.name/arity`. */
   readonly called: string
+  /** The function's module, as atom text. */
+  readonly module: string
   readonly args: readonly Term[]
 }
 
@@ -35,6 +38,7 @@ export interface PendingCall {
 interface Incomplete {
   /** Which Ecto record it is. */
   readonly meta?: MetaFields
+  readonly allowsExtraKeys?: true
   readonly copy?: {
     /** The outline of each field that the original had. Version 0.6.0 did not record them. */
     readonly received: ReadonlyMap<string, unknown> | undefined
@@ -42,6 +46,9 @@ interface Incomplete {
     readonly placeholders: readonly string[]
   }
 }
+
+/** Each extra key costs a call to the node. */
+const MAX_EXTRA_KEYS = 100
 
 const incomplete = new WeakMap<object, Incomplete>()
 const plainForms = new WeakMap<object, () => Struct>()
@@ -51,6 +58,11 @@ const unchecked = new WeakMap<object, ReadonlyMap<string, FieldCheck>>()
 export function needsDefaults(struct: Struct, known: Incomplete = {}): Struct {
   incomplete.set(struct, { ...incomplete.get(struct), ...known })
   return struct
+}
+
+/** Lets a copy have keys that its module does not define. */
+export function allowExtraKeys(copy: Struct): Struct {
+  return needsDefaults(copy, { allowsExtraKeys: true })
 }
 
 /** Marks the fields of a struct whose terms are only a guess. */
@@ -123,14 +135,39 @@ function warnOfLostFields(module: string, struct: Struct, defaults: Struct, call
   )
 }
 
-/** Leaves a struct with only the fields that it was given. */
-function checkGivenFields(module: string, struct: Struct, defaults: Struct): void {
-  const { copy } = incomplete.get(struct) ?? {}
+/** Leaves a struct with only the fields that it was given, and returns the keys that its module does not define. */
+function checkGivenFields(module: string, struct: Struct, defaults: Struct): Term[] {
+  const { copy, allowsExtraKeys } = incomplete.get(struct) ?? {}
   for (const key of copy?.placeholders ?? []) struct.delete(atom(key))
 
   // A received key is always kept. It may come from `Map.put/3`, or from a node that is newer than the one that was asked.
-  const unknown = [...struct.keys()].find((key) => !defaults.has(key) && !copy?.received?.has(String(key)))
-  if (unknown !== undefined) throw new EncodeError(`%${moduleAlias(module)}{} has no field ${unknown}`)
+  const extra = [...struct.keys()].filter((key) => !defaults.has(key) && !copy?.received?.has(String(key)))
+  if (extra.length > 0 && !allowsExtraKeys) throw new EncodeError(`%${moduleAlias(module)}{} has no field ${extra[0]}`)
+  return extra
+}
+
+/** Extra keys may come from a request body, so they must not create atoms. Loaded code cannot name a missing atom anyway. */
+async function dropNewAtoms(
+  struct: Struct,
+  keys: readonly Term[],
+  pending: PendingCall,
+  call: CallElixir,
+): Promise<void> {
+  const name = `%${moduleAlias(structModule(struct) as string)}{}`
+  if (keys.length > MAX_EXTRA_KEYS)
+    throw new EncodeError(`a copy of a ${name} has more than ${MAX_EXTRA_KEYS} extra keys`)
+  warnOnce(
+    `a copy of a ${name} was sent to ${pending.called} with extra keys. Those that would create an atom were left out`,
+    'TSUNAGI_TYPE_MISMATCH',
+  )
+  await call('code', 'ensure_loaded', [atom(pending.module)])
+  for (const key of keys) if (!(await hasAtoms([String(key)], call))) struct.delete(key)
+}
+
+/** Whether a struct is a copy with exactly the keys of its original. */
+function isWholeCopy(struct: Struct): boolean {
+  const received = incomplete.get(struct)?.copy?.received
+  return received !== undefined && [...dataFields(struct).keys()].every((key) => received.has(key))
 }
 
 async function completeModule(
@@ -140,8 +177,9 @@ async function completeModule(
   call: CallElixir,
 ): Promise<void> {
   // Like its original, a copy can go to an application that does not have its module.
-  const areWhole = structs.every((struct) => incomplete.get(struct)?.copy?.received !== undefined)
-  const blank = await (areWhole ? callIfDefined(call, module, '__struct__', []) : call(module, '__struct__', []))
+  const blank = await (structs.every(isWholeCopy)
+    ? callIfDefined(call, module, '__struct__', [])
+    : call(module, '__struct__', []))
   if (blank === undefined) return
 
   const defaults = new Map(entries(blank as MapLike))
@@ -149,7 +187,8 @@ async function completeModule(
   await rejectLostPrefixes(withoutOrigin, defaults, call)
   const params = paramsIn(pending.args)
   for (const struct of structs) {
-    checkGivenFields(module, struct, defaults)
+    const extra = checkGivenFields(module, struct, defaults)
+    if (extra.length > 0) await dropNewAtoms(struct, extra, pending, call)
     warnOfLostFields(module, struct, defaults, pending.called)
     await markLostFields(module, struct, defaults, params, call)
 

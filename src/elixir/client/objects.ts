@@ -6,6 +6,7 @@ import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { definedEntries, isBareObject } from './collections.ts'
 import { keyFor, optionAliases, propertyNames, toCamelCase } from './names.ts'
 import { remember } from './origin.ts'
+import { isSentAsStruct } from './plain-copies.ts'
 import { atomFields, atomMap, isBareMap, isNotLoaded, present, structModule } from './terms.ts'
 import {
   term as anyTerm,
@@ -118,7 +119,7 @@ export function object(fields?: Fields, rest?: Type): Type {
     },
     encode(value, encoding, original) {
       // A struct is a map too.
-      if (!isBareObject(value)) return encoding.encode('', value)
+      if (isSentAsStruct(value, 'untyped')) return encoding.encode('', value)
       const before = (isBareMap(original) && atomFields(original)) || NO_FIELDS
       return atomMap(converter.encode(definedEntries(value), encoding, before))
     },

@@ -292,7 +292,7 @@ export class RestoredField {
     if (sigil === '%') {
       if (moduleOf(value) !== name) return this.#standIn(structTerm(name, {}))
       this.hasStructs = true
-      return this.#encoding.encode(this.#name, value)
+      return this.#encoding.encode(this.#name, value, undefined, structTerm(name, {}))
     }
     if (sigil !== ':' && sigil !== '=') return this.#standIn(null)
     const term = sigil === ':' ? atom(name) : name

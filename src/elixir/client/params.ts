@@ -1,17 +1,17 @@
 // Maps with string keys at every level, like the params of a Phoenix controller. They create no atoms, so they are safe
 // for user input.
 import { types } from 'node:util'
-import { warnOnce } from '../../base/options.ts'
 import { entries, isList, isMapLike, type Term } from '../../erlang/term/term.ts'
 import { isMap, isPlainObject } from '../../erlang/term/type-guards.ts'
 import { formatInstant } from './calendar.ts'
 import { definedEntries, isArray, list, record } from './collections.ts'
 import { needsJsonEncoder } from './defaults.ts'
-import { keyFor, moduleAlias, propertyNames } from './names.ts'
-import { findOrigin, moduleOf } from './origin.ts'
+import { keyFor, propertyNames } from './names.ts'
+import { findOrigin } from './origin.ts'
 import { copiedOutlines, RestoredField } from './outline.ts'
+import { isSentAsStruct, warnOfPlainCopy } from './plain-copies.ts'
 import { atom, string } from './scalars.ts'
-import { present } from './terms.ts'
+import { present, structModule } from './terms.ts'
 import { defineType, type Encoding, type Type, term } from './type.ts'
 import { union } from './unions.ts'
 
@@ -71,7 +71,7 @@ function stringKeyed(convertObject: ConvertObject, keeps: (value: unknown) => bo
   return type
 }
 
-function verbatim(value: object, encoding: Encoding, original: Term, items = json): Map<Term, Term> {
+function verbatim(value: object, encoding: Encoding, original: Term, items = keyedData): Map<Term, Term> {
   const before = (key: unknown): Term => (isMap(original) ? original.get(key as Term) : undefined)
   const pairs = isMap(value) ? [...value].filter(([, item]) => item !== undefined) : definedEntries(value)
   return new Map(
@@ -79,32 +79,30 @@ function verbatim(value: object, encoding: Encoding, original: Term, items = jso
   )
 }
 
-/** A copy that has gained a key cannot be its struct, so among params it is a plain map, as in version 0.6.0. */
-function isSentAsStruct(value: unknown): boolean {
-  const module = moduleOf(value)
-  if (module === undefined) return false
-  const outlines = copiedOutlines(value as object)
-  if (outlines === undefined) return true
-
-  const names = propertyNames([...outlines.keys()])
-  if (definedEntries(value as object).every(([name]) => outlines.has(keyFor(name, names)))) return true
-  warnOnce(
-    `a copy of a %${moduleAlias(module)}{} has an extra key, so it was sent as a map. If you want that, use params()`,
-    'TSUNAGI_TYPE_MISMATCH',
-  )
-  return false
-}
-
 /** Whether a value came from Elixir and has a form to return to. An empty map or a list does not tell its keys' type. */
 function hasReceivedForm(value: unknown): boolean {
   const received = findOrigin(value)?.term
-  if (received === undefined) return isSentAsStruct(value)
+  if (received === undefined) return isSentAsStruct(value, 'params')
   if (types.isDate(value) || (isArray(value) && isList(received))) return false
   return !isMapLike(received) || [...entries(received)].length > 0
 }
 
+/** Data whose keys are sent as strings, without changing their case. It can contain structs. */
+export const keyedData: Type = stringKeyed(verbatim, hasReceivedForm)
+
+/** Only the node knows whether it can encode a copy's struct as JSON, so the client is given both forms. */
+function jsonObject(value: object, encoding: Encoding, original: Term): Term {
+  if (!isSentAsStruct(value, 'params')) return verbatim(value, encoding, original, json)
+  const struct = encoding.encode('', value) as Map<Term, Term>
+  if (structModule(original) !== undefined) return struct
+  return needsJsonEncoder(struct, () => {
+    warnOfPlainCopy(value, 'has no JSON encoder')
+    return verbatim(value, encoding, undefined, json)
+  })
+}
+
 /** Free-form data, as in an Ecto `:map` field. Keys are sent as strings, without changing their case. */
-export const json: Type = stringKeyed(verbatim, hasReceivedForm)
+export const json: Type = stringKeyed(jsonObject, (value) => findOrigin(value) !== undefined && hasReceivedForm(value))
 
 /** The values in an Ecto `:map` field. Unlike `json`, it also keeps the spelling of the atom keys that it receives. */
 export const data: Type = {
@@ -114,15 +112,6 @@ export const data: Type = {
 
 const dataList = list(data)
 const dataMap = record(union(string, atom), data)
-
-/** A param for a column. Version 0.6.0 sent a copy there as plain data, which still works where the struct would raise. */
-const column: Type = stringKeyed(
-  (value, encoding) => {
-    const plain = () => verbatim(value, encoding, undefined, column)
-    return !isSentAsStruct(value) ? plain() : needsJsonEncoder(encoding.encode('', value) as Map<Term, Term>, plain)
-  },
-  (value) => findOrigin(value) !== undefined && hasReceivedForm(value),
-)
 
 const anyParams: Type = stringKeyed((value, encoding) => snakeCased(value, encoding, undefined), hasReceivedForm)
 
@@ -150,7 +139,7 @@ function snakeCased(value: object, encoding: Encoding, schema: Type | undefined)
 function forField(type: Type): Type {
   if (type.fields?.() !== undefined) return forSchema(type)
   // A field that also takes strings is not a `:map` column, and its custom type may want the struct.
-  return type.accepts('') ? json : column
+  return type.accepts('') ? keyedData : json
 }
 
 /** `cast/4` rejects structs, so the fields of a received struct are sent as params too. */

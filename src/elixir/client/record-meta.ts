@@ -4,7 +4,7 @@ import { atom, atomName } from '../../erlang/term/atom.ts'
 import { type RecordMeta, recordMeta, seenRecords } from '../../erlang/term/ecto-records.ts'
 import { EncodeError } from '../../erlang/term/errors.ts'
 import { parse } from '../../erlang/term/parser.ts'
-import { isList, print, type Term } from '../../erlang/term/term.ts'
+import { ExternalFun, isList, print, type Term } from '../../erlang/term/term.ts'
 import { moduleAlias } from './names.ts'
 import { atomFields, atomMap, field, structModule } from './terms.ts'
 
@@ -20,6 +20,19 @@ export async function callIfDefined(call: CallElixir, ...request: Parameters<Cal
     return await call(...request)
   } catch (error) {
     if (hasCode(error, 'ERR_RPC_UNDEF')) return undefined
+    throw error
+  }
+}
+
+const TO_EXISTING_ATOM = new ExternalFun(atom('erlang'), atom('binary_to_existing_atom'), 1)
+
+/** Whether the node already has all these atoms. Asking does not create them. */
+export async function hasAtoms(names: readonly string[], call: CallElixir): Promise<boolean> {
+  try {
+    if (names.length > 0) await call('lists', 'foreach', [TO_EXISTING_ATOM, names])
+    return true
+  } catch (error) {
+    if (hasCode(error, 'ERR_RPC_EXCEPTION')) return false
     throw error
   }
 }

@@ -2,16 +2,15 @@
 // neither a declared type nor the received term vouches for a field's value, the running node decides. Its questions
 // contain no atom that came from the value, because the BEAM would create that atom on arrival.
 import { types } from 'node:util'
-import { hasCode } from '../../base/errors.ts'
 import { atom, atomName, isAtom } from '../../erlang/term/atom.ts'
-import { ExternalFun, entries, isMapLike, isTuple, type Term } from '../../erlang/term/term.ts'
+import { entries, isMapLike, isTuple, type Term } from '../../erlang/term/term.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { date, dateTime, naiveDateTime, time } from './calendar.ts'
 import { list, record } from './collections.ts'
 import { decimal } from './decimal.ts'
 import { isCopy } from './defaults.ts'
-import { json } from './params.ts'
-import { type CallElixir, isColumn } from './record-meta.ts'
+import { keyedData } from './params.ts'
+import { type CallElixir, hasAtoms, isColumn } from './record-meta.ts'
 import { float, literal, string } from './scalars.ts'
 import { field, isRawTerm, tuplesIn } from './terms.ts'
 import type { Type } from './type.ts'
@@ -22,7 +21,7 @@ const COLUMN_TYPES = new Map<string | undefined, Type>([
   ['date', date],
   ['decimal', decimal],
   ['float', float],
-  ['map', record(string, json)],
+  ['map', record(string, keyedData)],
   ['naive_datetime', naiveDateTime('second')],
   ['naive_datetime_usec', naiveDateTime('microsecond')],
   ['string', string],
@@ -52,9 +51,9 @@ function toColumn(reflection: Term): Column | undefined {
     return { type: literal(...tuplesIn(field(params, 'mappings')).map(([name]) => String(name))), isEnum: true }
   }
 
-  const { type = json, isEnum = false } = toColumn(inner) ?? {}
+  const { type = keyedData, isEnum = false } = toColumn(inner) ?? {}
   if (atomName(tag) === 'map') return { type: record(string, nullable(type)), isEnum }
-  return type === json ? undefined : { type: list(nullable(type)), isEnum }
+  return type === keyedData ? undefined : { type: list(nullable(type)), isEnum }
 }
 
 /** Undefined unless the module is an Ecto schema, and the field is a column that needs a conversion. */
@@ -80,17 +79,9 @@ function explicitAtoms(value: unknown, found: Set<string>): Set<string> {
   return found
 }
 
-const TO_EXISTING_ATOM = new ExternalFun(atom('erlang'), atom('binary_to_existing_atom'), 1)
-
 /** Whether converting `value` to `term`, in place of `received`, has turned a string or a key into an atom that the node lacks. */
 export async function createsAtoms(value: unknown, term: Term, received: Term, call: CallElixir): Promise<boolean> {
   const known = explicitAtoms(value, atomsIn(received))
   const added = [...atomsIn(term)].filter((name) => !known.has(name))
-  try {
-    if (added.length > 0) await call('lists', 'foreach', [TO_EXISTING_ATOM, added])
-    return false
-  } catch (error) {
-    if (hasCode(error, 'ERR_RPC_EXCEPTION')) return true
-    throw error
-  }
+  return !(await hasAtoms(added, call))
 }

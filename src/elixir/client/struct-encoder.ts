@@ -85,7 +85,7 @@ export class StructEncoder {
         const outline = outlines?.get(key)
         if (HIDDEN_FIELDS.includes(key)) throw this.#unknownField(key)
         if (outline !== undefined) return [key, this.#restore(key, property, outline)]
-        if (outlines === undefined && this.#encoding.canAskNode) return [key, this.#withoutOutline(key, property)]
+        if (this.#encoding.canAskNode) return [key, this.#withoutOutline(key, property)]
 
         const isKnown = this.#converter.typeOf(key) !== undefined || (!outlines && !this.#converter.isClosed)
         if (!isKnown) throw this.#unknownField(key)
@@ -129,7 +129,10 @@ export class StructEncoder {
     return term
   }
 
-  /** Version 0.6.0 stored no outlines, so a value that contradicts its declared type may still be the received one. */
+  /**
+   * Converts a property that the program has added, or any field of a copy that version 0.6.0 has stored. The client may
+   * be outdated, so the running schema decides about a value that contradicts its declared type.
+   */
   #withoutOutline(key: string, property: Property): Term {
     if (property[1] === null) return null
     try {

@@ -314,6 +314,32 @@ describe('a copy of a struct', () => {
     expectSame(await sent(value, t.params()), elixir.params(value))
   })
 
+  it('is a plain map in a parameter without a schema if it has lost its id, as in version 0.6.0', async () => {
+    const warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+    onTestFinished(() => warn.mockRestore())
+    const { id, ...attrs } = copyOf(fromElixir(user({ id: 1, status: atom('active') })))
+
+    expectSame(await sent(attrs, t.params()), elixir.params(attrs))
+    expectSame(await sent(attrs), map({ status: 'active', plan: null, due_on: null, extra: null }))
+    expectSame(await sent(attrs, userType), user({ status: atom('active') }))
+    expect(String(warn.mock.calls)).toContain('%Rule.User{} has no id')
+  })
+
+  it.each([copyOf, copyWithoutOutline])(
+    'stays a struct if it gains keys in an untyped parameter (%#)',
+    async (copy) => {
+      const banned = { status: atom('banned') }
+      const decorated = { ...copy(fromElixir(user(banned))), selected: true, evil: 1 }
+      expectSame(await sent(decorated), user({ ...banned, selected: true }))
+    },
+  )
+
+  it("is plain data in a job's args if Elixir cannot encode its struct as JSON", async () => {
+    const plain = new Map(Object.entries({ currentUser: null, extra: null }))
+    const args = { scope: copyOf(fromElixir(scope())) }
+    expectSame(await sent(args, t.record(t.string, t.json)), new Map([['scope', plain]]))
+  })
+
   it('has maps that keep their string keys when they are edited and sent alone', async () => {
     const original = fromElixir<Loose>(scope({ extra: new Map([['taxRate', new Float(20)]]) }))
     const edited = (it: Loose) => Object.assign(it.extra as Loose, { lateFee: 5 })
@@ -382,13 +408,16 @@ describe.each([
   const original = fromElixir<Loose>(user({ plan: atom('pro'), extra: atom('admin') }), userType)
 
   it.each([
-    { evil: 1 },
     { status: 'evil' },
     { plan: 'evil' },
     { __struct__: 'Elixir.Rule.Scope' },
     { __meta__: { prefix: 'other' } },
   ])('is rejected if it is %j', async (body) => {
     await expect(sent({ ...prepare(original), ...body })).rejects.toMatchObject({ code: 'ERR_ENCODE' })
+  })
+
+  it('is rejected by a struct parameter if it has an unknown key', async () => {
+    await expect(sent({ ...prepare(original), evil: 1 }, userType)).rejects.toThrow('has no field evil')
   })
 
   it('cannot supply the outline', async () => {
