@@ -2388,6 +2388,7 @@ var Encoder = class {
 	nativeRecords = false;
 	anyKeys = false;
 	types;
+	sets;
 	#isExact = false;
 	#marksWritten = 0;
 	#keysWritten = 0;
@@ -2417,10 +2418,13 @@ var Encoder = class {
 			case "boolean": return this.atom(value ? TRUE : FALSE);
 			case "undefined": return this.atom(UNDEFINED);
 			case "bigint":
-				if (this.#isExact) this.#mark();
+				if (this.#isExact || this.#keepsBigints && Number.isSafeInteger(Number(value))) this.#mark();
 				return this.#bigint(value);
 			default: throw new EncodeError(`a ${typeof value} has no Erlang form`);
 		}
+	}
+	get #keepsBigints() {
+		return this.#isExact || this.types?.keepsBigints === true;
 	}
 	#tuple(tuple, depth) {
 		const out = this.out;
@@ -2552,7 +2556,7 @@ var Encoder = class {
 		const out = this.out;
 		const { length } = list;
 		if (length === 0) return out.u8(106);
-		if (length <= 65535 && isByteList(list, this.#isExact)) {
+		if (length <= 65535 && isByteList(list, this.#keepsBigints)) {
 			out.ensure(3 + length);
 			out.u8(107);
 			out.u16(length);
@@ -2679,13 +2683,19 @@ var Encoder = class {
 		if (this.markBytes) fields.unshift([MARK_KEY.name, MARK_VALUE]);
 		else this.#mark();
 		this.out.tag32(116, fields.length);
+		if (this.forBeam && "map" in struct) this.#recordSet(0);
 		for (const [name, value] of fields) {
 			this.atom(atom(name), true);
 			if (name === "map") this.#pairs(value, depth + 1);
 			else this.#term(value, depth + 1);
 		}
 	}
-	#encoded({ atoms, keys, bytes }) {
+	#recordSet(bytesAhead) {
+		this.sets ??= [];
+		this.sets.push(this.out.position - this.out.start + bytesAhead);
+	}
+	#encoded({ atoms, keys, bytes, sets }) {
+		if (sets !== void 0) for (const offset of sets) this.#recordSet(offset);
 		const { refs } = this;
 		if (refs !== void 0) {
 			for (const atom of atoms) refs.admit(atom, false);
@@ -2833,10 +2843,12 @@ var EncodedTerm = class {
 	bytes;
 	atoms;
 	keys;
-	constructor(bytes, atoms, keys) {
+	sets;
+	constructor(bytes, atoms, keys, sets) {
 		this.bytes = bytes;
 		this.atoms = atoms;
 		this.keys = keys;
+		this.sets = sets;
 	}
 };
 // src/base/timers.ts

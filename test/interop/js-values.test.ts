@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import { encodeTerm } from '../../src/erlang/term/encode.ts'
 import { exact } from '../../src/erlang/term/exact.ts'
 import { atom, type Term, tuple } from '../../src/erlang/term/index.ts'
 import { jsValues } from '../support/js-values.ts'
@@ -8,7 +9,7 @@ import { Scene } from '../support/scene.ts'
 const CHECKS = `
   true = v.date == ~U[2026-01-02 03:04:05.678Z]
   "2026-01-03T03:04:05.678Z" = v.date |> DateTime.add(86_400) |> DateTime.to_iso8601()
-  true = MapSet.equal?(v.set, MapSet.new(["tea", 7, %{id: 1}]))
+  true = v.set == MapSet.new(["tea", 7, %{id: 1}])
   4 = v.set |> MapSet.union(MapSet.new([7, 8])) |> MapSet.union(v.emptySet) |> Enum.count()
   true = MapSet.member?(v.set, "tea") and MapSet.subset?(v.emptySet, v.set)
   [%{}] = MapSet.to_list(v.equalMembers)
@@ -41,6 +42,32 @@ describeOtp(
       const values = { ...jsValues(), equalMembers: new Set([{}, {}]), marked, buffers } as unknown as Term
       const result = await node.rpc(elixir.name, 'Elixir.Code', 'eval_string', [CHECKS, [tuple(atom('v'), values)]])
       expect((result as readonly Term[])[0]).toMatchObject({ __struct__: atom('Elixir.DateTime'), year: 2026 })
+    })
+
+    it("include sets that equal the peer's own, in order, from the first message on", async () => {
+      await using scene = await Scene.open(release)
+      const elixir = await scene.elixir()
+      const node = await scene.node()
+      await elixir.eval(`
+        Process.register(spawn(fn ->
+          nested = MapSet.new([MapSet.new(), MapSet.new([1])])
+          for _ <- 1..2 do
+            received = for _ <- 1..4, do: (receive do message -> message end)
+            receive do
+              {:"$gen_call", from, _} ->
+                GenServer.reply(from, received == [MapSet.new(1..30_000), :between, nested, [:encoded, nested]])
+            end
+          end
+        end), :sets)`)
+      const to = { name: 'sets', node: elixir.name }
+      const large = new Set(Array.from({ length: 30_000 }, (_, i) => i + 1))
+      const nested = new Set([new Set(), new Set([1])]) as unknown as Term
+
+      for (const layout of ['unknown', 'known']) {
+        for (const it of [large, atom('between'), nested, [atom('encoded'), encodeTerm(nested)]])
+          node.send(to, it as Term)
+        expect(await node.call(to, 'equal?', { timeout: 30_000 }), layout).toBe(true)
+      }
     })
   },
   { elixir: true },

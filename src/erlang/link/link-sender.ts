@@ -12,6 +12,7 @@ import type { Carrier } from './carrier.ts'
 import * as op from './control.ts'
 import { BEAM_NODE_FLAGS, DFLAG } from './flags.ts'
 import { FRAGMENT_THRESHOLD_BYTES, FragmentScheduler, messageTooLarge, type Source, type Target } from './fragments.ts'
+import { MapSetLayout, type MapSetProbe } from './map-set-layout.ts'
 import { Outbox } from './outbox.ts'
 
 /** Options of a {@link LinkSender}. */
@@ -23,6 +24,7 @@ export interface LinkSenderOptions {
   /** Whether keys of plain objects are sent as binaries. */
   readonly stringKeys: boolean
   readonly types?: TypeRegistry | undefined
+  readonly probeMapSets?: MapSetProbe | undefined
   /** Limits the atoms introduced to a BEAM peer. Undefined for a Tsunagi peer. */
   readonly budget: AtomBudget | undefined
   /** Called when the queue has fallen to half of the high-water mark after a send returned false. */
@@ -53,6 +55,7 @@ export class LinkSender {
   readonly #options: LinkSenderOptions
   readonly #outbox: Outbox
   readonly #fragments: FragmentScheduler
+  readonly #sets: MapSetLayout
   readonly #mainWriter: MessageWriter
   readonly #refs: AtomRefs
   readonly #framing: { readonly header: boolean }
@@ -77,6 +80,9 @@ export class LinkSender {
       onWritten: () => this.#onWritten(),
     })
     this.#fragments = new FragmentScheduler(this.#outbox, options.limits)
+    // Elixir 1.14 does not run on OTP 28, which introduced ALTACT_SIG.
+    const mayRunOldElixir = this.#has(DFLAG.SPAWN) && !this.#altact
+    this.#sets = new MapSetLayout(this.#fragments, mayRunOldElixir ? options.probeMapSets : undefined)
 
     const cached = this.#has(DFLAG.DIST_HDR_ATOM_CACHE)
     this.#framing = { header: cached || this.#has(DFLAG.FRAGMENTS) }
@@ -86,7 +92,7 @@ export class LinkSender {
 
   /** Bytes that have not left this process yet. */
   get queuedBytes(): number {
-    return this.#outbox.queuedBytes + this.#fragments.bytesLeft
+    return this.#outbox.queuedBytes + this.#fragments.bytesLeft + this.#sets.heldBytes
   }
 
   /** Bytes sent or queued so far. */
@@ -144,6 +150,7 @@ export class LinkSender {
 
   /** Passes everything that is queued to the carrier, including large messages. Later messages are dropped. */
   close(): void {
+    this.#sets.release()
     this.#fragments.flush()
     this.#outbox.close()
   }
@@ -405,11 +412,11 @@ export class LinkSender {
   }
 
   /**
-   * A message that has to wait for a large one is written to its own buffer. It doesn't use the atom cache, because its
+   * A message that has to wait for another one is written to its own buffer. It doesn't use the atom cache, because its
    * position among the other messages is not known yet.
    */
   #begin(from: Source, to: Target, arity: number, operation: number): MessageWriter {
-    const mustWait = this.#fragments.busy && this.#fragments.mayDelay(from, to)
+    const mustWait = this.#sets.isHolding || (this.#fragments.busy && this.#fragments.mayDelay(from, to))
     const writer = mustWait
       ? this.#createWriter(new Writer(1024), new NoAtomCache(this.#options.budget))
       : this.#mainWriter
@@ -419,21 +426,22 @@ export class LinkSender {
   }
 
   #end(writer: MessageWriter, from: Source, to: Target): boolean {
+    const sets = writer.sets === undefined || this.#sets.isPlain ? undefined : writer.setsFromEnd()
     const size = writer.end()
     this.#options.budget?.sent()
     this.messages++
-    if (writer === this.#mainWriter && size <= FRAGMENT_THRESHOLD_BYTES) this.#outbox.commit(size)
-    else this.#queueLargeMessage(writer, from, to, size)
+    if (writer === this.#mainWriter && size <= FRAGMENT_THRESHOLD_BYTES && sets === undefined) this.#outbox.commit(size)
+    else this.#schedule(writer, from, to, size, sets)
     if (this.queuedBytes <= this.#limits.linkHighWater) return true
     this.#full = true
     return false
   }
 
-  #queueLargeMessage(writer: MessageWriter, from: Source, to: Target, size: number): void {
+  #schedule(writer: MessageWriter, from: Source, to: Target, size: number, sets: readonly number[] = []): void {
     const { bodyOffset } = writer
     const { frame, slab } = this.#outbox.take(writer.out)
     const fragmented = size > FRAGMENT_THRESHOLD_BYTES && this.#has(DFLAG.FRAGMENTS)
-    this.#fragments.add(from, to, { frame, slab, bodyOffset, fragmented })
+    this.#sets.add(from, to, { frame, slab, bodyOffset, fragmented }, sets)
   }
 
   #onWritten(): void {
@@ -507,6 +515,7 @@ export class MessageWriter extends Encoder {
     if (this.#unfinished) throw new EncodeError('a getter that sends another message to the same node')
 
     this.#cache?.begin()
+    this.sets = undefined
     out.start = out.position
     out.ensure(LENGTH_BYTES + this.#reservedHeaderBytes + 5)
 
@@ -576,6 +585,11 @@ export class MessageWriter extends Encoder {
     bytes[start + 2] = length >>> 8
     bytes[start + 3] = length
     return size
+  }
+
+  /** Counts `sets` back from the end of the message. Call it before `end`, which may move the body. */
+  setsFromEnd(): number[] | undefined {
+    return this.sets?.map((offset) => this.out.position - this.out.start - offset)
   }
 
   get #neededHeaderBytes(): number {

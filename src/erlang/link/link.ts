@@ -16,6 +16,7 @@ import { DFLAG, LARGEST_MESSAGE_FEATURE } from './flags.ts'
 import { IncomingFragments, messageTooLarge } from './fragments.ts'
 import { type AdmissionStatus, isHidden } from './handshake-state.ts'
 import { LinkSender } from './link-sender.ts'
+import type { MapSetProbe } from './map-set-layout.ts'
 import type { Established } from './setup.ts'
 
 /**
@@ -46,6 +47,7 @@ export interface LinkOptions {
   readonly stringKeys: boolean
   /** Whether the peer runs Tsunagi. If so, byte arrays are not decoded as strings, and the atom limits do not apply. */
   readonly ours: boolean
+  readonly probeMapSets?: MapSetProbe
   /** Called once, as the last event. `error` is set if the connection failed or the peer sent invalid data. */
   readonly onDown: (reason: LinkDownReason, error: Error | undefined) => void
   /** Called when there is room again after a send returned false. */
@@ -137,6 +139,7 @@ export class Link {
       limits,
       stringKeys: options.stringKeys,
       types: this.#decoder.types,
+      probeMapSets: options.probeMapSets,
       budget: options.ours ? undefined : new AtomBudget(limits),
       onDrained: () => {
         if (!this.#down) options.onDrained()

@@ -41,6 +41,8 @@ export class Peers {
   readonly discovered = new DiscoveredNames()
   /** Receives the signals of peers. Set once, before anything connects. */
   processes!: ProcessSystem
+  /** See `map-set-layout.ts`. Replaced by the RPC service. */
+  probeMapSets = async (_peer: Atom): Promise<boolean> => false
   readonly #options: ResolvedNodeOptions
   readonly #transport: Transport
   readonly #events: PeersEvents
@@ -213,6 +215,7 @@ export class Peers {
       limits,
       netTickTime,
       terms,
+      probeMapSets: () => this.probeMapSets(connector.peer),
       stringKeys: terms.keys === 'strings',
       ours: connector.ours,
       onDown: (reason, error) => connector.linkDown(link, reason, error),

@@ -123,6 +123,7 @@ export function encodeTerm(value: Term, options: EncodedTermOptions = {}, regist
   const refs = forTsunagi ? undefined : new AtomList()
 
   encoder.refs = refs
+  encoder.sets = undefined
   encoder.types = registry
   encoder.stringKeys = options.keys === 'strings'
   encoder.markBytes = forTsunagi
@@ -131,7 +132,7 @@ export function encodeTerm(value: Term, options: EncodedTermOptions = {}, regist
   encoder.anyKeys = options.anyKeys === true
 
   const bytes = writeTerm(term, context)
-  return new EncodedTerm(bytes, [...(refs?.atoms ?? [])], [...(refs?.keys ?? [])])
+  return new EncodedTerm(bytes, [...(refs?.atoms ?? [])], [...(refs?.keys ?? [])], encoder.sets)
 }
 
 /** Collects the atoms in an encoded term. */

@@ -86,6 +86,8 @@ export class Encoder {
   anyKeys = false
   /** The registered types of the node that is encoding. */
   types: TypeRegistry | undefined
+  /** With `forBeam`, where the pairs of each `MapSet` begin, from `out.start`; see `link/map-set-layout.ts`. */
+  sets: number[] | undefined
   /** Set while the contents of an {@link ExactValue} are written. */
   #isExact = false
   #marksWritten = 0
@@ -132,11 +134,15 @@ export class Encoder {
       case 'undefined':
         return this.atom(UNDEFINED)
       case 'bigint':
-        if (this.#isExact) this.#mark()
+        if (this.#isExact || (this.#keepsBigints && Number.isSafeInteger(Number(value)))) this.#mark()
         return this.#bigint(value)
       default:
         throw new EncodeError(`a ${typeof value} has no Erlang form`)
     }
+  }
+
+  get #keepsBigints(): boolean {
+    return this.#isExact || this.types?.keepsBigints === true
   }
 
   #tuple(tuple: Tuple, depth: number): void {
@@ -300,7 +306,7 @@ export class Encoder {
     const { length } = list
     if (length === 0) return out.u8(tag.NIL)
 
-    if (length <= 65535 && isByteList(list, this.#isExact)) {
+    if (length <= 65535 && isByteList(list, this.#keepsBigints)) {
       out.ensure(3 + length)
       out.u8(tag.STRING)
       out.u16(length)
@@ -435,6 +441,7 @@ export class Encoder {
     else this.#mark()
 
     this.out.tag32(tag.MAP, fields.length)
+    if (this.forBeam && 'map' in struct) this.#recordSet(0)
     for (const [name, value] of fields) {
       this.atom(atom(name), true)
       if (name === 'map') this.#pairs(value as ReadonlyMap<unknown, unknown>, depth + 1)
@@ -442,7 +449,13 @@ export class Encoder {
     }
   }
 
-  #encoded({ atoms, keys, bytes }: EncodedTerm): void {
+  #recordSet(bytesAhead: number): void {
+    this.sets ??= []
+    this.sets.push(this.out.position - this.out.start + bytesAhead)
+  }
+
+  #encoded({ atoms, keys, bytes, sets }: EncodedTerm): void {
+    if (sets !== undefined) for (const offset of sets) this.#recordSet(offset)
     const { refs } = this
     if (refs !== undefined) {
       for (const atom of atoms) refs.admit(atom, false)
@@ -645,10 +658,13 @@ export class EncodedTerm {
   /** The atoms that count towards the receiver's limit, each once. Keys of plain objects are in `keys`. */
   readonly atoms: readonly Atom[]
   readonly keys: readonly Atom[]
+  /** See {@link Encoder.sets}. */
+  readonly sets: readonly number[] | undefined
 
-  constructor(bytes: Buffer, atoms: readonly Atom[], keys: readonly Atom[]) {
+  constructor(bytes: Buffer, atoms: readonly Atom[], keys: readonly Atom[], sets?: readonly number[]) {
     this.bytes = bytes
     this.atoms = atoms
     this.keys = keys
+    this.sets = sets
   }
 }

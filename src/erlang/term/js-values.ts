@@ -163,7 +163,7 @@ export function objectStruct(object: object): Struct {
   return { type: 'Object', keys: Object.keys(object), values: Object.values(object) }
 }
 
-/** Omits the `version` field of Elixir 1.14 and earlier, whose functions also accept sets without it. */
+/** A link adds the `version` field for Elixir 1.14; see `link/map-set-layout.ts`. */
 export function setStruct(members: Iterable<unknown>): Struct {
   const map = new Map<unknown, Term>()
   for (const member of members) map.set(member, [])

@@ -39,9 +39,12 @@ export interface ErrorType {
   readonly fields?: boolean | readonly string[]
 }
 
-/** The `types` option: error classes and codecs, by the names under which their values are sent and stored. */
+/**
+ * The `types` option: error classes and codecs, by the names under which their values are sent and stored. With the entry
+ * `BigInt`, a `bigint` that this node sends or stores never becomes a `number`.
+ */
 // biome-ignore lint/suspicious/noExplicitAny: an inline codec's parameters then need no annotations.
-export type Types = Readonly<Record<string, ErrorClass | ErrorType | TypeCodec<any, any>>>
+export type Types = Readonly<Record<string, ErrorClass | ErrorType | TypeCodec<any, any> | BigIntConstructor>>
 
 /** The key under which resolved term options carry their node's registry. */
 const TYPES: unique symbol = Symbol('types')
@@ -65,6 +68,8 @@ type NamedErrorType = ErrorType & { readonly name: string }
 /** The types that one node can send and construct. */
 export class TypeRegistry {
   readonly isEmpty: boolean
+  /** Whether `BigInt` is registered. A `bigint` then gets a wire mark, which receivers read without a registration. */
+  readonly keepsBigints: boolean
   /** Whether an unregistered type stays opaque without an error, for tools that only print values. */
   acceptsUnknown = false
   /** Whether typed calls send the instances of unregistered classes as plain objects. */
@@ -78,7 +83,9 @@ export class TypeRegistry {
 
   /** @throws OptionError */
   constructor(given: unknown, node: string, logger: Logger) {
-    const entries = Object.entries(plainObject<Types>(given ?? {}, 'types', 'types by name, such as { NotFound }'))
+    const all = Object.entries(plainObject<Types>(given ?? {}, 'types', 'types by name, such as { NotFound }'))
+    const entries = all.filter(([, entry]) => !isBigIntConstructor(entry))
+    this.keepsBigints = entries.length < all.length
     this.isEmpty = entries.length === 0
     this.#node = node
     this.#logger = logger
@@ -94,7 +101,7 @@ export class TypeRegistry {
     this.#codecs.set(name, codec)
     try {
       if (codec.is(0n))
-        this.warnOnce(`types.${name} has no effect on a bigint, because codecs apply only to class instances`)
+        this.warnOnce(`types.${name} has no effect on a bigint: use types: { BigInt } instead of a codec`)
     } catch {
       // `is` may assume an object.
     }
@@ -230,6 +237,11 @@ function checkType(given: unknown, option: string): TypeCodec | ErrorType {
   if (fields === undefined) return { class: Class }
   if (typeof fields === 'boolean') return { class: Class, fields }
   return { class: Class, fields: listOf(string, 'true or a list of field names')(fields, `${option}.fields`) }
+}
+
+/** Compares by name, to accept the `BigInt` of another realm. */
+function isBigIntConstructor(given: unknown): boolean {
+  return typeof given === 'function' && given.name === 'BigInt'
 }
 
 /** Unlike `instanceof Error`, this accepts the classes of other realms. */

@@ -34,3 +34,17 @@ it('warns that a codec for bigint has no effect', () => {
 
   expect(warn.mock.calls).toEqual([[{}, expect.stringContaining('types.Big')]])
 })
+
+it('keeps small bigints in stores and messages once BigInt is registered', async () => {
+  await using cluster = await startCluster(2, { types: { BigInt } })
+  const [a, b] = cluster.nodes
+  const { pid } = await b.start({ handleCall: (request) => request })
+  const value = { ids: new Set([42n]), bytes: [1n, 2], large: 2n ** 70n, byId: new Map([[-7n, 0n]]) }
+
+  expect(await a.call(pid, value)).toEqual(value)
+  await a.store().put('value', value)
+  expect(await a.store().get('value')).toEqual(value)
+  await a.store().put('balance', 5n)
+  await a.store().update<bigint>('balance', (cents = 0n) => cents + 1n)
+  expect(await a.store().get('balance')).toBe(6n)
+})

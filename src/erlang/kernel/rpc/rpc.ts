@@ -72,6 +72,10 @@ export class Rpc implements NodeService {
     const call: InternalCall = (...request) => this.#call(checkRequest(...request), { terms: LOSSLESS }, false)
     this.#leader = new GroupLeader(core, call)
     this.#elixirTracing = new ElixirTracing(call)
+    core.peers.probeMapSets = async ({ name }) => {
+      const set = await this.#call(checkRequest(name, 'Elixir.MapSet', 'new', []), { terms: { maps: 'map' } }, false)
+      return set instanceof Map && set.has(atom('version'))
+    }
   }
 
   /**
