@@ -292,7 +292,8 @@ export class Activation extends HostedContext<ActivationHost> {
   #interrupt(turn: Turn, cause: string): void {
     const delay = turn.describeDelay(this.host.environment.clock.now())
     const error = new TsunagiError('ERR_TIMEOUT', `the actor ${this.address} was aborted by ${cause}: ${delay}`)
-    this.host.logFailure(this.address, turn.label, error)
+    // A connection's hook logs its own failure.
+    if (!isConnectionEvent(this, turn)) this.host.logFailure(this.address, turn.label, error)
     this.#stopWatching(turn)
     this.#finish(turn, true, error)
     if (turn.name !== START && turn.name !== STOP) this.#stopWithoutHook()
@@ -429,7 +430,7 @@ export class Activation extends HostedContext<ActivationHost> {
 
   #invoke(turn: CallTurn): unknown {
     if (turn.name === WAKE_METHOD) return this.fireAlarm()
-    if (isConnectionEvent(this, turn)) return this.connections?.handle(turn.call)
+    if (isConnectionEvent(this, turn)) return this.connections?.handle(turn)
     if (turn.name === DELETE_METHOD) turn.deletesActor = true
     return isStopRequest(turn) ? undefined : turn.call.run(this.type.methods, this.actor as HostedActor)
   }

@@ -46,6 +46,8 @@ export interface HostEnvironment extends CommitterHost {
   lockEndedAt(hostLock: string): number | undefined
   /** Whether the store's data may exist only in this process's memory. */
   isOnlyCopy(): boolean
+  /** Whether both sides of a partition can commit, so that a merge may discard commits. */
+  readonly canMerge?: boolean
   readonly taskHosts: TaskHosts
   /** Whether a lock belongs to a host that is too old to run tasks. */
   ignoresTasks?(hostLock: string): boolean

@@ -1,6 +1,6 @@
 // Actor calls are typed calls (see `calls/wire.ts`) to the service `actor`, with this target:
 //
-//   [Address, Caller, Number, Previous, Oldest, Flags]
+//   [Address, Caller, Number, Previous, Oldest, Flags, LastChange?]
 //
 // A host that does not run a call refuses it with one of:
 //
@@ -68,6 +68,8 @@ export interface CallHeader {
   /** The number of the oldest unanswered call. Earlier calls are never sent again. */
   readonly oldest: number
   readonly flags: number
+  /** Only for a socket's message. See `connections/protocol.ts`. */
+  readonly lastChange?: number | undefined
 }
 
 export function encodeHeader({ address, caller, number, previous, oldest, flags }: CallHeader): Term {
@@ -80,7 +82,8 @@ export function decodeHeader(term: Term): CallHeader | undefined {
   for (let i = 1; i <= 5; i++) if (!Number.isSafeInteger(term[i])) return undefined
 
   const [address, caller, number, previous, oldest, flags] = term
-  return { address, caller, number, previous, oldest, flags } as CallHeader
+  const lastChange = term.length > 6 && Number.isSafeInteger(term[6]) ? term[6] : undefined
+  return { address, caller, number, previous, oldest, flags, lastChange } as CallHeader
 }
 
 /** Asks whether a call to `address` is waiting for the turn where the probe started. See `cycles.ts`. */

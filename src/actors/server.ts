@@ -224,6 +224,7 @@ export class ActorServer {
       locate: (hostLock) => this.#hostLock.locate(hostLock),
       lockEndedAt: (hostLock) => endedLocks.get(hostLock),
       isOnlyCopy: () => this.#isOnlyCopy,
+      canMerge: this.#canMerge,
       taskHosts: this.#taskHosts,
       ignoresTasks,
       read: (key) => core.read(key),
@@ -236,9 +237,13 @@ export class ActorServer {
     }
   }
 
+  get #canMerge(): boolean {
+    return this.store.engine === 'mesh' && this.store.members.length === 0
+  }
+
   get #isOnlyCopy(): boolean {
     const { store } = this
-    if (store.engine !== 'mesh' || store.directory !== undefined || store.members.length > 0) return false
+    if (!this.#canMerge || store.directory !== undefined) return false
     return store.status.role !== 'follower' && !hasOtherHost(storeInternals(store), this.#node.name)
   }
 

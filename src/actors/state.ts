@@ -84,11 +84,11 @@ export class ActorState {
   }
 
   /**
-   * Encodes the state after a successful turn. Returns the current snapshot if the state is unchanged.
+   * Encodes the state after a successful turn. Returns undefined if the state is unchanged.
    *
    * @throws EncodeError; TsunagiError `ERR_LIMIT`, `ERR_ACTOR_STATE`
    */
-  encode(turnName: string, isThorough: boolean): EncodedTerm {
+  encode(turnName: string, isThorough: boolean): EncodedTerm | undefined {
     const { state } = this.#actor
     const { address } = this.#activation
     const encoded = this.#takeSnapshot(state, this.#snapshot)
@@ -101,20 +101,20 @@ export class ActorState {
       this.#host.problems.warnOnce(this.#activation, 'shared', `${message}. Store an id or a copy in one of them`)
     }
 
+    if (encoded === this.#snapshot) return undefined
+
     // A state that is over a lowered limit may still shrink.
     const { length } = encoded.bytes
     const { actorStateBytes } = this.#host.environment.limits
-    if (encoded === this.#snapshot || length <= actorStateBytes || length < this.#snapshot.bytes.length) return encoded
+    if (length <= actorStateBytes || length < this.#snapshot.bytes.length) return encoded
     const message = `the state of ${address} would have ${length} bytes, and the limit is ${actorStateBytes}`
     const advice = 'Keep large data in the storage of a StorageActor'
     return this.#fail(turnName, new TsunagiError('ERR_LIMIT', `${message} (limits.actorStateBytes). ${advice}`))
   }
 
-  /** Adopts the result of {@link ActorState.encode}. Returns whether it is a change. */
-  keep(snapshot: EncodedTerm): boolean {
-    const isChange = snapshot !== this.#snapshot
+  /** Adopts the result of {@link ActorState.encode}. */
+  keep(snapshot: EncodedTerm): void {
     this.#snapshot = snapshot
-    return isChange
   }
 
   /** Replaces the objects that a failed turn has changed. The others are kept, because the actor may refer to them. */

@@ -22,7 +22,7 @@ interface Instance {
   readonly type: HostedClass
   readonly host: ReportingHost
   readonly record: ActorRecord
-  readonly connections: { prepare(turn: Turn): void } | undefined
+  readonly connections: { prepare(turn: Turn, changesRecord: boolean): void } | undefined
   state: ActorState | undefined
   alarm: number | null
   isDeleted: boolean
@@ -48,7 +48,7 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
   try {
     if (turn instanceof CallTurn) turn.outcome = snapshotResult(turn, type.name, host.environment)
     if (!isReadOnly(type, turn) && !turn.deletesActor) state = activation.state?.encode(turn.label, turn.isSampled)
-    activation.connections?.prepare(turn)
+    activation.connections?.prepare(turn, state !== undefined || activation.alarm !== record.alarm)
   } catch (error) {
     if (turn instanceof CallTurn) discardResult(turn.outcome)
     turn.finish(true, error)
@@ -65,7 +65,8 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
     activation.state = undefined
     record.clear()
     activation.alarm = null
-  } else if (state !== undefined && activation.state?.keep(state)) {
+  } else if (state !== undefined) {
+    activation.state?.keep(state)
     weight = ChangeWeight.state
     record.state = state
   } else if (activation.alarm === record.alarm && !hasWrites && !turn.firesAlarm) return false

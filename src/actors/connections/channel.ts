@@ -67,7 +67,8 @@ export class Channel {
 
   add(socket: AcceptedSocket, data: unknown): void {
     const number = ++this.#lastSocket
-    const member: Member = { number, socket, data, phase: 'unsent', inFlight: 0, last: undefined, isBroken: false }
+    const sequence: MessageSequence = { last: undefined, isBroken: false, lastChange: 0 }
+    const member: Member = { number, socket, data, phase: 'unsent', inFlight: 0, ...sequence }
     this.#members.set(number, member)
     socket.onChange = () => this.#pump(member)
     this.#pump(member)
@@ -99,12 +100,14 @@ export class Channel {
 
   /** Starts the actor if it has stopped, and makes both sides agree on the open sockets. Never rejects. */
   async sync(): Promise<void> {
-    const sockets = [...this.#members.values()].filter(({ phase }) => phase !== 'unsent').map(({ number }) => number)
+    const members = [...this.#members.values()].filter(({ phase }) => phase !== 'unsent')
+    const sockets = members.map(({ number }) => number)
+    const lastChanges = members.map(({ lastChange }) => lastChange)
     const [hadGap, fenceBefore] = [this.#hasGap, this.#fence]
     this.#hasGap = false
 
     try {
-      const reply = await this.#owner.call(this.address, SYNC_METHOD, [this.id, sockets, hadGap])
+      const reply = await this.#owner.call(this.address, SYNC_METHOD, [this.id, sockets, hadGap, lastChanges])
       const [fence, unknown] = reply as SyncReply
       for (const number of unknown) this.#forget(this.#members.get(number))
 

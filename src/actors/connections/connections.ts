@@ -3,11 +3,12 @@ import { getOrAdd } from '../../base/maps.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
+import { CONNECTION_SECTION } from '../../store/engine/actor-keys.ts'
 import type { HostEnvironment } from '../environment.ts'
 import type { ActorProblems } from '../problems.ts'
 import type { ActorRecord } from '../record.ts'
 import type { ActorStorage } from '../storage-actor.ts'
-import { type Invocation, LocalTurn, type Turn } from '../turn.ts'
+import { CallTurn, LocalTurn, type Turn } from '../turn.ts'
 import type { ConnectionList, ConnectionMessage, ConnectionSelection } from './connection.ts'
 import {
   type ConnectionOwner,
@@ -31,7 +32,6 @@ import {
 
 /** The name of the turns that end a connection. They run none of the actor's code. */
 export const CLEANUP = '(cleanup)'
-const STORAGE_SECTION = 'c'
 const LATE_OUTPUT =
   'it sent a message after it had stopped or moved, so the message was dropped. ' +
   'Clear timers in onStop(), and use an alarm for a delay that is longer than idleTimeout'
@@ -45,7 +45,7 @@ interface Instance {
   readonly isStopped: boolean
   readonly running: Turn | undefined
   readonly turn: Turn | undefined
-  readonly storage: { section(letter: string): ActorStorage }
+  readonly storage: { readonly hasWrites: boolean; section(letter: string): ActorStorage }
   runNext(turns: readonly Turn[]): void
 }
 
@@ -97,7 +97,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     this.#activation = activation
     this.#host = host
     this.#record = record
-    this.#storage = activation.storage.section(STORAGE_SECTION)
+    this.#storage = activation.storage.section(CONNECTION_SECTION)
   }
 
   get fence(): number {
@@ -164,10 +164,17 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   // The end of a turn
 
   /** Stores the connections that a successful turn has changed. @throws EncodeError; TsunagiError `ERR_LIMIT` */
-  prepare(turn: Turn): void {
+  prepare(turn: Turn, changesRecord: boolean): void {
     if (turn.deletesActor) return this.#dropAll(turn)
     for (const connection of this.#touched) this.#store(connection, turn)
     this.#keptData.check(turn, this.#touched)
+
+    const { subject } = this.#keptData
+    const isTracked =
+      this.#host.environment.canMerge && turn instanceof CallTurn && turn.header.lastChange !== undefined
+    if (!isTracked || subject === undefined || !(changesRecord || this.#activation.storage.hasWrites)) return
+    subject.lastChange = turn.header.number
+    if (this.#keptData.tryStore(subject, turn)) turn.outcome = true
   }
 
   turnEnded({ isError, name }: Turn, actor: object | undefined): void {
@@ -283,14 +290,16 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   // What gateways call
 
   /** Runs one of the calls in `protocol.ts`, as the running turn. */
-  handle({ caller, method, args: [channel, socket, ...rest] }: Invocation): unknown {
+  handle({ call: { caller, method, args }, header }: CallTurn): unknown {
+    const [channel, socket, ...rest] = args
     if (typeof channel !== 'string') throw invalidEvent()
-    if (Array.isArray(socket)) return this.#sync(channel, socket, rest[0] === true)
+    if (Array.isArray(socket)) return this.#sync(channel, socket, rest[0] === true, rest[1] as number[] | undefined)
     if (typeof socket !== 'number') throw invalidEvent()
 
     const connection = this.#connections.get(connectionId(channel, socket))
     if (connection === undefined && method !== CONNECT_METHOD) this.#proveCurrent()
     if (method === MESSAGE_METHOD) {
+      this.#closeIfBehind(connection, header.lastChange)
       return connection?.isOpen ? this.#runHook('onMessage', connection, rest[0]) : connection !== undefined
     }
     if (method === CLOSE_METHOD) return connection && this.#closed(connection, rest as unknown as CloseStatus)
@@ -298,14 +307,16 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     const [creation, data] = rest
     if (method !== CONNECT_METHOD || typeof creation !== 'number') throw invalidEvent()
     if (connection !== undefined) return undefined
-    const added = this.#add([channel, socket, [caller, creation], null, data])
+    const added = this.#add([channel, socket, [caller, creation], null, data, 0])
     this.#touched.add(added)
     this.#outboxOf(this.#turn).frame(added.outlet)
     return this.#runHook('onConnect', added)
   }
 
-  #sync(channel: string, sockets: readonly number[], hasGap: boolean): SyncReply {
-    const unknown = sockets.filter((socket) => !this.#connections.has(connectionId(channel, socket)))
+  #sync(channel: string, sockets: readonly number[], hasGap: boolean, lastChanges?: readonly number[]): SyncReply {
+    const known = sockets.map((socket) => this.#connections.get(connectionId(channel, socket)))
+    for (const [i, connection] of known.entries()) this.#closeIfBehind(connection, lastChanges?.[i])
+    const unknown = sockets.filter((_, i) => known[i] === undefined)
     if (hasGap || unknown.length > 0) this.#proveCurrent()
 
     const outlet = this.#outlets.get(channel)
@@ -317,6 +328,13 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
       if (open.size > 0) this.#outboxOf(this.#turn).frame(outlet)
     }
     return [this.fence, unknown]
+  }
+
+  /** Closes a connection if a merge has discarded some of its messages. Its client can then reconnect and resend them. */
+  #closeIfBehind(connection: HostedConnection | undefined, acknowledged = 0): void {
+    if (connection?.lastChange !== undefined && connection.lastChange < acknowledged) {
+      this.close(connection, CLOSE.forgotten)
+    }
   }
 
   /** Makes the reply wait for a commit. A replaced instance cannot commit, and does not know the newer connections. */

@@ -19,6 +19,7 @@ export type StoredConnection = readonly [
   gateway: GatewayId,
   closing: CloseStatus | null,
   data: unknown,
+  lastChange?: number | undefined,
 ]
 
 /** The actor of a {@link HostedConnection}. */
@@ -37,6 +38,8 @@ export class HostedConnection implements Connection {
   readonly socket: number
   /** Set from when the actor closes the connection. It is stored, because the order to close the socket can be lost. */
   closing: CloseStatus | null
+  /** See `protocol.ts`. Undefined if a 0.6.0 host has written the connection. */
+  lastChange: number | undefined
   isRemoved = false
   /** The stored form after the last successful turn. Undefined until `onConnect` has succeeded. */
   snapshot: EncodedTerm | undefined
@@ -45,11 +48,16 @@ export class HostedConnection implements Connection {
   /** The parts of the data that rollbacks have replaced. */
   #replaced: ReplacedObjects | undefined
 
-  constructor(owner: ConnectionOwner, outlet: Outlet, [channel, socket, , closing, data]: StoredConnection) {
+  constructor(
+    owner: ConnectionOwner,
+    outlet: Outlet,
+    [channel, socket, , closing, data, lastChange]: StoredConnection,
+  ) {
     this.id = connectionId(channel, socket)
     this.outlet = outlet
     this.socket = socket
     this.closing = closing
+    this.lastChange = lastChange
     this.#owner = owner
     this.#data = data
   }
@@ -85,7 +93,7 @@ export class HostedConnection implements Connection {
   /** Returns the stored form, which is {@link HostedConnection.snapshot} if nothing has changed. @throws EncodeError */
   encode(): EncodedTerm {
     const { channel, gateway } = this.outlet
-    const stored: StoredConnection = [channel, this.socket, gateway, this.closing, this.#data]
+    const stored: StoredConnection = [channel, this.socket, gateway, this.closing, this.#data, this.lastChange]
     return snapshotState(stored, this.snapshot, this.#owner.types)
   }
 

@@ -71,7 +71,7 @@ export class KeptData {
   check(turn: Turn, touched: ReadonlySet<HostedConnection>): void {
     const { subject } = this
     for (const connection of touched) this.#reportLostWrite(connection)
-    if (subject !== undefined && this.#exposed.has(subject) && !touched.has(subject)) this.#store(subject, turn)
+    if (subject !== undefined && this.#exposed.has(subject) && !touched.has(subject)) this.tryStore(subject, turn)
     if (!turn.isSampled) return
 
     let remaining = Math.min(this.#exposed.size, turn.name === 'onStop' ? Number.POSITIVE_INFINITY : SAMPLE_SIZE)
@@ -79,7 +79,7 @@ export class KeptData {
       if (remaining-- === 0) return
       this.#exposed.delete(connection)
       this.#exposed.add(connection)
-      if (this.#store(connection, turn)) this.#reportLateChange()
+      if (this.tryStore(connection, turn)) this.#reportLateChange()
     }
   }
 
@@ -96,7 +96,7 @@ export class KeptData {
   }
 
   /** The turn may not have made the change, so it does not fail if the change cannot be stored. */
-  #store(connection: HostedConnection, turn: Turn): boolean {
+  tryStore(connection: HostedConnection, turn: Turn): boolean {
     this.#reportLostWrite(connection)
     try {
       return this.#owner.store(connection, turn)

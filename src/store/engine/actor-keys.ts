@@ -8,6 +8,8 @@ export const RECORD_PREFIX = 'actor:'
 export const ALARM_PREFIX = 'alarm:'
 /** Prefix of the keys in actors' storage. */
 export const STORAGE_PREFIX = '\0storage\0'
+/** Within an actor's storage, the prefix of its connections. */
+export const CONNECTION_SECTION = 'c'
 /** Prefix of the markers for storage that must be cleaned up. The storage ID follows, and the value is the address. */
 export const TRASH_PREFIX = 'actor-trash:'
 /** Prefix of the markers for storage whose keys must move. The storage ID follows, and the value is the address. */
@@ -36,6 +38,10 @@ export function storageIdOf(record: { readonly bytes: Uint8Array } | undefined):
 export function storageIdOfKey(key: string): string | undefined {
   if (!key.startsWith(STORAGE_PREFIX)) return undefined
   return key.slice(STORAGE_PREFIX.length, key.indexOf('\0', STORAGE_PREFIX.length))
+}
+
+export function isConnectionKey(key: string): boolean {
+  return key.startsWith(STORAGE_PREFIX) && key[key.indexOf('\0', STORAGE_PREFIX.length) + 1] === CONNECTION_SECTION
 }
 
 /** How much a commit has changed an actor. A merge prefers the side with the weightier change. */

@@ -12,7 +12,7 @@
 //
 // Invariants:
 //
-// - One side's record survives whole. Two states are never combined.
+// - One side's record survives whole. Two states are never combined, and its connections come with it.
 // - A record is written atomically with its alarm, its wake time and the marker for the loser's storage, so a host
 //   never sees one without the others.
 // - A loser's storage that the winner does not share always gets a marker, so no keys are left without an owner.
@@ -31,6 +31,7 @@ import {
 } from '../../../store/engine/actor-keys.ts'
 import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
 import type { MergedWrite, VersionVector } from './log.ts'
+import { ConnectionMerge } from './merge-connections.ts'
 import type { MergeEntry } from './messages.ts'
 import type { Table } from './table.ts'
 
@@ -56,6 +57,8 @@ export interface ActorConflict {
   readonly theirs: MergeEntry | undefined
   /** Undefined if the records are equally good, so that the rule for ordinary keys applies. */
   readonly winner: 'own' | 'theirs' | undefined
+  /** The storage that each record names. */
+  readonly storageIds: readonly (string | undefined)[]
   /** The writes that must be applied atomically with the record, or the lack of one, that is kept. */
   writesFor(kept: 'own' | 'theirs'): MergedWrite[]
 }
@@ -75,6 +78,7 @@ export interface ActorConflict {
  * Records and markers are merged after all other keys, so that no host acts on storage whose keys have not arrived yet.
  */
 export class ActorMerge {
+  readonly connections: ConnectionMerge
   readonly #table: Table
   readonly #theirs: VersionVector
   readonly #theirKeys: Pick<ReadonlySet<string>, 'has'>
@@ -94,6 +98,7 @@ export class ActorMerge {
 
   /** @param theirKeys the joining node's keys, which must be complete by the first call of `scan` */
   constructor(table: Table, theirs: VersionVector, theirKeys: Pick<ReadonlySet<string>, 'has'>) {
+    this.connections = new ConnectionMerge(table)
     this.#table = table
     this.#theirs = theirs
     this.#theirKeys = theirKeys
@@ -161,6 +166,7 @@ export class ActorMerge {
       const [key, own] = next.value
       const storageId = storageIdOfKey(key)
       if ((storageId === undefined && !key.startsWith(RECORD_PREFIX)) || this.#theirKeys.has(key)) continue
+      if (trusts(key)) this.connections.hold(key, undefined)
       const isSeenThere = this.#theirs.covers(own.version) || this.#theirs.covers(own.origin)
       if (storageId === undefined && !isSeenThere) this.#ownOnly.push(key)
       else if (storageId !== undefined && isSeenThere && trusts(key)) this.#deletedThere.add(storageId)
@@ -181,6 +187,7 @@ export class ActorMerge {
         key,
         theirs: entry,
         winner: choose(own, theirs),
+        storageIds: [own.record?.storageId, record?.storageId],
         writesFor: (kept) => (kept === 'own' ? this.#writes(address, own, theirs) : this.#writes(address, theirs, own)),
       }
     }
@@ -193,9 +200,11 @@ export class ActorMerge {
 
   #findWinners(breakTie: TieBreaker): void {
     for (const [key, [entry, record] = []] of this.#pending) {
+      const own = this.#ownSide(key)
+      for (const each of [own.record, record]) this.connections.contest(each?.storageId)
+
       const stored = this.#table.read(key)
       if (stored === undefined || entry === undefined || record?.storageId === undefined) continue
-      const own = this.#ownSide(key)
       if (own.record?.storageId !== record.storageId) continue
       const winner = choose(own, this.#theirSide(record)) ?? (breakTie(stored, entry) ? 'theirs' : 'own')
       this.#winners.set(record.storageId, winner)

@@ -131,7 +131,7 @@ export class Merge {
       if (head === undefined) {
         this.#theirKeys.set(entry.key, false)
         this.#actors.observe(entry)
-        this.#compare(entry, merged)
+        if (this.#trusts(entry.key) && !this.#actors.connections.hold(entry.key, entry)) this.#compare(entry, merged)
         continue
       }
       if (this.#trusts(head)) getOrAdd(this.#services, head, () => new Map()).set(entry.key, entry)
@@ -150,7 +150,7 @@ export class Merge {
     const { key, version, bytes, origin } = entry
     const { vector } = this.#table
     // This side has seen the version: it still has the value, or has since overwritten or deleted it.
-    if (bytes === undefined || vector.covers(version) || !this.#trusts(key)) return
+    if (bytes === undefined || vector.covers(version)) return
 
     const isSeenHere = vector.covers(origin)
     const own = this.#table.read(key)
@@ -208,6 +208,7 @@ export class Merge {
         this.#actors.scan(this.#trusts, (own, theirs) => this.#prefersTheirs(own, theirs))
       if (!isPrepared) return { operations, discarded: [], done: false }
 
+      for (const entry of this.#actors.connections.release()) this.#compare(entry, merged)
       for (const entry of this.#undecided.splice(0, this.#batchSize)) {
         if (!this.#actors.decidesAlarm(entry.key)) this.#resolveConflict(entry, merged)
       }
@@ -251,17 +252,17 @@ export class Merge {
     return 'theirs'
   }
 
-  #resolveActor({ key, theirs, winner, writesFor }: ActorConflict, merged: MergedValues): void {
+  #resolveActor({ key, theirs, winner, storageIds, writesFor }: ActorConflict, merged: MergedValues): void {
     const own = this.#table.read(key)
-    if (winner === undefined && theirs !== undefined) {
-      merged.attach(writesFor(this.#resolveConflict(theirs, merged)))
-      return
-    }
-
-    if (winner === 'own' && own !== undefined) merged.keep(own, theirs)
+    let kept = winner ?? 'theirs'
+    if (winner === undefined && theirs !== undefined) kept = this.#resolveConflict(theirs, merged)
+    else if (winner === 'own' && own !== undefined) merged.keep(own, theirs)
     else if (winner === 'theirs' && theirs !== undefined) merged.take(theirs, own)
     else merged.delete(key, own ?? theirs)
-    merged.attach(writesFor(winner ?? 'theirs'))
+
+    merged.attach(writesFor(kept))
+    // A large room's connections may not fit into one operation. No host can claim the record until all are written.
+    for (const storageId of storageIds) merged.write(this.#actors.connections.writesFor(storageId, kept))
   }
 
   /** Whether the other side's value wins because this side's value came from a resent request. */
@@ -308,7 +309,7 @@ export class Merge {
       }
 
       const [key, own] = next.value
-      if (serviceHeadKey(key) !== undefined) continue
+      if (serviceHeadKey(key) !== undefined || this.#actors.connections.followsRecord(key)) continue
 
       const isAdded = this.#theirKeys.get(key)
       if (isAdded !== undefined || this.shared?.hasExisting(key)) {

@@ -27,6 +27,10 @@ export class MergedValues {
     this.#add({ key, bytes: undefined, staleAt: undefined, expiresAt: undefined, origin: undefined }, lost)
   }
 
+  write(writes: Iterable<MergedWrite>): void {
+    for (const write of writes) this.#writes.push(write)
+  }
+
   /** Adds writes that are applied atomically with the previous one. */
   attach(writes: readonly MergedWrite[]): void {
     for (const write of writes) this.#attached.add(write)

@@ -1,7 +1,8 @@
-import { isHistoryKey, serviceHeadKey } from '../../../store/engine/service-keys.ts'
+import { serviceHeadKey } from '../../../store/engine/service-keys.ts'
 import type { Differences } from './comparison.ts'
 import type { MergeEntry, MergePart } from './messages.ts'
 import type { Snapshot } from './snapshot.ts'
+import { isAlwaysUploaded } from './state-upload.ts'
 
 /**
  * The entries that a joining node leaves out of its upload, because a comparison has shown that the leader had them
@@ -43,7 +44,7 @@ export class SharedEntries {
       const { key, version, origin } = entry
       const isNeeded = serviceHeadKey(key) !== undefined || this.#snapshot.hasChanged(key)
       if (!isNeeded || this.#differences.has(key)) continue
-      entries.push({ key, version, bytes: isHistoryKey(key) ? entry.bytes : undefined, ...entry.lifetime, origin })
+      entries.push({ key, version, bytes: isAlwaysUploaded(key) ? entry.bytes : undefined, ...entry.lifetime, origin })
     }
     return { entries, last: undefined }
   }

@@ -1,4 +1,5 @@
 import { getOrAdd } from '../../../base/maps.ts'
+import { isConnectionKey } from '../../../store/engine/actor-keys.ts'
 import { isHistoryKey, serviceHeadKey } from '../../../store/engine/service-keys.ts'
 import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
 import { replacementEntries } from './applied-requests.ts'
@@ -15,6 +16,11 @@ const MAX_PART_BYTES = 256 * 1024
 const MAX_LAST_PART_BYTES = 8 * 1024 * 1024
 /** Maximum number of parts that the leader has not acknowledged yet. */
 const MAX_PARTS_IN_FLIGHT = 4
+
+/** Whether a merge needs the key's value even if the leader has seen that version, and may have replaced it since. */
+export function isAlwaysUploaded(key: string): boolean {
+  return isHistoryKey(key) || isConnectionKey(key)
+}
 
 /**
  * Uploads this node's table to the leader for a merge. The table does not change during the upload, because the node is
@@ -93,7 +99,7 @@ export class StateUpload {
       const head = isNew && !this.known.covers(origin) ? serviceHeadKey(key) : undefined
       if (head !== undefined) getOrAdd(this.serviceWrites, head, () => []).push(entry)
 
-      const bytes = isNew || isHistoryKey(key) ? entry.bytes : undefined
+      const bytes = isNew || isAlwaysUploaded(key) ? entry.bytes : undefined
       room -= key.length + (bytes?.length ?? 0)
       entries.push({ key, version, bytes, ...lifetime, origin })
     }

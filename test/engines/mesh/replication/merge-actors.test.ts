@@ -178,6 +178,29 @@ describe.each(['left', 'right'])("a merge of an actor's records that the %s side
     expect(result).toEqual({ ...moved, [keyIn('B', 'late')]: 3, 'actor-merge:B': 'Room:a' })
   })
 
+  const connections = (storageId: string, values: Commit): Commit =>
+    Object.fromEntries(Object.entries(values).map(([id, value]) => [keyIn(storageId, `c${id}`), value]))
+
+  it("keeps exactly the winner's connections", () => {
+    const shared = { ...created, ...connections('A', { same: 0, kicked: 0, lost: 0, edited: 0, both: 0 }) }
+    const winner = { ...changed, ...connections('A', { kicked: undefined, both: 1, joined: 1 }) }
+    const loser = {
+      ...touched(created, 'incidental'),
+      ...connections('A', { kicked: 2, lost: undefined, edited: 2, both: 2, stranger: 2 }),
+    }
+
+    const kept = connections('A', { same: 0, lost: 0, edited: 0, both: 1, joined: 1 })
+    expect(merge([shared], [winner], [loser])).toEqual({ ...created, ...changed, ...kept })
+    expect(merge([shared], [winner], [{ other: 1 }])).toEqual({ ...created, ...changed, ...kept, other: 1 })
+  })
+
+  it("drops a newer actor's connections, so that they do not move with its keys", () => {
+    const older = { ...created, ...connections('A', { ada: 1 }) }
+    const newer = { ...record('new', [5, 0], 'B'), ...connections('B', { bob: 2 }) }
+
+    expect(merge([], [older], [newer])).toEqual({ ...older, 'actor-merge:B': 'Room:a' })
+  })
+
   it("treats an application's values under the same keys as ordinary values", () => {
     const result = merge(
       [],

@@ -1,0 +1,75 @@
+import { expect, it, onTestFinished } from 'vitest'
+import { ConnectedActor, type Connection, type ConnectionMessage, silentLogger } from '../../../src/index.ts'
+import { startCluster, TestSocket } from '../../../src/testing/index.ts'
+import { EVENTUALLY } from '../hosts.ts'
+
+class Log extends ConnectedActor<number> {
+  override state = { seen: [[], []] as number[][], closed: [] as number[] }
+
+  read() {
+    return this.state
+  }
+
+  protected override onMessage(connection: Connection<number>, message: ConnectionMessage): void {
+    if (message !== 'ping') this.state.seen[connection.data]?.push(Number(message))
+    connection.send(message)
+  }
+
+  protected override onClose({ data }: Connection<number>): void {
+    this.state.closed.push(data)
+  }
+}
+
+/** Two hosts with one socket each, which have sent the message 1. */
+async function startPair() {
+  const cluster = await startCluster(2, { logger: silentLogger })
+  onTestFinished(() => cluster[Symbol.asyncDispose]())
+  const { nodes } = cluster
+  for (const node of nodes) await node.hostActors({ Log })
+  const sockets = nodes.map((node, client) => {
+    const socket = new TestSocket()
+    node.connectActor('Log', 'a', socket, client)
+    return socket
+  })
+
+  async function say(message: string): Promise<void> {
+    for (const socket of sockets) socket.say(message)
+    await Promise.all(sockets.map((socket) => socket.next()))
+  }
+  await say('1')
+  return { cluster, sockets, say, log: nodes[0].actor<Log>('Log', 'a') }
+}
+
+it.for(['silent', 'sending'])(
+  'closes a %s socket whose messages a merge has discarded',
+  { tags: ['long'] },
+  async (kind) => {
+    const { cluster, sockets, say, log } = await startPair()
+    cluster.partition([cluster.nodes[0]])
+    await say('2')
+    let last = 2
+    const timer = setInterval(() => {
+      last++
+      for (const socket of sockets) if (kind === 'sending' && socket.readyState === 1) socket.say(`${last}`)
+    }, 5)
+    onTestFinished(() => clearInterval(timer))
+
+    await cluster.heal()
+
+    await expect.poll(() => sockets.some(({ readyState }) => readyState !== 1), EVENTUALLY).toBe(true)
+    expect(await Promise.race(sockets.map(({ closed }) => closed))).toMatchObject({ code: 1012 })
+    for (const socket of sockets) socket.hangUp(1000)
+    await expect.poll(async () => (await log.read()).closed.sort(), EVENTUALLY).toEqual([0, 1])
+    for (const numbers of (await log.read()).seen) expect(numbers).toEqual(numbers.map((_, i) => i + 1))
+  },
+)
+
+it('keeps a socket across a restart although its last message was never stored', async () => {
+  const { cluster, say, log } = await startPair()
+  await say('ping')
+
+  await cluster.nodes[0].stopActor('Log', 'a')
+  await say('2')
+
+  expect((await log.read()).seen.map(String)).toEqual(['1,2', '1,2'])
+})
