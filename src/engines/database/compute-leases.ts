@@ -12,6 +12,7 @@ import type {
 import { isConflict, StoreError } from '../../store/engine/store-error.ts'
 import { encodeValue, StoredEntry } from '../../store/engine/stored-entry.ts'
 import { NO_VERSION, type Version } from '../../store/engine/version.ts'
+import { keyWithin } from '../../store/values/keys.ts'
 import { LEASE_PREFIX } from './driver.ts'
 import { checkStep } from './encoding.ts'
 import type { Reads } from './reads.ts'
@@ -47,6 +48,19 @@ export class ComputeLeases {
   /** See `StoreEngine.lease`. */
   acquire(key: string, options: LeaseOptions): Promise<LeaseOutcome> {
     return within(this.#session, options, `got no value for ${key}`, (signal) => this.#acquire(key, options, signal))
+  }
+
+  /** See `StoreEngine.invalidateLeases`. */
+  async invalidate(namespace: string, options: SubmitOptions): Promise<undefined> {
+    const prefix = LEASE_PREFIX + namespace
+    for await (const page of this.#reads.scan(prefix, false, options)) {
+      const leases = page.filter(([key]) => keyWithin(prefix, key) !== undefined)
+      if (leases.length > 0)
+        await this.#writes.submit(
+          leases.map(([key]) => ({ kind: 'delete', key })),
+          options,
+        )
+    }
   }
 
   async #acquire(key: string, options: LeaseOptions, signal: AbortSignal): Promise<LeaseOutcome> {

@@ -49,7 +49,7 @@ export const Op = {
   begin: 'b',
   /**
    * Requires the version in `number`, or no live value if that is 0. Otherwise it yields the live version or 0, and the
-   * rest of the command is skipped. Checks precede a command's writes.
+   * rest of the command is skipped. Earlier writes are not undone.
    */
   check: 'c',
   put: 'p',

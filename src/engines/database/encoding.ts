@@ -1,4 +1,4 @@
-import type { Term, TermOptions } from '../../erlang/term/index.ts'
+import type { TermOptions } from '../../erlang/term/index.ts'
 import { VERSION } from '../../erlang/term/tags.ts'
 import type { Delete, Lifetime, Put } from '../../store/engine/engine.ts'
 import { encodeValue, NO_EXPIRY_MS, StoredEntry, type ValueReader } from '../../store/engine/stored-entry.ts'
@@ -14,9 +14,12 @@ export function toVersion(sequence: number): Version {
   return new Version(0, '', sequence)
 }
 
-/** Integers are stored as decimal text, so that the server can increment them. @throws EncodeError */
-export function toStoredValue(value: Term, terms: TermOptions): Buffer {
-  const isInteger = Number.isSafeInteger(value) && !Object.is(value, -0)
+/**
+ * Integers are stored as decimal text, so that the server can increment them. Its increment would drop the owner of an
+ * ephemeral key, so such a key always holds an encoded term.
+ */
+function toStoredValue({ value, ephemeral, keepsOwner }: Put, terms: TermOptions): Buffer {
+  const isInteger = !ephemeral && !keepsOwner && Number.isSafeInteger(value) && !Object.is(value, -0)
   return isInteger ? Buffer.from(String(value), 'latin1') : encodeValue(value, terms, false)
 }
 
@@ -49,8 +52,8 @@ export function writeStep(write: Put | Delete, terms: TermOptions): WriteStep {
   const { key } = write
   if (write.kind === 'delete') return { op: Op.delete, key }
 
-  const keep = write.expected === undefined ? undefined : write.keep
+  const keep = write.expected === undefined ? undefined : (write.keep ?? (write.keepsOwner ? 'expiry' : undefined))
   const op = keep === undefined ? Op.put : keep === 'expiry' ? Op.keepExpiry : Op.keepValue
   const { ttl, stale } = toStoredLifetime(write)
-  return { op, key, value: toStoredValue(write.value, terms), ttl, stale, isEphemeral: write.ephemeral === true }
+  return { op, key, value: toStoredValue(write, terms), ttl, stale, isEphemeral: write.ephemeral === true }
 }

@@ -182,6 +182,10 @@ class ServerEngine implements StoreEngine {
     return outcome
   }
 
+  invalidateLeases(namespace: string, options: SubmitOptions): Promise<undefined> {
+    return this.#leases.invalidate(namespace, options)
+  }
+
   raiseFence(floor: number): Promise<void> {
     return within(this.session, {}, 'got no reply', () => this.session.raiseFloor(floor))
   }

@@ -43,12 +43,18 @@ export class Writes {
     const steps = [BEGIN]
     if (fence !== undefined) steps.push(fence)
     if (guard !== undefined) steps.push(guard)
+    // These run even if a version check fails, as it does when a missing key is taken.
+    for (const step of this.#invalidations(writes)) steps.push(step)
     for (const { key, expected } of writes) if (expected !== undefined) steps.push(checkStep(key, expected))
+    // No single operation replaces both the lifetime and the value but not the owner, so the lifetime is set first.
+    for (const write of writes)
+      if (write.kind === 'put' && write.keepsOwner && write.keep === undefined)
+        steps.push(writeStep({ ...write, keep: 'value' }, context.terms))
     const firstChange = steps.length
-    const results = await this.#run(steps.concat(changes, this.#invalidations(writes)), options)
+    const results = await this.#run(steps.concat(changes), options)
 
     for (let i = 1; i < firstChange; i++) {
-      if (results[i] === '') continue
+      if (results[i] === '' || steps[i]?.op !== Op.check) continue
       if (steps[i] === fence) throw lockLost(options)
       const { key } = steps[i] as WriteStep
       const current = results[i] === '0' ? undefined : toVersion(Number(results[i]))

@@ -22,6 +22,7 @@ import type {
   SubmitOptions,
 } from '../../store/engine/engine.ts'
 import { FrozenValues } from '../../store/engine/stored-entry.ts'
+import type { Version } from '../../store/engine/version.ts'
 import { toFencingToken } from '../../store/engine/version.ts'
 import { Admission, isGuarded } from './admission.ts'
 import { Capacity } from './capacity.ts'
@@ -36,6 +37,7 @@ import { PendingCalls } from './pending-calls.ts'
 import { isReadMessage, ReadIndex } from './read-index.ts'
 import { ReadyWaiters } from './ready-waiters.ts'
 import type { ReplicaAction } from './replication/actions.ts'
+import { CLEAR_MARKER } from './replication/compute-leases.ts'
 import type { ReplicaMessage, Request } from './replication/messages.ts'
 import type { Replica } from './replication/replica.ts'
 import { ValueFetcher } from './value-fetcher.ts'
@@ -263,6 +265,10 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     const options = this.opening === undefined ? given : await this.opening(given)
     this.#checkOpen()
     return this.#calls.lease(key, options)
+  }
+
+  async invalidateLeases(namespace: string, options: SubmitOptions): Promise<Version> {
+    return (await this.submit({ kind: 'delete', key: CLEAR_MARKER + namespace }, options)).version
   }
 
   /** Tokens start with the epoch, which only the loader can raise. On other nodes, this method does nothing. */

@@ -300,7 +300,7 @@ export class PendingCalls {
     if (expected !== undefined && expected !== 'absent') checkVersion(expected)
 
     if (command.kind === 'delete') return { key, bytes: undefined, ttl: undefined, stale: 0, expected }
-    const kept = command.keep === undefined ? undefined : this.#replica.table.read(key)
+    const kept = command.keep === undefined && !command.keepsOwner ? undefined : this.#replica.table.read(key)
     const keepsBytes = command.keep === 'value' && kept !== undefined && kept.missingBytes === undefined
     const bytes = keepsBytes ? kept.bytes : encodeValue(command.value, this.#context.terms, false)
     const { ttl, stale } = encodeLifetime(command)

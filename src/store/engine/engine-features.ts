@@ -1,7 +1,7 @@
 import { wallClock } from '../../base/timers.ts'
 import type { SessionLease, StoreEngine } from './engine.ts'
 
-type Method = 'catchUp' | 'increment' | 'fetch' | 'raiseFence' | 'finishLoading' | 'wallClock'
+type Method = 'catchUp' | 'increment' | 'invalidateLeases' | 'fetch' | 'raiseFence' | 'finishLoading' | 'wallClock'
 
 /** An engine's optional members, with their documented defaults. */
 export interface EngineFeatures extends Required<Pick<StoreEngine, Method>> {
@@ -20,6 +20,7 @@ export function engineFeatures(engine: Partial<StoreEngine>): EngineFeatures {
     session: session ?? { isValid: true, extendDuring: (_leaseMs, work) => work() },
     catchUp: (signal, isStrict) => engine.catchUp?.(signal, isStrict) ?? Promise.resolve(),
     increment: (key, by, options) => engine.increment?.(key, by, options) ?? Promise.resolve(undefined),
+    invalidateLeases: async (namespace, options) => engine.invalidateLeases?.(namespace, options),
     fetch: async (key, options) => engine.fetch?.(key, options),
     raiseFence: async (floor) => engine.raiseFence?.(floor),
     finishLoading: () => engine.finishLoading?.() ?? false,

@@ -86,6 +86,8 @@ export interface Put extends Lifetime {
    * and `stale` hold this node's view of that part, so an engine that ignores this field is only less precise.
    */
   readonly keep?: 'expiry' | 'value' | undefined
+  /** The `expected` entry is ephemeral, and keeps its owner even without `keep`. */
+  readonly keepsOwner?: boolean | undefined
 }
 
 /** Deletes a value. */
@@ -428,8 +430,9 @@ export interface StoreEngine {
    * Adds `by` to a key's value and returns the sum. A missing key is treated as 0. `ttl` and `stale` apply only if the
    * key has no expiry yet.
    *
-   * Returns undefined and leaves the value unchanged if the engine cannot increment right now, or if the value or the
-   * sum is not a safe integer. The store then falls back to `submit`, as it does for engines without this method.
+   * Returns undefined and leaves the value unchanged if the engine cannot increment right now, if the key is ephemeral,
+   * or if the value or the sum is not a safe integer. The store then falls back to `submit`, as it does for engines
+   * without this method.
    *
    * @throws the same errors as `submit`
    */
@@ -440,6 +443,13 @@ export interface StoreEngine {
    * @throws StoreError `ERR_COMPUTE`, `ERR_NO_LOADER`; TsunagiError as for `submit`
    */
   lease(key: string, options?: LeaseOptions): Promise<LeaseOutcome>
+  /**
+   * Treats the leases in a namespace as if their keys had been deleted. An engine that orders this with the writes
+   * resolves with its version, once this node has applied it. Throws the same errors as `submit`.
+   *
+   * @param namespace the prefix of the keys, whose remainder contains no U+0000
+   */
+  invalidateLeases?(namespace: string, options: SubmitOptions): Promise<Version | undefined>
   /** Defined with `keep: 'none'`. */
   readonly remote?: RemoteValues | undefined
   /** Defined if an external server expires this node's ephemeral values and roles. */

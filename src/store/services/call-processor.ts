@@ -57,6 +57,8 @@ export interface CallProcessorHost extends StoredValues {
   write(changes: DraftChanges, head: HeadVersion, done: (version: Version | undefined, error?: unknown) => void): void
   /** Whether this is still the only instance, based on the latest local state. */
   isCurrent(): boolean
+  /** Called when a rollback has undone changes that other calls may have asked for. */
+  undidSharedChanges?(): void
   /** Schedules `run` for the end of the current turn. */
   later(run: () => void): void
   /**
@@ -305,6 +307,7 @@ export class CallProcessor {
 
   #fail(attempt: Attempt, error: unknown): void {
     if (this.#hasEnded) return
+    if (attempt.mayBeShared) this.#host.undidSharedChanges?.()
     const mustRetry = attempt.isInvalid || attempt.wasCrowdedOut
     for (const reader of this.draft.rollBack(attempt)) {
       if (reader instanceof Attempt && reader.isSettled) this.#retry(reader)

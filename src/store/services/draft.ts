@@ -227,6 +227,7 @@ export class Draft {
       // A tick that a microtask schedules runs once no microtask is left.
       if (this.#recentWriters.size === 0) soon(() => nextTick(() => this.#recentWriters.clear()))
       this.#recentWriters.add(transaction)
+      transaction.mayBeShared ||= this.#open.size > 1
     }
 
     transaction.size += growth

@@ -12,6 +12,7 @@ export class HandlerFailures {
   readonly #name: string
   readonly #unexpected: FailureStreak
   readonly #refusals: FailureStreak
+  #hasWarned = false
 
   constructor(host: LocalNode, name: string) {
     this.#host = host
@@ -40,6 +41,18 @@ export class HandlerFailures {
       this.#unexpected.end()
       this.#refusals.failed(error, clock.now())
     }
+  }
+
+  /** A callback that calls share is indistinguishable from the code of the call that scheduled it. */
+  undidSharedChanges(): void {
+    if (this.#hasWarned) return
+    this.#hasWarned = true
+    internalsOf(this.#host).logger.warn(
+      { service: this.#name },
+      `the service ${this.#name} rolled back changes that a failed call made after an await, while other calls were running. ` +
+        "If calls share a callback that changes the state, such as a DataLoader's batch, their changes may be lost too: " +
+        'set asyncRollback: false, or change the state in each handler',
+    )
   }
 
   succeeded(): void {

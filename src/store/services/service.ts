@@ -247,6 +247,7 @@ export class Service implements AsyncDisposable {
         return reply
       },
       answer: (client, number, answer) => endpoint.reply(client, number, answer),
+      undidSharedChanges: () => failures.undidSharedChanges(),
       lost: (reason) => withoutContext(() => ending.abort(reason)),
     }
     const processor: CallProcessor = new CallProcessor(host, this.#head?.version ?? 'absent')

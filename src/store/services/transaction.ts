@@ -10,6 +10,8 @@ export class Transaction {
   isDependent = false
   /** Whether this transaction has read a change that was rolled back, which invalidates its result or error. */
   isInvalid = false
+  /** Whether it has made a change after an `await` while other calls were open, which may have asked for the change. */
+  mayBeShared = false
   /** The approximate number of bytes written. */
   size = 0
   /** A change did not fit into the next write, only because of the changes of other calls. */

@@ -1,5 +1,7 @@
+import { submitAbortable } from '../engine/aborted-writes.ts'
 import type { Delete, Entry, SubmitOptions } from '../engine/engine.ts'
 import { isConflict } from '../engine/store-error.ts'
+import type { Version } from '../engine/version.ts'
 import { keyWithin } from './keys.ts'
 import type { StoreCore } from './store-core.ts'
 
@@ -7,31 +9,39 @@ import type { StoreCore } from './store-core.ts'
 const BATCH_SIZE = 1000
 
 /**
- * Deletes the values that this node holds in a namespace at the time of the call. A value that is written concurrently
+ * Deletes a namespace's values, and invalidates its running computations. A value that is written concurrently
  * has a different version and is kept. With `keep: 'none'`, that applies to each page of the server's keys.
  * Returns the number of deleted values.
  */
 export async function clear(core: StoreCore, prefix: string, options: SubmitOptions): Promise<number> {
-  const { engine } = core
-  if (engine.remote === undefined) return deleteEntries(core, prefix, engine.entries(), options)
+  const { engine, features } = core
+  const known = deletionsOf(prefix, engine.entries())
+  const cutoff = await submitAbortable(options.signal, () => features.invalidateLeases(prefix, options))
+
+  if (engine.remote === undefined) {
+    // With a cutoff, this includes the earlier writes that had not reached this node at the time of the call.
+    const count = await deleteAll(core, known, options)
+    return cutoff === undefined
+      ? count
+      : count + (await deleteAll(core, deletionsOf(prefix, engine.entries(), cutoff), options))
+  }
 
   let deleted = 0
   for await (const page of engine.remote.scan(prefix, false))
-    deleted += await deleteEntries(core, prefix, page, options)
+    deleted += await deleteAll(core, deletionsOf(prefix, page), options)
   return deleted
 }
 
-async function deleteEntries(
-  core: StoreCore,
-  prefix: string,
-  entries: Iterable<readonly [string, Entry]>,
-  options: SubmitOptions,
-): Promise<number> {
+function deletionsOf(prefix: string, entries: Iterable<readonly [string, Entry]>, cutoff?: Version): Delete[] {
   const deletes: Delete[] = []
   for (const [key, { version }] of entries) {
-    if (keyWithin(prefix, key) !== undefined) deletes.push({ kind: 'delete', key, expected: version })
+    if (keyWithin(prefix, key) === undefined || (cutoff !== undefined && version.compare(cutoff) > 0)) continue
+    deletes.push({ kind: 'delete', key, expected: version })
   }
+  return deletes
+}
 
+async function deleteAll(core: StoreCore, deletes: readonly Delete[], options: SubmitOptions): Promise<number> {
   let deleted = 0
   for (let offset = 0; offset < deletes.length; offset += BATCH_SIZE) {
     deleted += await deleteBatch(core, deletes.slice(offset, offset + BATCH_SIZE), options)

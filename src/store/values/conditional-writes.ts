@@ -75,7 +75,7 @@ function withCurrentExpiry(core: StoreCore, write: Put, current: Entry | undefin
   if (expected === 'absent' || !(isLive || isAhead)) return { ...write, expected, keep: undefined }
 
   const { ttl, stale } = lifetimeAfter(current, {}, core.wallClock())
-  return { ...write, ttl, stale, expected }
+  return { ...write, ttl, stale, expected, keepsOwner: current?.owner !== undefined }
 }
 
 /**

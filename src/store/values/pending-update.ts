@@ -37,6 +37,8 @@ export interface UpdateRequest {
   readonly name: string
   readonly change: (value: Term, entry: StoreEntry | undefined) => Changed | Promise<Changed>
   readonly lifetime: Lifetime
+  /** The caller has set `ttl`, so `lifetime` is not the store's default. */
+  readonly hasOwnTtl: boolean
   /** An existing value keeps its expiry, so `lifetime` applies only to a new key. */
   readonly keepsExpiry?: boolean
   /** For an increment: the amount that `change` adds. */
@@ -55,6 +57,7 @@ export class Update extends Pending<StoreEntry> {
   /** Whether the loader can apply this increment directly. Otherwise this node calls `change`. */
   isForLoader: boolean
   readonly lifetime: Lifetime
+  readonly hasOwnTtl: boolean
   readonly keepsExpiry: boolean
   readonly options: SubmitOptions
   /** Its `change` callback took so long that the other updates went ahead without it. */
@@ -76,7 +79,7 @@ export class Update extends Pending<StoreEntry> {
 
   constructor(
     core: StoreCore,
-    { name, change, lifetime, keepsExpiry = false, by }: UpdateRequest,
+    { name, change, lifetime, hasOwnTtl, keepsExpiry = false, by }: UpdateRequest,
     options: SubmitOptions,
     [resolve, reject, onSettled]: [(entry: StoreEntry) => void, (error: unknown) => void, () => void],
   ) {
@@ -88,6 +91,7 @@ export class Update extends Pending<StoreEntry> {
     this.isForLoader = by !== undefined && core.features.has.increment
     this.isCaughtUp = core.remote !== undefined
     this.lifetime = lifetime
+    this.hasOwnTtl = hasOwnTtl
     this.keepsExpiry = keepsExpiry
     this.options = options
     this.#onSettled = onSettled

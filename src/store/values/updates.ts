@@ -64,12 +64,8 @@ export class Updates {
   readonly #asyncCallingKey = new AsyncLocalStorage<string>()
   #pendingCount = 0
 
-  /** Undefined once it has been called. */
-  #warn: ((message: string) => void) | undefined
-
-  constructor(core: StoreCore, warn?: (message: string) => void) {
+  constructor(core: StoreCore) {
     this.#core = core
-    this.#warn = warn
     this.#normalizer = new ValueNormalizer(core.options.terms)
   }
 
@@ -251,7 +247,6 @@ export class Updates {
   async #add(key: string, by: number, options: Lifetime & SubmitOptions): Promise<Counter | undefined> {
     const { engine } = this.#core
     if (engine.remote !== undefined) return engine.remote.increment(key, by, options)
-    this.#warnIfEphemeral(engine.read(key))
     const value = await this.#core.features.increment(key, by, options)
     return value === undefined ? undefined : { value, expiresAt: this.#core.live(key)?.expiresAt }
   }
@@ -427,11 +422,23 @@ export class Updates {
   /** Writes the last result, and resolves each update with its own result. */
   async #submit(key: string, current: Entry | undefined, results: readonly Result[]): Promise<void> {
     const { engine } = this.#core
-    const { update, given, normalized, lifetime, keep } = results.at(-1) as Result
+    const last = results.at(-1) as Result
+    const keepsOwner =
+      current?.owner !== undefined &&
+      !this.#core.isExpired(current) &&
+      results.every((it) => it.normalized !== undefined)
+    const { update, given, normalized, lifetime, keep } = keepsOwner ? forEphemeralKey(last, current) : last
     for (const { update } of results) update.isBeingWritten = true
     const options = { ...update.options, timeout: update.timeLeft, signal: undefined }
-    if (normalized !== undefined && keep === undefined) this.#warnIfEphemeral(current)
-    const put: Put = { kind: 'put', key, value: given, ...lifetime, expected: current?.version ?? 'absent', keep }
+    const put: Put = {
+      kind: 'put',
+      key,
+      value: given,
+      ...lifetime,
+      expected: current?.version ?? 'absent',
+      keep,
+      keepsOwner,
+    }
     const version =
       normalized === undefined ? await this.#delete(key, current, options) : (await engine.submit(put, options)).version
 
@@ -459,17 +466,20 @@ export class Updates {
     }
   }
 
-  #warnIfEphemeral(replaced: Entry | undefined): void {
-    if (replaced?.owner === undefined) return
-    this.#warn?.("an update or increment makes an ephemeral key permanent: use update() with ttl: 'keep' instead")
-    this.#warn = undefined
-  }
-
   #toTimestamps({ ttl, stale = 0 }: Lifetime): Pick<Entry, 'staleAt' | 'expiresAt'> {
     if (ttl === undefined) return NEVER_EXPIRES
     const staleAt = this.#core.wallClock() + ttl
     return { staleAt, expiresAt: staleAt + stale }
   }
+}
+
+/** An ephemeral key has no `stale` period, and the store's default TTL does not apply to it. */
+function forEphemeralKey(result: Result, current: Entry): Result {
+  const { update, lifetime, keep } = result
+  if (keep !== undefined) return result
+  const ttl = update.hasOwnTtl || update.by !== undefined ? lifetime.ttl : undefined
+  const keepsExpiry = current.expiresAt === undefined ? ttl === undefined : update.by !== undefined
+  return { ...result, lifetime: { ttl }, keep: keepsExpiry ? 'expiry' : undefined }
 }
 
 const NEVER_EXPIRES = { staleAt: undefined, expiresAt: undefined }

@@ -504,7 +504,14 @@ export class Values {
     if (opening !== undefined) return opening(options).then((rest) => this.#modify(key, change, rest, by))
 
     const lifetime = resolveLifetime(this.#core, options)
-    const request = { name: keyText('', key), change, lifetime, keepsExpiry: options.ttl === 'keep', by }
+    const request = {
+      name: keyText('', key),
+      change,
+      lifetime,
+      hasOwnTtl: options.ttl !== undefined,
+      keepsExpiry: options.ttl === 'keep',
+      by,
+    }
     return this.#updates.add(this.#engineKey(key), request, resolveSubmitOptions(this.#core, options))
   }
 

@@ -4,7 +4,7 @@ import { connect } from '@nats-io/transport-node'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { nats } from '../../../src/engines/nats/store/index.ts'
 import { Expiries } from '../../../src/store/engine/expiries.ts'
-import { expectInvalidation } from '../../store/stores.ts'
+import { DELETIONS, expectInvalidation } from '../../store/stores.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { NatsServer } from '../../support/nats-server.ts'
 import { describeTools } from '../../support/tools.ts'
@@ -30,8 +30,8 @@ describeTools('a store on NATS, like one on any other engine,', ['nats-server'],
   }
   const log = () => cluster.log.map(({ text }) => text).join('\n')
 
-  it('invalidates a running computation when its key is deleted', async () => {
-    await expectInvalidation((await open('cache')).store, (await open('cache')).store)
+  it.each(DELETIONS)('invalidates a running computation on %s', async (name, remove) => {
+    await expectInvalidation((await open(name)).store, (await open(name)).store, remove)
   })
 
   it('applies the writes to a key in the order of their calls', async () => {

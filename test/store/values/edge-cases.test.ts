@@ -1,10 +1,11 @@
 import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
+import { deferred } from '../../../src/base/wait.ts'
 import { atom, tuple } from '../../../src/index.ts'
 import type { StoreWatch } from '../../../src/store/index.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { describeEveryEngine } from '../every-engine.ts'
-import { expectInvalidation, openStores } from '../stores.ts'
+import { DELETIONS, expectInvalidation, openStores } from '../stores.ts'
 
 async function untilSynced(watch: StoreWatch): Promise<Record<string, unknown>> {
   const values: Record<string, unknown> = {}
@@ -40,7 +41,31 @@ describeEveryEngine('values', (open) => {
 
   it('a deletion invalidates a running computation', async () => {
     await using nodes = await open()
-    await expectInvalidation(nodes.stores[1], nodes.stores[2])
+    const [, reader, deleter] = nodes.stores
+    for (const [name, remove] of DELETIONS)
+      await expectInvalidation(reader.namespace(name), deleter.namespace(name), remove)
+
+    await reader.namespace('other').get('row', () => deleter.clear())
+    expect(reader.namespace('other').has('row')).toBe(true)
+  })
+
+  it('an ephemeral key keeps its owner through updates and increments', async () => {
+    await using nodes = await open({ ttl: 600_000 })
+    const [observer, owner, store] = nodes.stores
+    for (const key of ['a', 'b']) await owner.put(key, 1, { ephemeral: true })
+    const expiry = async () => (await observer.getEntry('a', { consistent: 'strict' }))?.expiresAt
+
+    await store.update('a', () => 2, { ttl: 600_000 })
+    expect(await expiry()).toBeDefined()
+    await store.update('a', () => 3)
+    expect(await expiry()).toBeUndefined()
+    await store.putMany([['a', 4]], { ttl: 'keep' })
+    expect(await store.increment('a', 1, { ttl: 600_000 })).toBe(5)
+    expect(await store.increment('b', 1, { ttl: 600_000 })).toBe(2)
+
+    await observer.catchUp({ consistent: 'strict' })
+    await owner.close()
+    await expect.poll(() => [...observer.keys()], { timeout: 10_000 }).toEqual([])
   })
 
   it('a watch yields an existing key before synced, even if the key changes meanwhile', async () => {
@@ -68,6 +93,13 @@ describe('a node that has just opened a store waits for the existing data', () =
     await using cluster = await Cluster.create()
     const { store } = await joining(cluster)
     expect(await untilSynced(store.watch({ capacity: 1 }))).toEqual({ a: 1, b: 2 })
+  })
+
+  it('before it clears the store, but keeps a later write', async () => {
+    await using cluster = await Cluster.create()
+    const { store } = await joining(cluster)
+    const [count] = await Promise.all([store.clear(), store.put('later', 1)])
+    expect([count, ...store.keys()]).toEqual([2, 'later'])
   })
 
   it('before it reports a missing function', async () => {
@@ -139,15 +171,45 @@ it("a service's requests and replies keep the contents that they had when they w
   expect(await Promise.all(replies)).toEqual([[1], [1, 2]])
 })
 
-it.each(['update', 'increment'] as const)('warns if %s makes an ephemeral key permanent', async (method) => {
+it('a deletion invalidates a computation that outlasts its loader', async () => {
   await using cluster = await Cluster.create()
-  const [store] = (await openStores(cluster, ['a'])).stores
-  const warnings = () => cluster.log.filter(({ text }) => text.includes('ephemeral key'))
-  await store.put('k', 1, { ephemeral: true })
-  await store.update('k', () => 2, { ttl: 'keep' })
-  await store.expire('k', 600_000)
+  const { nodes, stores } = await openStores(cluster, ['a', 'b', 'c'])
+  const [loader] = stores.splice(
+    nodes.findIndex(({ name }) => name === stores[0].status.loader),
+    1,
+  )
+  await expectInvalidation(stores[0], stores[1], async (deleter) => {
+    await deleter.delete('row')
+    await loader?.close()
+    await stores[0].put('other', 1)
+  })
+})
+
+it('warns once if a rollback may have undone the changes of other calls', async () => {
+  await using cluster = await Cluster.create()
+  const node = await cluster.start('a')
+  const gate = deferred()
+  node.store().service('rides', (state) => ({
+    async handleCall(request: string) {
+      if (request === 'wait') return gate.promise
+      await setImmediate()
+      state.set('batch', 1)
+      throw new Error('refused')
+    },
+  }))
+  const call = (request: string) =>
+    node
+      .service('rides')
+      .call(request)
+      .catch(() => {})
+  const warnings = () => cluster.log.filter(({ text }) => text.includes('asyncRollback'))
+  await call('fail')
   expect(warnings()).toEqual([])
-  await (method === 'update' ? store.update('k', () => 3) : store.increment('k'))
+
+  const waiting = call('wait')
+  await Promise.all([call('fail'), call('fail')])
+  gate.resolve()
+  await waiting
   expect(warnings()).toHaveLength(1)
 })
 

@@ -1,6 +1,7 @@
 import type { Durability } from '../../../store/engine/engine.ts'
 import type { Version } from '../../../store/engine/version.ts'
 import type { PeerLimits, Refusal, ReplicaAction, RequestOptions } from './actions.ts'
+import { invalidatedBy, withImpossibleVersion } from './compute-leases.ts'
 import { type Increment, type LogEntry, type Operation, type Outcome, sizeOf } from './log.ts'
 import type { LeaseAnswer, LeaseLost, LeaseRequest, LeaseVerdict, Refused, Request } from './messages.ts'
 
@@ -53,6 +54,10 @@ export class ClientRequests {
    * changed. The leader may still track such a lease if it was the node that granted it.
    */
   readonly #orphanedLeases = new Set<number>()
+  /** The key of each held or orphaned lease. */
+  readonly #leasedKeys = new Map<number, string>()
+  /** The leases whose keys have not been deleted since they were granted. A new leader would not know this. */
+  readonly #validLeases = new Map<string, number>()
   /** Orphaned leases whose values were written. */
   #leasesToRelease: number[] = []
 
@@ -78,8 +83,9 @@ export class ClientRequests {
   }
 
   /** Submits a write. `request` must be higher than all earlier request numbers. */
-  submit(request: number, operation: Operation | Increment, { durability, lease, fence }: RequestOptions): void {
+  submit(request: number, given: Operation | Increment, { durability, lease, fence }: RequestOptions): void {
     // A lease is good for one write.
+    const isInvalidated = lease !== undefined && !this.#untrack(lease)
     const isOrphaned = lease !== undefined && this.#orphanedLeases.delete(lease)
     if (isOrphaned) this.#leasesToRelease.push(lease)
     if (lease !== undefined && !isOrphaned && !this.#heldLeases.delete(lease)) {
@@ -87,6 +93,7 @@ export class ClientRequests {
       return this.#emit({ kind: 'refused', request, code: 'ERR_COMPUTE_TIMEOUT', message })
     }
 
+    const operation = isOrphaned && isInvalidated && given.kind === 'write' ? withImpossibleVersion(given) : given
     const bytes = sizeOf({ operation })
     const rest = {
       lease: isOrphaned ? undefined : lease,
@@ -124,10 +131,24 @@ export class ClientRequests {
 
   /** Releases a lease or cancels the wait for it. Returns whether the leader must be notified. */
   endLease(request: number): boolean {
+    this.#untrack(request)
     this.#awaitingValue.delete(request)
     if (this.#orphanedLeases.delete(request)) return true
     if (this.#waitingLeases.delete(request)) return !this.#unsentLeases.delete(request)
     return this.#heldLeases.delete(request)
+  }
+
+  /** Called for each log entry that this node has applied. */
+  applied({ operation }: LogEntry): void {
+    if (this.#validLeases.size === 0) return
+    for (const request of invalidatedBy(operation, this.#validLeases)) this.#untrack(request)
+  }
+
+  /** Stops watching for the deletion of a lease's key. Returns whether the lease was still valid. */
+  #untrack(request: number): boolean {
+    const key = this.#leasedKeys.get(request)
+    this.#leasedKeys.delete(request)
+    return key !== undefined && this.#validLeases.get(key) === request && this.#validLeases.delete(key)
   }
 
   /** Queues all unanswered requests for the new leader, in their original order. */
@@ -244,7 +265,10 @@ export class ClientRequests {
   answered(message: Refused | LeaseAnswer | LeaseLost): void {
     if (message.kind === 'refused') this.#refuse(message.request, message)
     else if (message.kind === 'lease-answer') this.#leaseAnswered(message.request, message.answer)
-    else if (this.#heldLeases.delete(message.request)) this.#emit({ kind: 'lease-lost', request: message.request })
+    else if (this.#heldLeases.delete(message.request)) {
+      this.#untrack(message.request)
+      this.#emit({ kind: 'lease-lost', request: message.request })
+    }
   }
 
   #refuse(request: number, refusal: Refusal): void {
@@ -262,14 +286,19 @@ export class ClientRequests {
   }
 
   #leaseAnswered(request: number, verdict: LeaseVerdict): void {
-    if (!this.#waitingLeases.has(request)) return
+    const key = this.#waitingLeases.get(request)?.key
+    if (key === undefined) return
     if (verdict.kind === 'value') {
       this.#awaitingValue.set(request, verdict.version)
       return
     }
     this.#waitingLeases.delete(request)
     this.#unsentLeases.delete(request)
-    if (verdict.kind === 'granted') this.#heldLeases.add(request)
+    if (verdict.kind === 'granted') {
+      this.#heldLeases.add(request)
+      this.#leasedKeys.set(request, key)
+      this.#validLeases.set(key, request)
+    }
     this.#emit({ kind: 'lease', request, verdict })
   }
 

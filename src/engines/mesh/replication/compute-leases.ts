@@ -1,4 +1,5 @@
 import type { Version } from '../../../store/engine/version.ts'
+import { keyWithin } from '../../../store/values/keys.ts'
 import { NO_VERSION, type Operation } from './log.ts'
 import type { LeaseAnswer, LeaseLost, LeaseRequest, Refused } from './messages.ts'
 
@@ -23,6 +24,9 @@ interface KeyLease {
   /** In arrival order. */
   readonly waiting: Set<LeaseClaim>
 }
+
+/** Followed by a namespace's prefix. `clear` deletes this key, which never exists, so a 0.6.0 node ignores the deletion. */
+export const CLEAR_MARKER = '\0clear\0'
 
 /** Maximum number of keys being computed concurrently. */
 const MAX_LEASES = 1_000_000
@@ -103,19 +107,13 @@ export class ComputeLeaseTable {
     return claim !== undefined && claim.lease?.holder === claim && claim.lease.key === key
   }
 
-  /**
-   * Called with each request before it is appended. Deleting a key invalidates its running computation, which may have
-   * read its source too early. A missing key has no version that would show this, so the computed value is made to
-   * expect a version that no key has.
-   */
+  /** Called with each request before it is appended. Returns the operation to append. */
   screen(node: string, lease: number | undefined, operation: Operation): Operation {
-    if (this.#leases.size === 0 || operation.kind !== 'write') return operation
-    for (const { key, bytes } of operation.writes) {
-      const holder = bytes === undefined ? this.#leases.get(key)?.holder : undefined
+    if (this.#leases.size === 0) return operation
+    for (const { holder } of invalidatedBy(operation, this.#leases))
       if (holder !== undefined) holder.isInvalidated = true
-    }
-    if (lease === undefined || !this.#claims.get(node)?.get(lease)?.isInvalidated) return operation
-    return { kind: 'write', writes: operation.writes.map((write) => ({ ...write, expected: NO_VERSION })) }
+    const isInvalidated = lease !== undefined && this.#claims.get(node)?.get(lease)?.isInvalidated
+    return isInvalidated ? withImpossibleVersion(operation) : operation
   }
 
   /** The holder's value was appended to the log. The waiting requests are answered when it is applied. */
@@ -245,6 +243,25 @@ export class ComputeLeaseTable {
     claims?.delete(claim.request.request)
     if (claims?.size === 0) this.#claims.delete(claim.node)
   }
+}
+
+/** Yields the leases whose keys an operation deletes. Their computations may have read their sources too early. */
+export function* invalidatedBy<T>(operation: Operation, leases: ReadonlyMap<string, T>): Generator<T, void, undefined> {
+  if (operation.kind !== 'write') return
+  for (const { key, bytes } of operation.writes) {
+    if (bytes !== undefined) continue
+    if (leases.has(key)) yield leases.get(key) as T
+    if (!key.startsWith(CLEAR_MARKER)) continue
+
+    const namespace = key.slice(CLEAR_MARKER.length)
+    for (const [leased, lease] of leases) if (keyWithin(namespace, leased) !== undefined) yield lease
+  }
+}
+
+/** A missing key has no version that would show a deletion, so an invalidated value expects a version that no key has. */
+export function withImpossibleVersion(operation: Operation): Operation {
+  if (operation.kind !== 'write') return operation
+  return { kind: 'write', writes: operation.writes.map((write) => ({ ...write, expected: NO_VERSION })) }
 }
 
 function isNewer(current: Version, than: Version | undefined): boolean {

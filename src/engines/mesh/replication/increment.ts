@@ -6,7 +6,7 @@ import type { Increment, Write } from './log.ts'
 
 /**
  * Converts an increment to a write that is conditional on `current`. Returns undefined if the value cannot be
- * incremented.
+ * incremented, or is ephemeral.
  *
  * @param current the key's entry, or undefined if it is missing or expired
  * @param at when the write is ordered, as a Unix timestamp in milliseconds
@@ -17,7 +17,7 @@ export function incrementToWrite(
   at: number,
 ): Write | undefined {
   const sum = safeSum(current === undefined ? 0 : decode(current.bytes), by)
-  if (sum === undefined) return undefined
+  if (sum === undefined || current?.owner !== undefined) return undefined
   const lifetime = lifetimeAfter(current, { ttl, stale }, at)
   const expected = current?.version ?? 'absent'
   return { key, bytes: encodeValue(sum, {}, false), ttl: lifetime.ttl, stale: lifetime.stale ?? 0, expected }

@@ -488,6 +488,7 @@ export abstract class Replica {
       if (outcome !== undefined && entry.client === this.options.client) {
         this.requests.decided(entry.request, outcome, next, entry)
       }
+      this.requests.applied(entry)
       this.leading?.applied(entry)
     }
   }

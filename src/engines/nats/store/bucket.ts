@@ -157,6 +157,10 @@ export class Bucket {
     return this.#slots.get(bucketKey(key))
   }
 
+  *leasedKeys(): Iterable<string> {
+    for (const { key, record } of this.#slots.values()) if (record?.lease !== undefined) yield key
+  }
+
   /** Resolves when the local copy is complete. @throws TsunagiError on a permanent failure; the signal's reason */
   async ready(signal: AbortSignal): Promise<void> {
     await this.#until(() => this.#synced, signal)

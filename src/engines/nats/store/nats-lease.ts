@@ -68,7 +68,7 @@ export class NatsLease implements Lease {
     const { bucket } = this.#engine
     const encoded = this.#engine.encode({ key: this.key, value, ...options })
     return this.#engine.within(options, async (signal) => {
-      const revision = await this.#write(() => record(this.#isInvalidated ? undefined : encoded), signal)
+      const revision = await this.#write((current) => record(this.#isInvalidated ? current : encoded), signal)
       await bucket.reached(revision ?? (await bucket.catchUp(this.key, signal)), signal)
       this.#end()
       const entry = this.#engine.read(this.key)

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto'
 import { setMaxListeners } from 'node:events'
-import { TsunagiError } from '../../../base/errors.ts'
+import { hasCode, TsunagiError } from '../../../base/errors.ts'
 import { getOrAdd } from '../../../base/maps.ts'
 import { duration } from '../../../base/options.ts'
 import { abortable, type Deferred, deferred, type WaitOptions, withTimeout } from '../../../base/wait.ts'
@@ -28,6 +28,7 @@ import { encodeValue, FrozenValues, StoredEntry } from '../../../store/engine/st
 import { defaultTimeout } from '../../../store/engine/timeout.ts'
 import { Version } from '../../../store/engine/version.ts'
 import { WriteFailures } from '../../../store/engine/write-failures.ts'
+import { keyWithin } from '../../../store/values/keys.ts'
 import { Bucket, type BucketSetup, carryOverValue, type Slot } from './bucket.ts'
 import type { BucketRecord, RecordValue } from './bucket-record.ts'
 import { BucketSweeper } from './bucket-sweeper.ts'
@@ -206,6 +207,15 @@ export class NatsStoreEngine implements StoreEngine {
     })
   }
 
+  async invalidateLeases(namespace: string, options: SubmitOptions): Promise<undefined> {
+    await this.within(options, async (signal) => {
+      await this.bucket.ready(signal)
+      await this.bucket.catchUpAll(signal, true)
+      const keys = [...this.bucket.leasedKeys()].filter((key) => keyWithin(namespace, key) !== undefined)
+      await Promise.all(keys.map((key) => this.#invalidateLease(key, signal)))
+    })
+  }
+
   status(): EngineStatus {
     const { bucket, context } = this
     return {
@@ -304,6 +314,20 @@ export class NatsStoreEngine implements StoreEngine {
         : this.bucket.put(key, { ...record(undefined), lease, failure }, signal, previous))
       await this.bucket.reached(revision, signal)
       return { revision, changed }
+    }).catch(async (error: unknown) => {
+      // Taking a missing key ends in a conflict too.
+      if (hasCode(error, 'ERR_VERSION')) await this.#invalidateLease(key, signal)
+      throw error
+    })
+  }
+
+  /** Rewrites a record that has a lease, so that its holder finds a revision that it did not write. */
+  #invalidateLease(key: string, signal: AbortSignal): Promise<unknown> {
+    return this.#compareAndSet(key, 'any', signal, async (previous) => {
+      const slot = this.bucket.slot(key)
+      if (slot?.record?.lease === undefined) return { revision: previous, changed: false }
+      const revision = await this.bucket.put(key, { ...slot.record, value: carryOverValue(slot) }, signal, previous)
+      return { revision, changed: false }
     })
   }
 
