@@ -316,7 +316,8 @@ export class NatsStoreEngine implements StoreEngine {
       return { revision, changed }
     }).catch(async (error: unknown) => {
       // Taking a missing key ends in a conflict too.
-      if (hasCode(error, 'ERR_VERSION')) await this.#invalidateLease(key, signal)
+      if (hasCode(error, 'ERR_VERSION') && this.bucket.slot(key)?.record?.lease)
+        await this.#invalidateLease(key, signal)
       throw error
     })
   }
