@@ -45,6 +45,11 @@ export class InterruptibleProxy implements AsyncDisposable {
     for (const socket of this.#sockets) socket.destroy()
   }
 
+  /** Stops forwarding on the open connections, without closing them. */
+  silence(): void {
+    for (const socket of this.#sockets) socket.unpipe()
+  }
+
   mend(): void {
     this.#isCut = false
   }

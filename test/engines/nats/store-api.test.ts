@@ -8,6 +8,7 @@ import { DELETIONS, expectInvalidation } from '../../store/stores.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { NatsServer } from '../../support/nats-server.ts'
 import { describeTools } from '../../support/tools.ts'
+import { InterruptibleProxy } from './interruptible-proxy.ts'
 
 describeTools('a store on NATS, like one on any other engine,', ['nats-server'], () => {
   let server: NatsServer
@@ -40,6 +41,16 @@ describeTools('a store on NATS, like one on any other engine,', ['nats-server'],
     await Promise.all([store.delete('k'), store.put('k', 1), store.put('k', 2)])
     expect(store.peek('k')).toBe(2)
   })
+
+  it('replaces a silent connection within the timeout that the manual recommends', async () => {
+    await using proxy = await InterruptibleProxy.to(server.port)
+    const node = await cluster.start('silenced')
+    await using store = node.store({ name: 'silent', engine: nats({ servers: proxy.address }) })
+    await store.ready({ timeout: 60_000 })
+    proxy.silence()
+    await store.put('k', 1, { timeout: 30_000 })
+    expect(store.peek('k')).toBe(1)
+  }, 100_000)
 
   it('finishes pending writes before its node leaves', async () => {
     const { node, store } = await open('leaving')
