@@ -4,6 +4,7 @@ import { Kvm } from '@nats-io/kv'
 import { connect } from '@nats-io/transport-node'
 import { expect, it, vi } from 'vitest'
 import { nats } from '../../src/engines/nats/store/index.ts'
+import type { Store } from '../../src/store/index.ts'
 import { Cluster } from '../support/cluster.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { freePort } from '../support/otp.ts'
@@ -84,6 +85,48 @@ describeTools('a store on a cluster of three NATS servers', ['nats-server'], () 
         const late = (await cluster.start('b')).store({ engine })
         await late.ready(wait)
         expect(acknowledged.filter((key) => !late.has(key))).toEqual([])
+      } finally {
+        await cluster[Symbol.asyncDispose]()
+        await Promise.all(servers.map((server) => server[Symbol.asyncDispose]()))
+      }
+    },
+  )
+
+  it.skipIf(losesWrites)(
+    titleFor('counts each increment once while every server freezes in turn', !losesWrites, '2.9.21'),
+    { timeout: 400_000 },
+    async () => {
+      const servers = await startServers()
+      const cluster = await Cluster.create()
+      try {
+        const engine = nats({ servers: servers.map(({ address }) => address), replicas: 3 })
+        const nodes = [await cluster.start('a'), await cluster.start('b')]
+        const stores = nodes.map((node) => node.store({ engine }))
+        await Promise.all(stores.map((store) => store.ready(wait)))
+
+        const sums: number[] = []
+        let unknown = 0
+        const count = async (store: Store): Promise<void> => {
+          for (let i = 0; i < 30; i++) {
+            try {
+              sums.push(await store.increment('n', 1, wait))
+            } catch (error) {
+              expect(error).toMatchObject({ code: 'ERR_TIMEOUT' })
+              unknown++
+            }
+            const highest = Math.max(...sums)
+            expect(await store.get('n', { consistent: 'strict', ...wait })).toBeGreaterThanOrEqual(highest)
+          }
+        }
+        for (const server of servers) {
+          const freeze = stores[0]?.put('turn', server.port, wait).then(() => server.freeze())
+          await Promise.all([freeze, ...stores.map(count)])
+          await server.resume()
+        }
+
+        expect(new Set(sums).size).toBe(sums.length)
+        expect(Math.max(...sums)).toBeLessThanOrEqual(sums.length + unknown)
+        expect(nodes.some((node) => node.conditions.has('store-rewound'))).toBe(false)
       } finally {
         await cluster[Symbol.asyncDispose]()
         await Promise.all(servers.map((server) => server[Symbol.asyncDispose]()))
