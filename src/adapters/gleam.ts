@@ -1,6 +1,7 @@
 import { randomInt } from 'node:crypto'
 import { type Atom, atom, isAtom } from '../erlang/term/atom.ts'
 import { Pid, Reference } from '../erlang/term/identifiers.ts'
+import { UnmarkedMaps } from '../erlang/term/js-values.ts'
 import {
   Bitstring,
   entries,
@@ -121,7 +122,7 @@ export class Gleam {
     if (value instanceof List) return Array.from(value as unknown as Iterable<unknown>, (it) => this.toTerm(it))
 
     if (this.#set !== undefined && value instanceof this.#set.new$().constructor) {
-      return tuple(SET, new Map(Array.from(this.#set.to_list(value), (member) => [this.toTerm(member), []])))
+      return tuple(SET, erlangMap(Array.from(this.#set.to_list(value), (member) => [this.toTerm(member), []])))
     }
     if (value instanceof CustomType) {
       const tag = this.#atoms.get(value.constructor) ?? atom(erlangName(value.constructor.name))
@@ -132,7 +133,7 @@ export class Gleam {
     if (value instanceof BitArray) return bitArrayToTerm(value as unknown as BitArrayFields)
     if (value instanceof UtfCodepoint) return (value as { value: number }).value
     if (this.#dict !== undefined && value instanceof this.#dict.new$().constructor) {
-      return new Map(Array.from(this.#dict.to_list(value), ([key, item]) => [this.toTerm(key), this.toTerm(item)]))
+      return erlangMap(Array.from(this.#dict.to_list(value), ([key, item]) => [this.toTerm(key), this.toTerm(item)]))
     }
     return throwUnsupported(value)
   }
@@ -231,6 +232,13 @@ export class Gleam {
     const pairs = Array.from(entries(map), ([key, item]) => [this.toGleam(key), this.toGleam(item)])
     return this.#dict.from_list(this.#prelude.toList(pairs))
   }
+}
+
+/** Unlike an ordinary `Map`, the result keeps its pairs on a node with `values: 'json'`. */
+function erlangMap(pairs: readonly (readonly [Term, Term])[]): Term {
+  const map = new Map(pairs)
+  UnmarkedMaps.add(map)
+  return map
 }
 
 /** Converts a constructor name to snake case as the Gleam compiler does: `HTTPLink` becomes `h_t_t_p_link`. */

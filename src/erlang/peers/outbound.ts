@@ -5,6 +5,8 @@ import { type Atom, atom, Pid, type Reference, type Term } from '../term/index.t
 import type { QueuedSignal } from './link-waiters.ts'
 import type { Peers } from './peers.ts'
 
+type QueuedSend = (link: Link, message: Term) => void
+
 const NOCONNECTION = atom('noconnection')
 
 /** Sends signals to other nodes. If there is no link yet, it dials the node and queues the signal. */
@@ -22,21 +24,21 @@ export class Outbound implements Router {
   sendToPid(from: Pid, to: Pid, message: Term, token?: Term, requester?: Requester): boolean {
     const link = this.#peers.linkTo(to.nodeAtom)
     if (link !== undefined) return link.send.sendToPid(from, to, message, undefined, token)
-    const send: QueuedSignal = (opened) => opened.send.sendToPid(from, to, message, undefined, token)
+    const send: QueuedSend = (opened, term) => opened.send.sendToPid(from, to, term, undefined, token)
     return this.#queueMessage(to.nodeAtom, message, send, requester)
   }
 
   sendToName(from: Pid, node: Atom, name: Atom, message: Term, token?: Term, requester?: Requester): boolean {
     const link = this.#peers.linkTo(node)
     if (link !== undefined) return link.send.sendToName(from, name, message, undefined, token)
-    const send: QueuedSignal = (opened) => opened.send.sendToName(from, name, message, undefined, token)
+    const send: QueuedSend = (opened, term) => opened.send.sendToName(from, name, term, undefined, token)
     return this.#queueMessage(node, message, send, requester)
   }
 
   sendToAlias(from: Pid, to: Reference, message: Term, owner?: Pid): boolean {
     const link = this.#peers.linkTo(to.nodeAtom)
     if (link !== undefined) return link.send.sendToAlias(from, to, message, owner)
-    return this.#queueMessage(to.nodeAtom, message, ({ send }) => send.sendToAlias(from, to, message, owner))
+    return this.#queueMessage(to.nodeAtom, message, ({ send }, term) => send.sendToAlias(from, to, term, owner))
   }
 
   call(from: Pid, node: Atom, to: Pid | Atom, ref: Reference, message: Term): boolean {
@@ -88,8 +90,8 @@ export class Outbound implements Router {
   }
 
   exit2(from: Pid, to: Pid, reason: Term): void {
-    if (this.#peers.linkTo(to.nodeAtom) === undefined) this.#peers.checkTerm(reason)
-    this.#sendOrDial(to.nodeAtom, (link) => isStale(to, link) || link.send.exit2(from, to, reason))
+    const queued = this.#peers.linkTo(to.nodeAtom) === undefined ? this.#peers.snapshot(reason) : undefined
+    this.#sendOrDial(to.nodeAtom, (link) => isStale(to, link) || link.send.exit2(from, to, queued?.read() ?? reason))
   }
 
   monitor(from: Pid, node: Atom, target: Pid | Atom, ref: Reference): void {
@@ -127,10 +129,11 @@ export class Outbound implements Router {
   /**
    * Queues a message. Returns true even if dialing is not allowed, because false would signal temporary backpressure.
    */
-  #queueMessage(node: Atom, message: Term, send: QueuedSignal, requester?: Requester): boolean {
-    const bytes = this.#peers.checkTerm(message)
+  #queueMessage(node: Atom, message: Term, sendTerm: QueuedSend, requester?: Requester): boolean {
+    const { size, read } = this.#peers.snapshot(message)
+    const send: QueuedSignal = (link) => sendTerm(link, read())
     const signal = requester === undefined ? send : reportErrorsTo(send, requester)
-    if (node !== this.nodeAtom) this.#peers.hold(node, signal, false, bytes)
+    if (node !== this.nodeAtom) this.#peers.hold(node, signal, false, size)
     return this.#peers.find(node)?.isQueueFull !== true
   }
 }

@@ -7,8 +7,10 @@ import { resolveCollision } from '../link/handshake-state.ts'
 import type { Link, LinkDownReason, LinkOptions } from '../link/link.ts'
 import type { Established } from '../link/setup.ts'
 import type { ProcessSystem } from '../process/process-system.ts'
+import { Decoder } from '../term/decoder.ts'
 import { encodeTerm } from '../term/encode.ts'
 import { type Atom, atom, type Term } from '../term/index.ts'
+import { withTypes } from '../term/type-registry.ts'
 import { AllowList } from './access.ts'
 import {
   Connector,
@@ -140,13 +142,22 @@ export class Peers {
 
   /**
    * Rejects a term that no peer could decode, as the link would. Terms that only BEAM nodes cannot decode fail later,
-   * once the peer's type is known. Returns the encoded size.
+   * once the peer's type is known. `read` returns the term as it is now, even if its owner changes it during the dial.
    *
    * @throws EncodeError
    */
-  checkTerm(term: Term): number {
-    return encodeTerm(term, { keys: this.#options.terms.keys ?? 'atoms', forTsunagi: true }, this.#options.types).bytes
-      .length
+  snapshot<T extends Term>(term: T): { readonly size: number; read(): T } {
+    const { terms, types } = this.#options
+    const encode = (): Buffer => encodeTerm(term, { keys: terms.keys ?? 'atoms', forTsunagi: true }, types).bytes
+    const bytes = encode()
+    const read = (): T => {
+      // The bytes only suit a Tsunagi peer, and decoding them loses some marks, so an unchanged original is better.
+      if (encode().equals(bytes)) return term
+      const decoder = new Decoder(withTypes({ floats: 'exact' }, types))
+      decoder.reset(bytes, 0, bytes.length)
+      return decoder.read() as T
+    }
+    return { size: bytes.length, read }
   }
 
   /** Queues a signal for a peer only if a dial is pending. The signal must not throw. */

@@ -5,6 +5,7 @@ import { isAtom } from './atom.ts'
 import { setProperty } from './decoder.ts'
 import { copyRecordMeta } from './ecto-records.ts'
 import { EncodeError } from './errors.ts'
+import { UnmarkedMaps } from './js-values.ts'
 import { type DecodeOptions, type EncodeOptions, isTuple, type Term, Tuple } from './term.ts'
 import { isBytes, isMap, isPlainObject, isTermObject } from './type-guards.ts'
 
@@ -77,7 +78,7 @@ function convertObject(value: object, step: string, parent: PathNode | undefined
   if (isTuple(value)) return Tuple.from(value, (item, i) => convert(item, String(i), `[${i}]`, current)) as Tuple
   if (Array.isArray(value) || (current.keepsCollections && types.isSet(value)))
     return Array.from(value, (item, i) => convert(item, String(i), `[${i}]`, current) ?? null)
-  if (current.keepsCollections && isMap(value)) return convertMap(value, current)
+  if ((current.keepsCollections || UnmarkedMaps.has(value)) && isMap(value)) return convertMap(value, current)
 
   const result: Record<string, Term> = {}
   for (const key of Object.keys(value)) {
@@ -89,6 +90,7 @@ function convertObject(value: object, step: string, parent: PathNode | undefined
 
 function convertMap(map: ReadonlyMap<unknown, unknown>, current: PathNode): Term {
   const result = new Map<Term, Term>()
+  if (UnmarkedMaps.has(map)) UnmarkedMaps.add(result)
   for (const [name, value] of map) {
     const key = convert(name, '', '.keys()', current) ?? null
     const item = convert(value, '', typeof key === 'string' ? `.${key}` : '.values()', current)

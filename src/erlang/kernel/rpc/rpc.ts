@@ -154,10 +154,12 @@ export class Rpc implements NodeService {
         pending.abandon = this.#runner.call(this.#toLocalCall(rpcRequest, trace), (outcome) => pending.settle(outcome))
       })
     } else {
-      this.#request(pending, rpcRequest, [undefined, rpcRequest.module, rpcRequest.name, rpcRequest.args], (link) => {
-        if (!supportsSpawn(link)) this.#callRex(pending, rpcRequest)
-        else if (trace?.reachesBeam === true) this.#spawnTracedCall(link, pending, rpcRequest, trace)
-        else this.#spawnCall(link, pending, rpcRequest, trace?.token)
+      const payload = [undefined, rpcRequest.module, rpcRequest.name, rpcRequest.args] as const
+      this.#request(pending, rpcRequest, payload, (link, [, , , args]) => {
+        const sent = args === rpcRequest.args ? rpcRequest : { ...rpcRequest, args }
+        if (!supportsSpawn(link)) this.#callRex(pending, sent)
+        else if (trace?.reachesBeam === true) this.#spawnTracedCall(link, pending, sent, trace)
+        else this.#spawnCall(link, pending, sent, trace?.token)
       })
     }
 
@@ -214,8 +216,8 @@ export class Rpc implements NodeService {
 
     const link = peers.linkTo(peer)
     if (link !== undefined) return this.#cast(link, rpcRequest)
-    peers.checkTerm([rpcRequest.module, rpcRequest.name, args])
-    peers.hold(peer, (opened) => this.#cast(opened, rpcRequest))
+    const { read } = peers.snapshot([rpcRequest.module, rpcRequest.name, args] as const)
+    peers.hold(peer, (opened) => this.#cast(opened, { ...rpcRequest, args: read()[2] }))
     return true
   }
 
@@ -237,11 +239,11 @@ export class Rpc implements NodeService {
 
     const pending = new PendingPid(rpcRequest)
     this.#track(pending, options)
-    this.#request(pending, rpcRequest, args, (link) => {
+    this.#request(pending, rpcRequest, args, (link, sentArgs) => {
       if (!supportsSpawn(link)) return pending.refused(NOTSUP)
       this.#assertQueueSpace(link)
       const { ref } = this.#remote(pending, rpcRequest)
-      this.#spawn(link, ref, [rpcRequest.module, rpcRequest.name], args, [])
+      this.#spawn(link, ref, [rpcRequest.module, rpcRequest.name], sentArgs, [])
     })
 
     return await pending.result
@@ -279,22 +281,22 @@ export class Rpc implements NodeService {
   }
 
   /** Sends a request once there is a link. `payload`: the part of the request that the application supplied. */
-  #request<Result>(
+  #request<Result, Payload extends Term>(
     pending: PendingRequest<Result>,
     rpcRequest: RpcRequest,
-    payload: Term,
-    send: (link: Link) => void,
+    payload: Payload,
+    send: (link: Link, payload: Payload) => void,
   ): void {
     const { peers } = this.#core
     const { peer } = rpcRequest
     const link = peers.linkTo(peer)
     pending.dialError = () => peers.find(peer)?.lastError
     pending.try(() => {
-      if (link !== undefined) return send(link)
-      peers.checkTerm(payload)
+      if (link !== undefined) return send(link, payload)
+      const { read } = peers.snapshot(payload)
       // Register the request first, so that a failed dial rejects it.
       this.#remote(pending, rpcRequest)
-      peers.hold(peer, (opened) => pending.try(() => send(opened)))
+      peers.hold(peer, (opened) => pending.try(() => send(opened, read())))
     })
   }
 
