@@ -2096,7 +2096,7 @@ function convertObject(value, step, parent) {
 	for (let node = parent; node !== void 0; node = node.parent) if (node.value === value) throw new EncodeError("an object that contains itself has no Erlang form", formatPath(current));
 	if (isTuple(value)) return Tuple.from(value, (item, i) => convert(item, String(i), `[${i}]`, current));
 	if (Array.isArray(value) || current.keepsCollections && node_util.types.isSet(value)) return Array.from(value, (item, i) => convert(item, String(i), `[${i}]`, current) ?? null);
-	if (current.keepsCollections && isMap(value)) return convertMap(value, current);
+	if ((current.keepsCollections || UnmarkedMaps.has(value)) && isMap(value)) return convertMap(value, current);
 	const result = {};
 	for (const key of Object.keys(value)) {
 		const item = convert(value[key], key, `.${key}`, current);
@@ -2106,6 +2106,7 @@ function convertObject(value, step, parent) {
 }
 function convertMap(map, current) {
 	const result = new Map();
+	if (UnmarkedMaps.has(map)) UnmarkedMaps.add(result);
 	for (const [name, value] of map) {
 		const key = convert(name, "", ".keys()", current) ?? null;
 		const item = convert(value, "", typeof key === "string" ? `.${key}` : ".values()", current);

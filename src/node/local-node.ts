@@ -399,8 +399,8 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
   }
 
   /**
-   * Shuts the node down gracefully, so that it can be replaced under load. Its processes leave their `pg` groups and
-   * lose their global names, it frees its name and port, and it tells its peers that it is leaving. It closes
+   * Shuts the node down gracefully, so that it can be replaced under load. Its processes leave their `pg` groups,
+   * it frees its name and port, and it tells its peers that it is leaving. It closes
    * once incoming calls have finished and a node that is staying has confirmed the data of every store without
    * `members`. Its store services answer until then. One warning lists whatever it has to cut short. Idempotent.
    *

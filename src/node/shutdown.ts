@@ -14,7 +14,7 @@ const PHASES = [
   'grace',
   // The deadline starts. Broadcasts that were waiting for discovery are sent.
   'flush',
-  // The node tells its peers, frees its names, groups and port, and closes its actors' sockets. From now on, it
+  // The node tells its peers, frees its name, groups and port, and closes its actors' sockets. From now on, it
   // dials the new nodes that its peers report, because they cannot dial it.
   'withdraw',
   // Running work finishes, actors stop, and stores start copying. The last host of a class still runs new calls.
@@ -279,7 +279,7 @@ export class Shutdown {
     return this.#phase === 'close' ? Math.max(0, this.#closeLeftMs - DISCONNECT_MS) : 0
   }
 
-  /** How long GenServers may take to terminate: as long as calls, but counted from the start of their phase. */
+  /** How long unsupervised GenServers may take to terminate: as long as calls, but counted from the start of their phase. */
   get serversMs(): number {
     return Math.max(TERMINATE_MS, this.#callsMs)
   }

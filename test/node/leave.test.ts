@@ -233,7 +233,7 @@ describe('leave', () => {
     expect(cluster.log.filter(({ level }) => level === 'warn')).toEqual([])
   })
 
-  it('releases global names immediately, registers no new ones, and joins no group', async () => {
+  it('keeps global names during the drain, but joins no group', async () => {
     await using cluster = await Cluster.create()
     const [a, b] = [await cluster.start('a', { visible: true }), await cluster.start('b', { visible: true })]
     await b.connect(a.name, ample)
@@ -245,9 +245,8 @@ describe('leave', () => {
     const call = b.call(b.global.whereisName('leader') as Pid, 'question', ample)
     await work.running
     const left = a.leave(patient)
-    await expect.poll(() => b.global.whereisName('leader'), ample).toBeUndefined()
-    expect(await b.global.registerName('leader', await b.start({}))).toBe('yes')
-    await expect(a.global.registerName('other', old)).rejects.toMatchObject({ code: 'ERR_CLOSED' })
+    await expect.poll(() => b.nodes(), ample).toEqual([])
+    expect(await b.global.registerName('leader', await b.start({}))).toBe('no')
     a.pg().join('group', old)
     expect(a.pg().members('group')).toEqual([])
     work.finish('answer')

@@ -250,7 +250,7 @@ export class NodeCore {
   }
 
   /**
-   * Leaves the cluster, but keeps the links up: processes leave their groups and lose their global names, the node's
+   * Leaves the cluster, but keeps the links up: processes leave their groups, the node's
    * name and port are released, and only nodes that start later are dialed. Resolves once the peers know that this node
    * is leaving and everything they sent earlier has arrived.
    */

@@ -72,8 +72,8 @@ export interface ServerRef<Request extends Sendable = Term, Reply extends Sendab
   /** Casts to the server. */
   cast(message: Cast): boolean
   /**
-   * Stops the server: lets it handle the messages that it has received so far, then runs `terminate`. Resolves when the server has exited,
-   * regardless of the reason.
+   * Stops the server: lets it handle the messages that it has received so far, then runs `terminate`. Resolves when the
+   * server has exited, regardless of the reason, so the server's own handlers must call `stop` instead.
    *
    * @param reason default `shutdown`.
    */

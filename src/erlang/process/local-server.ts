@@ -1,5 +1,5 @@
 import { withoutContext } from '../../base/async-context.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import { type Clock, systemClock, type Timer } from '../../base/clock.ts'
 import { describe } from '../../base/errors.ts'
 import { duration } from '../../base/options.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
@@ -33,6 +33,9 @@ import { whenExited } from './watchers.ts'
 
 const TIMEOUT = atom('timeout')
 
+/** How long work that may never end can delay `terminate`. */
+export const STOP_DELAY_MS = 1000
+
 /**
  * The process of a GenServer. It reads its mailbox directly, one message at a time, and creates a promise only for
  * async handlers. An idle server therefore doesn't keep a suspended async function in memory.
@@ -51,6 +54,13 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   /** The message being handled, which is logged if the handler throws. */
   #currentMessage: Term
   #continues: Term[] | undefined
+  /** Whether the latest handler was `handleContinue`. */
+  #isContinuing = false
+  /**
+   * Once the server is closing, when a continuation can no longer request another one. It may be an endless loop,
+   * which must also end under a fake clock.
+   */
+  #chainsEndAt: number | undefined
   #timeout: IdleTimeout | undefined
   /**
    * Messages that are handled even while the server is suspended. Created on `suspend`, and discarded once it has been
@@ -109,7 +119,19 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     this.wake()
   }
 
+  /** Stops the server after the messages that it has received so far, and their continuations. */
+  stopInOrder(reason: Term): void {
+    this.#chainsEndAt ??= systemClock.now() + STOP_DELAY_MS
+    const signal = tuple(EXIT, this.parent, reason)
+    // A handler that is waiting in `receive` must not get the signal.
+    if (this.length === 0) this.#pushUrgent(signal)
+    else this.deliver(signal, 0)
+  }
+
   continue(argument: Term): void {
+    if (this.#isContinuing && this.#chainsEndAt !== undefined && systemClock.now() >= this.#chainsEndAt) {
+      return this.log('warn', `dropped a chained continuation because it is closing: ${termText(argument)}`)
+    }
     this.#continues ??= []
     this.#continues.push(argument)
     this.wake()
@@ -124,7 +146,8 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   }
 
   override get serving(): boolean {
-    return this.#busy || this.length > 0 || this.#unanswered > 0
+    // A caller monitors the server for as long as it waits.
+    return this.#busy || this.length > 0 || (this.#unanswered > 0 && this.info.monitoredBy > 0)
   }
 
   override callReceived(): void {
@@ -164,7 +187,10 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
     if (!this.#isUrgent(message)) return super.deliver(message, bytes)
     // A request to stop keeps its place in the mailbox, but must not be lost if that is full.
     if (!this.#suspended && (message as Tuple)[0] === SYSTEM) return super.deliver(message, bytes)
-    if (!this.#suspended && this.push(message, bytes)) return
+    if (this.#suspended || !this.push(message, bytes)) this.#pushUrgent(message)
+  }
+
+  #pushUrgent(message: Term): void {
     this.#urgent ??= []
     this.#urgent.push(message)
     this.wake()
@@ -268,6 +294,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
 
   #handle(message: Term): PromiseLike<void> | undefined {
     this.#currentMessage = message
+    this.#isContinuing = false
     if (this.#timeout !== undefined && !this.#isUrgent(message)) this.#takeTimeout()
 
     if (isTuple(message)) {
@@ -286,6 +313,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   }
 
   #handleContinue(argument: Term): PromiseLike<void> | undefined {
+    this.#isContinuing = true
     if (this.#handlers.handleContinue === undefined) throw new ExitError(tuple(atom('bad_continue'), argument))
     return ifPromise(this.#handlers.handleContinue(argument, this))
   }
@@ -466,9 +494,7 @@ export class LocalServerRef implements ServerRef {
   }
 
   close(reason: Term = SHUTDOWN): Promise<void> {
-    const server = this.#server
-    if (server.length === 0) server.stop(reason)
-    else server.deliver(tuple(EXIT, server.parent, reason), 0)
+    this.#server.stopInOrder(reason)
     return whenExited(this.#server)
   }
 

@@ -16,7 +16,7 @@ import { KILLED, SHUTDOWN } from './exit-reason.ts'
 import type { ServerRef, ServerSource } from './gen-server.ts'
 import { handleLink } from './links.ts'
 import { ExternalCaller, LocalProcess, makeProcess } from './local-process.ts'
-import { LocalServer, LocalServerRef } from './local-server.ts'
+import { LocalServer, LocalServerRef, STOP_DELAY_MS } from './local-server.ts'
 import { handleMonitor } from './monitors.ts'
 import type { ProcessEntry } from './peer.ts'
 import { PeerSignals } from './peer-signals.ts'
@@ -331,24 +331,31 @@ export class ProcessSystem {
     return this.#closed
   }
 
-  /** Like {@link close}, but only for the application's servers and their children. */
-  stopServers(graceMs: number, onKill: () => void): Promise<void> {
-    const servers = this.#roots().filter((process) => process instanceof LocalServer)
-    return this.#stop(
-      servers.filter(({ name }) => name !== 'net_kernel'),
-      graceMs,
-      onKill,
-    )
+  /**
+   * Stops the application's servers after their queued messages. `graceMs` does not apply to supervisors, whose children
+   * have their own limits.
+   */
+  async stopServers(graceMs: number, onKill: () => void): Promise<void> {
+    const roots = this.#roots().filter((process) => process instanceof LocalServer)
+    const servers = roots.filter(({ name }) => name !== 'net_kernel')
+    for (const server of servers) server.stopInOrder(SHUTDOWN)
+    // A backlog that has outlasted the drain must not take the time for `terminate` too.
+    const backlog = this.#table.clock.after(STOP_DELAY_MS, () => {
+      for (const server of servers) server.stop(SHUTDOWN)
+    })
+
+    const workers = servers.filter((server) => asSupervisor(server) === undefined)
+    await this.#awaitOrKill(workers, graceMs, onKill)
+    await Promise.all(servers.map(whenExited))
+    backlog.cancel()
   }
 
   async #terminateAll(grace: number, onKill?: () => void): Promise<void> {
     const roots = this.#roots()
     for (const process of roots) if (!(process instanceof LocalServer)) process.end(SHUTDOWN)
-    await this.#stop(
-      roots.filter((process) => process instanceof LocalServer),
-      grace,
-      onKill,
-    )
+    const servers = roots.filter((process) => process instanceof LocalServer)
+    for (const server of servers) server.stop(SHUTDOWN)
+    await this.#awaitOrKill(servers, grace, onKill)
 
     // Kill the processes that servers spawned while stopping, and children that unlinked from their supervisor.
     for (const process of [...this.#table.processes]) if (process !== this.#outside) process.end(KILLED)
@@ -362,7 +369,7 @@ export class ProcessSystem {
     return all.filter((process) => process !== this.#outside && !supervised.has(process))
   }
 
-  async #stop(servers: readonly LocalServer[], graceMs: number, onKill?: () => void): Promise<void> {
+  async #awaitOrKill(servers: readonly LocalServer[], graceMs: number, onKill?: () => void): Promise<void> {
     const kill = (process: ProcessEntry): void => {
       const children = childrenOf(process)
       process.end(KILLED)
@@ -373,9 +380,7 @@ export class ProcessSystem {
       servers.forEach(kill)
     }
     const timer = Number.isFinite(graceMs) ? this.#table.clock.after(graceMs, expire) : undefined
-    const ended = servers.map(whenExited)
-    for (const server of servers) server.stop(SHUTDOWN)
-    await Promise.all(ended)
+    await Promise.all(servers.map(whenExited))
     timer?.cancel()
   }
 

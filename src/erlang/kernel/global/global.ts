@@ -5,6 +5,7 @@ import { checkNodeNames } from '../../peers/access.ts'
 import type { ServerRef } from '../../process/gen-server.ts'
 import type { Process } from '../../process/process.ts'
 import { type Atom, atom, ExternalFun, Pid, type Term } from '../../term/index.ts'
+import { toOutgoingTerm } from '../../term/json-values.ts'
 import { LockClient } from './locks.ts'
 import type { LockId } from './messages.ts'
 import type { NameServer } from './name-server.ts'
@@ -77,7 +78,6 @@ export class Global {
     const pid = toPid(process)
 
     return await service.registrar.run(async (client, nodes) => {
-      assertNotLeaving(service)
       if (service.whereis(name) !== undefined || !service.canRegister(name, pid)) return 'no'
       await client.callAll(nodes, { kind: 'register', name, pid, method })
       return 'yes'
@@ -90,7 +90,6 @@ export class Global {
     const method = toResolveMethod(options)
     const pid = toPid(process)
     return await service.registrar.run(async (client, nodes) => {
-      assertNotLeaving(service)
       await client.callAll(nodes, { kind: 'register', name, pid, method })
       return 'yes' as const
     }, options.signal)
@@ -130,7 +129,7 @@ export class Global {
     const service = this.#requireServer()
     const pid = service.whereis(name)
     if (pid === undefined) throw new TsunagiError('ERR_NOPROC', `no process is registered globally as ${String(name)}`)
-    service.core.processes.send(pid, message)
+    service.core.processes.send(pid, toOutgoingTerm(message, service.core.options.terms))
     return pid
   }
 
@@ -242,11 +241,6 @@ export class Global {
       'global names and locks need a visible node: start this one with `visible: true`, or call a BEAM node by rpc'
     throw new TsunagiError('ERR_NOT_VISIBLE', reason)
   }
-}
-
-/** A name registered during a graceful shutdown would be lost immediately. */
-function assertNotLeaving({ core }: NameServer): void {
-  if (core.peers.leaving) throw new TsunagiError('ERR_CLOSED', `the node ${core.self.name} is leaving`)
 }
 
 function toResolveMethod(options: RegisterNameOptions): ExternalFun {

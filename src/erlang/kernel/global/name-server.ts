@@ -180,17 +180,6 @@ export class NameServer implements NodeService {
     if (!hidden && !this.state.closed) this.partitions.nodeDown(peer, hasPeerFeatures)
   }
 
-  /** Unregisters the names of local processes, so that processes on other nodes can take them over. */
-  async leave(): Promise<void> {
-    const { names, self } = this.state
-    const own = names.entries().filter(({ pid }) => pid.nodeAtom === self)
-    if (own.length === 0) return
-    await this.registrar.run(async (client, nodes) => {
-      const kept = own.filter(({ name, pid }) => names.find(name)?.pid.equals(pid))
-      await Promise.all(kept.map(({ name }) => client.callAll(nodes, { kind: 'unregister', name })))
-    })
-  }
-
   async close(): Promise<void> {
     this.state.close()
     this.join.close()

@@ -1,3 +1,6 @@
+import type { Server as HttpServer } from 'node:http'
+import { Server } from 'node:net'
+import { systemClock } from '../../../base/clock.ts'
 import { OptionError } from '../../../base/errors.ts'
 import { addAbortCallback } from '../../../base/wait.ts'
 import type { Atom } from '../../term/atom.ts'
@@ -23,13 +26,22 @@ export interface Closable {
 /** Starts the resource. `self` is the process that represents it. `self.signal` aborts if that process is killed. */
 export type ResourceStart = (self: Process) => Resource | PromiseLike<Resource>
 
+/**
+ * The share of `shutdown` for which a server's connections are awaited. A WebSocket never ends by itself, and must not
+ * use up the 5 seconds that `node.close()` gives the whole tree.
+ */
+const CONNECTIONS_SHARE = 0.8
+const IDLE_CHECK_MS = 20
+
 /** The process that represents a resource. It traps exits, so that it can close the resource before exiting. */
 export class ResourceServer implements ServerHandlers {
   readonly #start: ResourceStart
+  readonly #shutdownMs: number
   #resource: Resource | undefined
   #error: unknown
 
-  constructor(start: ResourceStart) {
+  constructor(start: ResourceStart, shutdown: number | 'brutal_kill') {
+    this.#shutdownMs = shutdown === 'brutal_kill' ? 0 : shutdown
     this.#start = start
   }
 
@@ -66,7 +78,8 @@ export class ResourceServer implements ServerHandlers {
     const resource = this.#resource
     this.#resource = undefined
     if (resource === undefined) return
-    if ('close' in resource) await resource.close()
+    if (resource instanceof Server) await closeServer(resource, this.#shutdownMs * CONNECTIONS_SHARE)
+    else if ('close' in resource) await resource.close()
     else await resource[Symbol.asyncDispose]()
   }
 
@@ -77,6 +90,21 @@ export class ResourceServer implements ServerHandlers {
 
   formatStatus(): Term {
     return {}
+  }
+}
+
+/** A `net.Server`'s `close` returns no promise, and an HTTP server keeps a connection alive after its last response. */
+async function closeServer(
+  server: Server & Partial<Pick<HttpServer, 'closeIdleConnections'>>,
+  limitMs: number,
+): Promise<void> {
+  const endsAt = systemClock.now() + limitMs
+  let isClosed = false
+  server.once('close', () => (isClosed = true))
+  await server.close()
+  while (!isClosed && systemClock.now() < endsAt) {
+    await new Promise<void>((resolve) => systemClock.after(IDLE_CHECK_MS, resolve, { keepAlive: true }))
+    server.closeIdleConnections?.()
   }
 }
 

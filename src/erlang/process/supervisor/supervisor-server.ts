@@ -262,7 +262,7 @@ export class SupervisorServer implements ServerHandlers {
    */
   async #start(child: Child): Promise<void> {
     const self = this.#self
-    const { process: body, server, spawn, start, supervisor } = child.spec
+    const { process: body, server, shutdown, spawn, start, supervisor } = child.spec
     if (self.ended) throw self.endError()
 
     const process = makeProcess(self.table, body === undefined ? LocalServer : LocalProcess, spawn)
@@ -271,7 +271,7 @@ export class SupervisorServer implements ServerHandlers {
 
     if (process instanceof LocalServer) {
       try {
-        const source = start === undefined ? (server as ServerSource) : new ResourceServer(start)
+        const source = start === undefined ? (server as ServerSource) : new ResourceServer(start, shutdown)
         await process.begin(supervisor === undefined ? source : new SupervisorServer(process, supervisor), self.pid)
       } catch (error) {
         this.#detach(child, process.pid)
@@ -282,8 +282,8 @@ export class SupervisorServer implements ServerHandlers {
   }
 
   /**
-   * Stops children in reverse order and removes temporary ones. Adjacent children without an id are stopped in
-   * parallel.
+   * Stops children in reverse order and removes temporary ones. Adjacent children that were added at runtime without an
+   * id are stopped in parallel.
    */
   async #stopChildren(children: Child[]): Promise<void> {
     const batch: Child[] = []
@@ -292,9 +292,10 @@ export class SupervisorServer implements ServerHandlers {
     }
 
     for (const child of children.toReversed()) {
-      if (child.spec.id !== undefined) await stopBatch()
+      const isOrdered = child.spec.id !== undefined || this.#options.children.includes(child.spec)
+      if (isOrdered) await stopBatch()
       batch.push(child)
-      if (child.spec.id !== undefined) await stopBatch()
+      if (isOrdered) await stopBatch()
     }
     await stopBatch()
 
