@@ -4,8 +4,8 @@ import { existsSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { describeNeeding } from './tools.ts'
 
-/** Whether `/proc` describes this machine's processes and sockets. */
-export const hasProc = existsSync('/proc/net/tcp')
+/** Whether `/proc` describes this machine's processes and sockets. Under Wine, it describes those of the host. */
+export const hasProc = process.platform === 'linux' && existsSync('/proc/net/tcp')
 
 const hasSecondLoopback = await new Promise<boolean>((resolve) => {
   const server = createServer().on('error', () => resolve(false))
