@@ -80,10 +80,10 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   /** The output of the running turn. */
   #outbox: PendingFrames | undefined
   /**
-   * Set once a running `onConnect` has sent its connection something, which may be a snapshot. Later broadcasts from
-   * outside the turn then join the turn's output, and are taken back if the hook closes the connection.
+   * Set once a running `onConnect` or `onReattach` has sent its connection something, which may be a snapshot. Later
+   * messages from outside the turn then join the turn's output, and are taken back if the hook closes the connection.
    */
-  #joining: { readonly connection: HostedConnection; readonly broadcasts: Output[] } | undefined
+  #joining: { readonly connection: HostedConnection; readonly held: Output[] } | undefined
   /** Set once `onStart` has succeeded. */
   #actor: Record<Hook, (...args: unknown[]) => unknown> | undefined
   #isFlushed = false
@@ -222,23 +222,18 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   // What the actor calls
 
   /** A connection whose `onConnect` is still running may be refused, so only that turn sees it. */
-  list(): HostedConnection[] {
+  list(included?: HostedConnection): HostedConnection[] {
     const isInTurn = this.#activation.turn !== undefined
-    return [...this.#connections.values()].filter((each) => each.isOpen && (isInTurn || each.snapshot !== undefined))
+    return [...this.#connections.values()].filter(
+      (each) => each.isOpen && (isInTurn || each.snapshot !== undefined || each === included),
+    )
   }
 
   broadcast(message: ConnectionMessage | ArrayBuffer, except: ConnectionSelection | undefined): void {
     const skipped = except === undefined || except === null ? undefined : selectedIds(except)
-    const recipients = skipped === undefined ? this.list() : this.list().filter(({ id }) => !skipped.has(id))
-    const snapshot = snapshotMessage(message, this.#host.environment.limits.connectionSendBytes)
-    this.#output(recipients, snapshot)
-
-    const joining = this.#joining
-    if (!joining?.connection.isOpen || skipped?.has(joining.connection.id) || recipients.includes(joining.connection))
-      return
-    const output: Output = [snapshot, [joining.connection.socket]]
-    joining.broadcasts.push(output)
-    this.#outbox?.frame(joining.connection.outlet).push(output)
+    const all = this.list(this.#joining?.connection)
+    const recipients = skipped === undefined ? all : all.filter(({ id }) => !skipped.has(id))
+    this.#output(recipients, snapshotMessage(message, this.#host.environment.limits.connectionSendBytes))
   }
 
   send(connection: HostedConnection, message: ConnectionMessage | ArrayBuffer): void {
@@ -252,7 +247,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
       this.#keptData.checkpoint(connection)
       this.#touched.add(connection)
       connection.closing = status
-      if (this.#joining?.connection === connection) for (const [, sockets] of this.#joining.broadcasts) sockets.shift()
+      if (this.#joining?.connection === connection) for (const [, sockets] of this.#joining.held) sockets.shift()
       this.#output([connection], status)
     }
   }
@@ -270,9 +265,14 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     if (turn === undefined && isStopped) return this.#host.problems.warnOnce(this, 'late output', LATE_OUTPUT)
 
     const outbox = turn === undefined ? new PendingFrames() : this.#outboxOf(turn)
+    const greeted = turn?.name === CONNECT_METHOD || turn?.name === 'onReattach' ? this.#keptData.subject : undefined
     for (const connection of recipients) {
-      outbox.add(connection.outlet, connection.socket, action)
-      if (turn !== undefined && connection.snapshot === undefined) this.#joining ??= { connection, broadcasts: [] }
+      if (connection === greeted) this.#joining ??= { connection, held: [] }
+      if (turn === undefined && connection === this.#joining?.connection) {
+        const output: Output = [action, [connection.socket]]
+        this.#joining.held.push(output)
+        this.#outbox?.frame(connection.outlet).push(output)
+      } else outbox.add(connection.outlet, connection.socket, action)
     }
     if (turn !== undefined) return
     this.#hasSentOutsideTurn = true

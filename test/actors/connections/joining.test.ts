@@ -39,3 +39,38 @@ it.each([
     expect(socket.received).toEqual(expected)
   },
 )
+
+it('does not let background work overtake the snapshot of an asynchronous onReattach', async () => {
+  const [greeted, sent] = [deferred(), deferred()]
+  class Feed extends ConnectedActor {
+    ping() {}
+    protected override onConnect(connection: Connection) {
+      connection.send('welcome')
+    }
+    protected override onStart() {
+      if (this.connections.length === 0) return
+      this.runInBackground(async () => {
+        await greeted.promise
+        this.broadcast('to all')
+        this.connections[0]?.send('to one')
+        sent.resolve()
+      })
+    }
+    protected override async onReattach(connection: Connection) {
+      connection.send('snapshot')
+      greeted.resolve()
+      await sent.promise
+    }
+  }
+  await using cluster = await startCluster(1, { logger: silentLogger })
+  const [node] = cluster.nodes
+  await node.hostActors({ Feed })
+  const socket = new TestSocket()
+  node.connectActor('Feed', 'a', socket)
+  await socket.next()
+
+  await node.stopActor('Feed', 'a')
+  await node.actor<Feed>('Feed', 'a').ping()
+
+  expect([await socket.next(), await socket.next(), await socket.next()]).toEqual(['snapshot', 'to all', 'to one'])
+})
