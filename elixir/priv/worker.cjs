@@ -3343,6 +3343,7 @@ function openSource(value) {
 	})());
 }
 function openIterator(items) {
+	if (typeof items.destroy === "function") items.on?.("error", () => {});
 	const iterator = items[Symbol.asyncIterator]();
 	return {
 		next: () => iterator.next(),
@@ -3364,7 +3365,7 @@ var ServedStream = class {
 	async run() {
 		try {
 			let sliceStart = performance.now();
-			for (;;) {
+			while (!this.#isClosed) {
 				const { done, value } = await this.#source.next();
 				if (this.#isClosed) return;
 				if (done === true) break;
@@ -3374,16 +3375,17 @@ var ServedStream = class {
 				await (0, node_timers_promises.setImmediate)();
 				sliceStart = performance.now();
 			}
-			if (this.#size > 0) this.#sendPart();
+			this.#sendPart();
 		} catch (error) {
 			if (this.#isClosed) return;
+			this.#sendPart();
 			this.close();
 			throw error;
 		}
 	}
 	taken() {
 		this.#unacked--;
-		if (this.#size > 0) this.#sendPart();
+		this.#sendPart();
 	}
 	close() {
 		if (this.#isClosed) return;
@@ -3399,6 +3401,7 @@ var ServedStream = class {
 		if (this.#unacked < MAX_UNACKED_PARTS) this.#sendPart();
 	}
 	#sendPart() {
+		if (this.#size === 0 || this.#isClosed) return;
 		const part = Buffer.concat([Buffer.of(0), ...this.#items]);
 		this.#items = [];
 		this.#size = 0;
@@ -3448,10 +3451,10 @@ var MAX_CAUSE_DEPTH = 5;
 var FRAME = /^\s+at /;
 var CALL = /^\s+at callFunction\b/;
 function errorTerm(error, isOurs, details, depth = 0) {
-	const { name, code, cause } = error ?? {};
+	const { name, message, code, cause } = error ?? {};
 	const fields = [
 		typeof name === "string" ? name : "Error",
-		errorMessage(error),
+		typeof message === "string" && message || errorMessage(error),
 		formatStack(error, isOurs)
 	].map((it) => it.toWellFormed());
 	if (!details) return tuple(ERROR, ...fields);
@@ -3498,7 +3501,7 @@ async function serve(modules) {
 		const frame = waiting.shift();
 		if (waiting.length > 0) setImmediate(next);
 		if (frame === void 0) return;
-		isOutdated ||= calls.running === 0 && folder?.isOutdated === true;
+		isOutdated ||= folder?.isOutdated === true;
 		if (isOutdated) writeFrame(frame.readUInt32BE(), RESTART);
 		else calls.run(frame);
 	};
@@ -3532,7 +3535,7 @@ var isOurs = (frame) => {
 };
 var isOursInBundle = (frame) => isOurs(frame) && /\b(?:callFunction|Calls|Handlers|ServedStream)\b/.test(frame);
 var Calls = class {
-	running = 0;
+	#awaited = new Set();
 	#load;
 	#streams = new Map();
 	#handlers = new Handlers(writeFrame);
@@ -3545,7 +3548,7 @@ var Calls = class {
 	}
 	run(frame) {
 		const id = frame.readUInt32BE();
-		this.running++;
+		this.#awaited.add(id);
 		const fail = (error) => this.#answer(id, encode(errorTerm(error, this.#isOurs, this.#hasDetails), { keys: "strings" }));
 		try {
 			const [path, values, view] = decode(frame.subarray(4), { maps: "object" });
@@ -3567,7 +3570,7 @@ var Calls = class {
 	}
 	cancel(id) {
 		this.#streams.get(id)?.close();
-		this.#endInputs(id);
+		this.#forget(id);
 	}
 	handleControl(message) {
 		switch (message[0]) {
@@ -3593,21 +3596,23 @@ var Calls = class {
 		this.#inputs.set(id, inputs.set(index, input));
 		return input;
 	}
-	#endInputs(id) {
+	#forget(id) {
+		this.#awaited.delete(id);
+		this.#streams.delete(id);
 		const inputs = this.#inputs.get(id);
 		if (inputs === void 0) return;
 		this.#inputs.delete(id);
 		for (const input of inputs.values()) input.end(new Error("The caller is no longer waiting for the result"));
 	}
 	#answer(id, answer) {
-		this.running--;
-		this.#endInputs(id);
+		this.#forget(id);
 		writeFrame(id, answer);
 	}
 	#stream(id, result, fail) {
 		const stream = new ServedStream(result, (part) => writeFrame(id, part));
-		this.#streams.set(id, stream);
-		this.#handlers.run(id, () => stream.run()).finally(() => this.#streams.delete(id)).then(() => this.#answer(id, DONE), fail);
+		if (this.#awaited.has(id)) this.#streams.set(id, stream);
+		else stream.close();
+		this.#handlers.run(id, () => stream.run()).then(() => this.#answer(id, DONE), fail);
 	}
 };
 function memory() {

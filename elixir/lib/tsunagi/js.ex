@@ -133,6 +133,14 @@ defmodule Tsunagi.JS do
     env = Enum.into(options[:env], mode(), fn {name, value} -> {to_string(name), value} end)
     handlers = Handlers.new(options[:handlers])
 
+    # Any number is less than a string, such as an environment variable that was not parsed.
+    for {name, least} <- [pool_size: 1, concurrency: 1, max_waiting: 0, hang_timeout: 0, max_calls: 1, max_memory: 0] do
+      value = options[name]
+
+      (is_number(value) and value >= least) or (value in [:infinity, nil] and name != :pool_size) or
+        raise ArgumentError, "#{name}: expected an integer of at least #{least}, got #{inspect(value)}"
+    end
+
     options[:max_memory] >= @least_memory ||
       raise ArgumentError, "max_memory: Node.js needs more than #{options[:max_memory]} bytes"
 
@@ -206,7 +214,7 @@ defmodule Tsunagi.JS do
   def stream!(function, args \\ [], options \\ []) when is_list(args) do
     pool = Keyword.get(options, :name, __MODULE__)
     {frame, inputs} = encode(function, args, :stream)
-    Reader.stream(pool, function, frame, inputs, Keyword.get(options, :timeout, 30_000))
+    Reader.stream(pool, function, frame, inputs, timeout!(options))
   end
 
   # With `:json`, the result is converted exactly as in a JSON round trip.
@@ -214,11 +222,20 @@ defmodule Tsunagi.JS do
   @spec request(function_path, [term], [call_option], :terms | :json) :: {:ok, term} | {:error, Error.t()}
   def request(function, args, options, view) when is_list(args) do
     pool = Keyword.get(options, :name, __MODULE__)
-    timeout = Keyword.get(options, :timeout, 30_000)
+    timeout = timeout!(options)
 
     case encode(function, args, view) do
       {frame, inputs} when inputs == %{} -> call_pool(pool, function, frame, timeout)
       {frame, inputs} -> Reader.call(pool, function, frame, inputs, timeout)
+    end
+  end
+
+  # The pool starts the timer, so an invalid value would crash it and fail every other call.
+  defp timeout!(options) do
+    case Keyword.get(options, :timeout, 30_000) do
+      timeout when timeout in 0..0xFFFF_FFFF -> timeout
+      timeout when timeout == :infinity or (is_integer(timeout) and timeout > 0) -> :infinity
+      other -> raise ArgumentError, "timeout: expected milliseconds or :infinity, got #{inspect(other)}"
     end
   end
 

@@ -1,3 +1,4 @@
+import { createReadStream } from 'node:fs'
 import { Readable } from 'node:stream'
 
 let yielded = 0
@@ -76,3 +77,15 @@ export const abandoned = async (items) => {
     ended.push('abandoned')
   }
 }
+export async function* failsAfter(items) {
+  yield* items
+  throw new RangeError('no more')
+}
+let open
+/** Returns its stream only after `proceed` is called. */
+export async function late(name) {
+  await new Promise((resolve) => (open = resolve))
+  return silent(name)
+}
+export const proceed = () => open()
+export const missingFile = () => createReadStream('missing').on('close', () => ended.push('missing'))

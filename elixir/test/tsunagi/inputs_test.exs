@@ -37,6 +37,32 @@ defmodule Tsunagi.JS.InputsTest do
     end
   end
 
+  test "a stream that halts with its last item loses none", context do
+    assert call(:sum, [Stream.take(numbers(10), 3)], context) == {:ok, 6}
+    assert call(:sum, [Stream.take_while(numbers(10), &(&1 < 4))], context) == {:ok, 6}
+    assert call(:sum, [Stream.concat(Stream.take(1..9, 2), Stream.take(1..9, 3))], context) == {:ok, 9}
+    assert call(:sum, [Stream.take(1..9, 0)], context) == {:ok, 0}
+  end
+
+  test "a slow stream is read on after the first results", context do
+    lines = Stream.map(1..10, fn _ -> Process.sleep(30) && "a" end)
+    assert JS.stream!({"streams.mjs", :upper}, [lines], name: context.name, timeout: 10_000) |> Enum.count() == 10
+  end
+
+  test "a stream that fails is closed once, and is not opened again", context do
+    parent = self()
+    note = fn what -> send(parent, what) && 1 end
+
+    for bad <- [fn -> raise ArgumentError end, &self/0] do
+      next = &{[if(&1 == 3, do: bad.(), else: 1)], &1 + 1}
+      items = Stream.resource(fn -> note.(:opened) end, next, fn _ -> note.(:closed) end)
+      assert_raise ArgumentError, fn -> call(:sum, [items], context) end
+      assert_received :opened
+      assert_received :closed
+      refute_received _
+    end
+  end
+
   test "a function reads streams of Elixir", context do
     assert call(:sum, [numbers(10_000)], context) == {:ok, 50_005_000}
     assert_received :closed

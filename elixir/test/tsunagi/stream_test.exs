@@ -23,6 +23,61 @@ defmodule Tsunagi.JS.StreamTest do
   # The places in the processes that calls have.
   defp places(context), do: for({_, worker} <- :sys.get_state(context.name).workers, do: worker.calls)
 
+  test "yields every item that precedes an error", context do
+    items = stream(:failsAfter, [Enum.to_list(1..50)], context)
+    assert_raise Error, fn -> Enum.each(items, &send(self(), &1)) end
+    assert_received 50
+  end
+
+  @tag pool: [concurrency: 1]
+  test "frees its slot when it is closed while its generator waits", context do
+    state(context)
+    assert_raise Error, fn -> stream(:stall, ["stall"], context, timeout: 500) |> Stream.run() end
+    assert state(context)
+  end
+
+  test "is closed if the function returns it after the reader has given up", context do
+    reader = spawn(fn -> stream(:late, ["late"], context) |> Stream.run() end)
+    eventually(fn -> places(context) == [1] end)
+    state(context)
+    Process.exit(reader, :kill)
+    eventually(fn -> not Enum.any?(:sys.get_state(context.name).calls, fn {_, call} -> call.from end) end)
+
+    JS.call!({"streams.mjs", :proceed}, [], name: context.name)
+    assert eventually(fn -> ended?(context, "late") end)
+  end
+
+  test "does not crash the process if it fails without a reader", context do
+    assert {:error, %Error{name: "TypeError"}} = JS.call({"streams.mjs", :missingFile}, [], name: context.name)
+    assert eventually(fn -> ended?(context, "missing") end)
+  end
+
+  test "an invalid timeout or size raises in the caller", context do
+    for timeout <- [-1, nil, 1.5] do
+      assert_raise ArgumentError, fn -> JS.call({"streams.mjs", :state}, [], name: context.name, timeout: timeout) end
+      assert_raise ArgumentError, fn -> stream(:values, [], context, timeout: timeout) end
+    end
+
+    assert_raise ArgumentError, fn -> JS.start_link(path: ".", pool_size: 0) end
+  end
+
+  @tag :tmp_dir
+  test "stays open while an edit takes effect", %{tmp_dir: folder} do
+    name = Module.concat(__MODULE__, Editing)
+    start_supervised!({JS, name: name, path: folder, pool_size: 1})
+    file = Path.join(folder, "page.mjs")
+    File.write!(file, "export const get = () => 1; export function* all() { for (let i = 0; i < 5e4; i++) yield i }")
+
+    edit = fn ->
+      File.write!(file, "export const get = () => 2")
+      File.touch!(file, 1_000_000_000)
+      assert JS.call({"page.mjs", :get}, [], name: name) == {:ok, 2}
+    end
+
+    assert JS.stream!({"page.mjs", :all}, [], name: name) |> Stream.each(&(&1 == 0 && edit.())) |> Enum.count() ==
+             50_000
+  end
+
   test "yields what generators, streams and lists of JavaScript do", context do
     assert stream(:count, [1000, "all"], context) |> Enum.to_list() == Enum.to_list(1..1000)
     assert stream(:node, [["a", <<255>>], "node"], context) |> Enum.to_list() == ["a", <<255>>]
@@ -123,9 +178,9 @@ defmodule Tsunagi.JS.StreamTest do
     end)
 
     stream(:stall, [], context)
-    |> Enum.take(1)
-
-    assert_raise Error, ~r/already waiting/, fn -> stream(:count, [1, "full"], context) |> Enum.to_list() end
+    |> Enum.find(fn _ ->
+      assert_raise Error, ~r/already waiting/, fn -> stream(:count, [1, "full"], context) |> Enum.to_list() end
+    end)
   end
 
   test "call and stream! name each other", context do

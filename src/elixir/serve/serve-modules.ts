@@ -91,7 +91,7 @@ export async function serve(modules: ModuleFolder | ServedModules): Promise<void
     const frame = waiting.shift()
     if (waiting.length > 0) setImmediate(next)
     if (frame === undefined) return
-    isOutdated ||= calls.running === 0 && folder?.isOutdated === true
+    isOutdated ||= folder?.isOutdated === true
     if (isOutdated) writeFrame(frame.readUInt32BE(), RESTART)
     else calls.run(frame)
   }
@@ -137,7 +137,8 @@ const isOursInBundle: IsInternalFrame = (frame) =>
 
 /** The calls in progress. */
 class Calls {
-  running = 0
+  /** The IDs of the calls whose callers are still waiting. */
+  readonly #awaited = new Set<number>()
   readonly #load: Load
   readonly #streams = new Map<number, ServedStream>()
   readonly #handlers = new Handlers(writeFrame)
@@ -155,7 +156,7 @@ class Calls {
   /** Runs a call. A synchronous function's result is sent before the next call starts. */
   run(frame: Buffer): void {
     const id = frame.readUInt32BE()
-    this.running++
+    this.#awaited.add(id)
     const fail = (error: unknown): void =>
       this.#answer(id, encode(errorTerm(error, this.#isOurs, this.#hasDetails), { keys: 'strings' }))
 
@@ -185,7 +186,7 @@ class Calls {
   /** Cancels a call's streams, because the caller is no longer waiting for the result. */
   cancel(id: number): void {
     this.#streams.get(id)?.close()
-    this.#endInputs(id)
+    this.#forget(id)
   }
 
   handleControl(message: Message): void {
@@ -220,7 +221,9 @@ class Calls {
     return input
   }
 
-  #endInputs(id: number): void {
+  #forget(id: number): void {
+    this.#awaited.delete(id)
+    this.#streams.delete(id)
     const inputs = this.#inputs.get(id)
     if (inputs === undefined) return
     this.#inputs.delete(id)
@@ -228,18 +231,15 @@ class Calls {
   }
 
   #answer(id: number, answer: Buffer): void {
-    this.running--
-    this.#endInputs(id)
+    this.#forget(id)
     writeFrame(id, answer)
   }
 
   #stream(id: number, result: unknown, fail: (error: unknown) => void): void {
     const stream = new ServedStream(result, (part) => writeFrame(id, part))
-    this.#streams.set(id, stream)
-    this.#handlers
-      .run(id, () => stream.run())
-      .finally(() => this.#streams.delete(id))
-      .then(() => this.#answer(id, DONE), fail)
+    if (this.#awaited.has(id)) this.#streams.set(id, stream)
+    else stream.close()
+    this.#handlers.run(id, () => stream.run()).then(() => this.#answer(id, DONE), fail)
   }
 }
 

@@ -59,7 +59,9 @@ function openSource(value: unknown): Source {
   )
 }
 
-function openIterator(items: AsyncIterable<unknown> & { destroy?: () => void }): Source {
+function openIterator(items: AsyncIterable<unknown> & Partial<Pick<PassThrough, 'destroy' | 'on'>>): Source {
+  // A Node.js stream that is closed unread has no other listener, and its error would crash the process.
+  if (typeof items.destroy === 'function') items.on?.('error', () => {})
   const iterator = items[Symbol.asyncIterator]()
   return {
     next: () => iterator.next(),
@@ -93,7 +95,7 @@ export class ServedStream {
   async run(): Promise<void> {
     try {
       let sliceStart = performance.now()
-      for (;;) {
+      while (!this.#isClosed) {
         const { done, value } = await this.#source.next()
         if (this.#isClosed) return
         if (done === true) break
@@ -105,9 +107,10 @@ export class ServedStream {
         await nextTurn()
         sliceStart = performance.now()
       }
-      if (this.#size > 0) this.#sendPart()
+      this.#sendPart()
     } catch (error) {
       if (this.#isClosed) return
+      this.#sendPart()
       this.close()
       throw error
     }
@@ -116,7 +119,7 @@ export class ServedStream {
   /** Handles the reader's acknowledgment of a part. */
   taken(): void {
     this.#unacked--
-    if (this.#size > 0) this.#sendPart()
+    this.#sendPart()
   }
 
   /** Stops the stream and discards the remaining items. */
@@ -136,6 +139,7 @@ export class ServedStream {
   }
 
   #sendPart(): void {
+    if (this.#size === 0 || this.#isClosed) return
     const part = Buffer.concat([Buffer.of(0), ...this.#items])
     this.#items = []
     this.#size = 0

@@ -22,8 +22,12 @@ export type IsInternalFrame = (frame: string) => boolean
  *   {error, Name, Message, Stack, {Code, Cause}}   Cause: such a tuple, {value, Term} or nil
  */
 export function errorTerm(error: unknown, isOurs: IsInternalFrame, details: boolean, depth = 0): Term {
-  const { name, code, cause } = (error ?? {}) as Partial<NodeJS.ErrnoException>
-  const text = [typeof name === 'string' ? name : 'Error', errorMessage(error), formatStack(error, isOurs)]
+  const { name, message, code, cause } = (error ?? {}) as Partial<NodeJS.ErrnoException>
+  const text = [
+    typeof name === 'string' ? name : 'Error',
+    (typeof message === 'string' && message) || errorMessage(error),
+    formatStack(error, isOurs),
+  ]
   const fields = text.map((it) => it.toWellFormed())
   if (!details) return tuple(ERROR, ...fields)
   const hasCode = typeof code === 'string' || typeof code === 'number'

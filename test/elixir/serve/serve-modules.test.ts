@@ -234,13 +234,14 @@ describe('a served function', () => {
       `export const inner = () => { throw new TypeError('oops') }
        export const outer = async () => { await null; inner() }
        export const file = () => process.getBuiltinModule('fs').readFileSync('/nowhere')
-       export const text = () => { throw 'just text' }
+       export const text = () => { throw 'just text' }; export const object = () => { throw { message: 'plain' } }
        export const caused = () => { throw new Error('outer', { cause: new RangeError('inner') }) }`,
     )
     const url = pathToFileURL(join(folder, 'errors.mjs'))
     const [, name, message, stack] = await served.call(['errors.mjs', 'outer'])
     expect([name, message]).toEqual(['TypeError', 'oops'])
     expect(stack).toBe(`TypeError: oops\n    at inner (${url}:1:36)\n    at Module.outer (${url}:2:55)`)
+    expect((await served.call(['errors.mjs', 'object']))[2]).toBe('plain')
     const [, , , fileStack] = await served.call(['errors.mjs', 'file'])
     expect((fileStack as string).split('\n')[1]).toContain(`${url}:3`)
     expect((await served.call(['errors.mjs', 'caused']))[3]).toMatch(

@@ -6,8 +6,9 @@ defmodule Tsunagi.JS.Reader do
   alias Tsunagi.JS.{Error, Inputs, Pool, Telemetry}
 
   # `alias` receives the pool's messages and doubles as its monitor reference. `call` is nil when there is nothing to
-  # cancel. `error` is stored and raised on the next step, because `close/1` would not see it otherwise.
-  defstruct [:pool, :alias, :call, :timeout, :span, :error, inputs: %{}]
+  # cancel. `outcome` is what the last wait ended with. A failure is stored there and raised on the next step, because
+  # `close/1` would otherwise get an outdated state, and resume stream arguments that have already moved on.
+  defstruct [:pool, :alias, :call, :timeout, :span, :outcome, inputs: %{}]
 
   @spec stream(GenServer.server(), term, binary, Inputs.t(), timeout) :: Enumerable.t()
   def stream(pool, function, frame, inputs, timeout) do
@@ -17,21 +18,9 @@ defmodule Tsunagi.JS.Reader do
   @doc "Calls a function that takes stream arguments and returns a single result."
   @spec call(GenServer.server(), term, binary, Inputs.t(), timeout) :: {:ok, term} | {:error, Error.t()}
   def call(pool, function, frame, inputs, timeout) do
-    state = open(pool, function, frame, inputs, timeout)
-
-    try do
-      {answer, state} = if state.error, do: {{:error, state.error}, state}, else: wait(state, "result")
-      {answer, with({:error, error} <- answer, do: %{state | error: error}, else: (_ -> state))}
-    catch
-      # One of the caller's stream arguments has failed.
-      kind, reason ->
-        close(state)
-        :erlang.raise(kind, reason, __STACKTRACE__)
-    else
-      {answer, state} ->
-        close(state)
-        answer
-    end
+    state = pool |> open(function, frame, inputs, timeout) |> wait("result")
+    close(state)
+    with {:raise, kind, reason, stack} <- state.outcome, do: :erlang.raise(kind, reason, stack)
   end
 
   defp open(name, function, frame, inputs, timeout) do
@@ -42,66 +31,57 @@ defmodule Tsunagi.JS.Reader do
 
     case Pool.stream(pool, frame, reader) do
       {:ok, call} -> %{state | call: call}
-      {:error, reason, message} -> %{state | error: %Error{reason: reason, message: message}}
+      {:error, reason, message} -> %{state | outcome: failure(reason, message)}
     end
   end
 
-  defp next(%{error: nil} = state) do
-    case wait(state, "item") do
-      {{:part, part}, state} ->
-        Pool.taken(state.pool, state.call)
-        {for(<<size::32, item::binary-size(size) <- part>>, do: :erlang.binary_to_term(item, [:safe])), state}
+  defp next(%{outcome: nil} = state), do: {[], wait(state, "item")}
+  defp next(%{outcome: :done} = state), do: {:halt, state}
+  defp next(%{outcome: {:error, error}}), do: raise(error)
+  defp next(%{outcome: {:raise, kind, reason, stack}}), do: :erlang.raise(kind, reason, stack)
 
-      {:done, state} ->
-        {:halt, state}
-
-      {{:error, error}, state} ->
-        {[], %{state | error: error}}
-
-      {{:ok, _}, state} ->
-        message = "the worker was bundled with a version of Tsunagi that has no streams"
-        {[], %{state | error: %Error{reason: :thrown, message: message}}}
-    end
+  defp next(%{outcome: {:part, part}} = state) do
+    Pool.taken(state.pool, state.call)
+    items = for <<size::32, item::binary-size(size) <- part>>, do: :erlang.binary_to_term(item, [:safe])
+    {items, %{state | outcome: nil}}
   end
 
-  defp next(%{error: error}), do: raise(error)
+  defp next(%{outcome: {:ok, _}} = state),
+    do:
+      {[], %{state | outcome: failure(:thrown, "the worker was bundled with a version of Tsunagi that has no streams")}}
 
   # Waits for a chunk or the final result, enumerating the stream arguments in the meantime.
   defp wait(%{timeout: timeout} = state, what) do
     deadline = if timeout == :infinity, do: :infinity, else: System.monotonic_time(:millisecond) + timeout
-    wait(state, what, deadline, false)
+    wait(state, what, deadline)
   end
 
-  defp wait(%{alias: reader} = state, what, deadline, wanted?) do
+  defp wait(%{outcome: nil} = state, what, deadline), do: state |> step(what, left(deadline)) |> wait(what, deadline)
+  defp wait(state, _what, _deadline), do: state
+
+  defp step(%{alias: reader} = state, what, left) do
+    feed? = left != 0 and Inputs.wanted?(state.inputs)
+
     receive do
-      {^reader, {:pull, index, count}} ->
-        wait(%{state | inputs: Inputs.want(state.inputs, index, count)}, what, deadline, true)
-
-      {^reader, {:part, _} = part} ->
-        {part, state}
-
-      {^reader, {:ok, answer}} ->
-        {Error.decode(answer), %{state | call: nil}}
-
-      {^reader, {:error, reason, message}} ->
-        {failure(reason, message), %{state | call: nil}}
-
-      {:DOWN, ^reader, :process, _pool, _reason} ->
-        {failure(:exited, "the pool has ended"), %{state | call: nil}}
+      {^reader, {:pull, index, count}} -> update_inputs(state, &{Inputs.want(&1, index, count), []})
+      {^reader, {:part, _} = part} -> %{state | outcome: part}
+      {^reader, {:ok, answer}} -> %{state | outcome: Error.decode(answer), call: nil}
+      {^reader, {:error, reason, message}} -> %{state | outcome: failure(reason, message), call: nil}
+      {:DOWN, ^reader, :process, _, _} -> %{state | outcome: failure(:exited, "the pool has ended"), call: nil}
     after
-      if(wanted?, do: 0, else: left(deadline)) ->
-        case wanted? && left(deadline) != 0 && Inputs.next(state.inputs) do
-          {inputs, message} ->
-            Pool.feed(state.pool, state.call, message)
-            wait(%{state | inputs: inputs}, what, deadline, true)
-
-          nil ->
-            wait(state, what, deadline, false)
-
-          false ->
-            {failure(:timeout, "there was no #{what} within #{state.timeout} ms"), state}
-        end
+      if(feed?, do: 0, else: left) ->
+        if feed?,
+          do: update_inputs(state, &Inputs.next/1),
+          else: %{state | outcome: failure(:timeout, "there was no #{what} within #{state.timeout} ms")}
     end
+  end
+
+  defp update_inputs(state, update) do
+    {inputs, messages} = update.(state.inputs)
+    Enum.each(messages, &Pool.feed(state.pool, state.call, &1))
+    %{state | inputs: inputs}
+  catch
+    kind, reason -> %{state | inputs: %{}, outcome: {:raise, kind, reason, __STACKTRACE__}}
   end
 
   defp left(:infinity), do: :infinity
@@ -113,7 +93,7 @@ defmodule Tsunagi.JS.Reader do
     if state.call, do: Pool.close(state.pool, state.call)
     Process.demonitor(reader, [:flush])
     drop(reader)
-    Telemetry.stop(state.span, if(state.error, do: state.error.reason, else: :ok))
+    Telemetry.stop(state.span, with({:error, error} <- state.outcome, do: error.reason, else: (_ -> :ok)))
     Inputs.close(state.inputs)
   end
 
