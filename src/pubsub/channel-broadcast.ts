@@ -1,3 +1,4 @@
+import { types } from 'node:util'
 import { EncodeError } from '../erlang/term/errors.ts'
 import { type Atom, atom, Float, isAtom, type Term } from '../erlang/term/index.ts'
 import { isList, isMapLike } from '../erlang/term/term.ts'
@@ -7,6 +8,10 @@ const STRUCT = '__struct__'
 /** The maximum nesting depth of a payload. */
 const MAX_DEPTH = 500
 const BROADCAST: Atom = atom('Elixir.Phoenix.Socket.Broadcast')
+/** The structs that Elixir's JSON libraries can always encode. */
+const JSON_STRUCTS = new Set(
+  ['Date', 'Time', 'DateTime', 'NaiveDateTime', 'Decimal'].map((name) => atom(`Elixir.${name}`)),
+)
 
 /** A message from a Phoenix channel or `Endpoint.broadcast`: `%Phoenix.Socket.Broadcast{}`. */
 export interface Broadcast {
@@ -94,10 +99,27 @@ function isStruct(name: Term): boolean {
   return name === BROADCAST || name === BROADCAST.name
 }
 
-/** Checks that a BEAM node can convert this term to JSON. Unlike `payloadTerm`, it does not convert anything. */
-function checkJson(value: Term, path: string, depth = 0): void {
+/** Whether a value is one of the {@link JSON_STRUCTS}. */
+function isJsonStruct(value: object): boolean {
+  const name: unknown = value instanceof Map ? value.get(atom(STRUCT)) : (value as Record<string, unknown>)[STRUCT]
+  return isAtom(name) && JSON_STRUCTS.has(name)
+}
+
+/**
+ * Checks that a BEAM node can convert this term to JSON, because the channel or presence that tried would crash.
+ * Unlike `payloadTerm`, it does not convert anything.
+ *
+ * @throws EncodeError with the path to the value
+ */
+export function checkJson(value: Term, path: string, depth = 0): void {
   if (depth > MAX_DEPTH) throw tooDeepError()
+  if (typeof value === 'number' || types.isDate(value)) {
+    if (Number.isFinite(Number(value))) return
+    throw notJsonError(path)
+  }
   if (typeof value !== 'object' || value === null || isAtom(value) || value instanceof Float) return
+  // A struct made from an object would lose its atom keys with `keys: 'strings'`.
+  if (depth > 0 && value instanceof Map && isJsonStruct(value)) return
 
   if (isList(value)) {
     for (const [i, item] of value.entries()) checkJson(item, `${path}[${i}]`, depth + 1)
@@ -106,7 +128,8 @@ function checkJson(value: Term, path: string, depth = 0): void {
     for (const [key, item] of entries) {
       const name = jsonKey(key, path)
       // Only the receiving node knows whether it can convert a struct to JSON.
-      if (name === STRUCT) throw notJsonError(path)
+      if (name === STRUCT)
+        throw new EncodeError('Phoenix may have no JSON encoder for this struct: copy its fields instead', path)
       checkJson(item, `${path}.${name}`, depth + 1)
     }
   } else throw notJsonError(path)
@@ -123,6 +146,9 @@ function payloadTerm(value: unknown, path: string, depth = 0): Term {
   if (typeof value === 'object' && !(value instanceof Uint8Array)) {
     if (Array.isArray(value))
       return Array.from(value, (item, i) => payloadTerm(item ?? null, `${path}[${i}]`, depth + 1))
+    if (isJsonStruct(value)) {
+      return value instanceof Map ? value : new Map(Object.entries(value).map(([key, field]) => [atom(key), field]))
+    }
     if (value instanceof Map) return jsonMap(value, path, depth)
     const { toJSON } = value as { toJSON?: unknown }
     if (typeof toJSON === 'function') return payloadTerm(toJSON.call(value), path, depth + 1)
@@ -144,11 +170,11 @@ function jsonMap(entries: Iterable<readonly [unknown, unknown]>, path: string, d
 function jsonKey(key: unknown, path: string): string {
   if (isAtom(key)) return key.name
   if (typeof key === 'string' || typeof key === 'number') return String(key)
-  throw new EncodeError('a Phoenix channel sends JSON, which only allows string keys', path)
+  throw new EncodeError('Phoenix sends JSON, which only allows string keys', path)
 }
 
 function notJsonError(path: string): EncodeError {
-  return new EncodeError('a Phoenix channel sends JSON, which cannot represent this value', path)
+  return new EncodeError('Phoenix sends JSON, which cannot represent this value', path)
 }
 
 function tooDeepError(): EncodeError {

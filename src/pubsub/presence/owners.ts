@@ -8,9 +8,10 @@ import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import type { EncodeOptions, Pid, Term } from '../../erlang/term/index.ts'
 import { isMapLike } from '../../erlang/term/term.ts'
 import type { ServiceHost } from '../../node/service-host.ts'
+import { checkJson } from '../channel-broadcast.ts'
 import { LOSSLESS } from '../delivery.ts'
 import type { Entry } from './entry.ts'
-import { checkKey, checkMeta, exactCopy, type Meta, PHX_REF, PHX_REF_PREV } from './present.ts'
+import { checkKey, dropUndefined, exactCopy, type Meta, PHX_REF, PHX_REF_PREV } from './present.ts'
 
 /** A process with entries. */
 interface Owner {
@@ -118,7 +119,10 @@ export class TermNormalizer {
   meta(meta: Meta, previous: string | undefined): Term {
     instance(meta, 'meta', 'a plain object or a Map', isMapLike)
     const term = exactCopy(meta, this.#options, this.#allowsAnyTerm) as Map<Term, Term>
-    if (!this.#allowsAnyTerm) checkMeta(term)
+    if (!this.#allowsAnyTerm) {
+      dropUndefined(term)
+      checkJson(term, 'meta')
+    }
     for (const name of [PHX_REF, PHX_REF_PREV]) {
       term.delete(name)
       term.delete(name.name)

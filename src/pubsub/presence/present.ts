@@ -1,4 +1,3 @@
-import { types } from 'node:util'
 import { OptionError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { encodeMarked, encodeTerm } from '../../erlang/term/encode.ts'
@@ -8,15 +7,13 @@ import {
   DecodeError,
   type DecodeOptions,
   decode,
-  EncodeError,
   type EncodeOptions,
-  Float,
   isAtom,
   type Pid,
   print,
   type Term,
-  Tuple,
 } from '../../erlang/term/index.ts'
+import { isList } from '../../erlang/term/term.ts'
 import { broadcastTerm } from '../channel-broadcast.ts'
 import { LOSSLESS } from '../delivery.ts'
 import type { Diff, Entry } from './entry.ts'
@@ -97,32 +94,17 @@ export function checkKey(key: Term): void {
 }
 
 /**
- * Rejects metadata that cannot be converted to JSON. It would crash a Phoenix.Presence whose topic has channels.
+ * Removes `undefined` in place, as `JSON.stringify` would. It is an atom on the BEAM, which browsers would get as a string.
  *
- * @param meta decoded with `maps: 'map'` and `floats: 'exact'`.
- * @throws EncodeError with the path to the value, such as a tuple or bytes.
+ * @param term a copy from {@link exactCopy}
  */
-export function checkMeta(meta: ReadonlyMap<Term, Term>): void {
-  checkJson(meta, 'meta')
-}
-
-function checkJson(term: Term, path: string): void {
-  if (typeof term !== 'object' || term === null || isAtom(term) || term instanceof Float) return
-  // Elixir's JSON libraries support `DateTime`, but none of the other structs that JavaScript values become.
-  if (types.isDate(term)) return
-  if (term instanceof Map) {
-    for (const [key, value] of term as ReadonlyMap<Term, Term>) {
-      if (typeof key !== 'string' && typeof key !== 'number' && !isAtom(key))
-        throwNotJson('which only allows string keys', path)
-      checkJson(value, `${path}.${isAtom(key) ? key.name : String(key)}`)
-    }
-  } else if (Array.isArray(term) && !(term instanceof Tuple)) {
-    for (const [i, item] of (term as readonly Term[]).entries()) checkJson(item, `${path}[${i}]`)
-  } else throwNotJson('which cannot represent this value', path)
-}
-
-function throwNotJson(why: string, path: string): never {
-  throw new EncodeError(`Phoenix.Presence sends metadata as JSON, ${why} (set anyTerms to allow it)`, path)
+export function dropUndefined(term: Term): void {
+  if (!(term instanceof Map || isList(term))) return
+  for (const [key, value] of term.entries()) {
+    if (value !== undefined) dropUndefined(value)
+    else if (term instanceof Map) term.delete(key)
+    else (term as Term[])[key] = null
+  }
 }
 
 /** The entries that were added to a topic and removed from it. An update is both. */

@@ -9,7 +9,6 @@ import {
   type Diff,
   Entry,
   inClouds,
-  inValues,
   type MutableClouds,
   type MutableValues,
   noDiff,
@@ -148,11 +147,11 @@ export class PresenceState {
     }
   }
 
-  /** The maximum number of entries that a merge would add. */
-  countNew(remote: Mergeable): number {
+  /** The number of entries that a merge would add, less those that it would remove. */
+  growth(remote: Mergeable): number {
     let count = 0
-    for (const entry of allValues(remote.values)) if (!inValues(this.#values, entry)) count++
-    return count
+    for (const entry of allValues(remote.values)) if (this.#isNew(entry)) count++
+    return count - this.#removedBy(remote).length
   }
 
   /** Merges the state of another replica. Ignores what it contains about replicas that are unknown here. */

@@ -8,7 +8,7 @@ import type { EngineCapabilities } from '../engine.ts'
 import type { BroadcastOptions, CallbackOptions } from '../pubsub-options.ts'
 import type { Subscription } from '../subscription.ts'
 import { type Delta, DeltaGenerations, extractDelta, type Mergeable } from './delta.ts'
-import { type Diff, type Entry, keepDominant, type ReplicaContext, restrict, type Tracked } from './entry.ts'
+import { countAll, type Diff, type Entry, keepDominant, type ReplicaContext, restrict, type Tracked } from './entry.ts'
 import {
   gracefulPermdown,
   heartbeat,
@@ -225,7 +225,9 @@ export class Tracker {
 
   #merge(remote: Mergeable, node: string): boolean {
     const { maxEntries } = this.#setup.options
-    if (this.#setup.totalSize() + this.#state.countNew(remote) > maxEntries || this.#state.looseTags > maxEntries) {
+    // Only growth is rejected, because a tracker at a limit can recover only by merging.
+    const hasTooManyGaps = this.#state.looseTags > maxEntries && countAll(remote.clouds) > 0
+    if (hasTooManyGaps || this.#setup.totalSize() + this.#state.growth(remote) > maxEntries) {
       this.#reject('limit', node)
       return false
     }

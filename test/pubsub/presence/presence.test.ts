@@ -2,6 +2,7 @@ import { once } from 'node:events'
 import { inspect } from 'node:util'
 import { afterEach, beforeEach, expect, it } from 'vitest'
 import { atom, type Term, tuple } from '../../../src/erlang/term/index.ts'
+import { checkBroadcast, makeBroadcast } from '../../../src/pubsub/channel-broadcast.ts'
 import type { Presence } from '../../../src/pubsub/presence/presence.ts'
 import { Presences } from '../../../src/pubsub/presence/presence.ts'
 import type { Meta } from '../../../src/pubsub/presence/present.ts'
@@ -277,6 +278,28 @@ describeEngines('a presence', (on) => {
     expect(cluster.lines('warn', 'cannot send to')).toHaveLength(1)
     expect(broken.list('room').size).toBe(2)
     broken.close()
+  })
+
+  it('omits undefined from metadata, as JSON does', () => {
+    const { meta } = pubsub
+      .presence({ name: 'json' })
+      .track('room', 'k', { a: undefined, b: [undefined, { c: undefined }] })
+    expect(bare(meta)).toStrictEqual({ b: [null, {}] })
+  })
+
+  it('accepts the same values in metadata as in a channel broadcast', () => {
+    const careful = pubsub.presence({ name: 'json' })
+    const time = { __struct__: atom('Elixir.Time'), hour: 1, minute: 2, second: 3, microsecond: tuple(0, 0) }
+
+    for (const send of [
+      (value: Term) => careful.track('room', 'k', { value }),
+      (value: Term) => checkBroadcast(makeBroadcast({ topic: 'room', event: 'e', payload: { value } })),
+    ]) {
+      expect.soft(() => send([time, new Date(0)] as Term)).not.toThrow()
+      for (const value of [Number.NaN, { __struct__: atom('Elixir.User') }, { __struct__: true }]) {
+        expect.soft(() => send(value)).toThrow(/\.value/)
+      }
+    }
   })
 
   it('rejects entries that would crash a Phoenix.Presence, unless anyTerms is set', () => {

@@ -248,6 +248,27 @@ describe('a tracker', () => {
       expect(tracker.state.size).toBe(9)
     })
 
+    it('no update at the entry limit, and no full state that closes the gaps', () => {
+      const net = new FakeTrackers(['a'], { options: { maxEntries: 5 } })
+      const { tracker } = net.at(0)
+      const remote = new PresenceState(ref('b'))
+      const send = () => tracker.receive(decoded(heartbeat(ref('b'), remote.takeDelta(), remote.context, 'plain')), 'b')
+      for (let i = 1; i < 5; i++) remote.join(someone(i))
+      const entry = remote.join(someone(0))
+      send()
+      const updated = remote.update(entry, entry.meta)
+      send()
+      remote.leave(updated)
+      remote.takeDelta()
+      for (let i = 0; i < 3; i++) remote.leave(remote.join(someone(0)))
+      send()
+
+      const request = new Reference(entry.pid.nodeAtom, [1], 1)
+      tracker.receive(decoded(transferAll(request, ref('b'), remote.extract(remote.context), 'plain')), 'b')
+
+      expect([net.errors, tracker.state.size]).toEqual([[], 4])
+    })
+
     it('messages with too many tags that leave gaps', () => {
       const net = new FakeTrackers(['a'], { options: { maxEntries: 100 } })
       const { tracker } = net.at(0)
