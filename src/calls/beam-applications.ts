@@ -22,7 +22,7 @@ const STACK = atom('current_stacktrace')
 const GET_KEY = new ExternalFun(atom('application'), atom('get_key'), 2)
 
 /**
- * - `none`: the module belongs to no application, or the node cannot tell.
+ * - `none`: the module belongs to no loaded application, or the node cannot tell.
  * - `loaded`: the application is not started, and may never be, because it is a library or is included in another.
  * - `stopped`: the application has yet to start, is stopping, or has stopped.
  */
@@ -71,6 +71,7 @@ export class BeamApplication {
   #name: Term
   /** The application master, which is remembered to save a round trip. */
   #master: Term
+  #runsMix: boolean | undefined
   #mustStart: boolean | undefined
   #checkedAt = Number.NEGATIVE_INFINITY
   #checking: Promise<void> | undefined
@@ -86,7 +87,7 @@ export class BeamApplication {
   refresh(): Promise<void> | undefined {
     const age = this.#clock.now() - this.#checkedAt
     const checking = age >= REFRESH_AFTER_MS ? this.#check() : undefined
-    return age >= MAX_AGE_MS && this.status !== 'none' ? checking : undefined
+    return age >= MAX_AGE_MS ? checking : undefined
   }
 
   /** Whether a shutdown explains a failure that has just happened. */
@@ -118,9 +119,12 @@ export class BeamApplication {
     const ask = this.#ask
     if (this.#name === undefined) {
       // This fails on a Tsunagi node that has yet to introduce itself, which would warn about any module but `code`.
-      await ask('code', 'is_loaded', this.#module)
+      const [, file] = elements(await ask('code', 'is_loaded', this.#module))
+      // Asked first, because Mix may load the application between the two questions.
+      this.#runsMix ??= file !== atom('preloaded') && (await runsMix(ask))
+      const isLoading = this.#runsMix && (await isMixLoading(ask))
       this.#name = elements(await ask('application', 'get_application', this.#module))[1]
-      if (this.#name === undefined) return 'none'
+      if (this.#name === undefined) return isLoading ? 'stopped' : 'none'
     }
 
     const replies = Promise.all([
@@ -170,5 +174,28 @@ export class BeamApplication {
     const keys = names.map(() => atom('included_applications'))
     const included = elements(await ask('lists', 'zipwith', GET_KEY, names, keys))
     return !included.some((reply) => elements(elements(reply)[1]).includes(this.#name))
+  }
+}
+
+/** Whether the node was started with `-S mix`. */
+async function runsMix(ask: Ask): Promise<boolean> {
+  const args = elements(await ask('init', 'get_plain_arguments')).map((arg) => String(Buffer.from(arg as number[])))
+  return args.some((arg) => /(?:^|\/)mix$/.test(arg)) && !args.includes('--no-mix-exs')
+}
+
+/**
+ * Whether Mix has yet to load its project. A release loads its applications while it
+ * boots, but Mix first compiles them, and until then their modules are missing or belong to no application.
+ */
+async function isMixLoading(ask: Ask): Promise<boolean> {
+  try {
+    const umbrella = await ask('Elixir.Mix.Project', 'apps_paths')
+    const config = elements(await ask('Elixir.Mix.Project', 'config')).map(elements)
+    const names = umbrella instanceof Map ? [...umbrella.keys()] : [config.find(([key]) => key === atom('app'))?.[1]]
+    const loaded = elements(await ask('application', 'loaded_applications')).map((entry) => elements(entry)[0])
+    return !names.every((name) => loaded.includes(name))
+  } catch {
+    // Mix itself has not started yet.
+    return true
   }
 }

@@ -134,9 +134,11 @@ class NodePool implements ProviderPool {
   providers(): { readonly nodeAtom: Atom }[] {
     this.#dialNamedNodes()
     const matching = this.#matching()
+    // If the module has an application on one node, a node that knows none has yet to load it.
+    const isRunning = matching.some(({ nodeAtom }) => this.applicationOn(nodeAtom)?.status === 'running')
     const available = matching.filter(({ nodeAtom }) => {
       const application = this.applicationOn(nodeAtom)
-      if (application?.status !== 'stopped' && application?.status !== 'loaded') return true
+      if (application?.status === undefined || application.status === (isRunning ? 'running' : 'none')) return true
       void application.refresh()
       return false
     })

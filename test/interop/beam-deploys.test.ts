@@ -1,9 +1,13 @@
+import { dirname } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { createClient } from '../../src/elixir/client/index.ts'
 import { atom } from '../../src/erlang/term/index.ts'
+import { Folder } from '../config/folder.ts'
+import { OsProcess } from '../support/os-process.ts'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees } from '../support/scene.ts'
+import { describeTools } from '../support/tools.ts'
 import { compileElixir, packageFile } from './support/elixir-package.ts'
 
 /** `Shop.Repo` stands for Ecto's. On the given node, `held/1` waits for a message or for the repo to stop. */
@@ -90,6 +94,15 @@ describeOtp(
       }
     })
 
+    it('avoid a node that has yet to load it', { tags: ['long'] }, async () => {
+      const { old, next, shop } = await deploy()
+      await next.eval('Application.unload(:shop)')
+      await start(old)
+      await expect.poll(() => shop.where(), { timeout: 20_000 }).toBe(old.name)
+
+      expect(await Promise.all([shop.where(), shop.where()])).toEqual([old.name, old.name])
+    })
+
     it('go elsewhere while it is still stopping', { tags: ['long'] }, async () => {
       const { old, next, shop } = await deploy(['held'])
       await old.eval('Application.put_env(:shop, :slow_stop, true)')
@@ -160,3 +173,34 @@ describeOtp(
   },
   { elixir: true },
 )
+
+describeTools('calls to a node that runs Mix', ['elixir'], () => {
+  it('wait while it compiles and starts the application', { tags: ['long'], timeout: 120_000 }, async () => {
+    using folder = new Folder()
+    await using scene = await Scene.open()
+    const [node, name] = [await scene.node({ mesh: false }), scene.name('mix')]
+    folder.write('shop.ex', SHOP.replace(/:application\.load.*/, 'Process.sleep(500)'))
+    const cwd = dirname(
+      folder.write(
+        'mix.exs',
+        `true = Node.connect(:"${node.name}")
+         defmodule Shop.MixProject do
+           use Mix.Project
+           def project, do: [app: :shop, version: "1.0.0", elixirc_paths: ["."]]
+           def application, do: [mod: {Shop, []}]
+         end`,
+      ),
+    )
+    const env = { ...process.env, ERL_EPMD_PORT: String(scene.epmdPort), ERL_FLAGS: '-start_epmd false' }
+    scene.own(
+      new OsProcess('elixir', ['--name', name, '--cookie', scene.cookie, '-S', 'mix', 'run', '--no-halt'], {
+        cwd,
+        env,
+      }),
+    )
+
+    const where = (module: string) => createClient<Shop>(node, name, module, { timeout: 90_000 }).where()
+    expect(await where('Shop')).toBe(name)
+    await expect(where('Shpo')).rejects.toMatchObject({ code: 'ERR_RPC_UNDEF' })
+  })
+})

@@ -58,6 +58,27 @@ describeOtp(
       expect(await call(':missing')).toBe(':undefined')
     })
 
+    it('avoids a frozen instance after a timeout, until it responds again', async () => {
+      await startInstance(() => ({ quote: () => 'healthy' }))
+      await using frozen = await scene.elixir({ hidden: true })
+      await frozen.eval(`
+        defmodule :pricing, do: def(unquote(:quote)(), do: "thawed")
+        {:ok, scope} = :pg.start(:tsunagi)
+        :pg.join(:tsunagi, :pricing, spawn(fn -> Process.sleep(:infinity) end))
+        Node.connect(:"${elixir.name}")
+        send({:tsunagi, :"${elixir.name}"}, {:discover, scope})`)
+      await sees(elixir, 'length(Tsunagi.RPC.instances(:pricing))', '2')
+
+      frozen.kill('SIGSTOP')
+      await expect
+        .poll(() => call(':quote, [], timeout: 200', 'error.node'), { timeout: 20_000 })
+        .toContain(frozen.name)
+      for (let i = 0; i < 20; i++) expect(await call(':quote')).toContain('healthy')
+
+      frozen.kill('SIGCONT')
+      await expect.poll(() => call(':quote'), { timeout: 20_000 }).toContain('thawed')
+    })
+
     const ARGS = '[~U[2026-01-02 03:04:05Z], MapSet.new([:a]), [page_size: 1], %{"font_size" => 2}]'
     const ADAPTED = [new Date('2026-01-02T03:04:05Z'), new Set(['a']), { pageSize: 1 }, { font_size: 2 }]
 

@@ -99,9 +99,27 @@ defmodule Tsunagi.RPC do
     case instances -- tried do
       [] when instances == [] -> await_instance(request, last_error)
       [] -> {:error, last_error}
-      untried -> attempt(request, Enum.random(untried), tried, last_error)
+      untried -> attempt(request, choose(untried), tried, last_error)
     end
   end
+
+  defp choose(nodes) do
+    responsive = Enum.reject(nodes, &Process.whereis(prober(&1)))
+    Enum.random(if responsive == [], do: nodes, else: responsive)
+  end
+
+  # A node is avoided while a ping is waiting for it, so a frozen node gets no more calls, but a slow function costs its
+  # node only a round trip.
+  defp suspect(node) do
+    pid = spawn(fn -> receive(do: (:ping -> Node.ping(node)), after: (5_000 -> :ok)) end)
+    Process.register(pid, prober(node))
+    send(pid, :ping)
+  rescue
+    # The name is taken, so a ping is already waiting.
+    ArgumentError -> :ok
+  end
+
+  defp prober(node), do: :"tsunagi_ping_#{node}"
 
   defp await_instance(%{group: {_, name}} = request, last_error) do
     case remaining_ms(request.deadline) do
@@ -117,6 +135,8 @@ defmodule Tsunagi.RPC do
 
   defp attempt(request, node, tried, last_error) do
     with {:error, error} <- invoke(request, node) do
+      if error.reason == :timeout, do: suspect(node)
+
       if retry?(request, error) do
         # Never report that the function did not run if an earlier attempt may have run it.
         dispatch(request, [node | tried], if(may_have_run?(last_error), do: last_error, else: error))
