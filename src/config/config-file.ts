@@ -61,8 +61,9 @@ async function readModule(path: string): Promise<unknown> {
       exported = (exported as { default?: unknown }).default
     if (typeof exported === 'function') exported = await exported()
   } catch (cause) {
-    const where = cause instanceof SyntaxError ? ` (run \`node ${path}\` to see where)` : ''
-    throw new ConfigError(path, `${errorMessage(cause)}${where}`, { cause })
+    if (!(cause instanceof SyntaxError)) throw new ConfigError(path, errorMessage(cause), { cause })
+    // The stack of a syntax error quotes the line, which may have a secret.
+    throw new ConfigError(path, `${cause.message} (run \`node ${path}\` to see where)`)
   }
 
   if (exported === undefined) throw new ConfigError(path, 'expected a default export, `export default { name: … }`')

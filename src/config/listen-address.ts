@@ -9,10 +9,11 @@ export interface ListenAddress {
 }
 
 /**
- * Parses `host`, `host:port`, `host:first-last` or `:port`; an IPv6 address with a port needs brackets. Returns
+ * Parses `host`, `host:port`, `host:first-last` or a port; an IPv6 address with a port needs brackets. Returns
  * undefined for anything else.
  */
 export function parseListenAddress(text: string): ListenAddress | undefined {
+  if (/^[1-9]\d*(?:-\d+)?$/.test(text)) return parseListenAddress(`:${text}`)
   const parts = /^(?:\[([^\]]+)\]|([^:]*)|([^:]*:[^:]*:.*))(?::(\d{1,5})(-\d{1,5})?)?$/.exec(text)
   const host = parts?.[1] ?? parts?.[3] ?? parts?.[2]
   const port = parts?.[4] === undefined ? undefined : Number(parts[4])

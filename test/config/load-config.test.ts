@@ -24,6 +24,19 @@ async function refused(work: Promise<unknown>): Promise<ConfigError> {
 }
 
 describe('loadConfig', () => {
+  it('reads a number in TSUNAGI_LISTEN as a port', async () => {
+    using folder = new Folder()
+    const { options } = await loadConfig({ cwd: folder.path, env: { TSUNAGI_LISTEN: '5001' } })
+    expect(options.listen).toEqual({ port: 5001 })
+  })
+
+  it('does not quote the line of a syntax error', async () => {
+    using folder = new Folder()
+    folder.write('inner.cjs', "module.exports = { cookie: 'hunter2' ) }")
+    const file = folder.write('a.cjs', "module.exports = require('./inner.cjs')")
+    expect(inspect(await refused(loadConfig({ file, ...none })))).not.toContain('hunter2')
+  })
+
   it('returns no options when there is no file and no variable', async () => {
     using folder = new Folder()
     expect(await loadConfig({ cwd: folder.path, ...none })).toEqual({ options: {}, file: undefined, ignored: [] })

@@ -116,12 +116,19 @@ export class TlsCredentials implements Disposable {
 
   async #reload(): Promise<boolean> {
     const { clock, logger } = this.#options
+    const hadRoot = hasRoot(this.#settings)
     try {
       const changed = await withTimeout({ clock, timeout: RELOAD_TIMEOUT_MS }, 'they did not load', (signal) =>
         this.#load(signal),
       )
       this.#failure = undefined
       if (changed) logger.info({ certificates: this.#settings.certificates }, 'loaded new certificates for new links')
+      if (hadRoot && !hasRoot(this.#settings)) {
+        logger.warn(
+          {},
+          "this node's certificate no longer chains to a root in tls.ca, so peers with the same CAs will reject it",
+        )
+      }
       return changed
     } catch (error) {
       const reason = errorMessage(error)
@@ -140,7 +147,11 @@ export class TlsCredentials implements Disposable {
     signal?.throwIfAborted()
 
     const digest = hashSettings(resolved, client, server)
-    if (digest === this.#digest) return false
+    if (digest === this.#digest) {
+      // No digest shows what a function has captured, such as a list of denied peers.
+      this.#settings = { ...this.#settings, ...resolved }
+      return false
+    }
 
     const settings = {
       ...resolved,
@@ -164,6 +175,10 @@ export class TlsCredentials implements Disposable {
       ({ expires, use, validFrom }) => use === 'authority' || (validFrom <= now && now < expires),
     )
   }
+}
+
+function hasRoot({ certificates }: TlsSettings): boolean {
+  return certificates.some(({ issuer, subject }) => issuer === subject)
 }
 
 async function readPemData({ cert, certFile, key, keyFile, ca, caFile }: ResolvedTlsRole): Promise<PemData> {

@@ -129,7 +129,9 @@ export class Metrics {
       mailboxMessages: node.survey({ top: 0, scan: MAX_PROCESSES }).messages,
       topologies: node.topologies(),
       pubsubs: node.pubsubs().map(({ name, stats }) => ({ name, ...stats })),
-      stores: node.stores().map(({ name, stats, status }) => ({ name, ...status, ...stats })),
+      stores: node
+        .stores()
+        .map(({ name, capabilities, stats, status }) => ({ name, capabilities, ...status, ...stats })),
       actors: node.actors(),
       methods: calls.stats.report().filter(wasCalled),
       responses: responseTimes.report(),
@@ -156,7 +158,11 @@ export interface Measurement extends MeasuredCalls {
   readonly mailboxMessages: number
   readonly topologies: readonly Topology[]
   readonly pubsubs: readonly ({ readonly name: string } & PubSubStats)[]
-  readonly stores: readonly ({ readonly name: string } & EngineStatus & StoreStats)[]
+  readonly stores: readonly ({
+    readonly name: string
+    readonly capabilities: { readonly loader: boolean }
+  } & EngineStatus &
+    StoreStats)[]
   readonly actors: ActorsReport
   /** `of`: `own`, or the peer that presented it. */
   readonly certificates: readonly { readonly subject: string; readonly of: string; readonly expires: number }[]
@@ -231,7 +237,9 @@ const NODE_METRICS: readonly MetricRow[] = [
     one(peers.filter(({ state, wantedBy }) => state !== 'connected' && wantedBy.length > 0).length),
   ),
   counter('tsunagi_links_established_total', 'Links established.', [], ({ events }) => one(events.ups)),
-  counter('tsunagi_links_lost_total', 'Links lost.', ['reason'], ({ events }) => byKey('reason', events.downs)),
+  counter('tsunagi_links_lost_total', 'Links lost.', ['reason'], ({ events }) =>
+    byKey('reason', Object.entries(events.downs)),
+  ),
   counter('tsunagi_dial_failures_total', 'Failed connection attempts.', ['code'], ({ events }) =>
     byKey('code', events.failures),
   ),
@@ -257,8 +265,11 @@ const NODE_METRICS: readonly MetricRow[] = [
     'tsunagi_certificate_expiry_timestamp_seconds',
     'When a certificate of this node or of a peer expires, in seconds since 1970.',
     ['subject', 'of'],
+    // The earliest comes last, so that its sample replaces others with the same subject.
     ({ certificates }) =>
-      certificates.map(({ subject, of, expires }): MetricSample => [{ subject, of }, expires / 1000]),
+      certificates
+        .toSorted((a, b) => b.expires - a.expires)
+        .map(({ subject, of, expires }): MetricSample => [{ subject, of }, expires / 1000]),
   ),
 ]
 
@@ -312,7 +323,11 @@ const STORE_METRICS: readonly MetricRow[] = [
   ...metricsPerItem('store', ({ stores }) => stores, [
     ['tsunagi_store_keys', 'Keys with a value.', (it) => it.size],
     ['tsunagi_store_nodes', 'Nodes that have the store open, including this one.', (it) => it.nodes.length],
-    ['tsunagi_store_has_loader', '1 if a loader is known, otherwise 0.', (it) => (it.loader ? 1 : 0)],
+    [
+      'tsunagi_store_has_loader',
+      '1 if a loader or a server is known, otherwise 0.',
+      (it) => (it.loader || (!it.capabilities.loader && it.role === 'follower') ? 1 : 0),
+    ],
     ['tsunagi_store_sequence', 'Sequence number of the last write applied on this node.', (it) => it.sequence],
     ['tsunagi_store_hits_total', 'Calls of get that found a value.', (it) => it.hits],
     ['tsunagi_store_misses_total', 'Calls of get that found no value.', (it) => it.misses],
@@ -444,8 +459,14 @@ export class MeasuredLinks {
 class EventCounts {
   /** Links established since the node started. */
   ups: number
-  /** Links lost, by reason. */
-  readonly downs = new Map<NodeDownReason, number>()
+  /** Links lost, by reason. They start at 0, because Prometheus does not count a new series as an increase. */
+  readonly downs: Record<NodeDownReason, number> = {
+    connection_closed: 0,
+    disconnect: 0,
+    net_tick_timeout: 0,
+    protocol_error: 0,
+    replaced: 0,
+  }
   /** Failed connection attempts, by error code. */
   readonly failures = new Map<string, number>()
   /** Messages dropped because their node could not be reached. */
@@ -457,7 +478,7 @@ class EventCounts {
     this.ups = node.peers().reduce((sum, peer) => sum + peer.ups, 0)
     this.close = addListeners<LocalNodeEvents>(node, {
       nodeup: () => void this.ups++,
-      nodedown: (_name, { reason }) => void this.downs.set(reason, (this.downs.get(reason) ?? 0) + 1),
+      nodedown: (_name, { reason }) => void this.downs[reason]++,
       'connect-failed': (_name, { code }) => void this.failures.set(code, (this.failures.get(code) ?? 0) + 1),
       'send-failed': (_name, dropped) => {
         this.unsent += dropped

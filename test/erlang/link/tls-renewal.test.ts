@@ -87,6 +87,29 @@ describeTools('certificates', ['openssl'], () => {
     expect(logger.warn).toHaveBeenCalledTimes(warnings)
   })
 
+  it('need not change for a new name check to apply', async () => {
+    using authority = new Authority()
+    const pem = { ...authority.issue(), ca: authority.ca }
+    const checks = [true, false].map((isAllowed) => () => isAllowed)
+    let calls = 0
+    using credentials = await open(() => ({ ...pem, requireName: checks[calls++] ?? false }))
+
+    await credentials.reload()
+
+    expect(credentials.settings.requireName).toBe(checks[1])
+  })
+
+  it('cause a warning if they are renewed by a CA outside the bundle', async () => {
+    using authority = new Authority()
+    using other = new Authority(undefined, '/CN=other')
+    const [issued, logger] = [[authority.issue(), other.issue()], { ...silentLogger, warn: vi.fn() }]
+    using credentials = await open(() => ({ ...issued.shift(), ca: authority.ca }), new FakeClock(), logger)
+
+    await credentials.reload()
+
+    expect(logger.warn).toHaveBeenCalledOnce()
+  })
+
   it('get no common name from a comma in another field', () => {
     using authority = new Authority()
     const { cert } = authority.issue({ subject: '/CN=guest/O=x, CN=admin' })

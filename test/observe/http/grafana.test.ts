@@ -98,6 +98,11 @@ describe('the Grafana dashboard', () => {
     expect(left).toEqual(['tsunagi_pubsub_retained_bytes', 'tsunagi_store_nodes', 'tsunagi_store_dropped_total'])
   })
 
+  it('never aggregates over different stores', () => {
+    for (const { expr } of panels.flatMap(({ targets = [] }) => targets))
+      expect(expr).not.toMatch(/(max|min|sum)\(tsunagi_store/)
+  })
+
   it('comes with alerting rules that use existing metrics', () => {
     const rules = read('grafana/alerts.yml')
     const names = used(rules)
@@ -106,4 +111,15 @@ describe('the Grafana dashboard', () => {
     const alerts = [...rules.matchAll(/- alert: (\w+)\n {8}expr: /g)].map(([, name]) => name)
     expect(new Set(alerts).size).toBe(4)
   })
+})
+
+it('exports the earlier of two expiry times with one subject, and counts a NATS server as a loader', () => {
+  const from = {
+    certificates: [1000, 2000].map((expires) => ({ subject: '', of: 'own', expires })),
+    stores: [{ name: 'nats', role: 'follower', loader: undefined, capabilities: { loader: false } }],
+  }
+  const last = (metric: string) =>
+    [...(METRIC_ROWS.find(({ name }) => name.includes(metric))?.samples(from as never) ?? [])].at(-1)?.[1]
+
+  expect([last('certificate_expiry'), last('has_loader')]).toEqual([1, 1])
 })

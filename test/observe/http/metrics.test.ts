@@ -47,6 +47,7 @@ describe('/metrics', () => {
       return sample?.value
     }
     expect(families.get('tsunagi_node_info')?.samples[0]?.value).toBe(1)
+    expect(value('tsunagi_links_lost_total', { reason: 'net_tick_timeout' })).toBe(0)
     expect(value('tsunagi_connected_nodes', { type: 'hidden' })).toBe(1)
     expect(value('tsunagi_links_established_total')).toBe(1)
     expect(value('tsunagi_link_sent_bytes_total', { peer: b.name })).toBeGreaterThan(0)
