@@ -69,6 +69,7 @@ const CONDITIONS = {
   'store-blocked': { level: 'alarm', cause: 'store-outage' },
   'store-disk-full': { level: 'alarm', cause: 'store-outage' },
   'store-disk-low': { level: 'warning' },
+  'incomplete-import': { level: 'warning' },
   'store-disk-slow': { level: 'warning' },
   'store-evictable': { level: 'warning' },
   'store-full': { level: 'alarm', cause: 'store-outage' },

@@ -82,7 +82,19 @@ async function readNatsUrl(url: string): Promise<StoreDefaults> {
   const credentials = pass !== '' ? { user, pass } : user !== '' ? { token: user } : {}
 
   const { nats } = await import('../engines/nats/store/index.ts')
-  return { engine: nats({ servers, ...credentials }) }
+  const { replicas = 1, ...others } = Object.fromEntries(urls.flatMap(({ searchParams }) => [...searchParams]))
+  const engine = nats({ servers, ...credentials, replicas: Number(replicas) as 1 | 3 | 5 })
+
+  // Earlier releases ignored all parameters, so applying `bucket` would hide an existing store's data.
+  const ignored = Object.keys(others).join(', ')
+  const open: typeof engine.open = (context) => {
+    context.logger.warn(
+      { store: context.name },
+      `a NATS URL takes only ?replicas=. Pass these options to nats(): ${ignored}`,
+    )
+    return engine.open(context)
+  }
+  return { engine: ignored === '' ? engine : { ...engine, open } }
 }
 
 /** Reads `file:///var/lib/shop`, or `file:` followed by a plain path, which can be relative. */

@@ -3,14 +3,19 @@
 import { type Clock, every, healthCheckClock } from '../base/clock.ts'
 import type { ConditionKind } from '../base/condition-kinds.ts'
 import { CONDITION_TTL_MS, type Conditions } from '../base/conditions.ts'
+import { isCliNode } from '../base/node-name.ts'
+import { pause } from '../base/wait.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
+import { IMPORT_MARKER_KEY } from './backup/backup-entry.ts'
 import { isBookkeeping } from './engine/bookkeeping.ts'
 import type { EngineStatus } from './engine/engine.ts'
 import type { ResolvedStoreOptions } from './store-options.ts'
+import type { StoreCore } from './values/store-core.ts'
 
 export const FAILING_STARTS = 'failing-starts'
 const FALLBACK_READS = 'fallback-reads'
+const INCOMPLETE_IMPORT = 'incomplete-import'
 const LOST_ROLES = 'lost-roles'
 const SINGLE_COPY = 'single-copy'
 
@@ -23,6 +28,7 @@ const FALLBACK_RECOVERY_MS = 5000
 const FALLBACK_RAISE_INTERVAL_MS = 250
 /** A node usually loses all of its roles at once, and for the same reason. */
 const LOST_ROLE_LOG_INTERVAL_MS = 1000
+const IMPORT_CHECK_INTERVAL_MS = 2000
 const SINGLE_COPY_CHECK_INTERVAL_MS = 5000
 /** Leaves time to replace one of two nodes. */
 const SINGLE_COPY_DELAY_MS = 60_000
@@ -148,4 +154,21 @@ export function watchSingleCopy(
     timer.cancel()
     conditions.clear(SINGLE_COPY, name)
   }
+}
+
+/** Reports a store for as long as it holds the marker of an import. The importing command itself is exempt. */
+export async function reportIncompleteImport(node: LocalNode, core: StoreCore): Promise<void> {
+  if (isCliNode(node.name)) return
+  const { name } = core.options
+  const message = `an import into store ${name} is incomplete`
+  const reason = 'keys are missing, and the import may overwrite new writes'
+  const advice = 'Keep traffic away until it has finished. If it was interrupted, run it again.'
+  const hasMarker = async () => !core.closed && (await core.read(IMPORT_MARKER_KEY).catch(() => {})) !== undefined
+
+  for (let isFirst = true; await hasMarker(); isFirst = false) {
+    if (isFirst) internalsOf(node).logger.warn({ store: name }, `${message}: ${reason}. ${advice}`)
+    node.conditions.report({ kind: INCOMPLETE_IMPORT, subject: name, message, reason, advice })
+    await pause(IMPORT_CHECK_INTERVAL_MS, healthCheckClock(node.clock), new AbortController().signal)
+  }
+  node.conditions.clear(INCOMPLETE_IMPORT, name)
 }

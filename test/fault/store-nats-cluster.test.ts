@@ -20,12 +20,13 @@ const losesWrites = /v2\.9\.(1?\d|20)\b/.test(version)
 const titleFor = (title: string, applies: boolean, needs: string): string =>
   applies ? title : `${title} (left out, needs nats-server ${needs})`
 
-async function startServers(): Promise<NatsServer[]> {
+async function startServers(settings = ''): Promise<NatsServer[]> {
   const ports = await Promise.all([freePort(), freePort(), freePort()])
   const routes = ports.map((port) => `nats://127.0.0.1:${port}`).join(', ')
   const launch = (port: number): Promise<NatsServer> =>
     NatsServer.start(`
       server_name: "server${port}"
+      ${settings}
       jetstream: { store_dir: "js" }
       cluster: { name: "tests", listen: "127.0.0.1:${port}", routes: [${routes}] }`)
   return await Promise.all(ports.map(launch))
@@ -127,6 +128,35 @@ describeTools('a store on a cluster of three NATS servers', ['nats-server'], () 
         expect(new Set(sums).size).toBe(sums.length)
         expect(Math.max(...sums)).toBeLessThanOrEqual(sums.length + unknown)
         expect(nodes.some((node) => node.conditions.has('store-rewound'))).toBe(false)
+      } finally {
+        await cluster[Symbol.asyncDispose]()
+        await Promise.all(servers.map((server) => server[Symbol.asyncDispose]()))
+      }
+    },
+  )
+
+  it.skipIf(losesWrites)(
+    titleFor('needs a majority to conclude that a key is missing', !losesWrites, '2.9.21'),
+    { timeout: 240_000 },
+    async () => {
+      const servers = await startServers(`authorization: { users: [
+        { user: writer, password: p }, { user: reader, password: p, permissions: { publish: "$JS.API.>" } }] }`)
+      const cluster = await Cluster.create()
+      const open = async (user: string, { address, port }: NatsServer): Promise<Store> => {
+        const engine = nats({ servers: address, replicas: 3, user, pass: 'p' })
+        const store = (await cluster.start(user + port)).store({ engine })
+        await store.ready(wait)
+        return store
+      }
+      try {
+        await open('writer', servers[0] as NatsServer)
+        const reader = await open('reader', servers[0] as NatsServer)
+        const refused = { code: 'ERR_STORE_REFUSED' }
+        await expect.soft(reader.get('k', { consistent: 'strict' })).rejects.toMatchObject(refused)
+
+        // Only a write proves that the server has a majority, and this user may not write.
+        await expect.soft(reader.delete('k')).rejects.toMatchObject(refused)
+        await expect.soft(reader.take('k')).rejects.toMatchObject(refused)
       } finally {
         await cluster[Symbol.asyncDispose]()
         await Promise.all(servers.map((server) => server[Symbol.asyncDispose]()))

@@ -1,5 +1,5 @@
 import { randomUUID } from 'node:crypto'
-import { errorMessage, TsunagiError } from '../../base/errors.ts'
+import { errorMessage, hasCode, TsunagiError } from '../../base/errors.ts'
 import { printable } from '../../base/terminal-text.ts'
 import { POSTGRES_URL } from '../../cluster/strategies/postgres-database.ts'
 import { type BackupEntry, backupError, isFunctionKey, isHeadKey, paginate } from '../../store/backup/backup-entry.ts'
@@ -129,7 +129,8 @@ async function* pagedEntries(file: BackupFile, skipped: number): AsyncGenerator<
 function incompleteImportError(cause: unknown): Error {
   const message = errorMessage(cause)
   if (message.includes('--restart')) return cause as Error
-  const advice = 'The import is incomplete: run the same command again to resume it.'
+  const remedy = hasCode(cause, 'ERR_LIMIT') ? "raise the target's limit, and " : ''
+  const advice = `The import is incomplete: ${remedy}run the same command again to resume it.`
   return new TsunagiError('ERR_BACKUP', `${message}\n${advice}`, { cause })
 }
 

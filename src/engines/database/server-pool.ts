@@ -213,7 +213,7 @@ export class ServerPool {
   #reportWait(reason: string, isNew: boolean): void {
     const server = this.driver.address
     const message = `${server} is blocked`
-    const advice = 'End the blocking transaction, or restore the standby. Calls wait until their timeout.'
+    const advice = 'End the blocking transaction, or restore the standby or pooler. Calls wait until their timeout.'
     if (isNew) this.#logger.warn({ server }, `${message}: ${reason}. ${advice}`)
     const timing = { after: BLOCKED_ALARM_MS, ttl: BLOCKED_ALARM_MS }
     this.#conditions.report({

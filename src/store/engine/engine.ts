@@ -407,7 +407,7 @@ export interface StoreEngine {
    * call. Once the signal has aborted, the result is ignored. Without this method, consistent reads are local reads,
    * and strict reads reject.
    *
-   * @param isStrict the engine must not rely on a lease. If the promise rejects, the store calls again
+   * @param isStrict the engine must not rely on a lease. The store retries any error but `ERR_STORE_REFUSED`
    */
   catchUp?(signal: AbortSignal, isStrict?: boolean): Promise<void>
   /**

@@ -1,5 +1,5 @@
 import type { Clock, Timer } from '../../base/clock.ts'
-import { errorMessage, TsunagiError } from '../../base/errors.ts'
+import { errorMessage, hasCode, TsunagiError } from '../../base/errors.ts'
 import { nextTurn } from '../../base/turn.ts'
 import { type Deferred, deferred, pause, withTimeout } from '../../base/wait.ts'
 import type { StoreEngine } from '../engine/engine.ts'
@@ -120,7 +120,7 @@ export class ReadBarrier {
         await this.#features.catchUp(signal, true)
         return this.#loaderReplied()
       } catch (error) {
-        if (error instanceof TsunagiError && error.code === 'ERR_CLOSED') throw error
+        if (hasCode(error, 'ERR_CLOSED') || hasCode(error, 'ERR_STORE_REFUSED')) throw error
         batch.lastError = error
       }
       await pause(STRICT_RETRY_DELAY_MS, this.#clock, signal)

@@ -52,6 +52,25 @@ describeTools('a store on NATS, like one on any other engine,', ['nats-server'],
     expect(store.peek('k')).toBe(1)
   }, 100_000)
 
+  it('reads the replicas from a URL, and warns about other parameters', async () => {
+    await expect(cluster.start('even', { stores: `nats://${server.address}?replicas=2` })).rejects.toThrow('1, 3 or 5')
+    await (await cluster.start('url', { stores: `nats://${server.address}?bucket=x` })).store().ready()
+    expect(log()).toContain('Pass these options to nats(): bucket')
+  })
+
+  it('does not let stores that share a bucket clear each other', async () => {
+    const node = await cluster.start('sharing', {
+      stores: { engine: nats({ servers: server.address, bucket: 'staging' }) },
+    })
+    const [orders, cache] = [node.store({ name: 'orders' }), node.store({ name: 'cache' })]
+    await orders.put('k', 1)
+    expect((await open('staging')).store.peek('k')).toBe(1)
+    expect(log()).toContain('shares the NATS bucket staging')
+    await expect(cache.clear()).rejects.toMatchObject({ code: 'ERR_STORE_REFUSED' })
+    await cache.close()
+    expect(await orders.clear()).toBe(1)
+  })
+
   it('finishes pending writes before its node leaves', async () => {
     const { node, store } = await open('leaving')
     const keys = Array.from({ length: 200 }, (_, i) => `k${i}`)

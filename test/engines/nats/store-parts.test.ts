@@ -186,6 +186,16 @@ describe('markers of deleted keys', () => {
     expect(clock.pending).toBe(0)
   })
 
+  it('are all purged in one run, however many are due', async () => {
+    const clock = new FakeClock()
+    let purged = 0
+    const markers = new MarkerPurger(clock, async () => void purged++)
+    for (let i = 0; i < 3000; i++) markers.add(`k${i}`, i, -30 * MINUTE_MS)
+    clock.advance(MINUTE_MS)
+    await new Promise((resolve) => setImmediate(resolve))
+    expect(purged).toBe(3000)
+  })
+
   it('are skipped if they cannot be purged, and the others are still purged', async () => {
     const clock = new FakeClock()
     const tried: string[] = []

@@ -2,7 +2,9 @@ import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { atom, tuple } from '../../../src/index.ts'
+import { IMPORT_MARKER_KEY } from '../../../src/store/backup/backup-entry.ts'
 import type { StoreWatch } from '../../../src/store/index.ts'
+import { storeInternals } from '../../../src/store/store.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { describeEveryEngine } from '../every-engine.ts'
 import { DELETIONS, expectInvalidation, openStores } from '../stores.ts'
@@ -66,6 +68,12 @@ describeEveryEngine('values', (open) => {
     await observer.catchUp({ consistent: 'strict' })
     await owner.close()
     await expect.poll(() => [...observer.keys()], { timeout: 10_000 }).toEqual([])
+  })
+
+  it('nodes report an incomplete import', async () => {
+    await using nodes = await open()
+    await storeInternals(nodes.stores[0]).core.submit({ kind: 'put', key: IMPORT_MARKER_KEY, value: ['', 0] }, {})
+    await expect.poll(() => nodes.cluster.nodes[1]?.conditions.has('incomplete-import'), { timeout: 10_000 }).toBe(true)
   })
 
   it('a watch yields an existing key before synced, even if the key changes meanwhile', async () => {

@@ -248,8 +248,12 @@ function parsePosition(reply: string) {
 const MARKER_RETENTION_MS = 30 * 60_000
 /** Interval between purge runs. */
 const PURGE_INTERVAL_MS = 60_000
-/** Maximum number of markers purged in one run. */
-const MAX_PURGES_PER_RUN = 1000
+const CONCURRENT_PURGES = 16
+
+interface DueMarker {
+  readonly revision: number
+  readonly at: number
+}
 
 /**
  * Purges the markers (tombstones) that deletions leave in a bucket. The node that deleted a key purges its marker. If
@@ -259,7 +263,7 @@ export class MarkerPurger {
   readonly #clock: Clock
   readonly #purge: (key: string, revision: number) => Promise<void>
   /** Pending markers, ordered by when they are due. */
-  readonly #due = new Map<string, { readonly revision: number; readonly at: number }>()
+  readonly #due = new Map<string, DueMarker>()
   #timer: Timer | undefined
   #closed = false
 
@@ -291,17 +295,17 @@ export class MarkerPurger {
   #schedule(): void {
     if (this.#closed) return
     this.#timer ??= this.#clock.after(PURGE_INTERVAL_MS, () => {
-      void this.#purgeDue().finally(() => {
+      const due = this.#due.entries()
+      void Promise.all(Array.from({ length: CONCURRENT_PURGES }, () => this.#purgeDue(due))).finally(() => {
         this.#timer = undefined
         if (this.#due.size > 0) this.#schedule()
       })
     })
   }
 
-  async #purgeDue(): Promise<void> {
-    let left = MAX_PURGES_PER_RUN
-    for (const [key, { revision, at }] of this.#due) {
-      if (at > this.#clock.now() || left-- === 0 || this.#closed) return
+  async #purgeDue(due: Iterable<[string, DueMarker]>): Promise<void> {
+    for (const [key, { revision, at }] of due) {
+      if (at > this.#clock.now() || this.#closed) return
       this.#due.delete(key)
       // If this fails, the next node to start purges the marker. A node without write permission leaves all markers to
       // other nodes.

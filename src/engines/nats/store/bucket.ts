@@ -230,7 +230,8 @@ export class Bucket {
   async catchUpAll(signal: AbortSignal, isStrict: boolean): Promise<void> {
     const { cluster, config, state } = await this.#request(signal, ({ jsm, stream }) => jsm.streams.info(stream))
     const isReplicated = config.num_replicas > 1
-    if (isReplicated && !cluster?.leader) throw new StoreError('ERR_NO_LOADER', 'the NATS stream has no leader')
+    if (isReplicated && !isStrict && !cluster?.leader)
+      throw new StoreError('ERR_NO_LOADER', 'the NATS stream has no leader')
 
     const last =
       isReplicated && isStrict ? await this.#publish(BARRIER_KEY, undefined, signal, undefined) : state.last_seq

@@ -38,6 +38,9 @@ import { bucketError, isConflict } from './open-bucket.ts'
 /** Maximum number of unacknowledged writes in a batch. */
 const MAX_PIPELINED_WRITES = 256
 
+/** The open engines of each node. */
+const openEngines = new WeakMap<object, Set<NatsStoreEngine>>()
+
 /** The result of one write. */
 interface WriteResult {
   readonly revision: number
@@ -62,6 +65,8 @@ export class NatsStoreEngine implements StoreEngine {
   /** The last pending command of each key. A plain one is a single unconditional put that waits for no other command. */
   readonly #lastCommands = new Map<string, { readonly settled: Promise<unknown>; readonly isPlain: boolean }>()
   readonly #unregister: () => void
+  /** The bucket's name and its configured servers. */
+  readonly #location: string
   #failing = false
 
   constructor(context: EngineContext, setup: BucketSetup) {
@@ -81,6 +86,11 @@ export class NatsStoreEngine implements StoreEngine {
       () => this.bucket.synced,
       () => (this.#pendingWrites.size > 0 ? Promise.allSettled(this.#pendingWrites) : undefined),
     )
+
+    this.#location = `${setup.bucket ?? context.name} on ${this.bucket.servers}`
+    openEngines.set(context.host, (openEngines.get(context.host) ?? new Set<NatsStoreEngine>()).add(this))
+    const sharing = this.#describeSharing()
+    if (sharing !== undefined) context.logger.error({ store: context.name }, sharing)
   }
 
   get size(): number {
@@ -103,7 +113,8 @@ export class NatsStoreEngine implements StoreEngine {
   }
 
   async catchUp(signal: AbortSignal, isStrict = false): Promise<void> {
-    await Promise.all([this.bucket.catchUpAll(signal, isStrict), Promise.allSettled(this.#pendingWrites)])
+    const caughtUp = this.bucket.catchUpAll(signal, isStrict).catch((error) => Promise.reject(bucketError(error)))
+    await Promise.all([caughtUp, Promise.allSettled(this.#pendingWrites)])
   }
 
   /** The writes of a batch are sent in order, but are not atomic: if one fails, others may have taken effect. */
@@ -208,9 +219,14 @@ export class NatsStoreEngine implements StoreEngine {
   }
 
   async invalidateLeases(namespace: string, options: SubmitOptions): Promise<undefined> {
+    const sharing = namespace === '' ? this.#describeSharing() : undefined
+    if (sharing !== undefined) throw new StoreError('ERR_STORE_REFUSED', `clear() was refused: ${sharing}`)
+
     await this.within(options, async (signal) => {
-      await this.bucket.ready(signal)
-      await this.bucket.catchUpAll(signal, true)
+      // A full bucket refuses the marker of a strict read, but must still be cleared.
+      await this.bucket.catchUpAll(signal, true).catch((error: unknown) => {
+        if (bucketError(error).code !== 'ERR_STORE_REFUSED') throw error
+      })
       const keys = [...this.bucket.leasedKeys()].filter((key) => keyWithin(namespace, key) !== undefined)
       await Promise.all(keys.map((key) => this.#invalidateLease(key, signal)))
     })
@@ -230,6 +246,7 @@ export class NatsStoreEngine implements StoreEngine {
   }
 
   async close(): Promise<void> {
+    openEngines.get(this.context.host)?.delete(this)
     this.#unregister()
     this.#sweep.close()
     await this.bucket.close()
@@ -276,6 +293,17 @@ export class NatsStoreEngine implements StoreEngine {
       if (signal?.aborted && error === signal.reason) throw error
       throw this.bucket.closed ? closedError() : bucketError(error)
     }
+  }
+
+  /** A bucket's keys do not name their store. Sharing one is not rejected, because earlier releases allowed it. */
+  #describeSharing(): string | undefined {
+    const { host, name } = this.context
+    const other = [...(openEngines.get(host) ?? [])].find(
+      (it) => it.context.name !== name && it.#location === this.#location,
+    )
+    if (other === undefined) return undefined
+    const problem = `store ${name} shares the NATS bucket ${this.#location} with store ${other.context.name}`
+    return `${problem}, so they have the same keys. Give each store its own \`bucket\`, or omit that option`
   }
 
   #timedOut(timeout: number, isSent: boolean): Error {
@@ -340,6 +368,7 @@ export class NatsStoreEngine implements StoreEngine {
     write: (previous: number) => Promise<WriteResult>,
   ): Promise<WriteResult> {
     let latest: number | undefined
+    let isConfirmed = false
     for (;;) {
       const slot = this.bucket.slot(key)
       const entry = this.#entries.get(key)
@@ -358,13 +387,16 @@ export class NatsStoreEngine implements StoreEngine {
         latest = undefined
       }
 
-      if (latest !== undefined) {
-        if (expected === 'any') return { revision: this.bucket.applied, changed: false }
+      if (latest === undefined) latest = await this.bucket.catchUp(key, signal)
+      else if (!isConfirmed && !isSuperseded(expected, entry)) {
+        // A leader that has lost its majority still answers, but does not have the newest writes.
+        await this.bucket.catchUpAll(signal, true)
+        isConfirmed = true
+      } else if (expected === 'any') return { revision: this.bucket.applied, changed: false }
+      else {
         const current = this.#liveEntry(key)?.version
         throw new StoreError('ERR_VERSION', 'the key does not have the expected version', { key, current })
       }
-
-      latest = await this.bucket.catchUp(key, signal)
     }
   }
 
@@ -452,6 +484,11 @@ export class NatsStoreEngine implements StoreEngine {
     if (error === undefined || error instanceof StoreError) this.context.observer.failed?.(error)
     else this.context.observer.failed?.(new StoreError('ERR_NO_LOADER', error.message, { cause: error }))
   }
+}
+
+/** Whether an expected version can never be current again, however outdated the entry is. */
+function isSuperseded(expected: Version | 'absent' | 'any', entry: Entry | undefined): boolean {
+  return typeof expected !== 'string' && entry !== undefined && entry.version.compare(expected) > 0
 }
 
 function isPut({ kind }: Put | Delete): boolean {
