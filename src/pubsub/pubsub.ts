@@ -230,16 +230,19 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
 
   /**
    * Returns a typed topic. With a schema (from any library that implements Standard Schema), subscribers get only the
-   * messages that the schema accepts.
+   * messages that the schema accepts. They apply its transforms, so broadcast the schema's input.
    *
    * @example
    * const sensors = pubsub.topic<{ celsius: number }>('sensors')
    * sensors.broadcast({ celsius: 21.5 })
    */
-  topic<T = Term>(name: string, schema?: StandardSchemaV1<unknown, T>): Topic<T> {
+  topic<T = Term, Input = unknown>(
+    name: string,
+    schema?: StandardSchemaV1<Input, T>,
+  ): Topic<T, unknown extends Input ? never : Input> {
     checkTopic(name)
     if (schema !== undefined) checkSchema(schema, 'schema')
-    return new Topic<T>(name, this, (options) =>
+    return new Topic(name, this, (options) =>
       this.#subscribe(
         name,
         options,

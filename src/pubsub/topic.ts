@@ -21,7 +21,7 @@ type Plain<Options> = Omit<Options, 'pattern'>
  * A typed topic, created by `pubsub.topic`. With a schema, every message is validated, including messages from other
  * nodes, and subscribers get the schema's output. Messages that fail validation are dropped as `invalid`.
  */
-export class Topic<T = Term> {
+export class Topic<T = Term, Input = never> {
   readonly name: string
   readonly #pubsub: Broadcaster
   readonly #subscribe: (options: StreamOptions | CallbackOptions | ProcessOptions) => Subscription
@@ -45,22 +45,22 @@ export class Topic<T = Term> {
   }
 
   /** Like {@link PubSub.broadcast}. */
-  broadcast(message: T, options?: BroadcastOptions): boolean {
+  broadcast(message: T | Input, options?: BroadcastOptions): boolean {
     return this.#pubsub.broadcast(this.name, message as Term, options)
   }
 
   /** Like {@link PubSub.broadcastFrom}. */
-  broadcastFrom(from: Subscription | Pid, message: T, options?: BroadcastOptions): boolean {
+  broadcastFrom(from: Subscription | Pid, message: T | Input, options?: BroadcastOptions): boolean {
     return this.#pubsub.broadcastFrom(from, this.name, message as Term, options)
   }
 
   /** Like {@link PubSub.localBroadcast}. */
-  localBroadcast(message: T, options?: BroadcastOptions): void {
+  localBroadcast(message: T | Input, options?: BroadcastOptions): void {
     this.#pubsub.localBroadcast(this.name, message as Term, options)
   }
 
   /** Like {@link PubSub.directBroadcast}. */
-  directBroadcast(node: string, message: T, options?: BroadcastOptions): boolean {
+  directBroadcast(node: string, message: T | Input, options?: BroadcastOptions): boolean {
     return this.#pubsub.directBroadcast(node, this.name, message as Term, options)
   }
 

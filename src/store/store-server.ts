@@ -5,12 +5,14 @@ import { noReply } from '../erlang/process/gen-server.ts'
 import type { Process } from '../erlang/process/process.ts'
 import type { ServiceProcess } from '../erlang/process/service-process.ts'
 import { type Atom, atomName } from '../erlang/term/atom.ts'
+import { EncodedTerm } from '../erlang/term/encoder.ts'
 import { atom, decode, isAtom, isTuple, Pid, type Term, type TermOptions, tuple } from '../erlang/term/index.ts'
 import { entries, isList, isMapLike } from '../erlang/term/term.ts'
-import { withTypes } from '../erlang/term/type-registry.ts'
+import { typesOf, withTypes } from '../erlang/term/type-registry.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
-import type { Durability } from './engine/engine.ts'
+import type { Durability, Entry } from './engine/engine.ts'
+import { encodeValue } from './engine/stored-entry.ts'
 import { Version } from './engine/version.ts'
 import type { Functions } from './functions/functions.ts'
 import { type Key, keyText, namespacePrefix, scanNamespace } from './values/keys.ts'
@@ -21,6 +23,8 @@ import type { IncrementOptions, PutOptions } from './values/write-options.ts'
 
 /** The maximum number of concurrent watches by other processes. */
 const MAX_WATCHES = 10_000
+
+const UNCONVERTED = { floats: 'exact' } as const
 
 const OK = atom('ok')
 const ERROR = atom('error')
@@ -77,9 +81,7 @@ export class StoreServer {
   readonly #functions: Functions
   readonly #host: LocalNode
   readonly #core: StoreCore
-  /** Term options that pass remote clients' values through without conversion. */
-  readonly #terms: TermOptions
-  /** Decodes the values in replies, where bytes must keep the type that they were stored with. */
+  /** Decodes the values in replies. The store's options describe what JavaScript sees, so they do not apply. */
   readonly #replyTerms: TermOptions
   readonly #handlers: ReadonlyMap<string, RequestHandler<Term[]>>
   readonly #service: ServiceProcess
@@ -95,18 +97,19 @@ export class StoreServer {
     this.#functions = functions
     this.#host = host
     this.#core = core
-    this.#terms = { ...terms, atoms: 'atoms', values: 'terms' }
-    this.#replyTerms = terms.binaries === 'buffer' ? { ...this.#terms, binaries: 'auto' } : this.#terms
+    // A link with `keys: 'strings'` would convert an object's keys, but not a `Map`'s.
+    const maps = internalsOf(host).terms.keys === 'strings' ? 'map' : 'auto'
+    this.#replyTerms = withTypes({ ...UNCONVERTED, maps }, typesOf(terms))
     this.#handlers = this.#guardedHandlers(this.#root)
 
     // Each watch adds a listener.
     setMaxListeners(0, this.#closing.signal)
-    this.#service = internalsOf(host).serve(name, this.#terms, () => {})
+    this.#service = internalsOf(host).serve(name, UNCONVERTED, () => {})
     this.#service.about = 'a store'
     this.#service.callHandler = (request, from) => this.#handleCall(request, from)
 
     try {
-      this.#exposure = host.expose(name, Object.fromEntries(this.#handlers), { terms: this.#terms })
+      this.#exposure = host.expose(name, Object.fromEntries(this.#handlers), { terms: UNCONVERTED })
     } catch (error) {
       this.#service.end(atom('normal'))
       throw error
@@ -155,7 +158,7 @@ export class StoreServer {
     return new Map(
       Object.entries(this.#createHandlers(space)).map(([request, { arity, call }]) => [
         request,
-        { arity, call: (...args) => this.#run(request, () => call(...(args as never[]))) },
+        { arity, call: (...args) => this.#run(request, () => call(...(this.#convert(request, args) as never[]))) },
       ]),
     )
   }
@@ -240,21 +243,28 @@ export class StoreServer {
   }
 
   #entry(space: KeySpace, key: Key, reply: (value: Term, version: Version) => Term): Reply {
-    if (this.#isRemote) {
-      const found = this.#core.read(keyText(space.prefix, key))
-      return found.then((entry) => (entry ? reply(decode(entry.bytes, this.#replyTerms), entry.version) : ERROR))
-    }
+    const text = keyText(space.prefix, key)
+    const answer = (entry: Entry | undefined): Term =>
+      entry === undefined ? ERROR : reply(decode(entry.bytes, this.#replyTerms), entry.version)
 
-    const entry = space.values.entry(key)
-    if (entry !== undefined) return reply(this.#originalValue(space, key, entry.value), entry.version)
-    // This node may still be loading the store or, with `keep: 'used'`, have to fetch the value.
-    return this.#core.read(keyText(space.prefix, key)).then((found) => (found ? this.#entry(space, key, reply) : ERROR))
+    // This node may still be loading the store or, depending on `keep`, have to fetch the value.
+    const local = this.#isRemote ? undefined : this.#core.liveNow(text)
+    return local !== undefined && local.missingBytes === undefined ? answer(local) : this.#core.read(text).then(answer)
   }
 
-  /** Returns a key's value as it was written. `value` is the converted form that local readers see. */
-  #originalValue(space: KeySpace, key: Key, value: Term): Term {
-    const entry = this.#core.options.terms.atoms === 'strings' ? this.#core.live(keyText(space.prefix, key)) : undefined
-    return entry === undefined || entry.missingBytes !== undefined ? value : decode(entry.bytes, this.#replyTerms)
+  /**
+   * Prepares a request's arguments. A value to store is encoded here, so that the store's options cannot change it. The
+   * other arguments are for JavaScript code, which expects those options.
+   */
+  #convert(request: string, args: readonly Term[]): Term[] {
+    const { terms } = this.#core.options
+    return args.map((arg, i) => {
+      const isValue = request === 'put' && i === 1
+      if (typeof arg !== 'object') return arg
+      const bytes = encodeValue(arg, this.#replyTerms, false)
+      if (!isValue) return decode(bytes, { ...terms, atoms: 'atoms' })
+      return new EncodedTerm(bytes.subarray(1), [], []) as unknown as Term
+    })
   }
 
   /** Sends a reply, or an error if the value cannot be encoded for the caller's node. */
@@ -282,19 +292,21 @@ export class StoreServer {
       return errorReply(error)
     }
 
-    const watcher = this.#host.spawn(async (self) => {
+    events.readValue = (entry) => this.#watchedValue(entry)
+    const forward = async (self: Process): Promise<void> => {
       self.monitor(from.pid)
       // The watcher's only message is the monitor's DOWN, which arrives when the caller exits.
       const end = (): void => void events.return()
       void self.receive().then(end, end)
       try {
-        for await (const event of events) await this.#send(self, from.pid, await this.#eventTerm(space, event))
+        for await (const event of events) await this.#send(self, from.pid, eventTerm(event))
       } finally {
         events.close()
         this.#watches.delete(self.pid.key)
       }
-    })
+    }
 
+    const watcher = this.#host.spawn(forward, { terms: UNCONVERTED })
     this.#watches.add(watcher.key)
     return tuple(OK, watcher)
   }
@@ -318,28 +330,21 @@ export class StoreServer {
     await this.#host.drained(to.node, { signal: self.signal, timeout: Number.POSITIVE_INFINITY })
   }
 
-  async #eventTerm(space: KeySpace, event: WatchEvent): Promise<Term> {
-    if (event.type === 'synced') return atom('synced')
-    const { key, version } = event
-    if (event.type === 'delete') return tuple(atom('delete'), key, version.toString())
-    if (!this.#isRemote || this.#core.options.terms.atoms !== 'strings') {
-      try {
-        return tuple(atom('put'), key, this.#originalValue(space, key, event.value), version.toString())
-      } catch {
-        // This node cannot restore one of the value's types, but it can pass the value on.
-      }
+  #watchedValue({ bytes }: Entry): Term {
+    try {
+      return decode(bytes, this.#replyTerms)
+    } catch {
+      // This node cannot restore one of the value's types, but it can pass the value on.
+      return decode(bytes, withTypes(this.#replyTerms, undefined))
     }
-
-    // The event's value has strings in place of atoms, and only the server has the original.
-    const entry = await this.#core.read(keyText(space.prefix, key))
-    if (entry === undefined) return tuple(atom('put'), key, event.value, version.toString())
-    return tuple(
-      atom('put'),
-      key,
-      decode(entry.bytes, withTypes(this.#replyTerms, undefined)),
-      entry.version.toString(),
-    )
   }
+}
+
+function eventTerm(event: WatchEvent): Term {
+  if (event.type === 'synced') return atom('synced')
+  const version = event.version.toString()
+  if (event.type === 'delete') return tuple(atom('delete'), event.key, version)
+  return tuple(atom('put'), event.key, event.value, version)
 }
 
 /** Builds the reply to a failed request. Any error other than a TsunagiError comes from a distributed function. */

@@ -43,6 +43,33 @@ describeOtp(
       expect(await elixir.eval(`:erpc.call(${there}, :tsunagi_store, :increment, ["hits"])`)).toBe('{:ok, 6}')
     })
 
+    it("returns Elixir's values unchanged, whatever the node's conversion options", async () => {
+      await using scene = await Scene.open(release)
+      const elixir = await scene.elixir()
+      const converting = {
+        values: 'json',
+        maps: 'object',
+        keys: 'strings',
+        binaries: 'string',
+        atoms: 'strings',
+      } as const
+
+      for (const options of [{}, converting]) {
+        const node = await scene.node(options)
+        await node.store().ready()
+        const results = await elixir.eval(`
+          store = {:tsunagi_store, :"${node.name}"}
+          value = [20.0, %{"a" => 1}, %{1 => 2}, %{a: :b}, MapSet.new([:a]), <<255>>]
+          {:ok, _} = GenServer.call(store, {:put, "k", value, ttl: 60_000.0}, 30_000)
+          {:ok, _} = :erpc.call(elem(store, 1), :tsunagi_store, :put, ["kept", value, [ttl: :keep]])
+          {:ok, watch} = GenServer.call(store, {:watch, "k"})
+          watched = receive do {:tsunagi_store, ^watch, {:put, _, it, _}} -> {:ok, it} end
+          [watched, GenServer.call(store, {:get, "k"}), :erpc.call(elem(store, 1), :tsunagi_store, :get, ["kept"])]
+          |> Enum.reject(&(&1 === {:ok, value}))`)
+        expect(results).toBe('[]')
+      }
+    })
+
     it('sets, keeps and removes an expiry', async () => {
       await using scene = await Scene.open(release)
       // The in-memory test engine keeps an expiry only approximately.

@@ -54,6 +54,8 @@ export interface WatchScope {
 export class StoreWatch<T extends Sendable = Term>
   implements AsyncIterableIterator<WatchEvent<T>, undefined>, AsyncDisposable
 {
+  /** @internal Gives an event its value. */
+  readValue = (entry: Entry): Term => entry.value
   readonly #core: StoreCore
   readonly #scope: WatchScope
   #snapshot: Iterator<readonly [string, Entry]> | undefined
@@ -225,7 +227,7 @@ export class StoreWatch<T extends Sendable = Term>
   /** Returns undefined if the value must be fetched first. */
   #put(key: string, name: string, entry: Entry, cause: 'snapshot' | Change['cause']): WatchEvent<T> | undefined {
     if (entry.missingBytes !== undefined) return void this.#fetch(key, name, entry.version, cause)
-    return putEvent(name, entry, cause)
+    return this.#putEvent(name, entry, cause)
   }
 
   /**
@@ -237,7 +239,7 @@ export class StoreWatch<T extends Sendable = Term>
     try {
       await this.#core.features.fetch(key, { timeout: Number.POSITIVE_INFINITY, signal: fetching.signal })
       const entry = this.#core.engine.read(key)
-      if (entry?.version.equals(version)) this.#fetched = putEvent(name, entry, cause)
+      if (entry?.version.equals(version)) this.#fetched = this.#putEvent(name, entry, cause)
       else if (this.#inSnapshot && entry !== undefined) {
         // The key exists, so it must precede `synced`.
         this.#changes.delete(key)
@@ -282,13 +284,13 @@ export class StoreWatch<T extends Sendable = Term>
     const name = keyWithin(this.#scope.prefix, key)
     return name !== undefined && this.#scope.matches(name) ? name : undefined
   }
-}
 
-function putEvent<T extends Sendable>(key: string, entry: Entry, cause: 'snapshot' | Change['cause']): WatchEvent<T> {
-  const { version } = entry
-  try {
-    return { type: 'put', key, value: entry.value as T, version, cause }
-  } catch (error) {
-    return withUnreadableValue({ type: 'put', key, version, cause }, error)
+  #putEvent(key: string, entry: Entry, cause: 'snapshot' | Change['cause']): WatchEvent<T> {
+    const { version } = entry
+    try {
+      return { type: 'put', key, value: this.readValue(entry) as T, version, cause }
+    } catch (error) {
+      return withUnreadableValue({ type: 'put', key, version, cause }, error)
+    }
   }
 }
