@@ -16,6 +16,7 @@ import type { TypeRegistry } from '../erlang/term/type-registry.ts'
 import { internalsOf } from '../node/internals.ts'
 import {
   ALARM_PREFIX,
+  isConnectionKey,
   MERGE_PREFIX,
   RECORD_PREFIX,
   summarize,
@@ -96,10 +97,8 @@ export class ActorServer {
     this.#host = new ActorHost(this.#createEnvironment(), this.#createDepartureEnvironment())
     this.#hostLock = this.#createLock()
 
-    // When a partition heals, the other side's record may replace the one that a live actor has started from.
-    core.onChange(({ key, cause }) => {
-      const isReplaced = (cause === 'merge' || cause === 'resync') && key.startsWith(RECORD_PREFIX)
-      if (isReplaced) queueMicrotask(() => this.#host.evict(key.slice(RECORD_PREFIX.length)))
+    core.onChange((change) => {
+      if (change.cause === 'merge' || change.cause === 'resync') this.#replaced(change)
     })
     store.on('conflict', ({ key, discarded, kept }) => {
       const hasStorage =
@@ -234,6 +233,14 @@ export class ActorServer {
       requestReceipt: (to, address, caller) => this.#client.requestReceipt(to, address, caller),
       sendProbe: (to, probe) => this.#sendProbe(to, probe),
       started: (address, failure) => this.#host.problems.started(address, failure),
+    }
+  }
+
+  /** When a partition heals, the other side's values may replace those that a live actor or an open socket relies on. */
+  #replaced({ key, previous }: Change): void {
+    if (key.startsWith(RECORD_PREFIX)) queueMicrotask(() => this.#host.evict(key.slice(RECORD_PREFIX.length)))
+    else if (previous !== undefined && this.#canMerge && isConnectionKey(key)) {
+      queueMicrotask(() => this.#closing.signal.aborted || this.#client.connections.requestSync(previous))
     }
   }
 

@@ -34,7 +34,7 @@ import {
 export const CLEANUP = '(cleanup)'
 const LATE_OUTPUT =
   'it sent a message after it had stopped or moved, so the message was dropped. ' +
-  'Clear timers in onStop(), and use an alarm for a delay that is longer than idleTimeout'
+  'Clear timers when this.signal aborts, and use an alarm for a delay that is longer than idleTimeout'
 
 type Hook = 'onConnect' | 'onMessage' | 'onReattach' | 'onClose'
 

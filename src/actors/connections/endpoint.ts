@@ -4,18 +4,21 @@ import { errorMessage } from '../../base/errors.ts'
 import { setLatest } from '../../base/maps.ts'
 import type { CallRouter } from '../../calls/outgoing.ts'
 import { CallTransport } from '../../calls/transport.ts'
-import type { WireMessage } from '../../calls/wire.ts'
+import { decodeValue, type WireMessage } from '../../calls/wire.ts'
 import type { PgScope } from '../../erlang/kernel/pg/pg-scope.ts'
 import { type Atom, atom, type Pid, type Term } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
+import type { Entry } from '../../store/engine/engine.ts'
 import type { ActorNode } from '../actor.ts'
 import { ActorCall, DEFAULT_CALL_SETTINGS } from '../actor-call.ts'
 import { actorAddress, isValidId, splitAddress } from '../protocol.ts'
+import { valueBytes } from '../record-format.ts'
 import { Gateway } from './gateway.ts'
 import { HostWatcher } from './host-watcher.ts'
+import type { StoredConnection } from './hosted-connection.ts'
 import { MessageCall, type MessageSequence } from './message-call.ts'
 import type { GatewayLinks } from './outlet.ts'
-import { CLOSE, CONNECT_METHOD, FLUSH, FLUSHED, type GatewayId } from './protocol.ts'
+import { CLOSE, CONNECT_METHOD, FLUSH, FLUSHED, type GatewayId, STOPPED } from './protocol.ts'
 import type { AcceptedSocket } from './socket.ts'
 
 const PROCESS_NAME = atom('tsunagi_actor_connections')
@@ -99,6 +102,12 @@ export class ConnectionEndpoint implements GatewayLinks {
       this.#warn(node, { err: error, node }, `messages to the sockets on ${node} were lost: ${errorMessage(error)}`)
       return false
     }
+  }
+
+  /** Makes the gateway of a stored connection check its sockets, even if their actor has no instance that could ask. */
+  requestSync(connection: Entry): void {
+    const [channel, , gateway] = decodeValue(valueBytes(connection)) as StoredConnection
+    this.send(gateway, [STOPPED, channel, '', 0, false])
   }
 
   flush(gateway: GatewayId): Promise<boolean> {

@@ -58,6 +58,7 @@ export const ChangeWeight = {
 /** What a merge needs to know about a record. `actors/record-format.ts` describes the fields. */
 export interface RecordSummary {
   readonly hasData: boolean
+  readonly hasState: boolean
   readonly alarm: number | undefined
   readonly storageId: string | undefined
   /** Undefined if the actor has never had data, and 0 if a host before 0.6.0 wrote the record. */
@@ -80,6 +81,7 @@ export function summarize(bytes: Uint8Array | undefined): RecordSummary | undefi
   const [createdAt, deletions, first]: readonly unknown[] = Array.isArray(origin) ? origin : hasData ? [0] : []
   return {
     hasData,
+    hasState: state.length > 0,
     alarm: time ?? undefined,
     storageId,
     createdAt: typeof createdAt === 'number' ? createdAt : undefined,

@@ -64,6 +64,28 @@ it.for(['silent', 'sending'])(
   },
 )
 
+it.for([0, 1])('closes a listener of an actor that has stopped on losing side %i', { tags: ['long'] }, async (side) => {
+  await using cluster = await startCluster(2, { logger: silentLogger })
+  const nodes = side === 0 ? cluster.nodes : cluster.nodes.toReversed()
+  for (const node of nodes) await node.hostActors({ Log })
+  cluster.partition(nodes.slice(1), { silent: true })
+  const [listener] = await Promise.all(
+    nodes.map(async (node, client) => {
+      await node.actor<Log>('Log', 'a', { timeout: 40_000 }).read()
+      const socket = new TestSocket()
+      node.connectActor('Log', 'a', socket, client)
+      socket.say(client === 0 ? 'ping' : '1')
+      await socket.next()
+      await node.stopActor('Log', 'a')
+      return socket
+    }),
+  )
+
+  await cluster.heal()
+
+  await expect.poll(() => listener?.readyState, EVENTUALLY).toBe(3)
+})
+
 it('keeps a socket across a restart although its last message was never stored', async () => {
   const { cluster, say, log } = await startPair()
   await say('ping')

@@ -21,6 +21,7 @@ import { encode } from '../../../erlang/term/index.ts'
 import {
   ALARM_PREFIX,
   ChangeWeight,
+  isConnectionKey,
   MERGE_PREFIX,
   RECORD_PREFIX,
   type RecordSummary,
@@ -67,6 +68,7 @@ export interface ActorConflict {
  * Chooses between two records of an actor. Versions cannot tell a year-old actor from one that an empty node has just
  * started, so the merge looks into the records. It does so on any node, whether or not that node hosts actors.
  *
+ * - Connections are not data: they neither make an actor older, nor show by their absence that it was deleted.
  * - A side that has only read an actor loses against any change, including a deletion.
  * - If one side has deleted an actor with storage, the deletion wins, because the keys are already gone. The loser's
  *   remaining keys are marked for cleanup.
@@ -87,6 +89,8 @@ export class ActorMerge {
   /** The IDs of the storage from which each side has deleted keys that the other side still has. */
   readonly #deletedHere = new Set<string>()
   readonly #deletedThere = new Set<string>()
+  /** The IDs of the storage in which either side has keys other than connections. */
+  readonly #filled = new Set<string | undefined>()
   /** The keys of the leader's records that the joining node lacks. */
   readonly #ownOnly: string[] = []
   /** The joining node's markers. They follow the records, because a host drops the marker of storage that is in use. */
@@ -112,8 +116,10 @@ export class ActorMerge {
   observe({ key, version, origin }: MergeEntry): void {
     const { vector } = this.#table
     const storageId = storageIdOfKey(key)
-    if (storageId === undefined || !(vector.covers(version) || vector.covers(origin))) return
-    if (this.#table.read(key) === undefined) this.#deletedHere.add(storageId)
+    if (storageId === undefined || isConnectionKey(key)) return
+    this.#filled.add(storageId)
+    const isSeenHere = vector.covers(version) || vector.covers(origin)
+    if (isSeenHere && this.#table.read(key) === undefined) this.#deletedHere.add(storageId)
   }
 
   /** Takes over an entry that the leader has not seen, and returns true, if it is a record or a marker. */
@@ -155,6 +161,7 @@ export class ActorMerge {
       if (next.done) {
         for (const key of this.#ownOnly.splice(0)) {
           const own = this.#ownSide(key)
+          this.connections.contest(own.record?.storageId)
           const isDeleted = own.hasLostKeys || isSuperseded(own, this.#theirSide(undefined))
           if (isDeleted && trusts(key)) this.#pending.set(key, undefined)
         }
@@ -165,8 +172,9 @@ export class ActorMerge {
 
       const [key, own] = next.value
       const storageId = storageIdOfKey(key)
+      if (storageId !== undefined && !isConnectionKey(key)) this.#filled.add(storageId)
       if ((storageId === undefined && !key.startsWith(RECORD_PREFIX)) || this.#theirKeys.has(key)) continue
-      if (trusts(key)) this.connections.hold(key, undefined)
+      if (trusts(key) && this.connections.hold(key, undefined)) continue
       const isSeenThere = this.#theirs.covers(own.version) || this.#theirs.covers(own.origin)
       if (storageId === undefined && !isSeenThere) this.#ownOnly.push(key)
       else if (storageId !== undefined && isSeenThere && trusts(key)) this.#deletedThere.add(storageId)
@@ -215,13 +223,18 @@ export class ActorMerge {
     const record = summarize(this.#table.read(key)?.bytes)
     const id = record?.storageId
     const hasLostKeys = id !== undefined && (this.#deletedThere.has(id) || this.#theirKeys.has(TRASH_PREFIX + id))
-    return { record, vector: this.#table.vector, hasLostKeys }
+    return { record: this.#withoutConnections(record), vector: this.#table.vector, hasLostKeys }
   }
 
   #theirSide(record: RecordSummary | undefined): Side {
     const id = record?.storageId
     const hasLostKeys = id !== undefined && (this.#deletedHere.has(id) || this.#has(TRASH_PREFIX + id))
-    return { record, vector: this.#theirs, hasLostKeys }
+    return { record: this.#withoutConnections(record), vector: this.#theirs, hasLostKeys }
+  }
+
+  #withoutConnections(record: RecordSummary | undefined): RecordSummary | undefined {
+    if (record === undefined || record.hasState || record.alarm !== undefined) return record
+    return { ...record, hasData: this.#filled.has(record.storageId) }
   }
 
   /** The winner's alarm and wake time, and the marker that tells the hosts what to do with the loser's storage. */
@@ -247,7 +260,7 @@ export class ActorMerge {
 }
 
 function choose(own: Side, theirs: Side): 'own' | 'theirs' | undefined {
-  const lead = rank(own, theirs) - rank(theirs, own) || compareVersions(own, theirs)
+  const lead = rank(own, theirs) - rank(theirs, own) || compareVersions(own, theirs) || compareEmpty(own, theirs)
   return lead === 0 ? undefined : lead > 0 ? 'own' : 'theirs'
 }
 
@@ -267,9 +280,11 @@ function rank(side: Side, other: Side): number {
   if (isDeletionFinal || succeeds(side, other)) return 3
   // An actor also gives up its storage when that has become empty, for example after its last task.
   if (isEmptied(side, other)) return 0
-  if (isEmptied(other, side) && record?.storageId !== undefined) return 1
-  // Between versions that share their storage, missing keys are just keys that the actor has deleted.
-  if (other.hasLostKeys && !side.hasLostKeys && record?.storageId !== rival?.storageId) return 2
+  const sharesStorage = record?.storageId === rival?.storageId
+  if (isEmptied(other, side) && record?.storageId !== undefined && !sharesStorage) return 1
+  // Between versions of one actor, missing keys are just keys that the actor has deleted.
+  const isSameActor = sharesStorage || (Boolean(record?.createdAt) && record?.createdAt === rival?.createdAt)
+  if (other.hasLostKeys && !side.hasLostKeys && !isSameActor) return 2
   if (record?.hasData !== true || record.createdAt === rival?.createdAt) return 0
   return !rival?.hasData || (record.createdAt ?? 0) < (rival.createdAt ?? 0) ? 1 : 0
 }
@@ -279,6 +294,12 @@ function compareVersions(own: Side, theirs: Side): number {
   if (own.record?.createdAt === undefined || own.record.createdAt !== theirs.record?.createdAt) return 0
   const lead = unseenChange(own, theirs) - unseenChange(theirs, own)
   return lead || Number(isEmptied(theirs, own)) - Number(isEmptied(own, theirs))
+}
+
+/** Between two records without data, prefers the one that has connections. */
+function compareEmpty({ record }: Side, { record: rival }: Side): number {
+  if (record?.hasData || rival?.hasData) return 0
+  return Number(record?.storageId !== undefined) - Number(rival?.storageId !== undefined)
 }
 
 /** The {@link ChangeWeight} of what the side has done to its actor without the other side's knowledge. */
@@ -312,7 +333,8 @@ function succeeds({ record, vector }: Side, { record: rival, hasLostKeys }: Side
   // A host before 0.6.0 drops the origin, so shared storage may be the only sign that the records are of one actor.
   const isSameActor = rival.storageId !== undefined && record.storageId === rival.storageId
   if (isSameActor || record.createdAt <= rival.createdAt) return false
-  return hasLostKeys || (rival.firstVersion !== undefined && vector.covers(rival.firstVersion))
+  const hasOnlyConnections = !record.hasData && record.storageId !== undefined
+  return hasLostKeys || (!hasOnlyConnections && rival.firstVersion !== undefined && vector.covers(rival.firstVersion))
 }
 
 function toWrite(key: string, value: string | number | undefined): MergedWrite {

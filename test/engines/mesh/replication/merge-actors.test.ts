@@ -201,6 +201,35 @@ describe.each(['left', 'right'])("a merge of an actor's records that the %s side
     expect(merge([], [older], [newer])).toEqual({ ...older, 'actor-merge:B': 'Room:a' })
   })
 
+  const listened = (createdAt: number, storageId: string): Commit => ({
+    ...record(undefined, [createdAt, 0], storageId),
+    ...connections(storageId, { ada: 1 }),
+  })
+
+  it('does not count connections as the data of an older actor', () => {
+    expect(merge([], [listened(1, 'A')], [record('new', [5, 0])])).toMatchObject(record('new', [5, 0]))
+    expect(merge([], [listened(1, 'A')], [record(undefined)])).toEqual(listened(1, 'A'))
+  })
+
+  it.each<[string, Commit[]]>([
+    ['returned', [touched(listened(1, 'B'), 'incidental')]],
+    ['stayed away until the record expired', [expired]],
+    ['returned after the record expired', [expired, listened(9, 'B')]],
+  ])('keeps a change against a side whose listeners left and %s', (_, commits) => {
+    const left = { ...record(undefined, [1, 0]), ...connections('A', { ada: undefined }) }
+    const written = record('new', [1, 0, SHARED_VERSION], 'A')
+
+    expect(merge([listened(1, 'A')], [left, ...commits], [written])).toMatchObject({ ...listened(1, 'A'), ...written })
+  })
+
+  it('keeps a change of the state against a side that has emptied and refilled its storage', () => {
+    const refilled = { ...record(undefined, [1, 0], 'B'), [keyIn('A')]: undefined, [keyIn('B')]: 3 }
+
+    const result = merge([created], [touched(refilled, 'incidental')], [changed])
+
+    expect(result).toEqual({ ...changed, [keyIn('B')]: 3, 'actor-merge:B': 'Room:a' })
+  })
+
   it("treats an application's values under the same keys as ordinary values", () => {
     const result = merge(
       [],
