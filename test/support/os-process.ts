@@ -26,7 +26,10 @@ export interface WaitOptions {
 
 // A test worker may be killed while tests are still running. On Linux, the kernel then kills the worker's children,
 // even stopped ones. On other systems, they are cleaned up only on a normal exit.
-const withParent = existsSync('/usr/bin/setpriv') ? ['/usr/bin/setpriv', '--pdeathsig', 'KILL', '--'] : []
+const withParent =
+  process.platform === 'linux' && existsSync('/usr/bin/setpriv')
+    ? ['/usr/bin/setpriv', '--pdeathsig', 'KILL', '--']
+    : []
 const running = new Set<ChildProcess>()
 process.on('exit', () => {
   for (const child of running) child.kill('SIGKILL')

@@ -417,20 +417,24 @@ describe('a directory lock', () => {
     expect(take(stage.root)).toMatchObject({ isRunning: false })
   })
 
-  it('is open by its final name, and notices a takeover even if NFS keeps a link', async () => {
-    await using stage = await DiskStage.start([])
-    const path = join(stage.root, 'lock')
-    const first = take(stage.root) as DirectoryLock
-    linkSync(path, join(stage.root, '.nfs0001'))
-    writeFileSync(path, '')
-    utimesSync(path, 0, 0)
-    const second = take(stage.root) as DirectoryLock
+  // The takeover is signaled by a file mode that Windows does not have.
+  it.skipIf(process.platform === 'win32')(
+    'is open by its final name, and notices a takeover even if NFS keeps a link',
+    async () => {
+      await using stage = await DiskStage.start([])
+      const path = join(stage.root, 'lock')
+      const first = take(stage.root) as DirectoryLock
+      linkSync(path, join(stage.root, '.nfs0001'))
+      writeFileSync(path, '')
+      utimesSync(path, 0, 0)
+      const second = take(stage.root) as DirectoryLock
 
-    const names: string[] = []
-    stage.disk.inject = ({ name }) => void names.push(name)
-    expect(await Promise.all([first.isHeld(), second.isHeld()])).toEqual([false, true])
-    expect([first.isHeldSync(), second.isHeldSync()]).toEqual([false, true])
-    expect(names).toContain('fstat lock')
-    for (const lock of [first, second]) lock.release()
-  })
+      const names: string[] = []
+      stage.disk.inject = ({ name }) => void names.push(name)
+      expect(await Promise.all([first.isHeld(), second.isHeld()])).toEqual([false, true])
+      expect([first.isHeldSync(), second.isHeldSync()]).toEqual([false, true])
+      expect(names).toContain('fstat lock')
+      for (const lock of [first, second]) lock.release()
+    },
+  )
 })

@@ -262,7 +262,8 @@ describe('TCP', () => {
       await told.until(() => received.length === turn * 2)
     }
     expect(received).toBe('ab'.repeat(10))
-    expect(memory.size).toBe(1)
+    // Sockets share no read buffer on Windows.
+    expect(memory.size).toBe(process.platform === 'win32' ? 20 : 1)
     const kept: Uint8Array[] = []
     b.open({
       data(chunk) {
