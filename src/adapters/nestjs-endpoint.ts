@@ -16,6 +16,8 @@ export interface EndpointListener {
   /** A server that this client has sent a request to will not reply anymore. */
   serverDown?(server: EndpointAddress): void
   status(status: 'connected' | 'disconnected'): void
+  /** The endpoint or its node has closed. */
+  closed?(): void
   /** A message could not be handled. */
   failed(error: unknown): void
 }
@@ -74,6 +76,7 @@ export async function openMeshEndpoint(
         for await (const message of self) withoutContext(() => receive(message)).catch(listener.failed)
       } finally {
         listener.status('disconnected')
+        listener.closed?.()
       }
     }
     withoutContext(() => node.spawn(run, { overflow: 'drop', terms: { binaries: 'string' } }))

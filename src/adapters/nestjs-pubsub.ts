@@ -54,14 +54,14 @@ export class PubSubEndpoint implements NestEndpoint {
     this.#subscriptions = [DIRECTORY_TOPIC, this.#address.key].map((topic) => this.#subscribe(topic))
 
     this.#pubsub.setMaxListeners(0).on('engine-up', this.#engineUp).on('engine-down', this.#engineDown)
-    this.#pubsub.on('nodeup', this.#announce).on('nodedown', this.#nodeDown).on('leaving', this.close)
+    this.#pubsub.on('nodeup', this.#introduce).on('nodedown', this.#nodeDown).on('leaving', this.close)
     listener.status('connected')
   }
 
   serve(patterns: readonly string[]): void {
     this.#patterns = patterns
     for (const pattern of patterns) this.#eventSubscriptions.push(this.#subscribe(eventTopic(pattern)))
-    this.#announce()
+    this.#introduce()
   }
 
   async discover(): Promise<void> {
@@ -121,8 +121,9 @@ export class PubSubEndpoint implements NestEndpoint {
     this.#patterns = undefined
     for (const subscription of [...this.#subscriptions, ...this.#eventSubscriptions]) subscription.close()
     this.#pubsub.off('engine-up', this.#engineUp).off('engine-down', this.#engineDown)
-    this.#pubsub.off('nodeup', this.#announce).off('nodedown', this.#nodeDown).off('leaving', this.close)
+    this.#pubsub.off('nodeup', this.#introduce).off('nodedown', this.#nodeDown).off('leaving', this.close)
     this.#listener.status('disconnected')
+    this.#listener.closed?.()
   }
 
   #subscribe(topic: string): Subscription {
@@ -163,7 +164,8 @@ export class PubSubEndpoint implements NestEndpoint {
     this.#pings.delete(node)
   }
 
-  readonly #announce = (): void => this.#announceTo(undefined)
+  /** Both clients and servers speak up, because after a pause only one of them has seen the other go and return. */
+  readonly #introduce = (): void => (this.#patterns === undefined ? this.#callRoll() : this.#announceTo(undefined))
 
   #announceTo(client: EndpointAddress | undefined): void {
     if (this.#patterns !== undefined)
@@ -172,17 +174,18 @@ export class PubSubEndpoint implements NestEndpoint {
 
   /** Announcements and requests may have been lost while the engine was down. */
   readonly #engineUp = (): void => {
-    if (this.#patterns === undefined) this.#callRoll()
     // Clients would otherwise wait forever for the replies to lost requests.
-    else if (this.isCutOff) this.#send({ kind: 'closed', from: this.#address })
+    if (this.isCutOff && this.#patterns !== undefined) this.#send({ kind: 'closed', from: this.#address })
     this.isCutOff = false
-    this.#announce()
+    this.#introduce()
+    this.#listener.status('connected')
   }
 
   /** Replies are lost while the engine is down, so pending requests must fail. */
   readonly #engineDown = (): void => {
     this.isCutOff = true
     this.#forget(({ node }) => node !== this.#address.node)
+    this.#listener.status('disconnected')
   }
 
   readonly #nodeDown = (name: string): void => this.#forget(({ node }) => node === name)

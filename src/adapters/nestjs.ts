@@ -243,7 +243,9 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
       const servers = endpoint.servers(pattern)
       const server = this.#running?.balancer.choose(servers)
       if (server === undefined) {
-        throw new TsunagiError('ERR_NOPROC', `no node handles the pattern ${pattern}`)
+        throw endpoint.isCutOff
+          ? unreachable()
+          : new TsunagiError('ERR_NOPROC', `no node handles the pattern ${pattern}`)
       }
 
       this.#requests.set(id, { server, callback })
@@ -260,9 +262,10 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
     const errors: unknown[] = []
     try {
       const { endpoint, pattern, text } = this.#prepare(packet)
+      // The engine would buffer the event, so a caller that retries would send it twice.
+      if (endpoint.isCutOff) throw unreachable()
       const servers = endpoint.broadcast?.(pattern, text) ?? endpoint.servers(pattern)
       const send = async (server: EndpointAddress) => endpoint.request(server, pattern, text)
-      if (endpoint.isCutOff) errors.push(new TsunagiError('ERR_NOCONNECTION', 'the broker is unreachable'))
       for (const result of await Promise.allSettled(servers.map(send))) {
         if (result.status === 'rejected') errors.push(result.reason)
       }
@@ -281,21 +284,14 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
 
   async #connect(): Promise<void> {
     const node = await this.#started
-    const next = (status: string): void => {
-      this._status$.next(status)
-      if (status === 'disconnected' && this.#running?.endpoint === endpoint) {
+    const endpoint: NestEndpoint = await openEndpoint(node, this.#options, this._status$, {
+      reply: (packet) => this.#receive(packet),
+      serverDown: (server) => void this.#serverDown(server),
+      closed: () => {
+        if (this.#running?.endpoint !== endpoint) return
         this.#fail(() => true, new TsunagiError('ERR_CLOSED', 'the client or its node was closed'))
-      }
-    }
-    const endpoint: NestEndpoint = await openEndpoint(
-      node,
-      this.#options,
-      { next },
-      {
-        reply: (packet) => this.#receive(packet),
-        serverDown: (server) => void this.#serverDown(server),
       },
-    )
+    })
     this.#running = { node, endpoint, balancer: new NestBalancer(node.clock, endpoint) }
     await endpoint.discover()
   }
@@ -335,6 +331,10 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
   }
 }
 
+function unreachable(): TsunagiError {
+  return new TsunagiError('ERR_NOCONNECTION', 'the broker is unreachable')
+}
+
 function logFailure(node: TsunagiNode, err: unknown, what: string): void {
   node.logger.error({ err }, `nestjs: ${what}: ${errorMessage(err)}`)
 }
@@ -343,7 +343,7 @@ async function openEndpoint(
   node: TsunagiNode,
   { engine, name = 'nestjs' }: TsunagiClientOptions<unknown>,
   status: { next(status: string): void },
-  handlers: Pick<EndpointListener, 'request' | 'reply' | 'serverDown'>,
+  handlers: Pick<EndpointListener, 'request' | 'reply' | 'serverDown' | 'closed'>,
 ): Promise<NestEndpoint> {
   const listener: EndpointListener = {
     ...handlers,

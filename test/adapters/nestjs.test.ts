@@ -323,20 +323,42 @@ describeTools('Nest microservices on NATS, without connections between the nodes
     await using cluster = await Cluster.create()
     const [a, b] = [await cluster.start('a'), await cluster.start('b')]
     const engine = nats({ servers: proxy.address })
-    await serve(b, { requests: { ping: () => 'pong' } }, { engine })
+    const created = vi.fn()
+    await serve(b, { requests: { ping: () => 'pong' }, events: { created: () => created() } }, { engine })
     const client = new TsunagiClient({ node: a, engine: nats({ servers: server.address }) })
     const cutOff = new TsunagiClient({ node: b, engine })
     const ping = () => firstValueFrom(client.send({ cmd: 'ping' }, 1)).catch((error) => error.code)
+    const statuses: string[] = []
+    cutOff.status.subscribe((status) => statuses.push(status))
     await cutOff.connect()
     await expect.poll(ping, wait).toBe('pong')
 
     await new Promise((resolve) => b.pubsub('nestjs').once('engine-down', resolve) && proxy.cut())
     const lost = ping()
-    await expect(lastValueFrom(cutOff.emit('created', 1))).rejects.toMatchObject({ code: 'ERR_NOCONNECTION' })
+    await expect(lastValueFrom(cutOff.emit({ cmd: 'created' }, 1))).rejects.toMatchObject({ code: 'ERR_NOCONNECTION' })
+    await expect.soft(lastValueFrom(cutOff.send('remote', 1))).rejects.toMatchObject({ code: 'ERR_NOCONNECTION' })
     await a.pubsub('nestjs').ready()
     proxy.mend()
     expect(await lost).toBe('ERR_NOCONNECTION')
     await expect.poll(ping, wait).toBe('pong')
+    expect.soft(created).not.toHaveBeenCalled()
+    expect.soft(statuses).toEqual(['connected', 'disconnected', 'connected'])
+  })
+
+  it('are found again by a client that alone has declared them down', { tags: ['long'] }, async () => {
+    await using server = await NatsServer.start()
+    await using cluster = await Cluster.create()
+    const [a, b] = [await cluster.start('a'), await cluster.start('b')]
+    const engine = nats({ servers: server.address })
+    await serve(b, { requests: { ping: () => 'pong' } }, { engine })
+    const client = new TsunagiClient({ node: a, engine })
+    const ping = () => firstValueFrom(client.send({ cmd: 'ping' }, 1))
+    await ping()
+
+    a.pubsub('nestjs').emit('nodedown', b.name)
+    a.pubsub('nestjs').emit('nodeup', b.name)
+
+    expect(await ping()).toBe('pong')
   })
 
   it('fail pending requests when the broker or the server goes down, and recover', { tags: ['long'] }, async () => {
