@@ -46,7 +46,7 @@ export class ActorClient implements CallRouter<ActorCall> {
       clock: pollingClock(clock),
       hosts: (className) => {
         const hosts = this.hosts(className)
-        if (hosts.length === 0) groups.borrow('actor class', className)
+        if (hosts.length === 0) groups.searchOtherClusters('actor class', className)
         return hosts
       },
       isConnected: (name, address) =>

@@ -61,10 +61,10 @@ export type LinkCause = 'joined' | 'chance' | 'overlap' | 'chosen' | 'legacy'
  * - `identifying`: EPMD has not returned the peer's tag yet.
  * - `identified`: the lookup is over, but another cluster's announcement of the peer as its guest may be in transit.
  * - `settled`: such an announcement would have arrived by now.
- * - `stranger`: the peer's tag cannot be read. It could not have connected to this node before the upgrade either, so
+ * - `unidentifiable`: the peer's tag cannot be read. It could not have connected to this node before the upgrade either, so
  *   the two have never shared data.
  */
-export type LegacyStage = 'identifying' | 'identified' | 'settled' | 'stranger'
+export type LegacyStage = 'identifying' | 'identified' | 'settled' | 'unidentifiable'
 
 /**
  * What {@link ClusterLinks} needs from its node. Call {@link ClusterLinks.evaluate} when any of these results changes.
@@ -307,7 +307,7 @@ export class ClusterLinks {
   #relationToUnnamedLegacy({ legacy, name, relation }: Peer): Relation {
     if (relation === 'shared' || this.#wants(name)) return 'shared'
     if (this.#host.isIsolated && legacy === 'identifying') return 'pending'
-    if (this.#host.isIsolated || legacy === 'stranger')
+    if (this.#host.isIsolated || legacy === 'unidentifiable')
       return this.#host.isNeighborOfLegacyMember(name) || this.#isBridgeOfMember(name) ? 'shared' : 'foreign'
     if (!this.#isSeparated) return !this.isNamed || this.#host.isDiscovered() ? 'shared' : 'pending'
     if (relation === 'foreign' || this.#isClaimedElsewhere(name)) return 'foreign'

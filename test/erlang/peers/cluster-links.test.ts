@@ -151,7 +151,7 @@ describe('links between clusters', () => {
   it('leave out a legacy node that could not have met this cluster before', () => {
     const node = new SimulatedNode('a', 'shop')
     node.finishDiscovery()
-    node.links.update('remote', initialAffiliation(undefined), 'stranger')
+    node.links.update('remote', initialAffiliation(undefined), 'unidentifiable')
     node.links.update('local', initialAffiliation(undefined), 'settled')
     expect(['remote', 'local'].map((name) => node.links.peer(name)?.relation)).toEqual(['foreign', 'shared'])
   })

@@ -464,8 +464,8 @@ export class OpenReplica extends OpenFollower {
       // A leader resigns because of its disk only if it has a successor, which a leaving node may never meet.
       const hasResigned = peer === this.selectedLeader && !isLeader && hasStaleRank({ openedAt })
       // Likewise, a later term without a leader in sight may belong to a node that started after this one began to leave.
-      const followsStranger = lacksLeader && highestTerm > table.lastApplied.epoch
-      const hasSuccessor = hasResigned || followsStranger || openedAt === LEAVING_RANKS.leaderWithSuccessor
+      const followsUnknownLeader = lacksLeader && highestTerm > table.lastApplied.epoch
+      const hasSuccessor = hasResigned || followsUnknownLeader || openedAt === LEAVING_RANKS.leaderWithSuccessor
       this.#copies.record(peer, version, isOtherSide || (isLeaving && hasSuccessor))
     }
   }

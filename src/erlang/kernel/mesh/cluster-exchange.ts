@@ -67,7 +67,8 @@ export class ClusterExchange {
     // could not connect, so an upgrade must not make them start sharing data.
     const { remoteAddress = '127.0.0.1' } = link
     const isRemote = !isLoopbackHost(remoteAddress) && remoteAddress !== options.name.host
-    if (isRemote && options.program !== undefined && isLoopbackHost(hostOf(link.peer.name))) return reach('stranger')
+    if (isRemote && options.program !== undefined && isLoopbackHost(hostOf(link.peer.name)))
+      return reach('unidentifiable')
 
     if (tag === undefined && isListening) {
       reach('identifying')

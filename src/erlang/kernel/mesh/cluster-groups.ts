@@ -94,7 +94,7 @@ export class ClusterGroups {
   }
 
   /** Called when a call finds no provider. Another cluster's providers may then appear in the group. */
-  borrow(kind: 'module' | 'actor class', name: string): void {
+  searchOtherClusters(kind: 'module' | 'actor class', name: string): void {
     const key = `${kind}:${name}`
     if (this.#core.options.imports !== undefined || this.#provided.get(OWN)?.has(key)) return
     if (this.#fallbacks.has(key) || this.#fallbacks.size >= MAX_FACTS) return
