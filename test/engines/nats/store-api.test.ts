@@ -2,12 +2,14 @@
 import { jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
+import { systemClock } from '../../../src/base/clock.ts'
 import { nats } from '../../../src/engines/nats/store/index.ts'
 import { Expiries } from '../../../src/store/engine/expiries.ts'
 import { DELETIONS, expectInvalidation } from '../../store/stores.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { NatsServer } from '../../support/nats-server.ts'
 import { describeTools } from '../../support/tools.ts'
+import { engineContext } from './engine-context.ts'
 import { InterruptibleProxy } from './interruptible-proxy.ts'
 
 describeTools('a store on NATS, like one on any other engine,', ['nats-server'], () => {
@@ -69,6 +71,34 @@ describeTools('a store on NATS, like one on any other engine,', ['nats-server'],
     await expect(cache.clear()).rejects.toMatchObject({ code: 'ERR_STORE_REFUSED' })
     await cache.close()
     expect(await orders.clear()).toBe(1)
+  })
+
+  it.each([false, true])('removes old deletion markers, with deny_delete: %s', async (deny_delete) => {
+    let skippedMs = 0
+    const clock: typeof systemClock = {
+      now: () => systemClock.now() + skippedMs,
+      // The purger runs once a minute.
+      after: (ms, run) => systemClock.after(ms === 60_000 ? 50 : ms, run),
+    }
+    const engine = nats({ servers: server.address }).open(engineContext(`markers-${deny_delete}`, { clock }))
+    const admin = await connect({ servers: server.address })
+    try {
+      await engine.ready()
+      const [{ streams }, stream] = [await jetstreamManager(admin), `KV_markers-${deny_delete}`]
+      await streams.update(stream, { deny_delete })
+      for (const key of ['gone', 'kept']) {
+        await engine.submit({ kind: 'put', key, value: 1 })
+        await engine.submit({ kind: 'delete', key })
+      }
+      const { version } = await engine.submit({ kind: 'put', key: 'kept', value: 2 })
+
+      skippedMs = 3_600_000
+      await expect
+        .poll(() => streams.info(stream), { timeout: 20_000 })
+        .toMatchObject({ state: { messages: 1, first_seq: version.sequence } })
+    } finally {
+      await Promise.all([engine.close(), admin.close()])
+    }
   })
 
   it('finishes pending writes before its node leaves', async () => {

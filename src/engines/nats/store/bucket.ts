@@ -3,7 +3,7 @@ import type { StreamState } from '@nats-io/jetstream'
 import type { NatsConnection } from '@nats-io/transport-node'
 import { Backoff } from '../../../base/backoff.ts'
 import type { Clock } from '../../../base/clock.ts'
-import { TsunagiError } from '../../../base/errors.ts'
+import { errorMessage, TsunagiError } from '../../../base/errors.ts'
 import { Callbacks } from '../../../base/events.ts'
 import { wallClock } from '../../../base/timers.ts'
 import { pause, until } from '../../../base/wait.ts'
@@ -22,6 +22,7 @@ import {
   type BucketOptions,
   bucketError,
   isConflict,
+  isForbidden,
   isTemporary,
   isUnanswered,
   type OpenBucket,
@@ -109,6 +110,8 @@ export class Bucket {
   #reason: TsunagiError | undefined
   /** The last transient server error. Cleared when a request succeeds. */
   #transientError: TsunagiError | undefined
+  /** False once the user's permissions or the stream's `deny_delete` have refused it. */
+  #canDeleteMessages = true
   #mode: WatchMode = 'pull'
   /** How many loads have started since the last complete one. */
   #loadAttempts = 0
@@ -488,8 +491,18 @@ export class Bucket {
     throw new TsunagiError('ERR_TIMEOUT', 'the NATS server did not respond, and the key has since been overwritten')
   }
 
+  /** The cost of a purge grows with the stream, so the marker is deleted by its revision if the server allows that. */
   async #purge(kvKey: string, revision: number): Promise<void> {
-    await this.#request(this.#abort.signal, ({ jsm, stream, prefix }) => {
+    await this.#request(this.#abort.signal, async ({ jsm, stream, prefix }) => {
+      await this.ready(this.#abort.signal)
+      // The key has been written again or, in a replaced bucket, the revision belongs to another write.
+      if (this.#nonValues.get(kvKey)?.revision !== revision) return
+      try {
+        if (this.#canDeleteMessages) return await jsm.streams.deleteMessage(stream, revision, false)
+      } catch (error) {
+        if (isTemporary(error)) throw error
+        if (isForbidden(error) || errorMessage(error).includes('not permitted')) this.#canDeleteMessages = false
+      }
       // Purge only up to the marker, so that a later value is kept.
       return jsm.streams.purge(stream, { filter: prefix + kvKey, seq: revision + 1 })
     })
