@@ -8,10 +8,8 @@ const STRUCT = '__struct__'
 /** The maximum nesting depth of a payload. */
 const MAX_DEPTH = 500
 const BROADCAST: Atom = atom('Elixir.Phoenix.Socket.Broadcast')
-/** The structs that Elixir's JSON libraries can always encode. */
-const JSON_STRUCTS = new Set(
-  ['Date', 'Time', 'DateTime', 'NaiveDateTime', 'Decimal'].map((name) => atom(`Elixir.${name}`)),
-)
+/** The structs that Elixir's JSON libraries can always encode. `Decimal` has an encoder only where it is installed. */
+const JSON_STRUCTS = new Set(['Date', 'Time', 'DateTime', 'NaiveDateTime'].map((name) => atom(`Elixir.${name}`)))
 
 /** A message from a Phoenix channel or `Endpoint.broadcast`: `%Phoenix.Socket.Broadcast{}`. */
 export interface Broadcast {
@@ -101,8 +99,8 @@ function isStruct(name: Term): boolean {
 
 /** Whether a value is one of the {@link JSON_STRUCTS}. */
 function isJsonStruct(value: object): boolean {
-  const name: unknown = value instanceof Map ? value.get(atom(STRUCT)) : (value as Record<string, unknown>)[STRUCT]
-  return isAtom(name) && JSON_STRUCTS.has(name)
+  const field = (name: string): unknown => (value instanceof Map ? value.get(atom(name)) : Reflect.get(value, name))
+  return JSON_STRUCTS.has(field(STRUCT) as Atom) && field('calendar') === atom('Elixir.Calendar.ISO')
 }
 
 /**
@@ -129,7 +127,7 @@ export function checkJson(value: Term, path: string, depth = 0): void {
       const name = jsonKey(key, path)
       // Only the receiving node knows whether it can convert a struct to JSON.
       if (name === STRUCT)
-        throw new EncodeError('Phoenix may have no JSON encoder for this struct: copy its fields instead', path)
+        throw new EncodeError('Phoenix may have no JSON encoder for this struct: use a string or a plain object', path)
       checkJson(item, `${path}.${name}`, depth + 1)
     }
   } else throw notJsonError(path)
@@ -169,7 +167,8 @@ function jsonMap(entries: Iterable<readonly [unknown, unknown]>, path: string, d
 
 function jsonKey(key: unknown, path: string): string {
   if (isAtom(key)) return key.name
-  if (typeof key === 'string' || typeof key === 'number') return String(key)
+  if (key === null) return 'nil'
+  if (['string', 'number', 'boolean', 'undefined'].includes(typeof key)) return String(key)
   throw new EncodeError('Phoenix sends JSON, which only allows string keys', path)
 }
 

@@ -110,7 +110,7 @@ defmodule Tsunagi.JS do
     * `:max_waiting` - the maximum number of queued calls. Additional calls fail with reason `:overloaded`. Default
       10,000. At most `pool_size * concurrency + max_waiting` handlers run concurrently.
     * `:hang_timeout` - kills a process once its event loop has been blocked for this many milliseconds and no caller is
-      waiting for the blocking function. Default 5,000.
+      waiting for a function that it has started. Default 5,000.
     * `:max_calls` - replaces a process after at most this many calls. Default `:infinity`.
     * `:max_memory` - replaces a process when its memory usage exceeds this many bytes. Must be at least 64,000,000.
       Default `:infinity`.

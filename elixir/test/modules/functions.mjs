@@ -44,3 +44,10 @@ export const read = (name) => process.getBuiltinModule('fs').readFileSync(name)
 export const caused = () => {
   throw new Error('no page', { cause: new RangeError('too long', { cause: { status: 429 } }) })
 }
+/** Blocks the process after an `await`, until the file exists. */
+export const blockLater = async (file) => {
+  await pass('block')
+  while (!process.getBuiltinModule('fs').existsSync(file));
+  return process.pid
+}
+export const openAndWait = (name) => opened(name) && pass('never')

@@ -208,6 +208,19 @@ defmodule Tsunagi.JSTest do
       assert call(:pid, context) == {:ok, pid}
     end
 
+    @tag pool: [hang_timeout: 500], tmp_dir: true
+    test "that blocks for a waiting caller is replaced but not killed when another gives up", context do
+      assert {:ok, pid} = call(:pid, context)
+      file = Path.join(context.tmp_dir, "done")
+      long = Task.async(fn -> call(:blockLater, [file], context) end)
+      eventually(fn -> calls(context) != [] end)
+      assert {:error, %Error{reason: :timeout}} = call(:openAndWait, ["block"], context, timeout: 1_000)
+
+      eventually(fn -> match?({:ok, _}, call(:pid, [], context, timeout: 200)) end)
+      File.touch!(file)
+      assert Task.await(long) == {:ok, pid}
+    end
+
     @tag pool: [hang_timeout: 500]
     test "that has computed for long is not taken for one that hangs after its answer", context do
       call(:pid, context)

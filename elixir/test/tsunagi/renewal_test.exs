@@ -62,20 +62,16 @@ defmodule Tsunagi.JS.RenewalTest do
     eventually(fn -> not alive?(pid) end)
   end
 
-  @tag pool: [hang_timeout: 500, pool_size: 2]
-  test "a timeout ends a function that computes for ever, also if others wait in its process", context do
-    eventually(fn -> Enum.count(:sys.get_state(context.name).workers, fn {_, it} -> it.ready? end) == 2 end)
-    # In each process, a function waits that began before.
-    waiting = for i <- 1..2, do: Task.async(fn -> call(:pass, [i], context, timeout: 50_000) end)
-    eventually(fn -> Enum.sort(for {_, it} <- :sys.get_state(context.name).workers, do: it.calls) == [1, 1] end)
-    assert {:error, %Error{reason: :timeout}} = call(:hang, [], context, timeout: 300)
-    # One is lost with its process, and the other process goes on.
-    lost = eventually(fn -> Enum.find(waiting, &Task.yield(&1, 0)) end)
-    [other] = waiting -- [lost]
-    assert Process.alive?(other.pid)
-    eventually(fn -> Enum.any?(1..2, &(call(:opened, [&1], context) == {:ok, true})) end)
-    assert {:ok, i} = Task.await(other)
-    assert i in 1..2
+  @tag pool: [hang_timeout: 500]
+  test "a hung process is replaced while others wait for it, and is killed when they give up", context do
+    assert {:ok, pid} = call(:pid, context)
+    waiting = Task.async(fn -> call(:pass, [1], context, timeout: :infinity) end)
+    eventually(fn -> :sys.get_state(context.name).calls != %{} end)
+    assert {:error, %Error{reason: :timeout}} = call(:hang, [], context, timeout: 1_000)
+
+    eventually(fn -> match?({:ok, _}, call(:pid, [], context, timeout: 200)) end)
+    assert Task.shutdown(waiting) == nil
+    eventually(fn -> not alive?(pid) end)
   end
 
   @tag pool: []

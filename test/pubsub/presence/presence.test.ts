@@ -289,14 +289,27 @@ describeEngines('a presence', (on) => {
 
   it('accepts the same values in metadata as in a channel broadcast', () => {
     const careful = pubsub.presence({ name: 'json' })
-    const time = { __struct__: atom('Elixir.Time'), hour: 1, minute: 2, second: 3, microsecond: tuple(0, 0) }
+    const time = {
+      __struct__: atom('Elixir.Time'),
+      calendar: atom('Elixir.Calendar.ISO'),
+      hour: 1,
+      minute: 2,
+      second: 3,
+      microsecond: tuple(0, 0),
+    }
 
     for (const send of [
       (value: Term) => careful.track('room', 'k', { value }),
       (value: Term) => checkBroadcast(makeBroadcast({ topic: 'room', event: 'e', payload: { value } })),
     ]) {
-      expect.soft(() => send([time, new Date(0)] as Term)).not.toThrow()
-      for (const value of [Number.NaN, { __struct__: atom('Elixir.User') }, { __struct__: true }]) {
+      expect.soft(() => send([time, { nil: 1, true: 2 }, new Date(0)] as Term)).not.toThrow()
+      for (const value of [
+        Number.NaN,
+        { __struct__: atom('Elixir.Decimal'), sign: 1, coef: 1, exp: 0 },
+        { ...time, calendar: null },
+        { __struct__: atom('Elixir.User') },
+        { __struct__: true },
+      ]) {
         expect.soft(() => send(value)).toThrow(/\.value/)
       }
     }
