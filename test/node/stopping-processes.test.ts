@@ -109,3 +109,28 @@ it('terminates the earlier siblings of a child that hangs during leave()', { tag
 
   expect(terminate).toHaveBeenCalledOnce()
 })
+
+it("closes a supervised HTTP server's connections when their time is up", async () => {
+  await using cluster = await startCluster(1, { logger: silentLogger })
+  const http = createServer().listen(0, '127.0.0.1')
+  await once(http, 'listening')
+  const supervisor = await cluster.nodes[0].supervise({ children: [{ start: () => http, shutdown: 100 }] })
+  const url = `http://127.0.0.1:${(http.address() as AddressInfo).port}`
+  const fetched = fetch(url, { signal: AbortSignal.timeout(ample.timeout) }).catch((error: unknown) => error)
+  await once(http, 'request')
+
+  await supervisor.close()
+
+  expect(await fetched).toMatchObject({ message: 'fetch failed' })
+})
+
+it('terminates a server that is linked to a helper process when the node closes', async () => {
+  await using cluster = await startCluster(1)
+  const [node] = cluster.nodes
+  const terminate = vi.fn()
+  await node.start({ init: (self) => self.link(node.spawn((helper) => helper.receive())), terminate })
+
+  await node.close()
+
+  expect(terminate).toHaveBeenCalledOnce()
+})

@@ -169,7 +169,7 @@ export function makeServer(source: ServerSource, self: ServerProcess): ServerHan
     throw new OptionError(
       'server',
       source,
-      'a class, a function that returns a server, an object of handlers, or an instance',
+      'a class, a synchronous function that returns a server, an object of handlers, or an instance',
     )
   }
   if (handlers instanceof GenServer) Reflect.get(handlers, BIND)(handlers, self)

@@ -1,8 +1,9 @@
 import { channelWithoutContext, withoutContext } from '../../base/async-context.ts'
 import type { Clock } from '../../base/clock.ts'
+import { OptionError } from '../../base/errors.ts'
 import { warnAboutUnknownOptions } from '../../base/options.ts'
 import { type Atom, atom } from '../term/atom.ts'
-import type { Pid, Reference } from '../term/identifiers.ts'
+import { Pid, type Reference } from '../term/identifiers.ts'
 import { fromCallResult, fromIncomingTerm, toOutgoingTerm } from '../term/json-values.ts'
 import {
   type DecodeOptions,
@@ -362,6 +363,7 @@ export class LocalProcess extends Mailbox implements Process, ProcessEntry, Moni
 
   link(pid: Pid): void {
     this.#assertAlive()
+    if (!(pid instanceof Pid)) throw new OptionError('pid', pid, 'a pid, such as server.pid')
     link(this.table, this, pid)
   }
 

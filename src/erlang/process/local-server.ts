@@ -12,7 +12,7 @@ import { isTuple, type Term, type Tuple, tuple } from '../term/term.ts'
 import type { CallOptions } from './address.ts'
 import { call } from './call.ts'
 import { attachCarrier, getCarrier, readTraceToken, serveCall, tracesIncoming } from './call-trace.ts'
-import { EXIT, ExitError, isCleanExit, NORMAL, SHUTDOWN, toExitReason } from './exit-reason.ts'
+import { EXIT, ExitError, type ExitSource, isCleanExit, NORMAL, SHUTDOWN, toExitReason } from './exit-reason.ts'
 import { From } from './from.ts'
 import { GEN_CALL, GEN_CAST, isFromTuple, SYSTEM } from './gen.ts'
 import {
@@ -201,6 +201,13 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
    */
   protected override unpacked(message: Term): Term {
     return message
+  }
+
+  /** A server that is already stopping still gets to terminate when a linked process shuts down with it. */
+  override receiveExit(source: ExitSource, from: Pid, reason: Term, bytes?: number): void {
+    const isStopping = this.#stopping !== undefined || this.#chainsEndAt !== undefined
+    if (isStopping && source === 'link' && reason === SHUTDOWN && !this.trapExit) return
+    super.receiveExit(source, from, reason, bytes)
   }
 
   override crash(thrown: unknown): void {

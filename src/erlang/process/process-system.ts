@@ -352,9 +352,9 @@ export class ProcessSystem {
 
   async #terminateAll(grace: number, onKill?: () => void): Promise<void> {
     const roots = this.#roots()
-    for (const process of roots) if (!(process instanceof LocalServer)) process.end(SHUTDOWN)
     const servers = roots.filter((process) => process instanceof LocalServer)
     for (const server of servers) server.stop(SHUTDOWN)
+    for (const process of roots) if (!(process instanceof LocalServer)) process.end(SHUTDOWN)
     await this.#awaitOrKill(servers, grace, onKill)
 
     // Kill the processes that servers spawned while stopping, and children that unlinked from their supervisor.

@@ -95,7 +95,7 @@ export class ResourceServer implements ServerHandlers {
 
 /** A `net.Server`'s `close` returns no promise, and an HTTP server keeps a connection alive after its last response. */
 async function closeServer(
-  server: Server & Partial<Pick<HttpServer, 'closeIdleConnections'>>,
+  server: Server & Partial<Pick<HttpServer, 'closeIdleConnections' | 'closeAllConnections'>>,
   limitMs: number,
 ): Promise<void> {
   const endsAt = systemClock.now() + limitMs
@@ -106,6 +106,8 @@ async function closeServer(
     await new Promise<void>((resolve) => systemClock.after(IDLE_CHECK_MS, resolve, { keepAlive: true }))
     server.closeIdleConnections?.()
   }
+  // After a kill, the restarted child may be using the same server again.
+  if (!server.listening) server.closeAllConnections?.()
 }
 
 function isResource(value: unknown): value is Resource {
