@@ -50,6 +50,7 @@ export class Writes {
     for (const write of writes)
       if (write.kind === 'put' && write.keepsOwner && write.keep === undefined)
         steps.push(writeStep({ ...write, keep: 'value' }, context.terms))
+    if (writes.length === 1) this.#removeIfExpired(writes[0] as Put | Delete, options)
     const firstChange = steps.length
     const results = await this.#run(steps.concat(changes), options)
 
@@ -104,11 +105,24 @@ export class Writes {
     return results
   }
 
-  /** Deleting a key also ends the lease of its computation. Internal keys and actors' keys are never computed. */
-  #invalidations(writes: readonly (Put | Delete)[]): WriteStep[] {
+  /**
+   * A version check passes on an expired row that the server has not removed yet. A node without a local copy cannot know
+   * that the key has expired, so it queues the row's removal ahead of the check.
+   */
+  #removeIfExpired({ key, expected }: Put | Delete, options: SubmitOptions): void {
+    if (typeof expected !== 'object' || this.#session.context.options.keep !== 'none' || !this.#isUserKey(key)) return
+    // The write that follows reports any failure.
+    this.#commits.run([BEGIN, checkStep(key, 'absent'), { op: Op.delete, key }], options).catch(() => {})
+  }
+
+  #isUserKey(key: string): boolean {
     const { host, name } = this.#session.context
-    const deletions = writes.filter(({ kind, key }) => kind === 'delete' && !key.startsWith('\0'))
-    if (deletions.length === 0 || name === internalsOf(host).actorStore) return []
+    return !key.startsWith('\0') && name !== internalsOf(host).actorStore
+  }
+
+  /** Deleting a key also ends the lease of its computation. */
+  #invalidations(writes: readonly (Put | Delete)[]): WriteStep[] {
+    const deletions = writes.filter(({ kind, key }) => kind === 'delete' && this.#isUserKey(key))
     return deletions.map(({ key }) => ({ op: Op.delete, key: LEASE_PREFIX + key }))
   }
 

@@ -273,8 +273,6 @@ export class CallProcessor {
   #complete(attempt: Attempt, result: unknown): void {
     if (this.#hasEnded) return
     const isEarly = result instanceof Unchanged && result.isEarly
-    const mayShareChanges = attempt.isAsync && attempt.keys.length === 0 && !(result instanceof Unchanged)
-    if (mayShareChanges) this.draft.dependOnRecentWriters(attempt)
     try {
       if (!attempt.isInvalid) this.draft.run(attempt, () => this.#prepareReply(attempt, result))
     } catch (error) {

@@ -1,6 +1,4 @@
 import { TsunagiError } from '../../base/errors.ts'
-import { nextTick } from '../../base/timers.ts'
-import { soon } from '../../base/turn.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import { type Transaction, TransactionContext } from './transaction.ts'
 
@@ -50,8 +48,6 @@ export class Draft {
   readonly #undo = new Map<string, UndoRecord>()
   /** The transactions that are still running, or that could be rolled back because they read an uncommitted change. */
   readonly #open = new Set<Transaction>()
-  /** The transactions that have made a change after an `await`, during the current run of microtasks. */
-  readonly #recentWriters = new Set<Transaction>()
 
   constructor(stored: StoredValues) {
     this.#stored = stored
@@ -123,17 +119,6 @@ export class Draft {
   run<T>(transaction: Transaction, code: () => T): T {
     if (transaction.outcome === 'open') this.#open.add(transaction)
     return this.#context.run(transaction, code)
-  }
-
-  /**
-   * A callback that several calls await, such as a DataLoader's batch, runs in the context of the first of them. So a call
-   * that completes right after another call's change may have asked for that change, and is repeated if it is undone.
-   */
-  dependOnRecentWriters(transaction: Transaction): void {
-    for (const writer of this.#recentWriters) {
-      if (writer.outcome === 'rolled-back') transaction.isInvalid = true
-      else addDependency(transaction, writer)
-    }
   }
 
   /** Marks a transaction as successful. */
@@ -219,17 +204,14 @@ export class Draft {
     const writer = this.#undo.get(key)?.transaction
     if (writer?.outcome !== 'open') return
     const reader = this.#context.current
-    if (reader !== undefined && reader !== writer) addDependency(reader, writer)
+    if (reader === undefined || reader === writer) return
+    writer.readers ??= new Set()
+    writer.readers.add(reader)
+    reader.isDependent = true
   }
 
   #record(transaction: Transaction, key: string, growth: number): void {
-    if (!this.#context.isSynchronous) {
-      // A tick that a microtask schedules runs once no microtask is left.
-      if (this.#recentWriters.size === 0) soon(() => nextTick(() => this.#recentWriters.clear()))
-      this.#recentWriters.add(transaction)
-      transaction.mayBeShared ||= this.#open.size > 1
-    }
-
+    transaction.mayBeShared ||= !this.#context.isSynchronous && this.#open.size > 1
     transaction.size += growth
     const previous = this.#undo.get(key)
     if (previous?.transaction === transaction) return
@@ -255,7 +237,6 @@ export class Draft {
 
   #finalize(transaction: Transaction): void {
     transaction.outcome = 'final'
-    this.#recentWriters.delete(transaction)
     transaction.readers = undefined
     this.#open.delete(transaction)
     for (const key of transaction.keys) if (this.#undo.get(key)?.transaction === transaction) this.#undo.delete(key)
@@ -266,10 +247,4 @@ export class Draft {
     const limit = `a service can store at most ${MAX_WRITE_BYTES} bytes in one write, including the reply`
     return new TsunagiError('ERR_LIMIT', `${limit}, but ${this.#size + growth} are needed: use several calls`)
   }
-}
-
-function addDependency(reader: Transaction, writer: Transaction): void {
-  writer.readers ??= new Set()
-  writer.readers.add(reader)
-  reader.isDependent = true
 }

@@ -3,7 +3,7 @@ import { duration } from '../../base/options.ts'
 import { until, withTimeout } from '../../base/wait.ts'
 import type { Delete, Entry, Put, SubmitOptions } from '../engine/engine.ts'
 import { lifetimeAfter } from '../engine/increment.ts'
-import { isConflict, type StoreError } from '../engine/store-error.ts'
+import { isConflict, StoreError } from '../engine/store-error.ts'
 import { encodeValue } from '../engine/stored-entry.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 import { NO_VERSION, type Version } from '../engine/version.ts'
@@ -61,6 +61,14 @@ export async function submitKeepingExpiry(
   let version: Version | undefined
   for (const write of writes) version = await submit([write])
   return version as Version
+}
+
+/** An engine accepts an expired entry's version until it has removed the entry. @throws StoreError `ERR_VERSION` */
+export function rejectExpiredVersion(core: StoreCore, { key, expected }: Put | Delete): void {
+  if (expected === undefined || expected === 'absent') return
+  const entry = core.engine.read(key)
+  if (!entry?.version.equals(expected) || !core.isExpired(entry)) return
+  throw new StoreError('ERR_VERSION', `the expected version of ${key} has expired`, { key })
 }
 
 function keepsExpiry(write: Put | Delete): write is Put {

@@ -277,7 +277,8 @@ export class Updates {
     failed: Set<Update>,
   ): Promise<Result[]> {
     const results: Result[] = []
-    let entry = current === undefined || this.#core.isExpired(current) ? undefined : toStoreEntry<Term>(current)
+    const isLive = current !== undefined && !this.#core.isExpired(current)
+    let entry = isLive ? toStoreEntry<Term>(current) : undefined
     const bytesBefore = this.#normalizer.convertedBytes
     for (let i = 0; i < updates.length; i++) {
       if (this.#normalizer.convertedBytes - bytesBefore > MAX_BATCH_BYTES) {
@@ -299,7 +300,8 @@ export class Updates {
 
         const result = this.#call(key, update, entry)
         const isInTime = !isPromiseLike(result) || (await this.#settlesInTime(update, result))
-        if (!isInTime) {
+        const hasExpired = isPromiseLike(result) && isLive && this.#core.isExpired(current)
+        if (!isInTime || hasExpired) {
           const base = results.length === 0 ? { current, entry } : undefined
           void this.#finishSlow(key, update, result as Promise<Changed>, base)
           queue.unshift(...updates.slice(i + 1))
@@ -405,9 +407,10 @@ export class Updates {
     }
     if (!update.wasSlow) update.startTimeout()
     update.wasSlow = true
+    const hasExpired = base?.entry !== undefined && this.#core.isExpired(base.current as Entry)
 
     try {
-      if (base !== undefined && !update.isSettled) {
+      if (base !== undefined && !hasExpired && !update.isSettled) {
         if (next === undefined) await this.#validateFailures(key, base.current, [update])
         else await this.#submit(key, base.current, [next])
       }

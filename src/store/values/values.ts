@@ -1,5 +1,5 @@
 import { describe, OptionError, TsunagiError } from '../../base/errors.ts'
-import { boolean, duration, fn, instance, integer, rejectUnknownOptions } from '../../base/options.ts'
+import { boolean, duration, fn, instance, integer, rejectUnknownOptions, warnOnce } from '../../base/options.ts'
 import { isAtom, type Sendable, type Term } from '../../erlang/term/index.ts'
 import type { Counter, Delete, Put, SubmitOptions } from '../engine/engine.ts'
 import { safeSum } from '../engine/increment.ts'
@@ -7,7 +7,7 @@ import { encodeValue } from '../engine/stored-entry.ts'
 import type { Version } from '../engine/version.ts'
 import { clear, countChanged } from './clear.ts'
 import type { Computations, Compute, ComputeOptions } from './computations.ts'
-import { submitKeepingExpiry } from './conditional-writes.ts'
+import { rejectExpiredVersion, submitKeepingExpiry } from './conditional-writes.ts'
 import { type Key, type KeyFilter, keyText, namespacePrefix, scanKeys, scanNamespace } from './keys.ts'
 import { Lookups } from './lookups.ts'
 import { type ChangeOrDelete, type ChangeValue, deleteKey, KEEP_VALUE, type UpdateRequest } from './pending-update.ts'
@@ -234,6 +234,7 @@ export class Values {
       ? resolveEphemeral(this.#core, options)
       : resolveLifetime(this.#core, options)
     const write: Put = { kind: 'put', key: this.#engineKey(key), value: value as Term, ...lifetime, expected }
+    rejectExpiredVersion(this.#core, write)
     if (options.ttl !== 'keep') return (await this.#core.submit(write, submitOptions)).version
 
     const copy = this.#copy(value)
@@ -254,7 +255,7 @@ export class Values {
    * Writes and deletes several values atomically. An engine without the `atomicBatch` capability applies the changes
    * one at a time. Throws the same errors as {@link Values.put}.
    *
-   * @param changes `put` lists entries, as for {@link Values.putMany}, and `delete` lists keys
+   * @param changes `put` lists entries, as for {@link Values.putMany}, and `delete` lists keys. Deletions apply last
    * @example
    * await store.write({ put: [['done.17', result]], delete: ['waiting.17'] })
    */
@@ -274,7 +275,9 @@ export class Values {
       const stale = own.ttl === 'keep' ? own.stale : (own.stale ?? options.stale)
       return this.#put(key, value, { ttl: own.ttl ?? options.ttl, stale })
     })
-    const writes = [...puts, ...this.#deletions(changes.delete ?? [])]
+    const deletions = this.#deletions(changes.delete ?? [])
+    warnAboutOverlap(puts, deletions)
+    const writes = [...puts, ...deletions]
     if (writes.length === 0) return undefined
 
     const submitOptions = resolveSubmitOptions(this.#core, options)
@@ -336,6 +339,7 @@ export class Values {
     const { expected } = options
     if (expected !== undefined) checkVersion(expected)
     const write: Delete = { kind: 'delete', key: this.#engineKey(key), expected }
+    rejectExpiredVersion(this.#core, write)
     return (await this.#core.submit(write, resolveSubmitOptions(this.#core, options))).changed[0] === true
   }
 
@@ -532,10 +536,17 @@ function checkList<T>(given: Iterable<T>, option: string): Iterable<T> {
   throw new OptionError(option, given, `a list of ${option}`)
 }
 
+function warnAboutOverlap(puts: readonly Put[], deletions: readonly Delete[]): void {
+  if (deletions.length === 0) return
+  const written = new Set(puts.map(({ key }) => key))
+  if (!deletions.some(({ key }) => written.has(key))) return
+  warnOnce('store.write() applies deletions last, so a key in both `put` and `delete` is deleted: list it only once')
+}
+
 function isReadOptions(second: unknown): second is ReadOptions {
   return typeof second === 'object' && second !== null
 }
 
 function isKey(first: unknown): first is Key {
-  return typeof first === 'string' || Array.isArray(first) || isAtom(first)
+  return typeof first !== 'object' || Array.isArray(first) || isAtom(first)
 }

@@ -1,5 +1,5 @@
 import { setImmediate } from 'node:timers/promises'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { atom, tuple } from '../../../src/index.ts'
 import { IMPORT_MARKER_KEY } from '../../../src/store/backup/backup-entry.ts'
@@ -74,6 +74,20 @@ describeEveryEngine('values', (open) => {
     await using nodes = await open()
     await storeInternals(nodes.stores[0]).core.submit({ kind: 'put', key: IMPORT_MARKER_KEY, value: ['', 0] }, {})
     await expect.poll(() => nodes.cluster.nodes[1]?.conditions.has('incomplete-import'), { timeout: 10_000 }).toBe(true)
+  })
+
+  it('neither a compare-and-set nor a slow update revives an expired key', async () => {
+    await using nodes = await open()
+    for (const store of nodes.stores.slice(1)) {
+      const expiry = () => expect.poll(() => store.get('k'), { interval: 1, timeout: 10_000 }).toBeUndefined()
+      const expected = await store.put('k', 1, { ttl: 20 })
+      await expiry()
+      await expect(store.put('k', 2, { expected })).rejects.toMatchObject({ code: 'ERR_VERSION' })
+
+      await store.put('k', 5, { ttl: 150 })
+      const { value } = await store.update<number>('k', (count = 0) => expiry().then(() => count + 1))
+      expect(value).toBe(1)
+    }
   })
 
   it('a watch yields an existing key before synced, even if the key changes meanwhile', async () => {
@@ -221,24 +235,32 @@ it('warns once if a rollback may have undone the changes of other calls', async 
   expect(warnings()).toHaveLength(1)
 })
 
-it.each([0, 5])('a failed service call does not undo its batch, %i microtasks later', async (delay) => {
+it('a failed service call does not repeat calls that never read its changes', async () => {
   await using cluster = await Cluster.create()
   const node = await cluster.start('a')
-  node.store().service('rides', (state) => {
-    const queued: string[] = []
-    let batch: Promise<unknown>
-    return {
-      async handleCall(id: string) {
-        if (id === 'list') return [...state.keys()].sort()
-        if (queued.push(id) === 1) batch = setImmediate().then(() => queued.splice(0).map((it) => state.set(it, 1)))
-        await batch
-        if (id !== 'banned') return 'booked'
-        for (let i = 0; i < delay; i++) await null
-        throw new Error('refused')
-      },
-    }
-  })
-  const rides = node.service('rides')
-  await Promise.allSettled(['banned', 'ada', 'bob'].map((id) => rides.call(id)))
-  expect(await rides.call('list')).toEqual(['ada', 'bob'])
+  const sent: number[] = []
+  node.store().service('shop', (state) => ({
+    async handleCall(receipt: number) {
+      await null
+      if (receipt > 0) return sent.push(receipt)
+      state.set('stock', -1)
+      throw new Error('sold out')
+    },
+  }))
+  await Promise.allSettled([0, 1, 2].map((receipt) => node.service('shop').call(receipt)))
+  expect(sent).toEqual([1, 2])
+})
+
+it('warns if a batch deletes a key that it also puts', async () => {
+  await using cluster = await Cluster.create()
+  const [store] = (await openStores(cluster, ['a'])).stores
+  using warn = vi.spyOn(process, 'emitWarning').mockImplementation(() => {})
+  await store.write({ delete: ['k'], put: [['k', 1]] })
+  expect(String(warn.mock.calls)).toContain('deletions last')
+})
+
+it('rejects a watch of a numeric key', async () => {
+  await using cluster = await Cluster.create()
+  const [store] = (await openStores(cluster, ['a'])).stores
+  expect(() => store.watch(42 as never)).toThrow('key')
 })
