@@ -65,6 +65,11 @@ export async function loadConfig(options: LoadConfigOptions = {}): Promise<Confi
 
   const given = options.sslDistOptfile ?? (env.TSUNAGI_SSL_DIST_OPTFILE || undefined)
   const optfile = given === undefined ? undefined : resolve(cwd, string(given, 'sslDistOptfile'))
+  // Name checks alone are incomplete, so the node validates them together with the option file.
+  const { tls, ...others }: StartOptions = fromFile
+  const addsChecks =
+    optfile !== undefined && Object.keys(tls ?? {}).every((key) => key === 'requireName' || key === 'allowedNames')
+  if (file !== undefined) withSource(file, () => checkStartOptions(addsChecks ? others : fromFile))
   const secured = optfile === undefined ? undefined : await loadOptfileTls(optfile)
 
   return {
@@ -104,11 +109,9 @@ async function readFile(
   cwd: string,
   hasDiscovery: boolean,
 ): Promise<{ options: StartOptions; ignored: string[] }> {
-  const read = file.toLowerCase().endsWith('.config')
+  return file.toLowerCase().endsWith('.config')
     ? await readSysConfig(file, cwd, hasDiscovery)
     : { options: await readConfigFile(file), ignored: [] }
-  withSource(file, () => checkStartOptions(read.options))
-  return read
 }
 
 async function findFile(cwd: string, given: string | undefined): Promise<string | undefined> {

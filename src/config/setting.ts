@@ -152,7 +152,7 @@ function raise(error: Error): never {
 }
 
 /** Words that indicate a secret, in names and values. */
-const SECRET_WORDS = /secret|passw|passphrase|cookie|token|PRIVATE KEY|:\/\//i
+const SECRET_WORDS = /secret|passw|passphrase|cookie|token|[a-z]_key\b|PRIVATE KEY|:\/\//i
 
 /** Whether an option is likely to be a secret, judging by its name and value. */
 export function isSecret(path: string, value: string): boolean {

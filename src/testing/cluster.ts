@@ -92,13 +92,16 @@ export class TestCluster<Count extends number = number> implements AsyncDisposab
    */
   async add(options: TestClusterOptions = {}): Promise<TsunagiNode> {
     if (this.#isClosed) throw new TsunagiError('ERR_CLOSED', 'the test cluster is closed')
-    // TSUNAGI_STORE may name a real database, so a test must choose one explicitly.
-    const given = { cookie: this.#cookie, stores: { engine: mesh() }, ...this.#options, ...checkOptions(options) }
+    const given = { ...this.#options, ...checkOptions(options) }
+    const cookie = given.cookie ?? this.#cookie
+    // Without an engine, TSUNAGI_STORE would apply, and it may name a real database.
+    const stores =
+      typeof given.stores === 'string' ? given.stores : { ...given.stores, engine: given.stores?.engine ?? mesh() }
     const host: Host = { name: `node${++this.#started}@127.0.0.1`, state: 'running', side: 0 }
     const clock = new PausableClock(given.clock ?? systemClock)
 
     const node = await TsunagiNode.start(
-      { ...given, name: host.name, clock, listen: false, epmd: false },
+      { ...given, cookie, stores, name: host.name, clock, listen: false, epmd: false },
       { network: this.#network.attach(host) },
     )
     this.#members.set(node, { host, clock })

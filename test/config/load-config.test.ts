@@ -30,6 +30,19 @@ describe('loadConfig', () => {
     expect(options.listen).toEqual({ port: 5001 })
   })
 
+  it('adds name checks to an option file without repeating its paths', async () => {
+    using folder = new Folder()
+    const file = folder.write('a.json', '{ "tls": { "requireName": true } }')
+    const { options } = await loadConfig({ file, sslDistOptfile: folder.write('dist.conf', '[].'), ...none })
+    expect(await (options.tls as () => unknown)()).toMatchObject({ requireName: true })
+  })
+
+  it('does not quote an API key next to a syntax error', async () => {
+    using folder = new Folder()
+    const file = folder.write('sys.config', '[{app,[{api_key,"hunter2"} {a,1}]}].')
+    expect(inspect(await refused(loadConfig({ file, ...none })))).not.toContain('hunter2')
+  })
+
   it('does not quote the line of a syntax error', async () => {
     using folder = new Folder()
     folder.write('inner.cjs', "module.exports = { cookie: 'hunter2' ) }")

@@ -11,6 +11,15 @@ async function start<const Count extends number>(count: Count, options = {}) {
 }
 
 describe('startCluster', () => {
+  it.each([undefined, {}, { engine: undefined }, { members: ['node1@127.0.0.1'] }])(
+    'ignores TSUNAGI_STORE with stores: %j',
+    async (stores) => {
+      vi.stubEnv('TSUNAGI_STORE', 'invalid:')
+      onTestFinished(() => void vi.unstubAllEnvs())
+      expect((await start(1, { stores })).nodes).toHaveLength(1)
+    },
+  )
+
   it('connects every node to every other without opening a socket', async () => {
     const sockets = () => process.getActiveResourcesInfo().filter((kind) => kind.startsWith('TCP'))
     const before = sockets()
