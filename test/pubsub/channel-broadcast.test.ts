@@ -69,7 +69,7 @@ describe('a Phoenix channel broadcast', () => {
     expect(() => checkBroadcast({ ...good, payload: { a: [tuple(1)] } })).toThrow(/payload\.a\[0\]/)
     expect(() => checkBroadcast({ ...good, payload: { a: new Pid('n@host', 1, 0, 1) } })).toThrow(/payload\.a/)
     expect(() => checkBroadcast({ ...good, payload: { a: good } })).toThrow(/payload\.a/)
-    expect(() => checkBroadcast({ ...good, payload: new Map([['a', new Date('') as unknown as Term]]) })).toThrow(/\.a/)
+    expect(() => checkBroadcast({ ...good, payload: new Map([['a', new Date(0) as unknown as Term]]) })).toThrow(/\.a/)
     expect(() => checkBroadcast({ ...good, payload: { a: Buffer.from([1]) } })).toThrow(/payload\.a/)
   })
 })

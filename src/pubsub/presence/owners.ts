@@ -51,6 +51,10 @@ export class Owners {
     return this.#owners.get(pid.key)?.handles ?? []
   }
 
+  all(): PresenceHandle[] {
+    return [...this.#owners.values()].flatMap(({ handles }) => [...handles])
+  }
+
   /** Starts a process for a handle that was created without a `pid`. */
   create(): Pid {
     const process = this.#host.serve(undefined, LOSSLESS, () => {})
@@ -121,7 +125,7 @@ export class TermNormalizer {
     const term = exactCopy(meta, this.#options, this.#allowsAnyTerm) as Map<Term, Term>
     if (!this.#allowsAnyTerm) {
       dropUndefined(term)
-      checkJson(term, 'meta')
+      checkJson(term, 'meta', true)
     }
     for (const name of [PHX_REF, PHX_REF_PREV]) {
       term.delete(name)

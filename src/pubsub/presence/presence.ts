@@ -26,6 +26,7 @@ import {
 import { type PresenceEvents, PresenceReports, type PresenceWatch } from './presence-reports.ts'
 import { type Meta, type Present, Views } from './present.ts'
 import { freshVersion, replicaKey } from './replicas.ts'
+import { StructGuard } from './struct-guard.ts'
 import { type PresenceHost, type RefusalCause, Shard, shardNumber } from './tracker.ts'
 
 /**
@@ -50,6 +51,7 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
   readonly #options: ResolvedPresenceOptions
   readonly #onClose: () => void
   readonly #terms: TermNormalizer
+  readonly #structs: StructGuard
   readonly #views: Views
   readonly #owners: Owners
   readonly #shards: readonly Shard[]
@@ -79,6 +81,12 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     this.#options = options
     this.#onClose = onClose
     this.#terms = new TermNormalizer(options.anyTerms, host.terms)
+    this.#structs = new StructGuard(host, () => {
+      for (const handle of this.#owners.all()) {
+        const meta = handle.entry && this.#terms.meta(handle.entry.meta as Meta, undefined)
+        if (this.#structs.filter(meta)) this.#update(handle, meta as Meta)
+      }
+    })
     this.#views = new Views(options.terms)
     this.#reports = new PresenceReports(
       this as EventEmitter as EventEmitter<PresenceEvents>,
@@ -103,6 +111,7 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
           options,
           clock,
           totalSize: () => this.size,
+          checking: () => this.#structs.checking,
         }
         return new Shard(number, setup, host, this.#reports.ofShard(number))
       })
@@ -136,6 +145,7 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
 
   /** @internal Called when a node joins the pub/sub. */
   nodeUp(name: string): void {
+    this.#structs.check(name)
     for (const { tracker } of this.#shards) tracker.nodeUp(name)
   }
 
@@ -203,7 +213,7 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
       )
     }
 
-    const tracked = { topic, key: ownKey, meta: this.#terms.meta(meta as Meta, undefined) }
+    const tracked = { topic, key: ownKey, meta: this.#toStored(meta as Meta, undefined) }
     return this.#reports.change(() => {
       const entry = tracker.track({ ...tracked, pid: given ?? this.#owners.create() })
       const handle = new PresenceHandle(entry, key, this.#handles)
@@ -295,11 +305,17 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
     const meta = typeof given === 'function' ? given(this.#views.meta(entry)) : given
     // The function may have untracked or updated the handle itself.
     if (handle.entry !== entry) return handle.entry !== undefined && this.#update(handle, meta)
-    const term = this.#terms.meta(meta, handle.ref)
+    const term = this.#toStored(meta, handle.ref)
     this.#reports.change(() => {
       handle.entry = this.#shardFor(handle.topic).tracker.update(entry, term)
     })
     return true
+  }
+
+  #toStored(meta: Meta, previous: string | undefined): Term {
+    const term = this.#terms.meta(meta, previous)
+    if (!this.#options.anyTerms) this.#structs.filter(term)
+    return term
   }
 
   #untrack(handles: readonly PresenceHandle[]): void {

@@ -56,6 +56,8 @@ export interface TrackerSetup {
   readonly events: TrackerEvents
   /** The number of entries in all shards, which `maxEntries` limits. */
   totalSize(): number
+  /** A running check of this node's entries, which must not be sent until it ends. */
+  checking?(): Promise<void> | undefined
 }
 
 /** Maximum transfer requests per node and broadcast period. A tracker normally sends one every two periods. */
@@ -235,11 +237,15 @@ export class Tracker {
     return true
   }
 
-  #sendTransfer({ ref, context }: TrackerMessage & { readonly kind: 'transfer-request' }, node: string): void {
+  #sendTransfer(request: TrackerMessage & { readonly kind: 'transfer-request' }, node: string): void {
     const requests = (this.#requests.get(node) ?? 0) + 1
     this.#requests.set(node, requests)
     if (requests > MAX_TRANSFERS_PER_PERIOD) return this.#reject('flood', node)
 
+    const checking = this.#setup.checking?.()
+    if (checking !== undefined) return void checking.then(() => this.#timer && this.#sendTransfer(request, node))
+
+    const { ref, context } = request
     const { transport, replica: own } = this.#setup
     const shape = this.#shapes.get(node) ?? this.#broadcastShape()
     const delta = this.#deltas.find(context)
@@ -276,7 +282,7 @@ export class Tracker {
 
   #broadcastChanges(): void {
     const { transport, replica, options } = this.#setup
-    if (this.#state.hasDelta) {
+    if (this.#state.hasDelta && this.#setup.checking?.() === undefined) {
       const delta = this.#state.takeDelta()
       transport.broadcast(heartbeat(replica, delta, this.#state.clocks, this.#broadcastShape()))
       this.#deltas.push(this.#state.peekDelta(), delta)
@@ -353,6 +359,7 @@ export interface PresenceHost {
     readonly closed: boolean
     readonly capabilities: EngineCapabilities
     nodes(): readonly string[]
+    ready(options: { nodes: number; timeout: number }): Promise<void>
     on(event: 'nodeup', listener: (node: string) => void): unknown
     subscribe(topic: string, options: CallbackOptions): Subscription
     broadcastFrom(from: Subscription, topic: string, message: Term, options: BroadcastOptions): boolean

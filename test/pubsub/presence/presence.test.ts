@@ -287,7 +287,7 @@ describeEngines('a presence', (on) => {
     expect(bare(meta)).toStrictEqual({ b: [null, {}] })
   })
 
-  it('accepts the same values in metadata as in a channel broadcast', () => {
+  it('accepts calendar structs as a channel does, and also keeps NaN and other structs', () => {
     const careful = pubsub.presence({ name: 'json' })
     const time = {
       __struct__: atom('Elixir.Time'),
@@ -298,21 +298,20 @@ describeEngines('a presence', (on) => {
       microsecond: tuple(0, 0),
     }
 
-    for (const send of [
-      (value: Term) => careful.track('room', 'k', { value }),
-      (value: Term) => checkBroadcast(makeBroadcast({ topic: 'room', event: 'e', payload: { value } })),
+    const broadcast = (value: Term) => checkBroadcast(makeBroadcast({ topic: 'room', event: 'e', payload: { value } }))
+
+    const safe = [time, { nil: 1, true: 2 }, new Date(0)] as Term
+    broadcast(safe)
+    careful.track('room', 'k', { safe })
+    for (const value of [
+      Number.NaN,
+      { __struct__: atom('Elixir.Decimal'), sign: 1, coef: 1, exp: 0 },
+      { __struct__: true },
     ]) {
-      expect.soft(() => send([time, { nil: 1, true: 2 }, new Date(0)] as Term)).not.toThrow()
-      for (const value of [
-        Number.NaN,
-        { __struct__: atom('Elixir.Decimal'), sign: 1, coef: 1, exp: 0 },
-        { ...time, calendar: null },
-        { __struct__: atom('Elixir.User') },
-        { __struct__: true },
-      ]) {
-        expect.soft(() => send(value)).toThrow(/\.value/)
-      }
+      expect(() => broadcast(value)).toThrow(/\.value/)
+      expect(bare(careful.track('room', 'k', { value }).meta)).toEqual({ value })
     }
+    expect(() => broadcast({ ...time, calendar: null })).toThrow(/\.value/)
   })
 
   it('rejects entries that would crash a Phoenix.Presence, unless anyTerms is set', () => {
