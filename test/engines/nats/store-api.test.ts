@@ -1,5 +1,9 @@
 /** @module-tag long */
-import { jetstreamManager } from '@nats-io/jetstream'
+import { cpSync, mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setImmediate } from 'node:timers/promises'
+import { jetstream, jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { systemClock } from '../../../src/base/clock.ts'
@@ -99,6 +103,45 @@ describeTools('a store on NATS, like one on any other engine,', ['nats-server'],
     } finally {
       await Promise.all([engine.close(), admin.close()])
     }
+  })
+
+  it('does not resend a put after a later put to its key', async () => {
+    const { store } = await open('resend')
+    const admin = await connect({ servers: server.address })
+    using publish = vi.spyOn(Object.getPrototypeOf(jetstream(admin)), 'publish')
+    await admin.close()
+
+    publish.mockRejectedValueOnce(Object.assign(new Error('not the leader'), { code: 10009 }))
+    const first = store.put('job', 'running')
+    await setImmediate()
+    await Promise.all([first, store.put('job', 'done')])
+    expect(await store.get('job', { consistent: 'strict' })).toBe('done')
+    await expect(store.put('job', '', { expected: await first })).rejects.toMatchObject({ code: 'ERR_VERSION' })
+  })
+
+  it('replaces a lost value whose revision a restored server has reused', { timeout: 120_000 }, async ({
+    onTestFinished,
+  }) => {
+    const root = mkdtempSync(join(tmpdir(), 'tsunagi-restore-'))
+    onTestFinished(() => rmSync(root, { recursive: true }))
+    const settings = (name: string) => `jetstream: { store_dir: "${join(root, name)}" }`
+    const wait = { timeout: 50_000 }
+    await using own = await NatsServer.start(settings('live'))
+    await using proxy = await InterruptibleProxy.to(own.port)
+    const node = await cluster.start('late')
+    await using late = node.store({ engine: nats({ servers: proxy.address }) })
+    await late.put('k', 'saved', wait)
+    cpSync(join(root, 'live'), join(root, 'backup'), { recursive: true })
+    await late.put('k', 'lost')
+
+    proxy.cut()
+    await own.stop()
+    await own.resume(settings('backup'))
+    await using early = (await cluster.start('early')).store({ engine: nats({ servers: own.address }) })
+    await early.put('k', 'new', wait)
+    proxy.mend()
+    expect(await late.get('k', { consistent: 'strict', ...wait })).toBe('new')
+    expect(node.conditions.has('store-rewound')).toBe(true)
   })
 
   it('finishes pending writes before its node leaves', async () => {

@@ -42,6 +42,8 @@ export interface Slot {
   readonly revision: number
   /** Undefined if another application wrote data that is not a valid record. */
   readonly record: BucketRecord | undefined
+  /** The server's timestamp. A restored server reuses revisions, so only both together identify a write. */
+  readonly time: number
   /** When the revision was received, by this node's monotonic clock. */
   readonly at: number
 }
@@ -94,7 +96,7 @@ export class Bucket {
   /** Entries that are not values, in revision order: deletion markers, and entries from other applications. */
   readonly #nonValues = new Map<string, Pick<Slot, 'revision'>>()
   /** The last pending unconditional write of each key. */
-  readonly #writes = new Map<string, object>()
+  readonly #writes = new Map<string, { next?: Promise<number> }>()
   readonly #revisions = new RevisionTracker()
   /** The prefix of this instance's message ids, which is followed by a counter. */
   readonly #id = randomBytes(9).toString('base64url')
@@ -189,13 +191,25 @@ export class Bucket {
     const kvKey = bucketKey(key)
     const bytes = encodeRecord(storeKey(kvKey) === undefined ? { ...record, key } : record)
     if (previous !== undefined) return this.#publish(kvKey, bytes, signal, previous)
-    // Do not retry this write once a later write to the same key has started: the retry would overwrite it.
-    const write = {}
+
+    // Puts are pipelined, so a retry could overwrite a later put. Instead, a put that has a successor is not sent again.
+    const write: { next?: Promise<number> } = {}
+    const written = this.#publish(kvKey, bytes, signal, undefined, () => write.next)
+    const earlier = this.#writes.get(kvKey)
+    if (earlier !== undefined) earlier.next = written
     this.#writes.set(kvKey, write)
-    const isLast = (): boolean => this.#writes.get(kvKey) === write
-    return this.#publish(kvKey, bytes, signal, undefined, isLast).finally(() => {
-      if (isLast()) this.#writes.delete(kvKey)
+    return written.finally(() => {
+      if (write.next === undefined) this.#writes.delete(kvKey)
     })
+  }
+
+  /** Settles a put as if its successor had overwritten it immediately. Its revision must not be the key's current one. */
+  async #overwrittenBy(successor: Promise<number>, signal: AbortSignal): Promise<number> {
+    const revision = await successor.catch((cause: unknown) => {
+      throw new TsunagiError('ERR_TIMEOUT', 'NATS confirmed neither this put nor a later one to its key', { cause })
+    })
+    await this.reached(revision, signal)
+    return Math.max(0, revision - 1)
   }
 
   /**
@@ -323,7 +337,7 @@ export class Bucket {
   async #watch(open: OpenBucket, signal: AbortSignal, started: () => void): Promise<void> {
     const { created, last } = open
     // If the bucket was replaced or restored from a backup, the same revision numbers now refer to different writes.
-    const isReplaced = this.#created !== undefined && (this.#created !== created || last < this.applied)
+    let isReplaced = this.#created !== undefined && (this.#created !== created || last < this.applied)
     if (this.#created !== created && open.warning !== undefined) this.#listener.warn(open.warning)
     this.#created = created
     if (isReplaced) {
@@ -340,8 +354,12 @@ export class Bucket {
     let complete = false
     const listener = {
       revision: (revision: Revision): void => {
-        missing.delete(revision.key)
-        this.#apply(revision, !complete, isReplaced && !complete)
+        const known = missing.delete(revision.key) ? this.#slots.get(revision.key) : undefined
+        if (!isReplaced && known?.revision === revision.revision && known.time !== revision.time) {
+          isReplaced = true
+          this.#listener.rewound()
+        }
+        this.#apply(revision, !complete)
       },
       complete: (): void => {
         complete = true
@@ -398,7 +416,7 @@ export class Bucket {
     this.#nextListAt = this.#clock.now() + this.#listInterval
   }
 
-  #apply({ key: kvKey, revision, bytes, time }: Revision, resync: boolean, isReplaced: boolean): void {
+  #apply({ key: kvKey, revision, bytes, time }: Revision, resync: boolean): void {
     const cause = resync ? 'resync' : undefined
     const known = this.#slots.get(kvKey)
     this.#nonValues.delete(kvKey)
@@ -406,7 +424,7 @@ export class Bucket {
       if (resync) this.#markers.addOld(kvKey, revision, wallClock() - time)
       this.#forget(kvKey, cause)
       this.#nonValues.set(kvKey, { revision })
-    } else if (isReplaced || known?.revision !== revision) {
+    } else if (known?.revision !== revision || known.time !== time) {
       const record = decodeRecord(bytes)
       const named = storeKey(kvKey) ?? record?.key
       const key = named !== undefined && bucketKey(named) === kvKey ? named : undefined
@@ -414,7 +432,7 @@ export class Bucket {
         this.#forget(kvKey, cause)
         this.#nonValues.set(kvKey, { revision })
       } else {
-        const slot: Slot = { key, revision, record, at: this.#clock.now() }
+        const slot: Slot = { key, revision, time, record, at: this.#clock.now() }
         this.#keep(kvKey, slot)
         this.#listener.changed(key, slot, cause)
       }
@@ -443,42 +461,39 @@ export class Bucket {
     bytes: Uint8Array | undefined,
     signal: AbortSignal,
     previous: number | undefined,
-    canRetry?: () => boolean,
+    successorOf?: () => Promise<number> | undefined,
   ): Promise<number> {
     const headers = bytes === undefined ? { headers: await deleteHeaders() } : {}
     // The servers deduplicate a retried write by this id, and return the first result.
     const msgID = `${this.#id}${++this.#count}`
     let isSent = false
-    return this.#request(
-      signal,
-      async (open) => {
-        const { connection, js, prefix } = open
-        const maxBytes = connection.info?.max_payload ?? Number.POSITIVE_INFINITY
-        const size = bytes?.length ?? 0
-        if (size > maxBytes)
-          throw new TsunagiError(
-            'ERR_LIMIT',
-            `the record is ${size} bytes, but the NATS server accepts only ${maxBytes}`,
-          )
+    let attempts = 0
+    return this.#request(signal, async (open) => {
+      const successor = attempts++ > 0 ? successorOf?.() : undefined
+      if (successor !== undefined) return this.#overwrittenBy(successor, signal)
 
-        const expect = previous === undefined ? {} : { expect: { lastSubjectSequence: previous } }
-        try {
-          return (await js.publish(prefix + kvKey, bytes, { msgID, timeout: WRITE_TIMEOUT_MS, ...headers, ...expect }))
-            .seq
-        } catch (error) {
-          if (isSent && isConflict(error)) return await this.#findWritten(open, kvKey, msgID)
-          // The refusal of a retry says nothing about the first attempt.
-          if (isSent && !isTemporary(error) && bucketError(error).code === 'ERR_STORE_REFUSED') {
-            throw new TsunagiError('ERR_TIMEOUT', 'the NATS server did not respond, and refused a retry', {
-              cause: error,
-            })
-          }
-          isSent ||= isUnanswered(error)
-          throw error
+      const { connection, js, prefix } = open
+      const maxBytes = connection.info?.max_payload ?? Number.POSITIVE_INFINITY
+      const size = bytes?.length ?? 0
+      if (size > maxBytes)
+        throw new TsunagiError('ERR_LIMIT', `the record is ${size} bytes, but the NATS server accepts only ${maxBytes}`)
+
+      const expect = previous === undefined ? {} : { expect: { lastSubjectSequence: previous } }
+      try {
+        return (await js.publish(prefix + kvKey, bytes, { msgID, timeout: WRITE_TIMEOUT_MS, ...headers, ...expect }))
+          .seq
+      } catch (error) {
+        if (isSent && isConflict(error)) return await this.#findWritten(open, kvKey, msgID)
+        // The refusal of a retry says nothing about the first attempt.
+        if (isSent && !isTemporary(error) && bucketError(error).code === 'ERR_STORE_REFUSED') {
+          throw new TsunagiError('ERR_TIMEOUT', 'the NATS server did not respond, and refused a retry', {
+            cause: error,
+          })
         }
-      },
-      canRetry,
-    )
+        isSent ||= isUnanswered(error)
+        throw error
+      }
+    })
   }
 
   /**
@@ -510,11 +525,7 @@ export class Bucket {
   }
 
   /** Sends a request, and retries while the server does not respond, has no leader, or is overloaded. */
-  async #request<T>(
-    signal: AbortSignal,
-    request: (open: OpenBucket) => Promise<T>,
-    canRetry = (): boolean => true,
-  ): Promise<T> {
+  async #request<T>(signal: AbortSignal, request: (open: OpenBucket) => Promise<T>): Promise<T> {
     const backoff = new Backoff({ min: 50, max: 1000 })
     for (;;) {
       if (this.#open === undefined) await this.writable(signal)
@@ -523,7 +534,7 @@ export class Bucket {
         this.#transientError = undefined
         return answer
       } catch (error) {
-        if (!isTemporary(error) || !canRetry()) throw error
+        if (!isTemporary(error)) throw error
         this.#transientError = bucketError(error)
       }
       await pause(backoff.next(), this.#clock, signal)

@@ -162,7 +162,7 @@ export class NatsStoreEngine implements StoreEngine {
       if (this.#writeFailures.isFailing && writes.some(isPut)) this.#writeFailures.end()
       const sequence = done.reduce((max, { revision }) => Math.max(max, revision), 0)
       return {
-        version: toVersion(sequence === 0 ? this.bucket.applied : sequence),
+        version: toVersion(sequence === 0 && !writes.some(isPut) ? this.bucket.applied : sequence),
         changed: done.map(({ changed }) => changed),
       }
     }
@@ -462,8 +462,9 @@ export class NatsStoreEngine implements StoreEngine {
    */
   #entry(slot: Slot, value: RecordValue, previous: StoredEntry | undefined): StoredEntry | undefined {
     const version = toVersion(value.revision ?? slot.revision)
-    if (previous?.version.equals(version) && Buffer.compare(previous.bytes, value.bytes) === 0) return previous
     const entry = this.entry(slot.key, value, version.sequence)
+    const isSame = previous?.version.equals(version) === true && previous.expiresAt === entry.expiresAt
+    if (isSame && Buffer.compare(previous.bytes, value.bytes) === 0) return previous
     try {
       // A value is valid even if this node lacks one of its types.
       decode(entry.bytes, withTypes(this.context.terms, undefined))
