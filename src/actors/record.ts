@@ -143,14 +143,12 @@ export class ActorRecord {
   }
 
   addWrites(writes: WriteBuffer): void {
-    this.noteChange(ChangeWeight.incidental)
     if (this.#queuedKeys === undefined) this.#queuedKeys = writes
     else for (const [key, value] of writes.values) this.#queuedKeys.set(key, value)
   }
 
   /** Deletes the state and the storage, which includes the tasks. */
   clear(): void {
-    this.noteChange(ChangeWeight.incidental)
     const [createdAt, deletions]: Origin = this.#origin ?? [this.#committer.wallClock(), 0]
     this.#origin = [createdAt, deletions + 1]
     this.#hadData = false

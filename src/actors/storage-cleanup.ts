@@ -46,10 +46,10 @@ export class StorageCleanup {
     if (marker === undefined) return
 
     // After a partition, the record of a side that has not deleted the actor may have won.
-    const isInUse = storageIdOf(await read(RECORD_PREFIX + address)) === storageId
+    const isInUse = async () => storageIdOf(await read(RECORD_PREFIX + address)) === storageId
     const start = storagePrefix(storageId)
     let rest: KeyRange = { start, end: start + LAST_CHARACTER, reverse: true, limit: DELETES_PER_BATCH }
-    while (!isInUse) {
+    while (!(await isInUse())) {
       const keys = (await range(rest)).map(([key]) => key)
       if (keys.length === 0) break
       await submit(keys.map((key) => ({ kind: 'delete', key })))

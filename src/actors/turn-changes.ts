@@ -81,7 +81,8 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
   }
   if (turn.name === START && skipsDueAlarm(activation)) host.problems.alarmPostponed(activation)
   record.alarm = activation.alarm
-  record.noteChange(isIncidental(turn) ? ChangeWeight.incidental : weight)
+  const isLostSocket = !(turn instanceof CallTurn) && turn.name === 'onClose'
+  if (!isLostSocket) record.noteChange(isIncidental(turn) ? ChangeWeight.incidental : weight)
   record.save()
   return true
 }

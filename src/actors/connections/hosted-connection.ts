@@ -19,7 +19,8 @@ export type StoredConnection = readonly [
   gateway: GatewayId,
   closing: CloseStatus | null,
   data: unknown,
-  lastChange?: number | undefined,
+  /** Only the final item counts: see `markOutdated`. */
+  ...lastChange: (number | undefined)[],
 ]
 
 /** The actor of a {@link HostedConnection}. */
@@ -48,16 +49,12 @@ export class HostedConnection implements Connection {
   /** The parts of the data that rollbacks have replaced. */
   #replaced: ReplacedObjects | undefined
 
-  constructor(
-    owner: ConnectionOwner,
-    outlet: Outlet,
-    [channel, socket, , closing, data, lastChange]: StoredConnection,
-  ) {
+  constructor(owner: ConnectionOwner, outlet: Outlet, [channel, socket, , closing, data, ...rest]: StoredConnection) {
     this.id = connectionId(channel, socket)
     this.outlet = outlet
     this.socket = socket
     this.closing = closing
-    this.lastChange = lastChange
+    this.lastChange = rest.at(-1)
     this.#owner = owner
     this.#data = data
   }

@@ -1,6 +1,6 @@
 import { setLatest } from '../../base/maps.ts'
 import { decodeValue, encodeValue } from '../../calls/wire.ts'
-import { LAST_CHARACTER, TASKS_PREFIX } from '../../store/engine/actor-keys.ts'
+import { ChangeWeight, LAST_CHARACTER, TASKS_PREFIX } from '../../store/engine/actor-keys.ts'
 import type { HostEnvironment } from '../environment.ts'
 import type { ActorRecord } from '../record.ts'
 import { valueBytes } from '../record-format.ts'
@@ -66,6 +66,7 @@ export class TaskStore {
     const writes = new WriteBuffer()
     writes.set(key, bytes)
     this.#activation.storage.hasDeleted = true
+    this.#record.noteChange(ChangeWeight.incidental)
     this.#record.addWrites(writes)
     this.#record.save()
   }

@@ -44,9 +44,19 @@ export function isConnectionKey(key: string): boolean {
   return key.startsWith(STORAGE_PREFIX) && key[key.indexOf('\0', STORAGE_PREFIX.length) + 1] === CONNECTION_SECTION
 }
 
+/** Appends a `LastChange` of -1 to a stored connection, so that its host closes it. Its data is not encoded again. */
+export function markOutdated(connection: Uint8Array): Uint8Array {
+  const fields = decodeList(connection)
+  if (typeof fields[0] !== 'string') return connection
+
+  const marked = Buffer.concat([connection.subarray(0, -1), encode(-1).subarray(1), connection.subarray(-1)])
+  marked.writeUInt32BE(fields.length + 1, 2)
+  return marked
+}
+
 /** How much a commit has changed an actor. A merge prefers the side with the weightier change. */
 export const ChangeWeight = {
-  /** A claim, a release or a stored reply. */
+  /** A claim, a release, a stored reply, or the `onClose` of a lost socket, which may be open on the other side. */
   none: 0,
   /** A write to the storage, whose keys merge individually, or what tasks and hooks do without being asked. */
   incidental: 1,

@@ -86,6 +86,48 @@ it.for([0, 1])('closes a listener of an actor that has stopped on losing side %i
   await expect.poll(() => listener?.readyState, EVENTUALLY).toBe(3)
 })
 
+it.for(['idle', 'writing'])(
+  'keeps a socket and its key together after a cut-off, %s host has run onClose',
+  { tags: ['long'] },
+  async (kind) => {
+    class Seats extends ConnectedActor {
+      override state = { moves: 0 }
+      write() {
+        this.storage.put('other', 1)
+      }
+      read() {
+        return this.storage.get('seat')
+      }
+      protected override onConnect(connection: Connection) {
+        this.storage.put('seat', 'taken')
+        connection.send('seated')
+      }
+      protected override onMessage(connection: Connection) {
+        connection.send(`${++this.state.moves}`)
+      }
+      protected override onClose() {
+        this.storage.delete('seat')
+      }
+    }
+    await using cluster = await startCluster(2, { logger: silentLogger })
+    const [gateway, cutOff] = cluster.nodes
+    for (const node of cluster.nodes) await node.hostActors({ Seats }, { idleTimeout: 2000 })
+    const [socket, seats] = [new TestSocket(), cutOff.actor<Seats>('Seats', 'a')]
+    gateway.connectActor('Seats', 'a', socket)
+    await socket.next()
+    cluster.partition([cutOff])
+    socket.say('move')
+    await socket.next()
+    await expect.poll(() => seats.read(), EVENTUALLY).toBeUndefined()
+    if (kind === 'writing') await seats.write()
+
+    await cluster.heal()
+
+    if (kind === 'writing') expect(await socket.closed).toMatchObject({ code: 1012 })
+    else await expect.poll(() => seats.read(), EVENTUALLY).toBe('taken')
+  },
+)
+
 it('keeps a socket across a restart although its last message was never stored', async () => {
   const { cluster, say, log } = await startPair()
   await say('ping')

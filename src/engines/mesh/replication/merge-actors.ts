@@ -32,7 +32,7 @@ import {
 } from '../../../store/engine/actor-keys.ts'
 import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
 import type { MergedWrite, VersionVector } from './log.ts'
-import { ConnectionMerge } from './merge-connections.ts'
+import { type LosingChange, StorageMerge } from './merge-storage.ts'
 import type { MergeEntry } from './messages.ts'
 import type { Table } from './table.ts'
 
@@ -46,6 +46,8 @@ interface Side {
   readonly vector: VersionVector
   /** Whether the other side has deleted keys from the record's storage, or is about to. */
   readonly hasLostKeys: boolean
+  /** Whether the values of those keys are missing, because a 0.6.0 node does not upload them. */
+  readonly isIncomplete?: boolean
 }
 
 /** Whether the joining node's record wins against an equally good one. */
@@ -58,8 +60,8 @@ export interface ActorConflict {
   readonly theirs: MergeEntry | undefined
   /** Undefined if the records are equally good, so that the rule for ordinary keys applies. */
   readonly winner: 'own' | 'theirs' | undefined
-  /** The storage that each record names. */
-  readonly storageIds: readonly (string | undefined)[]
+  /** The writes for the storage keys that follow the record. */
+  readonly storageWrites: readonly MergedWrite[]
   /** The writes that must be applied atomically with the record, or the lack of one, that is kept. */
   writesFor(kept: 'own' | 'theirs'): MergedWrite[]
 }
@@ -70,8 +72,8 @@ export interface ActorConflict {
  *
  * - Connections are not data: they neither make an actor older, nor show by their absence that it was deleted.
  * - A side that has only read an actor loses against any change, including a deletion.
- * - If one side has deleted an actor with storage, the deletion wins, because the keys are already gone. The loser's
- *   remaining keys are marked for cleanup.
+ * - If one side has deleted an actor with storage, the deletion wins, and the loser's remaining keys are marked for
+ *   cleanup. The exception is a deletion that no caller has asked for: see {@link undoesDeletion}.
  * - An actor that was created after its side had deleted the other one wins too.
  * - Between two versions of one actor, the weightier change wins: see {@link ChangeWeight}.
  * - Otherwise the older actor wins, provided that it has data. The loser's keys are marked, and the hosts move them into
@@ -80,7 +82,7 @@ export interface ActorConflict {
  * Records and markers are merged after all other keys, so that no host acts on storage whose keys have not arrived yet.
  */
 export class ActorMerge {
-  readonly connections: ConnectionMerge
+  readonly storage: StorageMerge
   readonly #table: Table
   readonly #theirs: VersionVector
   readonly #theirKeys: Pick<ReadonlySet<string>, 'has'>
@@ -97,29 +99,42 @@ export class ActorMerge {
   readonly #markers: MergeEntry[] = []
   /** The side whose record wins, for each storage that both records name. */
   readonly #winners = new Map<string, 'own' | 'theirs'>()
+  /** By the key of the record. */
+  readonly #storageWrites = new Map<string, MergedWrite[]>()
+  /** By storage ID. See {@link Side.isIncomplete}. */
+  readonly #incomplete = new Set<string | undefined>()
   /** The scan's position in the leader's table. Undefined while collecting. */
   #cursor: Iterator<readonly [string, StoredEntry]> | 'done' | undefined
 
   /** @param theirKeys the joining node's keys, which must be complete by the first call of `scan` */
   constructor(table: Table, theirs: VersionVector, theirKeys: Pick<ReadonlySet<string>, 'has'>) {
-    this.connections = new ConnectionMerge(table)
+    this.storage = new StorageMerge(table)
     this.#table = table
     this.#theirs = theirs
     this.#theirKeys = theirKeys
   }
 
   get isDone(): boolean {
-    return this.#pending.size === 0 && this.#markers.length === 0
+    return this.#pending.size === 0 && this.#markers.length === 0 && this.storage.isDone
+  }
+
+  /** Called for each of the joining node's entries as it arrives, before any of them is merged. */
+  preview({ key, bytes }: MergeEntry): void {
+    const own = bytes !== undefined && key.startsWith(RECORD_PREFIX) ? this.#table.read(key) : undefined
+    if (own === undefined || this.#theirs.covers(own.version)) return
+    for (const record of [own.bytes, bytes]) this.storage.watch(summarize(record)?.storageId)
   }
 
   /** Called for each of the joining node's entries, before it is merged. */
-  observe({ key, version, origin }: MergeEntry): void {
+  observe({ key, bytes, version, origin }: MergeEntry): void {
     const { vector } = this.#table
     const storageId = storageIdOfKey(key)
     if (storageId === undefined || isConnectionKey(key)) return
     this.#filled.add(storageId)
     const isSeenHere = vector.covers(version) || vector.covers(origin)
-    if (isSeenHere && this.#table.read(key) === undefined) this.#deletedHere.add(storageId)
+    if (!isSeenHere || this.#table.read(key) !== undefined) return
+    this.#deletedHere.add(storageId)
+    if (bytes === undefined) this.#incomplete.add(storageId)
   }
 
   /** Takes over an entry that the leader has not seen, and returns true, if it is a record or a marker. */
@@ -161,9 +176,10 @@ export class ActorMerge {
       if (next.done) {
         for (const key of this.#ownOnly.splice(0)) {
           const own = this.#ownSide(key)
-          this.connections.contest(own.record?.storageId)
           const isDeleted = own.hasLostKeys || isSuperseded(own, this.#theirSide(undefined))
           if (isDeleted && trusts(key)) this.#pending.set(key, undefined)
+          // The leader's record stays as it is, so its connections need no writes either.
+          else this.storage.decide(own.record?.storageId, 'own')
         }
         this.#findWinners(breakTie)
         this.#cursor = 'done'
@@ -174,7 +190,8 @@ export class ActorMerge {
       const storageId = storageIdOfKey(key)
       if (storageId !== undefined && !isConnectionKey(key)) this.#filled.add(storageId)
       if ((storageId === undefined && !key.startsWith(RECORD_PREFIX)) || this.#theirKeys.has(key)) continue
-      if (trusts(key) && this.connections.hold(key, undefined)) continue
+      if (trusts(key)) this.storage.hold(key, undefined)
+      if (isConnectionKey(key)) continue
       const isSeenThere = this.#theirs.covers(own.version) || this.#theirs.covers(own.origin)
       if (storageId === undefined && !isSeenThere) this.#ownOnly.push(key)
       else if (storageId !== undefined && isSeenThere && trusts(key)) this.#deletedThere.add(storageId)
@@ -195,10 +212,15 @@ export class ActorMerge {
         key,
         theirs: entry,
         winner: choose(own, theirs),
-        storageIds: [own.record?.storageId, record?.storageId],
+        storageWrites: this.#storageWrites.get(key) ?? [],
         writesFor: (kept) => (kept === 'own' ? this.#writes(address, own, theirs) : this.#writes(address, theirs, own)),
       }
     }
+  }
+
+  /** The side whose value stays if both sides have written a key. Undefined unless their records share its storage. */
+  winnerOf(key: string): 'own' | 'theirs' | undefined {
+    return this.#winners.get(storageIdOfKey(key) ?? '')
   }
 
   /** Returns the next markers, once no conflicts are left. */
@@ -208,14 +230,14 @@ export class ActorMerge {
 
   #findWinners(breakTie: TieBreaker): void {
     for (const [key, [entry, record] = []] of this.#pending) {
-      const own = this.#ownSide(key)
-      for (const each of [own.record, record]) this.connections.contest(each?.storageId)
+      const [own, theirs, stored] = [this.#ownSide(key), this.#theirSide(record), this.#table.read(key)]
+      const side = choose(own, theirs) ?? (stored && entry && !breakTie(stored, entry) ? 'own' : 'theirs')
+      const [winner, loser] = side === 'own' ? [own, theirs] : [theirs, own]
+      const [kept, lost] = [winner.record?.storageId, loser.record?.storageId]
+      if (kept !== undefined && kept === lost) this.#winners.set(kept, side)
 
-      const stored = this.#table.read(key)
-      if (stored === undefined || entry === undefined || record?.storageId === undefined) continue
-      if (own.record?.storageId !== record.storageId) continue
-      const winner = choose(own, this.#theirSide(record)) ?? (breakTie(stored, entry) ? 'theirs' : 'own')
-      this.#winners.set(record.storageId, winner)
+      const change = this.#filled.has(kept) ? losingChange(winner, loser) : undefined
+      this.#storageWrites.set(key, [...this.storage.decide(kept, side, change), ...this.storage.decide(lost, side)])
     }
   }
 
@@ -229,7 +251,12 @@ export class ActorMerge {
   #theirSide(record: RecordSummary | undefined): Side {
     const id = record?.storageId
     const hasLostKeys = id !== undefined && (this.#deletedHere.has(id) || this.#has(TRASH_PREFIX + id))
-    return { record: this.#withoutConnections(record), vector: this.#theirs, hasLostKeys }
+    return {
+      record: this.#withoutConnections(record),
+      vector: this.#theirs,
+      hasLostKeys,
+      isIncomplete: this.#incomplete.has(id),
+    }
   }
 
   #withoutConnections(record: RecordSummary | undefined): RecordSummary | undefined {
@@ -267,6 +294,7 @@ function choose(own: Side, theirs: Side): 'own' | 'theirs' | undefined {
 /**
  * The strongest reason for `side` to win. The side with the higher rank wins.
  *
+ * - 5: it undoes the other side's deletion.
  * - 4: it has seen all of the other side's changes, and has made more.
  * - 3: it has deleted the other side's actor, which cannot be restored.
  * - 2: it has deleted keys from the other side's storage, and its own is intact.
@@ -274,6 +302,7 @@ function choose(own: Side, theirs: Side): 'own' | 'theirs' | undefined {
  */
 function rank(side: Side, other: Side): number {
   const [record, rival] = [side.record, other.record]
+  if (undoesDeletion(side, other)) return 5
   if (isSuperseded(other, side)) return 4
   // An id that is reused before the deleted record expires keeps its `createdAt`, so `succeeds` does not cover it.
   const isDeletionFinal = hasDeleted(side, other) && (rival?.storageId !== undefined || record?.hasData === true)
@@ -287,6 +316,20 @@ function rank(side: Side, other: Side): number {
   if (other.hasLostKeys && !side.hasLostKeys && !isSameActor) return 2
   if (record?.hasData !== true || record.createdAt === rival?.createdAt) return 0
   return !rival?.hasData || (record.createdAt ?? 0) < (rival.createdAt ?? 0) ? 1 : 0
+}
+
+/** A cut-off host takes a busy room for an abandoned one, and may delete it in `onClose`, or later in an alarm or a task. */
+function undoesDeletion(side: Side, other: Side): boolean {
+  if (!hasDeleted(other, side) || side.isIncomplete) return false
+  const weight = unseenChange(other, side)
+  return weight === ChangeWeight.none || (weight < ChangeWeight.state && unseenChange(side, other) > weight)
+}
+
+/** Undefined if the records are of unrelated actors. */
+function losingChange(winner: Side, loser: Side): LosingChange | undefined {
+  if (winner.record?.createdAt !== loser.record?.createdAt) return undefined
+  if (hasDeleted(loser, winner)) return 'deleted'
+  return unseenChange(loser, winner) === ChangeWeight.none ? 'closed' : 'written'
 }
 
 /** Positive if `own` is the better version of an actor that both sides share, and negative if `theirs` is. */

@@ -114,6 +114,7 @@ export class Merge {
     if (part.index !== this.#nextPart || this.#isComplete) return false
     this.#nextPart++
     this.#parts.push(part)
+    for (const entry of part.entries) this.#actors.preview(entry)
     this.#isComplete = part.last !== undefined
     if (part.last !== undefined)
       this.#theirRequests = new AppliedRequests(part.last.sessions, this.#theirs, part.entries)
@@ -131,7 +132,7 @@ export class Merge {
       if (head === undefined) {
         this.#theirKeys.set(entry.key, false)
         this.#actors.observe(entry)
-        if (this.#trusts(entry.key) && !this.#actors.connections.hold(entry.key, entry)) this.#compare(entry, merged)
+        if (this.#trusts(entry.key) && !this.#actors.storage.hold(entry.key, entry)) this.#compare(entry, merged)
         continue
       }
       if (this.#trusts(head)) getOrAdd(this.#services, head, () => new Map()).set(entry.key, entry)
@@ -208,11 +209,11 @@ export class Merge {
         this.#actors.scan(this.#trusts, (own, theirs) => this.#prefersTheirs(own, theirs))
       if (!isPrepared) return { operations, discarded: [], done: false }
 
-      for (const entry of this.#actors.connections.release()) this.#compare(entry, merged)
+      for (const entry of this.#actors.storage.release(this.#batchSize)) this.#compare(entry, merged)
       for (const entry of this.#undecided.splice(0, this.#batchSize)) {
         if (!this.#actors.decidesAlarm(entry.key)) this.#resolveConflict(entry, merged)
       }
-      if (this.#undecided.length === 0) {
+      if (this.#undecided.length === 0 && this.#actors.storage.isDone) {
         // Markers wait for the next turn, in which the table has the markers that this merge has written.
         for (const marker of this.#actors.takeMarkers(this.#batchSize)) this.#resolveConflict(marker, merged)
         for (const conflict of this.#actors.take(this.#batchSize)) this.#resolveActor(conflict, merged)
@@ -236,7 +237,11 @@ export class Merge {
     const own = this.#table.read(key)
     const { here, there } = this.#requests
     if (own !== undefined) {
-      const takesTheirs = this.#prefersTheirs(own, theirs) && !this.#includesUnseenIncrements(own, theirs)
+      const winner = this.#actors.winnerOf(key)
+      const takesTheirs =
+        winner !== undefined
+          ? winner === 'theirs'
+          : this.#prefersTheirs(own, theirs) && !this.#includesUnseenIncrements(own, theirs)
       if (takesTheirs) merged.take(theirs, isDuplicate(own, theirs, here, there) ? undefined : own)
       else merged.keep(own, isDuplicate(theirs, own, there, here) ? undefined : theirs)
       return takesTheirs ? 'theirs' : 'own'
@@ -252,7 +257,7 @@ export class Merge {
     return 'theirs'
   }
 
-  #resolveActor({ key, theirs, winner, storageIds, writesFor }: ActorConflict, merged: MergedValues): void {
+  #resolveActor({ key, theirs, winner, storageWrites, writesFor }: ActorConflict, merged: MergedValues): void {
     const own = this.#table.read(key)
     let kept = winner ?? 'theirs'
     if (winner === undefined && theirs !== undefined) kept = this.#resolveConflict(theirs, merged)
@@ -261,8 +266,8 @@ export class Merge {
     else merged.delete(key, own ?? theirs)
 
     merged.attach(writesFor(kept))
-    // A large room's connections may not fit into one operation. No host can claim the record until all are written.
-    for (const storageId of storageIds) merged.write(this.#actors.connections.writesFor(storageId, kept))
+    // The storage may not fit into one operation. No host can claim the record until it is written.
+    merged.write(storageWrites)
   }
 
   /** Whether the other side's value wins because this side's value came from a resent request. */
@@ -309,7 +314,7 @@ export class Merge {
       }
 
       const [key, own] = next.value
-      if (serviceHeadKey(key) !== undefined || this.#actors.connections.followsRecord(key)) continue
+      if (serviceHeadKey(key) !== undefined || this.#actors.storage.followsRecord(key)) continue
 
       const isAdded = this.#theirKeys.get(key)
       if (isAdded !== undefined || this.shared?.hasExisting(key)) {

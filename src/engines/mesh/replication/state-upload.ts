@@ -1,5 +1,5 @@
 import { getOrAdd } from '../../../base/maps.ts'
-import { isConnectionKey } from '../../../store/engine/actor-keys.ts'
+import { STORAGE_PREFIX } from '../../../store/engine/actor-keys.ts'
 import { isHistoryKey, serviceHeadKey } from '../../../store/engine/service-keys.ts'
 import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
 import { replacementEntries } from './applied-requests.ts'
@@ -19,7 +19,7 @@ const MAX_PARTS_IN_FLIGHT = 4
 
 /** Whether a merge needs the key's value even if the leader has seen that version, and may have replaced it since. */
 export function isAlwaysUploaded(key: string): boolean {
-  return isHistoryKey(key) || isConnectionKey(key)
+  return isHistoryKey(key) || key.startsWith(STORAGE_PREFIX)
 }
 
 /**

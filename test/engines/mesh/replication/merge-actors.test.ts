@@ -230,6 +230,52 @@ describe.each(['left', 'right'])("a merge of an actor's records that the %s side
     expect(result).toEqual({ ...changed, [keyIn('B')]: 3, 'actor-merge:B': 'Room:a' })
   })
 
+  const room = { ...created, [keyIn('A', 'session')]: 1, ...connections('A', { ada: ['ada', 0] }) }
+  const closed = { [keyIn('A', 'session')]: undefined, ...connections('A', { ada: undefined }) }
+
+  it('undoes what a cut-off host has written in onClose', () => {
+    const loser = { ...touched(created, 'none'), ...closed, [keyIn('A')]: 2 }
+
+    expect(merge([room], [changed], [loser])).toEqual({ ...room, ...changed })
+  })
+
+  it.each<[string, Commit, keyof typeof ChangeWeight]>([
+    ['in onClose, against a change', changed, 'none'],
+    ['in onClose, against listeners', touched(record('old', [1, 0], 'A'), 'none'), 'none'],
+    ['in an alarm, against a change', changed, 'incidental'],
+  ])('undoes a deletion %s', (_, winner, weight) => {
+    expect(merge([room], [winner], [touched(deleted, weight), cleaned, closed])).toEqual({ ...room, ...winner })
+  })
+
+  it("keeps the loser's other writes, and marks the connections that it has closed", () => {
+    const winner = { ...changed, [keyIn('A', 'both')]: 'winner' }
+    const loser = { ...touched(created, 'incidental'), ...closed, [keyIn('A')]: 2, [keyIn('A', 'both')]: 'loser' }
+
+    const marked = connections('A', { ada: ['ada', 0, -1] })
+    expect(merge([room], [winner], [loser])).toEqual({ ...winner, [keyIn('A')]: 2, ...marked })
+  })
+
+  it("gives each of the winner's sockets its session or a mark, whichever sockets each side has closed", () => {
+    const names = ['ada', 'bob']
+    const subsets = [[], ['ada'], ['bob'], names]
+    const seats = (ids: string[], value: unknown): Commit =>
+      Object.fromEntries(ids.flatMap((id) => ['c', 'k'].map((section) => [keyIn('A', section + id), value])))
+
+    for (const [here, there] of subsets.flatMap((here) => subsets.map((there) => [here, there] as const))) {
+      for (const weight of ['none', 'incidental', 'alarm'] as const) {
+        const winner = { ...changed, ...seats(here, undefined) }
+        const loser = { ...touched(created, weight), ...seats(there, undefined) }
+        const result = merge([{ ...created, ...seats(names, ['x']) }], [winner], [loser])
+
+        for (const id of names) {
+          const open = there.includes(id) && weight !== 'none' ? [['x', -1], undefined] : [['x'], ['x']]
+          const found = [result[keyIn('A', `c${id}`)], result[keyIn('A', `k${id}`)]]
+          expect(found).toEqual(here.includes(id) ? [undefined, undefined] : open)
+        }
+      }
+    }
+  })
+
   it("treats an application's values under the same keys as ordinary values", () => {
     const result = merge(
       [],
