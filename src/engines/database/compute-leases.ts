@@ -9,10 +9,10 @@ import type {
   Put,
   SubmitOptions,
 } from '../../store/engine/engine.ts'
+import { keyWithin } from '../../store/engine/namespace-keys.ts'
 import { isConflict, StoreError } from '../../store/engine/store-error.ts'
 import { encodeValue, StoredEntry } from '../../store/engine/stored-entry.ts'
 import { NO_VERSION, type Version } from '../../store/engine/version.ts'
-import { keyWithin } from '../../store/values/keys.ts'
 import { LEASE_PREFIX } from './driver.ts'
 import { checkStep } from './encoding.ts'
 import type { Reads } from './reads.ts'

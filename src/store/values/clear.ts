@@ -1,8 +1,8 @@
 import { submitAbortable } from '../engine/aborted-writes.ts'
 import type { Delete, Entry, SubmitOptions } from '../engine/engine.ts'
+import { keyWithin } from '../engine/namespace-keys.ts'
 import { isConflict } from '../engine/store-error.ts'
 import type { Version } from '../engine/version.ts'
-import { keyWithin } from './keys.ts'
 import type { StoreCore } from './store-core.ts'
 
 /** Keys deleted per batch. The loader and the other nodes can do other work between batches. */

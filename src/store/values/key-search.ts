@@ -1,7 +1,7 @@
 import { yieldToEventLoop } from '../../base/timers.ts'
 import type { Entry } from '../engine/engine.ts'
+import { keyWithin } from '../engine/namespace-keys.ts'
 import type { Version } from '../engine/version.ts'
-import { keyWithin } from './keys.ts'
 import type { StoreCore } from './store-core.ts'
 
 /** A key's metadata, without its value. */

@@ -4,6 +4,7 @@ import { plainObject, rejectUnknownOptions } from '../../base/options.ts'
 import { type Atom, isAtom, type Term } from '../../erlang/term/index.ts'
 import { isList } from '../../erlang/term/term.ts'
 import type { Entry } from '../engine/engine.ts'
+import { keyWithin, SEPARATOR } from '../engine/namespace-keys.ts'
 import type { StoreCore } from './store-core.ts'
 
 /**
@@ -14,9 +15,6 @@ export type Key = string | Atom | readonly (string | Atom)[]
 
 /** The maximum key length in UTF-8 bytes, including the namespace prefix. */
 export const MAX_KEY_BYTES = 4096
-
-/** Separates namespace names from each other and from the key, so neither may contain it. */
-const SEPARATOR = '\0'
 
 /**
  * Converts a key to the string that engines use.
@@ -41,12 +39,6 @@ export function namespacePrefix(outer: string, name: string): string {
     throw new OptionError('namespace', name, 'a non-empty string without U+0000')
   }
   return `${outer}${name}${SEPARATOR}`
-}
-
-/** The key without the prefix of its namespace; undefined if it belongs to another namespace. */
-export function keyWithin(prefix: string, text: string): string | undefined {
-  if (!text.startsWith(prefix)) return undefined
-  return text.includes(SEPARATOR, prefix.length) ? undefined : text.slice(prefix.length)
 }
 
 /** Options of `store.keys` and `store.entries`. */

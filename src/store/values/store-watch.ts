@@ -2,8 +2,8 @@ import { TsunagiError } from '../../base/errors.ts'
 import { addAbortCallback, type Deferred, removeAbortCallback } from '../../base/wait.ts'
 import type { Sendable, Term } from '../../erlang/term/index.ts'
 import type { Change, Entry, EntryPage } from '../engine/engine.ts'
+import { keyWithin } from '../engine/namespace-keys.ts'
 import type { Version } from '../engine/version.ts'
-import { keyWithin } from './keys.ts'
 import { type StoreCore, withUnreadableValue } from './store-core.ts'
 
 /** An event of a watch. */

@@ -1,5 +1,5 @@
+import { keyWithin } from '../../../store/engine/namespace-keys.ts'
 import type { Version } from '../../../store/engine/version.ts'
-import { keyWithin } from '../../../store/values/keys.ts'
 import { NO_VERSION, type Operation } from './log.ts'
 import type { LeaseAnswer, LeaseLost, LeaseRequest, Refused } from './messages.ts'
 
