@@ -3522,9 +3522,13 @@ async function serve(modules) {
 		}
 		writeFrame(id, EMPTY);
 	});
+	process.on("uncaughtExceptionMonitor", (error) => {
+		if (error instanceof InputCanceledError) process.once("uncaughtException", () => {});
+	});
 	process.once("exit", releaseTerminal);
 	await new Promise((resolve) => input.once("close", resolve));
 }
+var InputCanceledError = class extends Error {};
 var ownFile;
 function nameOfThisFile() {
 	return /([^ (]+):\d+:\d+\)?$/m.exec(new Error("here").stack ?? "")?.[1] ?? "unknown";
@@ -3602,7 +3606,7 @@ var Calls = class {
 		const inputs = this.#inputs.get(id);
 		if (inputs === void 0) return;
 		this.#inputs.delete(id);
-		for (const input of inputs.values()) input.end(new Error("The caller is no longer waiting for the result"));
+		for (const input of inputs.values()) input.end(new InputCanceledError("The caller is no longer waiting for the result"));
 	}
 	#answer(id, answer) {
 		this.#forget(id);

@@ -1,5 +1,5 @@
 import { createReadStream } from 'node:fs'
-import { Readable } from 'node:stream'
+import { PassThrough, Readable } from 'node:stream'
 
 let yielded = 0
 const ended = []
@@ -89,3 +89,7 @@ export async function late(name) {
 }
 export const proceed = () => open()
 export const missingFile = () => createReadStream('missing').on('close', () => ended.push('missing'))
+export function piped(rows) {
+  Readable.from(rows).pipe(new PassThrough()).resume()
+  return silent('piped')
+}

@@ -52,6 +52,15 @@ defmodule Tsunagi.JS.StreamTest do
     assert eventually(fn -> ended?(context, "missing") end)
   end
 
+  test "does not crash the process if it is canceled while a stream argument is piped into it", context do
+    pid = fn -> JS.call({"functions.mjs", :pid}, [], name: context.name) end
+    before = pid.()
+    rows = Stream.repeatedly(fn -> Process.sleep(50) && "row" end)
+
+    assert [_] = stream(:piped, [rows], context) |> Enum.take(1)
+    assert [pid.(), pid.()] == [before, before]
+  end
+
   test "an invalid timeout or size raises in the caller", context do
     for timeout <- [-1, nil, 1.5] do
       assert_raise ArgumentError, fn -> JS.call({"streams.mjs", :state}, [], name: context.name, timeout: timeout) end

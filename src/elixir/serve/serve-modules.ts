@@ -113,9 +113,17 @@ export async function serve(modules: ModuleFolder | ServedModules): Promise<void
     writeFrame(id, EMPTY)
   })
 
+  // `Readable.from(argument).pipe(…)` has no error listener, but a canceled call must not crash the others. The
+  // monitor runs first, so a listener added here handles this error only, and any other still ends the process.
+  process.on('uncaughtExceptionMonitor', (error) => {
+    if (error instanceof InputCanceledError) process.once('uncaughtException', () => {})
+  })
   process.once('exit', releaseTerminal)
   await new Promise((resolve) => input.once('close', resolve))
 }
+
+/** Thrown into the stream arguments of a finished call, so that truncated input does not look complete. */
+class InputCanceledError extends Error {}
 
 let ownFile: string | undefined
 
@@ -227,7 +235,8 @@ class Calls {
     const inputs = this.#inputs.get(id)
     if (inputs === undefined) return
     this.#inputs.delete(id)
-    for (const input of inputs.values()) input.end(new Error('The caller is no longer waiting for the result'))
+    for (const input of inputs.values())
+      input.end(new InputCanceledError('The caller is no longer waiting for the result'))
   }
 
   #answer(id: number, answer: Buffer): void {
