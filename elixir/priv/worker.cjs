@@ -1563,7 +1563,6 @@ var Decoder = class {
 	refs;
 	refCount = 0;
 	zeroCopy = false;
-	fallsBackToMap = false;
 	types;
 	#binaries = "auto";
 	#maps = "auto";
@@ -1989,7 +1988,7 @@ var Decoder = class {
 				const pairsSoFar = Object.entries(result).map(([name, value]) => [atom(name).value, value]);
 				const map = this.#fillMap(new Map(pairsSoFar), pairs - i, depth);
 				const converted = this.#maps === "object" ? toObject(map) : map;
-				if (converted !== void 0 || this.fallsBackToMap) return converted ?? map;
+				if (converted !== void 0 || this.types !== void 0) return converted ?? map;
 				throw this.fail("a map key is not an atom, string or number (maps: 'object')");
 			}
 			this.position++;
@@ -2571,7 +2570,10 @@ var Encoder = class {
 	#object(value, depth) {
 		const out = this.out;
 		if (value instanceof ExactValue) return this.#exact(value, depth);
-		if (isBytes(value)) return this.#bytes(value);
+		if (isBytes(value)) {
+			const subclass = this.types?.encode(value);
+			return subclass === void 0 ? this.#bytes(value) : this.#registered(subclass, value, depth);
+		}
 		if (value instanceof Pid) return this.pid(value);
 		if (value instanceof EncodedTerm) return this.#encoded(value);
 		if (value instanceof Reference) return this.reference(value);

@@ -17,7 +17,7 @@ export type DropCause =
   | 'slow-subscriber'
   /** The subscribed process has terminated, for example because its mailbox was full. */
   | 'no-process'
-  /** The message is malformed, its topic is not a string, or a `maps: 'object'` subscription cannot represent it. */
+  /** The message is malformed, its topic is not a string, or this node lacks one of its registered types. */
   | 'undecodable'
   /** The message names a dispatcher that the receiving node does not have. */
   | 'unknown-dispatcher'

@@ -90,7 +90,7 @@ describe('a pub/sub over the mesh', () => {
     expect(got.bytes).toEqual([1, { k: new Uint8Array(Buffer.from('text')) }])
   })
 
-  it('drops a message only for subscriptions that cannot represent it, and counts it', async () => {
+  it('delivers a Map to a subscription that cannot make an object of it', async () => {
     const [a, b] = await together(2)
     const pubsub = b!.pubsub(NAME)
     const usual = new Inbox(pubsub, 't')
@@ -103,9 +103,9 @@ describe('a pub/sub over the mesh', () => {
     a!.pubsub(NAME).broadcast('t', new Map([['k', 1]]))
     expect(await after.atLeast(2)).toEqual([map, new Map([['k', 1]])])
     expect(usual.messages).toEqual([map, new Map([['k', 1]])])
-    expect(got).toEqual([{ k: 1 }])
-    expect(subscription.dropped).toBe(1)
-    expect(lost).toMatchObject([{ cause: 'undecodable', topic: 't', node: a!.name, error: { code: 'ERR_DECODE' } }])
+    expect(got).toEqual([map, { k: 1 }])
+    expect(subscription.dropped).toBe(0)
+    expect(lost).toEqual([])
   })
 
   it('keeps the link when its own decode options cannot represent a message', async () => {
@@ -132,17 +132,18 @@ describe('a pub/sub over the mesh', () => {
       from.broadcast('t', new Map([['k', 1]]), options)
     }
     from.broadcast('t', 'last')
-    expect(await Promise.race([down, objects.including('last')])).toEqual([{ k: 1 }, { k: 1 }, 'last'])
-    expect(maps).toEqual([new Map([[tuple(1), 2]]), new Map([['k', 1]]), { k: 1 }, 'last'])
-    expect(seen).toEqual([{ k: 1 }])
-    expect(pubsub.stats.dropped).toEqual({ undecodable: 3 })
+    const odd = new Map([[tuple(1), 2]])
+    expect(await Promise.race([down, objects.including('last')])).toEqual([odd, { k: 1 }, odd, { k: 1 }, 'last'])
+    expect(maps).toEqual([odd, new Map([['k', 1]]), odd, { k: 1 }, 'last'])
+    expect(seen).toEqual([odd, { k: 1 }])
+    expect(pubsub.stats.dropped).toEqual({})
     from.broadcast('kept', new Map([[tuple(1), 2]]), { retain: true })
     from.broadcast('kept too', 1, { retain: true })
     from.broadcast('t', 'kept')
     await objects.including('kept')
     const replayed: unknown[] = []
     pubsub.subscribe('kept*', { pattern: true, replay: true, onMessage: (message) => replayed.push(message) })
-    expect(replayed).toEqual([1])
+    expect(replayed).toEqual([odd, 1])
     const late = await cluster.start('late', { connectTo: [a!.name] })
     const inbox = new Inbox(late.pubsub('Objects', { maps: 'object' }), 'kept too', { replay: true })
     expect(await inbox.atLeast(1)).toEqual([1])

@@ -192,7 +192,7 @@ export class ControlReader {
       if (!(error instanceof TermLimitError) || receiver.onDiscarded === undefined) throw error
       return this.#reportDiscarded(receiver, error.reason)
     }
-    receiver.deliver(message, this.#size, this.#peer, this.#decodeStrictly, token)
+    receiver.deliver(message, this.#size, this.#peer, this.#decodeAgain, token)
   }
 
   #reportDiscarded(receiver: SignalReceiver | undefined, why: string): void {
@@ -213,16 +213,6 @@ export class ControlReader {
   readonly #decodeAgain = (terms: DecodeOptions | undefined): Term => {
     this.#decoder.position = this.#payloadStart
     return this.#payloadAs(terms)
-  }
-
-  /** For a receiver that asks for a second form of a message, and handles the error if there is none. */
-  readonly #decodeStrictly = (terms: DecodeOptions | undefined): Term => {
-    this.#decoder.fallsBackToMap = false
-    try {
-      return this.#decodeAgain(terms)
-    } finally {
-      this.#decoder.fallsBackToMap = true
-    }
   }
 
   #payloadAs(terms: DecodeOptions | undefined): Term {

@@ -124,7 +124,6 @@ export class Link {
       this.#frame(bytes, start, end, owned),
     )
     this.#decoder = new Decoder(options.terms, limits)
-    this.#decoder.fallsBackToMap = true
     this.#control = new ControlReader(this.#decoder, {
       self: atom(established.own.name),
       peer: this.peer,

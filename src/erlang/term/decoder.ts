@@ -56,8 +56,6 @@ export class Decoder {
    * nothing else uses the input.
    */
   zeroCopy = false
-  /** Whether a map that `maps: 'object'` cannot represent stays a `Map`. Links set this, because an error would close them. */
-  fallsBackToMap = false
   /** The registered types of the node that is decoding. Without them, registered values stay opaque. */
   types: TypeRegistry | undefined
 
@@ -611,7 +609,8 @@ export class Decoder {
         const pairsSoFar = Object.entries(result).map(([name, value]) => [atom(name).value, value] as const)
         const map = this.#fillMap(new Map(pairsSoFar), pairs - i, depth)
         const converted = this.#maps === 'object' ? toObject(map) : map
-        if (converted !== undefined || this.fallsBackToMap) return converted ?? map
+        // A node, which always has `types`, must not lose a whole value to one key. Only a bare `decode` is strict.
+        if (converted !== undefined || this.types !== undefined) return converted ?? map
         throw this.fail("a map key is not an atom, string or number (maps: 'object')")
       }
 

@@ -322,7 +322,10 @@ export class Encoder {
   #object(value: object, depth: number): void {
     const out = this.out
     if (value instanceof ExactValue) return this.#exact(value, depth)
-    if (isBytes(value)) return this.#bytes(value)
+    if (isBytes(value)) {
+      const subclass = this.types?.encode(value)
+      return subclass === undefined ? this.#bytes(value) : this.#registered(subclass, value, depth)
+    }
     if (value instanceof Pid) return this.pid(value)
     if (value instanceof EncodedTerm) return this.#encoded(value)
     if (value instanceof Reference) return this.reference(value)

@@ -52,7 +52,7 @@ export interface DecodeOptions {
   readonly binaries?: 'auto' | 'buffer' | 'string' | 'bytes'
   /**
    * Maps. `'auto'` (default): a plain object if all keys are atoms, otherwise a `Map`; `'object'`: a plain
-   * object, whose keys may be atoms, strings or numbers. Other keys are an error, or give a `Map` in a message;
+   * object, whose keys may be atoms, strings or numbers. Other keys give a `Map`, or an error in `decode` and `parse`;
    * `'map'`: always a `Map`.
    */
   readonly maps?: 'auto' | 'object' | 'map'

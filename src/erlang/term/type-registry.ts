@@ -11,7 +11,7 @@ import { fn, listOf, plainObject, rejectUnknownOptions, string } from '../../bas
 import { aggregatedErrors, createError, type ErrorClass, fieldNames, hasPrivateMembers } from './error-values.ts'
 import { EncodeError } from './errors.ts'
 import { findTypeFailure, OpaqueValue } from './opaque-value.ts'
-import { isPlainObject, isTermObject } from './type-guards.ts'
+import { isBytes, isPlainObject, isTermObject } from './type-guards.ts'
 
 /**
  * Converts the instances of a class to values that can be sent, and back. All three functions must be synchronous.
@@ -20,7 +20,7 @@ import { isPlainObject, isTermObject } from './type-guards.ts'
  * const decimal: TypeCodec<Decimal, string> = { is: Decimal.isDecimal, encode: String, decode: (it) => new Decimal(it) }
  */
 export interface TypeCodec<Value = unknown, Encoded = unknown> {
-  /** Whether a value has this type. It is called for class instances, but not for plain objects, arrays or bytes. */
+  /** Whether a value has this type. It is called for class instances, but not for plain objects, arrays or plain bytes. */
   is(value: unknown): boolean
   /** The result may contain other registered values. */
   encode(value: Value): Encoded
@@ -124,10 +124,14 @@ export class TypeRegistry {
 
   /** Like {@link TypeRegistry.encode}, but ignores error classes. */
   encodeWithCodec(value: object): OpaqueValue | undefined {
-    if (isTermObject(value) || isPlainObject(value)) return undefined
+    if (isTermObject(value) || isPlainObject(value) || isPlainBytes(value)) return undefined
     for (const [name, codec] of this.#codecs) {
       try {
-        if (codec.is(value)) return new OpaqueValue(name, codec.encode(value))
+        if (!codec.is(value)) continue
+        const encoded = codec.encode(value)
+        // A typed array's `slice` keeps its subclass, which would match this codec again.
+        const isSameBytes = isBytes(encoded) && encoded.constructor === value.constructor
+        return new OpaqueValue(name, isSameBytes ? new Uint8Array(encoded) : encoded)
       } catch (error) {
         throw new EncodeError(`types.${name} failed to encode a value: ${errorMessageWithName(error)}`)
       }
@@ -237,6 +241,11 @@ function checkType(given: unknown, option: string): TypeCodec | ErrorType {
   if (fields === undefined) return { class: Class }
   if (typeof fields === 'boolean') return { class: Class, fields }
   return { class: Class, fields: listOf(string, 'true or a list of field names')(fields, `${option}.fields`) }
+}
+
+/** Whether a value is a `Uint8Array` or a `Buffer` of any realm, rather than the application's own subclass. */
+function isPlainBytes(value: object): boolean {
+  return isBytes(value) && (value.constructor.name === 'Uint8Array' || value.constructor.name === 'Buffer')
 }
 
 /** Compares by name, to accept the `BigInt` of another realm. */

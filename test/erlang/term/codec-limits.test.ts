@@ -48,3 +48,25 @@ it('keeps small bigints in stores and messages once BigInt is registered', async
   await a.store().update<bigint>('balance', (cents = 0n) => cents + 1n)
   expect(await a.store().get('balance')).toBe(6n)
 })
+
+it("reads a stored map that `maps: 'object'` cannot represent", async () => {
+  await using cluster = await startCluster(1, { maps: 'object' })
+  const value = { byDay: new Map([[new Date(0), 3]]) }
+
+  await cluster.nodes[0].store().put('sales', value)
+
+  expect(await cluster.nodes[0].store().get('sales')).toEqual(value)
+})
+
+it('applies a codec to a subclass of Uint8Array, even if it encodes to that subclass', () => {
+  class Hash extends Uint8Array {}
+  const is = (value: unknown) => value instanceof Uint8Array
+  const codec = { is, encode: (hash: Hash) => hash.slice(), decode: (bytes: Uint8Array) => Hash.from(bytes) }
+  const terms = withTypes({}, new TypeRegistry({ Hash: codec }, 'a@host', silentLogger))
+  const value = [Hash.of(1), Uint8Array.of(2), Buffer.of(3)]
+
+  const read = new FrozenValues(terms).read(encodeValue(value, terms)).value as object[]
+
+  expect(read).toEqual(value)
+  expect(read.map((it) => it.constructor)).toEqual([Hash, Uint8Array, Buffer])
+})
