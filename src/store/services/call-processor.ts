@@ -59,6 +59,8 @@ export interface CallProcessorHost extends StoredValues {
   isCurrent(): boolean
   /** Called when a rollback has undone changes that other calls may have asked for. */
   undidSharedChanges?(): void
+  /** Called when a call changes the state after it has been rolled back. */
+  keptLateChange?(): void
   /** Schedules `run` for the end of the current turn. */
   later(run: () => void): void
   /**
@@ -73,6 +75,8 @@ export interface CallProcessorHost extends StoredValues {
  * Backpressure threshold. New calls wait while more unwritten bytes than this are pending, so that they fit in a write.
  */
 const MAX_DRAFT_BYTES = 16 * 1024 * 1024
+/** How long the code of a failed async call is followed at least, to notice its late changes. */
+const LATE_CHANGE_WINDOW_MS = 10_000
 /** An upper bound on the size of a stored reply, excluding its value. */
 const REPLY_OVERHEAD_BYTES = 32
 
@@ -130,6 +134,7 @@ export class CallProcessor {
   /** The head's value when the instance started. */
   readonly #firstHead: Term | undefined
   #writes = 0
+  #lateChangesUntil = 0
   #head: HeadVersion
   #isWriting = false
   #isWriteScheduled = false
@@ -142,7 +147,7 @@ export class CallProcessor {
     this.#host = host
     this.#head = head
     this.#firstHead = host.read(HEAD)
-    this.draft = new Draft(host)
+    this.draft = new Draft(host, () => host.keptLateChange?.())
   }
 
   /** Whether the running code belongs to a call's handler. */
@@ -306,6 +311,7 @@ export class CallProcessor {
   #fail(attempt: Attempt, error: unknown): void {
     if (this.#hasEnded) return
     if (attempt.mayBeShared) this.#host.undidSharedChanges?.()
+    if (attempt.isAsync) this.#lateChangesUntil = this.#host.wallClock() + LATE_CHANGE_WINDOW_MS
     const mustRetry = attempt.isInvalid || attempt.wasCrowdedOut
     for (const reader of this.draft.rollBack(attempt)) {
       if (reader instanceof Attempt && reader.isSettled) this.#retry(reader)
@@ -349,7 +355,7 @@ export class CallProcessor {
     const callbacks = this.#afterWrite
     this.#afterWrite = []
 
-    const changes = this.draft.take()
+    const changes = this.draft.take(host.wallClock() < this.#lateChangesUntil)
     // With nothing to write, there is no fenced write to confirm that this is still the only instance.
     if (changes.size === 0) return this.#isCurrent() ? this.#written(callbacks) : this.#lose()
 

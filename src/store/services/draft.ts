@@ -49,7 +49,11 @@ export class Draft {
   /** The transactions that are still running, or that could be rolled back because they read an uncommitted change. */
   readonly #open = new Set<Transaction>()
 
-  constructor(stored: StoredValues) {
+  readonly #onLateChange: (() => void) | undefined
+
+  /** @param onLateChange called for a change by a call that has already been rolled back. It may be a timer's, so it stays */
+  constructor(stored: StoredValues, onLateChange?: () => void) {
+    this.#onLateChange = onLateChange
     this.#stored = stored
   }
 
@@ -87,6 +91,7 @@ export class Draft {
     const transaction = this.#context.current
     // This handler is still running, but its call was rolled back after a dirty read and will be retried.
     if (transaction?.outcome === 'rolled-back') return
+    if (transaction === undefined && this.#context.isAfterRollback) this.#onLateChange?.()
 
     const size = key.length + valueSize + CHANGE_OVERHEAD_BYTES
     const growth = size - (this.#sizes.get(key) ?? 0)
@@ -155,14 +160,16 @@ export class Draft {
   /**
    * Returns the changes for the next write and finalizes the completed calls. `written` must be called before the next
    * `take`.
+   *
+   * @param keepsContext whether to keep following async code even if no call is running
    */
-  take(): Map<string, Term | undefined> {
+  take(keepsContext = false): Map<string, Term | undefined> {
     for (const transaction of this.#open) {
       transaction.readers = undefined
       transaction.isDependent = false
       if (!transaction.isRunning) this.#finalize(transaction)
     }
-    if (this.#open.size === 0) this.#context.suspend()
+    if (this.#open.size === 0 && !keepsContext) this.#context.suspend()
 
     // The changes of running handlers are about to be stored. Undoing them later takes another write.
     for (const [key, last] of this.#undo) {

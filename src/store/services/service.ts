@@ -248,6 +248,7 @@ export class Service implements AsyncDisposable {
       },
       answer: (client, number, answer) => endpoint.reply(client, number, answer),
       undidSharedChanges: () => failures.undidSharedChanges(),
+      keptLateChange: () => failures.keptLateChange(),
       lost: (reason) => withoutContext(() => ending.abort(reason)),
     }
     const processor: CallProcessor = new CallProcessor(host, this.#head?.version ?? 'absent')

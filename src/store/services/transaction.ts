@@ -37,6 +37,11 @@ export class TransactionContext {
     return transaction?.isRunning ? transaction : undefined
   }
 
+  /** Whether the running code was started by a call that has since been rolled back. */
+  get isAfterRollback(): boolean {
+    return this.#storage?.getStore()?.outcome === 'rolled-back'
+  }
+
   /** Whether the running code is the synchronous start of a handler, which cannot be shared with another call. */
   get isSynchronous(): boolean {
     return this.#synchronous !== undefined

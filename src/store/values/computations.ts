@@ -98,6 +98,7 @@ export class Computations {
   async value(key: string, name: string, compute: Compute, options: ComputeOptions): Promise<Entry> {
     const computation = this.#join(key, name, compute, options)
     const isLate = computation.hasStarted
+    const refreshed = computation.callers > 1 ? computation.newerThan : undefined
     const { timeout = DEFAULT_TIMEOUT_MS, signal } = options
     const { clock } = this.#core
     const deadline = clock.now() + timeout
@@ -107,12 +108,14 @@ export class Computations {
         `the value of ${name} was not computed`,
         computation.entry,
       )
-      if (!isLate || !entry.version.equals(NO_VERSION)) return entry
+      // A refresh that finds another node's lease ends with the stale value, which this caller knows to be gone. A result
+      // without a version was not stored because its key was deleted, and this call may have followed that deletion.
+      const isOutdated = entry.version.equals(refreshed) || (isLate && entry.version.equals(NO_VERSION))
+      if (!isOutdated) return entry
       this.#remove(computation)
     } finally {
       this.#leave(computation)
     }
-    // The result was not stored, because the key was deleted meanwhile. This call may have followed that deletion.
     return this.value(key, name, compute, { ...options, timeout: Math.max(0, deadline - clock.now()) })
   }
 

@@ -435,8 +435,7 @@ export class Values {
     }
     // An engine gives an increment's lifetime to a permanent key too, but the store's default is only for new keys.
     const usesDefault = this.#core.options.ttl !== undefined && (options.ttl ?? options.stale) === undefined
-    const mayBePermanent = usesDefault && this.#core.live(this.#engineKey(key))?.expiresAt === undefined
-    const { value, expiresAt } = await (mayBePermanent
+    const { value, expiresAt } = await (usesDefault
       ? this.#modify(key, add, { ...options, ttl: 'keep' })
       : this.#modify(key, add, options, by))
     return withExpiry ? { value: value as number, expiresAt } : (value as number)

@@ -25,6 +25,12 @@ describeEveryEngine('values', (open) => {
     await store.put('permanent', 1, { ttl: Number.POSITIVE_INFINITY })
     expect(await store.increment('permanent', 1, { withExpiry: true })).toEqual({ value: 2, expiresAt: undefined })
     expect(await store.increment('new', 1, { withExpiry: true })).toEqual({ value: 1, expiresAt: expect.any(Number) })
+
+    const [, counter] = await Promise.all([
+      store.expire('new', Number.POSITIVE_INFINITY),
+      store.increment('new', 1, { withExpiry: true }),
+    ])
+    expect(counter).toEqual({ value: 2, expiresAt: undefined })
   })
 
   it("a write with ttl: 'keep' ignores later changes to its argument", async () => {
@@ -263,4 +269,31 @@ it('rejects a watch of a numeric key', async () => {
   await using cluster = await Cluster.create()
   const [store] = (await openStores(cluster, ['a'])).stores
   expect(() => store.watch(42 as never)).toThrow('key')
+})
+
+it("a miss does not get the deleted value from a refresh that found another node's lease", async () => {
+  await using cluster = await Cluster.create()
+  const [store] = (await openStores(cluster, ['a'])).stores
+  const reply = deferred<{ kind: 'held' }>()
+  vi.spyOn(storeInternals(store).core.engine, 'lease').mockReturnValueOnce(reply.promise)
+  await store.put('k', 'old', { ttl: 0, stale: 600_000 })
+  await expect.poll(() => store.get('k', () => 'new').then(() => store.stats.stale)).toBeGreaterThan(0)
+
+  await store.delete('k')
+  const read = store.get('k', () => 'new')
+  reply.resolve({ kind: 'held' })
+  expect(await read).toBe('new')
+})
+
+it('warns if a service call changes the state after it has failed', async () => {
+  await using cluster = await Cluster.create()
+  const node = await cluster.start('a')
+  const gate = deferred()
+  node.store().service('cart', (state) => ({
+    handleCall: () => Promise.all([gate.promise.then(() => state.set('late', 1)), Promise.reject(new Error('no'))]),
+  }))
+  await expect(node.service('cart').call(1)).rejects.toThrow('no')
+  gate.resolve()
+  await setImmediate()
+  expect(cluster.log.filter(({ text }) => text.includes('Promise.allSettled'))).toHaveLength(1)
 })
