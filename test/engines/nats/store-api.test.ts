@@ -144,6 +144,25 @@ describeTools('a store on NATS, like one on any other engine,', ['nats-server'],
     expect(node.conditions.has('store-rewound')).toBe(true)
   })
 
+  it('does not take a duplicate without a revision for an acknowledgment', async () => {
+    const { store } = await open('uncommitted')
+    const admin = await connect({ servers: server.address })
+    using publish = vi.spyOn(Object.getPrototypeOf(jetstream(admin)), 'publish')
+    await admin.close()
+
+    publish.mockResolvedValueOnce({ seq: 0, duplicate: true })
+    await store.put('k', 1)
+    expect(store.peek('k')).toBe(1)
+  })
+
+  it('loads a bucket whose last message has been removed', async () => {
+    await (await open('trimmed', 'file')).store.putMany(Object.entries({ a: 1, b: 2 }))
+    const admin = await connect({ servers: server.address })
+    await (await jetstreamManager(admin)).streams.deleteMessage('KV_trimmed', 2, false)
+    await admin.close()
+    expect([...(await open('trimmed', 'file')).store.keys()]).toEqual(['a'])
+  })
+
   it('finishes pending writes before its node leaves', async () => {
     const { node, store } = await open('leaving')
     const keys = Array.from({ length: 200 }, (_, i) => `k${i}`)

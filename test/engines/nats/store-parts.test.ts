@@ -44,11 +44,11 @@ async function fakeServer(version: string) {
 }
 
 /** A bucket whose server is simulated by the test. */
-function played(keys: number) {
+function played(keys: number, isLagging = false) {
   const clock = new FakeClock()
   const requests: { batch: number }[] = []
   const heard: string[] = []
-  const consumer = { num_pending: keys, delivered: { consumer_seq: 0 } }
+  const consumer = { num_pending: isLagging ? 0 : keys, delivered: { consumer_seq: 0 } }
   let inbox = ''
   let receive = (_error: Error | null, _message: object): void => {}
   const bucket = {
@@ -64,7 +64,7 @@ function played(keys: number) {
     },
     jsm: {
       consumers: { add: async () => consumer, info: async () => consumer },
-      streams: { info: async () => ({ state: { last_seq: keys } }) },
+      streams: { info: async () => ({ state: { last_seq: keys } }), getMessage: async () => (isLagging ? {} : null) },
     },
   } as unknown as OpenBucket
   const over = new AbortController()
@@ -115,6 +115,16 @@ describe('the watch of a bucket', () => {
     expect(bucket.heard).toEqual(['k1', 'k2'])
     bucket.send(0)
     expect(bucket.heard).toEqual(['k1', 'k2', 'k3', 'complete'])
+  })
+
+  it('does not complete while its replica lacks keys that the leader has', async () => {
+    await using bucket = played(2, true)
+    await bucket.started()
+    await bucket.pass(3)
+    bucket.send(0)
+    await bucket.pass(3)
+    bucket.send(0)
+    expect(bucket.heard).toEqual(['k1', 'k2', 'complete'])
   })
 
   it('completes when the outstanding keys have been deleted', async () => {

@@ -161,6 +161,13 @@ export async function watchBucket(
     request()
   }
 
+  /** The consumer may be on a replica that is catching up, so only the leader knows that no message is outstanding. */
+  const hasEverything = async (): Promise<boolean> => {
+    if (lastRevision >= last) return true
+    const query = { seq: lastRevision + 1, next_by_subj: `${prefix}>` }
+    return (await jsm.streams.getMessage(stream, query)) === null
+  }
+
   /** Detects changes that produce no message: purged entries, and a deleted consumer. */
   const checkStream = async (): Promise<void> => {
     const { state } = await jsm.streams.info(stream)
@@ -177,6 +184,7 @@ export async function watchBucket(
       throw error
     })
     if (consumer.num_pending > 0 || consumer.delivered.consumer_seq > delivered) return
+    if (!(await hasEverything()) || ended.signal.aborted) return
     lastRevision = state.last_seq
     completed()
   }
@@ -212,8 +220,9 @@ export async function watchBucket(
       }),
     })
 
+    const isEmpty = pending === 0 && (await hasEverything())
     signal.throwIfAborted()
-    if (pending === 0) completed()
+    if (isEmpty) completed()
     request()
     await abortable(Promise.race([failure, watch()]), signal)
   } catch (error) {

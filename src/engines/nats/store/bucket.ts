@@ -480,8 +480,15 @@ export class Bucket {
 
       const expect = previous === undefined ? {} : { expect: { lastSubjectSequence: previous } }
       try {
-        return (await js.publish(prefix + kvKey, bytes, { msgID, timeout: WRITE_TIMEOUT_MS, ...headers, ...expect }))
-          .seq
+        const { seq } = await js.publish(prefix + kvKey, bytes, {
+          msgID,
+          timeout: WRITE_TIMEOUT_MS,
+          ...headers,
+          ...expect,
+        })
+        // nats-server 2.10 acknowledges a duplicate with revision 0 while the first attempt is still uncommitted.
+        if (seq === 0) throw new DOMException('no majority has confirmed the write', 'TimeoutError')
+        return seq
       } catch (error) {
         if (isSent && isConflict(error)) return await this.#findWritten(open, kvKey, msgID)
         // The refusal of a retry says nothing about the first attempt.
