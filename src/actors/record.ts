@@ -149,7 +149,10 @@ export class ActorRecord {
 
   /** Deletes the state and the storage, which includes the tasks. */
   clear(): void {
-    const [createdAt, deletions]: Origin = this.#origin ?? [this.#committer.wallClock(), 0]
+    const [createdAt, deletions, firstVersion]: Origin = this.#origin ?? [this.#committer.wallClock(), 0]
+    // The earlier changes are gone, so a merge must judge the deletion by its own weight.
+    this.#weight = ChangeWeight.none
+    if (firstVersion !== undefined) this.#lastChanges = Array(ChangeWeight.state).fill(firstVersion)
     this.#origin = [createdAt, deletions + 1]
     this.#hadData = false
     this.state = undefined

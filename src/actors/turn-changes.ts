@@ -60,7 +60,7 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
 
   let weight: number = activation.alarm === record.alarm ? ChangeWeight.incidental : ChangeWeight.alarm
   if (turn.deletesActor) {
-    weight = ChangeWeight.state
+    weight = turn instanceof CallTurn ? ChangeWeight.state : ChangeWeight.incidental
     activation.isDeleted = true
     activation.state = undefined
     record.clear()

@@ -46,6 +46,7 @@ interface Side {
   readonly vector: VersionVector
   /** Whether the other side has deleted keys from the record's storage, or is about to. */
   readonly hasLostKeys: boolean
+  readonly hasConnections: boolean
   /** Whether the values of those keys are missing, because a 0.6.0 node does not upload them. */
   readonly isIncomplete?: boolean
 }
@@ -93,6 +94,8 @@ export class ActorMerge {
   readonly #deletedThere = new Set<string>()
   /** The IDs of the storage in which either side has keys other than connections. */
   readonly #filled = new Set<string | undefined>()
+  /** The IDs of the storage in which either side has connections. */
+  readonly #connected = new Set<string | undefined>()
   /** The keys of the leader's records that the joining node lacks. */
   readonly #ownOnly: string[] = []
   /** The joining node's markers. They follow the records, because a host drops the marker of storage that is in use. */
@@ -129,7 +132,8 @@ export class ActorMerge {
   observe({ key, bytes, version, origin }: MergeEntry): void {
     const { vector } = this.#table
     const storageId = storageIdOfKey(key)
-    if (storageId === undefined || isConnectionKey(key)) return
+    if (storageId === undefined) return
+    if (isConnectionKey(key)) return void this.#connected.add(storageId)
     this.#filled.add(storageId)
     const isSeenHere = vector.covers(version) || vector.covers(origin)
     if (!isSeenHere || this.#table.read(key) !== undefined) return
@@ -188,7 +192,8 @@ export class ActorMerge {
 
       const [key, own] = next.value
       const storageId = storageIdOfKey(key)
-      if (storageId !== undefined && !isConnectionKey(key)) this.#filled.add(storageId)
+      if (isConnectionKey(key)) this.#connected.add(storageId)
+      else if (storageId !== undefined) this.#filled.add(storageId)
       if ((storageId === undefined && !key.startsWith(RECORD_PREFIX)) || this.#theirKeys.has(key)) continue
       if (trusts(key)) this.storage.hold(key, undefined)
       if (isConnectionKey(key)) continue
@@ -245,7 +250,12 @@ export class ActorMerge {
     const record = summarize(this.#table.read(key)?.bytes)
     const id = record?.storageId
     const hasLostKeys = id !== undefined && (this.#deletedThere.has(id) || this.#theirKeys.has(TRASH_PREFIX + id))
-    return { record: this.#withoutConnections(record), vector: this.#table.vector, hasLostKeys }
+    return {
+      record: this.#withoutConnections(record),
+      vector: this.#table.vector,
+      hasConnections: this.#connected.has(id),
+      hasLostKeys,
+    }
   }
 
   #theirSide(record: RecordSummary | undefined): Side {
@@ -254,6 +264,7 @@ export class ActorMerge {
     return {
       record: this.#withoutConnections(record),
       vector: this.#theirs,
+      hasConnections: this.#connected.has(id),
       hasLostKeys,
       isIncomplete: this.#incomplete.has(id),
     }
@@ -322,7 +333,7 @@ function rank(side: Side, other: Side): number {
 function undoesDeletion(side: Side, other: Side): boolean {
   if (!hasDeleted(other, side) || side.isIncomplete) return false
   const weight = unseenChange(other, side)
-  return weight === ChangeWeight.none || (weight < ChangeWeight.state && unseenChange(side, other) > weight)
+  return weight < ChangeWeight.state && (side.hasConnections || unseenChange(side, other) > weight)
 }
 
 /** Undefined if the records are of unrelated actors. */

@@ -68,7 +68,7 @@ export class StorageMerge {
 
     const writes: MergedWrite[] = []
     for (const { key, kept, lost } of pairs) {
-      if (!isConnectionKey(key) && !(isUndone && kept !== undefined)) continue
+      if (!isConnectionKey(key) && !isUndone) continue
       held?.delete(key)
       this.#decided.add(key)
       // A 0.6.0 node does not upload a value that the leader has seen.

@@ -234,7 +234,7 @@ describe.each(['left', 'right'])("a merge of an actor's records that the %s side
   const closed = { [keyIn('A', 'session')]: undefined, ...connections('A', { ada: undefined }) }
 
   it('undoes what a cut-off host has written in onClose', () => {
-    const loser = { ...touched(created, 'none'), ...closed, [keyIn('A')]: 2 }
+    const loser = { ...touched(created, 'none'), ...closed, [keyIn('A')]: 2, [keyIn('A', 'task')]: 2 }
 
     expect(merge([room], [changed], [loser])).toEqual({ ...room, ...changed })
   })
@@ -243,6 +243,7 @@ describe.each(['left', 'right'])("a merge of an actor's records that the %s side
     ['in onClose, against a change', changed, 'none'],
     ['in onClose, against listeners', touched(record('old', [1, 0], 'A'), 'none'), 'none'],
     ['in an alarm, against a change', changed, 'incidental'],
+    ['in an alarm, against open sockets', touched(record('old', [1, 0], 'A'), 'incidental'), 'incidental'],
   ])('undoes a deletion %s', (_, winner, weight) => {
     expect(merge([room], [winner], [touched(deleted, weight), cleaned, closed])).toEqual({ ...room, ...winner })
   })
