@@ -25,7 +25,7 @@ groups:
       - alert: TsunagiSilent
         expr: >
           count by (job) (last_over_time(tsunagi_node_info[1d]))
-          unless count by (job) (up == 1)
+          unless count by (job) (up == 1 and on (job, instance) tsunagi_node_info)
         for: 1m
         labels: { severity: critical }
         annotations:

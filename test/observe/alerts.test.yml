@@ -80,6 +80,7 @@ tests:
     input_series:
       - { series: 'up{job="shop", instance="a"}', values: 1x10 0x40 }
       - { series: 'up{job="shop", instance="b"}', values: 1x10 0x40 }
+      - { series: 'up{job="shop", instance="sidecar"}', values: 1x50 }
       - { series: 'up{job="database", instance="c"}', values: 0x50 }
       - { series: 'tsunagi_node_info{job="shop", instance="a"}', values: 1x10 _x40 }
     alert_rule_test:

@@ -272,13 +272,15 @@ function credentialsError(reason: string, cause?: unknown): TsunagiError {
 /** Lists the node's own certificates and the CAs that issued them. A certificate used for both roles is listed once. */
 function ownCertificates(client: PemData, server: PemData | undefined): OwnCertificate[] {
   const found = new Map<string, OwnCertificate>()
+  // Peers verify a certificate in the opposite role, so its issuer can be in either bundle.
+  const trusted = [client, server].flatMap((material) => parseCertificates(material?.ca ?? ''))
   for (const [use, material] of [['server', server] as const, ['client', client] as const]) {
     const [own, ...intermediates] = parseCertificates(material?.cert ?? '')
     if (own === undefined) continue
     const same = found.get(own.fingerprint256)
     found.set(own.fingerprint256, { ...describeCertificate(own), use: same === undefined ? use : 'both' })
 
-    const authorities = [...intermediates, ...parseCertificates(material?.ca ?? '')]
+    const authorities = [...intermediates, ...trusted]
     // A bundle may still have the old copy of a CA that was renewed with the same key.
     authorities.sort((a, b) => Date.parse(b.validTo) - Date.parse(a.validTo))
     const issuerOf = (child: X509Certificate) => authorities.find((each) => child.checkIssued(each))

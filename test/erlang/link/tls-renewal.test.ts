@@ -110,6 +110,18 @@ describeTools('certificates', ['openssl'], () => {
     expect(logger.warn).toHaveBeenCalledOnce()
   })
 
+  it('depend on both CAs if each direction has its own', async () => {
+    using servers = new Authority(undefined, '/CN=servers')
+    using clients = new Authority(undefined, '/CN=clients')
+    using credentials = await open({
+      server: { ...servers.issue(), ca: clients.ca },
+      client: { ...clients.issue(), ca: servers.ca },
+    })
+
+    const authorities = credentials.settings.certificates.filter(({ use }) => use === 'authority')
+    expect(authorities.map(({ subject }) => subject)).toEqual(['CN=servers', 'CN=clients'])
+  })
+
   it('get no common name from a comma in another field', () => {
     using authority = new Authority()
     const { cert } = authority.issue({ subject: '/CN=guest/O=x, CN=admin' })
