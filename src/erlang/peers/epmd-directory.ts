@@ -33,6 +33,7 @@ export interface EpmdDirectory {
 
 /** How long another process may need to take over this machine's EPMD after the previous owner exits. */
 const EPMD_TAKEOVER_MS = 1_000
+const RETRY_DELAY_MS = 100
 
 /** Whether a query failed because no EPMD runs on a host. One that exits during a query causes a protocol error. */
 export function isEpmdDown(error: unknown): boolean {
@@ -42,13 +43,13 @@ export function isEpmdDown(error: unknown): boolean {
 
 /** Repeats a query of the local EPMD while that is failing over to another process. */
 export async function retryDuringFailover<T>(query: () => Promise<T>, clock: Clock, signal: AbortSignal): Promise<T> {
-  const until = clock.now() + EPMD_TAKEOVER_MS
-  for (;;) {
+  // Only the pauses count, because a stall also delays the takeover, which may be this process's job.
+  for (let pausedMs = 0; ; pausedMs += RETRY_DELAY_MS) {
     try {
       return await query()
     } catch (error) {
-      if (!isEpmdDown(error) || clock.now() >= until) throw error
-      await pause(EPMD_TAKEOVER_MS / 10, clock, signal)
+      if (!isEpmdDown(error) || pausedMs >= EPMD_TAKEOVER_MS) throw error
+      await pause(RETRY_DELAY_MS, clock, signal)
     }
   }
 }

@@ -1,8 +1,9 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, it } from 'vitest'
+import { systemClock } from '../../../src/base/clock.ts'
 import { EpmdError } from '../../../src/erlang/epmd/client.ts'
 import { startEpmd } from '../../../src/erlang/epmd/server.ts'
-import { type EpmdDirectory, withFailoverRetry } from '../../../src/erlang/peers/epmd-directory.ts'
+import { type EpmdDirectory, retryDuringFailover, withFailoverRetry } from '../../../src/erlang/peers/epmd-directory.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { Cluster } from '../../support/cluster.ts'
 
@@ -62,4 +63,14 @@ it('connects to a local peer while the EPMD is failing over', async () => {
   await epmd.close()
   await a.connect(b.name)
   expect(a.nodes()).toEqual([b.name])
+})
+
+it('keeps waiting for the next EPMD after a stall, which may have delayed the takeover too', async () => {
+  let attempts = 0
+  const stalling = { now: () => attempts * 5000, after: (_ms: number, run: () => void) => systemClock.after(0, run) }
+  const query = async () => {
+    if (++attempts < 3) throw new EpmdError('ERR_EPMD_UNREACHABLE', 'refused', { host: '127.0.0.1', port: 1 })
+    return 'found'
+  }
+  expect(await retryDuringFailover(query, stalling, new AbortController().signal)).toBe('found')
 })
