@@ -125,7 +125,12 @@ export class TermNormalizer {
     const term = exactCopy(meta, this.#options, this.#allowsAnyTerm) as Map<Term, Term>
     if (!this.#allowsAnyTerm) {
       dropUndefined(term)
-      checkJson(term, 'meta', true)
+      try {
+        checkJson(term, 'meta', true)
+      } catch (error) {
+        if (error instanceof Error) error.message += ' (set anyTerms to allow it)'
+        throw error
+      }
     }
     for (const name of [PHX_REF, PHX_REF_PREV]) {
       term.delete(name)

@@ -30,7 +30,7 @@ describe('dashboard options', () => {
     [{ viewers: 0 }, 'dashboard.viewers: expected an integer from 1 to 10000, got 0'],
     [{ token: 'short' }, /^dashboard\.token: expected 16 to 512 printable .* got 5 characters \(not shown\)$/],
     [{ token: 'with a space in the midst' }, /not shown/],
-    [{ token: false }, /got a boolean/],
+    [{ token: false }, /got a value of type boolean/],
     [{ host: '0.0.0.0' }, /^dashboard\.token: expected a token, because other machines can reach 0\.0\.0\.0/],
     [[], 'dashboard: expected an object of dashboard options, got an array of 0'],
   ])('%j are rejected', (options, message) => {
