@@ -148,11 +148,13 @@ export class ActorRecord {
   }
 
   /** Deletes the state and the storage, which includes the tasks. */
-  clear(): void {
+  clear(isForLostSocket: boolean): void {
     const [createdAt, deletions, firstVersion]: Origin = this.#origin ?? [this.#committer.wallClock(), 0]
-    // The earlier changes are gone, so a merge must judge the deletion by its own weight.
-    this.#weight = ChangeWeight.none
-    if (firstVersion !== undefined) this.#lastChanges = Array(ChangeWeight.state).fill(firstVersion)
+    // The socket may be open on the other side of a partition, so earlier changes must not make this deletion final.
+    if (isForLostSocket && firstVersion !== undefined) {
+      this.#weight = ChangeWeight.none
+      this.#lastChanges = Array(ChangeWeight.state).fill(firstVersion)
+    }
     this.#origin = [createdAt, deletions + 1]
     this.#hadData = false
     this.state = undefined

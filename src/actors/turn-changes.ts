@@ -58,12 +58,13 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
   let hasWrites = false
   if (turn.effects !== undefined) for (const effect of turn.effects) if (effect.keep?.()) hasWrites = true
 
+  const isLostSocket = !(turn instanceof CallTurn) && turn.name === 'onClose'
   let weight: number = activation.alarm === record.alarm ? ChangeWeight.incidental : ChangeWeight.alarm
   if (turn.deletesActor) {
-    weight = turn instanceof CallTurn ? ChangeWeight.state : ChangeWeight.incidental
+    weight = ChangeWeight.state
     activation.isDeleted = true
     activation.state = undefined
-    record.clear()
+    record.clear(isLostSocket)
     activation.alarm = null
   } else if (state !== undefined) {
     activation.state?.keep(state)
@@ -81,7 +82,6 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
   }
   if (turn.name === START && skipsDueAlarm(activation)) host.problems.alarmPostponed(activation)
   record.alarm = activation.alarm
-  const isLostSocket = !(turn instanceof CallTurn) && turn.name === 'onClose'
   if (!isLostSocket) record.noteChange(isIncidental(turn) ? ChangeWeight.incidental : weight)
   record.save()
   return true

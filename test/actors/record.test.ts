@@ -5,7 +5,7 @@ import { ChangeWeight, summarize } from '../../src/store/engine/actor-keys.ts'
 import type { Put } from '../../src/store/engine/engine.ts'
 import { Version } from '../../src/store/engine/version.ts'
 
-it('does not let a deletion inherit the weight of the changes that it discards', () => {
+it.each([true, false])('drops the weight of earlier changes only if a lost socket causes a deletion (%s)', (isLost) => {
   const first = `${new Version(1, 'a', 1)}`
   const entry = {
     bytes: encode([1, null, null, ['state'], [], 0, undefined, [1, 0, first]]),
@@ -14,8 +14,8 @@ it('does not let a deletion inherit the weight of the changes that it discards',
   const record = new ActorRecord('Room:a', entry, {} as Committer, { isStopped: false, abort() {} })
   record.noteChange(ChangeWeight.state)
 
-  record.clear()
+  record.clear(isLost)
 
   const [{ value }] = record.takeWrites()?.writes as [Put]
-  expect(summarize(encode(value as Term))?.lastChanges.map(String)).toEqual([first, first, first])
+  expect(summarize(encode(value as Term))?.lastChanges.map(String)).toEqual(isLost ? [first, first, first] : [])
 })

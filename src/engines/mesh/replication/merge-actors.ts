@@ -333,7 +333,8 @@ function rank(side: Side, other: Side): number {
 function undoesDeletion(side: Side, other: Side): boolean {
   if (!hasDeleted(other, side) || side.isIncomplete) return false
   const weight = unseenChange(other, side)
-  return weight < ChangeWeight.state && (side.hasConnections || unseenChange(side, other) > weight)
+  const lead = unseenChange(side, other) - weight
+  return weight < ChangeWeight.state && (lead > 0 || (lead === 0 && side.hasConnections))
 }
 
 /** Undefined if the records are of unrelated actors. */

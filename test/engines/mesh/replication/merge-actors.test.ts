@@ -248,6 +248,12 @@ describe.each(['left', 'right'])("a merge of an actor's records that the %s side
     expect(merge([room], [winner], [touched(deleted, weight), cleaned, closed])).toEqual({ ...room, ...winner })
   })
 
+  it("keeps a task's deletion against a side that has only read an actor with connections", () => {
+    const [deletion, read] = [touched(deleted, 'incidental'), touched(record('old', [1, 0], 'A'), 'none')]
+
+    expect(merge([room], [deletion, cleaned, closed], [read])).toEqual(deletion)
+  })
+
   it("keeps the loser's other writes, and marks the connections that it has closed", () => {
     const winner = { ...changed, [keyIn('A', 'both')]: 'winner' }
     const loser = { ...touched(created, 'incidental'), ...closed, [keyIn('A')]: 2, [keyIn('A', 'both')]: 'loser' }

@@ -8,6 +8,7 @@ import type { LogEntry, Outcome } from '../../../../src/engines/mesh/replication
 import type { Table, TableChange } from '../../../../src/engines/mesh/replication/table.ts'
 import { decode } from '../../../../src/erlang/term/index.ts'
 import {
+  ChangeWeight,
   MERGE_PREFIX,
   RECORD_PREFIX,
   storageIdOfKey,
@@ -134,7 +135,8 @@ class StorageSchedule extends ScheduledCluster {
 
     const isDeletion = className === DELETABLE && random.chance(0.12)
     const name = isDeletion || random.chance(0.2) ? undefined : this.#addKey(record)
-    if (isDeletion) record.clear()
+    if (isDeletion) record.clear(false)
+    if (isDeletion || name !== undefined) record.noteChange(ChangeWeight.state)
     record.save()
     if (!(await record.flush())) return
 
