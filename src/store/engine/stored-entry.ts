@@ -76,6 +76,9 @@ const FIRST_CHECK_INTERVALS = 2
 /** The maximum number of entries checked per interval, which takes about 1 ms. The rest wait for the next interval. */
 const MAX_CHECKS_PER_INTERVAL = 10_000
 
+/** Limits a store's decoded values by their encoded size. They can take several times as much of the heap. */
+const MAX_HEAP_SHARE_FOR_DECODED = 1 / 16
+
 /** Decides which entries may drop the bytes of unused values. See the `keep` option. */
 export interface DropRules {
   /** Whether a key's value must always stay in memory. */
@@ -100,6 +103,9 @@ export class FrozenValues implements ValueReader {
   /** The wheel's position. It advances only while the wheel has entries. */
   #interval = 0
   #size = 0
+  /** Without drop rules: the size of the wheel's entries, which may have been overwritten or evicted since. */
+  #decodedBytes = 0
+  #maxDecodedBytes: number | undefined
   #timer: Timer | undefined
 
   /**
@@ -121,7 +127,16 @@ export class FrozenValues implements ValueReader {
   }
 
   kept(entry: StoredEntry): void {
-    if (this.#rules === undefined && entry.size > SMALL_VALUE_BYTES) this.#add(entry, WHEEL_SLOTS)
+    if (this.#clock === undefined || this.#rules !== undefined || entry.size <= SMALL_VALUE_BYTES) return
+    this.#maxDecodedBytes ??= MAX_HEAP_SHARE_FOR_DECODED * heapLimitBytes()
+    if (this.#decodedBytes > this.#maxDecodedBytes) {
+      // The values that are in use return with their next read.
+      for (const slot of this.#wheel) for (const cached of slot.splice(0)) cached.dropValue()
+      this.#size = 0
+      this.#decodedBytes = 0
+    }
+    this.#decodedBytes += entry.size
+    this.#add(entry, WHEEL_SLOTS)
   }
 
   loaded(entry: StoredEntry): void {
@@ -159,6 +174,7 @@ export class FrozenValues implements ValueReader {
       else {
         this.#size--
         if (rules !== undefined) entry.dropBytes()
+        else this.#decodedBytes -= entry.size
       }
     }
 
@@ -397,8 +413,12 @@ export class StoredEntry implements Entry {
   forgetValue(interval: number): boolean {
     if (this.#lastUse === JUST_USED) this.#lastUse = interval
     if (interval - this.#lastUse < WHEEL_SLOTS) return false
-    this.#value = NOT_DECODED
+    this.dropValue()
     return true
+  }
+
+  dropValue(): void {
+    this.#value = NOT_DECODED
   }
 
   /** Drops the encoded bytes, unless the value is small. */

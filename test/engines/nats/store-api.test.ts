@@ -7,6 +7,7 @@ import { jetstream, jetstreamManager } from '@nats-io/jetstream'
 import { connect } from '@nats-io/transport-node'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { systemClock } from '../../../src/base/clock.ts'
+import { Bucket } from '../../../src/engines/nats/store/bucket.ts'
 import { nats } from '../../../src/engines/nats/store/index.ts'
 import { Expiries } from '../../../src/store/engine/expiries.ts'
 import { DELETIONS, expectInvalidation } from '../../store/stores.ts'
@@ -161,6 +162,13 @@ describeTools('a store on NATS, like one on any other engine,', ['nats-server'],
     await (await jetstreamManager(admin)).streams.deleteMessage('KV_trimmed', 2, false)
     await admin.close()
     expect([...(await open('trimmed', 'file')).store.keys()]).toEqual(['a'])
+  })
+
+  it('confirms the missing keys of a batch together', async () => {
+    const { store } = await open('missing')
+    using confirm = vi.spyOn(Bucket.prototype, 'catchUpAll')
+    await store.deleteMany(['a', 'b', 'c'])
+    expect(confirm).toHaveBeenCalledOnce()
   })
 
   it('finishes pending writes before its node leaves', async () => {

@@ -1,4 +1,5 @@
 import { describe, expect, it } from 'vitest'
+import { heapLimitBytes } from '../../../src/base/heap.ts'
 import { encodeValue, FrozenValues, StoredEntry } from '../../../src/store/engine/stored-entry.ts'
 import { Version } from '../../../src/store/engine/version.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
@@ -42,6 +43,18 @@ describe('a stored entry', () => {
     expect(entry.value).not.toBe(value)
     clock.advance(20_000)
     expect(clock.pending).toBe(0)
+  })
+
+  it('drops its decoded value early if decoded values would fill the heap', () => {
+    const values = new FrozenValues({}, new FakeClock())
+    const [first, second] = ['a', 'b'].map((key) =>
+      Object.defineProperty(new StoredEntry(values, key, version, long(key), undefined, undefined), 'size', {
+        value: heapLimitBytes() / 2,
+      }),
+    )
+    const before = [first?.value, second?.value]
+    expect(second?.value).toBe(before[1])
+    expect(first?.value).not.toBe(before[0])
   })
 
   it('drops its bytes, remembers their size, and can restore them', () => {

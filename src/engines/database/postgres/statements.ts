@@ -17,6 +17,14 @@ const LOCK_TIMEOUT = '500ms'
 /** How long a commit may wait for a row. It already has the locks of its keys, so only another program can hold the row. */
 const ROW_TIMEOUT = '5ms'
 
+/**
+ * Another client of a pooler can leave a stricter isolation level on a connection, whose snapshot would predate the
+ * statement's locks. The statement then asks for a setting that does not exist, and the error quotes its name.
+ */
+const IS_READ_COMMITTED = `current_setting(case current_setting('transaction_isolation')
+  when 'read committed' then 'transaction_isolation'
+  else 'the isolation level must be read committed, but a client of the pooler has changed it' end) <> ''`
+
 const IS_LIVE = `coalesce(expires_at > ${NOW}, true)`
 
 /**
@@ -71,7 +79,7 @@ export function createStatements(installation: Installation, lockTimeout: string
   // `pg_restore --clean` locks the entries first. Doing the same avoids deadlocks with it.
   const oneRow = `(select) one left join ${entries} on false`
   // The settings end with the transaction, so they do not affect the other clients of a pooler.
-  const limitsWaits = `set_config('lock_timeout', ${literal(lockTimeout ?? LOCK_TIMEOUT)}, true) <> ''`
+  const limitsWaits = `${IS_READ_COMMITTED} and set_config('lock_timeout', ${literal(lockTimeout ?? LOCK_TIMEOUT)}, true) <> ''`
   const rowTimeout = literal(lockTimeout ?? ROW_TIMEOUT)
   const isConfigured = `${limitsWaits} and set_config('search_path', ${searchPath}, true) <> ''`
   const canCall = `${isSameTable} and ${isConfigured}`

@@ -64,6 +64,8 @@ export class NatsStoreEngine implements StoreEngine {
   readonly #writeFailures: WriteFailures
   /** The last pending command of each key. A plain one is a single unconditional put that waits for no other command. */
   readonly #lastCommands = new Map<string, { readonly settled: Promise<unknown>; readonly isPlain: boolean }>()
+  /** The signals of the commands for which a majority has confirmed the local copy. Once is enough for a whole batch. */
+  readonly #confirmedCommands = new WeakSet<AbortSignal>()
   readonly #unregister: () => void
   /** The bucket's name and its configured servers. */
   readonly #location: string
@@ -368,7 +370,6 @@ export class NatsStoreEngine implements StoreEngine {
     write: (previous: number) => Promise<WriteResult>,
   ): Promise<WriteResult> {
     let latest: number | undefined
-    let isConfirmed = false
     for (;;) {
       const slot = this.bucket.slot(key)
       const entry = this.#entries.get(key)
@@ -388,10 +389,10 @@ export class NatsStoreEngine implements StoreEngine {
       }
 
       if (latest === undefined) latest = await this.bucket.catchUp(key, signal)
-      else if (!isConfirmed && !isSuperseded(expected, entry)) {
+      else if (!this.#confirmedCommands.has(signal) && !isSuperseded(expected, entry)) {
         // A leader that has lost its majority still answers, but does not have the newest writes.
         await this.bucket.catchUpAll(signal, true)
-        isConfirmed = true
+        this.#confirmedCommands.add(signal)
       } else if (expected === 'any') return { revision: this.bucket.applied, changed: false }
       else {
         const current = this.#liveEntry(key)?.version
