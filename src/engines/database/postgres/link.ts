@@ -15,9 +15,16 @@ const STANDBY_WAIT_ROUTINE = 'SyncRepWaitForLSN'
 const SETTINGS = `
   select pg_backend_pid(), current_setting('transaction_isolation'), current_setting('statement_timeout'),
     case when current_setting('neon.timeline_id', true) is null then current_setting('fsync') end,
-    current_setting('synchronous_commit')`
+    current_setting('synchronous_commit'), '${PROBE}'::bytea`
 
-type Settings = [pid: number, isolation: string, statementTimeout: string, fsync: string | null, synchronous: string]
+type Settings = [
+  pid: number,
+  isolation: string,
+  statementTimeout: string,
+  fsync: string | null,
+  synchronous: string,
+  probe: Buffer,
+]
 
 /** The open connections to a server whose settings are suitable. */
 export interface Link {
@@ -61,7 +68,9 @@ export async function openLink(url: string, poolSize: number, context: ConnectCo
   const { sql } = client
 
   const settings = await sql.unsafe(SETTINGS).values()
-  const [pid, isolation, statementTimeout, fsync, synchronousCommit] = settings[0] as Settings
+  const [pid, isolation, statementTimeout, fsync, synchronousCommit, probe] = settings[0] as Settings
+  // Version 3 of the client decodes every `bytea` as hex.
+  if (String(probe) !== PROBE) throw refusal("its client cannot read bytea_output: set it to 'hex' for this role")
   if (isolation !== 'read committed') {
     throw refusal(`default_transaction_isolation is '${isolation}': set it to 'read committed' for this role`)
   }
