@@ -388,7 +388,8 @@ export class NatsStoreEngine implements StoreEngine {
         latest = undefined
       }
 
-      if (latest === undefined) latest = await this.bucket.catchUp(key, signal)
+      const isKnownMissing = expected === 'any' && !holds && this.#confirmedCommands.has(signal)
+      if (latest === undefined && !isKnownMissing) latest = await this.bucket.catchUp(key, signal)
       else if (!this.#confirmedCommands.has(signal) && !isSuperseded(expected, entry)) {
         // A leader that has lost its majority still answers, but does not have the newest writes.
         await this.bucket.catchUpAll(signal, true)
