@@ -248,20 +248,26 @@ const MAX_HEAP_SHARE_FOR_STRINGS = 0.25
 /** Reading the heap's size takes microseconds, so it is read again only after this many bytes of values. */
 const HEAP_CHECK_INTERVAL_BYTES = 512 * 1024
 
+/** Above this, values are decoded for each read, so that scanning a full store cannot exhaust the heap. */
+const MAX_HEAP_SHARE_FOR_CACHING = 0.7
+
 // The heap is shared by all stores of the thread, and by snapshots that are still being received or loaded.
 let bytesUntilHeapCheck = 0
-let heapHasRoom = true
+let usedHeapShare = 0
 
-function storesAsString(length: number): boolean {
-  if (length <= SMALL_VALUE_BYTES) return true
-  if (length > MAX_STRING_BYTES) return false
-
+/** Returns a recent measurement of the heap's used share, before a value of `length` bytes is added. */
+function heapShare(length: number): number {
   bytesUntilHeapCheck -= length
   if (bytesUntilHeapCheck < 0) {
     bytesUntilHeapCheck = HEAP_CHECK_INTERVAL_BYTES
-    heapHasRoom = heapUsedBytes() < MAX_HEAP_SHARE_FOR_STRINGS * heapLimitBytes()
+    usedHeapShare = heapUsedBytes() / heapLimitBytes()
   }
-  return heapHasRoom
+  return usedHeapShare
+}
+
+function storesAsString(length: number): boolean {
+  if (length <= SMALL_VALUE_BYTES) return true
+  return length <= MAX_STRING_BYTES && heapShare(length) < MAX_HEAP_SHARE_FOR_STRINGS
 }
 
 /** Copies the bytes if they would otherwise pin a much larger buffer, such as a whole message. */
@@ -384,7 +390,7 @@ export class StoredEntry implements Entry {
     this.#lastUse = JUST_USED
     if (this.#value !== NOT_DECODED) return this.#value
     const { value, shared } = this.#reader.read(this.bytes)
-    if (shared) {
+    if (shared && heapShare(this.size) < MAX_HEAP_SHARE_FOR_CACHING) {
       this.#value = value
       this.#reader.kept?.(this)
     }
