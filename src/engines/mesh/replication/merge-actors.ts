@@ -340,7 +340,8 @@ function undoesDeletion(side: Side, other: Side): boolean {
 /** Undefined if the records are of unrelated actors. */
 function losingChange(winner: Side, loser: Side): LosingChange | undefined {
   if (winner.record?.createdAt !== loser.record?.createdAt) return undefined
-  if (hasDeleted(loser, winner)) return 'deleted'
+  // With three sides, the loser may have cleaned up the winner's storage, and then taken an earlier record in a merge.
+  if (hasDeleted(loser, winner) || (winner.hasLostKeys && hasDeleted(winner, loser))) return 'deleted'
   return unseenChange(loser, winner) === ChangeWeight.none ? 'closed' : 'written'
 }
 
