@@ -153,7 +153,7 @@ export class ActorRecord {
     // The socket may be open on the other side of a partition, so earlier changes must not make this deletion final.
     if (isForLostSocket && firstVersion !== undefined) {
       this.#weight = ChangeWeight.none
-      this.#lastChanges = Array(ChangeWeight.state).fill(firstVersion)
+      this.#lastChanges = new Array(ChangeWeight.state).fill(firstVersion)
     }
     this.#origin = [createdAt, deletions + 1]
     this.#hadData = false

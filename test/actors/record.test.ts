@@ -16,6 +16,6 @@ it.each([true, false])('drops the weight of earlier changes only if a lost socke
 
   record.clear(isLost)
 
-  const [{ value }] = record.takeWrites()?.writes as [Put]
+  const [{ value }] = (record.takeWrites()?.writes ?? []) as [Put]
   expect(summarize(encode(value as Term))?.lastChanges.map(String)).toEqual(isLost ? [first, first, first] : [])
 })
