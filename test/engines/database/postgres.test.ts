@@ -173,6 +173,22 @@ describeServer(POSTGRES, 'the driver', (server) => {
       await Promise.all(Array.from('abcdefghij', use))
     })
 
+    it('refuses writes once another client has changed the isolation level of its connections', async () => {
+      await using pooler = await startPgBouncer(server().port)
+      await using nodes = await readyStores([postgres(pooler.url)])
+
+      // Overlapping transactions hold all of the pool's connections, so each gets the setting.
+      const leak = async (connections: number): Promise<void> => {
+        await using sql = connect(pooler.url)
+        await sql.begin(async (transaction) => {
+          await transaction.unsafe("set default_transaction_isolation = 'repeatable read'")
+          if (connections > 1) await leak(connections - 1)
+        })
+      }
+      await leak(3)
+      await expect(nodes.stores[0].put('k', 1)).rejects.toThrow('read committed')
+    })
+
     it('applies every write once, never has two lock holders, and delivers changes', async () => {
       await using pooler = await startPgBouncer(server().port)
       await using nodes = await readyStores([0, 1, 2].map(() => postgres(pooler.url)))
