@@ -100,6 +100,8 @@ export class ActorMerge {
   readonly #ownOnly: string[] = []
   /** The joining node's markers. They follow the records, because a host drops the marker of storage that is in use. */
   readonly #markers: MergeEntry[] = []
+  /** The markers for the storage of discarded records. */
+  readonly #cleanups: MergedWrite[] = []
   /** The side whose record wins, for each storage that both records name. */
   readonly #winners = new Map<string, 'own' | 'theirs'>()
   /** By the key of the record. */
@@ -147,6 +149,20 @@ export class ActorMerge {
     const record = entry.key.startsWith(RECORD_PREFIX) ? summarize(entry.bytes) : undefined
     if (record !== undefined) this.#pending.set(entry.key, [entry, record])
     return record !== undefined
+  }
+
+  /**
+   * Called for an entry that the leader has deleted, and that the joining node has kept in a merge with a third side.
+   * If it is a record, that merge may have added keys to its storage, which the leader's cleanup has not seen.
+   */
+  discard({ key, bytes }: MergeEntry): void {
+    const storageId = key.startsWith(RECORD_PREFIX) ? summarize(bytes)?.storageId : undefined
+    if (storageId !== undefined) this.#cleanups.push(toWrite(TRASH_PREFIX + storageId, key.slice(RECORD_PREFIX.length)))
+  }
+
+  /** Call it once all storage keys are merged. */
+  takeCleanups(): MergedWrite[] {
+    return this.#cleanups.splice(0)
   }
 
   /** Whether a key holds the alarm or the wake time of a deferred record. It is then written with that record. */
@@ -323,10 +339,16 @@ function rank(side: Side, other: Side): number {
   const sharesStorage = record?.storageId === rival?.storageId
   if (isEmptied(other, side) && record?.storageId !== undefined && !sharesStorage) return 1
   // Between versions of one actor, missing keys are just keys that the actor has deleted.
-  const isSameActor = sharesStorage || (Boolean(record?.createdAt) && record?.createdAt === rival?.createdAt)
+  const isSameActor = sharesStorage || haveSameStart(side, other)
   if (other.hasLostKeys && !side.hasLostKeys && !isSameActor) return 2
   if (record?.hasData !== true || record.createdAt === rival?.createdAt) return 0
   return !rival?.hasData || (record.createdAt ?? 0) < (rival.createdAt ?? 0) ? 1 : 0
+}
+
+/** Whether both records descend from one first commit. A reused id keeps its `createdAt`, so that alone does not tell. */
+function haveSameStart({ record }: Side, { record: rival }: Side): boolean {
+  if (!record?.createdAt || record.createdAt !== rival?.createdAt) return false
+  return record.deletions + rival.deletions === 0 || record.firstVersion?.equals(rival.firstVersion) === true
 }
 
 /** A cut-off host takes a busy room for an abandoned one, and may delete it in `onClose`, or later in an alarm or a task. */
@@ -342,6 +364,8 @@ function losingChange(winner: Side, loser: Side): LosingChange | undefined {
   if (winner.record?.createdAt !== loser.record?.createdAt) return undefined
   // With three sides, the loser may have cleaned up the winner's storage, and then taken an earlier record in a merge.
   if (hasDeleted(loser, winner) || (winner.hasLostKeys && hasDeleted(winner, loser))) return 'deleted'
+  // Or earlier merges chose different winners, and each side has moved the other's keys into its own storage.
+  if (winner.hasLostKeys && loser.hasLostKeys && winner.record?.storageId !== loser.record?.storageId) return 'deleted'
   return unseenChange(loser, winner) === ChangeWeight.none ? 'closed' : 'written'
 }
 

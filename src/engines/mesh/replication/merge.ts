@@ -157,7 +157,8 @@ export class Merge {
     const own = this.#table.read(key)
     if (own === undefined) {
       const deletion = this.#tombstones.get(key)?.version
-      if (isSeenHere || this.#actors.defer(entry)) return
+      if (isSeenHere) return this.#actors.discard(entry)
+      if (this.#actors.defer(entry)) return
       // A value that expired or was evicted leaves no tombstone, so the sessions are consulted too.
       const id = this.#theirRequests.requestOf(origin)
       const isResent = id !== undefined && this.#table.isOver(id.client, id.request)
@@ -216,6 +217,7 @@ export class Merge {
       if (this.#undecided.length === 0 && this.#actors.storage.isDone) {
         // Markers wait for the next turn, in which the table has the markers that this merge has written.
         for (const marker of this.#actors.takeMarkers(this.#batchSize)) this.#resolveConflict(marker, merged)
+        merged.write(this.#actors.takeCleanups())
         for (const conflict of this.#actors.take(this.#batchSize)) this.#resolveActor(conflict, merged)
       }
       operations.push(...merged.operations())

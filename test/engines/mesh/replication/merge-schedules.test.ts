@@ -27,6 +27,8 @@ describe('in random schedules, a merge', () => {
     [39, 'the other side rejects a resent commit'],
     [40, 'a merge brings more keys during a cleanup'],
     [98, 'the other side deletes an actor that a resent commit has created'],
+    [7_100_164, 'a third side has added a key to a deleted actor'],
+    [7_100_457, "two sides have moved each other's keys"],
     [20_260_994, "a third side has cleaned up the winner's storage"],
   ])('keeps storage consistent with seed %i, in which %s', OPTIONS, async (seed) => {
     expect((await checkStorage({ seed })).commits).toBeGreaterThan(0)
