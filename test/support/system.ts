@@ -4,7 +4,7 @@ import { existsSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { describeNeeding } from './tools.ts'
 
-/** Whether `/proc` describes this machine's processes and sockets. Under Wine, it describes those of the host. */
+/** Whether `/proc` describes this machine's processes and sockets. Under Wine, it describes the Linux host instead. */
 export const hasProc = process.platform === 'linux' && existsSync('/proc/net/tcp')
 
 const hasSecondLoopback = await new Promise<boolean>((resolve) => {

@@ -17,7 +17,7 @@ type Outgoing = readonly [from: Source, to: Target, message: FramedMessage, sets
 
 /** Passes messages to the scheduler, with their sets in the peer's layout. */
 export class MapSetLayout {
-  /** The size of the messages that wait for the peer's answer. */
+  /** The size of the messages queued until the peer answers. */
   heldBytes = 0
   readonly #fragments: FragmentScheduler
   readonly #probe: MapSetProbe | undefined

@@ -56,7 +56,7 @@ export interface TrackerSetup {
   readonly events: TrackerEvents
   /** The number of entries in all shards, which `maxEntries` limits. */
   totalSize(): number
-  /** A running check of this node's entries, which must not be sent until it ends. */
+  /** A running check of this node's entries, which must not be sent until it finishes. */
   checking?(): Promise<void> | undefined
 }
 

@@ -8,7 +8,7 @@ import type { Table } from './table.ts'
  * What the losing side has done to the application's keys in the winner's storage.
  *
  * - `closed`: at most, it has run `onClose` for sockets that it could not reach. That is undone.
- * - `deleted`: it has deleted the actor. That is undone too.
+ * - `deleted`: it has deleted the actor, or moved its keys to another storage. That is undone too.
  * - `written`: it may have acknowledged writes, which stay. The effects of its `onClose` hooks stay with them, so the
  *   connections that it lacks are marked as outdated, and their clients reconnect.
  */
@@ -18,7 +18,7 @@ export type LosingChange = 'closed' | 'deleted' | 'written'
  * The storage keys that follow their actor's record in a merge. They are held back until the conflicts are known.
  *
  * Connections belong with the state, which has seen their `onConnect` and not their `onClose`. So if an actor's records
- * conflict, its connections become exactly those of the winner. For its other keys, see {@link LosingChange}.
+ * conflict, it keeps exactly the winner's connections. For its other keys, see {@link LosingChange}.
  */
 export class StorageMerge {
   readonly #table: Table

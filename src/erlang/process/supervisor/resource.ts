@@ -27,7 +27,7 @@ export interface Closable {
 export type ResourceStart = (self: Process) => Resource | PromiseLike<Resource>
 
 /**
- * The share of `shutdown` for which a server's connections are awaited. A WebSocket never ends by itself, and must not
+ * The share of `shutdown` for which a server's connections are awaited. A WebSocket stays open indefinitely, and must not
  * use up the 5 seconds that `node.close()` gives the whole tree.
  */
 const CONNECTIONS_SHARE = 0.8
