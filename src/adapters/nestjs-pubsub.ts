@@ -164,7 +164,7 @@ export class PubSubEndpoint implements NestEndpoint {
     this.#pings.delete(node)
   }
 
-  /** Both clients and servers speak up, because after a pause only one of them has seen the other go and return. */
+  /** Clients and servers both announce themselves, because after a pause only one side has noticed the absence. */
   readonly #introduce = (): void => (this.#patterns === undefined ? this.#callRoll() : this.#announceTo(undefined))
 
   #announceTo(client: EndpointAddress | undefined): void {

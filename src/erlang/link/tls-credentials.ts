@@ -148,7 +148,7 @@ export class TlsCredentials implements Disposable {
 
     const digest = hashSettings(resolved, client, server)
     if (digest === this.#digest) {
-      // No digest shows what a function has captured, such as a list of denied peers.
+      // A digest cannot detect a change in what a function has captured, such as a list of denied peers.
       this.#settings = { ...this.#settings, ...resolved }
       return false
     }

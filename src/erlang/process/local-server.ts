@@ -57,7 +57,7 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   /** Whether the latest handler was `handleContinue`. */
   #isContinuing = false
   /**
-   * Once the server is closing, when a continuation can no longer request another one. It may be an endless loop,
+   * The time after which a closing server accepts no further continuations. They may form an endless loop,
    * which must also end under a fake clock.
    */
   #chainsEndAt: number | undefined

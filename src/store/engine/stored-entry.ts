@@ -130,7 +130,7 @@ export class FrozenValues implements ValueReader {
     if (this.#clock === undefined || this.#rules !== undefined || entry.size <= SMALL_VALUE_BYTES) return
     this.#maxDecodedBytes ??= MAX_HEAP_SHARE_FOR_DECODED * heapLimitBytes()
     if (this.#decodedBytes > this.#maxDecodedBytes) {
-      // The values that are in use return with their next read.
+      // Values that are still in use are cached again by their next read.
       for (const slot of this.#wheel) for (const cached of slot.splice(0)) cached.dropValue()
       this.#size = 0
       this.#decodedBytes = 0

@@ -75,7 +75,7 @@ export interface CallProcessorHost extends StoredValues {
  * Backpressure threshold. New calls wait while more unwritten bytes than this are pending, so that they fit in a write.
  */
 const MAX_DRAFT_BYTES = 16 * 1024 * 1024
-/** How long the code of a failed async call is followed at least, to notice its late changes. */
+/** The minimum time for which a failed call's async context is tracked, to detect changes after its rollback. */
 const LATE_CHANGE_WINDOW_MS = 10_000
 /** An upper bound on the size of a stored reply, excluding its value. */
 const REPLY_OVERHEAD_BYTES = 32

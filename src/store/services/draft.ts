@@ -161,7 +161,7 @@ export class Draft {
    * Returns the changes for the next write and finalizes the completed calls. `written` must be called before the next
    * `take`.
    *
-   * @param keepsContext whether to keep following async code even if no call is running
+   * @param keepsContext whether to keep tracking async contexts even if no call is running
    */
   take(keepsContext = false): Map<string, Term | undefined> {
     for (const transaction of this.#open) {

@@ -1,7 +1,7 @@
 /** @module-tag isolated */
 import { describe, expect, it } from 'vitest'
 import { NoAtomCache, OutgoingAtomCache } from '../../../src/erlang/link/atom-cache.ts'
-import { MessageWriter } from '../../../src/erlang/link/link-sender.ts'
+import { MessageWriter } from '../../../src/erlang/link/message-writer.ts'
 import { atom, type Term } from '../../../src/erlang/term/index.ts'
 import { Writer } from '../../../src/erlang/term/writer.ts'
 import { A, pid } from './joined-links.ts'

@@ -351,7 +351,10 @@ function haveSameStart({ record }: Side, { record: rival }: Side): boolean {
   return record.deletions + rival.deletions === 0 || record.firstVersion?.equals(rival.firstVersion) === true
 }
 
-/** A cut-off host takes a busy room for an abandoned one, and may delete it in `onClose`, or later in an alarm or a task. */
+/**
+ * A host that is cut off sees its actors lose their sockets, although they are in use on the other side. An actor may
+ * then delete itself in `onClose`, or later in an alarm or a task.
+ */
 function undoesDeletion(side: Side, other: Side): boolean {
   if (!hasDeleted(other, side) || side.isIncomplete) return false
   const weight = unseenChange(other, side)

@@ -112,7 +112,7 @@ export class Bucket {
   #reason: TsunagiError | undefined
   /** The last transient server error. Cleared when a request succeeds. */
   #transientError: TsunagiError | undefined
-  /** False once the user's permissions or the stream's `deny_delete` have refused it. */
+  /** False once the user's permissions or the stream's `deny_delete` have refused a message's deletion. */
   #canDeleteMessages = true
   #mode: WatchMode = 'pull'
   /** How many loads have started since the last complete one. */
