@@ -25,7 +25,7 @@ async function stop({ process }: Instance): Promise<void> {
 }
 
 describeNeeding(PAGE, missingForPostgres, () => {
-  it('keeps counting through a rolling deploy and a full restart, without a warning', {
+  it('keeps counting through both kinds of rolling deploy and a full restart, without a warning', {
     timeout: 240_000,
   }, async () => {
     await using database = await PostgresServer.start({ fsync: 'on' })
@@ -65,6 +65,11 @@ describeNeeding(PAGE, missingForPostgres, () => {
     for (const [index, old] of instances.entries()) {
       instances[index] = await start()
       await Promise.all([stop(old), visit(instances)])
+    }
+
+    for (const [index, old] of instances.entries()) {
+      await Promise.all([stop(old), visit(instances.filter((other) => other !== old))])
+      instances[index] = await start()
     }
 
     await Promise.all(instances.map(stop))

@@ -204,7 +204,8 @@ export class QueueClient {
   }
 
   #timeoutError(timeoutMs: number): TsunagiError {
-    const why = this.#service.node === undefined ? 'no process serves them' : `${this.#service.node} serves them`
+    const why =
+      this.#service.node === undefined ? 'no reachable process serves them' : `${this.#service.node} serves them`
     return new TsunagiError('ERR_TIMEOUT', `the queues did not respond within ${Math.round(timeoutMs)} ms: ${why}`)
   }
 

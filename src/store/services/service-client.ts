@@ -105,7 +105,7 @@ export class ServiceClient {
     const timeoutError = (): Error => {
       recordCallTimeout(conditions, `the service ${this.name}`, timeout, this.node)
       const unused = internalsOf(this.#host).groups.explainUnused('service', this.name)
-      const why = this.#instance === undefined ? `no node runs it${unused}` : `it runs on ${this.node}`
+      const why = this.#instance === undefined ? `no reachable node runs it${unused}` : `it runs on ${this.node}`
       return new TsunagiError(
         'ERR_TIMEOUT',
         `the service ${this.name} did not answer within ${Math.round(timeout)} ms: ${why}`,

@@ -226,7 +226,7 @@ describe('a service', () => {
     const late = node.service('count').call({ add: 1 }, { timeout: 100 })
     await expect(late).rejects.toMatchObject({
       code: 'ERR_TIMEOUT',
-      message: expect.stringContaining('no node runs it'),
+      message: expect.stringContaining('no reachable node runs it'),
     })
     const answer = node.service('count').call({ add: 1 })
     stores[0].service('count', counter(node))
