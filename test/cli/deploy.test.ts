@@ -105,7 +105,8 @@ describe('examples/deploy', () => {
       Number.parseInt(compose.stop_grace_period, 10),
       Number(/kill_timeout = "(\d+)s"/.exec(fly)?.[1]),
     ]
-    expect(killTimeouts).toEqual([35, 35, 30, 30])
+    // A shutdown takes up to 32 seconds, and Kubernetes also counts the `preStop` delay.
+    expect(killTimeouts).toEqual([40, 40, 35, 35])
   })
 
   const containers = (): void => {
