@@ -114,7 +114,7 @@ describeTools('the first line of the dashboard and of tsunagi status names the r
   it('a certificate expires soon', async () => {
     using authority = new Authority()
     const files = (name: string) => ({ certfile: authority.at(`${name}.crt`), keyfile: authority.at(`${name}.key`) })
-    authority.write('node')
+    authority.write('node', { from: -30 })
     authority.write('guest', { until: 300 })
     const { certfile, keyfile } = files('node')
     const guest = `{certfile,"${files('guest').certfile}"},{keyfile,"${files('guest').keyfile}"},{cacertfile,"${authority.at('ca.crt')}"}`

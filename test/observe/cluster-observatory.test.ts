@@ -254,7 +254,7 @@ describe('an observatory', () => {
   it('shows the TLS details of links, and the certificates', async () => {
     using authority = new Authority()
     await using cluster = await Cluster.create()
-    const tls = { ...authority.issue(), ca: authority.ca }
+    const tls = { ...authority.issue({ from: -30 }), ca: authority.ca }
     const a = await cluster.start('a', { tls })
     const b = await cluster.start('b', { tls, connectTo: a.name })
     await a.ready()

@@ -115,8 +115,8 @@ describeServer(REDIS, 'the driver', (shared) => {
   })
 
   it("combines the URL's user name with the client's password", async () => {
-    await server().command('acl', 'setuser', 'shop', 'on', '>secret', '~*', '&*', '+@all')
-    const engine = redis(server().url.replace('//', '//shop@'), { client: { password: 'secret' } })
+    await server().command('acl', 'setuser', 'named', 'on', '>secret', '~*', '&*', '+@all')
+    const engine = redis(server().url.replace('//', '//named@'), { client: { password: 'secret' } })
     await using nodes = await readyStores([engine])
     expect(await nodes.stores[0].increment('n')).toBe(1)
   })
@@ -131,7 +131,7 @@ describeServer(REDIS, 'the driver', (shared) => {
 
     await expect(store.put('k', 1)).rejects.toMatchObject(refusal(/OOM/))
     await store.lock('job', () => store.delete('k'))
-    expect(reportFailure.mock.calls).toMatchObject([[{ reason: expect.stringContaining('maxmemory') }]])
+    expect(reportFailure.mock.calls).toMatchObject([[{ error: refusal(/maxmemory/) }]])
     expect(conditions.has('failing-writes')).toBe(true)
 
     await full.command('config', 'set', 'maxmemory', '0')
