@@ -95,7 +95,8 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
 function adviceForServer({ engine, missing, server }: StoreReport): string {
   if (missing?.includes(' is read-only: ')) return 'Make the server writable, or point its address at the primary.'
   if (missing?.includes(' is blocked: ')) return 'End the blocking transaction, or restore the standby.'
-  if (missing?.includes(' cannot be used: ')) return 'The server is reachable. Check the credentials and permissions.'
+  if (missing?.includes(' cannot be used: '))
+    return 'The server is reachable. Check the credentials, permissions and free space.'
   return `Check ${server ?? `the ${engine} server`} and the network.`
 }
 

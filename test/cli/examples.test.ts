@@ -58,7 +58,14 @@ async function startShop(path: string, storeUrl: string, browser: { cookie: stri
     return client
   }
 
-  return { run, urls, served, request, connect, [Symbol.asyncDispose]: () => run[Symbol.asyncDispose]() }
+  /** Kills the workers and their parent, which is stopped first so that it cannot replace them. */
+  const crash = async (workers: readonly number[]): Promise<void> => {
+    run.kill('SIGSTOP')
+    for (const pid of workers) process.kill(pid, 'SIGKILL')
+    await run[Symbol.asyncDispose]()
+  }
+
+  return { run, urls, served, request, connect, crash, [Symbol.asyncDispose]: () => run[Symbol.asyncDispose]() }
 }
 
 /** @param storeUrl the value of `TSUNAGI_STORE`, given the example's folder */
@@ -90,15 +97,15 @@ function testShop(storeUrl: (path: string) => Promise<string> | string): void {
     expect(run.output.filter((line) => line.includes('cannot share'))).toEqual([])
     if (url === '') return
 
-    // Everything except memory also survives a crash of all processes. Stop the parent first, or it replaces them.
+    // Everything except memory also survives a crash of all processes.
     await request(`${urls[1]}/cart`, 'item=tea')
-    run.kill('SIGSTOP')
-    for (const pid of [replacement, ...others]) process.kill(pid, 'SIGKILL')
-    await run[Symbol.asyncDispose]()
+    await shop.crash([replacement, ...others])
 
     await using restarted = await startShop(folder.path, url, browser)
-    await restarted.served(restarted.urls[0])
+    const workers = await Promise.all(restarted.urls.map((url) => restarted.served(url)))
     expect(await (await request(restarted.urls[0])).text()).toContain('1 in the cart')
+    // A graceful shutdown would still be writing to the folder while it is removed.
+    await restarted.crash(workers)
   })
 }
 

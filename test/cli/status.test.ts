@@ -181,5 +181,6 @@ describe('tsunagi status', () => {
     const { code, text } = await runCommand(['status'], empty)
     expect(code).toBe(1)
     expect(text).toMatch(/EPMD|no node is running on this host/)
+    expect(text).toMatch(/tsunagi status (NODE|app@)/)
   })
 })
