@@ -79,12 +79,23 @@ async function examine(
 
   const endpoint = { host: peer.host, port }
   if (!(await checkPort(endpoint, checks, clock, signal))) return
-  if (!(await checkConnect(node, address, peer.name, endpoint, checks, signal))) return
 
-  await checkTicks(node, peer.name, checks, signal)
-  if (!checks.failed) await checkExposure(node, peer, checks, signal)
-  await checkMesh(node, peer.name, checks, signal)
+  const dialErrors = new Map<string, Error>()
+  const onConnectFailed = (other: string, error: Error): void => void dialErrors.set(other, error)
+  node.on('connect-failed', onConnectFailed)
+  try {
+    if (!(await checkConnect(node, address, peer.name, endpoint, checks, signal))) return
+
+    await checkTicks(node, peer.name, checks, signal)
+    if (!checks.failed) await checkExposure(node, peer, checks, signal)
+    await checkMesh(node, peer.name, dialErrors, checks, signal)
+  } finally {
+    node.off('connect-failed', onConnectFailed)
+  }
 }
+
+/** The connection attempts that have failed during a diagnosis, by node. */
+type DialErrors = ReadonlyMap<string, Error>
 
 /** Caps both the number of names listed in a message and the number of unconnected nodes that are probed. */
 const MAX_LISTED_NODES = 20
@@ -181,13 +192,19 @@ function parseTickTime(answer: Term): number | undefined {
 }
 
 /**
- * Checks that a visible node can reach every node in the cluster it joins. If it cannot, `global` in OTP 25 and newer
- * disconnects it as soon as any node loses its link to it, to prevent overlapping partitions.
+ * Checks that a visible node can reach every node in the cluster it joins. If it cannot, `global` takes it out of the
+ * cluster, which may happen before this check can ask the peer for its nodes.
  */
-export async function checkMesh(node: LocalNode, name: string, checks: Checks, signal: AbortSignal): Promise<void> {
+async function checkMesh(
+  node: LocalNode,
+  name: string,
+  dialErrors: DialErrors,
+  checks: Checks,
+  signal: AbortSignal,
+): Promise<void> {
   const skip = (message: string): void => {
     if (node.nodes().includes(name)) checks.add({ step: 'mesh', status: 'skipped', message })
-    else checks.fail('mesh', { message: 'the link closed during the diagnosis', advice: LINK_CLOSED_ADVICE })
+    else checks.fail('mesh', explainClosedLink(node, name, dialErrors))
   }
   if (!internalsOf(node).visible) return skip('this node is hidden, so `global` ignores it')
   if (!node.nodes('visible').includes(name)) return skip(`${name} is hidden, so \`global\` ignores it`)
@@ -218,8 +235,24 @@ export async function checkMesh(node: LocalNode, name: string, checks: Checks, s
     return void checks.ok('mesh', `this node is also connected to all of its ${others.length} other nodes`)
 
   const message = `it is connected to nodes that this node cannot reach: ${unreached.join('; ')}`
-  const advice =
-    'Make all of them reachable, or run this node hidden (the default). Otherwise `global` closes its links when one of them ' +
-    'goes down, and logs "requested disconnect from node … in order to prevent overlapping partitions".'
-  checks.add({ step: 'mesh', status: 'warning', message, advice })
+  checks.add({ step: 'mesh', status: 'warning', message, advice: UNREACHABLE_NODES_ADVICE })
+}
+
+const UNREACHABLE_NODES_ADVICE =
+  'Make all of them reachable, or run this node hidden (the default). Otherwise `global` closes its links ' +
+  'in order to prevent overlapping partitions.'
+
+function explainClosedLink(
+  node: LocalNode,
+  name: string,
+  dialErrors: DialErrors,
+): { readonly message: string; readonly advice: string } {
+  const message = 'the link closed during the diagnosis'
+  const unreached = [...dialErrors]
+    .filter(([other]) => other !== name && !node.nodes().includes(other))
+    .map(([other, error]) => `${other} (${error.message})`)
+  if (!internalsOf(node).visible || unreached.length === 0) return { message, advice: LINK_CLOSED_ADVICE }
+
+  const list = unreached.slice(0, MAX_LISTED_NODES).join('; ')
+  return { message: `${message}, and this node cannot reach: ${list}`, advice: UNREACHABLE_NODES_ADVICE }
 }

@@ -6,7 +6,7 @@ import { type AddressInfo, createServer, type Server, type Socket } from 'node:n
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { systemClock } from '../../src/base/clock.ts'
 import { adviceByCode } from '../../src/cluster/diagnosis/connect.ts'
 import { type Check, type Diagnosis, diagnose, type Step } from '../../src/cluster/index.ts'
@@ -261,7 +261,7 @@ describeOtp('diagnose', (release) => {
     expect(await erl.eval('gen_server:call(net_kernel, ticktime)')).toBe('60000')
   })
 
-  it('warns a visible node that reaches only part of the cluster, because `global` will disconnect it', async () => {
+  it('names the members that a visible node cannot reach, even if it has left the cluster because of them', async () => {
     await using scene = await Scene.open(release)
     // Otherwise `global` may close the link before the last step.
     const args = ['-kernel', 'prevent_overlapping_partitions', 'false']
@@ -270,10 +270,22 @@ describeOtp('diagnose', (release) => {
     const whole = await diagnose(await scene.node({ visible: true }), a.name, ample)
     expect(whole.checks.at(-1)).toMatchObject({ step: 'mesh', status: 'ok' })
     await b.eval(`net_kernel:allow(['${a.name}'])`)
-    const { healthy, checks } = await diagnose(await scene.node({ visible: true }), a.name, ample)
-    const check = checks.at(-1)
-    expect([healthy, check?.step, check?.status]).toEqual([true, 'mesh', 'warning'])
-    expect(check?.message).toContain(`${b.name} (${b.name} does not allow this node to connect`)
-    expect(check?.advice).toContain('in order to prevent overlapping partitions')
+    const finding = {
+      step: 'mesh',
+      message: expect.stringContaining(`${b.name} (${b.name} does not allow this node to connect`),
+      advice: expect.stringContaining('in order to prevent overlapping partitions'),
+    }
+
+    // Without `global`, the link stays open.
+    const staying = await diagnose(await scene.node({ visible: true, connectAll: false }), a.name, ample)
+    expect(staying.healthy).toBe(true)
+    expect(staying.checks.at(-1)).toMatchObject({ ...finding, status: 'warning' })
+
+    // With `global`, the node leaves the cluster. Its question to the peer is delayed until it has.
+    const node = await scene.node({ visible: true })
+    const left = new Promise((resolve) => node.on('nodedown', (name) => name === a.name && resolve(undefined)))
+    vi.spyOn(node, 'rpc').mockImplementation(() => left.then(() => Promise.reject(new Error('no connection'))))
+    const leaving = await diagnose(node, a.name, ample)
+    expect(leaving.checks.at(-1)).toMatchObject({ ...finding, status: 'failed' })
   })
 })
