@@ -110,9 +110,15 @@ export function createStatements(installation: Installation, lockTimeout: string
 
   const columns = (value: string): string =>
     `coalesce(long_key, id), version, case when ${IS_LIVE} then ${value} end, stale_at, expires_at, owner`
+  // Without current statistics, as after an import, the planner expects fewer rows than the limit, and would sort the
+  // whole range for every page. It cannot see the value of the inner limit, so it assumes that only the first rows are
+  // needed, and follows the index. The outer limit keeps the estimated cost low, which avoids JIT compilation.
   const page = (order: string, from: string, to: string): string => `(
     select *, sum(length(value)) over (order by ${order} rows unbounded preceding) - length(value) as bytes_before
-    from ${entries} where ${isSameTable} and store = $1 and id >= ${from} and id < ${to} order by ${order} limit $4
+    from (
+      select * from ${entries} where ${isSameTable} and store = $1 and id >= ${from} and id < ${to}
+      order by ${order} limit (select $4::bigint)
+    ) sorted order by ${order} limit $4
   ) page`
   const scan = (value: string, maxBytes: number): string => `
     select ${columns(value)} from ${page('id', '$2', '$3')} where bytes_before < ${maxBytes} order by id`
