@@ -3,7 +3,7 @@
  *
  * Measures what it costs one of three nodes to rejoin a large store, and prints the results next to their targets.
  * Exits with 1 if a target is missed. `cut` and `restart` use `--sessions` values of 1 KB. `cpu` uses `--keys` values
- * of 100 bytes, and needs the last release: see `scripts/released-setup.sh`. Run `npm run build` first.
+ * of 100 bytes, and needs 0.5.0, the last release to send everything: see `scripts/released-setup.sh`. Run `npm run build` first.
  */
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -92,9 +92,9 @@ async function cpu() {
   // Members catch up from the log after a short cut, in every release.
   if (options.members) return
 
-  const measurement = `CPU time to rejoin with ${keys.toLocaleString('en')} keys, relative to the last release`
+  const measurement = `CPU time to rejoin with ${keys.toLocaleString('en')} keys, relative to 0.5.0`
   const target = `≤ ${MAX_CPU_RATIO}×`
-  const entry = join(process.env.TSUNAGI_RELEASED_DIR ?? '/var/cache/tsunagi-released', 'dist/index.js')
+  const entry = join(`${process.env.TSUNAGI_RELEASED_DIR ?? '/var/cache/tsunagi-released'}-0.5.0`, 'dist/index.js')
   if (!existsSync(entry)) return addRow({ measurement, result: `${entry} is missing`, target, met: false })
 
   const current = await measureCut(keys, SMALL_VALUE_BYTES)
