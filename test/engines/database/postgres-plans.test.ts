@@ -14,7 +14,7 @@ describeServer(POSTGRES, 'query plans', (server) => {
     await sql`insert into tsunagi_entries
       select 'large', ('k' || i)::bytea, null, i, repeat('x', 200)::bytea from generate_series(1, 100000) i`
 
-    const [installation] = await sql`
+    const [installation] = await sql<[{ schema: string; entriesOid: number }]>`
       select relnamespace::regnamespace as schema, oid as "entriesOid" from pg_class where relname = 'tsunagi_entries'`
     const statements = createStatements({ ...installation, isParallel: true, avoidsLockedRows: true }, undefined)
     const [range, ranges] = [`'k', 'l'`, `'{k}', '{l}'`]
@@ -22,7 +22,7 @@ describeServer(POSTGRES, 'query plans', (server) => {
 
     async function expectOnePage() {
       for (const [name, parameters] of Object.entries(bounds)) {
-        await sql.unsafe(`prepare page as ${statements[name]}`)
+        await sql.unsafe(`prepare page as ${statements[name as keyof typeof bounds]}`)
         const rows = await sql.unsafe(`explain analyze execute page('large', ${parameters}, 1000)`).values()
         await sql.unsafe('deallocate page')
 
