@@ -52,7 +52,7 @@ const coverage: Readonly<Record<string, Readonly<Record<string, readonly string[
     'reports the real name of a node that was reached under another name': ['name ERR_CONNECT_NAME'],
     'reports a cookie mismatch, on either side': ['cookie ERR_CONNECT_COOKIE'],
     'compares tick times': ['ticks'],
-    'warns a visible node that reaches only part of the cluster': ['mesh'],
+    'names the members that a visible node cannot reach': ['mesh'],
   },
   'cluster/diagnose': {
     'reports a name that another cluster has taken over': ['name ERR_CONNECT_OTHER_CLUSTER'],
