@@ -1,4 +1,3 @@
-import { randomBytes } from 'node:crypto'
 import type { StreamState } from '@nats-io/jetstream'
 import type { NatsConnection } from '@nats-io/transport-node'
 import { Backoff } from '../../../base/backoff.ts'
@@ -18,13 +17,12 @@ import {
   storeKey,
 } from './bucket-record.ts'
 import { MarkerPurger, type Revision, RevisionTracker, type WatchMode, watchBucket } from './bucket-watch.ts'
+import { BucketWriter } from './bucket-writer.ts'
 import {
   type BucketOptions,
   bucketError,
-  isConflict,
   isForbidden,
   isTemporary,
-  isUnanswered,
   type OpenBucket,
   openBucket,
 } from './open-bucket.ts'
@@ -76,8 +74,6 @@ const MIN_LIST_INTERVAL_MS = 1000
 const MAX_LIST_INTERVAL_MS = 5 * 60_000
 /** The number of subjects that the server lists in one reply. */
 const SUBJECTS_PER_PAGE = 100_000
-/** A write with no reply after this long is retried, because its server may have failed. */
-const WRITE_TIMEOUT_MS = 3000
 /** Writes wait until a silent server is detected, which takes up to three pings. */
 const PING_INTERVAL_MS = 5000
 
@@ -95,12 +91,11 @@ export class Bucket {
   readonly #slots = new Map<string, Slot>()
   /** Entries that are not values, in revision order: deletion markers, and entries from other applications. */
   readonly #nonValues = new Map<string, Pick<Slot, 'revision'>>()
-  /** The last pending unconditional write of each key. */
-  readonly #writes = new Map<string, { next?: Promise<number> }>()
   readonly #revisions = new RevisionTracker()
-  /** The prefix of this instance's message ids, which is followed by a counter. */
-  readonly #id = randomBytes(9).toString('base64url')
-  #count = 0
+  readonly #writer = new BucketWriter({
+    request: (signal, request) => this.#request(signal, request),
+    reached: (revision, signal) => this.reached(revision, signal),
+  })
   readonly #markers: MarkerPurger
   readonly #session: NatsClient
   readonly #abort = new AbortController()
@@ -190,26 +185,7 @@ export class Bucket {
   async put(key: string, record: BucketRecord, signal: AbortSignal, previous?: number): Promise<number> {
     const kvKey = bucketKey(key)
     const bytes = encodeRecord(storeKey(kvKey) === undefined ? { ...record, key } : record)
-    if (previous !== undefined) return this.#publish(kvKey, bytes, signal, previous)
-
-    // Puts are pipelined, so a retry could overwrite a later put. Instead, a put that has a successor is not sent again.
-    const write: { next?: Promise<number> } = {}
-    const written = this.#publish(kvKey, bytes, signal, undefined, () => write.next)
-    const earlier = this.#writes.get(kvKey)
-    if (earlier !== undefined) earlier.next = written
-    this.#writes.set(kvKey, write)
-    return written.finally(() => {
-      if (write.next === undefined) this.#writes.delete(kvKey)
-    })
-  }
-
-  /** Settles a put as if its successor had overwritten it immediately. Its revision must not be the key's current one. */
-  async #overwrittenBy(successor: Promise<number>, signal: AbortSignal): Promise<number> {
-    const revision = await successor.catch((cause: unknown) => {
-      throw new TsunagiError('ERR_TIMEOUT', 'NATS confirmed neither this put nor a later one to its key', { cause })
-    })
-    await this.reached(revision, signal)
-    return Math.max(0, revision - 1)
+    return this.#writer.put(kvKey, bytes, signal, previous)
   }
 
   /**
@@ -219,7 +195,7 @@ export class Bucket {
    */
   async remove(key: string, previous: number, signal: AbortSignal = this.#abort.signal): Promise<number> {
     const kvKey = bucketKey(key)
-    const revision = await this.#publish(kvKey, undefined, signal, previous)
+    const revision = await this.#writer.putMarker(kvKey, signal, previous)
     this.#markers.add(kvKey, revision, this.#clock.now())
     return revision
   }
@@ -250,8 +226,7 @@ export class Bucket {
     if (isReplicated && !isStrict && !cluster?.leader)
       throw new StoreError('ERR_NO_LOADER', 'the NATS stream has no leader')
 
-    const last =
-      isReplicated && isStrict ? await this.#publish(BARRIER_KEY, undefined, signal, undefined) : state.last_seq
+    const last = isReplicated && isStrict ? await this.#writer.putMarker(BARRIER_KEY, signal) : state.last_seq
     await this.ready(signal)
     await this.reached(last, signal)
   }
@@ -455,64 +430,6 @@ export class Bucket {
     this.#listener.changed(slot.key, undefined, cause)
   }
 
-  /** @param bytes undefined for a marker, which deletes the key */
-  async #publish(
-    kvKey: string,
-    bytes: Uint8Array | undefined,
-    signal: AbortSignal,
-    previous: number | undefined,
-    successorOf?: () => Promise<number> | undefined,
-  ): Promise<number> {
-    const headers = bytes === undefined ? { headers: await deleteHeaders() } : {}
-    // The servers deduplicate a retried write by this id, and return the first result.
-    const msgID = `${this.#id}${++this.#count}`
-    let isSent = false
-    let attempts = 0
-    return this.#request(signal, async (open) => {
-      const successor = attempts++ > 0 ? successorOf?.() : undefined
-      if (successor !== undefined) return this.#overwrittenBy(successor, signal)
-
-      const { connection, js, prefix } = open
-      const maxBytes = connection.info?.max_payload ?? Number.POSITIVE_INFINITY
-      const size = bytes?.length ?? 0
-      if (size > maxBytes)
-        throw new TsunagiError('ERR_LIMIT', `the record is ${size} bytes, but the NATS server accepts only ${maxBytes}`)
-
-      const expect = previous === undefined ? {} : { expect: { lastSubjectSequence: previous } }
-      try {
-        const { seq } = await js.publish(prefix + kvKey, bytes, {
-          msgID,
-          timeout: WRITE_TIMEOUT_MS,
-          ...headers,
-          ...expect,
-        })
-        // nats-server 2.10 acknowledges a duplicate with revision 0 while the first attempt is still uncommitted.
-        if (seq === 0) throw new DOMException('no majority has confirmed the write', 'TimeoutError')
-        return seq
-      } catch (error) {
-        if (isSent && isConflict(error)) return await this.#findWritten(open, kvKey, msgID)
-        // The refusal of a retry says nothing about the first attempt.
-        if (isSent && !isTemporary(error) && bucketError(error).code === 'ERR_STORE_REFUSED') {
-          throw new TsunagiError('ERR_TIMEOUT', 'the NATS server did not respond, and refused a retry', {
-            cause: error,
-          })
-        }
-        isSent ||= isUnanswered(error)
-        throw error
-      }
-    })
-  }
-
-  /**
-   * Called when a retried write conflicts. The retry can conflict with its own first attempt, which a new leader may
-   * receive late. In that case the write succeeded, and this method returns its revision.
-   */
-  async #findWritten({ jsm, stream, prefix }: OpenBucket, kvKey: string, id: string): Promise<number> {
-    const found = await jsm.streams.getMessage(stream, { last_by_subj: prefix + kvKey })
-    if (found?.header.get('Nats-Msg-Id') === id) return found.seq
-    throw new TsunagiError('ERR_TIMEOUT', 'the NATS server did not respond, and the key has since been overwritten')
-  }
-
   /** The cost of a purge grows with the stream, so the marker is deleted by its revision if the server allows that. */
   async #purge(kvKey: string, revision: number): Promise<void> {
     await this.#request(this.#abort.signal, async ({ jsm, stream, prefix }) => {
@@ -578,13 +495,6 @@ export class Bucket {
     }
     await until(check, (changed) => this.#changes.add(changed), signal)
   }
-}
-
-async function deleteHeaders() {
-  const { headers } = await import('@nats-io/transport-node')
-  const list = headers()
-  list.set('KV-Operation', 'DEL')
-  return list
 }
 
 /** Carries a record's value over to a new revision that only changes the lease. The value keeps its version. */
