@@ -96,7 +96,10 @@ export class ActorHost implements ActivationHost {
       known.park(new CallTurn(call, header, type.errors))
       return startProbe(known, this.environment)
     }
-    if (!staysHere(verdict)) return call.refuse(UNAVAILABLE)
+    if (!staysHere(verdict)) {
+      if ((header.flags & REDIRECTED) !== 0) this.#releaseStaleClaim(header.address)
+      return call.refuse(UNAVAILABLE)
+    }
 
     call.stats = type.methods.stats.get(call.method)
     if (call.stats === undefined && !accepts(type, call.method)) {
@@ -323,6 +326,30 @@ export class ActorHost implements ActivationHost {
     type.actors++
     activation.start(record)
     return undefined
+  }
+
+  /**
+   * An activation that is aborted, during its claim or by a failed commit, leaves this host's lock in its record, so
+   * other hosts keep redirecting calls here. A serving host starts the actor again. A leaving host must release the
+   * claim instead, or the actor could run nowhere until all other actors had stopped, and they may be waiting for it.
+   */
+  #releaseStaleClaim(address: string): void {
+    // After a crash, claims are kept on purpose. A host that has left releases all of them with its lock.
+    if (this.departure.isCrash || this.departure.phase === 'left') return
+    if (this.#live.has(address) || this.#holds.has(address)) return
+
+    const { environment } = this
+    const release = async (): Promise<void> => {
+      const entry = await environment.read(RECORD_PREFIX + address)
+      const record = new ActorRecord(address, entry, this.#committer, { isStopped: false, abort: () => {} })
+      if (record.owner !== environment.hostLock(environment.clock.now())) return
+      record.owner = null
+      record.save()
+      await record.flush()
+    }
+    // After a failure, the caller's next attempt repeats the release.
+    const attempt = release().catch(() => {})
+    this.holdBack(address, attempt)
   }
 
   async #sweep(): Promise<void> {

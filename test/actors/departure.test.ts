@@ -1,5 +1,6 @@
 import { setTimeout } from 'node:timers/promises'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
+import { ActorRecord } from '../../src/actors/record.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { Actor, ConnectedActor, defineTask, type TsunagiNode } from '../../src/index.ts'
 import { TestSocket } from '../../src/testing/index.ts'
@@ -62,6 +63,26 @@ describe.each([0, 60_000])('while a host with a `gracePeriod` of %i leaves', (gr
     expect(await Promise.race([reminded.promise, summary])).toBeDefined()
     proceed.resolve()
     await Promise.all([summary, left])
+  })
+
+  it("one actor's method does not delay an actor whose last commit was not confirmed", async () => {
+    const { Chat, chat, entered, proceed } = defineChat()
+    const { addHost, caller, host } = await startHosts({ Chat }, { gracePeriod, rebalance: false })
+    await chat(caller, 'aborted').add(1)
+    const summary = chat(caller, 'slow', PATIENT).summarize()
+    await entered.promise
+    const next = await addHost()
+
+    const left = deferred()
+    using _ = vi.spyOn(ActorRecord.prototype, 'written').mockImplementationOnce(function (this: ActorRecord) {
+      left.resolve(host.leave())
+      this.failed(new Error('no reply from the store'))
+    })
+
+    expect(await chat(caller, 'aborted').add(2)).toBe(2)
+    expect(await chat(caller, 'aborted').where()).toBe(next.name)
+    proceed.resolve()
+    await Promise.all([summary, left.promise])
   })
 
   it('the last host runs the calls that were queued', async () => {

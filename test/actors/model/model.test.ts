@@ -72,6 +72,10 @@ describe('random actor programs', () => {
     await expect(checkProgram(514)).resolves.toBeDefined()
   })
 
+  it('move an actor that its leaving host stopped during the claim', async () => {
+    await expect(checkProgram(1_769_297_421)).resolves.toBeDefined()
+  })
+
   it('do the same for the same seed', async () => {
     const summarize = (turns: readonly ModelTurn[]) => turns.map(({ cause, data, outcome }) => [cause, data, outcome])
     expect(summarize(await checkProgram(seed))).toEqual(summarize(await checkProgram(seed)))
