@@ -97,7 +97,7 @@ export class ActorHost implements ActivationHost {
       return startProbe(known, this.environment)
     }
     if (!staysHere(verdict)) {
-      if ((header.flags & REDIRECTED) !== 0) this.#releaseStaleClaim(header.address)
+      if ((header.flags & REDIRECTED) !== 0) this.#abandonStaleClaim(header.address)
       return call.refuse(UNAVAILABLE)
     }
 
@@ -330,25 +330,27 @@ export class ActorHost implements ActivationHost {
 
   /**
    * An activation that is aborted, during its claim or by a failed commit, leaves this host's lock in its record, so
-   * other hosts keep redirecting calls here. A serving host starts the actor again. A leaving host must release the
-   * claim instead, or the actor could run nowhere until all other actors had stopped, and they may be waiting for it.
+   * other hosts keep redirecting calls here. A serving host starts the actor again, but a leaving host must give it up.
+   * Otherwise the actor cannot start elsewhere until this host's other actors stop, and one of them may be waiting for it.
    */
-  #releaseStaleClaim(address: string): void {
-    // After a crash, claims are kept on purpose. A host that has left releases all of them with its lock.
-    if (this.departure.isCrash || this.departure.phase === 'left') return
-    if (this.#live.has(address) || this.#holds.has(address)) return
+  #abandonStaleClaim(address: string): void {
+    // The actor may have caused the crash, so the next host must not start it while this node counts as a copy of the store.
+    if (this.departure.isCrash) return
+    if (this.departure.phase === 'left' || this.#live.has(address) || this.#holds.has(address)) return
 
     const { environment } = this
-    const release = async (): Promise<void> => {
+    const abandon = async (): Promise<void> => {
       const entry = await environment.read(RECORD_PREFIX + address)
       const record = new ActorRecord(address, entry, this.#committer, { isStopped: false, abort: () => {} })
       if (record.owner !== environment.hostLock(environment.clock.now())) return
-      record.owner = null
+      // Name a lock that nobody holds. Null would mean a graceful stop, and hide an earlier crash from the next host.
+      record.owner += ' abandoned'
       record.save()
       await record.flush()
     }
-    // After a failure, the caller's next attempt repeats the release.
-    const attempt = release().catch(() => {})
+    // After a failure, the caller's next attempt gets here again.
+    const attempt = abandon().catch(() => {})
+    // The claim of a new activation on this host would look like the stale one.
     this.holdBack(address, attempt)
   }
 

@@ -1,5 +1,6 @@
 import { setTimeout } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
+import { Activation } from '../../src/actors/activation.ts'
 import { ActorRecord } from '../../src/actors/record.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { Actor, ConnectedActor, defineTask, type TsunagiNode } from '../../src/index.ts'
@@ -74,6 +75,7 @@ describe.each([0, 60_000])('while a host with a `gracePeriod` of %i leaves', (gr
     const next = await addHost()
 
     const left = deferred()
+    using start = vi.spyOn(Activation.prototype, 'start')
     using _ = vi.spyOn(ActorRecord.prototype, 'written').mockImplementationOnce(function (this: ActorRecord) {
       left.resolve(host.leave())
       this.failed(new Error('no reply from the store'))
@@ -81,6 +83,8 @@ describe.each([0, 60_000])('while a host with a `gracePeriod` of %i leaves', (gr
 
     expect(await chat(caller, 'aborted').add(2)).toBe(2)
     expect(await chat(caller, 'aborted').where()).toBe(next.name)
+    // The crash guard must not take this for a graceful stop.
+    expect(start.mock.lastCall?.[0].abandonedBy).toBeTypeOf('string')
     proceed.resolve()
     await Promise.all([summary, left.promise])
   })
