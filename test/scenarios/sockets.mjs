@@ -26,7 +26,9 @@ export class Sockets {
 
   async connected() {
     const isDone = () => this.#disconnected.length === 0 && this.#connecting === 0
-    if (!(await until(isDone, TIMEOUT_MS))) throw new Error(`sockets could not connect: ${this.failures.at(-1)}`)
+    if (await until(isDone, TIMEOUT_MS)) return
+    const progress = `${this.#connecting} are waiting for a greeting, and ${this.#disconnected.length} are queued`
+    throw new Error(`sockets could not connect: ${progress}. Last failure: ${this.failures.at(-1) ?? 'none'}`)
   }
 
   /** Resolves with whether the actor has confirmed the note. It may not have if the socket closed first. */
