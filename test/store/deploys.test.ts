@@ -5,7 +5,7 @@ import { type AddressInfo, connect, createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { systemClock } from '../../src/base/clock.ts'
+import { type Clock, systemClock } from '../../src/base/clock.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { dns } from '../../src/cluster/strategies/dns.ts'
 import { nats } from '../../src/engines/nats/store/index.ts'
@@ -44,8 +44,8 @@ async function startSuccessor(cluster: Cluster, old: TsunagiNode, options: Start
 }
 
 /** Returns a successor whose copy of a filled store has started and is stalled. */
-async function stallCopy(cluster: Cluster, options: StoreOptions = {}) {
-  const old = await cluster.start('old')
+async function stallCopy(cluster: Cluster, options: StoreOptions = {}, clock = systemClock) {
+  const old = await cluster.start('old', { clock })
   await fill(old.store(options))
   const { network, node } = await startSuccessor(cluster, old)
   const store = node.store(options)
@@ -321,6 +321,16 @@ describe('leave()', () => {
     expect(cluster.lines('error', 'is closing')).toEqual([
       `store tsunagi_store is closing before new@127.0.0.1 has confirmed its ${KEYS} keys. They may be lost. Give leave() a longer deadline`,
     ])
+  })
+
+  it('logs the loss before leave() resolves, even if timers fire early', async () => {
+    const early: Clock = { ...systemClock, after: (ms, ...rest) => systemClock.after(Math.max(0, ms - 20), ...rest) }
+    await using cluster = await Cluster.create()
+    // The next regular tick comes too late.
+    const { old } = await stallCopy(cluster, { heartbeat: 20_000, lease: 100_000 }, early)
+
+    await old.leave({ deadline: 1200 })
+    expect(cluster.lines('error', 'is closing')).toHaveLength(1)
   })
 })
 

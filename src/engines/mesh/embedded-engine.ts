@@ -464,6 +464,17 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
 
   readonly #wake = (): void => this.#handle((now) => this.#tick(now))
 
+  /** A timer can fire slightly early. The replica would then find nothing due, and it asks for each time only once. */
+  #wakeAfter(delay: number): void {
+    const { clock } = this.#context
+    const dueAt = clock.now() + delay
+    clock.after(delay, () => {
+      const leftMs = dueAt - clock.now()
+      if (leftMs > 0) this.#wakeAfter(leftMs)
+      else this.#wake()
+    })
+  }
+
   #tick(now: number): void {
     this.#lifecycle.tick(now, internalsOf(this.#context.host).isAlone)
   }
@@ -535,8 +546,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
         if (action.name === this.#context.host.name) this.#storage?.warnIfEmpty()
         return this.#context.observer.loader?.(action.name)
       case 'wake':
-        this.#context.clock.after(action.delay, this.#wake)
-        return
+        return this.#wakeAfter(action.delay)
       case 'full-transfer':
         return logFullTransfer(this.#context, action, this.#replica.table.bytes)
       case 'incompatible':
