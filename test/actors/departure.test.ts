@@ -83,7 +83,7 @@ describe.each([0, 60_000])('while a host with a `gracePeriod` of %i leaves', (gr
 
     expect(await chat(caller, 'aborted').add(2)).toBe(2)
     expect(await chat(caller, 'aborted').where()).toBe(next.name)
-    // The crash guard must not take this for a graceful stop.
+    // The crash guard must not treat this as a graceful stop.
     expect(start.mock.lastCall?.[0].abandonedBy).toBeTypeOf('string')
     proceed.resolve()
     await Promise.all([summary, left.promise])
