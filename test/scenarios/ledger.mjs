@@ -14,6 +14,8 @@ const REQUEST_TIMEOUT_MS = 120_000
 const DRAIN_TIMEOUT_MS = 70_000
 /** Followers apply a write shortly after it is acknowledged. */
 const REPLICATION_TIMEOUT_MS = 5000
+/** About as long as a deploy, so that the actors' first tasks fall due in each of its phases. */
+const TASK_WINDOW_MS = 60_000
 
 /** Sends a GET request on a new connection, so that a load balancer can pick another process each time. */
 export function request(url, timeoutMs = REQUEST_TIMEOUT_MS) {
@@ -65,7 +67,7 @@ export class Ledger {
    * @param options.size the numbers of `sessions` and `jobs` to seed
    * @param options.hasFaults whether processes crash, freeze or are partitioned. Requests may then fail and jobs may run twice, and
    *   the service is not called, because each side of a partition would issue the same invoice numbers.
-   * @param options.actors the number of actors, each with storage and a WebSocket. Default 0
+   * @param options.actors the number of actors, each with storage, tasks and a WebSocket. Default 0
    * @param options.retriesConnections whether a refused or reset connection is acceptable. Default true
    */
   constructor(options) {
@@ -81,9 +83,9 @@ export class Ledger {
   async start() {
     const { actors = 0, size, targets } = this.#options
     await call(targets()[0], 'seed', size)
-    this.#counters = await call(targets()[0], 'add-to-counters', { first: 0, count: actors, amount: 1 })
     this.#sockets = new Sockets(actors, targets)
     await this.#sockets.connected()
+    this.#counters = await call(targets()[0], 'increment-counters', { count: actors, taskWindowMs: TASK_WINDOW_MS })
     for (let n = 0; n < size.sessions; n++) this.#sessions.set(`seed-${n}`, [0])
 
     this.#isRunning = true
@@ -112,6 +114,7 @@ export class Ledger {
       ...new Set(perProcess.flat()),
       ...(await this.#auditJobs(urls[0])),
       ...(await this.#auditInvoices(urls[0])),
+      ...(await this.#auditTasks()),
       ...(await this.#auditCounters(urls[0])),
       ...summarize('reads that missed an existing session', this.#missedReads),
       ...summarize('failed requests', hasFaults ? [] : this.#failedRequests),
@@ -175,7 +178,7 @@ export class Ledger {
 
   async #increment(url, n) {
     const first = (n * 7919) % this.#counters.length
-    await call(url, 'add-to-counters', { first, count: 1, amount: 1 })
+    await call(url, 'increment-counters', { first, count: 1, taskWindowMs: 1000 })
     this.#counters[first]++
   }
 
@@ -184,18 +187,26 @@ export class Ledger {
     if (await this.#sockets.sendNote(id, `note-${n}`)) this.#notes.push([id, `note-${n}`])
   }
 
+  /** Each increment so far has scheduled one task. This only listens, because a call could wake an actor that had been forgotten. */
+  async #auditTasks() {
+    await this.#sockets.connected()
+    const isWrong = (id) => this.#sockets.states[id].finishedTasks !== this.#counters[id]
+    const wrong = () => [...this.#counters.keys()].filter(isWrong)
+    await until(() => wrong().length === 0, TASK_WINDOW_MS + REPLICATION_TIMEOUT_MS)
+    return summarize('actors that did not report each task once', wrong())
+  }
+
   /** Increments every actor once more, which each client must hear of. */
   async #auditCounters(url) {
     const expected = this.#counters.map((count) => count + 1)
     const idsWhere = (isWrong) => [...expected.keys()].filter(isWrong)
-    await this.#sockets.connected()
-    const found = await call(url, 'add-to-counters', { first: 0, count: expected.length, amount: 1 })
+    const found = await call(url, 'increment-counters', { count: expected.length })
     const keys = await call(url, 'list-actor-keys', { count: expected.length })
 
     const wrongCounts = idsWhere((id) => found[id] !== expected[id])
     const wrongKeys = idsWhere((id) => keys[id].filter((key) => key.startsWith('step-')).length !== expected[id])
     const lostNotes = this.#notes.filter(([id, note]) => !keys[id].includes(note))
-    const outdated = () => idsWhere((id) => this.#sockets.counts[id] !== found[id])
+    const outdated = () => idsWhere((id) => this.#sockets.states[id].count !== found[id])
     await until(() => outdated().length === 0, REPLICATION_TIMEOUT_MS)
     return [
       ...summarize('actors with a wrong count', wrongCounts),

@@ -10,8 +10,8 @@ const SERVICE_RESTART = 1012
 export class Sockets {
   /** Anything but a close by a process that is shutting down. */
   failures = []
-  /** By actor: the last count that its client has received. */
-  counts = []
+  /** By actor: the last state that its client has received. */
+  states = []
   #sockets = []
   #disconnected = []
   #connecting = 0
@@ -61,7 +61,10 @@ export class Sockets {
     this.#sockets[id] = socket
 
     socket.on('error', () => {})
-    socket.on('message', (data) => (this.counts[id] = JSON.parse(data).count ?? this.counts[id]))
+    socket.on('message', (data) => {
+      const message = JSON.parse(data)
+      if ('count' in message) this.states[id] = message
+    })
     once(socket, 'open').then(
       () => socket.on('close', (code) => code === SERVICE_RESTART || this.failures.push(`${id} closed with ${code}`)),
       () => {},

@@ -3,7 +3,7 @@
 import { appendFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Queue, Worker } from 'bullmq'
-import { ConnectedActor } from 'tsunagi'
+import { ConnectedActor, defineTask } from 'tsunagi'
 import { createTsunagiBackend } from 'tsunagi/bullmq'
 import { TsunagiSessionStore } from 'tsunagi/express-session'
 import { WebSocketServer } from 'ws'
@@ -18,11 +18,17 @@ const job = (id) => ({ name: 'job', data: { id, text: 'x'.repeat(180) } })
 
 /** Keeps a count in its state, and in its storage a key for each increment and each note from a socket. */
 class Counter extends ConnectedActor {
-  state = { count: 0 }
+  state = { count: 0, finishedTasks: 0 }
 
-  add(amount) {
-    this.state.count += amount
-    if (amount > 0) this.storage.put(`step-${this.state.count}`, true)
+  #task = defineTask(this, 'task', () => {
+    this.state.finishedTasks++
+    this.broadcast(JSON.stringify(this.state))
+  })
+
+  /** Also schedules a task if it is given a delay. */
+  increment(taskDelayMs) {
+    this.storage.put(`step-${++this.state.count}`, true)
+    if (taskDelayMs > 0) this.#task.schedule(undefined, { delay: taskDelayMs })
     this.broadcast(JSON.stringify(this.state))
     return this.state.count
   }
@@ -88,10 +94,12 @@ export function openWorkload(node, { directory, members, jobLog, hasActors }) {
   if (hasActors) void node.hostActors({ Counter }, { idleTimeout: 600_000 })
 
   const operations = {
-    async 'add-to-counters'({ first, count, amount }) {
-      const add = (n) => node.actor('Counter', `${Number(first) + n}`).add(Number(amount))
+    /** With `taskWindowMs`, each counter also schedules a task. Their due times are spread evenly over that period. */
+    async 'increment-counters'({ first = 0, count, taskWindowMs = 0 }) {
+      const taskDelayMs = (n) => Math.ceil((Number(taskWindowMs) * (n + 1)) / Number(count))
+      const increment = (n) => node.actor('Counter', `${Number(first) + n}`).increment(taskDelayMs(n))
       const counts = []
-      await inBatches(Number(count), async (numbers) => counts.push(...(await Promise.all(numbers.map(add)))))
+      await inBatches(Number(count), async (numbers) => counts.push(...(await Promise.all(numbers.map(increment)))))
       return counts
     },
     async 'list-actor-keys'({ count }) {
