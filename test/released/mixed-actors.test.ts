@@ -1,6 +1,8 @@
 /** @module-tag long */
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
+import { ActorRecord } from '../../src/actors/record.ts'
 import { createLogger } from '../../src/base/logger.ts'
+import { deferred } from '../../src/base/wait.ts'
 import { Actor, defineTask, type StartOptions, StorageActor } from '../../src/index.ts'
 import { storeInternals } from '../../src/store/store.ts'
 import { describeServer, POSTGRES, REDIS } from '../engines/database/servers.ts'
@@ -149,5 +151,46 @@ describeReleased('actors on released and current hosts', () => {
         it(title, () => expectHandover(builds(), { stores: server().url }))
       })
     }
+  })
+})
+
+describeRelease('0.6.0', 'an actor whose leaving host could not confirm a commit', (released) => {
+  it('moves to a released host before its own has left', async () => {
+    const [entered, proceed, left] = [deferred(), deferred(), deferred()]
+    const defineCounter = (Base: typeof Actor) =>
+      class extends Base {
+        override state = { count: 0 }
+        add() {
+          return { count: ++this.state.count, host: this.node.name }
+        }
+        block() {
+          entered.resolve()
+          return proceed.promise
+        }
+      }
+    const Counter = defineCounter(Actor)
+
+    await using cluster = await Cluster.create()
+    const old = await cluster.start('old', {}, released.startNode)
+    const host = await cluster.start('host', { connectTo: old.name })
+    await host.ready({ nodes: 1, ...WAIT })
+    await host.hostActors({ Counter }, { rebalance: false })
+    const counter = (id: string) => old.actor<InstanceType<typeof Counter>>('Counter', id, WAIT)
+    await counter('aborted').add()
+    const blocked = counter('slow').block()
+    await entered.promise
+    await old.hostActors({ Counter: defineCounter(released.Actor) }, { rebalance: false })
+
+    using _ = vi.spyOn(ActorRecord.prototype, 'written').mockImplementationOnce(function (this: ActorRecord) {
+      left.resolve(host.leave({ deadline: 600_000 }))
+      this.failed(new Error('no reply from the store'))
+    })
+    try {
+      expect(await counter('aborted').add()).toMatchObject({ count: 2 })
+      expect(await counter('aborted').add()).toEqual({ count: 3, host: old.name })
+    } finally {
+      proceed.resolve()
+    }
+    await Promise.all([blocked, left.promise])
   })
 })
