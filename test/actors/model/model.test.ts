@@ -76,6 +76,10 @@ describe('random actor programs', () => {
     await expect(checkProgram(1_769_297_421)).resolves.toBeDefined()
   })
 
+  it('ignore a deletion by the background work of an outdated run', async () => {
+    await expect(checkProgram(2_134_850_618)).resolves.toBeDefined()
+  })
+
   it('do the same for the same seed', async () => {
     const summarize = (turns: readonly ModelTurn[]) => turns.map(({ cause, data, outcome }) => [cause, data, outcome])
     expect(summarize(await checkProgram(seed))).toEqual(summarize(await checkProgram(seed)))

@@ -1,3 +1,4 @@
+import { AsyncResource } from 'node:async_hooks'
 import { hasCode } from '../../../src/base/errors.ts'
 import { type ActorTask, ConnectedActor, type Connection, defineTask, type TaskRun } from '../../../src/index.ts'
 import { EPOCH_MS, type SimulatedNode } from '../simulation/simulated-node.ts'
@@ -12,6 +13,13 @@ const BACKGROUND_TASK_MS = 400
 
 type Client = Connection<ClientData>
 type TaskData = readonly [scheduledBy: number, script: string]
+
+/** A run of a background task. */
+interface Run {
+  readonly key: string
+  readonly scheduledBy: number
+  readonly turnIds: number[]
+}
 
 /** The end of a large reply, which can be found in a stored record. */
 export function largeReplyMarker(turnId: number): string {
@@ -32,6 +40,7 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
   protected abstract readonly observer: InstanceObserver
   readonly #keptData = new Map<string, ClientData>()
   readonly #tasks = new Map<string, ActorTask<TaskData>>()
+  readonly #activeRuns = new Set<Run>()
   #isTicking = false
 
   /** Defines the tasks that the host's version of the class has. */
@@ -113,13 +122,9 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
   async #runBackgroundTask([scheduledBy, script]: TaskData, { attempt, key, signal }: TaskRun): Promise<void> {
     let hasSucceeded = false
     this.observer.taskStarted(key, scheduledBy, attempt)
-    const ownTurns: number[] = []
-    const runTurn = (steps: Script): unknown => {
-      const outdatedKey = this.observer.isOutdated(key, scheduledBy, ownTurns) ? key : undefined
-      const result = this.#turn({ kind: 'runExclusive', outdatedKey }, steps)
-      ownTurns.push((this.observer.turns.at(-1) as ModelTurn).id)
-      return result
-    }
+    const run: Run = { key, scheduledBy, turnIds: [] }
+    const runTurn = (steps: Script): unknown => this.#turnOfRun(run, steps)
+    this.#activeRuns.add(run)
 
     try {
       await this.#sleep(BACKGROUND_TASK_MS)
@@ -136,7 +141,17 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
       if (followUp === 'nothing' || script === '[]') return
       await this.runExclusive(() => runTurn([followUp === 'retry' ? ['schedule', key, 0, []] : ['cancel', key]]))
     } finally {
+      this.#activeRuns.delete(run)
       this.observer.backgroundTaskEnded(key, scheduledBy, hasSucceeded)
+    }
+  }
+
+  #turnOfRun({ key, scheduledBy, turnIds }: Run, script: Script): number | Promise<number> {
+    const outdatedKey = this.observer.isOutdated(key, scheduledBy, turnIds) ? key : undefined
+    try {
+      return this.#turn({ kind: 'runExclusive', outdatedKey }, script)
+    } finally {
+      turnIds.push((this.observer.turns.at(-1) as ModelTurn).id)
     }
   }
 
@@ -234,12 +249,16 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
       case 'sleep':
         return this.#sleep(step[1])
       case 'timer':
-        return this.host.after(step[1], () => void this.#runLater(step[2]))
+        // A real timer keeps the async context, but a simulated one does not.
+        return this.host.after(
+          step[1],
+          AsyncResource.bind(() => void this.#runLater(turn, step[2])),
+        )
       case 'background':
         return void this.runInBackground(async (signal) => {
           this.observer.workStarted(turn, signal)
           await this.#sleep(step[1])
-          await this.#runLater(step[2])
+          await this.#runLater(turn, step[2])
         })
     }
   }
@@ -254,8 +273,12 @@ export abstract class ScriptedActor extends ConnectedActor<ClientData> {
     }
   }
 
-  #runLater(script: Script): Promise<number> {
-    return this.runExclusive(() => this.#turn({ kind: 'runExclusive' }, script))
+  /** The timers and background work that a task's run has started are a part of that run until it returns. */
+  #runLater(startedBy: ModelTurn, script: Script): Promise<number> {
+    return this.runExclusive(() => {
+      const run = [...this.#activeRuns].find(({ turnIds }) => turnIds.includes(startedBy.id))
+      return run === undefined ? this.#turn({ kind: 'runExclusive' }, script) : this.#turnOfRun(run, script)
+    })
   }
 
   #sleep(ms: number): Promise<void> {
