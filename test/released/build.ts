@@ -5,7 +5,7 @@ import { describe } from 'vitest'
 import { describeSkipped } from '../support/tools.ts'
 
 /** The last release. */
-export const LAST_RELEASE = '0.6.0'
+export const LAST_RELEASE = '0.7.0'
 
 /** The release that mixed clusters use, unless a test names one. `TSUNAGI_RELEASE=0.4.0` selects an older build. */
 export const selectedRelease = process.env.TSUNAGI_RELEASE ?? LAST_RELEASE
@@ -43,6 +43,6 @@ export function describeReleased(title: string, body: (released: Build) => void)
 
 /** Like {@link describeRelease}, for behavior that needs a fallback when the peer is older. Tests every build. */
 export function describeEachRelease(title: string, body: (released: Build, version: string) => void): void {
-  for (const version of ['0.3.0', '0.4.0', '0.5.0', LAST_RELEASE])
+  for (const version of ['0.3.0', '0.4.0', '0.5.0', '0.6.0', LAST_RELEASE])
     describeRelease(version, title, (released) => body(released, version))
 }
