@@ -7,6 +7,7 @@ export type {
   Durability,
   EngineContext,
   EngineFactory,
+  EngineIncrementOptions,
   EngineStatus,
   Entry,
   Lifetime,

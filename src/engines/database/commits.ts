@@ -2,7 +2,7 @@ import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import type { WaitOptions } from '../../base/wait.ts'
 import { PendingBytes } from '../../store/engine/pending-bytes.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
-import { isWrite, REFUSED, type ServerConnection, type SessionRef, type WriteStep } from './driver.ts'
+import { isWrite, Op, REFUSED, type ServerConnection, type SessionRef, type WriteStep } from './driver.ts'
 import { type QueuedRequest, RequestQueue } from './request-queue.ts'
 import { isRefusal } from './server-pool.ts'
 import type { Session } from './session.ts'
@@ -33,7 +33,7 @@ export class Commits {
     this.#queue = new RequestQueue(session, () => this.#sendGroup())
   }
 
-  /** Commits the steps of one command, and returns their results. */
+  /** Commits the steps of one or more commands in the same transaction, and returns their results. */
   async run(steps: readonly WriteStep[], options: WaitOptions): Promise<readonly string[]> {
     const bytes = sizeOf(steps)
     if (bytes > MAX_COMMAND_BYTES) {
@@ -117,8 +117,11 @@ export class Commits {
           const message = `${session.pool.driver.address} refused the write: ${begin.slice(REFUSED.length)}`
           commit.reject(new StoreError('ERR_STORE_REFUSED', message))
         } else if (begin !== '') {
-          session.committed(unansweredIn as SessionRef, serial, Number(begin), versionBefore)
-          commit.resolve(results.slice(offset, offset + commit.input.length))
+          const own = results.slice(offset, offset + commit.input.length)
+          for (const [i, { op }] of commit.input.entries()) {
+            if (op === Op.begin) session.committed(unansweredIn as SessionRef, serial, Number(own[i]), versionBefore)
+          }
+          commit.resolve(own)
         }
         offset += commit.input.length
       }

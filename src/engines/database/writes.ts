@@ -1,7 +1,7 @@
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { addAbortCallback } from '../../base/wait.ts'
 import { internalsOf } from '../../node/internals.ts'
-import type { Applied, Counter, Delete, Lifetime, Put, SubmitOptions } from '../../store/engine/engine.ts'
+import type { Applied, Counter, Delete, EngineIncrementOptions, Put, SubmitOptions } from '../../store/engine/engine.ts'
 import { isRoleKey } from '../../store/engine/role-rules.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
@@ -66,9 +66,11 @@ export class Writes {
   }
 
   /** See `StoreEngine.increment`. */
-  async increment(key: string, by: number, options: Lifetime & SubmitOptions): Promise<Counter | undefined> {
-    const [, result] = await this.#run([BEGIN, { op: Op.add, key, number: by, ...toStoredLifetime(options) }], options)
-    if (!result) return undefined
+  async increment(key: string, by: number, options: EngineIncrementOptions): Promise<Counter | undefined> {
+    const add: WriteStep = { op: Op.add, key, number: by, ...toStoredLifetime(options) }
+    const steps = options.keepsExpiry && add.ttl !== undefined ? addKeepingExpiry(add) : [BEGIN, add]
+    const result = sumOf(steps, await this.#run(steps, options))
+    if (result === undefined) return undefined
     const [sum, expiresAt] = result.split(':')
     return { value: Number(sum), expiresAt: expiresAt ? Number(expiresAt) : undefined }
   }
@@ -90,7 +92,7 @@ export class Writes {
     if (followed.length === 0) return results
 
     const applied = () =>
-      this.#feed.catchUp(Number(results[0]), followed).catch((cause: unknown) => {
+      this.#feed.catchUp(Number(results[steps.lastIndexOf(BEGIN)]), followed).catch((cause: unknown) => {
         // The server has refused a read. Passing that on would tell the caller that the write was not applied.
         if (!isRefusal(cause)) throw cause
         const message = `a write may have taken effect, but could not be read back: ${errorMessage(cause)}`
@@ -141,12 +143,31 @@ export class Writes {
   }
 }
 
+/**
+ * Returns steps that give the lifetime of `add` only to a new key. Installed SQL is never replaced, so they build an
+ * if-else from the operations that every installation has: the first command creates the key and sets a flag, and the
+ * second runs unless the flag is set. The flag never outlives the transaction, and as a lease key, it is hidden from
+ * the stores of every release.
+ */
+function addKeepingExpiry(add: WriteStep): WriteStep[] {
+  const flag = `${LEASE_PREFIX}\0created\0${add.key}`
+  const ifNew = [BEGIN, checkStep(add.key, 'absent'), add, writeStep({ kind: 'put', key: flag, value: 1 }, {})]
+  const otherwise = [BEGIN, checkStep(flag, 'absent'), { ...add, ttl: undefined }]
+  return [...ifNew, ...otherwise, BEGIN, { op: Op.delete, key: flag }]
+}
+
+/** The result of the `add` step that took effect, if any. */
+function sumOf(steps: readonly WriteStep[], results: readonly string[]): string | undefined {
+  return results.find((result, i) => result !== '' && steps[i]?.op === Op.add)
+}
+
 function storesData(step: WriteStep): boolean {
   return isWrite(step) && step.op !== Op.delete && step.isEphemeral !== true && !isRoleKey(step.key)
 }
 
 /** A failed check skips the command's writes. */
 function hasStoredData(steps: readonly WriteStep[], results: readonly string[]): boolean {
+  if (sumOf(steps, results) !== undefined) return true
   return steps.some(storesData) && steps.every(({ op }, i) => op !== Op.check || results[i] === '')
 }
 

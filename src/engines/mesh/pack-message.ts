@@ -157,6 +157,7 @@ const compareStep = union<CompareStep>('step', {
 // Flags of a request
 const ALL = 1
 const FENCE = 2
+const KEEPS_EXPIRY = 4
 
 /** `client: name  request  floor  lease: optional  flags: u8  fence, with the flag FENCE  operation` */
 const request: Format<Request> = (io, given) => {
@@ -164,16 +165,26 @@ const request: Format<Request> = (io, given) => {
   const request = io.integer(given.request)
   const floor = io.integer(given.floor)
   const lease = io.optional(given.lease)
-  const flags = io.u8((given.all ? ALL : 0) | (given.fence === undefined ? 0 : FENCE))
-  if (flags > (ALL | FENCE)) throw new PackError('unknown flags')
+  const keeps = io.reader === undefined && keepsExpiry(given) ? KEEPS_EXPIRY : 0
+  const flags = io.u8((given.all ? ALL : 0) | (given.fence === undefined ? 0 : FENCE) | keeps)
+  if (flags > (ALL | FENCE | KEEPS_EXPIRY)) throw new PackError('unknown flags')
 
   const fence = (flags & FENCE) === 0 ? undefined : io.integer(given.fence as number)
-  const operation = io.part(given.operation, requested)
+  let operation = io.part(given.operation, requested)
+  if ((flags & KEEPS_EXPIRY) !== 0) {
+    if (operation.kind !== 'increment') throw new PackError('unknown flags')
+    operation = { ...operation, keepsExpiry: true }
+  }
   // Only the leader itself makes other operations.
   if ((operation.kind !== 'write' && operation.kind !== 'increment') || client === '') {
     throw new PackError('a request is not a write of a client')
   }
   return { client, request, floor, lease, fence, all: (flags & ALL) !== 0, operation }
+}
+
+/** Whether a request has the flag `KEEPS_EXPIRY`, which 0.7.0 rejects. */
+export function keepsExpiry({ operation }: Request): boolean {
+  return operation.kind === 'increment' && operation.keepsExpiry === true
 }
 
 /** A rejection code is encoded as its index in this list. */

@@ -6,9 +6,10 @@ import { internalsOf } from '../../node/internals.ts'
 import type { ServiceHost } from '../../node/service-host.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import { ANNOUNCEMENT, describeMismatch, MESH_IDENTITY, unpackIdentity } from '../../store/engine/engine-identity.ts'
-import { packMessage, unpackMessage } from './pack-message.ts'
+import { keepsExpiry, packMessage, unpackMessage } from './pack-message.ts'
 import { PackError, Packer } from './packer.ts'
-import type { ReplicaMessage } from './replication/messages.ts'
+import { NO_WRITE } from './replication/log.ts'
+import type { ReplicaMessage, Submit } from './replication/messages.ts'
 import type { Replica } from './replication/replica.ts'
 
 // A message between stores is `{tsunagi_store, 1, Bytes}`. `pack-message.ts` defines the format of `Bytes`.
@@ -81,7 +82,8 @@ export class PeerChannel {
     if (link === undefined || !this.#host.clusters.shares(to)) return
 
     try {
-      const bytes = packMessage(message, packer)
+      const isTooNew = message.kind === 'submit' && !link.supports('store-increment-keeps-expiry')
+      const bytes = packMessage(isTooNew ? forOlderLeader(message) : message, packer)
       link.send.sendToName(this.#process.pid, this.#processName, tuple(TAG, PROTOCOL_VERSION, bytes))
     } catch (error) {
       if (!(error instanceof TsunagiError)) throw error
@@ -181,4 +183,12 @@ export class PeerChannel {
       else this.#awaitExit(peer, client, identity, later)
     })
   }
+}
+
+/**
+ * Replaces the increments that a 0.7.0 leader cannot apply with empty writes, whose outcome makes the store fall back to
+ * compare-and-set. A request keeps its number, so if an earlier leader has applied it, it gets its original outcome.
+ */
+function forOlderLeader(message: Submit): Submit {
+  return { ...message, requests: message.requests.map((it) => (keepsExpiry(it) ? { ...it, operation: NO_WRITE } : it)) }
 }

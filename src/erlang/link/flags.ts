@@ -178,6 +178,8 @@ export const FEATURES: readonly string[] = [
   'store-quorum-reads',
   // The store messages `compare`, `compare-reply` and `differences`.
   'store-differences',
+  // An increment whose lifetime applies only to a new key.
+  'store-increment-keeps-expiry',
 ]
 
 /** Prefix of a feature that carries a value: the size of the largest message that the node accepts, in bytes. */

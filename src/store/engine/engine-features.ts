@@ -6,7 +6,7 @@ type Method = 'catchUp' | 'increment' | 'invalidateLeases' | 'fetch' | 'raiseFen
 /** An engine's optional members, with their documented defaults. */
 export interface EngineFeatures extends Required<Pick<StoreEngine, Method>> {
   /** Whether the engine implements these, for callers that have a better fallback than the default. */
-  readonly has: { readonly catchUp: boolean; readonly increment: boolean; readonly session: boolean }
+  readonly has: Readonly<Record<'catchUp' | 'increment' | 'incrementKeepsExpiry' | 'session', boolean>>
   readonly session: SessionLease
   isRejoining(): boolean
   isCurrent(): boolean
@@ -14,9 +14,14 @@ export interface EngineFeatures extends Required<Pick<StoreEngine, Method>> {
 
 /** Normalizes an engine's optional members, so that no other code has to test for them. */
 export function engineFeatures(engine: Partial<StoreEngine>): EngineFeatures {
-  const { catchUp, increment, session } = engine
+  const { catchUp, increment, incrementKeepsExpiry = false, session } = engine
   return {
-    has: { catchUp: catchUp !== undefined, increment: increment !== undefined, session: session !== undefined },
+    has: {
+      catchUp: catchUp !== undefined,
+      increment: increment !== undefined,
+      incrementKeepsExpiry,
+      session: session !== undefined,
+    },
     session: session ?? { isValid: true, extendDuring: (_leaseMs, work) => work() },
     catchUp: (signal, isStrict) => engine.catchUp?.(signal, isStrict) ?? Promise.resolve(),
     increment: (key, by, options) => engine.increment?.(key, by, options) ?? Promise.resolve(undefined),

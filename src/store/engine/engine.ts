@@ -118,6 +118,12 @@ export interface Applied {
   readonly changed: readonly boolean[]
 }
 
+/** Options of {@link StoreEngine.increment}. */
+export interface EngineIncrementOptions extends Lifetime, SubmitOptions {
+  /** A key without an expiry stays permanent, so `ttl` and `stale` apply only to a new key. Default false. */
+  readonly keepsExpiry?: boolean
+}
+
 /** The result of an increment. */
 export interface Counter {
   readonly value: number
@@ -353,7 +359,7 @@ export interface RemoteValues {
   /** Reads a key's live entry, after this node's pending writes to the key. Throws the same errors as `submit`. */
   get(key: string, options?: WaitOptions): Promise<Entry | undefined>
   /** Like {@link StoreEngine.increment}, but also returns the expiry, which this node could not read locally. */
-  increment(key: string, by: number, options: Lifetime & SubmitOptions): Promise<Counter | undefined>
+  increment(key: string, by: number, options: EngineIncrementOptions): Promise<Counter | undefined>
   /** Pages through the live entries with a prefix. Without `withValues`, they have `missingBytes` instead of a value. */
   scan(prefix: string, withValues: boolean): AsyncIterable<EntryPage>
   /**
@@ -436,7 +442,11 @@ export interface StoreEngine {
    *
    * @throws the same errors as `submit`
    */
-  increment?(key: string, by: number, options: Lifetime & SubmitOptions): Promise<number | undefined>
+  increment?(key: string, by: number, options: EngineIncrementOptions): Promise<number | undefined>
+  /** Whether `increment` supports `keepsExpiry`. Otherwise the store uses `submit` for such increments. Default false. */
+  readonly incrementKeepsExpiry?: boolean
+  /** The {@link Entry.owner} of the ephemeral values that this node writes. */
+  readonly owner?: Entry['owner']
   /**
    * Returns a value, or the lease to compute it.
    *

@@ -3,7 +3,16 @@ import type { Timer } from '../../base/clock.ts'
 import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import type { Term } from '../../erlang/term/index.ts'
-import type { Counter, Entry, Lease, Lifetime, Put, SubmitOptions } from '../engine/engine.ts'
+import type {
+  Command,
+  Counter,
+  EngineIncrementOptions,
+  Entry,
+  Lease,
+  Lifetime,
+  Put,
+  SubmitOptions,
+} from '../engine/engine.ts'
 import { lifetimeAfter } from '../engine/increment.ts'
 import { isConflict, type StoreError } from '../engine/store-error.ts'
 import { NO_VERSION, Version } from '../engine/version.ts'
@@ -62,10 +71,13 @@ export class Updates {
    * callbacks that have already been slow.
    */
   readonly #asyncCallingKey = new AsyncLocalStorage<string>()
+  readonly #warn: (data: object, message: string) => void
   #pendingCount = 0
+  #hasWarnedAboutOwner = false
 
-  constructor(core: StoreCore) {
+  constructor(core: StoreCore, warn: (data: object, message: string) => void) {
     this.#core = core
+    this.#warn = warn
     this.#normalizer = new ValueNormalizer(core.options.terms)
   }
 
@@ -93,6 +105,20 @@ export class Updates {
       }
       this.#enqueue(key, new Update(this.#core, request, options, [resolve, reject, settled]))
     })
+  }
+
+  /** Sends the increments that are waiting to be batched, so that a command on their key cannot overtake them. */
+  flushIncrements(command: Command): void {
+    if (this.#queues.size === 0) return
+    for (const { key } of command.kind === 'batch' ? command.writes : [command]) {
+      const queue = this.#queues.get(key)
+      while (queue?.[0]?.isForLoader) {
+        const unwritten = takeBatch(queue)
+        void this.#write(key, unwritten).then(() => {
+          for (const update of unwritten) this.#enqueue(key, update)
+        })
+      }
+    }
   }
 
   /** Queues an update. With `first`, it goes to the front of the queue. */
@@ -148,9 +174,7 @@ export class Updates {
    */
   async #write(key: string, queue: Update[]): Promise<boolean> {
     const [first] = queue as [Update]
-    let count = 1
-    while (count < Math.min(queue.length, first.maxBatchSize) && first.hasSameOptions(queue[count] as Update)) count++
-    const updates = queue.splice(0, count)
+    const updates = takeBatch(queue)
 
     const failed = new Set<Update>()
     let current: Entry | undefined
@@ -229,7 +253,8 @@ export class Updates {
       by += update.by as number
     }
 
-    const options = { ...first.lifetime, ...first.options, timeout: first.timeLeft, signal: undefined }
+    const { lifetime, keepsExpiry, timeLeft } = first
+    const options = { ...lifetime, ...first.options, keepsExpiry, timeout: timeLeft, signal: undefined }
     const { value: sum, expiresAt } = (Number.isSafeInteger(by) && (await this.#add(key, by, options))) || {}
 
     let value = (sum ?? 0) - by
@@ -244,7 +269,7 @@ export class Updates {
     return sum !== undefined
   }
 
-  async #add(key: string, by: number, options: Lifetime & SubmitOptions): Promise<Counter | undefined> {
+  async #add(key: string, by: number, options: EngineIncrementOptions): Promise<Counter | undefined> {
     const { engine } = this.#core
     if (engine.remote !== undefined) return engine.remote.increment(key, by, options)
     const value = await this.#core.features.increment(key, by, options)
@@ -444,6 +469,8 @@ export class Updates {
     }
     const version =
       normalized === undefined ? await this.#delete(key, current, options) : (await engine.submit(put, options)).version
+    // `expire` and `ttl: 'keep'` have kept the owner in every release.
+    if (keepsOwner && (last.keep === undefined || update.by !== undefined)) this.#checkOwner(key, current, engine.owner)
 
     const written = engine.read(key)
     const { staleAt, expiresAt } = written?.version.equals(version) ? written : this.#toTimestamps(lifetime)
@@ -453,6 +480,14 @@ export class Updates {
       const value = normalized?.value
       update.resolve({ value, version: i === results.length - 1 ? version : replaced, staleAt, expiresAt })
     }
+  }
+
+  /** Up to 0.6.0, an update detached an ephemeral key from its node, so a program may expect the key to outlive it. */
+  #checkOwner(key: string, { owner }: Entry, self: Entry['owner']): void {
+    if (self === undefined || owner === self || this.#hasWarnedAboutOwner) return
+    this.#hasWarnedAboutOwner = true
+    const what = `the updated key ${JSON.stringify(key)} is ephemeral, and is still deleted when the other node that owns it leaves`
+    this.#warn({ key }, `${what}. Use put() to make it permanent, or update() with \`ttl: 'keep'\` if that is intended`)
   }
 
   /**
@@ -474,6 +509,14 @@ export class Updates {
     const staleAt = this.#core.wallClock() + ttl
     return { staleAt, expiresAt: staleAt + stale }
   }
+}
+
+/** Removes the first update from a queue, along with those after it that can be written with it. */
+function takeBatch(queue: Update[]): Update[] {
+  const [first] = queue as [Update]
+  let count = 1
+  while (count < Math.min(queue.length, first.maxBatchSize) && first.hasSameOptions(queue[count] as Update)) count++
+  return queue.splice(0, count)
 }
 
 /** An ephemeral key has no `stale` period, and the store's default TTL does not apply to it. */

@@ -1,7 +1,7 @@
 import { describe, OptionError, TsunagiError } from '../../base/errors.ts'
 import { boolean, duration, fn, instance, integer, rejectUnknownOptions, warnOnce } from '../../base/options.ts'
 import { isAtom, type Sendable, type Term } from '../../erlang/term/index.ts'
-import type { Counter, Delete, Put, SubmitOptions } from '../engine/engine.ts'
+import type { Applied, Command, Counter, Delete, Put, SubmitOptions } from '../engine/engine.ts'
 import { safeSum } from '../engine/increment.ts'
 import { encodeValue } from '../engine/stored-entry.ts'
 import type { Version } from '../engine/version.ts'
@@ -235,7 +235,7 @@ export class Values {
       : resolveLifetime(this.#core, options)
     const write: Put = { kind: 'put', key: this.#engineKey(key), value: value as Term, ...lifetime, expected }
     rejectExpiredVersion(this.#core, write)
-    if (options.ttl !== 'keep') return (await this.#core.submit(write, submitOptions)).version
+    if (options.ttl !== 'keep') return (await this.#submit(write, submitOptions)).version
 
     const copy = this.#copy(value)
     if (expected === undefined) return (await this.#modify(key, () => copy, options)).version
@@ -287,7 +287,7 @@ export class Values {
       )
       return submitKeepingExpiry(this.#core, copies, submitOptions)
     }
-    return (await this.#core.submit({ kind: 'batch', writes }, submitOptions)).version
+    return (await this.#submit({ kind: 'batch', writes }, submitOptions)).version
   }
 
   /**
@@ -340,7 +340,7 @@ export class Values {
     if (expected !== undefined) checkVersion(expected)
     const write: Delete = { kind: 'delete', key: this.#engineKey(key), expected }
     rejectExpiredVersion(this.#core, write)
-    return (await this.#core.submit(write, resolveSubmitOptions(this.#core, options))).changed[0] === true
+    return (await this.#submit(write, resolveSubmitOptions(this.#core, options))).changed[0] === true
   }
 
   /**
@@ -351,7 +351,7 @@ export class Values {
     rejectUnknownOptions(options, WRITE_OPTIONS)
     const writes = this.#deletions(keys)
     if (writes.length === 0) return 0
-    return countChanged(await this.#core.submit({ kind: 'batch', writes }, resolveSubmitOptions(this.#core, options)))
+    return countChanged(await this.#submit({ kind: 'batch', writes }, resolveSubmitOptions(this.#core, options)))
   }
 
   /**
@@ -433,11 +433,9 @@ export class Values {
       if (sum !== undefined) return sum
       throw new TsunagiError('ERR_NOT_INTEGER', `${name} is ${describe(value)}, and cannot be incremented by ${by}`)
     }
-    // An engine gives an increment's lifetime to a permanent key too, but the store's default is only for new keys.
+    // An increment's own lifetime applies to a permanent key too, but the store's default is only for new keys.
     const usesDefault = this.#core.options.ttl !== undefined && (options.ttl ?? options.stale) === undefined
-    const { value, expiresAt } = await (usesDefault
-      ? this.#modify(key, add, { ...options, ttl: 'keep' })
-      : this.#modify(key, add, options, by))
+    const { value, expiresAt } = await this.#modify(key, add, usesDefault ? { ...options, ttl: 'keep' } : options, by)
     return withExpiry ? { value: value as number, expiresAt } : (value as number)
   }
 
@@ -475,6 +473,11 @@ export class Values {
    */
   namespace(name: string): Values {
     return new Values(this.#core, this.#computations, this.#updates, namespacePrefix(this.#prefix, name))
+  }
+
+  #submit(command: Command, options: SubmitOptions | undefined): Promise<Applied> {
+    this.#updates.flushIncrements(command)
+    return this.#core.submit(command, options)
   }
 
   #deletions(keys: Iterable<Key>): Delete[] {

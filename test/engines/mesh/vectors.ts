@@ -243,6 +243,11 @@ export const messages: readonly Vector<ReplicaMessage>[] = [
       { request: 8, operation: { kind: 'increment', key: 'n', by: 1, ttl: undefined, stale: 0 } },
     ),
   ],
+  [
+    'submit, an increment that keeps the expiry',
+    '1001000562406823310706000404016e00000000000008c0e1d40300',
+    submitOf({ operation: { kind: 'increment', key: 'n', by: -3, ttl: 60_000, stale: 0, keepsExpiry: true } }),
+  ],
   ['refused, no quorum', '110700026e6f', refusal('ERR_NO_QUORUM')],
   ['refused, not allowed', '110701026e6f', refusal('ERR_STORE_REFUSED')],
   ['refused, the lease has ended', '110702026e6f', refusal('ERR_COMPUTE_TIMEOUT')],

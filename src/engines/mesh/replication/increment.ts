@@ -12,13 +12,13 @@ import type { Increment, Write } from './log.ts'
  * @param at when the write is ordered, as a Unix timestamp in milliseconds
  */
 export function incrementToWrite(
-  { key, by, ttl, stale }: Increment,
+  { key, by, ttl, stale, keepsExpiry }: Increment,
   current: Entry | undefined,
   at: number,
 ): Write | undefined {
   const sum = safeSum(current === undefined ? 0 : decode(current.bytes), by)
   if (sum === undefined || current?.owner !== undefined) return undefined
-  const lifetime = lifetimeAfter(current, { ttl, stale }, at)
+  const lifetime = lifetimeAfter(current, keepsExpiry && current !== undefined ? {} : { ttl, stale }, at)
   const expected = current?.version ?? 'absent'
   return { key, bytes: encodeValue(sum, {}, false), ttl: lifetime.ttl, stale: lifetime.stale ?? 0, expected }
 }

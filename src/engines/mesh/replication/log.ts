@@ -170,6 +170,8 @@ export type Operation =
 export interface Increment extends Pick<Write, 'key' | 'ttl' | 'stale'> {
   readonly kind: 'increment'
   readonly by: number
+  /** The lifetime applies only to a new key. */
+  readonly keepsExpiry?: boolean
 }
 
 /**
