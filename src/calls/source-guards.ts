@@ -90,7 +90,9 @@ export function readExclusively(stream: Readable, iterator: AsyncIterator<unknow
   return async () => {
     // The iterator listens for errors only from its first read on.
     if (reads === 0 && hold.failure !== undefined) throw hold.failure.error
-    for (const destination of pipesOf(stream)) if (destination.writableNeedDrain) await whenDrained(destination)
+    for (const destination of pipesOf(stream)) {
+      if (destination.writableNeedDrain && !isDeadEnd(destination)) await whenDrained(destination)
+    }
     reads++
     const step = (reads > 1 && takeLargeChunk(stream)) || (await iterator.next())
     if (chunks > (step.done === true ? reads - 1 : reads)) throw alreadyRead()
@@ -119,6 +121,16 @@ export async function destroy(stream: Readable): Promise<void> {
 /** The destinations of a Node.js stream. */
 export function pipesOf(stream: object): Writable[] {
   return [].concat(Reflect.get(stream, '_readableState')?.pipes ?? [])
+}
+
+/**
+ * Whether a pipe leads to a Transform whose output has no consumer. A program may read that output only after the
+ * upload, so waiting for it would deadlock.
+ */
+function isDeadEnd(destination: Writable): boolean {
+  if (!('_transform' in destination) || destination.listenerCount('readable') > 0) return false
+  if (destination.listenerCount('data') > 0) return pipesOf(destination).some(isDeadEnd)
+  return Reflect.get(destination, 'readableFlowing') !== true
 }
 
 /** A pipe cannot pause a stream that is being iterated, so the reader applies the pipe's backpressure. */

@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { connect, createServer } from 'node:http2'
 import type { AddressInfo } from 'node:net'
-import { PassThrough, Readable } from 'node:stream'
+import { PassThrough, Readable, Writable } from 'node:stream'
 import { expect, it, onTestFinished } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { currentCall, type Interceptor } from '../../src/index.ts'
@@ -77,12 +77,37 @@ it.each(['drains', 'closes'])('an upload waits until a pipe of its source %s', a
   const { caller, files } = await setup()
   const source = Readable.from(new Array(100).keys())
   const copy = source.pipe(new PassThrough({ objectMode: true, highWaterMark: 2 }))
+  copy.on('data', () => {}).pause()
   const call = files.save(source)
   for (let i = 0; i < 3; i++) await roundTrip(caller)
   expect(copy.writableLength).toBe(2)
 
   if (event === 'drains') copy.resume()
   else copy.destroy()
+  expect(await call).toHaveLength(100)
+})
+
+it.each([1, 2])('an upload does not wait for a chain of %i Transforms that is read afterward', async (length) => {
+  const { files } = await setup()
+  const source = Readable.from(new Array(100).keys())
+  let copy = source
+  for (let i = 0; i < length; i++) copy = copy.pipe(new PassThrough({ objectMode: true, highWaterMark: 2 }))
+
+  expect(await files.save(source)).toHaveLength(100)
+  expect(await files.save(copy)).toHaveLength(100)
+})
+
+it('an upload waits for a slow destination behind a Transform', async () => {
+  const { caller, files } = await setup()
+  const [source, mayWrite] = [Readable.from(new Array(100).keys()), deferred()]
+  const options = { objectMode: true, highWaterMark: 2 }
+  const copy = source.pipe(new PassThrough(options))
+  copy.pipe(new Writable({ ...options, write: (_chunk, _encoding, done) => mayWrite.promise.then(() => done()) }))
+  const call = files.save(source)
+  for (let i = 0; i < 3; i++) await roundTrip(caller)
+  expect(copy.writableLength).toBeLessThanOrEqual(2)
+
+  mayWrite.resolve()
   expect(await call).toHaveLength(100)
 })
 
