@@ -3,7 +3,7 @@ import type { Clock } from '../base/clock.ts'
 import { describe } from '../base/errors.ts'
 import { inDialOrder } from '../base/node-name.ts'
 import { abortable, withTimeout } from '../base/wait.ts'
-import type { PeerIntent } from '../erlang/peers/clusters.ts'
+import { type PeerIntent, TOPOLOGY_INTEREST } from '../erlang/peers/clusters.ts'
 import type { Atom } from '../erlang/term/index.ts'
 import type { LinkObserver, ServiceHost } from '../node/service-host.ts'
 import type { FoundNode } from './strategy.ts'
@@ -70,7 +70,7 @@ export class NodeConnections implements TopologyConnections, LinkObserver {
   constructor(host: ServiceHost, topology: string, reports: TopologyReports, settings: ConnectionSettings) {
     this.#host = host
     this.#settings = settings
-    this.#owner = `topology:${topology}`
+    this.#owner = TOPOLOGY_INTEREST + topology
     this.#reports = reports
     this.#stopObserving = host.follow(this)
     host.filterLearned(this.#owner, settings.accepts)

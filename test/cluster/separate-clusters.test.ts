@@ -56,6 +56,21 @@ describe.concurrent.each([false, true])('two clusters (visible: %s)', (visible) 
 
     expect([await ownersSeenBy(shop), await ownersSeenBy(billing)]).toEqual([['shop'], ['billing']])
     expect([await shop.store().get('billing'), await billing.store().get('shop')]).toEqual([undefined, undefined])
+    expect(cluster.lines('warn', 'cluster')).toHaveLength(1)
+    expect(cluster.lines('warn', 'the clusters shop and billing both use the store')).toHaveLength(1)
+  })
+
+  it.for(['imports', 'no topology'])('do not warn about a store that both open with %s', async (how, { expect }) => {
+    await using cluster = await Cluster.create()
+    const [ofBilling, ofShop] =
+      how === 'imports'
+        ? [
+            { cluster: { name: 'billing', apart: false, imports: {} } },
+            { topologies: { local: { strategy: localEpmd() } } },
+          ]
+        : []
+    const billing = await startApp(cluster, 'billing', { visible, ...ofBilling })
+    await meet(await startApp(cluster, 'shop', { visible, ...ofShop }), billing)
     expect(cluster.lines('warn', 'cluster')).toEqual([])
   })
 

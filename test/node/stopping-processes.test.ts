@@ -1,8 +1,8 @@
 import { once } from 'node:events'
-import { createServer } from 'node:http'
+import { createServer, get } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { expect, it, vi } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { noReply } from '../../src/index.ts'
@@ -25,6 +25,25 @@ it('keeps a global name until its server has terminated, and accepts names while
 
   expect(answers).toEqual(['no', 'yes'])
   expect(await b.global.registerName('billing', standby)).toBe('yes')
+})
+
+it('warns once if a global name is refused because its holder is leaving', async () => {
+  const warn = vi.fn()
+  await using cluster = await startCluster(2, { visible: true, logger: { ...silentLogger, warn } })
+  const [a, b] = cluster.nodes
+  await a.global.sync(ample)
+  const standby = await b.start({})
+  const register = () => b.global.registerName('billing', standby)
+  await a.global.registerName(
+    'billing',
+    await a.start({ terminate: async () => void (await register().then(register)) }),
+  )
+  expect(await register()).toBe('no')
+  expect(warn).not.toHaveBeenCalled()
+
+  await a.leave()
+
+  expect(warn).toHaveBeenCalledExactlyOnceWith(expect.anything(), expect.stringMatching(/billing.*is leaving/))
 })
 
 it('runs the continuation of a handler during which the server is closed', async () => {
@@ -111,17 +130,25 @@ it('terminates the earlier siblings of a child that hangs during leave()', { tag
 })
 
 it("closes a supervised HTTP server's connections when their time is up", async () => {
-  await using cluster = await startCluster(1, { logger: silentLogger })
+  const warn = vi.fn()
+  await using cluster = await startCluster(1, { logger: { ...silentLogger, warn } })
   const http = createServer().listen(0, '127.0.0.1')
   await once(http, 'listening')
   const supervisor = await cluster.nodes[0].supervise({ children: [{ start: () => http, shutdown: 100 }] })
   const url = `http://127.0.0.1:${(http.address() as AddressInfo).port}`
   const fetched = fetch(url, { signal: AbortSignal.timeout(ample.timeout) }).catch((error: unknown) => error)
   await once(http, 'request')
+  // A WebSocket is neither closed nor counted.
+  get(url, { headers: { connection: 'upgrade', upgrade: 'websocket' } }).on('error', () => {})
+  const [, socket] = await once(http, 'upgrade')
+  onTestFinished(() => void socket.destroy())
 
   await supervisor.close()
 
   expect(await fetched).toMatchObject({ message: 'fetch failed' })
+  await expect
+    .poll(() => warn.mock.calls, ample)
+    .toEqual([[expect.anything(), expect.stringContaining('on 1 of its HTTP')]])
 })
 
 it('terminates a server that is linked to a helper process when the node closes', async () => {

@@ -20,6 +20,8 @@ const PROTOCOL_VERSION = 1
  * ignore the kinds that their version does not know.
  */
 const NOTICES = { full: atom('full'), quota: atom('quota') }
+/** `{tsunagi_store, apart, WantsReply}` tells a node of another cluster that this one has a store of the same name. */
+const APART = atom('apart')
 /** Store messages require this connection feature. Version 0.1.0 uses a different format and does not announce it. */
 const STORE_FEATURE = 'store-commit-if-stored'
 const SHUTDOWN = atom('shutdown')
@@ -48,7 +50,7 @@ export class PeerChannel {
   readonly #processName: Atom
   /** The identities of the connected peers' OS processes that this process can see. */
   readonly #identities = new Map<string, string>()
-  #stopFollowing = (): void => {}
+  #subscriptions: (() => void)[] = []
 
   /** @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED` */
   constructor(context: EngineContext, replica: Replica, listener: ChannelListener) {
@@ -58,7 +60,9 @@ export class PeerChannel {
     this.#listener = listener
     this.#processName = atom(`${context.name}.mesh`)
     this.#process = this.#host.serve(this.#processName.name, { binaries: 'bytes' }, (message, peer) => {
-      if (peer !== undefined && this.#host.clusters.shares(peer.name)) this.#receive(message, peer.name)
+      if (peer === undefined) return
+      if (this.#host.clusters.shares(peer.name)) this.#receive(message, peer.name)
+      else this.#receiveFromOutside(message, peer.name)
     })
   }
 
@@ -66,14 +70,18 @@ export class PeerChannel {
   join(): void {
     const { members = [], loader = [] } = this.#context.options
     for (const name of [...members, ...loader]) this.#host.clusters.intend(name, 'store', 'chosen')
-    this.#stopFollowing = this.#host.followCluster({
-      joined: (peer) => this.#connected(peer),
-      left: ({ name }) => this.#disconnected(name),
-    })
+    this.#subscriptions = [
+      this.#host.followCluster({
+        joined: (peer) => this.#connected(peer),
+        left: ({ name }) => this.#disconnected(name),
+      }),
+      this.#host.follow({ up: ({ name }) => this.#announceApart(name, true) }),
+      this.#host.clusters.changed.add((peer) => this.#announceApart(peer, true)),
+    ]
   }
 
   close(): void {
-    this.#stopFollowing()
+    for (const unsubscribe of this.#subscriptions) unsubscribe()
     this.#process.end(SHUTDOWN)
   }
 
@@ -100,9 +108,13 @@ export class PeerChannel {
   }
 
   sendNotice(to: string, kind: keyof typeof NOTICES, notice: Uint8Array): void {
+    this.#notify(to, NOTICES[kind], notice)
+  }
+
+  #notify(to: string, kind: Atom, notice: Term): void {
     const link = this.#host.linkTo(atom(to))
     try {
-      link?.send.sendToName(this.#process.pid, this.#processName, tuple(TAG, NOTICES[kind], notice))
+      link?.send.sendToName(this.#process.pid, this.#processName, tuple(TAG, kind, notice))
     } catch (error) {
       // A link that cannot take a notice fails the next message too, and the peer is then treated as disconnected.
       if (!(error instanceof TsunagiError)) throw error
@@ -117,6 +129,16 @@ export class PeerChannel {
       logger[level]({ node: peer }, `store ${name}: ${peer} cannot share this store: ${reason}`)
     }
     this.#listener.handle((now) => this.#replica.peerDown(peer, now))
+  }
+
+  #announceApart(peer: string, wantsReply: boolean): void {
+    if (this.#host.clusters.isApartByDefault(peer)) this.#notify(peer, APART, wantsReply)
+  }
+
+  #receiveFromOutside(message: Term, peer: string): void {
+    if (!isTuple(message) || message[1] !== APART || !this.#host.clusters.isApartByDefault(peer)) return
+    this.#host.clusters.reportSeparateStore(peer, this.#context.name)
+    if (message[2] === true) this.#announceApart(peer, false)
   }
 
   #receive(message: Term, peer: string): void {

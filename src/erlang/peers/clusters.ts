@@ -17,6 +17,9 @@ import type { Peers } from './peers.ts'
  */
 export type PeerIntent = 'chosen' | 'member' | 'any'
 
+/** A topology's interest in a peer is this prefix and the topology's name. */
+export const TOPOLOGY_INTEREST = 'topology:'
+
 const DISCOVERY_POLL_MS = 20
 /** How many disconnected peers' clusters are remembered. */
 const MAX_FORMER_PEERS = 1000
@@ -134,6 +137,24 @@ export class Clusters {
     const [own] = this.links.tags
     const reason = `${peer} now belongs to the cluster ${tag} instead of ${own}, probably because its address was reused`
     return new ConnectError('ERR_CONNECT_OTHER_CLUSTER', peer, reason, { permanent: true })
+  }
+
+  /** Whether a peer is in another named cluster, and neither node has confirmed that by setting `imports`. */
+  isApartByDefault(peer: string): boolean {
+    const known = this.links.peer(peer)
+    if (known?.relation !== 'foreign' || !this.links.isNamed || this.#options.imports !== undefined) return false
+    return known.affiliation.origin === 'named' && !known.affiliation.isIsolated
+  }
+
+  /** Warns that such a peer has its own copy of a store, if a topology has found it. Up to 0.6.0, they shared it. */
+  reportSeparateStore(peer: string, store: string): void {
+    const interests = [...(this.#peers.find(atom(peer))?.interests ?? [])]
+    if (!interests.some((interest) => interest.startsWith(TOPOLOGY_INTEREST))) return
+
+    const other = this.describe(peer)
+    const what = `the clusters ${this.names[0]} and ${other} both use the store ${store}, but each has its own data and locks`
+    const advice = 'To share them, give both one `cluster` name. To keep them apart, set `cluster.imports`, even to {}'
+    this.#warnOnce(`store of ${other}`, peer, `${what}, although a topology has found ${peer}. ${advice}`)
   }
 
   disconnected(peer: string): void {

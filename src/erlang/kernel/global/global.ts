@@ -4,7 +4,7 @@ import { WAIT_OPTIONS, type WaitOptions, withTimeout } from '../../../base/wait.
 import { checkNodeNames } from '../../peers/access.ts'
 import type { ServerRef } from '../../process/gen-server.ts'
 import type { Process } from '../../process/process.ts'
-import { type Atom, atom, ExternalFun, Pid, type Term } from '../../term/index.ts'
+import { type Atom, atom, ExternalFun, Pid, print, type Term } from '../../term/index.ts'
 import { toOutgoingTerm } from '../../term/json-values.ts'
 import { LockClient } from './locks.ts'
 import type { LockId } from './messages.ts'
@@ -60,6 +60,7 @@ export interface TransOptions extends Omit<LockOptions, 'process'> {
  */
 export class Global {
   readonly #service: NameServer | undefined
+  #hasWarnedAboutLeaving = false
 
   constructor(service: NameServer | undefined) {
     this.#service = service
@@ -78,7 +79,9 @@ export class Global {
     const pid = toPid(process)
 
     return await service.registrar.run(async (client, nodes) => {
-      if (service.whereis(name) !== undefined || !service.canRegister(name, pid)) return 'no'
+      const holder = service.whereis(name)
+      if (holder !== undefined) this.#warnIfLeaving(service, name, holder)
+      if (holder !== undefined || !service.canRegister(name, pid)) return 'no'
       await client.callAll(nodes, { kind: 'register', name, pid, method })
       return 'yes'
     }, signal)
@@ -232,6 +235,15 @@ export class Global {
     const holder = process ?? service.core.processes
     const targets = nodes === undefined ? [service.core.self, ...service.peers()] : toNodeAtoms(nodes)
     return { client: new LockClient(service.state, holder), nodes: targets }
+  }
+
+  /** Up to 0.6.0, a node released its names when it started to leave, so a successor may try only once. */
+  #warnIfLeaving({ core, state }: NameServer, name: Term, { node }: Pid): void {
+    if (this.#hasWarnedAboutLeaving || core.peers.find(atom(node))?.leaving === undefined) return
+    this.#hasWarnedAboutLeaving = true
+    const what = `global: the name ${print(name)} is still held by a process on ${node}, which is leaving`
+    const advice = 'Monitor the holder and register again when it exits, or stop the holder before leave()'
+    state.log('warn', `${what}. ${advice}`, { node })
   }
 
   #requireServer(): NameServer {

@@ -51,6 +51,11 @@ export class SupervisorLog {
     )
   }
 
+  cutRequests(child: Child, pid: Pid, connections: number): void {
+    const what = `was stopped with unfinished requests on ${connections} of its HTTP connections, which were closed`
+    this.#log('warn', child, `${what}. Raise its \`shutdown\` to give them more time`, { connections }, pid)
+  }
+
   gaveUp(child: Child, max: number, seconds: number): void {
     this.#log('error', child, `exited too often: more than ${max} restarts in ${seconds} s; shutting down`, {})
   }
@@ -59,7 +64,7 @@ export class SupervisorLog {
     this.#supervisor.log('warn', `dropped an unexpected message: ${termText(message)}`)
   }
 
-  #log(level: 'debug' | 'error', child: Child, message: string, data: object, childPid = child.pid): void {
+  #log(level: 'debug' | 'warn' | 'error', child: Child, message: string, data: object, childPid = child.pid): void {
     const { logger } = this.#supervisor.table
     const supervisor = this.#supervisor.name ?? String(this.#supervisor.pid)
     const id = child.spec.id === undefined ? undefined : childKey(child.spec.id)

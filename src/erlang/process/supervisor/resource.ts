@@ -2,6 +2,7 @@ import type { Server as HttpServer } from 'node:http'
 import { Server } from 'node:net'
 import { systemClock } from '../../../base/clock.ts'
 import { OptionError } from '../../../base/errors.ts'
+import { yieldToEventLoop } from '../../../base/timers.ts'
 import { addAbortCallback } from '../../../base/wait.ts'
 import type { Atom } from '../../term/atom.ts'
 import { isTuple, type Term } from '../../term/term.ts'
@@ -37,10 +38,12 @@ const IDLE_CHECK_MS = 20
 export class ResourceServer implements ServerHandlers {
   readonly #start: ResourceStart
   readonly #shutdownMs: number
+  readonly #onCut: (connections: number) => void
   #resource: Resource | undefined
   #error: unknown
 
-  constructor(start: ResourceStart, shutdown: number | 'brutal_kill') {
+  constructor(start: ResourceStart, shutdown: number | 'brutal_kill', onCut: (connections: number) => void) {
+    this.#onCut = onCut
     this.#shutdownMs = shutdown === 'brutal_kill' ? 0 : shutdown
     this.#start = start
   }
@@ -78,7 +81,7 @@ export class ResourceServer implements ServerHandlers {
     const resource = this.#resource
     this.#resource = undefined
     if (resource === undefined) return
-    if (resource instanceof Server) await closeServer(resource, this.#shutdownMs * CONNECTIONS_SHARE)
+    if (resource instanceof Server) await closeServer(resource, this.#shutdownMs * CONNECTIONS_SHARE, this.#onCut)
     else if ('close' in resource) await resource.close()
     else await resource[Symbol.asyncDispose]()
   }
@@ -97,6 +100,7 @@ export class ResourceServer implements ServerHandlers {
 async function closeServer(
   server: Server & Partial<Pick<HttpServer, 'closeIdleConnections' | 'closeAllConnections'>>,
   limitMs: number,
+  onCut: (connections: number) => void,
 ): Promise<void> {
   const endsAt = systemClock.now() + limitMs
   let isClosed = false
@@ -107,7 +111,18 @@ async function closeServer(
     server.closeIdleConnections?.()
   }
   // After a kill, the restarted child may be using the same server again.
-  if (!server.listening) server.closeAllConnections?.()
+  if (server.listening || server.closeAllConnections === undefined) return
+
+  // WebSockets stay open, so only the difference was cut. A TLS connection counts until the end of the loop's iteration.
+  const before = countConnections(server)
+  server.closeAllConnections()
+  await yieldToEventLoop().then(yieldToEventLoop)
+  const cut = (await before) - (await countConnections(server))
+  if (cut > 0) onCut(cut)
+}
+
+function countConnections(server: Server): Promise<number> {
+  return new Promise((resolve) => server.getConnections((_error, count) => resolve(count)))
 }
 
 function isResource(value: unknown): value is Resource {

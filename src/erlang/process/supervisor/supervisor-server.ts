@@ -271,7 +271,8 @@ export class SupervisorServer implements ServerHandlers {
 
     if (process instanceof LocalServer) {
       try {
-        const source = start === undefined ? (server as ServerSource) : new ResourceServer(start, shutdown)
+        const onCut = (count: number): void => this.#reports.cutRequests(child, process.pid, count)
+        const source = start === undefined ? (server as ServerSource) : new ResourceServer(start, shutdown, onCut)
         await process.begin(supervisor === undefined ? source : new SupervisorServer(process, supervisor), self.pid)
       } catch (error) {
         this.#detach(child, process.pid)
