@@ -1,0 +1,25 @@
+/** Tests of the last release that may fail on today's source. */
+export interface AcceptedFailure {
+  /** The path in the release. */
+  readonly file: string
+  /** Part of the test's full name, or of the message of an error outside any test. */
+  readonly title: string
+  /** `corrected` requires an entry in the changelog, and the two programs that CONTRIBUTING.md describes. */
+  readonly kind: 'internal' | 'unsupported peer' | 'wording' | 'corrected'
+  readonly reason: string
+}
+
+export const ACCEPTED: readonly AcceptedFailure[] = [
+  {
+    file: 'test/calls/truncation.test.ts',
+    title: 'an upload waits until a pipe of its source',
+    kind: 'corrected',
+    reason: 'The pipe is a Transform that nothing reads yet, and waiting for one could deadlock.',
+  },
+  {
+    file: 'test/cluster/separate-clusters.test.ts',
+    title: 'when they merely meet',
+    kind: 'corrected',
+    reason: 'It expects no warning when two clusters that a topology has connected open the same store.',
+  },
+]
