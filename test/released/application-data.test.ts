@@ -67,7 +67,7 @@ async function expectTasks(stores: string): Promise<void> {
   await expect.poll(() => runs, WAIT).toEqual({ bill: 1250, ship: PARCEL, notify: 'ada@example.com' })
 }
 
-describe.each(['0.4.0', '0.5.0', '0.6.0'])(
+describe.each(['0.4.0', '0.5.0', '0.6.0', '0.7.0'])(
   'values, services, sessions, jobs and actors written by %s',
   { timeout: 120_000 },
   (version) => {
@@ -76,7 +76,7 @@ describe.each(['0.4.0', '0.5.0', '0.6.0'])(
     async function expectRecording(stores: string): Promise<void> {
       await expectData(stores)
       if (version !== '0.4.0') await expectChats(stores)
-      if (version === '0.6.0') await expectTasks(stores)
+      if (version >= '0.6.0') await expectTasks(stores)
     }
 
     it('are read from a directory', async () => {
