@@ -26,7 +26,10 @@
 // | has joined   | has tags     | if the sets overlap, or the peer is legacy and already shares with a member      |
 //
 // An isolated node (one with `imports`) has opted out of all that: no choice or chance links it. It only follows the links
-// that its cluster already has, and nodes without a name can still join it on purpose.
+// that its cluster already has, and nodes without a name can still join it on purpose. They are then isolated too.
+//
+// The CLI only looks. It joins a cluster like any node without a name, but its announcements affect no other node.
+import { isCliNode } from '../../base/node-name.ts'
 
 /** The maximum length of each list in an announcement. */
 export const MAX_LINKED_CLUSTERS = 1000
@@ -35,7 +38,7 @@ export const MAX_LINKED_CLUSTERS = 1000
 export interface Affiliation {
   /** How the node got its cluster: from the `cluster` option, by a deliberate connection, by chance, or not yet. */
   readonly origin: 'named' | 'joined' | 'chance' | 'none'
-  /** Whether the node has `imports`, and so never links to another cluster. */
+  /** Whether the node has `imports` or has joined a node that does, and so never links to another cluster. */
   readonly isIsolated: boolean
   /** The tag of the node's own cluster, followed by the tags of the linked clusters. */
   readonly tags: readonly string[]
@@ -113,11 +116,13 @@ export class ClusterLinks {
   readonly #apart = new Set<string>()
   readonly #peers = new Map<string, Peer>()
   #origin: Affiliation['origin']
+  #isIsolated: boolean
 
   constructor(tag: string | undefined, host: ClusterLinksHost) {
     this.affiliation = { ...initialAffiliation(tag), isIsolated: host.isIsolated }
     this.#origin = this.affiliation.origin
     this.#tags = [...this.affiliation.tags]
+    this.#isIsolated = host.isIsolated
     this.#host = host
   }
 
@@ -161,13 +166,13 @@ export class ClusterLinks {
   /** Applies the rules to all peers: first to this node's affiliation, which it announces, and then to the relations. */
   evaluate(): void {
     const peers = [...this.#peers.values()]
-    while (peers.some((peer) => this.#addTags(peer)));
-    for (const peer of peers) this.#noteSeparation(peer)
+    while (this.#some((peer) => this.#addTags(peer)));
+    for (const peer of this.#residents) this.#noteSeparation(peer)
     for (const peer of peers) peer.isGuest = homeOf(peer) === undefined && this.#takesIn(peer)
 
     const affiliation = {
       origin: this.#origin,
-      isIsolated: this.#host.isIsolated,
+      isIsolated: this.#isIsolated,
       tags: [...this.#tags],
       apart: [...this.#apart].filter((tag) => !this.includes(tag)),
       guests: peers.filter(({ isGuest }) => isGuest).map(({ name }) => name),
@@ -196,6 +201,7 @@ export class ClusterLinks {
 
     if (cause === 'joined' || cause === 'chance') {
       this.#origin = cause
+      this.#isIsolated ||= peer.affiliation.isIsolated
       this.#apart.clear()
     }
     this.#tags.push(...added)
@@ -248,7 +254,7 @@ export class ClusterLinks {
   get #isSeparated(): boolean {
     const isOther = (tag: string): boolean => !this.includes(tag)
     return (
-      this.#host.isIsolated ||
+      this.#isIsolated ||
       this.#some(({ affiliation }) => affiliation.isIsolated) ||
       [...this.#apart].some(isOther) ||
       this.#some(({ affiliation: { apart, tags } }) => apart.length > 0 && [...tags, ...apart].some(isOther))
@@ -261,6 +267,8 @@ export class ClusterLinks {
 
   #takesIn(peer: Peer): boolean {
     const { legacy, name } = peer
+    // A 0.7.0 node would accept the CLI's invitation.
+    if (isCliNode(this.#host.name)) return false
     if (legacy === undefined) return this.#origin !== 'none' && this.#wants(name)
     const mayClaim = legacy !== 'identifying' && this.#isSeparated && this.#host.isDiscovered()
     return mayClaim && this.#relationTo(peer) !== 'foreign'
@@ -268,7 +276,7 @@ export class ClusterLinks {
 
   /** Whether this node has chosen a peer in order to share with it. */
   #wants(name: string): boolean {
-    return !this.#host.isIsolated && this.#host.isChosen(name)
+    return !this.#isIsolated && this.#host.isChosen(name)
   }
 
   #isBridgeOfMember(name: string): boolean {
@@ -315,7 +323,12 @@ export class ClusterLinks {
   }
 
   #some(test: (peer: Peer) => boolean): boolean {
-    return [...this.#peers.values()].some(test)
+    return this.#residents.some(test)
+  }
+
+  /** The peers whose announcements count. */
+  get #residents(): Peer[] {
+    return [...this.#peers.values()].filter(({ name }) => !isCliNode(name))
   }
 }
 

@@ -24,6 +24,9 @@ const DISCOVERY_POLL_MS = 20
 /** How many disconnected peers' clusters are remembered. */
 const MAX_FORMER_PEERS = 1000
 
+/** Without `imports`, a named script would link all the clusters that it connects to. */
+const OWN_NAME_ADVICE = 'give it a name and `imports`, as in `cluster: { name, imports: {} }`'
+
 /** Knows the cluster of each peer. Everything that is shared only within a cluster asks {@link Clusters.shares}. */
 export class Clusters {
   /** Called when the answer of {@link Clusters.shares} or {@link Clusters.isForeign} for a peer has changed. */
@@ -233,7 +236,7 @@ export class Clusters {
       const why =
         this.links.isNamed && known.affiliation.isIsolated
           ? 'It sets `imports`, so connecting to it links no clusters'
-          : `Without a \`cluster\` name, ${unnamed} joined the first cluster that it met: give it a name`
+          : `Without a \`cluster\` name, ${unnamed} joined the first cluster that it met: ${OWN_NAME_ADVICE}`
       this.#warnOnce(`apart from ${other}`, peer, `${apart}, because it is in ${other}, not ${this.names[0]}. ${why}`)
     }
   }
@@ -246,5 +249,5 @@ export class Clusters {
 
 function namingAdvice(cluster: string): string {
   const other = 'Under any other name it is separate and starts with empty in-memory stores, so move its data first'
-  return `Set \`cluster\` to ${cluster} if this node belongs there. ${other}: see docs/clusters.md`
+  return `Set \`cluster\` to ${cluster} if this node belongs there, and set \`cluster.imports\`. ${other}: see docs/clusters.md`
 }
