@@ -174,7 +174,9 @@ export class PartitionGuard {
   }
 
   #warn(what: string, node: Atom): void {
-    const { self } = this.#state
+    const { core, self } = this.#state
+    // A leaving node closes its links one by one, so some peers hear of the loss from others first.
+    if (core.peers.leaving || core.peers.find(node)?.leaving !== undefined) return
     const text = `'global' at node ${self.name} ${what} node ${node.name} in order to prevent overlapping partitions`
     this.#state.log('warn', text, { node: node.name })
   }
