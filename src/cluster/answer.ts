@@ -83,6 +83,17 @@ export class DiscoveredNodes {
     return { nodes, rejected: rejected.list, errors: [], whole: false }
   }
 
+  /** The name under which a known node is dialed. Undefined if it is skipped. */
+  selectedName(name: string, options: SelectionOptions): string | undefined {
+    const found = this.#found.get(name)
+    try {
+      return found && applyOptions(found, options)?.name
+    } catch {
+      // The refresh has already reported the node as rejected.
+      return undefined
+    }
+  }
+
   /** Merges in a partial answer, keeping the nodes it omits. At the size limit, new names never evict known ones. */
   #mergePartial(found: ReadonlyMap<string, FoundNode>): ReadonlyMap<string, FoundNode> {
     const known = new Map(this.#found)

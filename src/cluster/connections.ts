@@ -43,6 +43,8 @@ export interface TopologyConnections {
   states(names: Iterable<string>, signal: AbortSignal): Promise<ConnectionStates>
   /** Disconnects a node unless something else needs the link. Rejects if that fails. */
   cut(name: string, signal: AbortSignal): Promise<'cut' | 'wanted' | 'absent'>
+  /** See `HeartbeatObserver.answer`. Hooks are called only by lookups. */
+  answerHeartbeat?(name: string): boolean
   close(): void
 }
 
@@ -53,6 +55,9 @@ interface ConnectionSettings {
   intent(): PeerIntent
   kind(): 'discovered' | 'once'
 }
+
+/** Heartbeats can be forged, so this is the minimum time between two answers to a node that stays disconnected. */
+const HEARTBEAT_ANSWER_INTERVAL_MS = 1_000
 
 /** Connects to nodes over this node's own links. Lost links are reconnected unless `kind` is `once`. */
 export class NodeConnections implements TopologyConnections, LinkObserver {
@@ -65,6 +70,8 @@ export class NodeConnections implements TopologyConnections, LinkObserver {
   readonly #wanted = new Map<string, number>()
   /** The nodes whose dial {@link settled} waits for. */
   readonly #awaited = new Set<string>()
+  /** When each disconnected node's heartbeat was last answered. */
+  readonly #answeredAt = new Map<string, number>()
   #settle: (() => void) | undefined
 
   constructor(host: ServiceHost, topology: string, reports: TopologyReports, settings: ConnectionSettings) {
@@ -79,6 +86,7 @@ export class NodeConnections implements TopologyConnections, LinkObserver {
   async apply({ nodes, changed, gone, immediate }: ConnectionChange): Promise<void> {
     for (const name of gone) {
       this.#wanted.delete(name)
+      this.#answeredAt.delete(name)
       this.#finished(name)
       this.#host.unwant(name, this.#owner)
     }
@@ -115,6 +123,18 @@ export class NodeConnections implements TopologyConnections, LinkObserver {
     return this.#host.cut(name)
   }
 
+  answerHeartbeat(name: string): boolean {
+    const { state } = this.#host.linkState(name)
+    const now = this.#host.clock.now()
+    const isDue = now - (this.#answeredAt.get(name) ?? Number.NEGATIVE_INFINITY) >= HEARTBEAT_ANSWER_INTERVAL_MS
+    if (!isDue || (state !== 'waiting' && state !== 'connecting')) return true
+
+    this.#answeredAt.set(name, now)
+    this.#host.dialNow(name)
+    // A dial that began while the node's machine was down can hang for seconds.
+    return state === 'waiting'
+  }
+
   close(): void {
     this.#stopObserving()
     this.#host.filterLearned(this.#owner, undefined)
@@ -125,6 +145,7 @@ export class NodeConnections implements TopologyConnections, LinkObserver {
   }
 
   up({ name: peer }: Atom): void {
+    this.#answeredAt.delete(peer)
     const duration = this.#elapsedFor(peer)
     if (duration !== undefined) this.#reports.ended('connect', peer, duration)
     this.#finished(peer)

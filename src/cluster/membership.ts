@@ -92,6 +92,10 @@ export class Membership {
     return this.#connections.states(this.#found.keys(), signal)
   }
 
+  answerHeartbeat(name: string): boolean {
+    return this.#connections.answerHeartbeat?.(name) ?? true
+  }
+
   close(): void {
     this.#connections.close()
   }

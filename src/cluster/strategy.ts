@@ -61,6 +61,16 @@ export interface StrategyContext {
    * may serve stale cached answers. Until it is listed, a new node with no connections delays readiness for up to 35 s.
    */
   readonly reportSelf?: ((isListed: boolean) => void) | undefined
+  /** @internal */
+  readonly heartbeats?: HeartbeatObserver | undefined
+}
+
+/** @internal A heartbeat from a disconnected node asks the running nodes to dial it. */
+export interface HeartbeatObserver {
+  /** This node has sent its first heartbeat. */
+  announced(): void
+  /** A known node has sent a heartbeat. Returns false if it needs an answer, but cannot be dialed right now. */
+  answer(name: string): boolean
 }
 
 /** A strategy that the topology polls, immediately and then every `interval`. */

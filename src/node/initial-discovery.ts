@@ -1,153 +1,237 @@
+// A node has found its cluster when none of its first questions is open: every source has answered, every peer has
+// named its own peers, and every node so named has greeted it or refused. An answer opens the questions that follow
+// from it in the same turn, so the list is never empty in between.
+//
+// | Question       | Open while                                                       | Time limit               |
+// |----------------|------------------------------------------------------------------|--------------------------|
+// | `lookup`       | a topology's first lookup is running                             | the topology's `timeout` |
+// | `unanswered`   | no lookup has succeeded, and this node has never had a peer      | 35 s after the start     |
+// | `stale`        | the answer omits this node, which has never had a peer           | 35 s after the start     |
+// | `announcement` | running nodes may still answer the first heartbeat with a dial   | 750 ms                   |
+// | `dial`         | a node has neither accepted nor refused a connection             | 2 s                      |
+// | `handshake`    | a node accepts connections, but has completed no handshake       | the caller's             |
+// | `greeting`     | a Tsunagi peer has not sent its hello, its peers and its stores  | the caller's             |
+// | `peers`        | a BEAM peer has not named its peers, directly or with `global`   | 8 s after a new link     |
+// | `cluster`      | this node has not decided whether a peer is in its cluster       | 4 s after the start      |
+// | `reconnect`    | a peer that was lost during a freeze is neither back nor down    | 8 s                      |
+//
+// A node that is running may only be busy, so each caller decides how long it can afford to wait for the list:
+//
+// | Caller                                                 | Waits up to | Disregards                              |
+// |--------------------------------------------------------|-------------|-----------------------------------------|
+// | `discovered()`, first broadcasts                       | 2 s         | `unanswered`, `stale`                   |
+// | `isReady()` without a peer, the cluster rule           | 4 s         | `cluster`, which follows from that rule |
+// | leading a store, `ERR_NO_LOADER`, `ERR_NO_QUORUM`      | 8 s         | `stale`, which is normal for a new pod  |
+// | `isReady()` with a store, fallbacks to other clusters  | 35 s        |                                         |
+//
+// `isReady()` gives `unanswered` and `stale` their full time, and the cluster rule gives them none.
 import { pause } from '../base/wait.ts'
 import { hasTsunagiFlags } from '../erlang/kernel/mesh/mesh.ts'
+import type { Link } from '../erlang/link/link.ts'
+import type { Connector } from '../erlang/peers/connector.ts'
 import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import type { Atom } from '../erlang/term/index.ts'
 
-/** How long a starting node waits for nodes that it has not reached yet. */
-const SEARCH_TIMEOUT_MS = 2_000
-const POLL_INTERVAL_MS = 20
-/** How long a new node without connections distrusts its discovery. CoreDNS caches answers for 30 s by default. */
+/** CoreDNS caches answers for 30 s by default. */
 export const DISCOVERY_TIMEOUT_MS = 35_000
+/** Shorter than a store's `heartbeat`, for which a new store waits anyway. */
+const ANNOUNCEMENT_WINDOW_MS = 750
+/** For a node that may not exist. */
+const DIAL_TIMEOUT_MS = 2_000
+/** For a node that was just seen running. It outlasts the longest backoff between that node's dials. */
+const ANSWER_TIMEOUT_MS = 8_000
+const SEARCH_TIMEOUT_MS = 4_000
+const POLL_INTERVAL_MS = 25
 
+const NEVER = Number.NEGATIVE_INFINITY
 const ignore = (): void => {}
 
-/**
- * `stale`: the latest answer does not list this node, so it predates the node and may be missing other new nodes too.
- */
-export type DiscoveryState = 'unanswered' | 'stale' | 'complete'
+/** A `stale` answer predates this node, so it may be missing other new nodes too. */
+type SourceQuestion = 'unanswered' | 'stale'
+type PeerQuestion = 'dial' | 'handshake' | 'greeting' | 'peers' | 'cluster' | 'reconnect'
+
+export interface Question {
+  readonly kind: 'lookup' | 'announcement' | SourceQuestion | PeerQuestion
+  /** Who has to answer, for messages. */
+  readonly subject: string
+}
 
 /** The first refresh of a topology. Neither promise rejects. */
 export interface FirstRefresh {
   /** Resolves when the nodes that it found are being dialed. */
   readonly found: Promise<void>
-  /** Resolves when those dials have succeeded or failed. */
+  /** Resolves when those dials have succeeded or failed. Only this shows the dials of a `connect` hook. */
   readonly settled: Promise<void>
 }
 
-/**
- * Tracks a starting node's first search for peers: the nodes in `connectTo`, the nodes that its topologies find, and
- * the nodes that those are connected to. The search waits for one dial per node, and for at most 2 s.
- */
+/** Keeps the list of open questions. Most of them are derived from the state of the connections. */
 export class InitialDiscovery implements NodeService {
   readonly #core: NodeCore
-  readonly #lookups = new Set<Promise<void>>()
-  readonly #refreshes = new Set<Promise<void>>()
+  /** The questions that a promise answers. */
+  readonly #pending = new Set<Question & { readonly answered: Promise<void>; readonly expiresAt: number }>()
+  /** The topologies without a complete answer, by name. */
+  readonly #sources = new Map<string, SourceQuestion>()
+  /** When each peer with a `reconnect` question was lost. */
+  readonly #lostAt = new Map<string, number>()
   readonly #closing = new AbortController()
-  /** The topologies whose discovery is not complete, by name. */
-  readonly #incomplete = new Map<string, DiscoveryState>()
-  /** When a topology's discovery last became complete. */
-  #discoveredAt = Number.NEGATIVE_INFINITY
-  #hasConnected = false
+  /** When the latest link came up. */
+  #connectedAt = NEVER
 
   constructor(core: NodeCore) {
     this.#core = core
   }
 
+  // Asking
+
   /** Includes a new topology's first refresh in the search. */
   add({ found, settled }: FirstRefresh): void {
-    const hold = (set: Set<Promise<void>>, promise: Promise<void>): void => {
-      set.add(promise)
-      void promise.then(() => set.delete(promise))
-    }
-    hold(this.#lookups, found)
-    hold(this.#refreshes, settled)
+    const dialing = found.then(() => this.#ask('dial', settled, DIAL_TIMEOUT_MS))
+    this.#ask('lookup', dialing)
   }
 
   /** Records the progress of a topology's discovery. */
-  setDiscovery(topology: string, state: DiscoveryState): void {
-    if (state !== 'complete') this.#incomplete.set(topology, state)
-    else if (this.#incomplete.delete(topology)) this.#discoveredAt = this.#core.options.clock.now()
+  setDiscovery(topology: string, state: SourceQuestion | 'complete'): void {
+    if (state === 'complete') this.#sources.delete(topology)
+    else this.#sources.set(topology, state)
   }
 
-  /** Whether this node can tell that it is the first one. Always `complete` once it has connected, and after 35 s. */
-  get discovery(): DiscoveryState {
-    if (this.#hasConnected || this.#incomplete.size === 0 || this.#core.age >= DISCOVERY_TIMEOUT_MS) return 'complete'
-    return [...this.#incomplete.values()].includes('unanswered') ? 'unanswered' : 'stale'
-  }
-
-  /**
-   * Lists the peers that may be Tsunagi nodes and have not responded since a given time. Peers that are still being
-   * dialed are included for the first 2 s, and so are peers whose cluster is undecided.
-   * `onAnswer` is called when a connected one responds or disconnects.
-   */
-  silentSince(time: number, onAnswer: () => void): string[] {
-    const { clusters } = this.#core
-    const undecided = this.#core.nodes('connected').filter((peer) => clusters.isDeciding(peer))
-    return [...new Set([...undecided, ...this.#silentSince(time, onAnswer)])]
-  }
-
-  #silentSince(time: number, onAnswer: () => void): string[] {
-    const isRecent = this.#core.options.clock.now() - Math.max(time, this.#discoveredAt) < SEARCH_TIMEOUT_MS
-    const { clusters, health, peers } = this.#core
-    return [...peers.connectors]
-      .filter(({ awaitsFirstAttempt, isUnresponsive, link, ours, peer }) => {
-        if (clusters.isForeign(peer.name)) return false
-        if (link === undefined) return isUnresponsive || (isRecent && awaitsFirstAttempt)
-        if (ours) return !link.hasPeerFeatures || !health.hasAnswered(peer.name, time, onAnswer)
-        // A Tsunagi node lists its features before anything else, so any answer shows that this peer is not one.
-        return hasTsunagiFlags(link) && !health.hasAnswered(peer.name, Number.NEGATIVE_INFINITY, onAnswer)
-      })
-      .map(({ peer }) => peer.name)
-  }
-
-  /** Whether the nodes that the first search has found have introduced themselves, or have had time to. */
-  get hasSearched(): boolean {
-    if (this.#core.age >= 2 * SEARCH_TIMEOUT_MS) return true
-    return !this.unexplored && this.#silentSince(Number.NEGATIVE_INFINITY, ignore).length === 0
-  }
-
-  /** Whether every running node of this cluster has been found and has responded, or has had 35 s to do so. */
-  get hasMetCluster(): boolean {
-    if (this.#core.age >= DISCOVERY_TIMEOUT_MS) return true
-    if (this.#incomplete.size > 0 || this.#lookups.size > 0 || this.unexplored) return false
-    return this.silentSince(Number.NEGATIVE_INFINITY, ignore).length === 0
-  }
-
-  up(): void {
-    this.#hasConnected = true
-  }
-
-  /** Whether there may be peers that this node has not tried to reach yet. */
-  get unexplored(): boolean {
-    return this.#core.age < SEARCH_TIMEOUT_MS && (this.#lookups.size > 0 || this.#isSearching)
-  }
-
-  /**
-   * Resolves when this node has tried to reach every discovered node, and `meet` has resolved for the connected ones.
-   *
-   * @param meet resolves when enough is known about the given peers. By default it waits for their process groups.
-   */
-  async explore(meet = (peers: readonly Atom[]): Promise<unknown> => this.#ping(peers)): Promise<void> {
-    const { clock } = this.#core.options
-    await Promise.all(this.#lookups)
-
-    const until = clock.now() + SEARCH_TIMEOUT_MS
-    const asked = new Set<Atom>()
-    for (;;) {
-      while (this.#isSearching && clock.now() < until) await pause(POLL_INTERVAL_MS, clock, this.#closing.signal)
-      const others = Array.from(this.#core.peers.links, ({ peer }) => peer).filter((peer) => !asked.has(peer))
-      if (others.length === 0) break
-      for (const peer of others) asked.add(peer)
-      // A peer reports its own peers right after connecting, before it replies to any request.
-      await meet(others)
+  /** A topology has sent its first heartbeat. */
+  announced(): void {
+    // The window is counted in steps, because a process that is blocked while it loads its code accepts no dials.
+    const listen = async (): Promise<void> => {
+      for (let waitedMs = 0; waitedMs < ANNOUNCEMENT_WINDOW_MS; waitedMs += POLL_INTERVAL_MS) await this.#pause()
     }
-
-    const undecided = (): Atom[] => [...asked].filter(({ name }) => this.#core.clusters.isDeciding(name))
-    const late = undecided()
-    while (undecided().length > 0) await pause(POLL_INTERVAL_MS, clock, this.#closing.signal)
-    if (late.length > 0) await meet(late)
+    this.#ask('announcement', listen().catch(ignore))
   }
 
-  /** Peers send their process groups right after connecting, so a ping reply implies that the groups have arrived. */
-  async #ping(peers: readonly Atom[]): Promise<void> {
-    await Promise.all(peers.map((peer) => this.#core.ping(peer, {}).catch(() => false)))
+  /** A peer has disconnected while this node was frozen, and may have continued without it. */
+  awaitReconnect(peer: string): void {
+    this.#lostAt.set(peer, this.#core.options.clock.now())
+  }
+
+  up({ peer }: Link): void {
+    this.#connectedAt = this.#core.options.clock.now()
+    this.#lostAt.delete(peer.name)
+  }
+
+  failed({ peer }: Connector): void {
+    this.#lostAt.delete(peer.name)
   }
 
   close(): void {
     this.#closing.abort()
   }
 
-  get #isSearching(): boolean {
-    return this.#refreshes.size > 0 || this.#core.isSearching
+  #ask(kind: Question['kind'], answered: Promise<void>, limitMs = Number.POSITIVE_INFINITY): void {
+    const question = { kind, subject: 'discovery', answered, expiresAt: this.#core.options.clock.now() + limitMs }
+    this.#pending.add(question)
+    void answered.then(() => this.#pending.delete(question))
+  }
+
+  // The list
+
+  /**
+   * Lists the open questions, and pings the peers whose greeting is missing.
+   *
+   * @param since asks all peers again as of this time, as a store does when it opens or has fallen behind
+   * @param onAnswer called when a pinged peer responds or disconnects
+   */
+  openQuestions(since = NEVER, onAnswer = ignore): Question[] {
+    const core = this.#core
+    const now = core.options.clock.now()
+    const open: Question[] = [...this.#pending].filter(({ expiresAt }) => now < expiresAt)
+
+    if (!this.hasConnected && core.age < DISCOVERY_TIMEOUT_MS) {
+      for (const kind of this.#sources.values()) open.push({ kind, subject: 'discovery' })
+    }
+    for (const connector of core.peers.connectors) {
+      const subject = connector.peer.name
+      const kind = this.#questionTo(connector, since, onAnswer)
+      if (kind !== undefined) open.push({ kind, subject })
+    }
+    if (now - this.#connectedAt < ANSWER_TIMEOUT_MS && core.isLearning)
+      open.push({ kind: 'peers', subject: 'the mesh' })
+    for (const [subject, lostAt] of this.#lostAt) {
+      if (now - lostAt < ANSWER_TIMEOUT_MS) open.push({ kind: 'reconnect', subject })
+      else this.#lostAt.delete(subject)
+    }
+    return open
+  }
+
+  #questionTo(connector: Connector, since: number, onAnswer: () => void): PeerQuestion | undefined {
+    const { clusters, health, options } = this.#core
+    const { link, ours, peer } = connector
+    if (clusters.isForeign(peer.name)) return undefined
+
+    if (link === undefined) {
+      if (connector.isUnresponsive) return 'handshake'
+      const isRecent = options.clock.now() - Math.max(since, connector.createdAt) < DIAL_TIMEOUT_MS
+      return isRecent && connector.awaitsFirstAttempt ? 'dial' : undefined
+    }
+
+    // A Tsunagi node sends its hello before anything else, so any other answer shows that the peer is not one. It names
+    // its peers when it gets this node's hello, and so before it answers a later ping.
+    const hasGreeted = ours
+      ? link.hasPeerFeatures && health.hasAnswered(peer.name, since, onAnswer)
+      : !hasTsunagiFlags(link) || health.hasAnswered(peer.name, NEVER, onAnswer)
+    if (!hasGreeted) return 'greeting'
+    return clusters.isDeciding(peer.name) ? 'cluster' : undefined
+  }
+
+  isOpen(...kinds: Question['kind'][]): boolean {
+    return this.openQuestions().some(({ kind }) => kinds.includes(kind))
+  }
+
+  // What follows from the list
+
+  /** Whether this node has ever had a peer. */
+  get hasConnected(): boolean {
+    return this.#connectedAt !== NEVER
+  }
+
+  /** Whether this starting node is still waiting for the nodes that its first lookups lead to. */
+  get isSearching(): boolean {
+    const isStarting = this.#core.age < SEARCH_TIMEOUT_MS
+    return isStarting && this.isOpen('lookup', 'announcement', 'dial', 'handshake', 'greeting', 'peers')
+  }
+
+  /** Whether no question is left. Sources count even if this node has peers, which may be in another cluster. */
+  get hasMetCluster(): boolean {
+    return this.#core.age >= DISCOVERY_TIMEOUT_MS || this.#sources.size + this.openQuestions().length === 0
+  }
+
+  /**
+   * Resolves when this node has tried to reach every discovered node, and `meet` has resolved for the connected ones.
+   *
+   * @param meet stands in for `greeting`, and resolves when enough is known about the given peers. By default it waits
+   *   for their process groups.
+   */
+  async explore(meet = (peers: readonly Atom[]): Promise<unknown> => this.#ping(peers)): Promise<void> {
+    const { clock } = this.#core.options
+    await Promise.all([...this.#pending].filter(({ kind }) => kind === 'lookup').map(({ answered }) => answered))
+
+    const until = clock.now() + DIAL_TIMEOUT_MS
+    const asked = new Set<Atom>()
+    for (;;) {
+      while (clock.now() < until && this.isOpen('announcement', 'dial', 'handshake', 'peers')) await this.#pause()
+      const others = Array.from(this.#core.peers.links, ({ peer }) => peer).filter((peer) => !asked.has(peer))
+      if (others.length === 0) break
+      for (const peer of others) asked.add(peer)
+      await meet(others)
+    }
+
+    const undecided = (): Atom[] => [...asked].filter(({ name }) => this.#core.clusters.isDeciding(name))
+    const late = undecided()
+    while (undecided().length > 0) await this.#pause()
+    if (late.length > 0) await meet(late)
+  }
+
+  /** Peers send their process groups right after connecting, so a ping reply implies that the groups have arrived. */
+  async #ping(peers: readonly Atom[]): Promise<void> {
+    await Promise.allSettled(peers.map((peer) => this.#core.ping(peer, {})))
+  }
+
+  #pause(): Promise<void> {
+    return pause(POLL_INTERVAL_MS, this.#core.options.clock, this.#closing.signal)
   }
 }

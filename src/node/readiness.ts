@@ -24,6 +24,8 @@ export interface ReadinessSource {
   readonly needsQuorum: boolean
   /** Whether it has caught up with the cluster at least once. Never reverts to false. */
   readonly hasCaughtUp: boolean
+  /** Whether it has acknowledged a write that a merge could discard. */
+  readonly hasMergeableWrites?: boolean
   /** Why this member does not count toward a quorum that the other members currently have. */
   readonly quorumProblem?: string | undefined
 }
@@ -41,9 +43,10 @@ export function unreadyReason(
 
   if (isLeaving) return 'the node is leaving'
   if (nodes !== undefined && connected < nodes) return `connected to ${connected} of ${nodes} nodes`
-  if (nodes === undefined && connected === 0 && initialDiscovery.unexplored) return 'still looking for other nodes'
-  if (initialDiscovery.discovery === 'unanswered') return 'discovery has not answered yet'
-  if (initialDiscovery.discovery === 'stale') return "DNS does not list this node's address yet"
+  if (initialDiscovery.isOpen('unanswered')) return 'discovery has not answered yet'
+  if (initialDiscovery.isOpen('stale')) return "DNS does not list this node's address yet"
+  // A node with a peer can serve calls and broadcasts. If it has stores, they wait for the remaining questions.
+  if (nodes === undefined && connected === 0 && initialDiscovery.isSearching) return 'still looking for other nodes'
 
   for (const { quorumProblem } of quorum ? readiness : []) if (quorumProblem !== undefined) return quorumProblem
 

@@ -111,7 +111,7 @@ export class ServiceHost implements NodeService {
     this.processes = core.processes
     this.initialDiscovery = core.add(new InitialDiscovery(core))
     this.clusters = core.clusters
-    this.clusters.hasSearched = () => this.initialDiscovery.hasSearched
+    this.clusters.hasSearched = () => !this.initialDiscovery.isSearching
     this.groups = mesh.groups
     this.groups.isDiscovered = () => this.initialDiscovery.hasMetCluster
     this.shutdown = createShutdown(core, mesh, calls)
@@ -254,6 +254,20 @@ export class ServiceHost implements NodeService {
   /** Dials a peer now, skipping the rest of the backoff. Called when discovery finds the peer again. */
   retryNow(name: string): void {
     this.#find(name)?.retryNow()
+  }
+
+  /** Dials a wanted peer that has shown a sign of life. Unlike {@link ServiceHost.retryNow}, it keeps the backoff. */
+  dialNow(name: string): void {
+    this.#find(name)?.dialNow()
+  }
+
+  /** Asks whether a peer is still running, if its link has just closed after a freeze of this node. */
+  lostWhileFrozen(peer: string): void {
+    const connector = this.#find(peer)
+    if (connector?.lost === undefined || connector.leaving !== undefined || this.#core.peers.leaving) return
+    if (connector.lost.reason === 'disconnect') return
+    this.initialDiscovery.awaitReconnect(peer)
+    if (connector.lost.reason !== 'replaced') this.#mesh.redial(connector)
   }
 
   /** Stops keeping a peer connected on behalf of `owner`. An existing connection stays up. */

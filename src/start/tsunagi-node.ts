@@ -208,7 +208,20 @@ export class TsunagiNode extends LocalNode {
    * @throws TsunagiError `ERR_CLOSED`
    */
   topology(name: string, options?: TopologyOptions): Topology {
-    return this.#topologies.get(name, options)
+    const isFirst = this.#topologies.list().length === 0
+    const topology = this.#topologies.get(name, options)
+    if (isFirst) this.#warnAboutEarlyWrites(name)
+    return topology
+  }
+
+  #warnAboutEarlyWrites(topology: string): void {
+    const { initialDiscovery, logger, readiness } = internalsOf(this)
+    const store = initialDiscovery.hasConnected ? undefined : [...readiness].find((it) => it.hasMergeableWrites)
+    if (store === undefined) return
+
+    const what = `the topology ${topology} was added after ${store.description} had accepted writes alone`
+    const advice = 'Pass `topologies` to startNode, or add the topology before you open a store'
+    logger.warn({ topology }, `${what}, so they may conflict with the cluster's data. ${advice}`)
   }
 
   /** The topologies that are open. */

@@ -26,7 +26,7 @@ export class FakeHost {
   readonly epmd = undefined
   readonly visible = false
   readonly limits = { topologyNames: 10_000 }
-  readonly initialDiscovery = { add() {}, setDiscovery() {} }
+  readonly initialDiscovery = { add() {}, setDiscovery() {}, announced() {} }
   /** Whether every dial succeeds immediately. */
   easy = true
   readonly peers = new Map<string, Peer>()
@@ -43,6 +43,10 @@ export class FakeHost {
   retryNow(name: string): void {
     const { state } = this.#peer(name)
     if (state === 'waiting' || state === 'idle') this.#dial(name)
+  }
+
+  dialNow(name: string): void {
+    this.retryNow(name)
   }
 
   unwant(name: string, owner: string): void {

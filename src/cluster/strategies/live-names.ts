@@ -13,6 +13,9 @@ export interface HeartbeatTiming {
   readonly maxNames: number
 }
 
+/** The minimum time between two heartbeats that answer other nodes' heartbeats. */
+const REPLY_INTERVAL_MS = 250
+
 /**
  * Tracks the node names seen in heartbeats. The list is complete only after `silence` ms of uninterrupted listening.
  * Before that, a missing node may simply not have sent a heartbeat yet.
@@ -23,6 +26,7 @@ export class LiveNames {
   /** The time of each name's last heartbeat. */
   readonly #names = new Map<string, number>()
   #listeningSince: number
+  #repliedAt = Number.NEGATIVE_INFINITY
   /** Whether the last answer was complete. */
   #wasComplete = false
   #hasChanged = false
@@ -36,12 +40,21 @@ export class LiveNames {
     this.#listeningSince = context.clock.now()
   }
 
-  /** Records a heartbeat. A new name is ignored if `maxNames` has been reached. */
-  heartbeat(name: string): void {
+  /**
+   * Records a heartbeat. A new name is ignored if `maxNames` has been reached.
+   *
+   * @param reply sends a heartbeat, so that a sender that cannot be dialed dials this node instead
+   */
+  heartbeat(name: string, reply?: () => void): void {
+    const { clock, heartbeats } = this.#context
     const isNew = !this.#names.has(name)
     if (isNew && this.#names.size >= this.#timing.maxNames) return this.#warnAboutLimit(name)
-    this.#names.set(name, this.#context.clock.now())
-    if (isNew) this.changed()
+    this.#names.set(name, clock.now())
+    if (isNew) return this.changed()
+
+    if (heartbeats?.answer(name) !== false || clock.now() - this.#repliedAt < REPLY_INTERVAL_MS) return
+    this.#repliedAt = clock.now()
+    reply?.()
   }
 
   /** Removes expired names. Call it regularly. */

@@ -82,6 +82,7 @@ const IDLE_CPU_FRACTION = 0.1
 export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   readonly description: string
   readonly needsQuorum: boolean
+  hasMergeableWrites = false
   readonly #context: EngineContext
   readonly #replica: Replica
   readonly #lifecycle: StoreLifecycle
@@ -139,6 +140,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     this.#waiters = new ReadyWaiters(context, this.#lifecycle, replica)
     this.#channel = new PeerChannel(context, replica, {
       handle: (event) => this.#handle(event),
+      wasPaused: () => this.#pauses.wasRecentlyPaused(context.clock.now()),
       received: (peer, message) => this.#receive(peer, message),
       noticeReceived: (peer, kind, notice) =>
         (kind === 'full' ? this.#capacity : this.#quota).noticeReceived(peer, notice),
@@ -361,8 +363,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       peers: internalsOf(this.#context.host),
       onLoss: () => shutdown.cutShort('stores were not handed over', [this.#context.name]),
       changes: this.#changes,
-      discovery: () => initialDiscovery.discovery,
-      silentSince: (time) => initialDiscovery.silentSince(toNodeTime(time), this.#wake),
+      openQuestions: (since) => initialDiscovery.openQuestions(toNodeTime(since), this.#wake),
       announceClose: () => this.#storage?.announceClose(),
     }
   }
@@ -529,6 +530,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       case 'save':
         return this.#storage?.add(action)
       case 'settled':
+        this.hasMergeableWrites = !this.needsQuorum
         return this.#calls.settled(action.request, action.outcome, action.written)
       case 'refused':
         return this.#calls.refused(action.request, action)

@@ -1,4 +1,4 @@
-import { DISCOVERY_TIMEOUT_MS, type DiscoveryState } from '../../node/initial-discovery.ts'
+import { DISCOVERY_TIMEOUT_MS, type Question } from '../../node/initial-discovery.ts'
 import type { ServiceHost } from '../../node/service-host.ts'
 import type { WorkKind } from '../../node/shutdown.ts'
 import type { EngineContext, EngineOptions } from '../../store/engine/engine.ts'
@@ -65,9 +65,8 @@ export interface LifecycleHost extends Pick<EngineContext, 'name'> {
   readonly logger: Pick<EngineContext['logger'], 'warn' | 'error'>
   readonly peers: Pick<ServiceHost, 'isStaying' | 'siblings'>
   readonly changes: { readonly isEmpty: boolean }
-  discovery(): DiscoveryState
-  /** The peers that appear to be running, but have not responded since this time. */
-  silentSince(time: number): string[]
+  /** See `InitialDiscovery.openQuestions`. */
+  openQuestions(since: number): readonly Question[]
   /** Tells processes that start from now on to wait for this node's directory. */
   announceClose(): void
   /** Called when the store closes with data that no other node has confirmed. */
@@ -104,6 +103,7 @@ export class StoreLifecycle {
     this.#replica = replica
     this.#host = host
     this.#startedAt = now
+    replica.isSearching = replica.options.loader !== undefined || host.options.members !== undefined
   }
 
   get phase(): Phase {
@@ -122,6 +122,7 @@ export class StoreLifecycle {
 
   /** Moves to the next phase if it is due. Call it before each flush of the replica. */
   advance(now: number): void {
+    if (this.#replica.isSearching && this.#phase !== 'opening') this.#replica.isSearching = this.#isSearching(now)
     if (this.#isJoining) this.#phase = this.#joiningPhase(now)
     else if (this.#phase === 'sealed') this.#finishHandover(this.#replica as OpenReplica, now)
   }
@@ -156,19 +157,30 @@ export class StoreLifecycle {
 
     // The nodes in the `loader` option may be started only after this node is ready.
     const replica = this.#replica
-    return replica instanceof OpenReplica && replica.options.loader?.some((name) => replica.isConnected(name)) === false
+    if (!(replica instanceof OpenReplica) || replica.isSearching) return false
+    return replica.options.loader?.some((name) => replica.isConnected(name)) === false
   }
 
   /** See `DataSources.awaitsPeers`. */
   awaitsPeers(since: number): boolean {
-    const awaited = this.#host.silentSince(since)
-    if (this.#host.discovery() === 'unanswered') awaited.push('discovery')
+    const awaited = this.#awaited(since)
     if (awaited.length === 0) return false
     if (this.#replica.now - since < this.deadlines.silentPeers) return true
 
     const outlook = 'data on nodes that respond later will be merged'
     this.#log('warn', `continues without a response from ${awaited.join(', ')}; ${outlook}`)
     return false
+  }
+
+  /** Who must answer before the store concludes that no other node has its data, or that a listed node is down. */
+  #awaited(since: number): string[] {
+    const questions = this.#host.openQuestions(since).filter(({ kind }) => kind !== 'stale')
+    return [...new Set(questions.map(({ subject }) => subject))]
+  }
+
+  #isSearching(now: number): boolean {
+    const isStarting = this.#isJoining && now - this.#startedAt < this.deadlines.silentPeers
+    return isStarting && this.#awaited(this.#startedAt).length > 0
   }
 
   get #isJoining(): boolean {
@@ -198,7 +210,7 @@ export class StoreLifecycle {
     // running for a while has met every node that it is going to meet.
     const loaderAgeMs = now + options.wallOffset() - (peers.get(leader)?.openedAt ?? Number.POSITIVE_INFINITY)
     if (Math.max(ageMs, loaderAgeMs) >= this.deadlines.discovery) return false
-    return this.#host.discovery() !== 'complete' || this.#host.silentSince(this.#startedAt).length > 0
+    return this.#host.openQuestions(this.#startedAt).length > 0
   }
 
   #logMissing(): void {

@@ -34,6 +34,8 @@ const EXIT_CHECK_DELAYS_MS = [2, 10, 50, 250, 1000]
 interface ChannelListener {
   /** Runs a function that changes the replica. */
   handle(event: (now: number) => void): void
+  /** Whether this process has recently been frozen or blocked. */
+  wasPaused(): boolean
   received(peer: string, message: ReplicaMessage): void
   noticeReceived(peer: string, kind: keyof typeof NOTICES, notice: Uint8Array): void
 }
@@ -187,6 +189,8 @@ export class PeerChannel {
     const identity = this.#identities.get(peer)
     const client = this.#replica.peers.get(peer)?.client
     if (identity !== undefined && client !== undefined) this.#awaitExit(peer, client, identity)
+    // The peer may have given up on this node, in which case it has later writes.
+    if (client !== undefined && this.#listener.wasPaused()) this.#host.lostWhileFrozen(peer)
 
     this.#identities.delete(peer)
     this.excluded.delete(peer)

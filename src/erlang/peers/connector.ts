@@ -52,6 +52,8 @@ const NO_INTERESTS: readonly Interest[] = []
  */
 export class Connector implements DialRequest {
   readonly peer: Atom
+  /** When the node learned of the peer, in clock time. */
+  readonly createdAt: number
   /** The port to dial without asking EPMD. */
   port: number | undefined
   /** Whether the peer is known to be a Tsunagi node. */
@@ -101,6 +103,7 @@ export class Connector implements DialRequest {
 
   constructor(name: string, options: ConnectorOptions) {
     this.peer = atom(name)
+    this.createdAt = options.clock.now()
     this.#options = options
   }
 
@@ -146,23 +149,19 @@ export class Connector implements DialRequest {
     return this.#queued !== undefined || this.#dial !== undefined || this.#yieldTimer !== undefined
   }
 
-  /** Whether the first connection attempt is still pending. */
-  get isNew(): boolean {
-    return this.pending && this.ups === 0 && this.lastError === undefined
-  }
-
-  /** Whether a wanted peer appears to be running: it accepts connections but does not complete the handshake. */
+  /** Whether a needed peer appears to be running: it accepts connections but does not complete the handshake. */
   get isUnresponsive(): boolean {
     return this.#needsLink && (this.#appearsHung || (this.#dial !== undefined && this.#hasReachedPeer))
   }
 
-  /** Whether a peer is wanted and no dial has failed since it was found or its connection was lost. */
+  /** Whether a peer is needed and no dial has failed since it was found or its connection was lost. */
   get awaitsFirstAttempt(): boolean {
     return this.#needsLink && this.lastError === undefined
   }
 
+  /** `global` dials without registering an interest. */
   get #needsLink(): boolean {
-    return this.#link === undefined && this.wanted && !this.#barred && this.leaving === undefined
+    return this.#link === undefined && (this.wanted || this.pending) && !this.#barred && this.leaving === undefined
   }
 
   /** Whether `disconnect` has stopped automatic reconnects. `connect` and a new link re-enable them. */
@@ -230,6 +229,11 @@ export class Connector implements DialRequest {
   /** Dials immediately instead of waiting out the backoff. Called when discovery finds the peer again. */
   retryNow(): void {
     this.#redial?.reset()
+    this.dialNow()
+  }
+
+  /** Skips the current delay, but does not reset the backoff. */
+  dialNow(): void {
     if (this.#link === undefined && this.wanted && !this.#barred) this.#requestDial()
   }
 

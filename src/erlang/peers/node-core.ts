@@ -238,9 +238,8 @@ export class NodeCore {
     return links.map((link) => link.peer.name)
   }
 
-  /** Whether a first connection attempt is pending, or more nodes are about to be discovered. */
-  get isSearching(): boolean {
-    for (const connector of this.peers.connectors) if (connector.isNew) return true
+  /** Whether the peers are about to lead this node to more nodes. */
+  get isLearning(): boolean {
     return this.#services.some(({ isLearning }) => isLearning)
   }
 

@@ -84,7 +84,10 @@ export class FakeNode extends EventEmitter {
   nodes = (kind = 'connected'): string[] => (kind === 'visible' ? [] : this.peerNames)
   isReady = (options: ReadinessOptions): boolean => this.unreadyReason(options) === undefined
   unreadyReason = (options: ReadinessOptions): string | undefined => {
-    const host = { readiness: [], initialDiscovery: {} } as unknown as ServiceHost
+    const host = {
+      readiness: [],
+      initialDiscovery: { isOpen: () => false },
+    } as unknown as ServiceHost
     return unreadyReason(host, { connected: this.peerNames.length, isLeaving: this.leaving || this.closed }, options)
   }
   links = () => []

@@ -16,6 +16,9 @@ export type DialRole = 'active' | 'passive'
 /** When two active nodes would dial each other, how long the node with the greater name waits to be dialed. */
 export const DIAL_YIELD_MS = 1_000
 
+/** For this long after a link comes up, the peer's reports name nodes that were there first. */
+const FIRST_REPORTS_MS = 2_000
+
 /** The owner name under which the mesh keeps peers connected. */
 export const MESH_INTEREST = 'mesh'
 
@@ -37,7 +40,8 @@ interface LearnedName {
 /**
  * Tracks which peer reports which node names, and keeps a node connected while any connected peer reports it. A node
  * that disconnects deliberately is redialed only after it comes up again. When two nodes would dial each other, the
- * node with the lesser name goes first, because half of the dials would otherwise be wasted.
+ * node with the lesser name goes first, because half of the dials would otherwise be wasted. But a node that has
+ * only just met the reporter never waits, because the other node may not hear of it for several seconds.
  */
 export class LearnedNames {
   readonly #self: string
@@ -92,7 +96,8 @@ export class LearnedNames {
     if (learned.reporters > 1 && !learned.lost) return
     learned.departed = false
     learned.lost = false
-    this.#dial(learned, name, role)
+    const metAt = this.#peers.find(atom(reporter))?.upSince ?? Number.NEGATIVE_INFINITY
+    this.#dial(learned, name, this.#clock.now() - metAt < FIRST_REPORTS_MS ? 'passive' : role)
   }
 
   remove(reporter: string, name: string): void {
@@ -388,6 +393,9 @@ function readInfoField(info: Term, key: Atom): Term {
 /** Maximum number of concurrent EPMD queries. */
 const MAX_IN_FLIGHT = 8
 
+/** A lookup that takes longer is probably for an unreachable host, such as a laptop with a remote shell. */
+const SLOW_LOOKUP_MS = 2_000
+
 /** Maximum backoff between queries for a name that is not marked as a Tsunagi node. */
 export const MAX_BACKOFF_MS = 60_000
 
@@ -415,6 +423,7 @@ export class EpmdMarkCache {
   readonly #queue = new Set<string>()
   readonly #closing = new AbortController()
   #inFlight = 0
+  #askedAt = 0
 
   constructor(clock: Clock, initialBackoffMs: number, ask: MarkLookup) {
     this.#clock = clock
@@ -422,8 +431,9 @@ export class EpmdMarkCache {
     this.#ask = ask
   }
 
+  /** Whether an answer is expected soon. */
   get isAsking(): boolean {
-    return this.#inFlight + this.#queue.size > 0
+    return this.#inFlight > 0 && this.#clock.now() - this.#askedAt < SLOW_LOOKUP_MS
   }
 
   /** Whether a name is known to belong to a Tsunagi node. If not, queries its EPMD, subject to the backoff. */
@@ -457,6 +467,7 @@ export class EpmdMarkCache {
       if (this.#inFlight >= MAX_IN_FLIGHT) return
       this.#queue.delete(name)
       this.#inFlight++
+      this.#askedAt = this.#clock.now()
       void this.#lookUp(name)
     }
   }

@@ -169,6 +169,12 @@ export class Mesh implements NodeService {
     this.#beam.askNow(peer)
   }
 
+  /** Dials a lost peer once, if the mesh would dial it when another peer reported it. */
+  redial(connector: Connector): void {
+    // The node reports a failed dial.
+    if (this.#hello.active && this.#peers.allowsLearned(connector.peer.name)) connector.connect().catch(() => {})
+  }
+
   #announce(peer: Atom, message: MeshMessage): void {
     const connector = this.#peers.find(peer)
     if (connector?.link === undefined) return

@@ -24,8 +24,7 @@ class Cluster extends Scene {
       logger: { warn() {}, error: (_data: object, message?: string) => void this.errors.push(message) },
       peers: { isStaying: (peer) => !this.leaving.has(peer), siblings: [] },
       changes: process.changes,
-      discovery: () => 'complete',
-      silentSince: () => [],
+      openQuestions: () => [],
       announceClose() {},
     }
     process.lifecycle = new StoreLifecycle(process.replica, host, this.simulation.clock(process))

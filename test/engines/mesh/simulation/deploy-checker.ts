@@ -235,8 +235,7 @@ export class Deploys implements SimulationObserver {
       logger: { warn() {}, error },
       peers: { isStaying: (peer) => this.shutdowns.isStaying(process.name, peer), siblings: [] },
       changes: process.changes,
-      discovery: () => 'complete',
-      silentSince: this.#silentPeersOf(process.name),
+      openQuestions: this.#silentPeersOf(process.name),
       announceClose() {},
     }
     process.lifecycle = new StoreLifecycle(process.replica, host, now)
@@ -247,7 +246,7 @@ export class Deploys implements SimulationObserver {
    * A peer is silent until it has answered a ping that followed this node's hello. Busy nodes accept connections, and
    * nodes that are leaving or cut off refuse them.
    */
-  #silentPeersOf(name: string): LifecycleHost['silentSince'] {
+  #silentPeersOf(name: string): LifecycleHost['openQuestions'] {
     const { links, processes } = this.simulation
     const answered = new Set<string>()
     return (since) => {
@@ -258,7 +257,7 @@ export class Deploys implements SimulationObserver {
         this.#pingedAt.set(ping, this.simulation.now)
         this.simulation.ping(name, peer, undefined, () => answered.add(`${peer} ${since}`))
       }
-      return silent
+      return silent.map((subject) => ({ kind: 'greeting', subject }))
     }
   }
 

@@ -149,3 +149,11 @@ describe('a learned name', () => {
     expect(learned.size).toBe(0)
   })
 })
+
+it('a node that has just met the reporter does not wait to be dialed', () => {
+  Object.assign(fakeConnector(ONE), { upSince: clock.now() })
+  learned.add(ONE, LESSER, 'active')
+  clock.advance(2000)
+  learned.add(ONE, 'later@host', 'active')
+  expect(seen()).toEqual([`want ${LESSER} learned`])
+})
