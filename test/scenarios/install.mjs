@@ -4,6 +4,7 @@ import { createHash } from 'node:crypto'
 import {
   appendFileSync,
   copyFileSync,
+  cpSync,
   existsSync,
   mkdirSync,
   mkdtempSync,
@@ -57,6 +58,7 @@ export function install(path) {
       renameSync(work, folder)
     }
     for (const file of ['app.mjs', 'shop.mjs', 'workload.mjs']) copyFileSync(join(here, file), join(folder, file))
+    cpSync(join(here, 'recipes'), join(folder, 'recipes'), { recursive: true })
     appendFileSync(join(folder, 'app.mjs'), documentedCode())
     return folder
   } finally {

@@ -10,11 +10,13 @@ import { rollouts } from '../kubernetes/rollouts.mjs'
 import { deploys } from './deploys.mjs'
 import { failures, libfaketime } from './failures.mjs'
 import { cache, install, installDependencies } from './install.mjs'
+import { recipeScenarios } from './recipes/recipes.mjs'
 
 const PORTS_PER_LANE = 50
 const scenariosByScript = {
   'run-failure.mjs': failures,
   'run-deploy.mjs': deploys,
+  'recipes/run-recipe.mjs': recipeScenarios,
   '../kubernetes/run-rollout.mjs': rollouts,
 }
 const names = Object.values(scenariosByScript).flatMap(Object.keys)
@@ -97,6 +99,8 @@ function missingFor(name) {
   if (name === 'clock-set' && libfaketime === undefined) return 'libfaketime'
   if (name === 'cut-link' && !has('ip', 'nft', 'nsenter', 'unshare')) return 'root, iproute2, nftables and util-linux'
   if (name === 'new-container' && !has('unshare')) return 'root and util-linux'
+  if (name in recipeScenarios && !has('dnsmasq', 'erl', 'ip', 'nsenter', 'pg_ctlcluster', 'unshare'))
+    return 'root, scripts/otp-setup.sh and scripts/services-setup.sh'
   if (name in rollouts && !has('ip', 'nsenter', 'openssl', 'unshare')) return 'root, iproute2, OpenSSL and util-linux'
   if (name in rollouts && !existsSync(programs)) return 'test/kubernetes/setup.sh'
 }
@@ -106,6 +110,7 @@ async function run(name, title, lane) {
   const logFile = join(cache, `${title.replace(/[^\w+]+/g, '-')}.log`)
   const script = Object.keys(scenariosByScript).find((file) => name in scenariosByScript[file])
   const isolation = name === 'cut-link' || name in rollouts ? ['unshare', '--net'] : []
+  if (name in recipeScenarios) isolation.push('unshare', '--net', '--ipc', '--pid', '--mount-proc', '--kill-child')
   const [command, ...args] = [...isolation, process.execPath, fileURLToPath(new URL(script, import.meta.url))]
 
   const child = spawn(command, [...args, JSON.stringify({ name, title, build, old, size, logFile })], {
