@@ -1,8 +1,8 @@
 // An actor has up to two keys in the store, besides its storage (`store/engine/actor-keys.ts`) and tasks (`tasks/format.ts`):
 //
 //   actor:Class:Id   [Format, Owner, Alarm, [] | [State], [[Caller, UsedAtSeconds, Last, [[Number, IsError, Outcome]]]],
-//                     AlarmFailures, StorageId, [CreatedAt, Deletions, FirstVersion?], LastChanges, [Crashes, NotBefore]].
-//                    The last five are optional.
+//                     AlarmFailures, StorageId, [CreatedAt, Deletions, FirstVersion?], LastChanges, [Crashes, NotBefore],
+//                     LastRequest]. The last six are optional.
 //   alarm:Class:Id   When the alarm is due, in milliseconds since 1970. Hosts watch these keys instead of every record.
 import { randomBytes } from 'node:crypto'
 import { TsunagiError } from '../base/errors.ts'
@@ -35,6 +35,12 @@ export function nextLastChanges(previous: LastChanges, version: Version | undefi
   return Array.from({ length: ChangeWeight.state - weight }, (_, i) => previous[i] ?? version.toString())
 }
 
+/**
+ * The version of the last commit in which a caller may have scheduled a task. Only tasks, alarms and hooks have changed
+ * the actor since. It is absent if that may be the commit itself, so it is safe for a 0.7.0 host to drop it.
+ */
+export type LastRequest = string | undefined
+
 /** How many hosts in a row were lost while the alarm was due, and when it may run again. A 0.6.0 host drops this. */
 export type AlarmCrashes = readonly [crashes: number, notBefore: number]
 
@@ -52,7 +58,8 @@ type StoredRecord = readonly [
   storageId?: string | undefined,
   origin?: Origin | undefined,
   lastChanges?: LastChanges,
-  alarmCrashes?: AlarmCrashes,
+  alarmCrashes?: AlarmCrashes | undefined,
+  lastRequest?: LastRequest,
 ]
 
 /** The contents of a record. `ActorRecord` describes the fields. */
@@ -66,6 +73,7 @@ export interface RecordFields {
   readonly origin: Origin | undefined
   readonly lastChanges?: LastChanges
   readonly alarmCrashes?: AlarmCrashes | undefined
+  readonly lastRequest?: LastRequest
 }
 
 /** A record without data expires, so that ids that were only read, or were deleted, leave nothing behind. */
@@ -90,23 +98,29 @@ export function parseRecord(address: string, entry: Pick<Entry, 'bytes'> | undef
     known,
     lastChanges = [],
     alarmCrashes,
+    lastRequest,
   ] = entry === undefined ? [] : parse(address, entry)
   const state = stored.length === 0 ? undefined : encodeValue(stored[0])
   const origin = known ?? (hasData({ state, alarm, storageId }) ? UNKNOWN_ORIGIN : undefined)
-  return { owner, alarm, state, replies, alarmFailures, storageId, origin, lastChanges, alarmCrashes }
+  return { owner, alarm, state, replies, alarmFailures, storageId, origin, lastChanges, alarmCrashes, lastRequest }
 }
 
 /** The write that replaces the record with version `expected`, or creates it. */
 export function recordWrite(address: string, fields: RecordFields, expected: Version | undefined): Put {
-  const { owner, alarm, state, replies, alarmFailures, storageId, origin, lastChanges = [], alarmCrashes } = fields
+  const { owner, alarm, state, replies, alarmFailures, storageId, origin } = fields
   const format = storageId === undefined ? RECORD_FORMAT : STORAGE_FORMAT
   const required = [format, owner, alarm, state === undefined ? [] : [state], replies] satisfies StoredRecord
   const isShort = format === RECORD_FORMAT && alarmFailures === 0 && origin === undefined
-  const changes = lastChanges.length === 0 || origin === undefined ? [] : [lastChanges]
-  const rest = alarmCrashes === undefined ? changes : [lastChanges, alarmCrashes]
-  const value = exact(isShort ? required : [...required, alarmFailures, storageId, origin, ...rest])
+  const value = exact(isShort ? required : [...required, alarmFailures, storageId, origin, ...lastFields(fields)])
   const ttl = hasData(fields) ? undefined : REPLY_TTL_MS
   return { kind: 'put', key: RECORD_PREFIX + address, value, expected: expected ?? 'absent', ttl }
+}
+
+/** The fields after the origin, up to the last one that has a value. */
+function lastFields({ origin, lastChanges = [], alarmCrashes, lastRequest }: RecordFields): unknown[] {
+  if (lastRequest !== undefined) return [lastChanges, alarmCrashes, lastRequest]
+  if (alarmCrashes !== undefined) return [lastChanges, alarmCrashes]
+  return lastChanges.length === 0 || origin === undefined ? [] : [lastChanges]
 }
 
 export function alarmWrite(address: string, alarm: number | null): Put | Delete {

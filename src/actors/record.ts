@@ -13,6 +13,7 @@ import {
   alarmWrite,
   hasData,
   type LastChanges,
+  type LastRequest,
   nextLastChanges,
   type Origin,
   parseRecord,
@@ -62,6 +63,9 @@ export class ActorRecord {
   /** Undefined until the actor has had data. */
   #origin: Origin | undefined
   #lastChanges: LastChanges
+  #lastRequest: LastRequest
+  /** Whether the next commit has a change that a caller asked for. */
+  #isRequested = false
   /** The {@link ChangeWeight} of the next commit. */
   #weight: number = ChangeWeight.none
   /** Whether the last commit had data, and the actor has not been deleted since. */
@@ -86,7 +90,7 @@ export class ActorRecord {
   /** @param activation aborted when a commit fails @throws TsunagiError `ERR_UNSUPPORTED` for an unknown format */
   constructor(
     address: string,
-    entry: Pick<Entry, 'bytes' | 'version'> | undefined,
+    entry: (Pick<Entry, 'bytes' | 'version'> & { readonly origin?: Version }) | undefined,
     committer: Committer,
     activation: { readonly isStopped: boolean; abort(reason: Term): void },
   ) {
@@ -101,6 +105,8 @@ export class ActorRecord {
     this.state = state
     this.#origin = origin
     this.#lastChanges = lastChanges
+    // A merge that has rewritten the record may have added the tasks of another side's callers.
+    this.#lastRequest = entry?.origin?.equals(entry.version) === false ? undefined : fields.lastRequest
     this.#hadData = hasData(this)
     this.replies = new ReplyCache(replies)
     this.version = entry?.version
@@ -140,6 +146,12 @@ export class ActorRecord {
   /** Raises the {@link ChangeWeight} of the next commit. */
   noteChange(weight: number): void {
     this.#weight = Math.max(this.#weight, weight)
+  }
+
+  /** Like {@link ActorRecord.noteChange}, for a change that a caller has asked for. */
+  noteRequest(weight: number): void {
+    this.#isRequested = true
+    this.noteChange(weight)
   }
 
   addWrites(writes: WriteBuffer): void {
@@ -228,6 +240,8 @@ export class ActorRecord {
     this.#updateOrigin()
     this.#lastChanges = nextLastChanges(this.#lastChanges, this.version, this.#weight)
     this.#weight = ChangeWeight.none
+    this.#lastRequest = this.#isRequested ? undefined : (this.#lastRequest ?? this.version?.toString())
+    this.#isRequested = false
     const fields = {
       owner,
       alarm,
@@ -238,6 +252,7 @@ export class ActorRecord {
       storageId,
       origin: this.#origin,
       lastChanges: this.#lastChanges,
+      lastRequest: this.#lastRequest,
     }
     const writes: (Put | Delete)[] = [recordWrite(this.#address, fields, this.version)]
 

@@ -95,7 +95,7 @@ export class StorageMoves {
 
     const storageId = record.storageId ?? newStorageId()
     const lastChanges = nextLastChanges(record.lastChanges, entry?.version, ChangeWeight.incidental)
-    const moved = { ...record, owner: null, storageId, lastChanges }
+    const moved = { ...record, owner: null, storageId, lastChanges, lastRequest: undefined }
     const writes: (Put | Delete)[] = [recordWrite(address, moved, entry?.version)]
     let bytes = 0
     for (const [sourceKey, stored] of page) {

@@ -82,7 +82,8 @@ export function keepChanges(activation: Instance, turn: Turn): boolean {
   }
   if (turn.name === START && skipsDueAlarm(activation)) host.problems.alarmPostponed(activation)
   record.alarm = activation.alarm
-  if (!isLostSocket) record.noteChange(isIncidental(turn) ? ChangeWeight.incidental : weight)
+  if (!isIncidental(turn)) record.noteRequest(weight)
+  else if (!isLostSocket) record.noteChange(ChangeWeight.incidental)
   record.save()
   return true
 }

@@ -49,7 +49,7 @@ it('keeps the changes of either side if the other has only read, started or atta
   await settle('before')
   const { bytes } = storeInternals(a.stores()[0] as Store).core.live('actor:Note:read0') ?? { bytes: Buffer.alloc(0) }
   expect(summarize(bytes)?.lastChanges).toHaveLength(3)
-  expect(summarize(withoutLastChanges(bytes))).toEqual({ ...summarize(bytes), lastChanges: [] })
+  expect(summarize(withoutLastChanges(bytes))).toEqual({ ...summarize(bytes), lastChanges: [], lastRequest: undefined })
 
   cluster.partition([a])
   for (const [i, writer, reader] of sides) {

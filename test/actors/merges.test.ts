@@ -3,8 +3,8 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it, onTestFinished } from 'vitest'
-import { StorageActor, silentLogger, type TsunagiNode } from '../../src/index.ts'
-import { MERGE_PREFIX, STORAGE_PREFIX } from '../../src/store/engine/actor-keys.ts'
+import { defineTask, StorageActor, silentLogger, type TsunagiNode } from '../../src/index.ts'
+import { MERGE_PREFIX, STORAGE_PREFIX, storageIdOf, storagePrefix } from '../../src/store/engine/actor-keys.ts'
 import { type Store, storeInternals } from '../../src/store/store.ts'
 import { startCluster } from '../../src/testing/cluster.ts'
 import { EVENTUALLY, range } from './hosts.ts'
@@ -138,4 +138,52 @@ describe('a merge of two actors with the same id', () => {
       expect(await countKeys(node, STORAGE_PREFIX)).toBe(Object.keys(values).length)
     },
   )
+})
+
+it("keeps the larger side's state, and of the cut-off host's tasks only those that had callers", async () => {
+  const billed = new Set<string>()
+  class Plan extends StorageActor {
+    override state = { name: '' }
+    readonly #bill = defineTask(this, 'bill', () => {
+      billed.add(this.id)
+      this.#bill.schedule(undefined, { key: 'next', delay: 100 })
+    })
+
+    change(name: string): void {
+      this.state.name = name
+      if (name === 'canceled') this.#bill.cancel('next')
+      else this.#bill.schedule(undefined, { key: 'next', delay: 100 })
+    }
+
+    remind(): void {
+      this.#bill.schedule(undefined, { key: 'reminder', delay: 3_600_000 })
+    }
+
+    read(): string {
+      return this.state.name
+    }
+  }
+
+  await using cluster = await startCluster(3, { logger: silentLogger })
+  const [oldest, served] = cluster.nodes as [TsunagiNode, TsunagiNode]
+  const plan = (node: TsunagiNode, id: string) => node.actor<Plan>('Plan', id, { timeout: 40_000 })
+  const ids = ['idle', 'reminded', 'changed']
+  await oldest.hostActors({ Plan }, { rebalance: false })
+  for (const id of ids) await plan(oldest, id).change('basic')
+  for (const node of cluster.nodes.slice(1)) await node.hostActors({ Plan }, { rebalance: false })
+
+  cluster.partition([oldest])
+  for (const id of ids) await plan(served, id).change('canceled')
+  await plan(oldest, 'reminded').remind()
+  await plan(oldest, 'changed').change('premium')
+  billed.clear()
+  await expect.poll(() => billed.size, EVENTUALLY).toBe(ids.length)
+  await merge(cluster.nodes, () => cluster.heal())
+
+  const tasksOf = async (id: string) => {
+    const prefix = `${storagePrefix(storageIdOf(coreOf(served).live(`actor:Plan:${id}`)) ?? '')}tbill:`
+    return (await collect(coreOf(served).scan(prefix, false))).map(([key]) => key.slice(prefix.length)).sort()
+  }
+  expect(await Promise.all(ids.map(tasksOf))).toEqual([[], ['next', 'reminder'], ['next']])
+  for (const id of ids) await expect.poll(() => plan(served, id).read(), EVENTUALLY).toBe('canceled')
 })

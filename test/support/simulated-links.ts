@@ -84,6 +84,12 @@ export class SimulatedLinks {
     if (!this.#muted.has(`${from} ${to}`)) this.#muted.set(`${from} ${to}`, [])
   }
 
+  unmute(from: string, to: string): void {
+    const waiting = this.#muted.get(`${from} ${to}`) ?? []
+    this.#muted.delete(`${from} ${to}`)
+    for (const arrive of waiting) arrive()
+  }
+
   unmuteAll(): void {
     const waiting = [...this.#muted.values()]
     this.#muted.clear()

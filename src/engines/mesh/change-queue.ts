@@ -1,3 +1,4 @@
+import { isSizeKey } from './replication/side-size.ts'
 import type { TableChange, TableConflict, TableEvent } from './replication/table.ts'
 
 /** The budget that {@link ChangeQueue.deliver} charges for a snapshot step that yields no change. */
@@ -36,7 +37,7 @@ export class ChangeQueue {
         const { done, value } = event.changes.next()
         if (!done) {
           left -= value === undefined ? EMPTY_STEP_COST : 1
-          if (value !== undefined) this.#listener.change(value)
+          if (value !== undefined) this.#deliverChange(value)
           continue
         }
       } else this.#deliver(event)
@@ -51,7 +52,11 @@ export class ChangeQueue {
   }
 
   #deliver(event: Exclude<TableEvent, { kind: 'replaced' }>): void {
-    if (event.kind === 'change') this.#listener.change(event.change)
+    if (event.kind === 'change') this.#deliverChange(event.change)
     else this.#listener.conflict(event.conflict)
+  }
+
+  #deliverChange(change: TableChange): void {
+    if (!isSizeKey(change.key)) this.#listener.change(change)
   }
 }

@@ -40,6 +40,7 @@ import type { ReplicaAction } from './replication/actions.ts'
 import { CLEAR_MARKER } from './replication/compute-leases.ts'
 import type { ReplicaMessage, Request } from './replication/messages.ts'
 import type { Replica } from './replication/replica.ts'
+import { withoutSizeRecords } from './replication/side-size.ts'
 import { ValueFetcher } from './value-fetcher.ts'
 
 /** The engine has no options, so all callers share one factory. */
@@ -205,7 +206,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
   }
 
   entries(): Iterable<readonly [string, Entry]> {
-    return this.#replica.table.entries()
+    return withoutSizeRecords(this.#replica.table.entries())
   }
 
   get opening(): StoreEngine['opening'] {

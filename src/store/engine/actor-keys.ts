@@ -10,6 +10,8 @@ export const ALARM_PREFIX = 'alarm:'
 export const STORAGE_PREFIX = '\0storage\0'
 /** Within an actor's storage, the prefix of its connections. */
 export const CONNECTION_SECTION = 'c'
+/** Within an actor's storage, the prefixes of its tasks and their two queues: see `actors/tasks/format.ts`. */
+export const TASK_SECTIONS = ['t', 'f', 'b'] as const
 /** Prefix of the markers for storage that must be cleaned up. The storage ID follows, and the value is the address. */
 export const TRASH_PREFIX = 'actor-trash:'
 /** Prefix of the markers for storage whose keys must move. The storage ID follows, and the value is the address. */
@@ -41,7 +43,17 @@ export function storageIdOfKey(key: string): string | undefined {
 }
 
 export function isConnectionKey(key: string): boolean {
-  return key.startsWith(STORAGE_PREFIX) && key[key.indexOf('\0', STORAGE_PREFIX.length) + 1] === CONNECTION_SECTION
+  return sectionOf(key) === CONNECTION_SECTION
+}
+
+/** Whether a key is an actor's task, or a position in a queue of tasks. */
+export function isTaskKey(key: string): boolean {
+  const section = sectionOf(key)
+  return TASK_SECTIONS.some((it) => it === section)
+}
+
+function sectionOf(key: string): string | undefined {
+  return key.startsWith(STORAGE_PREFIX) ? key[key.indexOf('\0', STORAGE_PREFIX.length) + 1] : undefined
 }
 
 /** Appends a `LastChange` of -1 to a stored connection, so that its host closes it. Its data is not encoded again. */
@@ -77,11 +89,13 @@ export interface RecordSummary {
   readonly firstVersion: Version | undefined
   /** See `LastChanges` in `actors/record-format.ts`. */
   readonly lastChanges: readonly (Version | undefined)[]
+  /** See `LastRequest` in `actors/record-format.ts`. */
+  readonly lastRequest: Version | undefined
 }
 
 /** Undefined unless the value is a record. Other stores may use the same keys for any value. */
 export function summarize(bytes: Uint8Array | undefined): RecordSummary | undefined {
-  const [format, owner, time, state, replies, , id, origin, changes] = decodeList(bytes)
+  const [format, owner, time, state, replies, , id, origin, changes, , request] = decodeList(bytes)
   const storageId = typeof id === 'string' ? id : undefined
   if (format !== (storageId === undefined ? RECORD_FORMAT : STORAGE_FORMAT)) return undefined
   if ((owner !== null && typeof owner !== 'string') || (time !== null && typeof time !== 'number')) return undefined
@@ -98,6 +112,7 @@ export function summarize(bytes: Uint8Array | undefined): RecordSummary | undefi
     deletions: typeof deletions === 'number' ? deletions : 0,
     firstVersion: typeof first === 'string' ? Version.parse(first) : undefined,
     lastChanges: Array.isArray(changes) ? changes.map((it) => Version.parse(String(it))) : [],
+    lastRequest: typeof request === 'string' ? Version.parse(request) : undefined,
   }
 }
 

@@ -12,9 +12,6 @@ export const CREATED = '\0created'
 /** The writes that the store has seen, but that are not part of this state's history: see `merge-service.ts`. */
 export const BRANCHES = '\0branches'
 
-/** Each starts with the separator after the service's name, so that an application's key such as `head` differs. */
-const HISTORY_SUFFIXES = [HEAD, CREATED, BRANCHES].map((name) => `\0${name}`)
-
 /**
  * Returns the {@link HEAD} key of the service that owns `key`, or undefined if no service owns it. A service's state is
  * written by a single instance and must stay consistent, so after a partition, a merge takes all of its keys from the
@@ -49,9 +46,4 @@ export function isServiceKey(key: string): boolean {
 /** Whether a key of the store is bookkeeping for a service or a singleton, such as a head or a stored reply. */
 export function isBookkeepingKey(key: string): boolean {
   return key.startsWith(SERVICE_PREFIX) && isInternal(splitStateKey(key)[1])
-}
-
-/** Whether a key of the store describes the history of a service's state, so that a merge needs its value. */
-export function isHistoryKey(key: string): boolean {
-  return key.startsWith(SERVICE_PREFIX) && HISTORY_SUFFIXES.some((suffix) => key.endsWith(suffix))
 }

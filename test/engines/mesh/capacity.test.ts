@@ -7,7 +7,7 @@ import type { Store } from '../../../src/store/index.ts'
 import { startNodeProcess } from '../../support/child.ts'
 import { Cluster } from '../../support/cluster.ts'
 import type { OsProcess } from '../../support/os-process.ts'
-import { Scene } from './replication/scene.ts'
+import { listKeys, Scene } from './replication/scene.ts'
 
 const SMALL_HEAP = fileURLToPath(new URL('./small-heap.mjs', import.meta.url))
 const MiB = 2 ** 20
@@ -111,7 +111,7 @@ describe('the loader of a full store', () => {
     scene.put(follower, 'new')
     scene.run(2000)
 
-    expect(Array.from(scene.loader().replica.table.entries(), ([key]) => key)).toEqual(['new'])
+    expect(listKeys(scene.loader())).toEqual(['new'])
   })
 })
 

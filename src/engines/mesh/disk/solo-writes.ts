@@ -4,6 +4,7 @@ import { isRoleKey } from '../../../store/engine/role-rules.ts'
 import type { Version } from '../../../store/engine/version.ts'
 import { isOpenTerm } from '../replication/log.ts'
 import type { Replica } from '../replication/replica.ts'
+import { isSizeKey } from '../replication/side-size.ts'
 
 const MAX_LOGGED_KEYS = 10
 
@@ -27,7 +28,9 @@ export class SoloWrites {
   /** Logs the writes that the members' history lacks. Returns false if the replica has not caught up yet. */
   logDiscarded({ ready, table }: Replica, { logger, name }: EngineContext): boolean {
     if (!ready) return false
-    const lost = this.#writes.filter(({ key, version }) => !table.vector.covers(version) && !isRoleKey(key))
+    const lost = this.#writes.filter(
+      ({ key, version }) => !table.vector.covers(version) && !isRoleKey(key) && !isSizeKey(key),
+    )
     if (lost.length === 0) return true
 
     const keys = [...new Set(lost.slice(0, MAX_LOGGED_KEYS).flatMap((write) => loggableKey(name, write) ?? []))]

@@ -76,7 +76,8 @@ export interface ActorConflict {
  * - If one side has deleted an actor with storage, the deletion wins, and the loser's remaining keys are marked for
  *   cleanup. The exception is a deletion that no caller has asked for: see {@link undoesDeletion}.
  * - An actor that was created after its side had deleted the other one wins too.
- * - Between two versions of one actor, the weightier change wins: see {@link ChangeWeight}.
+ * - Between two versions of one actor, the weightier change wins: see {@link ChangeWeight}. The larger side wins a tie.
+ * - The actor keeps the tasks of both sides, unless the loser had no callers: see {@link hadNoCallers}.
  * - Otherwise the older actor wins, provided that it has data. The loser's keys are marked, and the hosts move them into
  *   the winner's storage: see `actors/storage-moves.ts`.
  *
@@ -145,7 +146,7 @@ export class ActorMerge {
 
   /** Takes over an entry that the leader has not seen, and returns true, if it is a record or a marker. */
   defer(entry: MergeEntry): boolean {
-    if (entry.key.startsWith(MERGE_PREFIX) || entry.key.startsWith(TRASH_PREFIX)) return this.#markers.push(entry) > 0
+    if (isMarker(entry.key)) return this.#markers.push(entry) > 0
     const record = entry.key.startsWith(RECORD_PREFIX) ? summarize(entry.bytes) : undefined
     if (record !== undefined) this.#pending.set(entry.key, [entry, record])
     return record !== undefined
@@ -163,6 +164,15 @@ export class ActorMerge {
   /** Call it once all storage keys are merged. */
   takeCleanups(): MergedWrite[] {
     return this.#cleanups.splice(0)
+  }
+
+  /** Whether a value is an actor's record, marker, alarm or wake time. Applications also use keys such as `tasks:1`. */
+  owns({ key, bytes }: Pick<MergeEntry, 'key' | 'bytes'>): boolean {
+    if (key.startsWith(RECORD_PREFIX)) return summarize(bytes) !== undefined
+    const prefix = [ALARM_PREFIX, TASKS_PREFIX].find((it) => key.startsWith(it))
+    if (prefix === undefined) return isMarker(key)
+    const recordKey = RECORD_PREFIX + key.slice(prefix.length)
+    return this.#has(recordKey) || this.#theirKeys.has(recordKey)
   }
 
   /** Whether a key holds the alarm or the wake time of a deferred record. It is then written with that record. */
@@ -258,7 +268,11 @@ export class ActorMerge {
       if (kept !== undefined && kept === lost) this.#winners.set(kept, side)
 
       const change = this.#filled.has(kept) ? losingChange(winner, loser) : undefined
-      this.#storageWrites.set(key, [...this.storage.decide(kept, side, change), ...this.storage.decide(lost, side)])
+      const withTasks = hadNoCallers(loser, side === 'own' ? entry : stored, winner)
+      this.#storageWrites.set(key, [
+        ...this.storage.decide(kept, side, withTasks, change),
+        ...this.storage.decide(lost, side, withTasks),
+      ])
     }
   }
 
@@ -297,7 +311,7 @@ export class ActorMerge {
     const alarm = winner.record?.alarm
     if (alarm !== undefined || this.#has(ALARM_PREFIX + address)) writes.push(toWrite(ALARM_PREFIX + address, alarm))
 
-    // The actor gets the tasks of both sides, so either side's wake time may be too late. Its host corrects it.
+    // The actor may get the tasks of both sides, so either side's wake time may be too late. Its host corrects it.
     const tasksKey = TASKS_PREFIX + address
     const hasTasks = this.#has(tasksKey) || this.#theirKeys.has(tasksKey)
     if (hasTasks && winner.record !== undefined && loser.record !== undefined) writes.push(toWrite(tasksKey, 0))
@@ -362,6 +376,15 @@ function undoesDeletion(side: Side, other: Side): boolean {
   return weight < ChangeWeight.state && (lead > 0 || (lead === 0 && side.hasConnections))
 }
 
+/**
+ * Whether the loser has only run tasks, alarms and hooks. Its tasks then just continue those that the winner has run, has
+ * canceled or still has. A record that an earlier merge has rewritten may have gained the tasks of a third side's callers.
+ */
+function hadNoCallers(loser: Side, entry: MergeEntry | undefined, winner: Side): boolean {
+  const lastRequest = entry?.origin.equals(entry.version) ? loser.record?.lastRequest : undefined
+  return lastRequest !== undefined && winner.vector.covers(lastRequest) && haveSameStart(winner, loser)
+}
+
 /** Undefined if the records are of unrelated actors. */
 function losingChange(winner: Side, loser: Side): LosingChange | undefined {
   if (winner.record?.createdAt !== loser.record?.createdAt) return undefined
@@ -418,6 +441,10 @@ function succeeds({ record, vector }: Side, { record: rival, hasLostKeys }: Side
   if (isSameActor || record.createdAt <= rival.createdAt) return false
   const hasOnlyConnections = !record.hasData && record.storageId !== undefined
   return hasLostKeys || (!hasOnlyConnections && rival.firstVersion !== undefined && vector.covers(rival.firstVersion))
+}
+
+function isMarker(key: string): boolean {
+  return key.startsWith(MERGE_PREFIX) || key.startsWith(TRASH_PREFIX)
 }
 
 function toWrite(key: string, value: string | number | undefined): MergedWrite {

@@ -9,13 +9,15 @@ const TOMBSTONE_DROP_BATCH = 10_000
 
 export interface Tombstone {
   readonly version: Version
+  /** Whether a client asked for the deletion. If a merge removed the key, it may just have expired on the other side. */
+  readonly isRequested: boolean
   /** Whether a conflict event has reported that a merge discarded the deletion. */
   isReported: boolean
 }
 
 /**
- * The latest deletion of each key. If one side of a partition deletes a key and the other writes it, the value survives
- * the merge. Only a tombstone reveals that this was a conflict.
+ * The latest deletion of each key. If one side of a partition deletes a key and the other writes it, only a tombstone
+ * reveals the conflict. The value survives the merge, unless the larger side has requested the deletion.
  *
  * A tombstone stays when its key is written again: after the new value expires, nothing else shows that an earlier
  * value was deleted.
@@ -23,9 +25,9 @@ export interface Tombstone {
 export class Tombstones {
   readonly #byKey = new Map<string, Tombstone>()
 
-  add(key: string, version: Version): void {
+  add(key: string, version: Version, isRequested: boolean): void {
     this.#byKey.delete(key)
-    this.#byKey.set(key, { version, isReported: false })
+    this.#byKey.set(key, { version, isRequested, isReported: false })
     if (this.#byKey.size <= MAX_TOMBSTONES) return
     let left = TOMBSTONE_DROP_BATCH
     for (const oldest of this.#byKey.keys()) {

@@ -34,8 +34,10 @@ export interface ServiceMergeContext {
   readonly theirs: VersionVector
   /** Maximum number of keys compared or written per turn. */
   readonly keysPerTurn: number
-  /** Whether the client sessions show that the leader's head is a repeated or outdated write. */
-  isOutdated(own: StoredEntry, theirs: MergeEntry): boolean
+  /** Whether the sides differ in size. Otherwise, the older of two unrelated states wins. */
+  readonly hasLargerSide: boolean
+  /** Whether the joining node's head wins by the rule for plain keys. */
+  prefersTheirs(own: StoredEntry, theirs: MergeEntry): boolean
 }
 
 type Entry = Pick<MergeEntry, 'key' | 'bytes' | 'origin'>
@@ -155,12 +157,13 @@ class ServiceMerge {
 
     const ownCreated = readCreated(this.#metadata(this.#ours, CREATED))
     const theirCreated = readCreated(this.#metadata(this.#theirs, CREATED))
-    return ownCreated === theirCreated ? this.#context.isOutdated(own, theirs) : theirCreated < ownCreated
+    if (ownCreated !== theirCreated && !this.#context.hasLargerSide) return theirCreated < ownCreated
+    return this.#context.prefersTheirs(own, theirs)
   }
 
   /**
    * The writes that turn the leader's state into the joining node's, except for the head and the branches. Undefined
-   * if values are missing: the node does not send what the leader has seen, and the leader may have replaced it since.
+   * if values are missing: a 0.7.0 node does not send what the leader has seen, and may have replaced since.
    */
   *#replacement(): MergeSteps<MergedWrite[] | undefined> {
     const writes: MergedWrite[] = []

@@ -1,5 +1,5 @@
 import { getOrAdd } from '../../../base/maps.ts'
-import { isConnectionKey, markOutdated, storageIdOfKey } from '../../../store/engine/actor-keys.ts'
+import { isConnectionKey, isTaskKey, markOutdated, storageIdOfKey } from '../../../store/engine/actor-keys.ts'
 import type { MergedWrite } from './log.ts'
 import type { MergeEntry } from './messages.ts'
 import type { Table } from './table.ts'
@@ -56,8 +56,15 @@ export class StorageMerge {
   /**
    * Returns the writes for the keys that follow the winner. They have no origin, so that other nodes of the losing side
    * do not take a restored key for one that they have deleted.
+   *
+   * @param withTasks whether the actor keeps exactly the winner's tasks
    */
-  decide(storageId: string | undefined, winner: 'own' | 'theirs', change?: LosingChange): MergedWrite[] {
+  decide(
+    storageId: string | undefined,
+    winner: 'own' | 'theirs',
+    withTasks = false,
+    change?: LosingChange,
+  ): MergedWrite[] {
     const held = this.#held.get(storageId)
     const pairs = Array.from(held ?? [], ([key, theirs]) => {
       const own = this.#table.read(key)
@@ -68,13 +75,14 @@ export class StorageMerge {
 
     const writes: MergedWrite[] = []
     for (const { key, kept, lost } of pairs) {
-      if (!isConnectionKey(key) && !isUndone) continue
+      if (!isConnectionKey(key) && !isUndone && !(withTasks && isTaskKey(key))) continue
       held?.delete(key)
       this.#decided.add(key)
       // A 0.6.0 node does not upload a value that the leader has seen.
       if (kept !== undefined && (kept.bytes === undefined || lost?.version.equals(kept.version))) continue
 
-      const bytes = kept?.bytes && lost === undefined && change === 'written' ? markOutdated(kept.bytes) : kept?.bytes
+      const isOutdated = isConnectionKey(key) && lost === undefined && change === 'written'
+      const bytes = kept?.bytes && isOutdated ? markOutdated(kept.bytes) : kept?.bytes
       writes.push({ key, bytes, staleAt: undefined, expiresAt: undefined, origin: undefined })
     }
     return writes

@@ -57,7 +57,7 @@ export abstract class MergingReplica extends Replica {
     super.tableChanged(change)
     const { key, entry, version, cause } = change
     if (entry === undefined) {
-      if (cause !== 'expire') this.tombstones.add(key, version)
+      if (cause !== 'expire') this.tombstones.add(key, version, cause === 'delete')
       return
     }
 
@@ -128,7 +128,8 @@ export abstract class MergingReplica extends Replica {
     this.#history.add(request.vector)
     this.sendHistory(leader, request.vector)
     this.#uploadedVector = VersionVector.of(this.table.vector.copy())
-    this.#upload = new StateUpload(this.table, request, this.options.mergeBatchSize, this.takeDifferences())
+    const { options, table, tombstones } = this
+    this.#upload = new StateUpload(table, request, options.mergeBatchSize, this.takeDifferences(), tombstones)
     for (const part of this.#upload.nextParts()) this.send(leader, part)
   }
 

@@ -347,6 +347,8 @@ export class OpenReplica extends OpenFollower {
     const candidates = this.#responsivePeers.filter(({ hello }) => hello.isLeader || !this.#isStranded)
     candidates.push({ name: self, hello: this.hello(false) })
     const leaders = candidates.filter(({ hello }) => hello.isLeader)
+    if (this.#staysWithLeader(leaders)) return this.selectedLeader
+
     const awaitsStepDown = loader !== undefined && this.leading === undefined && leaders.length > 0
     const first = pickLeader(awaitsStepDown || this.now < this.#probingUntil ? leaders : candidates, loader)?.name
     if (first !== self) return first
@@ -354,6 +356,16 @@ export class OpenReplica extends OpenFollower {
 
     const isTooEarly = !this.hasData && this.now < (this.#discoveryEndsAt as number)
     return isTooEarly || this.guard.mustWait(this.now, (since) => this.#hasHeardData(since)) ? undefined : self
+  }
+
+  /**
+   * A side merges as a whole, when its leader steps down. A follower that went ahead would take the proof of the side's
+   * size along, and the leader's later writes would lose. Only a leaving leader needs followers to carry its writes.
+   */
+  #staysWithLeader(leaders: readonly Candidate[]): boolean {
+    if (!this.isFollowing || this.options.loader !== undefined) return false
+    const isAnyLeaving = leaders.some(({ hello }) => hello.openedAt <= LEAVING_RANKS.leaderWithSuccessor)
+    return !isAnyLeaving && leaders.some(({ name }) => name === this.selectedLeader)
   }
 
   /**

@@ -1,3 +1,4 @@
+import { isTaskKey } from '../../../store/engine/actor-keys.ts'
 import { serviceHeadKey } from '../../../store/engine/service-keys.ts'
 import type { Differences } from './comparison.ts'
 import type { MergeEntry, MergePart } from './messages.ts'
@@ -32,7 +33,8 @@ export class SharedEntries {
 
   /**
    * Visits up to `limit` more entries, and returns those that the merge must see as the full upload lists them: the
-   * entries of services, and those that the leader has changed since. For the rest, {@link SharedEntries.has} is enough.
+   * entries of services and tasks, which the merge may restore, and those that the leader has changed since. For the
+   * rest, {@link SharedEntries.has} is enough.
    *
    * @returns undefined once all entries have been visited
    */
@@ -42,9 +44,10 @@ export class SharedEntries {
     const entries: MergeEntry[] = []
     for (const entry of this.#snapshot.next(limit, Number.POSITIVE_INFINITY)) {
       const { key, version, origin } = entry
-      const isNeeded = serviceHeadKey(key) !== undefined || this.#snapshot.hasChanged(key)
+      const isNeeded = serviceHeadKey(key) !== undefined || isTaskKey(key) || this.#snapshot.hasChanged(key)
       if (!isNeeded || this.#differences.has(key)) continue
-      entries.push({ key, version, bytes: isAlwaysUploaded(key) ? entry.bytes : undefined, ...entry.lifetime, origin })
+      // A stored entry copies its bytes only if the merge reads them.
+      entries.push(isAlwaysUploaded(key) ? entry : { key, version, bytes: undefined, ...entry.lifetime, origin })
     }
     return { entries, last: undefined }
   }

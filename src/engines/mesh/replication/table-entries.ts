@@ -1,4 +1,5 @@
 import type { StoredEntry } from '../../../store/engine/stored-entry.ts'
+import { isSizeKey } from './side-size.ts'
 
 /** Approximate size of a record's version, lifetime and lengths in a table file. */
 const STORED_OVERHEAD_BYTES = 24
@@ -12,6 +13,7 @@ const STORED_OVERHEAD_BYTES = 24
 export class TableEntries extends Map<string, StoredEntry> {
   #bytes = 0
   #extraStoredBytes = 0
+  #sizeRecords = 0
   readonly #ephemeral = new Map<string, StoredEntry>()
 
   /** Returns `entries` itself if it already has the aggregates, and otherwise a copy. */
@@ -21,6 +23,11 @@ export class TableEntries extends Map<string, StoredEntry> {
     const copy = new TableEntries()
     for (const entry of entries.values()) copy.add(entry)
     return copy
+  }
+
+  /** The number of entries. Like the other aggregates, it leaves out the size records, which are not data. */
+  get count(): number {
+    return this.size - this.#sizeRecords
   }
 
   /** The size of all keys and values: see `StoredEntry.size`. */
@@ -47,6 +54,10 @@ export class TableEntries extends Map<string, StoredEntry> {
     if (entry === undefined) this.delete(key)
     else this.set(key, entry)
 
+    if (isSizeKey(key)) {
+      this.#sizeRecords += Number(entry !== undefined) - Number(previous !== undefined)
+      return
+    }
     this.#bytes += (entry?.size ?? 0) - (previous?.size ?? 0)
     if (recordCount(entry) !== recordCount(previous))
       this.#extraStoredBytes += extraStoredBytes(entry) - extraStoredBytes(previous)

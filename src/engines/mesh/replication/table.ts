@@ -95,7 +95,7 @@ export class Table {
   }
 
   get size(): number {
-    return this.#entries.size
+    return this.#entries.count
   }
 
   /** The size of all keys and values: see `StoredEntry.size`. */

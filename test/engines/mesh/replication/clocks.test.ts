@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import { Scene } from './scene.ts'
+import { listKeys, Scene } from './scene.ts'
 
 /** How far the clocks are adjusted. */
 const SET = 600_000
@@ -22,7 +22,7 @@ describe.each([
       scene.simulation.submit(loader, operation, 'majority')
       scene.run(500)
     }
-    const keys = (): string[] => [...(reader?.replica.table.entries() ?? [])].map(([key]) => key)
+    const keys = (): string[] => (reader === undefined ? [] : listKeys(reader))
     const expiresAt = (key: string): number => reader?.replica.table.read(key)?.expiresAt as number
     const set = (by: number): void => scene.simulation.setClock(loader, by)
     return { scene, put, increment, keys, expiresAt, set }

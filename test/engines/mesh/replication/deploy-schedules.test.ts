@@ -4,6 +4,7 @@ import { seed } from '../../../support/seed.ts'
 import { checkDeploys } from '../simulation/deploy-checker.ts'
 import { checkLifecycles } from '../simulation/lifecycle-checker.ts'
 import { checkMemberShutdown } from '../simulation/member-shutdown-checker.ts'
+import { disableSizeRecords } from '../simulation/pinned-seeds.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
 /** Number of schedules of each kind. `npm run check:store` runs many more. */
@@ -28,6 +29,7 @@ describe('random deploys', () => {
   })
 
   it('lose no write when a closing follower becomes the leader', () => {
+    disableSizeRecords()
     expect(checkDeploys({ seed: 5107, durable: true }).acknowledged).toBeGreaterThan(0)
   })
 
@@ -58,6 +60,7 @@ describe('random lifecycles', () => {
     ['the loader steps down and leaves during a merge', 4179],
     ["the loader's successor starts leaving too", 4657],
   ])('lose no write silently when %s', (_name, pinned) => {
+    disableSizeRecords()
     expect(checkLifecycles({ seed: pinned, durable: true }).acknowledged).toBeGreaterThan(0)
   })
 
@@ -65,6 +68,7 @@ describe('random lifecycles', () => {
     ['a loader with a bad disk resigns in favor of an unknown node', 1930],
     ['that happens while the leaving node is paused', 11692],
   ])('lose no write silently when %s', (_name, pinned) => {
+    disableSizeRecords()
     expect(checkLifecycles({ seed: pinned, durable: true, diskFaults: true }).lost).toBeGreaterThan(0)
   })
 

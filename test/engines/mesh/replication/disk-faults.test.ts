@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
-import { Scene } from './scene.ts'
+import { listKeys, Scene } from './scene.ts'
 
 describe.each([undefined, ['a', 'b']])('a store without members, with the loader option %j,', (loader) => {
   it.each([
@@ -32,7 +32,7 @@ describe.each([undefined, ['a', 'b']])('a store without members, with the loader
     scene.put('b', 'after')
     scene.run(10_000)
     expect(replica.role).toBe('loader')
-    expect(Array.from(replica.table.entries(), ([key]) => key)).toEqual(['before', 'after'])
+    expect(listKeys({ replica })).toEqual(['before', 'after'])
     expect(scene.settlements).toEqual(['a', 'b'])
   })
 })

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { NO_EXPIRY_MS } from '../../../../src/store/engine/stored-entry.ts'
 import { toFencingToken } from '../../../../src/store/engine/version.ts'
-import { Scene } from './scene.ts'
+import { listKeys, Scene } from './scene.ts'
 
 /** Writes an ephemeral key. */
 function put(scene: Scene, name: string, key: string, expected?: 'absent'): void {
@@ -10,8 +10,7 @@ function put(scene: Scene, name: string, key: string, expected?: 'absent'): void
   scene.simulation.submit(process, { kind: 'write', writes: [write] }, 'majority')
 }
 
-const keys = (scene: Scene, name: string): string[] =>
-  [...scene.process(name).replica.table.entries()].map(([key]) => key).sort()
+const keys = (scene: Scene, name: string): string[] => listKeys(scene.process(name)).sort()
 
 describe.each([
   { title: 'with members', options: { members: ['a', 'b', 'c', 'd', 'e'] } },

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { Stage } from '../stage.ts'
-import { Scene } from './scene.ts'
+import { listKeys, Scene } from './scene.ts'
 
 const names = ['a', 'b', 'c']
 const NO_LIMIT = { maxEntries: Number.POSITIVE_INFINITY, maxBytes: Number.POSITIVE_INFINITY, isExempt: () => false }
@@ -11,7 +11,7 @@ describe.each([
 ])('a store with limits, %s', (_name, nodes) => {
   it('evicts the least recently used keys across all nodes', () => {
     const scene = new Scene({ ...nodes, cache: { ...NO_LIMIT, maxEntries: 3 } })
-    const keys = () => [...scene.loader().replica.table.entries()].map(([key]) => key).sort()
+    const keys = () => listKeys(scene.loader()).sort()
     for (const key of ['k1', 'k2', 'k3']) {
       scene.put('a', key)
       scene.run(1000)

@@ -1,6 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../../support/seed.ts'
 import { checkFailover } from '../simulation/failover-checker.ts'
+import { disableSizeRecords } from '../simulation/pinned-seeds.ts'
 import type { Mutation } from '../simulation/simulated-process.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
@@ -21,6 +22,7 @@ describe('random failovers', () => {
     ['a node whose merge is queued', 1224970210],
     ['a majority for a write that the new loader already has', 701055],
   ])('do not wait for %s', (_what, pinnedSeed) => {
+    disableSizeRecords()
     expect(checkFailover(pinnedSeed)).toBeGreaterThan(100)
   })
 

@@ -67,6 +67,25 @@ describe.each(['left', 'right'])("a merge of an actor's records that the %s side
     expect(merge([], [older], [record(undefined)])).toEqual(older)
   })
 
+  it.each([
+    ["only the winner's tasks if the loser had no callers", [undefined, SHARED_VERSION], ['tonce']],
+    ["the loser's tasks if a caller has changed it", [undefined, `${new Version(2, 'right', 2)}`], ['f2', 'tbill']],
+    ["the loser's tasks if its record cannot tell", [], ['f2', 'tbill']],
+  ])('keeps %s', (_, lastFields, tasks) => {
+    const stored = (values: Commit): Commit =>
+      Object.fromEntries(Object.entries(values).map(([name, value]) => [keyIn('A', name), value]))
+    const active = { ...record('active', [1, 0], 'A'), ...stored({ tbill: 1, f1: 1, tonce: 1 }) }
+    const canceled = { ...record('canceled', [1, 0], 'A'), ...stored({ tbill: undefined, f1: undefined }) }
+    const billed = {
+      [RECORD]: [...(touched(active, 'incidental')[RECORD] as unknown[]), ...lastFields],
+      ...stored({ tbill: 2, f1: undefined, f2: 1, tonce: undefined, kreceipt: 1 }),
+    }
+
+    const keys = Object.keys(merge([active], [canceled], [billed]))
+
+    expect(keys.sort()).toEqual([RECORD, ...[...tasks, 'kreceipt'].map((name) => keyIn('A', name))].sort())
+  })
+
   const created = { ...record('old', [1, 0], 'A'), [keyIn('A')]: 1 }
   const changed = { ...record('changed', [1, 0], 'A', 100), [keyIn('A', 'added')]: 2 }
   const deleted = { ...record(undefined, [1, 1]), 'actor-trash:A': 'Room:a' }

@@ -1,6 +1,7 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../../support/seed.ts'
+import { disableSizeRecords } from '../simulation/pinned-seeds.ts'
 import { checkQueues } from '../simulation/queue-checker.ts'
 import { checkStorage } from '../simulation/storage-checker.ts'
 
@@ -31,6 +32,7 @@ describe('in random schedules, a merge', () => {
     [7_100_457, "two sides have moved each other's keys"],
     [20_260_994, "a third side has cleaned up the winner's storage"],
   ])('keeps storage consistent with seed %i, in which %s', OPTIONS, async (seed) => {
+    disableSizeRecords()
     expect((await checkStorage({ seed })).commits).toBeGreaterThan(0)
   })
 

@@ -5,7 +5,7 @@ import { Tombstones } from '../../../../src/engines/mesh/replication/merge-histo
 import { Table } from '../../../../src/engines/mesh/replication/table.ts'
 import { StoredEntry } from '../../../../src/store/engine/stored-entry.ts'
 import { Version } from '../../../../src/store/engine/version.ts'
-import { Scene } from './scene.ts'
+import { listKeys, Scene } from './scene.ts'
 
 const others = ['a', 'b', 'c']
 const deletion = { key: 'k', bytes: undefined, ttl: undefined, stale: 0, expected: undefined }
@@ -184,7 +184,7 @@ describe('an open store', () => {
     links.unblockAll()
     scene.run(20_000)
     scene.expectEqual()
-    expect([...scene.process('c').replica.table.entries()].map(([key]) => key)).toEqual(['other'])
+    expect(listKeys(scene.process('c'))).toEqual(['other'])
     expect(scene.conflicts).toEqual([])
   })
 

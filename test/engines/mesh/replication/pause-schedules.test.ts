@@ -2,6 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../../support/seed.ts'
 import { checkPauses, type PauseOptions } from '../simulation/pause-checker.ts'
+import { disableSizeRecords } from '../simulation/pinned-seeds.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
 /** Number of schedules of each kind. `npm run check:store` runs many more. */
@@ -33,6 +34,7 @@ describe('random pauses', () => {
     ['a follower freezes just before it acknowledges', { seed: 7000681, durable: false, listsLoaders: true }],
     ['a follower rejects appends after joining twice', { seed: 1904318261, durable: true }],
   ])('lose no acknowledged increment when %s', (_name, options) => {
+    disableSizeRecords()
     expect(checkPauses(options).acknowledged).toBeGreaterThan(0)
   })
 

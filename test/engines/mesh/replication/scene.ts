@@ -2,10 +2,16 @@ import { expect } from 'vitest'
 import type { FullTransfer } from '../../../../src/engines/mesh/replication/actions.ts'
 import type { Outcome } from '../../../../src/engines/mesh/replication/log.ts'
 import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
+import { withoutSizeRecords } from '../../../../src/engines/mesh/replication/side-size.ts'
 import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/table.ts'
 import type { Durability } from '../../../../src/store/engine/engine.ts'
 import type { SimulatedProcess, SimulationObserver, SimulationOptions } from '../simulation/simulated-process.ts'
 import { StoreSimulation } from '../simulation/store-simulation.ts'
+
+/** The keys that a node's store lists. */
+export function listKeys({ replica }: Pick<SimulatedProcess, 'replica'>): string[] {
+  return Array.from(withoutSizeRecords(replica.table.entries()), ([key]) => key)
+}
 
 /** An already formed, simulated cluster without random faults. */
 export class Scene implements SimulationObserver {

@@ -5,10 +5,10 @@ import { Scene } from './scene.ts'
 
 it('keeps up to 100,000 tombstones, and drops the oldest together', () => {
   const tombstones = new Tombstones()
-  for (let i = 0; i < 100_000; i++) tombstones.add(`key ${i}`, new Version(1, 'a', i))
-  tombstones.add('key 0', new Version(2, 'a', 1))
+  for (let i = 0; i < 100_000; i++) tombstones.add(`key ${i}`, new Version(1, 'a', i), true)
+  tombstones.add('key 0', new Version(2, 'a', 1), true)
   expect(tombstones.get('key 1')?.version.sequence).toBe(1)
-  tombstones.add('one more', new Version(2, 'a', 2))
+  tombstones.add('one more', new Version(2, 'a', 2), true)
   expect(tombstones.get('key 0')?.version.epoch).toBe(2)
   expect(tombstones.get('key 1')).toBeUndefined()
   expect(tombstones.get('key 10000')).toBeUndefined()
@@ -60,8 +60,10 @@ describe('a discarded deletion is reported', () => {
     return scene
   }
 
-  it.each([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12])('and never defeats a write, with three sides (seed %i)', (seed) => {
-    const scene = new Scene({ others: [...'abcde'], seed })
+  const seeds = [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]
+  it.each(seeds)('and never defeats a write, with three sides and the loader option (seed %i)', (seed) => {
+    const loader = [...'abcdeabcde'.slice(seed % 5, (seed % 5) + 5)]
+    const scene = new Scene({ others: [...'abcde'], loader, seed })
     // A key spells out what a, c and e do with it: put, delete, both, or nothing.
     const plans = ['', 'p', 'd', 'pd']
     const keys = plans.flatMap((a) => plans.flatMap((c) => plans.map((e) => `${a},${c},${e}`)))

@@ -1,0 +1,132 @@
+import { describe, expect, it } from 'vitest'
+import { silentLogger } from '../../../../src/index.ts'
+import { type Store, storeInternals } from '../../../../src/store/store.ts'
+import { startCluster } from '../../../../src/testing/cluster.ts'
+import type { SimulationOptions } from '../simulation/simulated-process.ts'
+import { Scene } from './scene.ts'
+
+/** Starts a cluster that has the key, and returns its nodes with the oldest first. */
+function start(count: number, key = 'k', options: Partial<SimulationOptions> = {}) {
+  const scene = new Scene({ others: [...'abcdef'].slice(0, count), latency: 2, ...options })
+  scene.put('a', key, 'old')
+  scene.run(1000)
+  const names = [scene.loader(), ...scene.others(scene.loader())].map(({ name }) => name)
+  return { scene, names: names as [string, string, string, string, ...string[]] }
+}
+
+function cutOff(scene: Scene, ...side: string[]): void {
+  for (const a of side)
+    for (const { name } of scene.all) if (!side.includes(name)) scene.simulation.links.block(a, name)
+  scene.run(10_000)
+}
+
+function write(scene: Scene, name: string, key: string, text: string | undefined, ttl?: number): void {
+  const writes = [{ key, bytes: text === undefined ? text : Buffer.from(text), ttl, stale: 0, expected: undefined }]
+  scene.simulation.submit(scene.process(name), { kind: 'write', writes }, 'majority')
+  scene.run(2000)
+}
+
+function healAndRead(scene: Scene, key = 'k'): unknown {
+  scene.simulation.links.unblockAll()
+  scene.run(20_000)
+  scene.expectEqual()
+  return scene.loader().replica.table.read(key)?.value
+}
+
+describe.each([
+  ['the oldest', 0],
+  ['another', 2],
+] as const)('when %s of three nodes is cut off, its write', (_name, index) => {
+  it.each([
+    ['a plain key', 'k'],
+    ["a key that looks like an actor's", 'tasks:1'],
+    ['the longest key', 'é'.repeat(4096)],
+  ])('loses to the deletion of %s, and is reported', (_what, key) => {
+    const { scene, names } = start(3, key)
+    cutOff(scene, names[index])
+    write(scene, names[1], key, undefined)
+    write(scene, names[index], key, 'alone')
+
+    expect(healAndRead(scene, key)).toBeUndefined()
+    const conflict = { key, discarded: expect.objectContaining({ value: 'alone' }), kept: undefined }
+    expect(scene.conflicts).toContainEqual(conflict)
+  })
+
+  it('wins against an expiry', () => {
+    const { scene, names } = start(3)
+    cutOff(scene, names[index])
+    write(scene, names[1], 'k', 'brief', 100)
+    write(scene, names[index], 'k', 'alone')
+
+    expect(healAndRead(scene)).toBe('alone')
+  })
+
+  it('wins against an eviction, which spares the size records', () => {
+    const { scene, names } = start(3, 'k', { cache: { maxEntries: 2, maxBytes: 1e6, isExempt: () => false } })
+    cutOff(scene, names[index])
+    for (const key of ['x', 'y']) write(scene, names[1], key, 'larger')
+    write(scene, names[1], 'x', undefined)
+    for (const key of ['k', 'y']) write(scene, names[index], key, 'alone')
+
+    expect([healAndRead(scene), healAndRead(scene, 'y')]).toEqual(['alone', 'larger'])
+  })
+})
+
+describe("the remaining loader's value wins, and a deletion loses,", () => {
+  it.each([
+    ['between sides of equal size', 4, 2, undefined],
+    ['with the loader option', 3, 1, [...'abc']],
+  ])('%s', (_name, count, cut, loader) => {
+    const { scene, names } = start(count, 'deleted', { loader })
+    cutOff(scene, ...names.slice(0, cut))
+    for (const name of [names[0], names[2]]) write(scene, name, 'k', name)
+    write(scene, names[0], 'deleted', undefined)
+    write(scene, names[2], 'deleted', 'written')
+
+    expect([healAndRead(scene), healAndRead(scene, 'deleted')]).toEqual([names[0], 'written'])
+  })
+})
+
+it('nodes that started empty do not win by their number', () => {
+  const winners = [1, 2, 3, 4, 5, 6, 7, 8].map((seed) => {
+    const { scene } = start(1, 'k', { seed })
+    for (const name of 'bc') {
+      scene.simulation.links.block('a', name)
+      scene.simulation.start(name)
+    }
+    scene.run(10_000)
+    write(scene, 'b', 'k', 'new')
+
+    const winner = healAndRead(scene)
+    expect(winner).toBe(scene.loader().name === 'a' ? 'old' : 'new')
+    return winner
+  })
+  expect(winners).toContain('old')
+})
+
+it.each([1, 2, 3, 4, 5, 6])('the largest of three sides wins when all merge at once (seed %i)', (seed) => {
+  const { scene, names } = start(6, 'k', { seed })
+  cutOff(scene, names[0])
+  cutOff(scene, names[1], names[2])
+  write(scene, names[1], 'k', 'two')
+  write(scene, names[3], 'k', 'three')
+
+  expect(healAndRead(scene)).toBe('three')
+})
+
+it('size records appear in no count, listing or change', async () => {
+  await using cluster = await startCluster(2, { logger: silentLogger })
+  const stores = cluster.nodes.map((node) => node.store()) as [Store, Store]
+  const changed: string[] = []
+  for (const store of stores) await store.on('change', ({ key }) => changed.push(key)).ready()
+
+  await stores[0].put('k', 1, { durability: 'all' })
+  await stores[0].delete('k', { durability: 'all' })
+
+  expect(changed).toEqual(['k', 'k', 'k', 'k'])
+  for (const store of stores) {
+    expect(store.status).toMatchObject({ size: 0, bytes: 0 })
+    // Backups and all listings read these entries.
+    expect([...storeInternals(store).core.table.entries()]).toEqual([])
+  }
+})
