@@ -1,3 +1,4 @@
+import { getOrAdd } from '../base/maps.ts'
 import { compareNames, isCliNode, splitNodeName } from '../base/node-name.ts'
 import { DEPLOY_GRACE_MS } from '../erlang/peers/node-reports.ts'
 import type { ClusterModel } from './cluster-model.ts'
@@ -11,6 +12,7 @@ import {
   nodeFinding,
 } from './finding.ts'
 import { inferIsRunning } from './report/absences.ts'
+import { findSides, findSilence, type Silence, type SilentLink } from './silent-links.ts'
 import type { OddPair } from './view.ts'
 
 /** How long a BEAM node that closed its connections is reported. */
@@ -33,7 +35,11 @@ export function findAbsentNodes(
   nameOf: NodeNameFormatter,
 ): Finding[] {
   const found: Finding[] = []
-  const unreachable: Unreachable[] = findUnresponsiveNodes(model)
+  const silence = findSilence(model)
+  const unreachable = Array.from(
+    silence.unresponsive,
+    ([node, since]): Unreachable => ({ node, since, isConnected: true }),
+  )
   for (const departure of model.departures) {
     const { at, heardAt, hidden, left, node, ours, reason } = departure
     // Hidden BEAM nodes are usually short-lived tools, so their disconnects are expected.
@@ -58,10 +64,11 @@ export function findAbsentNodes(
     }
   }
 
-  found.push(...classifyUnreachableNodes(unreachable, model, nameOf))
-  const explained = new Set(unreachable.map(({ node }) => node))
-  const others = pairs.filter(({ from, to }) => !explained.has(from) && !explained.has(to))
-  found.push(...findDisconnectedPairs(others, model, nameOf))
+  const outages = classifyUnreachableNodes(unreachable, silence, model, nameOf)
+  const explained = new Set(outages.flatMap(({ nodes }) => nodes))
+  const isUnexplained = ({ from, to }: Direction): boolean => !explained.has(from) && !explained.has(to)
+  found.push(...outages, ...findSilentPairs(silence.cuts.filter(isUnexplained), nameOf))
+  found.push(...findDisconnectedPairs(pairs.filter(isUnexplained), model, nameOf))
 
   // Each absent node is reported once, by the most specific finding.
   const named = new Set(found.flatMap(({ nodes }) => nodes))
@@ -152,40 +159,14 @@ interface Unreachable {
   readonly isConnected: boolean
 }
 
-/** Finds nodes that are connected but respond to neither report requests nor pings. */
-function findUnresponsiveNodes(model: ClusterModel): Unreachable[] {
-  const silent = new Map<string, number | undefined>()
-  // On a congested connection, requests and replies wait in the send queue, so a timeout says nothing about the peer.
-  const full = new Set<string>()
-  for (const { links } of model.nodes) {
-    for (const link of links) if (link.full) full.add(`${link.from} ${link.to}`).add(`${link.to} ${link.from}`)
-  }
-
-  for (const node of model.nodes) {
-    const { answer, links, name, state } = node
-    if (state === 'connected' && answer.state === 'late' && !full.has(`${model.self.name} ${name}`)) {
-      silent.set(name, silent.get(name))
-    }
-    if (!isCurrent(node)) continue
-    for (const { silentSince, state, to } of links) {
-      if (state !== 'connected' || silentSince === null || full.has(`${name} ${to}`)) continue
-      // The most recent contact is the best estimate of when the node stopped responding.
-      silent.set(to, Math.max(silentSince, silent.get(to) ?? 0))
-    }
-  }
-
-  return [...silent].flatMap(([node, since]) => {
-    const known = model.find(node)
-    return known === undefined || known.isSelf ? [] : [{ node, since, isConnected: true }]
-  })
-}
-
 /**
  * Classifies unreachable nodes. A single node is probably hung. If several nodes on other hosts become unreachable at
- * about the same time, a network partition is assumed, and they may well still be connected to each other.
+ * about the same time, a network partition is assumed, and they may well still be connected to each other. Nodes that
+ * answer are split if silent links divide them into groups.
  */
 function classifyUnreachableNodes(
   all: readonly Unreachable[],
+  silence: Silence,
   model: ClusterModel,
   nameOf: NodeNameFormatter,
 ): Finding[] {
@@ -207,15 +188,39 @@ function classifyUnreachableNodes(
     if (isConnected) return { ...base, kind: 'silent', reason: null }
     return { ...base, ...dismissal(node), kind: 'silent', reason: null, noted: true, advice: TIMED_OUT_ADVICE }
   })
-  if (split.length === 0) return found
+  const sides = findSides(model, silence)
+  const isDivided = sides.length > 1
+  if (split.length === 0 && !isDivided) return found
 
-  const nodes = split.map(({ node }) => node).sort(compareNames)
+  const lost = split.map(({ node }) => node).sort(compareNames)
   const short = (names: readonly string[]): string => formatList(names.map(nameOf), 8, ' ')
-  const reason = `here: ${short(here.map(({ name }) => name).sort(compareNames))} | unreachable: ${short(nodes)}`
-  const times = split.flatMap(({ since }) => since ?? [])
-  const since = times.length === 0 ? undefined : Math.min(...times)
+  const parts = isDivided ? sides.map(short) : [`here: ${short(here.map(({ name }) => name).sort(compareNames))}`]
+  if (lost.length > 0) parts.push(`unreachable: ${short(lost)}`)
+
+  const nodes = [...sides.slice(1).flat(), ...lost]
+  const times = [...split, ...(isDivided ? silence.cuts : [])].flatMap(({ since }) => since ?? [])
+  const since = times.length === 0 ? undefined : times.reduce((a, b) => Math.min(a, b))
   const noted = split.some(({ isConnected }) => !isConnected)
-  return [{ kind: 'split', subject: '', reason, nodes, since, noted }, ...found]
+  return [
+    {
+      kind: 'split',
+      subject: '',
+      reason: parts.join(' | '),
+      nodes,
+      since,
+      noted,
+      ...(isDivided && { dismissible: lost }),
+    },
+    ...found,
+  ]
+}
+
+/** Reports the silent links between nodes that answer. A link that only one end finds silent must persist to count. */
+function findSilentPairs(cuts: readonly SilentLink[], nameOf: NodeNameFormatter): Finding[] {
+  return groupByPair(cuts).map((both) => {
+    const since = Math.max(...both.map((link) => link.since))
+    return { ...cutFinding(both, nameOf), reason: 'their connection is silent', since, noted: both.length > 1 }
+  })
 }
 
 function dismissal(node: string): Pick<Finding, 'command' | 'dismissible'> {
@@ -228,36 +233,36 @@ const TIMED_OUT_ADVICE =
 
 /** Finds pairs of running nodes that are not connected to each other. */
 function findDisconnectedPairs(pairs: readonly OddPair[], model: ClusterModel, nameOf: NodeNameFormatter): Finding[] {
-  const found = new Map<string, OddPair[]>()
-  for (const pair of pairs) {
-    const { from, to } = pair
-    if (isCliNode(from) || isCliNode(to)) continue
-    const key = [from, to].sort().join(' ')
-    found.set(key, [...(found.get(key) ?? []), pair])
-  }
-
-  return Array.from(found.values(), (both): Finding => {
-    const [{ from, to }] = both as [OddPair]
+  return groupByPair(pairs.filter(({ from, to }) => !isCliNode(from) && !isCliNode(to))).map((both) => {
     const errors = both.flatMap((pair) => {
       const error = model.find(pair.from)?.links.find((link) => link.to === pair.to)?.error
       return error == null ? [] : [stripNodeName(error.reason, pair.to)]
     })
 
     return {
-      kind: 'cut',
-      subject:
-        both.length > 1
-          ? `${nameOf(from)} and ${nameOf(to)} do not see each other`
-          : `${nameOf(from)} does not see ${nameOf(to)}`,
+      ...cutFinding(both, nameOf),
       reason: errors[0] ?? null,
-      nodes: [from, to],
-      links: both.map(({ from, to }) => ({ from, to })),
       since: Math.min(
         ...both.map((pair) => Math.min(pair.since, disconnectedSince(pair.from, pair.to, model) ?? pair.since)),
       ),
       noted: true,
     }
   })
+}
+
+type Direction = Pick<OddPair, 'from' | 'to'>
+
+function groupByPair<T extends Direction>(directions: readonly T[]): T[][] {
+  const pairs = new Map<string, T[]>()
+  for (const it of directions) getOrAdd(pairs, [it.from, it.to].sort().join(' '), () => []).push(it)
+  return [...pairs.values()]
+}
+
+function cutFinding(both: readonly Direction[], nameOf: NodeNameFormatter): Omit<Finding, 'reason'> {
+  const [{ from, to }] = both as [Direction]
+  const [first, second] = [nameOf(from), nameOf(to)]
+  const subject = both.length > 1 ? `${first} and ${second} do not see each other` : `${first} does not see ${second}`
+  return { kind: 'cut', subject, nodes: [from, to], links: both.map(({ from, to }) => ({ from, to })) }
 }
 
 /**

@@ -6,9 +6,13 @@ import { type LinkOverrides, makeReport } from './fake-report.ts'
 /** A fake cluster built from node reports, which list each node's connected peers and the states of its other peers. */
 export class FakeCluster {
   now = 1_000_000
-  readonly model = new ClusterModel('a@h', this.now)
+  readonly model: ClusterModel
   readonly pairs = new OddPairDetector()
   readonly verdicts = new VerdictWriter()
+
+  constructor(observer = 'a@h') {
+    this.model = new ClusterModel(observer, this.now)
+  }
 
   report(name: string, links: readonly (string | LinkOverrides)[], more: Parameters<typeof makeReport>[2] = {}): void {
     const all = links.map((link) => (typeof link === 'string' ? { to: link } : link))

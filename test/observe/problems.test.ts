@@ -84,6 +84,7 @@ describe('the list of problems', () => {
         return { ...condition, subject: peer, message, peer, about: null }
       })
 
+      for (const name of names) cluster.model.find(name)?.fail('late', 'it did not respond in time')
       const { problems } = cluster.lasting(() => {
         cluster.report('a@h', ['b@h', ...names])
         cluster.report('b@h', ['a@h', ...names.map((name) => silent(name, 990_000))], {
@@ -91,6 +92,31 @@ describe('the list of problems', () => {
         })
       })
       expect(problems).toMatchObject([{ text }])
+    })
+
+    it.each<[string, string[], object[]]>([
+      ['a cut', ['bc', 'cb'], [{ kind: 'cut', text: 'b and c do not see each other: their connection is silent' }]],
+      [
+        'a split',
+        ['ab', 'ba', 'ac', 'ca'],
+        [{ text: 'Split: b c | a', nodes: ['a@a'], since: 990_000, dismissible: [] }],
+      ],
+      ['three sides', ['ab', 'ba', 'ac', 'ca', 'bc', 'cb'], [{ text: 'Split: a | b | c' }]],
+      ['nothing yet if only one end finds them silent', ['ac', 'bc'], []],
+    ])('reports silent links between nodes that answer as %s', (_what, silentLinks, expected) => {
+      const [cli, names] = ['tsunagi-0123456789ab@h', ['a@a', 'b@b', 'c@c']]
+      const cluster = new FakeCluster(cli)
+      const linksOf = (from: string) =>
+        names
+          .filter((to) => to !== from)
+          .map((to) => (silentLinks.includes(`${from[0]}${to[0]}`) ? silent(to, 990_000) : to))
+
+      const { problems } = cluster.lasting(() => {
+        cluster.report(cli, names)
+        for (const name of names) cluster.report(name, [cli, ...linksOf(name)])
+      })
+
+      expect(problems).toMatchObject(expected)
     })
 
     it('treats them as hung processes if other nodes on the same host still respond', () => {
