@@ -93,7 +93,8 @@ export class TsunagiAdapter extends ClusterAdapterWithHeartbeat {
       heartbeatInterval: duration(heartbeatInterval, 'heartbeatInterval'),
       heartbeatTimeout: duration(heartbeatTimeout, 'heartbeatTimeout'),
     }
-    super(namespace, heartbeats)
+    // `PeerServers` decides when a peer has timed out.
+    super(namespace, { ...heartbeats, heartbeatTimeout: Number.POSITIVE_INFINITY })
 
     const setup = { server: namespace.server, node, name, engine, ...heartbeats }
     this.#participant = new Participant(setup, namespace.name, this.uid, {

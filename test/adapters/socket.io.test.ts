@@ -484,6 +484,19 @@ describe('a Socket.IO server', () => {
     expect(await io.fetchSockets()).toEqual([])
   })
 
+  it('does not forget the other servers when its own process is blocked', async () => {
+    await using stage = new Stage()
+    await using scene = await Scene.open()
+    const node = await scene.node()
+    const { io } = await stage.serve(node, {}, { heartbeatInterval: 100, heartbeatTimeout: 1000 })
+    await startProcess(scene, stage, node)
+    await expect.poll(() => io.fetchSockets(), { timeout: 20_000 }).toHaveLength(1)
+
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2100)
+
+    expect(await io.fetchSockets()).toHaveLength(1)
+  })
+
   it('survives a full send buffer, and reaches the other server again once it resumes reading', async () => {
     await using stage = new Stage()
     await using scene = await Scene.open()

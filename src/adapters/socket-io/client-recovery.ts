@@ -295,7 +295,7 @@ export class ClientRecovery {
     if (now < this.#nextSweep) return
     this.#nextSweep = now + this.#host.retentionMs / 10
     this.histories.startPeriod()
-    this.log.expire(now, this.#host.peers.running.map(senderName))
+    this.log.expire(now, this.#host.peers.known.map(senderName))
     this.#custody.expire(now)
     this.#legacy.expire(now)
   }

@@ -1,5 +1,6 @@
 import type { Server } from 'socket.io'
 import type { BroadcastOptions, ClusterResponse } from 'socket.io-adapter'
+import type { Timer } from '../../base/clock.ts'
 import { errorMessage } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { jsonTerm, type Term } from '../../erlang/term/index.ts'
@@ -66,6 +67,7 @@ export class Participant {
   role: 'emitter' | 'server' | 'standby' | 'retired' = 'emitter'
   readonly #uid: string
   readonly #owner: ParticipantOwner
+  readonly #peerWatch: Timer
   readonly #hasCustomParser: boolean
   /** `maxDisconnectionDuration`, or 0 without recovery. */
   readonly #retentionMs: number
@@ -85,7 +87,7 @@ export class Participant {
     this.namespace = namespace
     this.#uid = uid
     this.#owner = owner
-    this.peers = new PeerServers(heartbeatTimeout, (requestId, ...args) =>
+    this.peers = new PeerServers((requestId, ...args) =>
       this.publish(MessageType.SERVER_SIDE_EMIT, { requestId, packet: [RESTORE, ...args] }),
     )
     this.channel = new NamespaceChannel(node, {
@@ -107,6 +109,10 @@ export class Participant {
       },
     })
 
+    // The adapter stops waiting for a silent peer as it does for a closed one, and counts it again with its next message.
+    this.#peerWatch = this.peers.watch(heartbeatTimeout, (peer) =>
+      owner.onMessage?.({ type: MessageType.ADAPTER_CLOSE, uid: peer, nsp: namespace }),
+    )
     this.#hasCustomParser = parser !== undefined
     this.#retentionMs = connectionStateRecovery ? (connectionStateRecovery.maxDisconnectionDuration ?? 120_000) : 0
     if (connectionStateRecovery)
@@ -141,6 +147,7 @@ export class Participant {
   }
 
   close(): void {
+    this.#peerWatch.cancel()
     this.channel.close()
     this.recovery?.log.close()
     this.recovery = undefined

@@ -1,10 +1,12 @@
-import { systemClock } from '../../base/clock.ts'
-import { monotonicNow } from '../../base/timers.ts'
+import { every, systemClock, type Timer } from '../../base/clock.ts'
 import { type AdapterMessage, HANDOVER, MessageType } from './messages.ts'
 import type { RestoredSession } from './missed-events.ts'
 
 /** Socket.IO's own limit for requests between servers. */
 const CLAIM_TIMEOUT_MS = 5_000
+/** Bounds on the interval at which silence is measured. The longer one is Socket.IO's own. */
+const MIN_TICK_MS = 10
+const MAX_TICK_MS = 1000
 
 /**
  * The session; false if its owner cannot restore it; `connected` if the owner still considers the client connected; or
@@ -21,7 +23,10 @@ interface ClaimResult {
 interface PeerServer {
   readonly node: string
   isEmitter: boolean
-  heardAt: number
+  /** The ticks since its last message: see {@link PeerServers.watch}. */
+  silentTicks: number
+  /** False once it has been silent for `heartbeatTimeout`, until its next message. */
+  isLive: boolean
   /** The server's role in recovery. It is `unknown` until its first heartbeat, and stays so for a 0.6.0 server without recovery. */
   recovery: 'unknown' | 'none' | 'legacy' | 'owner' | 'retired'
 }
@@ -31,14 +36,29 @@ export class PeerServers {
   /** In order of discovery, so the servers with the longest logs come first. */
   readonly #peers = new Map<string, PeerServer>()
   readonly #claims = new Map<string, (uid: string, reply: ClaimReply) => void>()
-  readonly #timeoutMs: number
   readonly #sendClaim: (requestId: string, pid: string, offset: string) => void
   #lastClaim = 0
 
-  /** @param timeoutMs how long a silent peer counts as running */
-  constructor(timeoutMs: number, sendClaim: (requestId: string, pid: string, offset: string) => void) {
-    this.#timeoutMs = timeoutMs
+  constructor(sendClaim: (requestId: string, pid: string, offset: string) => void) {
     this.#sendClaim = sendClaim
+  }
+
+  /**
+   * Decides which peers are live. It counts timer ticks instead of reading a clock, because a blocked process misses its
+   * ticks, and must not blame its peers for the heartbeats that it has not read.
+   */
+  watch(timeoutMs: number, onTimeout: (uid: string) => void): Timer {
+    const tickMs = Math.min(Math.max(timeoutMs, MIN_TICK_MS), MAX_TICK_MS)
+    return every(tickMs, systemClock, () => {
+      for (const [uid, peer] of this.#peers) {
+        // The first tick can come right after the message, so it does not count.
+        if (!peer.isLive || peer.silentTicks++ * tickMs < timeoutMs) continue
+        peer.isLive = false
+        // An adapter that emits after it has closed looks like a new emitter, and never reports that it has closed again.
+        if (peer.recovery === 'unknown' && peer.isEmitter) this.#peers.delete(uid)
+        onTimeout(uid)
+      }
+    })
   }
 
   get(uid: string): Readonly<PeerServer> | undefined {
@@ -49,8 +69,8 @@ export class PeerServers {
     return [...this.#peers].filter(([, { node }]) => node === name).map(([uid]) => uid)
   }
 
-  /** The peers that have introduced themselves and have not left, however long they have been silent. */
-  get running(): string[] {
+  /** The peers that have introduced themselves and have not left, live or not. The log must remember their numbering. */
+  get known(): string[] {
     return [...this.#peers].filter(([, { recovery }]) => recovery !== 'unknown').map(([uid]) => uid)
   }
 
@@ -72,12 +92,12 @@ export class PeerServers {
   heardFrom({ uid, type, isEmitter = false, isStandby, heard, retentionMs }: AdapterMessage, node: string): boolean {
     let peer = this.#peers.get(uid)
     if (peer === undefined) {
-      this.#forgetClosed()
-      peer = { node, isEmitter, heardAt: 0, recovery: 'unknown' }
+      peer = { node, isEmitter, silentTicks: 0, isLive: true, recovery: 'unknown' }
       this.#peers.set(uid, peer)
     }
     const wasSuccessor = peer.recovery === 'owner'
-    peer.heardAt = monotonicNow()
+    peer.silentTicks = 0
+    peer.isLive = true
     peer.isEmitter = isEmitter
 
     if (type === HANDOVER || type === MessageType.ADAPTER_CLOSE) {
@@ -120,18 +140,7 @@ export class PeerServers {
     this.#claims.get(requestId)?.(uid, reply)
   }
 
-  /** An adapter that emits after it has closed looks like a new emitter, and never reports that it has closed again. */
-  #forgetClosed(): void {
-    const since = monotonicNow() - this.#timeoutMs
-    for (const [uid, { recovery, isEmitter, heardAt }] of this.#peers) {
-      if (recovery === 'unknown' && isEmitter && heardAt < since) this.#peers.delete(uid)
-    }
-  }
-
   #alive(kind: PeerServer['recovery']): string[] {
-    const since = monotonicNow() - this.#timeoutMs
-    return [...this.#peers]
-      .filter(([, { recovery, heardAt }]) => recovery === kind && heardAt >= since)
-      .map(([uid]) => uid)
+    return [...this.#peers].filter(([, { recovery, isLive }]) => recovery === kind && isLive).map(([uid]) => uid)
   }
 }
