@@ -3,6 +3,7 @@ import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { now, until } from './clock.mjs'
+import { call } from './ledger.mjs'
 import { connectMachines, first, second } from './machines.mjs'
 
 /** Starts three processes. The first is the oldest, and therefore the loader. */
@@ -69,6 +70,94 @@ export const libfaketime = existsSync('/usr/lib')
 const dismissDiscardedWrites = (shop) =>
   shop.run(['node_modules/tsunagi/dist/cli/main.js', 'status', '--dismiss', 'discarded-writes'])
 
+const CONTESTED = { id: 'contested' }
+
+/**
+ * Makes conflicting changes on both sides of a partition. Returns a function that checks, after the merge, that what the
+ * larger side has acknowledged before the link healed is still there.
+ */
+function contest(shop, near, far, isCut) {
+  const invoices = new Map()
+  let lastOrder = 0
+  let isLoggedOut = false
+
+  const addInvoices = async () => {
+    for (let n = 0; isCut(); n++, await sleep(200)) {
+      const number = await call(near.url, 'add-invoice', { id: `near-${n}` })
+      if (isCut()) invoices.set(`near-${n}`, number)
+    }
+  }
+  const order = async () => (await fetch(`${near.url}/order`)).json()
+  const addOrders = async () => {
+    for (; isCut(); await sleep(20)) {
+      const number = await order()
+      if (isCut()) lastOrder = number
+    }
+  }
+  const logOut = async () => {
+    await Promise.all([call(far.url, 'set-session', CONTESTED), call(near.url, 'destroy-session', CONTESTED)])
+    isLoggedOut = isCut()
+  }
+  const farWork = [call(far.url, 'add-invoice', { id: 'far' }), fetch(`${far.url}/order`)]
+  const work = Promise.allSettled([addInvoices(), addOrders(), logOut(), ...farWork])
+
+  return async () => {
+    await work
+    shop.log(`the larger side has acknowledged ${invoices.size} invoices, order ${lastOrder}, logout ${isLoggedOut}`)
+    if (lastOrder === 0) shop.notice('side with two processes took no order', 'while the link was cut')
+    if ((await order()) <= lastOrder) shop.notice('order undone', lastOrder)
+    if (isLoggedOut && (await call(near.url, 'get-session', CONTESTED)) !== null)
+      shop.notice('logout undone', CONTESTED.id)
+    const kept = await call(near.url, 'list-invoices')
+    for (const [id, number] of invoices) if (kept[number - 1] !== id) shop.notice('invoice lost', id)
+  }
+}
+
+/** Drops all packets between one of three processes and the other two. All three keep serving their users. */
+async function cutLink(shop, startUsers, position, durationMs) {
+  const { cut, heal, there } = await connectMachines()
+  Object.assign(shop.env, { TSUNAGI_COOKIE: 'correct-horse-battery', TSUNAGI_PEERS: `${first},${second}` })
+  await open(shop, (n) => (n === position ? { host: second, within: there } : { host: first }))
+  const [near, far] = [first, second].map((address) => shop.up.find(({ host }) => host === address))
+  await call(near.url, 'set-session', CONTESTED)
+  await startUsers()
+
+  for (const server of shop.servers) server.isTouched = true
+  shop.apart = [now(), Infinity]
+  cut(far.port)
+  let isCut = true
+  const checkLargerSide = contest(shop, near, far, () => isCut)
+  await sleep(durationMs)
+  isCut = false
+  heal()
+
+  const isReconnected = async () => {
+    const response = await fetch(`${far.url}/tills`)
+    return response.ok && (await response.json()).length === 3
+  }
+  if (!(await until(isReconnected))) shop.notice('machine stayed isolated', '30 s after the link was healed')
+  // Each lock has a holder on both sides until the stores have merged.
+  const fetchLoaders = async ({ url }) =>
+    JSON.stringify((await (await fetch(`${url}/stores`)).json()).map(({ loader }) => loader))
+  const haveMerged = async () => new Set(await Promise.all(shop.up.map(fetchLoaders))).size === 1
+  if (!(await until(haveMerged))) shop.notice('stores did not merge', '30 s after the link was healed')
+  shop.apart[1] = now()
+  await checkLargerSide()
+
+  // Both sides have counted orders, so the operator must learn that one count is lost.
+  const dismissal = await dismissDiscardedWrites(shop)
+  if (dismissal.text.includes('cannot be dismissed'))
+    shop.notice('status did not show the discarded writes', dismissal.text)
+}
+
+/** The shortest cut barely outlasts a failover, and the longest one outlasts the connections. */
+const cutLinks = ['oldest', 'middle', 'youngest'].flatMap((age, index) =>
+  [8, 12, 70].map((seconds) => [
+    `cut-link/${age}-${seconds}s`,
+    (shop, startUsers) => cutLink(shop, startUsers, index + 1, seconds * 1000),
+  ]),
+)
+
 export const failures = {
   async quiet(shop, startUsers) {
     await open(shop)
@@ -124,34 +213,7 @@ export const failures = {
     await dismissDiscardedWrites(shop)
   },
 
-  async 'cut-link'(shop, startUsers) {
-    const { cut, heal, there } = await connectMachines()
-    Object.assign(shop.env, { TSUNAGI_COOKIE: 'correct-horse-battery', TSUNAGI_PEERS: `${first},${second}` })
-    await shop.start({ host: first })
-    await shop.start({ host: first })
-    const far = await shop.start({ host: second, within: there })
-    await startUsers()
-    for (const server of shop.servers) server.isTouched = true
-    shop.apart = [now(), Infinity]
-    cut(far.port)
-    await sleep(12_000)
-    heal()
-    const isReconnected = async () => {
-      const response = await fetch(`${far.url}/tills`)
-      return response.ok && (await response.json()).length === 3
-    }
-    if (!(await until(isReconnected))) shop.notice('machine stayed isolated', '30 s after the link was healed')
-    // Each lock has a holder on both sides until the stores have merged.
-    const fetchLoaders = async ({ url }) =>
-      JSON.stringify((await (await fetch(`${url}/stores`)).json()).map(({ loader }) => loader))
-    const haveMerged = async () => new Set(await Promise.all(shop.up.map(fetchLoaders))).size === 1
-    if (!(await until(haveMerged))) shop.notice('stores did not merge', '30 s after the link was healed')
-    shop.apart[1] = now()
-    // Both sides have counted orders, so the operator must learn that one count is lost.
-    const dismissal = await dismissDiscardedWrites(shop)
-    if (dismissal.text.includes('cannot be dismissed'))
-      shop.notice('status did not show the discarded writes', dismissal.text)
-  },
+  ...Object.fromEntries(cutLinks),
 
   async 'restart-all'(shop, startUsers) {
     await open(shop, withDisk(shop))

@@ -29,7 +29,7 @@ export function request(url, timeoutMs = REQUEST_TIMEOUT_MS) {
 /** Whether a process closed its port just as the request was routed to it. Load balancers retry these requests. */
 const isConnectionError = ({ code }) => code === 'ECONNREFUSED' || code === 'ECONNRESET'
 
-async function call(url, operation, parameters = {}) {
+export async function call(url, operation, parameters = {}) {
   const { status, body } = await request(`${url}/workload/${operation}?${new URLSearchParams(parameters)}`)
   if (status !== 200) throw new Error(`${operation} failed with ${body}`)
   return JSON.parse(body)

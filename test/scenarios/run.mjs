@@ -88,6 +88,7 @@ const released = process.env.TSUNAGI_RELEASED_DIR ?? '/var/cache/tsunagi-release
 const { path, oldPath = existsSync(released) ? released : undefined, selected, size, repeat, atOnce } = commandLine
 
 const isUpgrade = (name) => name.includes('upgrade')
+const isCut = (name) => name.startsWith('cut-link/')
 installDependencies()
 const build = install(path)
 const old = oldPath !== undefined && selected.some(isUpgrade) ? install(oldPath) : undefined
@@ -97,7 +98,7 @@ function missingFor(name) {
   const has = (...tools) => process.getuid() === 0 && tools.every((tool) => spawnSync('which', [tool]).status === 0)
   if (isUpgrade(name) && old === undefined) return 'scripts/released-setup.sh, or --old PACKAGE'
   if (name === 'clock-set' && libfaketime === undefined) return 'libfaketime'
-  if (name === 'cut-link' && !has('ip', 'nft', 'nsenter', 'unshare')) return 'root, iproute2, nftables and util-linux'
+  if (isCut(name) && !has('ip', 'nft', 'nsenter', 'unshare')) return 'root, iproute2, nftables and util-linux'
   if (name === 'new-container' && !has('unshare')) return 'root and util-linux'
   if (name in recipeScenarios && !has('dnsmasq', 'erl', 'ip', 'nsenter', 'pg_ctlcluster', 'unshare'))
     return 'root, scripts/otp-setup.sh and scripts/services-setup.sh'
@@ -109,7 +110,7 @@ function missingFor(name) {
 async function run(name, title, lane) {
   const logFile = join(cache, `${title.replace(/[^\w+]+/g, '-')}.log`)
   const script = Object.keys(scenariosByScript).find((file) => name in scenariosByScript[file])
-  const isolation = name === 'cut-link' || name in rollouts ? ['unshare', '--net'] : []
+  const isolation = isCut(name) || name in rollouts ? ['unshare', '--net'] : []
   if (name in recipeScenarios) isolation.push('unshare', '--net', '--ipc', '--pid', '--mount-proc', '--kill-child')
   const [command, ...args] = [...isolation, process.execPath, fileURLToPath(new URL(script, import.meta.url))]
 
