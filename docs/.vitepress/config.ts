@@ -114,6 +114,7 @@ const sidebar = [
     text: 'Project',
     items: [
       { text: 'Architecture', link: '/internals/architecture' },
+      { text: 'Replication without members', link: '/internals/open-replication' },
       { text: 'Protocol support', link: '/internals/protocol' },
       { text: 'Wire and file formats', link: '/internals/formats' },
       { text: 'Contributing', link: '/contributing' },
