@@ -7,7 +7,7 @@
 // | `lookup`       | a topology's first lookup is running                             | the topology's `timeout` |
 // | `unanswered`   | no lookup has succeeded, and this node has never had a peer      | 35 s after the start     |
 // | `stale`        | the answer omits this node, which has never had a peer           | 35 s after the start     |
-// | `announcement` | running nodes may still answer the first heartbeat with a dial   | 750 ms                   |
+// | `announcement` | running nodes may still answer this node's first heartbeat       | 750 ms                   |
 // | `dial`         | a node has neither accepted nor refused a connection             | 2 s                      |
 // | `handshake`    | a node accepts connections, but has completed no handshake       | the caller's             |
 // | `greeting`     | a Tsunagi peer has not sent its hello, its peers and its stores  | the caller's             |
@@ -20,7 +20,7 @@
 // | Caller                                                 | Waits up to | Disregards                              |
 // |--------------------------------------------------------|-------------|-----------------------------------------|
 // | `discovered()`, first broadcasts                       | 2 s         | `unanswered`, `stale`                   |
-// | `isReady()` without a peer, the cluster rule           | 4 s         | `cluster`, which follows from that rule |
+// | `isReady()` without a peer, the cluster rule           | 4 s         | `announcement`, `cluster`               |
 // | leading a store, `ERR_NO_LOADER`, `ERR_NO_QUORUM`      | 8 s         | `stale`, which is normal for a new pod  |
 // | `isReady()` with a store, fallbacks to other clusters  | 35 s        |                                         |
 //
@@ -42,6 +42,8 @@ const DIAL_TIMEOUT_MS = 2_000
 const ANSWER_TIMEOUT_MS = 8_000
 const SEARCH_TIMEOUT_MS = 4_000
 const POLL_INTERVAL_MS = 25
+/** After a longer gap between two polls, the process may have been blocked, as many are while they load their code. */
+const MAX_POLL_GAP_MS = 400
 
 const NEVER = Number.NEGATIVE_INFINITY
 const ignore = (): void => {}
@@ -76,6 +78,9 @@ export class InitialDiscovery implements NodeService {
   readonly #closing = new AbortController()
   /** When the latest link came up. */
   #connectedAt = NEVER
+  #polledAt = NEVER
+  /** Since when the list has been polled without a gap. A dial makes no progress while the process is blocked. */
+  #pollingSince = NEVER
 
   constructor(core: NodeCore) {
     this.#core = core
@@ -97,11 +102,7 @@ export class InitialDiscovery implements NodeService {
 
   /** A topology has sent its first heartbeat. */
   announced(): void {
-    // The window is counted in steps, because a process that is blocked while it loads its code accepts no dials.
-    const listen = async (): Promise<void> => {
-      for (let waitedMs = 0; waitedMs < ANNOUNCEMENT_WINDOW_MS; waitedMs += POLL_INTERVAL_MS) await this.#pause()
-    }
-    this.#ask('announcement', listen().catch(ignore))
+    this.#ask('announcement', this.#waitWhile(() => true, ANNOUNCEMENT_WINDOW_MS).then(ignore, ignore))
   }
 
   /** A peer has disconnected while this node was frozen, and may have continued without it. */
@@ -139,8 +140,10 @@ export class InitialDiscovery implements NodeService {
   openQuestions(since = NEVER, onAnswer = ignore): Question[] {
     const core = this.#core
     const now = core.options.clock.now()
-    const open: Question[] = [...this.#pending].filter(({ expiresAt }) => now < expiresAt)
+    if (now - this.#polledAt > MAX_POLL_GAP_MS) this.#pollingSince = now
+    this.#polledAt = now
 
+    const open: Question[] = [...this.#pending].filter(({ expiresAt }) => now < expiresAt)
     if (!this.hasConnected && core.age < DISCOVERY_TIMEOUT_MS) {
       for (const kind of this.#sources.values()) open.push({ kind, subject: 'discovery' })
     }
@@ -165,7 +168,7 @@ export class InitialDiscovery implements NodeService {
 
     if (link === undefined) {
       if (connector.isUnresponsive) return 'handshake'
-      const isRecent = options.clock.now() - Math.max(since, connector.createdAt) < DIAL_TIMEOUT_MS
+      const isRecent = options.clock.now() - Math.max(since, connector.createdAt, this.#pollingSince) < DIAL_TIMEOUT_MS
       return isRecent && connector.awaitsFirstAttempt ? 'dial' : undefined
     }
 
@@ -192,7 +195,7 @@ export class InitialDiscovery implements NodeService {
   /** Whether this starting node is still waiting for the nodes that its first lookups lead to. */
   get isSearching(): boolean {
     const isStarting = this.#core.age < SEARCH_TIMEOUT_MS
-    return isStarting && this.isOpen('lookup', 'announcement', 'dial', 'handshake', 'greeting', 'peers')
+    return isStarting && this.isOpen('lookup', 'dial', 'handshake', 'greeting', 'peers')
   }
 
   /** Whether no question is left. Sources count even if this node has peers, which may be in another cluster. */
@@ -207,13 +210,12 @@ export class InitialDiscovery implements NodeService {
    *   for their process groups.
    */
   async explore(meet = (peers: readonly Atom[]): Promise<unknown> => this.#ping(peers)): Promise<void> {
-    const { clock } = this.#core.options
     await Promise.all([...this.#pending].filter(({ kind }) => kind === 'lookup').map(({ answered }) => answered))
 
-    const until = clock.now() + DIAL_TIMEOUT_MS
+    let leftMs = DIAL_TIMEOUT_MS
     const asked = new Set<Atom>()
     for (;;) {
-      while (clock.now() < until && this.isOpen('announcement', 'dial', 'handshake', 'peers')) await this.#pause()
+      leftMs = await this.#waitWhile(() => this.isOpen('announcement', 'dial', 'handshake', 'peers'), leftMs)
       const others = Array.from(this.#core.peers.links, ({ peer }) => peer).filter((peer) => !asked.has(peer))
       if (others.length === 0) break
       for (const peer of others) asked.add(peer)
@@ -222,7 +224,7 @@ export class InitialDiscovery implements NodeService {
 
     const undecided = (): Atom[] => [...asked].filter(({ name }) => this.#core.clusters.isDeciding(name))
     const late = undecided()
-    while (undecided().length > 0) await this.#pause()
+    await this.#waitWhile(() => undecided().length > 0, Number.POSITIVE_INFINITY)
     if (late.length > 0) await meet(late)
   }
 
@@ -231,7 +233,16 @@ export class InitialDiscovery implements NodeService {
     await Promise.allSettled(peers.map((peer) => this.#core.ping(peer, {})))
   }
 
-  #pause(): Promise<void> {
-    return pause(POLL_INTERVAL_MS, this.#core.options.clock, this.#closing.signal)
+  /** Returns what is left of the limit. Time during which the process is blocked does not count. */
+  async #waitWhile(isWaiting: () => boolean, limitMs: number): Promise<number> {
+    const { clock } = this.#core.options
+    let leftMs = limitMs
+    while (leftMs > 0 && isWaiting()) {
+      const before = clock.now()
+      await pause(POLL_INTERVAL_MS, clock, this.#closing.signal)
+      const elapsedMs = clock.now() - before
+      leftMs -= elapsedMs > MAX_POLL_GAP_MS ? POLL_INTERVAL_MS : elapsedMs
+    }
+    return leftMs
   }
 }

@@ -54,9 +54,7 @@ describe('the list of open questions', () => {
   ])('has %s for %i ms', (kind, limitMs, ask) => {
     const node = startingNode()
     ask(node)
-    node.clock.advance(limitMs - 1)
-    expect(node.open()).toEqual([kind])
-    node.clock.advance(1)
+    for (; node.clock.now() < limitMs; node.clock.advance(100)) expect(node.open()).toEqual([kind])
     expect(node.open()).toEqual([])
   })
 
@@ -78,9 +76,21 @@ describe('the list of open questions', () => {
 
   it('gives a node that is named late its full time', () => {
     const { clock, know, open } = startingNode()
-    clock.advance(3000)
+    for (; clock.now() < 3000; clock.advance(100)) open()
     know({ awaitsFirstAttempt: true })
     expect(open(0)).toEqual(['dial'])
+  })
+
+  it('keeps waiting for a dial after the process was blocked', async () => {
+    const { clock, discovery, know, open } = startingNode()
+    know({ awaitsFirstAttempt: true })
+    const onExplored = vi.fn()
+    void discovery.explore().then(onExplored)
+    await settle()
+
+    clock.advance(2500)
+    await settle()
+    expect([open(0), onExplored.mock.calls]).toEqual([['dial'], []])
   })
 
   it('does not count time during which the process was blocked against an announcement', async () => {
@@ -110,7 +120,7 @@ describe('the list of open questions', () => {
     void discovery.explore().then(onExplored)
     await settle()
 
-    for (const at of [1900, 2000, 3999, 4000, 34_999, 35_000]) {
+    for (const at of [400, 800, 1200, 1600, 1900, 2000, 3999, 4000, 34_999, 35_000]) {
       clock.advance(at - clock.now())
       await settle()
       const results = [onExplored.mock.calls.length > 0, !discovery.isSearching, discovery.hasMetCluster]

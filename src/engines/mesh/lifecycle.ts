@@ -147,7 +147,7 @@ export class StoreLifecycle {
   tick(now: number, isAlone: boolean): void {
     const ageMs = now - this.#startedAt
     this.#replica.tick(now, isAlone && ageMs >= this.deadlines.connect)
-    if (ageMs >= this.deadlines.missingWarning) this.#logMissing()
+    if (ageMs >= this.deadlines.missingWarning && !this.#replica.isSearching) this.#logMissing()
   }
 
   /** See `ReadinessSource.hasCaughtUp`. */
