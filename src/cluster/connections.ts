@@ -43,8 +43,8 @@ export interface TopologyConnections {
   states(names: Iterable<string>, signal: AbortSignal): Promise<ConnectionStates>
   /** Disconnects a node unless something else needs the link. Rejects if that fails. */
   cut(name: string, signal: AbortSignal): Promise<'cut' | 'wanted' | 'absent'>
-  /** See `HeartbeatObserver.answer`. Hooks are called only by lookups. */
-  answerHeartbeat?(name: string): boolean
+  /** Dials a node that is waiting out its backoff. Hooks are called only by lookups. */
+  answerHeartbeat?(name: string): void
   close(): void
 }
 
@@ -123,16 +123,13 @@ export class NodeConnections implements TopologyConnections, LinkObserver {
     return this.#host.cut(name)
   }
 
-  answerHeartbeat(name: string): boolean {
-    const { state } = this.#host.linkState(name)
+  answerHeartbeat(name: string): void {
     const now = this.#host.clock.now()
     const isDue = now - (this.#answeredAt.get(name) ?? Number.NEGATIVE_INFINITY) >= HEARTBEAT_ANSWER_INTERVAL_MS
-    if (!isDue || (state !== 'waiting' && state !== 'connecting')) return true
+    if (!isDue || this.#host.linkState(name).state !== 'waiting') return
 
     this.#answeredAt.set(name, now)
     this.#host.dialNow(name)
-    // A dial that began while the node's machine was down can hang for seconds.
-    return state === 'waiting'
   }
 
   close(): void {

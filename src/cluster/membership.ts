@@ -92,8 +92,8 @@ export class Membership {
     return this.#connections.states(this.#found.keys(), signal)
   }
 
-  answerHeartbeat(name: string): boolean {
-    return this.#connections.answerHeartbeat?.(name) ?? true
+  answerHeartbeat(name: string): void {
+    this.#connections.answerHeartbeat?.(name)
   }
 
   close(): void {

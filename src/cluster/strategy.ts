@@ -69,8 +69,8 @@ export interface StrategyContext {
 export interface HeartbeatObserver {
   /** This node has sent its first heartbeat. */
   announced(): void
-  /** A known node has sent a heartbeat. Returns false if it needs an answer, but cannot be dialed right now. */
-  answer(name: string): boolean
+  /** A known node has sent a heartbeat. */
+  answer(name: string): void
 }
 
 /** A strategy that the topology polls, immediately and then every `interval`. */

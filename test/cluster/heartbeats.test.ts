@@ -17,6 +17,7 @@ async function listen(options: Partial<TopologyOptions> = {}) {
   const stage = new Stage({ strategy: { name: 'heartbeats', watch }, ...options })
   stage.host.easy = false
   await settle()
+  stage.host.clock.advance(1000)
   const reply = vi.fn()
   return { host: stage.host, topology: stage.topology, reply, heartbeat: () => names.heartbeat(PEER, reply) }
 }
@@ -44,8 +45,11 @@ describe('a heartbeat from a disconnected node', () => {
     expect([host.dialsOf(mapped), host.dialsOf(PEER)]).toEqual([1 + 3, 0])
   })
 
-  it('is answered with a heartbeat while an earlier dial hangs', async () => {
-    const { heartbeat, reply } = await listen()
+  it('gets a heartbeat in reply if it is repeated, even while a dead link is up', async () => {
+    const { heartbeat, host, reply } = await listen()
+    host.up(PEER)
+    heartbeat()
+    expect(reply).not.toHaveBeenCalled()
     heartbeat()
     heartbeat()
     expect(reply).toHaveBeenCalledOnce()

@@ -13,12 +13,18 @@ export interface HeartbeatTiming {
   readonly maxNames: number
 }
 
+/** Two heartbeats within this time come from a node that has just started. */
+const REPEAT_WINDOW_MS = 100
 /** The minimum time between two heartbeats that answer other nodes' heartbeats. */
 const REPLY_INTERVAL_MS = 250
 
 /**
  * Tracks the node names seen in heartbeats. The list is complete only after `silence` ms of uninterrupted listening.
  * Before that, a missing node may simply not have sent a heartbeat yet.
+ *
+ * Running nodes answer a disconnected node by dialing it. But after a machine has crashed, they may still hold a dead
+ * link or a hanging dial to it. So a new node sends its first heartbeat twice, which libcluster's formats allow, and
+ * running nodes reply to that with a heartbeat of their own. The new node then dials them.
  */
 export class LiveNames {
   readonly #context: StrategyContext
@@ -40,20 +46,30 @@ export class LiveNames {
     this.#listeningSince = context.clock.now()
   }
 
+  /** Call it right after the first heartbeat. @param repeat sends another one */
+  announced(repeat: () => void): void {
+    const { heartbeats } = this.#context
+    // Only a topology dials the nodes that reply.
+    if (heartbeats === undefined) return
+    repeat()
+    heartbeats.announced()
+  }
+
   /**
    * Records a heartbeat. A new name is ignored if `maxNames` has been reached.
    *
-   * @param reply sends a heartbeat, so that a sender that cannot be dialed dials this node instead
+   * @param reply sends this node's heartbeat
    */
   heartbeat(name: string, reply?: () => void): void {
-    const { clock, heartbeats } = this.#context
-    const isNew = !this.#names.has(name)
-    if (isNew && this.#names.size >= this.#timing.maxNames) return this.#warnAboutLimit(name)
-    this.#names.set(name, clock.now())
-    if (isNew) return this.changed()
+    const now = this.#context.clock.now()
+    const previous = this.#names.get(name)
+    if (previous === undefined && this.#names.size >= this.#timing.maxNames) return this.#warnAboutLimit(name)
+    this.#names.set(name, now)
+    if (previous === undefined) return this.changed()
 
-    if (heartbeats?.answer(name) !== false || clock.now() - this.#repliedAt < REPLY_INTERVAL_MS) return
-    this.#repliedAt = clock.now()
+    this.#context.heartbeats?.answer(name)
+    if (now - previous >= REPEAT_WINDOW_MS || now - this.#repliedAt < REPLY_INTERVAL_MS) return
+    this.#repliedAt = now
     reply?.()
   }
 

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '../clock.mjs'
 import { openScenario } from '../scenario.mjs'
 import { Instance, SCRIPT } from './instance.mjs'
-import { buildNetwork, HTTP_PORT, servers } from './network.mjs'
+import { buildNetwork, HTTP_PORT, powerCycle, servers } from './network.mjs'
 import { recipeScenarios, recipes } from './recipes.mjs'
 
 /** How long a deploy keeps a node down, while its peers' backoff grows. A killed node is restarted at once. */
@@ -15,7 +15,7 @@ const MISLEADING = /partition|discarded|split.brain|without a response|blocked p
 
 await buildNetwork()
 const { name, build, old, log, finish } = await openScenario()
-const { row, isUpgrade } = recipeScenarios[name]
+const { row, events } = recipeScenarios[name]
 const recipe = recipes[row]
 
 /** Oldest first. */
@@ -57,6 +57,15 @@ const upgrade = {
   },
 }
 
+const reboot = {
+  'cold start': startTogether,
+  async 'power loss'() {
+    // The newest node is no loader, so the witness keeps its locks.
+    await arrive(4)
+    for (let i = 0; i < 2; i++) await replace(running.slice(-1), (it) => powerCycle(it.id, () => kill(it)))
+  },
+}
+
 function check(isRight, problem) {
   if (!isRight) problems.push(`${currentEvent}: ${problem}`)
 }
@@ -69,7 +78,8 @@ async function spawn(id, from = build) {
     log(`node ${id}: ${text}`)
     const hasCrashes = ['kill -9', 'lone start'].includes(currentEvent)
     // Like OTP's, our `global` can hear of a crash from a third node first, and cannot tell it from a cut link.
-    if (hasCrashes && text.includes('overlapping partitions')) return
+    // On 0.7.0, the same goes for a graceful shutdown.
+    if ((hasCrashes || from === old) && text.includes('overlapping partitions')) return
     check(!MISLEADING.test(text), `node ${id} logged: ${text}`)
   })
   running.push(instance)
@@ -156,7 +166,7 @@ async function settle(round, probes) {
 }
 
 await servers[recipe.server]?.(running)
-for (const [event, run] of Object.entries(isUpgrade ? upgrade : restarts)) {
+for (const [event, run] of Object.entries({ restarts, upgrade, reboot }[events])) {
   currentEvent = event
   log(`--- ${event}`)
   await run()
