@@ -165,7 +165,7 @@ it("keeps the larger side's state, and of the cut-off host's tasks only those th
   }
 
   await using cluster = await startCluster(3, { logger: silentLogger })
-  const [oldest, served] = cluster.nodes as [TsunagiNode, TsunagiNode]
+  const [oldest, served] = cluster.nodes
   const plan = (node: TsunagiNode, id: string) => node.actor<Plan>('Plan', id, { timeout: 40_000 })
   const ids = ['idle', 'reminded', 'changed']
   await oldest.hostActors({ Plan }, { rebalance: false })

@@ -6,7 +6,7 @@ import type { SimulationOptions } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 
 /** Starts a cluster that has the key, and returns its nodes with the oldest first. */
-function start(count: number, key = 'k', options: Partial<SimulationOptions> = {}) {
+function start(count: number, key = 'k', options: Partial<Omit<SimulationOptions, 'members'>> = {}) {
   const scene = new Scene({ others: [...'abcdef'].slice(0, count), latency: 2, ...options })
   scene.put('a', key, 'old')
   scene.run(1000)
