@@ -17,6 +17,12 @@ export const ACCEPTED: readonly AcceptedFailure[] = [
     reason: 'The pipe is a Transform that nothing reads yet, and waiting for one could deadlock.',
   },
   {
+    file: 'test/calls/truncation.test.ts',
+    title: 'unhandled error: the node node1@127.0.0.1 is closed',
+    kind: 'corrected',
+    reason: 'When that test fails, it abandons its upload.',
+  },
+  {
     file: 'test/cluster/separate-clusters.test.ts',
     title: 'when they merely meet',
     kind: 'corrected',

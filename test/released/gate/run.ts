@@ -1,6 +1,6 @@
 // Runs the last release's short tests against today's source and build, and fails unless `accepted.ts` lists each failure.
 // Usage: npm run check:released [-- PART_OF_A_PATH...]
-import { mkdtempSync, realpathSync, rmSync } from 'node:fs'
+import { chmodSync, mkdtempSync, realpathSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { startVitest, type TestModule } from 'vitest/node'
@@ -23,6 +23,8 @@ function covers(accepted: AcceptedFailure, { file, title }: Failure): boolean {
 
 const work = realpathSync(mkdtempSync(join(tmpdir(), 'tsunagi-gate-')))
 process.on('exit', () => rmSync(work, { recursive: true, force: true }))
+// Some tests run the build as another user.
+chmodSync(work, 0o755)
 const [tree, builds] = [join(work, 'tree'), join(work, 'released')]
 const skipped = checkOut(tree)
 linkOlderBuilds(tree, builds)
@@ -40,7 +42,7 @@ const failures = [
   ...modules.flatMap(failuresOf),
   ...unhandled.map((it) => ({
     file: it.VITEST_TEST_PATH?.slice(tree.length + 1) ?? '',
-    title: `${it.VITEST_TEST_NAME}: unhandled error: ${it.message}`,
+    title: `unhandled error: ${it.message}`,
   })),
 ]
 const breaks = failures.filter((failure) => !ACCEPTED.some((accepted) => covers(accepted, failure)))
