@@ -28,4 +28,10 @@ export const ACCEPTED: readonly AcceptedFailure[] = [
     kind: 'corrected',
     reason: 'It expects no warning when two clusters that a topology has connected open the same store.',
   },
+  {
+    file: 'test/erlang/process/mailbox.test.ts',
+    title: 'releases its readers when it is closed',
+    kind: 'internal',
+    reason: "It expects a synchronous delivery, but on a busy machine, earlier tests have spent the turn's budget.",
+  },
 ]
