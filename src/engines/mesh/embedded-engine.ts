@@ -12,11 +12,11 @@ import type {
   Command,
   EngineContext,
   EngineFactory,
+  EngineIncrementOptions,
   EngineStatus,
   Entry,
   LeaseOptions,
   LeaseOutcome,
-  Lifetime,
   ReadyOptions,
   StoreEngine,
   SubmitOptions,
@@ -81,6 +81,7 @@ const IDLE_CPU_FRACTION = 0.1
  * batched until the end of each event loop turn.
  */
 export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
+  readonly incrementKeepsExpiry = true
   readonly description: string
   readonly needsQuorum: boolean
   hasMergeableWrites = false
@@ -239,6 +240,10 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     return this.#replica.isTransferringState || this.#pauses.wasRecentlyPaused(this.#context.clock.now())
   }
 
+  get owner(): number {
+    return this.#replica.owner
+  }
+
   async ready(given: ReadyOptions = {}): Promise<void> {
     const options = this.opening === undefined ? given : await this.opening(given)
     await this.#waiters.ready(options)
@@ -258,7 +263,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     return this.#calls.submit(writes, options)
   }
 
-  async increment(key: string, by: number, given: Lifetime & SubmitOptions): Promise<number | undefined> {
+  async increment(key: string, by: number, given: EngineIncrementOptions): Promise<number | undefined> {
     const options = this.opening === undefined ? given : await this.opening(given)
     this.#checkOpen()
     return this.#calls.increment(key, by, options)

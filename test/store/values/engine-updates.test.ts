@@ -1,0 +1,73 @@
+// Increments that the engine applies, and updates of keys whose owner only the engine knows.
+import { expect, it, vi } from 'vitest'
+import type { TsunagiNode } from '../../../src/index.ts'
+import { internalsOf } from '../../../src/node/internals.ts'
+import { type EngineFactory, mesh } from '../../../src/store/index.ts'
+import { storeInternals } from '../../../src/store/store.ts'
+import { Cluster } from '../../support/cluster.ts'
+import { describeEveryEngine } from '../every-engine.ts'
+
+describeEveryEngine('updates', (open) => {
+  it('an increment with a default TTL applies in order with the writes around it', async () => {
+    await using nodes = await open({ ttl: 600_000 })
+    for (const store of nodes.stores) {
+      await store.put('n', 2)
+      expect(await Promise.all([store.increment('n'), store.delete('n')])).toEqual([3, true])
+      expect(await store.get('n')).toBeUndefined()
+
+      const burst = [store.increment('n'), store.increment('n', 5), store.increment('n', -2)]
+      expect(await Promise.all([...burst, store.deleteMany(['n']), store.increment('n')])).toEqual([1, 6, 4, 1, 1])
+
+      const put = store.put('n', 7, { ttl: Number.POSITIVE_INFINITY })
+      expect(await store.increment('n', 1, { withExpiry: true })).toEqual({ value: 8, expiresAt: undefined })
+      await put
+    }
+  })
+
+  it('increments that were sent ahead of a write can still fall back to compare-and-set', async () => {
+    await using nodes = await open()
+    const store = nodes.stores[2]
+    await store.put('n', 0, { ephemeral: true })
+    const sums = [store.increment('n'), store.increment('n'), store.increment('n')]
+    await expect(store.put('n', 9, { expected: 'absent' })).rejects.toMatchObject({ code: 'ERR_VERSION' })
+    expect((await Promise.all(sums)).sort()).toEqual([1, 2, 3])
+  })
+
+  it('contended increments with a default TTL make one change each, without compare-and-set', async () => {
+    await using nodes = await open({ ttl: 600_000 })
+    const submits = nodes.stores.map((store) => vi.spyOn(storeInternals(store).core.engine, 'submit'))
+    const changes: unknown[] = []
+    nodes.stores[1].on('change', ({ key, entry }) => changes.push(`${key}=${entry?.value}`))
+
+    expect((await Promise.all(nodes.stores.map((store) => store.increment('n')))).sort()).toEqual([1, 2, 3])
+    await expect.poll(() => changes).toEqual(['n=1', 'n=2', 'n=3'])
+    for (const submit of submits) expect(submit).not.toHaveBeenCalled()
+  })
+
+  it("warns once when a node updates another node's ephemeral key", async () => {
+    await using nodes = await open()
+    const [owner, updater] = nodes.stores
+    using warn = vi.spyOn(internalsOf(nodes.cluster.nodes[1] as TsunagiNode).logger, 'warn')
+    await updater.put('own', 1, { ephemeral: true })
+    await updater.update('own', () => 2)
+    await owner.put('seat', 1, { ephemeral: true })
+    await updater.update('seat', () => 2, { ttl: 'keep' })
+    await updater.expire('seat', 600_000)
+    expect(warn).not.toHaveBeenCalled()
+
+    await updater.update('seat', () => 3)
+    await updater.increment('seat')
+    expect(warn.mock.calls).toEqual([[expect.anything(), expect.stringContaining('"seat" is ephemeral')]])
+  })
+})
+
+it('keeps a counter permanent on an engine whose increment ignores keepsExpiry', async () => {
+  await using cluster = await Cluster.create()
+  const open: EngineFactory['open'] = (context) => {
+    const engine = mesh().open(context)
+    return Object.assign(engine, { incrementKeepsExpiry: undefined, increment: () => expect.unreachable() })
+  }
+  const store = (await cluster.start('a')).store({ engine: { ...mesh(), open }, ttl: 600_000 })
+  await store.put('n', 1, { ttl: Number.POSITIVE_INFINITY })
+  expect(await store.increment('n', 1, { withExpiry: true })).toEqual({ value: 2, expiresAt: undefined })
+})
