@@ -243,7 +243,7 @@ export class QueueServer implements ServiceInstance {
     if (added + removed + updated > 0) {
       const counts = `${added} jobs were added, ${updated} updated and ${removed} removed`
       const ids = renamed === 0 ? '' : `. Both sides had used the same ids, so ${renamed} jobs have new ones`
-      logger.warn({ ...summary }, `the queues were merged after a network partition: ${counts}${ids}`)
+      logger.warn({ ...summary }, `the queues were merged after nodes had run apart: ${counts}${ids}`)
     }
     if (errors.length > 0) {
       const [err] = errors

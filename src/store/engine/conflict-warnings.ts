@@ -9,6 +9,9 @@ const QUIET_INTERVAL_MS = 250
 const MAX_SAMPLE_KEYS = 10
 const MAX_SAMPLE_LENGTH = 200
 
+/** A merge does not show why the nodes were apart. */
+const WHILE_APART = 'during a network fault or a long freeze, or before a new node had found its cluster'
+
 const SECRET_NAME = /sess|token|secret/i
 /** A run of characters that is long enough to be a random credential. */
 const LONG_ID = /([\w+=-]{6})[\w+/=-]{14,}/g
@@ -63,7 +66,7 @@ export class ConflictWarnings {
     this.#logger.warn(
       { store, count, keys },
       `store ${store}: a merge discarded ${count} conflicting ${count === 1 ? 'write' : 'writes'}${samples}, because ` +
-        'nodes changed the same keys while they were partitioned. To prevent this, use `members`, PostgreSQL or Redis',
+        `nodes changed the same keys ${WHILE_APART}. To prevent this, use \`members\`, PostgreSQL or Redis`,
     )
 
     if (this.#dataCount === 0) return
@@ -72,7 +75,7 @@ export class ConflictWarnings {
       subject: store,
       // A merge cannot tell an acknowledged write from one that its client has since resent to the other side.
       message: `a merge discarded conflicting writes to store ${store}`,
-      reason: `at least ${this.#dataCount.toLocaleString('en')}, made during a network partition or a long freeze`,
+      reason: `at least ${this.#dataCount.toLocaleString('en')}, made ${WHILE_APART}`,
       advice: "The nodes' logs name the keys. To prevent this, use `members`, PostgreSQL or Redis.",
     })
     this.#dataCount = 0
