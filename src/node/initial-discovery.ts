@@ -144,9 +144,8 @@ export class InitialDiscovery implements NodeService {
     this.#polledAt = now
 
     const open: Question[] = [...this.#pending].filter(({ expiresAt }) => now < expiresAt)
-    if (!this.hasConnected && core.age < DISCOVERY_TIMEOUT_MS) {
-      for (const kind of this.#sources.values()) open.push({ kind, subject: 'discovery' })
-    }
+    const { sourceQuestion } = this
+    if (sourceQuestion !== undefined) open.push({ kind: sourceQuestion, subject: 'discovery' })
     for (const connector of core.peers.connectors) {
       const subject = connector.peer.name
       const kind = this.#questionTo(connector, since, onAnswer)
@@ -159,6 +158,12 @@ export class InitialDiscovery implements NodeService {
       else this.#lostAt.delete(subject)
     }
     return open
+  }
+
+  /** The entry for all topologies without a complete answer. Readiness probes read it without pinging any peer. */
+  get sourceQuestion(): SourceQuestion | undefined {
+    if (this.hasConnected || this.#sources.size === 0 || this.#core.age >= DISCOVERY_TIMEOUT_MS) return undefined
+    return [...this.#sources.values()].includes('unanswered') ? 'unanswered' : 'stale'
   }
 
   #questionTo(connector: Connector, since: number, onAnswer: () => void): PeerQuestion | undefined {
@@ -181,7 +186,7 @@ export class InitialDiscovery implements NodeService {
     return clusters.isDeciding(peer.name) ? 'cluster' : undefined
   }
 
-  isOpen(...kinds: Question['kind'][]): boolean {
+  #isOpen(...kinds: Question['kind'][]): boolean {
     return this.openQuestions().some(({ kind }) => kinds.includes(kind))
   }
 
@@ -195,7 +200,7 @@ export class InitialDiscovery implements NodeService {
   /** Whether this starting node is still waiting for the nodes that its first lookups lead to. */
   get isSearching(): boolean {
     const isStarting = this.#core.age < SEARCH_TIMEOUT_MS
-    return isStarting && this.isOpen('lookup', 'dial', 'handshake', 'greeting', 'peers')
+    return isStarting && this.#isOpen('lookup', 'dial', 'handshake', 'greeting', 'peers')
   }
 
   /** Whether no question is left. Sources count even if this node has peers, which may be in another cluster. */
@@ -215,7 +220,7 @@ export class InitialDiscovery implements NodeService {
     let leftMs = DIAL_TIMEOUT_MS
     const asked = new Set<Atom>()
     for (;;) {
-      leftMs = await this.#waitWhile(() => this.isOpen('announcement', 'dial', 'handshake', 'peers'), leftMs)
+      leftMs = await this.#waitWhile(() => this.#isOpen('announcement', 'dial', 'handshake', 'peers'), leftMs)
       const others = Array.from(this.#core.peers.links, ({ peer }) => peer).filter((peer) => !asked.has(peer))
       if (others.length === 0) break
       for (const peer of others) asked.add(peer)

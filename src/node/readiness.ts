@@ -43,8 +43,8 @@ export function unreadyReason(
 
   if (isLeaving) return 'the node is leaving'
   if (nodes !== undefined && connected < nodes) return `connected to ${connected} of ${nodes} nodes`
-  if (initialDiscovery.isOpen('unanswered')) return 'discovery has not answered yet'
-  if (initialDiscovery.isOpen('stale')) return "DNS does not list this node's address yet"
+  if (initialDiscovery.sourceQuestion === 'unanswered') return 'discovery has not answered yet'
+  if (initialDiscovery.sourceQuestion === 'stale') return "DNS does not list this node's address yet"
   // A node with a peer can serve calls and broadcasts. If it has stores, they wait for the remaining questions.
   if (nodes === undefined && connected === 0 && initialDiscovery.isSearching) return 'still looking for other nodes'
 

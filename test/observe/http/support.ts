@@ -86,7 +86,7 @@ export class FakeNode extends EventEmitter {
   unreadyReason = (options: ReadinessOptions): string | undefined => {
     const host = {
       readiness: [],
-      initialDiscovery: { isOpen: () => false },
+      initialDiscovery: {},
     } as unknown as ServiceHost
     return unreadyReason(host, { connected: this.peerNames.length, isLeaving: this.leaving || this.closed }, options)
   }
