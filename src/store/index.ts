@@ -25,7 +25,13 @@ export type { AcquiredLock } from './locks/locks.ts'
 export type { HoldOptions, LockHandle, Tenure } from './locks/roles.ts'
 export { Singleton, type StartSingleton, type Stop } from './locks/singleton.ts'
 export { noted, unchanged, withReplayToken } from './services/reply-wrappers.ts'
-export { Service, type ServiceContext, type ServiceInstance, type StartService } from './services/service.ts'
+export {
+  Service,
+  type ServiceCallContext,
+  type ServiceContext,
+  type ServiceInstance,
+  type StartService,
+} from './services/service.ts'
 export { ServiceClient, type TypedServiceClient } from './services/service-client.ts'
 export { ServiceState } from './services/service-state.ts'
 export { Store } from './store.ts'

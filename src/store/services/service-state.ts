@@ -6,6 +6,7 @@ import { isInternal } from '../engine/service-keys.ts'
 import { FrozenValues } from '../engine/stored-entry.ts'
 import { type Key, keyText, MAX_KEY_BYTES } from '../values/keys.ts'
 import type { Draft } from './draft.ts'
+import type { Transaction } from './transaction.ts'
 
 /** On a full store, a value may still grow to this size, so that counters keep working. */
 const SMALL_VALUE_BYTES = 16
@@ -15,7 +16,7 @@ interface StateLimits {
   /** Precedes each key in the store, and counts toward its length. */
   readonly prefix: string
   /** Returns the reason if the store is too full to add a key. */
-  full(): string | undefined
+  full(call: Transaction | undefined): string | undefined
 }
 
 /**
@@ -34,22 +35,32 @@ export class ServiceState {
   readonly #keepsText: boolean
   readonly #maxKeyBytes: number
   /** The encoding of each uncommitted value that cannot be frozen, such as a `Map`. */
-  readonly #unfrozen = new WeakMap<object, Uint8Array>()
+  readonly #unfrozen: WeakMap<object, Uint8Array>
+  /** The call that owns this view's changes. Undefined for the shared state. */
+  #call: Transaction | undefined
 
   /** Use `store.service`. */
-  constructor(draft: Draft, terms: TermOptions, changed: () => void, limits?: StateLimits) {
+  constructor(draft: Draft, terms: TermOptions, changed: () => void, limits?: StateLimits, shared?: ServiceState) {
     this.#draft = draft
     this.#terms = terms
     this.#changed = changed
     this.#limits = limits
-    this.#values = new FrozenValues(terms)
-    this.#keepsText = this.#values.read(encode('a')).value === 'a'
+    this.#values = shared ? shared.#values : new FrozenValues(terms)
+    this.#unfrozen = shared ? shared.#unfrozen : new WeakMap()
+    this.#keepsText = shared ? shared.#keepsText : this.#values.read(encode('a')).value === 'a'
     this.#maxKeyBytes = MAX_KEY_BYTES - Buffer.byteLength(limits?.prefix ?? '')
+  }
+
+  /** @internal Returns a view whose reads and changes belong to one call. */
+  viewFor(call: Transaction): ServiceState {
+    const view = new ServiceState(this.#draft, this.#terms, this.#changed, this.#limits, this)
+    view.#call = call
+    return view
   }
 
   /** Returns a key's value, or undefined if there is none. @throws OptionError for an invalid key */
   get<T extends Sendable = Term>(key: Key): T | undefined {
-    return this.#forReader(this.#draft.read(keyText('', key))) as T | undefined
+    return this.#forReader(this.#draft.read(keyText('', key), this.#call)) as T | undefined
   }
 
   /** Whether the key has a value. */
@@ -76,18 +87,18 @@ export class ServiceState {
       throw new OptionError('key', key, `a key of at most ${this.#maxKeyBytes} bytes in this service`)
     }
 
-    const full = value === undefined ? undefined : this.#limits?.full()
+    const full = value === undefined ? undefined : this.#limits?.full(this.#call)
     if (full !== undefined && this.#grows(text, value)) throw new TsunagiError('ERR_LIMIT', full)
 
-    if (value === undefined) this.#draft.set(text, undefined)
+    if (value === undefined) this.#draft.set(text, undefined, 0, this.#call)
     else if (this.#keepsText && typeof value === 'string' && value.isWellFormed()) {
-      this.#draft.set(text, value, Buffer.byteLength(value))
+      this.#draft.set(text, value, Buffer.byteLength(value), this.#call)
     } else {
       // Round-trip the value, so that it reads the same before and after it is committed.
       const bytes = encodeMarked(toOutgoingTerm(value, this.#terms))
       const stored = this.#values.read(bytes)
       if (!stored.shared) this.#unfrozen.set(stored.value as object, bytes)
-      this.#draft.set(text, stored.value, bytes.length)
+      this.#draft.set(text, stored.value, bytes.length, this.#call)
     }
     this.#changed()
     return this
@@ -113,7 +124,7 @@ export class ServiceState {
 
   /** All entries, in no particular order. None is copied in advance, so a large state can be read over several turns. */
   *entries<T extends Sendable = Term>(): Generator<[key: string, value: T], void, undefined> {
-    for (const [key, value] of this.#draft.entries())
+    for (const [key, value] of this.#draft.entries(this.#call))
       if (value !== undefined && !isInternal(key)) yield [key, this.#forReader(value) as T]
   }
 

@@ -40,4 +40,16 @@ export const ACCEPTED: readonly AcceptedFailure[] = [
     kind: 'internal',
     reason: "It expects a synchronous delivery, but on a busy machine, earlier tests have spent the turn's budget.",
   },
+  {
+    file: 'test/store/values/edge-cases.test.ts',
+    title: 'warns once if a rollback may have undone the changes of other calls',
+    kind: 'wording',
+    reason: 'One warning, at the first change to the shared state after an await, replaces this one.',
+  },
+  {
+    file: 'test/store/values/edge-cases.test.ts',
+    title: 'warns if a service call changes the state after it has failed',
+    kind: 'wording',
+    reason: 'One warning, at the first change to the shared state after an await, replaces this one.',
+  },
 ]

@@ -1,4 +1,3 @@
-import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { atom, tuple } from '../../../src/index.ts'
@@ -213,34 +212,6 @@ it('a deletion invalidates a computation that outlasts its loader', async () => 
   })
 })
 
-it('warns once if a rollback may have undone the changes of other calls', async () => {
-  await using cluster = await Cluster.create()
-  const node = await cluster.start('a')
-  const gate = deferred()
-  node.store().service('rides', (state) => ({
-    async handleCall(request: string) {
-      if (request === 'wait') return gate.promise
-      await setImmediate()
-      state.set('batch', 1)
-      throw new Error('refused')
-    },
-  }))
-  const call = (request: string) =>
-    node
-      .service('rides')
-      .call(request)
-      .catch(() => {})
-  const warnings = () => cluster.log.filter(({ text }) => text.includes('asyncRollback'))
-  await call('fail')
-  expect(warnings()).toEqual([])
-
-  const waiting = call('wait')
-  await Promise.all([call('fail'), call('fail')])
-  gate.resolve()
-  await waiting
-  expect(warnings()).toHaveLength(1)
-})
-
 it('a failed service call does not repeat calls that never read its changes', async () => {
   await using cluster = await Cluster.create()
   const node = await cluster.start('a')
@@ -283,17 +254,4 @@ it("a miss does not get the deleted value from a refresh that found another node
   const read = store.get('k', () => 'new')
   reply.resolve({ kind: 'held' })
   expect(await read).toBe('new')
-})
-
-it('warns if a service call changes the state after it has failed', async () => {
-  await using cluster = await Cluster.create()
-  const node = await cluster.start('a')
-  const gate = deferred()
-  node.store().service('cart', (state) => ({
-    handleCall: () => Promise.all([gate.promise.then(() => state.set('late', 1)), Promise.reject(new Error('no'))]),
-  }))
-  await expect(node.service('cart').call(1)).rejects.toThrow('no')
-  gate.resolve()
-  await setImmediate()
-  expect(cluster.log.filter(({ text }) => text.includes('Promise.allSettled'))).toHaveLength(1)
 })
