@@ -20,6 +20,8 @@ export const FORMAT_VERSION = 1
 export const NODE_PREFIX = '\0node\0'
 /** Prefix of the leases of computed values. The key follows. */
 export const LEASE_PREFIX = '\0lease\0'
+/** Exists during a `clear`, followed by the namespace's prefix. As a lease key, it is hidden from every release's stores. */
+export const CLEAR_MARKER = `${LEASE_PREFIX}\0clear\0`
 /** The keys that every node follows without subscribing to them. */
 export const SHARED_PREFIXES: readonly string[] = [ROLE_PREFIX, FUNCTION_PREFIX, NODE_PREFIX]
 

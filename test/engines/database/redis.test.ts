@@ -82,6 +82,7 @@ describeServer(REDIS, 'the driver', (shared) => {
     const refused = { reason: refusal(/OOM/) }
     expect(await Promise.allSettled(calls)).toMatchObject([refused, { value: true }, refused, { value: 'held' }])
     expect(await store.count()).toBe(0)
+    expect(await store.clear()).toBe(0)
     await new Promise<void>((started) => store.singleton('cleanup', () => started()))
   })
 

@@ -5,6 +5,7 @@ import type { KeyRange } from '../../../store/engine/engine.ts'
 import { isStartupKey } from '../../../store/engine/role-rules.ts'
 import {
   type ChangePage,
+  CLEAR_MARKER,
   type ConnectContext,
   FORMAT_VERSION,
   type Heartbeat,
@@ -192,9 +193,11 @@ export class RedisConnection implements ServerConnection {
   }
 }
 
-/** Whether a full server must refuse a step. The keys of roles are small, and are exempt. */
+/** Whether a full server must refuse a step. The keys of roles and the marker of `clear` are small, and are exempt. */
 function needsMemory({ op, key, value }: WriteStep): boolean {
-  return op === Op.add || (value !== undefined && !isSharedKey(key) && !isStartupKey(key))
+  return (
+    op === Op.add || (value !== undefined && !isSharedKey(key) && !isStartupKey(key) && !key.startsWith(CLEAR_MARKER))
+  )
 }
 
 /** @param isFull whether to skip the commands that need memory */

@@ -64,6 +64,12 @@ export class NatsStoreEngine implements StoreEngine {
   readonly #writeFailures: WriteFailures
   /** The last pending command of each key. A plain one is a single unconditional put that waits for no other command. */
   readonly #lastCommands = new Map<string, { readonly settled: Promise<unknown>; readonly isPlain: boolean }>()
+  /** The `clear` calls that have no cutoff yet. Later commands wait for them, so that their values are kept. */
+  readonly #clears = new Set<{
+    readonly namespace: string
+    readonly settled: Promise<unknown>
+    readonly isPlain: false
+  }>()
   /** The signals of the commands for which a majority has confirmed the local copy. Once is enough for a whole batch. */
   readonly #confirmedCommands = new WeakSet<AbortSignal>()
   readonly #unregister: () => void
@@ -126,6 +132,8 @@ export class NatsStoreEngine implements StoreEngine {
 
     // Any other command takes several steps or retries, so a later write to its keys could overtake it.
     const earlier = [...new Set(writes.flatMap(({ key }) => this.#lastCommands.get(key) ?? []))]
+    for (const clear of this.#clears)
+      if (writes.some(({ key }) => keyWithin(clear.namespace, key) !== undefined)) earlier.push(clear)
     const isPlain = writes.length === 1 && isUnconditionalPut(writes[0]) && earlier.every((it) => it.isPlain)
     const turn = earlier.length > 0 && Promise.all(earlier.map(({ settled }) => settled))
 
@@ -220,18 +228,25 @@ export class NatsStoreEngine implements StoreEngine {
     })
   }
 
-  async invalidateLeases(namespace: string, options: SubmitOptions): Promise<undefined> {
+  async invalidateLeases(namespace: string, options: SubmitOptions): Promise<Version> {
     const sharing = namespace === '' ? this.#describeSharing() : undefined
     if (sharing !== undefined) throw new StoreError('ERR_STORE_REFUSED', `clear() was refused: ${sharing}`)
 
-    await this.within(options, async (signal) => {
+    const cutoff = this.within(options, async (signal) => {
       // A full bucket refuses the marker of a strict read, but must still be cleared.
       await this.bucket.catchUpAll(signal, true).catch((error: unknown) => {
         if (bucketError(error).code !== 'ERR_STORE_REFUSED') throw error
+        return this.bucket.catchUpAll(signal, false)
       })
       const keys = [...this.bucket.leasedKeys()].filter((key) => keyWithin(namespace, key) !== undefined)
       await Promise.all(keys.map((key) => this.#invalidateLease(key, signal)))
+      // A holder that stored its value first has caused a conflict, which brought that value into the local copy.
+      return toVersion(this.bucket.applied)
     })
+
+    const pending = { namespace, settled: cutoff.catch(() => {}), isPlain: false } as const
+    this.#clears.add(pending)
+    return cutoff.finally(() => this.#clears.delete(pending))
   }
 
   status(): EngineStatus {
