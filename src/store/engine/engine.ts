@@ -227,7 +227,8 @@ export interface Lease {
    * deleted under the lease, the engine should not write the value, and should return it with the version `0, '', 0`.
    *
    * @throws EncodeError, in which case the lease is still held
-   * @throws StoreError `ERR_NO_LOADER`, `ERR_NO_QUORUM`, `ERR_COMPUTE_TIMEOUT`
+   * @throws StoreError `ERR_NO_LOADER`, `ERR_NO_QUORUM`, or `ERR_COMPUTE_TIMEOUT` if the lease has ended. If it ended
+   *   early, as in a failover, the store requests another lease
    */
   complete(value: Term, options?: Lifetime & SubmitOptions): Promise<Entry>
   /** Rejects all waiting callers with `ERR_COMPUTE` and this message. Nothing is stored. */
@@ -454,8 +455,9 @@ export interface StoreEngine {
    */
   lease(key: string, options?: LeaseOptions): Promise<LeaseOutcome>
   /**
-   * Treats the leases in a namespace as if their keys had been deleted. An engine that orders this with the writes
-   * resolves with its version, once this node has applied it. Throws the same errors as `submit`.
+   * Treats the leases in a namespace as if their keys had been deleted. Resolves with the cutoff up to which `clear`
+   * deletes values, once this node has applied it: no earlier lease can store a higher version, and this node's later
+   * writes get one. Without a cutoff, `clear` deletes the values that it knew. Throws the same errors as `submit`.
    *
    * @param namespace the prefix of the keys, whose remainder contains no U+0000
    */

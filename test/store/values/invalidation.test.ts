@@ -1,0 +1,130 @@
+import { setImmediate } from 'node:timers/promises'
+import { describe, expect, it, vi } from 'vitest'
+import { silentLogger } from '../../../src/base/logger.ts'
+import { deferred } from '../../../src/base/wait.ts'
+import { Reads } from '../../../src/engines/database/reads.ts'
+import type { TsunagiNode } from '../../../src/index.ts'
+import type { Store } from '../../../src/store/index.ts'
+import { storeInternals } from '../../../src/store/store.ts'
+import { startCluster } from '../../../src/testing/cluster.ts'
+import { HeldComputation } from '../../../src/testing/store-checks/trial.ts'
+import { describeEveryEngine, describeNatsEngine, type OpenStores } from '../every-engine.ts'
+
+const STRICT = { consistent: 'strict' } as const
+
+function clears(open: OpenStores): void {
+  it('removes results that arrive while it runs, and keeps later writes', async () => {
+    await using scene = await open({ heartbeat: 200 })
+    const [web, ...admins] = scene.stores
+    for (const [i, admin] of admins.entries()) {
+      const page = new HeldComputation<string>()
+      const read = web.get(`page${i}`, page.run)
+      await page.begun.promise
+
+      page.value.resolve('old')
+      await Promise.all([admin.clear(), admin.put('later', i), read])
+      expect(await admin.getMany([`page${i}`, 'later'], STRICT)).toEqual([undefined, i])
+    }
+  })
+}
+
+describeNatsEngine('clear', clears)
+describeEveryEngine('clear', (open) => {
+  clears(open)
+
+  it('stops earlier computations, but no later one, even if it never finishes', async () => {
+    await using scene = await open({ heartbeat: 200 })
+    const [web, admin] = scene.stores
+    const page = new HeldComputation<string>()
+    const read = web.get('page', page.run)
+    await page.begun.promise
+
+    using _scan = vi.spyOn(Reads.prototype, 'scan').mockImplementation(() => expect.unreachable())
+    await admin.clear().catch(() => {})
+    page.value.resolve('old')
+    await read
+    await web.get('page', () => 'new')
+    expect(await admin.get('page', STRICT)).toBe('new')
+  })
+})
+
+describe('a computation that outlasts its loader', () => {
+  async function open() {
+    const cluster = await startCluster(2, { logger: silentLogger })
+    const stores = cluster.nodes.map((node) => node.store({ heartbeat: 50 }))
+    await Promise.all(stores.map((store) => store.ready({ nodes: 1 })))
+    const store = stores.find(({ status }) => status.role === 'follower') as Store
+    const loader = cluster.nodes.find(({ name }) => name === store.status.loader) as TsunagiNode
+    return { cluster, loader, store, [Symbol.asyncDispose]: () => cluster.close() }
+  }
+
+  it('runs again, because the loader may have missed a deletion', async () => {
+    await using scene = await open()
+    const { cluster, loader, store } = scene
+    const first = new HeldComputation<string>()
+    const read = store.get('k', (context) => (first.calls === 0 ? first.run(context) : 'new'))
+    await first.begun.promise
+
+    cluster.pause(loader)
+    const deleted = store.delete('k')
+    first.value.resolve('old')
+    await setImmediate()
+    await Promise.all([cluster.stop(loader), deleted])
+    expect([await read, store.peek('k'), store.stats.failed]).toEqual(['new', 'new', 0])
+  })
+
+  it('gives its first result to an earlier caller that cannot wait for the second', { tags: ['long'] }, async () => {
+    await using scene = await open()
+    const { loader, store } = scene
+    const [first, second] = [new HeldComputation<string>(), new HeldComputation<string>()]
+    const get = () => store.get('k', (context) => (first.calls === 0 ? first : second).run(context), { timeout: 4000 })
+    const early = get()
+    await first.begun.promise
+    const late = get().catch(({ code }) => code)
+
+    await loader.leave()
+    first.value.resolve('old')
+    expect([await early, await late, store.has('k')]).toEqual(['old', 'ERR_TIMEOUT', false])
+  })
+})
+
+describe('a read that follows a deletion', () => {
+  it('does not get a result whose write was still unacknowledged', async () => {
+    await using cluster = await startCluster(1)
+    const store = cluster.nodes[0].store()
+    const { engine } = storeInternals(store).core
+    const [stored, reply] = [deferred(), deferred()]
+    const outcome = await engine.lease('k')
+    if (outcome.kind !== 'lease') expect.unreachable()
+    vi.spyOn(engine, 'lease').mockResolvedValueOnce(outcome)
+    vi.spyOn(outcome.lease, 'complete').mockImplementationOnce((value) =>
+      outcome.lease
+        .complete(value)
+        .finally(stored.resolve)
+        .then((entry) => reply.promise.then(() => entry)),
+    )
+
+    const before = store.get('k', () => 'old')
+    await stored.promise
+    await store.delete('k')
+    const after = store.get('k', () => 'new')
+    reply.resolve()
+    expect(await Promise.all([before, after])).toEqual(['old', 'new'])
+  })
+
+  it("does not get another node's result from a late reply or a late change event", async () => {
+    await using cluster = await startCluster(1)
+    const store = cluster.nodes[0].store()
+    const { core } = storeInternals(store)
+    const version = await store.put('k', 'old')
+    const entry = core.engine.read('k') ?? expect.unreachable()
+    await store.delete('k')
+
+    vi.spyOn(core.engine, 'lease').mockResolvedValueOnce({ kind: 'entry', entry })
+    const [, joined] = await store.getMany(['k', 'k'], () => 'new')
+    await store.delete('k')
+    const read = store.get('k', () => 'new')
+    core.changed({ key: 'k', entry, previous: undefined, version, cause: 'put', source: '' })
+    expect([joined, await read]).toEqual(['new', 'new'])
+  })
+})
