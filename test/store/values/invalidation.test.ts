@@ -3,6 +3,7 @@ import { describe, expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { Reads } from '../../../src/engines/database/reads.ts'
+import { Bucket } from '../../../src/engines/nats/store/bucket.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
 import type { Store } from '../../../src/store/index.ts'
 import { storeInternals } from '../../../src/store/store.ts'
@@ -28,7 +29,26 @@ function clears(open: OpenStores): void {
   })
 }
 
-describeNatsEngine('clear', clears)
+describeNatsEngine('invalidation', (open) => {
+  describe('by clear', () => clears(open))
+
+  it('by take removes a result that is stored just before the lease would have ended', async () => {
+    await using scene = await open()
+    const [web, admin] = scene.stores
+    const page = new HeldComputation<string>()
+    const read = web.get('page', page.run)
+    await page.begun.promise
+
+    using _put = vi.spyOn(Bucket.prototype, 'put').mockImplementationOnce(async function (this: Bucket, ...args) {
+      page.value.resolve('old')
+      await read
+      return this.put(...args)
+    })
+    await admin.take('page')
+    expect(await admin.get('page', STRICT)).toBeUndefined()
+  })
+})
+
 describeEveryEngine('clear', (open) => {
   clears(open)
 

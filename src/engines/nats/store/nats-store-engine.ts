@@ -360,10 +360,10 @@ export class NatsStoreEngine implements StoreEngine {
       await this.bucket.reached(revision, signal)
       return { revision, changed }
     }).catch(async (error: unknown) => {
-      // Taking a missing key ends in a conflict too.
-      if (hasCode(error, 'ERR_VERSION') && this.bucket.slot(key)?.record?.lease)
-        await this.#invalidateLease(key, signal)
-      throw error
+      if (!hasCode(error, 'ERR_VERSION')) throw error
+      // Taking a missing key ends in a conflict too. If the holder stores its value first, the conflict must report that.
+      if (this.bucket.slot(key)?.record?.lease) await this.#invalidateLease(key, signal)
+      throw this.#conflict(key)
     })
   }
 
@@ -410,11 +410,13 @@ export class NatsStoreEngine implements StoreEngine {
         await this.bucket.catchUpAll(signal, true)
         this.#confirmedCommands.add(signal)
       } else if (expected === 'any') return { revision: this.bucket.applied, changed: false }
-      else {
-        const current = this.#liveEntry(key)?.version
-        throw new StoreError('ERR_VERSION', 'the key does not have the expected version', { key, current })
-      }
+      else throw this.#conflict(key)
     }
+  }
+
+  #conflict(key: string): StoreError {
+    const current = this.#liveEntry(key)?.version
+    return new StoreError('ERR_VERSION', 'the key does not have the expected version', { key, current })
   }
 
   async #takeLease(key: string, slot: Slot | undefined, id: string, hold: number, signal: AbortSignal) {
