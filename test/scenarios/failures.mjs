@@ -137,10 +137,8 @@ async function cutLink(shop, startUsers, position, durationMs) {
   }
   if (!(await until(isReconnected))) shop.notice('machine stayed isolated', '30 s after the link was healed')
   // Each lock has a holder on both sides until the stores have merged.
-  const fetchLoaders = async ({ url }) =>
-    JSON.stringify((await (await fetch(`${url}/stores`)).json()).map(({ loader }) => loader))
-  const haveMerged = async () => new Set(await Promise.all(shop.up.map(fetchLoaders))).size === 1
-  if (!(await until(haveMerged))) shop.notice('stores did not merge', '30 s after the link was healed')
+  const haveMerged = async () => (await shop.storesWithoutLoader()).length === 0
+  if (!(await until(haveMerged))) shop.notice('stores did not merge', JSON.stringify(await shop.storesWithoutLoader()))
   shop.apart[1] = now()
   await checkLargerSide()
 
