@@ -153,7 +153,9 @@ describe('a learned name', () => {
 it('a node that has just met the reporter does not wait to be dialed', () => {
   Object.assign(fakeConnector(ONE), { upSince: clock.now() })
   learned.add(ONE, LESSER, 'active')
+  expect(seen()).toEqual([`want ${LESSER} learned`])
+
   clock.advance(2000)
   learned.add(ONE, 'later@host', 'active')
-  expect(seen()).toEqual([`want ${LESSER} learned`])
+  expect(seen()).toEqual([])
 })
