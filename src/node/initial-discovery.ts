@@ -20,7 +20,8 @@
 // | Caller                                                 | Waits up to | Disregards                              |
 // |--------------------------------------------------------|-------------|-----------------------------------------|
 // | `discovered()`, first broadcasts                       | 2 s         | `unanswered`, `stale`                   |
-// | `isReady()` without a peer, the cluster rule           | 4 s         | `announcement`, `cluster`               |
+// | `isReady()` without a peer                             | 2 s         | `announcement`                          |
+// | the cluster rule                                       | 4 s         | `announcement`, `cluster`               |
 // | leading a store, `ERR_NO_LOADER`, `ERR_NO_QUORUM`      | 8 s         | `stale`, which is normal for a new pod  |
 // | `isReady()` with a store, fallbacks to other clusters  | 35 s        |                                         |
 //
@@ -44,6 +45,8 @@ const SEARCH_TIMEOUT_MS = 4_000
 const POLL_INTERVAL_MS = 25
 /** After a longer gap between two polls, the process may have been blocked, as many are while they load their code. */
 const MAX_POLL_GAP_MS = 400
+/** A dial makes no progress while the process is blocked, so it gets at least this long after such a gap. */
+const RESUMED_DIAL_MS = 750
 
 const NEVER = Number.NEGATIVE_INFINITY
 const ignore = (): void => {}
@@ -79,7 +82,7 @@ export class InitialDiscovery implements NodeService {
   /** When the latest link came up. */
   #connectedAt = NEVER
   #polledAt = NEVER
-  /** Since when the list has been polled without a gap. A dial makes no progress while the process is blocked. */
+  /** Since when the list has been polled without a gap. */
   #pollingSince = NEVER
 
   constructor(core: NodeCore) {
@@ -90,8 +93,8 @@ export class InitialDiscovery implements NodeService {
 
   /** Includes a new topology's first refresh in the search. */
   add({ found, settled }: FirstRefresh): void {
-    const dialing = found.then(() => this.#ask('dial', settled, DIAL_TIMEOUT_MS))
-    this.#ask('lookup', dialing)
+    this.#ask('lookup', found)
+    this.#ask('dial', settled, DIAL_TIMEOUT_MS)
   }
 
   /** Records the progress of a topology's discovery. */
@@ -173,8 +176,9 @@ export class InitialDiscovery implements NodeService {
 
     if (link === undefined) {
       if (connector.isUnresponsive) return 'handshake'
-      const isRecent = options.clock.now() - Math.max(since, connector.createdAt, this.#pollingSince) < DIAL_TIMEOUT_MS
-      return isRecent && connector.awaitsFirstAttempt ? 'dial' : undefined
+      const askedAt = Math.max(since, connector.createdAt)
+      const expiresAt = Math.max(askedAt + DIAL_TIMEOUT_MS, this.#pollingSince + RESUMED_DIAL_MS)
+      return options.clock.now() < expiresAt && connector.awaitsFirstAttempt ? 'dial' : undefined
     }
 
     // A Tsunagi node sends its hello before anything else, so any other answer shows that the peer is not one. It names
@@ -201,6 +205,11 @@ export class InitialDiscovery implements NodeService {
   get isSearching(): boolean {
     const isStarting = this.#core.age < SEARCH_TIMEOUT_MS
     return isStarting && this.#isOpen('lookup', 'dial', 'handshake', 'greeting', 'peers')
+  }
+
+  /** Whether a node without peers should not call itself the first one yet. */
+  get mayFindPeers(): boolean {
+    return this.#core.age < DIAL_TIMEOUT_MS && this.isSearching
   }
 
   /** Whether no question is left. Sources count even if this node has peers, which may be in another cluster. */

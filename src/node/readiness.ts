@@ -46,7 +46,7 @@ export function unreadyReason(
   if (initialDiscovery.sourceQuestion === 'unanswered') return 'discovery has not answered yet'
   if (initialDiscovery.sourceQuestion === 'stale') return "DNS does not list this node's address yet"
   // A node with a peer can serve calls and broadcasts. If it has stores, they wait for the remaining questions.
-  if (nodes === undefined && connected === 0 && initialDiscovery.isSearching) return 'still looking for other nodes'
+  if (nodes === undefined && connected === 0 && initialDiscovery.mayFindPeers) return 'still looking for other nodes'
 
   for (const { quorumProblem } of quorum ? readiness : []) if (quorumProblem !== undefined) return quorumProblem
 

@@ -64,7 +64,7 @@ describe('the list of open questions', () => {
     discovery.setDiscovery('app', 'unanswered')
     discovery.add({ found: found.promise, settled: settled.promise })
     connect()
-    expect(open()).toEqual(['lookup'])
+    expect(open()).toEqual(['lookup', 'dial'])
 
     found.resolve()
     await settle()
@@ -91,6 +91,9 @@ describe('the list of open questions', () => {
     clock.advance(2500)
     await settle()
     expect([open(0), onExplored.mock.calls]).toEqual([['dial'], []])
+
+    for (; clock.now() < 3250; clock.advance(250)) open(0)
+    expect(open(0)).toEqual([])
   })
 
   it('does not count time during which the process was blocked against an announcement', async () => {
@@ -113,7 +116,7 @@ describe('the list of open questions', () => {
     }
   })
 
-  it('lets a busy node delay discovered() by 2 s, readiness by 4 s, and fallbacks by 35 s', async () => {
+  it('lets a busy node delay discovered() and readiness by 2 s, the cluster rule by 4 s, and fallbacks by 35 s', async () => {
     const { clock, discovery, know } = startingNode()
     know({ isUnresponsive: true })
     const onExplored = vi.fn()
@@ -124,6 +127,7 @@ describe('the list of open questions', () => {
       clock.advance(at - clock.now())
       await settle()
       const results = [onExplored.mock.calls.length > 0, !discovery.isSearching, discovery.hasMetCluster]
+      expect(discovery.mayFindPeers).toBe(at < 2000)
       expect(results).toEqual([at >= 2000, at >= 4000, at >= 35_000])
     }
   })
