@@ -26,6 +26,7 @@ export type { HoldOptions, LockHandle, Tenure } from './locks/roles.ts'
 export { Singleton, type StartSingleton, type Stop } from './locks/singleton.ts'
 export { noted, unchanged, withReplayToken } from './services/reply-wrappers.ts'
 export {
+  type InlineService,
   Service,
   type ServiceCallContext,
   type ServiceContext,

@@ -2,10 +2,16 @@ import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import type { Term } from '../../../src/erlang/term/index.ts'
-import type { ServiceInstance, ServiceState, StartService } from '../../../src/store/index.ts'
+import type {
+  InlineService,
+  ServiceCallContext,
+  ServiceInstance,
+  ServiceState,
+  StartService,
+} from '../../../src/store/index.ts'
 import { Cluster } from '../../support/cluster.ts'
 
-async function serve(start: StartService<number>) {
+async function serve(start: StartService<number, unknown, InlineService<number>>) {
   const cluster = await Cluster.create()
   const node = await cluster.start('a')
   node.store().service('wallet', start)
@@ -91,4 +97,11 @@ it("a handler's second argument is a plain, sendable object, whose state a direc
   expect(instance.handleCall(0, { node: 'test' })).toEqual({ node: 'test' })
   await using wallet = await serve(() => instance)
   expect(await wallet.call(0)).toStrictEqual([{ node: 'a@127.0.0.1' }])
+})
+
+it('keeps the types of handlers that are declared on their own', () => {
+  const old: ServiceInstance<number> = { handleCall: (_, caller = { node: 'none' }) => caller.node }
+  const withView: ServiceInstance<number> = { handleCall: (_, { state }: ServiceCallContext) => state.get('total') }
+  const accepted: InlineService<number>[] = [old, withView]
+  expect(old.handleCall.call(accepted[0], 1, { node: 'a@host' })).toBe('a@host')
 })
