@@ -6,14 +6,14 @@
 // of the actor's code runs. The count is reset when `onAlarm` returns or throws, or the alarm is canceled.
 import type { ReportingHost } from './problems.ts'
 import type { ActorRecord } from './record.ts'
-import { crashDelayMs, MAX_COPY_WAIT_MS } from './tasks/crash-guard.ts'
+import { crashDelayMs, MAX_COPY_WAIT_MS, mayHaveCrashed } from './tasks/crash-guard.ts'
 
 /** Called before a claim is committed. Delays the alarm if it may have crashed the previous host. */
 export function suspectAlarm(address: string, record: ActorRecord, { environment, problems }: ReportingHost): void {
-  const { abandonedBy, alarmDueAt, owner } = record
-  if (abandonedBy === null || abandonedBy === owner || alarmDueAt === null) return
+  const { abandonedBy, alarmDueAt } = record
+  if (abandonedBy === null || alarmDueAt === null) return
   const lostAt = Math.floor(environment.lockEndedAt(abandonedBy) ?? environment.wallClock())
-  if (alarmDueAt > lostAt) return
+  if (alarmDueAt > lostAt || !mayHaveCrashed(record, environment)) return
 
   const crashes = (record.alarmCrashes?.[0] ?? 0) + 1
   if (crashes === 1) {

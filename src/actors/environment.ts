@@ -44,6 +44,8 @@ export interface HostEnvironment extends CommitterHost {
   locate(hostLock: string): Promise<string | undefined>
   /** When this host first saw that a lock had ended, on the wall clock. */
   lockEndedAt(hostLock: string): number | undefined
+  /** Whether the host of an ended lock is known to have neither crashed nor frozen. */
+  hasSurvived?(hostLock: string): boolean
   /** Whether the store's data may exist only in this process's memory. */
   isOnlyCopy(): boolean
   /** Whether both sides of a partition can commit, so that a merge may discard commits. */

@@ -12,6 +12,8 @@ const MAX_REMEMBERED_LOCKS = 1000
 
 /** Starts the lock names of hosts that run tasks. The names of 0.5.0 hosts are plain base64url. */
 const RUNS_TASKS = '.'
+/** Ends the name of a lock. The rest of the name identifies its series: see {@link hasSurvived}. */
+const SERIAL_NUMBER = /~\d+$/
 
 /** Whether a lock belongs to a host that is too old to run tasks. */
 export function ignoresTasks(hostLock: string): boolean {
@@ -81,8 +83,10 @@ export class HostLock {
     const { core, roles } = this.#store
     const { signal } = this.#closing
 
-    while (!signal.aborted) {
-      const name = RUNS_TASKS + randomBytes(8).toString('base64url')
+    let series: string | undefined
+    for (let serial = 0; !signal.aborted; serial++) {
+      if (series === undefined || roles.wasRecentlyFrozen) series = RUNS_TASKS + randomBytes(8).toString('base64url')
+      const name = `${series}~${serial}`
       const hold = (handle: LockHandle): Promise<void> => this.#hold(name, handle, observer)
       try {
         await roles.ready(signal)
@@ -135,6 +139,15 @@ export function watchHostLocks(
  */
 export function hasOtherHost({ roles }: StoreInternals, self: string): boolean {
   return roles.list.some(({ name }) => name.startsWith(LOCK_PREFIX) && roles.holder('lock', name)?.node !== self)
+}
+
+/**
+ * Whether the host of an ended lock has neither crashed nor frozen, as when a merge has revoked the lock. Such a host
+ * immediately takes the next lock of the same series. A freeze starts a new series, because a task may have caused it.
+ */
+export function hasSurvived({ roles }: StoreInternals, hostLock: string): boolean {
+  const series = lockName(hostLock).replace(SERIAL_NUMBER, '')
+  return roles.list.some(({ name }) => name.startsWith(`${series}~`))
 }
 
 function lockName(hostLock: string): string {

@@ -55,6 +55,8 @@ export class ActorRecord {
   storageId: string | undefined
   /** The lock of the previous instance's host, if that instance never released its claim, as after a crash. */
   readonly abandonedBy: string | null
+  /** Whether a merge wrote the version that this instance started from. */
+  readonly wasMerged: boolean
   readonly replies: ReplyCache
   version: Version | undefined
   readonly #address: string
@@ -98,6 +100,7 @@ export class ActorRecord {
     const { owner, alarm, state, replies, alarmFailures, alarmCrashes, storageId, origin, lastChanges } = fields
     this.owner = owner
     this.abandonedBy = owner
+    this.wasMerged = entry?.origin?.equals(entry.version) === false
     this.alarm = alarm
     this.alarmFailures = alarmFailures
     this.alarmCrashes = alarmCrashes
@@ -106,7 +109,7 @@ export class ActorRecord {
     this.#origin = origin
     this.#lastChanges = lastChanges
     // A merge that has rewritten the record may have added the tasks of another side's callers.
-    this.#lastRequest = entry?.origin?.equals(entry.version) === false ? undefined : fields.lastRequest
+    this.#lastRequest = this.wasMerged ? undefined : fields.lastRequest
     this.#hadData = hasData(this)
     this.replies = new ReplyCache(replies)
     this.version = entry?.version

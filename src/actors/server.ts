@@ -34,7 +34,7 @@ import type { DepartureEnvironment } from './departure.ts'
 import { describeActor, listActors, watchUnhostedClasses } from './directory.ts'
 import type { HostEnvironment } from './environment.ts'
 import { ActorHost } from './host.ts'
-import { HostLock, hasOtherHost, ignoresTasks, watchHostLocks } from './host-lock.ts'
+import { HostLock, hasOtherHost, hasSurvived, ignoresTasks, watchHostLocks } from './host-lock.ts'
 import type { HostedClass } from './hosted-class.ts'
 import {
   ACTOR_SERVICE,
@@ -222,6 +222,7 @@ export class ActorServer {
       hostLock: (now) => this.#hostLock.nameAt(now),
       locate: (hostLock) => this.#hostLock.locate(hostLock),
       lockEndedAt: (hostLock) => endedLocks.get(hostLock),
+      hasSurvived: (hostLock) => hasSurvived(storeInternals(this.store), hostLock),
       isOnlyCopy: () => this.#isOnlyCopy,
       canMerge: this.#canMerge,
       taskHosts: this.#taskHosts,

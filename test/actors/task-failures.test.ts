@@ -144,6 +144,18 @@ describe('a task that crashes its host', () => {
     await until(() => attempts.length === 2, arrives ? 2000 : 9000)
   })
 
+  it('backs off if its host only freezes, and then takes a new lock', async () => {
+    const { call, cluster, host, pass } = await startPuppets(1)
+    await call((actor) => actor.background(() => deferred().promise))
+    for (const _ of range(2)) {
+      cluster.pause(host)
+      await pass(4500)
+      cluster.resume(host)
+      await pass(15_000)
+    }
+    expect(kindsOn(host)).toContain('crashing-task')
+  })
+
   it('is not suspected after a graceful shutdown', async () => {
     const { call, named, until } = await startPuppets(2)
     let hasRun = false
@@ -262,6 +274,36 @@ describe('operators', () => {
     end.resolve()
     await pass(1000)
     expect([node.conditions.notices(), node.actors().classes[0]?.runningTasks]).toEqual([[], 0])
+  })
+})
+
+describe.for(['repeating task', 'running task', 'running alarm'])('a %s in a partition', (kind) => {
+  it.for([0, 2])('is not blamed for a crash after host %i was cut off', { tags: ['long'] }, async (index) => {
+    const ran = new Set<string>()
+    class Worker extends Actor {
+      readonly #repeating = defineTask(this, 'repeating', () => ran.add(this.id) && this.start())
+      readonly #running = defineTask(this, 'running', () => this.onAlarm(), { background: true })
+      start(): void {
+        if (kind === 'repeating task') this.#repeating.schedule(undefined, { key: 'k', delay: 2000 })
+        else if (kind === 'running task') this.#running.schedule()
+        else this.setAlarm(1)
+      }
+      protected override onAlarm() {
+        ran.add(this.id)
+        return deferred().promise
+      }
+    }
+    const { caller, cluster, hosts, logged, pass, until } = await startTimed({ Worker }, { hosts: 3 })
+    for (const id of range(12)) await caller.actor<Worker>('Worker', `${id}`).start()
+    await until(() => ran.size === 12)
+
+    cluster.partition(hosts.slice(index, index + 1), { silent: true })
+    await pass(15_000)
+    ran.clear()
+    await Promise.all([cluster.heal(), pass(15_000)])
+
+    expect(logged.filter((line) => line.includes('its host was lost'))).toEqual([])
+    expect(ran.size).toBe(12)
   })
 })
 

@@ -14,6 +14,7 @@
 import { createHash } from 'node:crypto'
 import { setLatest } from '../../base/maps.ts'
 import type { HostEnvironment } from '../environment.ts'
+import type { ActorRecord } from '../record.ts'
 import { type Queue, splitTaskId } from './format.ts'
 import type { CrashMark, ListedEntry, LoadedTask } from './task-store.ts'
 
@@ -32,9 +33,19 @@ const MAX_REMEMBERED_SUSPECTS = 1000
  *   restarted the hosts that a task of the same name has crashed.
  * - `postponed`: it has replaced a task that is still backing off.
  * - `crashed`: its last run was marked, and has lost its host.
- * - `interrupted`: the same, but this host is the one that dropped the actor, as it does when a commit fails.
+ * - `interrupted`: the same, but that host has only dropped the actor, as when a commit fails or a partition heals.
  */
 type CrashVerdict = 'run' | 'mark' | 'wait' | 'postponed' | 'crashed' | 'interrupted'
+
+type Claim = Pick<ActorRecord, 'abandonedBy' | 'owner' | 'wasMerged'>
+
+/**
+ * Whether the previous host may have crashed. A merge also ends the locks of live hosts. Those on the loader's side take
+ * new locks at once. The others must join first, so a claim that the merge has brought from them proves nothing.
+ */
+export function mayHaveCrashed({ abandonedBy, owner, wasMerged }: Claim, { hasSurvived }: HostEnvironment): boolean {
+  return abandonedBy !== null && abandonedBy !== owner && !wasMerged && !hasSurvived?.(abandonedBy)
+}
 
 /** Decides whether each due task of one instance may run, or may have crashed the previous host. */
 export class CrashGuard {
@@ -42,6 +53,7 @@ export class CrashGuard {
   readonly #fence: number
   /** When the previous host was lost, on the wall clock. Undefined if the previous instance stopped gracefully. */
   readonly #lostAt: number | undefined
+  readonly #claim: Claim
   readonly #isSameHost: boolean
   /** How many more tasks of each queue may have been running on the lost host. */
   readonly #suspects: Record<Queue, number>
@@ -50,15 +62,12 @@ export class CrashGuard {
   /** The names of the tasks that have crashed the previous host. Other keys often fail in the same way. */
   #culprits: Set<string> | undefined
 
-  constructor(
-    environment: HostEnvironment,
-    fence: number,
-    { abandonedBy, owner }: Readonly<Record<'abandonedBy' | 'owner', string | null>>,
-    maxSuspects: Record<Queue, number>,
-  ) {
+  constructor(environment: HostEnvironment, fence: number, claim: Claim, maxSuspects: Record<Queue, number>) {
+    const { abandonedBy, owner } = claim
     this.#environment = environment
     this.#fence = fence
     this.#lostAt = abandonedBy === null ? undefined : (environment.lockEndedAt(abandonedBy) ?? environment.wallClock())
+    this.#claim = claim
     this.#isSameHost = abandonedBy === owner
     this.#suspects = maxSuspects
   }
@@ -98,7 +107,7 @@ export class CrashGuard {
 
     const isLingering = mark?.until !== undefined
     if (this.#lostAt !== undefined && mark?.startedBy && mark.startedBy < this.#fence) {
-      if (!this.#isSameHost && lostAt < (mark.until ?? Number.POSITIVE_INFINITY)) {
+      if (mayHaveCrashed(this.#claim, this.#environment) && lostAt < (mark.until ?? Number.POSITIVE_INFINITY)) {
         this.#culprits = (this.#culprits ?? new Set<string>()).add(splitTaskId(id)[0])
         return 'crashed'
       }

@@ -148,7 +148,7 @@ export class TaskRunner {
     this.#retry({ ...task, failures }, delayMs, { startedBy: 0, crashes })
   }
 
-  /** Retries a task whose actor restarted on this host during its last run, like any other failed attempt. */
+  /** Retries a task whose actor restarted without a crash during its last run, like any other failed attempt. */
   interrupted(task: LoadedTask): void {
     const error = new TsunagiError('ERR_ACTOR_STOPPED', 'its actor restarted before the outcome was committed')
     this.#failed(task, error, { startedBy: 0, crashes: 0 })

@@ -130,6 +130,11 @@ export class Candidates {
     return this.#keys.size
   }
 
+  /** Whether this process has recently been frozen for long enough to lose its roles. */
+  get wasRecentlyFrozen(): boolean {
+    return this.#pauses.wasRecentlyPaused(this.#options.now())
+  }
+
   /**
    * The precondition for writing a candidate's key. A write that was reported as failed may still commit. Retrying it
    * must not move a holder to the back of the queue, because the successor would start before the holder found out. If

@@ -167,6 +167,11 @@ export class Roles {
     return [...this.#candidates.roles()]
   }
 
+  /** See {@link Candidates.wasRecentlyFrozen}. */
+  get wasRecentlyFrozen(): boolean {
+    return this.#candidates.wasRecentlyFrozen
+  }
+
   /** Whether any role must be released before the store can close. */
   get isBusy(): boolean {
     // Code that a leaving node has already waited for gets no more time.
