@@ -175,6 +175,8 @@ export class InitialDiscovery implements NodeService {
     if (clusters.isForeign(peer.name)) return undefined
 
     if (link === undefined) {
+      // A store does not wait for a node that the application has merely sent a message to.
+      if (!connector.wanted && since !== NEVER) return undefined
       if (connector.isUnresponsive) return 'handshake'
       const askedAt = Math.max(since, connector.createdAt)
       const expiresAt = Math.max(askedAt + DIAL_TIMEOUT_MS, this.#pollingSince + RESUMED_DIAL_MS)

@@ -31,7 +31,7 @@ function startingNode() {
     core,
     discovery,
     ping,
-    know: (state: object) => core.peers.connectors.push({ peer, createdAt: clock.now(), ...state }),
+    know: (state: object) => core.peers.connectors.push({ peer, wanted: true, createdAt: clock.now(), ...state }),
     connect: () => discovery.up({ peer } as Link),
     open: (since?: number, onAnswer?: () => void) => discovery.openQuestions(since, onAnswer).map(({ kind }) => kind),
   }
@@ -72,6 +72,12 @@ describe('the list of open questions', () => {
     settled.resolve()
     await settle()
     expect(open()).toEqual([])
+  })
+
+  it('does not hold up a store for the receiver of a message', () => {
+    const { know, open } = startingNode()
+    know({ wanted: false, isUnresponsive: true })
+    expect([open(), open(0)]).toEqual([['handshake'], []])
   })
 
   it('gives a node that is named late its full time', () => {

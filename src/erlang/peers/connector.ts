@@ -159,7 +159,6 @@ export class Connector implements DialRequest {
     return this.#needsLink && this.lastError === undefined
   }
 
-  /** `global` dials without registering an interest. */
   get #needsLink(): boolean {
     return this.#link === undefined && (this.wanted || this.pending) && !this.#barred && this.leaving === undefined
   }

@@ -166,9 +166,9 @@ export class NameServer implements NodeService {
     return this.lockHolders.size > 0
   }
 
-  /** True during a join, because `global` then connects the nodes of the two partitions. */
+  /** True during a join, and while `global` then connects the nodes of the two partitions. */
   get isLearning(): boolean {
-    return this.join.sessions > 0
+    return this.join.sessions > 0 || this.state.known.nodes.some((node) => this.core.peers.find(node)?.pending)
   }
 
   up({ hidden, peer }: Link): void {
