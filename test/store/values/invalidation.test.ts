@@ -14,7 +14,7 @@ import { describeEveryEngine, describeNatsEngine, type OpenStores } from '../eve
 const STRICT = { consistent: 'strict' } as const
 
 function clears(open: OpenStores): void {
-  it('removes results that arrive while it runs, and keeps later writes', async () => {
+  it('removes results that arrive while it runs, and keeps later writes unless it scans a server', async () => {
     await using scene = await open({ heartbeat: 200 })
     const [web, ...admins] = scene.stores
     for (const [i, admin] of admins.entries()) {
@@ -24,7 +24,8 @@ function clears(open: OpenStores): void {
 
       page.value.resolve('old')
       await Promise.all([admin.clear(), admin.put('later', i), read])
-      expect(await admin.getMany([`page${i}`, 'later'], STRICT)).toEqual([undefined, i])
+      expect(await admin.get(`page${i}`, STRICT)).toBeUndefined()
+      if (storeInternals(admin).core.engine.remote === undefined) expect(await admin.get('later', STRICT)).toBe(i)
     }
   })
 }
@@ -109,6 +110,21 @@ describe('a computation that outlasts its loader', () => {
 })
 
 describe('a read that follows a deletion', () => {
+  it("does not get the error of another node's older computation", async () => {
+    await using cluster = await startCluster(2)
+    const [web, admin] = cluster.nodes.map((node) => node.store({ heartbeat: 50 })) as [Store, Store]
+    await Promise.all([web, admin].map((store) => store.ready({ nodes: 1 })))
+    const query = new HeldComputation<string>()
+    const before = web.get('user', query.run).catch(({ message }) => message)
+    await query.begun.promise
+
+    await admin.delete('user')
+    const after = admin.get('user', () => 'ada')
+    for (const roundTrip of [1, 2]) await admin.put('other', roundTrip)
+    query.value.reject(new Error('not found'))
+    expect(await Promise.all([before, after])).toEqual(['not found', 'ada'])
+  })
+
   it('does not get a result whose write was still unacknowledged', async () => {
     await using cluster = await startCluster(1)
     const store = cluster.nodes[0].store()
