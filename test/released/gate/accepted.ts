@@ -29,6 +29,18 @@ export const ACCEPTED: readonly AcceptedFailure[] = [
     reason: 'It expects no warning when two clusters that a topology has connected open the same store.',
   },
   {
+    file: 'test/engines/mesh/replication/commits.test.ts',
+    title: 'its acknowledgement needs > an open store',
+    kind: 'internal',
+    reason: 'It counts the messages of the first write, which now also records the size of the cluster.',
+  },
+  {
+    file: 'test/engines/mesh/replication/lag.test.ts',
+    title: 'batches writes for nodes that are not waiting',
+    kind: 'internal',
+    reason: 'Its count of messages includes those of the first write too.',
+  },
+  {
     file: 'test/node/initial-discovery.test.ts',
     title: 'silentSince',
     kind: 'internal',

@@ -84,6 +84,8 @@ describe('a write sends no more messages than its acknowledgement needs', () => 
   ])('%s', (_name, options, ofLoader, ofFollower) => {
     const scene = new Scene({ ...options, latency: 0 })
     const [follower] = scene.others(scene.loader())
+    // The first write also records the size of the cluster.
+    scene.put(scene.loader().name, 'first')
     for (const [name, expected] of [
       [scene.loader().name, ofLoader],
       [follower?.name as string, ofFollower],

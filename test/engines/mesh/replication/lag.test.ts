@@ -14,6 +14,10 @@ describe('a store with lag', () => {
     const appends = [0, 10].map((lag) => {
       const scene = new Scene({ others, latency: 0, lag })
       const [writer] = scene.others(scene.loader()) as [SimulatedProcess]
+      // The first write also records the size of the cluster.
+      write(scene, writer, 'k0')
+      scene.run(100)
+      scene.settlements.length = 0
       scene.sentMessages.length = 0
       for (let i = 0; i < 50; i++) {
         write(scene, writer, `k${i}`)
