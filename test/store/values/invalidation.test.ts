@@ -94,6 +94,20 @@ describe('a computation that outlasts its loader', () => {
     expect([await read, store.peek('k'), store.stats.failed]).toEqual(['new', 'new', 0])
   })
 
+  it("runs again with the latest caller's function", async () => {
+    await using scene = await open()
+    const { loader, store } = scene
+    const first = new HeldComputation<string>()
+    const before = store.get('k', first.run)
+    await first.begun.promise
+
+    await store.delete('k')
+    await loader.leave()
+    const after = store.get('k', () => 'new')
+    first.value.resolve('old')
+    expect(await Promise.all([before, after])).toEqual(['new', 'new'])
+  })
+
   it('gives its first result to an earlier caller that cannot wait for the second', { tags: ['long'] }, async () => {
     await using scene = await open()
     const { loader, store } = scene
