@@ -46,11 +46,35 @@ export const ACCEPTED: readonly AcceptedFailure[] = [
     kind: 'internal',
     reason: 'The method became `openQuestions`.',
   },
+  ...Object.entries({
+    clocks: "a value 'without members'",
+    'disk-faults': 'option undefined, > rejects writes while no disk works',
+    ephemeral: "ephemeral values 'without members'",
+    eviction: 'without members > evicts the least recently used keys',
+    'open-replica': 'from a node that has since followed another loader',
+  }).map(([name, title]) => ({
+    file: `test/engines/mesh/replication/${name}.test.ts`,
+    title,
+    kind: 'internal' as const,
+    reason: "It lists a replica's raw table, which now has size records. Stores hide them.",
+  })),
   {
-    file: 'test/erlang/process/mailbox.test.ts',
-    title: 'releases its readers when it is closed',
+    file: 'test/engines/mesh/replication/tombstones.test.ts',
+    title: 'never defeats a write, with three sides',
+    kind: 'corrected',
+    reason: "The larger side's deletion now wins.",
+  },
+  {
+    file: 'test/observe/problems.test.ts',
+    title: 'when nodes stop responding > reports only',
+    kind: 'corrected',
+    reason: 'Its nodes still answer, so they no longer count as unresponsive.',
+  },
+  {
+    file: 'test/docs/links.test.ts',
+    title: 'have no broken links',
     kind: 'internal',
-    reason: "It expects a synchronous delivery, but on a busy machine, earlier tests have spent the turn's budget.",
+    reason: "Today's changelog links to a section that the release's manual lacks.",
   },
   {
     file: 'test/store/values/edge-cases.test.ts',
