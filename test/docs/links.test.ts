@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs'
+import { existsSync, readdirSync } from 'node:fs'
 import { dirname, join, normalize } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { slug } from '../../docs/.vitepress/slug.ts'
@@ -17,6 +17,33 @@ function anchorsOf(page: string): Set<string> {
 function prose(page: string): string {
   return read(page).replace(/^(\s*)```[\s\S]*?^\1```$/gm, '')
 }
+
+/** Whether a path from the repository root, with an optional anchor, leads somewhere. */
+function resolves(link: string): boolean {
+  const [page = '', anchor] = link.split('#')
+  return existsSync(join(top, page)) && (anchor === undefined || anchorsOf(page).has(anchor))
+}
+
+describe('links to the manual', () => {
+  it('work in messages and comments of the source', () => {
+    const links = readdirSync(join(top, 'src'), { recursive: true, encoding: 'utf8' })
+      .filter((file) => file.endsWith('.ts'))
+      .flatMap((file) => read(`src/${file}`).match(/(?<![\w/])docs\/[\w./-]+\.md(#[\w-]+)?/g) ?? [])
+    expect(links.length).toBeGreaterThan(20)
+    expect(links.filter((link) => !resolves(link))).toEqual([])
+  })
+
+  it('work in the messages of earlier releases', () => {
+    // Those messages name only the page. Each anchor is the section that has the advice they promise.
+    const links = [
+      'docs/clusters.md#separate-linked-clusters',
+      'docs/clusters.md#rename-a-cluster',
+      'docs/errors.md#connecting',
+      'docs/store.md#use-a-store-from-elixir',
+    ]
+    expect(links.filter((link) => !resolves(link))).toEqual([])
+  })
+})
 
 describe('the pages', () => {
   it('have no broken links', () => {
