@@ -2,10 +2,10 @@ import { expect, it } from 'vitest'
 import { PROBLEM_DEFINITIONS } from '../../src/observe/problem-kinds.ts'
 import { read } from './pages.ts'
 
-it('docs/monitoring.md describes every kind of problem, and no other', () => {
-  const section = read('docs/monitoring.md')
+it('docs/metrics.md describes every kind of problem, and no other', () => {
+  const section = read('docs/metrics.md')
     .split(/^## /m)
-    .find((it) => it.startsWith('Find problems\n'))
+    .find((it) => it.startsWith('Problems\n'))
   const cells = section?.match(/^\| `[^|]+/gm) ?? []
   const listed = cells.flatMap((cell) => Array.from(cell.matchAll(/`([^`]+)`/g), ([, kind]) => kind))
   expect(listed.sort()).toEqual(Object.keys(PROBLEM_DEFINITIONS).sort())

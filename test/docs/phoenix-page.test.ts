@@ -37,18 +37,18 @@ describeOtp(
         copyFileSync(join(top, 'examples/live-dashboard.mjs'), join(folder, 'live-dashboard.mjs'))
         const source = [
           "import { exposeLiveDashboard } from './live-dashboard.mjs'",
-          blocks.find(({ file }) => file === 'service.mjs')?.text,
+          blocks.find(({ file }) => file === 'invoices.mjs')?.text,
           'exposeLiveDashboard(node)',
         ]
-        writeFileSync(join(folder, 'service.mjs'), source.join('\n'))
+        writeFileSync(join(folder, 'invoices.mjs'), source.join('\n'))
         const NAME = scene.name('service')
-        await using service = startNodeProcess(['service.mjs'], {
+        await using service = startNodeProcess(['invoices.mjs'], {
           cwd: folder,
           env: { ...env, APP: elixir.name, NAME },
         })
         await service.waitForOutput(new RegExp(`^${elixir.name} is connected$`))
         await sees(elixir, `:pg.get_members(Phoenix.PubSub, MyApp.PubSub.Adapter) |> length()`, '2')
-        await elixir.eval(elixirBlock('renderer =').replaceAll('service@127.0.0.1', NAME))
+        await elixir.eval(elixirBlock('renderer =').replaceAll('invoices@127.0.0.1', NAME))
         await elixir.waitForOutput(/^<h1>Invoice 42<\/h1>$/)
         await service.waitForOutput(/^received \{order_paid,42\}$/)
 
@@ -72,7 +72,7 @@ describeOtp(
           '{:ok, pid} = Supervisor.start_link([Tsunagi.RPC], strategy: :one_for_one); Process.unlink(pid)',
         )
         await sees(elixir, 'length(Tsunagi.RPC.instances(:pricing))', '1')
-        expect(await elixir.eval(elixirBlock(':erpc.call').replace(':"service@127.0.0.1"', other))).toBe('4.5')
+        expect(await elixir.eval(elixirBlock(':erpc.call').replace(':"invoices@127.0.0.1"', other))).toBe('4.5')
         expect(await elixir.eval(elixirBlock('Tsunagi.RPC.call'))).toBe('{:ok, 4.5}')
 
         // The calls that LiveDashboard makes for its Home page, and the fields that it reads from the replies.

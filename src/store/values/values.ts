@@ -40,7 +40,7 @@ const PUT_OPTIONS = ['expected', 'ephemeral', ...UPDATE_OPTIONS] as const
  * The values of a store, or of one of its namespaces.
  *
  * Without `members` or a server, operations are atomic only within each side of a network partition, and healing keeps
- * one side's value for each key. `docs/replication.md` has the consistency model of each operation.
+ * one side's value for each key. `docs/store-guarantees.md` has the consistency of each operation.
  */
 export class Values {
   readonly #core: StoreCore
