@@ -105,3 +105,13 @@ it('keeps the types of handlers that are declared on their own', () => {
   const accepted: InlineService<number>[] = [old, withView]
   expect(old.handleCall.call(accepted[0], 1, { node: 'a@host' })).toBe('a@host')
 })
+
+it('keeps the types of inline handlers that supply their own caller', () => {
+  const withDefault: InlineService<number> = { handleCall: (_, caller = { node: 'none' }) => caller.node }
+  const recursive: InlineService<number> = {
+    handleCall(depth, caller) {
+      return depth === 0 ? (caller satisfies Term) : this.handleCall(depth - 1, { node: 'self' })
+    },
+  }
+  expect([withDefault, recursive].map((it) => it.handleCall(1, { node: 'a' }))).toEqual(['a', { node: 'self' }])
+})
