@@ -231,6 +231,11 @@ export interface Lease {
    *   early, as in a failover, the store requests another lease
    */
   complete(value: Term, options?: Lifetime & SubmitOptions): Promise<Entry>
+  /**
+   * Whether the key may have been deleted since the lease was granted. If the computation has failed, the reads that
+   * joined it late then compute the value again. Without this method, they get its error.
+   */
+  isInvalidated?(options: WaitOptions): Promise<boolean>
   /** Rejects all waiting callers with `ERR_COMPUTE` and this message. Nothing is stored. */
   fail(message: string): void
   /** Passes the lease to the next waiting caller. */

@@ -7,6 +7,7 @@ import { Bucket } from '../../../src/engines/nats/store/bucket.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
 import type { Store } from '../../../src/store/index.ts'
 import { storeInternals } from '../../../src/store/store.ts'
+import { Computations } from '../../../src/store/values/computations.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
 import { HeldComputation } from '../../../src/testing/store-checks/trial.ts'
 import { describeEveryEngine, describeNatsEngine, type OpenStores } from '../every-engine.ts'
@@ -30,8 +31,33 @@ function clears(open: OpenStores): void {
   })
 }
 
+function failures(open: OpenStores): void {
+  it.each([
+    ['gets its error', () => {}, 'not found'],
+    ['after a deletion does not get its error', (store: Store, key: string) => store.delete(key), 'ada'],
+    ['after a clear does not get its error', (store: Store) => store.clear(), 'ada'],
+  ])('a read that joins it %s', async (_, invalidate, expected) => {
+    await using scene = await open({ heartbeat: 200 })
+    for (const [i, web] of scene.stores.entries()) {
+      const [key, query] = [`user${i}`, new HeldComputation<string>()]
+      const before = web.get(key, query.run).catch(({ message }) => message)
+      await query.begun.promise
+
+      await invalidate(scene.stores[0], key)
+      using joining = vi.spyOn(Computations.prototype, 'value')
+      const after = web.get(key, () => 'ada', STRICT).catch(({ message }) => message)
+      await vi.waitFor(() => expect(joining).toHaveBeenCalled())
+      query.value.reject(new Error('not found'))
+      expect(await Promise.all([before, after])).toEqual(['not found', expected])
+    }
+  })
+}
+
+describeEveryEngine('a computation that fails', failures)
+
 describeNatsEngine('invalidation', (open) => {
   describe('by clear', () => clears(open))
+  describe('of a computation that fails', () => failures(open))
 
   it('by take removes a result that is stored just before the lease would have ended', async () => {
     await using scene = await open()
@@ -106,6 +132,38 @@ describe('a computation that outlasts its loader', () => {
     const after = store.get('k', () => 'new')
     first.value.resolve('old')
     expect(await Promise.all([before, after])).toEqual(['new', 'new'])
+  })
+
+  it.each(['gives up', 'fails'])('gives its first result to an earlier caller if the second run %s', async (ending) => {
+    await using scene = await open()
+    const { loader, store } = scene
+    const [first, second] = [new HeldComputation<string>(), new HeldComputation<string>()]
+    const limit = new AbortController()
+    const read = store.get('k', (context) => (first.calls === 0 ? first : second).run(context), {
+      signal: limit.signal,
+    })
+    await first.begun.promise
+
+    await loader.leave()
+    first.value.resolve('old')
+    await second.begun.promise
+    if (ending === 'fails') second.value.reject(new Error('the body was already read'))
+    else limit.abort()
+    expect([await read, store.has('k')]).toEqual(['old', false])
+  })
+
+  it('keeps its error from a later read', async () => {
+    await using scene = await open()
+    const { loader, store } = scene
+    const query = new HeldComputation<string>()
+    const before = store.get('user', query.run).catch(({ message }) => message)
+    await query.begun.promise
+
+    await loader.leave()
+    await store.delete('user')
+    const after = store.get('user', () => 'ada')
+    query.value.reject(new Error('not found'))
+    expect(await Promise.all([before, after])).toEqual(['not found', 'ada'])
   })
 
   it('gives its first result to an earlier caller that cannot wait for the second', { tags: ['long'] }, async () => {

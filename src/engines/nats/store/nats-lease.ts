@@ -84,9 +84,14 @@ export class NatsLease implements Lease {
     })
   }
 
+  async isInvalidated(options: WaitOptions): Promise<boolean> {
+    await this.#engine.within(options, (signal) => this.#rewrite(signal))
+    return this.#isInvalidated
+  }
+
   fail(message: string): void {
     const failure = { ...this.#lease, message }
-    void this.#finish((value) => ({ ...record(value), failure }))
+    void this.#finish((value) => ({ ...record(value), failure: this.#isInvalidated ? undefined : failure }))
   }
 
   release(): void {
@@ -145,6 +150,11 @@ export class NatsLease implements Lease {
     }
   }
 
+  /** Writes the record unchanged, which renews the lease and reveals a deletion. */
+  #rewrite(signal: AbortSignal): Promise<number | undefined> {
+    return this.#write((value, failure) => ({ ...record(value), lease: this.#lease, failure }), signal)
+  }
+
   /** Renews the lease until it is completed, released or lost. */
   async #renew(hold: number): Promise<void> {
     const { clock } = this.#engine.context
@@ -163,9 +173,8 @@ export class NatsLease implements Lease {
         return
       }
 
-      const renewed = this.#write((value, failure) => ({ ...record(value), lease: this.#lease, failure }), signal)
       // A failed request does not mean that the lease is lost: only the stored record is authoritative.
-      const kept = await renewed.catch(() => 0)
+      const kept = await this.#rewrite(signal).catch(() => 0)
       if (kept !== undefined || signal.aborted) continue
       this.#end(new StoreError('ERR_COMPUTE_TIMEOUT', 'another node has taken the lease', { key: this.key }))
     }
