@@ -3,3 +3,6 @@
  * without conversion. The application cannot control its size, so an engine with a size limit splits it.
  */
 export const INTERNAL_PROTOCOL: Readonly<Record<string, never>> = Object.freeze({})
+
+/** An event for adapters. A pub/sub emits it just before the other nodes stop sending to it, which can be long after `leaving`. */
+export const BEFORE_WITHDRAWAL = Symbol.for('tsunagi.before-withdrawal')

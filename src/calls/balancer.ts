@@ -4,12 +4,14 @@ import { noConnection, RpcError, type RpcTarget, refused, undefinedFunction } fr
 import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import { type Atom, atom, isTuple, type Term } from '../erlang/term/index.ts'
 import type { CallRouter } from './outgoing.ts'
-import { DECLINED, EXPIRED, INVALID, OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
+import { BUSY, DECLINED, EXPIRED, INVALID, OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
 
 /** Comparing more providers costs time on every call and hardly improves the balance. */
 const MAX_PROVIDERS_COMPARED = 8
 /** Bounds the damage that an idempotent call does if it crashes every node that runs it. */
 const MAX_RERUNS = 2
+/** Ranks a provider that would queue the call behind those that the call has not tried. */
+const BUSY_PENALTY = 2 ** 27
 /** Ranks a node with an unanswered ping behind the healthy ones. */
 const PROBE_PENALTY = 2 ** 28
 /** Ranks a provider that keeps failing even lower. */
@@ -62,7 +64,8 @@ interface ProviderState {
  * to retry. A provider that has calls in flight but sends no replies is probed, and is avoided until it answers.
  *
  * An open stream counts as load only for its own method. Streams may idle for hours, so counting them for other methods
- * would send every plain call to the newest provider.
+ * would send every plain call to the newest provider. Streams do hold `concurrency` slots, which only the provider can
+ * count. It therefore refuses a call that would wait for such a slot, and queues it only after it has tried the others.
  */
 export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   readonly #core: NodeCore
@@ -168,8 +171,9 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
     for (let i = 0, compared = 0; i < length && compared < MAX_PROVIDERS_COMPARED && bestLoad > 0; i++) {
       const node = providers[(start + i) % length]?.nodeAtom as Atom
       const penalty = length > 1 && pool.isEjected?.(node) === true ? EJECTION_PENALTY : 0
-      const load = refusals?.has(node) === true ? Number.POSITIVE_INFINITY : this.#loadOf(node, methodKey) + penalty
-      if (load < PROBE_PENALTY) compared++
+      let load = this.#loadOf(node, methodKey) + penalty
+      if (refusals?.has(node) === true) load += refusals.get(node) === BUSY ? BUSY_PENALTY : Number.POSITIVE_INFINITY
+      if (load < BUSY_PENALTY) compared++
       if (load >= bestLoad) continue
       best = node
       bestLoad = load
@@ -244,7 +248,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
 
 /** The error for a call that every available provider has refused. Undefined if waiting may help. */
 function refusalError(call: BalancedCall): unknown {
-  const refusals = [...(call.refusals ?? [])].filter(([, reason]) => reason !== UNAVAILABLE)
+  const refusals = [...(call.refusals ?? [])].filter(([, reason]) => reason !== UNAVAILABLE && reason !== BUSY)
   const find = (kind: Atom) => refusals.find(([, reason]) => (isTuple(reason) ? reason[0] : reason) === kind)
   // An overloaded provider might have accepted the call, and a schema says more than a provider that lacks the method.
   const [node, reason] = find(OVERLOADED) ?? find(INVALID) ?? refusals[0] ?? []

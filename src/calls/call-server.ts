@@ -26,8 +26,9 @@ export class CallServer {
     this.#served = served
   }
 
-  get calls(): IncomingCall[] {
-    return [...this.#callers.values()].flatMap(({ calls }) => calls.entries().map(({ value }) => value))
+  /** The calls that are waiting for a `concurrency` slot. */
+  get queued(): IncomingCall[] {
+    return this.#served.list().filter((call): call is IncomingCall => call instanceof IncomingCall && call.isQueued)
   }
 
   serve(service: Atom, handler: CallHandler): () => void {
@@ -101,7 +102,7 @@ export class CallServer {
     this.#isClosed = true
     if (!this.#hasServed) return
 
-    for (const call of this.calls) if (call.isQueued) call.refuse(UNAVAILABLE)
+    for (const call of this.queued) if (call.isQueued) call.refuse(UNAVAILABLE)
     for (const { peer, ours } of this.#served.core.peers.connectors) {
       if (ours) this.#transport.notify(peer, [CLOSED, this.#callers.get(peer)?.lastId ?? 0])
     }

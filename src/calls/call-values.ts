@@ -49,10 +49,18 @@ export function encodeCallValue(value: unknown, types: TypeRegistry | undefined)
 function adviceFor(error: EncodeError, value: unknown, types: TypeRegistry | undefined): string {
   if (error.message.startsWith('an instance of Promise ')) return 'Is an `await` missing?'
   if (error.message.startsWith('an instance of UploadedBytes ')) return 'Pass an uploaded file as its own argument.'
+  if (Symbol.asyncIterator in new Object(valueAt(value, error.path))) {
+    return 'A stream must be the whole result or a whole argument. Send the other fields separately, or as its first item.'
+  }
   if (types !== undefined && !types.sendsInstances && isSendableAsPlain(value, types)) {
     return "To send instances as plain objects, use startNode({ instances: 'json' }). To keep the class, register it in `types`."
   }
   return 'Convert it to plain data, or register its class in `types`.'
+}
+
+/** Follows the path of an `EncodeError`. Returns undefined if it leads through a `Map` or an unusual key. */
+function valueAt(value: unknown, path: string): unknown {
+  return (path.match(/[^.[\]]+/g) ?? []).reduce((outer, key) => (outer as Record<string, unknown>)?.[key], value)
 }
 
 function isSendableAsPlain(value: unknown, types: TypeRegistry): boolean {

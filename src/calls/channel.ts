@@ -7,7 +7,7 @@ import { type CallHandler, CallServer } from './call-server.ts'
 import { CallStats } from './call-stats.ts'
 import { IdMap } from './id-map.ts'
 import { OutlierDetector } from './outliers.ts'
-import { ServedCalls } from './served-calls.ts'
+import { methodsOf, ServedCalls } from './served-calls.ts'
 import { CallTransport } from './transport.ts'
 import * as wire from './wire.ts'
 
@@ -54,8 +54,9 @@ export class CallChannel implements NodeService {
     return this.#isClosed
   }
 
-  get busy(): boolean {
-    return this.#server.calls.some((call) => call.delaysLeave && call.scopeState !== 'streaming')
+  /** Whether a leaving node has to wait for a served call that is running, or cleaning up after its result or stream. */
+  get hasCalls(): boolean {
+    return this.served.some((call) => call.delaysLeave && call.scopeState !== 'streaming')
   }
 
   /**
@@ -64,12 +65,12 @@ export class CallChannel implements NodeService {
    */
   get hasTransfers(): boolean {
     if (this.callsToDrain > 0) return true
-    return this.#server.calls.some((call) => call.delaysLeave && call.scopeState === 'streaming')
+    return this.served.some((call) => call.delaysLeave && call.scopeState === 'streaming')
   }
 
   /** Makes callers send their queued calls to other providers, once this node has left its groups. */
   moveQueued(): void {
-    for (const call of this.#server.calls) if (call.isQueued && call.canMove?.()) call.refuse(wire.UNAVAILABLE)
+    for (const call of this.#server.queued) if (call.isQueued && call.canMove?.()) call.refuse(wire.UNAVAILABLE)
   }
 
   /** Passes the calls for a service to `handler`, until the returned function is called. */
@@ -120,14 +121,9 @@ export class CallChannel implements NodeService {
     for (const { value: call } of this.#attempts.entries()) if (call.node === peer) call.disconnected()
   }
 
-  leave(): void {
-    this.isLeaving = true
-  }
-
   /** The `module.method` of each served call whose code or cleanup is running. */
   get running(): string[] {
-    const calls = new Set([...this.#server.calls, ...this.served.erpc, ...this.served.closing.keys()])
-    return [...calls].filter(({ module }) => module !== '').map(({ method, module }) => `${module}.${method}`)
+    return methodsOf(this.served.list())
   }
 
   /**
@@ -136,7 +132,7 @@ export class CallChannel implements NodeService {
    */
   cancelRunning(): Promise<void> {
     this.#server.close()
-    for (const call of this.served.erpc) call.cancel()
+    for (const call of this.served.list()) call.cancel()
     return this.served.whenClosed()
   }
 

@@ -2,6 +2,7 @@ import { AsyncLocalStorage } from 'node:async_hooks'
 import { TsunagiError } from '../base/errors.ts'
 import { sharedAcrossCopies } from '../base/package-copies.ts'
 import type { IncomingUploads } from './incoming-uploads.ts'
+import type { SourceReader } from './streams.ts'
 
 /**
  * Values that travel with a call, such as a token or a request id, up to `limits.callMetaBytes`. Any node with the
@@ -77,6 +78,8 @@ export interface ServedCall extends ProviderCall {
   hasValidArgs: boolean | undefined
   /** See `CallScope.onEnd`. */
   onEnd(cleanup: () => unknown): void
+  /** Makes the call log the error if one of its streams fails to clean up. Returns `reader`. */
+  logCleanupFailure?(reader: SourceReader): SourceReader
   /** Calls `callback` whenever `remainingMs` grows or the call finishes, until the returned function is called. */
   watchDeadline?(callback: () => void): () => void
 }

@@ -19,6 +19,7 @@ export class ErpcCall extends ProviderScope {
   readonly method: string
   readonly caller: string
   readonly remainingMs = Number.POSITIVE_INFINITY
+  readonly countsTowardLimit = false
   /** Aborts when the process that runs the call exits. */
   readonly #exited: AbortSignal
 
@@ -28,7 +29,6 @@ export class ErpcCall extends ProviderScope {
     this.method = method
     this.caller = caller
     this.#exited = signal
-    served.erpc.add(this)
     this.onEnd(onAnyAbort([signal], (reason) => this.cancel(reason)))
     if (signal.aborted) this.cancel(signal.reason)
   }
@@ -53,7 +53,7 @@ export class ErpcCall extends ProviderScope {
 
       const result = await methods.apply(receiver, this, FROM_BEAM)
       if (!isAsyncIterable(result)) return withPlainInstances(result, types)
-      const stream = openSource(result)
+      const stream = this.logCleanupFailure(openSource(result))
       this.onEnd(stream.close)
       return await collectStream(toIterable(stream), limits.mailboxBytes, this.signal, types)
     } catch (error) {
@@ -67,9 +67,5 @@ export class ErpcCall extends ProviderScope {
       // A method that a shutdown has canceled may return half a result. Its caller must see the node go down instead.
       if (this.isCanceled) await abortable(new Promise(() => {}), this.#exited)
     }
-  }
-
-  protected finished(): void {
-    this.served.erpc.delete(this)
   }
 }

@@ -20,8 +20,6 @@ type Caller = CallerState<IncomingCall>
 export class IncomingCall extends ProviderScope {
   /** Whether the caller itself has canceled the call, rather than a lost connection. */
   isWithdrawn = false
-  /** Whether a leaving node waits for the call. */
-  delaysLeave = true
   /** Whether another node provides the module of a queued call. */
   canMove: (() => boolean) | undefined = undefined
   uploads: IncomingUploads | undefined = undefined
@@ -70,6 +68,15 @@ export class IncomingCall extends ProviderScope {
 
   get remainingMs(): number {
     return this.#expiresAt - this.#caller.core.options.clock.now()
+  }
+
+  get countsTowardLimit(): boolean {
+    return !this.isFinished && this.#caller.transport.isConnected(this.#caller.node)
+  }
+
+  /** Whether the caller would understand a `busy` refusal, and has not had one from this node for the call. */
+  get canTryElsewhere(): boolean {
+    return this.#message[13] !== true && this.#caller.transport.supports(this.#caller.node, 'busy-refusals')
   }
 
   watchDeadline(callback: () => void): () => void {
@@ -240,7 +247,7 @@ export class IncomingCall extends ProviderScope {
     this.cancel(undefined, this.#hasSentItems && !hasFailed ? SUCCEEDED : undefined)
   }
 
-  protected finished(): void {
+  protected override finished(): void {
     this.#caller.calls.delete(this.#id)
     this.#notifyDeadlineWatchers()
   }
@@ -261,7 +268,7 @@ export class IncomingCall extends ProviderScope {
     }
     const readAhead = this.#message[12]
     const windowItems = typeof readAhead === 'number' ? Math.min(readAhead, MAX_WINDOW_ITEMS) : WINDOW_ITEMS
-    const producer = new StreamProducer(openSource(source), sink, windowItems)
+    const producer = new StreamProducer(this.logCleanupFailure(openSource(source)), sink, windowItems)
     this.onEnd(() => producer.stop())
     this.returned()
     if (this.hasEnded) return

@@ -6,6 +6,7 @@ import type { NodeCore } from '../erlang/peers/node-core.ts'
 import { asIterable } from './call-promise.ts'
 import { type CallEnd, CallScope, type Failure } from './call-scope.ts'
 import type { CallSettings, OwningCall } from './call-settings.ts'
+import { reportCleanupFailure } from './cleanup-failures.ts'
 import type { CallInfo, CallMeta, Interceptor, ServedCall } from './current-call.ts'
 import { currentContext, keepContext, remainingMsOf } from './current-call.ts'
 import { noteCallFailure } from './errors.ts'
@@ -173,9 +174,15 @@ class InterceptedCall extends CallScope implements OwningCall {
 
   #own(stream: AsyncIterable<unknown>): unknown {
     streamOwners.set(stream, this.#own.bind(this))
+    if (stream instanceof CallIterator && stream.scope === undefined) this.#logCleanupFailure(stream.reader)
     if (!this.hasEnded) this.#streams = (this.#streams ?? new Set<typeof stream>()).add(stream)
     else if (!this.#isOpaque) closeUnread(stream)
     return stream
+  }
+
+  #logCleanupFailure(reader: SourceReader): SourceReader {
+    reader.onCleanupFailure ??= (error) => reportCleanupFailure(this.#target.core, this, error)
+    return reader
   }
 
   /** Keeps the scope open until the application has finished with the result, and returns what the application gets. */
@@ -192,7 +199,7 @@ class InterceptedCall extends CallScope implements OwningCall {
     }
 
     if (result instanceof CallIterator || nodeTypes.isGeneratorObject(result)) {
-      stream = new CallIterator(this.#follow(openSource(result)), this)
+      stream = new CallIterator(this.#follow(this.#logCleanupFailure(openSource(result))), this)
     } else if (isNodeStream(result)) result.once('close', finish)
     else this.#isOpaque = true
     this.startStreaming(stream)

@@ -2,7 +2,7 @@ import { bindContext } from '../base/async-context.ts'
 import { OptionError } from '../base/errors.ts'
 import { fn, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { type Interceptor, runDetached } from './current-call.ts'
-import { isAsyncIterable, openSource, streamOwners, toIterable } from './streams.ts'
+import { type CallIterator, isAsyncIterable, openSource, streamOwners, toIterable } from './streams.ts'
 
 /** What {@link guardCall} does when a call ends. */
 export interface CallGuard {
@@ -57,8 +57,12 @@ async function mapError(error: unknown, guard: CallGuard): Promise<unknown> {
 function guardStream(source: AsyncIterable<unknown>, guard: CallGuard): AsyncIterable<unknown> {
   const reader = openSource(source)
   let ended: Promise<unknown> | undefined
+  let hasSettled = false
   const end = (): Promise<unknown> => {
-    ended ??= reader.close().then(() => cleanUp(guard))
+    ended ??= reader
+      .close()
+      .then(() => cleanUp(guard))
+      .finally(() => (hasSettled = true))
     return ended
   }
 
@@ -78,7 +82,12 @@ function guardStream(source: AsyncIterable<unknown>, guard: CallGuard): AsyncIte
     if (step.done === true) await end()
     return step
   }
-  const guarded = toIterable({ next, close: bindContext(() => end().then(ignore, ignore)) })
+  const close = bindContext(async (): Promise<void> => {
+    // If the cleanup has already failed in a read, its error has replaced the stream's outcome.
+    const isReported = hasSettled
+    await end().catch((error) => isReported || guarded.reader.onCleanupFailure?.(error))
+  })
+  const guarded: CallIterator = toIterable({ next, close })
   // The interceptor may drop this stream, or wrap it in a generator that never starts.
   const own = streamOwners.get(source) ?? ignore
   streamOwners.set(guarded, own)

@@ -31,6 +31,8 @@ export interface Ticket {
   readonly lateAt: number
   /** Set by the limiter. */
   isStarted: boolean
+  /** Set by the limiter: whether the call has opened a stream, which keeps the slot. */
+  isStream: boolean
   /** Set by the limiter: the size of the arguments, if the call has to wait. */
   bytes: number
   /** Must not throw. */
@@ -52,6 +54,7 @@ export class ConcurrencyLimiter {
   readonly #waiting: Ticket[] = []
   readonly #slice = new TimeSlice()
   #running = 0
+  #streams = 0
   #waitingBytes = 0
   /** Whether `#drain` is running or scheduled. */
   #isDraining = false
@@ -65,6 +68,16 @@ export class ConcurrencyLimiter {
     this.#capacity = concurrency + checkQueue(queue ?? DEFAULT_QUEUE_PER_SLOT * concurrency, 'queue')
     this.#core = core
     this.#subject = subject
+  }
+
+  /** Whether a new call would have to wait, and streams, which callers do not count as load, are among the reasons. */
+  get isHeldByStreams(): boolean {
+    return this.#streams > 0 && this.#running >= this.#concurrency
+  }
+
+  markStream(ticket: Ticket): void {
+    ticket.isStream = true
+    this.#streams++
   }
 
   /** Returns whether a new call must be rejected, and if so tells the operator. */
@@ -86,6 +99,7 @@ export class ConcurrencyLimiter {
 
   /** Frees a call's slot, or its place in the queue. Call it once for each ticket. */
   remove(ticket: Ticket): void {
+    if (ticket.isStream) this.#streams--
     if (ticket.isStarted) this.#running--
     else {
       this.#waiting.splice(this.#waiting.indexOf(ticket), 1)

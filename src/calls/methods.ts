@@ -189,6 +189,7 @@ function bindStream(
   validate?: (item: unknown) => unknown,
 ): CallIterator {
   const reader = openSource(from)
+  call.logCleanupFailure?.(reader)
   const read = bindContext(() => invoke(reader.next, undefined, [], call) as Promise<IteratorResult<unknown>>)
   const readValid = async (): Promise<IteratorResult<unknown>> => {
     const step = await read()
@@ -201,7 +202,11 @@ function bindStream(
 
 /** Lets `guardCall` find the call that a result of `next` belongs to. */
 function withOwner(result: unknown, call: ServedCall): unknown {
-  if (result instanceof CallIterator) streamOwners.set(result, (guarded) => call.onEnd(guarded.reader.close))
+  if (!(result instanceof CallIterator)) return result
+  streamOwners.set(result, ({ reader }) => {
+    call.logCleanupFailure?.(reader)
+    call.onEnd(reader.close)
+  })
   return result
 }
 

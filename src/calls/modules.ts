@@ -20,7 +20,7 @@ import { MethodTable, PROVIDER_OPTIONS, type ProviderOptions } from './methods.t
 import { TypedCall } from './outgoing.ts'
 import { createProxy, resolveIdempotent } from './proxy.ts'
 import type { Callable, CheckedMethods, MethodSchemas, Remote } from './types.ts'
-import { EXPIRED, OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
+import { BUSY, EXPIRED, OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
 
 /** Providers join the group named after their module in this `pg` scope, where BEAM nodes can find them too. */
 const SCOPE = 'tsunagi'
@@ -183,8 +183,11 @@ export class ModuleDirectory {
         return members.length === 0 && this.#exposed.has(group) ? self : members
       },
       isEjected: (node) => this.#channel.outliers.isAvoided(methodKey, node),
-      explainAbsence: () =>
-        `none of the ${this.#core.nodes('connected').length} connected nodes has called expose({ ${module.name} })${this.#groups.explainUnused('module', module.name)}`,
+      explainAbsence: () => {
+        const { name } = module
+        const hint = this.#groups.explainUnused('module', name) || `; expose('${name}', …) serves only node.rpc`
+        return `none of the ${this.#core.nodes('connected').length} connected nodes has called expose({ ${name} })${hint}`
+      },
     }
   }
 
@@ -228,6 +231,12 @@ export class ModuleDirectory {
     }
   }
 
+  #hasOtherProvider(module: Term): boolean {
+    return this.#openScope()
+      .members(module)
+      .some(({ nodeAtom }) => nodeAtom !== this.#core.self)
+  }
+
   #handle(call: IncomingCall): void {
     const module = this.#exposed.get(call.target)
     if (module === undefined) return call.refuse(UNAVAILABLE)
@@ -237,8 +246,9 @@ export class ModuleDirectory {
     if (call.stats === undefined) call.refuse(UNDEF)
     else if (limiter === undefined) call.runAndReply(methods, receiver, errors)
     else if (limiter.rejects()) call.refuse(OVERLOADED)
+    else if (limiter.isHeldByStreams && call.canTryElsewhere && this.#hasOtherProvider(call.target)) call.refuse(BUSY)
     else {
-      call.canMove = () => this.#openScope().members(call.target).length > 0
+      call.canMove = () => this.#hasOtherProvider(call.target)
       call.waitFor(limiter, () =>
         call.remainingMs > 0 ? call.runAndReply(methods, receiver, errors) : call.refuse(EXPIRED),
       )
@@ -291,6 +301,6 @@ class ModuleCall extends TypedCall implements BalancedCall {
 
   attempt(node: Atom): void {
     this.pool.sending(node)
-    this.sendTo(node, SERVICE, this.pool.module)
+    this.sendTo(node, SERVICE, this.pool.module, this.refusals?.get(node) === BUSY)
   }
 }

@@ -16,6 +16,7 @@ import { CANCELED, type CallEnd, CallScope, SUCCEEDED } from './call-scope.ts'
 import type { CallSettings, InheritedDeadline } from './call-settings.ts'
 import { encodeCallValue, explainUnsendable } from './call-values.ts'
 import type { CallChannel, TrackedCall } from './channel.ts'
+import { noteCanceledCall } from './cleanup-failures.ts'
 import { remainingMsOf } from './current-call.ts'
 import { noteCallFailure, restoreError } from './errors.ts'
 import { StreamConsumer, WINDOW_ITEMS } from './flow-control.ts'
@@ -194,8 +195,12 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
     return asIterable(promise)
   }
 
-  /** Starts an attempt, and lets the previous one run on. Returns false if the node is not connected. */
-  sendTo(node: Atom, service: Atom, target: Term): boolean {
+  /**
+   * Starts an attempt, and lets the previous one run on. Returns false if the node is not connected.
+   *
+   * @param insists whether the node must queue the call, which it has refused as `busy` before
+   */
+  sendTo(node: Atom, service: Atom, target: Term, insists = false): boolean {
     const { transport } = this.#channel
     if (!transport.isConnected(node)) return false
     if (this.isSettled) return true
@@ -234,7 +239,8 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
         meta ?? 0,
       ]
       if (this.#uploads !== undefined) message.push(exact(this.#uploads.headers))
-      if (readAhead !== WINDOW_ITEMS) message.push(...(this.hasUploads ? [readAhead] : [0, readAhead]))
+      if (readAhead !== WINDOW_ITEMS || insists)
+        message.push(...(this.hasUploads ? [readAhead] : [0, readAhead]), insists)
       transport.send(node, message)
     } catch (error) {
       this.#endAttempt(false)
@@ -307,6 +313,9 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
 
   /** Fails the call with the error of a signal or a source, which belongs to the application and stays unchanged. */
   #giveUp(error: unknown, isAborted = false): void {
+    // A call that was given a signal as an argument is meant to be canceled.
+    const isInherited = this.#signalPositions === undefined && this.#signals.some(({ reason }) => reason === error)
+    if (isInherited && !this.isSettled) noteCanceledCall(error, `${this.module}.${this.method}`)
     this.finish({ outcome: isAborted ? outcomeOf(error, true) : 'error', failure: { error } })
   }
 

@@ -4,10 +4,12 @@ import { nextTurn } from '../base/turn.ts'
 import type { Term } from '../erlang/term/index.ts'
 import { CANCELED, type CallEnd, CallScope, type Failure } from './call-scope.ts'
 import type { MethodStats } from './call-stats.ts'
+import { reportCleanupFailure } from './cleanup-failures.ts'
 import type { CallMeta, ServedCall } from './current-call.ts'
 import { isRegisteredError } from './errors.ts'
 import type { ConcurrencyLimiter, Ticket } from './limiter.ts'
-import type { ServedCalls } from './served-calls.ts'
+import type { ServedCalls, ServedEntry } from './served-calls.ts'
+import type { SourceReader } from './streams.ts'
 
 /**
  * A call on its provider, whichever protocol it has arrived by; see `call-scope.ts`. Interceptors get this object and
@@ -20,10 +22,14 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
   abstract readonly actorId: string | undefined
   abstract readonly method: string
   abstract readonly remainingMs: number
+  /** Whether the call counts toward its caller's `limits.spawnedPerPeer`. */
+  abstract readonly countsTowardLimit: boolean
   args: readonly unknown[]
   hasValidArgs: boolean | undefined = undefined
   /** Whether the caller has stopped waiting. */
   isCanceled = false
+  /** Whether a leaving node waits for the call. */
+  delaysLeave = true
   /** Set by the handler once it has found the method. */
   stats: MethodStats | undefined = undefined
   /** On the node's clock. */
@@ -31,6 +37,7 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
   /** When the method started. Set only while the node measures the durations of its handlers. */
   protected ranAt: number | undefined = undefined
   readonly #served: ServedCalls
+  readonly #entry: ServedEntry
   #meta: CallMeta | undefined
   #ticket: Ticket | undefined
   #controller: AbortController | undefined
@@ -40,6 +47,7 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
   constructor(served: ServedCalls, args: readonly unknown[], now: number, meta?: CallMeta) {
     super()
     this.#served = served
+    this.#entry = served.add(this)
     this.args = args
     this.arrivedAt = now
     this.#meta = meta
@@ -85,7 +93,7 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
   /** Calls `start` when the limiter has a free slot, unless the call ends first. */
   waitFor(limiter: ConcurrencyLimiter, start: () => void): void {
     const lateAt = this.#served.core.options.clock.now() + this.remainingMs / 2
-    this.#ticket = { limiter, start, isStarted: false, bytes: 0, lateAt }
+    this.#ticket = { limiter, start, isStarted: false, bytes: 0, lateAt, isStream: false }
     limiter.add(this.#ticket, this.args)
   }
 
@@ -102,7 +110,7 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
     if (this.hasEnded) return
     super.finish(end)
     if (this.scopeState === 'closed') return
-    this.#served.addClosing(this)
+    this.#served.watchClosing(this.#entry)
     if (this.isCanceled || end.outcome === 'ok') return
 
     // A method that has failed closes in this turn, and the nested calls that it has left running must go on. Otherwise
@@ -114,11 +122,21 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
     })
   }
 
+  protected override startStreaming(): void {
+    super.startStreaming()
+    this.#ticket?.limiter.markStream(this.#ticket)
+  }
+
+  logCleanupFailure(reader: SourceReader): SourceReader {
+    reader.onCleanupFailure ??= (error) => reportCleanupFailure(this.#served.core, this, error)
+    return reader
+  }
+
   /** Notes that the method has returned or thrown, or will never run. Idempotent. */
   protected returned(): void {
     if (this.#hasReturned) return
     this.#hasReturned = true
-    if (this.hasEnded) this.finished()
+    if (this.hasEnded) this.finished?.()
     this.dropHold()
   }
 
@@ -130,7 +148,7 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
 
   protected ended(end: CallEnd): void {
     this.#account(end)
-    if (this.#hasReturned) this.finished()
+    if (this.#hasReturned) this.finished?.()
   }
 
   /** The one place where a provider's metrics and problem reports learn about a call. Every call is timed. */
@@ -152,10 +170,10 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
   }
 
   /** Runs once, when `isFinished` becomes true. Only cleanups may still be running. */
-  protected abstract finished(): void
+  protected finished?(): void
 
   protected override closed(): void {
-    this.#served.removeClosing(this)
+    this.#served.remove(this.#entry)
     this.freeSlot()
   }
 

@@ -9,19 +9,39 @@ const CHECK_INTERVAL_MS = 1000
 const LOG_INTERVAL_MS = 60_000
 const ADVICE = "Make the method stop when the call's signal aborts, and read uploads with pipeline() instead of pipe()."
 
-type Call = ServedCall & { readonly holdsSlot: boolean; cancel(): void }
+interface Call extends ServedCall {
+  readonly holdsSlot: boolean
+  readonly countsTowardLimit: boolean
+  readonly delaysLeave: boolean
+  cancel(): void
+}
 
-/** What the calls that a node serves share, whichever protocol they have arrived by. */
+/** A call's place in {@link ServedCalls}. */
+export interface ServedEntry {
+  readonly call: Call
+  /** When the call entered `closing`, if its code was still running then. On the node's clock. */
+  endedAt: number | undefined
+  earlier: ServedEntry | undefined
+  later: ServedEntry | undefined
+}
+
+/** The `module.method` of each call whose code has started. One that is queued, or in an actor's mailbox, has no module. */
+export function methodsOf(calls: readonly Call[]): string[] {
+  return calls.filter(hasStarted).map(({ method, module }) => `${module}.${method}`)
+}
+
+function hasStarted(call: Call): boolean {
+  return call.module !== ''
+}
+
+/**
+ * The calls that a node serves, whichever protocol they have arrived by. A call is in this set from its arrival until it
+ * is `closed`, and a leaving node waits on it. It is a linked list, because a `Set` would rehash constantly.
+ */
 export class ServedCalls {
   readonly core: NodeCore
   readonly failures: FailingMethods
-  /** The unfinished calls through `erpc`. Typed calls are listed by their `CallerState`. */
-  readonly erpc = new Set<Call>()
-  /**
-   * When each `closing` call ended, oldest first. A shutdown waits for these calls, and the operator is told about those
-   * that are stuck. A stuck call without a slot is then forgotten, because nothing bounds their number.
-   */
-  readonly closing = new Map<Call, number>()
+  #newest: ServedEntry | undefined
   /** By method. */
   readonly #loggedAt = new Map<string, number>()
   readonly #waiters: (() => void)[] = []
@@ -32,20 +52,51 @@ export class ServedCalls {
     this.failures = new FailingMethods(core)
   }
 
-  addClosing(call: Call): void {
-    // A call that is still in an actor's mailbox has no code to wait for.
-    if (call.module === '') return
-    this.closing.set(call, this.core.options.clock.now())
+  add(call: Call): ServedEntry {
+    const earlier = this.#newest
+    const entry = { call, endedAt: undefined, earlier, later: undefined }
+    if (earlier !== undefined) earlier.later = entry
+    this.#newest = entry
+    return entry
+  }
+
+  /** Idempotent. */
+  remove(entry: ServedEntry): void {
+    const { earlier, later } = entry
+    if (later !== undefined) later.earlier = earlier
+    else if (this.#newest === entry) this.#newest = earlier
+    if (earlier !== undefined) earlier.later = later
+    // The application may keep the call, which must not keep its neighbors alive.
+    entry.earlier = entry.later = undefined
+    if (this.#waiters.length > 0 && !this.some(hasStarted)) for (const resolve of this.#waiters.splice(0)) resolve()
+  }
+
+  some(matches: (call: Call) => boolean): boolean {
+    for (let entry = this.#newest; entry !== undefined; entry = entry.earlier) if (matches(entry.call)) return true
+    return false
+  }
+
+  /** Returns a copy, oldest first. */
+  list(): Call[] {
+    return this.#entries().map(({ call }) => call)
+  }
+
+  /** Resolves when no call has code or a cleanup that is running. */
+  async whenClosed(): Promise<void> {
+    if (this.some(hasStarted)) await new Promise<void>((resolve) => this.#waiters.push(resolve))
+  }
+
+  /** Tells the operator if a call that has ended takes long to close. */
+  watchClosing(entry: ServedEntry): void {
+    if (!hasStarted(entry.call)) return
+    entry.endedAt = this.core.options.clock.now()
     this.#timer ??= this.#checkLater()
   }
 
-  removeClosing(call: Call): void {
-    const wasLast = this.closing.size > 0 && this.closing.delete(call) && this.closing.size === 0
-    if (wasLast) for (const resolve of this.#waiters.splice(0)) resolve()
-  }
-
-  async whenClosed(): Promise<void> {
-    if (this.closing.size > 0) await new Promise<void>((resolve) => this.#waiters.push(resolve))
+  #entries(): ServedEntry[] {
+    const entries: ServedEntry[] = []
+    for (let entry = this.#newest; entry !== undefined; entry = entry.earlier) entries.push(entry)
+    return entries.reverse()
   }
 
   #checkLater(): Timer {
@@ -55,8 +106,10 @@ export class ServedCalls {
   #check(): void {
     const { clock, logger } = this.core.options
     const now = clock.now()
-    for (const [call, endedAt] of this.closing) {
-      if (now - endedAt < STUCK_AFTER_MS) break
+    const closing = this.#entries().filter(({ endedAt }) => endedAt !== undefined)
+    for (const entry of closing) {
+      const { call, endedAt = now } = entry
+      if (now - endedAt < STUCK_AFTER_MS) continue
       const subject = `${call.module}.${call.method}`
       const slot = call.holdsSlot ? ', and holds a `concurrency` slot' : ''
       const message = `a ${call.isCanceled ? 'canceled' : 'finished'} call to ${subject} has not stopped after 10 s${slot}`
@@ -69,7 +122,8 @@ export class ServedCalls {
         ttl: 3 * CHECK_INTERVAL_MS,
       }
       if (call.holdsSlot) this.core.processes.conditions.report(condition)
-      else this.removeClosing(call)
+      // The call may never close, and nothing else would bound the number of such calls.
+      else if (!call.countsTowardLimit) this.remove(entry)
 
       // An interceptor may have left the method running on purpose.
       if (!call.isCanceled && !call.holdsSlot) continue
@@ -78,6 +132,6 @@ export class ServedCalls {
       this.#loggedAt.set(subject, endedAt)
       logger.warn({ method: subject }, `${message}. ${ADVICE}`)
     }
-    this.#timer = this.closing.size === 0 ? undefined : this.#checkLater()
+    this.#timer = closing.length === 0 ? undefined : this.#checkLater()
   }
 }

@@ -21,10 +21,11 @@ export interface SourceReader {
   /** @param iterator the {@link CallIterator} that is being read, if any */
   next(iterator?: unknown): Promise<IteratorResult<unknown>>
   /**
-   * Stops the source unless it is exhausted, and resolves when it has cleaned up. Idempotent. The consumer is gone by then,
-   * so a failed cleanup is ignored.
+   * Stops the source unless it is exhausted, and resolves when it has cleaned up. Idempotent. Never rejects.
    */
   close(): Promise<void>
+  /** Set by the reader's owner. Gets what the source throws after `close`, when its consumer has gone. */
+  onCleanupFailure?: ((error: unknown) => void) | undefined
 }
 
 /**
@@ -86,16 +87,26 @@ function claimSource(source: AsyncIterable<unknown>, isUpload: boolean): SourceR
     await iterator.return?.()
     await (source as Partial<AsyncDisposable>)[Symbol.asyncDispose]?.()
   }
-  return createReader(() => iterator.next(), close)
+  return createReader(() => iterator.next(), close, true)
 }
 
 const EXHAUSTED = Promise.resolve()
 
-function createReader(read: SourceReader['next'], close: SourceReader['close']): SourceReader {
+/** @param cleansUpInRead whether a pending read may be running the source's cleanup, as a generator's `finally` block */
+function createReader(read: SourceReader['next'], close: SourceReader['close'], cleansUpInRead = false): SourceReader {
   let closed: Promise<void> | undefined
-  return {
+  let hasFailed = false
+  const reader: SourceReader = {
+    onCleanupFailure: undefined,
     async next() {
-      const step = await read()
+      let step: IteratorResult<unknown>
+      try {
+        step = await read()
+      } catch (error) {
+        if (cleansUpInRead && closed !== undefined) reader.onCleanupFailure?.(error)
+        else hasFailed = true
+        throw error
+      }
       if (step.done !== true) return step
       closed ??= EXHAUSTED
       // Most sources end normally when they are closed, and an interceptor might then cache or commit half a result.
@@ -103,10 +114,12 @@ function createReader(read: SourceReader['next'], close: SourceReader['close']):
       return step
     },
     close() {
-      closed ??= close().catch(() => {})
+      // A web stream that has failed repeats its error, which its consumer has already got.
+      closed ??= close().catch((error) => void (hasFailed || reader.onCleanupFailure?.(error)))
       return closed
     },
   }
+  return reader
 }
 
 /**

@@ -58,7 +58,7 @@ export class CallTransport {
   }
 
   /** See `wire.ts` for what each feature adds. */
-  supports(node: Atom, feature: 'call-context' | 'uploads' | 'stream-batches'): boolean {
+  supports(node: Atom, feature: 'call-context' | 'uploads' | 'stream-batches' | 'busy-refusals'): boolean {
     return node === this.#core.self || this.#core.peers.linkTo(node)?.supports(feature) === true
   }
 

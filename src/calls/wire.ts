@@ -2,7 +2,7 @@
 // stay in order. The caller chooses the id, which increases with every attempt.
 //
 //   caller to callee
-//     [call, Id, Service, Target, Method, Args, Signals, TraceToken, StartedAt, Timeout, Meta, Uploads, ReadAhead]
+//     [call, Id, Service, Target, Method, Args, Signals, TraceToken, StartedAt, Timeout, Meta, Uploads, ReadAhead, Insists]
 //     [chunk, Id, Index, Value]  an item of the upload in the argument with that index
 //     [uploaded, Id, Index]  ends that upload; if its source fails, the call is canceled instead
 //     [ack, Id, Count]       the consumer has read Count more items
@@ -24,6 +24,7 @@
 // Only nodes that list the feature `call-context` know StartedAt, Timeout, Meta, `time`, `ask_time` and `delayed`.
 // Only nodes that list `uploads` know Uploads, `chunk`, `uploaded` and `pull`.
 // Only nodes that list `stream-batches` know ReadAhead, and read further Values at the end of `item` and `chunk`.
+// Only nodes that list `busy-refusals` know Insists and the refusal `busy`.
 //
 // Receivers ignore unknown messages and additional elements, so later versions can add both. Messages are lists
 // because an array is cheaper to create than a tuple.
@@ -84,6 +85,8 @@ export const UNDEF = atom('undef')
 export const SYSTEM_LIMIT = atom('system_limit')
 /** Refusal: the provider's queue is full. */
 export const OVERLOADED = atom('overloaded')
+/** Refusal: the call would wait for a slot, and streams hold some. The provider queues it if the caller insists. */
+export const BUSY = atom('busy')
 /** Refusal: the deadline has passed, by the provider's estimate. */
 export const EXPIRED = atom('expired')
 /** Refusal, as `{invalid, Error}`: the method's schema has rejected the arguments. */

@@ -1,8 +1,10 @@
 // The part that every node plays in its shutdown: its connections, processes and calls.
 import type { CallChannel } from '../calls/channel.ts'
+import { methodsOf } from '../calls/served-calls.ts'
 import type { Mesh } from '../erlang/kernel/mesh/mesh.ts'
+import type { PgScopeRegistry } from '../erlang/kernel/pg/pg-scope.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
-import { Shutdown, type ShutdownParticipant } from './shutdown.ts'
+import { Shutdown, type ShutdownParticipant, WITHDRAW_MS } from './shutdown.ts'
 
 /** How often a leaving node looks for unresponsive peers. */
 const SILENT_PEERS_CHECK_MS = 1500
@@ -18,18 +20,20 @@ export function createShutdown(core: NodeCore, mesh: Mesh, calls: CallChannel): 
   const hasOutput = (): boolean => [...core.peers.links].some(({ stats }) => stats.queuedBytes > 0)
   shutdown.add({ has: (kind) => (kind === 'call' && core.busy) || (kind === 'output' && hasOutput()) })
   shutdown.add({
-    has: (kind) => kind === 'transfer' && calls.hasTransfers,
+    has: (kind) => (kind === 'call' && calls.hasCalls) || (kind === 'transfer' && calls.hasTransfers),
     advance: () => shutdown.movesQueuedCalls && calls.moveQueued(),
   })
   shutdown.add(silentPeerReporter(core))
 
   const cancelCalls = (): Promise<void> => {
-    const { running } = calls
+    // A call that is only cleaning up is not canceled, and may yet finish.
+    const unfinished = calls.served.list().filter((call) => !call.isFinished)
+    const names = methodsOf(unfinished)
     const what =
-      running.length > 0
+      names.length > 0
         ? 'calls were canceled'
         : 'outgoing calls, global transactions, or calls to GenServers and RPC functions, had not finished'
-    if (core.busy || calls.hasTransfers) shutdown.cutShort(what, running)
+    if (core.busy || calls.hasTransfers || unfinished.some((call) => call.delaysLeave)) shutdown.cutShort(what, names)
     return calls.cancelRunning()
   }
   shutdown.during('cancel', cancelCalls, () => shutdown.cutShort('canceled calls did not stop in time', calls.running))
@@ -37,6 +41,15 @@ export function createShutdown(core: NodeCore, mesh: Mesh, calls: CallChannel): 
   const onKill = (): boolean => shutdown.cutShort('GenServers were killed')
   shutdown.during('servers', () => core.processes.stopServers(shutdown.serversMs, onKill))
   return shutdown
+}
+
+/** Stops new work from reaching a node. Its connections stay up, and running work can still use them. */
+export function withdrawNode(core: NodeCore, calls: CallChannel, pg: PgScopeRegistry, mesh: Mesh): Promise<void> {
+  core.peers.leave()
+  calls.isLeaving = true
+  pg.withdraw()
+  mesh.leave()
+  return core.stopListening(WITHDRAW_MS)
 }
 
 /** Names each unresponsive peer once if leaving takes long. */

@@ -27,10 +27,10 @@ import type { MonitorNodesOptions, NodeEvent } from '../erlang/peers/node-report
 import { type PeerInfo, peerInfo } from '../erlang/peers/peers.ts'
 import { syncNodes } from '../erlang/peers/sync-nodes.ts'
 import { type Atom, atom } from '../erlang/term/index.ts'
+import { withdrawNode } from './core-shutdown.ts'
 import { NodeCalls } from './node-calls.ts'
 import { type ReadinessOptions, unreadyReason } from './readiness.ts'
 import type { ServiceHost } from './service-host.ts'
-import { WITHDRAW_MS } from './shutdown.ts'
 
 export type { NodeResources as Foundation } from '../erlang/peers/node-core.ts'
 export type { LocalNodeEvents } from '../erlang/peers/node-reports.ts'
@@ -430,9 +430,6 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
   /** Resolves when all messages that were waiting for discovery have been sent. */
   protected async flush(): Promise<void> {}
 
-  /** Called during a graceful shutdown, so that subclasses can stop discovery. */
-  protected withdraw(): void {}
-
   /** Disconnects from all nodes, stops all processes, and releases the node's name and port. Idempotent. */
   close(): Promise<void> {
     const { shutdown } = this.services.host
@@ -452,16 +449,15 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
   #leave(deadlineMs: number | undefined): Promise<void> {
     if (this.closed) return this.close()
 
-    const { shutdown } = this.services.host
+    const { host, mesh, pg } = this.services
+    const { shutdown } = host
     shutdown.during(
       'flush',
       () => this.flush(),
       () => shutdown.cutShort('broadcasts may not have been sent'),
     )
-    shutdown.during('withdraw', async () => {
-      this.withdraw()
-      await this.core.withdraw(WITHDRAW_MS)
-    })
+    // This participant is added last, so the peers' confirmation also covers what the others send in that phase.
+    shutdown.during('withdraw', () => withdrawNode(this.core, host.calls, pg, mesh))
     return shutdown.run(deadlineMs, () => this.close())
   }
 }

@@ -15,7 +15,8 @@ const PHASES = [
   // The deadline starts. Broadcasts that were waiting for discovery are sent.
   'flush',
   // The node tells its peers, frees its name, groups and port, and closes its actors' sockets. From now on, it
-  // dials the new nodes that its peers report, because they cannot dial it.
+  // dials the new nodes that its peers report, because they cannot dial it. Withdrawing stops only new work:
+  // `docs/shutdown-guarantees.md` lists what running work can use, and until when.
   'withdraw',
   // Running work finishes, actors stop, and stores start copying. The last host of a class still runs new calls.
   'drain',
@@ -28,7 +29,7 @@ const PHASES = [
   'handover',
   // The remaining calls are canceled. Their cleanup can use stores and other nodes, but not this node's actors.
   'cancel',
-  // The node's own work is over. A member stays while other leaving nodes need its vote.
+  // The node's own work is over, so its subscriptions stop receiving. A member stays while other leaving nodes need its vote.
   'quorum',
   // Services, which other leaving nodes could use until now, finish their handlers and take no more remote calls.
   'services',
@@ -72,7 +73,7 @@ export type WorkKind =
   | 'background'
   /** An operation that belongs to the current phase: see {@link Shutdown.during}. */
   | 'step'
-  /** Incoming calls without a result, busy GenServers and `global` transactions. */
+  /** Incoming calls that are running or cleaning up, busy GenServers and `global` transactions. */
   | 'call'
   /** Open result streams, and outgoing calls from before the withdrawal. They get as long as calls, but protect no lock. */
   | 'transfer'

@@ -2,6 +2,7 @@ import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { warnAboutUnknownEvents } from '../base/events.ts'
+import { BEFORE_WITHDRAWAL } from '../base/internal-protocol.ts'
 import { instance, integer, plainObject, rejectUnknownOptions, string } from '../base/options.ts'
 import { deferred, WAIT_OPTIONS, type WaitOptions } from '../base/wait.ts'
 import { checkSchema, type StandardSchemaV1 } from '../erlang/kernel/rpc/schema.ts'
@@ -379,14 +380,19 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     await this.#engine.flush?.()
   }
 
+  /** @internal Emits `leaving`. Subscriptions keep receiving. */
+  announceLeaving(): void {
+    this.#reports.leaving()
+  }
+
   /**
-   * Tells other nodes to stop sending messages here. Broadcasts of this node are still sent. Called when the node
-   * leaves, before `close`. Idempotent.
+   * Tells other nodes to stop sending messages here. Broadcasts of this node are still sent. A leaving node does this
+   * once its calls have finished. Idempotent.
    */
   withdraw(): void {
     if (this.#withdrawn || this.#closed) return
     this.#withdrawn = true
-    this.#reports.leaving()
+    this.#announceWithdrawal()
     this.#engine.withdraw?.()
   }
 
@@ -401,8 +407,14 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     return this.#closing
   }
 
-  async #close(): Promise<void> {
+  #announceWithdrawal(): void {
+    const emitter = this as EventEmitter
     this.#reports.leaving()
+    emitter.emit(BEFORE_WITHDRAWAL)
+  }
+
+  async #close(): Promise<void> {
+    this.#announceWithdrawal()
     this.#presences.close()
     this.#closed = true
     this.#onClose()

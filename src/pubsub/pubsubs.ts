@@ -20,6 +20,15 @@ export class PubSubs {
     this.#host = host
     // Close before the node closes its connections, so that pending broadcasts are still sent.
     internalsOf(host).closeFirst(() => this.close())
+
+    const { shutdown } = internalsOf(host)
+    shutdown.during('withdraw', async () => {
+      for (const pubsub of this.#open.values()) pubsub.announceLeaving()
+    })
+    // A running call, or the cleanup of a canceled one, may be waiting for a broadcast.
+    shutdown.during('quorum', async () => {
+      for (const pubsub of this.#open.values()) pubsub.withdraw()
+    })
   }
 
   /**
@@ -47,11 +56,6 @@ export class PubSubs {
   /** Resolves when all broadcasts have been sent. */
   async flush(): Promise<void> {
     await Promise.all(Array.from(this.#open.values(), (pubsub) => pubsub.flush()))
-  }
-
-  /** Called when the node leaves the cluster, before `close`. */
-  withdraw(): void {
-    for (const pubsub of this.#open.values()) pubsub.withdraw()
   }
 
   async close(): Promise<void> {

@@ -187,6 +187,7 @@ export class TsunagiNode extends LocalNode {
   protected constructor(foundation: Foundation, observable: Observable | undefined, storeDefaults: StoreDefaults = {}) {
     super(foundation)
     this.#topologies = new Topologies(internalsOf(this))
+    internalsOf(this).shutdown.during('withdraw', async () => this.#topologies.close())
     this.#pubsubs = new PubSubs(this)
     this.#stores = new Stores(this, storeDefaults, mesh())
     const observe = async (): Promise<string> => (await import('../observe/relayed-problems.ts')).answerProblems(this)
@@ -391,11 +392,6 @@ export class TsunagiNode extends LocalNode {
     // Adapters batch their messages until the end of the current event loop turn.
     await yieldToEventLoop()
     await this.#pubsubs.flush()
-  }
-
-  protected override withdraw(): void {
-    this.#topologies.close()
-    this.#pubsubs.withdraw()
   }
 
   override close(): Promise<void> {

@@ -1,4 +1,6 @@
+import { Readable } from 'node:stream'
 import { expect, it } from 'vitest'
+import { silentLogger } from '../../src/index.ts'
 import { startCluster } from '../../src/testing/index.ts'
 
 it('rejects an instance that is exposed without a name, instead of exposing its fields', async () => {
@@ -22,4 +24,26 @@ it('rejects a proxy as an argument, instead of sending an empty object', async (
   for (const proxy of [remote, node.proxy(node.name, 'mirror'), node.actor('Room', 'lobby')]) {
     await expect(remote.echo(proxy as never)).rejects.toMatchObject({ code: 'ERR_ENCODE' })
   }
+})
+
+it('explains that a proxy cannot call functions that were exposed under a name', async () => {
+  await using cluster = await startCluster(1)
+  const [node] = cluster.nodes
+  const calc = { zero: () => 0 }
+  node.expose('calc', calc)
+
+  await expect(node.proxy<typeof calc>('calc', { timeout: 20 }).zero()).rejects.toThrow(
+    "expose({ calc }); expose('calc', …) serves only node.rpc",
+  )
+})
+
+it('explains that a stream cannot be a field of a result or an argument', async () => {
+  await using cluster = await startCluster(1, { logger: silentLogger })
+  const [node] = cluster.nodes
+  const files = { get: (_options?: unknown): unknown => ({ body: Readable.from(['a']) }) }
+  node.expose({ files })
+  const remote = node.proxy<typeof files>('files')
+
+  await expect(remote.get()).rejects.toThrow('A stream must be the whole result')
+  await expect(remote.get({ body: new ReadableStream() })).rejects.toThrow('A stream must be the whole result')
 })

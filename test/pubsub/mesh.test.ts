@@ -352,7 +352,7 @@ describe('a pub/sub over the mesh', () => {
     expect(scope.closed).toBe(false)
   })
 
-  it('receives nothing after its node announces that it is leaving, and can still send', async () => {
+  it('can still send when its node announces that it is leaving, and then leaves', async () => {
     const [a, b] = await together(2)
     const [pa, pb] = [a!.pubsub(NAME), b!.pubsub(NAME)]
     const inbox = new Inbox(pb, 't')

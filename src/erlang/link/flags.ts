@@ -168,6 +168,8 @@ export const FEATURES: readonly string[] = [
   'uploads',
   // Several stream items in one message, and the `readAhead` option; see `calls/flow-control.ts`.
   'stream-batches',
+  // A provider whose slots are held by streams sends a call on to the others; see `calls/balancer.ts`.
+  'busy-refusals',
   // Traces of any length. Version 0.2.0 nodes check for this feature.
   'long-traces',
   // Stores exchange messages only with nodes that list this feature. Version 0.1.0 uses a different message format.

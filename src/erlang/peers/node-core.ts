@@ -102,8 +102,6 @@ export interface NodeService {
   readonly busy?: boolean
   /** Whether the service expects to learn about more nodes from its peers. */
   readonly isLearning?: boolean
-  /** Called when the node starts leaving the cluster. Links stay up until running calls have finished. */
-  leave?(): Promise<void> | void
   /** Called before the node closes, to finish any work that needs links or other services. Must not reject. */
   beforeClose?(): Promise<void> | undefined
   /** The node is closing. Processes still run and links are still up, but `up` and `down` are no longer called. */
@@ -248,16 +246,10 @@ export class NodeCore {
     return this.processes.serving || this.#services.some(({ busy }) => busy)
   }
 
-  /**
-   * Leaves the cluster, but keeps the links up: processes leave their groups, the node's
-   * name and port are released, and only nodes that start later are dialed. Resolves once the peers know that this node
-   * is leaving and everything they sent earlier has arrived.
-   */
-  async withdraw(timeoutMs: number): Promise<void> {
-    this.peers.leave()
-    const left = this.#services.toReversed().map((service) => service.leave?.())
+  /** Frees the node's name and port. Resolves once the peers have read everything so far, and their replies have arrived. */
+  async stopListening(timeoutMs: number): Promise<void> {
     this.listener.close()
-    await Promise.all([...left, this.#flushed(timeoutMs), this.endpoint.close()])
+    await Promise.all([this.#flushed(timeoutMs), this.endpoint.close()])
   }
 
   /** Checks whether a peer is reachable and accepts this node, like `net_adm:ping/1`. */

@@ -311,6 +311,7 @@ class Workers {
     const group = member === 0 ? this.#names.first : this.#names.numbered(member)
     const { host, terms } = this.#context
     const worker = internalsOf(host).serve(group.name, terms, this.#handler)
+    worker.servesWhileLeaving = true
     this.#processes.push(worker)
     this.#scope.join(group, worker.pid)
   }

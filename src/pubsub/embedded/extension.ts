@@ -48,6 +48,7 @@ export class TsunagiExtension {
     this.#scope = scope
     this.#release = release
     this.#process = internalsOf(host).serve(undefined, { binaries: 'auto', maps: 'auto' }, () => {})
+    this.#process.servesWhileLeaving = true
     this.#process.callHandler = (request) => this.#handleCall(request)
 
     const joined = (group: Term, pids: readonly Pid[]): void => {

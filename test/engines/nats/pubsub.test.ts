@@ -456,7 +456,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
     expect(lost.reduce((sum, { count }) => sum + count, 0)).toBeGreaterThan(0)
   })
 
-  it('receives nothing after its node announces that it is leaving, and still sends', async () => {
+  it('can still send when its node announces that it is leaving, and then leaves', async () => {
     await using scene = await NatsFixture.create()
     const [node, b] = await Promise.all([scene.cluster.start('a'), scene.pubsub('b')])
     const a = node.pubsub('MyApp.PubSub', { engine: nats({ servers: scene.server.address }) })
