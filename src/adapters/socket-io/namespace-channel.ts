@@ -1,7 +1,8 @@
+import type { EventEmitter } from 'node:events'
 import { systemClock } from '../../base/clock.ts'
 import { estimateBytes } from '../../base/estimate-bytes.ts'
 import { addListeners } from '../../base/events.ts'
-import { INTERNAL_PROTOCOL } from '../../base/internal-protocol.ts'
+import { BEFORE_WITHDRAWAL, INTERNAL_PROTOCOL } from '../../base/internal-protocol.ts'
 import { type Logger, stderrLogger } from '../../base/logger.ts'
 import { withNode } from '../../base/node-argument.ts'
 import { probePort } from '../../base/port-probe.ts'
@@ -39,6 +40,8 @@ export interface ChannelOptions {
   onMessage(message: AdapterMessage, node: string): void
   onResponse(response: Term): void
   onSendError(error: unknown): void
+  /** Called just before the other servers' messages stop arriving. */
+  onWithdrawal(): void
 }
 
 /** Carries a namespace's messages between servers, in order. It batches them, but they succeed or fail separately. */
@@ -162,16 +165,18 @@ export class NamespaceChannel {
   }
 
   #open(node: TsunagiNode): PubSub {
-    const { name, engine, namespace, uid, events, onResponse } = this.#options
+    const { name, engine, namespace, uid, events, onResponse, onWithdrawal } = this.#options
     const pubsub = node.pubsub(name, { ...TERM_OPTIONS, ...(engine !== undefined && { engine }) })
     const messages = pubsub.subscribe(namespace, { onMessage: (term, delivery) => this.#receive(term, delivery) })
     const responses = pubsub.subscribe(uid, { onMessage: onResponse })
     // Each namespace adds listeners, so there is no sensible limit.
     const removeListeners = addListeners<PubSubEvents>(pubsub.setMaxListeners(0), events)
+    const emitter = (pubsub as EventEmitter).on(BEFORE_WITHDRAWAL, onWithdrawal)
     const close = (): void => {
       messages.close()
       responses.close()
       removeListeners()
+      emitter.off(BEFORE_WITHDRAWAL, onWithdrawal)
     }
 
     this.logger = node.logger

@@ -2,6 +2,7 @@ import type { Server } from 'socket.io'
 import type { BroadcastOptions, ClusterResponse } from 'socket.io-adapter'
 import type { Timer } from '../../base/clock.ts'
 import { errorMessage } from '../../base/errors.ts'
+import type { Logger } from '../../base/logger.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { jsonTerm, type Term } from '../../erlang/term/index.ts'
 import type { TsunagiNode } from '../../index.ts'
@@ -37,6 +38,15 @@ const HEARTBEAT_TYPES: readonly unknown[] = [
 ]
 
 const budgets = new WeakMap<Server, RecoveryBudget>()
+const warnedServers = new WeakSet<Server>()
+
+/** A session is saved only when its client disconnects, so it must do that while the node can still hand it over. */
+function warnAboutClients(server: Server, logger: Logger): void {
+  if (warnedServers.has(server)) return
+  warnedServers.add(server)
+  const advice = 'Call io.engine.close() before node.leave()'
+  logger.warn({}, `socket.io: the node is leaving while clients are connected, so they may not recover. ${advice}`)
+}
 
 /** What the namespaces of a Socket.IO server have in common. */
 export interface ServerSetup {
@@ -65,6 +75,8 @@ export class Participant {
   recovery: ClientRecovery | undefined
   /** Peers wait only for a `server`. A `retired` one has closed, or its node is leaving, but it can still emit. */
   role: 'emitter' | 'server' | 'standby' | 'retired' = 'emitter'
+  /** Whether peers still wait for a `retired` server, because its node is finishing its calls. */
+  #isDraining = false
   readonly #uid: string
   readonly #owner: ParticipantOwner
   readonly #peerWatch: Timer
@@ -100,10 +112,11 @@ export class Participant {
       onMessage: (message, from) => this.#handleMessage(message, from),
       onResponse: (term) => this.#handleResponse(fromTerm(term)),
       onSendError: (error) => this.logFailure(error),
+      onWithdrawal: () => this.retire(),
       events: {
         nodeup: (peer) => this.#announce(peer),
         nodedown: (peer) => this.#nodeDown(peer),
-        leaving: () => this.retire(),
+        leaving: () => this.#drain(server),
         'engine-up': () => this.recovery?.setOnline(true),
         'engine-down': () => this.recovery?.setOnline(false),
       },
@@ -127,15 +140,12 @@ export class Participant {
   /** Never throws, because the data often comes from a client, and Socket.IO does not catch errors here. */
   saveSession(session: SavedSession): void {
     const warn = (name: string): void =>
-      this.#logOnce(
-        'warn',
-        `a recovered socket does not get back the ${name} instance in socket.data: store plain data`,
-      )
+      this.logOnce('warn', `a recovered socket does not get back the ${name} instance in socket.data: store plain data`)
     try {
       const copy = fromTerm<{ data: SavedSession }>(this.#encode(this.#message(SESSION, session))).data
       this.recovery?.save(withExactData(copy, session.data, warn))
     } catch (err) {
-      this.#logOnce('error', `a session of ${this.namespace} cannot be saved: ${errorMessage(err)}`, { err })
+      this.logOnce('error', `a session of ${this.namespace} cannot be saved: ${errorMessage(err)}`, { err })
     }
   }
 
@@ -143,7 +153,18 @@ export class Participant {
   retire(): void {
     this.recovery?.retire()
     this.role = 'retired'
+    this.#isDraining = false
     this.channel.flush()
+  }
+
+  /** Retires, but keeps answering the other servers for as long as the node receives their messages. */
+  #drain(server: Server): void {
+    const wasServer = this.role === 'server'
+    if (wasServer && this.recovery?.histories.isEmpty === false && this.remoteSuccessors.length > 0) {
+      warnAboutClients(server, this.channel.logger)
+    }
+    this.retire()
+    this.#isDraining = wasServer
   }
 
   close(): void {
@@ -163,8 +184,7 @@ export class Participant {
       peers: this.peers,
       publish: (type, data) => this.publish(type, data),
       forEachSocket: (target, visit) => this.#owner.forEachSocket?.(target, visit),
-      onFull: () =>
-        this.#logOnce('warn', `recovery data exceeds ${limit}, so some clients will not recover. ${advice}`),
+      onFull: () => this.logOnce('warn', `recovery data exceeds ${limit}, so some clients will not recover. ${advice}`),
       heir: () => (this.role === 'retired' ? undefined : this.remoteSuccessors[0]),
       sendBackup: (heir, update) =>
         this.sendTo(heir, BACKUP, { ...update, port: this.channel.node?.listening?.port ?? 0 }),
@@ -202,11 +222,12 @@ export class Participant {
   }
 
   #describeSender(message: AdapterMessage): AdapterMessage {
-    if (this.role !== 'server') message.isEmitter = true
+    if (this.role !== 'server' && !this.#isDraining) message.isEmitter = true
     if (this.role === 'standby') message.isStandby = true
     if (HEARTBEAT_TYPES.includes(message.type)) {
       message.heard = [this.recovery?.log.heard, `${senderName(this.#uid)}:${this.#lastNumber}`].filter(Boolean).join()
-      message.retentionMs = Math.min(this.#retentionMs, Number.MAX_SAFE_INTEGER)
+      // A server that starts now must not choose a draining one as its successor.
+      message.retentionMs = this.#isDraining ? 0 : Math.min(this.#retentionMs, Number.MAX_SAFE_INTEGER)
       this.recovery?.observe(message)
     }
     return message
@@ -265,7 +286,8 @@ export class Participant {
 
     const isBroadcast = message.type === MessageType.BROADCAST
     if (!isLocal) {
-      if (isBroadcast && this.channel.isNodeClosed) this.logFailure(new Error('the node is closed'))
+      if (isBroadcast && this.channel.isNodeClosed)
+        this.logOnce('error', `a message of ${this.namespace} cannot be sent: the node is closed`)
       this.channel.broadcast(term)
       this.#lastNumber = message.number ?? this.#lastNumber
     }
@@ -351,10 +373,10 @@ export class Participant {
 
   /** Logs an error that Socket.IO only reports with `DEBUG=socket.io-adapter`. */
   logFailure(err: unknown, what = 'cannot be sent'): void {
-    this.#logOnce('error', `a message of ${this.namespace} ${what}: ${errorMessage(err)}`, { err })
+    this.logOnce('error', `a message of ${this.namespace} ${what}: ${errorMessage(err)}`, { err })
   }
 
-  #logOnce(level: 'warn' | 'error', text: string, fields: object = {}): void {
+  logOnce(level: 'warn' | 'error', text: string, fields: object = {}): void {
     if (this.#logged.has(text) || this.#logged.size === 1000) return
     this.#logged.add(text)
     this.channel.logger[level]({ ...fields, namespace: this.namespace }, `socket.io: ${text}`)

@@ -48,6 +48,10 @@ export class SocketHistories {
     this.#period++
   }
 
+  get isEmpty(): boolean {
+    return this.#bySid.size === 0
+  }
+
   has(sid: string): boolean {
     return this.#bySid.has(sid)
   }

@@ -14,6 +14,7 @@ import { Participant, type ServerSetup } from './participant.ts'
 export class Standbys {
   readonly #setup: ServerSetup
   readonly #main: Participant
+  readonly #seesParentEvents: boolean
   /** This server's other namespaces that have had a client. */
   readonly #covered = new Set<Participant>()
   /** The standbys that this server runs, by namespace. */
@@ -22,7 +23,7 @@ export class Standbys {
   constructor(setup: ServerSetup, main: Participant) {
     this.#setup = setup
     this.#main = main
-    onParentEvent(setup.server, (audience) => {
+    this.#seesParentEvents = onParentEvent(setup.server, (audience) => {
       main.publish(PARENT_EVENT, audience)
       this.parentEmitted(audience)
     })
@@ -31,6 +32,11 @@ export class Standbys {
   /** Finds successors for a namespace, until it closes. */
   cover(participant: Participant): void {
     if (participant === this.#main || this.#covered.has(participant)) return
+    // A standby would restore sessions that lack a parent namespace's events.
+    if (!this.#seesParentEvents) {
+      const effect = 'so clients of dynamic namespaces recover only on servers that have their namespace'
+      return this.#main.logOnce('warn', `this version of Socket.IO has no \`parentNsps\`, ${effect}`)
+    }
     this.#covered.add(participant)
     this.#request(participant)
   }
@@ -107,8 +113,11 @@ export class Standbys {
   }
 }
 
-/** Watches a server's present and future parent namespaces, whose broadcasts reach no adapter of ours. */
-function onParentEvent(server: Server, callback: (audience: Audience) => void): void {
+/**
+ * Watches a server's present and future parent namespaces, whose broadcasts reach no adapter of ours. Returns false if
+ * the server lacks the private member that lists them.
+ */
+function onParentEvent(server: Server, callback: (audience: Audience) => void): boolean {
   const watch = (parent: Namespace): Namespace => {
     const { emit, adapter } = parent
     const { broadcast } = adapter
@@ -123,8 +132,10 @@ function onParentEvent(server: Server, callback: (audience: Audience) => void): 
     return parent
   }
 
-  const { parentNsps } = server as unknown as { readonly parentNsps: Map<unknown, Namespace> }
+  const { parentNsps } = server as unknown as { readonly parentNsps?: Map<unknown, Namespace> }
+  if (!(parentNsps instanceof Map)) return false
   const { set } = parentNsps
   parentNsps.forEach(watch)
   parentNsps.set = (matcher, parent) => set.call(parentNsps, matcher, watch(parent))
+  return true
 }
