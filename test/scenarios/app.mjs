@@ -1,5 +1,5 @@
 // The application that the deploy scenarios and test/kubernetes replace under load. It reads the same variables as
-// examples/deploy/node.mjs. install.mjs appends the shutdown and readiness code from docs/deployment.md.
+// examples/deploy/node.mjs. install.mjs appends the shutdown and readiness code from the manual.
 import { existsSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -34,12 +34,33 @@ export function installDependencies() {
   mkdirSync(cache, { recursive: true })
 }
 
-/** The code that docs/deployment.md gives for shutdown and for pm2's readiness, with its advice for BullMQ applied. */
+/** The first code block under a heading of the manual. */
+function firstBlock(page, heading) {
+  const section = readFileSync(join(here, '../../docs', page), 'utf8').split(`\n## ${heading}\n`)[1]
+  return /```[jt]s\n(.*?)```/s.exec(section)[1]
+}
+
+/** Inserts code after the comment line that starts with `marker`. */
+function insertAt(program, marker, code) {
+  const [line] = new RegExp(`// ${marker}.*\n`).exec(program)
+  return program.replace(line, () => line + code)
+}
+
+/** The manual's code for shutdown and for pm2's readiness. Requests add jobs, so the workload closes after the HTTP drain. */
 function documentedCode() {
-  const page = readFileSync(join(here, '../../docs/deployment.md'), 'utf8')
-  const firstBlock = (heading) => /```[jt]s\n(.*?)```/s.exec(page.split(`\n## ${heading}\n`)[1])[1]
-  const shutdown = firstBlock('Shut down gracefully').replace('await node.leave()', 'await workload.close()\n$&')
-  return shutdown + firstBlock('Deploy with pm2')
+  const shutdown = firstBlock('shutdown.md', 'Handle SIGTERM').replace(
+    'await node.leave()',
+    'await workload.close()\n$&',
+  )
+  return shutdown + firstBlock('deployment.md', 'Deploy with pm2')
+}
+
+/** The program in docs/production.md, with the adapters that production-setup.mjs opens, and their pages' lines for stopping. */
+function productionProgram() {
+  const setup = readFileSync(join(here, 'production-setup.mjs'), 'utf8')
+  const lines = ['socket.io.md', 'node-cron.md', 'bullmq.md'].map((page) => firstBlock(page, 'Shut down'))
+  const program = insertAt(firstBlock('production.md', 'Write the server'), 'Open stores', setup)
+  return insertAt(program, 'Stop Socket.IO', lines.join(''))
 }
 
 /** Installs a tarball or a built checkout, and returns the folder that contains the shop with that build. */
@@ -60,6 +81,7 @@ export function install(path) {
     for (const file of ['app.mjs', 'shop.mjs', 'workload.mjs']) copyFileSync(join(here, file), join(folder, file))
     cpSync(join(here, 'recipes'), join(folder, 'recipes'), { recursive: true })
     appendFileSync(join(folder, 'app.mjs'), documentedCode())
+    writeFileSync(join(folder, 'server.mjs'), productionProgram())
     return folder
   } finally {
     rmSync(work, { recursive: true, force: true })

@@ -8,7 +8,7 @@ import { until } from './clock.mjs'
 import { request } from './ledger.mjs'
 import { freePort, launch } from './servers.mjs'
 
-/** Kubernetes' default, which is a little stricter than what docs/deployment.md asks for. */
+/** Kubernetes' default, which is a little stricter than what docs/shutdown.md asks for. */
 const KILL_TIMEOUT_MS = 30_000
 const PROBE_TIMEOUT_MS = 5000
 const START_TIMEOUT_MS = 60_000
@@ -50,9 +50,9 @@ export class Orchestrator {
 
   /** Starts a process, and resolves with it when it could receive traffic. */
   async launch(build = this.#options.build) {
-    const { env, hasProbe, log } = this.#options
+    const { env, hasProbe, log, program = 'app.mjs' } = this.#options
     const port = await freePort()
-    const args = ['--import', exitWithParent, join(build, 'app.mjs')]
+    const args = ['--import', exitWithParent, join(build, program)]
     const child = launchLogged(args, { cwd: build, env: { ...env, PORT: port }, log })
     const instance = { child, url: `http://${env.HOST}:${port}`, exited: once(child, 'exit') }
     log(`${child.pid} started from ${build}`)

@@ -16,6 +16,7 @@ const PORTS_PER_LANE = 50
 const scenariosByScript = {
   'run-failure.mjs': failures,
   'run-deploy.mjs': deploys,
+  'run-production.mjs': { 'deploy/production': {} },
   'recipes/run-recipe.mjs': recipeScenarios,
   '../kubernetes/run-rollout.mjs': rollouts,
 }
@@ -97,6 +98,7 @@ const old = oldPath !== undefined && selected.some(isUpgrade) ? install(oldPath)
 function missingFor(name) {
   const has = (...tools) => process.getuid() === 0 && tools.every((tool) => spawnSync('which', [tool]).status === 0)
   if (isUpgrade(name) && old === undefined) return 'scripts/released-setup.sh, or --old PACKAGE'
+  if (name === 'deploy/production' && !existsSync('/usr/lib/postgresql')) return 'scripts/services-setup.sh'
   if (name === 'clock-set' && libfaketime === undefined) return 'libfaketime'
   if (isCut(name) && !has('ip', 'nft', 'nsenter', 'unshare')) return 'root, iproute2, nftables and util-linux'
   if (name === 'new-container' && !has('unshare')) return 'root and util-linux'
