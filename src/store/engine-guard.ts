@@ -7,6 +7,7 @@ import type { LocalNode } from '../node/local-node.ts'
 import type { EngineStatus, StoreEngine } from './engine/engine.ts'
 import {
   ANNOUNCEMENT,
+  describeCopy,
   describeMismatch,
   type EngineIdentity,
   MESH_IDENTITY,
@@ -17,6 +18,8 @@ import {
 
 /** How often the store checks whether its server's id has changed, as it does when the server is wiped. */
 const IDENTITY_CHECK_INTERVAL_MS = 5000
+/** Nodes that have just joined or reconnected can lack each other briefly, so a copy is reported after this many checks. */
+const CHECKS_BEFORE_COPY = 3
 const DOWN = atom('DOWN')
 
 /** A connected node that may have the store open. */
@@ -25,6 +28,10 @@ interface PeerStore {
   identity: EngineIdentity | undefined
   /** The mismatch that was logged last. */
   logged: string | undefined
+  /** Whether the peer has said since the last check that its store lacks this node. */
+  lacksThisNode: boolean
+  /** How many checks have found that. It restarts when the peer is listed, or this node's store does not work. */
+  checksApart: number
 }
 
 /**
@@ -33,6 +40,10 @@ interface PeerStore {
  * A store on a server engine takes the process name that the mesh engine would use, and announces its
  * {@link EngineIdentity} to that name on each peer. Another server store replies with its own identity. A mesh store,
  * including one of version 0.3.0, is recognized by its process, which exists but does not reply.
+ *
+ * A restored copy of a server has the same id, but each copy lists only its own nodes. A peer is also absent from the list
+ * while it is loading, blocked or cut off from the server, so its absence counts only while it keeps saying that its own
+ * store works and lacks this node.
  */
 export class EngineGuard {
   readonly #host: LocalNode
@@ -72,14 +83,20 @@ export class EngineGuard {
     })
 
     const refresh = (): void => this.#refreshIdentity()
-    this.#timer = every(IDENTITY_CHECK_INTERVAL_MS, host.clock, refresh)
+    this.#timer = every(IDENTITY_CHECK_INTERVAL_MS, host.clock, () => {
+      refresh()
+      // Only a server that keeps sessions lists its nodes.
+      if (engine.session !== undefined) this.#findCopies(engine.session.isValid)
+    })
     engine.ready({ timeout: Number.POSITIVE_INFINITY }).then(refresh, () => {})
   }
 
   /** The peers that do not share the store with this node, each with the reason. */
   get excluded(): NonNullable<EngineStatus['excluded']> {
-    return [...this.#peers].flatMap(([node, { identity }]) => {
-      const reason = identity && describeMismatch(this.#identity, identity)
+    return [...this.#peers].flatMap(([node, { identity, checksApart }]) => {
+      if (identity === undefined) return []
+      const copy = checksApart >= CHECKS_BEFORE_COPY ? describeCopy(this.#identity, identity) : undefined
+      const reason = describeMismatch(this.#identity, identity) ?? copy
       return reason === undefined ? [] : [{ node, reason }]
     })
   }
@@ -106,9 +123,20 @@ export class EngineGuard {
     this.#logMismatches()
   }
 
+  #findCopies(isWorking: boolean): void {
+    const listed = new Set(this.#engine.status().nodes)
+    for (const [node, peer] of this.#peers) {
+      const isAbsent = isWorking && peer.identity?.serverId === this.#identity.serverId && !listed.has(node)
+      peer.checksApart = isAbsent ? peer.checksApart + Number(peer.lacksThisNode) : 0
+      peer.lacksThisNode = false
+      if (isAbsent) this.#announce(node, { ...this.#identity, lacksReceiver: true })
+    }
+    this.#logMismatches()
+  }
+
   /** Announces this store to a peer, and tracks the peer's store for as long as that is open. */
   #probe(node: string): PeerStore {
-    const peer: PeerStore = { identity: undefined, logged: undefined }
+    const peer: PeerStore = { identity: undefined, logged: undefined, lacksThisNode: false, checksApart: 0 }
     this.#peers.set(node, peer)
     this.#process.monitor({ name: this.#processName.name, node })
     this.#announce(node)
@@ -133,11 +161,12 @@ export class EngineGuard {
 
     const peer = this.#peers.get(sender.name) ?? this.#probe(sender.name)
     peer.identity = identity
+    peer.lacksThisNode = identity.lacksReceiver === true
     this.#logMismatches()
   }
 
-  #announce(node: string): void {
-    const message = tuple(STORE_TAG, ANNOUNCEMENT, packIdentity(this.#identity))
+  #announce(node: string, identity = this.#identity): void {
+    const message = tuple(STORE_TAG, ANNOUNCEMENT, packIdentity(identity))
     try {
       internalsOf(this.#host).linkTo(atom(node))?.send.sendToName(this.#process.pid, this.#processName, message)
     } catch (error) {

@@ -15,6 +15,8 @@ export interface EngineIdentity {
   readonly server?: string | undefined
   /** The id that is stored in the server, once it is known. */
   readonly serverId?: string | undefined
+  /** The sender's store works, but does not list the receiver among its nodes. Versions up to 0.7.0 never say so. */
+  readonly lacksReceiver?: boolean
 }
 
 export const MESH_IDENTITY: EngineIdentity = { engine: 'mesh' }
@@ -29,9 +31,15 @@ export function packIdentity(identity: EngineIdentity): Uint8Array {
 export function unpackIdentity(bytes: Term): EngineIdentity | undefined {
   if (!(bytes instanceof Uint8Array) || bytes.length > MAX_IDENTITY_BYTES) return undefined
   try {
-    const { engine, server, serverId } = JSON.parse(Buffer.from(bytes).toString())
+    const { engine, server, serverId, lacksReceiver } = JSON.parse(Buffer.from(bytes).toString())
     const isValid = [engine, server ?? '', serverId ?? ''].every((it) => typeof it === 'string')
-    return isValid ? { engine, server: server ?? undefined, serverId: serverId ?? undefined } : undefined
+    if (!isValid) return undefined
+    return {
+      engine,
+      server: server ?? undefined,
+      serverId: serverId ?? undefined,
+      lacksReceiver: lacksReceiver === true,
+    }
   } catch {
     return undefined
   }
@@ -50,6 +58,14 @@ export function describeMismatch(own: EngineIdentity, peer: EngineIdentity): str
   const areKnown = own.serverId !== undefined && peer.serverId !== undefined
   if (!areKnown || own.serverId === peer.serverId) return undefined
   return `its ${describeEngine(peer)} holds different data than this node's ${describeEngine(own)}. ${advice}`
+}
+
+/** Explains why a peer does not share the store although both servers have the same id. */
+export function describeCopy(own: EngineIdentity, peer: EngineIdentity): string {
+  return (
+    `its ${describeEngine(peer)} and this node's ${describeEngine(own)} are separate copies, as after a restore to a ` +
+    'new server, so locks and writes are not shared. Restart the nodes that use the outdated server'
+  )
 }
 
 function describeEngine({ engine, server }: EngineIdentity): string {
