@@ -4,7 +4,7 @@ import { postgres } from '../../../src/engines/database/postgres/index.ts'
 import { describeTools } from '../../support/tools.ts'
 import { FaultyProxy } from './faulty-proxy.ts'
 import { startPgBouncer } from './pgbouncer.ts'
-import { connect } from './postgres-admin.ts'
+import { connect, countStart, createOwnedDatabase, startStore } from './postgres-admin.ts'
 import { describeServer, POSTGRES, readyStores } from './servers.ts'
 import { StatementProxy } from './statement-proxy.ts'
 import { EVENTUALLY } from './workload.ts'
@@ -116,6 +116,42 @@ describeServer(POSTGRES, 'a blocked node', (server) => {
     })
     await expect.poll(stored, EVENTUALLY).toEqual([])
     await expect.poll(() => survivor.has('k:owned-locked'), EVENTUALLY).toBe(false)
+  })
+
+  it.for([
+    ['its own role', 'url', /\d+ seconds/],
+    ['another role', 'appUrl', /\d+ transactions/],
+  ] as const)('names an old snapshot of %s', async ([, role, age]) => {
+    await using db = await createOwnedDatabase(server())
+    await using node = await startStore(db.url)
+    await using report = connect(`${db[role]}?application_name=report`)
+    await (await report.reserve()).unsafe('begin isolation level repeatable read; select 1')
+    await db.sql.unsafe('do $$ begin for i in 1..1000 loop perform txid_current(); commit; end loop; end $$')
+
+    const { put } = await db.sql.begin(async (transaction) => {
+      await transaction`select pg_advisory_xact_lock(hashtext(${node.store.name}), 0)`
+      const put = node.store.put('k', 1, PATIENT)
+      const reason = new RegExp(
+        `\\(advisory\\).* \\(report\\) holds back vacuum with a snapshot that is ${age.source} old`,
+      )
+      await expect.poll(() => node.store.put('k', 1, { timeout: 50 }).catch(String), EVENTUALLY).toMatch(reason)
+      return { put }
+    })
+    await put
+  })
+
+  it('names an old snapshot in its warning if a request is slow without waiting for a lock', async () => {
+    await using db = await createOwnedDatabase(server())
+    await countStart(db.url)
+    await using report = connect(`${db.appUrl}?application_name=report`)
+    await (await report.reserve()).unsafe('begin isolation level repeatable read; select 1')
+    await db.sql.unsafe('do $$ begin for i in 1..1000 loop perform txid_current(); commit; end loop; end $$')
+    await db.sql.unsafe(`create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(5); return new; end';
+      create trigger slow before insert on tsunagi.tsunagi_entries for each row when (new.id = 'k') execute function slow()`)
+
+    await using node = await startStore(db.url)
+    await node.store.put('k', 1, PATIENT)
+    expect(node.logs.join()).toMatch(/a request is slow, while backend \d+ \(report\) holds back vacuum/)
   })
 
   describeTools('behind PgBouncer', ['pgbouncer'], () => {

@@ -14,6 +14,26 @@ const LONGEST_WAIT = `
   order by waiter.wait_event <> 'SyncRep', blocker.wait_event_type is not distinct from 'Lock', waiter.query_start
   limit 1`
 
+/**
+ * The oldest snapshot that keeps vacuum from removing this database's rows, and whether one of our statements is running
+ * slowly. Without `pg_read_all_stats`, a role sees the age of another role's snapshot only as a number of transactions.
+ */
+const OLD_SNAPSHOT = `
+  select pid, application_name, date_part('epoch', now() - xact_start)::integer, transactions, exists (
+    select from pg_stat_activity where starts_with(query, $1) and state = 'active'
+      and wait_event_type is distinct from 'Client' and query_start < now() - interval '1 second')
+  from pg_stat_activity, greatest(age(backend_xmin), age(backend_xid)) transactions
+  where coalesce(datname = current_database(), true) and usename is not null and transactions > 0
+    and not starts_with(query, $1) and coalesce(xact_start < now() - interval '10 seconds', transactions >= 1000)
+  order by transactions desc limit 1`
+
+type SnapshotColumns = readonly [
+  pid: number,
+  app: string,
+  seconds: number | null,
+  transactions: number,
+  isSlow: boolean,
+]
 type WaitColumns = readonly [event: string, ...blocker: (string | number | null)[]]
 
 /**
@@ -34,8 +54,7 @@ export async function explainWait(
   })
 
   try {
-    const answer = sibling.sql.unsafe(LONGEST_WAIT, [tag]).values()
-    const described = answer.then(([row]) => row && describeWait(row as WaitColumns))
+    const described = findCause(async (text) => (await sibling.sql.unsafe(text, [tag]).values())[0])
     return await abortable(Promise.race([described, queued.promise]), signal)
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== TOO_MANY_CONNECTIONS) throw error
@@ -44,6 +63,21 @@ export async function explainWait(
     timer?.cancel()
     void sibling.close()
   }
+}
+
+async function findCause(firstRow: (text: string) => Promise<unknown>): Promise<string | undefined> {
+  const waiter = (await firstRow(LONGEST_WAIT)) as WaitColumns | undefined
+  const wait = waiter && describeWait(waiter)
+  // A snapshot slows requests down, and with them those that wait for the store's locks. It explains no other wait.
+  if (waiter !== undefined && waiter[0] !== 'advisory') return wait
+  const snapshot = (await firstRow(OLD_SNAPSHOT)) as SnapshotColumns | undefined
+  if (snapshot === undefined) return wait
+
+  const [pid, application, seconds, transactions, isSlow] = snapshot
+  if (wait === undefined && !isSlow) return undefined
+  const age = seconds === null ? `${transactions} transactions` : `${seconds} seconds`
+  const holder = `backend ${pid}${application ? ` (${application})` : ''}`
+  return `${wait ?? 'a request is slow'}, while ${holder} holds back vacuum with a snapshot that is ${age} old`
 }
 
 function describeWait([event, pid, application, state, blockerEvent]: WaitColumns): string {
