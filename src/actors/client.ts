@@ -29,6 +29,7 @@ export class ActorClient implements CallRouter<ActorCall> {
   readonly #router: ActorRouter
   /** A cache of the groups' members. */
   readonly #hosts = new Map<string, readonly string[]>()
+  readonly #formerlyHosted = new Set<unknown>()
   readonly #batch: ActorCall[] = []
   #connections: ConnectionEndpoint | undefined
   #lastBatchSize = 0
@@ -40,6 +41,7 @@ export class ActorClient implements CallRouter<ActorCall> {
     this.#receipts = new CallTransport(calls.core, (from, message) => this.#receiveReceipt(from, message), RECEIPTS)
     this.scope = node.pg(HOSTS_SCOPE)
     this.scope.on('join', () => this.#hosts.clear()).on('leave', () => this.#hosts.clear())
+    this.scope.on('leave', (className) => this.#formerlyHosted.add(className))
 
     this.#router = new ActorRouter({
       caller: this.caller,
@@ -74,6 +76,21 @@ export class ActorClient implements CallRouter<ActorCall> {
       if (hosts.length > 0) this.#hosts.set(className, hosts)
     }
     return hosts
+  }
+
+  /** Explains why a class has no host, or returns undefined if none may ever have been started. */
+  explainMissingHosts(className: string): string | undefined {
+    if (this.#storeOutage() !== undefined) return 'no host is available'
+    const wasHosted = this.#formerlyHosted.has(className)
+    return wasHosted ? "its hosts have stopped, or cannot reach the actors' store or its database" : undefined
+  }
+
+  /** A caller does not open the actors' store, but its other stores are usually on the same server. */
+  #storeOutage(): string | undefined {
+    const { actorStore } = internalsOf(this.#node)
+    const stores = this.#node.stores()
+    const own = stores.filter(({ name }) => name === actorStore)
+    return (own.length > 0 ? own : stores).map(({ status }) => status.server && status.failure?.message).find(Boolean)
   }
 
   /**
@@ -135,10 +152,14 @@ export class ActorClient implements CallRouter<ActorCall> {
 
   timeoutError(call: ActorCall, timeout: number): Error {
     const what = `the actor ${call.address} did not answer ${call.target.name.name}() within ${Math.round(timeout)} ms`
+    const className = call.target.module.name
+    const delay = (this.lacksProvider(call) && this.explainMissingHosts(className)) || this.#router.describeDelay(call)
     const reason = call.delayReason === undefined ? '' : `, where ${call.delayReason}`
     const unused = this.lacksProvider(call)
-      ? internalsOf(this.#node).groups.explainUnused('actor class', call.target.module.name)
+      ? internalsOf(this.#node).groups.explainUnused('actor class', className)
       : ''
-    return new TsunagiError('ERR_TIMEOUT', `${what}: ${this.#router.describeDelay(call)}${reason}${unused}`)
+    const outage = this.#storeOutage()
+    const cause = outage === undefined ? unused : `, and ${outage}`
+    return new TsunagiError('ERR_TIMEOUT', `${what}: ${delay}${reason}${cause}`)
   }
 }

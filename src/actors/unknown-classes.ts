@@ -9,17 +9,16 @@ const DISCOVERY_TIMEOUT_MS = 3000
 export class UnknownClasses {
   readonly #client: ActorClient
   readonly #clock: Clock
-  readonly #formerlyHosted = new Set<unknown>()
 
   constructor(client: ActorClient, clock: Clock) {
     this.#client = client
     this.#clock = clock
-    client.scope.on('leave', (className) => this.#formerlyHosted.add(className))
   }
 
   /** Makes a call, with a signal that aborts with `ERR_NOT_FOUND` if no host of the class has ever appeared. */
   async guard(className: string, call: (signals: readonly AbortSignal[]) => Promise<unknown>): Promise<unknown> {
-    const isKnown = (): boolean => this.#client.hosts(className).length > 0 || this.#formerlyHosted.has(className)
+    const isKnown = (): boolean =>
+      this.#client.hosts(className).length > 0 || this.#client.explainMissingHosts(className) !== undefined
     if (isKnown()) return await call([])
 
     const controller = new AbortController()

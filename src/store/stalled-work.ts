@@ -102,14 +102,14 @@ export function reportFallbackReads(conditions: Conditions, clock: Clock, store:
  * Returns a function that logs a lost lock, leadership, singleton, service or actor host lock, and reports a node that
  * keeps losing them. Their work restarts without an error, so it could otherwise stall unnoticed.
  */
-export function reportLostRoles(node: LocalNode, store: string): (error: Error) => void {
+export function reportLostRoles(node: LocalNode, store: string, isOutageLogged: () => boolean): (error: Error) => void {
   const { clock, logger } = internalsOf(node)
   let loggedAt = Number.NEGATIVE_INFINITY
 
   return ({ message: reason }) => {
     if (clock.now() - loggedAt < LOST_ROLE_LOG_INTERVAL_MS) return
     loggedAt = clock.now()
-    logger.warn({ store }, `store ${store}: ${reason}`)
+    if (!isOutageLogged()) logger.warn({ store }, `store ${store}: ${reason}`)
     node.conditions.report({
       kind: LOST_ROLES,
       subject: store,

@@ -11,6 +11,7 @@ import { addAbortCallback, pause } from '../../base/wait.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
 import type { Driver, Failure, Hazard, RequestStep, ServerConnection } from './driver.ts'
+import { OutageLog } from './outage-log.ts'
 import { WaitMonitor } from './wait-monitor.ts'
 
 /** How long a request may take before its connection is presumed dead. Long enough for the largest commit. */
@@ -50,6 +51,7 @@ interface Member {
 /** A node's connections to one server, shared by all its stores. It reconnects on demand. */
 export class ServerPool {
   readonly driver: Driver
+  readonly outage: OutageLog
   /** Why the last request failed, or undefined if it succeeded. */
   failure: TsunagiError | undefined
   readonly #clock: Clock
@@ -65,6 +67,7 @@ export class ServerPool {
 
   private constructor(driver: Driver, { clock, host, logger }: EngineContext, siblings: Set<ServerPool>) {
     this.driver = driver
+    this.outage = new OutageLog(driver.address, clock, logger)
     this.#clock = clock
     this.#logger = logger
     this.#conditions = host.conditions
@@ -95,6 +98,7 @@ export class ServerPool {
 
   release(sessionId: number): void {
     this.#sessions.delete(sessionId)
+    this.outage.forgetStore(sessionId)
     if (this.#sessions.size > 0) return
     this.#siblings.delete(this)
     this.#drop(this.#attempt, new Error('the store is closed'))
@@ -122,6 +126,7 @@ export class ServerPool {
       const succeed = (result: T): void => {
         if (!attempt.requests.delete(request)) return
         this.failure = undefined
+        this.outage.answered()
         resolve(result)
       }
       const fail = (error: unknown): void => {
@@ -132,6 +137,7 @@ export class ServerPool {
         const failure = isCollateral ? 'lost' : this.#classify(error, isConnected ? step : 'other')
         const reported = this.#toError(error, failure)
         this.failure = reported
+        if (!isConnected && failure === 'lost' && this.#sessions.size > 0) this.outage.begin(reported)
         if (failure === 'lost' || !isConnected) this.#drop(attempt, error)
         else if (failure === 'busy') attempt.waits.noteBusy()
         reject(reported)

@@ -116,6 +116,10 @@ export class Session implements SessionLease {
     return this.context.clock.now() < this.#validUntil
   }
 
+  get isOutageLogged(): boolean {
+    return this.pool.outage.isOngoing
+  }
+
   /** Whether the server knows this session and all its subscriptions. */
   get isRegistered(): boolean {
     return this.ref.joined > 0 && !this.subscriptions.isPending

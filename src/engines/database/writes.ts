@@ -83,7 +83,8 @@ export class Writes {
     try {
       results = await this.#commits.run(steps, options)
     } catch (error) {
-      if (steps.some(storesData) && !this.#session.signal.aborted) this.#failures.failed(error)
+      if (steps.some(storesData) && !this.#session.signal.aborted)
+        this.#failures.failed(error, this.#session.isOutageLogged)
       throw error
     }
     if (this.#failures.isFailing && hasStoredData(steps, results)) this.#failures.end()

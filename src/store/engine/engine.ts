@@ -386,6 +386,8 @@ export interface RemoteValues {
 export interface SessionLease {
   /** Turns false at least a quarter of a heartbeat before the server can expire the lease. */
   readonly isValid: boolean
+  /** @internal The server is down, which the engine logs once for all stores, together with the consequences. */
+  readonly isOutageLogged?: boolean
   /** Lengthens the lease to at least `leaseMs` while `work` runs, so that it may block the event loop. */
   extendDuring(leaseMs: number, work: () => Promise<void>): Promise<void>
 }

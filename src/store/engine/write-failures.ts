@@ -22,7 +22,8 @@ export class WriteFailures {
     this.#context = context
   }
 
-  failed(error: unknown): void {
+  /** @param isLogged whether the log already has the cause */
+  failed(error: unknown, isLogged = false): void {
     if (!OUTAGE_CODES.some((code) => hasCode(error, code))) return
     const { clock, host, logger, name } = this.#context
     const isRefused = hasCode(error, 'ERR_STORE_REFUSED')
@@ -42,6 +43,7 @@ export class WriteFailures {
       ttl: FAILURE_BURST_GAP_MS,
     })
 
+    if (isLogged) return
     if (clock.now() - this.#loggedAt < LOG_INTERVAL_MS || !host.conditions.isReported(FAILING_WRITES, name)) return
     this.#loggedAt = clock.now()
     logger.error({ store: name }, `${message}: ${reason.replace(/\.$/, '')}. ${advice}`)
