@@ -14,7 +14,7 @@ export interface NotifyListener {
   /** The connection for notifications has closed. */
   onClose(): void
   /** The server has sent a notice or a warning on any connection. `routine` names its source in every language. */
-  onNotice?(notice: { readonly routine?: string }): void
+  onNotice?(notice: { readonly routine?: string; readonly code?: string; readonly message?: string }): void
 }
 
 /**

@@ -3,6 +3,7 @@ import { type NotifyListener, openNotifyClient } from '../../../cluster/strategi
 import { readDatabase } from '../../../cluster/strategies/postgres-database.ts'
 import { type ConnectContext, refusal } from '../driver.ts'
 import { PARALLEL_SUFFIX } from './parallel-commits.ts'
+import { REVOKED_STATE } from './schema.ts'
 import { explainWait } from './waits.ts'
 
 /** The client's default, which is only safe on a direct connection. */
@@ -54,7 +55,8 @@ export async function openLink(url: string, poolSize: number, context: ConnectCo
   }
   // After `pg_cancel_backend`, the statement still succeeds. The warning precedes that reply but names no request, so all
   // pending requests fail. A commit is then sent again, and acknowledged only once the standby has it.
-  const onNotice: NotifyListener['onNotice'] = ({ routine }) => {
+  const onNotice: NotifyListener['onNotice'] = ({ routine, code, message = '' }) => {
+    if (code === REVOKED_STATE) context.warn(message)
     if (routine !== STANDBY_WAIT_ROUTINE) return
     context.warn('a wait for a synchronous standby was canceled, so the node reconnects and waits again')
     context.lost()

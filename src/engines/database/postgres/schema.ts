@@ -43,7 +43,10 @@ export const REQUIRED_OBJECTS = {
   tsunagi_heartbeat: HEARTBEAT_FUNCTION,
 }
 
-export const OBJECTS = { ...REQUIRED_OBJECTS, ...PARALLEL_OBJECTS, ...LOCKED_ROW_OBJECTS }
+export const OBJECTS = { ...REQUIRED_OBJECTS, ...PARALLEL_OBJECTS, ...LOCKED_ROW_OBJECTS, ...CLEANUP_OBJECTS }
+
+/** The SQLSTATE of the warning with which the setup names the roles that have lost access. */
+export const REVOKED_STATE = '01T01'
 
 const TABLE_PRIVILEGES = 'select, insert, update, delete'
 const GRANTEE = `case item.grantee when 0 then 'public' else item.grantee::regrole::text end`
@@ -51,9 +54,14 @@ const GRANTEE = `case item.grantee when 0 then 'public' else item.grantee::regro
 /** Returns the SQL that creates whatever is missing in a schema, in one transaction. */
 export function setupSql(schema: string): string {
   const creations = Object.entries(OBJECTS).map(([name, sql]) => `if '${name}' <> all(existing) then\n${sql}\nend if;`)
+  const advice =
+    ` from the tables in the schema ${schema}, which makes pg_dump fail for those roles. To let a backup role read them: ` +
+    `grant usage on schema ${identifier(schema)} to ROLE; ` +
+    `grant select on ${objectsOfKind(schema, /^create (table|sequence)/)} to ROLE;`
   return `do $setup$
 declare
   original_path text := current_setting('search_path'); home oid; existing name[]; item record;
+  revoked text[] := '{}';
 begin
 perform pg_advisory_xact_lock(hashtext('tsunagi'), -1);
 if not exists (select from pg_namespace where nspname = ${literal(schema)}) then create schema ${identifier(schema)}; end if;
@@ -81,6 +89,7 @@ for item in select distinct relname, grantee from pg_class, aclexplode(relacl)
     and grantee <> relowner
 loop
   execute format('revoke all on %I from %s', item.relname, ${GRANTEE});
+  revoked := array_remove(revoked, ${GRANTEE}) || ${GRANTEE};
 end loop;
 -- The roles that already use an installation keep working.
 for item in select distinct added.relname, added.relkind, grantee
@@ -91,7 +100,12 @@ for item in select distinct added.relname, added.relkind, grantee
 loop
   execute format('grant %s on %I to %s', case item.relkind when 'S' then 'usage' else '${TABLE_PRIVILEGES}' end,
     item.relname, ${GRANTEE});
+  revoked := array_remove(revoked, ${GRANTEE});
 end loop;
+if revoked <> '{}' then
+  raise warning using errcode = '${REVOKED_STATE}',
+    message = 'Tsunagi has revoked the default privileges of ' || array_to_string(revoked, ', ') || ${literal(advice)};
+end if;
 
 -- A 0.4.0 node that does not find tsunagi_format would start an empty installation. A type of that name stops it.
 perform set_config('search_path', original_path, true);
@@ -104,9 +118,7 @@ end $setup$;`
 
 /** Returns the SQL that lets a role use an installation. */
 export function grantSql(schema: string, role: string): string {
-  const qualified = (names: readonly string[]) => names.map((name) => `${identifier(schema)}.${name}`).join(', ')
-  const ofKind = (kind: RegExp) =>
-    qualified(Object.entries(OBJECTS).flatMap(([name, sql]) => (kind.test(sql) ? name : [])))
+  const ofKind = (kind: RegExp): string => objectsOfKind(schema, kind)
   return [
     `usage on schema ${identifier(schema)}`,
     `${TABLE_PRIVILEGES} on ${ofKind(/^create table/)}`,
@@ -115,6 +127,13 @@ export function grantSql(schema: string, role: string): string {
   ]
     .map((privileges) => `grant ${privileges} to ${identifier(role)};`)
     .join('\n')
+}
+
+/** Lists the qualified names of the objects whose statement matches `kind`. */
+function objectsOfKind(schema: string, kind: RegExp): string {
+  return Object.entries(OBJECTS)
+    .flatMap(([name, sql]) => (kind.test(sql) ? `${identifier(schema)}.${name}` : []))
+    .join(', ')
 }
 
 /** Checks the name of a schema or a role. The server would truncate a longer one. @throws OptionError */
