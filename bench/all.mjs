@@ -24,6 +24,7 @@ const COMMANDS = {
   'pubsub-and-store': 'node run.mjs --only pubsub,store --rounds 3',
   'write-cost': 'node cost.mjs --only writes',
   commits: 'node postgres-commits.mjs',
+  snapshot: 'node postgres-snapshot.mjs',
   servers: 'node server-engines.mjs',
   'server-recovery': 'node server-recovery.mjs',
   'consistent-reads': 'node consistent-reads.mjs --seconds 1',

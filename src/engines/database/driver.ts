@@ -118,6 +118,16 @@ export interface ServerSessionState {
   readonly hasBacklog: boolean
   /** The highest version in the change log, or 0. If it is undefined, the node reads the log after every heartbeat. */
   readonly lastChange?: number
+  /** The lease was renewed, but a running commit has kept the prefixes and the floor from being stored. */
+  readonly isDeferred?: boolean
+}
+
+/** The reply to {@link ServerConnection.cleanUp}. */
+export interface CleanupOutcome {
+  /** Whether more expired values are waiting to be removed. */
+  readonly hasBacklog: boolean
+  /** Whether the change log has new rows. */
+  readonly hasLoggedRemovals: boolean
 }
 
 /** A page of the change log. It never ends within a command. */
@@ -158,11 +168,17 @@ export interface ServerConnection {
   /** Whether simultaneous heartbeats share one request. */
   readonly groupsHeartbeats?: boolean
   /**
-   * Renews a session. It also removes expired values, sessions and their ephemeral values, and trims the log.
+   * Renews a session. It also does the work of `cleanUp`, unless that is a separate request.
    *
    * @returns undefined, having done nothing, if the server has rewound. This is not checked while `joined` is 0
    */
   heartbeat(session: SessionRef, heartbeat: Heartbeat): Promise<ServerSessionState | undefined>
+  /**
+   * Removes expired values, sessions and their ephemeral values, and trims the log. It follows each heartbeat.
+   *
+   * @returns undefined, having done nothing, if the heartbeat has cleaned up or the session must be renewed first
+   */
+  cleanUp?(session: SessionRef): Promise<CleanupOutcome | undefined>
   /**
    * Runs the steps and returns their results, separated by commas. Repeating the session's last `serial` only returns
    * the same results. Writes to shared and subscribed keys are logged, and the other sessions that follow them are woken.

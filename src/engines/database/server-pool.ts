@@ -165,6 +165,17 @@ export class ServerPool {
     }
   }
 
+  /** Records that the server has put off a part of a request, so that a lasting wait is explained. */
+  noteBusy(): void {
+    this.#attempt?.waits.noteBusy()
+  }
+
+  logOnce(level: 'warn' | 'error', message: string): void {
+    if (this.#logged.has(message)) return
+    this.#logged.add(message)
+    this.#logger[level]({ server: this.driver.address }, `${this.driver.address}: ${message}`)
+  }
+
   #connect(): Attempt {
     const closer = new AbortController()
     const waits = new WaitMonitor(this.#clock, closer.signal, (wait, isNew) => this.#reportWait(wait, isNew))
@@ -192,8 +203,8 @@ export class ServerPool {
         this.#drop(attempt, new Error('its primary has changed'))
         for (const member of this.#sessions.values()) member.failedOver()
       },
-      warn: (message) => this.#logOnce('warn', message),
-      error: (message) => this.#logOnce('error', message),
+      warn: (message) => this.logOnce('warn', message),
+      error: (message) => this.logOnce('error', message),
       hazard: (hazard) => this.#reportHazard(hazard, closer.signal),
       clearHazard: (kind) => this.#conditions.clear(kind, this.driver.address),
       explainWaits: (explain) => {
@@ -235,17 +246,11 @@ export class ServerPool {
 
   #reportHazard({ kind, message, advice }: Hazard, connected: AbortSignal): void {
     if (connected.aborted) return
-    this.#logOnce('error', `${message}. ${advice}`)
+    this.logOnce('error', `${message}. ${advice}`)
     const subject = this.driver.address
     const timing = { after: 0, ttl: Number.POSITIVE_INFINITY }
     this.#conditions.report({ kind, subject, message: `${subject}: ${message}`, advice, ...timing })
     addAbortCallback(connected, () => this.#conditions.clear(kind, subject))
-  }
-
-  #logOnce(level: 'warn' | 'error', message: string): void {
-    if (this.#logged.has(message)) return
-    this.#logged.add(message)
-    this.#logger[level]({ server: this.driver.address }, `${this.driver.address}: ${message}`)
   }
 
   #classify(error: unknown, step: RequestStep): Failure {

@@ -1,6 +1,6 @@
 import { randomUUID } from 'node:crypto'
 import type { Timer } from '../../base/clock.ts'
-import { TsunagiError } from '../../base/errors.ts'
+import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { PauseDetector } from '../../base/pause-detector.ts'
 import { withTimeout } from '../../base/wait.ts'
 import type { EngineContext, SessionLease } from '../../store/engine/engine.ts'
@@ -80,6 +80,7 @@ export class Session implements SessionLease {
   /** The server cannot have expired and then forgotten the session before this time. */
   #retainedUntil = 0
   #isRenewing = false
+  #isCleaning = false
   #dueAt = 0
   #validUntil = Number.NEGATIVE_INFINITY
   /** The end of the lease that the last heartbeat asked for. It moves back when an extension ends. */
@@ -224,7 +225,7 @@ export class Session implements SessionLease {
     this.#isRenewing = true
     try {
       do await this.#sendHeartbeat()
-      while (this.ref.joined === 0 && !this.signal.aborted)
+      while ((this.ref.joined === 0 || this.state?.isDeferred) && !this.signal.aborted)
     } catch (error) {
       this.#dueAt = clock.now() + options.heartbeat / (isRefusal(error) ? 1 : 4)
       if (!this.signal.aborted) this.#listener.changed(error)
@@ -263,12 +264,33 @@ export class Session implements SessionLease {
       return this.#lose(mayHaveExpired ? 'forgotten' : 'rewound')
     }
 
-    if (this.#floor === heartbeat.floor) this.#floor = 0
     ref.acknowledged.heartbeat = heartbeat.serial
-    this.#verified = connection
     this.#retainedUntil = this.#sentAt + SESSION_RETENTION_MS * CLOCK_MARGIN
-    confirm(state.subscribed)
+    if (state.isDeferred) this.pool.noteBusy()
+    else {
+      if (this.#floor === heartbeat.floor) this.#floor = 0
+      this.#verified = connection
+      confirm(state.subscribed)
+    }
     this.#renewed(state)
+    if (connection.cleanUp !== undefined && !this.#isCleaning) void this.#cleanUp()
+  }
+
+  /** No heartbeat waits for a cleanup. One that fails is repeated after the next heartbeat. */
+  async #cleanUp(): Promise<void> {
+    this.#isCleaning = true
+    try {
+      for (let hasBacklog = true; hasBacklog && !this.signal.aborted; ) {
+        const outcome = await this.pool.request(async (connection) =>
+          this.isVerified(connection) ? connection.cleanUp?.(this.ref) : undefined,
+        )
+        if (outcome?.hasLoggedRemovals) this.#listener.wake()
+        hasBacklog = outcome?.hasBacklog === true
+      }
+    } catch (error) {
+      if (isRefusal(error)) this.pool.logOnce('error', `expired values and locks remain: ${errorMessage(error)}`)
+    }
+    this.#isCleaning = false
   }
 
   #lose(loss: SessionLoss): void {

@@ -16,7 +16,10 @@ describeServer(POSTGRES, 'query plans', (server) => {
 
     const [installation] = await sql<[{ schema: string; entriesOid: number }]>`
       select relnamespace::regnamespace as schema, oid as "entriesOid" from pg_class where relname = 'tsunagi_entries'`
-    const statements = createStatements({ ...installation, isParallel: true, avoidsLockedRows: true }, undefined)
+    const statements = createStatements(
+      { ...installation, isParallel: true, avoidsLockedRows: true, separatesCleanup: true },
+      undefined,
+    )
     const [range, ranges] = [`'k', 'l'`, `'{k}', '{l}'`]
     const bounds = { scanValues: range, scanSizes: range, ranges, rangesBackward: ranges }
 

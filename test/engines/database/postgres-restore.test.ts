@@ -6,7 +6,7 @@ import { setupSql } from '../../../src/engines/database/postgres/schema.ts'
 import type { Store } from '../../../src/store/index.ts'
 import { aborted } from '../../../src/store/locks/roles.ts'
 import { PostgresServer } from '../../support/postgres-server.ts'
-import { connect, createOwnedDatabase, startStore } from './postgres-admin.ts'
+import { connect, countStart, createOwnedDatabase, startStore } from './postgres-admin.ts'
 import { describeServer, holdLock, POSTGRES } from './servers.ts'
 import { EVENTUALLY } from './workload.ts'
 
@@ -42,6 +42,18 @@ describeServer(POSTGRES, 'a rewind', (server) => {
     for (const { store } of [node, owner]) expect(await store.get('price', STRICT)).toBe('saved')
     await aborted(lock.signal)
     expect(await nextFence(owner.store)).toBeGreaterThan(lock.fence)
+  })
+
+  it('to a dump that lacks the newest functions succeeds if pg_restore keeps the schema', async () => {
+    await using db = await createOwnedDatabase(server())
+    await countStart(db.url)
+    await db.sql`drop routine tsunagi.tsunagi_heartbeat_v4, tsunagi.tsunagi_cleanup_v4`
+    const backup = dump(db.url)
+    await using node = await startStore(db.url)
+    await node.store.increment('starts')
+
+    await restore(db.url, backup, '--clean', '--if-exists', '--single-transaction', '--schema=tsunagi')
+    expect(await node.store.get('starts', STRICT)).toBe(1)
   })
 
   it('is not disturbed by running nodes while the restore is incomplete', async () => {

@@ -1,8 +1,10 @@
 /** @module-tag long */
+import { spawnSync } from 'node:child_process'
 import { expect, it } from 'vitest'
 import { runCommand } from '../../cli/support.ts'
-import { countStart, createOwnedDatabase } from './postgres-admin.ts'
+import { countStart, createOwnedDatabase, startStore } from './postgres-admin.ts'
 import { describeServer, POSTGRES } from './servers.ts'
+import { EVENTUALLY } from './workload.ts'
 
 describeServer(POSTGRES, 'an installation', (server) => {
   it('gets its own schema, which other roles can use only after a grant', async () => {
@@ -25,6 +27,34 @@ describeServer(POSTGRES, 'an installation', (server) => {
     const exposed = db.sql`select from pg_tables
       where schemaname = 'public' and has_table_privilege(${db.app}::name, schemaname || '.' || tablename, 'select')`
     expect(await exposed).toHaveLength(0)
+  })
+
+  it('names the roles that have lost their default access, and the grant that lets one take a backup', async () => {
+    await using db = await createOwnedDatabase(server())
+    await db.sql.unsafe(`alter default privileges grant select on tables to ${db.app}`)
+    const options = { schema: `100% "odd" o'clock` }
+    const { logs } = await countStart(db.url, options)
+    expect(logs).toContain(`revoked the default privileges of ${db.app} from`)
+    expect(spawnSync('pg_dump', [db.appUrl]).status).toBe(1)
+
+    await db.sql.unsafe(`${/grant usage .*ROLE;/.exec(logs)}`.replaceAll('ROLE', db.app))
+    expect(spawnSync('pg_dump', [db.appUrl]).status).toBe(0)
+    expect((await countStart(db.url, options)).logs).not.toContain('revoked')
+  })
+
+  it('cleans up in the heartbeat without the separate function, until a role that may add them starts', async () => {
+    await using db = await createOwnedDatabase(server())
+    await countStart(db.url)
+    await db.sql.unsafe((await runCommand(['store', 'schema', '--role', db.app])).text)
+    await db.sql`drop routine tsunagi.tsunagi_heartbeat_v4, tsunagi.tsunagi_cleanup_v4`
+
+    await using limited = await startStore(db.appUrl)
+    expect(limited.logs.join()).toMatch(/functions of 0\.6\.0.*tsunagi store schema/)
+    await limited.store.put('k', 1, { ttl: 1 })
+    await expect.poll(() => db.sql`select from tsunagi.tsunagi_entries where id = 'k'`, EVENTUALLY).toHaveLength(0)
+
+    await countStart(db.url)
+    expect(await countStart(db.appUrl)).toEqual({ count: 3, logs: expect.not.stringContaining('0.6.0') })
   })
 
   it('goes into the current schema, with a warning, if the role cannot create another', async () => {

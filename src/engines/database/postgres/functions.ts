@@ -131,8 +131,66 @@ begin
   return result;
 end $$;`
 
+export const HEARTBEAT_PARAMETERS = `p_store text, p_session bigint, p_serial bigint, p_channel text, p_lease_ms bigint, p_cursor bigint,
+  p_prefixes bytea[], p_floor bigint`
+
+/** Creates or revives the session, and stores its prefixes. This and the next three need the store's exclusive lock. */
+export const REGISTER_SESSION = `now_ms := ${NOW};
+    -- A failover can rewind the sequence, so versions restart from the time in microseconds.
+    next_version := nextval('tsunagi_versions');
+    insert into tsunagi_stores as t (store, base, server_start)
+    values (p_store, greatest(now_ms * 1000, p_floor) - next_version, pg_postmaster_start_time())
+    on conflict (store) do update set base = greatest(t.base, excluded.base), server_start = excluded.server_start
+    where p_floor > 0 or t.server_start <> excluded.server_start;
+    next_version := next_version + (select base from tsunagi_stores where store = p_store);
+
+    insert into tsunagi_sessions as s
+    values (p_store, p_session, next_version, p_channel, true, 0, 0, next_version, p_prefixes, next_version)
+    on conflict (store, id) do update set is_live = true, prefixes = p_prefixes,
+      subscribed = case when s.prefixes = p_prefixes then s.subscribed else next_version end
+    where s.heartbeat < p_serial;`
+
+/** Marks the expired sessions and lists them in `ended`. Deletes those that have been retained for long enough. */
+export const endSessions = (hasLeftovers: string): string => `
+    delete from tsunagi_sessions s where store = p_store and deadline <= now_ms and not is_live and not ${hasLeftovers};
+    with updated as (
+      update tsunagi_sessions s set is_live = false, deadline = now_ms + ${SESSION_RETENTION_MS}
+      where store = p_store and (deadline <= now_ms or ${hasLeftovers}) returning id)
+    select array(select id from updated) into ended;`
+
+const FIND_WATCHERS = `is_watched := exists (select from tsunagi_sessions where store = p_store and prefixes <> '{}');`
+
+export const COPY_STORE_STATE = `${FIND_WATCHERS}
+    update tsunagi_sessions s set base = t.base, server_start = t.server_start, has_watchers = is_watched
+    from tsunagi_stores t where s.store = p_store and t.store = p_store
+      and (s.base, s.server_start, s.has_watchers) is distinct from (t.base, t.server_start, is_watched);`
+
+/** Removes the `expired` entries, and those of the `ended` sessions. Sets `found` if it has logged any. */
+export const removeEntries = (locking: string): string => `${FIND_WATCHERS}
+    next_version := nextval('tsunagi_versions') + (select base from tsunagi_stores where store = p_store);
+    with removed as (
+      delete from tsunagi_entries where store = p_store
+        and id = any(expired || array(
+          select id from tsunagi_entries where store = p_store and owner = any(ended) ${locking}))
+      returning id, long_key, expires_at, owner)
+    insert into tsunagi_changes (store, version, ordinal, id, long_key, expires_at)
+    select p_store, next_version, row_number() over (), id, long_key, case when expires_at <= now_ms then expires_at end
+    from removed where is_watched or owner is not null;
+
+    if found then
+      perform pg_notify(channel, id::text) from tsunagi_sessions
+      where store = p_store and channel is not null and (ended <> '{}' or prefixes <> '{}');
+    end if;`
+
+/** The reply to a heartbeat, with more `fields`. */
+export const sessionState = (fields: string): string => `
+  (select json_build_object('storeId', t.id, 'serverRun', t.server_start, 'joined', s.joined,
+    'subscribed', s.subscribed, 'now', now_ms, 'hasWatchers', s.has_watchers,
+    ${fields})
+    from tsunagi_sessions s join tsunagi_stores t using (store) where store = p_store and s.id = p_session)`
+
 /** The parts of a heartbeat function that decide what happens to rows that another program has locked. */
-interface Removal {
+export interface Removal {
   /** The locking clause of the queries for rows to remove. */
   readonly locking: string
   /** A condition on the session `s`: it has expired, but an earlier heartbeat could not remove all its rows. */
@@ -141,13 +199,12 @@ interface Removal {
   readonly check: string
 }
 
-/** Returns the statement that creates a heartbeat function. */
+/** Returns the statement that creates a heartbeat function which also cleans up. `cleanup.ts` supersedes it. */
 export const heartbeatFunction = (
   name: string,
   { locking, hasLeftovers, check }: Removal,
 ): string => `create function ${name}(
-  p_store text, p_session bigint, p_serial bigint, p_channel text, p_lease_ms bigint, p_cursor bigint,
-  p_prefixes bytea[], p_floor bigint
+  ${HEARTBEAT_PARAMETERS}
 ) returns json language plpgsql ${FUNCTION_SETTINGS} as $$
 declare
   store_lock integer := hashtext(p_store);
@@ -163,20 +220,7 @@ begin
 
   if is_exclusive then
     perform pg_advisory_xact_lock(store_lock, 0);
-    now_ms := ${NOW};
-    -- A failover can rewind the sequence, so versions restart from the time in microseconds.
-    next_version := nextval('tsunagi_versions');
-    insert into tsunagi_stores as t (store, base, server_start)
-    values (p_store, greatest(now_ms * 1000, p_floor) - next_version, pg_postmaster_start_time())
-    on conflict (store) do update set base = greatest(t.base, excluded.base), server_start = excluded.server_start
-    where p_floor > 0 or t.server_start <> excluded.server_start;
-    next_version := next_version + (select base from tsunagi_stores where store = p_store);
-
-    insert into tsunagi_sessions as s
-    values (p_store, p_session, next_version, p_channel, true, 0, 0, next_version, p_prefixes, next_version)
-    on conflict (store, id) do update set is_live = true, prefixes = p_prefixes,
-      subscribed = case when s.prefixes = p_prefixes then s.subscribed else next_version end
-    where s.heartbeat < p_serial;
+    ${REGISTER_SESSION}
   end if;
 
   update tsunagi_sessions set heartbeat = p_serial, channel = p_channel, deadline = now_ms + p_lease_ms,
@@ -185,34 +229,13 @@ begin
   if not found then raise serialization_failure using message = 'the session changed concurrently'; end if;
 
   if is_exclusive then
-    delete from tsunagi_sessions s where store = p_store and deadline <= now_ms and not is_live and not ${hasLeftovers};
-    with updated as (
-      update tsunagi_sessions s set is_live = false, deadline = now_ms + ${SESSION_RETENTION_MS}
-      where store = p_store and (deadline <= now_ms or ${hasLeftovers}) returning id)
-    select array(select id from updated) into ended;
+    ${endSessions(hasLeftovers)}
     if p_lease_ms = 0 then delete from tsunagi_sessions where store = p_store and id = p_session; end if;
 
     expired := array(select id from tsunagi_entries where store = p_store and expires_at <= now_ms
       order by expires_at limit ${PAGE_ROWS} ${locking});
-    is_watched := exists (select from tsunagi_sessions where store = p_store and prefixes <> '{}');
-    update tsunagi_sessions s set base = t.base, server_start = t.server_start, has_watchers = is_watched
-    from tsunagi_stores t where s.store = p_store and t.store = p_store
-      and (s.base, s.server_start, s.has_watchers) is distinct from (t.base, t.server_start, is_watched);
-
-    next_version := nextval('tsunagi_versions') + (select base from tsunagi_stores where store = p_store);
-    with removed as (
-      delete from tsunagi_entries where store = p_store
-        and id = any(expired || array(
-          select id from tsunagi_entries where store = p_store and owner = any(ended) ${locking}))
-      returning id, long_key, expires_at, owner)
-    insert into tsunagi_changes (store, version, ordinal, id, long_key, expires_at)
-    select p_store, next_version, row_number() over (), id, long_key, case when expires_at <= now_ms then expires_at end
-    from removed where is_watched or owner is not null;
-
-    if found then
-      perform pg_notify(channel, id::text) from tsunagi_sessions
-      where store = p_store and channel is not null and (ended <> '{}' or prefixes <> '{}');
-    end if;${check}
+    ${COPY_STORE_STATE}
+    ${removeEntries(locking)}${check}
   end if;
 
   if pg_try_advisory_xact_lock(store_lock, 2) then
@@ -220,10 +243,7 @@ begin
       select coalesce(min(log_cursor), ${Number.MAX_SAFE_INTEGER}) from tsunagi_sessions where store = p_store);
   end if;
 
-  return (select json_build_object('storeId', t.id, 'serverRun', t.server_start, 'joined', s.joined,
-    'subscribed', s.subscribed, 'now', now_ms, 'hasWatchers', s.has_watchers,
-    'hasBacklog', cardinality(expired) = ${PAGE_ROWS})
-    from tsunagi_sessions s join tsunagi_stores t using (store) where store = p_store and s.id = p_session);
+  return ${sessionState(`'hasBacklog', cardinality(expired) = ${PAGE_ROWS}`)};
 end $$;`
 
 export const HEARTBEAT_FUNCTION = heartbeatFunction('tsunagi_heartbeat', {

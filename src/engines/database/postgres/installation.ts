@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import { type ConnectContext, FORMAT_VERSION, refusal } from '../driver.ts'
+import { CLEANUP_OBJECTS } from './cleanup.ts'
 import { LOCKED_ROW_OBJECTS } from './locked-rows.ts'
 import { PARALLEL_OBJECTS } from './parallel-commits.ts'
 import { DEFAULT_SCHEMA, identifier, OBJECTS, REQUIRED_OBJECTS, setupSql, TABLES } from './schema.ts'
@@ -24,6 +25,8 @@ export interface Installation {
   readonly isParallel: boolean
   /** Whether this role can also use the objects of `locked-rows.ts`. */
   readonly avoidsLockedRows: boolean
+  /** Whether this role can also use the objects of `cleanup.ts`. */
+  readonly separatesCleanup: boolean
 }
 
 interface CatalogObject {
@@ -117,11 +120,17 @@ export async function openInstallation(
   const canUse = (group: object): boolean => Object.keys(group).every((name) => objects.get(name)?.isUsable)
   const isParallel = canUse(PARALLEL_OBJECTS)
   const avoidsLockedRows = isParallel && canUse(LOCKED_ROW_OBJECTS)
+  const separatesCleanup = avoidsLockedRows && canUse(CLEANUP_OBJECTS)
   if (!isParallel) context.warn(`writes are slower, because this role can use only the SQL functions of 0.4.0: ${fix}`)
   else if (!avoidsLockedRows) {
     context.warn(`a locked row can delay all nodes, because this role can use only the SQL functions of 0.5.0: ${fix}`)
+  } else if (!separatesCleanup) {
+    context.warn(
+      `a long backup can delay heartbeats, because this role can use only the SQL functions of 0.6.0: ${fix}`,
+    )
   }
-  return { schema, entriesOid: objects.get('tsunagi_entries')?.oid ?? 0, isParallel, avoidsLockedRows }
+  const entriesOid = objects.get('tsunagi_entries')?.oid ?? 0
+  return { schema, entriesOid, isParallel, avoidsLockedRows, separatesCleanup }
 }
 
 /** Nodes share an installation exactly if they did with 0.4.0, except that the default schema takes the place of `public`. */

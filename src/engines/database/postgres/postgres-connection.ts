@@ -1,8 +1,10 @@
 import { createHash } from 'node:crypto'
 import { crc32 } from 'node:zlib'
+import type { Clock } from '../../../base/clock.ts'
 import type { KeyRange } from '../../../store/engine/engine.ts'
 import {
   type ChangePage,
+  type CleanupOutcome,
   type ConnectContext,
   type Heartbeat,
   isSharedKey,
@@ -16,6 +18,7 @@ import {
   type SessionRef,
   type WriteStep,
 } from '../driver.ts'
+import type { CleanupPosition, CleanupReply } from './cleanup.ts'
 import type { PostgresError } from './failures.ts'
 import { INSUFFICIENT_PRIVILEGE, type Installation, openInstallation } from './installation.ts'
 import { type Link, openLink } from './link.ts'
@@ -26,6 +29,10 @@ import { createStatements, HAS_TIMEOUT_STATE, REPLACED_STATE, type Statements } 
 export const MAX_KEY_LOCKS = 48
 /** An index entry holds about 2,700 bytes, so the ID of a longer key is its beginning followed by its hash. */
 const MAX_ID_BYTES = 1024
+/** How often a cleanup starts from the beginning, to find what a step of the server's clock has made it miss. */
+const FULL_CLEANUP_INTERVAL_MS = 10 * 60_000
+/** A full cleanup may be too slow for a `statement_timeout`, so the others continue until it is tried again. */
+const FULL_CLEANUP_RETRY_MS = 30_000
 
 /** The SQLSTATEs for a missing schema, table, function, type or constraint, and for tables that have been replaced. */
 const DROPPED_STATES = ['3F000', '42P01', '42883', '42704', '42P10', REPLACED_STATE]
@@ -43,11 +50,13 @@ interface SessionHints {
   readonly hasNodeKey: boolean
   /** Whether the server has the channel on which to wake the session. */
   readonly isNotified: boolean
+  readonly cleanup: { position: CleanupPosition; fullPassAt: number }
 }
 
 /** A pool of connections to the primary, and one more for notifications. */
 export class PostgresConnection implements ServerConnection {
   readonly #link: Link
+  readonly #clock: Clock
   readonly #installation: Installation
   readonly #statements: Statements
   readonly #sessions = new Map<number, SessionHints>()
@@ -55,9 +64,12 @@ export class PostgresConnection implements ServerConnection {
   readonly #blocked = new Set<number>()
   /** Undefined if the procedure is missing or unsafe. */
   #commitAndNotify: string | undefined
+  /** The stores take turns, so that cleanups leave the other connections to heartbeats. */
+  #lastCleanup: Promise<unknown> = Promise.resolve()
 
-  private constructor(link: Link, installation: Installation) {
+  private constructor(link: Link, installation: Installation, clock: Clock) {
     this.#link = link
+    this.#clock = clock
     this.#installation = installation
     this.#statements = createStatements(installation, link.lockTimeout)
     this.#commitAndNotify = link.hasStatementTimeout ? undefined : this.#statements.commitAndNotify
@@ -77,7 +89,7 @@ export class PostgresConnection implements ServerConnection {
       schema: schema ?? previous?.schema,
       searchPath: schema === undefined ? link.searchPath : undefined,
     }
-    return new PostgresConnection(link, await openInstallation(link.query, location, context))
+    return new PostgresConnection(link, await openInstallation(link.query, location, context), context.clock)
   }
 
   get hasNotifications(): boolean {
@@ -100,8 +112,19 @@ export class PostgresConnection implements ServerConnection {
 
     const [state, hasNodeKey] = row as [ServerSessionState & SessionHints, boolean]
     if (leaseMs === 0) this.#sessions.delete(session.id)
-    else this.#sessions.set(session.id, { hasWatchers: state.hasWatchers, hasNodeKey, isNotified })
+    else if (!state.isDeferred) {
+      // The first heartbeat on a connection has a floor, so it read the time while it held the store's lock.
+      const position = { expiresFrom: state.now, quietAt: state.now, trimmed: Math.max(cursor, state.joined) }
+      const cleanup = hints?.cleanup ?? { position, fullPassAt: this.#clock.now() }
+      this.#sessions.set(session.id, { hasWatchers: state.hasWatchers, hasNodeKey, isNotified, cleanup })
+    }
     return state
+  }
+
+  cleanUp(session: SessionRef): Promise<CleanupOutcome | undefined> {
+    const outcome = this.#lastCleanup.then(() => this.#cleanUp(session))
+    this.#lastCleanup = outcome.catch(() => {})
+    return outcome
   }
 
   async commit(session: SessionRef, serial: number, steps: readonly WriteStep[]): Promise<string | undefined> {
@@ -154,6 +177,23 @@ export class PostgresConnection implements ServerConnection {
     if (rows[0] === undefined) return undefined
     const [last, hasMore] = rows[0].slice(-2)
     return { rows: rows[0][0] === null ? [] : rows.map(toRow), cursor: Number(last), hasMore: hasMore === true }
+  }
+
+  async #cleanUp({ store, id, joined, acknowledged }: SessionRef): Promise<CleanupOutcome | undefined> {
+    const cleanup = this.#sessions.get(id)?.cleanup
+    if (cleanup === undefined || this.#statements.cleanup === undefined) return undefined
+
+    const isFull = this.#clock.now() >= cleanup.fullPassAt
+    if (isFull) cleanup.fullPassAt = this.#clock.now() + FULL_CLEANUP_RETRY_MS
+    const { expiresFrom, quietAt, trimmed } = cleanup.position
+    const position = isFull ? [0, quietAt, 0] : [expiresFrom, quietAt, trimmed]
+    const [row] = await this.#query(this.#statements.cleanup, [store, id, joined, acknowledged.heartbeat, ...position])
+    if (row === undefined) return undefined
+
+    const reply = row[0] as CleanupReply
+    cleanup.position = reply
+    if (isFull) cleanup.fullPassAt = this.#clock.now() + FULL_CLEANUP_INTERVAL_MS
+    return reply
   }
 
   async #commit(session: SessionRef, serial: number, steps: readonly WriteStep[]): Promise<string | undefined> {

@@ -1,5 +1,6 @@
 import { OptionError } from '../../../base/errors.ts'
 import { FORMAT_VERSION } from '../driver.ts'
+import { CLEANUP_OBJECTS } from './cleanup.ts'
 import { COMMIT_FUNCTION, HEARTBEAT_FUNCTION } from './functions.ts'
 import { LOCKED_ROW_OBJECTS } from './locked-rows.ts'
 import { PARALLEL_OBJECTS } from './parallel-commits.ts'

@@ -34,6 +34,8 @@ const IS_LIVE = `coalesce(expires_at > ${NOW}, true)`
 export interface Statements {
   /** Session, cursor, serial, channel, lease, prefixes, floor, the node's key, and whether that key existed last time. */
   readonly heartbeat: string
+  /** Session without its last commit, and a `CleanupPosition`. Undefined if the heartbeat cleans up. */
+  readonly cleanup: string | undefined
   /** Session, serial, steps, key locks, and whether a key is shared. It may also return the parameters of `notify`. */
   readonly commit: string
   /** Channels and sessions. */
@@ -69,7 +71,7 @@ export interface Statements {
 
 /** @param lockTimeout a value for the server's `lock_timeout`, which replaces both default timeouts */
 export function createStatements(installation: Installation, lockTimeout: string | undefined): Statements {
-  const { schema, entriesOid, isParallel, avoidsLockedRows } = installation
+  const { schema, entriesOid, isParallel, avoidsLockedRows, separatesCleanup } = installation
   const prefix = `${identifier(schema)}.`
   const [entries, sessions] = [`${prefix}tsunagi_entries`, `${prefix}tsunagi_sessions`]
   const searchPath = literal(identifier(schema))
@@ -86,7 +88,7 @@ export function createStatements(installation: Installation, lockTimeout: string
 
   const version = avoidsLockedRows ? 'v3' : 'v2'
   const constants = `${entriesOid}::oid${avoidsLockedRows ? `, ${rowTimeout}` : ''}`
-  const heartbeat = avoidsLockedRows ? 'tsunagi_heartbeat_v3' : 'tsunagi_heartbeat'
+  const heartbeat = `tsunagi_heartbeat${separatesCleanup ? '_v4' : avoidsLockedRows ? '_v3' : ''}`
 
   const isSession = 's.store = $1 and s.id = $2 and s.joined = $3'
   const hasLastCommit = isParallel ? hasReceipt(prefix) : 's.last_commit >= $5'
@@ -134,6 +136,13 @@ export function createStatements(installation: Installation, lockTimeout: string
         ${keepsNodeKey}
       from ${oneRow} where ${canCall} and not exists (
         select from ${sessions} s where ${isSession} and (not (${isIntact} and ${hasCursor(prefix)}) or ${isEmptied}))`,
+    // A cleanup issues a version, which is only safe once a heartbeat has noticed any restart of the server. After a
+    // pause, it also leaves the next heartbeat a chance to save the node's own session.
+    cleanup: separatesCleanup
+      ? `select ${prefix}tsunagi_cleanup_v4($1, $5, $6, $7) from ${oneRow} where ${canCall} and exists (
+        select from ${sessions} s where ${isSession} and s.heartbeat >= $4 and is_live and deadline > ${NOW}
+          and server_start = pg_postmaster_start_time())`
+      : undefined,
     commit: isParallel
       ? `select reply, channels::text, sessions::text from ${prefix}tsunagi_apply_${version}(
         case when ${isConfigured} then $1::text end, $2, $3, $4, $5, $6, $7, $8, $9, ${constants})`
