@@ -98,6 +98,7 @@ async function countValues(url) {
 
 /** Returns the cost of one heartbeat and, if the build has them, one cleanup. */
 async function sampleStatements() {
+  /** @type {{ name: string, ms: number, pages: string }[]} */
   const rows = []
   for (let i = 0; i < WINDOWS; i++) {
     await sql`select pg_stat_statements_reset()`
