@@ -46,7 +46,7 @@ function problemOf([program = '', ...args]: readonly string[], files: ReadonlySe
 }
 
 function npmProblem([command = '', name = '']: readonly string[]): string | undefined {
-  if (['ci', 'init', 'install', 'pack', 'start', 'test'].includes(command)) return undefined
+  if (['ci', 'init', 'install', 'pack', 'pkg', 'start', 'test'].includes(command)) return undefined
   if (command !== 'run') return 'npm does something unknown'
   const { scripts } = JSON.parse(read('package.json')) as { scripts: Record<string, string> }
   return name in scripts ? undefined : 'there is no such script'
