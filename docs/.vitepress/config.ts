@@ -127,6 +127,7 @@ const sidebar = [
       { text: 'Stores', link: '/store-guarantees' },
       { text: 'Actors', link: '/actor-guarantees' },
       { text: 'Shutdown', link: '/shutdown-guarantees' },
+      { text: 'Socket.IO', link: '/socket.io-guarantees' },
       { text: 'Database engines', link: '/database-engines' },
     ],
   },
