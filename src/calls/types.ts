@@ -1,3 +1,5 @@
+// `tsc --init` writes `"types": []`, so a new project would not load Node.js's types although it has installed them.
+/// <reference types="node" preserve="true" />
 import type { EventEmitter } from 'node:events'
 import type { StandardSchemaV1 } from '../erlang/kernel/rpc/schema.ts'
 import type { Term } from '../erlang/term/index.ts'
@@ -156,10 +158,24 @@ type UnsendableParts<F> = F extends (...args: infer Args) => infer Result
       | UnsendablePaths<Received<SentResult<Result>>, 'result'>
   : never
 
+/** Without `@types/node`, `EventEmitter` is `any`, and `skipLibCheck` hides the error that would explain why. */
+type LacksNodeTypes = 'noSuchMember' extends keyof EventEmitter ? true : false
+
+/** Takes the place of every method if Node.js's types are missing, so that the compiler's error shows the fix. */
+export interface MissingTypes<Fix> {
+  readonly fix: Fix
+}
+
 type NeverRemote<Api> =
   | keyof typeof Object.prototype
   | NotRemote
-  | (Api extends EventEmitter ? keyof EventEmitter : Api extends EventTarget ? keyof EventTarget : never)
+  | (LacksNodeTypes extends true ? never : InheritedEventMethods<Api>)
+
+type InheritedEventMethods<Api> = Api extends EventEmitter
+  ? keyof EventEmitter
+  : Api extends EventTarget
+    ? keyof EventTarget
+    : never
 
 /** `Name`, if it is the name of a method that peers can call. */
 type MethodName<Api, Name extends keyof Api, Hidden> = Name extends Hidden | NeverRemote<Api> | symbol
@@ -197,7 +213,9 @@ type RemoteMethod<F, Name> =
 
 /** A proxy for the public methods of `Api`, except those named by `Hidden`. Each returns a promise or a stream. */
 export type Remote<Api, Hidden = never> = {
-  readonly [Name in keyof Api as MethodName<Api, Name, Hidden>]-?: RemoteMethod<NonNullable<Api[Name]>, Name>
+  readonly [Name in keyof Api as MethodName<Api, Name, Hidden>]-?: LacksNodeTypes extends true
+    ? MissingTypes<'npm install -D @types/node'>
+    : RemoteMethod<NonNullable<Api[Name]>, Name>
 }
 
 /** Accepts an `Api` only if the arguments and results of all its methods can be sent. */
