@@ -89,7 +89,7 @@ export function createClient<Client extends object = UntypedClient>(
     const prepared = prepareCall([clauses].flat(), values)
     const { clause, args } = prepared
     const called = `${moduleAlias(moduleAtom)}.${clause.name}/${args.length}`
-    warnOfRenamedKeys(called, args)
+    warnOfRenamedKeys(called, args, prepared.hasRenamedKeys)
     await completeStructs({ called, module: moduleAtom, args }, (struct, name, given) => rpc(struct, name, given, true))
 
     try {

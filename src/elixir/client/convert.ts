@@ -97,6 +97,7 @@ export function createDecode(onSuspect?: () => void): Decode {
 export class ValueEncoder implements Encoding {
   readonly decode = decode
   readonly canAskNode: boolean
+  hasRenamedKeys = false
   readonly #steps: (string | number)[] = []
   /** The objects that contain the current value. */
   readonly #ancestors = new Set<unknown>()
@@ -123,7 +124,9 @@ export class ValueEncoder implements Encoding {
 
   encodeFirst(value: unknown, candidates: readonly Type[], original: Term): Term {
     let firstError: unknown
+    const { hasRenamedKeys } = this
     for (const type of candidates) {
+      this.hasRenamedKeys = hasRenamedKeys
       try {
         return type.encode(value, this, original)
       } catch (error) {

@@ -129,7 +129,7 @@ function warnOfLostFields(module: string, struct: Struct, defaults: Struct, call
   if (!isComplete && !isCopy(struct)) return
   warnOnce(
     `a copy of a %${moduleAlias(module)}{} was sent to ${called} without its redacted fields (${lost.join(', ')}), so ` +
-      'Elixir cannot read them, and may fail to clear them. ' +
+      'Elixir cannot read them, and clearing such a field writes nothing. ' +
       'Load the record again where it is used, or set these fields on the copy',
     'TSUNAGI_LOST_FIELD',
   )

@@ -25,19 +25,24 @@ function* fieldsOfStructs(term: Term): Generator<Map<string, Term>> {
   for (const item of fields?.values() ?? (Array.isArray(term) ? term : [])) yield* fieldsOfStructs(item)
 }
 
-/** Warns if a key in a struct's data, such as `darkMode`, is sent back as `dark_mode` in another argument. */
-export function warnOfRenamedKeys(called: string, args: readonly Term[]): void {
+/** Whether a key in a struct's data, such as `darkMode`, is sent back as `dark_mode` in another argument. */
+function renamesStoredKey(args: readonly Term[]): boolean {
   const given = args.length > 1 ? paramsIn(args) : undefined
-  if (!given?.size) return
+  if (!given?.size) return false
 
-  for (const fields of fieldsOfStructs(args)) {
+  return [...fieldsOfStructs(args)].some((fields) => {
     const stored = paramsIn([...fields.values()])
     const renamed = [...stored.keys()].filter((key) => !given.has(key)).map(toSnakeCase)
-    if (!renamed.some((key) => given.has(key) && !stored.has(key) && !fields.has(key))) continue
-    warnOnce(
-      `an argument of ${called} has keys that were sent in snake_case, although the struct's data has them in ` +
-        'camelCase. Pass a Map to keep their spelling',
-      'TSUNAGI_RENAMED_KEY',
-    )
-  }
+    return renamed.some((key) => given.has(key) && !stored.has(key) && !fields.has(key))
+  })
+}
+
+/** Warns once per function if keys that may be data were renamed. The keys are not shown, because they may be secrets. */
+export function warnOfRenamedKeys(called: string, args: readonly Term[], hasRenamedKeys: boolean): void {
+  if (!hasRenamedKeys && !renamesStoredKey(args)) return
+  warnOnce(
+    `an argument of ${called} has no schema, and its camelCase keys were sent in snake_case. Pass a Map to keep ` +
+      'their spelling. If the function expects snake_case, write the keys that way',
+    'TSUNAGI_RENAMED_KEY',
+  )
 }

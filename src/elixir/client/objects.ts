@@ -121,7 +121,11 @@ export function object(fields?: Fields, rest?: Type): Type {
       // A struct is a map too.
       if (isSentAsStruct(value, 'untyped')) return encoding.encode('', value)
       const before = (isBareMap(original) && atomFields(original)) || NO_FIELDS
-      return atomMap(converter.encode(definedEntries(value), encoding, before))
+      const converted = converter.encode(definedEntries(value), encoding, before)
+      // Keys that were received in snake_case only get their own spelling back.
+      if (fields === undefined && [...converted.keys()].some((key) => !Object.hasOwn(value, key) && !before.has(key)))
+        encoding.hasRenamedKeys = true
+      return atomMap(converted)
     },
     decode: (term, decode) => remember(converter.decode(atomFields(term) ?? NO_FIELDS, decode), term, type),
   })

@@ -122,6 +122,7 @@ function snakeCased(value: object, encoding: Encoding, schema: Type | undefined)
   return new Map(
     definedEntries(value).map(([name, given]) => {
       const key = keyFor(name, keys)
+      if (schema === undefined && key !== name) encoding.hasRenamedKeys = true
       const declared = Object.hasOwn(fields, key) ? fields[key] : undefined
       const type = declared === undefined ? anyParams : forField(declared)
 

@@ -38,6 +38,8 @@ export interface PreparedCall {
   readonly args: readonly Term[]
   /** The type of each argument. */
   readonly types: readonly Type[]
+  /** Whether the keys of an object that has no schema were converted to snake_case. */
+  readonly hasRenamedKeys: boolean
 }
 
 function takes({ parameters }: Spec, count: number): boolean {
@@ -61,7 +63,8 @@ export function prepareCall(clauses: readonly Spec[], given: readonly unknown[])
     const encoder = new ValueEncoder({ canAskNode: true })
     const types = clause.parameters.map((parameter) => ('optional' in parameter ? parameter.optional : parameter))
     try {
-      return { clause, types, args: values.map((value, i) => encoder.encode(i, value, types[i])) }
+      const args = values.map((value, i) => encoder.encode(i, value, types[i]))
+      return { clause, types, args, hasRenamedKeys: encoder.hasRenamedKeys }
     } catch (error) {
       if (!(error instanceof EncodeError)) throw error
       firstError ??= error

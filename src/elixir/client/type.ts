@@ -51,6 +51,8 @@ export interface Encoding {
   readonly decode: Decode
   /** Whether a client will check the structs against the running node before it sends them. */
   readonly canAskNode?: boolean
+  /** Set when the key of an object that has no schema is sent in another spelling. */
+  hasRenamedKeys?: boolean
   /** Converts a nested value. `step` extends the path in error messages: an index, a property, or '' for neither. */
   encode(step: string | number, value: unknown, type?: Type, original?: Term): Term
   /** Converts a value with the first type that fits. Throws the first type's error if none does. */
