@@ -2,6 +2,7 @@ import type { Problem } from '../../../src/observe/view.ts'
 import { useSection } from '../feed/use-feed.ts'
 import { panelHref, useRoute } from '../route/route.ts'
 import { ActionButton } from './action-button.tsx'
+import { Advice } from './advice.tsx'
 import { shortName } from './format.ts'
 import { problemHref } from './problem-link.ts'
 
@@ -17,7 +18,7 @@ export function Remedy({ problem }: { readonly problem: Problem }) {
 
   return (
     <>
-      {advice} {href !== panelHref(panel, item) && <a href={href}>Show it</a>}{' '}
+      <Advice text={advice} /> {href !== panelHref(panel, item) && <a href={href}>Show it</a>}{' '}
       {buttons && dismissible.length <= MAX_BUTTONS && (
         <span class="actions">
           {dismissible.map((peer) => (

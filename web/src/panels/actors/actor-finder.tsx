@@ -6,6 +6,7 @@ import { Badge } from '../../ui/badge.tsx'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { FilterField } from '../../ui/filter-field.tsx'
 import { formatCount, formatMs, plural } from '../../ui/format.ts'
+import { wrapName } from '../../ui/name.tsx'
 import { NodeName } from '../../ui/node-name.tsx'
 import { Relative } from '../../ui/times.tsx'
 
@@ -52,7 +53,7 @@ function FoundActor({ className, id }: { readonly className: string; readonly id
   return (
     <section class="block" aria-labelledby="found-actor-title">
       <h3 id="found-actor-title">
-        <code class="wrap-anywhere">{`${className}:${id}`}</code>
+        <code class="wrap-anywhere">{wrapName(`${className}:${id}`)}</code>
       </h3>
       <dl class="facts">
         {Object.entries(actorFacts(actor)).map(([name, value]) => (

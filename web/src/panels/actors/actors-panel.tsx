@@ -3,6 +3,7 @@ import { useSection } from '../../feed/use-feed.ts'
 import { panelHref } from '../../route/route.ts'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { formatCount, formatMs, plural } from '../../ui/format.ts'
+import { wrapName } from '../../ui/name.tsx'
 import { NodeName } from '../../ui/node-name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 import { ActorFinder } from './actor-finder.tsx'
@@ -18,7 +19,7 @@ function loadColumn(id: keyof ActorLoad, label: string, hint: string): Column<Ac
 }
 
 function codeColumn<Row>(id: string, label: string, value: (row: Row) => string): Column<Row> {
-  return { id, label, cell: (row) => <code>{value(row)}</code>, value }
+  return { id, label, cell: (row) => <code>{wrapName(value(row))}</code>, value }
 }
 
 const LOAD_COLUMNS = [
@@ -54,11 +55,11 @@ const SLOW_COLUMNS: readonly Column<SlowActorView>[] = [
     label: 'Actor',
     cell: (row) => (
       <a
-        class="wrap-anywhere mono"
+        class="mono"
         href={panelHref('actors', undefined, { class: row.class, id: row.id })}
         onClick={() => scrollTo(0, 0)}
       >
-        {address(row)}
+        {wrapName(address(row))}
       </a>
     ),
     value: address,

@@ -5,6 +5,7 @@ import { Badge, type Tone } from '../../ui/badge.tsx'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { FilterField, matches } from '../../ui/filter-field.tsx'
 import { formatBound, formatCount, formatMs, formatPercent, orUnknown, plural, shortName } from '../../ui/format.ts'
+import { wrapName } from '../../ui/name.tsx'
 import { NodeName } from '../../ui/node-name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 
@@ -22,7 +23,7 @@ type Figures<Key extends string> = Readonly<Record<Key, number | null>>
 function nameColumn(id: string, label: string): Column<Named> {
   const cell = ({ kind, name }: Named) => (
     <>
-      <code class="wrap-anywhere">{name}</code> {Object.hasOwn(KIND_BADGES, kind) && <Badge>{KIND_BADGES[kind]}</Badge>}
+      <code>{wrapName(name)}</code> {Object.hasOwn(KIND_BADGES, kind) && <Badge>{KIND_BADGES[kind]}</Badge>}
     </>
   )
   return { id, label, cell, value: ({ name }) => name }

@@ -2,6 +2,7 @@ import type { ComponentChildren } from 'preact'
 import type { Busiest as BusiestView } from '../../../../src/observe/view.ts'
 import { panelHref } from '../../route/route.ts'
 import { formatBound, formatBytes, formatCount, formatMs, shortName } from '../../ui/format.ts'
+import { wrapName } from '../../ui/name.tsx'
 
 interface Row {
   readonly name: string
@@ -64,7 +65,7 @@ export function Busiest({ busiest }: { readonly busiest: BusiestView }) {
             {rows.map(({ href, name, value, where }, at) => (
               <li key={`${at} ${name}`}>
                 <a href={href} class="wrap-anywhere">
-                  {name}
+                  {wrapName(name)}
                 </a>
                 <span class="soft">{where}</span>
                 <span class="number">{value}</span>

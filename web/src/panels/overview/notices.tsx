@@ -1,5 +1,6 @@
 import type { Notice } from '../../../../src/observe/view.ts'
 import { useNow } from '../../feed/use-feed.ts'
+import { Advice } from '../../ui/advice.tsx'
 import { formatTime } from '../../ui/format.ts'
 import { InfoIcon } from '../../ui/icons.tsx'
 
@@ -22,7 +23,9 @@ export function ClusterNotices({ notices }: { readonly notices: readonly Notice[
                   since <time dateTime={new Date(since).toISOString()}>{formatTime(since, now)}</time>
                 </span>
               </p>
-              <p class="wrap-anywhere">{advice}</p>
+              <p class="wrap-anywhere">
+                <Advice text={advice} />
+              </p>
             </div>
           </li>
         ))}

@@ -2,6 +2,7 @@ import { usePage } from '../../feed/use-page.ts'
 import { Empty } from '../../ui/empty.tsx'
 import { matches } from '../../ui/filter-field.tsx'
 import { plural } from '../../ui/format.ts'
+import { wrapName } from '../../ui/name.tsx'
 
 interface NameListProps {
   readonly node: string
@@ -23,7 +24,7 @@ export function NameList({ node, filter, first, total }: NameListProps) {
         <ul class="names mono">
           {names.map((name) => (
             <li key={name} class="wrap-anywhere">
-              {name}
+              <span>{wrapName(name)}</span>
             </li>
           ))}
         </ul>

@@ -4,8 +4,10 @@ import { Badge } from '../../ui/badge.tsx'
 import { Empty } from '../../ui/empty.tsx'
 import { matches } from '../../ui/filter-field.tsx'
 import { formatBytes, formatCount, plural } from '../../ui/format.ts'
+import { wrapName } from '../../ui/name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 import { Since } from '../../ui/times.tsx'
+import { sortProcesses } from '../../ui/user-first.ts'
 
 interface ProcessTableProps {
   readonly node: string
@@ -28,7 +30,7 @@ const COLUMNS: readonly Column<ProcessView>[] = [
   {
     id: 'name',
     label: 'Name or pid',
-    cell: ({ name, pid }) => <code class="wrap-anywhere">{name ?? pid}</code>,
+    cell: ({ name, pid }) => <code>{wrapName(name ?? pid)}</code>,
     value: ({ name, pid }) => name ?? pid,
   },
   { id: 'pid', minor: true, label: 'Pid', cell: ({ pid }) => <code>{pid}</code>, value: ({ pid }) => pid },
@@ -68,7 +70,7 @@ const COLUMNS: readonly Column<ProcessView>[] = [
   },
 ]
 
-/** The processes of a Node.js node, initially sorted by mailbox length. */
+/** The processes of a Node.js node, initially sorted by mailbox length, and then with the application's first. */
 export function ProcessTable({ node, filter, first }: ProcessTableProps) {
   const { page, error } = usePage({ list: 'processes', node, filter, sort: 'mailbox', limit: 200 })
   const rows = page?.items ?? first.filter(({ pid, name }) => matches(filter, pid, name))
@@ -82,7 +84,7 @@ export function ProcessTable({ node, filter, first }: ProcessTableProps) {
       <Table
         caption={`Processes of ${node}`}
         columns={COLUMNS}
-        rows={rows}
+        rows={sortProcesses(rows)}
         keyOf={({ pid }) => pid}
         initialSort="-mailboxLength"
         empty={<Empty title={filter === '' ? 'No processes' : 'No matching processes'} />}

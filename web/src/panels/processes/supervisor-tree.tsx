@@ -3,6 +3,7 @@ import { usePage } from '../../feed/use-page.ts'
 import { Badge } from '../../ui/badge.tsx'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { plural } from '../../ui/format.ts'
+import { wrapName } from '../../ui/name.tsx'
 
 /** The supervisors of a node with their children, from the top down. */
 export function SupervisorTree({ node }: { readonly node: string }) {
@@ -49,7 +50,8 @@ function Branch({ supervisor, child, byPid }: BranchProps) {
   return (
     <li>
       <p>
-        <strong class="wrap-anywhere">{name ?? (child?.id || pid)}</strong> <Badge tone="indigo">supervisor</Badge>{' '}
+        <strong class="wrap-anywhere">{wrapName(name ?? (child?.id || pid))}</strong>{' '}
+        <Badge tone="indigo">supervisor</Badge>{' '}
         <span class="soft">
           {strategy !== null && `${strategy}, `}
           {restarts !== null && `${restarts} of ${maxRestarts} restarts in ${maxSeconds} s`}
@@ -63,7 +65,7 @@ function Branch({ supervisor, child, byPid }: BranchProps) {
             return <Branch key={one.pid ?? one.id} supervisor={below} child={one} byPid={byPid} />
           return (
             <li key={one.pid ?? one.id}>
-              <span class="wrap-anywhere">{one.id || one.pid}</span>{' '}
+              <span class="wrap-anywhere">{wrapName(one.id || (one.pid ?? ''))}</span>{' '}
               {one.state !== 'running' && <Badge tone={one.state === 'stopped' ? 'plain' : 'warn'}>{one.state}</Badge>}
               <Crashes child={one} />
             </li>

@@ -4,6 +4,7 @@ import { Badge } from '../../ui/badge.tsx'
 import { Empty } from '../../ui/empty.tsx'
 import { FilterField, matches } from '../../ui/filter-field.tsx'
 import { formatCount, plural, shortName } from '../../ui/format.ts'
+import { wrapName } from '../../ui/name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 
 interface TopicTableProps {
@@ -21,7 +22,7 @@ export function TopicTable({ pubsub, onTail }: TopicTableProps) {
       label: 'Topic',
       cell: ({ topic, pattern }) => (
         <>
-          <code class="wrap-anywhere">{topic}</code> {pattern && <Badge>pattern</Badge>}
+          <code>{wrapName(topic)}</code> {pattern && <Badge>pattern</Badge>}
         </>
       ),
       value: ({ topic }) => topic,

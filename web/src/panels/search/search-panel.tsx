@@ -6,6 +6,7 @@ import { Badge } from '../../ui/badge.tsx'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { matches } from '../../ui/filter-field.tsx'
 import { shortName } from '../../ui/format.ts'
+import { wrapName } from '../../ui/name.tsx'
 import { NodeName } from '../../ui/node-name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 
@@ -14,8 +15,8 @@ const COLUMNS: readonly Column<SearchHit>[] = [
     id: 'name',
     label: 'Name',
     cell: (hit) => (
-      <a href={searchHitHref(hit)} class="wrap-anywhere mono">
-        {hit.name}
+      <a href={searchHitHref(hit)} class="mono">
+        {wrapName(hit.name)}
       </a>
     ),
     value: ({ name }) => name,

@@ -1,13 +1,14 @@
 import type { FunctionView, StoreView } from '../../../../src/observe/view.ts'
 import { Empty } from '../../ui/empty.tsx'
 import { plural, shortName } from '../../ui/format.ts'
+import { wrapName } from '../../ui/name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 
 const COLUMNS: readonly Column<FunctionView>[] = [
   {
     id: 'name',
     label: 'Function',
-    cell: ({ name }) => <code class="wrap-anywhere">{name}</code>,
+    cell: ({ name }) => <code>{wrapName(name)}</code>,
     value: ({ name }) => name,
   },
   {

@@ -5,11 +5,12 @@ import { useParam } from '../../route/route.ts'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { FilterField } from '../../ui/filter-field.tsx'
 import { formatBytes, plural } from '../../ui/format.ts'
+import { wrapName } from '../../ui/name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 import { Relative } from '../../ui/times.tsx'
 
 const COLUMNS: readonly Column<KeyView>[] = [
-  { id: 'key', label: 'Key', cell: ({ key }) => <code class="wrap-anywhere">{key}</code>, value: ({ key }) => key },
+  { id: 'key', label: 'Key', cell: ({ key }) => <code>{wrapName(key)}</code>, value: ({ key }) => key },
   {
     id: 'bytes',
     label: 'Size',

@@ -1,6 +1,7 @@
 import type { QueueView, StoreView } from '../../../../src/observe/view.ts'
 import { Badge } from '../../ui/badge.tsx'
 import { formatCount } from '../../ui/format.ts'
+import { wrapName } from '../../ui/name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
 
 function countColumn(
@@ -17,7 +18,7 @@ const COLUMNS: readonly Column<QueueView>[] = [
     label: 'Name',
     cell: ({ isPaused, name }) => (
       <>
-        <code class="wrap-anywhere">{name}</code> {isPaused && <Badge>paused</Badge>}
+        <code>{wrapName(name)}</code> {isPaused && <Badge>paused</Badge>}
       </>
     ),
     value: ({ name }) => name,

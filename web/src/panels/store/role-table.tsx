@@ -1,14 +1,16 @@
 import type { RoleView, StoreView } from '../../../../src/observe/view.ts'
 import { Badge } from '../../ui/badge.tsx'
 import { formatCount } from '../../ui/format.ts'
+import { wrapName } from '../../ui/name.tsx'
 import { NodeName } from '../../ui/node-name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'
+import { sortRoles } from '../../ui/user-first.ts'
 
 const COLUMNS: readonly Column<RoleView>[] = [
   {
     id: 'name',
     label: 'Name',
-    cell: ({ name }) => <code class="wrap-anywhere">{name}</code>,
+    cell: ({ name }) => <code>{wrapName(name)}</code>,
     value: ({ name }) => name,
   },
   { id: 'kind', label: 'What', cell: ({ kind }) => <Badge>{kind}</Badge>, value: ({ kind }) => kind },
@@ -35,7 +37,7 @@ export function RoleTable({ store }: { readonly store: StoreView }) {
       <Table
         caption={`Locks, leaders and singletons of ${store.name}`}
         columns={COLUMNS}
-        rows={store.roles}
+        rows={sortRoles(store.roles)}
         keyOf={({ kind, name }) => `${kind} ${name}`}
         param="sortRoles"
       />

@@ -5,6 +5,7 @@ import { Badge } from '../../ui/badge.tsx'
 import { Empty, Waiting } from '../../ui/empty.tsx'
 import { plural, shortName } from '../../ui/format.ts'
 import { Tabs } from '../../ui/tabs.tsx'
+import { sortStores } from '../../ui/user-first.ts'
 import { FunctionTable } from './function-table.tsx'
 import { KeyTable } from './key-table.tsx'
 import { QueueTable } from './queue-table.tsx'
@@ -17,7 +18,8 @@ export function StorePanel() {
   const [selected, setSelected] = useParam('store')
   if (stores === undefined) return <Waiting />
 
-  const [first] = stores.stores
+  const sorted = sortStores(stores.stores)
+  const [first] = sorted
   if (first === undefined) {
     return (
       <section class="card">
@@ -29,7 +31,7 @@ export function StorePanel() {
     )
   }
 
-  const current = stores.stores.find(({ name }) => name === selected) ?? first
+  const current = sorted.find(({ name }) => name === selected) ?? first
   return (
     <section class="card" aria-labelledby="store-title">
       <div class="panel-head">
@@ -38,7 +40,7 @@ export function StorePanel() {
       <Tabs
         label="Stores"
         value={current.name}
-        tabs={stores.stores.map(({ name, queues, size }) => ({
+        tabs={sorted.map(({ name, queues, size }) => ({
           value: name,
           label: name,
           count: size || queues.length,
