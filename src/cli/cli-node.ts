@@ -3,6 +3,7 @@ import { TsunagiError } from '../base/errors.ts'
 import { silentLogger } from '../base/logger.ts'
 import { hostOf, isLongHost, isLoopbackHost, visitorName } from '../base/node-name.ts'
 import { withoutUndefined } from '../base/options.ts'
+import type { ResolvedSettings } from '../config/load-config.ts'
 import { loadOptfileTls } from '../config/ssl-dist-optfile.ts'
 import { type Cookie, checkCookie, createCookieFile, findCookie } from '../erlang/peers/access.ts'
 import { parsePeer } from '../erlang/peers/node-options.ts'
@@ -10,11 +11,21 @@ import type { Process } from '../erlang/process/process.ts'
 import { print, type Term } from '../erlang/term/index.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
-import { startNode, type TsunagiNode } from '../start/tsunagi.ts'
+import { TsunagiNode } from '../start/tsunagi-node.ts'
 import type { OutputOptions } from './output.ts'
+
+/** A configuration file that `start` would use, but this command does not. */
+export interface IgnoredFile {
+  readonly path: string
+  readonly text: string
+}
 
 /** Options for the commands that connect to a node. */
 export interface CliNodeOptions extends OutputOptions {
+  readonly config?: string
+  /** The settings from `config`, merged with the environment and the flags. */
+  readonly settings?: ResolvedSettings
+  readonly ignoredFile?: IgnoredFile
   readonly cookie?: string
   readonly epmdPort?: number
   readonly sslDistOptfile?: string
@@ -74,23 +85,28 @@ export async function startCliNode(
 ): Promise<TsunagiNode> {
   const peer = parsePeer(target, 'node')
   const own = name ?? cliNodeName(peer.host)
-  const cookie = await commandCookie(options.cookie)
+  const cookie = await commandCookie(options.cookie, options.settings)
   const optfile = options.sslDistOptfile ?? (process.env.TSUNAGI_SSL_DIST_OPTFILE || undefined)
+  const { cookies, tls = optfile === undefined ? undefined : (await loadOptfileTls(optfile)).tls } =
+    options.settings?.options ?? {}
 
   const start = async (listens: boolean): Promise<TsunagiNode> =>
-    await startNode({
-      ...(optfile !== undefined && { tls: (await loadOptfileTls(optfile)).tls }),
-      ...(isLongHost(hostOf(own)) ? { name: own } : { sname: own }),
-      cookie: cookie.value,
-      // Don't use up a port from TSUNAGI_PORTS, which is reserved for the application's nodes.
-      listen: listens ? { port: 0 } : false,
-      mesh,
-      epmd: { serve: false, ...withoutUndefined({ port: options.epmdPort }) },
-      // Keeps the difference between 1 and 1.0 in the output.
-      floats: 'exact',
-      // The command reports errors itself.
-      logger: silentLogger,
-    })
+    await TsunagiNode.start(
+      {
+        ...withoutUndefined({ cookies, tls }),
+        ...(isLongHost(hostOf(own)) ? { name: own } : { sname: own }),
+        cookie: cookie.value,
+        // Don't use up a port from TSUNAGI_PORTS, which is reserved for the application's nodes.
+        listen: listens ? { port: 0 } : false,
+        mesh,
+        epmd: { serve: false, ...withoutUndefined({ port: options.epmdPort }) },
+        // Keeps the difference between 1 and 1.0 in the output.
+        floats: 'exact',
+        // The command reports errors itself.
+        logger: silentLogger,
+      },
+      { cookieOrigin: cookie.origin ?? cookie.from },
+    )
 
   // The CLI node listens only for a loopback target, because only then is its own host name sure to be reachable.
   if (!listen || !isLoopbackHost(peer.host)) return await start(false)
@@ -124,17 +140,23 @@ export interface CommandCookie {
   readonly source: Cookie['source'] | 'created'
   /** The source, for display. */
   readonly from: string
+  /** The path of an existing cookie file. */
+  readonly origin?: string | undefined
 }
 
 const ORIGINS = { option: '--cookie', environment: 'TSUNAGI_COOKIE', file: 'the cookie file' } as const
 
 /**
- * Finds the cookie of a command: from `--cookie`, `TSUNAGI_COOKIE` or the cookie file, in this order. Creates the file
- * if it does not exist, as `erl` does.
+ * Finds the cookie of a command: from `--cookie`, `TSUNAGI_COOKIE`, the configuration file or the cookie file, in this
+ * order. Creates the cookie file if it does not exist, as `erl` does.
  *
  * @throws OptionError for an invalid cookie; TsunagiError `ERR_COOKIE_FILE`
  */
-export async function commandCookie(option: string | undefined): Promise<CommandCookie> {
+export async function commandCookie(option: string | undefined, settings?: ResolvedSettings): Promise<CommandCookie> {
+  if (settings?.file !== undefined && settings.sourceOf('cookie') === settings.file) {
+    return { value: settings.options.cookie as string, source: 'option', from: settings.file }
+  }
+
   const found = await findCookie(option === undefined ? undefined : checkCookie(option, '--cookie'))
   if (found.source !== 'random') return { ...found, from: ORIGINS[found.source] }
   const created = await createCookieFile()

@@ -7,7 +7,7 @@ import { isTimeout } from '../erlang/peers/connector.ts'
 import { parsePeer } from '../erlang/peers/node-options.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { TsunagiNode } from '../start/tsunagi.ts'
-import { type CliNodeOptions, startCliNode } from './cli-node.ts'
+import { type CliNodeOptions, type IgnoredFile, startCliNode } from './cli-node.ts'
 import { type Candidate, listLocalNodes } from './local-nodes.ts'
 import { pause } from './wait.ts'
 
@@ -48,7 +48,9 @@ export class ClusterContacts {
   /** The chosen cluster's tag, which is empty if it has no name. */
   #cluster: string | undefined
   /** The name of the cluster that the user has asked for. */
-  readonly requested: string | undefined = process.env.TSUNAGI_CLUSTER || undefined
+  readonly requested: string | undefined
+  /** A configuration file whose cluster the command would have checked with `--config`. */
+  readonly ignoredFile: IgnoredFile | undefined
   #formerPeers: readonly string[] = []
   /** The nodes on this machine, as of the last lookup. */
   local: readonly Candidate[] = []
@@ -58,6 +60,9 @@ export class ClusterContacts {
     this.#target = target
     this.#options = options
     this.#signal = signal
+    const { cluster = process.env.TSUNAGI_CLUSTER || undefined } = options.settings?.options ?? {}
+    this.requested = typeof cluster === 'object' ? cluster.name : cluster
+    this.ignoredFile = this.requested === undefined ? options.ignoredFile : undefined
     if (target === undefined) this.#cluster = this.requested
   }
 

@@ -335,6 +335,11 @@ function remoteCommand(
 function withConnectionOptions(command: Command, { hasValues, json, timeout = 5000 }: RemoteCommandOptions): Command {
   if (hasValues) command.addOption(valuesOption)
   return command
+    .hook('preAction', async () => {
+      const { readSettings } = await import('./settings.ts')
+      for (const [key, value] of Object.entries(await readSettings(command.opts()))) command.setOptionValue(key, value)
+    })
+    .option('--config <file>', 'configuration file with the cookie, cluster, TLS options and EPMD port (default: none)')
     .addOption(cookieOption)
     .addOption(epmdPortOption)
     .addOption(sslDistOptfileOption)

@@ -11,6 +11,7 @@ import * as tsunagi from '../index.ts'
 import { type Observatory, openObservatory } from '../observe/index.ts'
 import type { TsunagiNode } from '../start/tsunagi.ts'
 import { columns, shouldUseColors } from './output.ts'
+import { protectPrompt } from './prompt.ts'
 
 /**
  * Runs the Node.js REPL with top-level await. The node, its common methods and all `tsunagi` exports are in scope.
@@ -52,6 +53,7 @@ export async function openTerminal(
   )
   const useColors = shouldUseColors(output as { isTTY?: boolean })
   const server = start({ prompt: `${name}> `, useColors, writer: writerFor(useColors), ...streams })
+  protectPrompt(server)
   completeStrings(server, node)
   addCommands(server, node)
   await keepHistory(server)

@@ -51,9 +51,9 @@ export function ambiguousCluster(): StatusProblem {
   return uncheckedProblem('this host has several clusters', 'only one was checked', advice, [], STARTED_AT)
 }
 
-/** The problem of a check that has reached another cluster than the one in `TSUNAGI_CLUSTER`. */
+/** The problem of a check that has reached another cluster than the one in `TSUNAGI_CLUSTER` or `--config`. */
 export function wrongCluster(requested: string, asked: string): StatusProblem {
-  const advice = 'Name one of its nodes, or correct TSUNAGI_CLUSTER.'
+  const advice = 'Name one of its nodes, or correct TSUNAGI_CLUSTER or the configuration file.'
   return uncheckedProblem(
     `cluster ${requested} was not checked`,
     `${asked} does not belong to it`,

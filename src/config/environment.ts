@@ -33,9 +33,10 @@ export const variables: Readonly<Record<string, Read>> = {
 /**
  * Reads options from environment variables. An empty variable is treated as unset, as is usual for containers.
  *
+ * @param sources receives the name of the variable behind each option
  * @throws ConfigError that names the variable
  */
-export function environmentOptions(env: Environment): StartOptions {
+export function environmentOptions(env: Environment, sources = new Map<string, string>()): StartOptions {
   let options: StartOptions = {}
   for (const [name, read] of Object.entries(variables)) {
     const text = env[name]
@@ -48,6 +49,7 @@ export function environmentOptions(env: Environment): StartOptions {
     withSource(name, () => checkStartOptions(given))
     const listen = mergeListen(options.listen, given.listen)
     options = { ...options, ...given, ...withoutUndefined({ listen }) }
+    for (const option of Object.keys(given)) sources.set(option, name)
   }
 
   if (options.name !== undefined && options.sname !== undefined) {

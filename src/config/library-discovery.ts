@@ -72,7 +72,7 @@ function readGenCluster(settings: Settings, unused: Setting[]): StartOptions {
 function toTopology(discovery: Setting, unused: Setting[]): TopologyOptions {
   const [module, config] = [element(discovery, 0).text().replace('gc_discover_', ''), element(discovery, 1)]
   if (module === 'static') return { strategy: staticNodes(config.nodes()) }
-  if (!['epmd_all', 'dns', 'dns_ip', 'dns_srv'].includes(module)) throw discovery.invalid('a built-in module')
+  if (!['epmd_all', 'dns', 'ip', 'dns_ip', 'dns_srv'].includes(module)) throw discovery.invalid('a built-in module')
 
   const settings = config.fields()
   const topology = module === 'epmd_all' ? takeEpmdAll(settings) : takeDns(module, settings)

@@ -1,6 +1,7 @@
 import { resolve } from 'node:path'
 import { plainObject, rejectUnknownOptions, string, withoutUndefined } from '../base/options.ts'
 import type { TlsOptions, TlsSource } from '../index.ts'
+import { markVariablesAsRead } from '../start/ignored-variables.ts'
 import { checkStartOptions, type StartOptions } from '../start/tsunagi-node.ts'
 import { ConfigError, withSource } from './config-error.ts'
 import { DEFAULT_FILES, readConfigFile } from './config-file.ts'
@@ -40,9 +41,16 @@ export interface Config {
   readonly ignored: readonly string[]
 }
 
+/** A {@link Config} that knows where its options came from. */
+export interface ResolvedSettings extends Config {
+  /** The file, variable or flag that has set an option. Undefined if the option has its default. */
+  sourceOf(option: keyof StartOptions): string | undefined
+}
+
 /**
  * Reads and validates node options from a file and from environment variables, which take precedence. `startNode`
- * itself reads only `TSUNAGI_COOKIE`, `TSUNAGI_PEERS`, `TSUNAGI_PORTS`, `TSUNAGI_STORE` and `TSUNAGI_APART`.
+ * itself reads only `TSUNAGI_COOKIE`, `TSUNAGI_PEERS`, `TSUNAGI_PORTS`, `TSUNAGI_STORE` and `TSUNAGI_APART`, and
+ * warns about the other variables.
  *
  * @throws ConfigError (`ERR_CONFIG`) that names the file or variable, the option and the value; OptionError
  *
@@ -53,10 +61,21 @@ export interface Config {
 export async function loadConfig(options: LoadConfigOptions = {}): Promise<Config> {
   plainObject(options, 'options', 'an object such as { file }')
   rejectUnknownOptions(options, ['file', 'cwd', 'env', 'sslDistOptfile'])
+  const { sourceOf: _, ...config } = await resolveSettings(options)
+  return config
+}
 
+/**
+ * Merges a file, the environment and a command's flags, in increasing order of precedence.
+ *
+ * @throws ConfigError
+ */
+export async function resolveSettings(options: LoadConfigOptions, flags: StartOptions = {}): Promise<ResolvedSettings> {
+  markVariablesAsRead()
   const { env = process.env, cwd = process.cwd() } = options
-  const fromEnvironment = environmentOptions(env)
-  const file = await findFile(cwd, options.file === undefined ? env.TSUNAGI_CONFIG : string(options.file, 'file'))
+  const variables = new Map<string, string>()
+  const fromEnvironment = environmentOptions(env, variables)
+  const file = await findConfigFile(cwd, options.file === undefined ? env.TSUNAGI_CONFIG : string(options.file, 'file'))
   const hasDiscovery = fromEnvironment.cluster !== undefined || fromEnvironment.connectTo !== undefined
   const { options: fromFile, ignored } =
     file === undefined ? { options: {}, ignored: [] } : await readFile(file, cwd, hasDiscovery)
@@ -72,13 +91,21 @@ export async function loadConfig(options: LoadConfigOptions = {}): Promise<Confi
   if (file !== undefined) withSource(file, () => checkStartOptions(addsChecks ? others : fromFile))
   const secured = optfile === undefined ? undefined : await loadOptfileTls(optfile)
 
+  const configured = override(fromFile, { ...fromEnvironment, ...withoutUndefined({ listen }) }, env)
+  const merged = override(
+    { ...configured, ...(secured && { tls: withNameChecks(secured.tls, fromFile.tls) }) },
+    flags,
+    env,
+  )
   return {
-    options: {
-      ...override(fromFile, { ...fromEnvironment, ...withoutUndefined({ listen }) }, env),
-      ...(secured && { tls: withNameChecks(secured.tls, fromFile.tls) }),
-    },
+    options: merged,
     file,
     ignored: [...ignored, ...(secured?.ignored ?? []).map((option) => `${optfile}: ${option}`)],
+    sourceOf(option) {
+      if (merged[option] === undefined) return undefined
+      if (option in flags) return `--${option === 'connectTo' ? 'connect' : option}`
+      return variables.get(option) ?? (option === 'tls' ? optfile : undefined) ?? file
+    },
   }
 }
 
@@ -114,7 +141,8 @@ async function readFile(
     : { options: await readConfigFile(file), ignored: [] }
 }
 
-async function findFile(cwd: string, given: string | undefined): Promise<string | undefined> {
+/** Returns the given file, or else the first default file in `cwd`. @throws ConfigError */
+export async function findConfigFile(cwd: string, given: string | undefined): Promise<string | undefined> {
   if (given !== undefined && given !== '') {
     const file = resolve(cwd, given)
     if (await exists(file)) return file

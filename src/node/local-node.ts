@@ -298,7 +298,11 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
    * @throws OptionError
    */
   setCookie(name: string, cookie: string): void {
-    // The cookie is checked first. If it is missing, `name` is probably the cookie, which an error must not quote.
+    // If the cookie is missing, `name` is probably the cookie, which an error must not quote.
+    if (cookie === undefined) {
+      const usage = "for this node's own cookie, call node.setCookie(node.name, cookie)"
+      throw new OptionError('cookie', undefined, 'a cookie', `cookie: expected a node name and a cookie; ${usage}`)
+    }
     const checked = checkCookie(cookie, 'cookie')
     this.core.cookies.set(checkNodeName(name, 'name').full, checked)
   }

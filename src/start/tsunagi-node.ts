@@ -45,6 +45,7 @@ import { checkStoreDefaults, type StoreDefaults } from '../store/store-defaults.
 import { resolveStoreOptions, type StoreOptions } from '../store/store-options.ts'
 import { Stores } from '../store/stores.ts'
 import { announceCleanExit } from './clean-exit.ts'
+import { warnOfIgnoredVariables } from './ignored-variables.ts'
 import { addNamedNode } from './named-nodes.ts'
 import { checkStoreUrl, resolveStoreDefaults } from './tsunagi-store-url.ts'
 
@@ -151,20 +152,21 @@ export class TsunagiNode extends LocalNode {
   #dashboard: Dashboard | undefined
   #closing: Promise<void> | undefined
 
-  /** Use `startNode`. */
+  /** Use `startNode`. Only the CLI and test clusters pass `about`, and they decide which variables apply. */
   static override start(options: StartOptions, about?: ClusterMetadata): Promise<TsunagiNode> {
     return withoutContext(() => TsunagiNode.#start(options, about))
   }
 
   static async #start(options: StartOptions, about: ClusterMetadata | undefined): Promise<TsunagiNode> {
     const { cluster, topologies, dashboard, observable, tracing, store, nodeOptions } = splitOptions(options)
+    if (about === undefined) warnOfIgnoredVariables(options)
     const tracer = await tracing?.open()
     const storeDefaults = await resolveStoreDefaults(options.stores)
     const make = (foundation: Foundation): TsunagiNode => new TsunagiNode(foundation, observable, storeDefaults)
     const node = await (cluster === undefined
       ? LocalNode.startAs(nodeOptions, make, about)
-      : startNamed(cluster, nodeOptions, (named, about) =>
-          LocalNode.startAs(named, make, { ...about, imports: cluster.imports }),
+      : startNamed(cluster, nodeOptions, (named, generated) =>
+          LocalNode.startAs(named, make, { ...about, ...generated, imports: cluster.imports }),
         ))
 
     try {

@@ -2,6 +2,7 @@
 import { once } from 'node:events'
 import { PassThrough } from 'node:stream'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { abovePrompt } from '../../src/cli/prompt.ts'
 import { openString, openTerminal, StringCompletion } from '../../src/cli/repl.ts'
 import { atom } from '../../src/erlang/term/index.ts'
 import type { TsunagiNode } from '../../src/start/tsunagi.ts'
@@ -65,6 +66,26 @@ describeOtp('completion in quotes', (release) => {
 })
 
 describe('the REPL on a terminal', () => {
+  it('prints an event above the line that is being typed, and shows no prompt while it evaluates', async () => {
+    vi.stubEnv('TSUNAGI_REPL_HISTORY', '').stubEnv('TERM', 'xterm')
+    const [input, output] = [new PassThrough(), new PassThrough()]
+    const server = await openTerminal(node, { input, output, terminal: true })
+    const printEvent = (): string => {
+      output.read()
+      abovePrompt(() => output.write('+ other\n'))
+      return String(output.read())
+    }
+
+    server.write('await new Promise(() => {})')
+    const [before, after] = printEvent().split('+ other\n')
+    expect(before).toContain('\u001b[0J')
+    expect(after).toContain('app@127.0.0.1> await new Promise(() => {})')
+    server.write('\n')
+    expect(printEvent()).toBe('+ other\n')
+    server.close()
+    vi.unstubAllEnvs()
+  })
+
   it('completes with Tab, supports await, and has its own commands', async () => {
     vi.stubEnv('TSUNAGI_REPL_HISTORY', '').stubEnv('TERM', 'xterm')
     const [input, output] = [new PassThrough(), new PassThrough()]

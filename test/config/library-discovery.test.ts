@@ -25,6 +25,7 @@ describe("gen_cluster's section of a sys.config", () => {
     ['{epmd_all, #{}}', 'localEpmd'],
     ['{epmd_all, #{hosts => [localhost, "127.0.0.2", {127,0,0,3}]}}', 'epmd'],
     ['{dns, #{domain => "app.test", ipv6 => true, host_type => hostname}}', 'dns'],
+    ['{ip, #{domain => "app.test"}}', 'dns'],
     ['{dns, #{domain => "_dist._tcp.app.test", record_type => srv}}', 'dnsSrv'],
     ['{gc_discover_dns_srv, #{domain => "_dist._tcp.app.test", lookup_timeout => infinity}}', 'dnsSrv'],
   ])('turns %s into %s', async (discovery, name) => {

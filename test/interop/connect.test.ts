@@ -135,7 +135,7 @@ describeOtp('cookies', (release) => {
     expect(await erl.eval(`net_kernel:connect_node('${node.name}')`)).toBe('false')
     expect(await erl.eval(`net_adm:ping('${node.name}')`)).toBe('pang')
     expect(node.log.messages('warn')).toEqual([
-      `connection from 127.0.0.1 failed: ${erl.name} tried to connect with a different cookie: give both nodes the same one`,
+      `connection from 127.0.0.1 failed: ${erl.name} tried to connect with a different cookie: give both nodes the same one. This node's cookie comes from the \`cookie\` option`,
     ])
     expect(node.nodes()).toEqual([])
     // With the right per-node cookie for us, the peer can connect.

@@ -6,7 +6,7 @@ import { POSTGRES_URL } from '../../cluster/strategies/postgres-database.ts'
 import { postgres } from '../../engines/database/postgres/index.ts'
 import { redis } from '../../engines/database/redis/index.ts'
 import { mesh } from '../../engines/mesh/embedded-engine.ts'
-import { startNode } from '../../start/tsunagi.ts'
+import { TsunagiNode } from '../../start/tsunagi-node.ts'
 import { readStoreUrl } from '../../start/tsunagi-store-url.ts'
 import { remoteSteps } from '../../store/backup/backup-server.ts'
 import { type BackupSteps, localSteps } from '../../store/backup/backup-steps.ts'
@@ -89,7 +89,10 @@ async function withOwnStore<T>(
   timeout: number,
   action: (steps: BackupSteps) => Promise<T>,
 ): Promise<T> {
-  const node = await startNode({ name: `${visitorName()}@127.0.0.1`, cookie: randomUUID(), listen: false, epmd: false })
+  const node = await TsunagiNode.start(
+    { name: `${visitorName()}@127.0.0.1`, cookie: randomUUID(), listen: false, epmd: false },
+    {},
+  )
   try {
     const store = node.store({
       ...options,

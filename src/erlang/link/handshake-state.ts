@@ -30,6 +30,8 @@ interface CommonConfig {
   readonly required?: bigint
   /** The cookie shared with a peer. It is used in both directions, as in OTP. */
   readonly cookieFor: (peerName: string) => string
+  /** Returns a sentence for errors that says where that cookie came from. */
+  readonly describeCookie?: ((peerName: string) => string) | undefined
   /** Creates challenges. Default random numbers from `node:crypto`. */
   readonly challenge?: () => number
   /**

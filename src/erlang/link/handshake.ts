@@ -214,14 +214,15 @@ const phases: Phases = {
       if (!sameDigest(ack.digest, digest(config.cookieFor(peer.name), challenge))) {
         const reason =
           `${peer.name} accepted this node's cookie but used a different one itself: ` +
-          `it has a separate cookie for this node; give both nodes the same one`
+          `it has a separate cookie for this node; give both nodes the same one${cookieHints(config, peer.name)}`
         return fail(new ConnectError('ERR_CONNECT_COOKIE', peer.name, reason, { permanent: true }))
       }
 
       const result = { own, peer, flags: announcedFlags(config) & peer.flags, welcome }
       return { state: { phase: 'over' }, actions: [{ do: 'done', result }] }
     },
-    closed({ cookieFor, peerName }, _state, cause) {
+    closed(config, _state, cause) {
+      const { peerName } = config
       // A node with a different cookie closes the connection at this point without giving a reason, but so does a node
       // that stops or loses connectivity.
       if (cause !== undefined && !isReset(cause)) {
@@ -231,7 +232,7 @@ const phases: Phases = {
 
       const reason =
         `${peerName} closed the connection after this node sent the digest of its cookie, so the cookies differ: ` +
-        `give both nodes the same \`cookie\`${quotedCookieHint(cookieFor(peerName))}`
+        `give both nodes the same \`cookie\`${cookieHints(config, peerName)}`
       return new ConnectError('ERR_CONNECT_COOKIE', peerName, reason, { cause, permanent: true })
     },
   },
@@ -288,11 +289,12 @@ const phases: Phases = {
   },
   'await-reply': {
     awaits: wire.challengeReply,
-    next({ cookieFor, own }, { accepted, challenge }, reply: ChallengeReply) {
+    next(config, { accepted, challenge }, reply: ChallengeReply) {
+      const { cookieFor, own } = config
       const { peer, ownFlags, replaces } = accepted
       const cookie = cookieFor(peer.name)
       if (!sameDigest(reply.digest, digest(cookie, challenge))) {
-        const reason = `${peer.name} tried to connect with a different cookie: give both nodes the same one${quotedCookieHint(cookie)}`
+        const reason = `${peer.name} tried to connect with a different cookie: give both nodes the same one${cookieHints(config, peer.name)}`
         return fail(new ConnectError('ERR_CONNECT_COOKIE', peer.name, reason, { permanent: true }))
       }
 
@@ -309,10 +311,11 @@ const phases: Phases = {
   },
 }
 
-/** Returns a hint to append to a cookie mismatch error if the cookie is quoted, as can happen with env files. */
-function quotedCookieHint(cookie: string): string {
-  if (!/^(["']).*\1$/s.test(cookie)) return ''
-  return ". This node's cookie has quotes around it, which `docker run --env-file` does not remove"
+/** Returns the end of a cookie mismatch error: the cookie's source, and a hint if an env file has left it quoted. */
+function cookieHints({ cookieFor, describeCookie }: AcceptConfig | DialConfig, peerName: string): string {
+  const source = describeCookie === undefined ? '' : `. ${describeCookie(peerName)}`
+  if (!/^(["']).*\1$/s.test(cookieFor(peerName))) return source
+  return `${source}. This node's cookie has quotes around it, which \`docker run --env-file\` does not remove`
 }
 
 function nameAssignmentError(peerName: string, what: string): ConnectError {

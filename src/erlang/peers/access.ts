@@ -57,6 +57,15 @@ export function checkNodeNames(names: unknown, option: string): string[] {
 export interface Cookie {
   readonly value: string
   readonly source: 'option' | 'environment' | 'file' | 'random'
+  /** The file's path, or what the CLI has taken the option from. */
+  readonly origin?: string | undefined
+}
+
+/** Completes the sentence "This node's cookie …". */
+function describeSource({ origin, source, value }: Cookie): string {
+  if (source === 'random') return 'was generated at random'
+  // `loadConfig` turns the variable into an option.
+  return `comes from ${origin ?? (value === process.env.TSUNAGI_COOKIE ? 'TSUNAGI_COOKIE' : 'the `cookie` option')}`
 }
 
 /** A node's cookies: its own cookie and any per-peer overrides. */
@@ -66,11 +75,13 @@ export class Cookies {
   readonly #node: string
   readonly #peers: Map<string, string>
   #own: string
+  #ownSource: string
 
   constructor(node: string, own: Cookie, peers: ReadonlyMap<string, string>) {
     this.source = own.source
     this.#node = node
     this.#own = own.value
+    this.#ownSource = describeSource(own)
     this.#peers = new Map(peers)
   }
 
@@ -83,13 +94,19 @@ export class Cookies {
     return this.#peers.get(peer) ?? this.#own
   }
 
+  /** A sentence that says where the cookie for a peer came from, without revealing it. */
+  describe(peer: string): string {
+    return `This node's cookie ${this.#peers.has(peer) ? 'for that node comes from `cookies` or setCookie' : this.#ownSource}`
+  }
+
   /**
    * Sets a peer's cookie for future handshakes; existing connections are not affected. Passing this node's name sets
    * its own cookie, as `erlang:set_cookie/2` does.
    */
   set(node: string, cookie: string): void {
-    if (node === this.#node) this.#own = cookie
-    else this.#peers.set(node, cookie)
+    if (node !== this.#node) return void this.#peers.set(node, cookie)
+    this.#own = cookie
+    this.#ownSource = 'comes from setCookie'
   }
 }
 
@@ -112,13 +129,14 @@ export async function findCookie(option: string | undefined, persist = false): P
   for (const path of cookieFiles()) {
     const value = await readCookieFile(path)
     if (value === undefined) continue
-    if (!persist || path !== temporaryCookieFile()) return { value, source: 'file' }
+    if (!persist || path !== temporaryCookieFile()) return { value, source: 'file', origin: path }
     // The OS eventually deletes temporary files. Try to persist this cookie, so that nodes started later still find it.
     temporary = value
   }
 
   const created = persist ? await createCookieFile(temporary) : undefined
-  return created === undefined ? { value: randomCookie(), source: 'random' } : { value: created.cookie, source: 'file' }
+  if (created === undefined) return { value: randomCookie(), source: 'random' }
+  return { value: created.cookie, source: 'file', origin: created.path }
 }
 
 /**

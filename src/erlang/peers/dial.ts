@@ -22,6 +22,7 @@ export interface DialOptions {
   readonly own: Identity
   readonly flags: bigint
   readonly cookieFor: (peerName: string) => string
+  readonly describeCookie?: ((peerName: string) => string) | undefined
   readonly clock: Clock
   readonly setupTimeout: number
   readonly handshakeBytes: number
@@ -151,7 +152,7 @@ async function dialOnce(
 }
 
 async function runHandshake(
-  { own, flags, cookieFor, clock, setupTimeout, handshakeBytes, lastError }: DialOptions,
+  { own, flags, cookieFor, describeCookie, clock, setupTimeout, handshakeBytes, lastError }: DialOptions,
   peerName: string,
   carrier: Carrier,
   signal: AbortSignal,
@@ -160,7 +161,7 @@ async function runHandshake(
   // An assumed port may belong to a different node that is already connected. OTP asks whether to replace the existing
   // connection before it reveals its name, so agreeing could drop a healthy connection.
   const shouldReplace = (): boolean => !isPortAssumed
-  const handshake = { role: 'dialler', own, flags, cookieFor, peerName, shouldReplace } as const
+  const handshake = { role: 'dialler', own, flags, cookieFor, describeCookie, peerName, shouldReplace } as const
   const startedAt = clock.now()
   try {
     return await new Setup({ carrier, handshake, clock, timeout: setupTimeout, handshakeBytes, signal }).result

@@ -26,12 +26,17 @@ const MAX_CHECKED_HOSTS = 100
 export async function chooseAddresses(options: ResolvedNodeOptions): Promise<{ name: NodeName; addresses: string[] }> {
   const { hasRandomName, listen, name, network, peerHosts } = options
   if (listen === false || network !== undefined) return { name, addresses: [] }
-  if (listen.host !== undefined) return { name, addresses: [listen.host] }
+  const renamed = (host: string): NodeName => checkNodeName(`${name.alive}@${host}`, 'name')
+  if (listen.host !== undefined) {
+    const mayMove = hasRandomName && name.host === '127.0.0.1' && !isLoopbackHost(listen.host)
+    const remote = mayMove ? await hostsBeyondLoopback(peerHosts, name) : []
+    return { name: remote.length === 0 ? name : renamed(await ownAddress(remote)), addresses: [listen.host] }
+  }
 
   const resolved = isLoopbackHost(name.host) ? [name.host] : await resolveOwnHost(options)
   if (!hasRandomName || !resolved.every(isLoopbackHost)) return { name, addresses: resolved }
 
-  const movedTo = (host: string) => ({ name: checkNodeName(`${name.alive}@${host}`, 'name'), addresses: [host] })
+  const movedTo = (host: string) => ({ name: renamed(host), addresses: [host] })
   const remote = await hostsBeyondLoopback(peerHosts, name)
   if (remote.length === 0) return resolved.length === 0 ? movedTo('localhost') : { name, addresses: resolved }
 

@@ -55,7 +55,7 @@ export async function openNodeResources(
   const loopbackWarning = new LoopbackWarning(options, addresses[0])
   await loopbackWarning.check(options.peerHosts)
 
-  const cookie = await findCookie(options.cookie, options.cluster !== undefined)
+  const cookie = { origin: options.cookieOrigin, ...(await findCookie(options.cookie, options.cluster !== undefined)) }
   if (options.cluster !== undefined && cookie.source === 'random') {
     const why = 'no cookie file can be written, so this node uses a random cookie'
     options.logger.warn({ cluster: options.cluster }, `${why}: set TSUNAGI_COOKIE to one secret for all nodes`)
@@ -151,6 +151,7 @@ export class NodeCore {
       own: { name: name.full, creation: this.creation },
       flags: ourFlags({ hidden: !visible }),
       cookieFor: (peer: string) => this.cookies.for(peer),
+      describeCookie: (peer: string) => this.cookies.describe(peer),
     }
     const epmdPort = options.resolvedEpmd?.port
     const { handshakeBytes } = limits

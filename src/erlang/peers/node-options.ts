@@ -58,7 +58,10 @@ export interface SyncNodesOptions {
 
 /** Options for {@link startNode}. Times are in milliseconds. Unknown options throw an error. */
 export interface NodeOptions extends TermOptions {
-  /** Full name, `alive@host`, with a long host (`app@127.0.0.1`, `app@host.example.com`). Default: a random `sname`. */
+  /**
+   * Full name, `alive@host`, with a long host (`app@127.0.0.1`, `app@host.example.com`). Default: a random name, which is
+   * long if the nodes in `connectTo` have long names.
+   */
   readonly name?: string
   /** Short name: `alive` or `alive@host`, where the host has no dot. Only nodes with short names can connect to it. */
   readonly sname?: string
@@ -172,9 +175,9 @@ export const NODE_OPTIONS: readonly string[] = [...Object.keys(RULES), ...DEPEND
 /** Validated {@link SyncNodesOptions}. */
 export type ResolvedSyncNodes = Resolved<typeof SYNC_NODES>
 
-/** The settings that come from the `cluster` option or from a test cluster, rather than from the user. */
+/** The settings that come from the `cluster` option, the CLI or a test cluster, rather than from the user. */
 export type ClusterMetadata = Partial<
-  Pick<ResolvedNodeOptions, 'program' | 'imports' | 'features' | 'network' | 'peerHosts'>
+  Pick<ResolvedNodeOptions, 'program' | 'imports' | 'features' | 'network' | 'peerHosts' | 'cookieOrigin'>
 >
 
 /** Validated {@link NodeOptions} with defaults filled in. */
@@ -187,6 +190,8 @@ export interface ResolvedNodeOptions extends Resolved<typeof RULES> {
   readonly listen: { readonly host: string | undefined; readonly ports: PortRange } | false
   /** The program's name if the node name was generated for this process; undefined if the node has a fixed name. */
   readonly program: string | undefined
+  /** The flag, variable or file in which the CLI has found the `cookie` option. */
+  readonly cookieOrigin: string | undefined
   /** See `ClusterOptions.imports`. */
   readonly imports: ReadonlyMap<string, string> | undefined
   /** Additional features that the node advertises to Tsunagi peers, besides the protocol's own. */
@@ -206,7 +211,7 @@ export interface ResolvedNodeOptions extends Resolved<typeof RULES> {
  */
 export function resolveNodeOptions(options: NodeOptions, about: ClusterMetadata = {}): ResolvedNodeOptions {
   const resolved = resolveOptions(options, 'an object of node options', RULES, '', DEPENDENT_OPTIONS)
-  const name = resolveOwnName(options, resolved.connectTo)
+  const name = resolveOwnName(options, resolved)
   const { epmd = {}, tls } = options
   if (epmd !== false) plainObject(epmd, 'epmd', 'an object of EPMD options, or false')
   const types = new TypeRegistry(options.types, name.full, resolved.logger)
@@ -218,6 +223,7 @@ export function resolveNodeOptions(options: NodeOptions, about: ClusterMetadata 
     peerHosts: [...listedPeers(resolved).map(({ host }) => host), ...(about.peerHosts ?? [])],
     listen: resolveListen(options.listen),
     program: about.program,
+    cookieOrigin: about.cookieOrigin,
     imports: about.imports,
     features: about.features ?? [],
     network: about.network,
@@ -234,7 +240,7 @@ export function listedPeers({ connectTo, syncNodes }: Resolved<typeof RULES>): P
   return [...connectTo, ...(syncNodes?.mandatory ?? []), ...(syncNodes?.optional ?? [])]
 }
 
-function resolveOwnName({ name, sname }: NodeOptions, connectTo: readonly PeerAddress[]): NodeName {
+function resolveOwnName({ name, sname }: NodeOptions, resolved: Resolved<typeof RULES>): NodeName {
   if (name !== undefined && sname !== undefined) {
     throw new OptionError('sname', sname, `no short name, because name is set to ${JSON.stringify(name)}`)
   }
@@ -248,11 +254,12 @@ function resolveOwnName({ name, sname }: NodeOptions, connectTo: readonly PeerAd
   }
 
   const random = `n_${randomBytes(5).toString('hex')}`
-  // Long-name nodes can only connect to each other. If such a peer is on loopback, a long loopback name is sure to
-  // work.
-  if (sname === undefined && connectTo.some(({ host }) => isLongHost(host) && isLoopbackHost(host))) {
-    return checkNodeName(`${random}@127.0.0.1`, 'name')
-  }
+  // Long-name nodes can only connect to each other. If a peer is on another machine, `chooseAddresses` replaces the host.
+  const listed = listedPeers(resolved)
+  const needsLongName =
+    resolved.connectTo.some(({ host }) => isLongHost(host) && isLoopbackHost(host)) ||
+    (listed.length > 0 && listed.every(({ host }) => isLongHost(host)))
+  if (sname === undefined && needsLongName) return checkNodeName(`${random}@127.0.0.1`, 'name')
 
   const short = sname === undefined ? random : string(sname, 'sname')
   const fullName = checkNodeName(short.includes('@') ? short : `${short}@${shortHost()}`, 'sname')

@@ -54,7 +54,7 @@ describe("a node's cookie", () => {
     ['  of file \n', '  of file '],
   ])('is parsed from ~/.erlang.cookie as OTP does it, including spaces: %j', async (text, value) => {
     write(text)
-    expect(await findCookie(undefined)).toEqual({ value, source: 'file' })
+    expect(await findCookie(undefined)).toEqual({ value, source: 'file', origin: join(home, '.erlang.cookie') })
   })
 
   it('is read from the XDG directory when the home directory has none', async () => {
@@ -72,9 +72,9 @@ describe("a node's cookie", () => {
     setTempDirectory(home)
     const file = join(home, `.erlang.cookie-${process.getuid?.() ?? process.env.USERNAME}`)
     writeFileSync(file, 'of_tmp', { mode: 0o400 })
-    expect(await findCookie(undefined, true)).toEqual({ value: 'of_tmp', source: 'file' })
+    expect(await findCookie(undefined, true)).toMatchObject({ value: 'of_tmp', source: 'file' })
     rmSync(file)
-    expect(await findCookie(undefined, true)).toEqual({ value: 'of_tmp', source: 'file' })
+    expect(await findCookie(undefined, true)).toMatchObject({ value: 'of_tmp', source: 'file' })
   })
 
   it('is random without any other source, and different each time', async () => {

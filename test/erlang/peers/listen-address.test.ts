@@ -34,6 +34,21 @@ describe('a node without a name', () => {
     expect(chosen).toMatchObject({ name: { host: 'web1' }, addresses: ['127.0.1.1'] })
     expect(await ownAddress(['alias', '127.0.0.1'])).toBe('127.0.0.1')
   })
+
+  it.each<NodeOptions>([
+    { connectTo: 'app@web2.test' },
+    { syncNodes: { optional: ['app@web2.test'], timeout: 1 } },
+    { connectTo: 'app@web2.test', listen: { host: '0.0.0.0' } },
+  ])('takes a long name at which a remote peer can reach it, with %j', async (options) => {
+    // Only a route is looked up, and nothing is sent.
+    records.set('web2.test', '198.51.100.7')
+    const { name } = await chooseAddresses(resolveNodeOptions(options))
+    expect(name.host).toBe(await ownAddress(['web2.test']))
+  })
+
+  it('keeps a short name if one of its remote peers has one', () => {
+    expect(resolveNodeOptions({ connectTo: ['a@web2', 'b@web3.test'] }).name.host).toBe('web1')
+  })
 })
 
 describe('a node with a fixed name', () => {
