@@ -1,7 +1,10 @@
 // The end of a turn: its changes to the state, the alarm and its effects pass to the record together, or are all undone.
+
 import { encodeStoredResult } from '../calls/call-values.ts'
+import { warnOfLostItems } from '../calls/lost-items.ts'
 import { discardResult, isAsyncIterable, openSource, toIterable } from '../calls/streams.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
+import { lostIterables } from '../erlang/term/lost-items.ts'
 import { ChangeWeight } from '../store/engine/actor-keys.ts'
 import { isStopRequest } from './admission.ts'
 import { BackgroundWork } from './background.ts'
@@ -120,5 +123,10 @@ function snapshotResult({ name, outcome: result }: Turn, className: string, { ty
   // A stream that cannot be opened must fail its turn.
   if (isAsyncIterable(result)) return toIterable(openSource(result))
   const isImmutable = result === undefined || typeof result === 'number' || typeof result === 'string'
-  return isImmutable ? result : encodeStoredResult(result, `${className}.${name}`, types)
+  if (isImmutable) return result
+
+  const lost = lostIterables.count
+  const encoded = encodeStoredResult(result, `${className}.${name}`, types)
+  warnOfLostItems(lost, { module: className, method: name }, types)
+  return encoded
 }

@@ -2,6 +2,7 @@ import { hasCode, TsunagiError } from '../base/errors.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import { readTraceToken, serveCall, tracesIncoming } from '../erlang/process/call-trace.ts'
 import { type Atom, EncodeError, isTuple, type Term, tuple } from '../erlang/term/index.ts'
+import { lostIterables } from '../erlang/term/lost-items.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
 import { type CallEnd, type Failure, SUCCEEDED } from './call-scope.ts'
 import { callValue, encodeCallValue, reportUnsendable } from './call-values.ts'
@@ -9,6 +10,7 @@ import type { CallerState } from './caller-state.ts'
 import { describeError, type ErrorDetails } from './errors.ts'
 import { encodeItem, MAX_WINDOW_ITEMS, StreamProducer, type StreamSink, WINDOW_ITEMS } from './flow-control.ts'
 import { IncomingUploads } from './incoming-uploads.ts'
+import { warnOfLostItems } from './lost-items.ts'
 import type { MethodTable } from './methods.ts'
 import { ProviderScope } from './provider-scope.ts'
 import { isAsyncIterable, openSource } from './streams.ts'
@@ -163,9 +165,11 @@ export class IncomingCall extends ProviderScope {
 
   /** Sends the result. An async iterable is streamed. If the result cannot be sent, the caller gets that error. */
   reply(value: unknown, errors?: ErrorDetails): void {
+    const lost = lostIterables.count
     try {
       if (isAsyncIterable(value)) this.#stream(value, errors)
       else this.#sendResult(value)
+      warnOfLostItems(lost, this, this.#caller.core.options.types)
     } catch (error) {
       this.fail(error)
     }
@@ -183,8 +187,11 @@ export class IncomingCall extends ProviderScope {
 
   #encode(value: unknown, part: 'result' | 'item'): Term {
     const { types } = this.#caller.core.options
+    const lost = lostIterables.count
     try {
-      return this.#checkSupported((part === 'item' ? encodeItem : encodeCallValue)(value, types) as Term)
+      const encoded = (part === 'item' ? encodeItem : encodeCallValue)(value, types) as Term
+      warnOfLostItems(lost, this, types)
+      return this.#checkSupported(encoded)
     } catch (error) {
       throw reportUnsendable(error, `${this.module}.${this.method}`, part, types)
     }

@@ -10,6 +10,7 @@ import { outcomeOf, type TargetKind } from '../erlang/process/response-times.ts'
 import * as timeouts from '../erlang/process/timed-out-calls.ts'
 import { exact } from '../erlang/term/exact.ts'
 import { type Atom, atom, EncodeError, type Term } from '../erlang/term/index.ts'
+import { lostIterables } from '../erlang/term/lost-items.ts'
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'
 import { asIterable, rejectWithCallerStack } from './call-promise.ts'
 import { CANCELED, type CallEnd, CallScope, SUCCEEDED } from './call-scope.ts'
@@ -20,6 +21,7 @@ import { noteCanceledCall } from './cleanup-failures.ts'
 import { remainingMsOf } from './current-call.ts'
 import { noteCallFailure, restoreError } from './errors.ts'
 import { StreamConsumer, WINDOW_ITEMS } from './flow-control.ts'
+import { warnOfLostItems } from './lost-items.ts'
 import { isUpload, OutgoingUploads } from './outgoing-uploads.ts'
 import { alreadyRead } from './source-guards.ts'
 import { CallIterator } from './streams.ts'
@@ -132,7 +134,10 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
           throw new TsunagiError('ERR_UNSUPPORTED', `${this.module}.${this.method} was not called: ${why}`)
         }
       }
-      return encodeCallValue(this.#uploads?.args ?? args, types) as unknown as Term
+      const lost = lostIterables.count
+      const encoded = encodeCallValue(this.#uploads?.args ?? args, types)
+      warnOfLostItems(lost, this, types)
+      return encoded as unknown as Term
     } catch (error) {
       this.#uploads?.close()
       throw explainUnsendable(error, `${this.module}.${this.method}`, 'arguments')

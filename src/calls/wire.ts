@@ -150,7 +150,8 @@ export function copyPlainData(container: object, depth = 0): object | undefined 
     return copy
   }
 
-  if (prototype !== Object.prototype || Symbol.asyncIterator in container) return undefined
+  if (prototype !== Object.prototype || Symbol.asyncIterator in container || Symbol.iterator in container)
+    return undefined
   const copy: Record<string, unknown> = { ...container }
   let count = 0
   for (const key in copy) {

@@ -13,6 +13,7 @@ import {
   toStruct,
   UnmarkedMaps,
 } from './js-values.ts'
+import { countLostItems, MAX_CHECKED_KEYS } from './lost-items.ts'
 import {
   distinct,
   distinctSetStruct,
@@ -490,6 +491,8 @@ export class Encoder {
       this.#term((value as Record<string, unknown>)[key], depth + 1)
     }
 
+    // Looking up a symbol costs as much as writing a key, so a large value is checked only at its start and in empty objects.
+    if (this.#isExact && (pairs === 0 || this.#keysWritten <= MAX_CHECKED_KEYS)) countLostItems(value)
     if (!keysWellFormed && new Set(Object.keys(value).map((key) => key.toWellFormed())).size < pairs) {
       throw new EncodeError('two keys of an object are the same string once their lone surrogates are replaced')
     }
