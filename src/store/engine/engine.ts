@@ -232,7 +232,7 @@ export interface Lease {
    */
   complete(value: Term, options?: Lifetime & SubmitOptions): Promise<Entry>
   /**
-   * Whether the key may have been deleted since the lease was granted. If the computation has failed, the reads that
+   * Whether the key has been deleted since the lease was granted. If the computation has failed, the reads that
    * joined it late then compute the value again. Without this method, they get its error.
    */
   isInvalidated?(options: WaitOptions): Promise<boolean>

@@ -105,11 +105,37 @@ describe('a computation that outlasts its loader', () => {
     return { cluster, loader, store, [Symbol.asyncDispose]: () => cluster.close() }
   }
 
-  it('runs again, because the loader may have missed a deletion', async () => {
+  it('runs again, because the loader may have seen a deletion', async () => {
+    await using scene = await open()
+    const { loader, store } = scene
+    const first = new HeldComputation<string>()
+    const read = store.get('k', (context) => (first.calls === 0 ? first.run(context) : 'new'))
+    await first.begun.promise
+
+    await loader.leave()
+    first.value.resolve('old')
+    expect([await read, store.peek('k'), store.stats.failed]).toEqual(['new', 'new', 0])
+  })
+
+  it.each(['before', 'after'])('does not store a memoized value that was deleted %s the handover', async (when) => {
+    await using scene = await open()
+    const { loader, store } = scene
+    const row = new HeldComputation<string>()
+    const read = store.get('k', row.run)
+    await row.begun.promise
+
+    if (when === 'before') await store.delete('k')
+    await loader.leave()
+    if (when === 'after') await store.delete('k')
+    row.value.resolve('old')
+    expect([await read, store.has('k')]).toEqual(['old', false])
+  })
+
+  it('does not store its value after a deletion that the loader has missed', async () => {
     await using scene = await open()
     const { cluster, loader, store } = scene
     const first = new HeldComputation<string>()
-    const read = store.get('k', (context) => (first.calls === 0 ? first.run(context) : 'new'))
+    const read = store.get('k', first.run)
     await first.begun.promise
 
     cluster.pause(loader)
@@ -117,7 +143,7 @@ describe('a computation that outlasts its loader', () => {
     first.value.resolve('old')
     await setImmediate()
     await Promise.all([cluster.stop(loader), deleted])
-    expect([await read, store.peek('k'), store.stats.failed]).toEqual(['new', 'new', 0])
+    expect([await read, store.has('k'), store.stats.failed]).toEqual(['old', false, 0])
   })
 
   it("runs again with the latest caller's function", async () => {
@@ -127,7 +153,6 @@ describe('a computation that outlasts its loader', () => {
     const before = store.get('k', first.run)
     await first.begun.promise
 
-    await store.delete('k')
     await loader.leave()
     const after = store.get('k', () => 'new')
     first.value.resolve('old')
