@@ -17,6 +17,12 @@ export const ACCEPTED: readonly AcceptedFailure[] = [
     reason: "It compares the whole result of findCookie, which now also has the file's path.",
   })),
   {
+    file: 'test/interop/connect.test.ts',
+    title: 'rejects a wrong cookie on an incoming connection',
+    kind: 'wording',
+    reason: "The error now ends with the source of this node's cookie.",
+  },
+  {
     file: 'test/calls/truncation.test.ts',
     title: 'an upload waits until a pipe of its source',
     kind: 'corrected',
