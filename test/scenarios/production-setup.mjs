@@ -50,4 +50,5 @@ worker.on('error', console.error)
 
 cron.setRunCoordinator(createRunCoordinator(node))
 const report = ({ date }) => appendFileSync(process.env.JOB_LOG, `${Math.floor(date / 1000)}\n`)
-cron.schedule('* * * * * *', report, { name: 'report', distributed: true })
+// node-cron warns if the event loop is a second late, which depends on the machine and not on the deploy.
+cron.schedule('* * * * * *', report, { name: 'report', distributed: true, suppressMissedWarning: true })
