@@ -1,8 +1,11 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
+import type { OpenReplica } from '../../../../src/engines/mesh/replication/open-replica.ts'
 import { silentLogger } from '../../../../src/index.ts'
+import { NO_EXPIRY_MS } from '../../../../src/store/engine/stored-entry.ts'
+import { toFencingToken } from '../../../../src/store/engine/version.ts'
 import { type Store, storeInternals } from '../../../../src/store/store.ts'
 import { startCluster } from '../../../../src/testing/cluster.ts'
-import type { SimulationOptions } from '../simulation/simulated-process.ts'
+import type { SimulationObserver, SimulationOptions } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 
 /** Starts a cluster that has the key, and returns its nodes with the oldest first. */
@@ -129,4 +132,57 @@ it('size records appear in no count, listing or change', async () => {
     // Backups and all listings read these entries.
     expect([...storeInternals(store).core.table.entries()]).toEqual([])
   }
+})
+
+describe("a lock holder on the smaller side cannot overwrite the larger side's value", () => {
+  function holdLock(scene: Scene, name: string): () => void {
+    const process = scene.process(name)
+    const value = { bytes: Buffer.from('alone'), ttl: undefined, stale: 0, expected: undefined }
+    const lock = { ...value, key: 'lock', ttl: NO_EXPIRY_MS, stale: process.replica.owner }
+    scene.simulation.submit(process, { kind: 'write', writes: [lock] }, 'majority')
+    scene.run(1000)
+    const fence = toFencingToken(process.replica.table.read('lock')?.version ?? expect.unreachable())
+    const writes = [{ ...value, key: 'k' }]
+    return () => scene.simulation.submit(process, { kind: 'write', writes }, 'majority', { fence })
+  }
+
+  it('during the merge', () => {
+    const { scene, names } = start(3)
+    for (let i = 0; i < 50; i++) scene.put(names[1], `filler${i}`)
+    scene.run(1000)
+    // After a broken connection, the loader would hold all conditional writes until it has the peer's data.
+    const { links } = scene.simulation
+    for (const other of names.slice(1)) {
+      links.mute(names[0], other)
+      links.mute(other, names[0])
+    }
+    scene.run(10_000)
+    write(scene, names[1], 'k', 'larger')
+    const writeWithFence = holdLock(scene, names[0])
+    writeWithFence()
+
+    const applied = vi.spyOn(scene as SimulationObserver, 'applied').mockImplementation((_process, { operation }) => {
+      if (operation.kind !== 'merge' || operation.discarded.length === 0) return
+      applied.mockRestore()
+      scene.simulation.at(0, writeWithFence)
+    })
+    links.unmuteAll()
+
+    expect(healAndRead(scene)).toBe('larger')
+    expect(scene.refusals).toEqual([`${names[0]} ERR_LOCK_LOST`])
+  })
+
+  it('after the merge, even if its epoch is the higher one', () => {
+    const { scene, names } = start(3)
+    cutOff(scene, names[0])
+    write(scene, names[1], 'k', 'larger')
+    const { replica } = scene.process(names[0])
+    ;(replica as OpenReplica).startTerm(100)
+    const writeWithFence = holdLock(scene, names[0])
+
+    healAndRead(scene)
+    writeWithFence()
+    expect(healAndRead(scene)).toBe('larger')
+    expect(scene.refusals).toEqual([`${names[0]} ERR_LOCK_LOST`])
+  })
 })
