@@ -117,7 +117,8 @@ export class ActorServer {
     void this.#watch(TRASH_PREFIX, 'the list of deleted actors', createCleanup)
     watchUnhostedClasses(core, this.#host.environment, client)
 
-    const stopServing = internals.calls.serve(ACTOR_SERVICE, (call) => this.#receive(call))
+    const receive = Object.assign((call: IncomingCall) => this.#receive(call), { failsOver: true })
+    const stopServing = internals.calls.serve(ACTOR_SERVICE, receive)
     const unregister = internals.shutdown.add({
       graceMs: () => this.#host.departure.graceMs(),
       has: (kind) => this.#host.departure.has(kind),

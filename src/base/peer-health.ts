@@ -4,6 +4,8 @@ import type { Clock, Timer } from './clock.ts'
 const CHECK_INTERVAL_MS = 250
 /** Silence is counted in checks, not in time, so that a pause of this process does not make its peers suspect. */
 const SUSPECT_AFTER_CHECKS = 4
+/** A call that takes longer to arrive may have failed over meanwhile, which takes a lease of 5 s by default. */
+export const MAX_CALL_DELAY_MS = 3000
 
 interface Probe {
   checks: number

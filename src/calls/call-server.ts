@@ -8,7 +8,14 @@ import type { CallTransport } from './transport.ts'
 import { CLOSED, DECLINED, EXPIRED, SYSTEM_LIMIT, snapshotMeta, UNAVAILABLE, type WireMessage } from './wire.ts'
 
 /** Handles the calls to one service, in the order of their arrival. */
-export type CallHandler = (call: IncomingCall) => void
+export interface CallHandler {
+  (call: IncomingCall): void
+  /**
+   * Whether callers repeat a call on another node while this one is silent. A late call may then have been answered
+   * across a partition, so it must not start before its cancellation has had time to arrive.
+   */
+  readonly failsOver?: boolean
+}
 
 type Caller = CallerState<IncomingCall>
 
@@ -66,6 +73,7 @@ export class CallServer {
 
     caller.calls.add(id, call)
     if (Array.isArray(message[11])) call.openUploads(message[11])
+    if (call.isLate && this.#handlers.get(message[2])?.failsOver) caller.catchUp()
     if (caller.hasBacklog) caller.defer(() => this.#handle(call, message[2], bytes, clock.now()))
     else this.#handle(call, message[2], bytes, now)
   }
@@ -93,6 +101,7 @@ export class CallServer {
     const caller = this.#callers.get(node)
     this.#callers.delete(node)
     for (const { value: call } of caller?.calls.entries() ?? []) call.cancel()
+    caller?.stopCatchingUp()
   }
 
   /** Cancels all calls, and tells each peer which of its calls have not run, so that it can send them elsewhere. */

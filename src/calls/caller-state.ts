@@ -1,3 +1,4 @@
+import { type Deferred, deferred } from '../base/wait.ts'
 import type { Link } from '../erlang/link/link.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
 import type { Atom } from '../erlang/term/index.ts'
@@ -27,6 +28,7 @@ export class CallerState<Call> {
   /** This node's monotonic clock minus the caller's, plus at most the shortest delay of a message. */
   #clockOffset: number
   #askedTimeAt: number | undefined
+  #catchingUp: Deferred<void> | undefined
 
   constructor(served: ServedCalls, transport: CallTransport, node: Atom) {
     this.served = served
@@ -61,6 +63,19 @@ export class CallerState<Call> {
     const [lowest, highest] = [this.#askedTimeAt - time, this.core.options.clock.now() - time]
     if (this.#clockOffset < lowest || this.#clockOffset > highest) this.#clockOffset = highest
     this.#askedTimeAt = undefined
+    this.stopCatchingUp()
+  }
+
+  /** Holds new calls back for one round trip, so that the `cancel` messages that were delayed with them arrive first. */
+  catchUp(): void {
+    if (this.#link === undefined) return
+    this.#catchingUp ??= deferred()
+    this.askTime()
+  }
+
+  stopCatchingUp(): void {
+    this.#catchingUp?.resolve()
+    this.#catchingUp = undefined
   }
 
   // Backpressure
@@ -73,7 +88,7 @@ export class CallerState<Call> {
 
   /** Whether new calls must wait, so that they neither add to the waiting replies nor overtake earlier calls. */
   get hasBacklog(): boolean {
-    return this.#backlog.length > 0
+    return this.#backlog.length > 0 || this.#catchingUp !== undefined
   }
 
   /** Calls `work`, which must not throw, when the connection has room or has closed. */
@@ -83,8 +98,8 @@ export class CallerState<Call> {
 
   async #flush(): Promise<void> {
     while (this.#backlog.length > 0) {
-      const congested = this.transport.whenWritable(this.node)
-      if (congested !== undefined) await congested
+      const obstacle = this.#catchingUp?.promise ?? this.transport.whenWritable(this.node)
+      if (obstacle !== undefined) await obstacle
       else {
         this.#backlog[0]?.()
         this.#backlog.shift()

@@ -1,4 +1,5 @@
 import { hasCode, TsunagiError } from '../base/errors.ts'
+import { MAX_CALL_DELAY_MS } from '../base/peer-health.ts'
 import { isPromiseLike } from '../base/promise-like.ts'
 import { readTraceToken, serveCall, tracesIncoming } from '../erlang/process/call-trace.ts'
 import { type Atom, EncodeError, isTuple, type Term, tuple } from '../erlang/term/index.ts'
@@ -22,6 +23,8 @@ type Caller = CallerState<IncomingCall>
 export class IncomingCall extends ProviderScope {
   /** Whether the caller itself has canceled the call, rather than a lost connection. */
   isWithdrawn = false
+  /** Whether the call arrived long after it was made. Only a call with a deadline can tell. */
+  readonly isLate: boolean = false
   /** Whether another node provides the module of a queued call. */
   canMove: (() => boolean) | undefined = undefined
   uploads: IncomingUploads | undefined = undefined
@@ -43,7 +46,9 @@ export class IncomingCall extends ProviderScope {
     this.#id = id
     this.#message = message
     if (typeof message[8] === 'number' && typeof message[9] === 'number') {
-      this.#expiresAt = caller.toLocalTime(message[8], now) + message[9]
+      const startedAt = caller.toLocalTime(message[8], now)
+      this.#expiresAt = startedAt + message[9]
+      this.isLate = now - startedAt > MAX_CALL_DELAY_MS
     }
   }
 

@@ -40,6 +40,10 @@ export class ServiceCaller<Address> {
     return this.#pending.size === 0
   }
 
+  get pending(): ServiceCall[] {
+    return [...this.#pending.values()]
+  }
+
   /** Queues a call and returns its number, which can be passed to {@link ServiceCaller.forget}. */
   call({ value: request, size }: Payload, answered: (answer: ServiceReply) => void): number {
     const slot = this.#freeSlots.pop() ?? this.#slots++

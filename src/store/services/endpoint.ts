@@ -1,13 +1,13 @@
 import { errorMessage, hasCode } from '../../base/errors.ts'
+import { getOrAdd } from '../../base/maps.ts'
+import { MAX_CALL_DELAY_MS } from '../../base/peer-health.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
-import { type Pid, tuple } from '../../erlang/term/index.ts'
+import { type Pid, type Term, tuple } from '../../erlang/term/index.ts'
 import type { ServiceHost } from '../../node/service-host.ts'
 import type { CheckedReply, ServiceCall } from './call-processor.ts'
-import { type ServiceCallMessage, sendInBatches } from './messages.ts'
+import { AWAITED, QUERY_NUMBER, RESEND_DELAY_MS, type ServiceCallMessage, sendInBatches } from './messages.ts'
 
-/** The delay before resending replies that were rejected because the connection's send buffer was full. */
-const RESEND_DELAY_MS = 100
 /** The maximum size of a client ID, which becomes part of a key. Real IDs are two node names and a few numbers. */
 const MAX_CLIENT_ID_BYTES = 2560
 
@@ -18,9 +18,17 @@ interface Reply extends CheckedReply {
 interface Client {
   readonly pid: Pid
   unsent: Reply[]
+  /** The calls since one that arrived late, until the client has said which of them it still awaits. */
+  held?: ServiceCall[] | undefined
 }
 
-/** The process through which a service instance receives calls and sends replies. */
+/**
+ * The process through which a service instance receives calls and sends replies.
+ *
+ * A call that was stuck in a cut link may have been answered on the other side of the partition, and this side has no
+ * reply to deduplicate it with. So a late call runs only if its client still awaits it. A wall clock that is behind makes
+ * calls look late, which costs a round trip.
+ */
 export class ServiceEndpoint {
   readonly process: ServiceProcess
   /** Whether calls from other nodes are dropped. Their clients resend them to the next instance. */
@@ -32,14 +40,15 @@ export class ServiceEndpoint {
   constructor(host: ServiceHost, receive: (client: string, calls: readonly ServiceCall[]) => void) {
     this.#host = host
     this.process = host.serve(undefined, host.terms, (message) => {
-      const [pid, id, list] = message as ServiceCallMessage
+      const [pid, id, list, sentAt] = message as ServiceCallMessage
       const calls = list.map(([slot, number, request]) => ({ slot, number, request }) as ServiceCall)
       const isValid = calls.every(({ slot, number }) => Number.isSafeInteger(slot) && Number.isSafeInteger(number))
       if (!isValid || Buffer.byteLength(id) > MAX_CLIENT_ID_BYTES) throw new TypeError('invalid call to a service')
 
       if (this.isLocalOnly && pid.node !== this.process.pid.node) return
-      if (!this.#clients.has(id)) this.#clients.set(id, { pid, unsent: [] })
-      receive(id, calls)
+      const client = getOrAdd(this.#clients, id, (): Client => ({ pid, unsent: [] }))
+      const admitted = sentAt === AWAITED ? this.#release(client, calls) : this.#admit(id, client, calls, sentAt)
+      if (admitted.length > 0) receive(id, admitted)
     })
     // The instance keeps its role until the store closes, which can take as long as a copy of all the node's data.
     this.process.servesWhileLeaving = true
@@ -59,6 +68,24 @@ export class ServiceEndpoint {
   close(): void {
     this.#unfollow()
     this.process.end()
+  }
+
+  #admit(id: string, client: Client, calls: ServiceCall[], sentAt: Term): ServiceCall[] {
+    if (client.held === undefined) {
+      const isLate = typeof sentAt === 'number' && Date.now() - sentAt * 1000 > MAX_CALL_DELAY_MS
+      if (!isLate) return calls
+      client.held = []
+      this.reply(id, QUERY_NUMBER, { isError: false, value: this.process.pid, size: 0 })
+    }
+    for (const call of calls) client.held.push(call)
+    return []
+  }
+
+  #release(client: Client, awaited: readonly ServiceCall[]): ServiceCall[] {
+    const { held = [] } = client
+    const numbers = new Set(awaited.map(({ number }) => number))
+    client.held = undefined
+    return held.filter(({ number }) => numbers.has(number))
   }
 
   #flush(client: Client): void {

@@ -7,10 +7,23 @@ import { decode, type Pid, type Sendable, type Term, type TermOptions, type Tupl
 import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
 import { copyContainers } from '../values/value-normalizer.ts'
 
-/** A client's message: its pid, its incarnation ID, and the calls as `{slot, number, request}`. */
-export type ServiceCallMessage = Tuple & readonly [client: Pid, id: string, calls: readonly Tuple[]]
+/**
+ * A client's message: its pid, its incarnation ID, the calls as `{slot, number, request}`, and the Unix time in seconds.
+ * A 0.7.0 client sends no time.
+ */
+export type ServiceCallMessage = Tuple & readonly [client: Pid, id: string, calls: readonly Tuple[], sentAt?: Term]
 /** The instance's response: a list of replies as `{number, isError, value}`. */
 export type ReplyMessage = readonly (Tuple & readonly [number: number, isError: boolean, value: Term])[]
+
+/**
+ * A reply with this number, whose value is the instance's pid, asks which calls the client still awaits from that
+ * instance. The client answers with those calls, without their requests, and with {@link AWAITED} in place of the time.
+ */
+export const QUERY_NUMBER = 0
+export const AWAITED = -1
+
+/** The delay before resending a message that was rejected because the connection's send buffer was full. */
+export const RESEND_DELAY_MS = 100
 
 /** An upper bound on the size of a message, excluding its calls or replies. */
 const ENVELOPE_BYTES = 8192

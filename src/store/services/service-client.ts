@@ -1,4 +1,4 @@
-import { OptionError, TsunagiError } from '../../base/errors.ts'
+import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { rejectUnknownOptions } from '../../base/options.ts'
 import { queueMicrotask } from '../../base/timers.ts'
@@ -11,7 +11,7 @@ import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 import type { ServiceReply } from './call-processor.ts'
 import { ServiceCaller, type SizedCall } from './caller.ts'
-import { type ReplyMessage, sendInBatches, toPayload } from './messages.ts'
+import { AWAITED, QUERY_NUMBER, RESEND_DELAY_MS, type ReplyMessage, sendInBatches, toPayload } from './messages.ts'
 
 /** The process group scope for service instances. Each instance joins the group named after its service. */
 export const SERVICE_SCOPE = 'tsunagi_service'
@@ -25,6 +25,7 @@ export class ServiceClient {
   readonly #host: LocalNode
   readonly #scope: PgScope
   readonly #process: ServiceProcess
+  readonly #id: string
   readonly #caller: ServiceCaller<Pid>
   /** The reject functions of pending calls, by call number. */
   readonly #rejecters = new Map<number, (error: unknown) => void>()
@@ -39,16 +40,19 @@ export class ServiceClient {
     // Each client adds listeners.
     this.#scope = host.pg(SERVICE_SCOPE).setMaxListeners(0)
     this.#process = internalsOf(host).serve(undefined, { ...internalsOf(host).terms }, (message) => {
-      for (const [number, isError, value] of message as ReplyMessage) this.#caller.answered(number, { isError, value })
+      for (const [number, isError, value] of message as ReplyMessage) {
+        if (number === QUERY_NUMBER) this.#listAwaited(value as Pid)
+        else this.#caller.answered(number, { isError, value })
+      }
     })
 
     const { pid } = this.#process
-    const id = `${host.name} ${pid}`
+    this.#id = `${host.name} ${pid}`
     this.#caller = new ServiceCaller<Pid>({
       send: (instance, calls) => {
         const send = (batch: readonly SizedCall[]): void => {
           const list = batch.map(({ slot, number, request }) => tuple(slot, number, request))
-          this.#process.send(instance, tuple(pid, id, list))
+          this.#process.send(instance, tuple(pid, this.#id, list, Math.floor(Date.now() / 1000)))
         }
         sendInBatches(calls, internalsOf(host).limits, send, ({ number }, error) =>
           this.#rejecters.get(number)?.(error),
@@ -125,6 +129,18 @@ export class ServiceClient {
     } finally {
       this.#rejecters.delete(number)
       this.#caller.forget(number)
+    }
+  }
+
+  /** The instance holds this client's calls until it gets the list. */
+  #listAwaited(instance: Pid): void {
+    const awaited = instance.equals(this.#instance) ? this.#caller.pending : []
+    const list = awaited.map(({ slot, number }) => tuple(slot, number))
+    try {
+      this.#process.send(instance, tuple(this.#process.pid, this.#id, list, AWAITED))
+    } catch (error) {
+      if (!hasCode(error, 'ERR_LINK_FULL')) throw error
+      internalsOf(this.#host).clock.after(RESEND_DELAY_MS, () => this.#closed ?? this.#listAwaited(instance))
     }
   }
 
