@@ -4,14 +4,19 @@ import { noConnection, RpcError, type RpcTarget, refused, undefinedFunction } fr
 import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import { type Atom, atom, isTuple, type Term } from '../erlang/term/index.ts'
 import type { CallRouter } from './outgoing.ts'
-import { BUSY, DECLINED, EXPIRED, INVALID, OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
+import { BUSY, DECLINED, EXPIRED, INVALID, isBusy, OVERLOADED, SATURATED, UNAVAILABLE, UNDEF } from './wire.ts'
 
 /** Comparing more providers costs time on every call and hardly improves the balance. */
 const MAX_PROVIDERS_COMPARED = 8
 /** Bounds the damage that an idempotent call does if it crashes every node that runs it. */
 const MAX_RERUNS = 2
 /** Ranks a provider that would queue the call behind those that the call has not tried. */
-const BUSY_PENALTY = 2 ** 27
+const BUSY_PENALTY = 2 ** 26
+/** A provider that has refused a call for any other reason is not tried again. */
+const REFUSAL_PENALTIES = new Map<Term, number>([
+  [BUSY, BUSY_PENALTY],
+  [SATURATED, 2 * BUSY_PENALTY],
+])
 /** Ranks a node with an unanswered ping behind the healthy ones. */
 const PROBE_PENALTY = 2 ** 28
 /** Ranks a provider that keeps failing even lower. */
@@ -172,7 +177,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
       const node = providers[(start + i) % length]?.nodeAtom as Atom
       const penalty = length > 1 && pool.isEjected?.(node) === true ? EJECTION_PENALTY : 0
       let load = this.#loadOf(node, methodKey) + penalty
-      if (refusals?.has(node) === true) load += refusals.get(node) === BUSY ? BUSY_PENALTY : Number.POSITIVE_INFINITY
+      if (refusals?.has(node) === true) load += REFUSAL_PENALTIES.get(refusals.get(node)) ?? Number.POSITIVE_INFINITY
       if (load < BUSY_PENALTY) compared++
       if (load >= bestLoad) continue
       best = node
@@ -248,7 +253,7 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
 
 /** The error for a call that every available provider has refused. Undefined if waiting may help. */
 function refusalError(call: BalancedCall): unknown {
-  const refusals = [...(call.refusals ?? [])].filter(([, reason]) => reason !== UNAVAILABLE && reason !== BUSY)
+  const refusals = [...(call.refusals ?? [])].filter(([, reason]) => reason !== UNAVAILABLE && !isBusy(reason))
   const find = (kind: Atom) => refusals.find(([, reason]) => (isTuple(reason) ? reason[0] : reason) === kind)
   // An overloaded provider might have accepted the call, and a schema says more than a provider that lacks the method.
   const [node, reason] = find(OVERLOADED) ?? find(INVALID) ?? refusals[0] ?? []

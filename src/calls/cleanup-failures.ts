@@ -1,5 +1,5 @@
 // A stream's cleanup runs after its reader has gone, so only the log can tell anyone that it failed.
-import { errorMessage, hasCode } from '../base/errors.ts'
+import { errorMessage } from '../base/errors.ts'
 import { getOrAdd } from '../base/maps.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
 import type { CallInfo } from './current-call.ts'
@@ -20,7 +20,7 @@ export function noteCanceledCall(reason: unknown, method: string): void {
 /** Logs the error of a generator, a source or a `cleanup` hook that has failed after its stream was closed. */
 export function reportCleanupFailure(core: NodeCore, call: CallInfo, error: unknown): void {
   const method = `${call.module}.${call.method}`
-  const { cause, name } = (error ?? {}) as Partial<Error>
+  const { cause, code, name } = (error ?? {}) as Partial<NodeJS.ErrnoException>
   const canceled = canceledCalls.get(error as object) ?? canceledCalls.get(cause as object)
 
   if (canceled !== undefined) {
@@ -29,7 +29,8 @@ export function reportCleanupFailure(core: NodeCore, call: CallInfo, error: unkn
     return
   }
   // These are the usual ways for a generator to stop, when its signal aborts or a stream that it reads is closed.
-  if (name === 'AbortError' || hasCode(error, 'ERR_CLOSED') || !isDue(core, method, LOG_INTERVAL_MS.failed)) return
+  const hasStopped = name === 'AbortError' || code === 'ERR_CLOSED' || code === 'ERR_STREAM_PREMATURE_CLOSE'
+  if (hasStopped || !isDue(core, method, LOG_INTERVAL_MS.failed)) return
   core.options.logger.warn({ err: error, method }, `the cleanup of ${method} failed: ${errorMessage(error)}`)
 }
 

@@ -75,6 +75,10 @@ export class ConcurrencyLimiter {
     return this.#streams > 0 && this.#running >= this.#concurrency
   }
 
+  get hasOnlyStreams(): boolean {
+    return this.#streams >= this.#concurrency
+  }
+
   markStream(ticket: Ticket): void {
     ticket.isStream = true
     this.#streams++

@@ -20,7 +20,7 @@ import { MethodTable, PROVIDER_OPTIONS, type ProviderOptions } from './methods.t
 import { TypedCall } from './outgoing.ts'
 import { createProxy, resolveIdempotent } from './proxy.ts'
 import type { Callable, CheckedMethods, MethodSchemas, Remote } from './types.ts'
-import { BUSY, EXPIRED, OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
+import { BUSY, EXPIRED, isBusy, OVERLOADED, SATURATED, UNAVAILABLE, UNDEF } from './wire.ts'
 
 /** Providers join the group named after their module in this `pg` scope, where BEAM nodes can find them too. */
 const SCOPE = 'tsunagi'
@@ -246,7 +246,8 @@ export class ModuleDirectory {
     if (call.stats === undefined) call.refuse(UNDEF)
     else if (limiter === undefined) call.runAndReply(methods, receiver, errors)
     else if (limiter.rejects()) call.refuse(OVERLOADED)
-    else if (limiter.isHeldByStreams && call.canTryElsewhere && this.#hasOtherProvider(call.target)) call.refuse(BUSY)
+    else if (limiter.isHeldByStreams && call.canTryElsewhere && this.#hasOtherProvider(call.target))
+      call.refuse(limiter.hasOnlyStreams ? SATURATED : BUSY)
     else {
       call.canMove = () => this.#hasOtherProvider(call.target)
       call.waitFor(limiter, () =>
@@ -301,6 +302,6 @@ class ModuleCall extends TypedCall implements BalancedCall {
 
   attempt(node: Atom): void {
     this.pool.sending(node)
-    this.sendTo(node, SERVICE, this.pool.module, this.refusals?.get(node) === BUSY)
+    this.sendTo(node, SERVICE, this.pool.module, isBusy(this.refusals?.get(node)))
   }
 }

@@ -1,6 +1,8 @@
 import { once } from 'node:events'
 import { describe, expect, it, vi } from 'vitest'
+import { deferred } from '../../src/base/wait.ts'
 import type { TsunagiNode } from '../../src/index.ts'
+import { atom } from '../../src/index.ts'
 import { clusterOf, knowsProviders, roundTrip } from './support.ts'
 
 const WAIT = { timeout: 10_000 }
@@ -61,4 +63,30 @@ describe('a call to a provider whose slots are held by streams', () => {
 
     expect((await Promise.all(calls)).sort()).toEqual([first.name, second.name].sort())
   })
+})
+
+it('a call that must wait avoids the provider whose slots are all held by streams', async () => {
+  const [caller, first, second] = (await clusterOf(3)).nodes
+  const gate = deferred()
+  const orders = {
+    count: () => gate.promise.then(() => 1),
+    async *watch(signal: AbortSignal) {
+      await once(signal, 'abort')
+      yield 'closed'
+    },
+  }
+  const remote = caller.proxy<typeof orders>('orders', { timeout: 20_000 })
+  const watch = () => remote.watch(new AbortController().signal)
+  first.expose({ orders }, { concurrency: 2 })
+  const streams = [await watch(), await watch()]
+  second.expose({ orders }, { concurrency: 2 })
+  await vi.waitUntil(() => caller.pg('tsunagi').members(atom('orders')).length === 2, { timeout: 20_000 })
+  streams.push(await watch())
+
+  const calls = [1, 2, 3, 4].map(() => remote.count())
+  for (let attempt = 0; attempt < 3; attempt++) await Promise.all([first, second].map(({ name }) => caller.ping(name)))
+  gate.resolve()
+
+  expect(await Promise.all(calls)).toEqual([1, 1, 1, 1])
+  for (const stream of streams) await stream.return?.()
 })

@@ -1,4 +1,5 @@
 import { once } from 'node:events'
+import { PassThrough } from 'node:stream'
 import { describe, expect, it, vi } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { guardCall, type Interceptor, outsideCall, silentLogger, type TsunagiNode } from '../../src/index.ts'
@@ -90,12 +91,22 @@ describe('a cleanup that fails after its reader has left', () => {
   })
 })
 
-it('logs nothing if a generator stops because its signal has aborted', async () => {
+it.each([
+  ['a wait', (signal: AbortSignal) => once(new EventTarget(), 'never', { signal })],
+  [
+    'a stream',
+    (signal: AbortSignal) => {
+      const stream = new PassThrough()
+      signal.addEventListener('abort', () => stream.destroy())
+      return stream.toArray()
+    },
+  ],
+])('logs nothing if a generator stops because its signal has aborted %s', async (_, wait) => {
   const { caller, provider, warnings } = await setup()
   const chat = {
     async *answer(signal: AbortSignal) {
       yield 'word'
-      await once(new EventTarget(), 'never', { signal })
+      await wait(signal)
     },
   }
   provider.expose({ chat })
