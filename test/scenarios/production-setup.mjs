@@ -37,8 +37,13 @@ server.off('request', documentedHandler).on('request', async (request, response)
 })
 
 const io = new Server(server, { adapter: createAdapter(node), connectionStateRecovery: {} })
-// A client needs an event before it can recover. The second event is emitted during the shutdown.
-io.on('connection', (socket) => socket.on('disconnect', () => io.emit('left')).emit('hello'))
+async function markOffline() {
+  io.emit('left')
+  await sleep(300)
+  await node.store().increment('disconnects')
+}
+// A client needs an event before it can recover.
+io.on('connection', (socket) => socket.on('disconnect', markOffline).emit('hello'))
 
 async function pay({ data: { id } }) {
   await sleep(id % 4 === 0 ? PAYMENT_MS.max : PAYMENT_MS.min)
