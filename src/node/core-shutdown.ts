@@ -23,6 +23,7 @@ export function createShutdown(core: NodeCore, mesh: Mesh, calls: CallChannel): 
     has: (kind) => (kind === 'call' && calls.hasCalls) || (kind === 'transfer' && calls.hasTransfers),
     advance: () => shutdown.movesQueuedCalls && calls.moveQueued(),
   })
+  shutdown.add(acceptedCalls(core, calls))
   shutdown.add(silentPeerReporter(core))
 
   const cancelCalls = (): Promise<void> => {
@@ -50,6 +51,18 @@ export function withdrawNode(core: NodeCore, calls: CallChannel, pg: PgScopeRegi
   pg.withdraw()
   mesh.leave()
   return core.stopListening(WITHDRAW_MS)
+}
+
+function acceptedCalls(core: NodeCore, { served }: CallChannel): ShutdownParticipant {
+  let earlier: Set<unknown> | undefined
+  const isRunning = (): boolean =>
+    served.some((call) => call.delaysLeave && (call.caller !== core.self.name || earlier?.has(call) === true))
+  return {
+    has: (kind) => kind === 'accepted-call' && (core.busy || isRunning()),
+    advance(phase) {
+      if (phase === 'withdraw') earlier ??= new Set(served.list())
+    },
+  }
 }
 
 /** Names each unresponsive peer once if leaving takes long. */

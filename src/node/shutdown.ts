@@ -29,7 +29,7 @@ const PHASES = [
   'handover',
   // The remaining calls are canceled. Their cleanup can use stores and other nodes, but not this node's actors.
   'cancel',
-  // The node's own work is over, so its subscriptions stop receiving. A member stays while other leaving nodes need its vote.
+  // The node's own work is over. A member stays while other leaving nodes need its vote.
   'quorum',
   // Services, which other leaving nodes could use until now, finish their handlers and take no more remote calls.
   'services',
@@ -75,6 +75,8 @@ export type WorkKind =
   | 'step'
   /** Incoming calls that are running or cleaning up, busy GenServers and `global` transactions. */
   | 'call'
+  /** The calls that a subscriber on this node cannot have made since the withdrawal. Only subscriptions wait for these. */
+  | 'accepted-call'
   /** Open result streams, and outgoing calls from before the withdrawal. They get as long as calls, but protect no lock. */
   | 'transfer'
   /** Bytes that are queued for a peer. */
@@ -257,6 +259,13 @@ export class Shutdown {
   /** Whether this node or another leaving node is waiting for work that may call actors. */
   get expectsCalls(): boolean {
     return this.#remainingWork === 'calls' || this.#environment.peerWork().includes('calls')
+  }
+
+  /** Whether running work may be waiting for a broadcast. Subscriptions stop once none is, because they also start work. */
+  get expectsBroadcasts(): boolean {
+    if (!this.hasReached('drain')) return true
+    const kinds = ['step', 'accepted-call', 'actor', 'socket', 'handler'] as const
+    return !this.hasReached('quorum') && kinds.some((kind) => this.has(kind))
   }
 
   /** Whether it is time to abort lock holders. A call, turn or handler may be one, so they keep their locks while they have time. */

@@ -5,6 +5,7 @@ import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import { mesh } from './embedded/embedded-engine.ts'
 import type { ResolvedPubSubOptions } from './engine.ts'
+import { leavingPubSubs } from './leaving.ts'
 import { PubSub } from './pubsub.ts'
 import { type PubSubOptions, resolvePubSubOptions } from './pubsub-options.ts'
 
@@ -20,15 +21,7 @@ export class PubSubs {
     this.#host = host
     // Close before the node closes its connections, so that pending broadcasts are still sent.
     internalsOf(host).closeFirst(() => this.close())
-
-    const { shutdown } = internalsOf(host)
-    shutdown.during('withdraw', async () => {
-      for (const pubsub of this.#open.values()) pubsub.announceLeaving()
-    })
-    // A running call, or the cleanup of a canceled one, may be waiting for a broadcast.
-    shutdown.during('quorum', async () => {
-      for (const pubsub of this.#open.values()) pubsub.withdraw()
-    })
+    internalsOf(host).shutdown.add(leavingPubSubs(internalsOf(host), this.#open))
   }
 
   /**

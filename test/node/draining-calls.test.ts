@@ -205,6 +205,49 @@ describe('a call on a leaving node (members)', () => {
   }))
 })
 
+describe('a subscriber on a leaving node', () => {
+  /** Broadcasts continuously, and returns how many of the subscriber's runs did not finish. */
+  async function leaveUnderLoad(cluster: Cluster, setup: (leaving: TsunagiNode, staying: TsunagiNode) => unknown) {
+    const [leaving, staying] = await startPair(cluster, { lacksLocks: true })
+    const search = { index: () => pause(100) }
+    leaving.expose({ search })
+    const { index } = leaving.proxy<typeof search>('search', WAIT)
+    const runs: Promise<unknown>[] = []
+    const handle = () =>
+      pause(20)
+        .then(index)
+        .then(() => leaving.store().increment('indexed'))
+    leaving.pubsub('events').subscribe('orders', { onMessage: () => void runs.push(handle().catch((error) => error)) })
+    const timer = setInterval(() => staying.pubsub('events').broadcast('orders', 1), 10)
+    try {
+      await vi.waitUntil(() => runs.length > 20, WAIT)
+      await setup(leaving, staying)
+      await leaving.leave()
+    } finally {
+      clearInterval(timer)
+    }
+    return (await Promise.all(runs)).filter((result) => result instanceof Error).length
+  }
+
+  it('does not keep its node busy with new calls', async () => {
+    await using cluster = await Cluster.create()
+    await leaveUnderLoad(cluster, () => {})
+    expect(cluster.lines('warn', 'leave()')).toEqual([])
+  })
+
+  it('finishes the messages that have arrived while a call was draining', async () => {
+    await using cluster = await Cluster.create()
+    const failures = await leaveUnderLoad(cluster, async (leaving, staying) => {
+      const started = deferred()
+      const shop = { work: () => pause(1500, started.resolve()) }
+      leaving.expose({ shop })
+      void staying.proxy<typeof shop>('shop', WAIT).work()
+      await started.promise
+    })
+    expect([failures, cluster.lines('warn', 'leave()')]).toEqual([0, []])
+  })
+})
+
 for (const kind of Object.values(STORE_SERVERS)) {
   describeServer(kind, 'a call on a leaving node', (server) => {
     testTable(async () => ({ stores: await createDatabase(server()) }))
