@@ -29,17 +29,21 @@ describeServer(POSTGRES, 'an installation', (server) => {
     expect(await exposed).toHaveLength(0)
   })
 
-  it('names the roles that have lost their default access, and the grant that lets one take a backup', async () => {
+  it.each([
+    'alter default privileges grant select on tables',
+    'alter default privileges in schema public grant select on tables',
+    'create table public.orders (); grant select on all tables in schema public',
+  ])('names a role that cannot read it, and the grant that lets it take a backup, after: %s', async (grant) => {
     await using db = await createOwnedDatabase(server())
-    await db.sql.unsafe(`alter default privileges grant select on tables to ${db.app}`)
+    await db.sql.unsafe(`${grant} to ${db.app}`)
     const options = { schema: `100% "odd" o'clock` }
     const { logs } = await countStart(db.url, options)
-    expect(logs).toContain(`revoked the default privileges of ${db.app} from`)
+    expect(logs).toContain(`no default access to these roles: ${db.app}.`)
     expect(spawnSync('pg_dump', [db.appUrl]).status).toBe(1)
 
     await db.sql.unsafe(`${/grant usage .*ROLE;/.exec(logs)}`.replaceAll('ROLE', db.app))
     expect(spawnSync('pg_dump', [db.appUrl]).status).toBe(0)
-    expect((await countStart(db.url, options)).logs).not.toContain('revoked')
+    expect((await countStart(db.url, options)).logs).not.toContain('default access')
   })
 
   it('cleans up in the heartbeat without the separate function, until a role that may add them starts', async () => {
@@ -49,12 +53,12 @@ describeServer(POSTGRES, 'an installation', (server) => {
     await db.sql`drop routine tsunagi.tsunagi_heartbeat_v4, tsunagi.tsunagi_cleanup_v4`
 
     await using limited = await startStore(db.appUrl)
-    expect(limited.logs.join()).toMatch(/functions of 0\.6\.0.*tsunagi store schema/)
+    expect(limited.logs.join()).toMatch(/functions of 0\.7\.0.*tsunagi store schema/)
     await limited.store.put('k', 1, { ttl: 1 })
     await expect.poll(() => db.sql`select from tsunagi.tsunagi_entries where id = 'k'`, EVENTUALLY).toHaveLength(0)
 
     await countStart(db.url)
-    expect(await countStart(db.appUrl)).toEqual({ count: 3, logs: expect.not.stringContaining('0.6.0') })
+    expect(await countStart(db.appUrl)).toEqual({ count: 3, logs: expect.not.stringContaining('0.7.0') })
   })
 
   it('goes into the current schema, with a warning, if the role cannot create another', async () => {

@@ -126,7 +126,7 @@ export async function openInstallation(
     context.warn(`a locked row can delay all nodes, because this role can use only the SQL functions of 0.5.0: ${fix}`)
   } else if (!separatesCleanup) {
     context.warn(
-      `a long backup can delay heartbeats, because this role can use only the SQL functions of 0.6.0: ${fix}`,
+      `a long backup can delay heartbeats, because this role can use only the SQL functions of 0.7.0: ${fix}`,
     )
   }
   const entriesOid = objects.get('tsunagi_entries')?.oid ?? 0

@@ -46,7 +46,7 @@ export const REQUIRED_OBJECTS = {
 
 export const OBJECTS = { ...REQUIRED_OBJECTS, ...PARALLEL_OBJECTS, ...LOCKED_ROW_OBJECTS, ...CLEANUP_OBJECTS }
 
-/** The SQLSTATE of the warning with which the setup names the roles that have lost access. */
+/** The SQLSTATE of the warning with which the setup names the roles that lack access. */
 export const REVOKED_STATE = '01T01'
 
 const TABLE_PRIVILEGES = 'select, insert, update, delete'
@@ -56,13 +56,13 @@ const GRANTEE = `case item.grantee when 0 then 'public' else item.grantee::regro
 export function setupSql(schema: string): string {
   const creations = Object.entries(OBJECTS).map(([name, sql]) => `if '${name}' <> all(existing) then\n${sql}\nend if;`)
   const advice =
-    ` from the tables in the schema ${schema}, which makes pg_dump fail for those roles. To let a backup role read them: ` +
+    `. They cannot read the tables in the schema ${schema}, which makes pg_dump fail for them. To let a backup role read: ` +
     `grant usage on schema ${identifier(schema)} to ROLE; ` +
     `grant select on ${objectsOfKind(schema, /^create (table|sequence)/)} to ROLE;`
   return `do $setup$
 declare
   original_path text := current_setting('search_path'); home oid; existing name[]; item record;
-  revoked text[] := '{}';
+  excluded text[] := '{}';
 begin
 perform pg_advisory_xact_lock(hashtext('tsunagi'), -1);
 if not exists (select from pg_namespace where nspname = ${literal(schema)}) then create schema ${identifier(schema)}; end if;
@@ -90,7 +90,16 @@ for item in select distinct relname, grantee from pg_class, aclexplode(relacl)
     and grantee <> relowner
 loop
   execute format('revoke all on %I from %s', item.relname, ${GRANTEE});
-  revoked := array_remove(revoked, ${GRANTEE}) || ${GRANTEE};
+  excluded := array_remove(excluded, ${GRANTEE}) || ${GRANTEE};
+end loop;
+-- A backup role usually has its privileges only in the application's schemas.
+for item in select distinct grantee from (
+    select defaclacl from pg_default_acl where defaclobjtype = 'r'
+    union all select relacl from pg_class where relkind = 'r') tables (acl), aclexplode(acl)
+  where 'tsunagi_entries' <> all(existing) and privilege_type = 'SELECT' and grantee not in (0, grantor)
+    and not has_table_privilege(grantee, 'tsunagi_entries', 'select') and grantee::regrole::text !~ '^pg_'
+loop
+  excluded := array_remove(excluded, ${GRANTEE}) || ${GRANTEE};
 end loop;
 -- The roles that already use an installation keep working.
 for item in select distinct added.relname, added.relkind, grantee
@@ -101,11 +110,11 @@ for item in select distinct added.relname, added.relkind, grantee
 loop
   execute format('grant %s on %I to %s', case item.relkind when 'S' then 'usage' else '${TABLE_PRIVILEGES}' end,
     item.relname, ${GRANTEE});
-  revoked := array_remove(revoked, ${GRANTEE});
+  excluded := array_remove(excluded, ${GRANTEE});
 end loop;
-if revoked <> '{}' then
+if excluded <> '{}' then
   raise warning using errcode = '${REVOKED_STATE}',
-    message = 'Tsunagi has revoked the default privileges of ' || array_to_string(revoked, ', ') || ${literal(advice)};
+    message = 'Tsunagi gives no default access to these roles: ' || array_to_string(excluded, ', ') || ${literal(advice)};
 end if;
 
 -- A 0.4.0 node that does not find tsunagi_format would start an empty installation. A type of that name stops it.
