@@ -1,7 +1,7 @@
 import { errorMessage, hasCode } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { MAX_CALL_DELAY_MS } from '../../base/peer-health.ts'
-import { queueMicrotask } from '../../base/timers.ts'
+import { queueMicrotask, wallClock } from '../../base/timers.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { type Pid, type Term, tuple } from '../../erlang/term/index.ts'
 import type { ServiceHost } from '../../node/service-host.ts'
@@ -72,7 +72,7 @@ export class ServiceEndpoint {
 
   #admit(id: string, client: Client, calls: ServiceCall[], sentAt: Term): ServiceCall[] {
     if (client.held === undefined) {
-      const isLate = typeof sentAt === 'number' && Date.now() - sentAt * 1000 > MAX_CALL_DELAY_MS
+      const isLate = typeof sentAt === 'number' && wallClock() - sentAt * 1000 > MAX_CALL_DELAY_MS
       if (!isLate) return calls
       client.held = []
       this.reply(id, QUERY_NUMBER, { isError: false, value: this.process.pid, size: 0 })

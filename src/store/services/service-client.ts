@@ -1,7 +1,7 @@
 import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { rejectUnknownOptions } from '../../base/options.ts'
-import { queueMicrotask } from '../../base/timers.ts'
+import { queueMicrotask, wallClock } from '../../base/timers.ts'
 import { isTimeoutReason, WAIT_OPTIONS, type WaitOptions, withTimeout } from '../../base/wait.ts'
 import type { PgScope } from '../../erlang/kernel/pg/pg-scope.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
@@ -52,7 +52,7 @@ export class ServiceClient {
       send: (instance, calls) => {
         const send = (batch: readonly SizedCall[]): void => {
           const list = batch.map(({ slot, number, request }) => tuple(slot, number, request))
-          this.#process.send(instance, tuple(pid, this.#id, list, Math.floor(Date.now() / 1000)))
+          this.#process.send(instance, tuple(pid, this.#id, list, Math.floor(wallClock() / 1000)))
         }
         sendInBatches(calls, internalsOf(host).limits, send, ({ number }, error) =>
           this.#rejecters.get(number)?.(error),
