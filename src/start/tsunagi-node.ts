@@ -189,7 +189,10 @@ export class TsunagiNode extends LocalNode {
   protected constructor(foundation: Foundation, observable: Observable | undefined, storeDefaults: StoreDefaults = {}) {
     super(foundation)
     this.#topologies = new Topologies(internalsOf(this))
-    internalsOf(this).shutdown.during('withdraw', async () => this.#topologies.close())
+    internalsOf(this).shutdown.add({
+      has: () => false,
+      advance: (phase) => phase === 'withdraw' && this.#topologies.close(),
+    })
     this.#pubsubs = new PubSubs(this)
     this.#stores = new Stores(this, storeDefaults, mesh())
     const observe = async (): Promise<string> => (await import('../observe/relayed-problems.ts')).answerProblems(this)
