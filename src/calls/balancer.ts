@@ -4,19 +4,14 @@ import { noConnection, RpcError, type RpcTarget, refused, undefinedFunction } fr
 import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import { type Atom, atom, isTuple, type Term } from '../erlang/term/index.ts'
 import type { CallRouter } from './outgoing.ts'
-import { BUSY, DECLINED, EXPIRED, INVALID, isBusy, OVERLOADED, SATURATED, UNAVAILABLE, UNDEF } from './wire.ts'
+import { BUSY, DECLINED, EXPIRED, INVALID, OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
 
 /** Comparing more providers costs time on every call and hardly improves the balance. */
 const MAX_PROVIDERS_COMPARED = 8
 /** Bounds the damage that an idempotent call does if it crashes every node that runs it. */
 const MAX_RERUNS = 2
-/** Ranks a provider that would queue the call behind those that the call has not tried. */
-const BUSY_PENALTY = 2 ** 26
-/** A provider that has refused a call for any other reason is not tried again. */
-const REFUSAL_PENALTIES = new Map<Term, number>([
-  [BUSY, BUSY_PENALTY],
-  [SATURATED, 2 * BUSY_PENALTY],
-])
+/** Ranks a provider whose slots are all held by streams behind the others, because its queue may not move for hours. */
+const SATURATION_PENALTY = 2 ** 27
 /** Ranks a node with an unanswered ping behind the healthy ones. */
 const PROBE_PENALTY = 2 ** 28
 /** Ranks a provider that keeps failing even lower. */
@@ -70,7 +65,7 @@ interface ProviderState {
  *
  * An open stream counts as load only for its own method. Streams may idle for hours, so counting them for other methods
  * would send every plain call to the newest provider. Streams do hold `concurrency` slots, which only the provider can
- * count. It therefore refuses a call that would wait for such a slot, and queues it only after it has tried the others.
+ * count. It therefore refuses a call that would wait for such a slot, and the caller chooses again with that count.
  */
 export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
   readonly #core: NodeCore
@@ -177,8 +172,8 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
       const node = providers[(start + i) % length]?.nodeAtom as Atom
       const penalty = length > 1 && pool.isEjected?.(node) === true ? EJECTION_PENALTY : 0
       let load = this.#loadOf(node, methodKey) + penalty
-      if (refusals?.has(node) === true) load += REFUSAL_PENALTIES.get(refusals.get(node)) ?? Number.POSITIVE_INFINITY
-      if (load < BUSY_PENALTY) compared++
+      if (refusals?.has(node) === true) load = loadAfterRefusal(load, refusals.get(node))
+      if (load < SATURATION_PENALTY) compared++
       if (load >= bestLoad) continue
       best = node
       bestLoad = load
@@ -249,6 +244,17 @@ export class LoadBalancer implements CallRouter<BalancedCall>, NodeService {
       this.wake()
     })
   }
+}
+
+export function isBusy(reason: Term): boolean {
+  return isTuple(reason) && reason[0] === BUSY
+}
+
+/** A busy provider's queue moves only through the slots that no stream holds. Any other refusal rules a provider out. */
+function loadAfterRefusal(load: number, reason: Term): number {
+  if (!isBusy(reason)) return Number.POSITIVE_INFINITY
+  const [, streams, slots] = reason as unknown as [Atom, number, number]
+  return streams < slots ? ((load + 1) * slots) / (slots - streams) : load + SATURATION_PENALTY
 }
 
 /** The error for a call that every available provider has refused. Undefined if waiting may help. */

@@ -75,8 +75,8 @@ export class ConcurrencyLimiter {
     return this.#streams > 0 && this.#running >= this.#concurrency
   }
 
-  get hasOnlyStreams(): boolean {
-    return this.#streams >= this.#concurrency
+  get streamShare(): [streams: number, slots: number] {
+    return [this.#streams, this.#concurrency]
   }
 
   markStream(ticket: Ticket): void {

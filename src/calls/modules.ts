@@ -5,9 +5,9 @@ import type { ClusterGroups } from '../erlang/kernel/mesh/cluster-groups.ts'
 import type { PgScope, PgScopeRegistry } from '../erlang/kernel/pg/pg-scope.ts'
 import { checkAtom, type ExposedFunction, type ExposedRegistry, type Exposure } from '../erlang/kernel/rpc/exposed.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
-import { type Atom, atom, type Pid, type Term } from '../erlang/term/index.ts'
+import { type Atom, atom, type Pid, type Term, tuple } from '../erlang/term/index.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
-import type { BalancedCall, LoadBalancer, ProviderPool } from './balancer.ts'
+import { type BalancedCall, isBusy, type LoadBalancer, type ProviderPool } from './balancer.ts'
 import { CALL_OPTIONS, type CallSettings, resolveCallSettings, type TypedCallOptions } from './call-settings.ts'
 import type { CallChannel } from './channel.ts'
 import { ErpcCall } from './erpc-call.ts'
@@ -20,7 +20,7 @@ import { MethodTable, PROVIDER_OPTIONS, type ProviderOptions } from './methods.t
 import { TypedCall } from './outgoing.ts'
 import { createProxy, resolveIdempotent } from './proxy.ts'
 import type { Callable, CheckedMethods, MethodSchemas, Remote } from './types.ts'
-import { BUSY, EXPIRED, isBusy, OVERLOADED, SATURATED, UNAVAILABLE, UNDEF } from './wire.ts'
+import { BUSY, EXPIRED, OVERLOADED, UNAVAILABLE, UNDEF } from './wire.ts'
 
 /** Providers join the group named after their module in this `pg` scope, where BEAM nodes can find them too. */
 const SCOPE = 'tsunagi'
@@ -247,7 +247,7 @@ export class ModuleDirectory {
     else if (limiter === undefined) call.runAndReply(methods, receiver, errors)
     else if (limiter.rejects()) call.refuse(OVERLOADED)
     else if (limiter.isHeldByStreams && call.canTryElsewhere && this.#hasOtherProvider(call.target))
-      call.refuse(limiter.hasOnlyStreams ? SATURATED : BUSY)
+      call.refuse(tuple(BUSY, ...limiter.streamShare))
     else {
       call.canMove = () => this.#hasOtherProvider(call.target)
       call.waitFor(limiter, () =>

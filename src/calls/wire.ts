@@ -24,7 +24,7 @@
 // Only nodes that list the feature `call-context` know StartedAt, Timeout, Meta, `time`, `ask_time` and `delayed`.
 // Only nodes that list `uploads` know Uploads, `chunk`, `uploaded` and `pull`.
 // Only nodes that list `stream-batches` know ReadAhead, and read further Values at the end of `item` and `chunk`.
-// Only nodes that list `busy-refusals` know Insists and the refusals `busy` and `saturated`.
+// Only nodes that list `busy-refusals` know Insists and the refusal `busy`.
 //
 // Receivers ignore unknown messages and additional elements, so later versions can add both. Messages are lists
 // because an array is cheaper to create than a tuple.
@@ -85,14 +85,11 @@ export const UNDEF = atom('undef')
 export const SYSTEM_LIMIT = atom('system_limit')
 /** Refusal: the provider's queue is full. */
 export const OVERLOADED = atom('overloaded')
-/** Refusal: the call would wait for a slot, and streams hold some. The provider queues it if the caller insists. */
+/**
+ * Refusal, as `{busy, Streams, Slots}`: the call would wait for a slot, and streams hold some. The provider queues it if
+ * the caller insists.
+ */
 export const BUSY = atom('busy')
-/** Refusal: like `busy`, but streams hold every slot, so the queue may not move for hours. */
-export const SATURATED = atom('saturated')
-
-export function isBusy(reason: Term): boolean {
-  return reason === BUSY || reason === SATURATED
-}
 /** Refusal: the deadline has passed, by the provider's estimate. */
 export const EXPIRED = atom('expired')
 /** Refusal, as `{invalid, Error}`: the method's schema has rejected the arguments. */

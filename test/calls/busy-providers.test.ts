@@ -90,3 +90,27 @@ it('a call that must wait avoids the provider whose slots are all held by stream
   expect(await Promise.all(calls)).toEqual([1, 1, 1, 1])
   for (const stream of streams) await stream.return?.()
 })
+
+it('a burst is still shared if a stream holds one of many slots', async () => {
+  const [caller, first, second] = (await clusterOf(3)).nodes
+  const gate = deferred()
+  const ordersOf = (node: TsunagiNode) => ({
+    where: () => gate.promise.then(() => node.name),
+    async *watch(signal: AbortSignal) {
+      await once(signal, 'abort')
+      yield 'closed'
+    },
+  })
+  const remote = caller.proxy<ReturnType<typeof ordersOf>>('orders', WAIT)
+  first.expose({ orders: ordersOf(first) }, { concurrency: 20, queue: 100 })
+  const stream = await remote.watch(new AbortController().signal)
+  second.expose({ orders: ordersOf(second) }, { concurrency: 20, queue: 100 })
+  await knowsProviders(caller)
+
+  const calls = Array.from({ length: 140 }, () => remote.where())
+  for (let attempt = 0; attempt < 3; attempt++) await roundTrip(caller)
+  gate.resolve()
+
+  expect((await Promise.all(calls)).filter((name) => name === first.name).length).toBeGreaterThan(60)
+  await stream.return?.()
+})
