@@ -261,11 +261,16 @@ export class Shutdown {
     return this.#remainingWork === 'calls' || this.#environment.peerWork().includes('calls')
   }
 
-  /** Whether running work may be waiting for a broadcast. Subscriptions stop once none is, because they also start work. */
+  /**
+   * Whether running work may be waiting for a broadcast. Subscriptions stop once none is, because they also start work.
+   * That work may call this node's modules, so they always stop before the `cancel` phase.
+   */
   get expectsBroadcasts(): boolean {
     if (!this.hasReached('drain')) return true
-    const kinds = ['step', 'accepted-call', 'actor', 'socket', 'handler'] as const
-    return !this.hasReached('quorum') && kinds.some((kind) => this.has(kind))
+    const callsEnd = Math.min(this.#callsMs, this.#deadlineMs - Math.min(CLEANUP_MS, this.#deadlineMs / 4)) - POLL_MS
+    if (!this.hasReached('cancel') && this.#elapsedMs < callsEnd && this.has('accepted-call')) return true
+    const kinds = ['step', 'actor', 'socket', 'handler'] as const
+    return !this.hasReached('handover') && kinds.some((kind) => this.has(kind))
   }
 
   /** Whether it is time to abort lock holders. A call, turn or handler may be one, so they keep their locks while they have time. */

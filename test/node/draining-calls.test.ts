@@ -117,11 +117,13 @@ function testTable(open: () => Promise<Engine> | Engine): void {
     expect(cluster.lines('warn', 'leave()')).toEqual([])
   })
 
-  it('can use all but its own modules while it cleans up after its cancellation', { timeout: 60_000 }, async () => {
+  it('can use all but its own modules and subscriptions while it cleans up after its cancellation', {
+    timeout: 60_000,
+  }, async () => {
     await using cluster = await Cluster.create()
     const engine = await open()
     const [leaving, staying] = await startPair(cluster, engine)
-    const rows = rowsFor(leaving, staying, engine)
+    const { 'receive a broadcast': _, ...rows } = rowsFor(leaving, staying, engine)
     const [started, cleanedUp] = [deferred(), deferred<string[]>()]
     const work = async (): Promise<void> => {
       started.resolve()
@@ -233,6 +235,17 @@ describe('a subscriber on a leaving node', () => {
     await using cluster = await Cluster.create()
     await leaveUnderLoad(cluster, () => {})
     expect(cluster.lines('warn', 'leave()')).toEqual([])
+  })
+
+  it('finishes its last messages before an idle stream is canceled', async () => {
+    await using cluster = await Cluster.create()
+    const failures = await leaveUnderLoad(cluster, async (leaving, staying) => {
+      const feed = { watch: () => leaving.pubsub('events').subscribe('nothing') }
+      leaving.expose({ feed })
+      const stream = await staying.proxy<typeof feed>('feed', WAIT).watch()
+      stream.next().catch(() => {})
+    })
+    expect(failures).toBe(0)
   })
 
   it('finishes the messages that have arrived while a call was draining', async () => {
