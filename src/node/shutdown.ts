@@ -263,11 +263,11 @@ export class Shutdown {
 
   /**
    * Whether running work may be waiting for a broadcast. Subscriptions stop once none is, because they also start work.
-   * That work may call this node's modules, so they always stop before the `cancel` phase.
+   * That work may call this node's modules, so it gets the other half of the deadline, before the `cancel` phase.
    */
   get expectsBroadcasts(): boolean {
     if (!this.hasReached('drain')) return true
-    const callsEnd = Math.min(this.#callsMs, this.#deadlineMs - Math.min(CLEANUP_MS, this.#deadlineMs / 4)) - POLL_MS
+    const callsEnd = Math.min(this.#callsMs, this.#deadlineMs / 2) - POLL_MS
     if (!this.hasReached('cancel') && this.#elapsedMs < callsEnd && this.has('accepted-call')) return true
     const kinds = ['step', 'actor', 'socket', 'handler'] as const
     return !this.hasReached('handover') && kinds.some((kind) => this.has(kind))

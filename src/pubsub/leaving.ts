@@ -3,11 +3,12 @@ import type { ShutdownParticipant } from '../node/shutdown.ts'
 import type { PubSub } from './pubsub.ts'
 
 /** The most time that subscribers get for the last messages. Nothing tells when a loop over a subscription is idle. */
-const MAX_SETTLE_MS = 1000
+const MAX_SETTLE_MS = 5000
 
 /**
  * The pub/subs' part in a shutdown. They emit `leaving` when the node withdraws, but keep receiving while its running work
- * may need a broadcast. If messages have arrived meanwhile, the node then waits as long again for their subscribers.
+ * may need a broadcast. If messages have arrived meanwhile, the node then waits as long again for their subscribers,
+ * and also for their calls.
  */
 export function leavingPubSubs(
   { clock, shutdown }: ServiceHost,
@@ -15,19 +16,25 @@ export function leavingPubSubs(
 ): ShutdownParticipant {
   const countDelivered = (): number => [...open.values()].reduce((sum, { stats }) => sum + stats.delivered, 0)
   let announced: { readonly at: number; readonly delivered: number } | undefined
-  let settlesAt: number | undefined
+  let stopped: { readonly at: number; readonly settleMs: number | undefined } | undefined
+
+  function isSettling(): boolean {
+    if (stopped?.settleMs === undefined) return false
+    const waitedMs = clock.now() - stopped.at
+    return waitedMs < MAX_SETTLE_MS && (waitedMs < stopped.settleMs || shutdown.has('call'))
+  }
 
   return {
-    has: (kind) => kind === 'cleanup' && settlesAt !== undefined && clock.now() < settlesAt,
+    has: (kind) => kind === 'cleanup' && isSettling(),
     advance(phase) {
       const now = clock.now()
       if (phase === 'withdraw' && announced === undefined) {
         announced = { at: now, delivered: countDelivered() }
         for (const pubsub of open.values()) pubsub.announceLeaving()
       }
-      if (announced === undefined || settlesAt !== undefined || shutdown.expectsBroadcasts) return
+      if (announced === undefined || stopped !== undefined || shutdown.expectsBroadcasts) return
 
-      settlesAt = now + (countDelivered() > announced.delivered ? Math.min(MAX_SETTLE_MS, now - announced.at) : 0)
+      stopped = { at: now, settleMs: countDelivered() > announced.delivered ? now - announced.at : undefined }
       for (const pubsub of open.values()) pubsub.withdraw()
     },
   }

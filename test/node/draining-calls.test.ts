@@ -91,31 +91,38 @@ async function failuresOf(rows: Record<string, () => Promise<unknown>>): Promise
 }
 
 function testTable(open: () => Promise<Engine> | Engine): void {
-  it.for(['drain', 'handover'] as const)('can use everything in the %s phase', { timeout: 60_000 }, async (phase) => {
-    await using cluster = await Cluster.create()
-    const engine = await open()
-    const [leaving, staying] = await startPair(cluster, engine)
-    const { shutdown } = internalsOf(leaving)
-    const rows = {
-      ...rowsFor(leaving, staying, engine),
-      "call this node's module": () => leaving.proxy<{ ok(): boolean }>('own', WAIT).ok(),
-    }
-    const started = deferred()
-    const work = async (): Promise<string[]> => {
-      started.resolve()
-      await vi.waitUntil(() => shutdown.hasReached(phase), WAIT)
-      return await failuresOf(rows)
-    }
-    leaving.expose({ shop: { work } })
-    const result = staying.proxy<{ work: typeof work }>('shop', { timeout: 50_000 }).work()
-    await started.promise
+  it.for(['drain', 'handover'] as const)(
+    'can use what the table promises in the %s phase',
+    { timeout: 60_000 },
+    async (phase) => {
+      await using cluster = await Cluster.create()
+      const engine = await open()
+      const [leaving, staying] = await startPair(cluster, engine)
+      const { shutdown } = internalsOf(leaving)
+      const { 'receive a broadcast': receive, ...others } = rowsFor(leaving, staying, engine)
+      const rows = {
+        // Subscriptions stop after half of the deadline.
+        ...(phase === 'drain' && { receive }),
+        ...others,
+        "call this node's module": () => leaving.proxy<{ ok(): boolean }>('own', WAIT).ok(),
+      }
+      const started = deferred()
+      const work = async (): Promise<string[]> => {
+        started.resolve()
+        await vi.waitUntil(() => shutdown.hasReached(phase), WAIT)
+        return await failuresOf(rows)
+      }
+      leaving.expose({ shop: { work } })
+      const result = staying.proxy<{ work: typeof work }>('shop', { timeout: 50_000 }).work()
+      await started.promise
 
-    // The drain ends after three quarters of the deadline.
-    await leaving.leave({ deadline: phase === 'drain' ? Number.POSITIVE_INFINITY : 8000 })
+      // The drain ends after three quarters of the deadline.
+      await leaving.leave({ deadline: phase === 'drain' ? Number.POSITIVE_INFINITY : 8000 })
 
-    expect(await result).toEqual([])
-    expect(cluster.lines('warn', 'leave()')).toEqual([])
-  })
+      expect(await result).toEqual([])
+      expect(cluster.lines('warn', 'leave()')).toEqual([])
+    },
+  )
 
   it('can use all but its own modules and subscriptions while it cleans up after its cancellation', {
     timeout: 60_000,
@@ -209,9 +216,13 @@ describe('a call on a leaving node (members)', () => {
 
 describe('a subscriber on a leaving node', () => {
   /** Broadcasts continuously, and returns how many of the subscriber's runs did not finish. */
-  async function leaveUnderLoad(cluster: Cluster, setup: (leaving: TsunagiNode, staying: TsunagiNode) => unknown) {
+  async function leaveUnderLoad(
+    cluster: Cluster,
+    setup: (leaving: TsunagiNode, staying: TsunagiNode) => unknown,
+    workMs = 100,
+  ) {
     const [leaving, staying] = await startPair(cluster, { lacksLocks: true })
-    const search = { index: () => pause(100) }
+    const search = { index: () => pause(workMs) }
     leaving.expose({ search })
     const { index } = leaving.proxy<typeof search>('search', WAIT)
     const runs: Promise<unknown>[] = []
@@ -239,12 +250,16 @@ describe('a subscriber on a leaving node', () => {
 
   it('finishes its last messages before an idle stream is canceled', async () => {
     await using cluster = await Cluster.create()
-    const failures = await leaveUnderLoad(cluster, async (leaving, staying) => {
-      const feed = { watch: () => leaving.pubsub('events').subscribe('nothing') }
-      leaving.expose({ feed })
-      const stream = await staying.proxy<typeof feed>('feed', WAIT).watch()
-      stream.next().catch(() => {})
-    })
+    const failures = await leaveUnderLoad(
+      cluster,
+      async (leaving, staying) => {
+        const feed = { watch: () => leaving.pubsub('events').subscribe('nothing') }
+        leaving.expose({ feed })
+        const stream = await staying.proxy<typeof feed>('feed', WAIT).watch()
+        stream.next().catch(() => {})
+      },
+      1500,
+    )
     expect(failures).toBe(0)
   })
 
