@@ -48,7 +48,7 @@ export function createShutdown(core: NodeCore, mesh: Mesh, calls: CallChannel): 
 export function withdrawNode(core: NodeCore, calls: CallChannel, pg: PgScopeRegistry, mesh: Mesh): Promise<void> {
   core.peers.leave()
   calls.isLeaving = true
-  pg.withdraw()
+  pg.leave()
   mesh.leave()
   return core.stopListening(WITHDRAW_MS)
 }

@@ -434,6 +434,9 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
   /** Resolves when all messages that were waiting for discovery have been sent. */
   protected async flush(): Promise<void> {}
 
+  /** Called during a graceful shutdown, so that subclasses can stop discovery. */
+  protected withdraw(): void {}
+
   /** Disconnects from all nodes, stops all processes, and releases the node's name and port. Idempotent. */
   close(): Promise<void> {
     const { shutdown } = this.services.host
@@ -461,7 +464,10 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
       () => shutdown.cutShort('broadcasts may not have been sent'),
     )
     // This participant is added last, so the peers' confirmation also covers what the others send in that phase.
-    shutdown.during('withdraw', () => withdrawNode(this.core, host.calls, pg, mesh))
+    shutdown.during('withdraw', async () => {
+      this.withdraw()
+      await withdrawNode(this.core, host.calls, pg, mesh)
+    })
     return shutdown.run(deadlineMs, () => this.close())
   }
 }

@@ -189,10 +189,6 @@ export class TsunagiNode extends LocalNode {
   protected constructor(foundation: Foundation, observable: Observable | undefined, storeDefaults: StoreDefaults = {}) {
     super(foundation)
     this.#topologies = new Topologies(internalsOf(this))
-    internalsOf(this).shutdown.add({
-      has: () => false,
-      advance: (phase) => phase === 'withdraw' && this.#topologies.close(),
-    })
     this.#pubsubs = new PubSubs(this)
     this.#stores = new Stores(this, storeDefaults, mesh())
     const observe = async (): Promise<string> => (await import('../observe/relayed-problems.ts')).answerProblems(this)
@@ -397,6 +393,10 @@ export class TsunagiNode extends LocalNode {
     // Adapters batch their messages until the end of the current event loop turn.
     await yieldToEventLoop()
     await this.#pubsubs.flush()
+  }
+
+  protected override withdraw(): void {
+    this.#topologies.close()
   }
 
   override close(): Promise<void> {

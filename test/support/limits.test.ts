@@ -128,7 +128,7 @@ const rowsOf = (table: string | undefined): string[] =>
     .flatMap((row) => row.slice(2).split(' | ')[0] ?? [])
 
 describe('docs/limits.md', () => {
-  const [options, ...others] = tables
+  const [_sizingGuidelines, options, ...others] = tables
 
   it('has exactly one row for each configurable limit', () => {
     expect(rowsOf(options)).toEqual(Object.keys(defaultLimits).map((name) => `\`${name}\``))

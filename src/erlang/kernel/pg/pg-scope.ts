@@ -418,7 +418,7 @@ export class PgScopeRegistry implements NodeService {
     for (const { server } of this.#open.values()) server.down(peer)
   }
 
-  withdraw(): void {
+  leave(): void {
     for (const { server } of this.#open.values()) server.withdraw()
   }
 
