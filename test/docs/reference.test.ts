@@ -135,7 +135,7 @@ describe('docs/failure-modes.md', () => {
     ],
     'A node hangs': [
       'interop/failures',
-      'engines/mesh/replication/open-replica',
+      'engines/mesh/replication/open/open-replica',
       'fault/store-locks',
       'fault/store-computing',
     ],

@@ -74,23 +74,23 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
   'Pending writes per node': 'own',
   'Pending updates per node': 'own',
   'Remembered deletions': [
-    'engines/mesh/replication/tombstones',
+    'engines/mesh/replication/merge/tombstones',
     'keeps up to 100,000 tombstones, and drops the oldest together',
   ],
   'Remembered partition sides': [
-    'engines/mesh/replication/tombstones',
+    'engines/mesh/replication/merge/tombstones',
     'a merge history keeps the latest 32 sides of partitions',
   ],
   // Only many peers together can reach these limits, each staying within its own.
   'Uncommitted writes': 'many',
   'Concurrent computations': 'many',
-  'Follower lag': ['engines/mesh/replication/voter-replica', 'trims its log even if its disk has failed'],
-  'Remembered clients': ['engines/mesh/replication/bounds', 'only the latest 10,000 client sessions are kept'],
+  'Follower lag': ['engines/mesh/replication/raft/voter-replica', 'trims its log even if its disk has failed'],
+  'Remembered clients': ['engines/mesh/replication/log/bounds', 'only the latest 10,000 client sessions are kept'],
   'Merge data in flight': [
-    'engines/mesh/replication/merge',
+    'engines/mesh/replication/merge/merge',
     'is sent in parts, with a limit on those that the leader has not acknowledged yet',
   ],
-  'Remembered loader changes': ['engines/mesh/replication/bounds', 'a version vector keeps the latest 4,096 terms'],
+  'Remembered loader changes': ['engines/mesh/replication/log/bounds', 'a version vector keeps the latest 4,096 terms'],
   'Unread keys per watch': ['store/store', 'throws if too many changes were not read'],
   "Unread `keep: 'used'` fetches": [
     'engines/mesh/hostile',

@@ -2,7 +2,7 @@ import { errorMessage } from '../../base/errors.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { Command, Delete, EngineContext, Put } from '../../store/engine/engine.ts'
 import type { ValueReader } from '../../store/engine/stored-entry.ts'
-import type { Refused, Request } from './replication/messages.ts'
+import type { Refused, Request } from './replication/log/messages.ts'
 
 export function isGuarded({ guarded }: EngineContext, key: string): boolean {
   return guarded !== undefined && key.startsWith(guarded)

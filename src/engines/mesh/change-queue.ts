@@ -1,5 +1,5 @@
-import { isSizeKey } from './replication/side-size.ts'
-import type { TableChange, TableConflict, TableEvent } from './replication/table.ts'
+import { isSizeKey } from './replication/log/side-size.ts'
+import type { TableChange, TableConflict, TableEvent } from './replication/log/table.ts'
 
 /** The budget that {@link ChangeQueue.deliver} charges for a snapshot step that yields no change. */
 const EMPTY_STEP_COST = 50

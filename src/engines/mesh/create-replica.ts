@@ -5,11 +5,11 @@ import { internalsOf } from '../../node/internals.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import type { ValueReader } from '../../store/engine/stored-entry.ts'
 import { isGuarded } from './admission.ts'
-import type { ReplicaOptions } from './replication/actions.ts'
-import type { DataSources } from './replication/leadership-guard.ts'
-import { OpenReplica } from './replication/open-replica.ts'
-import type { Replica } from './replication/replica.ts'
-import { VoterReplica } from './replication/voter-replica.ts'
+import type { ReplicaOptions } from './replication/log/actions.ts'
+import type { DataSources } from './replication/open/leadership-guard.ts'
+import { OpenReplica } from './replication/open/open-replica.ts'
+import { VoterReplica } from './replication/raft/voter-replica.ts'
+import type { Replica } from './replication/replica/replica.ts'
 
 const LOG_BOUNDS = { entries: 65_536, bytes: 64 * 1024 * 1024 }
 /** A node with `keep: 'used'` never leads, so it does not retain applied entries for followers to catch up from. */

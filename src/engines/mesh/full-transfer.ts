@@ -1,6 +1,6 @@
 import type { EngineContext } from '../../store/engine/engine.ts'
-import type { FullTransfer } from './replication/actions.ts'
-import type { FullTransferReason } from './replication/messages.ts'
+import type { FullTransfer } from './replication/log/actions.ts'
+import type { FullTransferReason } from './replication/log/messages.ts'
 
 /** A smaller store is transferred too quickly to be of interest. */
 const MIN_LOGGED_BYTES = 8 * 1024 * 1024

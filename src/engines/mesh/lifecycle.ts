@@ -3,9 +3,9 @@ import type { ServiceHost } from '../../node/service-host.ts'
 import type { WorkKind } from '../../node/shutdown.ts'
 import type { EngineContext, EngineOptions } from '../../store/engine/engine.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
-import { DISK_FAULT_RANK } from './replication/leader-choice.ts'
-import { OpenReplica } from './replication/open-replica.ts'
-import type { Replica } from './replication/replica.ts'
+import { DISK_FAULT_RANK } from './replication/open/leader-choice.ts'
+import { OpenReplica } from './replication/open/open-replica.ts'
+import type { Replica } from './replication/replica/replica.ts'
 
 /** How long a store waits for each step of its lifecycle, in milliseconds. The node decides how long leaving takes. */
 export function deadlines({ heartbeat, lease }: Pick<EngineOptions, 'heartbeat' | 'lease'>) {

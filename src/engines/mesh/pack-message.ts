@@ -2,7 +2,7 @@ import { asBuffer } from '../../base/layout.ts'
 import type { ValueReader } from '../../store/engine/stored-entry.ts'
 import { entry, incarnations, keyVersion, requested, sessions, stored, vector } from './disk/log-format.ts'
 import { bytes, type Format, key, PackError, Packer, term, text, Unpacker, union, version } from './packer.ts'
-import type { LogEntry } from './replication/log.ts'
+import type { LogEntry } from './replication/log/log.ts'
 import {
   type Append,
   type CompareStep,
@@ -16,7 +16,7 @@ import {
   type ReplicaMessage,
   type Request,
   type SnapshotPart,
-} from './replication/messages.ts'
+} from './replication/log/messages.ts'
 
 const NO_BYTES = new Uint8Array()
 

@@ -8,9 +8,9 @@ import type { EngineContext } from '../../store/engine/engine.ts'
 import { ANNOUNCEMENT, describeMismatch, MESH_IDENTITY, unpackIdentity } from '../../store/engine/engine-identity.ts'
 import { keepsExpiry, packMessage, unpackMessage } from './pack-message.ts'
 import { PackError, Packer } from './packer.ts'
-import { NO_WRITE } from './replication/log.ts'
-import type { ReplicaMessage, Submit } from './replication/messages.ts'
-import type { Replica } from './replication/replica.ts'
+import { NO_WRITE } from './replication/log/log.ts'
+import type { ReplicaMessage, Submit } from './replication/log/messages.ts'
+import type { Replica } from './replication/replica/replica.ts'
 
 // A message between stores is `{tsunagi_store, 1, Bytes}`. `pack-message.ts` defines the format of `Bytes`.
 const TAG = atom('tsunagi_store')

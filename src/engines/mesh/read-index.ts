@@ -1,9 +1,14 @@
 import type { Deferred } from '../../base/wait.ts'
 import type { Version } from '../../store/engine/version.ts'
-import type { IndexQuery } from './replication/log-leader.ts'
-import type { ReadIndexReply, ReadIndexRequest, ReplicaMessage, VoterReadIndexRequest } from './replication/messages.ts'
-import type { Replica } from './replication/replica.ts'
-import { VoterReplica } from './replication/voter-replica.ts'
+import type {
+  ReadIndexReply,
+  ReadIndexRequest,
+  ReplicaMessage,
+  VoterReadIndexRequest,
+} from './replication/log/messages.ts'
+import { VoterReplica } from './replication/raft/voter-replica.ts'
+import type { IndexQuery } from './replication/replica/log-leader.ts'
+import type { Replica } from './replication/replica/replica.ts'
 
 /** Nodes that list this feature understand `read-index` messages. Nodes of version 0.3.0 and older do not. */
 const READ_INDEX_FEATURE = 'store-read-index'

@@ -4,8 +4,8 @@ import type { EngineContext, ReadyOptions } from '../../store/engine/engine.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
 import type { StoreLifecycle } from './lifecycle.ts'
-import type { ReplicaMessage } from './replication/messages.ts'
-import type { Replica } from './replication/replica.ts'
+import type { ReplicaMessage } from './replication/log/messages.ts'
+import type { Replica } from './replication/replica/replica.ts'
 
 const TRANSFER_KINDS: ReadonlySet<ReplicaMessage['kind']> = new Set([
   'compare',

@@ -4,8 +4,8 @@ import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import { StoreError } from '../../store/engine/store-error.ts'
-import type { ReplicaMessage, ValueAnswer, ValueRequest } from './replication/messages.ts'
-import type { Replica } from './replication/replica.ts'
+import type { ReplicaMessage, ValueAnswer, ValueRequest } from './replication/log/messages.ts'
+import type { Replica } from './replication/replica/replica.ts'
 import { RequestWaiters } from './request-waiters.ts'
 
 /** Maximum total size of outstanding value requests, so that they do not delay log replication for long. */

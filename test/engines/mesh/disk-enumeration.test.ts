@@ -7,7 +7,7 @@
  */
 import { expect, it } from 'vitest'
 import { readDirectory } from '../../../src/engines/mesh/disk/disk-reader.ts'
-import { replaySaved } from '../../../src/engines/mesh/replication/merge-saved.ts'
+import { replaySaved } from '../../../src/engines/mesh/replication/merge/merge-saved.ts'
 import { runToEnd } from '../../../src/engines/mesh/sliced-task.ts'
 import type { Store } from '../../../src/store/store.ts'
 import type { FileFault, FileOperation } from '../../support/faulty-disk.ts'

@@ -1,8 +1,8 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { packMessage } from '../../../src/engines/mesh/pack-message.ts'
-import { type LogEntry, sizeOf, type Write } from '../../../src/engines/mesh/replication/log.ts'
-import type { ReplicaMessage } from '../../../src/engines/mesh/replication/messages.ts'
+import { type LogEntry, sizeOf, type Write } from '../../../src/engines/mesh/replication/log/log.ts'
+import type { ReplicaMessage } from '../../../src/engines/mesh/replication/log/messages.ts'
 import { encodeMeshMessage, MESH_NAME } from '../../../src/erlang/kernel/mesh/messages.ts'
 import { FEATURES } from '../../../src/erlang/link/flags.ts'
 import { atom, encode, Pid, type Term, tuple } from '../../../src/erlang/term/index.ts'

@@ -1,5 +1,5 @@
-import type { ReplicaMeta } from '../../../src/engines/mesh/replication/actions.ts'
-import type { LogEntry, Operation, SessionState } from '../../../src/engines/mesh/replication/log.ts'
+import type { ReplicaMeta } from '../../../src/engines/mesh/replication/log/actions.ts'
+import type { LogEntry, Operation, SessionState } from '../../../src/engines/mesh/replication/log/log.ts'
 import type {
   Append,
   CompareStep,
@@ -7,8 +7,8 @@ import type {
   RefusalCode,
   ReplicaMessage,
   Request,
-} from '../../../src/engines/mesh/replication/messages.ts'
-import { Snapshot } from '../../../src/engines/mesh/replication/snapshot.ts'
+} from '../../../src/engines/mesh/replication/log/messages.ts'
+import { Snapshot } from '../../../src/engines/mesh/replication/log/snapshot.ts'
 import { StoredEntry, type ValueReader } from '../../../src/store/engine/stored-entry.ts'
 import { Version } from '../../../src/store/engine/version.ts'
 

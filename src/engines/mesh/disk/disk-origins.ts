@@ -1,6 +1,6 @@
 import { StoredEntry, type ValueReader } from '../../../store/engine/stored-entry.ts'
 import type { Version } from '../../../store/engine/version.ts'
-import type { LogEntry } from '../replication/log.ts'
+import type { LogEntry } from '../replication/log/log.ts'
 
 // Version 0.1.0 had no origins. To keep its file format, a merged value's origin is stored as an extra entry with zero
 // bytes, which no real value has. In a table, that entry precedes the value; in a log, it is listed among the merge's

@@ -1,6 +1,6 @@
 import type { EngineContext } from '../../../store/engine/engine.ts'
-import { DISK_FAULT_QUOTA } from '../replication/growth.ts'
-import type { Replica } from '../replication/replica.ts'
+import { DISK_FAULT_QUOTA } from '../replication/log/growth.ts'
+import type { Replica } from '../replication/replica/replica.ts'
 import { formatMiB } from './disk-space.ts'
 
 const [DISK_LOW, DISK_FULL] = ['store-disk-low', 'store-disk-full'] as const

@@ -12,7 +12,7 @@ import {
   writeSync,
 } from 'node:fs'
 import { basename, join } from 'node:path'
-import type { Saved } from '../replication/actions.ts'
+import type { Saved } from '../replication/log/actions.ts'
 import type { Steps } from '../sliced-task.ts'
 import { type DirectoryContents, exists, fileNumbers, noMeta } from './disk-reader.ts'
 import { isNoSpace } from './disk-space.ts'

@@ -1,7 +1,7 @@
 import { StoredEntry } from '../../../store/engine/stored-entry.ts'
 import type { TermProgress, Version } from '../../../store/engine/version.ts'
 import { bytes, type Format, flag, type Kinds, PackError, union, version } from '../packer.ts'
-import type { ReplicaMeta } from '../replication/actions.ts'
+import type { ReplicaMeta } from '../replication/log/actions.ts'
 import type {
   Discarded,
   Increment,
@@ -11,7 +11,7 @@ import type {
   Outcome,
   SessionState,
   Write,
-} from '../replication/log.ts'
+} from '../replication/log/log.ts'
 
 // The encoding of log entries and table contents, shared by messages and files
 

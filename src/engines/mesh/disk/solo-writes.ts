@@ -2,9 +2,9 @@ import { type DiscardedWrite, loggableKey } from '../../../store/engine/conflict
 import type { EngineContext } from '../../../store/engine/engine.ts'
 import { isRoleKey } from '../../../store/engine/role-rules.ts'
 import type { Version } from '../../../store/engine/version.ts'
-import { isOpenTerm } from '../replication/log.ts'
-import type { Replica } from '../replication/replica.ts'
-import { isSizeKey } from '../replication/side-size.ts'
+import { isOpenTerm } from '../replication/log/log.ts'
+import { isSizeKey } from '../replication/log/side-size.ts'
+import type { Replica } from '../replication/replica/replica.ts'
 
 const MAX_LOGGED_KEYS = 10
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import type { OpenReplica } from '../../../../src/engines/mesh/replication/open-replica.ts'
+import type { OpenReplica } from '../../../../src/engines/mesh/replication/open/open-replica.ts'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { type LifecycleHost, StoreLifecycle } from '../../../../src/engines/mesh/lifecycle.ts'
-import type { OpenReplica } from '../../../../src/engines/mesh/replication/open-replica.ts'
+import type { OpenReplica } from '../../../../src/engines/mesh/replication/open/open-replica.ts'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
-import type { TableChange } from '../../../../src/engines/mesh/replication/table.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/log/messages.ts'
+import type { TableChange } from '../../../../src/engines/mesh/replication/log/table.ts'
 import { Random } from '../../../support/random.ts'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'

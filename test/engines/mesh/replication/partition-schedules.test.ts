@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
-import { isSizeKey } from '../../../../src/engines/mesh/replication/side-size.ts'
-import { DELETED_KEY } from '../../../../src/engines/mesh/replication/state-upload.ts'
+import { isSizeKey } from '../../../../src/engines/mesh/replication/log/side-size.ts'
+import { DELETED_KEY } from '../../../../src/engines/mesh/replication/merge/state-upload.ts'
 import { seed } from '../../../support/seed.ts'
 import { checkPartition } from '../simulation/partition-checker.ts'
 import type { Mutation } from '../simulation/simulated-process.ts'

@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
-import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/log/messages.ts'
 import { Version } from '../../../../src/store/engine/version.ts'
 import { seed } from '../../../support/seed.ts'
 import { checkPauses } from '../simulation/pause-checker.ts'

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import type { Saved } from '../../../../src/engines/mesh/replication/actions.ts'
+import type { Saved } from '../../../../src/engines/mesh/replication/log/actions.ts'
 import { Scene } from './scene.ts'
 
 const members = ['a', 'b', 'c']

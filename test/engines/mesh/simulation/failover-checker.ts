@@ -1,5 +1,5 @@
-import type { Outcome } from '../../../../src/engines/mesh/replication/log.ts'
-import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { Outcome } from '../../../../src/engines/mesh/replication/log/log.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/log/messages.ts'
 import type { Durability } from '../../../../src/store/engine/engine.ts'
 import { Random } from '../../../support/random.ts'
 import type { Mutation, SimulatedProcess, SimulationObserver } from './simulated-process.ts'

@@ -1,4 +1,4 @@
-import type { TableConflict } from '../../../../src/engines/mesh/replication/table.ts'
+import type { TableConflict } from '../../../../src/engines/mesh/replication/log/table.ts'
 import { decode, encode, type Term } from '../../../../src/erlang/term/index.ts'
 import { CREATED, HEAD, SET_ASIDE_PREFIX, statePrefix } from '../../../../src/store/engine/service-keys.ts'
 import { Random } from '../../../support/random.ts'

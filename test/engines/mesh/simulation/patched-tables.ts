@@ -1,5 +1,5 @@
 import { deepStrictEqual } from 'node:assert'
-import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/log/messages.ts'
 import type { StoredEntry } from '../../../../src/store/engine/stored-entry.ts'
 import type { SimulatedProcess } from './simulated-process.ts'
 

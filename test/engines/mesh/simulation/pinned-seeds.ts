@@ -1,5 +1,5 @@
 import { onTestFinished, vi } from 'vitest'
-import { RollCall } from '../../../../src/engines/mesh/replication/side-size.ts'
+import { RollCall } from '../../../../src/engines/mesh/replication/log/side-size.ts'
 
 /**
  * Turns size records off for one test. Every message draws random numbers, so a seed that was pinned without these

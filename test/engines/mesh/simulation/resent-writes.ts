@@ -1,6 +1,6 @@
 import { getOrAdd } from '../../../../src/base/maps.ts'
-import type { LogEntry, Outcome } from '../../../../src/engines/mesh/replication/log.ts'
-import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/table.ts'
+import type { LogEntry, Outcome } from '../../../../src/engines/mesh/replication/log/log.ts'
+import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/log/table.ts'
 import type { SimulatedProcess } from './simulated-process.ts'
 
 /**

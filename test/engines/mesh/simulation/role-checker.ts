@@ -1,5 +1,5 @@
-import type { LogEntry, Outcome } from '../../../../src/engines/mesh/replication/log.ts'
-import type { TableChange } from '../../../../src/engines/mesh/replication/table.ts'
+import type { LogEntry, Outcome } from '../../../../src/engines/mesh/replication/log/log.ts'
+import type { TableChange } from '../../../../src/engines/mesh/replication/log/table.ts'
 import { ROLE_PREFIX } from '../../../../src/store/engine/role-rules.ts'
 import { NO_EXPIRY_MS } from '../../../../src/store/engine/stored-entry.ts'
 import { toFencingToken } from '../../../../src/store/engine/version.ts'

@@ -1,4 +1,4 @@
-import { VoterReplica } from '../../../../src/engines/mesh/replication/voter-replica.ts'
+import { VoterReplica } from '../../../../src/engines/mesh/replication/raft/voter-replica.ts'
 import type { Random } from '../../../support/random.ts'
 import type { SimulatedProcess } from './simulated-process.ts'
 import type { StoreSimulation } from './store-simulation.ts'

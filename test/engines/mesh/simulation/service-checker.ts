@@ -1,5 +1,5 @@
 import { errorMessage } from '../../../../src/base/errors.ts'
-import type { LogEntry } from '../../../../src/engines/mesh/replication/log.ts'
+import type { LogEntry } from '../../../../src/engines/mesh/replication/log/log.ts'
 import { isIncomplete } from '../../../../src/store/engine/service-history.ts'
 import { HEAD, SET_ASIDE_PREFIX } from '../../../../src/store/engine/service-keys.ts'
 import { STALLED_MERGE_MS } from '../../../../src/store/services/merge-delivery.ts'

@@ -1,4 +1,4 @@
-import type { LogEntry, VersionVector } from '../../../../src/engines/mesh/replication/log.ts'
+import type { LogEntry, VersionVector } from '../../../../src/engines/mesh/replication/log/log.ts'
 import type { Term } from '../../../../src/erlang/term/index.ts'
 import type { Version } from '../../../../src/store/engine/version.ts'
 import { noted } from '../../../../src/store/services/reply-wrappers.ts'

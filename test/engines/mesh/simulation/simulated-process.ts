@@ -1,14 +1,14 @@
 import { ChangeQueue } from '../../../../src/engines/mesh/change-queue.ts'
 import type { Save } from '../../../../src/engines/mesh/disk/disk.ts'
 import type { StoreLifecycle } from '../../../../src/engines/mesh/lifecycle.ts'
-import type { FullTransfer, Saved } from '../../../../src/engines/mesh/replication/actions.ts'
-import type { CacheLimits } from '../../../../src/engines/mesh/replication/eviction.ts'
-import type { DataSources } from '../../../../src/engines/mesh/replication/leadership-guard.ts'
-import type { LogEntry, Outcome } from '../../../../src/engines/mesh/replication/log.ts'
-import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
-import type { OpenOptions } from '../../../../src/engines/mesh/replication/open-follower.ts'
-import type { Replica } from '../../../../src/engines/mesh/replication/replica.ts'
-import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/table.ts'
+import type { FullTransfer, Saved } from '../../../../src/engines/mesh/replication/log/actions.ts'
+import type { CacheLimits } from '../../../../src/engines/mesh/replication/log/eviction.ts'
+import type { LogEntry, Outcome } from '../../../../src/engines/mesh/replication/log/log.ts'
+import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/mesh/replication/log/messages.ts'
+import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/log/table.ts'
+import type { DataSources } from '../../../../src/engines/mesh/replication/open/leadership-guard.ts'
+import type { OpenOptions } from '../../../../src/engines/mesh/replication/open/open-follower.ts'
+import type { Replica } from '../../../../src/engines/mesh/replication/replica/replica.ts'
 
 /** Breaks a simulated cluster, to test that the checks notice it. */
 export interface Mutation {

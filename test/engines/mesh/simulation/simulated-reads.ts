@@ -1,5 +1,5 @@
 import { isReadMessage, ReadIndex } from '../../../../src/engines/mesh/read-index.ts'
-import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/log/messages.ts'
 import type { Version } from '../../../../src/store/engine/version.ts'
 import type { SimulatedProcess } from './simulated-process.ts'
 import type { StoreSimulation } from './store-simulation.ts'

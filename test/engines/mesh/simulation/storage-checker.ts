@@ -4,8 +4,8 @@ import { parseRecord } from '../../../../src/actors/record-format.ts'
 import { WriteBuffer } from '../../../../src/actors/write-buffer.ts'
 import { getOrAdd } from '../../../../src/base/maps.ts'
 import { decodeValue, encodeValue } from '../../../../src/calls/wire.ts'
-import type { LogEntry, Outcome } from '../../../../src/engines/mesh/replication/log.ts'
-import type { Table, TableChange } from '../../../../src/engines/mesh/replication/table.ts'
+import type { LogEntry, Outcome } from '../../../../src/engines/mesh/replication/log/log.ts'
+import type { Table, TableChange } from '../../../../src/engines/mesh/replication/log/table.ts'
 import { decode } from '../../../../src/erlang/term/index.ts'
 import {
   ChangeWeight,

@@ -1,7 +1,13 @@
-import type { Increment, LogEntry, Operation, Outcome, Write } from '../../../../src/engines/mesh/replication/log.ts'
-import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
-import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/table.ts'
-import type { VoterReplica } from '../../../../src/engines/mesh/replication/voter-replica.ts'
+import type {
+  Increment,
+  LogEntry,
+  Operation,
+  Outcome,
+  Write,
+} from '../../../../src/engines/mesh/replication/log/log.ts'
+import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/mesh/replication/log/messages.ts'
+import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/log/table.ts'
+import type { VoterReplica } from '../../../../src/engines/mesh/replication/raft/voter-replica.ts'
 import type { Version } from '../../../../src/store/engine/version.ts'
 import { Random } from '../../../support/random.ts'
 import { breakDisks } from './disk-faults.ts'

@@ -1,7 +1,12 @@
 import { getOrAdd } from '../../../../src/base/maps.ts'
-import { type LogEntry, type Outcome, VersionVector, type Write } from '../../../../src/engines/mesh/replication/log.ts'
-import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
-import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/table.ts'
+import {
+  type LogEntry,
+  type Outcome,
+  VersionVector,
+  type Write,
+} from '../../../../src/engines/mesh/replication/log/log.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/log/messages.ts'
+import type { TableChange, TableConflict } from '../../../../src/engines/mesh/replication/log/table.ts'
 import { decode } from '../../../../src/erlang/term/index.ts'
 import type { StoredEntry } from '../../../../src/store/engine/stored-entry.ts'
 import type { Version } from '../../../../src/store/engine/version.ts'

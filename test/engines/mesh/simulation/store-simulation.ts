@@ -7,14 +7,19 @@ import type {
   ReplicaMeta,
   ReplicaOptions,
   Saved,
-} from '../../../../src/engines/mesh/replication/actions.ts'
-import { type Increment, type LogEntry, noTerm, type Operation } from '../../../../src/engines/mesh/replication/log.ts'
-import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/messages.ts'
-import type { OpenOptions } from '../../../../src/engines/mesh/replication/open-follower.ts'
-import { OpenReplica } from '../../../../src/engines/mesh/replication/open-replica.ts'
-import type { Replica } from '../../../../src/engines/mesh/replication/replica.ts'
-import type { Snapshot, TableState } from '../../../../src/engines/mesh/replication/snapshot.ts'
-import { VoterReplica } from '../../../../src/engines/mesh/replication/voter-replica.ts'
+} from '../../../../src/engines/mesh/replication/log/actions.ts'
+import {
+  type Increment,
+  type LogEntry,
+  noTerm,
+  type Operation,
+} from '../../../../src/engines/mesh/replication/log/log.ts'
+import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/log/messages.ts'
+import type { Snapshot, TableState } from '../../../../src/engines/mesh/replication/log/snapshot.ts'
+import type { OpenOptions } from '../../../../src/engines/mesh/replication/open/open-follower.ts'
+import { OpenReplica } from '../../../../src/engines/mesh/replication/open/open-replica.ts'
+import { VoterReplica } from '../../../../src/engines/mesh/replication/raft/voter-replica.ts'
+import type { Replica } from '../../../../src/engines/mesh/replication/replica/replica.ts'
 import type { StoredEntry } from '../../../../src/store/engine/stored-entry.ts'
 import { Random } from '../../../support/random.ts'
 import { type LinksHost, SimulatedLinks } from '../../../support/simulated-links.ts'

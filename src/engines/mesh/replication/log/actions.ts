@@ -1,0 +1,139 @@
+import type { Durability } from '../../../../store/engine/engine.ts'
+import type { ValueReader } from '../../../../store/engine/stored-entry.ts'
+import type { RaftTerm } from '../../../../store/engine/version.ts'
+import type { CacheLimits } from './eviction.ts'
+import type { LogBounds, LogEntry, Outcome } from './log.ts'
+import type { FullTransferReason, LeaseVerdict, RefusalCode, ReplicaMessage } from './messages.ts'
+import type { Snapshot, TableState } from './snapshot.ts'
+import type { TableEvent } from './table.ts'
+
+/** The persistent state of a replica, apart from its log and table. */
+export interface ReplicaMeta {
+  readonly currentTerm: RaftTerm
+  /** Increases each time the voter loses its state. */
+  readonly incarnation: number
+  /** The latest known incarnation of each voter. */
+  readonly incarnations: readonly (readonly [voter: string, incarnation: number])[]
+  /** See `Voter.recovered`. */
+  readonly recovered: boolean
+}
+
+/** The state that a replica loads from disk at startup. */
+export interface Saved {
+  readonly meta: ReplicaMeta
+  readonly state: TableState | undefined
+  /** The log entries that follow `state`. */
+  readonly entries: readonly LogEntry[]
+  /** The entries up to this index are known to be committed. */
+  readonly commitIndex?: number
+}
+
+/**
+ * A side effect that the engine performs for a replica. Saves, and messages to the same node, must be kept in order.
+ */
+export type ReplicaAction =
+  | { readonly kind: 'send'; readonly to: string; readonly message: ReplicaMessage }
+  /**
+   * The engine calls `saved(id)` once the data is on disk. Entries overwrite the log from their first index onward; a
+   * state replaces everything.
+   */
+  | {
+      readonly kind: 'save'
+      readonly id: number
+      readonly meta: ReplicaMeta | undefined
+      readonly state: Snapshot | undefined
+      readonly entries: readonly LogEntry[]
+    }
+  | {
+      readonly kind: 'settled'
+      readonly request: number
+      readonly outcome: Outcome
+      /** The value written by an increment. Undefined if this node learned the outcome from a snapshot. */
+      readonly written: Uint8Array | undefined
+    }
+  | ({ readonly kind: 'refused'; readonly request: number } & Refusal)
+  | { readonly kind: 'lease'; readonly request: number; readonly verdict: LeaseVerdict }
+  | { readonly kind: 'lease-lost'; readonly request: number }
+  /** A table change, for the engine's `ChangeQueue`. */
+  | TableEvent
+  /** The leader has changed. `name` is undefined if no leader is known. */
+  | { readonly kind: 'leader'; readonly name: string | undefined }
+  /** Requests an extra `tick` after `delay` milliseconds. */
+  | { readonly kind: 'wake'; readonly delay: number }
+  | ({ readonly kind: 'full-transfer' } & FullTransfer)
+  /** The peer cannot join the store, because its options differ or its messages are invalid. */
+  | { readonly kind: 'incompatible'; readonly peer: string; readonly reason: string }
+
+/** A transfer of a whole table between this leader and a peer, although the table is large enough to be compared. */
+export interface FullTransfer {
+  readonly peer: string
+  /** The peer lists its keys for a merge. Otherwise it receives a snapshot. */
+  readonly isForMerge: boolean
+  readonly reason: FullTransferReason
+}
+
+/** The reason a request was rejected. */
+export interface Refusal {
+  readonly code: RefusalCode | 'ERR_NO_LOADER'
+  readonly message: string
+}
+
+/** Options of a replica. Times are in milliseconds. */
+export interface ReplicaOptions {
+  /** The name of the node. */
+  readonly self: string
+  /** Unique ID of this incarnation of the store on this node. */
+  readonly client: string
+  /**
+   * The public `loader` option: the nodes that may accept writes as leader, in order of preference. Undefined allows
+   * any node.
+   */
+  readonly loader: readonly string[] | undefined
+  readonly heartbeat: number
+  readonly lease: number
+  /** Returns wall-clock time minus monotonic time, in milliseconds. Changes when the wall clock is adjusted. */
+  readonly wallOffset: () => number
+  /**
+   * The public `lag` option: how long the leader may batch entries for followers that are not waiting for them, in
+   * milliseconds. With 0, entries are sent at the end of every event loop turn.
+   */
+  readonly lag?: number | undefined
+  /** Whether the replica has a disk. If so, it acknowledges only persisted entries. */
+  readonly durable: boolean
+  readonly bounds: LogBounds
+  readonly limits: PeerLimits
+  readonly reader: ValueReader
+  /** Undefined if the store has no size limits. */
+  readonly cache?: CacheLimits | undefined
+  /**
+   * Maximum number of entries per step of a merge or a comparison. Simulations set it because their stores are small.
+   */
+  readonly mergeBatchSize?: number | undefined
+  /** The size from which a table is compared before it is transferred. A smaller one is not worth the round trips. */
+  readonly minComparedBytes: number
+  /** Whether the peer's version knows the messages of a `Comparison`. */
+  readonly canCompare: (peer: string) => boolean
+  /** Whether a merge may accept the peer's state for this key. */
+  readonly trusts: (key: string, peer: string) => boolean
+  /** The initial incarnation of a voter without saved state. If it is too low, the voter picks a higher one. */
+  readonly incarnation: number
+}
+
+/** Per-node limits that the leader enforces. */
+export interface PeerLimits {
+  /** Maximum number of writes that are appended but not yet applied. */
+  readonly requests: number
+  /** Maximum total size of those writes, in bytes. */
+  readonly requestBytes: number
+  /** Maximum number of leases that the node holds or waits for. */
+  readonly leases: number
+}
+
+/** Options for a request submitted by this node. */
+export interface RequestOptions {
+  readonly durability: Durability
+  /** The request number of the lease that this write completes. */
+  readonly lease?: number | undefined
+  /** See {@link Request.fence}. */
+  readonly fence?: number | undefined
+}

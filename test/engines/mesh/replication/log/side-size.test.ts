@@ -1,0 +1,188 @@
+import { describe, expect, it, vi } from 'vitest'
+import type { OpenReplica } from '../../../../../src/engines/mesh/replication/open/open-replica.ts'
+import { silentLogger } from '../../../../../src/index.ts'
+import { NO_EXPIRY_MS } from '../../../../../src/store/engine/stored-entry.ts'
+import { toFencingToken } from '../../../../../src/store/engine/version.ts'
+import { type Store, storeInternals } from '../../../../../src/store/store.ts'
+import { startCluster } from '../../../../../src/testing/cluster.ts'
+import type { SimulationObserver, SimulationOptions } from '../../simulation/simulated-process.ts'
+import { Scene } from '../scene.ts'
+
+/** Starts a cluster that has the key, and returns its nodes with the oldest first. */
+function start(count: number, key = 'k', options: Partial<Omit<SimulationOptions, 'members'>> = {}) {
+  const scene = new Scene({ others: [...'abcdef'].slice(0, count), latency: 2, ...options })
+  scene.put('a', key, 'old')
+  scene.run(1000)
+  const names = [scene.loader(), ...scene.others(scene.loader())].map(({ name }) => name)
+  return { scene, names: names as [string, string, string, string, ...string[]] }
+}
+
+function cutOff(scene: Scene, ...side: string[]): void {
+  for (const a of side)
+    for (const { name } of scene.all) if (!side.includes(name)) scene.simulation.links.block(a, name)
+  scene.run(10_000)
+}
+
+function write(scene: Scene, name: string, key: string, text: string | undefined, ttl?: number): void {
+  const writes = [{ key, bytes: text === undefined ? text : Buffer.from(text), ttl, stale: 0, expected: undefined }]
+  scene.simulation.submit(scene.process(name), { kind: 'write', writes }, 'majority')
+  scene.run(2000)
+}
+
+function healAndRead(scene: Scene, key = 'k'): unknown {
+  scene.simulation.links.unblockAll()
+  scene.run(20_000)
+  scene.expectEqual()
+  return scene.loader().replica.table.read(key)?.value
+}
+
+describe.each([
+  ['the oldest', 0],
+  ['another', 2],
+] as const)('when %s of three nodes is cut off, its write', (_name, index) => {
+  it.each([
+    ['a plain key', 'k'],
+    ["a key that looks like an actor's", 'tasks:1'],
+    ['the longest key', 'é'.repeat(4096)],
+  ])('loses to the deletion of %s, and is reported', (_what, key) => {
+    const { scene, names } = start(3, key)
+    cutOff(scene, names[index])
+    write(scene, names[1], key, undefined)
+    write(scene, names[index], key, 'alone')
+
+    expect(healAndRead(scene, key)).toBeUndefined()
+    const conflict = { key, discarded: expect.objectContaining({ value: 'alone' }), kept: undefined }
+    expect(scene.conflicts).toContainEqual(conflict)
+  })
+
+  it('wins against an expiry', () => {
+    const { scene, names } = start(3)
+    cutOff(scene, names[index])
+    write(scene, names[1], 'k', 'brief', 100)
+    write(scene, names[index], 'k', 'alone')
+
+    expect(healAndRead(scene)).toBe('alone')
+  })
+
+  it('wins against an eviction, which spares the size records', () => {
+    const { scene, names } = start(3, 'k', { cache: { maxEntries: 2, maxBytes: 1e6, isExempt: () => false } })
+    cutOff(scene, names[index])
+    for (const key of ['x', 'y']) write(scene, names[1], key, 'larger')
+    write(scene, names[1], 'x', undefined)
+    for (const key of ['k', 'y']) write(scene, names[index], key, 'alone')
+
+    expect([healAndRead(scene), healAndRead(scene, 'y')]).toEqual(['alone', 'larger'])
+  })
+})
+
+describe("the remaining loader's value wins, and a deletion loses,", () => {
+  it.each([
+    ['between sides of equal size', 4, 2, undefined],
+    ['with the loader option', 3, 1, [...'abc']],
+  ])('%s', (_name, count, cut, loader) => {
+    const { scene, names } = start(count, 'deleted', { loader })
+    cutOff(scene, ...names.slice(0, cut))
+    for (const name of [names[0], names[2]]) write(scene, name, 'k', name)
+    write(scene, names[0], 'deleted', undefined)
+    write(scene, names[2], 'deleted', 'written')
+
+    expect([healAndRead(scene), healAndRead(scene, 'deleted')]).toEqual([names[0], 'written'])
+  })
+})
+
+it('nodes that started empty do not win by their number', () => {
+  const winners = [1, 2, 3, 4, 5, 6, 7, 8].map((seed) => {
+    const { scene } = start(1, 'k', { seed })
+    for (const name of 'bc') {
+      scene.simulation.links.block('a', name)
+      scene.simulation.start(name)
+    }
+    scene.run(10_000)
+    write(scene, 'b', 'k', 'new')
+
+    const winner = healAndRead(scene)
+    expect(winner).toBe(scene.loader().name === 'a' ? 'old' : 'new')
+    return winner
+  })
+  expect(winners).toContain('old')
+})
+
+it.each([1, 2, 3, 4, 5, 6])('the largest of three sides wins when all merge at once (seed %i)', (seed) => {
+  const { scene, names } = start(6, 'k', { seed })
+  cutOff(scene, names[0])
+  cutOff(scene, names[1], names[2])
+  write(scene, names[1], 'k', 'two')
+  write(scene, names[3], 'k', 'three')
+
+  expect(healAndRead(scene)).toBe('three')
+})
+
+it('size records appear in no count, listing or change', async () => {
+  await using cluster = await startCluster(2, { logger: silentLogger })
+  const stores = cluster.nodes.map((node) => node.store()) as [Store, Store]
+  const changed: string[] = []
+  for (const store of stores) await store.on('change', ({ key }) => changed.push(key)).ready()
+
+  await stores[0].put('k', 1, { durability: 'all' })
+  await stores[0].delete('k', { durability: 'all' })
+
+  expect(changed).toEqual(['k', 'k', 'k', 'k'])
+  for (const store of stores) {
+    expect(store.status).toMatchObject({ size: 0, bytes: 0 })
+    // Backups and all listings read these entries.
+    expect([...storeInternals(store).core.table.entries()]).toEqual([])
+  }
+})
+
+describe("a lock holder on the smaller side cannot overwrite the larger side's value", () => {
+  function holdLock(scene: Scene, name: string): () => void {
+    const process = scene.process(name)
+    const value = { bytes: Buffer.from('alone'), ttl: undefined, stale: 0, expected: undefined }
+    const lock = { ...value, key: 'lock', ttl: NO_EXPIRY_MS, stale: process.replica.owner }
+    scene.simulation.submit(process, { kind: 'write', writes: [lock] }, 'majority')
+    scene.run(1000)
+    const fence = toFencingToken(process.replica.table.read('lock')?.version ?? expect.unreachable())
+    const writes = [{ ...value, key: 'k' }]
+    return () => scene.simulation.submit(process, { kind: 'write', writes }, 'majority', { fence })
+  }
+
+  it('during the merge', () => {
+    const { scene, names } = start(3)
+    for (let i = 0; i < 50; i++) scene.put(names[1], `filler${i}`)
+    scene.run(1000)
+    // After a broken connection, the loader would hold all conditional writes until it has the peer's data.
+    const { links } = scene.simulation
+    for (const other of names.slice(1)) {
+      links.mute(names[0], other)
+      links.mute(other, names[0])
+    }
+    scene.run(10_000)
+    write(scene, names[1], 'k', 'larger')
+    const writeWithFence = holdLock(scene, names[0])
+    writeWithFence()
+
+    const applied = vi.spyOn(scene as SimulationObserver, 'applied').mockImplementation((_process, { operation }) => {
+      if (operation.kind !== 'merge' || operation.discarded.length === 0) return
+      applied.mockRestore()
+      scene.simulation.at(0, writeWithFence)
+    })
+    links.unmuteAll()
+
+    expect(healAndRead(scene)).toBe('larger')
+    expect(scene.refusals).toEqual([`${names[0]} ERR_LOCK_LOST`])
+  })
+
+  it('after the merge, even if its epoch is the higher one', () => {
+    const { scene, names } = start(3)
+    cutOff(scene, names[0])
+    write(scene, names[1], 'k', 'larger')
+    const { replica } = scene.process(names[0])
+    ;(replica as OpenReplica).startTerm(100)
+    const writeWithFence = holdLock(scene, names[0])
+
+    healAndRead(scene)
+    writeWithFence()
+    expect(healAndRead(scene)).toBe('larger')
+    expect(scene.refusals).toEqual([`${names[0]} ERR_LOCK_LOST`])
+  })
+})
