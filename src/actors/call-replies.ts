@@ -1,6 +1,6 @@
 // Connects an actor's calls to its `ReplyCache`, so that a call that is sent again gets the reply of its first run.
-import { describeError } from '../calls/errors.ts'
-import { isAsyncIterable } from '../calls/streams.ts'
+import { describeError } from '../calls/protocol/errors.ts'
+import { isAsyncIterable } from '../calls/streams/streams.ts'
 import type { Term } from '../erlang/term/index.ts'
 import { isGivenUp, type MailboxOwner } from './admission.ts'
 import { CONNECTION_METHODS } from './connections/protocol.ts'

@@ -1,4 +1,4 @@
-// Actor calls are typed calls (see `calls/wire.ts`) to the service `actor`, with this target:
+// Actor calls are typed calls (see `calls/protocol/wire.ts`) to the service `actor`, with this target:
 //
 //   [Address, Caller, Number, Previous, Oldest, Flags, LastChange?]
 //
@@ -12,7 +12,7 @@
 //   {declined, Code, Message}   another host may be able to run the call
 //   {rejected, Code, Message}   no host can run the call
 import { describe, type ErrorCode, OptionError } from '../base/errors.ts'
-import { REJECTED } from '../calls/wire.ts'
+import { REJECTED } from '../calls/protocol/wire.ts'
 import { atom, type Term, tuple } from '../erlang/term/index.ts'
 
 /** The name of the process that takes `GenServer.call`s and probes. */

@@ -7,7 +7,7 @@
 import { randomBytes } from 'node:crypto'
 import { TsunagiError } from '../base/errors.ts'
 import { asBuffer } from '../base/layout.ts'
-import { decodeValue, encodeValue } from '../calls/wire.ts'
+import { decodeValue, encodeValue } from '../calls/protocol/wire.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
 import { exact } from '../erlang/term/exact.ts'
 import { ALARM_PREFIX, ChangeWeight, RECORD_FORMAT, RECORD_PREFIX, STORAGE_FORMAT } from '../store/engine/actor-keys.ts'

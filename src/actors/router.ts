@@ -2,7 +2,7 @@ import type { Clock, Timer } from '../base/clock.ts'
 import { type ErrorCode, TsunagiError } from '../base/errors.ts'
 import { setLatest } from '../base/maps.ts'
 import type { PeerHealth } from '../base/peer-health.ts'
-import { UNAVAILABLE } from '../calls/wire.ts'
+import { UNAVAILABLE } from '../calls/protocol/wire.ts'
 import { isTuple, type Term } from '../erlang/term/index.ts'
 import { pickOwner } from '../store/locks/rendezvous-hash.ts'
 import {

@@ -1,5 +1,5 @@
 import { hasCode, OptionError, TsunagiError } from '../base/errors.ts'
-import { decodeValue, restoreValue, VALUE_TERMS } from '../calls/wire.ts'
+import { decodeValue, restoreValue, VALUE_TERMS } from '../calls/protocol/wire.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
 import { EncodeError } from '../erlang/term/errors.ts'
 import { findTypeFailure } from '../erlang/term/opaque-value.ts'

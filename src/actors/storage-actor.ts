@@ -1,6 +1,6 @@
 import { OptionError } from '../base/errors.ts'
 import { boolean, integer, resolveOptions } from '../base/options.ts'
-import { encodeValue, restoreValue } from '../calls/wire.ts'
+import { encodeValue, restoreValue } from '../calls/protocol/wire.ts'
 import { LAST_CHARACTER } from '../store/engine/actor-keys.ts'
 import { Actor, contextOf, type StorageBackend } from './actor.ts'
 import { compareKeys, selectRange } from './key-order.ts'

@@ -1,8 +1,8 @@
 // The end of a turn: its changes to the state, the alarm and its effects pass to the record together, or are all undone.
 
-import { encodeStoredResult } from '../calls/call-values.ts'
-import { warnOfLostItems } from '../calls/lost-items.ts'
-import { discardResult, isAsyncIterable, openSource, toIterable } from '../calls/streams.ts'
+import { encodeStoredResult } from '../calls/protocol/call-values.ts'
+import { warnOfLostItems } from '../calls/protocol/lost-items.ts'
+import { discardResult, isAsyncIterable, openSource, toIterable } from '../calls/streams/streams.ts'
 import type { EncodedTerm } from '../erlang/term/encoder.ts'
 import { lostIterables } from '../erlang/term/lost-items.ts'
 import { ChangeWeight } from '../store/engine/actor-keys.ts'

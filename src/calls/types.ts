@@ -3,8 +3,8 @@
 import type { EventEmitter } from 'node:events'
 import type { StandardSchemaV1 } from '../erlang/kernel/rpc/schema.ts'
 import type { Term } from '../erlang/term/index.ts'
-import type { UploadedFile } from './incoming-uploads.ts'
-import type { NotRemote } from './proxy.ts'
+import type { NotRemote } from './protocol/proxy.ts'
+import type { UploadedFile } from './streams/incoming-uploads.ts'
 
 type Method = (...args: never[]) => unknown
 

@@ -1,6 +1,6 @@
 // The part that every node plays in its shutdown: its connections, processes and calls.
 import type { CallChannel } from '../calls/channel.ts'
-import { methodsOf } from '../calls/served-calls.ts'
+import { methodsOf } from '../calls/provider/served-calls.ts'
 import type { Mesh } from '../erlang/kernel/mesh/mesh.ts'
 import type { PgScopeRegistry } from '../erlang/kernel/pg/pg-scope.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'

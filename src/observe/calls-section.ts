@@ -1,7 +1,7 @@
 import { LATENCY_BOUNDS_MS, type Latencies } from '../base/latency-histogram.ts'
 import { getOrAdd } from '../base/maps.ts'
 import { isCliNode } from '../base/node-name.ts'
-import { CALL_RESULTS, type MethodCounts } from '../calls/call-stats.ts'
+import { CALL_RESULTS, type MethodCounts } from '../calls/protocol/call-stats.ts'
 import { CALL_OUTCOMES, type ResponseCounts } from '../erlang/process/response-times.ts'
 import type { CallLoad, CallsView, ModuleView, ResponseView } from './calls-view.ts'
 import type { ClusterModel } from './cluster-model.ts'

@@ -1,5 +1,5 @@
 import { setLatest } from '../base/maps.ts'
-import { CALL_RESULTS, MAX_MEASURED_METHODS, type MethodCounts, methodKey } from '../calls/call-stats.ts'
+import { CALL_RESULTS, MAX_MEASURED_METHODS, type MethodCounts, methodKey } from '../calls/protocol/call-stats.ts'
 import type { Report, ResponsesReport } from './report/report.ts'
 
 /** Long enough to give a rarely called method an error share and a latency. */

@@ -1,6 +1,6 @@
 import { rejectUnknownOptions } from '../base/options.ts'
 import { wallClock } from '../base/timers.ts'
-import { type ProviderCall, runInContext, type ServedCall } from '../calls/current-call.ts'
+import { type ProviderCall, runInContext, type ServedCall } from '../calls/context/current-call.ts'
 
 /**
  * Runs `work` with a call for `currentCall()` to return, so that a unit test can call a method directly. As with the

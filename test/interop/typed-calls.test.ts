@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { currentCall } from '../../src/calls/current-call.ts'
+import { currentCall } from '../../src/calls/context/current-call.ts'
 import { Money, NotFound, types } from '../calls/backend/domain.ts'
 import { schema } from '../calls/support.ts'
 import { describeOtp } from '../support/releases.ts'

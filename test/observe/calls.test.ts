@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
-import { CallStats, MAX_MEASURED_METHODS, type MethodCounts } from '../../src/calls/call-stats.ts'
+import { CallStats, MAX_MEASURED_METHODS, type MethodCounts } from '../../src/calls/protocol/call-stats.ts'
 import { Actor, type TsunagiNode } from '../../src/index.ts'
 import { buildCalls } from '../../src/observe/calls-section.ts'
 import { openDashboard, openObservatory } from '../../src/observe/index.ts'

@@ -34,7 +34,7 @@ const crossings: { readonly [limit in keyof Limits]: Proof } = {
     'erlang/kernel/rpc/hostile',
     'beyond the limit is rejected with system_limit, even if processes are killed while their functions keep running',
   ],
-  callMetaBytes: ['calls/interceptors', 'fails the call if it exceeds the limit of either node'],
+  callMetaBytes: ['calls/context/interceptors', 'fails the call if it exceeds the limit of either node'],
   dialQueue: ['node/local-node', 'is limited by limits.dialQueue'],
   topologyNames: ['cluster/topology', 'that returns an endless answer is stopped at the limit, and no node is lost'],
   epmdConnections: [

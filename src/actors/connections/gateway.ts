@@ -1,5 +1,5 @@
 import { getOrAdd } from '../../base/maps.ts'
-import type { WireMessage } from '../../calls/wire.ts'
+import type { WireMessage } from '../../calls/protocol/wire.ts'
 import { Channel, type ChannelOwner } from './channel.ts'
 import { CLOSE, FRAME, type Output, STOPPED } from './protocol.ts'
 import type { AcceptedSocket } from './socket.ts'

@@ -1,6 +1,6 @@
 import { types } from 'node:util'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { decodeValue, VALUE_TERMS } from '../../calls/wire.ts'
+import { decodeValue, VALUE_TERMS } from '../../calls/protocol/wire.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { snapshotState } from '../snapshot.ts'

@@ -1,4 +1,4 @@
-import { RESULT, type WireMessage } from '../../calls/wire.ts'
+import { RESULT, type WireMessage } from '../../calls/protocol/wire.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import { ActorCall } from '../actor-call.ts'
 

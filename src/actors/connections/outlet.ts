@@ -1,5 +1,5 @@
 import { getOrAdd } from '../../base/maps.ts'
-import type { WireMessage } from '../../calls/wire.ts'
+import type { WireMessage } from '../../calls/protocol/wire.ts'
 import { exact } from '../../erlang/term/exact.ts'
 import type { CommitWaiter } from '../record.ts'
 import { FRAME, type GatewayId, type Output, STOPPED } from './protocol.ts'

@@ -1,6 +1,6 @@
 import { silentLogger } from '../../base/logger.ts'
 import { wallClock } from '../../base/timers.ts'
-import { encodeValue, restoreValue } from '../../calls/wire.ts'
+import { encodeValue, restoreValue } from '../../calls/protocol/wire.ts'
 import { type TypeCodec, TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { type BackgroundRun, currentRun } from './background-run.ts'
 import { taskId } from './format.ts'

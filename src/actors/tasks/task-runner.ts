@@ -1,5 +1,5 @@
 import { TsunagiError } from '../../base/errors.ts'
-import { restoreValue } from '../../calls/wire.ts'
+import { restoreValue } from '../../calls/protocol/wire.ts'
 import { type BackgroundHost, BackgroundWork } from '../background.ts'
 import type { HostedClass } from '../hosted-class.ts'
 import type { ActorLifetime } from '../lifetime.ts'

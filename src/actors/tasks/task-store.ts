@@ -1,5 +1,5 @@
 import { setLatest } from '../../base/maps.ts'
-import { decodeValue, encodeValue } from '../../calls/wire.ts'
+import { decodeValue, encodeValue } from '../../calls/protocol/wire.ts'
 import { ChangeWeight, LAST_CHARACTER, TASKS_PREFIX } from '../../store/engine/actor-keys.ts'
 import type { HostEnvironment } from '../environment.ts'
 import type { ActorRecord } from '../record.ts'

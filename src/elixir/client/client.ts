@@ -1,6 +1,6 @@
 import { duration, findSimilar, listOf, resolveOptions, string, warnOnce } from '../../base/options.ts'
-import { createProxy, type Stub } from '../../calls/proxy.ts'
-import type { NodeSelector } from '../../calls/selector.ts'
+import type { NodeSelector } from '../../calls/caller/selector.ts'
+import { createProxy, type Stub } from '../../calls/protocol/proxy.ts'
 import { RpcError } from '../../erlang/kernel/rpc/outcome.ts'
 import type { Term } from '../../erlang/term/term.ts'
 import { internalsOf } from '../../node/internals.ts'

@@ -158,17 +158,17 @@ export const FEATURES: readonly string[] = [
   'call',
   // GenServer requests and replies without their envelopes: control messages 201 and 202.
   'bare-call',
-  // Typed calls with deadlines and metadata; see `calls/wire.ts`.
+  // Typed calls with deadlines and metadata; see `calls/protocol/wire.ts`.
   'call-context',
   // Registered values in typed calls; see `term/type-registry.ts`.
   'types',
-  // Objects in typed calls whose keys cannot be atoms; see `calls/call-values.ts`.
+  // Objects in typed calls whose keys cannot be atoms; see `calls/protocol/call-values.ts`.
   'any-keys',
-  // Streams as arguments of typed calls; see `calls/outgoing-uploads.ts`.
+  // Streams as arguments of typed calls; see `calls/caller/outgoing-uploads.ts`.
   'uploads',
-  // Several stream items in one message, and the `readAhead` option; see `calls/flow-control.ts`.
+  // Several stream items in one message, and the `readAhead` option; see `calls/streams/flow-control.ts`.
   'stream-batches',
-  // A provider whose slots are held by streams sends a call on to the others; see `calls/balancer.ts`.
+  // A provider whose slots are held by streams sends a call on to the others; see `calls/caller/balancer.ts`.
   'busy-refusals',
   // Traces of any length. Version 0.2.0 nodes check for this feature.
   'long-traces',

@@ -1,6 +1,6 @@
 import type { Metric, Registry } from 'prom-client'
 import { LATENCY_BOUNDS_MS, type Latencies } from '../../base/latency-histogram.ts'
-import { CALL_RESULTS, type MethodCounts } from '../../calls/call-stats.ts'
+import { CALL_RESULTS, type MethodCounts } from '../../calls/protocol/call-stats.ts'
 import { type CallDurations, DURATION_BOUNDS_MS } from '../../erlang/process/call-durations.ts'
 import type { ResponseCounts } from '../../erlang/process/response-times.ts'
 

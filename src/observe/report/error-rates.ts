@@ -1,5 +1,5 @@
 import type { ActiveCondition, BuiltInCondition, Conditions } from '../../base/conditions.ts'
-import { type MethodCounts, methodKey } from '../../calls/call-stats.ts'
+import { type MethodCounts, methodKey } from '../../calls/protocol/call-stats.ts'
 import type { ExceptionLog } from '../../erlang/peers/exception-log.ts'
 import type { ResponseCounts } from '../../erlang/process/response-times.ts'
 import { TIMED_OUT_CALLS, TIMED_OUT_PROVIDER } from '../../erlang/process/timed-out-calls.ts'

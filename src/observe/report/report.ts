@@ -1,5 +1,5 @@
 import { LATENCY_BOUNDS_MS } from '../../base/latency-histogram.ts'
-import { MAX_MEASURED_METHODS } from '../../calls/call-stats.ts'
+import { MAX_MEASURED_METHODS } from '../../calls/protocol/call-stats.ts'
 import {
   byName,
   choice,

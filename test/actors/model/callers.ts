@@ -1,7 +1,7 @@
 // What the callers of an actor may observe.
 import { DELETE_METHOD } from '../../../src/actors/protocol.ts'
 import { hasCode } from '../../../src/base/errors.ts'
-import { decodeValue } from '../../../src/calls/wire.ts'
+import { decodeValue } from '../../../src/calls/protocol/wire.ts'
 import type { EncodedTerm } from '../../../src/erlang/term/encoder.ts'
 import type { CallEnd } from '../simulation/simulated-call.ts'
 import type { SimulatedNode } from '../simulation/simulated-node.ts'

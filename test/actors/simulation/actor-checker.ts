@@ -1,7 +1,7 @@
 import { HostedClass } from '../../../src/actors/hosted-class.ts'
 import { STOP_METHOD } from '../../../src/actors/protocol.ts'
 import { parseRecord, valueBytes } from '../../../src/actors/record-format.ts'
-import { decodeValue } from '../../../src/calls/wire.ts'
+import { decodeValue } from '../../../src/calls/protocol/wire.ts'
 import { RECORD_PREFIX, STORAGE_PREFIX, storageIdOf, storagePrefix } from '../../../src/store/engine/actor-keys.ts'
 import { expectedStorage, History, ITEM_STEP, Ledger, type LedgerWorld, type Observation } from './ledger.ts'
 import { createRoomClass, ROOM_ADDRESS, RoomClients, type RoomState } from './room.ts'

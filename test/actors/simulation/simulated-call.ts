@@ -2,9 +2,9 @@
 import type { RoutedCall } from '../../../src/actors/router.ts'
 import type { Invocation } from '../../../src/actors/turn.ts'
 import type { TsunagiError } from '../../../src/base/errors.ts'
-import type { MethodTable } from '../../../src/calls/methods.ts'
-import { isAsyncIterable } from '../../../src/calls/streams.ts'
-import { decodeValue, encodeValue } from '../../../src/calls/wire.ts'
+import { decodeValue, encodeValue } from '../../../src/calls/protocol/wire.ts'
+import type { MethodTable } from '../../../src/calls/provider/methods.ts'
+import { isAsyncIterable } from '../../../src/calls/streams/streams.ts'
 import type { Term } from '../../../src/erlang/term/index.ts'
 
 /** How a call ended. `failed` means that the caller's own node ended it. */

@@ -1,6 +1,6 @@
 import { valueBytes } from '../../../src/actors/record-format.ts'
 import { errorMessage } from '../../../src/base/errors.ts'
-import { decodeValue } from '../../../src/calls/wire.ts'
+import { decodeValue } from '../../../src/calls/protocol/wire.ts'
 import { ALARM_PREFIX, TASKS_PREFIX, TRASH_PREFIX } from '../../../src/store/engine/actor-keys.ts'
 import { SimulatedTime } from '../../engines/mesh/simulation/simulated-time.ts'
 import { Random } from '../../support/random.ts'

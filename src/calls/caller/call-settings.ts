@@ -1,0 +1,74 @@
+// The options of a typed proxy, and their validated form, which each outgoing call carries.
+import { duration, instance, integer } from '../../base/options.ts'
+import type { WaitOptions } from '../../base/wait.ts'
+import type { Term } from '../../erlang/term/index.ts'
+import { type Interceptor, keepContext, type ProxyCall, type ServedCall } from '../context/current-call.ts'
+import { resolveInterceptors } from '../context/interceptors.ts'
+import { checkErrorClasses, type ErrorClass } from '../protocol/errors.ts'
+import { MAX_WINDOW_ITEMS, WINDOW_ITEMS } from '../streams/flow-control.ts'
+
+/** The options that all typed proxies have. They apply to each call. */
+export interface TypedCallOptions extends WaitOptions {
+  /** Error classes that thrown errors keep, so that `instanceof` works. Prefer the node's `types`, which survive minification. */
+  readonly errors?: readonly ErrorClass[]
+  /** Runs around each call, including its retries. Use it to set `call.meta`. In a list, the first is outermost. */
+  readonly intercept?: Interceptor<ProxyCall> | readonly Interceptor<ProxyCall>[]
+  /**
+   * How many items a result stream may run ahead of its reader, from 64 (the default) to 8192. The limit of about 1 MiB
+   * still applies. Providers before 0.7.0 use the default.
+   */
+  readonly readAhead?: number
+}
+
+/** The names of {@link TypedCallOptions}. */
+export const CALL_OPTIONS = ['timeout', 'signal', 'errors', 'intercept', 'readAhead']
+
+const checkReadAhead = integer(WINDOW_ITEMS, MAX_WINDOW_ITEMS, 'a number of items')
+
+/** Validated {@link TypedCallOptions}. */
+export interface CallSettings {
+  readonly timeout: number
+  /** The longest timeout that `withOptions` may set. */
+  readonly maxTimeout?: number
+  readonly signals: readonly AbortSignal[]
+  readonly errors: readonly ErrorClass[]
+  readonly intercept: Interceptor<OwningCall> | undefined
+  readonly readAhead: number
+  /** From `snapshotMeta`. */
+  readonly meta: Term
+  /** Whether the call is forwarded for a BEAM process. */
+  readonly isFromBeam?: boolean
+  /** Whether an argument can be a stream. */
+  readonly allowsUploads?: boolean
+  /** Set if `timeout` was shortened to the deadline of an outer call. */
+  readonly inherited?: InheritedDeadline | undefined
+}
+
+/** The call that a proxy's interceptors see. */
+export interface OwningCall extends ProxyCall {
+  /** Closes the stream that `result` may resolve to, unless the interceptors pass it on. */
+  adopt(result: Promise<unknown>): Promise<unknown>
+}
+
+/** A deadline that moves when an outer call finishes or gets more time. */
+export interface InheritedDeadline {
+  readonly outer: ServedCall
+  /** The nested call's own deadline, on the node's clock. */
+  readonly expiresAt: number
+}
+
+/** Ignores other options. @throws OptionError */
+export function resolveCallSettings(options: TypedCallOptions): CallSettings {
+  const { timeout = 5000, signal, errors = [], intercept, readAhead = WINDOW_ITEMS } = options
+  if (signal !== undefined) instance(signal, 'signal', 'an AbortSignal', (given) => 'aborted' in given)
+  return {
+    timeout: duration(timeout, 'timeout'),
+    signals: signal === undefined ? [] : [signal],
+    errors: checkErrorClasses(errors, 'errors'),
+    intercept: resolveInterceptors<OwningCall>(intercept, (call, inner) => keepContext(() => call.adopt(inner()))),
+    readAhead: checkReadAhead(readAhead, 'readAhead'),
+    // An intercepted call copies these settings, which V8 does slowly if the copy has more properties.
+    meta: undefined,
+    inherited: undefined,
+  }
+}

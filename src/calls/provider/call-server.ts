@@ -1,0 +1,134 @@
+import { withoutContext } from '../../base/async-context.ts'
+import { type Atom, type Term, tuple } from '../../erlang/term/index.ts'
+import { findTypeFailure } from '../../erlang/term/opaque-value.ts'
+import type { CallTransport } from '../protocol/transport.ts'
+import {
+  CLOSED,
+  DECLINED,
+  EXPIRED,
+  SYSTEM_LIMIT,
+  snapshotMeta,
+  UNAVAILABLE,
+  type WireMessage,
+} from '../protocol/wire.ts'
+import { CallerState } from './caller-state.ts'
+import { IncomingCall } from './incoming.ts'
+import type { ServedCalls } from './served-calls.ts'
+
+/** Handles the calls to one service, in the order of their arrival. */
+export interface CallHandler {
+  (call: IncomingCall): void
+  /**
+   * Whether callers repeat a call on another node while this one is silent. A late call may then have been answered
+   * across a partition, so it must not start before its cancellation has had time to arrive.
+   */
+  readonly failsOver?: boolean
+}
+
+type Caller = CallerState<IncomingCall>
+
+/** The callee's side of typed calls. */
+export class CallServer {
+  readonly #served: ServedCalls
+  readonly #transport: CallTransport
+  readonly #handlers = new Map<Term, CallHandler>()
+  readonly #callers = new Map<Atom, Caller>()
+  #hasServed = false
+  #isClosed = false
+
+  constructor(served: ServedCalls, transport: CallTransport) {
+    this.#transport = transport
+    this.#served = served
+  }
+
+  /** The calls that are waiting for a `concurrency` slot. */
+  get queued(): IncomingCall[] {
+    return this.#served.list().filter((call): call is IncomingCall => call instanceof IncomingCall && call.isQueued)
+  }
+
+  serve(service: Atom, handler: CallHandler): () => void {
+    this.#hasServed = true
+    for (const { peer } of this.#served.core.peers.links) this.greeted(peer)
+    this.#handlers.set(service, handler)
+    return () => {
+      if (this.#handlers.get(service) === handler) this.#handlers.delete(service)
+    }
+  }
+
+  /** Reads a peer's clock in advance, because even its first call may arrive late. */
+  greeted(node: Atom): void {
+    if (!this.#hasServed || this.#callers.has(node)) return
+    if (this.#transport.supports(node, 'call-context')) this.#addCaller(node).askTime()
+  }
+
+  receiveTime(node: Atom, time: number): void {
+    this.#callers.get(node)?.receiveTime(time)
+  }
+
+  /** Handles a `call` message of `bytes` bytes. */
+  accept(node: Atom, id: number, message: WireMessage, bytes: number): void {
+    const caller = this.#callers.get(node) ?? this.#addCaller(node)
+    if (typeof message[4] !== 'string' || !Array.isArray(message[5]) || !(id > caller.lastId)) return
+    caller.lastId = id
+
+    const { clock, limits } = this.#served.core.options
+    const now = clock.now()
+    const call = new IncomingCall(caller, id, message, now)
+    if (caller.calls.size - caller.streams >= limits.spawnedPerPeer) return call.refuse(SYSTEM_LIMIT)
+
+    const failure = findTypeFailure(message)
+    if (failure !== undefined) return call.refuse(tuple(DECLINED, failure.code, failure.message))
+
+    caller.calls.add(id, call)
+    if (Array.isArray(message[11])) call.openUploads(message[11])
+    if (call.isLate && this.#handlers.get(message[2])?.failsOver) caller.catchUp()
+    if (caller.hasBacklog) caller.defer(() => this.#handle(call, message[2], bytes, clock.now()))
+    else this.#handle(call, message[2], bytes, now)
+  }
+
+  #handle(call: IncomingCall, service: Term, bytes: number, now: number): void {
+    const handler = this.#isClosed ? undefined : this.#handlers.get(service)
+    if (handler === undefined) return call.refuse(UNAVAILABLE)
+    if (call.isAbandoned(now)) return call.refuse(EXPIRED)
+
+    try {
+      const { callMetaBytes } = this.#served.core.options.limits
+      if (bytes > callMetaBytes) snapshotMeta(call.meta, callMetaBytes, this.#served.core.options.types)
+      // Calls arrive in batches, and a method may set a context with `enterWith`.
+      withoutContext(() => handler(call))
+    } catch (error) {
+      call.fail(error)
+    }
+  }
+
+  find(node: Atom, id: number): IncomingCall | undefined {
+    return this.#callers.get(node)?.calls.get(id)
+  }
+
+  down(node: Atom): void {
+    const caller = this.#callers.get(node)
+    this.#callers.delete(node)
+    for (const { value: call } of caller?.calls.entries() ?? []) call.cancel()
+    caller?.stopCatchingUp()
+  }
+
+  /** Cancels all calls, and tells each peer which of its calls have not run, so that it can send them elsewhere. */
+  close(): void {
+    // A second `closed` message would report the canceled calls as never run.
+    if (this.#isClosed) return
+    this.#isClosed = true
+    if (!this.#hasServed) return
+
+    for (const call of this.queued) if (call.isQueued) call.refuse(UNAVAILABLE)
+    for (const { peer, ours } of this.#served.core.peers.connectors) {
+      if (ours) this.#transport.notify(peer, [CLOSED, this.#callers.get(peer)?.lastId ?? 0])
+    }
+    for (const node of this.#callers.keys()) this.down(node)
+  }
+
+  #addCaller(node: Atom): Caller {
+    const caller: Caller = new CallerState(this.#served, this.#transport, node)
+    this.#callers.set(node, caller)
+    return caller
+  }
+}

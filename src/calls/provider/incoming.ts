@@ -1,0 +1,353 @@
+import { hasCode, TsunagiError } from '../../base/errors.ts'
+import { MAX_CALL_DELAY_MS } from '../../base/peer-health.ts'
+import { isPromiseLike } from '../../base/promise-like.ts'
+import { readTraceToken, serveCall, tracesIncoming } from '../../erlang/process/call-trace.ts'
+import { type Atom, EncodeError, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
+import { lostIterables } from '../../erlang/term/lost-items.ts'
+import { isPlainObject } from '../../erlang/term/type-guards.ts'
+import { type CallEnd, type Failure, SUCCEEDED } from '../protocol/call-scope.ts'
+import { callValue, encodeCallValue, reportUnsendable } from '../protocol/call-values.ts'
+import { describeError, type ErrorDetails } from '../protocol/errors.ts'
+import { warnOfLostItems } from '../protocol/lost-items.ts'
+import * as wire from '../protocol/wire.ts'
+import { encodeItem, MAX_WINDOW_ITEMS, StreamProducer, type StreamSink, WINDOW_ITEMS } from '../streams/flow-control.ts'
+import { IncomingUploads } from '../streams/incoming-uploads.ts'
+import { isAsyncIterable, openSource } from '../streams/streams.ts'
+import type { CallerState } from './caller-state.ts'
+import type { MethodTable } from './methods.ts'
+import { ProviderScope } from './provider-scope.ts'
+
+type Caller = CallerState<IncomingCall>
+
+/** A typed call that has arrived. Its handler must call `reply`, `fail` or `refuse`, even if the call is canceled. */
+export class IncomingCall extends ProviderScope {
+  /** Whether the caller itself has canceled the call, rather than a lost connection. */
+  isWithdrawn = false
+  /** Whether the call arrived long after it was made. Only a call with a deadline can tell. */
+  readonly isLate: boolean = false
+  /** Whether another node provides the module of a queued call. */
+  canMove: (() => boolean) | undefined = undefined
+  uploads: IncomingUploads | undefined = undefined
+  readonly #caller: Caller
+  readonly #id: number
+  readonly #message: wire.WireMessage
+  /** On the node's clock. */
+  #expiresAt = Number.POSITIVE_INFINITY
+  #methods: MethodTable | undefined
+  /** What the method has returned, which may be a pending promise. */
+  #result: unknown
+  #hasSentItems = false
+  #producer: StreamProducer | undefined
+  #deadlineWatchers: Set<() => void> | undefined
+
+  constructor(caller: Caller, id: number, message: wire.WireMessage, now: number) {
+    super(caller.served, message[5] as readonly unknown[], now, isPlainObject(message[10]) ? message[10] : undefined)
+    this.#caller = caller
+    this.#id = id
+    this.#message = message
+    if (typeof message[8] === 'number' && typeof message[9] === 'number') {
+      const startedAt = caller.toLocalTime(message[8], now)
+      this.#expiresAt = startedAt + message[9]
+      this.isLate = now - startedAt > MAX_CALL_DELAY_MS
+    }
+  }
+
+  get caller(): string {
+    return this.#caller.node.name
+  }
+
+  /** Identifies the callee within the service, such as the name of a module. It comes from a peer. */
+  get target(): Term {
+    return this.#message[3]
+  }
+
+  get method(): string {
+    return this.#message[4] as string
+  }
+
+  get module(): string {
+    return this.#methods?.name ?? ''
+  }
+
+  get actorId(): string | undefined {
+    return this.#methods?.actorIdOf?.(this.target)
+  }
+
+  get remainingMs(): number {
+    return this.#expiresAt - this.#caller.core.options.clock.now()
+  }
+
+  get countsTowardLimit(): boolean {
+    return !this.isFinished && this.#caller.transport.isConnected(this.#caller.node)
+  }
+
+  /** Whether the caller would understand a `busy` refusal, and has not had one from this node for the call. */
+  get canTryElsewhere(): boolean {
+    return this.#message[13] !== true && this.#caller.transport.supports(this.#caller.node, 'busy-refusals')
+  }
+
+  watchDeadline(callback: () => void): () => void {
+    this.#deadlineWatchers ??= new Set()
+    this.#deadlineWatchers.add(callback)
+    return () => this.#deadlineWatchers?.delete(callback)
+  }
+
+  /** Puts a stream in place of each argument that the caller uploads. */
+  openUploads(headers: readonly Term[]): void {
+    const { core, node, transport } = this.#caller
+    const uploads = new IncomingUploads(this.args, headers, core.options.clock, (index, count) => {
+      // From now on, the caller's timeout limits inactivity, and the caller cancels the call when it expires.
+      this.extend(undefined)
+      transport.notify(node, [wire.PULL, this.#id, [index, count]])
+    })
+    this.uploads = uploads
+    this.args = [...uploads.args]
+    this.onEnd(() => uploads.close())
+  }
+
+  /** Handles an `extend` message. Anything but a number removes the deadline. */
+  extend(remainingMs: Term): void {
+    const { clock } = this.#caller.core.options
+    const expiresAt = typeof remainingMs === 'number' ? clock.now() + remainingMs : Number.POSITIVE_INFINITY
+    if (!(expiresAt > this.#expiresAt)) return
+    this.#expiresAt = expiresAt
+    this.#notifyDeadlineWatchers()
+  }
+
+  #notifyDeadlineWatchers(): void {
+    if (this.#deadlineWatchers !== undefined) for (const callback of this.#deadlineWatchers) callback()
+  }
+
+  /** Whether the call must not start, because it is canceled or its deadline has passed. */
+  isAbandoned(now: number): boolean {
+    return this.isCanceled || now >= this.#expiresAt
+  }
+
+  /** Calls the method, which `methods` must have, and traces it. Returns the method's result or a promise. */
+  run(methods: MethodTable, receiver: object): unknown {
+    this.#methods = methods
+    const { options, processes } = this.#caller.core
+    if (processes.durations.served.isEnabled) this.ranAt = options.clock.now()
+    if (tracesIncoming(processes.tracer)) this.#runTraced(methods, receiver)
+    else this.#result = methods.apply(receiver, this, this.#message[6])
+    return this.#result
+  }
+
+  #runTraced(methods: MethodTable, receiver: object): void {
+    const { processes, self } = this.#caller.core
+    const target = `${methods.name}:${this.method}/${this.args.length}`
+    const traced = { kind: 'rpc', self: self.name, node: this.caller, target } as const
+    // A span lasts until the promise that the tracer gets has settled.
+    void serveCall(processes.tracer, traced, readTraceToken(this.#message[7]), () => {
+      const result = methods.apply(receiver, this, this.#message[6])
+      // A thenable, such as a query builder, may do its work again on every `then`.
+      const promise = isPromiseLike(result) ? Promise.resolve(result) : undefined
+      this.#result = promise ?? result
+      return promise?.then((value) => this.#untilStreamEnds(value)) ?? this.#untilStreamEnds(result)
+    })
+  }
+
+  #untilStreamEnds(result: unknown): unknown {
+    if (!isAsyncIterable(result)) return result
+    return new Promise<void>((resolve, reject) => {
+      this.onEnd(({ failure }) => (failure === undefined ? resolve() : reject(failure.error)))
+    })
+  }
+
+  /** Calls the method, and finishes the call with its outcome. */
+  runAndReply(methods: MethodTable, receiver: object, errors: ErrorDetails): void {
+    try {
+      const result = this.run(methods, receiver)
+      if (!isPromiseLike(result)) return this.reply(result, errors)
+      Promise.resolve(result).then(
+        (value) => this.reply(value, errors),
+        (error: unknown) => this.fail(error, errors),
+      )
+    } catch (error) {
+      this.fail(error, errors)
+    }
+  }
+
+  /** Sends the result. An async iterable is streamed. If the result cannot be sent, the caller gets that error. */
+  reply(value: unknown, errors?: ErrorDetails): void {
+    const lost = lostIterables.count
+    try {
+      if (isAsyncIterable(value)) this.#stream(value, errors)
+      else this.#sendResult(value)
+      warnOfLostItems(lost, this, this.#caller.core.options.types)
+    } catch (error) {
+      this.fail(error)
+    }
+  }
+
+  #sendResult(value: unknown): void {
+    const isConverted = this.#caller.core.options.types.sendsInstances
+    try {
+      if (!isConverted) return this.#sendLast(wire.RESULT, this.#checkSupported(callValue(value)), SUCCEEDED)
+    } catch (error) {
+      if (!(error instanceof EncodeError)) throw error
+    }
+    this.#sendLast(wire.RESULT, this.#encode(value, 'result'), SUCCEEDED)
+  }
+
+  #encode(value: unknown, part: 'result' | 'item'): Term {
+    const { types } = this.#caller.core.options
+    const lost = lostIterables.count
+    try {
+      const encoded = (part === 'item' ? encodeItem : encodeCallValue)(value, types) as Term
+      warnOfLostItems(lost, this, types)
+      return this.#checkSupported(encoded)
+    } catch (error) {
+      throw reportUnsendable(error, `${this.module}.${this.method}`, part, types)
+    }
+  }
+
+  #checkSupported(value: Term): Term {
+    const obstacle = this.#caller.transport.explainUnsupported(this.#caller.node, value)
+    if (obstacle === undefined) return value
+    // The module is unknown if an actor repeats a stored reply.
+    const method = this.module === '' ? this.method : `${this.module}.${this.method}`
+    throw new TsunagiError('ERR_UNSUPPORTED', `${method} has run, but its result was not sent: ${obstacle}`)
+  }
+
+  fail(error: unknown, errors?: ErrorDetails): void {
+    const { core, node, transport } = this.#caller
+    if (this.#methods !== undefined) core.exceptions.report(`${this.module}.${this.method}`, error)
+    const description = describeError(error, errors, core.options.types)
+
+    const canGoElsewhere = this.hasValidArgs === false && this.scopeState === 'running' && this.uploads?.isRead !== true
+    if (!canGoElsewhere || !transport.supports(node, 'call-context')) this.failAs(description, { error })
+    else this.#sendLast(wire.REFUSED, tuple(wire.INVALID, description), this.endWith(description))
+  }
+
+  /** Sends an error that `describeError` has already converted. */
+  failAs(description: Term, failure?: Failure): void {
+    this.#sendLast(wire.ERROR, description, this.endWith(description, failure))
+  }
+
+  /** Tells the caller that the method has not run and will not run, so that it is safe to send the call elsewhere. */
+  refuse(reason: Term): void {
+    // If the estimate was wrong, the caller's answer corrects it before the call arrives again.
+    if (reason === wire.EXPIRED && !this.isCanceled) this.#caller.askTime()
+
+    // An actor that stops refuses even the call that it is running.
+    if (this.#result instanceof Promise) this.onEnd(() => Promise.allSettled([this.#result]))
+
+    // Other refusals only redirect the call, which is counted where it runs.
+    const kind = isTuple(reason) ? reason[0] : reason
+    const isRejected = kind === wire.OVERLOADED || kind === wire.REJECTED
+    this.#sendLast(wire.REFUSED, reason, {
+      outcome: isRejected ? 'rejected' : this.remainingMs <= 0 ? 'timeout' : undefined,
+    })
+  }
+
+  /** Tells the caller why it has no reply yet. */
+  explainDelay(reason: string): void {
+    const { node, transport } = this.#caller
+    if (transport.supports(node, 'call-context')) transport.notify(node, [wire.DELAYED, this.#id, reason])
+  }
+
+  /** Handles an `ack` message. */
+  acknowledge(count: Term): void {
+    if (typeof count === 'number') this.#producer?.acknowledge(count)
+  }
+
+  /** Handles a `cancel` message. */
+  withdraw(hasFailed: boolean): void {
+    this.isWithdrawn = true
+    // Leaving the loop is a normal way to end a stream.
+    this.cancel(undefined, this.#hasSentItems && !hasFailed ? SUCCEEDED : undefined)
+  }
+
+  protected override finished(): void {
+    this.#caller.calls.delete(this.#id)
+    this.#notifyDeadlineWatchers()
+  }
+
+  #stream(source: AsyncIterable<unknown>, errors: ErrorDetails | undefined): void {
+    const caller = this.#caller
+    const { served, core, node, transport } = caller
+    const sink: StreamSink = {
+      encode: (value) => this.#encode(value, 'item'),
+      send: (items) => {
+        this.#hasSentItems = true
+        served.failures.streamed(this, this.arrivedAt)
+        return (
+          this.#inOrder(() => transport.sendItems(node, [wire.ITEM, this.#id], items)) ?? transport.whenWritable(node)
+        )
+      },
+      end: (failure) => (failure === undefined ? this.reply(undefined) : this.fail(failure.error, errors)),
+    }
+    const readAhead = this.#message[12]
+    const windowItems = typeof readAhead === 'number' ? Math.min(readAhead, MAX_WINDOW_ITEMS) : WINDOW_ITEMS
+    const producer = new StreamProducer(this.logCleanupFailure(openSource(source)), sink, windowItems)
+    this.onEnd(() => producer.stop())
+    this.returned()
+    if (this.hasEnded) return
+
+    const { spawnedPerPeer } = core.options.limits
+    if (caller.streams >= spawnedPerPeer) {
+      throw new TsunagiError('ERR_LIMIT', `${node.name} has ${spawnedPerPeer} open streams (limits.spawnedPerPeer)`)
+    }
+    caller.streams++
+    this.onEnd(() => caller.streams--)
+    this.#producer = producer
+    this.startStreaming()
+    this.extend(undefined)
+    void this.#inOrder(() => transport.send(node, [wire.STREAM, this.#id, undefined]))
+    // Not waiting for the consumer saves a round trip before the first item.
+    producer.acknowledge(0)
+  }
+
+  /** Whether a message has to wait for room on the connection, or for the earlier messages of its stream. */
+  get #mustWait(): boolean {
+    return this.#caller.isCongested || (this.scopeState === 'streaming' && this.#caller.hasBacklog)
+  }
+
+  /** Calls `send` now, or returns a promise and calls it later, unless the call has ended by then. */
+  #inOrder(send: () => void): Promise<void> | undefined {
+    if (!this.#mustWait) return void send()
+    return new Promise((resolve) => {
+      this.#caller.defer(() => {
+        try {
+          if (!this.hasEnded) send()
+        } catch (error) {
+          // The error must overtake the rest of the stream, which would otherwise arrive with a gap.
+          const description = describeError(error)
+          this.#sendNow(wire.ERROR, description, this.endWith(description, { error }))
+        }
+        resolve()
+      })
+    })
+  }
+
+  /** Sends the message that ends the call. @throws like `CallTransport.send`, but only for a result */
+  #sendLast(kind: Atom, value: Term, end: CallEnd): void {
+    this.returned()
+    if (this.hasEnded) return
+    // Calls over the peer's limit cannot wait, because nothing bounds their number.
+    if (!this.#mustWait || value === wire.SYSTEM_LIMIT) return this.#sendNow(kind, value, end)
+
+    const snapshot = wire.encodeValue(value, this.#caller.core.options.types) as unknown as Term
+    void this.#inOrder(() => this.#sendNow(kind, snapshot, end))
+    // A caller that reads slowly must not keep slots from other callers.
+    this.freeSlot()
+  }
+
+  #sendNow(kind: Atom, value: Term, end: CallEnd): void {
+    const { core, node, transport } = this.#caller
+    try {
+      transport.send(node, [kind, this.#id, value])
+    } catch (err) {
+      if (kind === wire.RESULT) throw err
+      // The reply is too large for the caller, or the caller floods this node without reading and so times out.
+      core.options.logger.debug({ node: node.name, err }, 'could not reply to a call')
+      try {
+        if (hasCode(err, 'ERR_LIMIT')) transport.send(node, [wire.ERROR, this.#id, describeError(err)])
+      } catch {
+        // Not even this error fits.
+      }
+    }
+    this.finish(end)
+  }
+}
