@@ -9,15 +9,22 @@ import { encodeValue } from '../calls/protocol/wire.ts'
 import type { Atom, Term } from '../erlang/term/index.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { Store } from '../store/store.ts'
-import type { ActorNode, ActorOptions } from './actor.ts'
-import { type ActorCall, callActor, DEFAULT_CALL_SETTINGS, resolveActorOptions } from './actor-call.ts'
-import type { ActorClient } from './client.ts'
-import { CLOSE } from './connections/protocol.ts'
-import { AcceptedSocket, type ActorSocket } from './connections/socket.ts'
-import type { ActorClasses, HostActorsOptions } from './host-options.ts'
-import { actorAddress, checkClassName, DELETE_METHOD, LIST_METHOD, STOP_METHOD, STUCK_TURN_MS } from './protocol.ts'
-import type { ActorsReport } from './report.ts'
-import type { ActorServer } from './server.ts'
+import type { ActorNode, ActorOptions } from './api/actor.ts'
+import { type ActorCall, callActor, DEFAULT_CALL_SETTINGS, resolveActorOptions } from './caller/actor-call.ts'
+import type { ActorClient } from './caller/client.ts'
+import { AcceptedSocket, type ActorSocket } from './caller/sockets/socket.ts'
+import type { ActorClasses, HostActorsOptions } from './host/host-options.ts'
+import type { ActorsReport } from './host/report.ts'
+import type { ActorServer } from './host/server.ts'
+import { CLOSE } from './protocol/connection-wire.ts'
+import {
+  actorAddress,
+  checkClassName,
+  DELETE_METHOD,
+  LIST_METHOD,
+  STOP_METHOD,
+  STUCK_TURN_MS,
+} from './protocol/wire.ts'
 
 /** Lets the report service reach a node's actors without a public method on the node. */
 const servers = new WeakMap<object, ActorServer>()
@@ -83,8 +90,8 @@ export class NodeActors implements CallRouter<ActorCall> {
   /** See `node.hostActors`. */
   async host(classes: ActorClasses, options: HostActorsOptions): Promise<void> {
     const [{ ActorServer }, { parseHostOptions }, client] = await Promise.all([
-      import('./server.ts'),
-      import('./host-options.ts'),
+      import('./host/server.ts'),
+      import('./host/host-options.ts'),
       this.#loadClient(),
     ])
     const { types, store } = parseHostOptions(this.#node, classes, options, this.#store)
@@ -124,7 +131,7 @@ export class NodeActors implements CallRouter<ActorCall> {
   }
 
   #loadClient(): Promise<ActorClient> {
-    this.#loadingClient ??= import('./client.ts').then(({ ActorClient }) => {
+    this.#loadingClient ??= import('./caller/client.ts').then(({ ActorClient }) => {
       if (this.#node.closed) throw new TsunagiError('ERR_CLOSED', `the node ${this.#node.name} is closed`)
       const client = withoutContext(() => new ActorClient(this.#node))
       this.#client = client

@@ -1,4 +1,4 @@
-import type { ActorsReport } from '../actors/report.ts'
+import type { ActorsReport } from '../actors/host/report.ts'
 import type { ActorLoad } from './actors-view.ts'
 import { perSecond } from './report/meters.ts'
 import type { Report } from './report/report.ts'

@@ -1,4 +1,4 @@
-import { actorAddress } from '../actors/protocol.ts'
+import { actorAddress } from '../actors/protocol/wire.ts'
 import { conditionDefinition } from '../base/condition-kinds.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { checkNodeName } from '../base/node-name.ts'

@@ -3,7 +3,7 @@
  * a crash. So a node that provides nothing and holds no unique data announces its departure from the `exit` event. No
  * asynchronous work runs after that event, so the announcement is written to the sockets synchronously.
  */
-import { HOSTS_SCOPE } from '../actors/protocol.ts'
+import { HOSTS_SCOPE } from '../actors/protocol/wire.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
 import type { NodeServices } from '../node/node-services.ts'
 import type { ObservedNode } from '../observe/report/observed-node.ts'

@@ -1,8 +1,8 @@
-import type { Actor } from '../actors/actor.ts'
-import { copyData, MemoryTasks } from '../actors/tasks/backend.ts'
-import { BackgroundRun, currentRun, isAbort } from '../actors/tasks/background-run.ts'
-import { taskId } from '../actors/tasks/format.ts'
-import { tasksOf } from '../actors/tasks/task.ts'
+import type { Actor } from '../actors/api/actor.ts'
+import { BackgroundRun, currentRun, isAbort } from '../actors/api/background-run.ts'
+import { tasksOf } from '../actors/api/task.ts'
+import { copyData, MemoryTasks } from '../actors/api/task-backend.ts'
+import { taskId } from '../actors/api/task-format.ts'
 import { OptionError } from '../base/errors.ts'
 import { TestTurns } from './imitated-turns.ts'
 

@@ -2,7 +2,7 @@
 // JavaScript does not reveal what a function is waiting for. So a turn counts as deadlocked if some code has asked for
 // the result of such a call, and neither the call nor the turn has finished a while later.
 import { AsyncLocalStorage } from 'node:async_hooks'
-import type { ImitatedTurns } from '../actors/tasks/backend.ts'
+import type { ImitatedTurns } from '../actors/api/task-backend.ts'
 import { systemClock } from '../base/clock.ts'
 import { TsunagiError } from '../base/errors.ts'
 import { deferred } from '../base/wait.ts'

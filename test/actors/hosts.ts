@@ -1,6 +1,6 @@
 import { onTestFinished } from 'vitest'
-import type { ActorClasses, HostActorsOptions } from '../../src/actors/host-options.ts'
-import { HOSTS_SCOPE } from '../../src/actors/protocol.ts'
+import type { ActorClasses, HostActorsOptions } from '../../src/actors/host/host-options.ts'
+import { HOSTS_SCOPE } from '../../src/actors/protocol/wire.ts'
 import { createLogger } from '../../src/base/logger.ts'
 import { Actor, silentLogger } from '../../src/index.ts'
 import type { TsunagiNode } from '../../src/start/tsunagi-node.ts'

@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
-import { ACTORS } from '../../src/actors/protocol.ts'
+import { ACTORS } from '../../src/actors/protocol/wire.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { Actor, atom, tuple } from '../../src/index.ts'
 import { EVENTUALLY, Log, liveActors, range, startHosts } from './hosts.ts'

@@ -1,5 +1,5 @@
 import { onTestFinished } from 'vitest'
-import type { ActorClasses, HostActorsOptions } from '../../src/actors/host-options.ts'
+import type { ActorClasses, HostActorsOptions } from '../../src/actors/host/host-options.ts'
 import { createLogger } from '../../src/base/logger.ts'
 import { yieldToEventLoop } from '../../src/base/timers.ts'
 import { startCluster, type TestClusterOptions } from '../../src/testing/cluster.ts'

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest'
-import type { ActorsReport } from '../../src/actors/report.ts'
+import type { ActorsReport } from '../../src/actors/host/report.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { Actor } from '../../src/index.ts'
 import { buildActors, countActors } from '../../src/observe/actors-section.ts'

@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { expect, it } from 'vitest'
-import { ActorProblems } from '../../src/actors/problems.ts'
+import { ActorProblems } from '../../src/actors/runtime/problems.ts'
 import { Conditions } from '../../src/base/conditions.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { getVitals } from '../../src/observe/report/vitals.ts'

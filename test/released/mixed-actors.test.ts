@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { describe, expect, it, vi } from 'vitest'
-import { ActorRecord } from '../../src/actors/record.ts'
+import { ActorRecord } from '../../src/actors/records/record.ts'
 import { createLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { Actor, defineTask, type StartOptions, StorageActor } from '../../src/index.ts'

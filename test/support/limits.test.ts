@@ -54,8 +54,11 @@ const crossings: { readonly [limit in keyof Limits]: Proof } = {
   storeLeases: ['engines/mesh/hostile', 'limits the leases of one node'],
   actors: ['actors/limits', 'starts actors on other hosts when one is full, and fails when all are'],
   actorMailbox: ['actors/limits', 'rejects calls beyond the mailbox limit, and runs the others in order'],
-  actorWriteBytes: ['actors/storage', 'rejects invalid keys, writes outside a turn, and too many writes in one turn'],
-  actorBackgroundTasks: ['actors/tasks', 'wait for a free slot, without holding up foreground tasks'],
+  actorWriteBytes: [
+    'actors/storage/storage',
+    'rejects invalid keys, writes outside a turn, and too many writes in one turn',
+  ],
+  actorBackgroundTasks: ['actors/tasks/tasks', 'wait for a free slot, without holding up foreground tasks'],
   actorStateBytes: ['actors/limits', 'rolls back a change that makes the state too large'],
   connectionMessageBytes: ['actors/connections/connections', 'close a client that sends too large a message'],
   connectionReceiveBytes: [

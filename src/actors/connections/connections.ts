@@ -4,12 +4,21 @@ import { isPromiseLike } from '../../base/promise-like.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { CONNECTION_SECTION } from '../../store/engine/actor-keys.ts'
-import type { HostEnvironment } from '../environment.ts'
-import type { ActorProblems } from '../problems.ts'
-import type { ActorRecord } from '../record.ts'
-import type { ActorStorage } from '../storage-actor.ts'
-import { CallTurn, LocalTurn, type Turn } from '../turn.ts'
-import type { ConnectionList, ConnectionMessage, ConnectionSelection } from './connection.ts'
+import type { ConnectionList, ConnectionMessage, ConnectionSelection } from '../api/connection.ts'
+import type { ActorStorage } from '../api/storage-actor.ts'
+import {
+  CLOSE,
+  CLOSE_METHOD,
+  type CloseStatus,
+  CONNECT_METHOD,
+  MESSAGE_METHOD,
+  type Output,
+  type SyncReply,
+} from '../protocol/connection-wire.ts'
+import type { ActorRecord } from '../records/record.ts'
+import type { HostEnvironment } from '../runtime/environment.ts'
+import type { ActorProblems } from '../runtime/problems.ts'
+import { CallTurn, LocalTurn, type Turn } from '../runtime/turn.ts'
 import {
   type ConnectionOwner,
   connectionId,
@@ -20,15 +29,6 @@ import {
 } from './hosted-connection.ts'
 import { KeptData } from './kept-data.ts'
 import { type FrameSource, type GatewayLinks, Outlet, PendingFrames } from './outlet.ts'
-import {
-  CLOSE,
-  CLOSE_METHOD,
-  type CloseStatus,
-  CONNECT_METHOD,
-  MESSAGE_METHOD,
-  type Output,
-  type SyncReply,
-} from './protocol.ts'
 
 /** The name of the turns that end a connection. They run none of the actor's code. */
 export const CLEANUP = '(cleanup)'
@@ -289,7 +289,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
 
   // What gateways call
 
-  /** Runs one of the calls in `protocol.ts`, as the running turn. */
+  /** Runs one of the calls in `protocol/connection-wire.ts`, as the running turn. */
   handle({ call: { caller, method, args }, header }: CallTurn): unknown {
     const [channel, socket, ...rest] = args
     if (typeof channel !== 'string') throw invalidEvent()

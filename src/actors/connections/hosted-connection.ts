@@ -3,11 +3,11 @@ import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { decodeValue, VALUE_TERMS } from '../../calls/protocol/wire.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
-import { snapshotState } from '../snapshot.ts'
-import { ReplacedObjects } from '../state-graph.ts'
-import type { Connection, ConnectionMessage } from './connection.ts'
+import type { Connection, ConnectionMessage } from '../api/connection.ts'
+import type { CloseStatus, GatewayId } from '../protocol/connection-wire.ts'
+import { snapshotState } from '../records/snapshot.ts'
+import { ReplacedObjects } from '../records/state-graph.ts'
 import type { Outlet } from './outlet.ts'
-import type { CloseStatus, GatewayId } from './protocol.ts'
 
 /** What a close frame has room for. */
 const MAX_REASON_BYTES = 123
@@ -39,7 +39,7 @@ export class HostedConnection implements Connection {
   readonly socket: number
   /** Set from when the actor closes the connection. It is stored, because the order to close the socket can be lost. */
   closing: CloseStatus | null
-  /** See `protocol.ts`. Undefined if a 0.6.0 host has written the connection. */
+  /** See `protocol/connection-wire.ts`. Undefined if a 0.6.0 host has written the connection. */
   lastChange: number | undefined
   isRemoved = false
   /** The stored form after the last successful turn. Undefined until `onConnect` has succeeded. */

@@ -1,6 +1,6 @@
 import { errorMessage } from '../../base/errors.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
-import type { Turn } from '../turn.ts'
+import type { Turn } from '../runtime/turn.ts'
 import type { HostedConnection } from './hosted-connection.ts'
 
 /** How many connections a sampled turn compares with their snapshots. */

@@ -1,8 +1,8 @@
 import { getOrAdd } from '../../base/maps.ts'
 import type { WireMessage } from '../../calls/protocol/wire.ts'
 import { exact } from '../../erlang/term/exact.ts'
-import type { CommitWaiter } from '../record.ts'
-import { FRAME, type GatewayId, type Output, STOPPED } from './protocol.ts'
+import { FRAME, type GatewayId, type Output, STOPPED } from '../protocol/connection-wire.ts'
+import type { CommitWaiter } from '../records/record.ts'
 
 /** How long a gateway can be disconnected before its sockets count as closed. */
 const GATEWAY_GRACE_MS = 5000

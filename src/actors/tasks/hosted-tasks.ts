@@ -11,7 +11,7 @@
 //   stored    It is only in the storage. Every task returns here when its run fails or its actor stops.
 //   loaded    A pass has read it. Turns run meanwhile, so the copy is void once its id is in `Pass.changedIds`.
 //   running   A foreground task is a turn. A background task is in `TaskRunner.runs`, and holds a slot until its code
-//             returns, even if it has been replaced (see `background-run.ts`).
+//             returns, even if it has been replaced (see `api/background-run.ts`).
 //
 // Invariants:
 //
@@ -29,14 +29,14 @@ import { TsunagiError } from '../../base/errors.ts'
 import { defaultLimits } from '../../base/limits.ts'
 import { setLatest } from '../../base/maps.ts'
 import { encodeValue } from '../../calls/protocol/wire.ts'
-import type { BackgroundHost } from '../background.ts'
-import type { HostEnvironment } from '../environment.ts'
-import type { ActorRecord } from '../record.ts'
-import { EXCLUSIVE, START, stoppedError, TaskTurn, type Turn, type TurnEffect } from '../turn.ts'
-import type { TaskBackend, TaskDefinition } from './backend.ts'
-import type { BackgroundRun } from './background-run.ts'
+import type { BackgroundRun } from '../api/background-run.ts'
+import type { TaskBackend, TaskDefinition } from '../api/task-backend.ts'
+import { BACKGROUND, FOREGROUND, type Queue, splitTaskId, taskId } from '../api/task-format.ts'
+import type { ActorRecord } from '../records/record.ts'
+import type { BackgroundHost } from '../runtime/background.ts'
+import type { HostEnvironment } from '../runtime/environment.ts'
+import { EXCLUSIVE, START, stoppedError, TaskTurn, type Turn, type TurnEffect } from '../runtime/turn.ts'
 import { CrashGuard, MIN_CRASH_DELAY_MS } from './crash-guard.ts'
-import { BACKGROUND, FOREGROUND, type Queue, splitTaskId, taskId } from './format.ts'
 import { HANDOVER_INTERVAL_MS, type TaskHandover } from './task-handover.ts'
 import { type Instance, TaskRunner } from './task-runner.ts'
 import { type ListedEntry, type LoadedTask, TaskStore } from './task-store.ts'

@@ -6,8 +6,8 @@
 // lack it. Each wrong guess adds an announcement, so the search ends.
 import { setLatest } from '../../base/maps.ts'
 import { pickOwner } from '../../store/locks/rendezvous-hash.ts'
-import type { ReportingHost } from '../problems.ts'
-import { splitAddress } from '../protocol.ts'
+import { splitAddress } from '../protocol/wire.ts'
+import type { ReportingHost } from '../runtime/problems.ts'
 
 /** The time between two attempts to move an actor. The other host may be full, or unable to start it. */
 export const HANDOVER_INTERVAL_MS = 5000

@@ -1,12 +1,19 @@
 import { setLatest } from '../../base/maps.ts'
 import { decodeValue, encodeValue } from '../../calls/protocol/wire.ts'
 import { ChangeWeight, LAST_CHARACTER, TASKS_PREFIX } from '../../store/engine/actor-keys.ts'
-import type { HostEnvironment } from '../environment.ts'
-import type { ActorRecord } from '../record.ts'
-import { valueBytes } from '../record-format.ts'
-import { HostedStorage, type StorageOwner } from '../storage.ts'
-import { WriteBuffer } from '../write-buffer.ts'
-import { formatPosition, parsePosition, type Queue, type QueueEntry, type StoredTask, TASK_SECTION } from './format.ts'
+import {
+  formatPosition,
+  parsePosition,
+  type Queue,
+  type QueueEntry,
+  type StoredTask,
+  TASK_SECTION,
+} from '../api/task-format.ts'
+import type { ActorRecord } from '../records/record.ts'
+import { valueBytes } from '../records/record-format.ts'
+import { WriteBuffer } from '../records/write-buffer.ts'
+import type { HostEnvironment } from '../runtime/environment.ts'
+import { HostedStorage, type StorageOwner } from '../storage/storage.ts'
 
 /** An instance remembers this many positions, so that replacing a task seldom leaves a stale entry. */
 const MAX_REMEMBERED_POSITIONS = 1000
@@ -40,7 +47,7 @@ interface StoreOwner extends StorageOwner {
   readonly storage: HostedStorage
 }
 
-/** Reads and writes the keys in `format.ts`, for one instance. */
+/** Reads and writes the keys in `api/task-format.ts`, for one instance. */
 export class TaskStore {
   readonly #activation: StoreOwner
   readonly #record: ActorRecord

@@ -1,6 +1,6 @@
 import { withoutContext } from '../../base/async-context.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { EXCLUSIVE, LocalTurn, TaskTurn, type Turn } from '../turn.ts'
+import { EXCLUSIVE, LocalTurn, TaskTurn, type Turn } from '../runtime/turn.ts'
 
 /** After this long, a series ends, so that the next pass can start background tasks. */
 const MAX_SERIES_MS = 250

@@ -1,5 +1,5 @@
 import { Counter, collectDefaultMetrics, Gauge, Registry } from 'prom-client'
-import type { ActorsReport } from '../../actors/report.ts'
+import type { ActorsReport } from '../../actors/host/report.ts'
 import { addListeners } from '../../base/events.ts'
 import { wallClock } from '../../base/timers.ts'
 import { CALL_RESULTS } from '../../calls/protocol/call-stats.ts'

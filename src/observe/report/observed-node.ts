@@ -1,4 +1,4 @@
-import type { ActorsReport } from '../../actors/report.ts'
+import type { ActorsReport } from '../../actors/host/report.ts'
 import type { Topology } from '../../cluster/topology.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'

@@ -10,7 +10,7 @@ export const ALARM_PREFIX = 'alarm:'
 export const STORAGE_PREFIX = '\0storage\0'
 /** Within an actor's storage, the prefix of its connections. */
 export const CONNECTION_SECTION = 'c'
-/** Within an actor's storage, the prefixes of its tasks and their two queues: see `actors/tasks/format.ts`. */
+/** Within an actor's storage, the prefixes of its tasks and their two queues: see `actors/api/task-format.ts`. */
 export const TASK_SECTIONS = ['t', 'f', 'b'] as const
 /** Prefix of the markers for storage that must be cleaned up. The storage ID follows, and the value is the address. */
 export const TRASH_PREFIX = 'actor-trash:'
@@ -77,7 +77,7 @@ export const ChangeWeight = {
   state: 3,
 } as const
 
-/** What a merge needs to know about a record. `actors/record-format.ts` describes the fields. */
+/** What a merge needs to know about a record. `actors/records/record-format.ts` describes the fields. */
 export interface RecordSummary {
   readonly hasData: boolean
   readonly hasState: boolean
@@ -87,9 +87,9 @@ export interface RecordSummary {
   readonly createdAt: number | undefined
   readonly deletions: number
   readonly firstVersion: Version | undefined
-  /** See `LastChanges` in `actors/record-format.ts`. */
+  /** See `LastChanges` in `actors/records/record-format.ts`. */
   readonly lastChanges: readonly (Version | undefined)[]
-  /** See `LastRequest` in `actors/record-format.ts`. */
+  /** See `LastRequest` in `actors/records/record-format.ts`. */
   readonly lastRequest: Version | undefined
 }
 

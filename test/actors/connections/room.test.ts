@@ -1,5 +1,5 @@
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
-import { HostedClass } from '../../../src/actors/hosted-class.ts'
+import { HostedClass } from '../../../src/actors/runtime/hosted-class.ts'
 import { createLogger } from '../../../src/base/logger.ts'
 import { ConnectedActor, type Connection, type ConnectionMessage } from '../../../src/index.ts'
 import { TestSocket } from '../../../src/testing/index.ts'

@@ -1,5 +1,5 @@
 // What the callers of an actor may observe.
-import { DELETE_METHOD } from '../../../src/actors/protocol.ts'
+import { DELETE_METHOD } from '../../../src/actors/protocol/wire.ts'
 import { hasCode } from '../../../src/base/errors.ts'
 import { decodeValue } from '../../../src/calls/protocol/wire.ts'
 import type { EncodedTerm } from '../../../src/erlang/term/encoder.ts'

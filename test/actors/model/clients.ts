@@ -1,5 +1,5 @@
 // What the WebSocket clients of an actor may observe.
-import { AcceptedSocket } from '../../../src/actors/connections/socket.ts'
+import { AcceptedSocket } from '../../../src/actors/caller/sockets/socket.ts'
 import { defaultLimits } from '../../../src/base/limits.ts'
 import { TestSocket } from '../../../src/testing/test-socket.ts'
 import type { SimulatedNode } from '../simulation/simulated-node.ts'

@@ -1,6 +1,6 @@
 // Running work must be able to finish its nested calls, whichever nodes leave meanwhile.
-import { HostedClass } from '../../../src/actors/hosted-class.ts'
-import { runInTurn } from '../../../src/actors/turn.ts'
+import { HostedClass } from '../../../src/actors/runtime/hosted-class.ts'
+import { runInTurn } from '../../../src/actors/runtime/turn.ts'
 import { Actor } from '../../../src/index.ts'
 import type { SimulatedNode, World } from '../simulation/simulated-node.ts'
 import type { Program } from './program.ts'

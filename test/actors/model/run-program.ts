@@ -1,5 +1,5 @@
-import { HostedClass } from '../../../src/actors/hosted-class.ts'
-import { STOP_METHOD, WAKE_METHOD } from '../../../src/actors/protocol.ts'
+import { STOP_METHOD, WAKE_METHOD } from '../../../src/actors/protocol/wire.ts'
+import { HostedClass } from '../../../src/actors/runtime/hosted-class.ts'
 import { errorMessage } from '../../../src/base/errors.ts'
 import { createLogger } from '../../../src/base/logger.ts'
 import { RECORD_PREFIX, STORAGE_PREFIX, storageIdOf, storagePrefix } from '../../../src/store/engine/actor-keys.ts'

@@ -1,4 +1,4 @@
-import type { StoredReplies } from '../../../src/actors/reply-cache.ts'
+import type { StoredReplies } from '../../../src/actors/records/reply-cache.ts'
 import { StorageActor } from '../../../src/index.ts'
 
 /** A call's item is a multiple of 4. The item that its alarm or its background work adds follows it. */

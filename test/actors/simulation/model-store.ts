@@ -1,4 +1,4 @@
-import { selectRange } from '../../../src/actors/key-order.ts'
+import { selectRange } from '../../../src/actors/api/key-order.ts'
 import { TsunagiError } from '../../../src/base/errors.ts'
 import { LAST_CHARACTER } from '../../../src/store/engine/actor-keys.ts'
 import type { Delete, Entry, KeyRange, Put } from '../../../src/store/engine/engine.ts'

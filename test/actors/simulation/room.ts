@@ -1,5 +1,5 @@
-import type { Gateway } from '../../../src/actors/connections/gateway.ts'
-import { AcceptedSocket } from '../../../src/actors/connections/socket.ts'
+import type { Gateway } from '../../../src/actors/caller/sockets/gateway.ts'
+import { AcceptedSocket } from '../../../src/actors/caller/sockets/socket.ts'
 import { defaultLimits } from '../../../src/base/limits.ts'
 import { ConnectedActor, type Connection } from '../../../src/index.ts'
 import type { Random } from '../../support/random.ts'

@@ -1,6 +1,6 @@
 // The caller's and the callee's side of a typed call, over simulated links.
-import type { RoutedCall } from '../../../src/actors/router.ts'
-import type { Invocation } from '../../../src/actors/turn.ts'
+import type { RoutedCall } from '../../../src/actors/caller/router.ts'
+import type { Invocation } from '../../../src/actors/runtime/turn.ts'
 import type { TsunagiError } from '../../../src/base/errors.ts'
 import { decodeValue, encodeValue } from '../../../src/calls/protocol/wire.ts'
 import type { MethodTable } from '../../../src/calls/provider/methods.ts'

@@ -1,4 +1,4 @@
-import { valueBytes } from '../../../src/actors/record-format.ts'
+import { valueBytes } from '../../../src/actors/records/record-format.ts'
 import { errorMessage } from '../../../src/base/errors.ts'
 import { decodeValue } from '../../../src/calls/protocol/wire.ts'
 import { ALARM_PREFIX, TASKS_PREFIX, TRASH_PREFIX } from '../../../src/store/engine/actor-keys.ts'

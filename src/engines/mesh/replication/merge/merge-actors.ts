@@ -79,7 +79,7 @@ export interface ActorConflict {
  * - Between two versions of one actor, the weightier change wins: see {@link ChangeWeight}. The larger side wins a tie.
  * - The actor keeps the tasks of both sides, unless the loser had no callers: see {@link hadNoCallers}.
  * - Otherwise the older actor wins, provided that it has data. The loser's keys are marked, and the hosts move them into
- *   the winner's storage: see `actors/storage-moves.ts`.
+ *   the winner's storage: see `actors/storage/storage-moves.ts`.
  *
  * Records and markers are merged after all other keys, so that no host acts on storage whose keys have not arrived yet.
  */

@@ -1,0 +1,86 @@
+import { OptionError, TsunagiError } from '../../base/errors.ts'
+import { rejectUnknownOptions } from '../../base/options.ts'
+import { asIterable } from '../../calls/caller/call-promise.ts'
+import { CALL_OPTIONS, type CallSettings, resolveCallSettings } from '../../calls/caller/call-settings.ts'
+import { type CallRouter, TypedCall } from '../../calls/caller/outgoing.ts'
+import type { CallChannel } from '../../calls/channel.ts'
+import { UNAVAILABLE } from '../../calls/protocol/wire.ts'
+import { checkAtom } from '../../erlang/kernel/rpc/exposed.ts'
+import { atom, type Term } from '../../erlang/term/index.ts'
+import type { ActorOptions } from '../api/actor.ts'
+import { CONNECTION_METHODS, SYNC_METHOD } from '../protocol/connection-wire.ts'
+import { ACTOR_SERVICE, MAX_TIMEOUT_MS } from '../protocol/wire.ts'
+import type { Turn } from '../runtime/turn.ts'
+import type { RoutedCall } from './router.ts'
+
+/** Longer than the failover from a frozen host, which takes about 10 s with `members`. */
+const DEFAULT_TIMEOUT_MS = 15_000
+export const DEFAULT_CALL_SETTINGS = resolveActorOptions({})
+
+/** A call to an actor, from the caller's side. */
+export class ActorCall extends TypedCall implements RoutedCall {
+  readonly address: string
+  turn: Turn | undefined = undefined
+  number = 0
+  host: string | undefined = undefined
+  mayHaveRun = false
+  declined: Map<string, TsunagiError> | undefined = undefined
+  readonly #router: CallRouter<ActorCall>
+
+  constructor(
+    channel: CallChannel,
+    router: CallRouter<ActorCall>,
+    className: string,
+    address: string,
+    method: string,
+    args: readonly unknown[],
+    settings: CallSettings,
+  ) {
+    super(channel, router, className, method, args, settings)
+    this.address = address
+    this.#router = router
+  }
+
+  attempt(host: string, header: Term): void {
+    const node = atom(host)
+    if (!this.sendTo(node, ACTOR_SERVICE, header)) this.#router.refused(this, node, UNAVAILABLE)
+  }
+
+  override get kind(): 'actor' | undefined {
+    return this.method === SYNC_METHOD ? undefined : 'actor'
+  }
+
+  override get providerLabel(): string {
+    return `${this.label} of actor ${this.address}`
+  }
+}
+
+/** Starts a call. Never throws. */
+export function callActor(
+  channel: CallChannel,
+  router: CallRouter<ActorCall>,
+  className: string,
+  address: string,
+  method: string,
+  args: readonly unknown[],
+  settings = DEFAULT_CALL_SETTINGS,
+): Promise<unknown> {
+  try {
+    // A timeout's error needs the name as an atom, and nothing would catch an exception in its timer.
+    checkAtom(method, 'method')
+    if (CONNECTION_METHODS.has(method)) {
+      throw new TsunagiError('ERR_RPC_UNDEF', `the actor class ${className} has no method ${method}`)
+    }
+    return new ActorCall(channel, router, className, address, method, args, settings).start()
+  } catch (error) {
+    return asIterable(Promise.reject(error))
+  }
+}
+
+/** @throws OptionError */
+export function resolveActorOptions(options: ActorOptions): CallSettings {
+  rejectUnknownOptions(options, CALL_OPTIONS)
+  const settings = resolveCallSettings({ ...options, timeout: options.timeout ?? DEFAULT_TIMEOUT_MS })
+  if (settings.timeout <= MAX_TIMEOUT_MS) return { ...settings, maxTimeout: MAX_TIMEOUT_MS }
+  throw new OptionError('timeout', settings.timeout, `at most ${MAX_TIMEOUT_MS} ms (use background work for more)`)
+}

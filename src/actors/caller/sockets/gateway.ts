@@ -1,0 +1,109 @@
+import { getOrAdd } from '../../../base/maps.ts'
+import type { WireMessage } from '../../../calls/protocol/wire.ts'
+import { CLOSE, FRAME, type Output, STOPPED } from '../../protocol/connection-wire.ts'
+import { Channel, type ChannelOwner } from './channel.ts'
+import type { AcceptedSocket } from './socket.ts'
+
+/** Losing a host makes every channel sync, and each sync may start an actor. */
+const MAX_CONCURRENT_SYNCS = 256
+
+/** Everything that a {@link Gateway} needs from its node. */
+export interface GatewayEnvironment extends Pick<ChannelOwner, 'creation' | 'call' | 'warn'> {
+  /** Returns an id that is unique in the cluster. */
+  createId(): string
+}
+
+/** The sockets that a node has connected to actors. See `protocol/connection-wire.ts`. */
+export class Gateway {
+  readonly #environment: GatewayEnvironment
+  readonly #owner: ChannelOwner
+  readonly #byId = new Map<string, Channel>()
+  readonly #byAddress = new Map<string, Channel>()
+  readonly #awaitingSync = new Set<Channel>()
+  readonly #syncing = new Set<Channel>()
+  #isClosed = false
+
+  constructor(environment: GatewayEnvironment) {
+    this.#environment = environment
+    this.#owner = {
+      ...environment,
+      requestSync: (channel) => this.#requestSync(channel),
+      remove: (channel) => {
+        this.#byId.delete(channel.id)
+        if (this.#byAddress.get(channel.address) === channel) this.#byAddress.delete(channel.address)
+      },
+    }
+  }
+
+  /** The actors for which this node has sockets or unanswered events. */
+  get addresses(): string[] {
+    return [...this.#byAddress.keys()]
+  }
+
+  get isEmpty(): boolean {
+    return this.#byId.size === 0
+  }
+
+  /** The nodes on which the actors of this node's sockets were last seen running. */
+  get hosts(): Set<string> {
+    const hosts = new Set<string>()
+    for (const { host } of this.#byId.values()) if (host !== undefined) hosts.add(host)
+    return hosts
+  }
+
+  connect(address: string, socket: AcceptedSocket, data: unknown): void {
+    if (this.#isClosed) return socket.abort(CLOSE.leaving)
+    getOrAdd(this.#byAddress, address, () => this.#open(this.#environment.createId(), address)).add(socket, data)
+  }
+
+  /** Handles a `frame` or `stopped` message. */
+  receive(host: string, message: WireMessage): void {
+    const [kind, id, address, fence] = message as readonly [unknown, string, string, number]
+    const channel = this.#byId.get(id)
+    if (kind === STOPPED) return channel?.stopped(fence, message[4] === true)
+    if (kind !== FRAME) return
+
+    // If the channel has ended, the actor has missed the close of a socket.
+    if (channel === undefined) this.#requestSync(this.#open(id, address))
+    else channel.receiveFrame(host, fence, message[4] as number, message[5] as number, message[6] as Output[])
+  }
+
+  /** Syncs the channels whose actors were last seen on a host, or all channels. */
+  sync(host?: string): void {
+    for (const channel of this.#byId.values()) {
+      if (host === undefined || channel.host === host) this.#requestSync(channel)
+    }
+  }
+
+  /** Closes all sockets, including any that are connected later. */
+  close(): void {
+    if (this.#isClosed) return
+    this.#isClosed = true
+    for (const channel of this.#byId.values()) channel.close(CLOSE.leaving)
+  }
+
+  #open(id: string, address: string): Channel {
+    const channel = new Channel(this.#owner, id, address)
+    this.#byId.set(id, channel)
+    return channel
+  }
+
+  #requestSync(channel: Channel): void {
+    this.#awaitingSync.add(channel)
+    this.#startSyncs()
+  }
+
+  #startSyncs(): void {
+    for (const channel of this.#awaitingSync) {
+      if (this.#isClosed || this.#syncing.size >= MAX_CONCURRENT_SYNCS) return
+      if (this.#syncing.has(channel)) continue
+
+      this.#awaitingSync.delete(channel)
+      this.#syncing.add(channel)
+      void channel.sync().then(() => {
+        this.#syncing.delete(channel)
+        this.#startSyncs()
+      })
+    }
+  }
+}

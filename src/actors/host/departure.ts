@@ -1,0 +1,316 @@
+import type { Shutdown, ShutdownParticipant, ShutdownPhase, WorkKind } from '../../node/shutdown.ts'
+import type { Activation } from '../activation/activation.ts'
+import type { BackgroundWork } from '../runtime/background.ts'
+import type { HostEnvironment } from '../runtime/environment.ts'
+import { decide, type HostEvent, type HostPhase, type Verdict } from '../runtime/host-phase.ts'
+import type { HostedClass } from '../runtime/hosted-class.ts'
+import { type Invocation, STOP, type Turn } from '../runtime/turn.ts'
+import { GracePeriod } from './grace-period.ts'
+
+/** An `onStop` hook can call, and so start, another actor, which must then stop too. This limits such chains. */
+const MAX_STOP_ROUNDS = 10
+/** How long a slow actor can delay the next search for actors to stop. */
+const SWEEP_INTERVAL_MS = 250
+/** If a class's `onStop` takes this long, an actor that restarts may not have the time to run it again. */
+const SLOW_HOOK_MS = 1000
+/**
+ * A `leave()` this soon after an uncaught exception is treated as a crash. The application may drain its server first.
+ */
+const CRASH_WINDOW_MS = 30_000
+
+/** The parts of an `ActorHost` that its departure uses. */
+interface Host {
+  readonly environment: HostEnvironment
+  readonly classes: ReadonlyMap<string, HostedClass>
+  readonly backgroundWork: ReadonlySet<BackgroundWork>
+  readonly activations: readonly Activation[]
+  find(address: string): Activation | undefined
+  visitAll(visit: (activation: Activation) => void): Promise<void>
+  evictAll(): Promise<void>
+}
+
+/** What a leaving host needs from its node. */
+export interface DepartureEnvironment {
+  readonly shutdown: Pick<Shutdown, 'awaitCleanup' | 'cutShort' | 'expectsCalls' | 'has' | 'hasReached'>
+  /** Whether a peer has not announced that it is leaving. */
+  isStaying(peer: string): boolean
+  /** See `Situation.hasSuccessor`. */
+  hasSuccessor(className: string): boolean
+  /** Announces this host's grace period, so that two hosts in their grace periods do not pass actors back and forth. */
+  announceGrace(): void
+  /** Makes callers see this node as a host of a class, or not. */
+  offer(className: string, isOffered: boolean): void
+  /** Calls an actor, which starts it wherever it belongs. */
+  wake(address: string): void
+  releaseLock(): Promise<void>
+  acquireLock(): void
+}
+
+/**
+ * Stops a host's actors while its node shuts down. It owns the {@link HostPhase}.
+ *
+ * Releasing the host's lock frees all of its actors with one write. Most actors are *at rest*: they have nothing to run
+ * or commit, and can simply be dropped. A *sweep* visits all actors and stops the others, and the lock is released once
+ * only actors at rest are left.
+ */
+export class Departure implements ShutdownParticipant {
+  readonly #host: Host
+  readonly #environment: DepartureEnvironment
+  #phase: HostPhase = 'serving'
+  /** Defined in the `grace` phase. */
+  #grace: GracePeriod | undefined
+  /** The actors that will decide whether to move once their queued turns have run. */
+  readonly #undecided = new WeakSet<Activation>()
+  /** The actors that a sweep has told to stop, and that have not stopped yet. */
+  readonly #stopping = new Set<Activation>()
+  /** The sweep or lock release in progress. Each takes several turns of the event loop, and they never overlap. */
+  #operation: Promise<void> | undefined
+  /** When the last sweep of this phase started. */
+  #sweptAt: number | undefined
+  /** How many sweeps of this phase have started with no actor still stopping. See {@link MAX_STOP_ROUNDS}. */
+  #rounds = 0
+  /** In the `stopping` phase: the actors that its first sweep found busy, and the methods that they are running. */
+  #stragglers: Activation[] = []
+  #stragglingMethods = new Set<string>()
+  /** The classes whose `onStop` hooks are running now, or have been slow at any time. */
+  readonly #hooks = new Map<HostedClass, 'running' | 'slow'>()
+  /** When the process had an uncaught exception that may be the reason for leaving. */
+  #crashedAt: number | undefined
+
+  constructor(host: Host, environment: DepartureEnvironment) {
+    this.#host = host
+    this.#environment = environment
+  }
+
+  get phase(): HostPhase {
+    return this.#phase
+  }
+
+  /** Whether the grace period, if any, is over. */
+  get isPastGrace(): boolean {
+    return this.#phase !== 'serving' && this.#phase !== 'grace'
+  }
+
+  /** Whether the node is leaving because of an uncaught exception. The next host must then treat it as crashed. */
+  get isCrash(): boolean {
+    return this.#phase !== 'serving' && this.#crashedAt !== undefined
+  }
+
+  noteUncaughtException(): void {
+    if (this.#phase === 'serving') this.#crashedAt = this.#host.environment.clock.now()
+  }
+
+  // New work
+
+  /** Decides what happens to an event, and starts to move its actor if the verdict requires that. */
+  route(
+    event: HostEvent,
+    type: HostedClass,
+    address: string,
+    isNested = false,
+    endangersHooks = this.#hooks.has(type),
+  ): Verdict {
+    const phase = this.#phase
+    if (phase === 'serving') return 'run'
+
+    const live = this.#host.find(address)
+    const activity = live?.activity ?? 'idle'
+    const hasSuccessor = this.#environment.hasSuccessor(type.name)
+    const verdict = decide({ phase, event, activity, hasSuccessor, isNested, endangersHooks })
+    if (verdict === 'run' || !hasSuccessor) return verdict
+
+    if (verdict === 'move') live?.stop()
+    else if (live !== undefined && activity === 'turns') this.#moveUnlessWorking(live)
+    // A refused call is resent to the successor, but a task has no caller. Start its actor there now, because the
+    // successor might not look for due tasks for several seconds.
+    if ((event === 'task' || event === 'background-task') && phase !== 'left') this.#environment.wake(address)
+    return verdict
+  }
+
+  routeCall({ caller, method }: Invocation, type: HostedClass, address: string, isFromTurn: boolean): Verdict {
+    if (this.#phase === 'serving') return 'run'
+    if (isFromTurn) return this.route('call', type, address, this.#rounds < MAX_STOP_ROUNDS, false)
+
+    // A straggler may be waiting for this call. If it called a module that then called an actor, the call is not marked
+    // as coming from a turn, so every call is treated as nested while a straggler runs. Calls to the stragglers' own
+    // methods are the exception: they are far more likely to be new requests, which would also delay the shutdown.
+    const isNested = this.#stragglingMethods.size > 0 && !this.#stragglingMethods.has(`${type.name}.${method}`)
+    return this.route('call', type, address, isNested, this.#hooks.has(type) && !this.#isFinishingWork(caller))
+  }
+
+  /** Whether a node is leaving, and may be calling on behalf of work that it has to finish. */
+  #isFinishingWork(node: string): boolean {
+    const { isStaying, shutdown } = this.#environment
+    if (node !== this.#host.environment.node.name) return !isStaying(node)
+    return (['call', 'transfer', 'socket', 'cleanup', 'handler'] as const).some((kind) => shutdown.has(kind))
+  }
+
+  /** Called before a turn joins a mailbox. */
+  accepted(activation: Activation, turn: Turn): void {
+    // A steady flow of calls must not use up the grace period once the background work is done.
+    if (this.#grace?.hasWork || (this.#grace && this.#undecided.has(activation))) this.#grace.include(activation, turn)
+  }
+
+  removed(activation: Activation): void {
+    this.#stopping.delete(activation)
+  }
+
+  /** Adds a loss to the warning of `leave()`. Returns false if the node is not leaving. */
+  cutShort(what: string, address: string): boolean {
+    return this.#environment.shutdown.cutShort(what, [address])
+  }
+
+  /** Lets aborted background work run its `finally` blocks, if the node is leaving. */
+  awaitCleanup(address: string, stopped: Promise<void>): void {
+    this.#environment.shutdown.awaitCleanup('background', address, stopped)
+  }
+
+  #moveUnlessWorking(activation: Activation): void {
+    if (this.#undecided.has(activation)) return
+    this.#undecided.add(activation)
+    void activation.stopAfterQueued(() => {
+      this.#undecided.delete(activation)
+      return !activation.hasBackgroundWork
+    })
+  }
+
+  // Phases
+
+  graceMs(): number {
+    return Math.max(0, ...Array.from(this.#host.classes.values(), ({ gracePeriod }) => gracePeriod))
+  }
+
+  has(kind: WorkKind): boolean {
+    if (kind === 'background') return this.#grace?.isOver === false
+    if (kind === 'last-host') return this.#isLastHost
+    if (kind !== 'actor') return false
+    if (this.#phase === 'stopping' || this.#operation !== undefined || this.#stopping.size > 0) return true
+
+    // Final turns, such as `onClose`, can start background work too. Wait for it only once new calls cannot add more.
+    const isLate = this.#environment.shutdown.hasReached('stop')
+    return isLate && [...this.#host.backgroundWork].some(({ owner }) => owner.type.gracePeriod > 0)
+  }
+
+  advance(nodePhase: ShutdownPhase): void {
+    const { acquireLock, hasSuccessor, offer, shutdown } = this.#environment
+    if (nodePhase === 'grace') return this.#startGrace()
+    if (!this.isPastGrace) this.#endGrace()
+    if (nodePhase === 'cancel') for (const work of this.#host.backgroundWork) work.cutShort('its node closed')
+    if (nodePhase === 'close') return this.#reportUnfinishedTurns()
+
+    const mayResume = this.#phase === 'left' && !shutdown.hasReached('stop') && this.#operation === undefined
+    if (mayResume && this.#isLastHost && shutdown.expectsCalls) {
+      acquireLock()
+      this.#enter('draining')
+    }
+    if (this.#phase === 'draining' && shutdown.hasReached('stop')) this.#enter('stopping')
+
+    this.#watchHooks()
+
+    // Until its peers have confirmed the withdrawal, the host does not know which of them are leaving too.
+    if (shutdown.hasReached('drain') && this.#phase !== 'left' && this.#operation === undefined) this.#stopActors()
+    for (const name of this.#host.classes.keys()) offer(name, this.#phase !== 'left' && !hasSuccessor(name))
+  }
+
+  /** Called when the host closes, with or without `leave()`. */
+  close(): void {
+    this.#enter('left')
+  }
+
+  get #isLastHost(): boolean {
+    return ![...this.#host.classes.keys()].every(this.#environment.hasSuccessor)
+  }
+
+  #enter(phase: HostPhase): void {
+    const isOld = this.#host.environment.clock.now() - (this.#crashedAt ?? 0) > CRASH_WINDOW_MS
+    if (this.#phase === 'serving' && isOld) this.#crashedAt = undefined
+    this.#phase = phase
+    this.#grace = undefined
+    this.#sweptAt = undefined
+    this.#rounds = 0
+  }
+
+  #startGrace(): void {
+    const { backgroundWork, environment } = this.#host
+    if (this.#phase !== 'serving' || this.graceMs() === 0) return
+    this.#enter('grace')
+    this.#grace = new GracePeriod(environment.clock, backgroundWork, this.#host.activations)
+    this.#environment.announceGrace()
+  }
+
+  #endGrace(): void {
+    this.#enter('draining')
+    for (const work of this.#host.backgroundWork) {
+      const { gracePeriod } = work.owner.type
+      if (gracePeriod === 0 || !work.isStarted) continue
+      const period = `the \`gracePeriod\` of ${gracePeriod} ms`
+      const advice = 'if calls keep starting such work, make it a background task'
+      work.cutShort(
+        work.requestedIn === 'serving' ? `it outlasted ${period}` : `it started too late in ${period}: ${advice}`,
+      )
+    }
+  }
+
+  #watchHooks(): void {
+    const now = this.#host.environment.clock.now()
+    for (const [type, state] of this.#hooks) if (state === 'running') this.#hooks.delete(type)
+    for (const { running, type } of this.#stopping) {
+      if (running?.name !== STOP || this.#hooks.get(type) === 'slow') continue
+      this.#hooks.set(type, now - running.startedAt < SLOW_HOOK_MS ? 'running' : 'slow')
+    }
+  }
+
+  /** Takes the next step toward the `left` phase. A timer or a call can start a turn in an actor that was at rest. */
+  #stopActors(): void {
+    const now = this.#host.environment.clock.now()
+    const sweptAt = this.#sweptAt
+    const isStandingIn = this.#phase === 'draining' && this.#isLastHost
+    if (isStandingIn && sweptAt !== undefined) return
+
+    this.#stragglers = this.#stragglers.filter(({ isStopped }) => !isStopped)
+    this.#stragglingMethods = new Set(
+      this.#stragglers.flatMap(({ running, type }) => (running ? `${type.name}.${running.name}` : [])),
+    )
+
+    if (this.#stopping.size === 0) {
+      if (!isStandingIn && this.#host.activations.every(({ isAtRest }) => isAtRest)) return this.#release()
+      this.#rounds++
+    } else if (sweptAt !== undefined && now - sweptAt < SWEEP_INTERVAL_MS) return
+
+    const hasDrainJustEnded = this.#phase === 'stopping' && sweptAt === undefined
+    this.#sweptAt = now
+    this.#start(this.#host.visitAll((activation) => activation.isAtRest || this.#stop(activation, hasDrainJustEnded)))
+  }
+
+  /**
+   * Stops an actor. Its queued calls move to a successor. If there is none, they run first, unless the drain has just
+   * run out of time.
+   */
+  #stop(activation: Activation, hasDrainJustEnded: boolean): void {
+    const isKnown = this.#stopping.has(activation)
+    this.#stopping.add(activation)
+    if (hasDrainJustEnded) this.#stragglers.push(activation)
+
+    const runsQueue = !hasDrainJustEnded && !this.#environment.hasSuccessor(activation.type.name)
+    if (!runsQueue || activation.mailbox.length === 0) activation.stop()
+    else if (!isKnown) void activation.stopAfterQueued(() => true)
+  }
+
+  #release(): void {
+    this.#enter('left')
+    this.#start(this.#host.evictAll().then(this.#environment.releaseLock))
+  }
+
+  #start(operation: Promise<void>): void {
+    this.#operation = operation.then(() => {
+      this.#operation = undefined
+    })
+  }
+
+  #reportUnfinishedTurns(): void {
+    for (const { address, record, running } of this.#host.activations) {
+      if (running !== undefined) this.cutShort(`${running.label}() was still running`, address)
+      else if (record?.isCommitted === false) this.cutShort('the store did not confirm the last commit', address)
+    }
+  }
+}

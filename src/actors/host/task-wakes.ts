@@ -1,0 +1,51 @@
+import { pollingClock } from '../../base/clock.ts'
+import { Alarms } from './alarms.ts'
+import type { ActorHost } from './host.ts'
+
+/** While a task is due and another host has its actor, a host checks at least this often whether the actor is free. */
+const MAX_WAKE_DELAY_MS = 15_000
+
+/** Starts the actors whose tasks are due. A live actor has its own timer. */
+export class TaskWakes {
+  readonly #host: ActorHost
+  readonly #isResponsible: (address: string) => boolean
+  /** By class. */
+  readonly #alarms = new Map<unknown, Alarms>()
+
+  constructor(host: ActorHost, isResponsible: (address: string) => boolean) {
+    this.#host = host
+    this.#isResponsible = isResponsible
+  }
+
+  /** Returns a new follower for the wake times of a class. */
+  follow(className: string): Alarms {
+    const { clock, wallClock } = this.#host.environment
+    const alarms = new Alarms({
+      clock: pollingClock(clock),
+      wallClock,
+      maxRetryDelayMs: MAX_WAKE_DELAY_MS,
+      isResponsible: (address) => this.#host.isRunning(address) || this.#isResponsible(address),
+      onChange: (address, time) => this.#wakeTimeChanged(address, time),
+      wake: (address) => this.#host.wakeTasks(address),
+    })
+    this.#alarms.set(className, alarms)
+    return alarms
+  }
+
+  /** The host that has left a group may have been running tasks. */
+  hostLeft(group: unknown): void {
+    this.#alarms.get(group)?.retryNow()
+  }
+
+  /** The actors of a lost host are free now. */
+  lockEnded(): void {
+    for (const alarms of this.#alarms.values()) alarms.retryNow()
+  }
+
+  /** Clears the problems of an actor that does not run here. Its wake time is the only sign that its tasks have run. */
+  #wakeTimeChanged(address: string, time: unknown): void {
+    if (this.#host.isRunning(address)) return
+    this.#host.problems.tasks.endedBefore(address, typeof time === 'number' ? time : Number.POSITIVE_INFINITY)
+    this.#host.problems.tasks.unknown(address)
+  }
+}

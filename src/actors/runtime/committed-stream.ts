@@ -1,0 +1,130 @@
+import { Callbacks } from '../../base/events.ts'
+import { until } from '../../base/wait.ts'
+import { encodeCallValue } from '../../calls/protocol/call-values.ts'
+import { openSource } from '../../calls/streams/streams.ts'
+import type { EncodedTerm } from '../../erlang/term/encoder.ts'
+import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
+import type { ActorRecord } from '../records/record.ts'
+
+/** Limits on the items that wait for one commit. */
+const MAX_BUFFERED_ITEMS = 10_000
+const MAX_BUFFERED_BYTES = 4 * 1024 * 1024
+
+const DONE: IteratorResult<unknown> = { done: true, value: undefined }
+
+/** An item or, without one, the end of the source. */
+interface Step {
+  readonly item?: EncodedTerm
+  readonly failure?: { readonly error: unknown }
+  isCommitted?: boolean
+}
+
+/**
+ * The stream that an actor's method has returned. Like a reply, each item waits for the commits that it may depend on.
+ * Meanwhile the source is read further, because one item per commit would fall behind a busy actor. The stream fails
+ * when the actor stops, even while its source is waiting.
+ */
+export class CommittedStream implements AsyncIterableIterator<unknown> {
+  readonly #reader: ReturnType<typeof openSource>
+  readonly #record: ActorRecord
+  readonly #signal: AbortSignal
+  readonly #types: TypeRegistry | undefined
+  readonly #commits = new Callbacks<[]>()
+  readonly #steps: Step[] = []
+  #bytes = 0
+  #source: 'idle' | 'reading' | 'ended' = 'idle'
+  #isAwaited = false
+  /** Undefined once the stream is closed. */
+  #onClose: (() => void) | undefined
+
+  /** @param signal aborts when the actor stops */
+  constructor(
+    source: AsyncIterable<unknown>,
+    record: ActorRecord,
+    signal: AbortSignal,
+    onClose: () => void,
+    types?: TypeRegistry,
+  ) {
+    this.#types = types
+    this.#reader = openSource(source)
+    this.#record = record
+    this.#signal = signal
+    this.#onClose = onClose
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this
+  }
+
+  async next(): Promise<IteratorResult<unknown>> {
+    if (!this.#isReady) {
+      this.#isAwaited = true
+      void this.#readAhead()
+      try {
+        await until(
+          () => this.#isReady,
+          (check) => this.#commits.add(check),
+          this.#signal,
+        )
+      } catch (error) {
+        // After a graceful stop, the last commit still releases its items.
+        if (this.#steps.length === 0 || !(await this.#record.flush())) throw error
+      } finally {
+        this.#isAwaited = false
+      }
+    }
+
+    const { item, failure } = this.#steps.shift() ?? {}
+    if (failure !== undefined) throw failure.error
+    if (item === undefined) return this.#close()
+    this.#bytes -= item.bytes.length
+    return { value: item }
+  }
+
+  /** The call's scope calls this, even after an error, and waits for the source to clean up. */
+  async return(): Promise<IteratorResult<unknown>> {
+    const closed = this.#reader.close()
+    this.#close()
+    await closed
+    return DONE
+  }
+
+  get #isReady(): boolean {
+    return this.#onClose === undefined || this.#steps[0]?.isCommitted === true
+  }
+
+  #close(): IteratorResult<unknown> {
+    this.#onClose?.()
+    this.#onClose = undefined
+    this.#steps.length = 0
+    this.#commits.call()
+    return DONE
+  }
+
+  async #readAhead(): Promise<void> {
+    while (this.#source === 'idle' && this.#isAwaited && !this.#isReady && !this.#signal.aborted) {
+      if (this.#steps.length >= MAX_BUFFERED_ITEMS || this.#bytes >= MAX_BUFFERED_BYTES) return
+      this.#source = 'reading'
+      try {
+        const { done, value } = await this.#reader.next()
+        this.#add(done === true ? {} : { item: encodeCallValue(value, this.#types) })
+      } catch (error) {
+        this.#add({ failure: { error } })
+      }
+    }
+  }
+
+  #add(step: Step): void {
+    // A source that ends because the actor has stopped must not look complete.
+    if (this.#signal.aborted) return
+    const committed = (): void => {
+      step.isCommitted = true
+      this.#commits.call()
+    }
+
+    this.#source = step.item === undefined ? 'ended' : 'idle'
+    this.#bytes += step.item?.bytes.length ?? 0
+    this.#steps.push(step)
+    this.#record.afterCommit({ committed, abandoned: () => {} })
+  }
+}

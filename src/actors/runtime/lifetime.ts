@@ -1,0 +1,69 @@
+import { bindContext, withoutContext } from '../../base/async-context.ts'
+import { Callbacks } from '../../base/events.ts'
+import { until } from '../../base/wait.ts'
+import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
+import type { ActorRecord } from '../records/record.ts'
+import { CommittedStream } from './committed-stream.ts'
+import type { HostPhase } from './host-phase.ts'
+import { stoppedError } from './turn.ts'
+
+/** The parts of a `BackgroundWork` that its actor uses. */
+interface Work {
+  readonly requestedIn: HostPhase
+  readonly isStarted: boolean
+  cutShort(cause: string): void
+}
+
+/** The work that an actor does between its turns: background functions and streams. Most actors have none. */
+export class ActorLifetime {
+  /** Called after each turn that changed the state, and when the actor stops. */
+  readonly changes = new Callbacks<[]>()
+  /** The background work that is running or waits for a commit. */
+  readonly backgroundWork = new Set<Work>()
+  readonly #address: string
+  readonly #stopping = new AbortController()
+  #streams = 0
+
+  constructor(address: string) {
+    this.#address = address
+  }
+
+  get signal(): AbortSignal {
+    return this.#stopping.signal
+  }
+
+  /** Whether background work or a stream keeps the actor alive. */
+  get keepsAlive(): boolean {
+    return this.backgroundWork.size > 0 || this.#streams > 0
+  }
+
+  stop(): void {
+    if (this.signal.aborted) return
+    withoutContext(() => this.#stopping.abort(stoppedError(this.#address)))
+    this.changes.call()
+  }
+
+  /** Called when no further commit will be confirmed. */
+  end(): void {
+    this.stop()
+    for (const work of this.backgroundWork) {
+      if (!work.isStarted) work.cutShort('the actor stopped before its commit was confirmed')
+    }
+  }
+
+  /** See `Actor.waitForState`. */
+  async waitFor(condition: () => boolean, signal: AbortSignal | undefined): Promise<void> {
+    const isOver = (): boolean => {
+      this.signal.throwIfAborted()
+      return condition()
+    }
+    await until(bindContext(isOver), (check) => this.changes.add(check), signal ?? this.signal)
+  }
+
+  /** Wraps the stream that a method has returned. The actor stays alive while the stream is open. */
+  guardStream(source: AsyncIterable<unknown>, record: ActorRecord, types?: TypeRegistry): AsyncIterable<unknown> {
+    const stream = new CommittedStream(source, record, this.signal, () => this.#streams--, types)
+    this.#streams++
+    return stream
+  }
+}

@@ -1,0 +1,288 @@
+import { errorOrigin } from '../../base/error-origin.ts'
+import { errorMessageWithName } from '../../base/errors.ts'
+import { FailureStreak } from '../../base/failure-streak.ts'
+import { getOrAdd, setLatest } from '../../base/maps.ts'
+import { describeError, isRegisteredError } from '../../calls/protocol/errors.ts'
+import { OVERLOAD_LOG_INTERVAL_MS, OVERLOAD_TTL_MS } from '../../calls/provider/limiter.ts'
+import { FAILING_STARTS, recordFailedStart } from '../../store/stalled-work.ts'
+import { splitAddress } from '../protocol/wire.ts'
+import type { HostEnvironment } from './environment.ts'
+import { TaskProblems } from './task-problems.ts'
+import { EXCLUSIVE, type Turn } from './turn.ts'
+
+const STUCK_ACTOR = 'stuck-actor'
+const FAILING_ACTOR_START = 'failing-actor-start'
+const FAILING_ALARM = 'failing-alarm'
+
+/** A problem that repeats, such as a failing alarm handler, is logged once per class in this time. */
+const LOG_INTERVAL_MS = 1000
+const OLD_HOST_LOG_INTERVAL_MS = 60_000
+const MIN_REPORTED_ALARM_FAILURES = 3
+/** Covers the longest backoff between two attempts, 60 s, plus an attempt that fails slowly. */
+const FAILING_ALARM_TTL_MS = 120_000
+const MAX_FAILING_ALARMS = 1000
+
+/** An actor is overloaded if this many calls are queued, and the first of them has waited this long. */
+const BACKLOG = { calls: 10, waitMs: 2000 }
+const BACKLOG_REPORT_INTERVAL_MS = 1000
+const OVERLOAD_ADVICE = 'Spread the work over more ids, or move slow work to runInBackground().'
+
+interface QueueingActor {
+  readonly address: string
+  readonly running: Turn | undefined
+  readonly mailbox: readonly Turn[]
+}
+
+/** A host, as the parts of an activation see it. */
+export interface ReportingHost {
+  readonly environment: HostEnvironment
+  readonly problems: ActorProblems
+}
+
+/** Tells the operator about a host's actors, through the log and through conditions. */
+export class ActorProblems {
+  readonly tasks: TaskProblems
+  readonly #environment: HostEnvironment
+  /** By class and kind of problem. */
+  readonly #loggedAt = new Map<string, number>()
+  readonly #backlogReportedAt = new WeakMap<QueueingActor, number>()
+  /** By class and hook. */
+  readonly #hookFailures = new Map<string, FailureStreak>()
+  /** Errors of `runExclusive`, which are likely to fail the work that awaits it too. */
+  readonly #exclusiveErrors = new WeakSet<object>()
+  /** When each alarm first failed, by address. */
+  readonly #firstFailedAt = new Map<string, number>()
+
+  constructor(environment: HostEnvironment) {
+    this.#environment = environment
+    this.tasks = new TaskProblems(environment)
+  }
+
+  failed(address: string, what: string, error: unknown): void {
+    // Closing a node fails the calls and reads of all running code, which says nothing about that code.
+    if (this.#environment.node.closed) return
+    if (typeof error === 'object' && error !== null) {
+      if (what === EXCLUSIVE) this.#exclusiveErrors.add(error)
+      else if (this.#exclusiveErrors.delete(error)) return
+    }
+    const kind = `${what} ${errorOrigin(error)}`
+    this.#log('error', address, kind, LOG_INTERVAL_MS, `${what} failed: ${errorMessageWithName(error)}`, { err: error })
+  }
+
+  /** Reports background work that a committed turn has queued, and that has not finished. */
+  workLost(address: string, work: string, outcome: string): void {
+    this.#log('warn', address, work, LOG_INTERVAL_MS, `${work} ${outcome}`)
+  }
+
+  /** Reports a mistake in a class's code, once for each `kind`. */
+  warnOnce({ address }: { readonly address: string }, kind: string, message: string): void {
+    this.#log('warn', address, kind, Number.POSITIVE_INFINITY, message)
+  }
+
+  /** Reports a class whose starts all fail or, while other ids start, the actors that cannot. */
+  started(address: string, failure: { readonly error: unknown } | undefined): void {
+    const {
+      node: { conditions },
+      types,
+    } = this.#environment
+    const [whole, one] = [`actor class ${splitAddress(address)[0]}`, `actor ${address}`]
+
+    if (failure === undefined || isRegisteredError(describeError(failure.error, {}, types))) {
+      conditions.clear(FAILING_STARTS, whole)
+      conditions.clear(FAILING_ACTOR_START, one)
+    } else if (recordFailedStart(conditions, whole, failure.error)) conditions.clear(FAILING_ACTOR_START, one)
+    else recordFailedStart(conditions, one, failure.error, FAILING_ACTOR_START)
+  }
+
+  /** Called periodically while a turn is stuck. */
+  stuck(address: string, turn: Turn, reason: string): void {
+    if (turn.state !== 'stuck') this.#log('warn', address, `stuck ${turn.label}`, LOG_INTERVAL_MS, reason)
+    this.#environment.node.conditions.report({
+      kind: STUCK_ACTOR,
+      subject: address,
+      message: `actor ${address} is stuck in ${turn.label}()`,
+      reason,
+      advice: 'Move slow work to runInBackground(), or set `turnTimeout`. node.stopActor() frees the actor now.',
+      age: this.#environment.clock.now() - turn.startedAt,
+      after: 0,
+    })
+  }
+
+  unstuck(address: string): void {
+    this.#environment.node.conditions.clear(STUCK_ACTOR, address)
+  }
+
+  /** Called for each call that is rejected. */
+  overloaded(address: string, reason: string): void {
+    this.#log('warn', address, 'overload', OVERLOAD_LOG_INTERVAL_MS, `${reason}, so it rejects calls`)
+    this.#environment.node.conditions.report({
+      kind: 'overloaded-actor',
+      subject: address,
+      message: `actor ${address} is overloaded and rejects calls`,
+      advice: OVERLOAD_ADVICE,
+      ttl: OVERLOAD_TTL_MS,
+    })
+  }
+
+  /** Reports an actor whose calls keep arriving faster than it finishes them. Called before a turn joins the mailbox. */
+  admitted(actor: QueueingActor, turn: Turn): void {
+    const { address, mailbox, running } = actor
+    if (mailbox.length < BACKLOG.calls) return
+
+    const { clock, node } = this.#environment
+    const now = clock.now()
+    turn.queuedAt = now
+    const waitedMs = now - (mailbox[0]?.queuedAt ?? now)
+    // If one turn explains the wait, the actor is stuck rather than overloaded.
+    if (waitedMs < BACKLOG.waitMs || running === undefined || now - running.startedAt > waitedMs / 2) return
+    if (now - (this.#backlogReportedAt.get(actor) ?? Number.NEGATIVE_INFINITY) < BACKLOG_REPORT_INTERVAL_MS) return
+
+    this.#backlogReportedAt.set(actor, now)
+    node.conditions.report({
+      kind: 'backlogged-actor',
+      about: [address, address.slice(0, address.indexOf(':'))],
+      subject: address,
+      message: `actor ${address} is overloaded`,
+      reason: `${mailbox.length} calls are queued, and wait ${Math.round(waitedMs / 1000)} s`,
+      advice: `An actor runs one call at a time. ${OVERLOAD_ADVICE}`,
+      ttl: OVERLOAD_TTL_MS,
+    })
+  }
+
+  /** Follows the turn of a connection hook, to report a hook that fails in all actors of its class. */
+  watchHook(address: string, hook: string, turn: Turn): void {
+    turn.addEffect({
+      keep: () => {
+        if (this.#hookFailures.size > 0) this.#hookFailures.get(hookLabel(address, hook))?.end()
+        return false
+      },
+      rollBack: () => this.#hookFailed(hookLabel(address, hook), hook, turn.outcome),
+    })
+  }
+
+  #hookFailed(subject: string, hook: string, error: unknown): void {
+    const { clock, node, types } = this.#environment
+    // Throwing from onConnect() is how an actor turns a client away, so only programming errors count there.
+    const isBug = error instanceof TypeError || error instanceof ReferenceError
+    if ((hook === 'onConnect' && !isBug) || isRegisteredError(describeError(error, {}, types))) return
+
+    const message = `${subject} fails every time`
+    const advice = 'Fix the error that the hook throws. The stack trace is in the node log.'
+    const create = () => new FailureStreak(node.conditions, { kind: 'failing-hook', subject, message, advice })
+    getOrAdd(this.#hookFailures, subject, create).failed(error, clock.now())
+  }
+
+  alarmFailed(address: string, attempt: number, error: unknown): void {
+    const age = this.#failingFor(address, attempt)
+    if (attempt < MIN_REPORTED_ALARM_FAILURES) return
+    this.#environment.node.conditions.report({
+      kind: FAILING_ALARM,
+      subject: address,
+      message: `the alarm of actor ${address} keeps failing`,
+      reason: `attempt ${attempt}`,
+      error,
+      advice: 'Fix the error that onAlarm() throws. The stack trace is in the node log.',
+      age,
+      after: 0,
+      ttl: FAILING_ALARM_TTL_MS,
+    })
+  }
+
+  alarmCrashed(address: string, crashes: number, delayMs: number): void {
+    this.crashed(address, 'onAlarm()', delayMs)
+    this.#environment.node.conditions.report({
+      kind: FAILING_ALARM,
+      subject: address,
+      message: `the alarm of actor ${address} may be crashing its hosts`,
+      reason: `${crashes} hosts were lost while it was due`,
+      advice: 'Find out why those processes exited or froze. Fix onAlarm(), or cancel the alarm.',
+      after: 0,
+      ttl: delayMs + FAILING_ALARM_TTL_MS,
+    })
+  }
+
+  alarmPostponed(actor: { readonly address: string }): void {
+    const message = 'onStart() postponed an alarm that was due. If it does so at each start, onAlarm() never runs'
+    this.warnOnce(actor, 'postponed', `${message}. Set the alarm there only if this.alarm is null`)
+  }
+
+  taskPostponed(actor: { readonly address: string }, name: string): void {
+    const message = `onStart() replaced a task ${name} that was due. If it does so at each start, the task never runs`
+    this.warnOnce(
+      actor,
+      `postponed ${name}`,
+      `${message}. Note in the state that it is scheduled, and check that first`,
+    )
+  }
+
+  tasksWait(address: string, host: string): void {
+    const message = `its tasks are due, but it is live on ${host}, whose version of Tsunagi cannot run them`
+    this.#log('warn', address, 'old host', OLD_HOST_LOG_INTERVAL_MS, `${message}. Upgrade that host to 0.6.0 or later`)
+  }
+
+  usedAfterStop(actor: { readonly address: string }): void {
+    const message = 'runExclusive() was called after this instance had stopped or moved, so its function did not run'
+    this.warnOnce(actor, 'stopped', `${message}. Clear timers when this.signal aborts, and use a task for a long delay`)
+  }
+
+  alarmRecovered(address: string): void {
+    this.#firstFailedAt.delete(address)
+    this.#environment.node.conditions.clear(FAILING_ALARM, address)
+  }
+
+  deleted(address: string): void {
+    this.tasks.endedBefore(address, Number.POSITIVE_INFINITY)
+    this.tasks.unknown(address)
+  }
+
+  crashed(address: string, what: string, delayMs: number): void {
+    const message = `${what} may crash its process: its host was lost while it ran, and not for the first time`
+    const outlook = `The next attempt is in ${Math.round(delayMs / 1000)} s`
+    this.#log('error', address, `crash ${what}`, LOG_INTERVAL_MS, `${message}. ${outlook}`)
+  }
+
+  taskIgnored(actor: { readonly address: string }, name: string): void {
+    const message = `a run of task ${name} scheduled its own key after it was replaced or canceled, which has no effect`
+    this.warnOnce(actor, `ignored ${name}`, `${message}. Check signal.aborted first`)
+  }
+
+  taskUnknown(address: string, name: string): void {
+    const message = `the class defines no task ${name} on any host, so the task waits`
+    const advice = 'To discard such tasks, define it with an empty function'
+    this.#log('warn', address, `unknown ${name}`, OLD_HOST_LOG_INTERVAL_MS, `${message}. ${advice}`)
+  }
+
+  /** Records a failure, and returns the time since the first one. */
+  #failingFor(subject: string, attempt: number): number {
+    const now = this.#environment.clock.now()
+    const firstAt = attempt === 1 ? now : (this.#firstFailedAt.get(subject) ?? now)
+    setLatest(this.#firstFailedAt, subject, firstAt, MAX_FAILING_ALARMS)
+    return now - firstAt
+  }
+
+  storageMerged(address: string): void {
+    const message =
+      'it ran on both sides of a partition, so its storage may combine keys of both and not match its state'
+    this.#log(
+      'warn',
+      address,
+      'merge',
+      LOG_INTERVAL_MS,
+      `${message}. To prevent this, use \`members\`, PostgreSQL or Redis`,
+    )
+  }
+
+  #log(level: 'warn' | 'error', address: string, kind: string, intervalMs: number, message: string, data = {}): void {
+    const { clock, logger } = this.#environment
+    const [className, id] = splitAddress(address)
+    const key = `${className} ${level} ${kind}`
+    if (clock.now() - (this.#loggedAt.get(key) ?? Number.NEGATIVE_INFINITY) < intervalMs) return
+
+    this.#loggedAt.set(key, clock.now())
+    logger[level]({ ...data, actor: className, id }, `actor ${address}: ${message}`)
+  }
+}
+
+function hookLabel(address: string, hook: string): string {
+  return `${splitAddress(address)[0]}.${hook}()`
+}
