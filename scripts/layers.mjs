@@ -149,7 +149,7 @@ const overrides = [
   override(
     ['web/src/**'],
     {
-      group: ['../**/src/**', '!../**/src/observe/view.ts', '!../**/src/observe/observatory.ts'],
+      group: ['../**/src/**', '!../**/src/observe/schema/view.ts', '!../**/src/observe/schema/observatory.ts'],
       message: "The dashboard page may import only the server's types in view.ts and observatory.ts.",
     },
     onlyPackages('the dashboard page', ['preact', 'uplot', 'd3-force'], []),

@@ -1,7 +1,7 @@
-import { beamNames } from '../observe/beam-node.ts'
-import type { PubSubReport, StoreReport } from '../observe/report/report.ts'
-import type { ReportRequest } from '../observe/report/requests.ts'
-import { ObserveRequestError, requestReport } from '../observe/report-client.ts'
+import { beamNames } from '../observe/model/beam-node.ts'
+import { ObserveRequestError, requestReport } from '../observe/model/report-client.ts'
+import type { PubSubReport, StoreReport } from '../observe/schema/report.ts'
+import type { ReportRequest } from '../observe/schema/requests.ts'
 import type { TsunagiNode } from '../start/tsunagi.ts'
 
 /** The named resources on a node that commands can refer to. */

@@ -1,6 +1,6 @@
 import type { LocalNode } from '../node/local-node.ts'
-import type { StoreReport } from '../observe/report/report.ts'
-import { requestPage } from '../observe/report-client.ts'
+import { requestPage } from '../observe/model/report-client.ts'
+import type { StoreReport } from '../observe/schema/report.ts'
 import { type CliNodeOptions, withCliNode } from './cli-node.ts'
 import { fetchReports, requestOptions } from './nodes.ts'
 import { columns, report, warn } from './output.ts'

@@ -1,6 +1,6 @@
 import { printable } from '../base/terminal-text.ts'
-import type { Observatory } from '../observe/observatory.ts'
-import type { Busiest, LinkView, NodeView, ResponseView } from '../observe/view.ts'
+import type { Observatory } from '../observe/schema/observatory.ts'
+import type { Busiest, LinkView, NodeView, ResponseView } from '../observe/schema/view.ts'
 import type { SORT_COLUMNS } from './choices.ts'
 import { type Paint, truncateToWidth, wrap } from './output.ts'
 

@@ -1,9 +1,9 @@
 import { isCliNode } from '../base/node-name.ts'
 import { wallClock } from '../base/timers.ts'
-import { formatList } from '../observe/finding.ts'
-import type { Observatory } from '../observe/observatory.ts'
+import { formatList } from '../observe/problems/finding.ts'
 import { declinesToReport, findWitnesses, type Relay } from '../observe/relayed-problems.ts'
-import type { LinkView, NodeView, Problem, ProblemKind } from '../observe/view.ts'
+import type { Observatory } from '../observe/schema/observatory.ts'
+import type { LinkView, NodeView, Problem, ProblemKind } from '../observe/schema/view.ts'
 
 /** A problem of the cluster, or a gap in what the command could check. */
 export interface StatusProblem extends Omit<Problem, 'kind'> {

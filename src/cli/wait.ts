@@ -2,8 +2,8 @@
 import { systemClock } from '../base/clock.ts'
 import { hasCode } from '../base/errors.ts'
 import { pause as pauseOn, until, withTimeout } from '../base/wait.ts'
-import type { Observatory } from '../observe/observatory.ts'
-import type { SectionName } from '../observe/view.ts'
+import type { Observatory } from '../observe/schema/observatory.ts'
+import type { SectionName } from '../observe/schema/view.ts'
 
 const TERMINATION_SIGNALS = ['SIGINT', 'SIGTERM'] as const
 

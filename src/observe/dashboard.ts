@@ -8,8 +8,8 @@ import {
   resolveDashboardOptions,
   resolveMountOptions,
 } from './http/dashboard-options.ts'
-import type { Observatory } from './observatory.ts'
 import type { ObservedNode } from './report/observed-node.ts'
+import type { Observatory } from './schema/observatory.ts'
 
 /**
  * Opens a dashboard of the whole cluster with its own server, as `startNode({ dashboard })` does. It closes with the

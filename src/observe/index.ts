@@ -6,12 +6,14 @@ export type {
   TracedCall,
   Tracing,
 } from '../erlang/process/call-trace.ts'
-export type { ActorClassView, ActorHostView, ActorLoad, ActorsView, SlowActorView } from './actors-view.ts'
-export type { CallLoad, CallsView, ModuleView, ResponseView } from './calls-view.ts'
 export { type ObservatoryOptions, openObservatory } from './cluster-observatory.ts'
 export { mountDashboard, openDashboard } from './dashboard.ts'
 export type { Dashboard, MountedDashboard } from './http/dashboard.ts'
 export type { DashboardAccess, DashboardOptions, MountOptions, OpenEndpoint } from './http/dashboard-options.ts'
+export { type OpenTelemetryOptions, openTelemetry } from './open-telemetry.ts'
+export type { ObservedNode } from './report/observed-node.ts'
+export type { ActorClassView, ActorHostView, ActorLoad, ActorsView, SlowActorView } from './schema/actors-view.ts'
+export type { CallLoad, CallsView, ModuleView, ResponseView } from './schema/calls-view.ts'
 export type {
   Action,
   ActionResult,
@@ -27,9 +29,7 @@ export type {
   SupervisorView,
   TailMessage,
   Update,
-} from './observatory.ts'
-export { type OpenTelemetryOptions, openTelemetry } from './open-telemetry.ts'
-export type { ObservedNode } from './report/observed-node.ts'
+} from './schema/observatory.ts'
 export type {
   Busiest,
   CertificateView,
@@ -79,4 +79,4 @@ export type {
   Traffic,
   Verdict,
   View,
-} from './view.ts'
+} from './schema/view.ts'

@@ -2,12 +2,12 @@
 import { until, withTimeout } from '../base/wait.ts'
 import { internalsOf } from '../node/internals.ts'
 import { openObservatory } from './cluster-observatory.ts'
-import { NOT_OBSERVABLE } from './node-poller.ts'
-import { PROBLEM_DEFINITIONS, type ProblemKind } from './problem-kinds.ts'
+import { NOT_OBSERVABLE } from './model/node-poller.ts'
+import { parseResponse, sendRequest } from './model/report-client.ts'
 import type { ObservedNode } from './report/observed-node.ts'
-import { parseResponse, sendRequest } from './report-client.ts'
-import { choice, count, date, fields, flag, list, maybe, text } from './shape.ts'
-import type { NodeView, Problem } from './view.ts'
+import { PROBLEM_DEFINITIONS, type ProblemKind } from './schema/problem-kinds.ts'
+import { choice, count, date, fields, flag, list, maybe, text } from './schema/shape.ts'
+import type { NodeView, Problem } from './schema/view.ts'
 
 /** Long enough to confirm a sampled problem. */
 const SETTLE_TIMEOUT_MS = 8000

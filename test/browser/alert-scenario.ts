@@ -1,7 +1,7 @@
 import { fileURLToPath } from 'node:url'
 import type { Browser } from 'playwright-core'
 import { expect } from 'vitest'
-import type { Overview, Verdict } from '../../src/observe/view.ts'
+import type { Overview, Verdict } from '../../src/observe/schema/view.ts'
 import type { StartOptions } from '../../src/start/tsunagi.ts'
 import { Home, launch, outcome } from '../cli/support.ts'
 import { startNodeProcess } from '../support/child.ts'

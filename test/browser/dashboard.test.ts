@@ -1,7 +1,7 @@
 /** @module-tag long */
 import type { Browser, Locator } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import type { TimelineView } from '../../src/observe/view.ts'
+import type { TimelineView } from '../../src/observe/schema/view.ts'
 import { hostRelease } from '../support/releases.ts'
 import { describeSkipped, describeTools } from '../support/tools.ts'
 import { DashboardCluster } from './dashboard-cluster.ts'

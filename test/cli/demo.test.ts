@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { createServer } from 'node:net'
 import { describe, expect, it } from 'vitest'
-import type { NodesView } from '../../src/observe/view.ts'
+import type { NodesView } from '../../src/observe/schema/view.ts'
 import { hasTool } from '../support/tools.ts'
 import { Home, launch, runCommand } from './support.ts'
 

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, it, onTestFinished } from 'vitest'
 import type { TsunagiNode } from '../../src/index.ts'
 import { UNRESPONSIVE_AFTER_MS } from '../../src/observe/report/meters.ts'
-import { REPORT_LIMITS } from '../../src/observe/report/report.ts'
+import { REPORT_LIMITS } from '../../src/observe/schema/report.ts'
 import { Cluster } from '../support/cluster.ts'
 import { launch, runCommand } from './support.ts'
 

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest'
-import { PROBLEM_DEFINITIONS } from '../../src/observe/problem-kinds.ts'
+import { PROBLEM_DEFINITIONS } from '../../src/observe/schema/problem-kinds.ts'
 import { read } from './pages.ts'
 
 it('docs/metrics.md describes every kind of problem, and no other', () => {

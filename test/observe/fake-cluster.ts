@@ -1,6 +1,6 @@
-import { ClusterModel, OddPairDetector } from '../../src/observe/cluster-model.ts'
-import { reportShape } from '../../src/observe/report/report.ts'
-import { VerdictWriter } from '../../src/observe/verdict.ts'
+import { ClusterModel, OddPairDetector } from '../../src/observe/model/cluster-model.ts'
+import { VerdictWriter } from '../../src/observe/problems/verdict.ts'
+import { reportShape } from '../../src/observe/schema/report.ts'
 import { type LinkOverrides, makeReport } from './fake-report.ts'
 
 /** A fake cluster built from node reports, which list each node's connected peers and the states of its other peers. */

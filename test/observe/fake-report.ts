@@ -1,4 +1,4 @@
-import type { LinkReport, Report } from '../../src/observe/report/report.ts'
+import type { LinkReport, Report } from '../../src/observe/schema/report.ts'
 
 /** Fields of a link that differ from the defaults. */
 export type LinkOverrides = Partial<LinkReport> & { readonly to: string }

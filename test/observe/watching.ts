@@ -1,5 +1,5 @@
-import type { Observatory, Update } from '../../src/observe/observatory.ts'
-import type { SectionName } from '../../src/observe/view.ts'
+import type { Observatory, Update } from '../../src/observe/schema/observatory.ts'
+import type { SectionName } from '../../src/observe/schema/view.ts'
 
 /** Resolves with the result of `look` as soon as it returns one. */
 export async function shows<T>(

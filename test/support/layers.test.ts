@@ -180,8 +180,8 @@ describe('the layer rules', () => {
     expect(
       forbidden({
         'web/src/panels/planted.tsx': [
-          "import type { View } from '../../../src/observe/view.ts'",
-          "import type { Action } from '../../../src/observe/observatory.ts'",
+          "import type { View } from '../../../src/observe/schema/view.ts'",
+          "import type { Action } from '../../../src/observe/schema/observatory.ts'",
           "import '../feed/feed.ts'",
           "import 'preact/hooks'",
           "import type { Dashboard } from '../../../src/observe/http/dashboard.ts'",

@@ -1,4 +1,4 @@
-import type { ActorClassView, ActorsView } from '../../src/observe/view.ts'
+import type { ActorClassView, ActorsView } from '../../src/observe/schema/view.ts'
 
 /** Rooms and carts on the given hosts. `id` is the id of one of the slow actors. */
 export function fakeActors(hosts: readonly string[], id: string): ActorsView {

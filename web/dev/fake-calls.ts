@@ -1,4 +1,4 @@
-import type { CallsView, ModuleView, ResponseView } from '../../src/observe/view.ts'
+import type { CallsView, ModuleView, ResponseView } from '../../src/observe/schema/view.ts'
 
 /** The slowest target comes first. */
 export const FAKE_RESPONSES: readonly ResponseView[] = [

@@ -7,7 +7,7 @@ import type {
   TimelineEvent,
   Traffic,
   View,
-} from '../../src/observe/view.ts'
+} from '../../src/observe/schema/view.ts'
 import { fakeActors } from './fake-actors.ts'
 import { FAKE_RESPONSES, fakeCalls } from './fake-calls.ts'
 import { NAMES, SCENES, type Scene } from './scenes.ts'

@@ -1,4 +1,4 @@
-import type { Problem, ProblemKind } from '../../src/observe/view.ts'
+import type { Problem, ProblemKind } from '../../src/observe/schema/view.ts'
 
 /** A scenario for the fake cluster. `npm run web` serves each scenario at a path such as `/in/split/`. */
 export interface Scene {

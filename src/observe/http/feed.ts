@@ -1,8 +1,8 @@
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
-import type { Observatory, Update } from '../observatory.ts'
-import { SECTIONS } from '../sections.ts'
-import type { SectionName, TimelineEvent } from '../view.ts'
+import type { Observatory, Update } from '../schema/observatory.ts'
+import type { SectionName, TimelineEvent } from '../schema/view.ts'
+import { SECTIONS } from '../sections/sections.ts'
 
 /** The delay before a browser reconnects. */
 const RECONNECT_DELAY_MS = 2000

@@ -3,7 +3,7 @@ import type { ConnectError } from '../../erlang/link/errors.ts'
 import type { Atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
-import { count, fields, text } from '../shape.ts'
+import { count, fields, text } from '../schema/shape.ts'
 import { ReplacementTracker } from './replacements.ts'
 
 /** Describes how the last connection to a now disconnected node closed. Times are on the local monotonic clock. */

@@ -1,8 +1,8 @@
 import type { ProcessInfo } from '../../erlang/process/process-info.ts'
 import { internalsOf } from '../../node/internals.ts'
+import { type MailboxReport, REPORT_LIMITS } from '../schema/report.ts'
 import { MAILBOX_BACKLOG_THRESHOLD } from './condition-start-times.ts'
 import type { ObservedNode } from './observed-node.ts'
-import { type MailboxReport, REPORT_LIMITS } from './report.ts'
 
 /** Names a node's long mailboxes and full send queues, for `ConditionStartTimes`. @param top from `node.survey` */
 export function findBacklogs(node: ObservedNode, top: readonly ProcessInfo[]): string[] {

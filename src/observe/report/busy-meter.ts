@@ -1,8 +1,8 @@
 import { internalsOf } from '../../node/internals.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
+import type { ServerReport, TopicRateReport } from '../schema/report.ts'
 import { percentile } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
-import type { ServerReport, TopicRateReport } from './report.ts'
 
 /** The number of recently timed calls per server from which the percentile is computed. */
 const CALL_SAMPLE_SIZE = 200

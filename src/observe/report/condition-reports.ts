@@ -1,6 +1,6 @@
 import type { ActiveCondition, ActiveNotice } from '../../base/conditions.ts'
+import { type ConditionReport, REPORT_LIMITS, truncateReason } from '../schema/report.ts'
 import type { WallTime } from './meters.ts'
-import { type ConditionReport, REPORT_LIMITS, truncateReason } from './report.ts'
 
 /** Converts as many conditions as a report can hold. */
 export function conditionReports(

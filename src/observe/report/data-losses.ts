@@ -1,6 +1,6 @@
 import { conditionDefinition, DATA_LOSS_TTL_MS } from '../../base/condition-kinds.ts'
 import type { ActiveCondition, Conditions } from '../../base/conditions.ts'
-import { count, fields, maybe, text } from '../shape.ts'
+import { count, fields, maybe, text } from '../schema/shape.ts'
 
 /** Reports this close together describe the same loss, which several nodes have noticed. */
 const SAME_LOSS_MS = 1000

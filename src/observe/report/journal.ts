@@ -11,11 +11,11 @@ import type { PubSubEvents } from '../../pubsub/pubsub-reports.ts'
 import { loggableKey } from '../../store/engine/conflict-warnings.ts'
 import type { Store } from '../../store/store.ts'
 import type { StoreEvents } from '../../store/values/store-core.ts'
-import { truncate } from '../shape.ts'
-import type { EventKind, TimelineEvent } from '../view.ts'
+import { type EventReport, truncateReason } from '../schema/report.ts'
+import { truncate } from '../schema/shape.ts'
+import type { EventKind, TimelineEvent } from '../schema/view.ts'
 import { getAbsenceTracker, inferIsRunning } from './absences.ts'
 import type { ObservedNode } from './observed-node.ts'
-import { type EventReport, truncateReason } from './report.ts'
 
 export interface JournalEntry {
   readonly kind: EventKind

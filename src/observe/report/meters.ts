@@ -4,8 +4,8 @@ import { monotonicNow } from '../../base/timers.ts'
 import { atom, tuple } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
-import type { Rtt, Traffic } from '../view.ts'
-import { type LinkReport, type NodeReport, REPORT_LIMITS, type Sample } from './report.ts'
+import { type LinkReport, type NodeReport, REPORT_LIMITS, type Sample } from '../schema/report.ts'
+import type { Rtt, Traffic } from '../schema/view.ts'
 
 /** The interval between metric samples. */
 export const SAMPLE_INTERVAL_MS = 5000

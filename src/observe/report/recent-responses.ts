@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/clock.ts'
 import { CALL_OUTCOMES, type ResponseCounts, type ResponseTimes } from '../../erlang/process/response-times.ts'
-import { truncate } from '../shape.ts'
-import { REPORT_LIMITS, type ResponsesReport } from './report.ts'
+import { REPORT_LIMITS, type ResponsesReport } from '../schema/report.ts'
+import { truncate } from '../schema/shape.ts'
 
 const WINDOW_MS = 60_000
 const BASELINE_INTERVAL_MS = 10_000

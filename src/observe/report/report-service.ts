@@ -47,7 +47,7 @@ export function checkObservable(value: boolean | Observable): Observable | undef
  *
  * | call | reply |
  * |---|---|
- * | `{report, 1, Json}` | `{ok, Json}`: the state of the node, see `report.ts` |
+ * | `{report, 1, Json}` | `{ok, Json}`: the state of the node, see `schema/report.ts` |
  * | `{page, 1, Json}` | `{ok, Json}`: one page of a list, such as the keys of a store |
  * | `{problems, 1, Json}` | `{ok, Json}`: the cluster's problems, as this node sees them |
  * | `{act, 1, Json}` | `{ok, Json}`: the result of an action; only with `observable: { actions: true }` |

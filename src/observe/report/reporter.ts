@@ -16,9 +16,23 @@ import { internalsOf } from '../../node/internals.ts'
 import type { LinkInfo } from '../../node/local-node.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
 import type { Store } from '../../store/store.ts'
-import { truncate } from '../shape.ts'
-import { version } from '../version.ts'
-import type { ProcessView, TopicView } from '../view.ts'
+import {
+  type FailureReport,
+  type LinkReport,
+  type NodeReport,
+  type ProcessesReport,
+  type PubSubReport,
+  REPORT_LIMITS,
+  REPORT_VERSION,
+  type Report,
+  type StoreReport,
+  type TopologyReport,
+  truncateReason,
+  type VitalsReport,
+} from '../schema/report.ts'
+import type { ReportRequest } from '../schema/requests.ts'
+import { truncate } from '../schema/shape.ts'
+import type { ProcessView, TopicView } from '../schema/view.ts'
 import { getAbsenceTracker } from './absences.ts'
 import { findBacklogs, formatPid, isInternalProcess, mailboxReports, shownNames } from './backlogs.ts'
 import { BusyMeter } from './busy-meter.ts'
@@ -36,22 +50,8 @@ import {
   WallTime,
 } from './meters.ts'
 import type { ObservedNode } from './observed-node.ts'
-import {
-  type FailureReport,
-  type LinkReport,
-  type NodeReport,
-  type ProcessesReport,
-  type PubSubReport,
-  REPORT_LIMITS,
-  REPORT_VERSION,
-  type Report,
-  type StoreReport,
-  type TopologyReport,
-  truncateReason,
-  type VitalsReport,
-} from './report.ts'
-import type { ReportRequest } from './requests.ts'
 import type { ResourceUsage } from './resource-usage.ts'
+import { version } from './version.ts'
 import { getVitals, isUnhealthyStore } from './vitals.ts'
 
 /** The node stops recording samples when no report has been requested for this long. */

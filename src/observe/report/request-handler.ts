@@ -14,14 +14,8 @@ import type {
   Page,
   SearchHit,
   SupervisorView,
-} from '../observatory.ts'
-import { type ReportShape, truncate } from '../shape.ts'
-import type { ProcessView, TopicView } from '../view.ts'
-import { formatPid, isInternalProcess, shownNames } from './backlogs.ts'
-import type { WallTime } from './meters.ts'
-import type { ObservedNode } from './observed-node.ts'
-import { MAX_RESPONSE_LENGTH, REPORT_LIMITS, truncateReason } from './report.ts'
-import { getReporter, processReport, type Reporter, topTopics } from './reporter.ts'
+} from '../schema/observatory.ts'
+import { MAX_RESPONSE_LENGTH, REPORT_LIMITS, truncateReason } from '../schema/report.ts'
 import {
   type ActionRequest,
   actionRequest,
@@ -29,7 +23,13 @@ import {
   type PageRequest,
   pageRequest,
   reportRequest,
-} from './requests.ts'
+} from '../schema/requests.ts'
+import { type ReportShape, truncate } from '../schema/shape.ts'
+import type { ProcessView, TopicView } from '../schema/view.ts'
+import { formatPid, isInternalProcess, shownNames } from './backlogs.ts'
+import type { WallTime } from './meters.ts'
+import type { ObservedNode } from './observed-node.ts'
+import { getReporter, processReport, type Reporter, topTopics } from './reporter.ts'
 
 /**
  * Handles a request from a peer. Both the request and the response are JSON strings.

@@ -4,8 +4,8 @@ import { freemem, totalmem } from 'node:os'
 import { dirname, join } from 'node:path'
 import { platform } from 'node:process'
 import { heapLimitBytes, heapUsedBytes } from '../../base/heap.ts'
-import type { Fields } from '../shape.ts'
-import type { supplyFields } from './report.ts'
+import type { supplyFields } from '../schema/report.ts'
+import type { Fields } from '../schema/shape.ts'
 
 /** The usage and limit of a resource (heap, memory or disk), in bytes. */
 export type ResourceUsage = Fields<typeof supplyFields>

@@ -7,8 +7,8 @@ import type {
   PageQuery,
   TailMessage,
   Update,
-} from '../../../src/observe/observatory.ts'
-import type { ChartColumn, SectionName, TimelineEvent, View } from '../../../src/observe/view.ts'
+} from '../../../src/observe/schema/observatory.ts'
+import type { ChartColumn, SectionName, TimelineEvent, View } from '../../../src/observe/schema/view.ts'
 
 /** An observatory with data from the test. It records the requests it receives. */
 export class FakeObservatory implements Observatory {

@@ -1,4 +1,4 @@
-import type { ChartColumn, ChartsView, Metric } from '../../../src/observe/view.ts'
+import type { ChartColumn, ChartsView, Metric } from '../../../src/observe/schema/view.ts'
 
 /** Ten minutes, as on the server. */
 const COLUMNS = 120

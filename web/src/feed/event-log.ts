@@ -1,4 +1,4 @@
-import type { TimelineEvent } from '../../../src/observe/view.ts'
+import type { TimelineEvent } from '../../../src/observe/schema/view.ts'
 
 /** The same limit as on the server. */
 const MAX_EVENTS = 1000

@@ -1,4 +1,4 @@
-import type { ChartColumn, SectionName, TimelineEvent, View } from '../../../src/observe/view.ts'
+import type { ChartColumn, SectionName, TimelineEvent, View } from '../../../src/observe/schema/view.ts'
 import { ChartRings } from './chart-rings.ts'
 import { EventLog } from './event-log.ts'
 import { withRelevantVisibility } from './visibility.ts'

@@ -1,4 +1,4 @@
-import type { Action, ActionResult, PageOf, PageQuery } from '../../../src/observe/observatory.ts'
+import type { Action, ActionResult, PageOf, PageQuery } from '../../../src/observe/schema/observatory.ts'
 
 interface ErrorBody {
   readonly error: { readonly code: string; readonly message: string }

@@ -1,5 +1,5 @@
 import { useEffect, useReducer, useState } from 'preact/hooks'
-import type { TimelineEvent, View } from '../../../src/observe/view.ts'
+import type { TimelineEvent, View } from '../../../src/observe/schema/view.ts'
 import type { ChartRings } from './chart-rings.ts'
 import { type FeedState, feed, type Topic, type WholeSection } from './feed.ts'
 

@@ -1,5 +1,5 @@
 import { useEffect, useState } from 'preact/hooks'
-import type { PageOf, PageQuery } from '../../../src/observe/observatory.ts'
+import type { PageOf, PageQuery } from '../../../src/observe/schema/observatory.ts'
 import { feed } from './feed.ts'
 import { page } from './requests.ts'
 

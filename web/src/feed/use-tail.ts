@@ -1,5 +1,5 @@
 import { useEffect, useReducer, useRef } from 'preact/hooks'
-import type { TailMessage } from '../../../src/observe/observatory.ts'
+import type { TailMessage } from '../../../src/observe/schema/observatory.ts'
 
 /** A message with a unique ID, used as its list key. */
 export interface Line extends TailMessage {

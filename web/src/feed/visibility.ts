@@ -1,4 +1,4 @@
-import type { NodesView } from '../../../src/observe/view.ts'
+import type { NodesView } from '../../../src/observe/schema/view.ts'
 
 /** Only BEAM nodes treat hidden nodes differently, so the page shows no visibility in a cluster without them. */
 export function withRelevantVisibility(section: NodesView): NodesView {

@@ -1,5 +1,5 @@
 import { useEffect, useRef, useState } from 'preact/hooks'
-import type { Level, Overview, Verdict as VerdictView } from '../../../src/observe/view.ts'
+import type { Level, Overview, Verdict as VerdictView } from '../../../src/observe/schema/view.ts'
 import { feed } from '../feed/feed.ts'
 import { useFeedState, useNow, useSection } from '../feed/use-feed.ts'
 import { formatDuration, formatTime, plural, shortName } from '../ui/format.ts'

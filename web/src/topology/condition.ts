@@ -1,4 +1,4 @@
-import type { NodeView, Problem, ProblemKind } from '../../../src/observe/view.ts'
+import type { NodeView, Problem, ProblemKind } from '../../../src/observe/schema/view.ts'
 
 /** A short label for a node's problem. */
 export interface ProblemLabel {

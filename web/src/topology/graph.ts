@@ -1,4 +1,4 @@
-import type { LinkView, NodeView, Problem } from '../../../src/observe/view.ts'
+import type { LinkView, NodeView, Problem } from '../../../src/observe/schema/view.ts'
 import { LABEL_BY_KIND } from './condition.ts'
 
 /** A connection, combined from the reports of both ends. */

@@ -1,4 +1,4 @@
-import type { NodeView } from '../../../src/observe/view.ts'
+import type { NodeView } from '../../../src/observe/schema/view.ts'
 import { plural, shortName } from '../ui/format.ts'
 import { runtimeBadge, runtimeFamily, runtimeText } from '../ui/runtime.tsx'
 import { isUp, type ProblemLabel, stateText } from './condition.ts'

@@ -1,5 +1,5 @@
 import { useEffect, useLayoutEffect, useRef, useState } from 'preact/hooks'
-import type { NodeView } from '../../../src/observe/view.ts'
+import type { NodeView } from '../../../src/observe/schema/view.ts'
 import { formatByteRate, formatMs, orUnknown, plural, shortName } from '../ui/format.ts'
 import type { ProblemLabels } from './condition.ts'
 import { type Edge, edgeWidth, findNeighbors } from './graph.ts'

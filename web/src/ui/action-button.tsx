@@ -1,6 +1,6 @@
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
-import type { Action, ActionResult } from '../../../src/observe/observatory.ts'
+import type { Action, ActionResult } from '../../../src/observe/schema/observatory.ts'
 import { act } from '../feed/requests.ts'
 import { useSection } from '../feed/use-feed.ts'
 import { notify } from '../shell/notices.tsx'

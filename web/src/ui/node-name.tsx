@@ -1,4 +1,4 @@
-import type { NodesView } from '../../../src/observe/view.ts'
+import type { NodesView } from '../../../src/observe/schema/view.ts'
 import { useSection } from '../feed/use-feed.ts'
 import { panelHref } from '../route/route.ts'
 import { hostOf, shortName } from './format.ts'

@@ -1,4 +1,4 @@
-import type { Problem } from '../../../src/observe/view.ts'
+import type { Problem } from '../../../src/observe/schema/view.ts'
 import { panelHref } from '../route/route.ts'
 
 /** Returns the URL of the panel where a problem can be inspected and fixed. */

@@ -1,4 +1,4 @@
-import type { Problem } from '../../../src/observe/view.ts'
+import type { Problem } from '../../../src/observe/schema/view.ts'
 import { useSection } from '../feed/use-feed.ts'
 import { linkify, nodeLinkTargets } from './linked.tsx'
 import { problemHref } from './problem-link.ts'

@@ -1,4 +1,4 @@
-import type { NodeView, Runtime } from '../../../src/observe/view.ts'
+import type { NodeView, Runtime } from '../../../src/observe/schema/view.ts'
 
 /** Tsunagi nodes are drawn as circles, BEAM nodes as hexagons. */
 export function runtimeFamily(runtime: Runtime): 'typescript' | 'beam' | 'unknown' {

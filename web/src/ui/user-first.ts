@@ -1,5 +1,5 @@
 // Tsunagi's own stores, locks and processes are listed after the application's.
-import type { ProcessView, RoleView, StoreView } from '../../../src/observe/view.ts'
+import type { ProcessView, RoleView, StoreView } from '../../../src/observe/schema/view.ts'
 
 /** The default store, `tsunagi_store`, holds the application's data. */
 export function sortStores(stores: readonly StoreView[]): StoreView[] {

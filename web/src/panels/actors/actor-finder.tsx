@@ -1,5 +1,5 @@
 import type { ComponentChildren } from 'preact'
-import type { ActorView } from '../../../../src/observe/observatory.ts'
+import type { ActorView } from '../../../../src/observe/schema/observatory.ts'
 import { usePage } from '../../feed/use-page.ts'
 import { useParam } from '../../route/route.ts'
 import { Badge } from '../../ui/badge.tsx'

@@ -1,4 +1,4 @@
-import type { ActorClassView, ActorHostView, ActorLoad, SlowActorView } from '../../../../src/observe/view.ts'
+import type { ActorClassView, ActorHostView, ActorLoad, SlowActorView } from '../../../../src/observe/schema/view.ts'
 import { useSection } from '../../feed/use-feed.ts'
 import { panelHref } from '../../route/route.ts'
 import { Empty, Waiting } from '../../ui/empty.tsx'

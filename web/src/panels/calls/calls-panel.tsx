@@ -1,4 +1,4 @@
-import type { CallLoad, CallsView, ModuleView, ResponseView } from '../../../../src/observe/view.ts'
+import type { CallLoad, CallsView, ModuleView, ResponseView } from '../../../../src/observe/schema/view.ts'
 import { useSection } from '../../feed/use-feed.ts'
 import { useParam } from '../../route/route.ts'
 import { Badge, type Tone } from '../../ui/badge.tsx'

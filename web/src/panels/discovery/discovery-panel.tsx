@@ -1,4 +1,4 @@
-import type { TopologyView } from '../../../../src/observe/view.ts'
+import type { TopologyView } from '../../../../src/observe/schema/view.ts'
 import { useSection } from '../../feed/use-feed.ts'
 import { useParam } from '../../route/route.ts'
 import { Empty, Waiting } from '../../ui/empty.tsx'

@@ -1,4 +1,4 @@
-import type { TopologyView } from '../../../../src/observe/view.ts'
+import type { TopologyView } from '../../../../src/observe/schema/view.ts'
 import { ActionButton } from '../../ui/action-button.tsx'
 import { Badge } from '../../ui/badge.tsx'
 import { formatDuration, plural, shortName } from '../../ui/format.ts'

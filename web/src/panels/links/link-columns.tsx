@@ -1,4 +1,4 @@
-import type { LinkView, Traffic } from '../../../../src/observe/view.ts'
+import type { LinkView, Traffic } from '../../../../src/observe/schema/view.ts'
 import { ActionButton } from '../../ui/action-button.tsx'
 import { formatByteRate, formatBytes, formatCount, formatMs, orUnknown, shortName } from '../../ui/format.ts'
 import { NodeName } from '../../ui/node-name.tsx'

@@ -1,4 +1,4 @@
-import type { LinkView } from '../../../../src/observe/view.ts'
+import type { LinkView } from '../../../../src/observe/schema/view.ts'
 import { useNow } from '../../feed/use-feed.ts'
 import { Badge, type Tone } from '../../ui/badge.tsx'
 import { formatRelative, formatTime } from '../../ui/format.ts'

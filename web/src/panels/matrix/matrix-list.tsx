@@ -1,4 +1,4 @@
-import type { MatrixRow, MatrixView } from '../../../../src/observe/view.ts'
+import type { MatrixRow, MatrixView } from '../../../../src/observe/schema/view.ts'
 import { formatMs, orUnknown, plural, shortName } from '../../ui/format.ts'
 import { NodeName } from '../../ui/node-name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'

@@ -1,4 +1,4 @@
-import type { MatrixCell, MatrixRow, MatrixView } from '../../../../src/observe/view.ts'
+import type { MatrixCell, MatrixRow, MatrixView } from '../../../../src/observe/schema/view.ts'
 import { formatMs, shortName } from '../../ui/format.ts'
 import { NodeName } from '../../ui/node-name.tsx'
 

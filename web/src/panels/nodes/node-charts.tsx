@@ -1,5 +1,5 @@
 import { useEffect, useState } from 'preact/hooks'
-import type { Metric, NodeView } from '../../../../src/observe/view.ts'
+import type { Metric, NodeView } from '../../../../src/observe/schema/view.ts'
 import type { Line } from '../../charts/chart.tsx'
 import type { ChartRings } from '../../feed/chart-rings.ts'
 import { useCharts } from '../../feed/use-feed.ts'

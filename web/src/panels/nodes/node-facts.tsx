@@ -1,5 +1,5 @@
 import type { ComponentChildren } from 'preact'
-import type { NodeView } from '../../../../src/observe/view.ts'
+import type { NodeView } from '../../../../src/observe/schema/view.ts'
 import { formatBytes, formatCount, formatMs, formatPercent, shortName } from '../../ui/format.ts'
 import { Clock, Since } from '../../ui/times.tsx'
 

@@ -1,4 +1,4 @@
-import type { NodeView } from '../../../../src/observe/view.ts'
+import type { NodeView } from '../../../../src/observe/schema/view.ts'
 import { useSection, useTimeline } from '../../feed/use-feed.ts'
 import { panelHref } from '../../route/route.ts'
 import { Empty, Waiting } from '../../ui/empty.tsx'

@@ -1,4 +1,4 @@
-import type { NodeView } from '../../../../src/observe/view.ts'
+import type { NodeView } from '../../../../src/observe/schema/view.ts'
 import { useSection } from '../../feed/use-feed.ts'
 import { labelProblems, type ProblemLabel, stateText } from '../../topology/condition.ts'
 import { Badge, type Tone } from '../../ui/badge.tsx'

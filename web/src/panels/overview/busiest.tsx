@@ -1,5 +1,5 @@
 import type { ComponentChildren } from 'preact'
-import type { Busiest as BusiestView } from '../../../../src/observe/view.ts'
+import type { Busiest as BusiestView } from '../../../../src/observe/schema/view.ts'
 import { panelHref } from '../../route/route.ts'
 import { formatBound, formatBytes, formatCount, formatMs, shortName } from '../../ui/format.ts'
 import { wrapName } from '../../ui/name.tsx'

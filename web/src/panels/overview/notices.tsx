@@ -1,4 +1,4 @@
-import type { Notice } from '../../../../src/observe/view.ts'
+import type { Notice } from '../../../../src/observe/schema/view.ts'
 import { useNow } from '../../feed/use-feed.ts'
 import { Advice } from '../../ui/advice.tsx'
 import { formatTime } from '../../ui/format.ts'

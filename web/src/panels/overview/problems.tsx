@@ -1,4 +1,4 @@
-import type { Problem } from '../../../../src/observe/view.ts'
+import type { Problem } from '../../../../src/observe/schema/view.ts'
 import { useNow } from '../../feed/use-feed.ts'
 import { formatTime } from '../../ui/format.ts'
 import { BadIcon, WarnIcon } from '../../ui/icons.tsx'

@@ -1,4 +1,4 @@
-import type { NodeView, Problem } from '../../../../src/observe/view.ts'
+import type { NodeView, Problem } from '../../../../src/observe/schema/view.ts'
 import { panelHref } from '../../route/route.ts'
 import { type Edge, findNeighbors } from '../../topology/graph.ts'
 import { formatByteRate, formatBytes, formatMs, orUnknown, plural, shortName } from '../../ui/format.ts'

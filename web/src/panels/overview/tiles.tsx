@@ -1,4 +1,4 @@
-import type { NodeView } from '../../../../src/observe/view.ts'
+import type { NodeView } from '../../../../src/observe/schema/view.ts'
 import { panelHref } from '../../route/route.ts'
 import { isUp, type ProblemLabels, stateText } from '../../topology/condition.ts'
 import { formatBytes, formatMs, orUnknown, shortName } from '../../ui/format.ts'

@@ -1,4 +1,4 @@
-import type { NodeView } from '../../../../src/observe/view.ts'
+import type { NodeView } from '../../../../src/observe/schema/view.ts'
 import type { ProblemLabels } from '../../topology/condition.ts'
 import { stateText } from '../../topology/condition.ts'
 import { type Edge, findNeighbors } from '../../topology/graph.ts'

@@ -1,4 +1,4 @@
-import type { LinkView, Metric, NodeView } from '../../../../src/observe/view.ts'
+import type { LinkView, Metric, NodeView } from '../../../../src/observe/schema/view.ts'
 import { useCharts } from '../../feed/use-feed.ts'
 import { formatByteRate, formatBytes, formatCount, formatMs, orUnknown, shortName } from '../../ui/format.ts'
 import { Spark } from '../../ui/spark.tsx'

@@ -1,4 +1,4 @@
-import type { NodeView } from '../../../../src/observe/view.ts'
+import type { NodeView } from '../../../../src/observe/schema/view.ts'
 import { isUp, type ProblemLabels } from '../../topology/condition.ts'
 
 /** Sorts nodes by health: alarms, then warnings, then disconnected nodes, then healthy nodes. */

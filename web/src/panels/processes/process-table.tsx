@@ -1,4 +1,4 @@
-import type { ProcessView } from '../../../../src/observe/view.ts'
+import type { ProcessView } from '../../../../src/observe/schema/view.ts'
 import { usePage } from '../../feed/use-page.ts'
 import { Badge } from '../../ui/badge.tsx'
 import { Empty } from '../../ui/empty.tsx'

@@ -1,4 +1,4 @@
-import type { ChildView, SupervisorView } from '../../../../src/observe/observatory.ts'
+import type { ChildView, SupervisorView } from '../../../../src/observe/schema/observatory.ts'
 import { usePage } from '../../feed/use-page.ts'
 import { Badge } from '../../ui/badge.tsx'
 import { Empty, Waiting } from '../../ui/empty.tsx'

@@ -1,4 +1,4 @@
-import type { PubSubNode, PubSubView } from '../../../../src/observe/view.ts'
+import type { PubSubNode, PubSubView } from '../../../../src/observe/schema/view.ts'
 import { formatCount } from '../../ui/format.ts'
 import { NodeName } from '../../ui/node-name.tsx'
 import { type Column, Table } from '../../ui/table.tsx'

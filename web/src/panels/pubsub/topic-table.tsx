@@ -1,4 +1,4 @@
-import type { PubSubView, TopicView } from '../../../../src/observe/view.ts'
+import type { PubSubView, TopicView } from '../../../../src/observe/schema/view.ts'
 import { useParam } from '../../route/route.ts'
 import { Badge } from '../../ui/badge.tsx'
 import { Empty } from '../../ui/empty.tsx'

@@ -1,4 +1,4 @@
-import type { SearchHit } from '../../../../src/observe/observatory.ts'
+import type { SearchHit } from '../../../../src/observe/schema/observatory.ts'
 import { useSection } from '../../feed/use-feed.ts'
 import { usePage } from '../../feed/use-page.ts'
 import { panelHref, useParam } from '../../route/route.ts'

@@ -1,4 +1,4 @@
-import type { FunctionView, StoreView } from '../../../../src/observe/view.ts'
+import type { FunctionView, StoreView } from '../../../../src/observe/schema/view.ts'
 import { Empty } from '../../ui/empty.tsx'
 import { plural, shortName } from '../../ui/format.ts'
 import { wrapName } from '../../ui/name.tsx'

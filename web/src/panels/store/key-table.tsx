@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks'
-import type { KeyView } from '../../../../src/observe/observatory.ts'
+import type { KeyView } from '../../../../src/observe/schema/observatory.ts'
 import { usePage } from '../../feed/use-page.ts'
 import { useParam } from '../../route/route.ts'
 import { Empty, Waiting } from '../../ui/empty.tsx'

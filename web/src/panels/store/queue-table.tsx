@@ -1,4 +1,4 @@
-import type { QueueView, StoreView } from '../../../../src/observe/view.ts'
+import type { QueueView, StoreView } from '../../../../src/observe/schema/view.ts'
 import { Badge } from '../../ui/badge.tsx'
 import { formatCount } from '../../ui/format.ts'
 import { wrapName } from '../../ui/name.tsx'

@@ -1,4 +1,4 @@
-import type { RoleView, StoreView } from '../../../../src/observe/view.ts'
+import type { RoleView, StoreView } from '../../../../src/observe/schema/view.ts'
 import { Badge } from '../../ui/badge.tsx'
 import { formatCount } from '../../ui/format.ts'
 import { wrapName } from '../../ui/name.tsx'

@@ -1,4 +1,4 @@
-import type { StoreNode, StoreView } from '../../../../src/observe/view.ts'
+import type { StoreNode, StoreView } from '../../../../src/observe/schema/view.ts'
 import { Badge, type Tone } from '../../ui/badge.tsx'
 import { formatCount, formatPercent } from '../../ui/format.ts'
 import { NodeName } from '../../ui/node-name.tsx'

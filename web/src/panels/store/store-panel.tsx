@@ -1,4 +1,4 @@
-import type { StoreView } from '../../../../src/observe/view.ts'
+import type { StoreView } from '../../../../src/observe/schema/view.ts'
 import { useSection } from '../../feed/use-feed.ts'
 import { useParam } from '../../route/route.ts'
 import { Badge } from '../../ui/badge.tsx'

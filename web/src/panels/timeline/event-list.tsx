@@ -1,4 +1,4 @@
-import type { TimelineEvent } from '../../../../src/observe/view.ts'
+import type { TimelineEvent } from '../../../../src/observe/schema/view.ts'
 import { panelHref } from '../../route/route.ts'
 import { formatTime, shortName } from '../../ui/format.ts'
 import { BadIcon, GoodIcon, InfoIcon, WarnIcon } from '../../ui/icons.tsx'

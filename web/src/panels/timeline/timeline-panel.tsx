@@ -1,5 +1,5 @@
 import { useState } from 'preact/hooks'
-import type { TimelineEvent } from '../../../../src/observe/view.ts'
+import type { TimelineEvent } from '../../../../src/observe/schema/view.ts'
 import { useTimeline } from '../../feed/use-feed.ts'
 import { useParam } from '../../route/route.ts'
 import { Empty } from '../../ui/empty.tsx'

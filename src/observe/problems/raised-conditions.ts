@@ -1,0 +1,85 @@
+import { conditionDefinition, DATA_LOSS_TTL_MS } from '../../base/condition-kinds.ts'
+import { isCliNode } from '../../base/node-name.ts'
+import type { ClusterModel } from '../model/cluster-model.ts'
+import { interleaveKinds } from '../report/condition-reports.ts'
+import type { Notice, ProblemKind } from '../schema/view.ts'
+import { type Finding, formatList, isCurrent, type NodeNameFormatter } from './finding.ts'
+
+const MAX_NOTICES = 10
+const UNAVAILABLE: ReadonlySet<ProblemKind> = new Set(['lost', 'silent', 'split'])
+
+/**
+ * Finds the conditions that nodes have raised with `node.conditions`. Each is reported once for the whole cluster.
+ *
+ * @param absent the findings about absent nodes, whose alarms replace the conditions that depend on those nodes
+ */
+export function findRaisedConditions(
+  model: ClusterModel,
+  absent: readonly Finding[],
+  nameOf: NodeNameFormatter,
+): Finding[] {
+  const unavailable = new Set(absent.flatMap(({ kind, nodes }) => (UNAVAILABLE.has(kind) ? nodes : [])))
+  const found = new Map<string, Finding>()
+
+  for (const node of model.nodes) {
+    if (!isCurrent(node) || isCliNode(node.name)) continue
+
+    for (const { about, advice, kind, level, message, peer, reason, since, subject } of node.vitals?.conditions ?? []) {
+      if (peer !== null && unavailable.has(peer)) continue
+
+      const item = `${kind} ${subject}`
+      const known = found.get(item)
+      const nodes = [...(known?.nodes ?? []), node.name]
+      const { cause, isDataLoss, isPerStore, namesNodes, symptomOf = [] } = conditionDefinition(kind)
+      const store = isPerStore && node.stores.find(({ name }) => name === subject)
+      found.set(item, {
+        kind: level === 'alarm' || known?.kind === 'stalled' ? 'stalled' : 'at-risk',
+        group: kind,
+        subject: namesNodes ? `${message} (on ${formatList(nodes.map(nameOf), 3)})` : message,
+        reason,
+        advice,
+        item,
+        nodes,
+        since: Math.min(since, known?.since ?? since),
+        noted: true,
+        source: store?.engine === 'mesh' ? undefined : (store?.server ?? store?.engine),
+        about: about ?? [],
+        symptomOf,
+        ...(cause && { cause }),
+        ...(isDataLoss && describeDataLoss(kind, since)),
+      })
+    }
+  }
+  return [...found.values()]
+}
+
+function describeDataLoss(kind: string, since: number): Partial<Finding> {
+  const clears = 'when it is dismissed, or after ten minutes'
+  return {
+    dismissible: [kind],
+    command: `tsunagi status --dismiss ${kind}`,
+    clears,
+    clearsAt: since + DATA_LOSS_TTL_MS,
+  }
+}
+
+/** Finds the notices that nodes have raised. Each is listed once, and no kind can push another off the list. */
+export function findNotices(model: ClusterModel): Notice[] {
+  const found = new Map<string, Notice & { readonly kind: string }>()
+  for (const node of model.nodes) {
+    if (!isCurrent(node) || isCliNode(node.name)) continue
+
+    for (const { advice, kind, message, reason, since, subject } of node.vitals?.notices ?? []) {
+      const id = `${kind} ${subject}`
+      const known = found.get(id)
+      const text = reason === null ? message : `${message}: ${reason}`
+      const nodes = [...(known?.nodes ?? []), node.name]
+      found.set(id, { id, kind, text, advice, nodes, since: Math.min(since, known?.since ?? since) })
+    }
+  }
+
+  return interleaveKinds([...found.values()])
+    .slice(0, MAX_NOTICES)
+    .map(({ kind: _, ...notice }) => notice)
+    .sort((a, b) => a.since - b.since)
+}

@@ -1,0 +1,146 @@
+import type { ClusterModel } from '../model/cluster-model.ts'
+import type { KnownNode } from '../model/known-node.ts'
+import type { StoreReport } from '../schema/report.ts'
+import { diskOf, type Finding, formatList, isCurrent, type NodeNameFormatter } from './finding.ts'
+
+/** A store elects a new loader within one lease (5 s by default), and writes wait for the election. */
+const LOADER_FAILOVER_MS = 8000
+
+/** Advice by error code, which replaces the problem's default advice. */
+const DISK_ADVICE: ReadonlyMap<string, string> = new Map([
+  ['ENOSPC', 'Free up disk space or inodes, or enlarge the volume. Stores then recover automatically.'],
+  ['ERR_STORE_LOCKED', "The node has lost the directory's lock. Restart it, and give each member its own directory."],
+])
+
+interface StoreOnNode {
+  readonly node: KnownNode
+  readonly store: StoreReport
+}
+
+/** Whether one of the node's stores looks unhealthy, in which case every report should include the stores. */
+export function hasUnhealthyStore({ stores }: KnownNode): boolean {
+  return stores.some((store) => isBlocked(store) || Boolean(store.diskError) || (store.excluded ?? []).length > 0)
+}
+
+function isBlocked({ engine, loader, missing, role }: StoreReport): boolean {
+  return role !== 'closed' && (missing !== null || (loader === null && engine === 'mesh'))
+}
+
+/** Finds stores that reject writes or are divided. Each store is reported once. */
+export function findStoreProblems(model: ClusterModel, nameOf: NodeNameFormatter): Finding[] {
+  const stores = new Map<string, StoreOnNode[]>()
+  for (const node of model.nodes) {
+    if (!isCurrent(node)) continue
+    for (const store of node.stores) {
+      if (store.role !== 'closed') stores.set(store.name, [...(stores.get(store.name) ?? []), { node, store }])
+    }
+  }
+  return Array.from(stores, ([name, open]) => [
+    ...findBlocked(name, open, nameOf),
+    ...findDivided(name, open, nameOf),
+  ]).flat()
+}
+
+function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNameFormatter): Iterable<Finding> {
+  const rest: StoreOnNode[] = []
+  for (const { node, store } of open) {
+    const { diskError } = store
+    if (diskError) {
+      const { code, directory } = diskError
+      const detail = code === 'ETIMEDOUT' ? ', because the disk does not respond' : code && ` (${code})`
+      yield {
+        kind: code === 'ENOSPC' ? 'disk-full' : 'disk-failed',
+        subject: `for ${directory} on ${nameOf(node.name)}`,
+        reason: `store ${name} cannot save its copy there${code === 'ENOSPC' ? '' : detail}`,
+        nodes: [node.name],
+        item: directory,
+        since: problemStart([{ node, store }]),
+        source: diskOf(node, directory),
+        ...(DISK_ADVICE.has(code) && { advice: DISK_ADVICE.get(code) as string }),
+        cause: 'store-outage',
+      }
+    } else if (isBlocked(store)) rest.push({ node, store })
+  }
+
+  const withReason = rest.find(({ store }) => store.missing !== null)
+  const [first] = rest
+  if (first === undefined) return
+
+  const { node, store } = withReason ?? first
+  const shownAt = Math.max(...rest.map(({ node }) => node.storesAt))
+  const since = problemStart(rest)
+  // A missing loader is a problem only once a failover is overdue. Measure that from the start time that the nodes
+  // report, because this observer may have only just started.
+  const isConclusive = withReason !== undefined || shownAt - (since ?? shownAt) >= LOADER_FAILOVER_MS
+  const names = rest.map(({ node }) => nameOf(node.name))
+  const where = store.engine !== 'mesh' && rest.length < open.length ? `on ${formatList(names, 3)}, ` : ''
+  yield {
+    kind: 'store',
+    subject: name,
+    reason: store.missing === null ? `it has no loader on ${nameOf(node.name)}` : where + store.missing,
+    nodes: rest.map(({ node }) => node.name),
+    item: name,
+    since,
+    shownAt: isConclusive ? shownAt : shownAt - LOADER_FAILOVER_MS,
+    cause: 'store-outage',
+    ...(store.engine === 'mesh'
+      ? { symptomOf: ['absent-node'] }
+      : {
+          source: store.server ?? store.engine,
+          advice: `${adviceForServer(store)} The store then recovers automatically.`,
+        }),
+  }
+}
+
+function adviceForServer({ engine, missing, server }: StoreReport): string {
+  if (missing?.includes(' is read-only: ')) return 'Make the server writable, or point its address at the primary.'
+  if (missing?.includes(' is blocked: ')) return 'End the blocking transaction, or restore the standby.'
+  if (missing?.includes(' cannot be used: '))
+    return 'The server is reachable. Check the credentials, permissions and free space.'
+  return `Check ${server ?? `the ${engine} server`} and the network.`
+}
+
+/** Returns the earliest time at which any of the nodes recorded a problem with the store. */
+function problemStart(open: readonly StoreOnNode[]): number | undefined {
+  const times = open.flatMap(({ node, store }) => node.conditionStart(`store ${store.name}`) ?? [])
+  return times.length === 0 ? undefined : Math.min(...times)
+}
+
+/** Groups the nodes by their value for one store option. */
+function groupByOption(
+  open: readonly StoreOnNode[],
+  value: (store: StoreReport) => string,
+): ReadonlyMap<string, StoreOnNode[]> {
+  const found = new Map<string, StoreOnNode[]>()
+  for (const one of open) found.set(value(one.store), [...(found.get(value(one.store)) ?? []), one])
+  return found
+}
+
+/** Finds connected nodes that have a store with the same name open but do not share its data. */
+function* findDivided(name: string, open: readonly StoreOnNode[], nameOf: NodeNameFormatter): Iterable<Finding> {
+  const options = [
+    ['engine', groupByOption(open, ({ engine }) => engine)],
+    ['members', groupByOption(open, ({ members }) => members.toSorted().join(', '))],
+  ] as const
+
+  const nodes = open.map(({ node }) => node.name)
+  const base = { kind: 'divided', subject: name, nodes, item: name, since: problemStart(open) } as const
+  const shownAt = Math.max(...open.map(({ node }) => node.storesAt))
+  for (const [option, groups] of options) {
+    if (groups.size < 2) continue
+    const sides = Array.from(groups, ([value, side]) => {
+      const server = option === 'engine' ? side[0]?.store.server : null
+      return `${value || 'none'}${server ? ` (${server})` : ''} on ${side.map(({ node }) => nameOf(node.name)).join(' and ')}`
+    })
+    yield { ...base, reason: `the ${option} option is ${sides.join(', but ')}`, shownAt }
+    return
+  }
+
+  for (const { node, store } of open) {
+    const [other] = store.excluded ?? []
+    if (other === undefined || !open.some(({ node }) => node.name === other.node)) continue
+    const reason = `${nameOf(node.name)} does not share it with ${nameOf(other.node)}: ${other.reason}`
+    yield { ...base, reason, shownAt: node.storesAt }
+    return
+  }
+}

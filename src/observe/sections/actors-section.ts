@@ -1,0 +1,54 @@
+import type { ClusterModel } from '../model/cluster-model.ts'
+import type { KnownNode } from '../model/known-node.ts'
+import type { ActorClassView, ActorHostView, ActorLoad, ActorsView } from '../schema/actors-view.ts'
+
+const MAX_CLASSES = 100
+const MAX_SLOW_ACTORS = 20
+
+/** Merges the actors that each node reports. */
+export function buildActors(model: ClusterModel): ActorsView {
+  const nodes = reportingHosts(model)
+  const hostsByClass = new Map<string, ActorHostView[]>()
+  for (const node of nodes) {
+    for (const { name, ...load } of node.actors.classes) {
+      hostsByClass.set(name, [...(hostsByClass.get(name) ?? []), { node: node.name, ...load }])
+    }
+  }
+
+  const classes = [...hostsByClass]
+    .sort(([a], [b]) => (a < b ? -1 : 1))
+    .slice(0, MAX_CLASSES)
+    .map(([name, hosts]): ActorClassView => {
+      return {
+        name,
+        actors: sum(hosts, 'actors'),
+        turns: sum(hosts, 'turns'),
+        queued: sum(hosts, 'queued'),
+        runningTasks: sum(hosts, 'runningTasks'),
+        failingTasks: sum(hosts, 'failingTasks'),
+        nodes: hosts,
+      }
+    })
+
+  const slowest = nodes
+    .flatMap(({ actors, name }) => actors.slowest.map((actor) => ({ node: name, ...actor })))
+    .sort((a, b) => b.durationMs - a.durationMs)
+    .slice(0, MAX_SLOW_ACTORS)
+
+  return { classes, total: hostsByClass.size, slowest }
+}
+
+/** Counts the live actors in the cluster. Returns null if no node hosts a class. */
+export function countActors(model: ClusterModel): number | null {
+  const classes = reportingHosts(model).flatMap(({ actors }) => actors.classes)
+  return classes.length === 0 ? null : sum(classes, 'actors')
+}
+
+function reportingHosts(model: ClusterModel): KnownNode[] {
+  return model.reporting().filter(({ actors, isTsunagi }) => isTsunagi && actors.classes.length > 0)
+}
+
+/** Rates have one decimal place, and rounding removes the floating-point error from their sum. */
+function sum(loads: readonly ActorLoad[], key: keyof ActorLoad): number {
+  return Math.round(loads.reduce((total, load) => total + load[key], 0) * 10) / 10
+}

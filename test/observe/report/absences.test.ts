@@ -1,0 +1,101 @@
+import { EventEmitter } from 'node:events'
+import { beforeEach, describe, expect, it } from 'vitest'
+import type { AutoNamedProcess } from '../../../src/erlang/peers/auto-named-process.ts'
+import { type Atom, atom } from '../../../src/erlang/term/index.ts'
+import type { LocalNode } from '../../../src/node/local-node.ts'
+import type { LinkObserver } from '../../../src/node/service-host.ts'
+import { type AbsenceTracker, getAbsenceTracker } from '../../../src/observe/report/absences.ts'
+import { FakeClock } from '../../../src/testing/fake-clock.ts'
+
+const MINUTE_MS = 60_000
+
+describe('a node that disconnected without a graceful shutdown', () => {
+  let clock: FakeClock
+  let observer: LinkObserver
+  let absences: AbsenceTracker
+  const autoNamed = new Map<Atom, AutoNamedProcess>()
+  beforeEach(() => {
+    clock = new FakeClock()
+    const follow = (it: LinkObserver): void => {
+      observer = it
+    }
+    const followCluster = ({ joined }: { joined(peer: Atom): void }): void => {
+      observer.greeted = joined
+    }
+    const serviceHost = {
+      followCluster,
+      clusters: { isForeign: () => false },
+      self: atom('self@h'),
+      clock,
+      follow,
+      autoNamedProcess: (node: Atom) => autoNamed.get(node),
+    }
+    absences = getAbsenceTracker(Object.assign(new EventEmitter(), { serviceHost }) as unknown as LocalNode)
+  })
+
+  const start = (name: string, program?: string): void => {
+    if (program !== undefined) autoNamed.set(atom(name), { program, startedAt: clock.now() })
+    observer.up?.(atom(name))
+    observer.greeted?.(atom(name))
+  }
+  const crash = (name: string): void => {
+    const end = { reason: 'connection_closed', announced: false, ours: true, hidden: true } as const
+    observer.down?.(atom(name), { ...end, autoNamed: autoNamed.get(atom(name)) })
+  }
+  const lost = (): string[] => absences.departures.filter(({ left }) => !left).map(({ node }) => node)
+
+  it('is lost until it reconnects', () => {
+    start('shop@h')
+    crash('shop@h')
+    start('other@h')
+    clock.advance(60 * MINUTE_MS)
+    expect(lost()).toEqual(['shop@h'])
+    start('shop@h')
+    expect(lost()).toEqual([])
+  })
+
+  describe('and is auto-named', () => {
+    it('is lost until another instance of its application starts', () => {
+      for (const pid of [1, 2, 3]) start(`api-${pid}@h`, 'api')
+      clock.advance(1000)
+      crash('api-1@h')
+      crash('api-2@h')
+      start('jobs-4@h', 'jobs')
+      expect(lost()).toEqual(['api-2@h', 'api-1@h'])
+      start('api-5@h', 'api')
+      expect(lost()).toEqual(['api-2@h'])
+      start('api-6@h', 'api')
+      expect(lost()).toEqual([])
+    })
+
+    it('is not lost if it was replaced shortly before', () => {
+      for (const pid of [1, 2]) start(`api-${pid}@h`, 'api')
+      clock.advance(60 * MINUTE_MS)
+      start('api-3@h', 'api')
+      clock.advance(MINUTE_MS)
+      crash('api-1@h')
+      expect([lost(), absences.hasLeft('api-1@h')]).toEqual([[], true])
+      crash('api-2@h')
+      expect([lost(), absences.hasLeft('api-2@h')]).toEqual([['api-2@h'], false])
+    })
+
+    it('is not replaced by a node that was also lost and has reconnected', () => {
+      for (const pid of [1, 2]) start(`api-${pid}@h`, 'api')
+      clock.advance(1000)
+      crash('api-1@h')
+      crash('api-2@h')
+      observer.up?.(atom('api-2@h'))
+      observer.greeted?.(atom('api-2@h'))
+      expect(lost()).toEqual(['api-1@h'])
+    })
+
+    it('is no longer reported after ten minutes', () => {
+      start('api-1@h', 'api')
+      crash('api-1@h')
+      clock.advance(10 * MINUTE_MS - 1)
+      expect(lost()).toEqual(['api-1@h'])
+      clock.advance(1)
+      expect(lost()).toEqual([])
+    })
+  })
+})
