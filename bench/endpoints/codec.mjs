@@ -3,8 +3,8 @@
  * variants, which run in full rounds until the time is up.
  */
 import { deserialize, serialize } from 'node:v8'
+import { reading } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
-import { reading } from '../payloads.mjs'
 
 /**
  * @typedef {object} Codec

@@ -2,9 +2,9 @@
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import { callers } from '../harness/callers.mjs'
+import { reading } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
-import { reading } from '../payloads.mjs'
 
 const CALL_TIMEOUT_MS = 5_000
 const MAX_BATCH_CHARS = 65_536

@@ -1,9 +1,9 @@
 /** Moleculer over its TCP transporter with fixed addresses: JSON, its default, with base64 for bytes. */
 import moleculer from 'moleculer'
 import { callers } from '../harness/callers.mjs'
+import { noise, payloadOf, reading } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
-import { noise, payloadOf, reading } from '../payloads.mjs'
 
 const tally = new Tally()
 /** @type {import('moleculer').ServiceBroker} */

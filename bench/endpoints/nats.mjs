@@ -1,9 +1,9 @@
 /** nats.js through a nats-server: JSON for terms, bytes as they are, the callback form of subscriptions. */
 import { connect } from '@nats-io/transport-node'
 import { callers } from '../harness/callers.mjs'
+import { noise, payloadOf, reading } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
-import { noise, payloadOf, reading } from '../payloads.mjs'
 
 const tally = new Tally()
 /** @type {import('@nats-io/transport-node').NatsConnection} */

@@ -4,9 +4,9 @@
  */
 import { connect, createServer } from 'node:net'
 import { callers } from '../harness/callers.mjs'
+import { noise, payloadOf } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
-import { noise, payloadOf } from '../payloads.mjs'
 
 const gather = 65_536
 const tally = new Tally()

@@ -1,8 +1,8 @@
 /** One-way messages through Redis pub/sub: JSON, with ioredis's automatic pipelining. */
 import { Redis } from 'ioredis'
+import { reading } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
-import { reading } from '../payloads.mjs'
 
 /** Messages per pipeline. The next pipeline is sent before the previous one is acknowledged. */
 const PIPELINE_MESSAGES = 2048

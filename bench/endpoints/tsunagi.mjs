@@ -1,8 +1,8 @@
 /** A Tsunagi node, from today's build or the released one. */
 import { callers } from '../harness/callers.mjs'
+import { noise, payloadOf, reading } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
-import { noise, payloadOf, reading } from '../payloads.mjs'
 
 const tally = new Tally()
 /** @type {typeof import('../../dist/index.js')} */

@@ -1,6 +1,6 @@
 import { deepEqual } from 'node:assert/strict'
 import { createHistogram } from 'node:perf_hooks'
-import { reading } from '../payloads.mjs'
+import { reading } from './payloads.mjs'
 
 /**
  * The calling side of a Node.js endpoint: the same two loops for every participant.

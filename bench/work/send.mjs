@@ -1,4 +1,4 @@
-import { payloadOf, payloads } from '../payloads.mjs'
+import { payloadOf, payloads } from '../harness/payloads.mjs'
 
 /**
  * Floods the receiver's registered process. The receiver measures the time from the first message to the last, and

@@ -1,5 +1,5 @@
 /**
- * `node bench/consistent-reads.mjs [--seconds 2] [--rounds 3]`: the cost of consistent reads for sessions and Keyv,
+ * `node bench/store/consistent-reads.mjs [--seconds 2] [--rounds 3]`: the cost of consistent reads for sessions and Keyv,
  * compared with local reads, Redis and the last release. Needs `npm run build` in the root and `npm ci` here first, and
  * `scripts/released-setup.sh` for the last column.
  *
@@ -14,14 +14,14 @@ import { parseArgs } from 'node:util'
 import KeyvRedis from '@keyv/redis'
 import { Redis } from 'ioredis'
 import { Keyv } from 'keyv'
-import { freePort } from './harness/stage.mjs'
-import { median } from './harness/statistics.mjs'
-import { released } from './participants/nodes.mjs'
+import { freePort } from '../harness/stage.mjs'
+import { median } from '../harness/statistics.mjs'
+import { released } from '../participants/nodes.mjs'
 
 const NAMES = ['loader', 'follower', 'other', 'non-member'].map((name) => `${name}@127.0.0.1`)
 const CONCURRENCIES = [1, 20]
 /** The entry points of this build and of the last release. Each has its own cluster. */
-const BUILDS = [new URL('../dist/index.js', import.meta.url).href]
+const BUILDS = [new URL('../../dist/index.js', import.meta.url).href]
 if (existsSync(released)) BUILDS.push(pathToFileURL(released).href)
 /**
  * The label, the index of the reading process, the cache that it reads, and the last release's cache to compare with.
@@ -55,9 +55,9 @@ else await serve(JSON.parse(values.child))
 /** @param {{ build: string, name: string, epmdPort: number, redisPort: number }} setup */
 async function serve({ build, name, epmdPort, redisPort }) {
   process.on('disconnect', () => process.exit())
-  /** @type {typeof import('../dist/index.js')} */
+  /** @type {typeof import('../../dist/index.js')} */
   const { startNode } = await import(build)
-  /** @type {typeof import('../dist/adapters/keyv.js')} */
+  /** @type {typeof import('../../dist/adapters/keyv.js')} */
   const { KeyvTsunagi } = await import(new URL('adapters/keyv.js', build).href)
   const members = NAMES.slice(0, 3)
   const connectTo = NAMES.filter((other) => other !== name)

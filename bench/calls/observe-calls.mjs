@@ -3,8 +3,8 @@
  * calls with monitoring switched off and on in turn, so that the machine's load and the JIT affect all modes alike.
  * Each side reads the clock at the end of a call even while monitoring is off, so that cost is not included.
  */
-import { openDashboard, openObservatory } from '../dist/observe/index.js'
-import { startCluster } from '../dist/testing/index.js'
+import { openDashboard, openObservatory } from '../../dist/observe/index.js'
+import { startCluster } from '../../dist/testing/index.js'
 
 const BUDGET = 0.03
 const CALLERS = 64
@@ -52,7 +52,7 @@ export async function measureCalls(rounds) {
  *
  * @param {Node} caller
  * @param {Node} provider
- * @typedef {import('../dist/index.js').TsunagiNode} Node
+ * @typedef {import('../../dist/index.js').TsunagiNode} Node
  */
 function createSwitch(caller, provider) {
   const { responseTimes, durations } = caller.serviceHost.calls.core.processes

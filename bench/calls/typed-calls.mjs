@@ -1,5 +1,5 @@
 /**
- * `node bench/typed-calls.mjs [--only cpu,overload] [--calls 5000] [--rounds 101] [--seconds 12]`: the cost of
+ * `node bench/calls/typed-calls.mjs [--only cpu,overload] [--calls 5000] [--rounds 101] [--seconds 12]`: the cost of
  * calls, interceptors and short streams, and the behavior of an overloaded provider, with their targets. Needs `npm run build` and
  * `scripts/released-setup.sh` in the root first.
  *
@@ -11,9 +11,9 @@ import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
-import { freePort } from './harness/stage.mjs'
-import { median } from './harness/statistics.mjs'
-import { released } from './participants/nodes.mjs'
+import { freePort } from '../harness/stage.mjs'
+import { median } from '../harness/statistics.mjs'
+import { released } from '../participants/nodes.mjs'
 
 const CALLERS = 64
 const STREAM_ITEMS = 3
@@ -34,7 +34,7 @@ const shop = {
   },
 }
 
-/** @type {import('../dist/index.js').Interceptor<import('../dist/index.js').ProxyCall>} */
+/** @type {import('../../dist/index.js').Interceptor<import('../../dist/index.js').ProxyCall>} */
 const identify = (call, next) => {
   call.meta.user = 'user-4711'
   call.meta.tenant = 'acme'
@@ -42,7 +42,7 @@ const identify = (call, next) => {
   return next()
 }
 
-/** @type {import('../dist/index.js').Interceptor} */
+/** @type {import('../../dist/index.js').Interceptor} */
 const authorize = (call, next) => {
   if (call.meta.tenant !== 'acme') throw new Error('denied')
   return next()
@@ -106,14 +106,14 @@ async function overload(call, ms) {
 /** @param {{ role: string, workload: string, port: number, isReleased: boolean }} setup */
 async function serve({ role, workload, port, isReleased }) {
   process.on('disconnect', () => process.exit())
-  /** @type {typeof import('../dist/index.js')} */
-  const { startNode } = await import(isReleased ? pathToFileURL(released).href : '../dist/index.js')
+  /** @type {typeof import('../../dist/index.js')} */
+  const { startNode } = await import(isReleased ? pathToFileURL(released).href : '../../dist/index.js')
   const node = await startNode({ name: `${role}@127.0.0.1`, cookie: 'bench', epmd: { port } })
 
   const options = { intercepted: { intercept: authorize }, limited: { concurrency: CONCURRENCY } }[workload]
   if (role === 'provider') node.expose({ shop }, options)
   else await node.connect('provider@127.0.0.1')
-  /** @type {import('../dist/index.js').Remote<typeof shop>} */
+  /** @type {import('../../dist/index.js').Remote<typeof shop>} */
   const proxy = node.proxy('shop', workload === 'intercepted' ? { intercept: identify } : {})
 
   const stream = async () => {

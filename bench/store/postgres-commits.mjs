@@ -1,5 +1,5 @@
 /**
- * `node bench/postgres-commits.mjs [--flush 10] [--seconds 3] [--puts 10000]`: what a slow disk and an open transaction
+ * `node bench/store/postgres-commits.mjs [--flush 10] [--seconds 3] [--puts 10000]`: what a slow disk and an open transaction
  * cost a store on PostgreSQL, with the targets. Needs Linux, PostgreSQL, and `npm run build` in the root.
  *
  * `commit_delay` makes each flush take `--flush` milliseconds. Six nodes in one process each write one value at a time,
@@ -7,15 +7,15 @@
  */
 import { createRequire } from 'node:module'
 import { parseArgs } from 'node:util'
-import { postgres } from '../dist/engines/database/postgres/index.js'
-import { startCluster } from '../dist/testing/index.js'
-import { processTreeCpuUs, startPostgres } from './harness/servers.mjs'
+import { postgres } from '../../dist/engines/database/postgres/index.js'
+import { startCluster } from '../../dist/testing/index.js'
+import { processTreeCpuUs, startPostgres } from '../harness/servers.mjs'
 
 const NODES = 6
 const MEASURED_PUTS = 2000
 const VALUE = 'x'.repeat(200)
 
-const connect = createRequire(new URL('../dist/', import.meta.url))('postgres').default
+const connect = createRequire(new URL('../../dist/', import.meta.url))('postgres').default
 const { values } = parseArgs({
   options: {
     flush: { type: 'string', default: '10' },

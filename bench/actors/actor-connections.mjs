@@ -1,5 +1,5 @@
 /**
- * `node bench/actor-connections.mjs [--rate 1000] [--seconds 2] [--rounds 5]`: the cost of WebSocket rooms, with their
+ * `node bench/actors/actor-connections.mjs [--rate 1000] [--seconds 2] [--rounds 5]`: the cost of WebSocket rooms, with their
  * targets. Needs `npm run build` in the root first, and `redis-server`.
  *
  * Three processes serve 100 rooms of 30 sockets, 10 on each process. Clients send `--rate` messages per second in total,
@@ -16,10 +16,10 @@ import { createAdapter } from '@socket.io/redis-adapter'
 import { Redis } from 'ioredis'
 import { Server } from 'socket.io'
 import { WebSocket, WebSocketServer } from 'ws'
-import { ConnectedActor, startNode } from '../dist/index.js'
-import { startRedis } from './harness/servers.mjs'
-import { freePort } from './harness/stage.mjs'
-import { median } from './harness/statistics.mjs'
+import { ConnectedActor, startNode } from '../../dist/index.js'
+import { startRedis } from '../harness/servers.mjs'
+import { freePort } from '../harness/stage.mjs'
+import { median } from '../harness/statistics.mjs'
 
 const HOSTS = ['a', 'b', 'c'].map((name) => `${name}@127.0.0.1`)
 const ROOMS = 100
@@ -33,7 +33,7 @@ const SILENCE_MS = 10_000
 /** @typedef {Awaited<ReturnType<typeof startSystem>>} System */
 
 class Room extends ConnectedActor {
-  /** @override @param {import('../dist/index.js').Connection} connection */
+  /** @override @param {import('../../dist/index.js').Connection} connection */
   onConnect(connection) {
     connection.send('joined')
   }

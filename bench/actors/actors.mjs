@@ -1,5 +1,5 @@
 /**
- * `node bench/actors.mjs [--calls 100000] [--rounds 5] [--actors 100000]`: the cost of actors, with their targets. Needs
+ * `node bench/actors/actors.mjs [--calls 100000] [--rounds 5] [--actors 100000]`: the cost of actors, with their targets. Needs
  * `npm run build` in the root first.
  *
  * Three processes host actors on the default store, and a fourth calls them. CPU time is the sum over all four. Each
@@ -9,9 +9,9 @@ import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { Actor, silentLogger, startNode } from '../dist/index.js'
-import { freePort } from './harness/stage.mjs'
-import { median } from './harness/statistics.mjs'
+import { Actor, silentLogger, startNode } from '../../dist/index.js'
+import { freePort } from '../harness/stage.mjs'
+import { median } from '../harness/statistics.mjs'
 
 const HOSTS = ['a', 'b', 'c'].map((name) => `${name}@127.0.0.1`)
 const CALLER = 'caller@127.0.0.1'
@@ -100,13 +100,13 @@ async function serve({ name, epmdPort }) {
     await node.hostActors({ Counter, Table }, { idleTimeout: 600_000 })
   }
 
-  /** @param {string} id @returns {import('../dist/index.js').RemoteActor<Counter>} */
+  /** @param {string} id @returns {import('../../dist/index.js').RemoteActor<Counter>} */
   const counter = (id) => node.actor('Counter', id, { timeout: 60_000 })
-  /** @param {string} id @returns {import('../dist/index.js').RemoteActor<Table>} */
+  /** @param {string} id @returns {import('../../dist/index.js').RemoteActor<Table>} */
   const table = (id) => node.actor('Table', id)
   const counters = Array.from({ length: IDS }, (_, id) => counter(`hot ${id}`))
   const [small, large] = [table('small'), table('large')]
-  const proxy = /** @type {import('../dist/index.js').Remote<typeof plain>} */ (node.proxy('plain'))
+  const proxy = /** @type {import('../../dist/index.js').Remote<typeof plain>} */ (node.proxy('plain'))
 
   /** @type {Record<string, (index: number) => Promise<unknown>>} */
   const workloads = {

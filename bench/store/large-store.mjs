@@ -1,5 +1,5 @@
 /**
- * `node bench/large-store.mjs [--sessions 1000000] [--bytes 1000] [--only join,restart,rejoin,expiry] [--members]`
+ * `node bench/store/large-store.mjs [--sessions 1000000] [--bytes 1000] [--only join,restart,rejoin,expiry] [--members]`
  *
  * Takes a large session store through a join, a failover and a restart from disk, with real processes, and prints the
  * results next to their targets. Exits with 1 if a target is missed. The default size needs about 5 GB of memory and

@@ -1,5 +1,5 @@
 /**
- * `node bench/workerd.mjs [--rounds 5]`: a durable counter over HTTP, as an actor and as a Durable Object on a local workerd.
+ * `node bench/actors/workerd.mjs [--rounds 5]`: a durable counter over HTTP, as an actor and as a Durable Object on a local workerd.
  * Needs Linux, PostgreSQL, and `npm run build` in the root.
  *
  * Each side flushes to the local disk before it replies. CPU time is the server's and its database's,
@@ -12,11 +12,11 @@ import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { Pool } from 'undici'
-import { repeat } from './harness/repeat.mjs'
-import { processTreeCpuUs } from './harness/servers.mjs'
-import { accepting, freePort } from './harness/stage.mjs'
-import { median } from './harness/statistics.mjs'
-import { finish, startActorHost, temporaryDirectory, thisBuild } from './participants/actor-host.mjs'
+import { repeat } from '../harness/repeat.mjs'
+import { processTreeCpuUs } from '../harness/servers.mjs'
+import { accepting, freePort } from '../harness/stage.mjs'
+import { median } from '../harness/statistics.mjs'
+import { finish, startActorHost, temporaryDirectory, thisBuild } from '../participants/actor-host.mjs'
 
 const CALLERS = 64
 const CALLS = 3000
@@ -40,7 +40,7 @@ const config :Workerd.Config = (
 /** @param {number} port */
 async function startWorkerd(port) {
   const cwd = temporaryDirectory()
-  copyFileSync(new URL('endpoints/durable-object.mjs', import.meta.url), join(cwd, 'main.mjs'))
+  copyFileSync(new URL('../endpoints/durable-object.mjs', import.meta.url), join(cwd, 'main.mjs'))
   writeFileSync(join(cwd, 'config.capnp'), CONFIG.replace('PORT', `${port}`))
   const require = createRequire(import.meta.url)
   const server = spawn(require('workerd').default, ['serve', 'config.capnp'], { cwd, stdio: 'inherit' })

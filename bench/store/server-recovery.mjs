@@ -1,15 +1,15 @@
 /**
- * `node bench/server-recovery.mjs [--server postgres|redis] [--keys 1000000]`: how soon a large store with the default
+ * `node bench/store/server-recovery.mjs [--server postgres|redis] [--keys 1000000]`: how soon a large store with the default
  * `keep` accepts writes after a clean restart of its server, and how many commands an idle node sends to Redis. Needs
  * both servers, and `npm run build` in the root.
  */
 import { createRequire } from 'node:module'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { postgres } from '../dist/engines/database/postgres/index.js'
-import { redis } from '../dist/engines/database/redis/index.js'
-import { startCluster } from '../dist/testing/index.js'
-import { startPostgres, startRedis } from './harness/servers.mjs'
+import { postgres } from '../../dist/engines/database/postgres/index.js'
+import { redis } from '../../dist/engines/database/redis/index.js'
+import { startCluster } from '../../dist/testing/index.js'
+import { startPostgres, startRedis } from '../harness/servers.mjs'
 
 const IDLE_SECONDS = 6
 const BATCH_KEYS = 1000
@@ -38,7 +38,7 @@ async function measureIdle(url) {
   const cluster = await startCluster(1)
   for (const name of 'abcde') await cluster.nodes[0].store({ name, engine: redis(url) }).ready()
 
-  const client = new (createRequire(new URL('../dist/', import.meta.url))('ioredis'))(url)
+  const client = new (createRequire(new URL('../../dist/', import.meta.url))('ioredis'))(url)
   const monitor = await client.monitor()
   let [sent, scripted] = [0, 0]
   monitor.on('monitor', (/** @type {unknown[]} */ ...[, , source]) => (source === 'lua' ? scripted++ : sent++))
@@ -50,7 +50,7 @@ async function measureIdle(url) {
   await cluster.close()
 }
 
-/** @param {import('./harness/servers.mjs').Server} server @param {ReturnType<typeof redis>} engine */
+/** @param {import('../harness/servers.mjs').Server} server @param {ReturnType<typeof redis>} engine */
 async function measureRestart(server, engine) {
   const cluster = await startCluster(2)
   const seeder = cluster.nodes[0].store({ engine, keep: 'none' })

@@ -13,9 +13,9 @@ const BATCH_KEYS = 500
  * @typedef {Times & { longestTurn: Times, rssBytes: number, peakRssBytes: number, size: number, role: string }} Measurement
  */
 
-/** @type {import('../../dist/index.js').TsunagiNode} */
+/** @type {import('../../../dist/index.js').TsunagiNode} */
 let node
-/** @type {import('../../dist/store/index.js').Store} */
+/** @type {import('../../../dist/store/index.js').Store} */
 let store
 
 const cpuMs = createCpuClock()
@@ -24,16 +24,16 @@ let turnStart = phaseStart
 let longestTurn = { wallMs: 0, cpuMs: 0 }
 
 export const commands = {
-  /** @param {import('../../dist/index.js').NodeOptions} options @param {Setup} setup */
+  /** @param {import('../../../dist/index.js').NodeOptions} options @param {Setup} setup */
   async start(options, { entry, timesTurns = true }) {
     if (timesTurns) setInterval(endTurn, 2)
-    const { startNode } = await (entry === undefined ? import('../../dist/index.js') : import(entry))
+    const { startNode } = await (entry === undefined ? import('../../../dist/index.js') : import(entry))
     // Killed peers are expected, so only errors are worth printing.
     const logger = { debug() {}, info() {}, warn() {}, error: console.error }
     node = await startNode({ ...options, logger })
   },
 
-  /** @param {import('../../dist/store/index.js').StoreOptions} options */
+  /** @param {import('../../../dist/store/index.js').StoreOptions} options */
   async open(options) {
     startPhase()
     store = node.store(options)

@@ -2,7 +2,7 @@
  * Compares writes to a store with a directory between this build and another one, in interleaved rounds. All nodes run in
  * this process, so the CPU time covers every replica. To see the noise, compare a build with a copy of itself.
  *
- *     node bench/disk-writes.mjs OTHER_CHECKOUT
+ *     node bench/store/disk-writes.mjs OTHER_CHECKOUT
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -14,11 +14,11 @@ const ROUNDS = 41
 const WARMUP_ROUNDS = 10
 const WRITES_PER_WRITER = 50
 const value = 'x'.repeat(100)
-const builds = [resolve(import.meta.dirname, '..'), resolve(process.argv[2] ?? '.')]
+const builds = [resolve(import.meta.dirname, '../..'), resolve(process.argv[2] ?? '.')]
 
 /** @param {string} build @param {number} size @param {boolean} hasMembers */
 async function open(build, size, hasMembers) {
-  /** @type {typeof import('../dist/testing/index.js')} */
+  /** @type {typeof import('../../dist/testing/index.js')} */
   const { startCluster } = await import(pathToFileURL(join(build, 'dist/testing/index.js')).href)
   const cluster = await startCluster(size)
   const root = mkdtempSync(join(tmpdir(), 'tsunagi-bench-'))

@@ -1,16 +1,16 @@
 /**
- * `node bench/large-messages.mjs [--rounds 11] [--mebibytes 1024]`: one-way throughput for large binaries, relative to
+ * `node bench/calls/large-messages.mjs [--rounds 11] [--mebibytes 1024]`: one-way throughput for large binaries, relative to
  * the build in `TSUNAGI_RELEASED_DIR`. Needs `npm run build` and `scripts/released-setup.sh` in the root first.
  *
  * Single rounds differ by more than most regressions do, so this reports the quartiles of the ratios in paired rounds.
  * Each round starts fresh processes, and the builds take turns going first.
  */
 import { parseArgs } from 'node:util'
-import { Stage } from './harness/stage.mjs'
-import { median } from './harness/statistics.mjs'
-import { tsunagi, tsunagiReleased } from './participants/nodes.mjs'
-import { payloadOf } from './payloads.mjs'
-import { flood } from './work/send.mjs'
+import { payloadOf } from '../harness/payloads.mjs'
+import { Stage } from '../harness/stage.mjs'
+import { median } from '../harness/statistics.mjs'
+import { tsunagi, tsunagiReleased } from '../participants/nodes.mjs'
+import { flood } from '../work/send.mjs'
 
 const COMMAND_TIMEOUT_MS = 60_000
 
@@ -47,7 +47,7 @@ async function measureRound(isReleasedFirst) {
   await Promise.all([current, released].flatMap(({ receiver, sender }) => [sender.close(), receiver.close()]))
 }
 
-/** @param {import('./participants/participant.mjs').Pair} pair @param {string} payload */
+/** @param {import('../participants/participant.mjs').Pair} pair @param {string} payload */
 async function measureBytesPerSecond(pair, payload) {
   const { bytes } = payloadOf(payload)
   const count = Math.ceil((Number(values.mebibytes) * 2 ** 20) / bytes)

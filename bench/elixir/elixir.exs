@@ -2,7 +2,7 @@
 #
 #     elixir bench/elixir.exs [ROUNDS]
 unless Code.ensure_loaded?(NodeJS) and Code.ensure_loaded?(Tsunagi.JS) do
-  Mix.install([{:nodejs, "~> 3.1"}, {:tsunagi, path: Path.expand("../elixir", __DIR__)}])
+  Mix.install([{:nodejs, "~> 3.1"}, {:tsunagi, path: Path.expand("../../elixir", __DIR__)}])
 end
 
 defmodule Bench do

@@ -1,5 +1,5 @@
 /**
- * `node bench/postgres-snapshot.mjs [--writes 500000] [--rounds 7] [--released]`: what heartbeats cost while another program
+ * `node bench/store/postgres-snapshot.mjs [--writes 500000] [--rounds 7] [--released]`: what heartbeats cost while another program
  * holds a snapshot, and what a put costs compared with the last release. Needs Linux, PostgreSQL with
  * `pg_stat_statements`, `npm run build` in the root, and `scripts/released-setup.sh`. A size of 0 skips that workload.
  *
@@ -14,7 +14,7 @@ import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { processTreeCpuUs, startPostgres } from './harness/servers.mjs'
+import { processTreeCpuUs, startPostgres } from '../harness/servers.mjs'
 
 const BATCH = 500
 const WINDOWS = 5
@@ -30,7 +30,7 @@ const { values } = parseArgs({
     released: { type: 'boolean', default: false },
   },
 })
-const today = createRequire(new URL('../package.json', import.meta.url))
+const today = createRequire(new URL('../../package.json', import.meta.url))
 const released = createRequire(join(process.env.TSUNAGI_RELEASED_DIR ?? '/var/cache/tsunagi-released', 'package.json'))
 const connect = today('postgres').default
 

@@ -1,5 +1,5 @@
 /**
- * `node bench/call-memory.mjs [--calls 200000]`: how much the heaps of a caller, a hop and a provider grow between the
+ * `node bench/calls/call-memory.mjs [--calls 200000]`: how much the heaps of a caller, a hop and a provider grow between the
  * first tenth of a run of mixed calls and its end. Needs `npm run build` in the root first.
  */
 import { PassThrough, Readable } from 'node:stream'
@@ -7,9 +7,9 @@ import { text } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { guardCall, startNode, withOptions } from '../dist/index.js'
-import { answerParent, startChild } from './harness/children.mjs'
-import { freePort } from './harness/stage.mjs'
+import { guardCall, startNode, withOptions } from '../../dist/index.js'
+import { answerParent, startChild } from '../harness/children.mjs'
+import { freePort } from '../harness/stage.mjs'
 
 const CALLERS = 32
 const MAX_GROWTH_MB = 2
@@ -27,7 +27,7 @@ const files = {
   },
 }
 
-/** @typedef {import('../dist/index.js').Remote<typeof files>} Files */
+/** @typedef {import('../../dist/index.js').Remote<typeof files>} Files */
 /** @type {((remote: Files) => Promise<unknown>)[]} */
 const CALLS = [
   (remote) => remote.stat(true),
@@ -70,7 +70,7 @@ async function measure(calls) {
 /** @param {{ role: string, port: number }} setup */
 async function runChild({ port, role }) {
   const node = await startNode({ name: `${role}@127.0.0.1`, cookie: 'bench', epmd: { port }, types: { Missing } })
-  /** @type {import('../dist/index.js').Interceptor<{ signal: AbortSignal }>} */
+  /** @type {import('../../dist/index.js').Interceptor<{ signal: AbortSignal }>} */
   const intercept = (call, next) => guardCall(next, { cleanup: () => call.signal.aborted })
   const options = { timeout: 60_000, signal: new AbortController().signal }
   const upstream = role === 'caller' ? 'hop' : 'provider'

@@ -1,5 +1,5 @@
 /**
- * `node bench/rejoin.mjs [--sessions 100000] [--keys 1000000] [--only cut,restart,cpu] [--members]`
+ * `node bench/store/rejoin.mjs [--sessions 100000] [--keys 1000000] [--only cut,restart,cpu] [--members]`
  *
  * Measures what it costs one of three nodes to rejoin a large store, and prints the results next to their targets.
  * Exits with 1 if a target is missed. `cut` and `restart` use `--sessions` values of 1 KB. `cpu` uses `--keys` values
@@ -129,7 +129,7 @@ async function measureCut(count, valueBytes, entry) {
 
 /**
  * @param {Cluster} cluster @param {number} count @param {number} valueBytes
- * @param {import('../dist/store/index.js').StoreOptions} lastOptions
+ * @param {import('../../dist/store/index.js').StoreOptions} lastOptions
  */
 async function startFilled(cluster, count, valueBytes, lastOptions = {}) {
   const [loader, second, last] = [await cluster.start('a'), await cluster.start('b'), await cluster.start('c')]

@@ -1,5 +1,5 @@
 /**
- * `node bench/server-engines.mjs [--server postgres|redis] [--writes 10000] [--rounds 3] [--sessions 1000000]`: the cost of
+ * `node bench/store/server-engines.mjs [--server postgres|redis] [--writes 10000] [--rounds 3] [--sessions 1000000]`: the cost of
  * `keep: 'none'` on PostgreSQL and Redis, with its targets. Needs Linux, both servers, and `npm run build` in the root.
  *
  * 4 or 32 connected nodes in one process write values of 200 bytes, each node one or ten at a time. The baseline is the
@@ -10,11 +10,11 @@ import { execFileSync } from 'node:child_process'
 import { createRequire } from 'node:module'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { postgres } from '../dist/engines/database/postgres/index.js'
-import { redis } from '../dist/engines/database/redis/index.js'
-import { startCluster } from '../dist/testing/index.js'
-import { processTreeCpuUs, startPostgres, startRedis } from './harness/servers.mjs'
-import { median } from './harness/statistics.mjs'
+import { postgres } from '../../dist/engines/database/postgres/index.js'
+import { redis } from '../../dist/engines/database/redis/index.js'
+import { startCluster } from '../../dist/testing/index.js'
+import { processTreeCpuUs, startPostgres, startRedis } from '../harness/servers.mjs'
+import { median } from '../harness/statistics.mjs'
 
 const MAX_CPU_RATIO = 2
 const MAX_EXTRA_MB = 20
@@ -22,10 +22,10 @@ const KEYS = 10_000
 const VALUE = 'x'.repeat(200)
 
 /** @typedef {(key: string) => Promise<unknown>} Write */
-/** @typedef {import('./harness/servers.mjs').Server} Server */
+/** @typedef {import('../harness/servers.mjs').Server} Server */
 
 /** Loads the same copy of a client as the engine does. */
-const requireClient = createRequire(new URL('../dist/', import.meta.url))
+const requireClient = createRequire(new URL('../../dist/', import.meta.url))
 
 const KINDS = {
   postgres: {

@@ -1,4 +1,4 @@
-// The functions that bench/elixir.exs calls. This file is CommonJS, which both pools load in the same way.
+// The functions that bench/elixir/elixir.exs calls. This file is CommonJS, which both pools load in the same way.
 const { createHash } = require('node:crypto')
 
 const block = Buffer.alloc(16_384, 7)

@@ -1,5 +1,5 @@
 /**
- * `node bench/busy-loader.mjs`: measures `put` latency while the loader blocks its event loop for 200 ms every second,
+ * `node bench/store/busy-loader.mjs`: measures `put` latency while the loader blocks its event loop for 200 ms every second,
  * before and after it hands over to another process. Uses three processes and takes two minutes. Run `npm run build`
  * first.
  */
@@ -7,7 +7,7 @@ import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as after } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { startNode } from '../dist/index.js'
+import { startNode } from '../../dist/index.js'
 
 const TIME_LIMIT_MS = 110_000
 

@@ -1,5 +1,5 @@
 /**
- * `node bench/actor-storage.mjs [--records 100000] [--alarms 50000] [--rounds 5]`: the cost of
+ * `node bench/actors/actor-storage.mjs [--records 100000] [--alarms 50000] [--rounds 5]`: the cost of
  * actors' storage and alarms on three hosts, with their targets. Needs PostgreSQL, and `npm run build` and
  * `scripts/released-setup.sh` in the root. A size of 0 skips that workload.
  */
@@ -9,13 +9,13 @@ import { resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
-import { startPostgres } from './harness/servers.mjs'
-import { freePort } from './harness/stage.mjs'
-import { median } from './harness/statistics.mjs'
-import { released } from './participants/nodes.mjs'
+import { startPostgres } from '../harness/servers.mjs'
+import { freePort } from '../harness/stage.mjs'
+import { median } from '../harness/statistics.mjs'
+import { released } from '../participants/nodes.mjs'
 
 const HOSTS = ['a', 'b', 'c'].map((name) => `${name}@127.0.0.1`)
-const ROOT = fileURLToPath(new URL('..', import.meta.url))
+const ROOT = fileURLToPath(new URL('../..', import.meta.url))
 /** The target for alarms is relative to this release. */
 const BASELINE = `${resolve(released, '../..')}-0.4.0`
 const BATCH = 1000
@@ -46,7 +46,7 @@ async function serve({ name, epmdPort, root, idleTimeout }) {
   // Tsunagi ignores a `Date.now` that is not native, but accepts a proxy.
   Date.now = new Proxy(Date.now, { apply: (now) => now() + clockOffset })
 
-  /** @type {typeof import('../dist/index.js')} */
+  /** @type {typeof import('../../dist/index.js')} */
   const { Actor, StorageActor, silentLogger, startNode } = await import(`${pathToFileURL(resolve(root))}/dist/index.js`)
 
   class Reminder extends Actor {
@@ -82,9 +82,9 @@ async function serve({ name, epmdPort, root, idleTimeout }) {
   const connectTo = HOSTS.filter((other) => other !== name)
   const node = await startNode({ name, cookie: 'bench', epmd: { port: epmdPort }, connectTo, logger: silentLogger })
   await node.hostActors({ Reminder, Journal }, { idleTimeout })
-  /** @param {string} id @returns {import('../dist/index.js').RemoteActor<Reminder>} */
+  /** @param {string} id @returns {import('../../dist/index.js').RemoteActor<Reminder>} */
   const reminder = (id) => node.actor('Reminder', id, { timeout: 60_000 })
-  /** @param {string} id @returns {import('../dist/index.js').RemoteActor<Journal>} */
+  /** @param {string} id @returns {import('../../dist/index.js').RemoteActor<Journal>} */
   const journal = (id) => node.actor('Journal', id)
 
   /** @param {() => Promise<unknown>} work */

@@ -2,28 +2,28 @@
  * The headline comparison: the cost of a call and of a one-way message between two services, for Tsunagi and its
  * alternatives. Writes `results/compare.md` and `results/compare.svg`. Needs Linux, to read other processes' CPU time.
  *
- *     node bench/compare.mjs [--rounds 3] [--ms 1000] [--only proxy,tsunagi,json,join]
+ *     node bench/calls/compare.mjs [--rounds 3] [--ms 1000] [--only proxy,tsunagi,json,join]
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { loadavg } from 'node:os'
 import { parseArgs } from 'node:util'
-import { barChart } from './harness/chart.mjs'
-import { describeMachine, describeVersions } from './harness/machine.mjs'
-import { asMarkdown, asText, table } from './harness/report.mjs'
-import { Results } from './harness/results.mjs'
-import { onPath, Stage } from './harness/stage.mjs'
-import { judge } from './harness/targets.mjs'
-import { count, microseconds, perSecond, preciseMicroseconds } from './harness/units.mjs'
-import { nats } from './participants/nats.mjs'
-import { erlang, tsunagi } from './participants/nodes.mjs'
-import { join } from './participants/participant.mjs'
-import { measureCalls, measureLatency, measureSends } from './work/efficiency.mjs'
-import { runJoin } from './work/mesh.mjs'
+import { barChart } from '../harness/chart.mjs'
+import { describeMachine, describeVersions } from '../harness/machine.mjs'
+import { asMarkdown, asText, table } from '../harness/report.mjs'
+import { Results } from '../harness/results.mjs'
+import { onPath, Stage } from '../harness/stage.mjs'
+import { judge } from '../harness/targets.mjs'
+import { count, microseconds, perSecond, preciseMicroseconds } from '../harness/units.mjs'
+import { nats } from '../participants/nats.mjs'
+import { erlang, tsunagi } from '../participants/nodes.mjs'
+import { join } from '../participants/participant.mjs'
+import { measureCalls, measureLatency, measureSends } from '../work/efficiency.mjs'
+import { runJoin } from '../work/mesh.mjs'
 
 const COMMAND_TIMEOUT_MS = 120_000
 
 /**
- * @typedef {import('./participants/participant.mjs').Participant & Abilities} Contender
+ * @typedef {import('../participants/participant.mjs').Participant & Abilities} Contender
  * @typedef {object} Abilities
  * @property {'calls' | 'sends'} [only] set if it lacks the other kind of operation
  * @property {string} [broker] a server whose CPU time also counts
@@ -70,7 +70,7 @@ const contenders = [
 /** @type {(name: string, work: string) => [string, string, string]} */
 const cpu = (name, work) => [work, name, 'CPU ns']
 
-/** @type {readonly import('./harness/targets.mjs').Target[]} */
+/** @type {readonly import('../harness/targets.mjs').Target[]} */
 const targets = [
   {
     title: 'CPU per node.call, relative to JSON lines',
@@ -167,7 +167,7 @@ async function measureAll() {
   }
 }
 
-/** @param {string} title @param {string} work @returns {import('./harness/chart.mjs').Panel} */
+/** @param {string} title @param {string} work @returns {import('../harness/chart.mjs').Panel} */
 function cpuPanel(title, work) {
   const bars = contenders.flatMap(({ name, title }) => {
     const value = results.median(...cpu(name, work))
@@ -197,7 +197,7 @@ function report() {
 
   const markdown = asMarkdown(tables, {
     date: new Date().toISOString().slice(0, 10),
-    command: ['node bench/compare.mjs', ...process.argv.slice(2)].join(' '),
+    command: ['node bench/calls/compare.mjs', ...process.argv.slice(2)].join(' '),
     rounds,
     ms,
     machine: describeMachine(),
@@ -209,7 +209,7 @@ function report() {
     cpuPanel('CPU time per one-way message (lower is better)', 'sends'),
   ])
 
-  const folder = new URL('results/', import.meta.url)
+  const folder = new URL('../results/', import.meta.url)
   mkdirSync(folder, { recursive: true })
   writeFileSync(new URL('compare.md', folder), `${markdown}\n`)
   writeFileSync(new URL('compare.svg', folder), chart)

@@ -1,5 +1,5 @@
 /**
- * `node bench/durable-actors.mjs [--rounds 5] [--only callers,tasks]`: an actor's writes with many calling nodes, and the cost of
+ * `node bench/actors/durable-actors.mjs [--rounds 5] [--only callers,tasks]`: an actor's writes with many calling nodes, and the cost of
  * tasks that are due at once. Needs Linux, PostgreSQL, and `npm run build` and `scripts/released-setup.sh` in the root.
  *
  * The calling nodes share this process, and take turns calling 64 actors, whose state and reply have 2 KB. Each ratio is
@@ -7,11 +7,11 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { startNode } from '../dist/index.js'
-import { repeat } from './harness/repeat.mjs'
-import { median } from './harness/statistics.mjs'
-import { finish, startActorHost, thisBuild } from './participants/actor-host.mjs'
-import { released } from './participants/nodes.mjs'
+import { startNode } from '../../dist/index.js'
+import { repeat } from '../harness/repeat.mjs'
+import { median } from '../harness/statistics.mjs'
+import { finish, startActorHost, thisBuild } from '../participants/actor-host.mjs'
+import { released } from '../participants/nodes.mjs'
 
 const IDS = 64
 const NODES = 32

@@ -1,5 +1,5 @@
 /**
- * `node bench/streams.mjs [--rounds 7] [--only items,joined,delayed,upload,download]`: streams and uploads, relative to piping
+ * `node bench/calls/streams.mjs [--rounds 7] [--only items,joined,delayed,upload,download]`: streams and uploads, relative to piping
  * HTTP and to the last release. Needs `npm run build` and `scripts/released-setup.sh` in the root first.
  *
  * Each participant has a server and a client process, and each ratio is the median over alternating rounds. HTTP sends
@@ -13,10 +13,10 @@ import { text } from 'node:stream/consumers'
 import { pipeline } from 'node:stream/promises'
 import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
-import { answerParent, startChild } from './harness/children.mjs'
-import { freePort } from './harness/stage.mjs'
-import { median } from './harness/statistics.mjs'
-import { released } from './participants/nodes.mjs'
+import { answerParent, startChild } from '../harness/children.mjs'
+import { freePort } from '../harness/stage.mjs'
+import { median } from '../harness/statistics.mjs'
+import { released } from '../participants/nodes.mjs'
 
 const host = '127.0.0.1'
 const CHUNK = Buffer.alloc(65_536, 'tsunagi')
@@ -118,13 +118,13 @@ async function runChild(setup) {
 
 /** @param {Setup} setup */
 async function startTsunagi({ isDelayed, kind, port, target }) {
-  /** @type {typeof import('../dist/index.js')} */
-  const { startNode } = await import(kind === 'released' ? pathToFileURL(released).href : '../dist/index.js')
+  /** @type {typeof import('../../dist/index.js')} */
+  const { startNode } = await import(kind === 'released' ? pathToFileURL(released).href : '../../dist/index.js')
   const name = `${target === undefined ? 'server' : 'client'}@${host}`
   const connectTo = target === undefined ? [] : [`server@${host}:${target}`]
   const node = await startNode({ name, cookie: 'bench', epmd: false, listen: { host, port }, connectTo })
   if (target === undefined) node.expose({ service })
-  /** @type {import('../dist/index.js').Remote<typeof service>} */
+  /** @type {import('../../dist/index.js').Remote<typeof service>} */
   const proxy = node.proxy('service', {
     timeout: 60_000,
     ...(isDelayed && kind === 'today' && { readAhead: READ_AHEAD }),

@@ -1,5 +1,5 @@
 /**
- * `node bench/bullmq.mjs [--rounds 3] [--jobs 10000] [--only memory,copies,disks,killed] [--workers 1,2]`
+ * `node bench/queues/bullmq.mjs [--rounds 3] [--jobs 10000] [--only memory,copies,disks,killed] [--workers 1,2]`
  *
  * Compares BullMQ on `tsunagi/bullmq` with BullMQ on `redis-server`, in interleaved rounds. Run `npm run build` in the
  * root and `npm ci` here first.
@@ -44,8 +44,8 @@ async function run({ name, names, epmd, redis, members, directory, serve = name.
   let connection = { host: '127.0.0.1', port: redis }
   let factory
   if (redis === undefined) {
-    const { startNode } = await import('../dist/index.js')
-    const { createTsunagiBackend } = await import('../dist/adapters/bullmq/index.js')
+    const { startNode } = await import('../../dist/index.js')
+    const { createTsunagiBackend } = await import('../../dist/adapters/bullmq/index.js')
     const connectTo = names.filter((other) => other !== name)
     const options = { name, cookie: 'bench', epmd: { port: epmd }, connectTo, listen: { host: '127.0.0.1' } }
     const node = await startNode({ ...options, logger: { debug() {}, info() {}, warn() {}, error: console.error } })

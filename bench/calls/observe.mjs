@@ -1,8 +1,8 @@
 /**
  * Measures the cost of monitoring. Run `npm run build` first.
  *
- * - `node bench/observe.mjs calls [ROUNDS]`: the CPU time that monitoring adds to a call. Exits with 1 above 3%.
- * - `node bench/observe.mjs [SECONDS]`: the cost of a dashboard to its node, in a cluster of twenty. Reports the
+ * - `node bench/calls/observe.mjs calls [ROUNDS]`: the CPU time that monitoring adds to a call. Exits with 1 above 3%.
+ * - `node bench/calls/observe.mjs [SECONDS]`: the cost of a dashboard to its node, in a cluster of twenty. Reports the
  *   process's CPU time without a dashboard, with an unwatched one, and with five viewers. The other nodes and the
  *   viewers run in a separate process.
  */
@@ -10,8 +10,8 @@ import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { setTimeout as after } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { startNode } from '../dist/index.js'
-import { openDashboard } from '../dist/observe/index.js'
+import { startNode } from '../../dist/index.js'
+import { openDashboard } from '../../dist/observe/index.js'
 import { measureCalls } from './observe-calls.mjs'
 
 const OTHER_NODES = 19

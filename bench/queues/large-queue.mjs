@@ -1,5 +1,5 @@
 /**
- * `node bench/large-queue.mjs [--jobs 500000] [--events 10000] [--only jobs,events] [--profile DIRECTORY]`
+ * `node bench/queues/large-queue.mjs [--jobs 500000] [--events 10000] [--only jobs,events] [--profile DIRECTORY]`
  *
  * Measures BullMQ queues at a large size, with real processes. Run `npm run build` first.
  *
@@ -69,8 +69,8 @@ function watchEventLoop() {
 async function serve({ directory, epmd, name, peers }) {
   process.on('disconnect', () => process.exit())
   const { Queue, QueueEvents } = await import('bullmq')
-  const { startNode } = await import('../dist/index.js')
-  const { createTsunagiBackend } = await import('../dist/adapters/bullmq/index.js')
+  const { startNode } = await import('../../dist/index.js')
+  const { createTsunagiBackend } = await import('../../dist/adapters/bullmq/index.js')
 
   const usage = watchEventLoop()
   const logger = { debug() {}, info() {}, warn() {}, error: console.error }
