@@ -64,7 +64,7 @@ function suiteWithout(...tags: string[]): TestUserConfig {
   return { ...short, projects }
 }
 
-/** `npm test` runs in the mode `short`, and `npm run test:changed` in the mode `source`. */
+/** `npm test` runs in the mode `short`, and `npm run test:changed` and `npm run coverage` in the mode `source`. */
 function selectSuite(mode: string): TestUserConfig {
   if (mode === 'source') {
     process.env.TSUNAGI_OTP = 'none'
@@ -82,6 +82,7 @@ export default defineConfig(({ mode }) => ({
     ...selectSuite(mode),
     globalSetup: './test/runner/global-setup.ts',
     teardownTimeout: 10_000,
+    coverage: { provider: 'v8', include: ['src/**/*.ts'], reporter: ['text-summary', 'html'], reportOnFailure: true },
     reporters: [
       'default',
       process.argv.includes('--changed') ? new TimeLimitReporter() : new SkippedReporter(),
