@@ -3,6 +3,7 @@ import { channelWithoutContext } from '../base/async-context.ts'
 import type { Clock, Timer } from '../base/clock.ts'
 import { errorMessage, hasCode, TsunagiError } from '../base/errors.ts'
 import { EventHub } from '../base/events.ts'
+import { LogThrottle } from '../base/log-throttle.ts'
 import { childLogger, type Logger } from '../base/logger.ts'
 import { getOrAdd } from '../base/maps.ts'
 import type { AsyncQueue } from '../base/queue.ts'
@@ -10,7 +11,7 @@ import { isEpmdDown } from '../erlang/peers/epmd-directory.ts'
 import { DEPLOY_GRACE_MS } from '../erlang/peers/node-reports.ts'
 import type { FoundNode, StrategyContext } from './strategy.ts'
 
-/** Maximum number of distinct rejected values or failures that are remembered. */
+/** Maximum number of distinct failures that are remembered. */
 const MAX_REPORTED = 1000
 
 /** A deploy leaves a host without an EPMD until another node takes over, or removes a host that DNS still lists. */
@@ -48,7 +49,7 @@ export class TopologyReports {
   readonly #graceEnds = new Map<string, number>()
   #hasAnswered = false
   readonly #clock: Clock
-  readonly #rejected = new Set<string>()
+  readonly #logThrottle = new LogThrottle()
 
   /** @param self this node's name */
   constructor(topology: string, self: string, emitter: EventEmitter<TopologyEvents>, logger: Logger, clock: Clock) {
@@ -96,9 +97,7 @@ export class TopologyReports {
     }
 
     for (const { value, reason } of rejected) {
-      if (this.#rejected.has(value) || this.#rejected.size >= MAX_REPORTED) continue
-      this.#rejected.add(value)
-      this.#logger.warn({ value }, `ignored ${value}: ${reason}`)
+      if (this.#logThrottle.once(value)) this.#logger.warn({ value }, `ignored ${value}: ${reason}`)
     }
   }
 

@@ -1,4 +1,5 @@
 // The part that every node plays in its shutdown: its connections, processes and calls.
+import { LogThrottle } from '../base/log-throttle.ts'
 import type { CallChannel } from '../calls/channel.ts'
 import { methodsOf } from '../calls/provider/served-calls.ts'
 import type { Mesh } from '../erlang/kernel/mesh/mesh.ts'
@@ -67,7 +68,7 @@ function acceptedCalls(core: NodeCore, { served }: CallChannel): ShutdownPartici
 
 /** Names each unresponsive peer once if leaving takes long. */
 function silentPeerReporter({ health, options: { clock, logger }, peers }: NodeCore): ShutdownParticipant {
-  const reported = new Set<string>()
+  const logThrottle = new LogThrottle()
   let checkedAt: number | undefined
   return {
     has: () => false,
@@ -78,8 +79,7 @@ function silentPeerReporter({ health, options: { clock, logger }, peers }: NodeC
 
       for (const peer of Array.from(peers.links, (link) => link.peer.name)) {
         health.probe(peer)
-        if (!health.isSuspect(peer) || reported.has(peer)) continue
-        reported.add(peer)
+        if (!health.isSuspect(peer) || !logThrottle.once(peer)) continue
         logger.warn({ peer }, `leave() is still waiting, and ${peer} does not respond: it may be frozen or overloaded`)
       }
     },

@@ -31,9 +31,9 @@ export class PubSubReports {
   readonly #clock: Clock
   readonly #conditions: Conditions
   readonly #lastDroppedTopics = new Map<DropCause, string | undefined>()
-  readonly #losses = new Map<DropCause, LogThrottle>()
+  readonly #losses = new Map<DropCause, LogBackoff>()
   /** By kind of callback and origin of the error. */
-  readonly #failures = new Map<string, LogThrottle>()
+  readonly #failures = new Map<string, LogBackoff>()
   /** Losses caused by the `dropped` listeners themselves. */
   readonly #pending: Dropped[] = []
   #emitting = false
@@ -182,7 +182,7 @@ export class PubSubReports {
   }
 
   #logLoss(cause: DropCause, count: number, { topic, node, error }: DropDetail): void {
-    const losses = getOrAdd(this.#losses, cause, () => new LogThrottle())
+    const losses = getOrAdd(this.#losses, cause, () => new LogBackoff())
     const unlogged = losses.add(count, this.#clock.now())
     if (unlogged === 0) return
     const where = `${topic === undefined ? '' : ` on ${formatTopic(topic)}`}${node === undefined ? '' : ` (${node})`}`
@@ -195,7 +195,7 @@ export class PubSubReports {
   /** Logs errors in the user's own callbacks. */
   #logFailure(topic: string, error: unknown, callback: string): void {
     const key = `${callback} ${errorOrigin(error)}`
-    const failures = this.#failures.get(key) ?? new LogThrottle()
+    const failures = this.#failures.get(key) ?? new LogBackoff()
     setLatest(this.#failures, key, failures, MAX_TRACKED_ERRORS)
     const unlogged = failures.add(1, this.#clock.now())
     if (unlogged === 0) return
@@ -278,8 +278,8 @@ export interface PubSubStats {
 const INITIAL_LOG_INTERVAL_MS = 1_000
 const MAX_LOG_INTERVAL_MS = 60_000
 
-/** Counts frequent events and decides when to log them. */
-export class LogThrottle {
+/** Counts frequent events, and logs their number at growing intervals. */
+export class LogBackoff {
   total = 0
   #unlogged = 0
   #notBefore = 0

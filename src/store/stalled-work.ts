@@ -3,6 +3,7 @@
 import { type Clock, every, healthCheckClock } from '../base/clock.ts'
 import type { ConditionKind } from '../base/condition-kinds.ts'
 import { CONDITION_TTL_MS, type Conditions } from '../base/conditions.ts'
+import { LogThrottle } from '../base/log-throttle.ts'
 import { isCliNode } from '../base/node-name.ts'
 import { pause } from '../base/wait.ts'
 import { internalsOf } from '../node/internals.ts'
@@ -104,11 +105,10 @@ export function reportFallbackReads(conditions: Conditions, clock: Clock, store:
  */
 export function reportLostRoles(node: LocalNode, store: string, isOutageLogged: () => boolean): (error: Error) => void {
   const { clock, logger } = internalsOf(node)
-  let loggedAt = Number.NEGATIVE_INFINITY
+  const throttle = new LogThrottle()
 
   return ({ message: reason }) => {
-    if (clock.now() - loggedAt < LOST_ROLE_LOG_INTERVAL_MS) return
-    loggedAt = clock.now()
+    if (!throttle.every(LOST_ROLE_LOG_INTERVAL_MS, clock.now())) return
     if (!isOutageLogged()) logger.warn({ store }, `store ${store}: ${reason}`)
     node.conditions.report({
       kind: LOST_ROLES,

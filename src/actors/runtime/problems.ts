@@ -1,6 +1,7 @@
 import { errorOrigin } from '../../base/error-origin.ts'
 import { errorMessageWithName } from '../../base/errors.ts'
 import { FailureStreak } from '../../base/failure-streak.ts'
+import { LogThrottle } from '../../base/log-throttle.ts'
 import { getOrAdd, setLatest } from '../../base/maps.ts'
 import { describeError, isRegisteredError } from '../../calls/protocol/errors.ts'
 import { OVERLOAD_LOG_INTERVAL_MS, OVERLOAD_TTL_MS } from '../../calls/provider/limiter.ts'
@@ -44,7 +45,7 @@ export class ActorProblems {
   readonly tasks: TaskProblems
   readonly #environment: HostEnvironment
   /** By class and kind of problem. */
-  readonly #loggedAt = new Map<string, number>()
+  readonly #logThrottle = new LogThrottle()
   readonly #backlogReportedAt = new WeakMap<QueueingActor, number>()
   /** By class and hook. */
   readonly #hookFailures = new Map<string, FailureStreak>()
@@ -276,9 +277,7 @@ export class ActorProblems {
     const { clock, logger } = this.#environment
     const [className, id] = splitAddress(address)
     const key = `${className} ${level} ${kind}`
-    if (clock.now() - (this.#loggedAt.get(key) ?? Number.NEGATIVE_INFINITY) < intervalMs) return
-
-    this.#loggedAt.set(key, clock.now())
+    if (!this.#logThrottle.every(intervalMs, clock.now(), key)) return
     logger[level]({ ...data, actor: className, id }, `actor ${address}: ${message}`)
   }
 }

@@ -2,6 +2,7 @@ import type { Server } from 'socket.io'
 import type { BroadcastOptions, ClusterResponse } from 'socket.io-adapter'
 import type { Timer } from '../../base/clock.ts'
 import { errorMessage } from '../../base/errors.ts'
+import { LogThrottle } from '../../base/log-throttle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { jsonTerm, type Term } from '../../erlang/term/index.ts'
@@ -85,8 +86,7 @@ export class Participant {
   readonly #retentionMs: number
   /** Operations are numbered even without recovery, because other servers may use it. */
   #lastNumber = 0
-  /** Errors that were already logged, so that each is logged only once. */
-  readonly #logged = new Set<string>()
+  readonly #logThrottle = new LogThrottle()
 
   /** @throws like `node.pubsub` */
   constructor(
@@ -377,8 +377,7 @@ export class Participant {
   }
 
   logOnce(level: 'warn' | 'error', text: string, fields: object = {}): void {
-    if (this.#logged.has(text) || this.#logged.size === 1000) return
-    this.#logged.add(text)
+    if (!this.#logThrottle.once(text)) return
     this.channel.logger[level]({ ...fields, namespace: this.namespace }, `socket.io: ${text}`)
   }
 }

@@ -1,5 +1,7 @@
 // A stream's cleanup runs after its reader has gone, so only the log can tell anyone that it failed.
+
 import { errorMessage } from '../../base/errors.ts'
+import { LogThrottle } from '../../base/log-throttle.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import type { NodeCore } from '../../erlang/peers/node-core.ts'
 import type { CallInfo } from './current-call.ts'
@@ -10,7 +12,7 @@ const ADVICE = "If that call must finish, as in a `finally` block, make it in ou
 
 /** The calls that were canceled along with an outer call, by the reason of its signal, which they have rejected with. */
 const canceledCalls = new WeakMap<object, Set<string>>()
-const loggedAt = new WeakMap<NodeCore, Map<string, number>>()
+const logThrottles = new WeakMap<NodeCore, LogThrottle>()
 
 /** @param method such as `billing.charge` */
 export function noteCanceledCall(reason: unknown, method: string): void {
@@ -35,9 +37,5 @@ export function reportCleanupFailure(core: NodeCore, call: CallInfo, error: unkn
 }
 
 function isDue(core: NodeCore, subject: string, intervalMs: number): boolean {
-  const times = getOrAdd(loggedAt, core, () => new Map())
-  const now = core.options.clock.now()
-  if (now - (times.get(subject) ?? Number.NEGATIVE_INFINITY) < intervalMs) return false
-  times.set(subject, now)
-  return true
+  return getOrAdd(logThrottles, core, () => new LogThrottle()).every(intervalMs, core.options.clock.now(), subject)
 }

@@ -1,6 +1,7 @@
 import { withoutContext } from '../../base/async-context.ts'
 import { OptionError } from '../../base/errors.ts'
 import { estimateBytes } from '../../base/estimate-bytes.ts'
+import { LogThrottle } from '../../base/log-throttle.ts'
 import { integer } from '../../base/options.ts'
 import { TimeSlice } from '../../base/time-slice.ts'
 import { nextTurn } from '../../base/turn.ts'
@@ -58,8 +59,7 @@ export class ConcurrencyLimiter {
   #waitingBytes = 0
   /** Whether `#drain` is running or scheduled. */
   #isDraining = false
-  #reportedAt = Number.NEGATIVE_INFINITY
-  #loggedAt = Number.NEGATIVE_INFINITY
+  readonly #throttle = new LogThrottle()
 
   /** @param subject the names of the modules @throws OptionError */
   constructor(core: NodeCore, subject: string, { concurrency, queue }: ConcurrencyOptions) {
@@ -115,8 +115,7 @@ export class ConcurrencyLimiter {
   #report(): void {
     const { options, processes } = this.#core
     const now = options.clock.now()
-    if (now - this.#reportedAt < REPORT_INTERVAL_MS) return
-    this.#reportedAt = now
+    if (!this.#throttle.every(REPORT_INTERVAL_MS, now, 'condition')) return
 
     const subject = this.#subject
     const message = `${subject} is overloaded and rejects calls`
@@ -125,8 +124,7 @@ export class ConcurrencyLimiter {
     const ttl = OVERLOAD_TTL_MS
     processes.conditions.report({ kind: 'overloaded-module', subject, message, reason, advice, ttl })
 
-    if (now - this.#loggedAt < OVERLOAD_LOG_INTERVAL_MS) return
-    this.#loggedAt = now
+    if (!this.#throttle.every(OVERLOAD_LOG_INTERVAL_MS, now, 'log')) return
     options.logger.warn({ module: subject }, `${message}: ${reason}. ${advice}`)
   }
 

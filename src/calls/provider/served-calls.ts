@@ -1,5 +1,6 @@
 import { withoutContext } from '../../base/async-context.ts'
 import type { Timer } from '../../base/clock.ts'
+import { LogThrottle } from '../../base/log-throttle.ts'
 import type { NodeCore } from '../../erlang/peers/node-core.ts'
 import type { ServedCall } from '../context/current-call.ts'
 import { FailingMethods } from './failing-methods.ts'
@@ -43,7 +44,7 @@ export class ServedCalls {
   readonly failures: FailingMethods
   #newest: ServedEntry | undefined
   /** By method. */
-  readonly #loggedAt = new Map<string, number>()
+  readonly #logThrottle = new LogThrottle()
   readonly #waiters: (() => void)[] = []
   #timer: Timer | undefined
 
@@ -128,8 +129,7 @@ export class ServedCalls {
       // An interceptor may have left the method running on purpose.
       if (!call.isCanceled && !call.holdsSlot) continue
       // Each call is logged at most once, and stands for those that end in the minute after it.
-      if (endedAt - (this.#loggedAt.get(subject) ?? Number.NEGATIVE_INFINITY) < LOG_INTERVAL_MS) continue
-      this.#loggedAt.set(subject, endedAt)
+      if (!this.#logThrottle.every(LOG_INTERVAL_MS, endedAt, subject)) continue
       logger.warn({ method: subject }, `${message}. ${ADVICE}`)
     }
     this.#timer = closing.length === 0 ? undefined : this.#checkLater()

@@ -4,6 +4,7 @@ import { Backoff } from '../../base/backoff.ts'
 import { type Clock, every } from '../../base/clock.ts'
 import type { Conditions } from '../../base/conditions.ts'
 import { errorMessage, hasCode, TsunagiError } from '../../base/errors.ts'
+import { LogThrottle } from '../../base/log-throttle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { redactUrlsIn } from '../../base/redact.ts'
@@ -60,7 +61,7 @@ export class ServerPool {
   readonly #siblings: Set<ServerPool>
   /** The sessions of the open stores, by ID. */
   readonly #sessions = new Map<number, Member>()
-  readonly #logged = new Set<string>()
+  readonly #logThrottle = new LogThrottle()
   #attempt: Attempt | undefined
   #lastConnection: ServerConnection | undefined
   #primary: string | undefined
@@ -171,8 +172,7 @@ export class ServerPool {
   }
 
   logOnce(level: 'warn' | 'error', message: string): void {
-    if (this.#logged.has(message)) return
-    this.#logged.add(message)
+    if (!this.#logThrottle.once(message)) return
     this.#logger[level]({ server: this.driver.address }, `${this.driver.address}: ${message}`)
   }
 

@@ -1,5 +1,6 @@
 import type { Timer } from '../../base/clock.ts'
 import { Callbacks } from '../../base/events.ts'
+import { LogThrottle } from '../../base/log-throttle.ts'
 import { getOrAdd, setLatest } from '../../base/maps.ts'
 import { isCliNode } from '../../base/node-name.ts'
 import { ConnectError } from '../link/errors.ts'
@@ -46,7 +47,7 @@ export class Clusters {
   readonly #intents = new Map<string, Map<string, PeerIntent>>()
   /** The cluster tags of peers that have disconnected. The tag is empty for an outsider without a name. */
   readonly #formerPeers = new Map<string, string>()
-  readonly #warnings = new Set<string>()
+  readonly #logThrottle = new LogThrottle()
   #isDiscovered = false
   #timer: Timer | undefined
 
@@ -242,8 +243,7 @@ export class Clusters {
   }
 
   #warnOnce(key: string, peer: string, text: string): void {
-    if (!this.#warnings.has(key)) this.#options.logger.warn({ node: peer, clusters: this.names }, text)
-    this.#warnings.add(key)
+    if (this.#logThrottle.once(key)) this.#options.logger.warn({ node: peer, clusters: this.names }, text)
   }
 }
 

@@ -5,7 +5,9 @@
 //
 // `Term` is what the type's `encode` returned, and `Bytes` is its encoding. Version 0.4.0 reads the first form as a plain
 // object. It cannot convert anything inside the bytes, so it stores and forwards the value without loss.
+
 import { errorMessage, errorMessageWithName, OptionError } from '../../base/errors.ts'
+import { LogThrottle } from '../../base/log-throttle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { fn, listOf, plainObject, rejectUnknownOptions, string } from '../../base/options.ts'
 import { aggregatedErrors, createError, type ErrorClass, fieldNames, hasPrivateMembers } from './error-values.ts'
@@ -59,8 +61,6 @@ export function withTypes<const Options extends object>(terms: Options, types: T
   return { ...terms, [TYPES]: types }
 }
 
-/** Peers choose the names in warnings, so the number of warnings is bounded. */
-const MAX_WARNINGS = 1000
 const MAX_NAME_LENGTH = 255
 
 type NamedErrorType = ErrorType & { readonly name: string }
@@ -79,7 +79,7 @@ export class TypeRegistry {
   readonly #codecs = new Map<string, TypeCodec>()
   readonly #errors = new Map<unknown, NamedErrorType>()
   readonly #errorsByPrototype = new Map<unknown, NamedErrorType>()
-  readonly #warnedAbout = new Set<string>()
+  readonly #logThrottle = new LogThrottle()
 
   /** @throws OptionError */
   constructor(given: unknown, node: string, logger: Logger) {
@@ -221,9 +221,7 @@ export class TypeRegistry {
   }
 
   warnOnce(message: string, subject = message): void {
-    if (this.#warnedAbout.has(subject) || this.#warnedAbout.size >= MAX_WARNINGS) return
-    this.#warnedAbout.add(subject)
-    this.#logger.warn({}, message)
+    if (this.#logThrottle.once(subject)) this.#logger.warn({}, message)
   }
 }
 

@@ -1,4 +1,5 @@
 import type { Clock, Timer } from '../../base/clock.ts'
+import { LogThrottle } from '../../base/log-throttle.ts'
 import type { Logger } from '../../base/logger.ts'
 import type { Observatory, Update } from '../schema/observatory.ts'
 import type { SectionName, TimelineEvent } from '../schema/view.ts'
@@ -217,7 +218,7 @@ export class Viewers {
   readonly #open = new Map<ViewerStream, FeedConnection>()
   #heartbeat: Timer | undefined
   #closed = false
-  #loggedAt = Number.NEGATIVE_INFINITY
+  readonly #logThrottle = new LogThrottle()
   /** Viewers rejected because the limit was reached. */
   refused = 0
   /** Viewers disconnected because they stopped reading. */
@@ -278,9 +279,7 @@ export class Viewers {
 
   #refuse({ address }: FeedConnection): void {
     this.refused++
-    const now = this.#clock.now()
-    if (this.#closed || now < this.#loggedAt + LOG_INTERVAL_MS) return
-    this.#loggedAt = now
+    if (this.#closed || !this.#logThrottle.every(LOG_INTERVAL_MS, this.#clock.now())) return
     const text = `dashboard: rejected a viewer at ${address}: the limit of ${this.#limit} viewers is reached; see the viewers option`
     this.#logger.warn({ address, viewers: this.#limit, refused: this.refused }, text)
   }

@@ -1,4 +1,5 @@
 import type { Clock } from '../../base/clock.ts'
+import { LogThrottle } from '../../base/log-throttle.ts'
 import type { Logger } from '../../base/logger.ts'
 
 /** The reason a request was rejected, as used in responses and metrics. */
@@ -86,7 +87,7 @@ export class RejectionCounter {
   readonly counts = new Map<HttpRefusal, number>()
   readonly #clock: Clock
   readonly #logger: Logger
-  readonly #loggedAt = new Map<HttpRefusal, number>()
+  readonly #logThrottle = new LogThrottle()
 
   constructor(clock: Clock, logger: Logger) {
     this.#clock = clock
@@ -103,9 +104,7 @@ export class RejectionCounter {
   /** @param detail what was wrong with the request, for the log. May contain untrusted text. */
   add(kind: HttpRefusal, address: string, detail: string): void {
     const count = this.count(kind)
-    const now = this.#clock.now()
-    if (now < (this.#loggedAt.get(kind) ?? Number.NEGATIVE_INFINITY) + LOG_INTERVAL_MS) return
-    this.#loggedAt.set(kind, now)
+    if (!this.#logThrottle.every(LOG_INTERVAL_MS, this.#clock.now(), kind)) return
     const text = JSON.stringify(detail.slice(0, 200))
     this.#logger.warn(
       { address, refusal: kind, count },

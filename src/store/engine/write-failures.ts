@@ -1,5 +1,6 @@
 import { FAILURE_BURST_GAP_MS } from '../../base/conditions.ts'
 import { errorMessage, hasCode } from '../../base/errors.ts'
+import { LogThrottle } from '../../base/log-throttle.ts'
 import type { EngineContext } from './engine.ts'
 
 const FAILING_WRITES = 'failing-writes'
@@ -16,7 +17,7 @@ export class WriteFailures {
   /** While this is false, a success need not be reported. */
   isFailing = false
   readonly #context: EngineContext
-  #loggedAt = Number.NEGATIVE_INFINITY
+  readonly #logThrottle = new LogThrottle()
 
   constructor(context: EngineContext) {
     this.#context = context
@@ -43,9 +44,8 @@ export class WriteFailures {
       ttl: FAILURE_BURST_GAP_MS,
     })
 
-    if (isLogged) return
-    if (clock.now() - this.#loggedAt < LOG_INTERVAL_MS || !host.conditions.isReported(FAILING_WRITES, name)) return
-    this.#loggedAt = clock.now()
+    if (isLogged || !host.conditions.isReported(FAILING_WRITES, name)) return
+    if (!this.#logThrottle.every(LOG_INTERVAL_MS, clock.now())) return
     logger.error({ store: name }, `${message}: ${reason.replace(/\.$/, '')}. ${advice}`)
   }
 

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto'
 import { withoutContext } from '../../../base/async-context.ts'
 import { errorMessage } from '../../../base/errors.ts'
+import { LogThrottle } from '../../../base/log-throttle.ts'
 import { setLatest } from '../../../base/maps.ts'
 import type { CallRouter } from '../../../calls/caller/outgoing.ts'
 import { CallTransport } from '../../../calls/protocol/transport.ts'
@@ -43,7 +44,7 @@ export class ConnectionEndpoint implements GatewayLinks {
   readonly #gateway: Gateway
   readonly #watcher: HostWatcher
   readonly #flushes = new Map<Term, (isFlushed: boolean) => void>()
-  readonly #loggedAt = new Map<string, number>()
+  readonly #logThrottle = new LogThrottle()
   /** The nodes that have been hosts, with the groups that they have joined. */
   readonly #knownHosts = new Map<string, Set<Term>>()
   #lastFlush = 0
@@ -184,8 +185,7 @@ export class ConnectionEndpoint implements GatewayLinks {
 
   #warn(kind: string, data: object, message: string): void {
     const { clock, logger } = internalsOf(this.#node)
-    if (clock.now() - (this.#loggedAt.get(kind) ?? Number.NEGATIVE_INFINITY) < LOG_INTERVAL_MS) return
-    setLatest(this.#loggedAt, kind, clock.now(), MAX_REMEMBERED)
+    if (!this.#logThrottle.every(LOG_INTERVAL_MS, clock.now(), kind)) return
     logger.warn(data, message)
   }
 }

@@ -1,5 +1,6 @@
 import { TsunagiError } from '../../../base/errors.ts'
-import { getOrAdd, setLatest } from '../../../base/maps.ts'
+import { LogThrottle } from '../../../base/log-throttle.ts'
+import { getOrAdd } from '../../../base/maps.ts'
 import { splitNodeName } from '../../../base/node-name.ts'
 import { queueMicrotask } from '../../../base/timers.ts'
 import { pause } from '../../../base/wait.ts'
@@ -24,7 +25,6 @@ import {
 /** Maximum number of nodes that a single message can make this node dial. */
 const MAX_NODES = 10_000
 const REPEAT_INTERVAL_MS = 60_000
-const MAX_REMEMBERED_LINES = 100
 
 /** State shared by the components of a name server. */
 export class GlobalState {
@@ -38,8 +38,7 @@ export class GlobalState {
   /** Whether this node connects to all nodes of the cluster: kernel's `connect_all`. */
   readonly connectAll: boolean
   readonly #closing = new AbortController()
-  readonly #loggedAt = new Map<string, number>()
-  #fullLogged = false
+  readonly #logThrottle = new LogThrottle()
 
   constructor(core: NodeCore, process: ServiceProcess) {
     this.core = core
@@ -84,8 +83,7 @@ export class GlobalState {
     const { globalEntries } = this.core.options.limits
     if (this.watches.size < globalEntries) return true
     const reason = `global: the limit of ${globalEntries} names and locks is reached; new ones are ignored`
-    if (!this.#fullLogged) this.log('warn', reason)
-    this.#fullLogged = true
+    if (this.#logThrottle.once(reason)) this.log('warn', reason)
     return false
   }
 
@@ -95,10 +93,7 @@ export class GlobalState {
 
   /** Logs a line at most once a minute, for failures that every reconnection repeats. */
   logOccasionally(level: 'warn' | 'error', message: string, data?: object): void {
-    const now = this.clock.now()
-    if (now - (this.#loggedAt.get(message) ?? Number.NEGATIVE_INFINITY) < REPEAT_INTERVAL_MS) return
-    setLatest(this.#loggedAt, message, now, MAX_REMEMBERED_LINES)
-    this.log(level, message, data)
+    if (this.#logThrottle.every(REPEAT_INTERVAL_MS, this.clock.now(), message)) this.log(level, message, data)
   }
 
   /** Whether a node is connected and visible. Only such nodes participate in `global`. */

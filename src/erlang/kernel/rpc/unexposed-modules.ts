@@ -1,3 +1,4 @@
+import { LogThrottle } from '../../../base/log-throttle.ts'
 import type { Logger } from '../../../base/logger.ts'
 import { atomName, quoteAtom } from '../../term/atom.ts'
 import type { Term } from '../../term/index.ts'
@@ -14,7 +15,7 @@ const PROBED_MODULE = 'code'
  */
 export class UnexposedModules {
   readonly #logger: Logger
-  readonly #reported = new Set<string>()
+  readonly #logThrottle = new LogThrottle(MAX_REPORTED_MODULES)
 
   constructor(logger: Logger) {
     this.#logger = logger
@@ -23,8 +24,7 @@ export class UnexposedModules {
   report(caller: string, moduleAtom: Term, nameAtom: Term, arity: number): void {
     const [module, name] = [atomName(moduleAtom), atomName(nameAtom)]
     if (module === undefined || name === undefined || module === PROBED_MODULE) return
-    if (this.#reported.has(module) || this.#reported.size >= MAX_REPORTED_MODULES) return
-    this.#reported.add(module)
+    if (!this.#logThrottle.once(module)) return
 
     this.#logger.warn(
       { node: caller, module },
