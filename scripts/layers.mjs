@@ -1,4 +1,4 @@
-// Generates biome.layers.json, the lint rules that limit what each layer may import.
+// Generates biome.layers.json beside this file: the lint rules that limit what each layer may import.
 // Usage: node scripts/layers.mjs [--check]
 import { readFileSync, writeFileSync } from 'node:fs'
 import { posix } from 'node:path'
@@ -90,6 +90,14 @@ const LAYERS = {
   },
 }
 
+/** The subfolders of large folders, from the bottom up. Each may import the earlier ones, but no file of its parent. */
+const SUBFOLDERS = {
+  calls: ['protocol', 'streams', 'context', 'provider', 'caller'],
+  'engines/mesh/replication': ['log', 'replica', 'raft', 'merge', 'open'],
+  actors: ['api', 'protocol', 'records', 'runtime', 'storage', 'connections', 'tasks', 'activation', 'caller', 'host'],
+  observe: ['schema', 'report', 'model', 'problems', 'sections', 'http'],
+}
+
 const list = (names) => (names.length === 0 ? 'none' : names.join(', '))
 const layersInside = (name) => Object.keys(LAYERS).filter((other) => other.startsWith(`${name}/`))
 
@@ -114,30 +122,46 @@ function specifier(folder, path) {
 }
 
 /**
- * Biome matches specifiers rather than resolved paths, so a layer's own files and those in its subfolders need separate
- * rules. The last pattern that matches decides.
+ * The rules for a layer, or for one of its subfolders. Biome matches specifiers rather than resolved paths, so the files of
+ * `root` and those in its subfolders need separate rules. The last override, and the last pattern, that matches decides.
  */
-function layerOverrides([name, { layers, files = [], packages = [] }]) {
+function layerOverrides(name, root = name, ...restrictions) {
+  const { layers, files = [], packages = [] } = LAYERS[name]
   const message = `Layers that ${name} may import: ${list([...layers, ...files])}. See scripts/layers.mjs.`
-  return [name, `${name}/*`].map((folder) => {
-    const denied = [posix.dirname(name), ...layersInside(name)].map((path) => `${path}/**`)
-    const allowed = layers
-      .filter((layer) => layer !== name)
-      .map((layer) => `${layer}/${layersInside(layer).length > 0 ? '*.ts' : '**'}`)
+  const denied = [posix.dirname(name), ...layersInside(name)].map((path) => `${path}/**`)
+  const allowed = layers
+    .filter((layer) => layer !== name)
+    .map((layer) => `${layer}/${layersInside(layer).length > 0 ? '*.ts' : '**'}`)
+
+  return [root, `${root}/*`].map((folder) => {
     const group = [
       ...denied.map((path) => specifier(folder, path)),
       ...[...allowed, ...files].map((path) => `!${specifier(folder, path)}`),
     ]
     const includes =
-      folder === name
-        ? [`src/${name}/*`]
+      folder === root
+        ? [`src/${root}/*`]
         : [`src/${folder}/**`, ...layersInside(name).map((inner) => `!src/${inner}/**`)]
-    return override(includes, { group, message }, onlyPackages(name, packages))
+    const others = restrictions.map((restrict) => restrict(folder))
+    return override(includes, { group, message }, onlyPackages(name, packages), ...others)
   })
 }
 
+function subfolderOverrides([parent, order]) {
+  const layer = Object.keys(LAYERS).find((name) => `${parent}/`.startsWith(`${name}/`))
+  return order.flatMap((name, index) =>
+    layerOverrides(layer, `${parent}/${name}`, (folder) => ({
+      group: ['*.ts', ...order.slice(index + 1).map((later) => `${later}/**`)].map((path) =>
+        specifier(folder, `${parent}/${path}`),
+      ),
+      message: `Folders of ${parent} that ${name} may import: ${list(order.slice(0, index))}. See scripts/layers.mjs.`,
+    })),
+  )
+}
+
 const overrides = [
-  ...Object.entries(LAYERS).flatMap(layerOverrides),
+  ...Object.keys(LAYERS).flatMap((name) => layerOverrides(name)),
+  ...Object.entries(SUBFOLDERS).flatMap(subfolderOverrides),
   override(
     ['src/index.ts'],
     {
@@ -156,7 +180,7 @@ const overrides = [
   ),
 ]
 
-const file = new URL('../biome.layers.json', import.meta.url)
+const file = new URL('biome.layers.json', import.meta.url)
 const text = `{"overrides": [\n${overrides.map((each) => JSON.stringify(each)).join(',\n')}\n]}\n`
 
 if (!process.argv.includes('--check')) writeFileSync(file, text)

@@ -55,6 +55,12 @@ const layers: Readonly<Record<string, readonly string[]>> = {
   cli: [...core, 'observe', 'elixir/serve', 'testing', 'config', 'elixir/client', 'elixir/codegen', 'start'],
 }
 const names = Object.keys(layers)
+const subfolders = {
+  calls: ['protocol', 'streams', 'context', 'provider', 'caller'],
+  'engines/mesh/replication': ['log', 'replica', 'raft', 'merge', 'open'],
+  actors: ['api', 'protocol', 'records', 'runtime', 'storage', 'connections', 'tasks', 'activation', 'caller', 'host'],
+  observe: ['schema', 'report', 'model', 'problems', 'sections', 'http'],
+}
 
 /**
  * Lints the given files with the project's rules, and returns the line numbers of forbidden imports.
@@ -64,7 +70,8 @@ function forbidden(planted: Readonly<Record<string, readonly string[]>>): Record
   try {
     const { vcs: _, $schema: __, ...config } = JSON.parse(readFileSync(join(top, 'biome.json'), 'utf8'))
     writeFileSync(join(folder, 'biome.json'), JSON.stringify(config))
-    copyFileSync(join(top, 'biome.layers.json'), join(folder, 'biome.layers.json'))
+    mkdirSync(join(folder, 'scripts'))
+    copyFileSync(join(top, config.extends[0]), join(folder, config.extends[0]))
     for (const [file, lines] of Object.entries(planted)) {
       mkdirSync(dirname(join(folder, file)), { recursive: true })
       writeFileSync(join(folder, file), `${lines.join('\n')}\n`)
@@ -107,8 +114,11 @@ describe('the layer rules', () => {
   it('cover every source folder', () => {
     const files = readdirSync(join(top, 'src'), { recursive: true, encoding: 'utf8' })
     const folders = new Set(files.filter((file) => file.endsWith('.ts')).map((file) => dirname(file)))
+    const ordered = Object.entries(subfolders).flatMap(([parent, order]) => order.map((name) => `${parent}/${name}`))
+    const roots = [...names, ...ordered]
+    const needsOwnRule = ['store', ...Object.keys(subfolders)]
     const isCovered = (folder: string): boolean =>
-      folder in layers || (dirname(folder) in layers && dirname(folder) !== 'store')
+      roots.includes(folder) || (roots.includes(dirname(folder)) && !needsOwnRule.includes(dirname(folder)))
     expect([...folders].filter((folder) => !isCovered(folder))).toEqual(['.'])
   })
 
@@ -123,6 +133,23 @@ describe('the layer rules', () => {
         const specifiers = others.map((name) => posix.relative(folder, `${name}/a.ts`).replace(/^(?!\.)/, './'))
         planted[file] = specifiers.map((specifier) => `import '${specifier}'`)
         expected[file] = lines
+      }
+    }
+    expect(forbidden(planted)).toEqual(expected)
+  })
+
+  it('let a subfolder import only earlier subfolders and lower layers', () => {
+    const planted: Record<string, string[]> = {}
+    const expected: Record<string, number[]> = {}
+    for (const [parent, order] of Object.entries(subfolders)) {
+      const targets = ['base', ...order.map((name) => `${parent}/${name}`), parent, 'start']
+      for (const [rank, name] of order.entries()) {
+        for (const folder of [`${parent}/${name}`, `${parent}/${name}/inner`]) {
+          const file = `src/${folder}/planted.ts`
+          const specifiers = targets.map((target) => posix.relative(folder, `${target}/a.ts`).replace(/^(?!\.)/, './'))
+          planted[file] = specifiers.map((specifier) => `import '${specifier}'`)
+          expected[file] = targets.map((_, index) => index + 1).slice(rank + 2)
+        }
       }
     }
     expect(forbidden(planted)).toEqual(expected)
