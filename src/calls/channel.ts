@@ -3,6 +3,7 @@ import { soon } from '../base/turn.ts'
 import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import { CallDeadlines } from '../erlang/process/call-deadlines.ts'
 import { type Atom, type Term, tuple } from '../erlang/term/index.ts'
+import type { CallerChannel, TrackedCall } from './caller/caller-channel.ts'
 import { OutlierDetector } from './caller/outliers.ts'
 import { CallStats } from './protocol/call-stats.ts'
 import { IdMap } from './protocol/id-map.ts'
@@ -11,20 +12,11 @@ import * as wire from './protocol/wire.ts'
 import { type CallHandler, CallServer } from './provider/call-server.ts'
 import { methodsOf, ServedCalls } from './provider/served-calls.ts'
 
-/** An outgoing call that is waiting for replies. */
-export interface TrackedCall {
-  /** The node that the replies must come from. */
-  readonly node: Atom | undefined
-  receive(message: wire.WireMessage, bytes: number): void
-  disconnected(): void
-  fail(error: unknown): void
-}
-
 /**
  * A node's endpoint for typed calls, in both directions. It carries values, errors, cancellation and streams between
  * two nodes. Choosing the node is up to the `CallRouter` of each call.
  */
-export class CallChannel implements NodeService {
+export class CallChannel implements NodeService, CallerChannel {
   readonly core: NodeCore
   readonly transport: CallTransport
   readonly deadlines: CallDeadlines
@@ -35,7 +27,6 @@ export class CallChannel implements NodeService {
   /** Outgoing attempts and open streams, by id. */
   readonly #attempts = new IdMap<TrackedCall>()
   #lastId = 0
-  /** The number of unsettled calls that were made before the node started leaving. Each call counts itself. */
   callsToDrain = 0
   isLeaving = false
   #isClosed = false
@@ -78,20 +69,17 @@ export class CallChannel implements NodeService {
     return this.#server.serve(service, handler)
   }
 
-  /** Routes the replies with an id to `call`, and returns the id. The default is the id for a new attempt. */
   track(call: TrackedCall, id = ++this.#lastId): number {
     this.#attempts.add(id, call)
     return id
   }
 
-  /** Refuses an attempt that needs a feature that `node` has not listed. Routers expect refusals to arrive later. */
   refuseUnsupported(node: Atom, id: number, why: string): void {
     const hasListed = this.core.peers.linkTo(node)?.hasPeerFeatures === true
     const reason = hasListed ? tuple(wire.DECLINED, 'ERR_UNSUPPORTED', why) : wire.UNAVAILABLE
     soon(() => this.#receive(node, [wire.REFUSED, id, reason], 0))
   }
 
-  /** Asks a service on Tsunagi's own behalf, without a trace, a timeout or retries. A failure is ignored. */
   query(node: Atom, service: Atom, target: Term, answered: (value: Term) => void): void {
     const end = (): void => this.untrack(id)
     const receive = ([kind, , value]: wire.WireMessage): void => {

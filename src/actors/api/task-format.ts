@@ -37,6 +37,26 @@ export interface QueueEntry {
   readonly id: string
 }
 
+/** Marks a task that may crash its process. */
+export interface CrashMark {
+  /** The fence of the instance that has started the task, or 0 while the task waits after a crash. */
+  readonly startedBy: number
+  /** How many marked runs in a row have lost their host. */
+  readonly crashes: number
+  /** Set if the mark lingers from an earlier run: until when, on the wall clock, a crash counts against the task. */
+  readonly until?: number | undefined
+}
+
+export interface ListedEntry extends QueueEntry {
+  readonly mark: CrashMark | undefined
+}
+
+/** A queue entry, with the task that names it. */
+export interface LoadedTask extends ListedEntry {
+  readonly failures: number
+  readonly data: Buffer
+}
+
 /** Identifies a task within its actor. */
 export function taskId(name: string, key: string): string {
   return `${name}:${key}`

@@ -16,7 +16,7 @@ import {
   type SyncReply,
 } from '../protocol/connection-wire.ts'
 import type { ActorRecord } from '../records/record.ts'
-import type { HostEnvironment } from '../runtime/environment.ts'
+import type { GatewayLinks, HostEnvironment } from '../runtime/environment.ts'
 import type { ActorProblems } from '../runtime/problems.ts'
 import { CallTurn, LocalTurn, type Turn } from '../runtime/turn.ts'
 import {
@@ -28,7 +28,7 @@ import {
   snapshotMessage,
 } from './hosted-connection.ts'
 import { KeptData } from './kept-data.ts'
-import { type FrameSource, type GatewayLinks, Outlet, PendingFrames } from './outlet.ts'
+import { type FrameSource, Outlet, PendingFrames } from './outlet.ts'
 
 /** The name of the turns that end a connection. They run none of the actor's code. */
 export const CLEANUP = '(cleanup)'

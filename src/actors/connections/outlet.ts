@@ -1,20 +1,11 @@
 import { getOrAdd } from '../../base/maps.ts'
-import type { WireMessage } from '../../calls/protocol/wire.ts'
 import { exact } from '../../erlang/term/exact.ts'
 import { FRAME, type GatewayId, type Output, STOPPED } from '../protocol/connection-wire.ts'
 import type { CommitWaiter } from '../records/record.ts'
+import type { GatewayLinks } from '../runtime/environment.ts'
 
 /** How long a gateway can be disconnected before its sockets count as closed. */
 const GATEWAY_GRACE_MS = 5000
-
-/** How a host reaches gateways. */
-export interface GatewayLinks {
-  isConnected(gateway: GatewayId): boolean
-  /** Returns false if the message could not be sent. */
-  send(gateway: GatewayId, message: WireMessage): boolean
-  /** Resolves with whether the gateway has confirmed all earlier messages in time. */
-  flush(gateway: GatewayId): Promise<boolean>
-}
 
 /** The instance that an {@link Outlet} belongs to. */
 export interface FrameSource {

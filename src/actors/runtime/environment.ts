@@ -1,10 +1,11 @@
 import type { Clock } from '../../base/clock.ts'
 import type { Limits } from '../../base/limits.ts'
 import type { Logger } from '../../base/logger.ts'
+import type { WireMessage } from '../../calls/protocol/wire.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import type { Entry, KeyRange } from '../../store/engine/engine.ts'
 import type { ActorNode } from '../api/actor.ts'
-import type { GatewayLinks } from '../connections/outlet.ts'
+import type { GatewayId } from '../protocol/connection-wire.ts'
 import type { Probe } from '../protocol/wire.ts'
 import type { CommitterHost } from '../records/record.ts'
 
@@ -15,6 +16,15 @@ export interface TaskHosts {
   candidates(className: string, name: string): readonly string[]
   /** Starts an actor on a particular host. Resolves with whether it has started. */
   start(host: string, address: string): Promise<boolean>
+}
+
+/** How a host reaches gateways. */
+export interface GatewayLinks {
+  isConnected(gateway: GatewayId): boolean
+  /** Returns false if the message could not be sent. */
+  send(gateway: GatewayId, message: WireMessage): boolean
+  /** Resolves with whether the gateway has confirmed all earlier messages in time. */
+  flush(gateway: GatewayId): Promise<boolean>
 }
 
 /** Everything that an `ActorHost` needs from its node and its store. */

@@ -1,7 +1,6 @@
 import { getOrAdd } from '../../base/maps.ts'
-import { splitTaskId } from '../api/task-format.ts'
+import { type LoadedTask, splitTaskId } from '../api/task-format.ts'
 import { splitAddress } from '../protocol/wire.ts'
-import type { LoadedTask } from '../tasks/task-store.ts'
 import type { HostEnvironment } from './environment.ts'
 
 const MIN_REPORTED_FAILURES = 3

@@ -13,10 +13,9 @@
 // crash history of the entry that it has replaced. Only a cancellation clears that history.
 import { createHash } from 'node:crypto'
 import { setLatest } from '../../base/maps.ts'
-import { type Queue, splitTaskId } from '../api/task-format.ts'
+import { type CrashMark, type ListedEntry, type LoadedTask, type Queue, splitTaskId } from '../api/task-format.ts'
 import type { ActorRecord } from '../records/record.ts'
 import type { HostEnvironment } from '../runtime/environment.ts'
-import type { CrashMark, ListedEntry, LoadedTask } from './task-store.ts'
 
 /** Long enough for a supervisor to restart a process, and for that process to copy the store. */
 export const MIN_CRASH_DELAY_MS = 30_000

@@ -31,7 +31,15 @@ import { setLatest } from '../../base/maps.ts'
 import { encodeValue } from '../../calls/protocol/wire.ts'
 import type { BackgroundRun } from '../api/background-run.ts'
 import type { TaskBackend, TaskDefinition } from '../api/task-backend.ts'
-import { BACKGROUND, FOREGROUND, type Queue, splitTaskId, taskId } from '../api/task-format.ts'
+import {
+  BACKGROUND,
+  FOREGROUND,
+  type ListedEntry,
+  type LoadedTask,
+  type Queue,
+  splitTaskId,
+  taskId,
+} from '../api/task-format.ts'
 import type { ActorRecord } from '../records/record.ts'
 import type { BackgroundHost } from '../runtime/background.ts'
 import type { HostEnvironment } from '../runtime/environment.ts'
@@ -39,7 +47,7 @@ import { EXCLUSIVE, START, stoppedError, TaskTurn, type Turn, type TurnEffect } 
 import { CrashGuard, MIN_CRASH_DELAY_MS } from './crash-guard.ts'
 import { HANDOVER_INTERVAL_MS, type TaskHandover } from './task-handover.ts'
 import { type Instance, TaskRunner } from './task-runner.ts'
-import { type ListedEntry, type LoadedTask, TaskStore } from './task-store.ts'
+import { TaskStore } from './task-store.ts'
 import type { TaskStep } from './task-turns.ts'
 
 /** The most tasks that a pass loads from one queue. */

@@ -2,10 +2,12 @@ import { setLatest } from '../../base/maps.ts'
 import { decodeValue, encodeValue } from '../../calls/protocol/wire.ts'
 import { ChangeWeight, LAST_CHARACTER, TASKS_PREFIX } from '../../store/engine/actor-keys.ts'
 import {
+  type CrashMark,
   formatPosition,
+  type ListedEntry,
+  type LoadedTask,
   parsePosition,
   type Queue,
-  type QueueEntry,
   type StoredTask,
   TASK_SECTION,
 } from '../api/task-format.ts'
@@ -18,26 +20,6 @@ import { HostedStorage, type StorageOwner } from '../storage/storage.ts'
 /** An instance remembers this many positions, so that replacing a task seldom leaves a stale entry. */
 const MAX_REMEMBERED_POSITIONS = 1000
 const ENTRY = encodeValue(true).bytes
-
-/** Marks a task that may crash its process. */
-export interface CrashMark {
-  /** The fence of the instance that has started the task, or 0 while the task waits after a crash. */
-  readonly startedBy: number
-  /** How many marked runs in a row have lost their host. */
-  readonly crashes: number
-  /** Set if the mark lingers from an earlier run: until when, on the wall clock, a crash counts against the task. */
-  readonly until?: number | undefined
-}
-
-export interface ListedEntry extends QueueEntry {
-  readonly mark: CrashMark | undefined
-}
-
-/** A queue entry, with the task that names it. */
-export interface LoadedTask extends ListedEntry {
-  readonly failures: number
-  readonly data: Buffer
-}
 
 /** Without `bytes`, deletes the key. */
 export type Write = (key: string, bytes: Buffer | undefined) => void

@@ -2,7 +2,7 @@ import { findSimilar } from '../../base/options.ts'
 import type { Rpc } from '../../erlang/kernel/rpc/rpc.ts'
 import { type Atom, atom, isAtom, isTuple, type Term } from '../../erlang/term/index.ts'
 import { isList } from '../../erlang/term/term.ts'
-import type { CallChannel } from '../channel.ts'
+import type { CallerChannel } from './caller-channel.ts'
 
 /** Answers with the names of a module's methods. */
 export const METHODS_SERVICE: Atom = atom('module_methods')
@@ -12,12 +12,12 @@ export const METHODS_SERVICE: Atom = atom('module_methods')
  * deploy, so only near misses are reported.
  */
 export class IdempotentTypos {
-  readonly #channel: CallChannel
+  readonly #channel: CallerChannel
   readonly #rpc: Rpc
   /** The names that have been checked, as `module.method`. */
   readonly #checked = new Set<string>()
 
-  constructor(channel: CallChannel, rpc: Rpc) {
+  constructor(channel: CallerChannel, rpc: Rpc) {
     this.#channel = channel
     this.#rpc = rpc
   }

@@ -12,7 +12,6 @@ import { exact } from '../../erlang/term/exact.ts'
 import { type Atom, atom, EncodeError, type Term } from '../../erlang/term/index.ts'
 import { lostIterables } from '../../erlang/term/lost-items.ts'
 import { findTypeFailure } from '../../erlang/term/opaque-value.ts'
-import type { CallChannel, TrackedCall } from '../channel.ts'
 import { noteCanceledCall } from '../context/cleanup-failures.ts'
 import { remainingMsOf } from '../context/current-call.ts'
 import { CANCELED, type CallEnd, CallScope, SUCCEEDED } from '../protocol/call-scope.ts'
@@ -25,6 +24,7 @@ import { alreadyRead } from '../streams/source-guards.ts'
 import { CallIterator } from '../streams/streams.ts'
 import { asIterable, rejectWithCallerStack } from './call-promise.ts'
 import type { CallSettings, InheritedDeadline } from './call-settings.ts'
+import type { CallerChannel, TrackedCall } from './caller-channel.ts'
 import { isUpload, OutgoingUploads } from './outgoing-uploads.ts'
 
 /** Decides where a call goes, and what happens when an attempt fails. Its methods must not throw. */
@@ -81,7 +81,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
   /** The caller's async context, which holds the parent span. */
   readonly #inCallerContext: RunInContext | undefined
   #trace: OutgoingCall | undefined
-  readonly #channel: CallChannel
+  readonly #channel: CallerChannel
   readonly #router: CallRouter<TypedCall>
   readonly #arity: number
   /** A snapshot, because the application may change the arguments before the call is sent or sent again. */
@@ -97,7 +97,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
 
   /** @throws EncodeError */
   constructor(
-    channel: CallChannel,
+    channel: CallerChannel,
     router: CallRouter<never>,
     module: string,
     method: string,
