@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Builds the last release, 0.7.0, from this repository's history, for the tests in test/released and test/scenarios and for the
-# benchmarks. It also builds 0.3.0 to 0.6.0, to test the fallbacks for such peers. An existing build of the same commit is kept.
+# benchmarks. It also builds 0.4.0 and 0.6.0, to test their data and that they are kept out of a cluster.
+# An existing build of the same commit is kept.
 #
 #   TSUNAGI_RELEASED_DIR   where the last release lives (default /var/cache/tsunagi-released); older ones get a suffix such as -0.4.0
 set -euo pipefail
@@ -35,6 +36,4 @@ build() {
 released=${TSUNAGI_RELEASED_DIR:-/var/cache/tsunagi-released}
 build 46e2258 "$released"
 build b2c69af "$released-0.6.0"
-build 2905ef9 "$released-0.5.0"
 build 2b814ec "$released-0.4.0"
-build 32c0c58 "$released-0.3.0"

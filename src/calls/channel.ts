@@ -1,5 +1,4 @@
 import { TsunagiError } from '../base/errors.ts'
-import { soon } from '../base/turn.ts'
 import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import { CallDeadlines } from '../erlang/process/call-deadlines.ts'
 import { type Atom, type Term, tuple } from '../erlang/term/index.ts'
@@ -72,12 +71,6 @@ export class CallChannel implements NodeService, CallerChannel {
   track(call: TrackedCall, id = ++this.#lastId): number {
     this.#attempts.add(id, call)
     return id
-  }
-
-  refuseUnsupported(node: Atom, id: number, why: string): void {
-    const hasListed = this.core.peers.linkTo(node)?.hasPeerFeatures === true
-    const reason = hasListed ? tuple(wire.DECLINED, 'ERR_UNSUPPORTED', why) : wire.UNAVAILABLE
-    soon(() => this.#receive(node, [wire.REFUSED, id, reason], 0))
   }
 
   query(node: Atom, service: Atom, target: Term, answered: (value: Term) => void): void {

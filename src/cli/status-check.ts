@@ -145,7 +145,7 @@ function hasDirectReports(check: Check): boolean {
     const isRelayable = node.state === 'remote' && findWitnesses(node, nodes).length > 0
     return (declinesToReport(node) || isRelayable) && at - (node.since ?? 0) >= STEADY_MS
   }
-  // Through a BEAM node or one of version 0.6.0, the command learns the cluster's name only after a while.
+  // Through a BEAM node, the command learns the cluster's name only after a while.
   const awaitsName = check.contacts.requested !== undefined && internalsOf(check.cliNode).clusters.names.length === 0
   return isSettled(check) && !awaitsName && nodes.filter(isUp).every(isAccountedFor)
 }
@@ -193,10 +193,10 @@ function findClusterMismatch(check: Check): StatusProblem | undefined {
   return isAmbiguous ? ambiguousCluster() : undefined
 }
 
-/** The other clusters that are connected to the same BEAM nodes, each with one of its nodes. */
+/** The other clusters that are connected to the same BEAM nodes, each with one of its nodes that can be checked. */
 export function foreignClusters({ cliNode }: Contact): Map<string, string> {
   const { clusters } = internalsOf(cliNode)
-  const foreign = cliNode.nodes().filter((name) => clusters.isForeign(name))
+  const foreign = cliNode.nodes().filter((name) => clusters.isForeign(name) && !clusters.isOutdated(name))
   return new Map(foreign.map((name) => [clusters.describe(name, UNNAMED_CLUSTER), name]))
 }
 

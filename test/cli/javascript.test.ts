@@ -5,7 +5,6 @@ import { waitForObservation } from '../../src/cli/wait.ts'
 import { atom, ConnectedActor, type TsunagiNode, tuple } from '../../src/index.ts'
 import { openObservatory } from '../../src/observe/index.ts'
 import { version } from '../../src/observe/report/version.ts'
-import { describeRelease } from '../released/build.ts'
 import { Cluster } from '../support/cluster.ts'
 import { runHere } from './support.ts'
 
@@ -156,16 +155,4 @@ it('shows versions, and says which nodes sent no report', async () => {
   expect(text).toContain(`hidden  Tsunagi ${version}, Node.js ${process.versions.node}\n`)
   expect(text).toContain(`${shy.name}  hidden  version unknown`)
   expect((await run('locks', web.name)).error).toContain(`${shy.name} is left out`)
-})
-
-describeRelease('0.4.0', 'an older node', (released) => {
-  it('shows its version and locks, and rejects a namespace', async () => {
-    await using own = await Cluster.create()
-    const old = await own.start('old', {}, released.startNode)
-    expect((await runIn(own, 'nodes', old.name, '--json')).text).toContain('"tsunagi":"0.4.0"')
-    expect((await old.store().lock('job', () => runIn(own, 'locks', old.name))).text).toMatch(/^job +lock +old@/m)
-    expect((await runIn(own, 'store', 'put', old.name, 'a', '1', '--namespace', 'n')).error).toContain(
-      'needs Tsunagi 0.5.0',
-    )
-  })
 })

@@ -41,7 +41,7 @@ class StorePeer {
 
   /** Joins the store as if it were a newly started Tsunagi node. */
   async greet(to: string): Promise<void> {
-    const greeting = '{tsunagi_mesh, 1, hello, false, false, [<<"store-commit-if-stored">>]}'
+    const greeting = '{tsunagi_mesh, 1, hello, false, false, [], {<<"none">>, false, [], [], [], []}}'
     await this.#erl.eval(`{tsunagi_mesh, '${to}'} ! ${greeting}, ok`)
     const hello = await this.next<Hello>('hello')
     const own = { ...hello, client: `${this.#erl.name}#1`, openedAt: Date.now(), hasData: false, isLeader: false }

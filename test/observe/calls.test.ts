@@ -2,13 +2,11 @@ import { describe, expect, it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { CallStats, MAX_MEASURED_METHODS, type MethodCounts } from '../../src/calls/protocol/call-stats.ts'
 import { Actor, type TsunagiNode } from '../../src/index.ts'
-import { openDashboard, openObservatory } from '../../src/observe/index.ts'
+import { openDashboard } from '../../src/observe/index.ts'
 import { buildCalls } from '../../src/observe/sections/calls-section.ts'
 import { FakeClock } from '../../src/testing/fake-clock.ts'
-import { EVENTUALLY, range, startHosts } from '../actors/hosts.ts'
+import { range, startHosts } from '../actors/hosts.ts'
 import { clusterOf, schema, toArray } from '../calls/support.ts'
-import { describeRelease } from '../released/build.ts'
-import { Cluster } from '../support/cluster.ts'
 import { FakeCluster } from './fake-cluster.ts'
 import { parseMetrics } from './http/prometheus.ts'
 
@@ -143,16 +141,5 @@ describe('the calls section', () => {
       ],
     })
     expect(reportAfter(55_000)?.methods).toMatchObject([{ rate: 0, errors: null, p99Ms: null }])
-  })
-})
-
-describeRelease('0.4.0', 'an older node', (released) => {
-  it('still reports, and is listed as unmeasured', { tags: ['long'] }, async () => {
-    await using cluster = await Cluster.create()
-    const [node, old] = [await cluster.start('new'), await cluster.start('old', {}, released.startNode)]
-    await node.ping(old.name)
-    await using observatory = openObservatory(node)
-    observatory.follow(() => {}, ['calls'])
-    await expect.poll(() => observatory.section('calls').unmeasured, EVENTUALLY).toEqual([old.name])
   })
 })

@@ -2,6 +2,7 @@
 import { expect, it } from 'vitest'
 import * as today from '../../src/elixir/client/index.ts'
 import { atom, equal, type Term } from '../../src/erlang/term/index.ts'
+import { Folder } from '../config/folder.ts'
 import { Cluster } from '../support/cluster.ts'
 import { describeRelease, requireReleased } from './build.ts'
 
@@ -10,31 +11,25 @@ const tag = { __struct__: atom('Elixir.Mixed.Tag'), __meta__: meta, color: atom(
 const scope = { __struct__: atom('Elixir.Mixed.Scope'), tag }
 
 describeRelease('0.6.0', 'a copy of an Elixir struct', (released) => {
-  it('works in both versions, whichever one has stored it', async () => {
+  it('reaches Elixir as that struct after an upgrade', async () => {
+    using folder = new Folder()
     await using cluster = await Cluster.create()
-    const [old, node] = [await cluster.start('old', {}, released.startNode), await cluster.start('new')]
+    const options = { store: { directory: folder.path } }
+    const old = await cluster.start('keeper', options, released.startNode)
+    await old.store().put('scope', (requireReleased('tsunagi/elixir', '0.6.0') as typeof today).fromElixir(scope))
+    await old.close()
+
     const app = await cluster.start('app')
     app.expose('Elixir.Mixed.Tag', { __struct__: () => ({ ...tag, color: null }) })
     app.expose('Elixir.Mixed.Scope', { __struct__: () => ({ ...scope, tag: null }) })
     app.expose('Elixir.Mixed', { check: (given: Term) => equal(given, scope) })
-    await Promise.all([node.connect(old.name), node.connect(app.name), old.connect(app.name)])
-    await Promise.all([old.store().ready(), node.store().ready()])
+    const node = await cluster.start('keeper', options)
+    const { createClient, t } = today
+    const type = t.struct('Mixed.Scope', { tag: t.struct('Mixed.Tag', { color: t.literal('red') }) })
+    const client = createClient(node, app.name, 'Mixed', { specs: { check: t.spec('check', [type]) } })
+    const copy = await node.store().get('scope')
 
-    const versions = [
-      [old, requireReleased('tsunagi/elixir', '0.6.0') as typeof today],
-      [node, today],
-    ] as const
-    for (const [writer, { fromElixir }] of versions) {
-      await writer.store().put(writer.name, fromElixir(scope))
-      for (const [reader, { createClient, t }] of versions) {
-        const type = t.struct('Mixed.Scope', { tag: t.struct('Mixed.Tag', { color: t.literal('red') }) })
-        const client = createClient(reader, app.name, 'Mixed', { specs: { check: t.spec('check', [type]) } })
-        await expect.poll(() => reader.store().get(writer.name)).toBeDefined()
-        const copy = await reader.store().get(writer.name)
-
-        expect(JSON.stringify(copy)).toBe('{"tag":{"color":"red"}}')
-        expect(await client.check?.(copy)).toBe(true)
-      }
-    }
+    expect(JSON.stringify(copy)).toBe('{"tag":{"color":"red"}}')
+    expect(await client.check?.(copy)).toBe(true)
   })
 })

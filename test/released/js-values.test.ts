@@ -1,11 +1,11 @@
 import { expect, it } from 'vitest'
-import { exact } from '../../src/erlang/term/exact.ts'
-import { atom, type Term } from '../../src/index.ts'
+import type { Term } from '../../src/index.ts'
+import { Folder } from '../config/folder.ts'
 import { Cluster } from '../support/cluster.ts'
 import { jsValues } from '../support/js-values.ts'
-import { describeEachRelease } from './build.ts'
+import { describeRelease, describeReleased } from './build.ts'
 
-describeEachRelease('JavaScript values on a released node', (released, version) => {
+describeReleased('JavaScript values on a released node', (released) => {
   it('can be read, and survive when that node sends or stores them again', async () => {
     await using cluster = await Cluster.create()
     const old = await cluster.start('old', {}, released.startNode)
@@ -25,35 +25,24 @@ describeEachRelease('JavaScript values on a released node', (released, version) 
     expect(await store.get('values', { consistent: true })).toStrictEqual({ ...jsValues(), updated: true })
 
     expect(await current.call(echo, jsValues())).toStrictEqual(jsValues())
-    if (version !== '0.3.0') return expect(requests[0]).toStrictEqual(jsValues())
-
-    expect(requests[0]).toMatchObject({ date: { __struct__: atom('Elixir.DateTime'), year: 2026 } })
-
-    // These have always been accepted, so 0.3.0 must read them as before.
-    await current.call(echo, [new Map(), new Uint8Array(), exact([7n, new Map([[atom('a'), 1]])])])
-    expect(requests[1]).toStrictEqual([{}, '', [7, { a: 1 }]])
+    expect(requests[0]).toStrictEqual(jsValues())
   })
+})
 
-  // Only 0.4.0 stores these values in another form.
-  if (version !== '0.4.0') return
-
-  it("include today's Buffers and Maps, which can replace the values that it has stored", async () => {
+describeRelease('0.4.0', 'Buffers and Maps that an earlier release has stored in another form', (released) => {
+  it("can be read, and replaced with today's", async () => {
+    using folder = new Folder()
     await using cluster = await Cluster.create()
-    const old = await cluster.start('old', {}, released.startNode)
+    const options = { store: { directory: folder.path } }
     const value = [Buffer.from('A'), new Map([[true, 1]])]
+    const old = await cluster.start('keeper', options, released.startNode)
     await old.store().put('key', value)
-    const current = await cluster.join('current')
-    const store = current.store()
-    await store.ready({ nodes: 1 })
+    await old.close()
 
+    const store = (await cluster.start('keeper', options)).store()
     const entry = await store.getEntry('key', { consistent: 'strict' })
     expect(entry?.value).toStrictEqual([Uint8Array.of(65), { true: 1 }])
-    await store.put('key', value, { expected: entry?.version, durability: 'all' })
-    expect(old.store().peek('key')).toStrictEqual(value)
-
-    const requests: Term[] = []
-    await old.start({ handleCall: (request) => requests.push(request) }, { name: 'sink' })
-    await current.call({ name: 'sink', node: old.name }, value)
-    expect(requests).toStrictEqual([value])
+    await store.put('key', value, { expected: entry?.version })
+    expect(await store.get('key')).toStrictEqual(value)
   })
 })

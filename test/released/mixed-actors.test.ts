@@ -1,14 +1,12 @@
 /** @module-tag long */
 import { describe, expect, it, vi } from 'vitest'
 import { ActorRecord } from '../../src/actors/records/record.ts'
-import { createLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
-import { Actor, defineTask, type StartOptions, StorageActor } from '../../src/index.ts'
-import { storeInternals } from '../../src/store/store.ts'
+import { Actor, type StartOptions } from '../../src/index.ts'
 import { describeServer, POSTGRES, REDIS } from '../engines/database/servers.ts'
 import { Cluster } from '../support/cluster.ts'
 import { hostRooms, type Libraries, loadReleased, today, WAIT } from './application.ts'
-import { describeRelease, describeReleased } from './build.ts'
+import { describeReleased } from './build.ts'
 
 /** Calls an actor on the `first` build from the `second`, which takes the actor over halfway through. */
 async function expectHandover([first, second]: readonly [Libraries, Libraries], options: StartOptions): Promise<void> {
@@ -39,105 +37,6 @@ async function expectHandover([first, second]: readonly [Libraries, Libraries], 
   expect(after.fence).toBeGreaterThan(before.fence)
 }
 
-describeRelease('0.4.0', 'actors with storage', () => {
-  it('keep their storage through a released host, which refuses to run them', async () => {
-    class Room extends StorageActor {
-      async add(name: string) {
-        this.storage.put(name, true)
-        return [...(await this.storage.list()).keys()]
-      }
-    }
-    await using cluster = await Cluster.create()
-    const released = loadReleased('0.4.0')
-    const old = await cluster.start('old', {}, released.startNode)
-    const roomOnOld = await hostRooms(old, released)
-
-    for (const names of [['ada'], ['ada', 'bob']]) {
-      const name = names.at(-1) as string
-      const node = await cluster.start(name, { connectTo: old.name })
-      await node.ready({ nodes: 1, ...WAIT })
-      await node.hostActors({ Room })
-      expect(await node.actor<Room>('Room', 'lobby').add(name)).toEqual(names)
-      await node.leave()
-      await expect(roomOnOld('lobby').join('eve')).rejects.toMatchObject({ code: 'ERR_UNSUPPORTED' })
-    }
-  })
-})
-
-describeRelease('0.5.0', 'actors with tasks', (released) => {
-  const POLL = { timeout: 30_000 }
-
-  /** The old host runs the class as it was before it had tasks. */
-  async function expectTasksKept(options: StartOptions): Promise<void> {
-    const events: string[] = []
-    const logged: string[] = []
-    const logger = createLogger((level, data, message) => level !== 'debug' && 'actor' in data && logged.push(message))
-
-    class OldTrial extends released.Actor {
-      ring(at: number): number | null {
-        const previous = this.alarm
-        this.setAlarm(at)
-        return previous
-      }
-      protected override onAlarm(): void {
-        events.push(`old alarm ${this.id}`)
-      }
-    }
-    class Trial extends Actor {
-      #remind = defineTask(this, 'remind', (text: string) => events.push(`${text} ${this.id}`))
-      begin(at: number): void {
-        this.#remind.schedule('task', { at })
-      }
-      protected override onStart(): void {
-        events.push(`start ${this.id}`)
-      }
-    }
-
-    await using cluster = await Cluster.create()
-    const old = await cluster.start('old', { ...options, logger }, released.startNode)
-    const startNew = async (name: string) => {
-      const node = await cluster.start(name, { ...options, logger, connectTo: old.name })
-      await node.ready({ nodes: 1, ...WAIT })
-      await node.hostActors({ Trial })
-      return node
-    }
-
-    const first = await startNew('first')
-    const dueAt = Date.now() + 5000
-    for (const id of ['kept', 'deleted']) await first.actor<Trial>('Trial', id).begin(dueAt)
-    await old.hostActors({ Trial: OldTrial }, { rebalance: false })
-    await first.leave()
-    await old.deleteActor('Trial', 'deleted')
-
-    // The old host sets and fires the alarm, and then stops an actor that seems to have no data.
-    const trial = old.actor<OldTrial>('Trial', 'kept')
-    expect(await trial.ring(dueAt)).toBeNull()
-    await expect.poll(() => events, POLL).toContain('old alarm kept')
-    await old.stopActor('Trial', 'kept')
-    const later = Date.now() + 3_600_000
-    expect(await trial.ring(later)).toBeNull()
-
-    // The task waits while the old host has the actor. The deleted actor's wake shows that the new host has looked.
-    const second = await startNew('second')
-    const { core } = storeInternals(second.stores()[0] as ReturnType<typeof second.store>)
-    await expect.poll(() => core.read('tasks:Trial:deleted'), POLL).toBeUndefined()
-    await expect.poll(() => logged, POLL).toEqual([expect.stringMatching(/Trial:kept: its tasks are due, .* on old/)])
-    expect(await trial.ring(later)).toBe(later)
-    expect(events).toEqual(['start kept', 'start deleted', 'old alarm kept'])
-
-    await old.stopActor('Trial', 'kept')
-    await expect.poll(() => events.slice(3), POLL).toEqual(['start kept', 'task kept'])
-    expect((await core.read('alarm:Trial:kept'))?.value).toBe(later)
-    expect([logged.slice(1), old.conditions.list(), second.conditions.list()]).toEqual([[], [], []])
-  }
-
-  const title = 'keep them through a released host, which sees only the alarm'
-  it(title, () => expectTasksKept({}))
-  describeServer(POSTGRES, 'with their state on the server', (server) => {
-    it(title, () => expectTasksKept({ stores: server().url }))
-  })
-})
-
 describeReleased('actors on released and current hosts', () => {
   describe.each([
     { title: 'an upgrade', builds: () => [loadReleased(), today] as const },
@@ -154,7 +53,7 @@ describeReleased('actors on released and current hosts', () => {
   })
 })
 
-describeRelease('0.6.0', 'an actor whose leaving host could not confirm a commit', (released) => {
+describeReleased('an actor whose leaving host could not confirm a commit', (released) => {
   it('moves to a released host before its own has left', async () => {
     const [entered, proceed, left] = [deferred(), deferred(), deferred()]
     const defineCounter = (Base: typeof Actor) =>

@@ -4,7 +4,7 @@ import { deferred } from '../../src/base/wait.ts'
 import * as today from '../../src/index.ts'
 import { Cluster } from '../support/cluster.ts'
 import { jsValues } from '../support/js-values.ts'
-import { describeReleased, selectedRelease } from './build.ts'
+import { describeReleased } from './build.ts'
 
 class SoldOut extends Error {
   sku = 'tea'
@@ -15,23 +15,20 @@ describeReleased('typed calls between the builds', (released) => {
     { title: 'a released provider', providing: released, calling: today },
     { title: 'a released caller', providing: today, calling: released },
   ])('with $title', ({ providing, calling }) => {
-    // Older releases have no uploads.
-    if (selectedRelease >= '0.6.0') {
-      it('carry uploads and streams of small and large items, with any window', async () => {
-        const items = Array.from({ length: 500 }, (_, i) => (i % 50 === 0 ? Buffer.alloc(5000, i) : i))
-        const pipe = { echo: (data: AsyncIterable<number | Buffer>) => data }
-        await using cluster = await Cluster.create()
-        const provider = await cluster.start('provider', {}, providing.startNode)
-        provider.expose({ pipe })
-        const caller = await cluster.start('caller', { connectTo: provider.name }, calling.startNode)
-        const proxy = caller.proxy<typeof pipe>('pipe', {
-          timeout: 30_000,
-          ...(calling === today && { readAhead: 400 }),
-        })
-
-        expect(await Readable.from(await proxy.echo(Readable.from(items))).toArray()).toEqual(items)
+    it('carry uploads and streams of small and large items, with any window', async () => {
+      const items = Array.from({ length: 500 }, (_, i) => (i % 50 === 0 ? Buffer.alloc(5000, i) : i))
+      const pipe = { echo: (data: AsyncIterable<number | Buffer>) => data }
+      await using cluster = await Cluster.create()
+      const provider = await cluster.start('provider', {}, providing.startNode)
+      provider.expose({ pipe })
+      const caller = await cluster.start('caller', { connectTo: provider.name }, calling.startNode)
+      const proxy = caller.proxy<typeof pipe>('pipe', {
+        timeout: 30_000,
+        ...(calling === today && { readAhead: 400 }),
       })
-    }
+
+      expect(await Readable.from(await proxy.echo(Readable.from(items))).toArray()).toEqual(items)
+    })
 
     it('carry values, errors, streams and cancellation', async () => {
       const [isWaiting, isAborted, isStreamClosed] = [deferred(), deferred(), deferred()]

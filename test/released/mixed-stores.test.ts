@@ -9,16 +9,13 @@ import type { Mutation, SimulationOptions } from '../engines/mesh/simulation/sim
 import { Random } from '../support/random.ts'
 import { seed } from '../support/seed.ts'
 import { describeSkipped } from '../support/tools.ts'
-import { releasedDirectory, selectedRelease } from './build.ts'
+import { releasedDirectory } from './build.ts'
 
 /** The number of random schedules. Raise it for manual runs. */
 const RUNS = Number(process.env.TSUNAGI_STORE_RUNS ?? 60)
 const FAULTS = 60_000
 
-/** Before 0.5.0, the engine was part of the store's folder, and a few of its members had other names. */
-const hasOldNames = ['0.3.0', '0.4.0'].includes(selectedRelease)
-const folder = hasOldNames ? 'store' : selectedRelease === '0.5.0' ? 'engine-embedded' : 'engines/mesh'
-const source = join(releasedDirectory, 'src', folder)
+const source = join(releasedDirectory, 'src/engines/mesh')
 const describeMixed = existsSync(source)
   ? describe
   : (title: string, body: () => void) => describeSkipped(title, ['the released build'], body)
@@ -27,17 +24,13 @@ const describeMixed = existsSync(source)
 describeMixed('stores of today and of the last release', async () => {
   const { OpenReplica } = await import(/* @vite-ignore */ join(source, 'replication/open-replica.ts'))
   const { packMessage: packAsReleased, unpackMessage: unpackAsReleased } = await import(
-    /* @vite-ignore */ join(source, hasOldNames ? 'mesh' : '', 'pack-message.ts')
+    /* @vite-ignore */ join(source, 'pack-message.ts')
   )
   const reader = { read: (bytes: Uint8Array) => ({ value: Buffer.from(bytes).toString(), shared: true }) }
   const isReleased = (name: string): boolean => /^[bd]/.test(name)
 
-  const released: SimulationOptions['released'] = (options, saved) => {
-    if (!isReleased(options.self)) return undefined
-    if (!hasOldNames) return new OpenReplica(options, saved)
-    const replica = new OpenReplica({ ...options, mergedAtOnce: options.mergeBatchSize }, saved)
-    return Object.assign(replica, { ticks: replica.punctuality, saveSnapshot: replica.saveAnew })
-  }
+  const released: SimulationOptions['released'] = (options, saved) =>
+    isReleased(options.self) ? new OpenReplica({ ...options, canCompare: () => true }, saved) : undefined
   const mutation: Mutation = {
     tamper: (message, from, to) => {
       const bytes = isReleased(from) ? packAsReleased(message) : packMessage(message)
@@ -45,7 +38,7 @@ describeMixed('stores of today and of the last release', async () => {
     },
   }
 
-  it.skipIf(selectedRelease < '0.6.0').each([{ loader: undefined }, { loader: ['a', 'b', 'd'] }])(
+  it.each([{ loader: undefined }, { loader: ['a', 'b', 'd'] }])(
     'copy from a node whose disk has failed, and then elect only healthy nodes: %j',
     ({ loader }) => {
       const scene = new Scene({ others: ['a'], loader, durable: true, released, mutation })

@@ -1,9 +1,9 @@
 import { expect, it } from 'vitest'
 import { heal, keyValues, POLL, split, takeAll, write } from '../store/services/service-partition.ts'
 import { Cluster } from '../support/cluster.ts'
-import { describeEachRelease } from './build.ts'
+import { describeReleased } from './build.ts'
 
-describeEachRelease('a service that is partitioned between the released build and today', (released, version) => {
+describeReleased('a service that is partitioned between the released build and today', (released) => {
   it.each([
     { title: 'the released node is the loader', isLoaderReleased: true },
     { title: "today's node is the loader", isLoaderReleased: false },
@@ -14,7 +14,7 @@ describeEachRelease('a service that is partitioned between the released build an
     const loader = isLoaderReleased ? [old.name, current.name] : [current.name, old.name]
     for (const node of [old, current]) await node.store({ heartbeat: 100, loader }).ready()
     await heal(old, current)
-    const oldService = old.store().service('data', version === '0.3.0' ? keyValues() : keyValues(takeAll))
+    const oldService = old.store().service('data', keyValues(takeAll))
     current.store().service('data', keyValues(takeAll))
     await write(old, { a: 0, b: 0 })
     await old.store().put('copied', true, { durability: 'all' })
@@ -24,7 +24,6 @@ describeEachRelease('a service that is partitioned between the released build an
     await write(current, { current: 1, b: null })
     await heal(old, current)
 
-    // Version 0.3.0 has no `merge`, so the changes stay in the store until a newer node runs the service.
     await oldService.close()
     await expect.poll(() => write(old), POLL).toEqual({ old: 1, current: 1 })
   })

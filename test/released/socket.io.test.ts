@@ -8,19 +8,19 @@ import { SimulatedClient } from '../adapters/socket-io/simulation.ts'
 import { Cluster } from '../support/cluster.ts'
 import { NatsServer } from '../support/nats-server.ts'
 import { describeTools } from '../support/tools.ts'
-import { describeRelease, requireReleased } from './build.ts'
+import { describeReleased, requireReleased } from './build.ts'
 
 const WAIT = { timeout: 25_000 }
 
-describeRelease('0.6.0', 'Socket.IO servers of the released build and of today', (released) => {
+describeReleased('Socket.IO servers of the released build and of today', (released) => {
   describeTools('in one cluster', ['nats-server'], () => {
     it.each(['mesh', 'nats'])("share events and recover each other's clients on %s", async (engine) => {
       await using broker = await NatsServer.start()
       await using cluster = await Cluster.create()
       const options = (open: typeof nats) => (engine === 'nats' ? { engine: open({ servers: broker.address }) } : {})
-      const oldAdapter = requireReleased('tsunagi/socket.io', '0.6.0').createAdapter(
+      const oldAdapter = requireReleased('tsunagi/socket.io').createAdapter(
         await cluster.start('old', {}, released.startNode),
-        options(requireReleased('tsunagi/pubsub/nats', '0.6.0').nats),
+        options(requireReleased('tsunagi/pubsub/nats').nats),
       )
       const adapter = createAdapter(await cluster.join('new'), options(nats))
       const old = new Server(createServer(), { adapter: oldAdapter, connectionStateRecovery: {} })

@@ -1,10 +1,10 @@
 import { expect, it } from 'vitest'
 import { Cluster } from '../support/cluster.ts'
-import { describeEachRelease } from './build.ts'
+import { describeReleased } from './build.ts'
 
 const pricing = { quote: (sku: string, count = 1) => `${count} ${sku}` }
 
-describeEachRelease('typed calls in a cluster with a released node', (released) => {
+describeReleased('typed calls in a cluster with a released node', (released) => {
   it('let the released node call a module through rpc and its own proxy', async () => {
     await using cluster = await Cluster.create()
     const provider = await cluster.start('provider')

@@ -4,7 +4,7 @@ import type { startNode, TsunagiNode } from '../../src/index.ts'
 import { openObservatory } from '../../src/observe/index.ts'
 import { type EngineFactory, mesh, type Store } from '../../src/store/index.ts'
 import { shows } from '../observe/watching.ts'
-import { describeEachRelease } from '../released/build.ts'
+import { describeReleased } from '../released/build.ts'
 import { Cluster } from '../support/cluster.ts'
 
 const WAIT = { timeout: 30_000 }
@@ -87,16 +87,14 @@ describe('a store that connected nodes keep in different places', () => {
   })
 })
 
-describeEachRelease('a store that a node of the released version keeps on the mesh', (released, version) => {
+describeReleased('a store that a node of the released version keeps on the mesh', (released) => {
   it.each(ORDERS)('is logged by the new node, in the order %s, %s, %s', async (...order) => {
     await using cluster = await Cluster.create()
     const { old, next } = await migrateHalf(cluster, order, released.startNode)
     await expect.poll(() => excluded(next.store()), WAIT).toEqual([old.name])
-    // Version 0.3.0 does not notice the mismatch itself.
-    const engines = version === '0.3.0' ? ['mesh'] : ['fake', 'mesh']
     await expect
       .poll(() => cluster.lines('error', '').sort(), WAIT)
-      .toEqual(engines.map((engine) => expect.stringContaining(`it uses the ${engine} engine`)))
+      .toEqual(['fake', 'mesh'].map((engine) => expect.stringContaining(`it uses the ${engine} engine`)))
   })
 
   it('is a problem that names the server', async () => {

@@ -27,8 +27,6 @@ export interface CallerChannel {
   /** Routes the replies with an id to `call`, and returns the id. The default is the id for a new attempt. */
   track(call: TrackedCall, id?: number): number
   untrack(id: number): void
-  /** Refuses an attempt that needs a feature that `node` has not listed. Routers expect refusals to arrive later. */
-  refuseUnsupported(node: Atom, id: number, why: string): void
   /** Asks a service on Tsunagi's own behalf, without a trace, a timeout or retries. A failure is ignored. */
   query(node: Atom, service: Atom, target: Term, answered: (value: Term) => void): void
 }

@@ -97,7 +97,7 @@ export class OutgoingUploads {
       },
       send: (items) => {
         const { id, node } = this.#reader as { readonly node: Atom; readonly id: number }
-        this.#transport.sendItems(node, [CHUNK, id, index], items)
+        this.#transport.send(node, [CHUNK, id, index, ...(items as Term[])])
         return this.#transport.whenWritable(node)
       },
       end: (failure) => {

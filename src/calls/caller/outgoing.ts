@@ -222,12 +222,6 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
     const { meta, readAhead } = this.#settings
     const timeout = this.#timeoutMs
     try {
-      const obstacle = this.#explainUnsupported(node)
-      if (obstacle !== undefined) {
-        this.#channel.refuseUnsupported(node, this.#id, `${this.label} was not sent to ${node.name}: ${obstacle}`)
-        return true
-      }
-
       const hasDeadline = timeout !== Number.POSITIVE_INFINITY
       const message = [
         wire.CALL,
@@ -252,17 +246,6 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
       this.fail(EncodeError.of(error, 5))
     }
     return true
-  }
-
-  #explainUnsupported(node: Atom): string | undefined {
-    const { transport } = this.#channel
-    if (this.#settings.meta !== undefined && !transport.supports(node, 'call-context')) {
-      return 'the call has meta, which needs Tsunagi 0.5.0 on that node'
-    }
-    if (this.#uploads !== undefined && !transport.supports(node, 'uploads')) {
-      return 'the call has an upload, which needs Tsunagi 0.6.0 on that node'
-    }
-    return transport.explainUnsupported(node, this.#args, this.#settings.meta)
   }
 
   /** Handles a message from the node of the current attempt. */
@@ -426,8 +409,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
   }
 
   #receiveStream(node: Atom): void {
-    // An older provider keeps to the default window, and would wait forever for an acknowledgement of half a larger one.
-    const window = this.#channel.transport.supports(node, 'stream-batches') ? this.#settings.readAhead : WINDOW_ITEMS
+    const window = this.#settings.readAhead
     const acknowledge = (count: number): void => this.#channel.transport.notify(node, [wire.ACK, this.#id, count])
     this.#consumer = new StreamConsumer({ acknowledge, cancel: () => this.finish(CANCELED) }, window)
     const stream = new CallIterator(this.#consumer, this)

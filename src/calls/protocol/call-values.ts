@@ -16,7 +16,7 @@ const ENVELOPE_DEPTH = 32
 const ATOM_KEYS = { forTsunagi: true }
 const ANY_KEYS = { forTsunagi: true, anyKeys: true }
 
-/** A snapshot with an object key that cannot be an atom. Only nodes with the feature `any-keys` can read it. */
+/** A snapshot with an object key that cannot be an atom. Errors and stored replies carry it as a binary. */
 export class AnyKeysTerm extends EncodedTerm {}
 
 /** Wraps a value that is sent without a snapshot. If that fails, {@link encodeCallValue} sends it or says why it cannot. */

@@ -5,9 +5,7 @@ import type { NodeCore } from '../../erlang/peers/node-core.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
 import { Decoder } from '../../erlang/term/decoder.ts'
 import { TermLimitError } from '../../erlang/term/errors.ts'
-import { type Atom, atom, type Pid, type Term } from '../../erlang/term/index.ts'
-import { findOpaque } from '../../erlang/term/opaque-value.ts'
-import { AnyKeysTerm } from './call-values.ts'
+import { type Atom, atom, type Pid } from '../../erlang/term/index.ts'
 import { decodeValue, encodeValue, VALUE_TERMS, type WireMessage } from './wire.ts'
 
 const PROCESS_NAME = atom('tsunagi_calls')
@@ -57,26 +55,9 @@ export class CallTransport {
     return node === this.#core.self || this.#core.peers.linkTo(node) !== undefined
   }
 
-  /** See `wire.ts` for what each feature adds. */
-  supports(node: Atom, feature: 'call-context' | 'uploads' | 'stream-batches' | 'busy-refusals'): boolean {
+  /** See `wire.ts` for what each feature adds. A BEAM node has none. */
+  supports(node: Atom, feature: 'call-context' | 'busy-refusals'): boolean {
     return node === this.#core.self || this.#core.peers.linkTo(node)?.supports(feature) === true
-  }
-
-  /**
-   * Says why a node must not get a value: version 0.4.0 would pass a registered one to the application as a plain object,
-   * and version 0.5.0 an object with a long key in its encoded form.
-   *
-   * @throws EncodeError
-   */
-  explainUnsupported(node: Atom, value: unknown, meta?: unknown): string | undefined {
-    const { options, peers } = this.#core
-    const hasAnyKeys = value instanceof AnyKeysTerm || meta instanceof AnyKeysTerm
-    if (hasAnyKeys && peers.linkTo(node)?.supports('any-keys') === false) {
-      return `an object key that is longer than 255 characters, or not valid Unicode, needs Tsunagi 0.6.0 on ${node.name}`
-    }
-    if (options.types.isEmpty || peers.linkTo(node)?.supports('types') !== false) return undefined
-    const found = findOpaque(decodeValue(encodeValue(value, options.types).bytes))
-    return found && `the registered type ${found.type} needs Tsunagi 0.5.0 on ${node.name}`
   }
 
   /**
@@ -92,12 +73,6 @@ export class CallTransport {
       if (takeTurn()) soon(this.#deliverLocal)
       else nextTurn(this.#deliverLocal)
     }
-  }
-
-  /** Sends stream items after the elements in `head`, in one message if the node can read that. @throws like `send` */
-  sendItems(node: Atom, head: WireMessage, items: readonly unknown[]): void {
-    if (this.supports(node, 'stream-batches')) this.send(node, head.concat(items as Term[]))
-    else for (const item of items) this.send(node, [...head, item as Term])
   }
 
   /** Sends a small message that has no failure path. If the connection is full, it is sent when there is room. */

@@ -3,11 +3,11 @@
 //
 //   caller to callee
 //     [call, Id, Service, Target, Method, Args, Signals, TraceToken, StartedAt, Timeout, Meta, Uploads, ReadAhead, Insists]
-//     [chunk, Id, Index, Value]  an item of the upload in the argument with that index
+//     [chunk, Id, Index, Value, ...]  items of the upload in the argument with that index
 //     [uploaded, Id, Index]  ends that upload; if its source fails, the call is canceled instead
 //     [ack, Id, Count]       the consumer has read Count more items
 //     [cancel, Id, HasFailed]  the optional flag tells a timeout or an error from a reader that has left, for metrics
-//     [extend, Id, Timeout]  the call has outlived the deadline that it inherited; nodes before 0.6.0 ignore this
+//     [extend, Id, Timeout]  the call has outlived the deadline that it inherited
 //     [time, Now]            answers `ask_time`; like StartedAt, Now is on the caller's monotonic clock
 //
 //   callee to caller
@@ -15,15 +15,12 @@
 //     [error, Id, Error]     also ends a stream; see errors.ts
 //     [refused, Id, Reason]  the method did not run
 //     [stream, Id]           the result is a stream
-//     [item, Id, Value]
+//     [item, Id, Value, ...]
 //     [pull, Id, [Index, Count]]  starts an upload, or acknowledges Count items; without a Count, it stops the upload
 //     [closed, Id]           the node is closing, and will not run any call with a higher id
 //     [delayed, Id, Reason]  why there is no reply yet, for the error if the call times out
 //     [ask_time, 0]          see caller-state.ts
 //
-// Only nodes that list the feature `call-context` know StartedAt, Timeout, Meta, `time`, `ask_time` and `delayed`.
-// Only nodes that list `uploads` know Uploads, `chunk`, `uploaded` and `pull`.
-// Only nodes that list `stream-batches` know ReadAhead, and read further Values at the end of `item` and `chunk`.
 // Only nodes that list `busy-refusals` know Insists and the refusal `busy`.
 //
 // Receivers ignore unknown messages and additional elements, so later versions can add both. Messages are lists
@@ -74,7 +71,7 @@ export interface UploadHeader {
 /** Bounds the streams that one message makes its receiver create. */
 export const MAX_UPLOADS = 16
 
-/** In place of a call's Signals: the arguments come from a BEAM process. Older nodes read it as no signals. */
+/** In place of a call's Signals: the arguments come from a BEAM process. 0.7.0 reads it as no signals. */
 export const FROM_BEAM = atom('beam')
 
 /** Refusal: the node does not provide the target, or no longer does. */

@@ -1,4 +1,5 @@
 import { withoutContext } from '../../base/async-context.ts'
+import { outdatedPeer } from '../../erlang/peers/clusters.ts'
 import { type Atom, type Term, tuple } from '../../erlang/term/index.ts'
 import { findTypeFailure } from '../../erlang/term/opaque-value.ts'
 import type { CallTransport } from '../protocol/transport.ts'
@@ -71,10 +72,13 @@ export class CallServer {
     if (typeof message[4] !== 'string' || !Array.isArray(message[5]) || !(id > caller.lastId)) return
     caller.lastId = id
 
-    const { clock, limits } = this.#served.core.options
+    const { clusters, options } = this.#served.core
+    const { clock, limits } = options
     const now = clock.now()
     const call = new IncomingCall(caller, id, message, now)
     if (caller.calls.size - caller.streams >= limits.spawnedPerPeer) return call.refuse(SYSTEM_LIMIT)
+    // Such a peer sees no providers here, but a shared database can still lead it to an actor's host.
+    if (clusters.isOutdated(node.name)) return call.refuse(tuple(DECLINED, 'ERR_UNSUPPORTED', outdatedPeer(node.name)))
 
     const failure = findTypeFailure(message)
     if (failure !== undefined) return call.refuse(tuple(DECLINED, failure.code, failure.message))

@@ -183,7 +183,7 @@ export class IncomingCall extends ProviderScope {
   #sendResult(value: unknown): void {
     const isConverted = this.#caller.core.options.types.sendsInstances
     try {
-      if (!isConverted) return this.#sendLast(wire.RESULT, this.#checkSupported(callValue(value)), SUCCEEDED)
+      if (!isConverted) return this.#sendLast(wire.RESULT, callValue(value), SUCCEEDED)
     } catch (error) {
       if (!(error instanceof EncodeError)) throw error
     }
@@ -196,27 +196,19 @@ export class IncomingCall extends ProviderScope {
     try {
       const encoded = (part === 'item' ? encodeItem : encodeCallValue)(value, types) as Term
       warnOfLostItems(lost, this, types)
-      return this.#checkSupported(encoded)
+      return encoded
     } catch (error) {
       throw reportUnsendable(error, `${this.module}.${this.method}`, part, types)
     }
   }
 
-  #checkSupported(value: Term): Term {
-    const obstacle = this.#caller.transport.explainUnsupported(this.#caller.node, value)
-    if (obstacle === undefined) return value
-    // The module is unknown if an actor repeats a stored reply.
-    const method = this.module === '' ? this.method : `${this.module}.${this.method}`
-    throw new TsunagiError('ERR_UNSUPPORTED', `${method} has run, but its result was not sent: ${obstacle}`)
-  }
-
   fail(error: unknown, errors?: ErrorDetails): void {
-    const { core, node, transport } = this.#caller
+    const { core } = this.#caller
     if (this.#methods !== undefined) core.exceptions.report(`${this.module}.${this.method}`, error)
     const description = describeError(error, errors, core.options.types)
 
     const canGoElsewhere = this.hasValidArgs === false && this.scopeState === 'running' && this.uploads?.isRead !== true
-    if (!canGoElsewhere || !transport.supports(node, 'call-context')) this.failAs(description, { error })
+    if (!canGoElsewhere) this.failAs(description, { error })
     else this.#sendLast(wire.REFUSED, tuple(wire.INVALID, description), this.endWith(description))
   }
 
@@ -244,7 +236,7 @@ export class IncomingCall extends ProviderScope {
   /** Tells the caller why it has no reply yet. */
   explainDelay(reason: string): void {
     const { node, transport } = this.#caller
-    if (transport.supports(node, 'call-context')) transport.notify(node, [wire.DELAYED, this.#id, reason])
+    transport.notify(node, [wire.DELAYED, this.#id, reason])
   }
 
   /** Handles an `ack` message. */
@@ -273,7 +265,8 @@ export class IncomingCall extends ProviderScope {
         this.#hasSentItems = true
         served.failures.streamed(this, this.arrivedAt)
         return (
-          this.#inOrder(() => transport.sendItems(node, [wire.ITEM, this.#id], items)) ?? transport.whenWritable(node)
+          this.#inOrder(() => transport.send(node, [wire.ITEM, this.#id, ...(items as Term[])])) ??
+          transport.whenWritable(node)
         )
       },
       end: (failure) => (failure === undefined ? this.reply(undefined) : this.fail(failure.error, errors)),

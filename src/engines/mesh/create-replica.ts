@@ -1,6 +1,5 @@
 import { randomInt, randomUUID } from 'node:crypto'
 import { OptionError } from '../../base/errors.ts'
-import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { EngineContext } from '../../store/engine/engine.ts'
 import type { ValueReader } from '../../store/engine/stored-entry.ts'
@@ -15,7 +14,6 @@ const LOG_BOUNDS = { entries: 65_536, bytes: 64 * 1024 * 1024 }
 /** A node with `keep: 'used'` never leads, so it does not retain applied entries for followers to catch up from. */
 const NO_LOG = { entries: 0, bytes: 0 }
 const MIN_COMPARED_BYTES = 256 * 1024
-const DIFFERENCES_FEATURE = 'store-differences'
 
 /** Creates the replica that a store's options describe. @throws OptionError */
 export function createReplica(context: EngineContext, reader: ValueReader, sources: DataSources): Replica {
@@ -45,7 +43,6 @@ export function createReplica(context: EngineContext, reader: ValueReader, sourc
             isExempt: (key) => isGuarded(context, key),
           },
     minComparedBytes: MIN_COMPARED_BYTES,
-    canCompare: (peer) => internalsOf(host).linkTo(atom(peer))?.supports(DIFFERENCES_FEATURE) === true,
     trusts: (key, peer) => !isGuarded(context, key) || trusts?.(peer) !== false,
     // The random part makes it unique even if the clock was set back.
     incarnation: Math.max(1, wall) * 1024 + randomInt(1024),

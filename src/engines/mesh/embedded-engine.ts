@@ -4,7 +4,6 @@ import { PauseDetector } from '../../base/pause-detector.ts'
 import { nextTick } from '../../base/timers.ts'
 import { nextTurn } from '../../base/turn.ts'
 import { deferred, type WaitOptions } from '../../base/wait.ts'
-import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { ReadinessSource } from '../../node/readiness.ts'
 import type {
@@ -160,13 +159,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
 
     this.#calls = new PendingCalls(context, replica, (event) => this.#handle(event, true))
     this.#fetcher = new ValueFetcher(context, replica, (to, message) => this.#channel.send(to, message))
-    this.#readIndex = new ReadIndex(replica, {
-      send: (to, message) => this.#channel.send(to, message),
-      supports: (peer, feature) => internalsOf(host).linkTo(atom(peer))?.supports(feature) === true,
-      writeNothing: (signal, { resolve, reject }) => {
-        this.#calls.submit([], { durability: 'local', signal }).then(() => resolve(), reject)
-      },
-    })
+    this.#readIndex = new ReadIndex(replica, (to, message) => this.#channel.send(to, message))
     this.#capacity = new Capacity(context, replica, {
       send: (to, notice) => this.#channel.sendNotice(to, 'full', notice),
       isLoading: () => this.#storage?.isLoading === true,
@@ -227,11 +220,11 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     return this.#fetcher.fetch(key, options)
   }
 
-  async catchUp(signal: AbortSignal, isStrict = false): Promise<void> {
+  async catchUp(signal: AbortSignal): Promise<void> {
     if (this.opening !== undefined) await this.opening({ signal })
     this.#checkOpen()
     const caughtUp = deferred()
-    this.#readIndex.add(signal, isStrict, caughtUp)
+    this.#readIndex.add(signal, caughtUp)
     this.#flush()
     return caughtUp.promise
   }

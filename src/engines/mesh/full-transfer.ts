@@ -11,7 +11,7 @@ const explanations: Record<FullTransferReason, string> = {
   unrelated: 'that node has data from before the members lost theirs',
   checksum: 'the checksums of the keys that both nodes should share do not match',
   interrupted: 'the comparison of the two copies was interrupted',
-  unsupported: 'that node runs a version before 0.6.0',
+  unsupported: 'that node cannot compare the two copies',
 }
 
 /** Logs why the loader and a peer exchange more than their differences. @param bytes the size of the store */

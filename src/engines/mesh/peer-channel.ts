@@ -22,8 +22,6 @@ const PROTOCOL_VERSION = 1
 const NOTICES = { full: atom('full'), quota: atom('quota') }
 /** `{tsunagi_store, apart, WantsReply}` tells a node of another cluster that this one has a store of the same name. */
 const APART = atom('apart')
-/** Store messages require this connection feature. Version 0.1.0 uses a different format and does not announce it. */
-const STORE_FEATURE = 'store-commit-if-stored'
 const SHUTDOWN = atom('shutdown')
 /** Shared by all messages, which is safe because sending copies the bytes. */
 const packer = new Packer()
@@ -147,8 +145,8 @@ export class PeerChannel {
     if (!isTuple(message) || message.length !== 3 || message[0] !== TAG) return
 
     const bytes = message[2]
-    const link = this.#host.linkTo(atom(peer))
-    if (!(bytes instanceof Uint8Array) || link === undefined) return
+    // Only a Tsunagi node that has sent its hello may take part.
+    if (!(bytes instanceof Uint8Array) || !this.#host.clusters.isMember(peer)) return
     if (message[1] === NOTICES.full) return this.#listener.noticeReceived(peer, 'full', bytes)
     if (message[1] === NOTICES.quota) return this.#listener.noticeReceived(peer, 'quota', bytes)
     if (message[1] === ANNOUNCEMENT) {
@@ -156,12 +154,6 @@ export class PeerChannel {
       if (mismatch !== undefined) this.exclude(peer, mismatch, 'error')
     }
     if (message[1] !== PROTOCOL_VERSION) return
-    if (!link.supports(STORE_FEATURE)) {
-      return this.exclude(
-        peer,
-        `its version of Tsunagi is too old: update ${peer} to 0.2.0 first, and then to this version`,
-      )
-    }
 
     let unpacked: ReplicaMessage
     try {
@@ -171,7 +163,6 @@ export class PeerChannel {
       return this.exclude(peer, `it sent an invalid message: ${error.message}`)
     }
 
-    if (unpacked.kind === 'hello') this.#host.clusters.links.replicatesWith(peer)
     this.#listener.received(peer, unpacked)
     // The peer may have reopened its store with different options.
     if (unpacked.kind === 'hello' && this.#replica.peers.has(peer)) this.excluded.delete(peer)
@@ -182,7 +173,7 @@ export class PeerChannel {
     const identity = link?.featureValue(PROCESS_FEATURE)
     // Cloned machines have the same system id, so the process must be visible while it is known to run.
     if (identity !== undefined && processState(identity) === 'running') this.#identities.set(peer.name, identity)
-    if (link?.supports(STORE_FEATURE)) this.#listener.handle(() => this.#replica.peerUp(peer.name))
+    this.#listener.handle(() => this.#replica.peerUp(peer.name))
   }
 
   #disconnected(peer: string): void {

@@ -6,32 +6,18 @@ import type {
   ReplicaMessage,
   VoterReadIndexRequest,
 } from './replication/log/messages.ts'
-import { VoterReplica } from './replication/raft/voter-replica.ts'
 import type { IndexQuery } from './replication/replica/log-leader.ts'
 import type { Replica } from './replication/replica/replica.ts'
 
-/** Nodes that list this feature understand `read-index` messages. Nodes of version 0.3.0 and older do not. */
-const READ_INDEX_FEATURE = 'store-read-index'
-/** With members, loaders that list this feature have a majority confirm each reply. Version 0.4.0 trusts its lease. */
-const QUORUM_READS_FEATURE = 'store-quorum-reads'
-
 type ReadMessage = ReadIndexRequest | VoterReadIndexRequest | ReadIndexReply
+type Send = (to: string, message: ReplicaMessage) => void
 type ReadResult = Pick<Deferred<void>, 'resolve' | 'reject'>
-
-/** What {@link ReadIndex} needs from the engine, or from a simulation. */
-interface ReadIndexHost {
-  send(to: string, message: ReplicaMessage): void
-  supports(peer: string, feature: string): boolean
-  /** Submits an empty write, and settles `result` when this node has applied it. */
-  writeNothing(signal: AbortSignal, result: ReadResult): void
-}
 
 /** A batch of reads on this node that waits for earlier writes. */
 interface PendingRead extends IndexQuery {
   readonly id: number
   /** The last write request that this node had submitted when the reads began. */
   readonly lastRequest: number
-  readonly isStrict: boolean
   readonly result: ReadResult
   readonly signal: AbortSignal
   /** The loader that was asked; undefined until then. */
@@ -66,22 +52,22 @@ export function isReadMessage(message: ReplicaMessage): message is ReadMessage {
  */
 export class ReadIndex {
   readonly #replica: Replica
-  readonly #host: ReadIndexHost
+  readonly #send: Send
   readonly #reads = new Set<PendingRead>()
   /** Used on the loader. */
   readonly #requests = new Map<string, PeerRequests>()
   #lastId = 0
   #askedAt = Number.NEGATIVE_INFINITY
 
-  constructor(replica: Replica, host: ReadIndexHost) {
+  constructor(replica: Replica, send: Send) {
     this.#replica = replica
-    this.#host = host
+    this.#send = send
   }
 
   /** See `StoreEngine.catchUp`. The wait makes progress only in {@link advance}. */
-  add(signal: AbortSignal, isStrict: boolean, result: ReadResult): void {
+  add(signal: AbortSignal, result: ReadResult): void {
     const lastRequest = this.#replica.requests.lastSubmitted
-    this.#reads.add({ id: ++this.#lastId, lastRequest, isStrict, result, signal, loader: undefined, index: undefined })
+    this.#reads.add({ id: ++this.#lastId, lastRequest, result, signal, loader: undefined, index: undefined })
   }
 
   receive(peer: string, message: ReadMessage): void {
@@ -130,7 +116,7 @@ export class ReadIndex {
 
   #answer(peer: string, request: PeerRequests['latest']): boolean {
     const index = this.#replica.readIndexFor(peer, request)
-    if (index !== undefined) this.#host.send(peer, { kind: 'read-index-reply', id: request.id, index })
+    if (index !== undefined) this.#send(peer, { kind: 'read-index-reply', id: request.id, index })
     return index !== undefined
   }
 
@@ -157,20 +143,9 @@ export class ReadIndex {
     read.result.resolve()
   }
 
-  #ask(loader: string, read: PendingRead): void {
-    const { id, isStrict, result, signal } = read
+  #ask(loader: string, { id }: PendingRead): void {
     const { now, votingTerm: term } = this.#replica
-    const host = this.#host
     this.#askedAt = now
-
-    if (host.supports(loader, QUORUM_READS_FEATURE)) {
-      return host.send(loader, term === undefined ? { kind: 'read-index', id } : { kind: 'voter-read-index', id, term })
-    }
-    const needsQuorum = isStrict && this.#replica instanceof VoterReplica
-    if (!needsQuorum && host.supports(loader, READ_INDEX_FEATURE)) return host.send(loader, { kind: 'read-index', id })
-
-    // An older loader orders an empty write instead. That gives the same guarantee at the cost of a log entry.
-    this.#reads.delete(read)
-    host.writeNothing(signal, result)
+    this.#send(loader, term === undefined ? { kind: 'read-index', id } : { kind: 'voter-read-index', id, term })
   }
 }

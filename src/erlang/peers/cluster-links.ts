@@ -9,26 +9,26 @@
 // A node announces a change before it acts on the change, and a connection delivers messages in order. The peer has
 // therefore reached the same decision by the time that the first shared data arrives.
 //
-// Two kinds of nodes cannot say where they belong: those without a name, and legacy nodes (up to 0.6.0), which share
-// with every peer. Existing applications rely on them joining whichever cluster they connect to, which is unambiguous
-// if there is only one.
+// A node without a name cannot say where it belongs. Existing applications rely on it joining whichever cluster it
+// connects to, which is unambiguous if there is only one.
 //
 // A node has *chosen* a peer if the application asked for the connection, as with `connectTo`. Any other connection,
-// such as through a BEAM node, is *by chance*, and has an effect only after discovery has found no separate clusters. A
-// *bridge* is a legacy node without a name that replicates a store with this node.
+// such as through a BEAM node, is *by chance*, and has an effect only after discovery has found no separate clusters.
 //
-// | This node    | The peer     | This node adds the peer's tags                                                   |
-// |--------------|--------------|----------------------------------------------------------------------------------|
-// | has a name   | has a name   | if the sets overlap, this node chose the peer, or they have a bridge in common   |
-// | has a name   | has no name  | never, so that a script cannot link two clusters                                 |
-// | has a name   | is legacy    | also if the peer already shares with a member, or by chance                      |
-// | has no tags  | has tags     | if either chose the other, or by chance                                          |
-// | has joined   | has tags     | if the sets overlap, or the peer is legacy and already shares with a member      |
+// | This node    | The peer     | This node adds the peer's tags                      |
+// |--------------|--------------|-----------------------------------------------------|
+// | has a name   | has a name   | if the sets overlap, or this node chose the peer    |
+// | has a name   | has no name  | never, so that a script cannot link two clusters    |
+// | has no tags  | has tags     | if either chose the other, or by chance             |
+// | has joined   | has tags     | if the sets overlap                                 |
 //
 // An isolated node (one with `imports`) has opted out of all that: no choice or chance links it. It only follows the links
 // that its cluster already has, and nodes without a name can still join it on purpose. They are then isolated too.
 //
 // The CLI only looks. It joins a cluster like any node without a name, but its announcements affect no other node.
+//
+// An *outdated* peer runs a version before 0.7.0. It announces nothing and would share with every peer, so it always
+// counts as a node of a separate cluster. It stays connected, because `global` would otherwise disconnect other nodes.
 import { isCliNode } from '../../base/node-name.ts'
 
 /** The maximum length of each list in an announcement. */
@@ -44,11 +44,9 @@ export interface Affiliation {
   readonly tags: readonly string[]
   /** The tags of clusters that are known to be separate from it. New nodes inherit them. */
   readonly apart: readonly string[]
-  /**
-   * Peers without a cluster that the node admits to its own: peers that it chose, and legacy peers that it saw first.
-   */
+  /** Peers without a cluster that the node has chosen, and so admits to its own. */
   readonly guests: readonly string[]
-  /** Legacy peers without a name that replicate a store with the node, and so carry its data to their other peers. */
+  /** Always empty. 0.7.0 requires the field, in which it lists peers of earlier versions. */
   readonly bridges: readonly string[]
 }
 
@@ -56,18 +54,7 @@ export interface Affiliation {
 export type Relation = 'shared' | 'foreign' | 'pending'
 
 /** Why tags were added. `overlap`: the peer had already linked them. */
-export type LinkCause = 'joined' | 'chance' | 'overlap' | 'chosen' | 'legacy'
-
-/**
- * How much is known about a legacy peer's cluster.
- *
- * - `identifying`: EPMD has not returned the peer's tag yet.
- * - `identified`: the lookup is over, but another cluster's announcement of the peer as its guest may be in transit.
- * - `settled`: such an announcement would have arrived by now.
- * - `unidentifiable`: the peer's tag cannot be read. It could not have connected to this node before the upgrade either, so
- *   the two have never shared data.
- */
-export type LegacyStage = 'identifying' | 'identified' | 'settled' | 'unidentifiable'
+export type LinkCause = 'joined' | 'chance' | 'overlap' | 'chosen'
 
 /**
  * What {@link ClusterLinks} needs from its node. Call {@link ClusterLinks.evaluate} when any of these results changes.
@@ -80,8 +67,6 @@ export interface ClusterLinksHost {
   isChosen(peer: string): boolean
   /** Whether the application made the connection by pinging the peer. */
   isVisited(peer: string): boolean
-  /** Whether a legacy peer is known to be connected to a node that this node shares with. */
-  isNeighborOfLegacyMember(peer: string): boolean
   /** Whether this node's initial search for peers has finished. */
   isDiscovered(): boolean
   /** Whether this node has a store on disk, whose data may come from another cluster. */
@@ -94,12 +79,10 @@ export interface ClusterLinksHost {
 
 interface Peer {
   readonly name: string
+  readonly isOutdated: boolean
   affiliation: Affiliation
-  /** Undefined unless the peer is a legacy node. */
-  legacy: LegacyStage | undefined
   relation: Relation
   isGuest: boolean
-  isBridge: boolean
 }
 
 /** The affiliation of a node that has met no other node. */
@@ -144,18 +127,15 @@ export class ClusterLinks {
     return hasTag(this.#tags, tag)
   }
 
-  /** Records a peer's first or latest announcement. */
-  update(name: string, affiliation: Affiliation, legacy?: LegacyStage): void {
-    const peer = this.#peers.get(name) ?? { name, relation: 'pending' as const, isGuest: false, isBridge: false }
-    this.#peers.set(name, Object.assign(peer, { affiliation, legacy }))
-    this.evaluate()
-  }
-
-  /** Records that a peer replicates a store with this node. */
-  replicatesWith(name: string): void {
-    const peer = this.#peers.get(name)
-    if (!this.isNamed || peer?.legacy === undefined || homeOf(peer) !== undefined) return
-    peer.isBridge = true
+  /** Records a peer's first or latest announcement. An outdated peer's hello has none. */
+  update(name: string, affiliation: Affiliation | undefined): void {
+    const peer = this.#peers.get(name) ?? {
+      name,
+      isOutdated: !affiliation,
+      relation: 'pending' as const,
+      isGuest: false,
+    }
+    this.#peers.set(name, Object.assign(peer, { affiliation: affiliation ?? initialAffiliation(undefined) }))
     this.evaluate()
   }
 
@@ -176,7 +156,7 @@ export class ClusterLinks {
       tags: [...this.#tags],
       apart: [...this.#apart].filter((tag) => !this.includes(tag)),
       guests: peers.filter(({ isGuest }) => isGuest).map(({ name }) => name),
-      bridges: peers.filter(({ isBridge }) => isBridge).map(({ name }) => name),
+      bridges: [],
     }
     if (JSON.stringify(affiliation) !== JSON.stringify(this.affiliation)) {
       this.affiliation = affiliation
@@ -219,19 +199,14 @@ export class ClusterLinks {
     // The instances of a service stay together, even if a second cluster has appeared since the first one joined.
     if (affiliation.origin === 'chance' && this.#apart.size === 0) return 'chance'
     if (this.#isSeparated) return undefined
-    if (this.#hasLegacyPeer) return 'chance'
     const seesAnother = this.#some((other) => other.affiliation.tags.some((tag) => !hasTag(affiliation.tags, tag)))
     return seesAnother || host.hasDirectory() ? undefined : 'chance'
   }
 
-  #linkCause({ affiliation, legacy, name }: Peer): LinkCause | undefined {
+  #linkCause({ affiliation, name }: Peer): LinkCause | undefined {
     if (this.isNamed && affiliation.origin !== 'named') return undefined
     if (affiliation.tags.some((tag) => this.includes(tag))) return 'overlap'
-    if (this.isNamed && this.#wants(name) && !affiliation.isIsolated) return 'chosen'
-    if (legacy === undefined) return affiliation.bridges.some((it) => this.peer(it)?.isBridge) ? 'legacy' : undefined
-
-    const isByChance = this.isNamed && this.#host.isDiscovered() && !this.#isSeparated
-    return isByChance || this.#host.isNeighborOfLegacyMember(name) ? 'legacy' : undefined
+    return this.isNamed && this.#wants(name) && !affiliation.isIsolated ? 'chosen' : undefined
   }
 
   /**
@@ -242,9 +217,8 @@ export class ClusterLinks {
     const others = [...tags, ...apart].filter((tag) => !this.includes(tag) && !this.#apart.has(tag))
     if (others.length === 0) return
 
-    // During an upgrade, the first new nodes of two clusters can meet before the legacy nodes have linked them.
     const isInherited = this.isNamed && apart.length > 0
-    if (!isInherited && (!this.#host.isDiscovered() || (this.isNamed && this.#hasLegacyPeer))) return
+    if (!isInherited && !this.#host.isDiscovered()) return
     for (const tag of others) if (this.#apart.size < MAX_LINKED_CLUSTERS) this.#apart.add(tag)
   }
 
@@ -261,17 +235,9 @@ export class ClusterLinks {
     )
   }
 
-  get #hasLegacyPeer(): boolean {
-    return this.#some(({ legacy }) => legacy !== undefined)
-  }
-
-  #takesIn(peer: Peer): boolean {
-    const { legacy, name } = peer
+  #takesIn({ isOutdated, name }: Peer): boolean {
     // A 0.7.0 node would accept the CLI's invitation.
-    if (isCliNode(this.#host.name)) return false
-    if (legacy === undefined) return this.#origin !== 'none' && this.#wants(name)
-    const mayClaim = legacy !== 'identifying' && this.#isSeparated && this.#host.isDiscovered()
-    return mayClaim && this.#relationTo(peer) !== 'foreign'
+    return !isOutdated && !isCliNode(this.#host.name) && this.#origin !== 'none' && this.#wants(name)
   }
 
   /** Whether this node has chosen a peer in order to share with it. */
@@ -279,47 +245,24 @@ export class ClusterLinks {
     return !this.#isIsolated && this.#host.isChosen(name)
   }
 
-  #isBridgeOfMember(name: string): boolean {
-    return this.#some((peer) => peer.affiliation.bridges.includes(name) && this.#relationTo(peer) === 'shared')
-  }
-
-  #isClaimedElsewhere(guest: string): boolean {
-    return this.#some((peer) => peer.affiliation.guests.includes(guest) && this.#relationTo(peer) !== 'shared')
-  }
-
   #relationTo(peer: Peer): Relation {
-    const { affiliation, legacy, relation } = peer
+    const { affiliation, isOutdated, relation } = peer
+    if (isOutdated) return 'foreign'
+
     const [own] = this.#tags
     const theirs = homeOf(peer)
-    if (theirs === undefined && legacy !== undefined) return this.#relationToUnnamedLegacy(peer)
     if (theirs === undefined) {
       if (own === undefined) return 'shared'
       // Unless the peer has decided to stay apart, it is about to join, and two nodes that already share keep doing so.
       return affiliation.apart.length > 0 && !peer.isGuest ? 'foreign' : relation
     }
 
-    if (own === undefined || !this.includes(theirs)) {
-      const mayLinkByChance = own === undefined || legacy !== undefined
-      return mayLinkByChance && !this.#host.isDiscovered() ? 'pending' : 'foreign'
-    }
+    if (own === undefined) return this.#host.isDiscovered() ? 'foreign' : 'pending'
+    if (!this.includes(theirs)) return 'foreign'
     // A named peer ignores the links that an unnamed node announces, so it shares only if it already has this node's
     // tag.
-    const peerAgrees = this.isNamed || affiliation.origin !== 'named' || legacy || hasTag(affiliation.tags, own)
+    const peerAgrees = this.isNamed || affiliation.origin !== 'named' || hasTag(affiliation.tags, own)
     return peerAgrees ? 'shared' : 'foreign'
-  }
-
-  /**
-   * A legacy node without a name dials every cluster that it learns of. It belongs to the first cluster that announces
-   * it as a guest, or to none if two do so concurrently.
-   */
-  #relationToUnnamedLegacy({ legacy, name, relation }: Peer): Relation {
-    if (relation === 'shared' || this.#wants(name)) return 'shared'
-    if (this.#host.isIsolated && legacy === 'identifying') return 'pending'
-    if (this.#host.isIsolated || legacy === 'unidentifiable')
-      return this.#host.isNeighborOfLegacyMember(name) || this.#isBridgeOfMember(name) ? 'shared' : 'foreign'
-    if (!this.#isSeparated) return !this.isNamed || this.#host.isDiscovered() ? 'shared' : 'pending'
-    if (relation === 'foreign' || this.#isClaimedElsewhere(name)) return 'foreign'
-    return legacy === 'settled' && this.#host.isDiscovered() ? 'shared' : 'pending'
   }
 
   #some(test: (peer: Peer) => boolean): boolean {

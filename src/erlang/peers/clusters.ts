@@ -34,7 +34,7 @@ export class Clusters {
   readonly changed = new Callbacks<[peer: string]>()
   readonly links: ClusterLinks
   /** Set by the mesh, which carries the announcements. */
-  mesh = { announce: (): void => {}, reportersOf: (_peer: string): string[] => [] }
+  announce = (): void => {}
   /** Set by the node: whether its first search for peers is over. */
   hasSearched: () => boolean = () => true
   /** Set by the stores; see `ClusterLinksHost.hasDirectory`. */
@@ -61,9 +61,7 @@ export class Clusters {
       isDiscovered: () => this.#checkDiscovery(),
       hasDirectory: () => this.hasDirectory,
       isChosen: (peer) => this.#hasIntent(peer, 'chosen'),
-      isNeighborOfLegacyMember: (peer) =>
-        this.#neighborsOf(peer).some((it) => this.isMember(it) && this.links.peer(it)?.legacy),
-      announce: () => this.mesh.announce(),
+      announce: () => this.announce(),
       linked: (peer, cause) => this.#reportLink(peer, cause),
       relationChanged: (peer) => {
         this.#reportForeign(peer)
@@ -95,10 +93,15 @@ export class Clusters {
     return tag !== undefined && !this.links.includes(tag) && !this.#hasIntent(peer, 'member')
   }
 
+  /** Whether a connected peer runs a version of Tsunagi before 0.7.0. Such a peer is always foreign. */
+  isOutdated(peer: string): boolean {
+    return this.links.peer(peer)?.isOutdated === true
+  }
+
   /** Whether this node has yet to decide if a connected peer is in its cluster. */
   isDeciding(peer: string): boolean {
     const known = this.links.peer(peer)
-    return known?.relation === 'pending' && (known.legacy !== undefined || known.affiliation.origin !== 'none')
+    return known?.relation === 'pending' && known.affiliation.origin !== 'none'
   }
 
   /** The names of a connected peer's cluster and of the clusters that are linked to it, for messages. */
@@ -108,8 +111,8 @@ export class Clusters {
 
   /**
    * Whether this node may report one peer to another, which makes them connect. If they are in different clusters, a
-   * legacy peer would link those clusters. Nor may a script without a cluster name introduce them, because they would
-   * stay connected after it has exited.
+   * peer without a cluster could join the wrong one. Nor may a script without a cluster name introduce them, because
+   * they would stay connected after it has exited.
    */
   introduces(a: string, b: string): boolean {
     if (this.shares(a) && this.shares(b)) return true
@@ -171,19 +174,11 @@ export class Clusters {
 
   #keepsToItsCluster(peer: string): boolean {
     const known = this.links.peer(peer)
-    return known === undefined || (known.legacy === undefined && known.affiliation.origin !== 'none')
+    return known === undefined || known.affiliation.origin !== 'none'
   }
 
   #hasIntent(peer: string, intent: PeerIntent): boolean {
     return [...(this.#intents.get(peer)?.values() ?? [])].includes(intent)
-  }
-
-  /**
-   * The peers that are known to be connected to a peer. A visible node gets no mesh reports, but `global` connects all
-   * of its peers to each other.
-   */
-  #neighborsOf(peer: string): string[] {
-    return this.#options.visible ? Array.from(this.#peers.links, (link) => link.peer.name) : this.mesh.reportersOf(peer)
   }
 
   /** The answer changes only in a timer, so that it is the same throughout one evaluation of the links. */
@@ -207,12 +202,7 @@ export class Clusters {
     }
     if (names.length < 2 || !this.links.isNamed) return
 
-    const why =
-      cause === 'chosen'
-        ? `this node's options or topologies list ${peer}`
-        : cause === 'legacy'
-          ? `they are connected through a node of version 0.6.0 or earlier (noticed at ${peer})`
-          : `${peer} has linked them`
+    const why = cause === 'chosen' ? `this node's options or topologies list ${peer}` : `${peer} has linked them`
     const advice = 'If that is intended, give them one name. To separate them, see docs/clusters.md'
     const text = `the clusters ${list} are linked, and share stores, actors and modules, because ${why}. ${advice}`
     this.#warnOnce(list, peer, text)
@@ -221,15 +211,11 @@ export class Clusters {
   /** Warns about a peer in another cluster that a program written for 0.6.0 would expect to share with. */
   #reportForeign(peer: string): void {
     const known = this.links.peer(peer)
-    if (known?.relation !== 'foreign' || isCliNode(peer)) return
+    if (known?.relation !== 'foreign' || known.isOutdated || isCliNode(peer)) return
 
     const other = this.describe(peer)
     const apart = `${peer} shares no store with this node`
-    if (known.legacy !== undefined) {
-      const why = 'it runs version 0.6.0 or earlier, and would merge separate clusters. Nor can it call modules here'
-      const advice = "If it belongs to this node's cluster, give it the same `cluster` name"
-      this.#warnOnce(`legacy ${other}`, peer, `${apart}, because ${why}. ${advice}`)
-    } else if (this.names.length === 0) {
+    if (this.names.length === 0) {
       const advice = namingAdvice(other)
       this.#warnOnce('unnamed', peer, `${apart}, which cannot tell whether it belongs to ${other}. ${advice}`)
     } else if (this.#hasIntent(peer, 'chosen') && known.affiliation.origin !== 'none' && !this.#options.imports) {
@@ -245,6 +231,11 @@ export class Clusters {
   #warnOnce(key: string, peer: string, text: string): void {
     if (this.#logThrottle.once(key)) this.#options.logger.warn({ node: peer, clusters: this.names }, text)
   }
+}
+
+/** Explains why nothing is shared with an outdated peer. */
+export function outdatedPeer(peer: string): string {
+  return `${peer} runs a version of Tsunagi before 0.7.0, so it counts as a node of a separate cluster`
 }
 
 function namingAdvice(cluster: string): string {

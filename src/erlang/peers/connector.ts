@@ -58,8 +58,6 @@ export class Connector implements DialRequest {
   port: number | undefined
   /** Whether the peer is known to be a Tsunagi node. */
   ours = false
-  /** The cluster tag that EPMD listed for the peer, if this node looked it up to dial the current link. */
-  listedCluster: string | undefined
   /** Information about the peer's OS process, if the peer's name was generated automatically. */
   autoNamed: AutoNamedProcess | undefined
   /**
@@ -295,7 +293,6 @@ export class Connector implements DialRequest {
 
     // The name may now belong to another kind of node.
     this.ours = connection.ours
-    this.listedCluster = connection.cluster
     this.autoNamed = undefined
     this.leaving = undefined
     this.remainingWork = 'none'

@@ -45,8 +45,6 @@ export interface DialOptions {
 export interface DialResult {
   readonly established: Established
   readonly ours: boolean
-  /** The cluster tag that EPMD lists for the peer. */
-  readonly cluster?: string | undefined
 }
 
 /**
@@ -144,11 +142,7 @@ async function dialOnce(
   reached(undefined)
   const carrier = tls === undefined ? await dialTcp(target) : await tls.dial(target)
   reached('peer')
-  return {
-    established: await runHandshake(options, peerName, carrier, signal, port !== knownPort),
-    ours: found.ours,
-    cluster: found.cluster,
-  }
+  return { established: await runHandshake(options, peerName, carrier, signal, port !== knownPort), ours: found.ours }
 }
 
 async function runHandshake(
@@ -175,7 +169,7 @@ async function runHandshake(
 }
 
 /**
- * Asks the EPMD on a peer's host for the peer's port, and whether it is a Tsunagi node.
+ * Asks the EPMD on a peer's host for the peer's port, whether it is a Tsunagi node, and its cluster tag.
  *
  * @throws ConnectError `ERR_CONNECT_HOST`, `ERR_CONNECT_EPMD`, `ERR_CONNECT_NOT_REGISTERED`; or the signal's reason
  */
@@ -189,7 +183,7 @@ export async function findPeer(
   peerName: string,
   signal: AbortSignal,
   onConnect?: () => void,
-): Promise<{ readonly port: number } & Omit<DialResult, 'established'>> {
+): Promise<{ readonly port: number; readonly ours: boolean; readonly cluster?: string | undefined }> {
   const { host, alive } = splitNodeName(peerName) as NodeName
   if (epmdPort === undefined) {
     const reason = `${peerName} has no port, and this node does not use EPMD: specify it as ${peerName}:PORT, or set the strategy's \`port\` option`

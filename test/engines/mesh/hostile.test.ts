@@ -5,6 +5,7 @@ import { type LogEntry, sizeOf, type Write } from '../../../src/engines/mesh/rep
 import type { ReplicaMessage } from '../../../src/engines/mesh/replication/log/messages.ts'
 import { encodeMeshMessage, MESH_NAME } from '../../../src/erlang/kernel/mesh/messages.ts'
 import { FEATURES } from '../../../src/erlang/link/flags.ts'
+import { initialAffiliation } from '../../../src/erlang/peers/cluster-links.ts'
 import { atom, encode, Pid, type Term, tuple } from '../../../src/erlang/term/index.ts'
 import type { Entry } from '../../../src/store/engine/engine.ts'
 import { StoredEntry } from '../../../src/store/engine/stored-entry.ts'
@@ -36,18 +37,18 @@ class Liar implements AsyncDisposable {
     this.#setup = setup
   }
 
-  /** @param features the features that the node announces as a Tsunagi node */
-  static async meet(
-    { node }: Actor,
-    cookie: string,
-    members: readonly string[] | undefined,
-    features = FEATURES,
-  ): Promise<Liar> {
+  static async meet({ node }: Actor, cookie: string, members: readonly string[] | undefined): Promise<Liar> {
     const setup = JSON.stringify([members === undefined ? null : [...members].sort(), undefined])
     const liar = new Liar(await RawPeer.connect(node, { cookie }), setup)
     liar.#send(
       MESH_NAME,
-      encodeMeshMessage({ kind: 'hello', active: false, listening: false, features, affiliation: undefined }),
+      encodeMeshMessage({
+        kind: 'hello',
+        active: false,
+        listening: false,
+        features: FEATURES,
+        affiliation: initialAffiliation(undefined),
+      }),
     )
     return liar
   }
@@ -301,20 +302,6 @@ describe.each([
       vector: [{ epoch: HUGE, loader: 'x', sequence: 1 }],
     })
     await liar.heardByLoader()
-    await expectUnharmed(loader, follower, epoch)
-  })
-
-  it('refuses a node that is too old, and logs once what to update first', async () => {
-    await using stage = new Stage()
-    const { members, loader, follower } = await two(stage, hasMembers)
-    const { epoch } = loader.engine.status()
-    await using old = await Liar.meet(loader, stage.cookie, members, ['call'])
-    count(3, () => old.hello({ hasData: true, isLeader: true, openedAt: 0 }))
-    await old.answered()
-    expect(old.count(Buffer.from('tsunagi_store'))).toBe(0)
-    expect(loader.warnings).toEqual([
-      `store store: ${old.name} cannot share this store: its version of Tsunagi is too old: update ${old.name} to 0.2.0 first, and then to this version`,
-    ])
     await expectUnharmed(loader, follower, epoch)
   })
 

@@ -79,12 +79,11 @@ describe('links between clusters', () => {
     expect(links.affiliation.tags).toEqual(['shop'])
   })
 
-  it('leave out a legacy node that could not have met this cluster before', () => {
-    const node = new SimulatedNode('a', 'shop')
-    node.finishDiscovery()
-    node.links.update('remote', initialAffiliation(undefined), 'unidentifiable')
-    node.links.update('local', initialAffiliation(undefined), 'settled')
-    expect(['remote', 'local'].map((name) => node.links.peer(name)?.relation)).toEqual(['foreign', 'shared'])
+  it.each(['shop', undefined])('never include an outdated peer, even a chosen one (this cluster: %s)', (tag) => {
+    const node = new SimulatedNode('a', tag)
+    node.chosen.add('old')
+    node.links.update('old', undefined)
+    expect([node.links.peer('old')?.relation, node.links.affiliation.guests]).toEqual(['foreign', []])
   })
 
   it('are bounded in number', () => {

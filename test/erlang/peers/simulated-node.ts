@@ -22,7 +22,6 @@ export class SimulatedNode {
       isDiscovered: () => this.isDiscovered,
       hasDirectory: () => name === 'n0',
       isChosen: (peer) => this.chosen.has(peer),
-      isNeighborOfLegacyMember: () => false,
       announce: () => {
         for (const peer of this.outboxes.keys()) this.#announce(peer)
       },

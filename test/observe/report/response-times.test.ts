@@ -9,8 +9,6 @@ import { RecentResponses } from '../../../src/observe/report/recent-responses.ts
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { EVENTUALLY, range, startHosts } from '../../actors/hosts.ts'
 import { clusterOf, schema } from '../../calls/support.ts'
-import { describeRelease } from '../../released/build.ts'
-import { Cluster } from '../../support/cluster.ts'
 import { openScene } from '../fake-time-scene.ts'
 import { parseMetrics } from '../http/prometheus.ts'
 
@@ -173,21 +171,4 @@ it('counts calls exactly in the older duration histograms', async () => {
   for (const family of ['tsunagi_call_duration_seconds', 'tsunagi_served_call_duration_seconds']) {
     expect(['ok', 'error'].map((result) => read(family, '_count', { kind: 'rpc', result }))).toEqual([300, 1])
   }
-})
-
-describeRelease('0.5.0', 'response times', (released) => {
-  it('cover calls to an older provider, and list an older caller as unmeasured', { tags: ['long'] }, async () => {
-    await using cluster = await Cluster.create()
-    const [node, old] = [await cluster.start('new'), await cluster.start('old', {}, released.startNode)]
-    await node.ping(old.name)
-    const shop = { pay: () => 1 }
-    old.expose({ shop })
-    await node.proxy<typeof shop>('shop').pay()
-
-    await using observatory = openObservatory(node)
-    observatory.follow(() => {}, ['calls'])
-    await expect
-      .poll(() => observatory.section('calls'), EVENTUALLY)
-      .toMatchObject({ responses: [{ name: 'shop.pay', callers: 1 }], unmeasuredCallers: [old.name], unmeasured: [] })
-  })
 })

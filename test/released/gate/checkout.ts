@@ -1,9 +1,9 @@
 // Assembles a checkout with a release's tests, manual and examples, and today's product.
 import { execFileSync } from 'node:child_process'
-import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
-import { basename, dirname, join, resolve } from 'node:path'
+import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { directoryOf, LAST_RELEASE, releasedDirectory } from '../build.ts'
+import { releasedDirectory } from '../build.ts'
 import { adaptImports } from './imports.ts'
 
 const root = fileURLToPath(new URL('../../..', import.meta.url))
@@ -48,13 +48,12 @@ export function checkOut(tree: string): [file: string, missing: string][] {
   return skipped
 }
 
-/** Links the installed builds as the release's tests expect them: for those, "the last release" is an earlier one. */
+/**
+ * Provides the builds that the release's tests form mixed clusters with. Today's nodes no longer support those versions,
+ * so the release itself stands in for each of them.
+ */
 export function linkOlderBuilds(tree: string, target: string): void {
-  const theirLast = /LAST_RELEASE = '(.+)'/.exec(readFileSync(join(tree, 'test/released/build.ts'), 'utf8'))?.[1]
-  const last = directoryOf(LAST_RELEASE)
-  const prefix = `${basename(last)}-`
-  for (const name of readdirSync(dirname(last)).filter((it) => it.startsWith(prefix))) {
-    const version = name.slice(prefix.length)
-    symlinkSync(directoryOf(version), version === theirLast ? target : `${target}-${version}`)
-  }
+  const source = readFileSync(join(tree, 'test/released/build.ts'), 'utf8')
+  const suffixes = new Set(['', ...(source.match(/\d+\.\d+\.\d+/g) ?? []).map((version) => `-${version}`)])
+  for (const suffix of suffixes) symlinkSync(releasedDirectory, target + suffix)
 }

@@ -4,7 +4,7 @@ import { chmodSync, mkdtempSync, realpathSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { startVitest, type TestModule } from 'vitest/node'
-import { selectedRelease } from '../build.ts'
+import { LAST_RELEASE } from '../build.ts'
 import { ACCEPTED, type AcceptedFailure } from './accepted.ts'
 import { checkOut, linkOlderBuilds } from './checkout.ts'
 
@@ -31,7 +31,6 @@ linkOlderBuilds(tree, builds)
 
 process.chdir(tree)
 process.env.TSUNAGI_RELEASED_DIR = builds
-delete process.env.TSUNAGI_RELEASE
 const vitest = await startVitest('test', process.argv.slice(2), { mode: 'short', run: true })
 await vitest.close()
 
@@ -55,7 +54,7 @@ const lines = [
     return `${verdict}  ${it.file}: ${it.title} (${it.kind}) ${it.reason}`
   }),
   ...breaks.map(({ file, title }) => `BROKEN    ${file}: ${title}`),
-  `The tests of ${selectedRelease}: ${count('passed')} passed, ${failures.length - breaks.length} accepted, ` +
+  `The tests of ${LAST_RELEASE}: ${count('passed')} passed, ${failures.length - breaks.length} accepted, ` +
     `${breaks.length} broken, ${count('pending')} unfinished. ${modules.length} files ran, and ${skipped.length} were skipped for their imports.`,
 ]
 const hasPassed = breaks.length === 0 && count('pending') === 0 && count('passed') > 0

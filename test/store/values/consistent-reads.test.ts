@@ -8,7 +8,7 @@ import { type StartOptions, startNode } from '../../../src/start/tsunagi.ts'
 import type { EngineStatus, Store, StoreOptions } from '../../../src/store/index.ts'
 import { ReadBarrier } from '../../../src/store/values/read-barrier.ts'
 import { FakeClock } from '../../../src/testing/index.ts'
-import { describeEachRelease } from '../../released/build.ts'
+import { describeReleased } from '../../released/build.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { NatsServer } from '../../support/nats-server.ts'
 import { SlowPort } from '../../support/slow-network.ts'
@@ -133,7 +133,7 @@ describe.each(MODES)('a consistent read %s', (_mode, options) => {
     await closing
   })
 
-  describeEachRelease('with a loader of an earlier release', (released) => {
+  describeReleased('with a loader of an earlier release', (released) => {
     it('returns earlier writes too', async () => {
       await using stores = await threeStores({ options, startLoader: released.startNode })
       await expectEarlierWrites([stores.loader, stores.near], stores.far)

@@ -6,7 +6,7 @@ import { nats } from '../../../src/engines/nats/store/index.ts'
 import { atom, type Term } from '../../../src/erlang/term/index.ts'
 import { type EngineFactory, mesh, type Store, type StoreOptions, type Values } from '../../../src/store/index.ts'
 import { Visits } from '../../engines/mesh/visits.ts'
-import { describeEachRelease } from '../../released/build.ts'
+import { describeReleased } from '../../released/build.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { NatsServer } from '../../support/nats-server.ts'
 import { RedisServer } from '../../support/redis-server.ts'
@@ -235,7 +235,7 @@ describeTools('a store on NATS', ['nats-server'], () => {
   })
 })
 
-describeEachRelease('a store whose loader runs an earlier release', (released, version) => {
+describeReleased('a store whose loader runs an earlier release', (released) => {
   const open = async (cluster: Cluster): Promise<Stores> => {
     const loader = await cluster.start('old', {}, released.startNode)
     const nodes = [loader, await cluster.join('a', {}), await cluster.join('b')]
@@ -243,7 +243,7 @@ describeEachRelease('a store whose loader runs an earlier release', (released, v
     await Promise.all(stores.map((store) => store.ready({ nodes: 2, timeout: 30_000 })))
     return stores.slice(1) as unknown as Stores
   }
-  keyCommands(open, { isExact: version !== '0.3.0' })
+  keyCommands(open)
 })
 
 describe('key commands', () => {

@@ -8,7 +8,7 @@ import { startNode } from '../../../src/start/tsunagi.ts'
 import { FakeClock, startCluster } from '../../../src/testing/index.ts'
 import { FaultyProxy } from '../../engines/database/faulty-proxy.ts'
 import { describeServer, POSTGRES, REDIS, readyStores } from '../../engines/database/servers.ts'
-import { describeRelease } from '../../released/build.ts'
+import { describeReleased } from '../../released/build.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { SlowPort } from '../../support/slow-network.ts'
 
@@ -105,7 +105,7 @@ describe('a strict read with members', () => {
     await elapseUntil(clock, cluster.close())
   })
 
-  describeRelease('0.4.0', 'in a mixed cluster', (released) => {
+  describeReleased('in a mixed cluster', (released) => {
     it.each([
       ['loader', released.startNode, startNode],
       ['voter', startNode, released.startNode],

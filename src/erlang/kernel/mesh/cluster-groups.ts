@@ -161,9 +161,9 @@ export class ClusterGroups {
     }
   }
 
-  /** Whether to hide this node's members of a group from a peer. Peers after 0.6.0 filter what they receive instead. */
+  /** Whether to hide this node's members of a group from an outdated peer. Other peers filter what they receive. */
   conceals(peer: string, scope: string, group: Term): boolean {
-    return this.#core.clusters.links.peer(peer)?.legacy !== undefined && !this.shows(peer, scope, group)
+    return this.#core.clusters.isOutdated(peer) && !this.shows(peer, scope, group)
   }
 
   /** Whether this node may send calls to a peer's module, actor class or service. */
@@ -229,7 +229,7 @@ export class ClusterGroups {
 
   /** `source` is a cluster's name or tag. In a test run, a name also matches that run's cluster. */
   #isInCluster(peer: string, source: string | undefined): boolean {
-    if (source === undefined) return false
+    if (source === undefined || this.#core.clusters.isOutdated(peer)) return false
     const { links } = this.#core.clusters
     const inOwnRun = (links.tags[0] ?? '').replace(/^[^/]*/, source)
     const tags = [this.#tagOf(peer), ...(links.peer(peer)?.affiliation.tags ?? [])]

@@ -75,10 +75,6 @@ export class LearnedNames {
     return this.#reports.get(reporter)?.has(name) === true
   }
 
-  reportersOf(name: string): string[] {
-    return [...this.#reports.keys()].filter((reporter) => this.has(reporter, name))
-  }
-
   add(reporter: string, name: string, role: DialRole): void {
     if (name === this.#self) return
     const reported = getOrAdd(this.#reports, reporter, () => new Set())

@@ -85,16 +85,8 @@ export class Mesh implements NodeService {
 
     this.#clusters = clusters
     this.groups = new ClusterGroups(core)
-    this.#exchange = new ClusterExchange(
-      core,
-      this.groups,
-      this.#sender,
-      async (name, signal) => (await findPeer(lookUp, name, signal)).cluster,
-    )
-    clusters.mesh = {
-      announce: () => this.#exchange.announceAffiliation(),
-      reportersOf: (name) => this.#learned.reportersOf(name),
-    }
+    this.#exchange = new ClusterExchange(core, this.groups, this.#sender)
+    clusters.announce = () => this.#exchange.announceAffiliation()
     clusters.changed.add((peer) => this.#announcer.reconsider(peer))
   }
 
@@ -115,6 +107,7 @@ export class Mesh implements NodeService {
   down(peer: Atom, _link: Link, reason: LinkDownReason, error?: Error): void {
     const { name } = peer
     this.groups.disconnected(name)
+    this.#exchange.disconnected(name)
     this.#learned.forget(name)
     this.#beam.drop(peer)
     this.#announcer.down(name)
@@ -223,7 +216,7 @@ export class Mesh implements NodeService {
     connector.ours = true
     connector.autoNamed = parseProgramFeature(features, this.#clock.now())
     link.setPeerFeatures(features)
-    this.#exchange.handleHello(connector, link, hello)
+    this.#exchange.handleHello(link, hello)
     this.onGreeted(link.peer)
 
     // Services keep working during a graceful shutdown, so only the mesh's own handling is skipped.
@@ -244,7 +237,6 @@ export class Mesh implements NodeService {
     // A node that starts now may still need a leaving node's stores, services and actors. It cannot dial the closed
     // port, so the leaving node treats it as passive, and dials it.
     for (const name of active) this.#learned.add(reporter, name, this.#phase === 'leaving' ? 'passive' : 'active')
-    if (![...passive, ...active].every((name) => this.#clusters.shares(name))) this.#clusters.links.evaluate()
   }
 }
 

@@ -50,7 +50,7 @@ const affiliation: Form<Affiliation> = tupleOf({
   _more: rest,
 })
 
-/** Versions up to 0.6.0 send no affiliation. */
+/** An outdated peer is recognized by its lack of an affiliation. */
 const optionalAffiliation: Form<Affiliation | undefined> = {
   write: (value) => value && affiliation.write(value),
   read: (term) => {
@@ -94,10 +94,7 @@ const messages = tagged({
    * `soon`: the connection stays up until in-flight calls finish, but no new work should be sent.
    */
   leaving: { soon: isTrue, _more: rest },
-  /**
-   * Sent when a graceful shutdown starts, which can be a grace period before `leaving`, and whenever `work` changes.
-   * Versions before 0.6.0 ignore it.
-   */
+  /** Sent when a graceful shutdown starts, which can be a grace period before `leaving`, and whenever `work` changes. */
   finishing: { work: remainingWork, _more: rest },
 })
 export type MeshMessage = FormValue<typeof messages>
@@ -111,7 +108,7 @@ export function encodeMeshMessage(message: MeshMessage): Term {
 /** Returns undefined if the term is not a mesh message. */
 export function decodeMeshMessage(message: Term): MeshMessage | undefined {
   if (!isTuple(message) || message[0] !== MESH || message[1] !== VERSION) return undefined
-  // Pad the message, because older versions send no affiliation, and 0.1.0 sends no feature list either.
+  // Pad the message, because outdated peers send no affiliation, and 0.1.0 sends no feature list either.
   const read = messages.read(tuple(...message.slice(2), undefined, undefined))
   return read === INVALID ? undefined : read
 }

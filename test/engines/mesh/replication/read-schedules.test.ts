@@ -26,11 +26,8 @@ function lowerIndex(message: ReplicaMessage): ReplicaMessage {
 }
 
 describe('strict reads in random schedules', { timeout: 300_000 + RUNS * 2000 }, () => {
-  it.each<Kind>([
-    ['current loaders', {}],
-    ['loaders that are known to trust their lease', { trustsLease: 'openly' }],
-  ])('are linearizable with %s', (_name, options) => {
-    expect(countReads(RUNS, options) / RUNS).toBeGreaterThan(5)
+  it('are linearizable', () => {
+    expect(countReads(RUNS, {}) / RUNS).toBeGreaterThan(5)
   })
 
   it('include every acknowledged write on the default store, however many nodes pause', () => {
@@ -40,13 +37,9 @@ describe('strict reads in random schedules', { timeout: 300_000 + RUNS * 2000 },
   })
 
   it.each<Kind>([
-    ['trusts its lease', { trustsLease: 'secretly' }],
+    ['trusts its lease', { trustsLease: true }],
     ['replies with an old index', { mutation: { tamper: lowerIndex } }],
   ])('expose a loader that %s', (_name, options) => {
     expect(() => countReads(DETECTION_RUNS, options)).toThrow('a stale read')
-  })
-
-  it('are linearizable while a loader that trusts its lease is being removed from the members', () => {
-    expect(checkReads({ seed: 2141417662, trustsLease: 'openly' })).toBeGreaterThan(0)
   })
 })

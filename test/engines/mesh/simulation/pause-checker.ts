@@ -192,9 +192,9 @@ class Pauses implements SimulationObserver {
     this.#reads.delivered(process, from, message)
   }
 
-  settled(process: SimulatedProcess, request: number, outcome: Outcome, written: Uint8Array | undefined): void {
+  settled(process: SimulatedProcess, _request: number, outcome: Outcome, written: Uint8Array | undefined): void {
     if (outcome.changed.length === 0) return
-    this.#reads.settled(process, request, outcome.version)
+    this.#reads.settled(outcome.version)
     this.#report.acknowledged++
     this.#committed(outcome)
     if (written === undefined) return

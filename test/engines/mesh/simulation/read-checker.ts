@@ -1,6 +1,5 @@
 import type { Outcome } from '../../../../src/engines/mesh/replication/log/log.ts'
 import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/log/messages.ts'
-import type { VoterReplica } from '../../../../src/engines/mesh/replication/raft/voter-replica.ts'
 import { LogLeader } from '../../../../src/engines/mesh/replication/replica/log-leader.ts'
 import { Random } from '../../../support/random.ts'
 import { randomCluster, ScheduleFaults } from './schedule-faults.ts'
@@ -11,11 +10,8 @@ import { StoreSimulation } from './store-simulation.ts'
 
 /** Options of {@link checkReads}. */
 export interface ReadScheduleOptions extends Pick<SimulationOptions, 'seed' | 'mutation'> {
-  /**
-   * Loaders trust their lease, as in version 0.4.0. With `'secretly'`, readers take them for current loaders, which
-   * breaks the protocol.
-   */
-  readonly trustsLease?: 'openly' | 'secretly'
+  /** Loaders answer reads on the strength of their lease alone, which breaks the protocol. */
+  readonly trustsLease?: boolean
 }
 
 const STARTUP_MS = 20_000
@@ -39,7 +35,7 @@ class ReadSchedule implements SimulationObserver {
   readonly #reads: SimulatedReads
 
   constructor(options: ReadScheduleOptions) {
-    const { mutation, seed, trustsLease } = options
+    const { mutation, seed } = options
     this.#options = options
     this.#random = new Random(seed ^ 0x2c1b3c6d)
     const lag = this.#random.pick([0, 0, 10])
@@ -48,8 +44,7 @@ class ReadSchedule implements SimulationObserver {
     const fail = (message: string): never => {
       throw new ScheduleError(seed, `${message} (at ${Math.round(this.#simulation.now)} ms)`)
     }
-    const supports = (_peer: string, feature: string) => trustsLease !== 'openly' || feature !== 'store-quorum-reads'
-    this.#reads = new SimulatedReads(this.#simulation, fail, supports)
+    this.#reads = new SimulatedReads(this.#simulation, fail)
   }
 
   run(): number {
@@ -76,8 +71,7 @@ class ReadSchedule implements SimulationObserver {
     if (this.#random.chance(0.3)) {
       const write = { key: 'key', bytes: Buffer.from('value'), ttl: undefined, stale: 0, expected: undefined }
       this.#simulation.submit(process, { kind: 'write', writes: [write] }, 'majority')
-    } else if (this.#options.trustsLease !== 'openly' || !(process.replica as VoterReplica).members.includesSelf) {
-      // Version 0.4.0 has no strict reads, so its members only serve them. A removed member is one until it restarts.
+    } else {
       this.#reads.read(process)
     }
   }
@@ -93,7 +87,7 @@ class ReadSchedule implements SimulationObserver {
 
   started(process: SimulatedProcess): void {
     this.#reads.started(process)
-    if (this.#options.trustsLease === undefined) return
+    if (!this.#options.trustsLease) return
     process.replica.readIndexFor = (node, query) => {
       const leader: LogLeader | undefined = Reflect.get(process.replica, 'leading')
       return leader && LogLeader.prototype.readIndexFor.call(leader, node, query)
@@ -104,14 +98,11 @@ class ReadSchedule implements SimulationObserver {
     this.#reads.delivered(process, from, message)
   }
 
-  settled(process: SimulatedProcess, request: number, { version }: Outcome): void {
-    this.#reads.settled(process, request, version)
+  settled(_process: SimulatedProcess, _request: number, { version }: Outcome): void {
+    this.#reads.settled(version)
   }
 
-  refused(process: SimulatedProcess, request: number): void {
-    this.#reads.refused(process, request)
-  }
-
+  refused(): void {}
   applied(): void {}
   change(): void {}
   conflict(): void {}

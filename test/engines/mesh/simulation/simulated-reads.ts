@@ -13,22 +13,14 @@ export class SimulatedReads {
   confirmed = 0
   readonly #simulation: StoreSimulation
   readonly #fail: (message: string) => never
-  readonly #supports: (peer: string, feature: string) => boolean
   readonly #indexes = new Map<SimulatedProcess, ReadIndex>()
   readonly #pending = new Set<{ readonly process: SimulatedProcess }>()
-  /** The empty writes that stand in for reads, by client and request. */
-  readonly #emptyWrites = new Map<string, Parameters<ReadIndex['add']>[2]>()
   /** The latest version that any client has seen. */
   #latest: Version | undefined
 
-  constructor(
-    simulation: StoreSimulation,
-    fail: (message: string) => never,
-    supports: (peer: string, feature: string) => boolean = () => true,
-  ) {
+  constructor(simulation: StoreSimulation, fail: (message: string) => never) {
     this.#simulation = simulation
     this.#fail = fail
-    this.#supports = supports
   }
 
   read(process: SimulatedProcess): void {
@@ -48,7 +40,7 @@ export class SimulatedReads {
 
     this.#pending.add(read)
     const result = { resolve, reject: () => void this.#pending.delete(read) }
-    this.#simulation.handle(process, () => this.#indexes.get(process)?.add(new AbortController().signal, true, result))
+    this.#simulation.handle(process, () => this.#indexes.get(process)?.add(new AbortController().signal, result))
   }
 
   /** Checks that no read is stuck. Call it when the cluster has recovered. */
@@ -57,15 +49,8 @@ export class SimulatedReads {
   }
 
   started(process: SimulatedProcess): void {
-    const { client, replica } = process
-    const index = new ReadIndex(replica, {
-      send: (to, message) => replica.send(to, message),
-      supports: this.#supports,
-      writeNothing: (_signal, result) => {
-        const request = this.#simulation.submit(process, { kind: 'write', writes: [] }, 'local')
-        this.#emptyWrites.set(`${client}/${request}`, result)
-      },
-    })
+    const { replica } = process
+    const index = new ReadIndex(replica, (to, message) => replica.send(to, message))
     this.#indexes.set(process, index)
 
     const flush = replica.flush.bind(replica)
@@ -79,13 +64,8 @@ export class SimulatedReads {
     if (isReadMessage(message)) this.#indexes.get(process)?.receive(from, message)
   }
 
-  settled({ client }: SimulatedProcess, request: number, version: Version): void {
-    this.#emptyWrites.get(`${client}/${request}`)?.resolve()
+  settled(version: Version): void {
     this.#seen(version)
-  }
-
-  refused({ client }: SimulatedProcess, request: number): void {
-    this.#emptyWrites.get(`${client}/${request}`)?.reject(undefined)
   }
 
   #seen(version: Version): void {

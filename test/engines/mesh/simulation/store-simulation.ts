@@ -53,7 +53,7 @@ export class StoreSimulation {
   readonly links: SimulatedLinks
   /** The `members` option for nodes that start from now on. */
   members: readonly string[] | undefined
-  /** Set to false to make the nodes treat each other like version 0.5.0, which cannot compare tables. */
+  /** Set to false to make the running nodes transfer their tables in full from now on. */
   canCompare = true
   readonly #patched = new PatchedTables()
   readonly #observer: SimulationObserver
@@ -129,6 +129,7 @@ export class StoreSimulation {
             entries: [...(disk?.entries ?? [])],
           }
     const saved = mutation?.load === undefined ? found : mutation.load(found, name)
+    const compares = () => this.options.compares && this.canCompare
     const options: ReplicaOptions = {
       self: name,
       client,
@@ -141,8 +142,9 @@ export class StoreSimulation {
       bounds: { entries: logEntries, bytes: 1 << 30 },
       limits: { requests: 1000, requestBytes: 1 << 30, leases: 1000 },
       mergeBatchSize: 5,
-      minComparedBytes: this.options.compares ? 0 : Number.POSITIVE_INFINITY,
-      canCompare: () => this.canCompare,
+      get minComparedBytes() {
+        return compares() ? 0 : Number.POSITIVE_INFINITY
+      },
       cache: this.options.cache,
       reader: { read: (bytes) => ({ value: Buffer.from(bytes).toString(), shared: true }) },
       trusts: () => true,

@@ -111,8 +111,6 @@ export interface ReplicaOptions {
   readonly mergeBatchSize?: number | undefined
   /** The size from which a table is compared before it is transferred. A smaller one is not worth the round trips. */
   readonly minComparedBytes: number
-  /** Whether the peer's version knows the messages of a `Comparison`. */
-  readonly canCompare: (peer: string) => boolean
   /** Whether a merge may accept the peer's state for this key. */
   readonly trusts: (key: string, peer: string) => boolean
   /** The initial incarnation of a voter without saved state. If it is too low, the voter picks a higher one. */

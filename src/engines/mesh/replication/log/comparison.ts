@@ -143,7 +143,6 @@ export class LeaderComparison extends Comparison {
 
     const comparison = new LeaderComparison(context, id, other)
     if (other.isEmpty) comparison.finish('empty')
-    else if (!options.canCompare(other.peer)) comparison.finish('unsupported')
     else comparison.begin((own) => comparison.#run(own))
     return comparison
   }

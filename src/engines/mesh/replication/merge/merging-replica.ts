@@ -1,8 +1,8 @@
-import { isServiceKey, serviceHeadKey } from '../../../../store/engine/service-keys.ts'
+import { isServiceKey } from '../../../../store/engine/service-keys.ts'
 import type { StoredEntry } from '../../../../store/engine/stored-entry.ts'
 import type { TermProgress, Version } from '../../../../store/engine/version.ts'
 import { compareTerms } from '../../../../store/engine/version.ts'
-import { type MergeOperation, VersionVector } from '../log/log.ts'
+import type { MergeOperation } from '../log/log.ts'
 import type { MergeDiscarded, MergeHistoryVector, MergePartReceived, MergeRequest, Request } from '../log/messages.ts'
 import type { TableChange } from '../log/table.ts'
 import { isConditional } from '../replica/held-requests.ts'
@@ -27,8 +27,6 @@ export abstract class MergingReplica extends Replica {
   #upload: StateUpload | undefined
   /** Values that the leader discarded. They are reported once the leader's snapshot is installed. */
   #discarded: StoredEntry[] = []
-  /** This node's version vector at the start of the upload. */
-  #uploadedVector = new VersionVector()
 
   /** Called when this node or its leader may have been paused. */
   protected doubtPendingWrites(): void {
@@ -127,7 +125,6 @@ export abstract class MergingReplica extends Replica {
     this.#history.add(this.table.vector.copy())
     this.#history.add(request.vector)
     this.sendHistory(leader, request.vector)
-    this.#uploadedVector = VersionVector.of(this.table.vector.copy())
     const { options, table, tombstones } = this
     this.#upload = new StateUpload(table, request, options.mergeBatchSize, this.takeDifferences(), tombstones)
     for (const part of this.#upload.nextParts()) this.send(leader, part)
@@ -156,7 +153,6 @@ export abstract class MergingReplica extends Replica {
   /** Reports the values that the merge discarded. Call it once the leader's snapshot is installed. */
   protected reportConflicts(): void {
     for (const discarded of this.#discarded) {
-      if (serviceHeadKey(discarded.key) === discarded.key) this.#reportServiceChanges(discarded.key)
       const kept = this.table.read(discarded.key)
       this.emit({ kind: 'conflict', conflict: { key: discarded.key, discarded, kept } })
     }
@@ -167,24 +163,5 @@ export abstract class MergingReplica extends Replica {
     }
 
     this.#discarded = []
-  }
-
-  /**
-   * Only a leader of version 0.3.0 discards the state of a service. This node then reports each of its changes before
-   * the conflict of the head, so that its store can set them aside. It knows only the deletions that have tombstones.
-   */
-  #reportServiceChanges(head: string): void {
-    const upload = this.#upload
-    if (upload === undefined) return
-
-    for (const discarded of upload.serviceWrites.get(head) ?? []) {
-      const { key } = discarded
-      if (key !== head) this.emit({ kind: 'conflict', conflict: { key, discarded, kept: this.table.read(key) } })
-    }
-    for (const [key, { version, isReported }] of this.tombstones.entries()) {
-      const kept = !isReported && serviceHeadKey(key) === head ? this.table.read(key) : undefined
-      if (kept === undefined || upload.known.covers(version) || !this.#uploadedVector.covers(kept.origin)) continue
-      this.emit({ kind: 'conflict', conflict: { key, discarded: undefined, kept } })
-    }
   }
 }

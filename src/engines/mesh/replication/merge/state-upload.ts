@@ -1,7 +1,6 @@
-import { getOrAdd } from '../../../../base/maps.ts'
 import { STORAGE_PREFIX } from '../../../../store/engine/actor-keys.ts'
 import { isReservedKey } from '../../../../store/engine/namespace-keys.ts'
-import { SERVICE_PREFIX, serviceHeadKey } from '../../../../store/engine/service-keys.ts'
+import { SERVICE_PREFIX } from '../../../../store/engine/service-keys.ts'
 import type { StoredEntry } from '../../../../store/engine/stored-entry.ts'
 import type { Version } from '../../../../store/engine/version.ts'
 import type { Differences } from '../log/comparison.ts'
@@ -39,8 +38,6 @@ export class StateUpload {
   readonly joinId: number
   /** The leader's version vector. Values that it covers are not sent. */
   readonly known: VersionVector
-  /** The entries of each service that the leader has not seen, by the key of the service's head. */
-  readonly serviceWrites = new Map<string, StoredEntry[]>()
   readonly #table: Table
   readonly #batchSize: number
   #unsent: Iterator<readonly [string, StoredEntry]>
@@ -121,11 +118,8 @@ export class StateUpload {
         this.#recent.push(next.value)
         continue
       }
-      const isNew = !this.known.covers(version)
-      const head = isNew && !this.known.covers(origin) ? serviceHeadKey(key) : undefined
-      if (head !== undefined) getOrAdd(this.serviceWrites, head, () => []).push(entry)
 
-      const bytes = isNew || isAlwaysUploaded(key) ? entry.bytes : undefined
+      const bytes = !this.known.covers(version) || isAlwaysUploaded(key) ? entry.bytes : undefined
       room -= key.length + (bytes?.length ?? 0)
       entries.push({ key, version, bytes, ...lifetime, origin })
     }

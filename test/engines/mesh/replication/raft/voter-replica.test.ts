@@ -26,7 +26,7 @@ function voter(limits = { requests: 1000, requestBytes: 1 << 20, leases: 1000 })
   const options = {
     ...{ self: 'a', client: 'a#1', members, loader: undefined, heartbeat: 1000, lease: 5000, wallOffset: () => 0 },
     ...{ durable: true, bounds: { entries: 10, bytes: 1 << 20 }, trusts: () => true, incarnation: 1 },
-    ...{ minComparedBytes: Number.POSITIVE_INFINITY, canCompare: () => false },
+    minComparedBytes: Number.POSITIVE_INFINITY,
     limits,
     reader: { read: () => ({ value: 1, shared: true }) },
   }
