@@ -31,6 +31,7 @@ const COMMANDS = {
   'large-store': 'node store/large-store.mjs',
   rejoin: 'node store/rejoin.mjs',
   bullmq: 'node queues/bullmq.mjs --only memory,copies,disks --workers 1',
+  'postgres-libraries': 'node store/postgres-libraries.mjs',
   'large-queue': 'node queues/large-queue.mjs',
   elixir: 'elixir elixir/elixir.exs 3',
 }
