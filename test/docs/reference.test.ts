@@ -44,7 +44,8 @@ describe('docs/errors.md', () => {
 
   it('has an entry for every code, and no other', () => {
     expect(codes.length).toBeGreaterThan(20)
-    expect(firstCells('docs/errors.md').sort()).toEqual([...codes].sort())
+    const listed = read('docs/errors.md').match(/^\| `[^|]+/gm) ?? []
+    expect(listed.flatMap((cell) => cell.match(/ERR_\w+/g) ?? []).sort()).toEqual([...codes].sort())
   })
 
   it('has no entry for a code that nothing uses', () => {

@@ -26,7 +26,7 @@ function used(text: string): string[] {
 
 describe('docs/metrics.md', () => {
   it('lists exactly the existing metrics with their types and labels', () => {
-    const listed = [...read('metrics.md').matchAll(/^\| `(tsunagi_\w+)` \| (\w+) \|(?: (.*?))? \| (.+) \|$/gm)]
+    const listed = [...read('metrics.md').matchAll(/^\| `(tsunagi_\w+)` \| (\w+) \|(?: (.*?))? \|$/gm)]
     const rows = listed.map(([, name, type, labels = '']) => [name, type, labels] as const)
     expect(rows.map(([name]) => name).sort()).toEqual([...metrics.keys()].sort())
     for (const [name, type, labels] of rows) {
