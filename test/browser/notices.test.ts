@@ -44,7 +44,7 @@ describeTools('the dashboard of a cluster without BEAM nodes', ['chromium'], () 
     const [node] = cluster.nodes
     await node.hostActors({ Cart: class extends Actor {} })
     await node.start({ handleCall: () => 1 }, { name: 'zebra' })
-    await using _lock = await node.store().lock('invoice:2027:reconciliation:quarterly')
+    await using _lock = await node.store().lock('invoice:2027:quarterly-reconciliation-of-accounts')
 
     await using dashboard = await openDashboard(node)
     await using browser = await launchBrowser()
@@ -53,18 +53,22 @@ describeTools('the dashboard of a cluster without BEAM nodes', ['chromium'], () 
 
     await viewer.goTo('store')
     const name = viewer.row(/^Locks/, 'invoice').locator('code')
-    const linesPerWord = await name.evaluate((code) => {
+    const parts = await name.evaluate((code) => {
       const range = code.ownerDocument.createRange()
-      return [...code.childNodes].map((part) => {
-        range.selectNodeContents(part)
-        return range.getClientRects().length
-      })
+      return [...code.childNodes]
+        .filter(({ textContent }) => textContent)
+        .map((part) => {
+          range.selectNodeContents(part)
+          return { text: part.textContent, lines: range.getClientRects().length }
+        })
     })
     // A word that is broken has a rectangle on each line.
-    expect(Math.max(...linesPerWord)).toBe(1)
+    const words = ['invoice:', '2027:', 'quarterly-', 'reconciliation-', 'of-', 'accounts']
+    expect(parts).toEqual(words.map((text) => ({ text, lines: 1 })))
 
     await viewer.goTo('processes')
     const first = () => viewer.main.getByRole('rowheader').first().textContent()
     await expect.poll(first, { timeout: 45_000 }).toBe('zebra')
+    expect(await viewer.main.textContent()).not.toContain('service')
   })
 })

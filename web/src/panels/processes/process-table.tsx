@@ -26,6 +26,11 @@ const count = (id: keyof ProcessView & string, label: string, hint: string): Col
   value: (row) => row[id] as number,
 })
 
+/** In the manual, "service" means only `store.service`. */
+function kindLabel(kind: ProcessView['kind']): string {
+  return kind === 'service' ? 'built-in' : kind
+}
+
 const COLUMNS: readonly Column<ProcessView>[] = [
   {
     id: 'name',
@@ -40,7 +45,7 @@ const COLUMNS: readonly Column<ProcessView>[] = [
     label: 'Kind',
     cell: ({ kind, trapExit }) => (
       <>
-        <Badge tone={kind === 'service' ? 'plain' : 'indigo'}>{kind}</Badge>
+        <Badge tone={kind === 'service' ? 'plain' : 'indigo'}>{kindLabel(kind)}</Badge>
         {trapExit && <Badge>traps exits</Badge>}
       </>
     ),
