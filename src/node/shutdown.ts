@@ -1,5 +1,5 @@
 // The sequence behind `node.leave()`. This file owns the phases, their order and their time limits. The participants
-// only act on the current phase and say what they have not finished. `docs/internals/architecture.md` has the timeline.
+// only act on the current phase and say what they have not finished. `docs/shutdown-guarantees.md` has the timeline.
 import type { Clock, Timer } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
 import { getOrAdd } from '../base/maps.ts'
