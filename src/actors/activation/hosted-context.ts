@@ -11,6 +11,7 @@ import { ActorLifetime } from '../runtime/lifetime.ts'
 import { currentTurn, EXCLUSIVE, LocalTurn, STOP, type Turn } from '../runtime/turn.ts'
 import { HostedStorage } from '../storage/storage.ts'
 import { HostedTasks, type TaskHost } from '../tasks/hosted-tasks.ts'
+import type { ActorState } from './state.ts'
 
 /**
  * The side of an `Activation` that the application's code calls, through the members of `Actor`. It is a base class
@@ -23,11 +24,14 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
   fence = 0
   alarm: number | null = null
   isDeleted = false
-  running: Turn | undefined
   connections: Connections | undefined
   /** Set before any turn runs. */
   record!: ActorRecord
+  /** Undefined before the start, and once the instance must not change the state any more. */
+  state: ActorState | undefined
   protected actor: HostedActor | undefined
+  /** When a turn last ended, or a connection or a stream last kept the actor alive. */
+  protected usedAt = 0
   // These are created on first use, because most actors need none of them.
   protected usedStorage: HostedStorage | undefined
   protected usedTasks: HostedTasks | undefined
@@ -39,6 +43,7 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
     this.address = address
   }
 
+  abstract readonly running: Turn | undefined
   abstract get mailbox(): readonly Turn[]
   abstract get isRunning(): boolean
   abstract get isStopped(): boolean

@@ -92,7 +92,7 @@ export class ActorHost implements ActivationHost {
 
     const isFromTurn = (header.flags & FROM_TURN) !== 0
     const verdict = this.departure.routeCall(call, type, header.address, isFromTurn)
-    if (isFromTurn && known?.isFinishing) {
+    if (isFromTurn && known?.isStopping && known.running !== undefined) {
       known.park(new CallTurn(call, header, type.errors))
       return startProbe(known, this.environment)
     }
