@@ -16,6 +16,9 @@ import type { ActorCall } from './actor-call.ts'
 import { ActorRouter } from './router.ts'
 import { ConnectionEndpoint } from './sockets/endpoint.ts'
 
+/** Long enough to discover a new host, and shorter than the 5 s after which `GenServer.call` exits by default. */
+const DISCOVERY_TIMEOUT_MS = 3000
+
 /** Connects an {@link ActorRouter} to a node's typed calls. It finds hosts through `pg`, so it needs no store. */
 export class ActorClient implements CallRouter<ActorCall> {
   /** See `CallHeader.caller`. */
@@ -83,6 +86,22 @@ export class ActorClient implements CallRouter<ActorCall> {
     if (this.#storeOutage() !== undefined) return 'no host is available'
     const wasHosted = this.#formerlyHosted.has(className)
     return wasHosted ? "its hosts have stopped, or cannot reach the actors' store or its database" : undefined
+  }
+
+  /**
+   * Makes a call, with a signal that aborts with `ERR_NOT_FOUND` if no host of the class has ever appeared. That tells a
+   * misspelled class from one whose hosts are restarting, for which the call keeps waiting.
+   */
+  async rejectUnknownClass(className: string, call: (signals: AbortSignal[]) => Promise<unknown>): Promise<unknown> {
+    const isKnown = (): boolean => this.hosts(className).length > 0 || this.explainMissingHosts(className) !== undefined
+    if (isKnown()) return await call([])
+
+    const controller = new AbortController()
+    const timer = internalsOf(this.#node).clock.after(DISCOVERY_TIMEOUT_MS, () => {
+      const message = `no connected node hosts the actor class ${className}; check its name in hostActors`
+      if (!isKnown()) controller.abort(new TsunagiError('ERR_NOT_FOUND', message))
+    })
+    return await call([controller.signal]).finally(() => timer.cancel())
   }
 
   /** A caller does not open the actors' store, but its other stores are usually on the same server. */

@@ -31,8 +31,8 @@ import type { HostEvent, Verdict } from '../runtime/host-phase.ts'
 import type { HostedClass } from '../runtime/hosted-class.ts'
 import { ActorProblems } from '../runtime/problems.ts'
 import { CallTurn, type Invocation, TaskTurn, type Turn, WakeTurn } from '../runtime/turn.ts'
+import { crashDelayMs, MAX_COPY_WAIT_MS, mayHaveCrashed } from '../tasks/crash-guard.ts'
 import { TaskHandover } from '../tasks/task-handover.ts'
-import { suspectAlarm } from './alarm-crashes.ts'
 import { receiveProbe, startProbe } from './cycles.ts'
 import { Departure, type DepartureEnvironment } from './departure.ts'
 import { type ActorsReport, SlowTurns } from './report.ts'
@@ -377,6 +377,31 @@ export class ActorHost implements ActivationHost {
       sliceEndsAt = clock.now() + SLICE_MS
     }
   }
+}
+
+/**
+ * Delays an alarm that may have crashed the previous host, because it would also crash each host that takes over.
+ * Tasks have the same problem, which `tasks/crash-guard.ts` solves.
+ *
+ * An actor has only one alarm, so the crashes can be counted in the actor's record. If the previous host never released
+ * the actor and the alarm was due, the next host increments the count. It commits the count with its claim, before any
+ * of the actor's code runs. The count is reset when `onAlarm` returns or throws, or the alarm is canceled.
+ */
+function suspectAlarm(address: string, record: ActorRecord, { environment, problems }: ActorHost): void {
+  const { abandonedBy, alarmDueAt } = record
+  if (abandonedBy === null || alarmDueAt === null) return
+  const lostAt = Math.floor(environment.lockEndedAt(abandonedBy) ?? environment.wallClock())
+  if (alarmDueAt > lostAt || !mayHaveCrashed(record, environment)) return
+
+  const crashes = (record.alarmCrashes?.[0] ?? 0) + 1
+  if (crashes === 1) {
+    record.alarmCrashes = [crashes, environment.isOnlyCopy() ? lostAt + MAX_COPY_WAIT_MS : 0]
+    return
+  }
+
+  const delayMs = crashDelayMs(address, '', crashes - 1)
+  record.alarmCrashes = [crashes, lostAt + delayMs]
+  problems.alarmCrashed(address, crashes, delayMs)
 }
 
 function staysHere(verdict: Verdict): boolean {

@@ -47,7 +47,7 @@ import { StorageCleanup } from '../storage/storage-cleanup.ts'
 import { StorageIndex } from '../storage/storage-index.ts'
 import { StorageMoves } from '../storage/storage-moves.ts'
 import { Alarms } from './alarms.ts'
-import type { DepartureEnvironment } from './departure.ts'
+import { type DepartureEnvironment, onUncaughtException } from './departure.ts'
 import { describeActor, listActors, watchUnhostedClasses } from './directory.ts'
 import { ActorHost } from './host.ts'
 import { HostLock, hasOtherHost, hasSurvived, ignoresTasks, watchHostLocks } from './host-lock.ts'
@@ -55,8 +55,6 @@ import { ageGroup, hostsStartedAfter, Rebalancer } from './rebalancer.ts'
 import type { ActorsReport } from './report.ts'
 import { GroupTaskHosts } from './task-hosts.ts'
 import { TaskWakes } from './task-wakes.ts'
-import { onUncaughtException } from './uncaught-exceptions.ts'
-import { UnknownClasses } from './unknown-classes.ts'
 
 const WATCH_RETRY_DELAY_MS = 1000
 const MANAGEMENT_METHODS = [LIST_METHOD, STOP_METHOD, DELETE_METHOD]
@@ -76,7 +74,6 @@ export class ActorServer {
   readonly #client: ActorClient
   readonly #process: ServiceProcess
   readonly #host: ActorHost
-  readonly #unknownClasses: UnknownClasses
   readonly #taskWakes: TaskWakes
   readonly #taskHosts: GroupTaskHosts
   readonly #ready = deferred()
@@ -91,7 +88,6 @@ export class ActorServer {
     this.store = store
     this.#node = node
     this.#client = client
-    this.#unknownClasses = new UnknownClasses(client, internals.clock)
     this.#process = this.#openProcess()
     this.#taskHosts = new GroupTaskHosts(internals.calls, client, this.#process, (host) => this.#canSucceed(host))
     this.#host = new ActorHost(this.#createEnvironment(), this.#createDepartureEnvironment())
@@ -436,7 +432,7 @@ export class ActorServer {
 
       const address = actorAddress(className as string, id as string)
       const snapshot = snapshotMeta(fields, internalsOf(this.#node).limits.callMetaBytes, this.#types)
-      const result = await this.#unknownClasses.guard(className as string, (signals) =>
+      const result = await this.#client.rejectUnknownClass(className as string, (signals) =>
         this.#call(address, method, args, { ...DEFAULT_CALL_SETTINGS, meta: snapshot, signals, isFromBeam: true }),
       )
       const value = isAsyncIterable(result) ? await this.#collect(result as AsyncIterableIterator<unknown>) : result
