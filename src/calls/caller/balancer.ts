@@ -4,7 +4,7 @@ import { noConnection, RpcError, type RpcTarget, refused, undefinedFunction } fr
 import type { NodeCore, NodeService } from '../../erlang/peers/node-core.ts'
 import { type Atom, atom, isTuple, type Term } from '../../erlang/term/index.ts'
 import { BUSY, DECLINED, EXPIRED, INVALID, OVERLOADED, UNAVAILABLE, UNDEF } from '../protocol/wire.ts'
-import type { CallRouter } from './outgoing.ts'
+import type { CallRouter } from './call-attempts.ts'
 
 /** Comparing more providers costs time on every call and hardly improves the balance. */
 const MAX_PROVIDERS_COMPARED = 8

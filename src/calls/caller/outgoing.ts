@@ -1,3 +1,11 @@
+// This file owns what the application sees of a call: its arguments and deadline, its promise or stream, and the
+// accounting of its outcome. `call-attempts.ts` tracks the nodes that the call has been sent to.
+//
+// Invariants:
+//
+// - The promise settles once, when the call leaves `running`. Nothing is sent again after that.
+// - A stream belongs to the attempt that has opened it, and fails if that attempt's connection is lost.
+// - A call that has started is accounted for exactly once, when it ends.
 import { captureContext, type RunInContext } from '../../base/async-context.ts'
 import { hasCode, TsunagiError } from '../../base/errors.ts'
 import { type Deferred, deferred } from '../../base/wait.ts'
@@ -14,7 +22,7 @@ import { lostIterables } from '../../erlang/term/lost-items.ts'
 import { findTypeFailure } from '../../erlang/term/opaque-value.ts'
 import { noteCanceledCall } from '../context/cleanup-failures.ts'
 import { remainingMsOf } from '../context/current-call.ts'
-import { CANCELED, type CallEnd, CallScope, SUCCEEDED } from '../protocol/call-scope.ts'
+import { CANCELED, type CallEnd, SUCCEEDED } from '../protocol/call-scope.ts'
 import { encodeCallValue, explainUnsendable } from '../protocol/call-values.ts'
 import { noteCallFailure, restoreError } from '../protocol/errors.ts'
 import { warnOfLostItems } from '../protocol/lost-items.ts'
@@ -22,43 +30,18 @@ import * as wire from '../protocol/wire.ts'
 import { StreamConsumer, WINDOW_ITEMS } from '../streams/flow-control.ts'
 import { alreadyRead } from '../streams/source-guards.ts'
 import { CallIterator } from '../streams/streams.ts'
+import { CallAttempts, type CallRouter } from './call-attempts.ts'
 import { asIterable, rejectWithCallerStack } from './call-promise.ts'
 import type { CallSettings, InheritedDeadline } from './call-settings.ts'
-import type { CallerChannel, TrackedCall } from './caller-channel.ts'
+import type { CallerChannel } from './caller-channel.ts'
 import { isUpload, OutgoingUploads } from './outgoing-uploads.ts'
 
-/** Decides where a call goes, and what happens when an attempt fails. Its methods must not throw. */
-export interface CallRouter<Call> {
-  /** Sends a new call to a node, now or later. */
-  dispatch(call: Call): void
-  /** The call did not run on `node`. */
-  refused(call: Call, node: Atom, reason: Term): void
-  /** The connection to `node` was lost, so the call may have run. */
-  lost(call: Call, node: Atom): void
-  /** An attempt has ended, for any reason. `isAnswered`: the node has replied. */
-  released?(call: Call, node: Atom, isAnswered: boolean): void
-  /** The call has its result or its stream, and will not be sent again. */
-  settled?(call: Call): void
-  /** The call's stream is open on `node`, until the returned function is called. */
-  streaming?(call: Call, node: Atom): () => void
-  /** Whether no connected node provides the call's module or class. */
-  lacksProvider?(call: Call): boolean
-  /** Returns a more specific error for a call that has timed out. */
-  timeoutError?(call: Call, timeout: number): Error | undefined
-}
-
 /** A call on its caller; see `protocol/call-scope.ts`. A router may send it several times. */
-export class TypedCall extends CallScope implements TrackedCall, Expiring {
+export class TypedCall extends CallAttempts implements Expiring {
   queue: DeadlineQueue | undefined = undefined
   earlier: Expiring | undefined = undefined
   later: Expiring | undefined = undefined
   deadline = Number.POSITIVE_INFINITY
-  /** Whether the outcome of any attempt will do. Otherwise only the current attempt counts. */
-  isIdempotent = false
-  /** The node that is handling the current attempt, or sending the stream. */
-  node: Atom | undefined = undefined
-  /** The node of the latest attempt, even if that attempt has ended. */
-  lastNode: Atom | undefined = undefined
   /** Why the current attempt has no reply yet, if its node has said so. */
   delayReason: string | undefined = undefined
   /** Identifies the method for balancing, if the call has a choice of providers. */
@@ -81,8 +64,6 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
   /** The caller's async context, which holds the parent span. */
   readonly #inCallerContext: RunInContext | undefined
   #trace: OutgoingCall | undefined
-  readonly #channel: CallerChannel
-  readonly #router: CallRouter<TypedCall>
   readonly #arity: number
   /** A snapshot, because the application may change the arguments before the call is sent or sent again. */
   readonly #args: Term
@@ -90,9 +71,6 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
   readonly #signals: readonly AbortSignal[]
   readonly #settings: CallSettings
   #uploads: OutgoingUploads | undefined
-  #id = 0
-  /** The nodes of earlier attempts that are still running, by id. */
-  #earlierAttempts: Map<number, Atom> | undefined
   #delaysLeave = false
 
   /** @throws EncodeError */
@@ -104,13 +82,11 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
     given: readonly unknown[],
     settings: CallSettings,
   ) {
-    super()
-    this.#channel = channel
+    super(channel, router)
     this.module = module
     this.method = method
     this.#timeoutMs = settings.timeout
     this.#inCallerContext = tracesOutgoing(channel.core.processes.tracer) ? captureContext() : undefined
-    this.#router = router as CallRouter<TypedCall>
     this.#settings = settings
 
     const copy = wire.copyPlainData(given)
@@ -123,7 +99,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
   }
 
   #encode(args: readonly unknown[]): Term {
-    const { core, transport } = this.#channel
+    const { core, transport } = this.channel
     const { types } = core.options
     try {
       if (args.some((arg) => isUpload(arg, types))) {
@@ -178,7 +154,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
    * iterable.
    */
   start(): Promise<unknown> {
-    const { core, deadlines, isClosed } = this.#channel
+    const { core, deadlines, isClosed } = this.channel
     const aborted = this.#signals.length === 0 ? undefined : this.#signals.find((signal) => signal.aborted)
 
     const { promise } = this.#result as Deferred<unknown>
@@ -187,14 +163,14 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
     else if (isClosed) this.#giveUp(new TsunagiError('ERR_CLOSED', `the node ${core.self.name} is closed`))
     else {
       if (this.#signals.length > 0) this.onEnd(wire.onAnyAbort(this.#signals, (why) => this.#giveUp(why, true)))
-      this.#delaysLeave = !this.#channel.isLeaving
-      if (this.#delaysLeave) this.#channel.callsToDrain++
+      this.#delaysLeave = !this.channel.isLeaving
+      if (this.#delaysLeave) this.channel.callsToDrain++
       deadlines.add(this, this.#timeoutMs)
       this.#startedAt = core.processes.responseTimes.startOf(this, this.#timeoutMs)
       const { inherited } = this.#settings
       const stopWatching = inherited?.outer.watchDeadline?.(() => this.#extend(inherited))
       if (stopWatching !== undefined) this.onEnd(stopWatching)
-      this.#router.dispatch(this)
+      this.router.dispatch(this)
       this.#sentAt = this.#startedAt
     }
     return asIterable(promise)
@@ -206,18 +182,15 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
    * @param insists whether the node must queue the call, which it has refused as `busy` before
    */
   sendTo(node: Atom, service: Atom, target: Term, insists = false): boolean {
-    const { transport } = this.#channel
+    const { transport } = this.channel
     if (!transport.isConnected(node)) return false
     if (this.isSettled) return true
 
-    this.#setAttemptAside()
     if (this.lastNode === undefined) this.#startTrace(node)
-    this.node = node
-    this.lastNode = node
-    this.#id = this.#channel.track(this)
+    this.beginAttempt(node)
     this.delayReason = undefined
     // An attempt that `start` sends needs no second reading of the clock.
-    if (!Number.isNaN(this.#sentAt)) this.#sentAt = this.#channel.core.options.clock.now()
+    if (!Number.isNaN(this.#sentAt)) this.#sentAt = this.channel.core.options.clock.now()
 
     const { meta, readAhead } = this.#settings
     const timeout = this.#timeoutMs
@@ -225,7 +198,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
       const hasDeadline = timeout !== Number.POSITIVE_INFINITY
       const message = [
         wire.CALL,
-        this.#id,
+        this.attemptId,
         service,
         target,
         this.method,
@@ -242,7 +215,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
         message.push(...(this.hasUploads ? [readAhead] : [0, readAhead]), insists)
       transport.send(node, message)
     } catch (error) {
-      this.#endAttempt(false)
+      this.endAttempt(false)
       this.fail(EncodeError.of(error, 5))
     }
     return true
@@ -253,47 +226,47 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
     const kind = message[0]
     const value = message[2]
     if (kind === wire.RESULT) {
-      this.#endAttempt(true)
+      this.endAttempt(true)
       const failure = findTypeFailure(value)
       if (failure !== undefined) return this.fail(failure)
       this.#result?.resolve(value)
       return this.finish(SUCCEEDED)
     }
     if (kind === wire.ERROR) {
-      this.#endAttempt(true)
+      this.endAttempt(true)
       return this.fail(this.restoreError(value), value)
     }
     if (kind === wire.ITEM) return this.#receiveItems(message.slice(2), bytes)
-    if (kind === wire.PULL) return this.#uploads?.pull(this.node as Atom, this.#id, value)
+    if (kind === wire.PULL) return this.#uploads?.pull(this.node as Atom, this.attemptId, value)
     if (this.isSettled) return
 
     if (kind === wire.STREAM) return this.#receiveStream(this.node as Atom)
     if (kind === wire.DELAYED && typeof value === 'string') this.delayReason = value
     // After the deadline, the call's own timer is about to report the timeout.
-    if (value === wire.EXPIRED && this.#channel.core.options.clock.now() >= this.deadline) return
+    if (value === wire.EXPIRED && this.channel.core.options.clock.now() >= this.deadline) return
     if (kind !== wire.REFUSED) return
-    const node = this.#endAttempt(true)
+    const node = this.endAttempt(true)
     if (this.#uploads?.isRead === true) this.fail(refused(this.target, value))
-    else this.#router.refused(this, node, value)
+    else this.router.refused(this, node, value)
   }
 
   /** Restores an error that a provider has described. */
   restoreError(description: Term): unknown {
-    return restoreError(description, this.#settings.errors, this.#channel.core.options.types)
+    return restoreError(description, this.#settings.errors, this.channel.core.options.types)
   }
 
   /** Called when the connection to the node of the current attempt is lost. */
   disconnected(): void {
-    const node = this.#endAttempt(false)
+    const node = this.endAttempt(false)
     // A stream that has started cannot be resumed on another node.
     if (this.isSettled) this.fail(noConnection(this.target, undefined))
-    else this.#router.lost(this, node)
+    else this.router.lost(this, node)
   }
 
   /** Fails the call with an error, which gets the caller's stack trace. @param description see {@link CallEnd} */
   fail(error: unknown, description?: Term): void {
     const isInvalid = error instanceof SchemaError && error.of === 'args'
-    const isRegistered = error instanceof Error && this.#channel.core.options.types.knowsError(error)
+    const isRegistered = error instanceof Error && this.channel.core.options.types.knowsError(error)
     if (error instanceof Error) this.#result?.resolve(rejectWithCallerStack(error))
     const outcome = isInvalid || isRegistered ? 'expected' : outcomeOf(error, false)
     this.finish({ outcome, failure: { error }, description })
@@ -314,7 +287,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
   }
 
   timeOut(): void {
-    this.fail(this.#router.timeoutError?.(this, this.#timeoutMs) ?? timedOut(this.target, this.#timeoutMs))
+    this.fail(this.router.timeoutError?.(this, this.#timeoutMs) ?? timedOut(this.target, this.#timeoutMs))
   }
 
   protected ended(end: CallEnd, wasStreaming: boolean): void {
@@ -325,31 +298,22 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
     // A call that was aborted in advance has not started.
     if (!Number.isNaN(this.#startedAt)) this.#account(end)
 
-    if (this.node !== undefined) {
-      this.#channel.transport.notify(this.node, [wire.CANCEL, this.#id, end.outcome !== 'canceled'])
-      this.#endAttempt(false)
-    }
+    this.cancelAttempt(end.outcome !== 'canceled')
     this.#uploads?.close()
     if (!wasStreaming) this.settled()
   }
 
   /** Runs once, when the call leaves `running`, and releases what only that state needs. */
   protected settled(): void {
-    if (this.#earlierAttempts !== undefined) {
-      for (const [id, node] of this.#earlierAttempts) {
-        this.#channel.transport.notify(node, [wire.CANCEL, id])
-        this.#channel.untrack(id)
-        this.#router.released?.(this, node, false)
-      }
-    }
+    this.cancelEarlierAttempts()
     this.queue?.remove(this)
-    if (this.#delaysLeave) this.#channel.callsToDrain--
-    this.#router.settled?.(this)
+    if (this.#delaysLeave) this.channel.callsToDrain--
+    this.router.settled?.(this)
   }
 
   /** The one place where a caller's metrics, traces, problem reports and balancing learn how a call has ended. */
   #account(end: CallEnd): void {
-    const { core, outliers } = this.#channel
+    const { core, outliers } = this.channel
     const { lastNode, methodKey } = this
     const ms = core.options.clock.now() - this.#startedAt
     if (!this.#hasItems) this.#accountForResponse(end, ms)
@@ -370,7 +334,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
 
   /** Records how long the caller has waited for its promise. A stream may never end, so its first item counts as success. */
   #accountForResponse({ description, failure, outcome = 'error' }: CallEnd, ms: number): void {
-    const { conditions, responseTimes } = this.#channel.core.processes
+    const { conditions, responseTimes } = this.channel.core.processes
     const { kind, method, module, node } = this
     if (kind !== undefined)
       responseTimes.record(kind, module, method, this.#openedAfterMs ?? ms, outcome, failure?.error)
@@ -380,7 +344,7 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
     if (outcome === 'ok' || description !== undefined) timeouts.clearTimeouts(conditions, this)
     else if (hasCode(failure?.error, 'ERR_RPC_UNDEF')) timeouts.recordMissingMethod(conditions, this.label)
     else if (outcome === 'timeout') {
-      const isUnprovided = this.lastNode === undefined && this.#router.lacksProvider?.(this)
+      const isUnprovided = this.lastNode === undefined && this.router.lacksProvider?.(this)
       const waitedMs = hasCode(failure?.error, 'ERR_TIMEOUT') ? this.#timeoutMs : ms
       if (isUnprovided) timeouts.recordMissingProvider(conditions, this.label, waitedMs)
       else timeouts.recordTypedTimeout(conditions, this, waitedMs, node?.name)
@@ -391,11 +355,11 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
   #restartTimeout(): void {
     if (this.queue === undefined) return
     this.queue.remove(this)
-    this.#channel.deadlines.add(this, this.#timeoutMs)
+    this.channel.deadlines.add(this, this.#timeoutMs)
   }
 
   #extend({ expiresAt, outer }: InheritedDeadline): void {
-    const { core, deadlines, transport } = this.#channel
+    const { core, deadlines, transport } = this.channel
     const remainingMs = Math.ceil(Math.min(expiresAt - core.options.clock.now(), remainingMsOf(outer)))
     const addedMs = core.options.clock.now() + remainingMs - this.deadline
     if (this.isSettled || !(addedMs > 0)) return
@@ -405,28 +369,27 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
     this.#timeoutMs = Math.round(this.#timeoutMs + addedMs)
     deadlines.add(this, remainingMs)
     if (this.node === undefined) return
-    transport.notify(this.node, [wire.EXTEND, this.#id, Number.isFinite(remainingMs) ? remainingMs : undefined])
+    transport.notify(this.node, [wire.EXTEND, this.attemptId, Number.isFinite(remainingMs) ? remainingMs : undefined])
   }
 
   #receiveStream(node: Atom): void {
-    const window = this.#settings.readAhead
-    const acknowledge = (count: number): void => this.#channel.transport.notify(node, [wire.ACK, this.#id, count])
-    this.#consumer = new StreamConsumer({ acknowledge, cancel: () => this.finish(CANCELED) }, window)
+    const acknowledge = (count: number): void => this.channel.transport.notify(node, [wire.ACK, this.attemptId, count])
+    this.#consumer = new StreamConsumer({ acknowledge, cancel: () => this.finish(CANCELED) }, this.#settings.readAhead)
     const stream = new CallIterator(this.#consumer, this)
     this.#result?.resolve(stream)
     this.#result = undefined
     this.startStreaming(stream)
-    this.#openedAfterMs = this.#channel.core.options.clock.now() - this.#startedAt
-    timeouts.clearTimeouts(this.#channel.core.processes.conditions, this)
+    this.#openedAfterMs = this.channel.core.options.clock.now() - this.#startedAt
+    timeouts.clearTimeouts(this.channel.core.processes.conditions, this)
 
-    this.#router.released?.(this, node, true)
-    if (this.#router.streaming !== undefined) this.onEnd(this.#router.streaming(this, node))
+    this.router.released?.(this, node, true)
+    if (this.router.streaming !== undefined) this.onEnd(this.router.streaming(this, node))
     this.settled()
   }
 
   #receiveItems(items: readonly Term[], bytes: number): void {
     const key = this.#hasItems ? undefined : this.methodKey
-    if (key !== undefined) this.#channel.outliers.answered(key, this.node as Atom, this.#sentAt)
+    if (key !== undefined) this.channel.outliers.answered(key, this.node as Atom, this.#sentAt)
     if (!this.#hasItems) this.#accountForResponse(SUCCEEDED, 0)
     this.#hasItems = true
     const error = this.#consumer?.push(items, bytes)
@@ -434,48 +397,10 @@ export class TypedCall extends CallScope implements TrackedCall, Expiring {
   }
 
   #startTrace(node: Atom): void {
-    const { options, processes, self } = this.#channel.core
+    const { options, processes, self } = this.channel.core
     const describe = (): TracedCall => ({ kind: 'rpc', self: self.name, node: node.name, target: this.label })
     this.#trace = this.#inCallerContext?.(() =>
       OutgoingCall.begin(processes.tracer, describe, options.clock.now() - this.#startedAt),
     )
-  }
-
-  #setAttemptAside(): void {
-    const { node } = this
-    if (node === undefined) return
-    const id = this.#id
-    this.node = undefined
-    this.#earlierAttempts = (this.#earlierAttempts ?? new Map()).set(id, node)
-
-    const attempt: TrackedCall = {
-      node,
-      // A later attempt cannot be given the stream that this one has opened.
-      receive: (reply) => (this.isIdempotent || reply[0] === wire.STREAM) && this.#switchTo(id, node).receive(reply, 0),
-      disconnected: () => this.isIdempotent && this.#switchTo(id, node).disconnected(),
-      fail: (error) => this.fail(error),
-    }
-    this.#channel.untrack(id)
-    this.#channel.track(attempt, id)
-  }
-
-  /** Makes an earlier attempt the current one. */
-  #switchTo(id: number, node: Atom): this {
-    this.#earlierAttempts?.delete(id)
-    this.#setAttemptAside()
-    this.#channel.untrack(id)
-    this.#id = this.#channel.track(this, id)
-    this.node = node
-    this.lastNode = node
-    return this
-  }
-
-  /** Returns the attempt's node. */
-  #endAttempt(isAnswered: boolean): Atom {
-    const node = this.node as Atom
-    this.node = undefined
-    this.#channel.untrack(this.#id)
-    if (this.#consumer === undefined) this.#router.released?.(this, node, isAnswered)
-    return node
   }
 }
