@@ -35,8 +35,8 @@ export interface NestEndpoint<A extends EndpointAddress = EndpointAddress> {
   servers(pattern: string): readonly A[]
   /** Resolves when a server for the pattern has introduced itself late, or is unlikely to. Undefined if none is due. */
   awaitServer?(pattern: string): Promise<void> | undefined
-  /** Sends an event to all servers, known or not. Returns those that must still be sent their own copy. */
-  broadcast?(pattern: string, packet: string): readonly A[]
+  /** Sends an event to all servers, known or not. Without this method, each server is sent its own copy. */
+  broadcast?(pattern: string, packet: string): void
   /** Reports the loss of this server to {@link EndpointListener.serverDown}. */
   monitor(server: A): void
   /** Settles when a server's node has responded or is gone. Undefined if it is already gone. */

@@ -9,6 +9,7 @@ import type { EndpointAddress, EndpointListener, NestEndpoint } from './nestjs-e
 /** Each message is sent as JSON, so that term options cannot change it. */
 type Message = { readonly from: EndpointAddress } & (
   | { readonly kind: 'roll-call' }
+  /** A 0.7.0 client also sends each event directly, unless `hasEventTopics` is set. */
   | { readonly kind: 'serving'; readonly patterns: readonly string[]; readonly hasEventTopics?: true }
   | { readonly kind: 'closed' }
   | { readonly kind: 'request'; readonly pattern: string; readonly packet: string }
@@ -26,8 +27,6 @@ const POLL_MS = 50
 interface KnownServer {
   readonly address: EndpointAddress
   readonly patterns: ReadonlySet<string>
-  /** Whether it subscribes to a topic per pattern. A 0.6.0 server receives only direct messages. */
-  readonly hasEventTopics: boolean
 }
 
 /** An endpoint on a pub/sub engine. Servers announce their patterns, and each client keeps a directory of them. */
@@ -84,10 +83,9 @@ export class PubSubEndpoint implements NestEndpoint {
     )
   }
 
-  broadcast(pattern: string, packet: string): readonly EndpointAddress[] {
+  broadcast(pattern: string, packet: string): void {
     const message: Message = { kind: 'request', from: this.#address, pattern, packet }
     this.#pubsub.broadcast(eventTopic(pattern), JSON.stringify(message), INTERNAL_PROTOCOL)
-    return this.servers(pattern).filter(({ key }) => !this.#directory.get(key)?.hasEventTopics)
   }
 
   servers(pattern: string): readonly EndpointAddress[] {
@@ -145,11 +143,7 @@ export class PubSubEndpoint implements NestEndpoint {
       case 'roll-call':
         return this.#announceTo(from)
       case 'serving':
-        return void this.#directory.set(from.key, {
-          address: from,
-          patterns: new Set(message.patterns),
-          hasEventTopics: message.hasEventTopics === true,
-        })
+        return void this.#directory.set(from.key, { address: from, patterns: new Set(message.patterns) })
       case 'closed':
         return this.#forget(({ key }) => key === from.key)
       case 'request':

@@ -264,7 +264,8 @@ export class TsunagiClient extends ClientProxy<NodeListeners> {
       const { endpoint, pattern, text } = this.#prepare(packet)
       // The engine would buffer the event, so a caller that retries would send it twice.
       if (endpoint.isCutOff) throw unreachable()
-      const servers = endpoint.broadcast?.(pattern, text) ?? endpoint.servers(pattern)
+      endpoint.broadcast?.(pattern, text)
+      const servers = endpoint.broadcast === undefined ? endpoint.servers(pattern) : []
       const send = async (server: EndpointAddress) => endpoint.request(server, pattern, text)
       for (const result of await Promise.allSettled(servers.map(send))) {
         if (result.status === 'rejected') errors.push(result.reason)

@@ -1,7 +1,7 @@
 import { TsunagiError } from '../base/errors.ts'
 import { printable } from '../base/terminal-text.ts'
 import type { Process } from '../erlang/process/process.ts'
-import { atom, isTuple, type Term, tuple } from '../erlang/term/index.ts'
+import { atom, type Term, tuple } from '../erlang/term/index.ts'
 import type { TsunagiNode } from '../start/tsunagi.ts'
 import { unwrapReply } from '../store/backup/backup-server.ts'
 import { type CliNodeOptions, CONNECT_TIMEOUT_MS, inProcess, type StreamingOptions, withCliNode } from './cli-node.ts'
@@ -168,10 +168,7 @@ async function callStore(caller: Process | TsunagiNode, node: string, request: T
   const { namespace, store: name, timeout } = options
   if (namespace === undefined) return await caller.call({ name, node }, request, { timeout })
 
-  const reply = await caller.call({ name, node }, tuple(atom('namespace'), namespace, request), { timeout })
-  const [, reason] = isTuple(reply) && reply[0] === ERROR && isTuple(reply[1]) ? reply[1] : []
-  if (!String(reason).startsWith('unknown request')) return reply
-  throw new TsunagiError('ERR_UNSUPPORTED', `--namespace needs Tsunagi 0.5.0 on ${node}`)
+  return await caller.call({ name, node }, tuple(atom('namespace'), namespace, request), { timeout })
 }
 
 function noValueError(key: string, node: string, { namespace = [], store }: KeySpace): Error {

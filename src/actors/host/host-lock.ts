@@ -10,15 +10,10 @@ const RETRY_DELAY_MS = 100
 const LOCK_PREFIX = 'actor host '
 const MAX_REMEMBERED_LOCKS = 1000
 
-/** Starts the lock names of hosts that run tasks. The names of 0.5.0 hosts are plain base64url. */
+/** Starts every lock name, because 0.7.0 assumes that a host without it cannot run tasks. */
 const RUNS_TASKS = '.'
 /** Ends the name of a lock. The rest of the name identifies its series: see {@link hasSurvived}. */
 const SERIAL_NUMBER = /~\d+$/
-
-/** Whether a lock belongs to a host that is too old to run tasks. */
-export function ignoresTasks(hostLock: string): boolean {
-  return !hostLock.startsWith(RUNS_TASKS)
-}
 
 /** Follows a {@link HostLock}. */
 export interface HostLockObserver {

@@ -296,11 +296,7 @@ export class ActorHost implements ActivationHost {
 
     const owner = record.owner === null ? undefined : await environment.locate(record.owner)
     if (activation.isStopped) return AGAIN
-    if (owner !== undefined && owner !== self) {
-      const hasDueTasks = activation.mailbox.some((turn) => turn instanceof TaskTurn)
-      if (hasDueTasks && environment.ignoresTasks?.(record.owner as string)) this.problems.tasksWait(address, owner)
-      return tuple(MOVED, owner)
-    }
+    if (owner !== undefined && owner !== self) return tuple(MOVED, owner)
     // The caller must choose a host afresh. Otherwise actors would never move to hosts that have joined.
     if (owner === undefined && isRedirected) return UNOWNED
 

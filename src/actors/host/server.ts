@@ -50,7 +50,7 @@ import { Alarms } from './alarms.ts'
 import { type DepartureEnvironment, onUncaughtException } from './departure.ts'
 import { describeActor, listActors, watchUnhostedClasses } from './directory.ts'
 import { ActorHost } from './host.ts'
-import { HostLock, hasOtherHost, hasSurvived, ignoresTasks, watchHostLocks } from './host-lock.ts'
+import { HostLock, hasOtherHost, hasSurvived, watchHostLocks } from './host-lock.ts'
 import { ageGroup, hostsStartedAfter, Rebalancer } from './rebalancer.ts'
 import type { ActorsReport } from './report.ts'
 import { GroupTaskHosts } from './task-hosts.ts'
@@ -223,7 +223,6 @@ export class ActorServer {
       isOnlyCopy: () => this.#isOnlyCopy,
       canMerge: this.#canMerge,
       taskHosts: this.#taskHosts,
-      ignoresTasks,
       read: (key) => core.read(key),
       range: (range) => index.range(range),
       submit: async (writes) => (await core.engine.submit({ kind: 'batch', writes })).version,

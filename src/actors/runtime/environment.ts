@@ -61,8 +61,6 @@ export interface HostEnvironment extends CommitterHost {
   /** Whether both sides of a partition can commit, so that a merge may discard commits. */
   readonly canMerge?: boolean
   readonly taskHosts: TaskHosts
-  /** Whether a lock belongs to a host that is too old to run tasks. */
-  ignoresTasks?(hostLock: string): boolean
   /** Reads a key. The result may be out of date, but is never older than this host's last commit. */
   read(key: string): Promise<Pick<Entry, 'bytes' | 'version'> | undefined>
   /** Like `read`, for the first page of a range within one actor's storage. */

@@ -17,7 +17,7 @@ const FAILING_ALARM = 'failing-alarm'
 
 /** A problem that repeats, such as a failing alarm handler, is logged once per class in this time. */
 const LOG_INTERVAL_MS = 1000
-const OLD_HOST_LOG_INTERVAL_MS = 60_000
+const UNKNOWN_TASK_LOG_INTERVAL_MS = 60_000
 const MIN_REPORTED_ALARM_FAILURES = 3
 /** Covers the longest backoff between two attempts, 60 s, plus an attempt that fails slowly. */
 const FAILING_ALARM_TTL_MS = 120_000
@@ -216,11 +216,6 @@ export class ActorProblems {
     )
   }
 
-  tasksWait(address: string, host: string): void {
-    const message = `its tasks are due, but it is live on ${host}, whose version of Tsunagi cannot run them`
-    this.#log('warn', address, 'old host', OLD_HOST_LOG_INTERVAL_MS, `${message}. Upgrade that host to 0.6.0 or later`)
-  }
-
   usedAfterStop(actor: { readonly address: string }): void {
     const message = 'runExclusive() was called after this instance had stopped or moved, so its function did not run'
     this.warnOnce(actor, 'stopped', `${message}. Clear timers when this.signal aborts, and use a task for a long delay`)
@@ -250,7 +245,7 @@ export class ActorProblems {
   taskUnknown(address: string, name: string): void {
     const message = `the class defines no task ${name} on any host, so the task waits`
     const advice = 'To discard such tasks, define it with an empty function'
-    this.#log('warn', address, `unknown ${name}`, OLD_HOST_LOG_INTERVAL_MS, `${message}. ${advice}`)
+    this.#log('warn', address, `unknown ${name}`, UNKNOWN_TASK_LOG_INTERVAL_MS, `${message}. ${advice}`)
   }
 
   /** Records a failure, and returns the time since the first one. */

@@ -11,14 +11,13 @@ import {
   isEvent,
   isVolatile,
   MessageType,
-  SESSION,
   type SocketOperation,
 } from './messages.ts'
-import { catchUp, type RestoredSession, type SavedSession } from './missed-events.ts'
+import { catchUp, type SavedSession } from './missed-events.ts'
 import type { ClaimReply, PeerServers } from './peer-servers.ts'
 import { type RecoveryBudget, RecoveryLog, type SocketEffect } from './recovery-log.ts'
 import { type BackupHost, SessionBackups } from './session-backups.ts'
-import { LegacySessions, SessionCustody } from './session-custody.ts'
+import { SessionCustody } from './session-custody.ts'
 import { restoredData } from './session-data.ts'
 import { type ServerSocket, SocketHistories } from './socket-histories.ts'
 import { mergeClocks, parseClock, senderName, type VectorClock } from './vector-clock.ts'
@@ -33,7 +32,7 @@ export interface RecoveryHost extends BackupHost {
   readonly retentionMs: number
   readonly budget: RecoveryBudget
   readonly peers: PeerServers
-  publish(type: typeof SESSION | typeof HANDOVER, data: unknown): void
+  publish(type: typeof HANDOVER, data: unknown): void
   forEachSocket(target: Audience, visit: (socket: ServerSocket) => void): void
   /** Called when events or sessions are dropped early. */
   onFull(): void
@@ -63,7 +62,6 @@ export class ClientRecovery {
   readonly backups: SessionBackups
   readonly #host: RecoveryHost
   readonly #custody: SessionCustody
-  readonly #legacy: LegacySessions
   readonly #reconnecting = new Map<string, Reconnecting>()
   /** Only a `serving` server restores sessions. An `offline` one has lost its broker, and a `retired` one is closing. */
   #state: 'serving' | 'offline' | 'retired' = 'serving'
@@ -76,7 +74,6 @@ export class ClientRecovery {
     this.log = new RecoveryLog(senderName(uid), retentionMs, budget)
     this.histories = new SocketHistories(this.log)
     this.#custody = new SessionCustody(uid, this.log, retentionMs, budget.maxBytes)
-    this.#legacy = new LegacySessions(this.log, retentionMs)
     this.backups = new SessionBackups(host, this.#custody, this.log)
   }
 
@@ -103,7 +100,7 @@ export class ClientRecovery {
     const { number = 0 } = message
     const sender = senderName(message.uid)
     const isNumbered = number > log.last(sender)
-    // Without a number, as from a 0.6.0 worker, two servers cannot tell whether they hold the same event.
+    // Without a number, two servers cannot tell whether they hold the same event.
     const repeatableBy = isNumbered ? 'all' : message.uid === this.#host.uid ? 'self' : 'none'
     const effect = effectOf(message, repeatableBy !== 'none', copy)
     this.#sweep()
@@ -147,9 +144,6 @@ export class ClientRecovery {
     } else if (message.type === HANDOVER && this.#state !== 'retired') {
       this.backups.discard(message.uid)
       this.#custody.receive(message.uid, message.data)
-    } else if (message.type === SESSION && this.#host.peers.isLegacy(message.uid)) {
-      this.#custody.drop(message.data.pid)
-      this.#legacy.add(message.data)
     }
     this.#sweep()
   }
@@ -167,11 +161,6 @@ export class ClientRecovery {
   save(session: SavedSession): void {
     const suspended = this.histories.suspend(session)
     if (suspended !== undefined && !this.#custody.hold(suspended)) this.#host.onFull()
-    // The copies on 0.6.0 servers cannot be revoked, only replaced.
-    if (this.#legacy.has(session.pid) && this.#host.peers.hasLegacy) {
-      this.#legacy.markClaimed(session.pid)
-      this.#host.publish(SESSION, session)
-    }
 
     if (this.#state !== 'retired' || this.#hasUnsentSessions) return
     this.#hasUnsentSessions = true
@@ -194,7 +183,6 @@ export class ClientRecovery {
     const handover = this.#custody.handOver(peers.successors)
     if (handover.successors.length > 0) return publish(HANDOVER, handover)
     publish(HANDOVER, { ...handover, sessions: [] })
-    if (peers.hasLegacy) for (const [{ session }] of handover.sessions) publish(SESSION, session)
   }
 
   // --- Reconnecting ---
@@ -202,9 +190,7 @@ export class ClientRecovery {
   /** Answers a client's claim to a session, on behalf of this server or another one. */
   release(pid: string, offset: string): ClaimReply {
     if (this.histories.closeAbandoned(pid, offset)) return 'connected'
-    return this.#custody.has(pid)
-      ? (this.#custody.take(pid, offset) ?? false)
-      : (this.#legacy.take(pid, offset) ?? null)
+    return this.#custody.has(pid) ? (this.#custody.take(pid, offset) ?? false) : null
   }
 
   async restore(pid: string, offset: string): Promise<Session | undefined> {
@@ -262,31 +248,20 @@ export class ClientRecovery {
   /** Takes a session from its owner. This log's private messages after `position` are not included. */
   async #claim(pid: string, offset: string): Promise<{ readonly claimed: ClaimReply; readonly position: number }> {
     const { peers } = this.#host
-    const trustsLegacy = !this.#legacy.isClaimed(pid) && parseClock(offset).size > 0
 
     while (this.#state === 'serving') {
       const own = this.release(pid, offset)
       const { position } = this.log
-      // The claim also makes the other servers drop their copies of a 0.6.0 session.
-      if (own !== null && this.#legacy.has(pid)) void peers.claim(pid, offset)
       if (own !== null) return { claimed: own, position }
 
       const inherited = this.backups.awaitInheritance(pid)
-      const { reply, legacyCopy } = await peers.claim(pid, offset)
+      const reply = await peers.claim(pid, offset)
       if (reply !== null) return { claimed: reply, position }
       await inherited
       if (this.#custody.isInTransit(pid)) await pauseBriefly()
-      else if (!this.#custody.has(pid))
-        return { claimed: trustsLegacy && this.#takeLegacy(pid, offset, legacyCopy), position }
+      else if (!this.#custody.has(pid)) return { claimed: null, position }
     }
     return { claimed: false, position: 0 }
-  }
-
-  /** This server's own copy may have arrived while it was asking the others. */
-  #takeLegacy(pid: string, offset: string, copy: RestoredSession | undefined): ClaimReply {
-    const restored = this.#legacy.take(pid, offset) ?? copy
-    if (restored !== undefined) this.#legacy.markClaimed(pid)
-    return restored ?? null
   }
 
   /** Releases what has expired, at most ten times per `maxDisconnectionDuration`. */
@@ -297,7 +272,6 @@ export class ClientRecovery {
     this.histories.startPeriod()
     this.log.expire(now, this.#host.peers.known.map(senderName))
     this.#custody.expire(now)
-    this.#legacy.expire(now)
   }
 }
 

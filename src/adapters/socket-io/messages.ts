@@ -16,7 +16,7 @@ export const { ClusterAdapterWithHeartbeat, MessageType } = requireOptional<type
   () => require('socket.io-adapter'),
 )
 
-/** The message type with which a 0.6.0 server copies a session to all others. */
+/** The message type under which a session is encoded when it is saved. It is never sent. */
 export const SESSION = 'session'
 /** The message type with which a closing server passes on its sessions. */
 export const HANDOVER = 'handover'
@@ -59,7 +59,7 @@ interface Envelope {
   number?: number | undefined
   /** In heartbeats: the sender's vector clock. */
   heard?: string
-  /** In heartbeats: the sender's `maxDisconnectionDuration`, or 0 without recovery. 0.6.0 does not send it. */
+  /** In heartbeats: the sender's `maxDisconnectionDuration`, or 0 without recovery. */
   retentionMs?: number
 }
 

@@ -37,7 +37,7 @@ export interface SuspendedSession extends ConnectionHistory {
   readonly forgotten: number
 }
 
-/** A session that has been brought up to date with a log. Servers exchange it in this form, as 0.6.0 does. */
+/** A session that has been brought up to date with a log. Servers exchange it in this form. */
 export interface RestoredSession {
   readonly session: SavedSession
   /** The events that the client missed, without offsets. */

@@ -349,9 +349,7 @@ export class Participant {
     const { recovery } = this
     // If the owner has answered meanwhile, the client may already have a later session on this server.
     const isAnswered = recovery?.backups.ownerOf(pid) !== undefined && !(await recovery.backups.awaitInheritance(pid))
-    const reply = isAnswered ? null : (recovery?.release(pid, offset) ?? null)
-    // 0.6.0 treats every reply other than null as a session.
-    const packet = this.peers.isLegacy(from) && typeof reply !== 'object' ? null : reply
+    const packet = isAnswered ? null : (recovery?.release(pid, offset) ?? null)
     this.respond(from, this.#message(MessageType.SERVER_SIDE_EMIT_RESPONSE as never, { requestId, packet }) as never)
   }
 
@@ -359,7 +357,7 @@ export class Participant {
     if (response.type === MessageType.SERVER_SIDE_EMIT_RESPONSE) {
       this.peers.replied(response.uid, response.data.requestId, response.data.packet as ClaimReply)
     }
-    // Emitters still reply, because 0.6.0 servers wait for them. A retired server may have clients that acknowledge.
+    // Emitters reply too, but no request waits for them. A retired server may have clients that acknowledge.
     if (this.peers.get(response.uid)?.isEmitter && response.type !== MessageType.BROADCAST_ACK) return
     this.#owner.onResponse?.(response)
   }

@@ -14,12 +14,6 @@ const MAX_TICK_MS = 1000
  */
 export type ClaimReply = RestoredSession | false | 'connected' | null
 
-interface ClaimResult {
-  reply: ClaimReply
-  /** The reply of a 0.6.0 server, which may be outdated. */
-  legacyCopy?: RestoredSession
-}
-
 interface PeerServer {
   readonly node: string
   isEmitter: boolean
@@ -27,8 +21,8 @@ interface PeerServer {
   silentTicks: number
   /** False once it has been silent for `heartbeatTimeout`, until its next message. */
   isLive: boolean
-  /** The server's role in recovery. It is `unknown` until its first heartbeat, and stays so for a 0.6.0 server without recovery. */
-  recovery: 'unknown' | 'none' | 'legacy' | 'owner' | 'retired'
+  /** The server's role in recovery. It is `unknown` until its first heartbeat. */
+  recovery: 'unknown' | 'none' | 'owner' | 'retired'
 }
 
 /** The other servers and emitters of a namespace, and the requests for their sessions. */
@@ -76,16 +70,7 @@ export class PeerServers {
 
   /** The servers that can adopt sessions. */
   get successors(): string[] {
-    return this.#alive('owner')
-  }
-
-  get hasLegacy(): boolean {
-    return this.#alive('legacy').length > 0
-  }
-
-  isLegacy(uid: string): boolean {
-    const { recovery = 'unknown' } = this.#peers.get(uid) ?? {}
-    return recovery === 'legacy' || recovery === 'unknown'
+    return [...this.#peers].filter(([, { recovery, isLive }]) => recovery === 'owner' && isLive).map(([uid]) => uid)
   }
 
   /** Returns true if the sender has become a possible successor, or is no longer one. */
@@ -105,31 +90,27 @@ export class PeerServers {
       for (const settle of this.#claims.values()) settle(uid, null)
       if (type !== HANDOVER) this.#peers.delete(uid)
     } else if (heard !== undefined && peer.recovery !== 'retired') {
-      if (retentionMs === undefined) peer.recovery = 'legacy'
-      else peer.recovery = retentionMs === 0 || (isEmitter && !isStandby) ? 'none' : 'owner'
+      peer.recovery = !retentionMs || (isEmitter && !isStandby) ? 'none' : 'owner'
     }
     return wasSuccessor !== (peer.recovery === 'owner')
   }
 
   /** Asks all servers for a session. Resolves as soon as its owner replies, so other servers cannot delay it. */
-  claim(pid: string, offset: string): Promise<ClaimResult> {
-    const result: ClaimResult = { reply: null }
-    const awaited = new Set([...this.#alive('owner'), ...this.#alive('legacy')])
-    if (awaited.size === 0) return Promise.resolve(result)
+  claim(pid: string, offset: string): Promise<ClaimReply> {
+    const awaited = new Set(this.successors)
+    if (awaited.size === 0) return Promise.resolve(null)
 
     return new Promise((resolve) => {
       const requestId = `claim ${++this.#lastClaim}`
-      const finish = (): void => {
+      const finish = (result: ClaimReply): void => {
         timer.cancel()
         this.#claims.delete(requestId)
         resolve(result)
       }
-      const timer = systemClock.after(CLAIM_TIMEOUT_MS, finish)
+      const timer = systemClock.after(CLAIM_TIMEOUT_MS, () => finish(null))
       this.#claims.set(requestId, (uid, reply) => {
         awaited.delete(uid)
-        if (!this.isLegacy(uid)) result.reply = reply
-        else if (reply && reply !== 'connected') result.legacyCopy = reply
-        if (result.reply !== null || awaited.size === 0) finish()
+        if (reply !== null || awaited.size === 0) finish(reply)
       })
       this.#sendClaim(requestId, pid, offset)
     })
@@ -138,9 +119,5 @@ export class PeerServers {
   /** Ignores the replies to other requests. */
   replied(uid: string, requestId: string, reply: ClaimReply): void {
     this.#claims.get(requestId)?.(uid, reply)
-  }
-
-  #alive(kind: PeerServer['recovery']): string[] {
-    return [...this.#peers].filter(([, { recovery, isLive }]) => recovery === kind && isLive).map(([uid]) => uid)
   }
 }

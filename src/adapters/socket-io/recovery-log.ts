@@ -110,12 +110,6 @@ export class RecoveryLog {
     return formatClock(this.#clockOf(({ contactAt, last }) => (contactAt > since ? last : 0)))
   }
 
-  /** The senders that stopped before the retention period, which 0.6.0 omits from its offsets. */
-  get departed(): VectorClock {
-    const since = monotonicNow() - this.#retentionMs
-    return this.#clockOf(({ contactAt, last }) => (Number.isFinite(contactAt) && contactAt < since ? last : 0))
-  }
-
   /** The position of the last message that is no longer held. */
   get evicted(): number {
     return this.position - this.#entries.length

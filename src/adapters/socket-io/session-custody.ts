@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto'
 import { estimateBytes } from '../../base/estimate-bytes.ts'
 import { Callbacks } from '../../base/events.ts'
 import { monotonicNow } from '../../base/timers.ts'
-import { catchUp, type RestoredSession, resume, type SavedSession, type SuspendedSession } from './missed-events.ts'
+import { catchUp, type RestoredSession, resume, type SuspendedSession } from './missed-events.ts'
 import type { RecoveryLog } from './recovery-log.ts'
 import { formatClock, mergeClocks, parseClock, type VectorClock } from './vector-clock.ts'
 
@@ -154,48 +154,5 @@ export class SessionCustody {
 
   #isValid({ savedAt }: HeldSession): boolean {
     return savedAt >= Math.max(this.validFrom, monotonicNow() - this.#retentionMs)
-  }
-}
-
-/** The sessions of 0.6.0 servers, which send a copy to every server, and keep their own after a client has claimed it. */
-export class LegacySessions {
-  readonly #log: RecoveryLog
-  readonly #retentionMs: number
-  /** An entry without a copy records that the session has been claimed. */
-  readonly #entries = new Map<string, { at: number; copy?: { session: SavedSession; position: number } }>()
-
-  constructor(log: RecoveryLog, retentionMs: number) {
-    this.#log = log
-    this.#retentionMs = retentionMs
-  }
-
-  add(session: SavedSession): void {
-    this.#entries.set(session.pid, { at: monotonicNow(), copy: { session, position: this.#log.position } })
-  }
-
-  has(pid: string): boolean {
-    return this.#entries.has(pid)
-  }
-
-  isClaimed(pid: string): boolean {
-    return this.has(pid) && this.#entries.get(pid)?.copy === undefined
-  }
-
-  markClaimed(pid: string): void {
-    this.#entries.set(pid, { at: monotonicNow() })
-  }
-
-  take(pid: string, offset: string): RestoredSession | undefined {
-    const { at = 0, copy } = this.#entries.get(pid) ?? {}
-    if (copy === undefined) return undefined
-    this.markClaimed(pid)
-
-    const seen = parseClock(offset)
-    if (seen.size === 0 || monotonicNow() - at > this.#retentionMs) return undefined
-    return catchUp(this.#log, copy.session, new Map([...this.#log.departed, ...seen, [this.#log.name, copy.position]]))
-  }
-
-  expire(now: number): void {
-    for (const [pid, { at }] of this.#entries) if (now - at > this.#retentionMs) this.#entries.delete(pid)
   }
 }

@@ -1,4 +1,4 @@
-// A saved session holds `socket.data` as JSON, which 0.6.0 servers can read. If JSON changes the data, as it does a Date
+// A saved session holds `socket.data` as JSON, the form that servers exchange. If JSON changes the data, as it does a Date
 // or a Set, the session also holds a structured clone.
 import { isDeepStrictEqual, types } from 'node:util'
 import { deserialize, serialize } from 'node:v8'

@@ -82,8 +82,7 @@ export class Standbys {
 
   /** Asks the oldest server, which outlives a scale-down, and the newest, which outlives a deploy. */
   #request({ namespace, peers, role }: Participant): void {
-    // A 0.6.0 server would wait for a standby's replies.
-    if (role === 'retired' || this.#main.peers.hasLegacy) return
+    if (role === 'retired') return
     const servers = this.#main.remoteSuccessors
     const nodes = peers.successors.map((uid) => peers.get(uid)?.node)
     for (const uid of new Set([...servers.slice(0, 1), ...servers.slice(-1)])) {
@@ -100,7 +99,7 @@ export class Standbys {
   }
 
   #isNeeded({ namespace, peers, recovery, role }: Participant): boolean {
-    if (recovery === undefined || role === 'retired' || this.#main.peers.hasLegacy) return false
+    if (recovery === undefined || role === 'retired') return false
     if (recovery.hasSessions || !recovery.backups.isEmpty) return true
     return !this.#setup.server._nsps.has(namespace) && peers.successors.some((uid) => !peers.get(uid)?.isEmitter)
   }

@@ -151,7 +151,8 @@ const FLAG_NAMES: ReadonlyMap<bigint, string> = new Map(Object.entries(DFLAG).ma
 
 /**
  * Extensions of the protocol between Tsunagi nodes. Each node sends its list when a link comes up. New kinds of
- * messages are only sent to peers that list the feature. Older Tsunagi nodes and BEAM nodes list none.
+ * messages are only sent to peers that list the feature. BEAM nodes list none. This version assumes most of these
+ * features, but must still list them, because 0.7.0 checks for them.
  */
 export const FEATURES: readonly string[] = [
   // Calls in one signal: control message 200.
@@ -170,9 +171,7 @@ export const FEATURES: readonly string[] = [
   'stream-batches',
   // A provider whose slots are held by streams sends a call on to the others; see `calls/caller/balancer.ts`.
   'busy-refusals',
-  // Traces of any length. Version 0.2.0 nodes check for this feature.
-  'long-traces',
-  // Stores exchange messages only with nodes that list this feature. Version 0.1.0 uses a different message format.
+  // A 0.7.0 node shares its stores only with nodes that list this feature.
   'store-commit-if-stored',
   // The store messages `read-index` and `read-index-reply`.
   'store-read-index',

@@ -3,7 +3,6 @@ import { Server } from 'socket.io'
 import { describe, expect, it } from 'vitest'
 import { createAdapter } from '../../../src/adapters/socket.io.ts'
 import { RecoveryBudget, RecoveryLog } from '../../../src/adapters/socket-io/recovery-log.ts'
-import { LegacySessions } from '../../../src/adapters/socket-io/session-custody.ts'
 import { parseClock } from '../../../src/adapters/socket-io/vector-clock.ts'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
@@ -262,13 +261,3 @@ it.each(['crash', 'partition'])(
     await Promise.all([owner.close(), heir.close()])
   },
 )
-
-it('a 0.6.0 session is restored although its server never heard of a sender that stopped long ago', () => {
-  const log = new RecoveryLog('aaaaaaaa', 60_000, new RecoveryBudget())
-  log.append({ kind: 'event', args: ['old'], rooms: [], except: [] }, 'cccccccc', 1)
-  log.shrink()
-  log.touch('cccccccc', performance.now() - 70_000)
-  const sessions = new LegacySessions(log, 60_000)
-  sessions.add({ sid: 'sid', pid: 'pid', rooms: [], data: {} })
-  expect(sessions.take('pid', 'bbbbbbbb:0')?.missed).toEqual([])
-})

@@ -53,7 +53,8 @@ export class ClusterExchange {
     const message = outdatedPeer(subject)
     const advice = 'Upgrade every node to 0.7.0 first, and then to this version: see docs/upgrading.md.'
     options.logger.error({ node: subject }, `${message}. ${advice}`)
-    processes.conditions.report({ kind: 'outdated-peer', subject, message, advice, after: 0, ttl: Number.POSITIVE_INFINITY })
+    const ttl = Number.POSITIVE_INFINITY
+    processes.conditions.report({ kind: 'outdated-peer', subject, message, advice, after: 0, ttl })
   }
 
   get #affiliation(): MeshMessage {
