@@ -1,13 +1,16 @@
-import { withoutContext } from '../../base/async-context.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
-import { errorMessage } from '../../base/errors.ts'
-import { queueMicrotask } from '../../base/timers.ts'
-import { ConnectError } from '../link/errors.ts'
+// A node's record of one peer: who wants it connected, its link, what it has announced, the signals that wait for the
+// link, and the next retry. The attempts themselves belong to a `PeerDial`, which reports only their outcome.
+//
+// - Signals and callers wait only while there is no link. They are all served by the next link, or fail with the dial.
+// - A retry is scheduled only while no dial is pending.
+// - The record is released once it has no link, dial, waiter or interest, unless `disconnect` has barred the peer.
+import type { ConnectError } from '../link/errors.ts'
 import type { Link, LinkDownReason } from '../link/link.ts'
 import { type Atom, atom } from '../term/index.ts'
 import type { AutoNamedProcess } from './auto-named-process.ts'
-import type { DialGate, DialProgress, DialRequest, DialResult, OnReached } from './dial.ts'
+import type { DialResult } from './dial.ts'
 import { LinkWaiters, type QueuedSignal } from './link-waiters.ts'
+import { type DialOwner, PeerDial, type PeerDialOptions } from './peer-dial.ts'
 import { RedialTimer } from './redial-timer.ts'
 
 /** What a leaving node may still need other nodes for: calls to actors and writes to stores, or only the writes. */
@@ -15,11 +18,6 @@ export type RemainingWork = 'calls' | 'writes' | 'none'
 
 /** If a link stays up this long, the reconnect backoff is reset. */
 const STABLE_LINK_MS = 1000
-
-/** The abort reason for a dial that yielded to the peer's incoming dial. */
-const YIELDED = Symbol('yield')
-/** Abort reason of a dial that is no longer needed. */
-const CANCELED = Symbol('given up')
 
 /**
  * `firm`: the user asked for the peer. `discovered`: a topology found it. `once`: like `discovered`, but without
@@ -43,15 +41,15 @@ export interface DialFailures {
 const NO_INTERESTS: readonly Interest[] = []
 
 /**
- * Manages the connection to one peer: its link, the dial in progress, the next retry, and the last error. Topologies,
- * `connectTo` and the mesh register an interest in the peer and withdraw it later. As long as there is an interest, the
- * connector keeps trying to restore a lost link.
+ * Manages the connection to one peer. Topologies, `connectTo` and the mesh register an interest in the peer and withdraw
+ * it later. As long as there is an interest, the connector keeps trying to restore a lost link.
  *
  * A node may know thousands of names and has a connector for each, most of them waiting for their turn to dial. Rarely
  * needed state is therefore created lazily.
  */
-export class Connector implements DialRequest {
+export class Connector implements DialOwner {
   readonly peer: Atom
+  readonly dial: PeerDial
   /** When the node learned of the peer, in clock time. */
   readonly createdAt: number
   /** The port to dial without asking EPMD. */
@@ -65,7 +63,7 @@ export class Connector implements DialRequest {
    * The value is kept until a new link is established.
    */
   leaving: 'soon' | 'now' | undefined
-  /** What a leaving peer has last reported. Nodes before 0.6.0 report nothing. */
+  /** What a leaving peer has last reported. */
   remainingWork: RemainingWork = 'none'
   /** Why the last dial failed; undefined after a success. */
   lastError: ConnectError | undefined
@@ -78,23 +76,7 @@ export class Connector implements DialRequest {
   #interests = NO_INTERESTS
   #link: Link | undefined
   #upSince = 0
-  /** The gate queue in which this connector is waiting to dial. */
-  #queued: 'firm' | 'learned' | undefined
-  /** The dial in progress. */
-  #dial: AbortController | undefined
-  /** Whether the current dial has reached the peer, which then learns this node's name. */
-  #hasReachedPeer = false
-  /** A timer that runs while waiting for the peer's incoming dial. */
-  #yieldTimer: Timer | undefined
-  /** Set after the peer's incoming dial failed to produce a link, so that our next dial doesn't yield again. */
-  #refusesToYield = false
   #redial: RedialTimer | undefined
-  /**
-   * Whether the last dial timed out after the host accepted the connection, which suggests a hung or overloaded node.
-   */
-  #lastDialHung = false
-  /** Like `#lastDialHung`, but kept while the next dial is in progress. */
-  #appearsHung = false
   #barred = false
   #waiters: LinkWaiters | undefined
   #closed = false
@@ -103,6 +85,7 @@ export class Connector implements DialRequest {
     this.peer = atom(name)
     this.createdAt = options.clock.now()
     this.#options = options
+    this.dial = new PeerDial(this, options)
   }
 
   get link(): Link | undefined {
@@ -134,22 +117,14 @@ export class Connector implements DialRequest {
     return this.#interests.some(({ kind }) => kind === 'firm')
   }
 
-  /**
-   * Whether the peer may have seen our dial. A dial that has not reached the peer is ignored: if we rejected the peer's
-   * dial because of it, the peer could wait for a connection that never arrives.
-   */
-  get dialling(): boolean {
-    return this.#dial !== undefined && (this.#hasReachedPeer || this.#refusesToYield)
-  }
-
   /** Whether our dial is queued or in progress, or has yielded to the peer's incoming dial. */
   get pending(): boolean {
-    return this.#queued !== undefined || this.#dial !== undefined || this.#yieldTimer !== undefined
+    return this.dial.pending
   }
 
   /** Whether a needed peer appears to be running: it accepts connections but does not complete the handshake. */
   get isUnresponsive(): boolean {
-    return this.#needsLink && (this.#appearsHung || (this.#dial !== undefined && this.#hasReachedPeer))
+    return this.#needsLink && this.dial.isStalled
   }
 
   /** Whether a peer is needed and no dial has failed since it was found or its connection was lost. */
@@ -195,7 +170,7 @@ export class Connector implements DialRequest {
     this.#interests = this.#without(interest)
     if (this.wanted) return
     this.#redial?.cancel()
-    if (this.#waiters === undefined) this.#stopDial()
+    if (this.#waiters === undefined) this.dial.stop()
     this.#releaseIfIdle()
   }
 
@@ -218,7 +193,7 @@ export class Connector implements DialRequest {
   disconnect(): void {
     this.#barred = true
     this.#redial?.cancel()
-    this.#abortPendingDial()
+    this.dial.abort()
     this.#link?.close('disconnect')
     this.#releaseIfIdle()
   }
@@ -257,38 +232,15 @@ export class Connector implements DialRequest {
     return (this.#waiters?.held ?? 0) >= dialQueue || (this.#waiters?.bytes ?? 0) > dialQueueBytes
   }
 
-  /** Starts the dial. Called by the gate. */
-  begin(dial: DialProgress): void {
-    this.#queued = undefined
-    if (this.#isAccepting) {
-      dial.done()
-      return this.#awaitPeer()
-    }
-    if (this.#refusesToYield) this.#options.dialler.dismiss(this.peer.name)
-    void this.#run(new AbortController(), dial)
-  }
-
-  /** Aborts our dial in favor of the peer's. Callers waiting for our dial get the resulting link instead. */
-  yieldDial(): void {
-    const dial = this.#dial
-    if (dial === undefined || this.#refusesToYield) return
-    this.#dial = undefined
-    dial.abort(YIELDED)
-    this.#awaitPeer()
-  }
-
-  /** Called when the peer's incoming dial has failed to produce a link. */
-  onPeerDialFailed(): void {
-    if (this.#yieldTimer !== undefined && !this.#isAccepting) this.#dialWithoutYielding()
+  yieldFailed(): void {
+    if (!this.wanted && this.#waiters === undefined) return this.#releaseIfIdle()
+    this.dial.refuseToYield()
+    this.#requestDial()
   }
 
   /** Adopts a connection after its handshake, whichever side initiated it. Replaces any existing link. */
   adopt(connection: DialResult): Link {
-    // Letting our own dial continue could only produce a duplicate link.
-    this.#stopDial()
-    this.#yieldTimer?.cancel()
-    this.#yieldTimer = undefined
-    this.#refusesToYield = false
+    this.dial.connected()
     this.#link?.close('replaced')
 
     // The name may now belong to another kind of node.
@@ -302,7 +254,6 @@ export class Connector implements DialRequest {
     this.#upSince = this.#options.clock.now()
     this.#barred = false
     this.lastError = undefined
-    this.#appearsHung = false
     this.ups++
     this.lost = undefined
     this.#redial?.cancel()
@@ -331,121 +282,11 @@ export class Connector implements DialRequest {
     this.#closed = true
     this.#interests = NO_INTERESTS
     this.#redial?.cancel()
-    this.#abortPendingDial()
+    this.dial.abort()
     this.#link?.close('disconnect')
   }
 
-  /** Queues a dial at the gate, unless one is queued or in progress. */
-  #requestDial(): void {
-    // Dial unresponsive peers last, since a few of them could delay every other dial.
-    const canWait = this.onlyLearned || this.#lastDialHung
-    const kind = this.#waiters !== undefined || !canWait ? 'firm' : 'learned'
-    const isPromoted = this.#queued === 'learned' && kind === 'firm'
-    if (this.pending && !isPromoted) return
-
-    const { gate } = this.#options
-    if (isPromoted) gate.leave(this)
-    this.#queued = undefined
-    this.#redial?.cancel()
-
-    const refusal = this.#options.refusal(this)
-    if (refusal !== undefined) return this.#failAsync(refusal)
-    if (this.#isAccepting) return this.#awaitPeer()
-
-    this.#queued = kind
-    gate.enter(this, kind === 'learned')
-  }
-
-  /** Fails the dial asynchronously, so that the caller has its promise or monitor before the failure arrives. */
-  #failAsync(refusal: ConnectError): void {
-    const dial = new AbortController()
-    this.#dial = dial
-    queueMicrotask(() => this.#dialFailed(dial, refusal))
-  }
-
-  async #run(dial: AbortController, { done, reached }: DialProgress): Promise<void> {
-    this.#dial = dial
-    this.#hasReachedPeer = false
-    this.#lastDialHung = false
-
-    let isReached = false
-    const onReached: OnReached = (by) => {
-      isReached = by !== undefined
-      if (this.#dial === dial) this.#hasReachedPeer = by === 'peer'
-      reached(isReached)
-    }
-
-    let connection: DialResult
-    try {
-      connection = await withoutContext(() =>
-        this.#options.dialler.dial(this.peer.name, this.port, dial.signal, onReached),
-      )
-    } catch (error) {
-      done()
-      this.#lastDialHung = isReached && isTimeout(error)
-      if (!dial.signal.aborted) this.#appearsHung = this.#lastDialHung
-      return this.#dialFailed(dial, error)
-    }
-
-    done()
-    if (dial.signal.aborted) {
-      connection.established.carrier.destroy()
-      return this.#dialFailed(dial, dial.signal.reason)
-    }
-    this.#dial = undefined
-    this.adopt(connection)
-  }
-
-  #dialFailed(dial: AbortController, error: unknown): void {
-    // An aborted dial has already been reported.
-    if (this.#dial !== dial) return
-    this.#dial = undefined
-    if (isSimultaneous(error) && !this.#refusesToYield) return this.#awaitPeer()
-    this.#refusesToYield = false
-    this.#failed(asConnectError(error, this.peer.name))
-  }
-
-  /** Whether to wait for the peer's incoming dial. Two simultaneous connections would replace each other. */
-  get #isAccepting(): boolean {
-    return !this.#refusesToYield && this.#options.dialler.isAccepting(this.peer.name)
-  }
-
-  /** Waits for the link that the peer's incoming dial is about to establish. */
-  #awaitPeer(): void {
-    this.#yieldTimer = this.#options.clock.after(this.#options.yieldTimeoutMs, () => this.#dialWithoutYielding())
-  }
-
-  /**
-   * Dials without yielding, after the peer's incoming dial has failed. If we always yielded, any client that claimed
-   * the peer's name could block our dial indefinitely.
-   */
-  #dialWithoutYielding(): void {
-    this.#yieldTimer?.cancel()
-    this.#yieldTimer = undefined
-    if (!this.wanted && this.#waiters === undefined) return this.#releaseIfIdle()
-    this.#refusesToYield = true
-    this.#requestDial()
-  }
-
-  /** Aborts the dial and rejects the callers waiting for it. A later `connect` dials again. */
-  #abortPendingDial(): void {
-    if (!this.pending) return
-    const error = dialAborted(this.peer.name)
-    this.#stopDial()
-    this.#yieldTimer?.cancel()
-    this.#yieldTimer = undefined
-    this.#failed(error)
-  }
-
-  #stopDial(): void {
-    if (this.#queued !== undefined) this.#options.gate.leave(this)
-    this.#queued = undefined
-    const dial = this.#dial
-    this.#dial = undefined
-    dial?.abort(CANCELED)
-  }
-
-  #failed(error: ConnectError): void {
+  dialFailed(error: ConnectError): void {
     this.lastError = error
     const waiters = this.#waiters
     this.#waiters = undefined
@@ -455,6 +296,12 @@ export class Connector implements DialRequest {
       this.#releaseIfIdle()
     }
     waiters?.reject(error)
+  }
+
+  #requestDial(): void {
+    this.#redial?.cancel()
+    const need = this.#waiters !== undefined ? 'awaited' : this.onlyLearned ? 'learned' : 'wanted'
+    this.dial.request(need, () => this.#options.refusal(this))
   }
 
   #scheduleRedial(): void {
@@ -482,16 +329,6 @@ export class Connector implements DialRequest {
  */
 export type ConnectorState = 'connected' | 'connecting' | 'waiting' | 'barred' | 'idle'
 
-/** Opens connections to nodes by name. */
-export interface Dialer {
-  /** Finds a node, connects, and runs the handshake. Rejects with a ConnectError, or the signal's reason. */
-  dial(name: string, port: number | undefined, signal: AbortSignal, reached: OnReached): Promise<DialResult>
-  /** Whether an incoming handshake from the node has been admitted but has not completed yet. */
-  isAccepting(name: string): boolean
-  /** Aborts the node's incomplete incoming handshakes. */
-  dismiss(name: string): void
-}
-
 /** Called when the connection to a peer changes. */
 export interface ConnectorEvents {
   onUp(connector: Connector, link: Link): void
@@ -503,49 +340,14 @@ export interface ConnectorEvents {
 }
 
 /** Options shared by all of a node's connectors. `onUp` opens the link. */
-export interface ConnectorOptions extends ConnectorEvents {
-  readonly dialler: Dialer
-  readonly clock: Clock
-  /** Dials wait here for their turn. */
-  readonly gate: DialGate
+export interface ConnectorOptions extends ConnectorEvents, PeerDialOptions {
   /** The maximum number of signals queued for a peer while connecting. */
   readonly dialQueue: number
   /** No more signals are queued once their total size exceeds this. */
   readonly dialQueueBytes?: number
-  /** How long to wait for a peer's incoming dial after yielding to it, in milliseconds. */
-  readonly yieldTimeoutMs: number
   /** Returns an error if dialing the peer is not allowed. */
   refusal(connector: Connector): ConnectError | undefined
   createLink(connection: DialResult, connector: Connector): Link
   /** Called when the connector is no longer needed. */
   onIdle(connector: Connector): void
-}
-
-/** Whether the peer rejected our dial because its own dial takes precedence. */
-export function isSimultaneous(error: unknown): boolean {
-  return error instanceof ConnectError && error.code === 'ERR_CONNECT_SIMULTANEOUS'
-}
-
-/** Whether the peer or its host's EPMD timed out. */
-export function isTimeout(error: unknown): boolean {
-  if (!(error instanceof ConnectError)) return false
-  return (
-    error.code === 'ERR_CONNECT_TIMEOUT' || (error.cause as { code?: unknown } | undefined)?.code === 'ERR_EPMD_TIMEOUT'
-  )
-}
-
-/** Creates the error for a dial that this node aborted. */
-export function dialAborted(name: string): ConnectError {
-  return new ConnectError(
-    'ERR_CONNECT_CLOSED',
-    name,
-    `${name}: the dial was aborted because this node is disconnecting`,
-  )
-}
-
-/** Wraps any other error that a dial rejected with. */
-export function asConnectError(error: unknown, name: string): ConnectError {
-  if (error instanceof ConnectError) return error
-  const reason = `${name}: ${errorMessage(error)}`
-  return new ConnectError('ERR_CONNECT_CLOSED', name, reason, { cause: error })
 }

@@ -11,7 +11,8 @@ import type { ConnectError } from '../link/errors.ts'
 import type { Link, LinkDownReason } from '../link/link.ts'
 import type { OwnCertificate } from '../link/tls-credentials.ts'
 import type { Atom } from '../term/index.ts'
-import { type Connector, type DialFailures, isTimeout } from './connector.ts'
+import type { Connector, DialFailures } from './connector.ts'
+import { isTimeout } from './peer-dial.ts'
 
 /** The events that a `LocalNode` emits, and their arguments. */
 export interface LocalNodeEvents {

@@ -12,16 +12,11 @@ import { encodeTerm } from '../term/encode.ts'
 import { type Atom, atom, type Term } from '../term/index.ts'
 import { withTypes } from '../term/type-registry.ts'
 import { AllowList } from './access.ts'
-import {
-  Connector,
-  type ConnectorEvents,
-  type ConnectorOptions,
-  type ConnectorState,
-  type Dialer,
-} from './connector.ts'
+import { Connector, type ConnectorEvents, type ConnectorOptions, type ConnectorState } from './connector.ts'
 import { DialGate, type DialResult } from './dial.ts'
 import type { QueuedSignal } from './link-waiters.ts'
 import type { ResolvedNodeOptions } from './node-options.ts'
+import type { Dialer } from './peer-dial.ts'
 
 /** Called when a node's links change. */
 export interface PeersEvents extends ConnectorEvents {
@@ -177,15 +172,15 @@ export class Peers {
     if (!this.allowed.allows(peerName)) return 'not_allowed'
 
     const connector = this.#connectors.get(atom(peerName))
-    const state = connector?.link !== undefined ? 'up' : connector?.dialling === true ? 'dialling' : 'none'
+    const state = connector?.link !== undefined ? 'up' : connector?.dial.mayBeSeen === true ? 'dialling' : 'none'
     const decision = resolveCollision(this.#options.name.full, peerName, state)
-    if (decision === 'ok' || decision === 'ok_simultaneous') connector?.yieldDial()
+    if (decision === 'ok' || decision === 'ok_simultaneous') connector?.dial.yield()
     return decision
   }
 
   /** Called when an admitted peer fails to complete its handshake. */
   onHandshakeAbandoned(peerName: string): void {
-    this.#connectors.get(atom(peerName))?.onPeerDialFailed()
+    this.#connectors.get(atom(peerName))?.dial.onPeerDialFailed()
   }
 
   /** Called when an incoming connection completes its handshake. */

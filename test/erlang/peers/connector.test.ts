@@ -132,14 +132,14 @@ describe('a connector', () => {
   it('does not report dialing while its dial is still queued', async () => {
     const leave = bench.crowd(INITIAL_WINDOW)
     const asked = expect(connector.connect()).rejects.toMatchObject({ code: 'ERR_CONNECT_REFUSED' })
-    expect([connector.dialling, connector.pending, bench.attempts.length]).toEqual([false, true, 0])
+    expect([connector.dial.mayBeSeen, connector.pending, bench.attempts.length]).toEqual([false, true, 0])
     leave()
-    expect([connector.dialling, bench.attempts.length]).toEqual([true, 1])
+    expect([connector.dial.mayBeSeen, bench.attempts.length]).toEqual([true, 1])
     await bench.fail('ERR_CONNECT_REFUSED')
     await asked
     bench.crowd(MAX_IN_FLIGHT)
     const again = connector.connect()
-    expect(connector.dialling).toBe(false)
+    expect(connector.dial.mayBeSeen).toBe(false)
     // The peer dialed first: callers get its link, and our own dial never starts.
     const link = connector.adopt(bench.dialled())
     expect(await again).toBe(link)
@@ -366,7 +366,7 @@ describe('disconnect', () => {
   it("and close immediately stop waiting for the peer's dial, and leave no timer behind", async () => {
     for (const end of ['disconnect', 'close'] as const) {
       const connected = connector.connect()
-      connector.yieldDial()
+      connector.dial.yield()
       await settle(1)
       connector[end]()
       await expect(connected).rejects.toMatchObject({ code: 'ERR_CONNECT_CLOSED' })
@@ -422,9 +422,9 @@ describe('queued signals', () => {
 describe('two nodes that dial each other', () => {
   it('use the link of the dial that takes precedence', async () => {
     const connected = connector.connect()
-    connector.yieldDial()
+    connector.dial.yield()
     await settle(1)
-    expect(connector).toMatchObject({ dialling: false, pending: true })
+    expect(connector.dial).toMatchObject({ mayBeSeen: false, pending: true })
     const joined = connector.connect()
     connector.hold(bench.signal('held'))
     expect(bench.attempts).toHaveLength(1)
@@ -447,13 +447,13 @@ describe('two nodes that dial each other', () => {
     connector.hold(bench.signal('held'))
     const connected = connector.connect()
     bench.isAccepting = true
-    connector.yieldDial()
+    connector.dial.yield()
     expect(connector.pending).toBe(true)
     bench.isAccepting = false
-    connector.onPeerDialFailed()
+    connector.dial.onPeerDialFailed()
     expect(bench.attempts).toHaveLength(2)
     bench.isAccepting = true
-    connector.yieldDial()
+    connector.dial.yield()
     expect(bench.last.signal.aborted).toBe(false)
     bench.last.succeed()
     expect(await connected).toBe(connector.link)
