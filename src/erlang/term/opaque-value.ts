@@ -29,7 +29,7 @@ export class OpaqueValue {
 
 /** Returns the error for a part of a received value that this node could not restore. */
 export function findTypeFailure(value: unknown): DecodeError | undefined {
-  return hasAnyFailed ? findOpaque(value, ({ error }) => error !== undefined)?.error : undefined
+  return hasAnyFailed ? findFailed(value)?.error : undefined
 }
 
 /** Returns a received value if this node has restored all its parts. @throws DecodeError */
@@ -39,12 +39,12 @@ export function checkRestored<Value>(value: Value): Value {
   return value
 }
 
-/** Searches a decoded value for an {@link OpaqueValue}. */
-export function findOpaque(root: unknown, matches = (_: OpaqueValue) => true): OpaqueValue | undefined {
+/** Searches a decoded value for an {@link OpaqueValue} that could not be restored. */
+function findFailed(root: unknown): OpaqueValue | undefined {
   // A `Set` visits the members that are added during the loop, once each. A local message can contain itself.
   const values = new Set([root])
   for (const value of values) {
-    if (value instanceof OpaqueValue && matches(value)) return value
+    if (value instanceof OpaqueValue && value.error !== undefined) return value
     for (const part of partsOf(value)) if (typeof part === 'object') values.add(part)
   }
   return undefined

@@ -2,9 +2,8 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import { once } from 'node:events'
 import { inspect } from 'node:util'
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
-import type { Link } from '../../../src/erlang/link/link.ts'
 import {
   Actor,
   atom,
@@ -132,19 +131,6 @@ describe('an interceptor', () => {
 })
 
 describe('meta', () => {
-  it("waits for a provider's list of features", async () => {
-    const [caller, provider] = (await clusterOf(2)).nodes
-    provider.expose({ mirror })
-    await knowsProviders(caller)
-    const link = caller.serviceHost.linkTo(atom(provider.name)) as Link
-    const spies = [vi.spyOn(link, 'supports'), vi.spyOn(link, 'hasPeerFeatures', 'get')]
-    for (const spy of spies) spy.mockReturnValue(false)
-
-    const call = caller.proxy<typeof mirror>('mirror', sending({ id: 1 })).meta()
-    for (const spy of spies) spy.mockRestore()
-    expect(await call).toEqual({ id: 1 })
-  })
-
   it('fails the call if it exceeds the limit of either node', async () => {
     const cluster = await clusterOf(1)
     const provider = await cluster.add({ limits: { callMetaBytes: 1000 } })

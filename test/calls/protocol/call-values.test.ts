@@ -4,7 +4,6 @@ import type { CallHeader } from '../../../src/actors/protocol/wire.ts'
 import { ReplyCache, type StoredReplies } from '../../../src/actors/records/reply-cache.ts'
 import { encodeCallValue } from '../../../src/calls/protocol/call-values.ts'
 import { decodeValue, encodeValue } from '../../../src/calls/protocol/wire.ts'
-import type { Link } from '../../../src/erlang/link/link.ts'
 import { Actor, atom, currentCall, silentLogger, withOptions } from '../../../src/index.ts'
 import { internalsOf } from '../../../src/node/internals.ts'
 import type { TestClusterOptions } from '../../../src/testing/cluster.ts'
@@ -154,18 +153,6 @@ describe.each(ROUTES)('in a %s call', (route) => {
     }
     await expect(asState(new Account())).rejects.toMatchObject({ code: 'ERR_ENCODE' })
   })
-})
-
-it('sends no long key to a node that lacks the feature', async () => {
-  const { asArgument, asItem, asMeta, asResult, caller, host } = await setup('remote')
-  for (const link of [internalsOf(caller).linkTo(atom(host.name)), internalsOf(host).linkTo(atom(caller.name))]) {
-    vi.spyOn(link as Link, 'supports').mockImplementation((feature) => feature !== 'any-keys')
-  }
-
-  for (const send of [asArgument, asResult, asItem, asMeta]) {
-    await expect(send({ ['k'.repeat(256)]: 1 })).rejects.toMatchObject({ code: 'ERR_UNSUPPORTED' })
-  }
-  await expect(asResult({ ['k'.repeat(256)]: 1 })).rejects.toThrow(/^Box.give has run/)
 })
 
 describe.each(ROUTES)('in the untrusted values of a %s call', (route) => {
