@@ -89,8 +89,10 @@ function describeOutdated(released: Build): void {
     const node = await startApp(cluster, 'shop', { connectTo: old.name })
     await meet(old, node)
 
-    const flags = ['--cookie', cluster.cookie, '--epmd-port', String(cluster.epmdPort), '--timeout', '15000']
-    const result = await runHere(['status', (asked === 'an outdated node' ? old : node).name, ...flags])
+    // Through an outdated node, the command may wait for reports until its time limit.
+    const [{ name }, timeout] = asked === 'an outdated node' ? [old, '5000'] : [node, '30000']
+    const flags = ['--cookie', cluster.cookie, '--epmd-port', String(cluster.epmdPort), '--timeout', timeout]
+    const result = await runHere(['status', name, ...flags])
     expect(result.code).toBe(1)
     expect(result.text).not.toContain('other clusters')
     expect(result.text).toMatch(OUTDATED)

@@ -100,4 +100,33 @@ export const ACCEPTED: readonly AcceptedFailure[] = [
     kind: 'wording',
     reason: 'One warning, at the first change to the shared state after an await, replaces this one.',
   },
+  ...[
+    'does not report dialing while its dial is still queued',
+    "immediately stop waiting for the peer's dial",
+    'use the link of the dial that takes precedence',
+    'redial immediately when the winning dial fails',
+  ].map((title) => ({
+    file: 'test/erlang/peers/connector.test.ts',
+    title,
+    kind: 'internal' as const,
+    reason: 'The members that it uses have moved to `PeerDial`.',
+  })),
+  {
+    file: 'test/erlang/peers/cluster-links.test.ts',
+    title: 'leave out a legacy node',
+    kind: 'unsupported peer',
+    reason: 'It decides the cluster of a 0.6.0 node, which is now always separate.',
+  },
+  {
+    file: 'test/calls/call-values.test.ts',
+    title: 'sends no long key to a node that lacks the feature',
+    kind: 'unsupported peer',
+    reason: 'Only versions before 0.6.0 lack the feature.',
+  },
+  ...['(0.3.0) > can be read', "(0.4.0) > include today's Buffers and Maps"].map((title) => ({
+    file: 'test/released/js-values.test.ts',
+    title,
+    kind: 'unsupported peer' as const,
+    reason: 'It expects a peer that reads or writes values as that version did.',
+  })),
 ]
