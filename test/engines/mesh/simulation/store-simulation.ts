@@ -53,8 +53,6 @@ export class StoreSimulation {
   readonly links: SimulatedLinks
   /** The `members` option for nodes that start from now on. */
   members: readonly string[] | undefined
-  /** Set to false to make the running nodes transfer their tables in full from now on. */
-  canCompare = true
   readonly #patched = new PatchedTables()
   readonly #observer: SimulationObserver
   readonly #time = new SimulatedTime()
@@ -129,7 +127,6 @@ export class StoreSimulation {
             entries: [...(disk?.entries ?? [])],
           }
     const saved = mutation?.load === undefined ? found : mutation.load(found, name)
-    const compares = () => this.options.compares && this.canCompare
     const options: ReplicaOptions = {
       self: name,
       client,
@@ -142,9 +139,7 @@ export class StoreSimulation {
       bounds: { entries: logEntries, bytes: 1 << 30 },
       limits: { requests: 1000, requestBytes: 1 << 30, leases: 1000 },
       mergeBatchSize: 5,
-      get minComparedBytes() {
-        return compares() ? 0 : Number.POSITIVE_INFINITY
-      },
+      minComparedBytes: this.options.compares ? 0 : Number.POSITIVE_INFINITY,
       cache: this.options.cache,
       reader: { read: (bytes) => ({ value: Buffer.from(bytes).toString(), shared: true }) },
       trusts: () => true,

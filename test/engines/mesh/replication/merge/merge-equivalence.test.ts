@@ -53,7 +53,9 @@ class Partitions extends Scene {
     this.events = []
     this.sentMessages.length = 0
     this.fullTransfers.length = 0
-    this.simulation.canCompare = comparesLast
+    if (!comparesLast) {
+      for (const { replica } of this.all) Object.assign(replica.options, { minComparedBytes: Number.POSITIVE_INFINITY })
+    }
     links.unblockAll()
     this.run(10_000)
 
