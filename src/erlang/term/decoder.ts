@@ -1,6 +1,7 @@
 import { asBuffer } from '../../base/layout.ts'
 import { defaultLimits, type Limits } from '../../base/limits.ts'
 import { type Atom, AtomClass, atom, atomFromUtf8, atomName } from './atom.ts'
+import { DATE_PAIRS, DatePattern, INLINE_DATE } from './date-pattern.ts'
 import { restoreRecord } from './ecto-records.ts'
 import { DecodeError, TermLimitError } from './errors.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
@@ -65,6 +66,10 @@ export class Decoder {
   readonly #maxDepth: number
   readonly #maxCount: number
   #count = 0
+  #view: DataView | undefined
+  #datePattern: DatePattern | undefined
+  /** Whether `#datePattern` has been prepared with the atom references of the current term. */
+  #hasDatePattern = false
 
   constructor(options: DecodeOptions = {}, limits: Pick<Limits, 'termDepth' | 'termCount'> = defaultLimits) {
     this.#maxDepth = limits.termDepth
@@ -82,14 +87,22 @@ export class Decoder {
 
   /** Sets the input to `bytes[start, end)`. */
   reset(bytes: Buffer, start: number, end: number): void {
+    if (bytes !== this.bytes) this.#view = undefined
     this.bytes = bytes
     this.position = start
     this.end = end
     this.#count = 0
   }
 
+  /** The input as a `DataView`, which is created on first use. */
+  get view(): DataView {
+    this.#view ??= new DataView(this.bytes.buffer, this.bytes.byteOffset, this.bytes.length)
+    return this.#view
+  }
+
   /** Reads one term. */
   read(): Term {
+    this.#hasDatePattern = false
     try {
       return this.#term(0)
     } catch (error) {
@@ -310,7 +323,8 @@ export class Decoder {
       this.#checkCount(pairs, 2, depth)
       // Version 0.4.0 with `maps: 'map'` has read a value of an unknown type, and written it back.
       if (isTwice && pairs > 1 && this.#skipKeyMark()) return this.#keyMarked(pairs, depth)
-      return isTwice ? this.#fillMap(new Map(), pairs, depth) : this.#struct(new Map(), pairs, depth)
+      if (isTwice) return this.#fillMap(new Map(), pairs, depth)
+      return this.#date(pairs, depth) ?? this.#struct(new Map(), pairs, depth)
     }
     // A third mark precedes an Ecto record; see `ecto-records.ts`.
     if (isTwice && kind === tag.LIST && bytes[position + 10] === tag.MAP && bytes.readUInt32BE(position + 6) === 0) {
@@ -517,8 +531,8 @@ export class Decoder {
     }
 
     if (length > MAX_BIG_BYTES) throw this.fail(`an integer has ${length} bytes, more than JavaScript supports`)
-    const reversed = Buffer.from(this.bytes.subarray(at, at + length)).reverse()
-    const magnitude = BigInt(`0x${reversed.toString('hex')}`)
+    const magnitude =
+      length === 8 ? this.view.getBigUint64(at, true) : readMagnitude(this.bytes.subarray(at, at + length))
     const value = sign === 1 ? -magnitude : magnitude
     const small = Number(value)
     return Number.isSafeInteger(small) ? small : value
@@ -632,7 +646,29 @@ export class Decoder {
 
   /** Reads the rest of a map of `pairs` pairs, after its key mark. */
   #keyMarked(pairs: number, depth: number): Term {
-    return this.#struct(new Map([[MARK_KEY, MARK_VALUE]]), pairs - 1, depth)
+    return this.#date(pairs - 1, depth) ?? this.#struct(new Map([[MARK_KEY, MARK_VALUE]]), pairs - 1, depth)
+  }
+
+  /** Reads the remaining pairs of a marked map if they are a date as the encoder writes it; see `date-pattern.ts`. */
+  #date(pairs: number, depth: number): Term {
+    // The microseconds are a tuple of two parts. If that exceeds a limit, the general path reports it.
+    if (pairs !== DATE_PAIRS || depth + 1 >= this.#maxDepth || this.#count + 2 > this.#maxCount) return undefined
+    // Even a message with atom references can contain an `EncodedTerm`, which has none.
+    const date = INLINE_DATE.read(this) ?? this.#referencePattern()?.read(this)
+    if (date !== undefined) this.#count += 2
+    return date as unknown as Term
+  }
+
+  #referencePattern(): DatePattern | undefined {
+    const { refs, refCount } = this
+    if (refs === undefined) return undefined
+    this.#datePattern ??= new DatePattern()
+    if (this.#hasDatePattern) return this.#datePattern
+    this.#hasDatePattern = true
+    return this.#datePattern.prepare((atom) => {
+      const index = refs.indexOf(atom)
+      return index < refCount ? index : -1
+    })
   }
 
   /** Consumes the next pair if it is the key mark; see `js-values.ts`. */
@@ -683,6 +719,10 @@ function toObject(map: Map<Term, Term>): Term {
     setProperty(result, String(name), value)
   }
   return result
+}
+
+function readMagnitude(littleEndian: Buffer): bigint {
+  return BigInt(`0x${Buffer.from(littleEndian).reverse().toString('hex')}`)
 }
 
 function isAtomTag(kind: number): boolean {

@@ -69,8 +69,27 @@ export function copyRecordMeta<Value extends object>(source: object, rebuilt: Va
   return meta === undefined ? rebuilt : setRecordMeta(rebuilt, meta, recordOutline(source))
 }
 
+/** The rows of a list have the same label, so the last conversion in each direction is remembered. */
+let lastWritten: { readonly meta: RecordMeta; readonly label: Atom } | undefined
+let lastRead: { readonly meta: RecordMeta; readonly label: string } | undefined
+
 export function recordLabel(meta: RecordMeta): Atom {
-  return atom(LABEL_START + meta.join('\t'))
+  if (!lastWritten?.meta.every((part, i) => part === meta[i])) {
+    lastWritten = { meta: [...meta], label: atom(LABEL_START + meta.join('\t')) }
+  }
+  return lastWritten.label
+}
+
+function parseLabel(label: string): RecordMeta | undefined {
+  if (lastRead?.label === label) return lastRead.meta
+  const meta = label.split('\t').slice(1) as unknown as RecordMeta
+  if (meta.length !== 4) return undefined
+  lastRead = { meta, label }
+  return meta
+}
+
+function keyName(key: unknown): string {
+  return typeof key === 'string' ? key : (atomName(key) ?? '')
 }
 
 /** Where each object in a copy's fields came from, so that it keeps its Elixir type when it is sent alone. */
@@ -78,18 +97,23 @@ export const copiedFields = new WeakMap<object, readonly [outline: string, prope
 
 /** Turns the label of a decoded map into its origin. */
 export function restoreRecord(map: object): object {
-  const pairs: [unknown, unknown][] = map instanceof Map ? [...map] : Object.entries(map)
-  const keys = pairs.map(([key]) => (typeof key === 'string' ? key : atomName(key)))
-  const index = keys.findIndex((key) => key?.startsWith(LABEL_START))
-  const meta = keys[index]?.split('\t').slice(1) as RecordMeta | undefined
-  if (meta?.length !== 4) return map
+  const keys: unknown[] = map instanceof Map ? [...map.keys()] : Object.keys(map)
+  const label = keys.find((key) => keyName(key).startsWith(LABEL_START))
+  const meta = parseLabel(keyName(label))
+  if (meta === undefined) return map
 
   noteRecord(meta)
-  const outline = text(pairs.splice(index, 1)[0]?.[1])
-  for (const [key, value] of pairs)
+  const get = (key: unknown): unknown => (map instanceof Map ? map.get(key) : Reflect.get(map, key as string))
+  const outline = text(get(label))
+  for (const key of keys) {
+    const value = key === label ? undefined : get(key)
     if (outline && typeof value === 'object' && value !== null && !isAtom(value))
       copiedFields.set(value, [outline, String(key)])
-  const record = map instanceof Map ? new Map(pairs) : Object.fromEntries(pairs)
+  }
+
+  // Deleting the label instead would turn an object into a slow dictionary.
+  const { [keyName(label)]: _outline, ...fields } = map as Record<string, unknown>
+  const record = map instanceof Map ? new Map([...map].filter(([key]) => key !== label)) : fields
   if (UnmarkedMaps.has(map)) UnmarkedMaps.add(record)
   return setRecordMeta(record, meta, outline)
 }

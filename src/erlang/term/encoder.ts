@@ -1,5 +1,6 @@
 import { types } from 'node:util'
 import { type Atom, AtomClass, atom, fitsAtom, isAtom } from './atom.ts'
+import { DATE_PAIRS, DatePattern, fitsDatePattern, INLINE_DATE } from './date-pattern.ts'
 import { ORIGIN, recordLabel, recordMeta, recordOutline, seenRecords } from './ecto-records.ts'
 import { EncodeError, MAX_ENCODE_DEPTH, tooDeep } from './errors.ts'
 import { Pid, Port, Reference } from './identifiers.ts'
@@ -15,6 +16,7 @@ import {
 } from './js-values.ts'
 import { countLostItems, MAX_CHECKED_KEYS } from './lost-items.ts'
 import {
+  areSimpleKeys,
   distinct,
   distinctSetStruct,
   duplicateKey,
@@ -28,6 +30,7 @@ import * as tag from './tags.ts'
 import { Bitstring, ExternalFun, Float, Fun, ImproperList, NativeRecord, type Term, Tuple } from './term.ts'
 import { brandClass, isBytes, isMap, isPlainObject } from './type-guards.ts'
 import type { TypeRegistry } from './type-registry.ts'
+import { writeUtf8 } from './utf8.ts'
 import type { Writer } from './writer.ts'
 
 /** The atom references of a message, which let a term contain an index instead of the atom's text. */
@@ -59,9 +62,12 @@ const ANY_KEYS_EXTRA_DEPTH = 6
 /** A set with equal members is written twice, so nested ones grow exponentially. This allows six of them. */
 const EQUAL_MEMBERS_EXTRA_DEPTH = 300
 
+/** Up to this length, a loop copies an ASCII string faster than a call into native code. */
+const MAX_LOOP_CHARACTERS = 16
+
 const hasOwn = Object.prototype.hasOwnProperty
 
-const float = new DataView(new ArrayBuffer(8))
+const scratch = new DataView(new ArrayBuffer(8))
 
 /** Writes terms to a {@link Writer}. Each link has one. The settings can change between terms. */
 export class Encoder {
@@ -94,6 +100,9 @@ export class Encoder {
   #marksWritten = 0
   /** Object keys in the current term so far. */
   #keysWritten = 0
+  #datePattern: DatePattern | undefined
+  /** Whether `#datePattern` has been prepared with the atom references of the current term. */
+  #hasDatePattern = false
 
   constructor(out: Writer) {
     this.out = out
@@ -104,6 +113,7 @@ export class Encoder {
    */
   write(value: Term): void {
     this.#keysWritten = 0
+    this.#hasDatePattern = false
     this.#term(value, 0)
   }
 
@@ -112,8 +122,7 @@ export class Encoder {
       case 'number':
         return this.#number(value)
       case 'string':
-        this.#string(value)
-        return
+        return this.#string(value)
       case 'object':
         if (value === null) return this.atom(NIL_ATOM)
         switch (Object.getPrototypeOf(value)) {
@@ -125,6 +134,8 @@ export class Encoder {
             return this.#tuple(value as Tuple, depth)
           case Array.prototype:
             return this.#list(value as unknown[], depth)
+          case Date.prototype:
+            return this.#date(value, depth)
           case ExactValue.prototype:
             return this.#exact(value as ExactValue, depth)
           default:
@@ -215,9 +226,9 @@ export class Encoder {
 
   #float(value: number): void {
     const out = this.out
-    float.setFloat64(0, value)
-    out.tag32(tag.NEW_FLOAT, float.getInt32(0))
-    out.u32(float.getInt32(4))
+    scratch.setFloat64(0, value)
+    out.tag32(tag.NEW_FLOAT, scratch.getInt32(0))
+    out.u32(scratch.getInt32(4))
   }
 
   /** SMALL_BIG_EXT / LARGE_BIG_EXT: a sign byte and the magnitude, lowest byte first. */
@@ -226,6 +237,8 @@ export class Encoder {
     if (value >= -0x80000000n && value <= 0x7fffffffn) return this.#number(Number(value))
 
     const magnitude = value < 0n ? -value : value
+    if (BigInt.asUintN(64, magnitude) === magnitude) return this.#uint64(magnitude, value < 0n)
+
     let hex = magnitude.toString(16)
     if (hex.length % 2 === 1) hex = `0${hex}`
     const length = hex.length / 2
@@ -246,14 +259,25 @@ export class Encoder {
     out.position += length
   }
 
+  /** SMALL_BIG_EXT without a detour through text, because 64-bit ids are common. */
+  #uint64(magnitude: bigint, isNegative: boolean): void {
+    const out = this.out
+    scratch.setBigUint64(0, magnitude, true)
+    let length = 8
+    while (scratch.getUint8(length - 1) === 0) length--
+    out.u16((tag.SMALL_BIG << 8) | length)
+    out.u8(isNegative ? 1 : 0)
+    for (let i = 0; i < length; i++) out.u8(scratch.getUint8(i))
+  }
+
   /**
    * BINARY_EXT with the string in UTF-8. A lone surrogate, as in a string truncated in the middle of an emoji, becomes
-   * U+FFFD, as it does in `Buffer.from` and `TextEncoder`. Returns true if the string was well-formed.
+   * U+FFFD, as it does in `Buffer.from` and `TextEncoder`.
    */
-  #string(value: string): boolean {
+  #string(value: string): void {
     const out = this.out
     const { length } = value
-    if (length < 40) {
+    if (length <= MAX_LOOP_CHARACTERS) {
       out.ensure(5 + length)
       const { bytes } = out
       let position = out.position + 5
@@ -271,15 +295,14 @@ export class Encoder {
         bytes[start + 3] = 0
         bytes[start + 4] = length
         out.position = position
-        return true
+        return
       }
     }
 
     out.ensure(5 + length * 3)
-    const written = out.bytes.write(value, out.position + 5, 'utf8')
+    const written = writeUtf8(out.bytes, value, out.position + 5)
     out.tag32(tag.BINARY, written)
     out.position += written
-    return value.isWellFormed()
   }
 
   /** The atom's index in the header, or SMALL_ATOM_UTF8_EXT or ATOM_UTF8_EXT. */
@@ -440,17 +463,42 @@ export class Encoder {
   /** A marked MAP_EXT. Its keys are atoms even with `keys: 'strings'`. */
   #struct(struct: Struct, depth: number): void {
     if (depth >= MAX_ENCODE_DEPTH) throw tooDeep()
-    const fields = Object.entries(struct)
-    if (this.markBytes) fields.unshift([MARK_KEY.name, MARK_VALUE])
-    else this.#mark()
-
-    this.out.tag32(tag.MAP, fields.length)
+    const names = Object.keys(struct)
+    this.#structHeader(names.length)
     if (this.forBeam && 'map' in struct) this.#recordSet(0)
-    for (const [name, value] of fields) {
-      this.atom(atom(name), true)
-      if (name === 'map') this.#pairs(value as ReadonlyMap<unknown, unknown>, depth + 1)
-      else this.#term(value, depth + 1)
+    for (let i = 0; i < names.length; i++) {
+      const name = names[i] as string
+      this.atom(keyAtom(name, depth, i), true)
+      if (name === 'map') this.#pairs(struct.map as ReadonlyMap<unknown, unknown>, depth + 1)
+      else this.#term(struct[name], depth + 1)
     }
+  }
+
+  #structHeader(pairs: number): void {
+    if (this.markBytes) {
+      this.out.tag32(tag.MAP, pairs + 1)
+      this.atom(MARK_KEY, true)
+      this.atom(MARK_VALUE)
+    } else {
+      this.#mark()
+      this.out.tag32(tag.MAP, pairs)
+    }
+  }
+
+  /** Writes the same bytes as {@link Encoder.#object} would, but faster; see `date-pattern.ts`. */
+  #date(value: object, depth: number): void {
+    const timeMs = types.isDate(value) ? value.getTime() : Number.NaN
+    if (!fitsDatePattern(timeMs) || depth + 1 >= MAX_ENCODE_DEPTH) return this.#object(value, depth)
+    const registered = this.types?.encode(value)
+    if (registered !== undefined) return this.#registered(registered, value, depth)
+
+    const { out, refs } = this
+    this.#structHeader(DATE_PAIRS)
+    if (refs === undefined) return INLINE_DATE.write(out, timeMs)
+    this.#datePattern ??= new DatePattern()
+    if (!this.#hasDatePattern) this.#datePattern.prepare((atom, isKey) => refs.index(atom, isKey))
+    this.#hasDatePattern = true
+    this.#datePattern.write(out, timeMs)
   }
 
   #recordSet(bytesAhead: number): void {
@@ -486,8 +534,13 @@ export class Encoder {
       // V8 removes this form of the check from a `for in` loop, but not `Object.hasOwn`.
       if (!hasOwn.call(value, key)) continue
       pairs++
-      if (stringKeys) keysWellFormed = this.#string(key) && keysWellFormed
-      else this.atom(keyAtom(key, this.#keysWritten++), true)
+      if (stringKeys) {
+        this.#string(key)
+        keysWellFormed &&= key.isWellFormed()
+      } else {
+        this.#keysWritten++
+        this.atom(keyAtom(key, depth, pairs), true)
+      }
       this.#term((value as Record<string, unknown>)[key], depth + 1)
     }
 
@@ -517,7 +570,7 @@ export class Encoder {
     if (depth >= MAX_ENCODE_DEPTH) throw tooDeep()
     const out = this.out
     out.tag32(tag.MAP, value.size)
-    const seen = value.size > 1 ? new Set<unknown>() : undefined
+    const seen = value.size > 1 && !areSimpleKeys(value.keys()) ? new Set<unknown>() : undefined
     let needsComparison = false
     for (const [key, element] of value) {
       const from = out.position - out.start

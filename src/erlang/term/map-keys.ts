@@ -12,16 +12,17 @@ import { isPlainObject } from './type-guards.ts'
 import type { TypeRegistry } from './type-registry.ts'
 
 /**
- * The object keys of recent terms and their atoms, by their position in the term. Consecutive messages often have the
- * same shape, and V8 interns keys, so comparing one is much faster than looking it up. The size is a power of two.
+ * The object keys of recent terms and their atoms. The rows of a list have the same shape, as consecutive messages often
+ * do, and V8 interns keys, so comparing one is much faster than looking it up. The size is a power of two.
  */
-const RECENT_KEYS = 64
-const recentKeys: string[] = Array.from({ length: RECENT_KEYS }, () => '')
-const recentKeyAtoms: Atom[] = recentKeys.map((key) => atom(key))
+const RECENT_KEYS = 1024
+const recentKeys: string[] = new Array(RECENT_KEYS).fill('')
+const recentKeyAtoms: Atom[] = new Array(RECENT_KEYS).fill(atom(''))
 
-/** Returns the atom for an object key. `position` counts the keys in the current term. */
-export function keyAtom(key: string, position: number): Atom {
-  const slot = position & (RECENT_KEYS - 1)
+/** Returns the atom for the key at `index` of an object that is nested `depth` levels deep. */
+export function keyAtom(key: string, depth: number, index: number): Atom {
+  // The length separates most keys of different objects at the same depth.
+  const slot = (depth * 331 + index * 32 + key.length) & (RECENT_KEYS - 1)
   if (recentKeys[slot] !== key) {
     recentKeyAtoms[slot] = atom(key)
     recentKeys[slot] = key
@@ -63,8 +64,15 @@ export function distinct(values: Iterable<unknown>, types: TypeRegistry | undefi
 
 /** A `Set` can hold several equal objects, but a `MapSet` cannot. Such a set also lists all of its members. */
 export function distinctSetStruct(set: ReadonlySet<unknown>, types: TypeRegistry | undefined): Struct {
+  if (areSimpleKeys(set)) return setStruct(set)
   const members = distinct(set, types)
   return members.length === set.size ? setStruct(set) : { ...setStruct(members), members: [...set] }
+}
+
+/** Whether the keys of a `Map` or `Set` are all text or safe integers, which are distinct in Erlang too. */
+export function areSimpleKeys(keys: Iterable<unknown>): boolean {
+  for (const key of keys) if (typeof key === 'string' ? !key.isWellFormed() : !Number.isSafeInteger(key)) return false
+  return true
 }
 
 export function hasOnlyAtomKeys(map: ReadonlyMap<unknown, unknown>): boolean {

@@ -1,27 +1,33 @@
 import { isUtf8 } from 'node:buffer'
 
 /** Node.js `Buffer` methods that are missing from its type declarations. */
-interface SlicingBuffer {
-  latin1Slice(start: number, end: number): string
+interface NativeBuffer {
   utf8Slice(start: number, end: number): string
+  utf8Write(text: string, at: number, maxBytes: number): number
 }
 
-/**
- * Returns the text in `bytes[start, end)`, or undefined if it is not valid UTF-8. Most strings are short ASCII. For up
- * to twelve characters, decoding in JavaScript is faster than calling native code.
- */
+/** Up to this size, decoding ASCII in JavaScript is faster than calling native code. */
+const MAX_LOOP_BYTES = 12
+
+/** Up to this size, a binary is decoded before it is validated, because little work is wasted if it is not text. */
+const MAX_UNVALIDATED_BYTES = 256
+
+/** Returns the text in `bytes[start, end)`, or undefined if it is not valid UTF-8. */
 export function readUtf8(bytes: Buffer, start: number, end: number): string | undefined {
   const length = end - start
-  if (length <= 12) {
-    const text = shortAscii(bytes, start, length)
-    if (text !== undefined) return text
-  } else if (length < 64) {
-    let high = 0
-    for (let i = start; i < end; i++) high |= bytes[i] as number
-    if (high < 128) return (bytes as unknown as SlicingBuffer).latin1Slice(start, end)
-  }
-  if (!isUtf8(bytes.subarray(start, end))) return undefined
-  return (bytes as unknown as SlicingBuffer).utf8Slice(start, end)
+  const ascii = length <= MAX_LOOP_BYTES ? shortAscii(bytes, start, length) : undefined
+  if (ascii !== undefined) return ascii
+
+  const native = bytes as unknown as NativeBuffer
+  const text = length <= MAX_UNVALIDATED_BYTES ? native.utf8Slice(start, end) : undefined
+  // Invalid bytes are decoded as U+FFFD, but valid text can contain that character too.
+  if (text !== undefined && !text.includes('\uFFFD')) return text
+  return isUtf8(bytes.subarray(start, end)) ? (text ?? native.utf8Slice(start, end)) : undefined
+}
+
+/** Like `bytes.write(text, at)`, without its checks of the arguments. Returns the number of bytes. */
+export function writeUtf8(bytes: Buffer, text: string, at: number): number {
+  return (bytes as unknown as NativeBuffer).utf8Write(text, at, bytes.length - at)
 }
 
 const { fromCharCode } = String
