@@ -10,6 +10,7 @@ import { describeMachine, describeVersions } from './harness/machine.mjs'
 /** @type {Record<string, string>} */
 const COMMANDS = {
   calls: 'node calls/compare.mjs',
+  ratios: 'node calls/ratios.mjs',
   'typed-calls': 'node calls/typed-calls.mjs',
   streams: 'node calls/streams.mjs',
   'call-memory': 'node calls/call-memory.mjs',

@@ -17,7 +17,7 @@ import { count, microseconds, perSecond, preciseMicroseconds } from '../harness/
 import { nats } from '../participants/nats.mjs'
 import { erlang, tsunagi } from '../participants/nodes.mjs'
 import { join } from '../participants/participant.mjs'
-import { measureCalls, measureLatency, measureSends } from '../work/efficiency.mjs'
+import { measureCalls, measureLatency, measureRows, measureSends } from '../work/efficiency.mjs'
 import { runJoin } from '../work/mesh.mjs'
 
 const COMMAND_TIMEOUT_MS = 120_000
@@ -139,6 +139,7 @@ async function measureContender(stage, { name, open, only, broker }) {
       results.add('calls', name, await measureLatency(pair))
     }
     if (only !== 'calls') results.add('sends', name, await measureSends(pair, pids, ms))
+    if (only !== 'sends' && name !== 'erlang') results.add('rows', name, await measureRows(pair, pids, ms))
   } finally {
     await Promise.all([pair.sender.close(), pair.receiver.close()])
   }
@@ -183,6 +184,7 @@ function report() {
       ['CPU per call', 'calls', 'CPU ns', preciseMicroseconds],
       ['Calls', 'calls', 'per second', perSecond],
       ['Latency', 'calls', 'p50 ns', microseconds],
+      ['CPU per call, 100 rows', 'rows', 'CPU ns', preciseMicroseconds],
       ['CPU per message', 'sends', 'CPU ns', preciseMicroseconds],
       ['Messages', 'sends', 'per second', perSecond],
     ]),
@@ -206,6 +208,7 @@ function report() {
   })
   const chart = barChart([
     cpuPanel('CPU time per call, 64 callers (lower is better)', 'calls'),
+    cpuPanel('CPU time per call that returns 100 rows, 8 callers (lower is better)', 'rows'),
     cpuPanel('CPU time per one-way message (lower is better)', 'sends'),
   ])
 

@@ -3,6 +3,7 @@ import { once } from 'node:events'
 import { newWebSocketRpcSession, RpcTarget } from 'capnweb'
 import { WebSocket, WebSocketServer } from 'ws'
 import { callers } from '../harness/callers.mjs'
+import { lists } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 
 // Cap'n Web uses the global class, which Node.js 20 lacks.
@@ -12,6 +13,11 @@ class Bench extends RpcTarget {
   /** @param {object} map */
   echo(map) {
     return map
+  }
+
+  /** @param {string} name */
+  list(name) {
+    return lists[name]
   }
 }
 
@@ -28,5 +34,5 @@ await serveCommands({
   connect(port) {
     stub = newWebSocketRpcSession(`ws://127.0.0.1:${port}`)
   },
-  ...callers({ echo: async (map) => await stub.echo(map) }),
+  ...callers({ echo: async (map) => await stub.echo(map), list: async (name) => await stub.list(name) }),
 })

@@ -2,6 +2,7 @@
 import Fastify from 'fastify'
 import { Pool } from 'undici'
 import { callers } from '../harness/callers.mjs'
+import { lists, reviveDates } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 
 const headers = { 'content-type': 'application/json' }
@@ -11,6 +12,7 @@ let pool
 await serveCommands({
   async listen() {
     const app = Fastify().post('/echo', async ({ body }) => body)
+    for (const [name, rows] of Object.entries(lists)) app.get(`/${name}`, async () => rows)
     return { address: await app.listen({ host: '127.0.0.1', port: 0 }) }
   },
   connect(origin) {
@@ -20,6 +22,10 @@ await serveCommands({
     async echo(map) {
       const { body } = await pool.request({ path: '/echo', method: 'POST', headers, body: JSON.stringify(map) })
       return await body.json()
+    },
+    async list(name) {
+      const { body } = await pool.request({ path: `/${name}`, method: 'GET' })
+      return reviveDates(/** @type {any} */ (await body.json()))
     },
   }),
 })

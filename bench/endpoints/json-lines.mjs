@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import { callers } from '../harness/callers.mjs'
-import { reading } from '../harness/payloads.mjs'
+import { lists, reading, reviveDates } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
 
@@ -45,7 +45,7 @@ function flush() {
   batch = ''
 }
 
-/** @param {unknown} value */
+/** @param {unknown} value @returns {Promise<any>} */
 function call(value) {
   return new Promise((resolve, reject) => {
     pending.set(++lastId, { resolve, timer: setTimeout(reject, CALL_TIMEOUT_MS, 'timeout') })
@@ -56,7 +56,9 @@ function call(value) {
 await serveCommands({
   async listen() {
     const server = createServer({ noDelay: true }, (connected) =>
-      open(connected, (id, value) => (id === ONE_WAY ? tally.take(value.id) : send(id, value))),
+      open(connected, (id, value) =>
+        id === ONE_WAY ? tally.take(value.id) : send(id, typeof value === 'string' ? lists[value] : value),
+      ),
     )
     await once(server.listen(0, '127.0.0.1'), 'listening')
     return { address: /** @type {import('node:net').AddressInfo} */ (server.address()).port }
@@ -78,5 +80,5 @@ await serveCommands({
       if (!send(ONE_WAY, map)) await once(socket, 'drain')
     }
   },
-  ...callers({ echo: call }),
+  ...callers({ echo: call, list: (name) => call(name).then(reviveDates) }),
 })

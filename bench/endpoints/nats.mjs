@@ -1,7 +1,7 @@
 /** nats.js through a nats-server: JSON for terms, bytes as they are, the callback form of subscriptions. */
 import { connect } from '@nats-io/transport-node'
 import { callers } from '../harness/callers.mjs'
-import { noise, payloadOf, reading } from '../harness/payloads.mjs'
+import { lists, noise, payloadOf, reading, reviveDates } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
 
@@ -49,6 +49,9 @@ await serveCommands({
     nats.subscribe('bench.echo-map', {
       callback: (_error, message) => void message.respond(JSON.stringify(message.json())),
     })
+    nats.subscribe('bench.list', {
+      callback: (_error, message) => void message.respond(JSON.stringify(lists[message.string()])),
+    })
     await nats.flush()
     return { address: port }
   },
@@ -61,5 +64,6 @@ await serveCommands({
   ...callers({
     ping: () => nats.request('bench.echo', 'ping', { timeout: 10_000 }),
     echo: async (map) => (await nats.request('bench.echo-map', JSON.stringify(map), { timeout: 10_000 })).json(),
+    list: async (name) => reviveDates((await nats.request('bench.list', name, { timeout: 10_000 })).json()),
   }),
 })

@@ -1,6 +1,6 @@
 /** A Tsunagi node, from today's build or the released one. */
 import { callers } from '../harness/callers.mjs'
-import { noise, payloadOf, reading } from '../harness/payloads.mjs'
+import { lists, noise, payloadOf, reading } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
 
@@ -13,7 +13,7 @@ let node
 let peer = ''
 /** @type {{ name: string, node: string }} */
 let echo
-/** @type {{ echo(map: object): Promise<unknown> } | undefined} */
+/** @type {{ echo(map: object): Promise<unknown>, list(name: string): Promise<unknown> } | undefined} */
 let proxy
 /** Resolves when all monitors have fired. @type {Promise<unknown>} */
 let allFired
@@ -75,7 +75,10 @@ await serveCommands({
       { name: 'bench_sink' },
     )
     const [ping, pong] = [tsunagi.atom('ping'), tsunagi.atom('pong')]
-    await node.start({ handleCall: (request) => (request === ping ? pong : request) }, { name: 'bench_echo' })
+    await node.start(
+      { handleCall: (request) => (request === ping ? pong : typeof request === 'string' ? lists[request] : request) },
+      { name: 'bench_echo' },
+    )
     return { address: name }
   },
   async connect(name) {
@@ -84,11 +87,23 @@ await serveCommands({
     await node.connect(name)
   },
   expose() {
-    node.expose({ bench: { echo: (/** @type {object} */ map) => map } })
+    node.expose({
+      bench: { echo: (/** @type {object} */ map) => map, list: (/** @type {string} */ name) => lists[name] },
+    })
   },
   /** Makes the following echoes through the typed proxy instead of `node.call`. */
   proxy() {
     proxy = /** @type {typeof proxy} */ (/** @type {unknown} */ (node.proxy('bench')))
+  },
+  store: (peers) => node.store().ready({ nodes: Number(peers) }),
+  /** Concurrent writers store the five-key map. */
+  async puts(count, writers) {
+    const [store, map] = [node.store(), reading()]
+    let left = Number(count)
+    const write = async () => {
+      while (left > 0) await store.put(`key${left-- % 1000}`, map)
+    }
+    await Promise.all(Array.from({ length: Number(writers) }, write))
   },
   arm: (_payload, count) => tally.arm(Number(count)),
   collect: () => tally.collect(),
@@ -107,5 +122,6 @@ await serveCommands({
   ...callers({
     ping: () => node.call(echo, tsunagi.atom('ping')),
     echo: (map) => proxy?.echo(map) ?? node.call(echo, map),
+    list: (name) => proxy?.list(name) ?? node.call(echo, name),
   }),
 })

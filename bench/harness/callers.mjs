@@ -1,6 +1,6 @@
 import { deepEqual } from 'node:assert/strict'
 import { createHistogram } from 'node:perf_hooks'
-import { reading } from './payloads.mjs'
+import { lists, reading } from './payloads.mjs'
 
 /**
  * The calling side of a Node.js endpoint: the same two loops for every participant.
@@ -8,10 +8,19 @@ import { reading } from './payloads.mjs'
  * @param {object} roundTrips
  * @param {() => Promise<unknown>} [roundTrips.ping] a minimal round trip
  * @param {(map: object) => Promise<any>} [roundTrips.echo] a round trip that returns the five-key map
+ * @param {(name: string) => Promise<any>} [roundTrips.list] a round trip that returns one of the `lists`
  */
-export function callers({ ping, echo }) {
-  /** @param {string | undefined} payload `map` selects `echo` */
-  async function choose(payload) {
+export function callers({ ping, echo, list }) {
+  const checked = new Set()
+
+  /** @param {string} [payload] `map` selects `echo`, and the name of a list selects `list` */
+  async function choose(payload = '') {
+    if (payload in lists && list !== undefined) {
+      // The check is too slow to repeat in each measured round.
+      if (!checked.has(payload)) deepEqual(await list(payload), lists[payload])
+      checked.add(payload)
+      return () => list(payload)
+    }
     if (payload !== 'map' && ping !== undefined) return ping
     if (payload !== 'map' || echo === undefined) throw new Error(`has no call with the payload "${payload}"`)
     const map = reading()

@@ -46,3 +46,39 @@ export function noise(length) {
 export function reading(id = 12_345) {
   return { id, name: 'sensor-17', temperature: 21.5, unit: 'celsius', ok: true }
 }
+
+/** @typedef {{ createdAt?: Date | string | number, updatedAt?: Date | string | number }} Row */
+
+/** 100 database rows of eight columns. Parsing makes the strings flat, as they are when they come from a database. */
+const UNDATED_ROWS = JSON.stringify(
+  Array.from({ length: 100 }, (_, i) => ({
+    id: 100_000 + i,
+    uuid: `3f2b8c1e-7a4d-4e9b-b6c5-${100_000_000_000 + i * 7919}`,
+    name: `${i % 10 === 0 ? 'Zoë Müller' : 'Ada Lovelace'} ${i}`,
+    email: `customer${i}@example.com`,
+    status: ['paid', 'shipped', 'refunded'][i % 3],
+    total: (1999 + i * 137) / 100,
+    isGift: i % 7 === 0,
+    note: i % 2 === 0 ? null : `Please leave parcel ${i} with the neighbors on the second floor if nobody is at home.`,
+  })),
+)
+
+/** The results of the `list` calls: those rows with two dates each, and without. @type {Record<string, Row[]>} */
+export const lists = {
+  rows: JSON.parse(UNDATED_ROWS).map((/** @type {Row} */ row, /** @type {number} */ i) =>
+    Object.assign(row, {
+      createdAt: new Date(1_750_000_000_000 + i * 86_461_007),
+      updatedAt: new Date(1_760_000_000_000 + i * 3_601_013),
+    }),
+  ),
+  undated: JSON.parse(UNDATED_ROWS),
+}
+
+/** Restores the dates that a format lacks, in the cheapest way: by name, without a reviver. @param {Row[]} rows */
+export function reviveDates(rows) {
+  for (const row of rows) {
+    if (row.createdAt !== undefined) row.createdAt = new Date(row.createdAt)
+    if (row.updatedAt !== undefined) row.updatedAt = new Date(row.updatedAt)
+  }
+  return rows
+}

@@ -6,11 +6,13 @@ if (process.env.BENCH_HEAP !== undefined) {
 }
 
 /**
- * The child's side of `Endpoint`: runs commands sequentially, and replies to each with one line.
+ * The child's side of `Endpoint`: runs commands sequentially, and replies to each with one line. Every endpoint also has the
+ * command `cpu`.
  *
  * @param {Record<string, (...words: string[]) => unknown>} commands each returns, or resolves to, the reply
  */
 export async function serveCommands(commands) {
+  commands.cpu ??= () => process.cpuUsage()
   for await (const line of createInterface({ input: process.stdin })) {
     const [name = '', ...words] = line.split(' ')
     const command = commands[name]

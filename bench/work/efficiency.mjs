@@ -2,7 +2,8 @@ import { place } from '../harness/placement.mjs'
 import { processorMs } from './cost.mjs'
 import { flood } from './send.mjs'
 
-const CALLERS = 64
+export const CALLERS = 64
+export const ROW_CALLERS = 8
 /** The first, unmeasured burst. */
 const FIRST_OPERATIONS = 20 * CALLERS
 /** Enough for the JIT to finish with every participant. Counted in CPU time, in case the machine is busy. */
@@ -16,6 +17,11 @@ const WARM_UP_CPU_MS = 3_000
 /** Echoes the five-key map from 64 concurrent callers. @param {Pair} pair @param {number[]} pids @param {number} ms */
 export function measureCalls({ sender }, pids, ms) {
   return measure(pids, ms, async (count) => (count * 1000) / (await sender.ask('crowd', count, CALLERS, 'map')).ms)
+}
+
+/** Fetches 100 rows from 8 concurrent callers. @param {Pair} pair @param {number[]} pids @param {number} ms */
+export function measureRows({ sender }, pids, ms) {
+  return measure(pids, ms, async (count) => (count * 1000) / (await sender.ask('crowd', count, ROW_CALLERS, 'rows')).ms)
 }
 
 /** Sends the five-key map one way. @param {Pair} pair @param {number[]} pids @param {number} ms */

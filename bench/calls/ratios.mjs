@@ -1,0 +1,142 @@
+/**
+ * The CPU time of calls, messages and writes, relative to JSON lines and to the last release. Needs `npm run build` and
+ * `scripts/released-setup.sh` in the root first.
+ *
+ *     node bench/calls/ratios.mjs [--starts 3] [--rounds 21] [--only call,send,put,rows,undated]
+ *
+ * Each side has two processes, whose CPU time is summed. The sides take turns in short rounds, and a ratio is the median
+ * of the rounds' ratios. V8 optimizes each process differently, so all are restarted `--starts` times. The last release
+ * runs twice, and the ratio of those two shows the noise. To profile, set `NODE_OPTIONS=--cpu-prof`, and select a single
+ * workload and `--sides today`.
+ */
+import { parseArgs } from 'node:util'
+import { Stage } from '../harness/stage.mjs'
+import { median } from '../harness/statistics.mjs'
+import { tsunagi, tsunagiReleased } from '../participants/nodes.mjs'
+import { join } from '../participants/participant.mjs'
+import { CALLERS, ROW_CALLERS } from '../work/efficiency.mjs'
+import { flood } from '../work/send.mjs'
+
+const COMMAND_TIMEOUT_MS = 120_000
+const WARM_UP_ROUNDS = 15
+
+/**
+ * @typedef {import('../participants/participant.mjs').Pair} Pair
+ * @typedef {object} Workload
+ * @property {string} title
+ * @property {number} count operations per round, which takes 50 to 200 ms
+ * @property {(pair: Pair, count: number) => Promise<unknown>} run
+ */
+
+/** @type {Record<string, Workload>} */
+const workloads = {
+  call: {
+    title: 'Typed call that echoes a five-key map',
+    count: 64 * CALLERS,
+    run: ({ sender }, count) => sender.ask('crowd', count, CALLERS, 'map'),
+  },
+  send: { title: '`send` of that map', count: 20_000, run: (pair, count) => flood(pair, 'map', count) },
+  put: {
+    title: '`put` of that map, on two nodes',
+    count: 2_000,
+    run: ({ sender }, count) => sender.ask('puts', count, CALLERS),
+  },
+  rows: {
+    title: 'Typed call that returns 100 rows with two dates each',
+    count: 8 * ROW_CALLERS,
+    run: ({ sender }, count) => sender.ask('crowd', count, ROW_CALLERS, 'rows'),
+  },
+  undated: {
+    title: 'The same rows without dates',
+    count: 16 * ROW_CALLERS,
+    run: ({ sender }, count) => sender.ask('crowd', count, ROW_CALLERS, 'undated'),
+  },
+}
+
+const { values: options } = parseArgs({
+  options: {
+    starts: { type: 'string', default: '3' },
+    rounds: { type: 'string', default: '21' },
+    only: { type: 'string', default: Object.keys(workloads).join(',') },
+    sides: { type: 'string', default: 'today,json,released,control' },
+  },
+})
+const selected = Object.entries(workloads).filter(([name]) => options.only.split(',').includes(name))
+
+/** @param {Stage} stage @param {string} side @returns {Promise<Pair>} */
+async function open(stage, side) {
+  if (side === 'json') return join({ sender: stage.node('json-lines'), receiver: stage.node('json-lines') })
+  const pair = await (side === 'today' ? tsunagi : tsunagiReleased).open(stage)
+  await pair.receiver.ask('expose')
+  await pair.sender.ask('proxy')
+  // The receiver opens the store first, so the writes come from a follower.
+  await pair.receiver.ask('store', 0)
+  await pair.sender.ask('store', 1)
+  return pair
+}
+
+/** @param {Pair} pair */
+async function cpuMicroseconds({ sender, receiver }) {
+  const [a, b] = await Promise.all([sender.ask('cpu'), receiver.ask('cpu')])
+  return a.user + a.system + b.user + b.system
+}
+
+/** Returns the rounds, each with every side's CPU time per operation. @param {[string, Pair][]} sides @param {Workload} workload */
+async function takeTurns(sides, { count, run }) {
+  const rounds = []
+  for (let i = -WARM_UP_ROUNDS; i < Number(options.rounds); i++) {
+    /** @type {Record<string, number>} */
+    const round = {}
+    for (const [side, pair] of i % 2 === 0 ? sides : sides.toReversed()) {
+      const before = await cpuMicroseconds(pair)
+      await run(pair, count)
+      round[side] = ((await cpuMicroseconds(pair)) - before) / count
+    }
+    if (i >= 0) rounds.push(round)
+  }
+  return rounds
+}
+
+/** The rounds of each workload, by start. @type {Record<string, Record<string, number>[][]>} */
+const results = Object.fromEntries(selected.map(([name]) => [name, []]))
+
+async function measure() {
+  const stage = new Stage(COMMAND_TIMEOUT_MS)
+  stage.filledHeaps = true
+  try {
+    /** @type {[string, Pair][]} */
+    const sides = []
+    for (const side of options.sides.split(',')) sides.push([side, await open(stage, side)])
+    for (const [name, workload] of selected) {
+      const able = sides.filter(([side]) => name !== 'put' || side !== 'json')
+      results[name]?.push(await takeTurns(able, workload))
+    }
+  } finally {
+    await stage.close()
+  }
+}
+
+/** The median of all rounds, and the range of the starts' medians. @param {Record<string, number>[][]} starts @param {string} side @param {string} base */
+function formatRatio(starts, side, base) {
+  const ratios = starts.map((rounds) => rounds.map((round) => Number(round[side]) / Number(round[base])))
+  const overall = median(ratios.flat())
+  if (Number.isNaN(overall)) return ''
+  const medians = ratios.map(median)
+  return `${overall.toFixed(2)}× (${Math.min(...medians).toFixed(2)}–${Math.max(...medians).toFixed(2)})`
+}
+
+for (let start = 0; start < Number(options.starts); start++) await measure()
+
+console.log(`| Node.js ${process.versions.node} | CPU | Relative to JSON lines | To the last release | Noise |`)
+console.log('|---|--:|--:|--:|--:|')
+for (const [name, { title }] of selected) {
+  const starts = results[name] ?? []
+  const cells = [
+    title,
+    `${median(starts.flat().map(({ today }) => Number(today))).toFixed(1)} µs`,
+    formatRatio(starts, 'today', 'json'),
+    formatRatio(starts, 'today', 'released'),
+    formatRatio(starts, 'control', 'released'),
+  ]
+  console.log(`| ${cells.join(' | ')} |`)
+}
