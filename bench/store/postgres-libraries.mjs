@@ -80,8 +80,8 @@ async function compare() {
     if (!values.only.split(',').includes(group)) continue
 
     const teams = []
-    for (const participant of participants) {
-      const database = `${group}_${teams.length}`
+    for (const [i, participant] of participants.entries()) {
+      const database = `${group}_${i}`
       await admin.query(`create database ${database}`)
       const url = new URL(database, server.url).href
       const setup = { participant, url, epmdPort: await freePort(), reportPort: await freePort() }
@@ -109,38 +109,45 @@ async function compare() {
  * @param {Child[][]} teams @param {string} operation @param {number} callers @param {number} serverPid
  */
 async function interleave(teams, operation, callers, serverPid) {
-  const counts = []
+  const runs = []
   for (const team of teams) {
     for (const child of team) await child('setCallers', callers)
     await measure(team, operation, Number(values['warm-up']), serverPid)
     const { perSecond } = await measure(team, operation, Number(values['warm-up']) / 3, serverPid)
-    counts.push(Math.ceil(perSecond * Number(values.seconds)))
+    runs.push({ team, count: Math.ceil(perSecond * Number(values.seconds)), samples: /** @type {Sample[]} */ ([]) })
   }
 
-  const samples = teams.map(() => /** @type {Sample[]} */ ([]))
   for (let round = 0; round < Number(values.rounds); round++) {
-    for (const [i, team] of teams.entries()) samples[i].push(await measure(team, operation, counts[i], serverPid))
+    for (const { team, count, samples } of runs) samples.push(await measure(team, operation, count, serverPid))
   }
-  return samples
+  return runs.map(({ samples }) => samples)
 }
 
 /** @param {Child[]} team @param {string} operation @param {number} count @param {number} serverPid @returns {Promise<Sample>} */
 async function measure(team, operation, count, serverPid) {
   const sum = async (/** @type {string} */ command) =>
     (await Promise.all(team.map((child) => child(command)))).reduce((a, b) => a + b)
-  const readCounters = async () => [await sum('cpuUs'), serverCpuUs(serverPid), await sum('queries')]
+  const readCounters = async () => ({
+    nodeUs: await sum('cpuUs'),
+    serverUs: serverCpuUs(serverPid),
+    queries: await sum('queries'),
+  })
 
   const before = await readCounters()
   const startedAt = performance.now()
   await team.at(-1)?.(operation, count)
   const elapsedMs = performance.now() - startedAt
-  const [nodeUs, serverUs, queries] = (await readCounters()).map((after, i) => (after - before[i]) / count)
+  const after = await readCounters()
+
+  const nodeUs = (after.nodeUs - before.nodeUs) / count
+  const serverUs = (after.serverUs - before.serverUs) / count
+  const queries = (after.queries - before.queries) / count
   return { nodeUs, serverUs, totalUs: nodeUs + serverUs, queries, perSecond: (count / elapsedMs) * 1000 }
 }
 
 /** Includes the server's processes that have exited, such as autovacuum workers. @param {number} pid */
 function serverCpuUs(pid) {
-  const [userTicks, systemTicks] = readFileSync(`/proc/${pid}/stat`, 'utf8').split(') ')[1].split(' ').slice(13)
+  const [userTicks, systemTicks] = readFileSync(`/proc/${pid}/stat`, 'utf8').split(' ').slice(15)
   return processTreeCpuUs(pid) + (Number(userTicks) + Number(systemTicks)) * 10_000
 }
 
@@ -149,7 +156,7 @@ function report(operation, callers, participants, samples) {
   for (const [i, rounds] of samples.entries()) {
     const figure = (/** @type {keyof Sample} */ field) => median(rounds.map((sample) => sample[field]))
     const times = [figure('nodeUs'), figure('serverUs'), figure('totalUs')].map((us) => `${us.toFixed(0)} µs`)
-    const ratios = rounds.map(({ totalUs }, round) => samples[0][round].totalUs / totalUs)
+    const ratios = rounds.map(({ totalUs }, round) => Number(samples[0]?.[round]?.totalUs) / totalUs)
     const range = `${Math.min(...ratios).toFixed(2)}–${Math.max(...ratios).toFixed(2)}`
     const ratio = i === 0 ? '' : `${median(ratios).toFixed(2)}× (${range})`
     const figures = [figure('queries').toFixed(2), ...times, figure('perSecond').toFixed(0), ratio]
@@ -160,9 +167,8 @@ function report(operation, callers, participants, samples) {
 /** @param {Setup} setup */
 async function runChild(setup) {
   const queries = countQueries(Number(new URL(setup.url).port))
-  /** @type {Record<string, (setup: Setup) => Promise<Role>>} */
-  const starters = { worker: startWorker, producer: startProducer, web: startWeb }
-  const { operations = {}, setConcurrency } = await starters[setup.role](setup)
+  const start = { worker: startWorker, producer: startProducer }[setup.role] ?? startWeb
+  const { operations = {}, setConcurrency } = await start(setup)
 
   let callers = 1
   const runs = Object.entries(operations).map(([name, operation]) => [
@@ -296,11 +302,17 @@ async function startWeb(setup) {
   }
 
   // Tsunagi's methods also return a promise, which `promisify` would warn about.
-  const set = promisify((id, data, done) => void store.set(id, data, done))
-  const get = promisify((id, done) => void store.get(id, done))
+  /** @type {typeof store.set} */
+  const setWithCallback = (...args) => void store.set(...args)
+  /** @type {typeof store.get} */
+  const getWithCallback = (...args) => void store.get(...args)
+  const [set, get] = [promisify(setWithCallback), promisify(getWithCallback)]
   const idOf = (/** @type {number} */ index) => String(index % SESSIONS).padStart(32, '0')
   const cookie = Object.assign(new session.Cookie(), { maxAge: 86_400_000 })
-  const write = (/** @type {number} */ index) => set(idOf(index), { cookie, index, text: TEXT })
+  const write = (/** @type {number} */ index) => {
+    const data = { cookie, index, text: TEXT }
+    return set(idOf(index), data)
+  }
   const read = async (/** @type {number} */ index) => {
     if (!(await get(idOf(index)))) throw new Error(`${setup.participant} has lost a session`)
   }
