@@ -183,7 +183,7 @@ export class CustomConnections implements TopologyConnections {
   readonly #timeout: () => number
   readonly #reports: TopologyReports
   readonly #closed = new AbortController()
-  /** Nodes that are waiting to be connected, in order. */
+  /** Nodes that are waiting to be connected, in order. It is empty unless `#inFlight` is full. */
   readonly #queue = new Map<string, FoundNode>()
   readonly #inFlight = new Set<string>()
   readonly #errors = new Map<string, unknown>()
@@ -214,7 +214,7 @@ export class CustomConnections implements TopologyConnections {
   }
 
   async settled(signal: AbortSignal): Promise<void> {
-    if (!this.#idle) await untilCalled((settle) => (this.#settle = settle), signal)
+    if (this.#inFlight.size > 0) await untilCalled((settle) => (this.#settle = settle), signal)
   }
 
   async states(names: Iterable<string>, signal: AbortSignal): Promise<ConnectionStates> {
@@ -244,10 +244,6 @@ export class CustomConnections implements TopologyConnections {
     this.#settle?.()
   }
 
-  get #idle(): boolean {
-    return this.#queue.size === 0 && this.#inFlight.size === 0
-  }
-
   async #members(signal: AbortSignal): Promise<ReadonlySet<string>> {
     const list = (limit: AbortSignal): unknown => this.#functions.list({ signal: limit })
     const names = await this.#call(signal, list, 'list')
@@ -263,7 +259,7 @@ export class CustomConnections implements TopologyConnections {
       this.#inFlight.add(name)
       void this.#connect(node)
     }
-    if (this.#idle) this.#settle?.()
+    if (this.#inFlight.size === 0) this.#settle?.()
   }
 
   /** Never rejects. */
