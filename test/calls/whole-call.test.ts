@@ -6,7 +6,7 @@ import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
-import { type CallInfo, currentCall, guardCall, type Interceptor } from '../../src/index.ts'
+import { type CallInfo, currentCall, guardCall, type Interceptor, type ProxyCall } from '../../src/index.ts'
 import { FakeClock } from '../../src/testing/index.ts'
 import { clusterOf, knowsProviders, roundTrip, toArray } from './support.ts'
 
@@ -285,6 +285,32 @@ it('a canceled generator can read a stream to clean up, but cannot keep one open
 
   await (await node.proxy<{ follow: typeof follow }>('hop').follow()).return?.()
   expect(await outcome.promise).toEqual([[1], 'ERR_CLOSED'])
+})
+
+it('a canceled method that is still running keeps a stream that has its own signal', async () => {
+  const clock = new FakeClock()
+  const [node] = (await clusterOf(1, { clock })).nodes
+  const [controller, outcome, source] = [
+    new AbortController(),
+    deferred<unknown>(),
+    new PassThrough({ objectMode: true }),
+  ]
+  const intercept: Interceptor<ProxyCall> = (call, next) => {
+    call.signal = new AbortController().signal
+    return next()
+  }
+  async function drain(): Promise<void> {
+    controller.abort()
+    if (!currentCall().signal.aborted) await once(currentCall().signal, 'abort')
+    const rows = await node.proxy<{ follow(): Rows }>('feed', { intercept }).follow()
+    clock.advance(3000)
+    source.end(1)
+    outcome.resolve(await toArray(rows).catch(({ code }) => code))
+  }
+  node.expose({ feed: { follow: () => source }, hop: { drain } }, { context: true })
+
+  await expect(node.proxy<{ drain(): void }>('hop', { signal: controller.signal }).drain()).rejects.toThrow('abort')
+  expect(await outcome.promise).toEqual([1])
 })
 
 it('cleanup waits until a canceled Node.js stream has closed', async () => {

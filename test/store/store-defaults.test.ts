@@ -10,6 +10,7 @@ import { readStoreUrl } from '../../src/start/tsunagi-store-url.ts'
 import { mesh } from '../../src/store/index.ts'
 import { storeFolderName } from '../../src/store/store-defaults.ts'
 import { openQueue } from '../adapters/bullmq/queue-nodes.ts'
+import { clusterOf } from '../calls/support.ts'
 import { Folder } from '../config/folder.ts'
 import { Cluster } from '../support/cluster.ts'
 import { freePort } from '../support/otp.ts'
@@ -122,4 +123,10 @@ it('gives each store a folder name that is valid and distinct on every file syst
   const folders = ['a', 'A', '%41', '.', '..', 'a/b', 'a\\b', 'nul', '😀', `${long}1`, `${long}2`].map(storeFolderName)
   expect(new Set(folders.map((name) => name.toLowerCase())).size).toBe(folders.length)
   for (const name of folders) expect(name).toMatch(/^(?!nul$)[a-z0-9%~_-]{1,200}$/)
+})
+
+it('limits the name of a store to 200 characters', async () => {
+  const [node] = (await clusterOf(1)).nodes
+  expect(node.store({ name: 'x'.repeat(200) }).name).toHaveLength(200)
+  expect(() => node.store({ name: 'x'.repeat(201) })).toThrow('at most 200 characters')
 })

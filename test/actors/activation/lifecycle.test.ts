@@ -429,3 +429,35 @@ describe("an actor's lifecycle", () => {
     expect(await storedBytes()).toBeLessThan(1000)
   })
 })
+
+it('restores a state that is no longer an object, as its initial value was', async () => {
+  class Session extends Actor {
+    override state: object | string = {}
+    end(): void {
+      this.state = 'ended'
+    }
+    read(): unknown {
+      return this.state
+    }
+  }
+  const { caller } = await startHosts({ Session })
+  await caller.actor<Session>('Session', 'a').end()
+  await caller.stopActor('Session', 'a')
+
+  expect(await caller.actor<Session>('Session', 'a').read()).toBe('ended')
+})
+
+it('keeps the actors of other classes running when a class is replaced', async () => {
+  class Visits extends Actor {
+    #count = 0
+    add(): number {
+      return ++this.#count
+    }
+  }
+  const { caller, host } = await startHosts({ Kept: Visits, Replaced: Visits })
+  const visit = () => Promise.all(['Kept', 'Replaced'].map((name) => caller.actor<Visits>(name, 'a').add()))
+  await visit()
+
+  await host.hostActors({ Replaced: class extends Visits {} }, { replace: true })
+  expect(await visit()).toEqual([2, 1])
+})

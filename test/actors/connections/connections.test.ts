@@ -257,6 +257,7 @@ describe('a connection', () => {
     await eventually(() => [first.closeCode, second.closeCode]).toEqual([1008, 1011])
     expect(logged.join()).toMatch(/its id is not.*does not extend ConnectedActor/)
     expect(() => caller.connectActor('Chat', 'a', {} as never)).toThrow('a WebSocket')
+    expect(() => caller.connectActor('Chat', 'a', { bufferedAmount: 0 } as never)).toThrow('a WebSocket')
   })
 
   it('has hooks that peers cannot call, while other actors keep methods with those names', async () => {

@@ -18,3 +18,9 @@ it('holds an actor back until the marker of its merged storage is gone', async (
   findNoMarker()
   expect(await released).toBe('released')
 })
+
+it('ignores the deletion of a marker', () => {
+  const host = { environment: {} as HostEnvironment, problems: { failed: vi.fn() }, evict: vi.fn(), holdBack: vi.fn() }
+  new StorageMoves(host, AbortSignal.abort()).changed('B', undefined)
+  expect(host.holdBack).not.toHaveBeenCalled()
+})

@@ -211,3 +211,8 @@ describe('on a server', { tags: ['long'] }, () => {
     )
   }
 })
+
+it('rejects a storage key that is not a string, or that would sort after every range', async () => {
+  const { shelf } = await start()
+  for (const key of [1 as never, 'a\u{10ffff}']) await expect(shelf.get(key)).rejects.toThrow('a well-formed string')
+})

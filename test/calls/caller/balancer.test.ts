@@ -1,8 +1,10 @@
+import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it, vi } from 'vitest'
 import { type Deferred, deferred } from '../../../src/base/wait.ts'
 import type { Remote } from '../../../src/calls/types.ts'
 import { atom } from '../../../src/erlang/term/index.ts'
 import type { TsunagiNode } from '../../../src/start/tsunagi-node.ts'
+import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { failure } from '../../erlang/kernel/rpc/failure.ts'
 import { clusterOf, knowsProviders, roundTrip } from '../support.ts'
 
@@ -303,4 +305,25 @@ describe('a selector', () => {
       )
     },
   )
+})
+
+it('makes no third attempt of an idempotent call while the second one runs on a healthy provider', async () => {
+  const clock = new FakeClock()
+  const cluster = await clusterOf(4, { clock })
+  const [caller, ...providers] = cluster.nodes
+  const workers = providers.map(exposeWorker)
+  await knowsProviders(caller)
+  const attempts = () => workers.flatMap(({ held }) => held)
+
+  const call = caller.proxy<Worker>('worker', { timeout: 600_000, idempotent: ['hold'] }).hold()
+  await eventually(() => expect(attempts()).toHaveLength(1))
+  cluster.pause(providers[workers.findIndex(({ held }) => held.length > 0)] as TsunagiNode)
+  for (let ms = 0; ms < 10_000; ms += 50) {
+    clock.advance(50)
+    await setImmediate()
+  }
+
+  expect(attempts()).toHaveLength(2)
+  for (const attempt of attempts()) attempt.resolve()
+  await call
 })

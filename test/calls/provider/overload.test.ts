@@ -1,6 +1,9 @@
 import { describe, expect, it, vi } from 'vitest'
 import { type Clock, systemClock } from '../../../src/base/clock.ts'
+import { TimeSlice } from '../../../src/base/time-slice.ts'
 import { deferred } from '../../../src/base/wait.ts'
+import { CallerState } from '../../../src/calls/provider/caller-state.ts'
+import type { IncomingCall } from '../../../src/calls/provider/incoming.ts'
 import { Actor, type ConcurrencyOptions, currentCall, RpcError, silentLogger, withOptions } from '../../../src/index.ts'
 import { EVENTUALLY, range, startHosts } from '../../actors/hosts.ts'
 import { failure } from '../../erlang/kernel/rpc/failure.ts'
@@ -49,6 +52,35 @@ async function setup(options: ConcurrencyOptions = {}) {
 }
 
 describe('a provider with a concurrency limit', () => {
+  it('does not pass on a queued call that starts while it is passing on an earlier one', async () => {
+    using _ = vi.spyOn(TimeSlice.prototype, 'take').mockReturnValue(true)
+    const { provider, remote, worker } = await setup({ concurrency: 1 })
+    const results = Promise.allSettled(range(3).map((id) => remote.work(id)))
+    const { calls } = provider.serviceHost
+    await expect.poll(() => calls.served.list(), EVENTUALLY).toHaveLength(3)
+    const [running, first, second] = range(3).map((id) => calls.served.list().find(({ args }) => args[0] === id)) as [
+      IncomingCall,
+      IncomingCall,
+      IncomingCall,
+    ]
+    first.canMove = second.canMove = () => true
+    // The first refusal frees the slot, as a listener that cancels a local call can.
+    const refused: IncomingCall[] = []
+    for (const call of [first, second]) {
+      const refuse = call.refuse.bind(call)
+      call.refuse = (reason) => {
+        refused.push(call)
+        refuse(reason)
+        running.fail(new Error('stopped'))
+      }
+    }
+
+    calls.moveQueued()
+    worker.gate.resolve()
+    await results
+    expect(refused).toHaveLength(1)
+  })
+
   it('rejects calls while the arguments of waiting calls exceed mailboxBytes', async () => {
     const cluster = await clusterOf(0, { logger: silentLogger, limits: { mailboxBytes: 150_000 } })
     const [caller, provider] = [await cluster.add(), await cluster.add()]
@@ -252,6 +284,25 @@ describe('an actor', () => {
 })
 
 describe('a burst that exceeds the limit of the connection', () => {
+  it('does not add the refusals of calls over spawnedPerPeer to the waiting replies', async () => {
+    const [caller, provider] = (await clusterOf(2, { limits: { spawnedPerPeer: 1 } })).nodes
+    provider.expose({ files: { read: () => 'read' } })
+    await knowsProviders(caller)
+    const writable = deferred()
+    using congested = vi.spyOn(CallerState.prototype, 'isCongested', 'get').mockReturnValue(true)
+    using wait = vi.spyOn(provider.serviceHost.calls.transport, 'whenWritable').mockReturnValue(writable.promise)
+
+    const files = caller.proxy<{ read(): string }>('files', { timeout: 10_000 })
+    const waiting = files.read()
+    try {
+      expect((await failure(files.read())).code).toBe('ERR_RPC_REFUSED')
+    } finally {
+      for (const spy of [congested, wait]) spy.mockRestore()
+      writable.resolve()
+    }
+    expect(await waiting).toBe('read')
+  })
+
   it.each(['now', 'later', 'stream'] as const)('arrives as it was returned (%s)', async (method) => {
     const [caller, provider] = (await clusterOf(2, { limits: { linkHighWater: 10_000, linkMax: 200_000 } })).nodes
     const reused = { id: 0, bytes: new Uint8Array(50_000) }

@@ -292,6 +292,7 @@ describeTools('kubernetes', ['openssl'], () => {
 
   it.each([
     ['500', (api: KubeApi) => (api.instead = (response) => response.writeHead(500).end('oh no')), 'answered 500'],
+    ['an empty message', (api: KubeApi) => (api.instead = (response) => refuse(response, 500, '')), /Server Error$/],
     ['no JSON', (api: KubeApi) => (api.instead = (response) => response.end('<html>')), 'invalid JSON'],
     ['no list', (api: KubeApi) => (api.instead = (response) => response.end('{"items":{}}')), 'did not return a list'],
     ['null', (api: KubeApi) => (api.instead = (response) => response.end('null')), 'did not return a list'],

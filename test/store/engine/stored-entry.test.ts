@@ -1,5 +1,6 @@
 import { describe, expect, it } from 'vitest'
 import { heapLimitBytes } from '../../../src/base/heap.ts'
+import { tuple } from '../../../src/erlang/term/index.ts'
 import { encodeValue, FrozenValues, StoredEntry } from '../../../src/store/engine/stored-entry.ts'
 import { Version } from '../../../src/store/engine/version.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
@@ -13,6 +14,20 @@ describe('a stored entry', () => {
     const entry = new StoredEntry(new FrozenValues({}), 'k', version, bytes, undefined, undefined)
     expect(Buffer.compare(entry.bytes, bytes)).toBe(0)
     expect(entry.size).toBe(length + 1)
+  })
+
+  it('shares one deeply frozen copy of a value that contains a tuple', () => {
+    const entry = new StoredEntry(
+      new FrozenValues({}),
+      'k',
+      version,
+      encodeValue([tuple({})], {}),
+      undefined,
+      undefined,
+    )
+    const [pair] = entry.value as [[object]]
+    expect([pair, pair[0]].map(Object.isFrozen)).toEqual([true, true])
+    expect(entry.value).toBe(entry.value)
   })
 
   it('drops its decoded value if it is not read for a while', () => {

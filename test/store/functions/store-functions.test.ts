@@ -1,7 +1,9 @@
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { FUNCTION_PREFIX } from '../../../src/store/engine/function-keys.ts'
 import { definitionTerm } from '../../../src/store/functions/definition.ts'
+import { storeInternals } from '../../../src/store/store.ts'
+import { clusterOf } from '../../calls/support.ts'
 import { Cluster, errorOf, type Member } from './support.ts'
 
 const everyone = { from: ['a@host', 'b@host'] }
@@ -170,4 +172,14 @@ it('defining the current version again writes nothing that could conflict in a m
   await using _ = cluster
   for (const { functions } of [a, b, a]) await functions.define('f', { source: '() => 1', version: 1 })
   expect(cluster.log).toHaveLength(1)
+})
+
+it('defines a function on its first call without catching up, unless the store is on a server', async () => {
+  const [node] = (await clusterOf(1)).nodes
+  const store = node.store({ functions: { from: [node.name] } })
+  await store.ready()
+  using catchUp = vi.spyOn(storeInternals(store).core.engine, 'catchUp')
+
+  expect(await store.functions.call('sum', [1, 2], () => '(a, b) => a + b')).toBe(3)
+  expect(catchUp).not.toHaveBeenCalled()
 })

@@ -32,6 +32,7 @@ function scene(handle: (processor: CallProcessor, request: Term) => unknown, sto
   return {
     answers,
     host,
+    later,
     stored,
     writes,
     call: (number: number, request: Term = '', slot = 0) => processor.receive('client', [{ slot, number, request }]),
@@ -55,6 +56,16 @@ const count = (processor: CallProcessor): number => {
 }
 
 describe('the call processor', () => {
+  it('has one write in flight at a time, however many changes asked for it', () => {
+    const { call, later, turn, writes } = scene(count)
+    call(1)
+    call(2)
+    later.shift()?.()
+    call(3)
+    turn()
+    expect(writes).toHaveLength(1)
+  })
+
   it('stores a replay token for a large reply, from which the next instance rebuilds the reply', () => {
     const first = scene((processor) => noted(`long ${count(processor)}`, 'short'))
     first.call(1)

@@ -4,6 +4,7 @@ import { atom, tuple } from '../../../src/index.ts'
 import { IMPORT_MARKER_KEY } from '../../../src/store/backup/backup-entry.ts'
 import type { StoreWatch } from '../../../src/store/index.ts'
 import { storeInternals } from '../../../src/store/store.ts'
+import { clusterOf } from '../../calls/support.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { describeEveryEngine } from '../every-engine.ts'
 import { DELETIONS, expectInvalidation, openStores } from '../stores.ts'
@@ -254,4 +255,11 @@ it("a miss does not get the deleted value from a refresh that found another node
   const read = store.get('k', () => 'new')
   reply.resolve({ kind: 'held' })
   expect(await read).toBe('new')
+})
+
+it('explains that keys are filtered by a prefix, not by a pattern', async () => {
+  const store = (await clusterOf(1)).nodes[0].store()
+  for (const pattern of ['cache:*', /^cache:/]) {
+    expect(() => [...store.keys(pattern as never)]).toThrow('are not supported: pass a prefix')
+  }
 })

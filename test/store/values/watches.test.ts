@@ -3,6 +3,7 @@ import { silentLogger } from '../../../src/base/logger.ts'
 import { mesh } from '../../../src/engines/mesh/embedded-engine.ts'
 import { atom, isTuple, tuple } from '../../../src/erlang/term/index.ts'
 import { startNode } from '../../../src/start/tsunagi.ts'
+import { clusterOf } from '../../calls/support.ts'
 
 const MAX_WATCHES = 10_000
 
@@ -20,4 +21,14 @@ it('other processes can have 10,000 watches of a store, and the next one gets an
   expect(await watch()).toEqual(
     tuple(atom('error'), tuple(atom('ERR_LIMIT'), `the limit of ${MAX_WATCHES} watches has been reached`)),
   )
+})
+
+it('leaves a key out of the snapshot if it is deleted before the snapshot is read', async () => {
+  const store = (await clusterOf(1)).nodes[0].store()
+  for (const key of ['deleted', 'kept']) await store.put(key, 1)
+  await using watch = store.watch()
+  await store.delete('deleted')
+
+  const events = [await watch.next(), await watch.next()].map(({ value }) => value)
+  expect(events).toMatchObject([{ type: 'put', key: 'kept' }, { type: 'synced' }])
 })
