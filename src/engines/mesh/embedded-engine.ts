@@ -29,7 +29,7 @@ import { ChangeQueue } from './change-queue.ts'
 import { createReplica } from './create-replica.ts'
 import { DiskQuota } from './disk/disk-quota.ts'
 import { Storage } from './disk/storage.ts'
-import { logFullTransfer } from './full-transfer.ts'
+import { logFullTransfer, logRewind } from './full-transfer.ts'
 import { type LifecycleHost, StoreLifecycle } from './lifecycle.ts'
 import { PeerChannel } from './peer-channel.ts'
 import { PendingCalls } from './pending-calls.ts'
@@ -550,6 +550,8 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
         return this.#wakeAfter(action.delay)
       case 'full-transfer':
         return logFullTransfer(this.#context, action, this.#replica.table.bytes)
+      case 'rewound':
+        return logRewind(this.#context, action.leader)
       case 'incompatible':
         this.#channel.exclude(action.peer, action.reason)
     }

@@ -23,3 +23,12 @@ export function logFullTransfer({ logger, name }: EngineContext, transfer: FullT
     : `sends all of its ${Math.round(bytes / 2 ** 20)} MiB to ${peer}`
   logger.info({ store: name, node: peer, reason, bytes }, `store ${name} ${what}, because ${explanations[reason]}`)
 }
+
+/** Reports that a member is discarding committed writes, which its leader lacks. */
+export function logRewind({ logger, name }: EngineContext, leader: string): void {
+  logger.warn(
+    { store: name, node: leader },
+    `store ${name} is replacing this member's data with that of ${leader}, which lacks some of its writes. ` +
+      'A majority of the members has returned to an earlier state, as after a restore from archives of different ages',
+  )
+}

@@ -23,6 +23,8 @@ export class Scene implements SimulationObserver {
   readonly conflicts: TableConflict[] = []
   readonly sentMessages: ReplicaMessage[] = []
   readonly fullTransfers: FullTransfer[] = []
+  /** The members that have discarded committed entries. */
+  readonly rewinds: string[] = []
 
   constructor({
     members,
@@ -98,6 +100,9 @@ export class Scene implements SimulationObserver {
     this.sentMessages.push(message)
   }
   down(): void {}
+  rewound(process: SimulatedProcess): void {
+    this.rewinds.push(process.name)
+  }
   fullTransfer(_process: SimulatedProcess, transfer: FullTransfer): void {
     this.fullTransfers.push(transfer)
   }

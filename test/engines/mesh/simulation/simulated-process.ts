@@ -65,6 +65,8 @@ export interface SimulationObserver {
   sent(process: SimulatedProcess, to: string, message: ReplicaMessage): void
   down(process: SimulatedProcess, peer: string): void
   fullTransfer?(process: SimulatedProcess, transfer: FullTransfer): void
+  /** A member discards committed entries. Without a {@link Mutation}, that fails the simulation. */
+  rewound?(process: SimulatedProcess): void
   /** Called before the first event of a process. */
   started?(process: SimulatedProcess): void
   /** Another node accepts writes; undefined: none is known. */

@@ -393,6 +393,9 @@ export class StoreSimulation {
         })
       case 'full-transfer':
         return this.#observer.fullTransfer?.(process, action)
+      case 'rewound':
+        if (this.options.mutation !== undefined) return this.#observer.rewound?.(process)
+        throw new Error(`${process.name} has applied an entry that its leader ${action.leader} lacks`)
       case 'incompatible':
         throw new Error(`${process.name} excludes ${action.peer}: ${action.reason}`)
     }

@@ -61,6 +61,8 @@ export type ReplicaAction =
   /** Requests an extra `tick` after `delay` milliseconds. */
   | { readonly kind: 'wake'; readonly delay: number }
   | ({ readonly kind: 'full-transfer' } & FullTransfer)
+  /** This member will replace its data with the leader's, which lacks some of its committed writes. */
+  | { readonly kind: 'rewound'; readonly leader: string }
   /** The peer cannot join the store, because its options differ or its messages are invalid. */
   | { readonly kind: 'incompatible'; readonly peer: string; readonly reason: string }
 

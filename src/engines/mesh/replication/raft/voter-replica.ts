@@ -341,6 +341,12 @@ export class VoterReplica extends Voter {
   #appendReceived(peer: string, append: Append): void {
     if (!this.#follows(peer, append.term)) return this.#reject(peer, append)
     if (this.#lineage.isBroken) return this.#requestSnapshot(peer, append)
+    if (this.#isContradictedBy(append)) {
+      if (!this.#diverged) this.emit({ kind: 'rewound', leader: peer })
+      this.#diverged = true
+      return this.#requestSnapshot(peer, append)
+    }
+
     const { previous, entries, acceptsWrites } = append
     const leader = acceptsWrites ? peer : undefined
     if (leader !== this.leader) this.setLeader(leader)
@@ -371,6 +377,17 @@ export class VoterReplica extends Voter {
     this.allIndex = append.allIndex
     this.#leaderCommit = append
     this.#followCommit()
+  }
+
+  /**
+   * Whether the leader lacks an entry that this voter has applied. Raft rules that out, unless the members were restored
+   * from archives of different ages, and a majority with the older ones has elected the leader.
+   */
+  #isContradictedBy({ previous, term, termStart }: Append): boolean {
+    const { lastApplied } = this.table
+    if (!this.recovered || isOpenTerm(lastApplied) || lastApplied.sequence === 0) return false
+    if (lastApplied.sequence >= termStart) return compareTerms(lastApplied, term) !== 0
+    return lastApplied.sequence === previous.sequence && !lastApplied.equals(previous)
   }
 
   /** Commits the entries that the leader has committed, and any for which this voter's copy completes a majority. */

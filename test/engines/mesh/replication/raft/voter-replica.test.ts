@@ -332,4 +332,40 @@ describe('a voter', () => {
       expect(scene.process('x').replica.table.size).toBe(1)
     },
   )
+
+  it.each([0, 5, 50])(
+    "whose archive is newer than the majority's adopts their data after a restore (%d writes before it starts)",
+    (writes) => {
+      // A member's archive is its disk at a restart, with the whole log marked as committed. Later restarts restore it.
+      const archives = new Map<string, Saved>()
+      const load = (found: Saved | undefined, name: string): Saved | undefined => {
+        const commitIndex = found?.entries.at(-1)?.version.sequence ?? 0
+        if (found !== undefined && !archives.has(name)) archives.set(name, { ...found, commitIndex })
+        return archives.get(name)
+      }
+      const scene = new Scene({ members: ['a', 'b', 'c'], durable: true, mutation: { load } })
+      const restart = (...names: string[]): void => {
+        for (const process of scene.all) scene.simulation.kill(process)
+        for (const name of names) scene.simulation.start(name)
+        scene.run(20_000)
+      }
+      scene.put('a', 'archived')
+      scene.run(2000)
+
+      restart('a', 'b', 'c')
+      archives.delete('c')
+      for (let i = 0; i < 20; i++) scene.put('a', `only on c ${i}`)
+      scene.run(2000)
+
+      restart('a', 'b')
+      for (let i = 0; i < writes; i++) scene.put('a', `after ${i}`)
+      scene.run(2000)
+      scene.simulation.start('c')
+      scene.run(20_000)
+
+      expect(scene.process('c').replica.ready).toBe(true)
+      expect(scene.rewinds).toEqual(['c'])
+      scene.expectEqual()
+    },
+  )
 })
