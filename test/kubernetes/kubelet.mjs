@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '../scenarios/clock.mjs'
-import { request } from '../scenarios/ledger.mjs'
+import { request } from '../scenarios/requests.mjs'
 import { launch } from '../scenarios/servers.mjs'
 import { GATEWAY, ip } from './control-plane.mjs'
 

@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '../scenarios/clock.mjs'
-import { request, summarize } from '../scenarios/ledger.mjs'
+import { summarize } from '../scenarios/records/findings.mjs'
+import { request } from '../scenarios/requests.mjs'
 
 /** The `Ledger` for examples/deploy/node.mjs, whose only state is a visit counter: the count must keep increasing. */
 export class Visitor {

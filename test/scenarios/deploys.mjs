@@ -2,9 +2,9 @@
 import { Orchestrator, Pm2 } from './process-managers.mjs'
 
 /** Replaces one process at a time: starts a new process, then stops the oldest. */
-async function rollOut(orchestrator, build) {
+async function rollOut(orchestrator) {
   for (const old of [...orchestrator.inService]) {
-    await orchestrator.start(1, build)
+    await orchestrator.start(1)
     await orchestrator.stop([old])
   }
 }
@@ -44,8 +44,6 @@ const strategies = {
   },
 
   'pm2-reload': { processes: 2, Manager: Pm2, deploy: (pm2) => pm2.reload() },
-
-  upgrade: { processes: 2, from: 'released', deploy: (orchestrator) => rollOut(orchestrator) },
 }
 
 /** Every combination of a strategy, a readiness probe and a directory, by names such as `deploy/surge+probe`. */
@@ -63,10 +61,14 @@ const combinations = Object.fromEntries(
 /** Shows why the manual recommends a directory with pm2: the data survives only if there is one. */
 const brokenReload = { processes: 1, Manager: Pm2, hasProbe: true, deploy: (pm2) => pm2.reloadBroken() }
 
+/** year/ upgrades every setup with little data. These runs do so at full size, and start each new process first. */
+const upgrade = { processes: 2, Manager: Orchestrator, hasProbe: true, from: 'released', deploy: rollOut }
+
 export const deploys = {
   ...combinations,
-  'deploy/upgrade+actors': { ...combinations['deploy/upgrade+probe'], hasActors: true },
-  'deploy/upgrade+actors+postgres': { ...combinations['deploy/upgrade+probe'], hasActors: true, hasPostgres: true },
+  'deploy/upgrade+probe': upgrade,
+  'deploy/upgrade+actors': { ...upgrade, hasActors: true },
+  'deploy/upgrade+actors+postgres': { ...upgrade, hasActors: true, hasPostgres: true },
   'deploy/pm2-broken': { ...brokenReload, expectsLoss: true },
   'deploy/pm2-broken+directory': { ...brokenReload, hasDirectory: true },
 }

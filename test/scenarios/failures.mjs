@@ -3,8 +3,8 @@ import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { now, until } from './clock.mjs'
-import { call } from './ledger.mjs'
 import { connectMachines, first, second } from './machines.mjs'
+import { call } from './requests.mjs'
 
 /** Starts three processes. The first is the oldest, and therefore the loader. */
 async function open(shop, options = () => ({})) {
@@ -15,7 +15,7 @@ async function open(shop, options = () => ({})) {
 const openOld = (shop) => open(shop, () => ({ build: shop.old }))
 
 /** Replaces processes one at a time. */
-async function deploy(shop, servers = shop.up) {
+async function deploy(shop, servers) {
   for (const old of servers) {
     await shop.start()
     await shop.stop(old)
@@ -148,9 +148,9 @@ async function cutLink(shop, startUsers, position, durationMs) {
     shop.notice('status did not show the discarded writes', dismissal.text)
 }
 
-/** The shortest cut barely outlasts a failover, and the longest one outlasts the connections. */
+/** The short cut barely outlasts a failover, and the long one outlasts the connections. year/ has one in between. */
 const cutLinks = ['oldest', 'middle', 'youngest'].flatMap((age, index) =>
-  [8, 12, 70].map((seconds) => [
+  [8, 70].map((seconds) => [
     `cut-link/${age}-${seconds}s`,
     (shop, startUsers) => cutLink(shop, startUsers, index + 1, seconds * 1000),
   ]),
@@ -163,12 +163,6 @@ export const failures = {
     await sleep(15_000)
   },
 
-  async deploy(shop, startUsers) {
-    await open(shop)
-    await startUsers()
-    await deploy(shop)
-  },
-
   async 'kill-9'(shop, startUsers) {
     await open(shop)
     await startUsers()
@@ -176,18 +170,6 @@ export const failures = {
       await shop.crash(server)
       await shop.start()
     }
-  },
-
-  async 'blocked-loader'(shop, startUsers) {
-    await open(shop)
-    await startUsers()
-    await shop.disturb(shop.up[0], block)
-  },
-
-  async 'blocked-other'(shop, startUsers) {
-    await open(shop)
-    await startUsers()
-    await shop.disturb(shop.up[1], block)
   },
 
   async 'frozen-loader'(shop, startUsers) {
@@ -212,13 +194,6 @@ export const failures = {
   },
 
   ...Object.fromEntries(cutLinks),
-
-  async 'restart-all'(shop, startUsers) {
-    await open(shop, withDisk(shop))
-    await startUsers()
-    await Promise.all(shop.up.map((server) => shop.stop(server)))
-    await Promise.all([1, 2, 3].map((n) => shop.start(withDisk(shop)(n))))
-  },
 
   async 'new-container'(shop, startUsers) {
     const withHost = (name) => ['unshare', '--uts', 'sh', '-c', 'hostname "$0"; exec "$@"', name]
@@ -265,12 +240,6 @@ export const failures = {
     if (!wrong.text.includes('price@127.0.0.1')) shop.notice('message did not name the mistake', wrong.text)
     const right = await shop.run(['--input-type=module', '-e', prices('prices')])
     if (right.code !== 0) shop.notice('corrected start failed', right.text)
-  },
-
-  async upgrade(shop, startUsers) {
-    await openOld(shop)
-    await startUsers()
-    await deploy(shop)
   },
 
   async 'busy-upgrade'(shop, startUsers) {

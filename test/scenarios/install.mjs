@@ -78,7 +78,8 @@ export function install(path) {
       npm(work, 'install', packed)
       renameSync(work, folder)
     }
-    for (const file of ['app.mjs', 'shop.mjs', 'workload.mjs']) copyFileSync(join(here, file), join(folder, file))
+    for (const file of ['app.mjs', 'coordination.mjs', 'shop.mjs', 'workload.mjs'])
+      copyFileSync(join(here, file), join(folder, file))
     cpSync(join(here, 'recipes'), join(folder, 'recipes'), { recursive: true })
     appendFileSync(join(folder, 'app.mjs'), documentedCode())
     writeFileSync(join(folder, 'server.mjs'), productionProgram())

@@ -5,7 +5,7 @@ import { createRequire } from 'node:module'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { until } from './clock.mjs'
-import { request } from './ledger.mjs'
+import { request } from './requests.mjs'
 import { freePort, launch } from './servers.mjs'
 
 /** Kubernetes' default, which is a little stricter than what docs/shutdown.md asks for. */
@@ -16,8 +16,8 @@ const START_TIMEOUT_MS = 60_000
 const exitWithParent = new URL('inject-faults.mjs', import.meta.url).href
 const { resolve } = createRequire(import.meta.url)
 
-function launchLogged(args, { cwd, env, log }) {
-  const child = launch([process.execPath, ...args], { cwd, env, stdio: ['ignore', 'pipe', 'pipe', 'ipc'] })
+function launchLogged(args, { cwd, env, log, within = [] }) {
+  const child = launch([...within, process.execPath, ...args], { cwd, env, stdio: ['ignore', 'pipe', 'pipe', 'ipc'] })
   for (const stream of [child.stdout, child.stderr]) {
     createInterface(stream).on('line', (line) => log(`${child.pid}: ${line}`))
   }
@@ -25,10 +25,11 @@ function launchLogged(args, { cwd, env, log }) {
 }
 
 /** Waits until a process passes its readiness probe or, without a probe, accepts connections. */
-async function waitForService(url, hasProbe, hasExited = () => false) {
+async function waitForService(url, hasProbe, { hasExited = () => false, needsQuorum } = {}) {
+  const path = hasProbe ? `ready${needsQuorum ? '?quorum=true' : ''}` : 'alive'
   const isInService = async () => {
     if (hasExited()) throw new Error('a process exited while starting')
-    const response = await request(`${url}/${hasProbe ? 'ready' : 'alive'}`, PROBE_TIMEOUT_MS).catch(() => undefined)
+    const response = await request(`${url}/${path}`, PROBE_TIMEOUT_MS).catch(() => undefined)
     return response?.status === 200
   }
   if (!(await until(isInService, START_TIMEOUT_MS))) throw new Error('a process did not become ready')
@@ -48,25 +49,33 @@ export class Orchestrator {
     return this.inService.map(({ url }) => url)
   }
 
-  /** Starts a process, and resolves with it when it could receive traffic. */
-  async launch(build = this.#options.build) {
-    const { env, hasProbe, log, program = 'app.mjs' } = this.#options
+  /**
+   * Starts a process, and resolves with it when it could receive traffic.
+   *
+   * @param machine another machine: its `env`, and the command `within` which programs run there
+   */
+  async launch(build = this.#options.build, machine = {}) {
+    const { hasProbe, log, program = 'app.mjs' } = this.#options
+    const env = { ...this.#options.env, ...machine.env }
     const port = await freePort()
     const args = ['--import', exitWithParent, join(build, program)]
-    const child = launchLogged(args, { cwd: build, env: { ...env, PORT: port }, log })
-    const instance = { child, url: `http://${env.HOST}:${port}`, exited: once(child, 'exit') }
+    const child = launchLogged(args, { cwd: build, env: { ...env, PORT: port }, log, within: machine.within })
+    const instance = { child, machine, url: `http://${env.HOST}:${port}`, exited: once(child, 'exit') }
     log(`${child.pid} started from ${build}`)
 
-    await waitForService(instance.url, hasProbe, () => child.exitCode !== null)
+    await waitForService(instance.url, hasProbe, {
+      hasExited: () => child.exitCode !== null,
+      needsQuorum: 'MEMBERS' in env,
+    })
     log(`${child.pid} is ${hasProbe ? 'ready' : 'listening'}`)
     return instance
   }
 
   /** Starts `count` processes, each of which receives traffic as soon as it can. */
-  async start(count, build) {
+  async start(count, build, machine) {
     await Promise.all(
       Array.from({ length: count }, async () => {
-        const instance = await this.launch(build)
+        const instance = await this.launch(build, machine)
         this.inService.push(instance)
       }),
     )
@@ -88,6 +97,14 @@ export class Orchestrator {
       if (code !== 0) throw new Error(`process ${child.pid} did not shut down gracefully: ${signal ?? code}`)
     }
     await Promise.all(instances.map(terminate))
+  }
+
+  /** Sends SIGKILL to a process that is serving requests. */
+  async kill(instance) {
+    this.#options.log(`${instance.child.pid} gets SIGKILL`)
+    instance.child.kill('SIGKILL')
+    this.inService = this.inService.filter((other) => other !== instance)
+    await instance.exited
   }
 }
 

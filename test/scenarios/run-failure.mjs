@@ -10,7 +10,13 @@ import { Users } from './users.mjs'
 
 const { name, build, old, size, env, jobLog, log, finish } = await openScenario({ timeoutMs: 300_000 })
 const shop = new Shop({ build, old, env, log })
-const ledger = new Ledger({ targets: () => shop.up.map(({ url }) => url), size, jobLog, hasFaults: true })
+const ledger = new Ledger({
+  targets: () => shop.up.map(({ url }) => url),
+  size,
+  jobLog,
+  excuse: (what, steps) => (what === 'failed requests' || what === 'jobs that ran twice' ? steps : []),
+  hasService: false, // each side of a partition would issue the same invoice numbers
+})
 
 let users
 let sideEffects

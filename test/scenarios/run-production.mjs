@@ -4,8 +4,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { io as connect } from 'socket.io-client'
 import { startPostgres } from '../../bench/harness/servers.mjs'
 import { until } from './clock.mjs'
-import { request, summarize } from './ledger.mjs'
 import { Orchestrator } from './process-managers.mjs'
+import { summarize } from './records/findings.mjs'
+import { request } from './requests.mjs'
 import { openScenario } from './scenario.mjs'
 
 const PROCESSES = 3

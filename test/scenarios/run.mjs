@@ -11,9 +11,13 @@ import { deploys } from './deploys.mjs'
 import { failures, libfaketime } from './failures.mjs'
 import { cache, install, installDependencies } from './install.mjs'
 import { recipeScenarios } from './recipes/recipes.mjs'
+import { cells } from './year/table.mjs'
 
 const PORTS_PER_LANE = 50
+const FULL_SIZE = { sessions: 100_000, jobs: 20_000 }
+const CELL_SIZE = { sessions: 2000, jobs: 600 }
 const scenariosByScript = {
+  'year/run-cell.mjs': cells,
   'run-failure.mjs': failures,
   'run-deploy.mjs': deploys,
   'run-production.mjs': { 'deploy/production': {} },
@@ -29,8 +33,8 @@ Usage: node test/scenarios/run.mjs PACKAGE [SCENARIO ...] [OPTIONS]
 
   PACKAGE        a packed .tgz or a built checkout
   SCENARIO       a name, in which * matches anything, or "failures" (default: all)
-  --sessions N   sessions to seed (default: 100000)
-  --jobs N       jobs to seed (default: 20000)
+  --sessions N   sessions to seed (default: ${FULL_SIZE.sessions}, or ${CELL_SIZE.sessions} in year/*)
+  --jobs N       jobs to seed (default: ${FULL_SIZE.jobs}, or ${CELL_SIZE.jobs} in year/*)
   --repeat N     runs of each scenario (default: 1)
   --at-once N    concurrent runs (default: 1)
   --shard I/N    only every Nth run, starting with the Ith
@@ -42,17 +46,16 @@ Scenarios:
 }
 
 function parseCommandLine() {
-  const defaults = { sessions: 100_000, jobs: 20_000, repeat: 1, 'at-once': 1 }
-  const options = Object.fromEntries(
-    [...Object.keys(defaults), 'old', 'shard'].map((option) => [option, { type: 'string' }]),
-  )
+  const counts = ['sessions', 'jobs', 'repeat', 'at-once']
+  const options = Object.fromEntries([...counts, 'old', 'shard'].map((option) => [option, { type: 'string' }]))
   const { positionals, values } = parseArgs({ allowPositionals: true, options })
 
   const [path, ...patterns] = positionals
   if (path === undefined) throw new Error('PACKAGE is missing')
 
-  const [sessions, jobs, repeat, atOnce] = Object.entries(defaults).map(([option, fallback]) => {
-    const value = Number(values[option] ?? fallback)
+  const [sessions, jobs, repeat = 1, atOnce = 1] = counts.map((option) => {
+    if (values[option] === undefined) return undefined
+    const value = Number(values[option])
     if (!Number.isInteger(value) || value < 1) throw new Error(`--${option} must be a positive integer`)
     return value
   })
@@ -72,7 +75,10 @@ function parseCommandLine() {
     path,
     oldPath: values.old,
     selected: [...new Set(selected)],
-    size: { sessions, jobs },
+    sizeOf(name) {
+      const fallback = name in cells ? CELL_SIZE : FULL_SIZE
+      return { sessions: sessions ?? fallback.sessions, jobs: jobs ?? fallback.jobs }
+    },
     repeat,
     atOnce,
     isInShard,
@@ -86,7 +92,7 @@ try {
   exitWithUsage(error.message)
 }
 const released = process.env.TSUNAGI_RELEASED_DIR ?? '/var/cache/tsunagi-released'
-const { path, oldPath = existsSync(released) ? released : undefined, selected, size, repeat, atOnce } = commandLine
+const { path, oldPath = existsSync(released) ? released : undefined, selected, sizeOf, repeat, atOnce } = commandLine
 
 const isUpgrade = (name) => name.includes('upgrade')
 const isCut = (name) => name.startsWith('cut-link/')
@@ -104,6 +110,8 @@ function missingFor(name) {
   if (name === 'new-container' && !has('unshare')) return 'root and util-linux'
   if (name in recipeScenarios && !has('dnsmasq', 'erl', 'ip', 'nsenter', 'pg_ctlcluster', 'unshare'))
     return 'root, scripts/otp-setup.sh and scripts/services-setup.sh'
+  if (name in cells && !has('dnsmasq', 'ip', 'nft', 'nsenter', 'pg_ctlcluster', 'redis-server', 'unshare'))
+    return 'root and scripts/services-setup.sh'
   if (name in rollouts && !has('ip', 'nsenter', 'openssl', 'unshare')) return 'root, iproute2, OpenSSL and util-linux'
   if (name in rollouts && !existsSync(programs)) return 'test/kubernetes/setup.sh'
 }
@@ -113,9 +121,11 @@ async function run(name, title, lane) {
   const logFile = join(cache, `${title.replace(/[^\w+]+/g, '-')}.log`)
   const script = Object.keys(scenariosByScript).find((file) => name in scenariosByScript[file])
   const isolation = isCut(name) || name in rollouts ? ['unshare', '--net'] : []
-  if (name in recipeScenarios) isolation.push('unshare', '--net', '--ipc', '--pid', '--mount-proc', '--kill-child')
+  if (name in recipeScenarios || name in cells)
+    isolation.push('unshare', '--net', '--ipc', '--pid', '--mount-proc', '--kill-child')
   const [command, ...args] = [...isolation, process.execPath, fileURLToPath(new URL(script, import.meta.url))]
 
+  const size = sizeOf(name)
   const child = spawn(command, [...args, JSON.stringify({ name, title, build, old, size, logFile })], {
     env: { ...process.env, SCENARIO_PORT: String(Number(process.env.SCENARIO_PORT ?? 28_000) + PORTS_PER_LANE * lane) },
     stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
@@ -135,6 +145,11 @@ const pending = Array.from({ length: repeat }, (_, round) =>
 
 async function runLane(lane) {
   for (const { name, title } of pending) {
+    if (cells[name]?.outcome.notApplicable !== undefined) {
+      console.log(`${title}: not applicable, because ${cells[name].outcome.notApplicable}`)
+      continue
+    }
+
     const missing = missingFor(name)
     if (missing !== undefined) {
       console.log(`${title}: skipped, because it needs ${missing}`)

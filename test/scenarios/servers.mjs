@@ -82,8 +82,6 @@ export class Shop {
   servers = []
   /** The side effects that the processes reported: `{ server, what, which, at }`. */
   deeds = []
-  /** The periods in which no process was up, in wall-clock time: `[from, to]`. */
-  closed = []
   /** When the link between the machines was cut: `[from, to]`. */
   apart = [Infinity, Infinity]
   /** How often a process's clock was set forward. */
@@ -189,7 +187,6 @@ export class Shop {
     if (!(await server.isHealthy())) return false
     await sleep(500)
     if (!(await server.isHealthy())) return false
-    if (this.up.length === 0 && this.closed.length > 0) this.closed.at(-1)[1] = Date.now()
     server.isUp = true
     return true
   }
@@ -201,7 +198,6 @@ export class Shop {
   async #drain(server) {
     server.isTouched = true
     server.isUp = false
-    if (this.up.length === 0) this.closed.push([Date.now(), Infinity])
     await until(() => server.users.size === 0)
     const ran = this.deeds.length
     await until(() => this.deeds.slice(ran).some(({ what }) => what === 'report'), 3000)

@@ -41,7 +41,7 @@ export class SideEffects {
 
   /** @param end the wall-clock time when the scenario finished */
   check(end) {
-    const { closed, servers } = this.#shop
+    const { servers } = this.#shop
     for (
       let due = Math.ceil(this.#startedAt / CRON_INTERVAL_MS) * CRON_INTERVAL_MS;
       due < end;
@@ -49,8 +49,7 @@ export class SideEffects {
     ) {
       const runs = this.#effects('report', new Date(due).toISOString())
       const by = `the run at ${new Date(due).toISOString()}: ${runs.map(({ server }) => server.child.pid)}`
-      const wasClosed = closed.some(([from, to]) => due > from - CRON_INTERVAL_MS && due < to + CRON_INTERVAL_MS)
-      if (runs.length === 0 && !wasClosed) this.#shop.notice('job did not run', by)
+      if (runs.length === 0) this.#shop.notice('job did not run', by)
       if (runs.length > 1 && !runs.some(({ at }) => this.#shop.wasApart(at))) this.#shop.notice('job ran twice', by)
     }
     this.#checkHolders('invoice')

@@ -16,29 +16,40 @@ const MAIL_DURATION_MS = 5
 const sessionData = (version) => ({ cookie: { originalMaxAge: 86_400_000 }, version, cart: 'x'.repeat(900) })
 const job = (id) => ({ name: 'job', data: { id, text: 'x'.repeat(180) } })
 
-/** Keeps a count in its state, and in its storage a key for each increment and each note from a socket. */
+/** Keeps the ids of its calls and finished tasks in its state, and in its storage a key for each call and each note from a socket. */
 class Counter extends ConnectedActor {
-  state = { count: 0, finishedTasks: 0 }
+  state = { steps: [], finished: [] }
 
-  #task = defineTask(this, 'task', () => {
-    this.state.finishedTasks++
-    this.broadcast(JSON.stringify(this.state))
+  #task = defineTask(this, 'task', (id) => {
+    this.state.finished.push(id)
+    this.broadcast(this.#summary())
   })
 
-  /** Also schedules a task if it is given a delay. */
-  increment(taskDelayMs) {
-    this.storage.put(`step-${++this.state.count}`, true)
-    if (taskDelayMs > 0) this.#task.schedule(undefined, { delay: taskDelayMs })
-    this.broadcast(JSON.stringify(this.state))
-    return this.state.count
+  #summary() {
+    const { steps, finished } = this.state
+    return JSON.stringify({ count: steps.length, pendingTasks: steps.filter((id) => !finished.includes(id)).length })
   }
 
-  async keys() {
-    return [...(await this.storage.list()).keys()]
+  /** Also schedules a task if it is given a delay. */
+  increment(id, taskDelayMs) {
+    this.state.steps.push(id)
+    this.storage.put(id, true)
+    if (taskDelayMs > 0) this.#task.schedule(id, { delay: taskDelayMs })
+    this.broadcast(this.#summary())
+    return this.state.steps.length
+  }
+
+  async inspect() {
+    return { ...this.state, keys: [...(await this.storage.list()).keys()] }
   }
 
   onConnect(connection) {
-    connection.send(JSON.stringify(this.state))
+    connection.send(this.#summary())
+  }
+
+  onReattach(connection) {
+    connection.send(JSON.stringify({ isReattached: true }))
+    connection.send(this.#summary())
   }
 
   onMessage(connection, note) {
@@ -58,9 +69,10 @@ async function inBatches(count, write) {
  * Opens the stores without waiting for them, as most applications do.
  *
  * @param options.jobLog a file outside the cluster, to which workers append the id of each job that they run
+ * @param options.more further operations
  */
-export function openWorkload(node, { directory, members, jobLog, hasActors }) {
-  const storage = (name) => ({ ...(directory && { directory: `${directory}/${name}` }), ...(members && { members }) })
+export function openWorkload(node, { directory, jobLog, hasActors, more }) {
+  const storage = (name) => (directory === undefined ? {} : { directory: `${directory}/${name}` })
 
   const sessions = new TsunagiSessionStore(node, storage('sessions'))
   /** Seeding and auditing in bulk take a fraction of the adapter's time per session. */
@@ -94,28 +106,31 @@ export function openWorkload(node, { directory, members, jobLog, hasActors }) {
   if (hasActors) void node.hostActors({ Counter }, { idleTimeout: 600_000 })
 
   const operations = {
+    ...more,
+
     /** With `taskWindowMs`, each counter also schedules a task. Their due times are spread evenly over that period. */
-    async 'increment-counters'({ first = 0, count, taskWindowMs = 0 }) {
+    async 'increment-counters'({ id, first = 0, count, taskWindowMs = 0 }) {
       const taskDelayMs = (n) => Math.ceil((Number(taskWindowMs) * (n + 1)) / Number(count))
-      const increment = (n) => node.actor('Counter', `${Number(first) + n}`).increment(taskDelayMs(n))
+      const increment = (n) => node.actor('Counter', `${Number(first) + n}`).increment(id, taskDelayMs(n))
       const counts = []
       await inBatches(Number(count), async (numbers) => counts.push(...(await Promise.all(numbers.map(increment)))))
       return counts
     },
-    async 'list-actor-keys'({ count }) {
-      const list = (n) => node.actor('Counter', `${n}`).keys()
-      const keys = []
-      await inBatches(Number(count), async (numbers) => keys.push(...(await Promise.all(numbers.map(list)))))
-      return keys
+    async 'inspect-counters'({ count }) {
+      const inspect = (n) => node.actor('Counter', `${n}`).inspect()
+      const contents = []
+      await inBatches(Number(count), async (numbers) => contents.push(...(await Promise.all(numbers.map(inspect)))))
+      return contents
     },
-    async seed(counts) {
+    async 'seed-sessions'({ count }) {
       await sessions.set('seed-0', sessionData(0))
       const store = await sessionStore()
       const { value, expiresAt } = await store.getEntry('seed-0')
       const copy = (n) => [`seed-${n}`, value, { ttl: expiresAt - Date.now() }]
-      await inBatches(Number(counts.sessions), (numbers) => store.putMany(numbers.map(copy)))
-      await inBatches(Number(counts.jobs), (numbers) => reports.addBulk(numbers.map((n) => job(`report-${n}`))))
+      await inBatches(Number(count), (numbers) => store.putMany(numbers.map(copy)))
     },
+    'seed-jobs': ({ count }) =>
+      inBatches(Number(count), (numbers) => reports.addBulk(numbers.map((n) => job(`report-${n}`)))),
     'get-session': async ({ id }) => (await sessions.get(id))?.version,
     'set-session': ({ id }) => sessions.set(id, sessionData(1)),
     'destroy-session': ({ id }) => sessions.destroy(id),
@@ -127,6 +142,7 @@ export function openWorkload(node, { directory, members, jobLog, hasActors }) {
       for await (const [id, { value }] of (await sessionStore()).scan()) found.push([id, JSON.parse(value).version])
       return found
     },
+    'list-stores': () => node.stores().map(({ name, status: { loader, role } }) => ({ name, loader, role })),
     'list-invoices': () => node.service('invoices').call({}),
     'count-mails': () => mails.getJobCountByTypes('waiting', 'active'),
     'list-reports': async () => (await reports.getJobs(['waiting', 'active'])).map((found) => found?.data.id),

@@ -3,7 +3,7 @@ import cluster from 'node:cluster'
 import { EventEmitter, once } from 'node:events'
 import { join } from 'node:path'
 import { launch } from '../servers.mjs'
-import { COOKIE, hostOf, ipOf } from './network.mjs'
+import { COOKIE, hostOf, ipOf, within } from './network.mjs'
 import { recipes } from './recipes.mjs'
 
 /** The id of a script, which shares the first host, and leaves as soon as it is done. */
@@ -30,8 +30,8 @@ export class Instance extends EventEmitter {
       cluster.setupPrimary({ exec, args, stdio })
       this.#child = cluster.fork(env).process
     } else {
-      const within = recipe.oneMachine ? [] : ['nsenter', `--net=/run/netns/host${host}`]
-      this.#child = launch([...within, process.execPath, exec, ...args], { env, stdio })
+      const prefix = recipe.oneMachine ? [] : within(host)
+      this.#child = launch([...prefix, process.execPath, exec, ...args], { env, stdio })
     }
     this.#child.on('message', ([event, data]) => this.emit(event, data))
   }

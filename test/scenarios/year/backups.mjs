@@ -1,0 +1,65 @@
+// The procedures in docs/backups.md. Each takes a backup under load, and returns the function that restores it.
+import { copyFileSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { until } from '../clock.mjs'
+import { call } from '../requests.mjs'
+
+const ARCHIVE = `find . -name '*.log' -o -name '*.table' | tar -czf "$0" -T -`
+/** GNU tar's exit status if a log file grew meanwhile. */
+const FILE_CHANGED = 1
+
+export const backups = {
+  async export(cluster) {
+    const node = cluster.machines[0].env.NODE_NAME
+    const stores = (await call(cluster.urls[0], 'list-stores')).map(({ name }) => name)
+    for (const store of stores) await cluster.tsunagi(['store', 'export', node, `${store}.jsonl`, '--store', store])
+
+    return async () => {
+      await cluster.stop()
+      const url = 'file:/run/restored'
+      for (const store of stores) await cluster.tsunagi(['store', 'import', url, `${store}.jsonl`, '--functions'])
+      const [first] = cluster.machines
+      await cluster.startOn([{ ...first, env: { ...first.env, TSUNAGI_STORE: url } }])
+      await cluster.startOn(cluster.machines.slice(1))
+    }
+  },
+
+  async archive(cluster) {
+    const sources = cluster.setup.hasMembers ? cluster.machines : cluster.machines.slice(0, 1)
+    const archives = sources.flatMap(({ env }) =>
+      readdirSync(env.DATA_DIR).map((store) => ({ cwd: join(env.DATA_DIR, store), file: `${env.HOME}/${store}.tgz` })),
+    )
+    for (const { cwd, file } of archives)
+      await cluster.run(['sh', '-c', ARCHIVE, file], { cwd, codes: [0, FILE_CHANGED] })
+
+    return async () => {
+      await cluster.stop()
+      for (const { env } of cluster.machines) rmSync(env.DATA_DIR, { recursive: true })
+      for (const { cwd, file } of archives) {
+        mkdirSync(cwd, { recursive: true })
+        await cluster.run(['tar', '-xzf', file], { cwd })
+      }
+      await cluster.startOn(sources)
+      await cluster.startOn(cluster.machines.slice(sources.length))
+    }
+  },
+
+  async dump(cluster) {
+    const { url } = cluster.setup
+    await cluster.run(['pg_dump', '--format=custom', '--schema=tsunagi', '--file=stores.dump', url])
+    return () => cluster.run(['pg_restore', '--clean', '--if-exists', '--single-transaction', '-d', url, 'stores.dump'])
+  },
+
+  async snapshot(cluster) {
+    const redis = (...args) => cluster.run(['redis-cli', '-u', cluster.setup.url, ...args])
+    await redis('--rdb', '/run/backup.rdb')
+
+    return async () => {
+      await cluster.database.stop()
+      copyFileSync('/run/backup.rdb', '/run/redis/dump.rdb')
+      cluster.database = await cluster.database.start('--appendonly no')
+      await redis('CONFIG', 'SET', 'appendonly', 'yes')
+      await until(async () => (await redis('INFO', 'persistence')).includes('aof_rewrite_in_progress:0'))
+    }
+  },
+}

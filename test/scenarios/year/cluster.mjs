@@ -1,0 +1,99 @@
+// One setup of table.mjs: app.mjs on the hosts of a private network, and the database if it has one.
+import { execFile } from 'node:child_process'
+import { join } from 'node:path'
+import { until } from '../clock.mjs'
+import { Orchestrator } from '../process-managers.mjs'
+import { COOKIE, HOSTS, hostOf, ipOf, servers, within } from '../recipes/network.mjs'
+import { call } from '../requests.mjs'
+
+const COMMAND_TIMEOUT_MS = 60_000
+
+const nameOf = (id) => `app@${ipOf(id)}`
+
+export class Cluster extends Orchestrator {
+  /** The running database, with `stop` and `start`. */
+  database
+  #options
+
+  constructor({ setup, build, env: baseEnv, log }) {
+    const env = {
+      ...baseEnv,
+      ACTORS: 'true',
+      AUTHORS: HOSTS.map(nameOf).join(),
+      TSUNAGI_COOKIE: COOKIE,
+      TSUNAGI_PEERS: HOSTS.slice(0, setup.nodes).map(hostOf).join(),
+      TSUNAGI_PORTS: '4370-4379',
+      ...(setup.url && { TSUNAGI_STORE: setup.url }),
+      ...(setup.hasMembers && { MEMBERS: HOSTS.slice(0, setup.nodes).map(nameOf).join() }),
+    }
+    super({ build, env, hasProbe: true, log })
+    this.#options = { build, env, log }
+    this.setup = setup
+
+    const machines = HOSTS.map((id) => {
+      const home = `/run/host${id}`
+      const directory = setup.hasDirectory && { DATA_DIR: join(home, 'data') }
+      const own = { HOME: home, TMPDIR: home, HOST: ipOf(id), NODE_NAME: nameOf(id), ...directory }
+      return { id, within: within(id), env: own }
+    })
+    this.machines = machines.slice(0, setup.nodes)
+    this.spareMachine = machines[setup.nodes]
+  }
+
+  /** Starts the setup for the first time. The first node gets a head start, and so every role, unless it needs a quorum. */
+  async open(build) {
+    this.database = await servers[this.setup.server]?.()
+    if (this.setup.hasMembers) return this.startOn(this.machines, build)
+
+    await this.startOn(this.machines.slice(0, 1), build)
+    await this.startOn(this.machines.slice(1), build)
+  }
+
+  async startOn(machines, build) {
+    await Promise.all(machines.map((machine) => this.start(1, build, machine)))
+  }
+
+  /** The processes, starting with the loader of the most stores. On a database, which has no loader, the oldest comes first. */
+  async byRank() {
+    const views = await Promise.all(this.urls.map((url) => call(url, 'list-stores')))
+    const led = new Map(this.inService.map((it, i) => [it, views[i].filter(({ role }) => role === 'loader').length]))
+    return this.inService.toSorted((a, b) => led.get(b) - led.get(a))
+  }
+
+  /** Waits until all processes follow the same loader in each store. */
+  async merged() {
+    const agree = async () => {
+      const stores = (await Promise.all(this.urls.map((url) => call(url, 'list-stores')))).flat()
+      return stores.every((a) => stores.every((b) => a.name !== b.name || a.loader === b.loader))
+    }
+    if (!(await until(agree, 60_000))) throw new Error('the stores did not merge')
+  }
+
+  /** Runs a program on a machine, with the application's environment. Throws unless its exit code is one of `codes`. */
+  run(command, { machine = this.machines[0], cwd = this.#options.env.HOME, codes = [0] } = {}) {
+    const [file, ...args] = [...machine.within, ...command]
+    const env = { ...this.#options.env, ...machine.env }
+    return new Promise((resolve, reject) => {
+      execFile(file, args, { cwd, env, timeout: COMMAND_TIMEOUT_MS }, (error, stdout, stderr) => {
+        const code = error === null ? 0 : (error.signal ?? error.code)
+        const report = `${command.join(' ')} exited with ${code}: ${stdout}${stderr}`.trim()
+        this.#options.log(report)
+        if (codes.includes(code)) resolve(stdout)
+        else reject(new Error(report))
+      })
+    })
+  }
+
+  tsunagi(args, options) {
+    return this.run(
+      [process.execPath, join(this.#options.build, 'node_modules/tsunagi/dist/cli/main.js'), ...args],
+      options,
+    )
+  }
+
+  /** The problems that `tsunagi status` lists. */
+  async problems() {
+    const output = await this.tsunagi(['status', '--json'], { machine: this.inService[0].machine, codes: [0, 1] })
+    return JSON.parse(output).problems
+  }
+}

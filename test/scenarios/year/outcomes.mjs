@@ -1,0 +1,91 @@
+// The values in table.mjs. Each says which findings of the ledger an *incident* excuses:
+//
+//   from, to       when the fault began, and when the application had recovered
+//   url            the process that it hit, if only one
+//   isKill, isCut  the kind of fault
+//   backupFrom     when the backup began
+//   lostUntil      when the store was empty or restored
+//   oldUrls        the processes that ran the last release
+//
+// `excuse` returns the steps whose loss the manual predicts. `certain` lists findings that must occur, so that the manual
+// overstates no loss, and so that every run of the table shows that the ledger notices one.
+
+const overlaps = (step, { from, to }) => step.from < to && step.to > from
+
+/** What an empty or restored store lacks. */
+const LOST_DATA = [
+  'sessions lost',
+  'service calls lost',
+  'fenced writes lost',
+  'actor calls lost',
+  'socket messages lost',
+]
+const MAYBE_LOST_DATA = ['session updates or deletions undone', 'jobs lost', 'invalidations lost']
+
+/** The state that both sides of a partition change. Sessions, jobs and socket messages have their own keys, and must stay. */
+const CONFLICTS = ['service calls lost', 'fenced writes lost', 'actor calls lost', 'storage keys without their state']
+const TWO_HOLDERS = 'lock holders that overlapped or reused a token'
+
+export const NO_DATABASE = { notApplicable: 'the setup has no database' }
+
+export const NOTHING = { certain: [], excuse: () => [] }
+
+/** The blocked loader may have applied a write that it never acknowledged. The merge discards it, and `tsunagi status` says so. */
+export const UNACKED = { ...NOTHING, mayReportLoss: true }
+
+/** As docs/upgrading.md says, a node of the last release can store an outdated computed value when the loader changes. */
+export const STALE_CACHE = {
+  certain: [],
+  excuse: (what, steps, { oldUrls }) =>
+    what === 'invalidations lost' ? steps.filter(({ reader }) => oldUrls.includes(reader)) : [],
+}
+
+export const EVERYTHING = {
+  certain: [...LOST_DATA, 'function definitions lost'],
+  excuse(what, steps, { lostUntil }) {
+    const findings = [...this.certain, ...MAYBE_LOST_DATA, 'reads that missed an existing session', TWO_HOLDERS]
+    return findings.includes(what) ? steps.filter((step) => step.from < lostUntil) : []
+  },
+}
+
+export const SINCE_BACKUP = {
+  certain: LOST_DATA,
+  excuse(what, steps, { backupFrom, lostUntil }) {
+    if (![...LOST_DATA, ...MAYBE_LOST_DATA, TWO_HOLDERS].includes(what)) return []
+    return steps.filter((step) => overlaps(step, { from: backupFrom, to: lostUntil }))
+  },
+}
+
+export const SMALLER_SIDE = {
+  certain: ['service calls lost', 'fenced writes lost'],
+  excuse(what, steps, incident) {
+    const during = steps.filter((step) => overlaps(step, incident))
+    if (what === 'invalidations lost') return during.filter(({ url, reader }) => [url, reader].includes(incident.url))
+    return [...CONFLICTS, TWO_HOLDERS].includes(what) ? during.filter(({ url }) => url === incident.url) : []
+  },
+}
+
+/** With two nodes, either side can lose a key, an actor or a service, but never both. */
+export const ONE_SIDE = {
+  certain: SMALLER_SIDE.certain,
+  excuse: (what, steps, incident) => SMALLER_SIDE.excuse(what, steps, { ...incident, url: steps[0]?.url }),
+}
+
+/** What the manual says that a fault does on every setup, apart from losing data. */
+export function excuseDisruption(what, steps, incident) {
+  const during = steps.filter((step) => overlaps(step, incident))
+  switch (what) {
+    case 'failed requests':
+      return during
+    case 'jobs that ran twice':
+      return steps.filter((step) => step.from < incident.to)
+    case 'sockets that closed unexpectedly':
+      return during.filter(({ url }) => incident.isKill && url === incident.url)
+    case 'broadcasts missed':
+      return during.filter(
+        ({ url, listener }) => incident.isCut && (url === incident.url) !== (listener === incident.url),
+      )
+    default:
+      return []
+  }
+}
