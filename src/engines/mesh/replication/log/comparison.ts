@@ -28,7 +28,7 @@ export type Differences = ReadonlyMap<string, StoredEntry>
 type StepOf<Kind extends CompareStep['kind']> = Extract<CompareStep, { readonly kind: Kind }>
 
 /** The parts of a replica that a comparison uses. */
-interface ComparisonContext {
+export interface ComparisonContext {
   readonly options: ReplicaOptions
   readonly table: Table
   readonly now: number

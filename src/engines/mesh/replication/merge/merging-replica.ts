@@ -118,15 +118,15 @@ export abstract class MergingReplica extends Replica {
 
   /** The leader has asked for this node's state in the current join, or is comparing tables in order to. */
   protected get isUploading(): boolean {
-    return this.#upload !== undefined || this.comparison?.isForMerge === true
+    return this.#upload !== undefined || this.receiver.comparison?.isForMerge === true
   }
 
   protected startUpload(leader: string, request: MergeRequest): void {
     this.#history.add(this.table.vector.copy())
     this.#history.add(request.vector)
     this.sendHistory(leader, request.vector)
-    const { options, table, tombstones } = this
-    this.#upload = new StateUpload(table, request, options.mergeBatchSize, this.takeDifferences(), tombstones)
+    const { options, receiver, table, tombstones } = this
+    this.#upload = new StateUpload(table, request, options.mergeBatchSize, receiver.takeDifferences(), tombstones)
     for (const part of this.#upload.nextParts()) this.send(leader, part)
   }
 

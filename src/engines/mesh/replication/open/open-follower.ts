@@ -71,7 +71,7 @@ export abstract class OpenFollower extends MergingReplica {
 
   /** The selected leader has all of this replica's writes, because it replicates to a node only after merging them. */
   get isMerged(): boolean {
-    return this.isFollowing || this.isReceivingSnapshot
+    return this.isFollowing || this.receiver.isReceiving
   }
 
   get role(): 'loader' | 'follower' | 'joining' | 'alone' {
@@ -109,14 +109,15 @@ export abstract class OpenFollower extends MergingReplica {
     this.commitIndex = 0
     this.#commitIfStored = 0
     this.resetUpload()
-    this.dropIncomingSnapshot()
+    this.receiver.drop()
+    this.outdated.copyAborted()
   }
 
   /** Whether the join has timed out, because the selected node was not leading yet or has dropped this follower. */
   protected hasJoinTimedOut(): boolean {
     const { heartbeat, lease } = this.options
     // Joining again restarts an upload or a snapshot, so one with a slow part would never finish.
-    const timeout = this.isFollowing || this.isUploading || this.isReceivingSnapshot ? lease : heartbeat
+    const timeout = this.isFollowing || this.isUploading || this.receiver.isReceiving ? lease : heartbeat
     return this.now - Math.max(this.#joinedAt, this.#leaderContact) >= timeout
   }
 
@@ -128,7 +129,7 @@ export abstract class OpenFollower extends MergingReplica {
       case 'compare':
         if (message.joinId !== this.joinId) return
         this.#leaderContact = this.now
-        return this.receiveCompare(peer, message)
+        return this.receiver.compareReceived(peer, message, this.hasDiverged)
       case 'snapshot':
       case 'differences':
         if (message.joinId !== this.joinId) return

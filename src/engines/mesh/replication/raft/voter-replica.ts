@@ -120,7 +120,7 @@ export class VoterReplica extends Voter {
     }
 
     if (this.leaderTerm.loader === peer) {
-      this.dropIncomingSnapshot()
+      this.receiver.drop()
       this.#forgetLeader()
     }
     if (this.currentTerm.loader === peer) this.leaderLost()
@@ -150,7 +150,7 @@ export class VoterReplica extends Voter {
       case 'append':
         return this.#appendReceived(peer, message)
       case 'compare':
-        if (this.#follows(peer, message.term)) this.receiveCompare(peer, message)
+        if (this.#follows(peer, message.term)) this.receiver.compareReceived(peer, message, this.hasDiverged)
         return
       case 'snapshot':
       case 'differences':
@@ -215,7 +215,7 @@ export class VoterReplica extends Voter {
     this.#unanimous = unanimous
     this.#termStart = this.log.last.sequence + 1
     this.allIndex = 0
-    this.dropIncomingSnapshot()
+    this.receiver.drop()
 
     const acceptsWrites = this.loaders.includes(this.options.self)
     const facts = { acceptsWrites, termStart: this.#termStart, unanimous }
@@ -308,7 +308,7 @@ export class VoterReplica extends Voter {
       this.#diverged = false
       this.#isUpToDate = false
       this.#unanimous = false
-      this.dropIncomingSnapshot()
+      this.receiver.drop()
       this.setLeader(undefined)
       if (this.members.includesSelf && this.persistence.isWorking) this.#saveTerm()
     }

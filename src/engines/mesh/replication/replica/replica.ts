@@ -2,7 +2,7 @@ import type { Durability } from '../../../../store/engine/engine.ts'
 import { ownerId, type StoredEntry } from '../../../../store/engine/stored-entry.ts'
 import type { RaftTerm, Version } from '../../../../store/engine/version.ts'
 import type { Refusal, ReplicaAction, ReplicaMeta, ReplicaOptions, Saved } from '../log/actions.ts'
-import { type Differences, FollowerComparison } from '../log/comparison.ts'
+import type { Differences } from '../log/comparison.ts'
 import { explainOversizedWrite, ReadKeys } from '../log/eviction.ts'
 import { addsData, type Quota } from '../log/growth.ts'
 import {
@@ -15,7 +15,6 @@ import {
   retentionBounds,
 } from '../log/log.ts'
 import {
-  type Compare,
   type DifferencesPart,
   type Hello,
   highestTermIn,
@@ -23,7 +22,7 @@ import {
   type ReplicaMessage,
   type SnapshotPart,
 } from '../log/messages.ts'
-import { IncomingSnapshot, type Snapshot, type TableState } from '../log/snapshot.ts'
+import type { Snapshot, TableState } from '../log/snapshot.ts'
 import { Table, type TableChange } from '../log/table.ts'
 import { AckScheduler } from './ack-scheduler.ts'
 import { ClientRequests } from './client-requests.ts'
@@ -32,11 +31,13 @@ import { EphemeralOwners } from './ephemeral.ts'
 import type { IndexQuery, LogLeader } from './log-leader.ts'
 import { OutdatedTable } from './outdated-table.ts'
 import { type DiskFault, Persistence } from './persistence.ts'
+import { SnapshotReceiver } from './snapshot-receiver.ts'
 import { TickScheduler } from './tick-scheduler.ts'
 
 /**
  * One node's copy of the replicated log, and of the table built from it. This class contains the logic shared by stores
- * with members (`VoterReplica`) and without (`OpenReplica`). Leader-only logic is in {@link LogLeader}.
+ * with members (`VoterReplica`) and without (`OpenReplica`). Leader-only logic is in {@link LogLeader}, and a
+ * snapshot belongs to {@link SnapshotReceiver} until it is complete.
  *
  * A replica is a deterministic state machine with no clock, disk or network, so that it can be tested in simulation.
  * The engine calls a method for each event, passing the monotonic time, and then executes `actions`. It calls `flush`
@@ -88,13 +89,11 @@ export abstract class Replica {
   protected leading: LogLeader | undefined
   /** Decides when this node acknowledges the leader's appends. */
   protected readonly replies = new AckScheduler()
-  /** The leader's comparison with this node's table, until the transfer that follows it has used its result. */
-  protected comparison: FollowerComparison | undefined
+  protected readonly receiver = new SnapshotReceiver(this)
   readonly #readKeys: ReadKeys | undefined
   /** The time of the extra tick requested by {@link wakeAfter}. */
   #wakesAt = Number.NEGATIVE_INFINITY
   #diskFailure = ''
-  #incoming: IncomingSnapshot | undefined
 
   constructor(options: ReplicaOptions) {
     const { cache, client, durable, lease, limits, reader } = options
@@ -128,7 +127,7 @@ export abstract class Replica {
 
   /** {@link flush} has more to do, and must be called again. */
   get busy(): boolean {
-    return this.leading?.busy === true || this.comparison?.busy === true
+    return this.leading?.busy === true || this.receiver.comparison?.busy === true
   }
 
   /**
@@ -152,7 +151,7 @@ export abstract class Replica {
 
   /** Whether the state is being transferred from or to the leader, because the log cannot bridge the gap. */
   get isTransferringState(): boolean {
-    return this.isReceivingSnapshot
+    return this.receiver.isReceiving
   }
 
   /** Returns a key's entry, and records the read for LRU eviction. */
@@ -174,7 +173,7 @@ export abstract class Replica {
 
   /** The table, or the snapshot that is arriving to replace it if that is already larger. */
   get largestTable(): { readonly size: number; readonly bytes: number } {
-    const incoming = this.#incoming?.entries
+    const incoming = this.receiver.entries
     return incoming !== undefined && incoming.bytes > this.table.bytes ? incoming : this.table
   }
 
@@ -402,8 +401,7 @@ export abstract class Replica {
     this.now = now
     this.checkDeadlines()
     this.#sendRequests()
-    this.comparison?.advance()
-    if (this.comparison?.isVoid) this.comparison = undefined
+    this.receiver.advance()
 
     const after = (index: number): readonly LogEntry[] => this.log.after(index, Number.POSITIVE_INFINITY)
     if (this.persistence.saveLog(this.log.last.sequence, after)) this.#logSaved()
@@ -549,53 +547,20 @@ export abstract class Replica {
     return false
   }
 
-  protected receiveCompare(peer: string, { id, step }: Compare): void {
-    if (step.kind === 'start') {
-      this.#incoming = undefined
-      this.comparison = new FollowerComparison(this, peer, id, step, this.hasDiverged)
-    } else if (this.comparison?.id === id) this.comparison.receive(step)
-    else if (step.kind !== 'abandon') {
-      this.send(peer, { kind: 'compare-reply', id, step: { kind: 'abandon', reason: 'interrupted' } })
-    }
-  }
-
-  /** Ends the comparison, and returns this node's differences if it has succeeded and the table is unchanged. */
-  protected takeDifferences(): Differences | undefined {
-    const differences = this.comparison?.differences
-    this.comparison = undefined
-    return differences
-  }
-
   /** Adds a part of the leader's snapshot, and installs the snapshot when it is complete. */
   protected receivePart(peer: string, part: SnapshotPart | DifferencesPart): void {
     if (part.index === 0) {
-      this.#incoming = new IncomingSnapshot(peer, part.id, (key) => this.table.read(key))
       this.table.source = peer
-      if (part.kind === 'snapshot' || part.id !== this.comparison?.id) this.comparison = undefined
       if (part.kind === 'snapshot' && !this.persistence.hasSaved) this.outdated.copyStarted()
     }
 
-    if (!this.#incoming?.isNext(peer, part)) return
-    const state = this.#incoming.add(part)
-    this.send(peer, { kind: 'snapshot-received', id: part.id, index: part.index })
+    const state = this.receiver.partReceived(peer, part)
     if (state === undefined) return
 
-    this.#incoming = undefined
-    const unshared = this.takeDifferences()
+    const unshared = this.receiver.takeDifferences()
     if (this.isStale(state.lastIncluded)) return this.snapshotSkipped(state.lastIncluded)
     if (part.kind === 'differences' && unshared === undefined) return this.differencesRejected(peer)
     this.#install(state, unshared, peer)
-  }
-
-  protected get isReceivingSnapshot(): boolean {
-    return this.#incoming !== undefined || this.comparison?.isForMerge === false
-  }
-
-  /** Drops an incomplete snapshot, and the comparison that precedes a transfer. */
-  protected dropIncomingSnapshot(): void {
-    this.comparison = undefined
-    this.#incoming = undefined
-    this.outdated.copyAborted()
   }
 
   /** @param unshared this node's differences, if `state` has only the leader's */
