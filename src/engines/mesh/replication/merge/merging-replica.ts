@@ -12,7 +12,7 @@ import { StateUpload } from './state-upload.ts'
 
 /**
  * The joining side of a merge, as a base class of `OpenReplica`. A node with writes that its new leader lacks first
- * uploads its state in parts, which `OpenLeader` merges. The node then reports the values that were discarded.
+ * uploads its state in parts, which `JoinQueue` merges. The node then reports the values that were discarded.
  */
 export abstract class MergingReplica extends Replica {
   /** Increases with each join, so that responses to earlier joins can be ignored. */

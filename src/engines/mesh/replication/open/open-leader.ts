@@ -1,17 +1,12 @@
-import type { TermProgress, Version } from '../../../../store/engine/version.ts'
-import { compareTerms } from '../../../../store/engine/version.ts'
-import { LeaderComparison } from '../log/comparison.ts'
+import { compareTerms, type Version } from '../../../../store/engine/version.ts'
 import type { LogEntry } from '../log/log.ts'
-import type { Appended, CompareReply, Hello, Join, MergePart, Request } from '../log/messages.ts'
+import type { Appended, CompareReply, Hello, Join, Request } from '../log/messages.ts'
 import { RollCall, sizeRecord } from '../log/side-size.ts'
-import type { Snapshot } from '../log/snapshot.ts'
-import { Merge } from '../merge/merge.ts'
-import type { Tombstones } from '../merge/merge-history.ts'
-import { SharedEntries } from '../merge/shared-entries.ts'
 import { type Copy, FollowerProgress } from '../replica/followers.ts'
 import { isConditional } from '../replica/held-requests.ts'
 import { type IndexQuery, type LeaderContext, LogLeader } from '../replica/log-leader.ts'
 import type { TickScheduler } from '../replica/tick-scheduler.ts'
+import { type JoinContext, JoinQueue } from './join-queue.ts'
 import { hasStaleRank } from './leader-choice.ts'
 import type { LeadershipClaim } from './leadership-claim.ts'
 import { LeadershipTransfer, transferMessages } from './leadership-transfer.ts'
@@ -20,23 +15,21 @@ import { LeadershipTransfer, transferMessages } from './leadership-transfer.ts'
 const ACK_TIMEOUT_HEARTBEATS = 0.025
 
 /** The parts of an `OpenReplica` that its leader role uses. */
-interface OpenLeaderContext extends LeaderContext {
+interface OpenLeaderContext extends LeaderContext, JoinContext {
   readonly ticks: TickScheduler
-  readonly tombstones: Tombstones
   hello(wantsReply: boolean): Hello
-  startTerm(above: number): void
-  sendHistory(peer: string, known: readonly TermProgress[]): void
 }
 
 /**
  * The leader of a store without members. It applies entries as soon as it appends them, and computes majorities over
- * its current and expected followers. If a joining node has writes that the leader lacks, the leader first merges its
- * state.
+ * its current and expected followers. A joining node waits in the {@link JoinQueue} until the leader has all of its
+ * writes.
  */
 export class OpenLeader extends LogLeader {
   declare protected readonly replica: OpenLeaderContext
   /** While it is pending, the leader accepts no followers, appends no requests and commits nothing. */
   readonly claim: LeadershipClaim
+  readonly joins: JoinQueue
   /** Nodes that may have data this leader lacks. The leader is not ready until they join or `#awaitedUntil` passes. */
   readonly #awaited: Set<string>
   #awaitedUntil: number
@@ -47,13 +40,6 @@ export class OpenLeader extends LogLeader {
   readonly #transfer: LeadershipTransfer
   /** The previous leader, if it handed over to this node. */
   readonly #predecessor: string | undefined
-  /** Nodes that wait to be accepted as followers. */
-  readonly #joins = new Map<string, Join>()
-  #merge: Merge | undefined
-  /** The table at the start of the merge, from which the merge reads the entries that both sides share. */
-  #mergeBase: Snapshot | undefined
-  /** The comparison that the merge is waiting for. */
-  #comparison: LeaderComparison | undefined
   /** The log index that each follower must reach before this leader may leave. */
   readonly #handoverTargets = new WeakMap<FollowerProgress, number>()
   /** Undefined with the `loader` option, under which the preferred loader's side wins a merge. */
@@ -70,6 +56,7 @@ export class OpenLeader extends LogLeader {
     this.#transfer = new LeadershipTransfer(ticks, options.heartbeat, now)
     this.#rollCall = options.loader === undefined ? new RollCall() : undefined
     this.claim = claim
+    this.joins = new JoinQueue(replica, this)
     this.#predecessor = predecessor
     this.#awaited = new Set(awaited)
     this.#awaitedUntil = now + options.lease
@@ -77,21 +64,21 @@ export class OpenLeader extends LogLeader {
   }
 
   get ready(): boolean {
-    return !this.claim.isPending && this.#awaited.size === 0 && !this.#isResolvingConflicts
+    return !this.claim.isPending && this.#awaited.size === 0 && !this.joins.merge?.isResolvingConflicts
   }
 
   /** A merge is spread over several turns. */
   override get busy(): boolean {
-    return super.busy || this.#comparison?.busy === true || this.#merge?.isComplete === true
+    return super.busy || this.joins.busy
   }
 
   override end(): void {
     super.end()
-    this.#endMerge()
+    this.joins.endMerge()
   }
 
   protected hasHeardFromAll(since: number): boolean {
-    if (this.#isHandingOver || this.busy || this.#joins.size > 0) return false
+    if (this.#isHandingOver || this.busy || this.joins.waiting.size > 0) return false
     return [...this.followers.values()].every(({ lastContact }) => lastContact > since)
   }
 
@@ -108,9 +95,9 @@ export class OpenLeader extends LogLeader {
 
   /** Conditional requests wait until all nodes are merged, because an unmerged write could change their outcome. */
   protected canAppend(request: Request): boolean {
-    if (this.claim.isPending || this.#isHandingOver || this.#isResolvingConflicts) return false
+    if (this.claim.isPending || this.#isHandingOver || this.joins.merge?.isResolvingConflicts) return false
     // A merge revokes locks last. Until then, a holder could overwrite a merged value that it has never read.
-    if (request.fence !== undefined && this.#merge?.isComplete) return false
+    if (request.fence !== undefined && this.joins.merge?.isComplete) return false
     // Without a working disk, requests wait for a successor. If there is none, they proceed and are rejected.
     if (!this.replica.persistence.isWorking) return this.ready && this.#healthyFollowers.length === 0
     return this.ready || !isConditional(request)
@@ -136,7 +123,7 @@ export class OpenLeader extends LogLeader {
   }
 
   override takeRequests(): void {
-    if (this.claim.turnEnded()) this.#processJoins()
+    if (this.claim.turnEnded()) this.joins.process()
     super.takeRequests()
   }
 
@@ -148,11 +135,11 @@ export class OpenLeader extends LogLeader {
     if (ticks.takeHeartbeat(this.replica.now)) {
       this.heartbeatDue = true
       // Joining nodes get no heartbeats, but need to know that the leader is alive.
-      for (const peer of this.#joins.keys()) this.replica.send(peer, this.replica.hello(false))
+      for (const peer of this.joins.waiting.keys()) this.replica.send(peer, this.replica.hello(false))
     }
 
     if (!this.#isHandingOver) super.tick()
-    this.#processJoins()
+    this.joins.process()
 
     if (options.loader === undefined && this.#transfer.isDue(this.replica.now)) {
       const offer = transferMessages.offer(this.replica.leaderTerm)
@@ -177,6 +164,24 @@ export class OpenLeader extends LogLeader {
 
   // Followers
 
+  /** Accepts a joining node as a follower. The leader must already cover all of the node's writes. */
+  addFollower(peer: string, { lastApplied, joinId }: Join): void {
+    const { log } = this.replica
+    const follower = new FollowerProgress(lastApplied.sequence + 1, false, joinId)
+    follower.requested(log.last.sequence, true)
+    follower.contacted(this.replica.now)
+    this.#awaited.delete(peer)
+    this.followers.set(peer, follower)
+    this.#rollCall?.restart(this.#lastRequest)
+    const isInLog = log.at(lastApplied.sequence)?.equals(lastApplied) === true
+    // A leader that cannot store commits nothing, so its commit index would not tell the follower how far to catch up.
+    const lacksTarget = !this.replica.persistence.isWorking && lastApplied.sequence < this.#firstIndex - 1
+    if (!isInLog || lacksTarget) follower.sendSnapshot(super.snapshotFor(peer, follower))
+    follower.countsTowardQuorum = true
+    // Announce the leader to the new follower, even if there is nothing else to send.
+    this.heartbeatDue = true
+  }
+
   /**
    * Drops unresponsive followers and an unresponsive node that is being merged, so that they no longer block writes and
    * joins. Dropped nodes can rejoin.
@@ -185,10 +190,10 @@ export class OpenLeader extends LogLeader {
     const { now, options } = this.replica
     for (const [peer, { lastContact }] of this.followers) if (now - lastContact >= options.lease) this.#drop(peer)
 
-    const merge = this.#merge
+    const { merge } = this.joins
     if (merge?.isComplete === false && now - merge.lastContact >= options.heartbeat) {
       // The nodes that are queued behind a stalled merge still need their turn.
-      if (this.#joins.size > 1) this.#awaitedUntil = Math.max(this.#awaitedUntil, now + options.heartbeat)
+      if (this.joins.waiting.size > 1) this.#awaitedUntil = Math.max(this.#awaitedUntil, now + options.heartbeat)
       if (now - merge.lastContact >= options.lease) this.#drop(merge.peer)
     }
     if (now >= this.#awaitedUntil) this.#awaited.clear()
@@ -209,7 +214,7 @@ export class OpenLeader extends LogLeader {
     // Pending writes may have been waiting for this follower's acknowledgment.
     if (isFollower) this.awaitAllReplies()
     if (isFollower) this.#rollCall?.restart(this.#lastRequest)
-    this.#removeJoin(peer)
+    this.joins.remove(peer)
     return isFollower
   }
 
@@ -248,8 +253,7 @@ export class OpenLeader extends LogLeader {
   }
 
   replicate(): void {
-    this.#continueComparison()
-    this.#continueMerge()
+    this.joins.advance()
     this.advanceCommit()
     this.#recordSize()
     const indexes = this.#matchIndexes()
@@ -292,6 +296,10 @@ export class OpenLeader extends LogLeader {
     this.advanceCommit()
   }
 
+  override compareReplyReceived(peer: string, reply: CompareReply): void {
+    if (!this.joins.compareReplyReceived(peer, reply)) super.compareReplyReceived(peer, reply)
+  }
+
   advanceCommit(): void {
     if (this.claim.isPending) return
     const indexes = this.#matchIndexes()
@@ -330,7 +338,7 @@ export class OpenLeader extends LogLeader {
   /** The awaited nodes that have not asked to join yet. Without them, a new leader would be its own majority. */
   get #expectedCount(): number {
     let count = 0
-    for (const peer of this.#awaited) if (!this.#joins.has(peer)) count++
+    for (const peer of this.#awaited) if (!this.joins.waiting.has(peer)) count++
     return count
   }
 
@@ -346,7 +354,9 @@ export class OpenLeader extends LogLeader {
   handOver(staying: readonly string[]): boolean {
     // A leaving peer may be connected to a successor that this node has never met.
     if (staying.length === 0) {
-      return this.ready && !this.isMerging && [...this.followers.keys()].every((peer) => this.#isConfirmedBy(peer))
+      return (
+        this.ready && !this.joins.isMerging && [...this.followers.keys()].every((peer) => this.#isConfirmedBy(peer))
+      )
     }
 
     // A copy in memory is the last resort.
@@ -356,7 +366,7 @@ export class OpenLeader extends LogLeader {
     this.#prioritizeOneCopy(isConfirmed ? [] : successors)
     // A leaving peer refuses new connections, so it may never reach the next leader. But a sealed log blocks all writes,
     // so it does not wait for peers that have not asked to join.
-    const unmerged = [...this.mergingPeers, ...(this.replica.isSealed ? [] : this.#awaited)]
+    const unmerged = [...this.joins.mergingPeers, ...(this.replica.isSealed ? [] : this.#awaited)]
     return isConfirmed && unmerged.every((peer) => staying.includes(peer))
   }
 
@@ -389,16 +399,6 @@ export class OpenLeader extends LogLeader {
     for (const follower of this.followers.values()) follower.isThrottled = first !== undefined && follower !== first
   }
 
-  /** Whether a node is waiting to have its state merged. */
-  get isMerging(): boolean {
-    return this.#joins.size > 0 || this.#merge !== undefined
-  }
-
-  /** The nodes that have writes this leader lacks. */
-  get mergingPeers(): string[] {
-    return [...this.#joins.keys(), ...(this.#merge === undefined ? [] : [this.#merge.peer])]
-  }
-
   /** Whether this leader hands over to the node. */
   isSuccessor(peer: string): boolean {
     return this.#transfer.successor === peer
@@ -416,129 +416,5 @@ export class OpenLeader extends LogLeader {
     this.followers.get(successor)?.awaitReply(last.sequence)
     if (this.followers.get(successor)?.matchIndex !== last.sequence) return
     if (this.#transfer.claimTakeover()) this.replica.send(successor, transferMessages.takeOver(this.replica.leaderTerm))
-  }
-
-  // Joins and merges
-
-  get #isResolvingConflicts(): boolean {
-    return this.#merge?.isResolvingConflicts === true
-  }
-
-  joinReceived(peer: string, join: Join): void {
-    this.#joins.set(peer, join)
-    this.#processJoins()
-  }
-
-  /** Forgets a joining node. If all of its state has arrived, the merge continues. Otherwise nothing is merged. */
-  #removeJoin(peer: string): void {
-    this.#joins.delete(peer)
-    if (this.#merge?.peer === peer && !this.#merge.isComplete) this.#endMerge()
-  }
-
-  /** Accepts the joining nodes that need no merge, and starts merging one of the remaining nodes. */
-  #processJoins(): void {
-    if (this.claim.isPending) return
-    const { table } = this.replica
-    for (const [peer, join] of [...this.#joins]) {
-      if (this.#merge?.peer === peer) continue
-      if (table.vector.coversAll(join.vector)) {
-        this.#joins.delete(peer)
-        this.replica.sendHistory(peer, join.vector)
-        this.#accept(peer, join)
-      } else if (this.#merge === undefined) this.#startMerge(peer, join)
-    }
-  }
-
-  #startMerge(peer: string, join: Join): void {
-    const { now, options, table, tombstones } = this.replica
-    const trusts = (key: string): boolean => options.trusts(key, peer)
-    this.#merge = new Merge(peer, join, table, tombstones, trusts, now, options.mergeBatchSize)
-    this.#mergeBase = table.snapshot()
-
-    const other = { peer, joinId: join.joinId, isForMerge: true, isEmpty: false }
-    this.#comparison = LeaderComparison.start(this.replica, this.#mergeBase.id, other)
-    if (this.#comparison === undefined) this.#requestUpload(this.#merge, undefined)
-    else this.#continueComparison()
-  }
-
-  override compareReplyReceived(peer: string, reply: CompareReply): void {
-    if (this.#merge?.peer !== peer || this.#comparison?.id !== reply.id) return super.compareReplyReceived(peer, reply)
-    this.#merge.contacted(this.replica.now)
-    this.#comparison.receive(reply.step)
-  }
-
-  #continueComparison(): void {
-    this.#comparison?.advance()
-    const result = this.#comparison?.result
-    if (result === undefined) return
-
-    this.#comparison = undefined
-    const shared = typeof result === 'string' ? undefined : new SharedEntries(this.#mergeBase as Snapshot, result)
-    this.#requestUpload(this.#merge as Merge, shared)
-  }
-
-  #requestUpload(merge: Merge, shared: SharedEntries | undefined): void {
-    if (shared === undefined) this.#mergeBase?.close()
-    merge.shared = shared
-    const { joinId, peer } = merge
-    this.replica.send(peer, { kind: 'merge-request', joinId, vector: this.replica.table.vector.copy() })
-  }
-
-  #endMerge(): void {
-    this.#mergeBase?.close()
-    this.#merge = undefined
-    this.#mergeBase = undefined
-    this.#comparison = undefined
-  }
-
-  /** Accepts a joining node as a follower. The leader must already cover all of the node's writes. */
-  #accept(peer: string, { lastApplied, joinId }: Join): void {
-    const { log } = this.replica
-    const follower = new FollowerProgress(lastApplied.sequence + 1, false, joinId)
-    follower.requested(log.last.sequence, true)
-    follower.contacted(this.replica.now)
-    this.#awaited.delete(peer)
-    this.followers.set(peer, follower)
-    this.#rollCall?.restart(this.#lastRequest)
-    const isInLog = log.at(lastApplied.sequence)?.equals(lastApplied) === true
-    // A leader that cannot store commits nothing, so its commit index would not tell the follower how far to catch up.
-    const lacksTarget = !this.replica.persistence.isWorking && lastApplied.sequence < this.#firstIndex - 1
-    if (!isInLog || lacksTarget) follower.sendSnapshot(super.snapshotFor(peer, follower))
-    follower.countsTowardQuorum = true
-    // Announce the leader to the new follower, even if there is nothing else to send.
-    this.heartbeatDue = true
-  }
-
-  mergePartReceived(peer: string, part: MergePart): void {
-    const merge = this.#merge
-    const { joinId, index } = part
-    if (merge?.peer !== peer || merge.joinId !== joinId || this.#comparison !== undefined) return
-
-    merge.contacted(this.replica.now)
-    // All later writes must have higher versions than the other side's writes.
-    if (merge.highestTerm >= this.replica.leaderTerm.epoch) this.replica.startTerm(merge.highestTerm)
-
-    if (!merge.add(part)) {
-      this.#removeJoin(peer)
-      return this.replica.emit({ kind: 'incompatible', peer, reason: 'a part of its state is missing' })
-    }
-
-    this.replica.send(peer, { kind: 'merge-part-received', joinId, index })
-    this.#continueMerge()
-  }
-
-  /** Performs one step of the merge, once all parts have arrived. */
-  #continueMerge(): void {
-    if (this.#merge?.isComplete !== true) return
-    const { peer, joinId } = this.#merge
-    const wasResolving = this.#isResolvingConflicts
-    const { operations, discarded, done } = this.#merge.finish()
-    for (const operation of operations) this.appendOwn(operation)
-    if (discarded.length > 0) this.replica.send(peer, { kind: 'merge-discarded', joinId, discarded })
-    // The sessions go out with the last part's values. A successor that had only the values would repeat their requests.
-    if (!wasResolving && this.#isResolvingConflicts) return this.#continueMerge()
-    if (!done) return
-    this.#endMerge()
-    this.#processJoins()
   }
 }

@@ -84,7 +84,7 @@ export class OpenReplica extends OpenFollower {
 
   /** Whether this leader still has to merge the state of a joining node. */
   get isMerging(): boolean {
-    return this.leading?.isMerging === true
+    return this.leading?.joins.isMerging === true
   }
 
   override isQuiet(now: number): boolean {
@@ -192,7 +192,7 @@ export class OpenReplica extends OpenFollower {
       case 'join':
         this.leading?.removeFollower(peer)
         // If this node is not the leader yet, the peer rejoins when this node announces its leadership.
-        return this.leading?.joinReceived(peer, message)
+        return this.leading?.joins.add(peer, message)
       case 'leave':
         this.leading?.removeFollower(peer)
         if (peer !== this.selectedLeader) return
@@ -201,7 +201,7 @@ export class OpenReplica extends OpenFollower {
       case 'merge-history':
         return this.historyReceived(message)
       case 'merge-part':
-        return this.leading?.mergePartReceived(peer, message)
+        return this.leading?.joins.partReceived(peer, message)
       default:
         if (peer === this.selectedLeader) this.handleFromLeader(peer, message)
         else if (message.kind === 'append') this.appendIgnored(message)
@@ -472,7 +472,7 @@ export class OpenReplica extends OpenFollower {
       const confirmed = matchIndex ? log.at(matchIndex) : undefined
       // A follower relies on its leader to reach the other nodes.
       const version = this.isMerged && !this.#unresponsive.has(peer) ? table.lastApplied : confirmed
-      const isOtherSide = needsMerge && (isLeader || leading?.mergingPeers.includes(peer) === true)
+      const isOtherSide = needsMerge && (isLeader || leading?.joins.mergingPeers.includes(peer) === true)
       // A leader resigns because of its disk only if it has a successor, which a leaving node may never meet.
       const hasResigned = peer === this.selectedLeader && !isLeader && hasStaleRank({ openedAt })
       // Likewise, a later term without a leader in sight may belong to a node that started after this one began to leave.
@@ -491,7 +491,7 @@ export class OpenReplica extends OpenFollower {
   /** Whether this leader is sending the peer a snapshot, or must merge the peer's writes before it can. */
   isCopyingTo(peer: string): boolean {
     const { leading } = this
-    return leading?.followers.get(peer)?.isTransferring === true || leading?.mergingPeers.includes(peer) === true
+    return leading?.followers.get(peer)?.isTransferring === true || leading?.joins.mergingPeers.includes(peer) === true
   }
 
   /** How many log entries none of these followers has confirmed. Undefined if none of them has a copy. */
