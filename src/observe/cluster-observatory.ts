@@ -253,7 +253,8 @@ class ClusterObservatory implements Observatory {
   #partsWithProblems(): Part[] {
     const nodes = [...this.#model.nodes]
     const parts: Part[] = nodes.some(hasUnhealthyStore) ? ['stores'] : []
-    if (nodes.some(({ topologies }) => topologies.some(({ errors }) => errors.length > 0))) parts.push('topologies')
+    if (nodes.some(({ reports }) => reports.topologies.some(({ errors }) => errors.length > 0)))
+      parts.push('topologies')
     return parts
   }
 
@@ -284,7 +285,7 @@ class ClusterObservatory implements Observatory {
     const { self } = this.#model
     const report = this.#reporter.report({
       ...requestParts(parts),
-      ...self.lastEvent,
+      ...self.reports.lastEvent,
       watched: this.#pollMode === 'watched',
     })
     self.applyReport(report, this.#now)

@@ -7,7 +7,8 @@ import { formatPid } from '../report/backlogs.ts'
 import type { SupervisorView } from '../schema/observatory.ts'
 import { REPORT_LIMITS } from '../schema/report.ts'
 import { truncate } from '../schema/shape.ts'
-import type { NodeView, Runtime } from '../schema/view.ts'
+import type { LinkView, NodeView, Runtime } from '../schema/view.ts'
+import type { NodeDescription } from './node-description.ts'
 import { ObserveRequestError, type ObserveRequestOptions, toRequestError } from './report-client.ts'
 
 /** The properties of a BEAM node that do not change while it is running. */
@@ -114,6 +115,64 @@ export async function readBeamState(node: LocalNode, name: string, options: Obse
     processes: toCount(processes),
     runQueue: toCount(runQueue),
     memory: Object.fromEntries(toPairs(memory)),
+  }
+}
+
+/** Converts what was read from a BEAM node to view types. */
+export function describeBeam(name: string, identity: BeamIdentity, state: BeamState): NodeDescription {
+  const { hidden, memory, nameCount, names, processes, runQueue, visible } = state
+  const { os, runtime, startedAt, versions } = identity
+  const memoryOf = (kind: string): number | null => memory[kind] ?? null
+
+  const facts = {
+    runtime,
+    version: (runtime === 'elixir' ? versions.elixir : versions.otp) ?? null,
+    versions,
+    startedAt,
+    memory: {
+      total: memory.total ?? 0,
+      heapUsed: null,
+      heapTotal: null,
+      external: null,
+      processes: memoryOf('processes'),
+      binary: memoryOf('binary'),
+      ets: memoryOf('ets'),
+      atom: memoryOf('atom'),
+      code: memoryOf('code'),
+    },
+    processes: { count: processes, names: nameCount, mailbox: null, runQueue },
+    os,
+  }
+
+  const links = [
+    ...visible.map((to) => beamLink(name, to, 'visible')),
+    ...hidden.map((to) => beamLink(name, to, 'hidden')),
+  ]
+
+  return { facts, links, processes: { node: name, count: processes, names, nameCount, top: [] } }
+}
+
+/** BEAM nodes report only which nodes they are connected to. */
+function beamLink(from: string, to: string, nodeType: 'visible' | 'hidden'): LinkView {
+  return {
+    from,
+    to,
+    state: 'connected',
+    upSince: null,
+    nodeType,
+    dialledBy: null,
+    address: null,
+    wantedBy: [],
+    traffic: null,
+    totals: null,
+    queuedBytes: null,
+    full: false,
+    rtt: null,
+    silentSince: null,
+    reconnects: 0,
+    retryAt: null,
+    error: null,
+    tls: null,
   }
 }
 

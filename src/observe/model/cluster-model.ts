@@ -91,7 +91,7 @@ export class ClusterModel {
       if (link?.state === 'connected') {
         node.setState('connected', now)
         node.rtt = link.rtt ?? undefined
-        if (this.self.tsunagiPeers.has(node.name)) node.markAsTsunagi()
+        if (this.self.reports.tsunagiPeers.has(node.name)) node.markAsTsunagi()
         continue
       }
 
@@ -137,8 +137,8 @@ export class ClusterModel {
 /** Returns each node's latest departure. It is graceful if any observer saw a graceful shutdown or a replacement. */
 function latestDepartures(nodes: Iterable<KnownNode>): ReadonlyMap<string, DepartureReport> {
   const all = new Map<string, DepartureReport[]>()
-  for (const { departures } of nodes) {
-    for (const departure of departures) all.set(departure.node, [...(all.get(departure.node) ?? []), departure])
+  for (const { reports } of nodes) {
+    for (const departure of reports.departures) all.set(departure.node, [...(all.get(departure.node) ?? []), departure])
   }
 
   const latest = new Map<string, DepartureReport>()

@@ -4,7 +4,7 @@ import { internalsOf } from '../../node/internals.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import type { Report } from '../schema/report.ts'
 import { type Part, requestParts } from '../schema/requests.ts'
-import { identifyBeam, readBeamState } from './beam-node.ts'
+import { type BeamIdentity, describeBeam, identifyBeam, readBeamState } from './beam-node.ts'
 import type { KnownNode } from './known-node.ts'
 import { ObserveRequestError, type ObserveRequestOptions, requestReport } from './report-client.ts'
 
@@ -35,6 +35,12 @@ export class NodePoller {
   readonly #events: PollerEvents
   readonly #wallNow: () => number
   readonly #closing = new AbortController()
+  /** The nodes to which a request is in flight. */
+  readonly #pending = new Set<KnownNode>()
+  /** When each node was last polled, on the monotonic clock. */
+  readonly #requestedAt = new WeakMap<KnownNode, number>()
+  /** The static properties of each BEAM node. */
+  readonly #identities = new WeakMap<KnownNode, BeamIdentity>()
 
   constructor(node: ObservedNode, wallNow: () => number, events: PollerEvents) {
     this.#node = node
@@ -53,7 +59,7 @@ export class NodePoller {
    * fails, and never rejects.
    */
   async poll(known: KnownNode, options: PollOptions): Promise<void> {
-    if (known.isRequestPending || known.state !== 'connected') return
+    if (this.#pending.has(known) || known.state !== 'connected') return
 
     const now = internalsOf(this.#node).clock.now()
     const { state } = known.answer
@@ -62,10 +68,10 @@ export class NodePoller {
       state === 'refused' || state === 'invalid' ? RETRY_AFTER_REJECTION_MS : isBeam ? options.beamInterval : 0
 
     // Rounds can come slightly early.
-    if (now - known.requestedAt < interval * 0.9) return
+    if (now - (this.#requestedAt.get(known) ?? Number.NEGATIVE_INFINITY) < interval * 0.9) return
 
-    known.isRequestPending = true
-    known.requestedAt = now
+    this.#pending.add(known)
+    this.#requestedAt.set(known, now)
     try {
       if (isBeam || !(await this.#pollReport(known, options))) await this.#pollBeam(known)
     } catch (error) {
@@ -74,7 +80,7 @@ export class NodePoller {
       if (error.state === 'none') return known.fail('waiting', error.message)
       known.fail(error.state === 'absent' ? 'refused' : error.state, error.message)
     } finally {
-      known.isRequestPending = false
+      this.#pending.delete(known)
     }
   }
 
@@ -89,7 +95,7 @@ export class NodePoller {
       ? [...parts]
       : ['samples', 'topologies', 'processes', 'pubsubs', 'stores', 'calls']
     try {
-      const question = { ...requestParts(wanted), ...known.lastEvent, watched }
+      const question = { ...requestParts(wanted), ...known.reports.lastEvent, watched }
       const askedAt = this.#wallNow()
       const report = await requestReport(this.#node, known.name, question, this.options, (origin) => {
         return known.compareClocks(origin, this.#wallNow(), askedAt)
@@ -108,11 +114,13 @@ export class NodePoller {
   async #pollBeam(known: KnownNode): Promise<void> {
     const { name } = known
     const identity =
-      (known.confirmed ? known.identity : undefined) ?? (await identifyBeam(this.#node, name, this.options))
+      (known.confirmed ? this.#identities.get(known) : undefined) ??
+      (await identifyBeam(this.#node, name, this.options))
     const before = known.sees
     const state = await readBeamState(this.#node, name, this.options)
     if (this.#closing.signal.aborted || known.state !== 'connected') return
-    known.applyBeamState(identity, state, this.#wallNow())
+    this.#identities.set(known, identity)
+    known.responded(describeBeam(name, identity, state), this.#wallNow())
     if (before === undefined || known.sees === undefined) return
     for (const peer of known.sees) if (!before.has(peer)) this.#events.onPeerChange(known, peer, true)
     for (const peer of before) if (!known.sees.has(peer)) this.#events.onPeerChange(known, peer, false)

@@ -169,14 +169,16 @@ export class RequestRouter {
     const isStore = query.list === 'keys' || query.list === 'locks'
     // `checkQuery` guarantees that queries for all other lists specify a node.
     const name = isStore ? query.store : query.list === 'topics' ? query.pubsub : ''
-    const has = (node: KnownNode): boolean => (isStore ? node.stores : node.pubsubs).some((it) => it.name === name)
+    const has = ({ reports }: KnownNode): boolean =>
+      (isStore ? reports.stores : reports.pubsubs).some((it) => it.name === name)
     const target = this.#model.sorted().find(has)
     if (target !== undefined) return target
     throw new TsunagiError('ERR_NOT_FOUND', `no node reports a ${isStore ? 'store' : 'pub/sub'} named ${name}`)
   }
 
   #findActor(request: PageRequest, options: ObserveRequestOptions): Promise<Page<ActorView>> {
-    const isHost = ({ actors }: KnownNode): boolean => actors.classes.some(({ name }) => name === request.class)
+    const isHost = ({ reports }: KnownNode): boolean =>
+      reports.actors.classes.some(({ name }) => name === request.class)
     const hosts = this.#model.reporting().filter(isHost)
     if (hosts.length === 0) throw new TsunagiError('ERR_NOT_FOUND', `no node hosts the actor class ${request.class}`)
 

@@ -84,8 +84,8 @@ export function findAbsentNodes(
 function findMissingMembers(model: ClusterModel, now: number, nameOf: NodeNameFormatter): Map<string, Finding> {
   const departures = new Map(Array.from(model.departures, (it) => [it.node, it]))
   const found = new Map<string, Finding>()
-  for (const { facts, stores } of [...model.nodes].filter(isCurrent)) {
-    for (const { members, name } of stores) {
+  for (const { facts, reports } of [...model.nodes].filter(isCurrent)) {
+    for (const { members, name } of reports.stores) {
       for (const member of members.filter((it) => !model.isUp(it))) {
         const since = departures.get(member)?.at ?? facts.startedAt ?? now
         if (now - since < RESTART_GRACE_MS && departures.get(member)?.reason !== 'dismissed') continue
@@ -131,8 +131,8 @@ const ADVICE_BY_ERROR_CODE: Readonly<Record<string, string>> = {
 function findConnectFailure(name: string, model: ClusterModel): ConnectFailure | undefined {
   const command = isShellSafe(name) ? `tsunagi doctor ${name}` : null
   const unknown = { advice: 'It is running but cannot connect. Check which step fails.', command }
-  for (const { links, refusals, sees } of [model.self, ...model.nodes]) {
-    const refusal = refusals.find(({ node }) => node === name)
+  for (const { links, reports, sees } of [model.self, ...model.nodes]) {
+    const refusal = reports.refusals.find(({ node }) => node === name)
     if (refusal !== undefined) return { reason: stripNodeName(refusal.reason, name), runs: true, cure: unknown }
     const link = sees === undefined ? undefined : links.find(({ to }) => to === name)
     // Until a reconnect fails, `error` holds the disconnect reason rather than a connect error.
@@ -327,8 +327,8 @@ function findMissingNodes(model: ClusterModel, now: number, nameOf: NodeNameForm
     found.set(node.name, { ...base, ...cure, since: Math.min(node.since, ...times), noted: true })
   }
 
-  for (const { refusals } of model.nodes) {
-    for (const { at, node, reason } of refusals) {
+  for (const { reports } of model.nodes) {
+    for (const { at, node, reason } of reports.refusals) {
       if (found.has(node) || model.isUp(node)) continue
       const base = { subject: nameOf(node), reason: stripNodeName(reason, node), nodes: [node], since: at }
       found.set(node, { ...base, kind: 'missing', noted: true })

@@ -43,8 +43,8 @@ function minimumSkew({ ahead: a }: KnownNode, { ahead: b }: KnownNode): number {
   return b.least - a.most > MAX_CLOCK_SKEW_MS ? a.most - b.least : 0
 }
 
-function clockSetAt({ since, vitals }: KnownNode): number {
-  return vitals?.clockSetAt ?? since
+function clockSetAt({ reports, since }: KnownNode): number {
+  return reports.vitals?.clockSetAt ?? since
 }
 
 /** Formats a duration, such as `9 min`. */

@@ -24,14 +24,15 @@ export function findRaisedConditions(
   for (const node of model.nodes) {
     if (!isCurrent(node) || isCliNode(node.name)) continue
 
-    for (const { about, advice, kind, level, message, peer, reason, since, subject } of node.vitals?.conditions ?? []) {
+    for (const { about, advice, kind, level, message, peer, reason, since, subject } of node.reports.vitals
+      ?.conditions ?? []) {
       if (peer !== null && unavailable.has(peer)) continue
 
       const item = `${kind} ${subject}`
       const known = found.get(item)
       const nodes = [...(known?.nodes ?? []), node.name]
       const { cause, isDataLoss, isPerStore, namesNodes, symptomOf = [] } = conditionDefinition(kind)
-      const store = isPerStore && node.stores.find(({ name }) => name === subject)
+      const store = isPerStore && node.reports.stores.find(({ name }) => name === subject)
       found.set(item, {
         kind: level === 'alarm' || known?.kind === 'stalled' ? 'stalled' : 'at-risk',
         group: kind,
@@ -69,7 +70,7 @@ export function findNotices(model: ClusterModel): Notice[] {
   for (const node of model.nodes) {
     if (!isCurrent(node) || isCliNode(node.name)) continue
 
-    for (const { advice, kind, message, reason, since, subject } of node.vitals?.notices ?? []) {
+    for (const { advice, kind, message, reason, since, subject } of node.reports.vitals?.notices ?? []) {
       const id = `${kind} ${subject}`
       const known = found.get(id)
       const text = reason === null ? message : `${message}: ${reason}`

@@ -25,7 +25,8 @@ export function findSelfReportedProblems(model: ClusterModel, now: number, nameO
 }
 
 function* processProblems(node: KnownNode, nameOf: NodeNameFormatter): Iterable<Finding> {
-  const { facts, failures, mailboxes, name, topologies } = node
+  const { facts, name } = node
+  const { failures, mailboxes, topologies } = node.reports
   const at = nameOf(name)
   const on = (kind: ProblemKind, item: string, reason: string, since?: number): Finding => {
     return { kind, subject: `${item} on ${at}`, reason, nodes: [name], item, since }
@@ -42,7 +43,7 @@ function* processProblems(node: KnownNode, nameOf: NodeNameFormatter): Iterable<
   for (const { grows, messages, process } of mailboxes) {
     if (messages < MAILBOX_BACKLOG_THRESHOLD) continue
     const reason = `${messages.toLocaleString('en')} unread messages${grows ? ', growing' : ''}`
-    yield on('mailbox', process, reason, node.conditionStart(`mailbox ${process}`))
+    yield on('mailbox', process, reason, node.reports.conditionStart(`mailbox ${process}`))
   }
 
   yield* eventLoopProblems(node, nameOf)
@@ -57,12 +58,15 @@ function* processProblems(node: KnownNode, nameOf: NodeNameFormatter): Iterable<
 }
 
 function* eventLoopProblems(node: KnownNode, nameOf: NodeNameFormatter): Iterable<Finding> {
-  const blocking = node.vitals?.blocking ?? null
+  const blocking = node.reports.vitals?.blocking ?? null
   if (blocking === null) {
     // Versions up to 0.5.0 report only percentiles.
     const delayMs = node.facts.eventLoop?.p99 ?? 0
     if (delayMs <= SLOW_EVENT_LOOP_MS) return
-    yield { ...nodeFinding(node, 'slow', nameOf, `${Math.round(delayMs)} ms late`), since: node.conditionStart('slow') }
+    yield {
+      ...nodeFinding(node, 'slow', nameOf, `${Math.round(delayMs)} ms late`),
+      since: node.reports.conditionStart('slow'),
+    }
   } else if (blocking.since !== null) {
     const { longestMs, share, since } = blocking
     const reason = `blocked ${Math.round(share * 100)}% of the time, for up to ${(longestMs / 1000).toFixed(1)} s`
@@ -72,7 +76,7 @@ function* eventLoopProblems(node: KnownNode, nameOf: NodeNameFormatter): Iterabl
 
 /** The longest time that a recent ping may have waited for a node's event loop. */
 function longestLoopDelayMs(node: KnownNode | undefined): number {
-  return Math.max(node?.facts.eventLoop?.max ?? 0, node?.vitals?.blocking?.longestMs ?? 0)
+  return Math.max(node?.facts.eventLoop?.max ?? 0, node?.reports.vitals?.blocking?.longestMs ?? 0)
 }
 
 /** Formats a failure, such as `"no database", 4 crashes in 2 s`. */
@@ -92,7 +96,7 @@ function* linkProblems(node: KnownNode, model: ClusterModel, nameOf: NodeNameFor
 
     const pair = { nodes: [name, to], links: [{ from: name, to }] }
     if (full) {
-      const since = node.conditionStart(`full ${to}`)
+      const since = node.reports.conditionStart(`full ${to}`)
       yield { ...pair, kind: 'full', subject: `${nameOf(name)} to ${nameOf(to)}`, reason: null, since }
     }
 
@@ -106,7 +110,7 @@ function* linkProblems(node: KnownNode, model: ClusterModel, nameOf: NodeNameFor
     if (rtt === null || rtt.last - loopDelayMs < HIGH_LATENCY_MS) continue
 
     const reason = `round trips take ${(rtt.last / 1000).toPrecision(2)} s`
-    const since = node.conditionStart(`distant ${to}`)
+    const since = node.reports.conditionStart(`distant ${to}`)
     yield { ...pair, kind: 'distant', subject: `${nameOf(name)} and ${nameOf(to)}`, reason, since }
   }
 }
@@ -163,9 +167,10 @@ type Shortage = VitalsReport['shortages'][number]
 
 /** Finds problems in the health data that the node collects continuously. */
 function* vitalProblems(known: KnownNode, now: number, nameOf: NodeNameFormatter): Iterable<Finding> {
-  const { name, vitals } = known
+  const { vitals } = known.reports
   if (vitals === undefined) return
 
+  const { name } = known
   const at = nameOf(name)
   for (const shortage of vitals.shortages) yield shortageFinding(shortage, known, at)
   for (const { cause, firstAt, lastAt, messages, pubsub, topic } of vitals.losses) {

@@ -18,7 +18,7 @@ interface StoreOnNode {
 }
 
 /** Whether one of the node's stores looks unhealthy, in which case every report should include the stores. */
-export function hasUnhealthyStore({ stores }: KnownNode): boolean {
+export function hasUnhealthyStore({ reports: { stores } }: KnownNode): boolean {
   return stores.some((store) => isBlocked(store) || Boolean(store.diskError) || (store.excluded ?? []).length > 0)
 }
 
@@ -31,7 +31,7 @@ export function findStoreProblems(model: ClusterModel, nameOf: NodeNameFormatter
   const stores = new Map<string, StoreOnNode[]>()
   for (const node of model.nodes) {
     if (!isCurrent(node)) continue
-    for (const store of node.stores) {
+    for (const store of node.reports.stores) {
       if (store.role !== 'closed') stores.set(store.name, [...(stores.get(store.name) ?? []), { node, store }])
     }
   }
@@ -67,7 +67,7 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
   if (first === undefined) return
 
   const { node, store } = withReason ?? first
-  const shownAt = Math.max(...rest.map(({ node }) => node.storesAt))
+  const shownAt = Math.max(...rest.map(({ node }) => node.reports.storesAt))
   const since = problemStart(rest)
   // A missing loader is a problem only once a failover is overdue. Measure that from the start time that the nodes
   // report, because this observer may have only just started.
@@ -102,7 +102,7 @@ function adviceForServer({ engine, missing, server }: StoreReport): string {
 
 /** Returns the earliest time at which any of the nodes recorded a problem with the store. */
 function problemStart(open: readonly StoreOnNode[]): number | undefined {
-  const times = open.flatMap(({ node, store }) => node.conditionStart(`store ${store.name}`) ?? [])
+  const times = open.flatMap(({ node, store }) => node.reports.conditionStart(`store ${store.name}`) ?? [])
   return times.length === 0 ? undefined : Math.min(...times)
 }
 
@@ -125,7 +125,7 @@ function* findDivided(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
 
   const nodes = open.map(({ node }) => node.name)
   const base = { kind: 'divided', subject: name, nodes, item: name, since: problemStart(open) } as const
-  const shownAt = Math.max(...open.map(({ node }) => node.storesAt))
+  const shownAt = Math.max(...open.map(({ node }) => node.reports.storesAt))
   for (const [option, groups] of options) {
     if (groups.size < 2) continue
     const sides = Array.from(groups, ([value, side]) => {
@@ -140,7 +140,7 @@ function* findDivided(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
     const [other] = store.excluded ?? []
     if (other === undefined || !open.some(({ node }) => node.name === other.node)) continue
     const reason = `${nameOf(node.name)} does not share it with ${nameOf(other.node)}: ${other.reason}`
-    yield { ...base, reason, shownAt: node.storesAt }
+    yield { ...base, reason, shownAt: node.reports.storesAt }
     return
   }
 }

@@ -10,7 +10,7 @@ export function buildActors(model: ClusterModel): ActorsView {
   const nodes = reportingHosts(model)
   const hostsByClass = new Map<string, ActorHostView[]>()
   for (const node of nodes) {
-    for (const { name, ...load } of node.actors.classes) {
+    for (const { name, ...load } of node.reports.actors.classes) {
       hostsByClass.set(name, [...(hostsByClass.get(name) ?? []), { node: node.name, ...load }])
     }
   }
@@ -31,7 +31,7 @@ export function buildActors(model: ClusterModel): ActorsView {
     })
 
   const slowest = nodes
-    .flatMap(({ actors, name }) => actors.slowest.map((actor) => ({ node: name, ...actor })))
+    .flatMap(({ name, reports }) => reports.actors.slowest.map((actor) => ({ node: name, ...actor })))
     .sort((a, b) => b.durationMs - a.durationMs)
     .slice(0, MAX_SLOW_ACTORS)
 
@@ -40,12 +40,12 @@ export function buildActors(model: ClusterModel): ActorsView {
 
 /** Counts the live actors in the cluster. Returns null if no node hosts a class. */
 export function countActors(model: ClusterModel): number | null {
-  const classes = reportingHosts(model).flatMap(({ actors }) => actors.classes)
+  const classes = reportingHosts(model).flatMap(({ reports }) => reports.actors.classes)
   return classes.length === 0 ? null : sum(classes, 'actors')
 }
 
 function reportingHosts(model: ClusterModel): KnownNode[] {
-  return model.reporting().filter(({ actors, isTsunagi }) => isTsunagi && actors.classes.length > 0)
+  return model.reporting().filter(({ isTsunagi, reports }) => isTsunagi && reports.actors.classes.length > 0)
 }
 
 /** Rates have one decimal place, and rounding removes the floating-point error from their sum. */

@@ -22,8 +22,8 @@ interface Row extends MethodCounts, Period {
 /** Merges the calls that each node reports. */
 export function buildCalls(model: ClusterModel): CallsView {
   const nodes = applicationNodes(model)
-  const rows = nodes.flatMap(({ calls: { methods = [], seconds }, name }) =>
-    methods.map((counts) => ({ ...counts, node: name, seconds })),
+  const rows = nodes.flatMap(({ name, reports: { calls } }) =>
+    (calls.methods ?? []).map((counts) => ({ ...counts, node: name, seconds: calls.seconds })),
   )
   const modules = groupBy(rows, ({ isActor, module }) => `${module} ${isActor}`)
 
@@ -31,17 +31,17 @@ export function buildCalls(model: ClusterModel): CallsView {
 
   return {
     responses: responses.slice(0, MAX_TARGETS).sort((a, b) => (a.name < b.name ? -1 : 1)),
-    unmeasuredCallers: nodes.filter(({ calls }) => calls.responses === undefined).map(({ name }) => name),
+    unmeasuredCallers: nodes.filter(({ reports }) => reports.calls.responses === undefined).map(({ name }) => name),
     modules: modules.slice(0, MAX_MODULES).map(([, group]) => buildModule(group)),
     total: modules.length,
-    unmeasured: nodes.filter(({ calls }) => calls.methods === undefined).map(({ name }) => name),
+    unmeasured: nodes.filter(({ reports }) => reports.calls.methods === undefined).map(({ name }) => name),
   }
 }
 
 /** Merges the response times that each caller reports. */
 export function buildResponses(model: ClusterModel): ResponseView[] {
-  const rows = applicationNodes(model).flatMap(({ calls: { responses } }) =>
-    (responses?.targets ?? []).map((counts) => ({ ...counts, seconds: responses?.seconds ?? 0 })),
+  const rows = applicationNodes(model).flatMap(({ reports: { calls } }) =>
+    (calls.responses?.targets ?? []).map((counts) => ({ ...counts, seconds: calls.responses?.seconds ?? 0 })),
   )
 
   return groupBy(rows, (row) => `${targetName(row)} ${row.kind}`).flatMap(([, group]) => {

@@ -1,6 +1,7 @@
 import { isCliNode } from '../../base/node-name.ts'
 import type { ClusterModel, OddPairDetector } from '../model/cluster-model.ts'
-import type { KnownNode, KnownPubSub } from '../model/known-node.ts'
+import type { KnownNode } from '../model/known-node.ts'
+import type { KnownPubSub } from '../model/known-reports.ts'
 import { version } from '../report/version.ts'
 import type { StoreReport } from '../schema/report.ts'
 import type {
@@ -157,7 +158,7 @@ function findBusiest(model: ClusterModel): Busiest {
   return {
     calls: responses.slice(0, MAX_BUSIEST),
     mailboxes: top(
-      ({ mailboxes, name }) => mailboxes.map(({ messages, process }) => ({ node: name, process, messages })),
+      ({ name, reports }) => reports.mailboxes.map(({ messages, process }) => ({ node: name, process, messages })),
       ({ messages }) => messages,
       10,
     ),
@@ -171,15 +172,15 @@ function findBusiest(model: ClusterModel): Busiest {
       ({ p99 }) => p99,
     ),
     topics: top(
-      ({ name, topicRates }) => topicRates.map((it) => ({ node: name, ...it, rate: rounded(it.rate) })),
+      ({ name, reports }) => reports.topicRates.map((it) => ({ node: name, ...it, rate: rounded(it.rate) })),
       ({ rate }) => rate,
     ),
   }
 }
 
-function describeServers({ calls, name, servers }: KnownNode, measured: ReadonlySet<string>): Busiest['servers'] {
-  return servers.map(({ p99, server }) => {
-    const typed = calls.methods?.find(({ method, module }) => server.startsWith(`${module}:${method}/`))
+function describeServers({ name, reports }: KnownNode, measured: ReadonlySet<string>): Busiest['servers'] {
+  return reports.servers.map(({ p99, server }) => {
+    const typed = reports.calls.methods?.find(({ method, module }) => server.startsWith(`${module}:${method}/`))
     const hasResponseTime = measured.has(server.replace(/:(.+)\/\d+$/, '.$1'))
     return {
       node: name,
@@ -262,8 +263,8 @@ function buildMatrix(model: ClusterModel, odd: readonly OddPair[]): MatrixView {
 const MAX_TOPOLOGIES = 200
 
 function buildDiscovery(model: ClusterModel, actions: boolean): DiscoveryView {
-  const all = model.reporting().flatMap(({ facts, isSelf, topologies }) => {
-    return topologies.map((topology) => ({ ...topology, actions: actions && (isSelf || facts.actions) }))
+  const all = model.reporting().flatMap(({ facts, isSelf, reports }) => {
+    return reports.topologies.map((topology) => ({ ...topology, actions: actions && (isSelf || facts.actions) }))
   })
   return { topologies: all.slice(0, MAX_TOPOLOGIES), total: all.length }
 }
@@ -301,7 +302,7 @@ const MAX_PUBSUBS = 50
 const MAX_TOPICS = 100
 
 function buildPubSubs(model: ClusterModel): PubSubsView {
-  const groups = groupByName(model, (node) => node.pubsubs)
+  const groups = groupByName(model, (node) => node.reports.pubsubs)
   const pubsubs = groups.slice(0, MAX_PUBSUBS).map(([name, parts]): PubSubView => {
     const topics = mergeTopics(parts)
     return {
@@ -340,7 +341,7 @@ const MAX_STORES = 50
 const MAX_FUNCTIONS = 100
 
 function buildStores(model: ClusterModel): StoresView {
-  const groups = groupByName(model, (node) => node.stores)
+  const groups = groupByName(model, (node) => node.reports.stores)
   return { stores: groups.slice(0, MAX_STORES).map(([name, parts]) => buildStore(name, parts)), total: groups.length }
 }
 
