@@ -1,10 +1,15 @@
+import { closeSync, openSync } from 'node:fs'
+import { devNull } from 'node:os'
 import { resolve } from 'node:path'
 import { cwd } from 'node:process'
 import { healthCheckClock } from '../../base/clock.ts'
+import type { Conditions } from '../../base/conditions.ts'
+import type { Logger } from '../../base/logger.ts'
 import { wallClock } from '../../base/timers.ts'
 import { atom } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { DropCause } from '../../pubsub/engine.ts'
+import type { Role } from '../../store/locks/candidates.ts'
 import type { Store } from '../../store/store.ts'
 import { REPORT_LIMITS, type VitalsReport } from '../schema/report.ts'
 import { findBacklogs } from './backlogs.ts'
@@ -12,10 +17,8 @@ import { type Blocking, BlockMeter } from './block-meter.ts'
 import { ConditionStartTimes } from './condition-start-times.ts'
 import { ErrorRates } from './error-rates.ts'
 import { ExhaustionForecast } from './exhaustion-forecast.ts'
-import { checkFileDescriptors } from './file-descriptors.ts'
 import { FlapDetector, type FlapSeries } from './flap-detector.ts'
 import { runGuarded } from './guard.ts'
-import { HeldLocks } from './held-locks.ts'
 import type { ObservedNode } from './observed-node.ts'
 import { RecentResponses } from './recent-responses.ts'
 import { type ResourceUsage, readDisks, readMemory } from './resource-usage.ts'
@@ -36,6 +39,13 @@ const MEMORY_WARNING_RATIO = 0.9
 const DISK_LOW_THRESHOLD = { share: 0.05, bytes: 2 * 1024 ** 3 }
 /** A disk is treated as full below this much free space, because store files grow in larger increments. */
 const DISK_FULL_THRESHOLD = { share: 0.01, bytes: 4 * 1024 ** 2 }
+
+const NO_DESCRIPTORS = 'out-of-file-descriptors'
+/** A process at its limit keeps freeing and reusing descriptors, so one successful check does not end the problem. */
+const NO_DESCRIPTORS_TTL_MS = 20_000
+
+const HELD_LOCK = 'held-lock'
+const HELD_LOCK_NOTICE_AFTER_MS = 30_000
 
 /** A run of messages that a pub/sub dropped for the same cause, at most {@link LOSS_QUIET_PERIOD_MS} apart. */
 type Loss = VitalsReport['losses'][number]
@@ -267,4 +277,72 @@ function isBelow(
   threshold: { readonly share: number; readonly bytes: number },
 ): boolean {
   return limit - used < Math.min(threshold.bytes, threshold.share * limit)
+}
+
+/** Reports a process that cannot open files or sockets. It also logs, because `tsunagi status` cannot connect to it. */
+function checkFileDescriptors(node: string, conditions: Conditions, logger: Logger): void {
+  try {
+    closeSync(openSync(devNull, 'r'))
+  } catch (error) {
+    const { code } = error as NodeJS.ErrnoException
+    if (code !== 'EMFILE' && code !== 'ENFILE') return
+
+    const message = `${node} is out of file descriptors`
+    const limit = code === 'EMFILE' ? 'its limit (ulimit -n)' : "the system's limit"
+    const advice = `It cannot open files or accept connections. Look for leaked sockets and files, or raise ${limit}.`
+    if (!conditions.isReported(NO_DESCRIPTORS, node)) logger.error({ code }, `${message} (${code}). ${advice}`)
+    conditions.report({
+      kind: NO_DESCRIPTORS,
+      subject: node,
+      message,
+      reason: code,
+      advice,
+      after: 0,
+      ttl: NO_DESCRIPTORS_TTL_MS,
+    })
+  }
+}
+
+/** The parts of a store that tell who holds its locks. */
+interface LockingStore {
+  readonly name: string
+  readonly roles: readonly Role[]
+}
+
+/** Shows a notice for each lock that this node has held for a long time while others wait for it. */
+class HeldLocks {
+  readonly #node: string
+  readonly #conditions: Conditions
+  /** The fencing token of each contended lock at the previous check. It changes with each new holder. */
+  #fences = new Map<string, number>()
+
+  constructor(node: string, conditions: Conditions) {
+    this.#node = node
+    this.#conditions = conditions
+  }
+
+  check(stores: readonly LockingStore[]): void {
+    const previous = this.#fences
+    this.#fences = new Map()
+    for (const store of stores) {
+      for (const { fence, kind, name, node, waiting } of store.roles) {
+        // An actor host holds its lock for as long as it runs.
+        if (kind !== 'lock' || waiting === 0 || node !== this.#node || name.startsWith('actor host ')) continue
+
+        const subject = `${store.name} ${name}`
+        if (previous.get(subject) !== fence) this.#conditions.clear(HELD_LOCK, subject)
+        previous.delete(subject)
+        this.#fences.set(subject, fence)
+        this.#conditions.report({
+          kind: HELD_LOCK,
+          subject,
+          message: `${node} has held the lock ${name} for a long time`,
+          reason: `${waiting.toLocaleString('en')} waiting`,
+          advice: 'Check that the function that holds the lock finishes. `tsunagi locks` lists the holders.',
+          after: HELD_LOCK_NOTICE_AFTER_MS,
+        })
+      }
+    }
+    for (const subject of previous.keys()) this.#conditions.clear(HELD_LOCK, subject)
+  }
 }

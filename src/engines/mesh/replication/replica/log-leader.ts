@@ -27,10 +27,9 @@ import { ComputeLeaseTable } from './compute-leases.ts'
 import type { EphemeralOwners } from './ephemeral.ts'
 import { type AppendHead, type Copy, type FollowerProgress, Followers } from './followers.ts'
 import { HeldRequests, isLagExempt } from './held-requests.ts'
-import { incrementToWrite } from './increment.ts'
-import { keepExpiries } from './keep-expiry.ts'
 import { LeaderExpiries, REMOVED_PER_ENTRY } from './leader-expiries.ts'
 import type { Persistence } from './persistence.ts'
+import { incrementToWrite, keepExpiries } from './relative-writes.ts'
 import { SpeculativeTable } from './speculative-table.ts'
 
 /** The leader rejects writes while it has more uncommitted entries than this. */

@@ -1,3 +1,6 @@
+// Requests whose effect depends on a key's current entry: increments, and writes that keep an expiry. The leader turns
+// them into plain writes before it appends them.
+//
 // A write carries its lifetime as a duration, which the leader adds to its own clock. A client that wants to keep a
 // key's expiry can only send the time that remains by its clock, so every such write would move the expiry by the
 // transit time and the clock skew, and a frequently updated key would outlive its TTL. The client therefore marks the
@@ -5,9 +8,11 @@
 //
 // A marker is a deletion of a reserved key that never exists, placed after the real writes. A 0.3.0 leader applies it
 // as a no-op and uses the client's estimate.
-import type { Delete, Put } from '../../../../store/engine/engine.ts'
-import { lifetimeAfter } from '../../../../store/engine/increment.ts'
-import { ephemeralLifetime, type Operation, type Write } from '../log/log.ts'
+import { decode } from '../../../../erlang/term/index.ts'
+import type { Delete, Entry, Put } from '../../../../store/engine/engine.ts'
+import { lifetimeAfter, safeSum } from '../../../../store/engine/increment.ts'
+import { encodeValue } from '../../../../store/engine/stored-entry.ts'
+import { ephemeralLifetime, type Increment, type Operation, type Write } from '../log/log.ts'
 import type { SpeculativeTable } from './speculative-table.ts'
 
 /** Followed by the index of the marked write. User keys cannot contain U+0000. */
@@ -47,4 +52,23 @@ export function keepExpiries(operation: Operation, tail: Pick<SpeculativeTable, 
 
 function isMarker(write: Write | undefined): boolean {
   return write?.key.startsWith(MARKER_PREFIX) === true
+}
+
+/**
+ * Converts an increment to a write that is conditional on `current`. Returns undefined if the value cannot be
+ * incremented, or is ephemeral.
+ *
+ * @param current the key's entry, or undefined if it is missing or expired
+ * @param at when the write is ordered, as a Unix timestamp in milliseconds
+ */
+export function incrementToWrite(
+  { key, by, ttl, stale, keepsExpiry }: Increment,
+  current: Entry | undefined,
+  at: number,
+): Write | undefined {
+  const sum = safeSum(current === undefined ? 0 : decode(current.bytes), by)
+  if (sum === undefined || current?.owner !== undefined) return undefined
+  const lifetime = lifetimeAfter(current, keepsExpiry && current !== undefined ? {} : { ttl, stale }, at)
+  const expected = current?.version ?? 'absent'
+  return { key, bytes: encodeValue(sum, {}, false), ttl: lifetime.ttl, stale: lifetime.stale ?? 0, expected }
 }
