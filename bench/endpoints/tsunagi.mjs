@@ -7,7 +7,7 @@ import { Tally } from '../harness/tally.mjs'
 const tally = new Tally()
 /** @type {typeof import('../../dist/index.js')} */
 let tsunagi
-/** @type {import('../../dist/index.js').LocalNode} */
+/** @type {import('../../dist/index.js').TsunagiNode} */
 let node
 /** The peer's name. */
 let peer = ''
