@@ -15,7 +15,7 @@ export class LogThrottle {
     this.#maxKeys = maxKeys
   }
 
-  /** Returns true only for the first call with a key. */
+  /** Returns true only for the first call with a key. Do not mix it with `every`, whose expired keys it cannot evict. */
   once(key: string): boolean {
     return this.every(Number.POSITIVE_INFINITY, Number.MIN_SAFE_INTEGER, key)
   }

@@ -1,7 +1,6 @@
 import type { EventEmitter } from 'node:events'
 import { emit } from '../../base/events.ts'
 import { INTERNAL_PROTOCOL } from '../../base/internal-protocol.ts'
-import { LogThrottle } from '../../base/log-throttle.ts'
 import { childLogger, type Logger } from '../../base/logger.ts'
 import { AsyncQueue, type QueueOptions } from '../../base/queue.ts'
 import { internalsOf } from '../../node/internals.ts'
@@ -26,7 +25,7 @@ export class PresenceReports {
   readonly #views: Views
   readonly #watches = new Map<string, Set<PresenceWatch>>()
   readonly #refused = new Map<RefusalCause, number>()
-  readonly #logThrottle = new LogThrottle(MAX_WARNINGS)
+  readonly #warned = new Set<string>()
   /**
    * Changes that have not been emitted yet. If a listener makes another change, it is emitted after the current one.
    */
@@ -87,7 +86,7 @@ export class PresenceReports {
         if (what === 'synced') return this.#emit('synced', node)
         // All shards of a node appear and disappear at about the same time, so only the first shard reports it.
         if (shard !== 0) return
-        if (what === 'permdown') this.#logThrottle.forget(`mismatch ${node}`)
+        if (what === 'permdown') this.#warned.delete(`mismatch ${node}`)
         this.#emit(what === 'up' ? 'nodeup' : what === 'down' ? 'nodedown' : 'nodegone', node)
       },
     }
@@ -148,14 +147,14 @@ export class PresenceReports {
   #onRefused(refusal: PresenceRefusal): void {
     const { cause, node } = refusal
     this.#refused.set(cause, (this.#refused.get(cause) ?? 0) + 1)
-    if (this.#logThrottle.once(`${cause} ${node}`)) {
+    if (this.#isFirst(`${cause} ${node}`)) {
       this.#logger.warn({ node, cause }, `rejecting messages from ${node}: ${cause}`)
     }
     this.#emit('refused', refusal)
   }
 
   #onFailed(error: unknown, node: string | undefined): void {
-    if (this.#logThrottle.once(`failed ${node}`)) {
+    if (this.#isFirst(`failed ${node}`)) {
       const message = `cannot send to ${node ?? 'the other nodes'}: ${(error as Error).message}`
       this.#logger.warn({ node, err: error }, message)
     }
@@ -163,11 +162,19 @@ export class PresenceReports {
   }
 
   #onMismatch(node: string, topic: string): void {
-    if (!this.#logThrottle.once(`mismatch ${node}`)) return
+    if (!this.#isFirst(`mismatch ${node}`)) return
     const { poolSize } = this.#options
     const message = `${node} has a different poolSize (this node uses ${poolSize}); some of its entries are missing`
     this.#logger.warn({ node, topic }, message)
     this.#emit('mismatch', { node, topic })
+  }
+
+  /** Returns true the first time it is called with a given key. */
+  #isFirst(key: string): boolean {
+    if (this.#warned.has(key)) return false
+    if (this.#warned.size >= MAX_WARNINGS) this.#warned.clear()
+    this.#warned.add(key)
+    return true
   }
 
   #emit<K extends keyof PresenceEvents>(event: K, ...args: PresenceEvents[K]): void {

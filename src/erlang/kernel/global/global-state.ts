@@ -83,7 +83,7 @@ export class GlobalState {
     const { globalEntries } = this.core.options.limits
     if (this.watches.size < globalEntries) return true
     const reason = `global: the limit of ${globalEntries} names and locks is reached; new ones are ignored`
-    if (this.#logThrottle.once(reason)) this.log('warn', reason)
+    if (this.#logThrottle.every(Number.POSITIVE_INFINITY, this.clock.now(), reason)) this.log('warn', reason)
     return false
   }
 
