@@ -2,7 +2,7 @@
  * The CPU time of calls, messages and writes, relative to JSON lines and to the last release. Needs `npm run build` and
  * `scripts/released-setup.sh` in the root first.
  *
- *     node bench/calls/ratios.mjs [--starts 3] [--rounds 21] [--only call,send,put,rows,undated]
+ *     node bench/calls/ratios.mjs [--starts 3] [--rounds 21] [--only call,send,put,actor,rows,undated]
  *
  * Each side has two processes, whose CPU time is summed. The sides take turns in short rounds, and a ratio is the median
  * of the rounds' ratios. V8 optimizes each process differently, so all are restarted `--starts` times. The last release
@@ -41,6 +41,11 @@ const workloads = {
     count: 2_000,
     run: ({ sender }, count) => sender.ask('puts', count, CALLERS),
   },
+  actor: {
+    title: 'Actor call that echoes it',
+    count: 32 * CALLERS,
+    run: ({ sender }, count) => sender.ask('actorCalls', count, CALLERS),
+  },
   rows: {
     title: 'Typed call that returns 100 rows with two dates each',
     count: 8 * ROW_CALLERS,
@@ -72,6 +77,7 @@ async function open(stage, side) {
   // The receiver opens the store first, so the writes come from a follower.
   await pair.receiver.ask('store', 0)
   await pair.sender.ask('store', 1)
+  await pair.receiver.ask('hostActors')
   return pair
 }
 
@@ -108,7 +114,7 @@ async function measure() {
     const sides = []
     for (const side of options.sides.split(',')) sides.push([side, await open(stage, side)])
     for (const [name, workload] of selected) {
-      const able = sides.filter(([side]) => name !== 'put' || side !== 'json')
+      const able = sides.filter(([side]) => side !== 'json' || (name !== 'put' && name !== 'actor'))
       results[name]?.push(await takeTurns(able, workload))
     }
   } finally {

@@ -105,6 +105,25 @@ await serveCommands({
     }
     await Promise.all(Array.from({ length: Number(writers) }, write))
   },
+  async hostActors() {
+    class Echo extends tsunagi.Actor {
+      /** @param {object} map */
+      echo(map) {
+        return map
+      }
+    }
+    await node.hostActors({ Echo })
+  },
+  /** Each of the concurrent callers echoes the five-key map through its own actor. */
+  async actorCalls(count, callers) {
+    const map = reading()
+    let left = Number(count)
+    const call = async (/** @type {unknown} */ _, /** @type {number} */ id) => {
+      const actor = /** @type {NonNullable<typeof proxy>} */ (/** @type {unknown} */ (node.actor('Echo', String(id))))
+      while (left-- > 0) await actor.echo(map)
+    }
+    await Promise.all(Array.from({ length: Number(callers) }, call))
+  },
   arm: (_payload, count) => tally.arm(Number(count)),
   collect: () => tally.collect(),
   flood: (payload, count) => flood(payload, Number(count)),
