@@ -18,8 +18,11 @@ interface ListenerOptions {
   readonly onChange: (addresses: string[]) => void
 }
 
-/** Interval at which host names and interface addresses are resolved again. */
-const RECHECK_INTERVAL_MS = 30_000
+/**
+ * Interval at which host names and interface addresses are resolved again. It is short after a registration and then
+ * doubles, because a new container's interface can be missing from the list for its first second.
+ */
+const RECHECK_INTERVAL_MS = { first: 1000, max: 30_000 }
 
 /**
  * An EPMD's listening sockets: one port on several addresses. It always listens on loopback and on the configured
@@ -35,6 +38,7 @@ export class EpmdListener {
   readonly #failed = new Set<string>()
   #updates: Promise<void> = Promise.resolve()
   #recheck: Timer | undefined
+  #recheckMs = RECHECK_INTERVAL_MS.first
   #closed = false
   #port: number
 
@@ -81,6 +85,7 @@ export class EpmdListener {
    */
   setScope(name: string, scope: DiscoveryScope): Promise<void> {
     this.#scopes.set(name, scope)
+    this.#recheckMs = RECHECK_INTERVAL_MS.first
     this.#update()
     return this.#updates
   }
@@ -109,7 +114,8 @@ export class EpmdListener {
       }
 
       this.#recheck?.cancel()
-      this.#recheck = this.#scopes.size === 0 ? undefined : clock.after(RECHECK_INTERVAL_MS, () => this.#update())
+      this.#recheck = this.#scopes.size === 0 ? undefined : clock.after(this.#recheckMs, () => this.#update())
+      this.#recheckMs = Math.min(2 * this.#recheckMs, RECHECK_INTERVAL_MS.max)
     }
 
     this.#updates = this.#updates
