@@ -8,7 +8,7 @@ const MAX_SETTLE_MS = 5000
 /**
  * The pub/subs' part in a shutdown. They emit `leaving` when the node withdraws, but keep receiving while its running work
  * may need a broadcast. If messages have arrived meanwhile, the node then waits as long again for their subscribers,
- * and also for their calls.
+ * including the calls that they make.
  */
 export function leavingPubSubs(
   { clock, shutdown }: ServiceHost,

@@ -253,7 +253,7 @@ export abstract class TurnRunner<Host extends TurnHost> extends HostedContext<Ho
     if (turn.name !== START && turn.name !== STOP) this.stopWithoutHook()
   }
 
-  /** Called when the activation has ended. The code of a running turn goes on, but its outcome is discarded. */
+  /** Called when the activation has ended. A running turn continues, but its outcome is discarded. */
   protected abandonRunning(): void {
     if (this.running === undefined) this.state?.checkBetweenTurns(this.host.environment.clock.now(), false)
     else this.#stopWatching(this.running)

@@ -4,10 +4,10 @@
 // Invariants:
 //
 // - At most one attempt is *current*, and only its replies reach `receive`. `node` is set exactly while there is one.
-// - An earlier attempt runs on until the call settles. It becomes current again if its node opens a stream, or if the
+// - An earlier attempt continues until the call settles. It becomes current again if its node opens a stream, or if the
 //   call is idempotent and its node replies or disconnects.
-// - The channel tracks every attempt until it ends or is canceled.
-// - The router hears once that an attempt is `released`. For a stream, that is when it opens rather than when it ends.
+// - The channel tracks every attempt until it finishes or is canceled.
+// - The router hears once that an attempt is `released`. For a stream, that is when it opens rather than when it closes.
 import type { Atom, Term } from '../../erlang/term/index.ts'
 import { CallScope } from '../protocol/call-scope.ts'
 import { CANCEL, STREAM, type WireMessage } from '../protocol/wire.ts'
@@ -63,7 +63,7 @@ export abstract class CallAttempts extends CallScope implements TrackedCall {
     return this.#id
   }
 
-  /** Makes an attempt the current one, and lets the previous one run on. Without `id`, the attempt is new. */
+  /** Makes an attempt the current one, and lets the previous one continue. Without `id`, the attempt is new. */
   protected beginAttempt(node: Atom, id?: number): void {
     this.#setAttemptAside()
     this.node = node

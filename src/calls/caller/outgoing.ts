@@ -5,7 +5,7 @@
 //
 // - The promise settles once, when the call leaves `running`. Nothing is sent again after that.
 // - A stream belongs to the attempt that has opened it, and fails if that attempt's connection is lost.
-// - A call that has started is accounted for exactly once, when it ends.
+// - A call that has started is accounted for exactly once, when it finishes.
 import { captureContext, type RunInContext } from '../../base/async-context.ts'
 import { hasCode, TsunagiError } from '../../base/errors.ts'
 import { type Deferred, deferred } from '../../base/wait.ts'
@@ -177,7 +177,7 @@ export class TypedCall extends CallAttempts implements Expiring {
   }
 
   /**
-   * Starts an attempt, and lets the previous one run on. Returns false if the node is not connected.
+   * Starts an attempt, and lets the previous one continue. Returns false if the node is not connected.
    *
    * @param insists whether the node must queue the call, which it has refused as `busy` before
    */

@@ -145,7 +145,7 @@ export class PeerChannel {
     if (!isTuple(message) || message.length !== 3 || message[0] !== TAG) return
 
     const bytes = message[2]
-    // Only a Tsunagi node that has sent its hello may take part.
+    // Store messages are accepted only from a Tsunagi node that has sent its hello.
     if (!(bytes instanceof Uint8Array) || !this.#host.clusters.isMember(peer)) return
     if (message[1] === NOTICES.full) return this.#listener.noticeReceived(peer, 'full', bytes)
     if (message[1] === NOTICES.quota) return this.#listener.noticeReceived(peer, 'quota', bytes)

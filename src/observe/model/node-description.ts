@@ -1,4 +1,4 @@
-// The form to which the responses of Tsunagi and BEAM nodes are both converted. It holds no state.
+// The common form for responses from Tsunagi and BEAM nodes. It holds no state.
 import type { LinkView, NodeProcesses, NodeView } from '../schema/view.ts'
 
 /**

@@ -36,7 +36,7 @@ export class JoinQueue {
   readonly #replica: JoinContext
   readonly #leader: JoinedLeader
   readonly #joins = new Map<string, Join>()
-  /** The nodes that wait to be accepted as followers. */
+  /** The nodes waiting to be accepted as followers. */
   readonly waiting: ReadonlyMap<string, Join> = this.#joins
   #merge: Merge | undefined
   /** The table at the start of the merge, from which the merge reads the entries that both sides share. */

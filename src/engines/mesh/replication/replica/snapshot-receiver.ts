@@ -3,7 +3,7 @@ import type { Compare, DifferencesPart, SnapshotPart } from '../log/messages.ts'
 import { IncomingSnapshot, type TableState } from '../log/snapshot.ts'
 
 /**
- * A follower's side of a state transfer. It owns what exists only while the transfer is under way: the comparison with
+ * A follower's side of a state transfer. It owns what exists only during the transfer: the comparison with
  * the leader's table, and the parts of the snapshot that have arrived. A comparison can also precede a merge, in which
  * case the upload takes its result.
  *
