@@ -36,12 +36,13 @@ async function compare(label, ...pair) {
 
 /** Returns a function that measures writes per second. @param {{ port: number }} host @param {number} size */
 async function startCallers({ port }, size) {
+  /** @type {import('../../dist/index.js').StartOptions} */
   const options = { cookie: 'bench', epmd: false, listen: false, mesh: false, connectTo: [`host@127.0.0.1:${port}`] }
   const nodes = await Promise.all(
     Array.from({ length: size }, (_, i) => startNode({ name: `web${size}-${i}@127.0.0.1`, ...options })),
   )
-  /** @type {{ increment(): Promise<unknown> }[]} */
-  const carts = nodes.flatMap((node) => Array.from({ length: IDS }, (_, id) => node.actor('Cart', `${size}-${id}`)))
+  const proxies = nodes.flatMap((node) => Array.from({ length: IDS }, (_, id) => node.actor('Cart', `${size}-${id}`)))
+  const carts = /** @type {{ increment(): Promise<unknown> }[]} */ (/** @type {unknown} */ (proxies))
   const calls = NODES * IDS
   return async () => (1000 * calls) / (await repeat(calls, IDS, async (i) => carts[i % carts.length]?.increment()))
 }

@@ -22,8 +22,8 @@ async function open(build, size, hasMembers) {
   const { startCluster } = await import(pathToFileURL(join(build, 'dist/testing/index.js')).href)
   const cluster = await startCluster(size)
   const root = mkdtempSync(join(tmpdir(), 'tsunagi-bench-'))
-  const members = hasMembers ? cluster.nodes.map(({ name }) => name) : undefined
-  const stores = cluster.nodes.map((node) => node.store({ directory: join(root, node.name), members }))
+  const options = hasMembers ? { members: cluster.nodes.map(({ name }) => name) } : {}
+  const stores = cluster.nodes.map((node) => node.store({ directory: join(root, node.name), ...options }))
   await Promise.all(stores.map((store) => store.ready({ nodes: size - 1, timeout: 60_000 })))
 
   return {
