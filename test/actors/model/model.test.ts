@@ -72,6 +72,10 @@ describe('random actor programs', () => {
     await expect(checkProgram(514)).resolves.toBeDefined()
   })
 
+  it('keep an actor while the only host with its task is frozen', async () => {
+    await expect(checkProgram(459_458_896)).resolves.toBeDefined()
+  })
+
   it('move an actor that its leaving host stopped during the claim', async () => {
     await expect(checkProgram(1_769_297_421)).resolves.toBeDefined()
   })

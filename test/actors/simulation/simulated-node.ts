@@ -86,6 +86,7 @@ export class SimulatedNode implements CallingNode {
   readonly #world: World
   readonly #setup: NodeSetup
   readonly #caller: number
+  readonly #health: PeerHealth
   readonly #router: ActorRouter
   readonly #wallOffset: number
   readonly #peers = new Set<string>()
@@ -131,6 +132,7 @@ export class SimulatedNode implements CallingNode {
         this.#send(peer, (node) => node.#send(name, () => resolve()))
       })
     })
+    this.#health = health
     this.watcher = new HostWatcher(this.gateway, health, clock, name)
     this.#router = new ActorRouter({
       caller: this.#caller,
@@ -425,7 +427,7 @@ export class SimulatedNode implements CallingNode {
       candidates: (_, name) =>
         this.#hosts.filter((host) => {
           const status = this.#statuses.get(host)
-          return status?.stage === 'staying' && status.lacksTask !== name
+          return status?.stage === 'staying' && status.lacksTask !== name && !this.#health.isSuspect(host)
         }),
       start: (host, address) =>
         new Promise((resolve) => {
