@@ -55,13 +55,13 @@ export function withdrawNode(core: NodeCore, calls: CallChannel, pg: PgScopeRegi
 }
 
 function acceptedCalls(core: NodeCore, { served }: CallChannel): ShutdownParticipant {
-  let earlier: Set<unknown> | undefined
+  let earlier: WeakSet<object> | undefined
   const isRunning = (): boolean =>
     served.some((call) => call.delaysLeave && (call.caller !== core.self.name || earlier?.has(call) === true))
   return {
     has: (kind) => kind === 'accepted-call' && (core.busy || isRunning()),
     advance(phase) {
-      if (phase === 'withdraw') earlier ??= new Set(served.list())
+      if (phase === 'withdraw') earlier ??= new WeakSet(served.list())
     },
   }
 }
