@@ -451,7 +451,33 @@ var defaults = {
 	connectionDataBytes: 16 * KiB
 };
 var defaultLimits = Object.freeze(defaults);
-var warnings = new Set();
+// src/base/log-throttle.ts
+var DEFAULT_MAX_KEYS = 1e3;
+var LogThrottle = class {
+	#maxKeys;
+	#dueAt = new Map();
+	constructor(maxKeys = DEFAULT_MAX_KEYS) {
+		this.#maxKeys = maxKeys;
+	}
+	once(key) {
+		return this.every(Number.POSITIVE_INFINITY, Number.MIN_SAFE_INTEGER, key);
+	}
+	every(intervalMs, now, key = "") {
+		const dueAt = this.#dueAt.get(key);
+		const isDue = dueAt === void 0 ? this.#makeRoom(now) : now >= dueAt;
+		if (isDue) this.#dueAt.set(key, now + intervalMs);
+		return isDue;
+	}
+	forget(key) {
+		this.#dueAt.delete(key);
+	}
+	#makeRoom(now) {
+		if (this.#dueAt.size < this.#maxKeys) return true;
+		for (const [key, dueAt] of this.#dueAt) if (now >= dueAt) return this.#dueAt.delete(key);
+		return false;
+	}
+};
+var warnings = new LogThrottle();
 function warnAboutUnknownOptions(options, known, of) {
 	if (options === void 0) return;
 	if (typeof options !== "object") return warnAboutNonObject(options, known, of);
@@ -464,9 +490,7 @@ function warnAboutNonObject(given, known, of) {
 	warnOnce(`${of}: expected an object such as { ${known.join(", ")} }, got a ${type}, which is ignored`);
 }
 function warnOnce(warning, code = "TSUNAGI_UNKNOWN_OPTION") {
-	if (warnings.has(warning) || warnings.size === 1e3) return;
-	warnings.add(warning);
-	process.emitWarning(warning, { code });
+	if (warnings.once(warning)) process.emitWarning(warning, { code });
 }
 function hintFor(name, known, path) {
 	const similar = findSimilar(name, known);
@@ -488,6 +512,207 @@ function editDistance(a, b) {
 		row = next;
 	}
 	return row[b.length];
+}
+function key(name, following = [], integerAt) {
+	return {
+		atom: atom(name),
+		isKey: true,
+		following,
+		integerAt
+	};
+}
+var BYTE = [97, 0];
+var WORD = [
+	98,
+	0,
+	0,
+	0,
+	0
+];
+var PARTS = [
+	key("__struct__"),
+	{
+		...key("Elixir.DateTime"),
+		isKey: false
+	},
+	key("calendar"),
+	{
+		...key("Elixir.Calendar.ISO"),
+		isKey: false
+	},
+	key("year", WORD, 0),
+	...[
+		"month",
+		"day",
+		"hour",
+		"minute",
+		"second"
+	].map((name) => key(name, BYTE, 0)),
+	key("microsecond", [
+		104,
+		2,
+		...WORD,
+		97,
+		3
+	], 2),
+	key("time_zone", [
+		109,
+		0,
+		0,
+		0,
+		7,
+		...Buffer.from("Etc/UTC")
+	]),
+	key("zone_abbr", [
+		109,
+		0,
+		0,
+		0,
+		3,
+		...Buffer.from("UTC")
+	]),
+	key("utc_offset", BYTE),
+	key("std_offset", BYTE)
+];
+var MAX_PATTERN_BYTES = PARTS.reduce((sum, part) => sum + 2 + part.atom.utf8.length + part.following.length, 0);
+var WHOLE_SECOND_SAVING = WORD.length - BYTE.length;
+var MIN_YEAR = 256;
+var MAX_YEAR = 9999;
+var MIN_TIME_MS = Date.UTC(MIN_YEAR, 0);
+var END_TIME_MS = Date.UTC(MAX_YEAR + 1, 0);
+function fitsDatePattern(timeMs) {
+	return timeMs >= MIN_TIME_MS && timeMs < END_TIME_MS;
+}
+var fields = [
+	0,
+	0,
+	0,
+	0,
+	0,
+	0,
+	0
+];
+var DatePattern = class {
+	#bytes = new Uint8Array(MAX_PATTERN_BYTES);
+	#view = new DataView(this.#bytes.buffer);
+	#length = 0;
+	#offsets = [
+		0,
+		0,
+		0,
+		0,
+		0,
+		0,
+		0
+	];
+	#indexes = PARTS.map(() => -1);
+	prepare(indexOf) {
+		for (let i = 0; i < PARTS.length; i++) {
+			const { atom, isKey } = PARTS[i];
+			const index = indexOf(atom, isKey);
+			if (index !== this.#indexes[i]) this.#length = 0;
+			this.#indexes[i] = index;
+		}
+		if (this.#length === 0) this.#build();
+		return this;
+	}
+	#build() {
+		const bytes = this.#bytes;
+		let at = 0;
+		let field = 0;
+		for (let i = 0; i < PARTS.length; i++) {
+			const { atom, following, integerAt } = PARTS[i];
+			const index = this.#indexes[i];
+			bytes[at++] = index < 0 ? 119 : 82;
+			bytes[at++] = index < 0 ? atom.utf8.length : index;
+			if (index < 0) for (const byte of atom.utf8) bytes[at++] = byte;
+			if (integerAt !== void 0) this.#offsets[field++] = at + integerAt;
+			for (const byte of following) bytes[at++] = byte;
+		}
+		this.#length = at;
+	}
+	#fill() {
+		const view = this.#view;
+		const offsets = this.#offsets;
+		view.setInt32(offsets[0] + 1, fields[0]);
+		for (let i = 1; i < 6; i++) view.setUint8(offsets[i] + 1, fields[i]);
+		view.setInt32(offsets[6] + 1, fields[6]);
+	}
+	write(out, timeMs) {
+		out.ensure(MAX_PATTERN_BYTES);
+		splitTime(timeMs);
+		this.#fill();
+		const { bytes, position } = out;
+		bytes.set(this.#bytes, position);
+		out.position += this.#length;
+		if (fields[6] > 0) return;
+		const at = position + this.#offsets[6];
+		bytes[at] = 97;
+		bytes.copyWithin(at + BYTE.length, at + WORD.length, out.position);
+		out.position -= WHOLE_SECOND_SAVING;
+	}
+	read(input) {
+		const { view, position, end } = input;
+		const offsets = this.#offsets;
+		const split = offsets[6];
+		if (position + split + BYTE.length > end) return void 0;
+		const saved = view.getUint16(position + split) === 24832 ? WHOLE_SECOND_SAVING : 0;
+		if (position + this.#length - saved > end) return void 0;
+		fields[0] = view.getInt32(position + offsets[0] + 1);
+		for (let i = 1; i < 6; i++) fields[i] = view.getUint8(position + offsets[i] + 1);
+		fields[6] = saved > 0 ? 0 : view.getInt32(position + split + 1);
+		const timeMs = joinTime();
+		if (timeMs === void 0) return void 0;
+		this.#fill();
+		const rest = saved > 0 ? split + WORD.length : split;
+		if (!this.#equals(view, position, 0, split) || !this.#equals(view, position - saved, rest, this.#length)) return void 0;
+		input.position = position + this.#length - saved;
+		return new Date(timeMs);
+	}
+	#equals(view, offset, from, to) {
+		const own = this.#view;
+		const last = to - 4;
+		for (let i = from; i < last; i += 4) if (own.getInt32(i, true) !== view.getInt32(offset + i, true)) return false;
+		return own.getInt32(last, true) === view.getInt32(offset + last, true);
+	}
+};
+var INLINE_DATE = new DatePattern().prepare(() => -1);
+var DAY_MS = 864e5;
+var DAYS_IN_400_YEARS = 146097;
+var DAYS_TO_EPOCH = 719468;
+function daysBeforeYear(year) {
+	return year * 365 + (year >> 2) - (year / 100 | 0) + (year / 400 | 0);
+}
+function daysBeforeMonth(sinceMarch) {
+	return (153 * sinceMarch + 2) / 5 | 0;
+}
+function monthStart(year, month) {
+	const isEarly = month < 3;
+	return daysBeforeYear(isEarly ? year - 1 : year) + daysBeforeMonth(isEarly ? month + 9 : month - 3) - DAYS_TO_EPOCH;
+}
+function splitTime(timeMs) {
+	const sinceEpoch = Math.floor(timeMs / DAY_MS);
+	const ms = timeMs - sinceEpoch * DAY_MS | 0;
+	const days = sinceEpoch + DAYS_TO_EPOCH | 0;
+	let year = (days + 2) * 400 / DAYS_IN_400_YEARS | 0;
+	if (daysBeforeYear(year) > days) year--;
+	const dayOfYear = days - daysBeforeYear(year);
+	const sinceMarch = (5 * dayOfYear + 2) / 153 | 0;
+	fields[0] = sinceMarch < 10 ? year : year + 1;
+	fields[1] = sinceMarch < 10 ? sinceMarch + 3 : sinceMarch - 9;
+	fields[2] = dayOfYear - daysBeforeMonth(sinceMarch) + 1;
+	fields[3] = ms / 36e5 | 0;
+	fields[4] = (ms / 6e4 | 0) % 60;
+	fields[5] = (ms / 1e3 | 0) % 60;
+	fields[6] = ms % 1e3 * 1e3;
+}
+function joinTime() {
+	const { 0: year, 1: month, 2: day, 3: hour, 4: minute, 5: second, 6: microsecond } = fields;
+	if (year < MIN_YEAR || year > MAX_YEAR || month < 1 || month > 12 || day < 1) return void 0;
+	if (hour > 23 || minute > 59 || second > 59 || microsecond < 0 || microsecond > 999999) return void 0;
+	const days = monthStart(year, month) + day - 1;
+	if (day > 28 && days >= monthStart(year, month + 1)) return void 0;
+	return days * DAY_MS + ((hour * 60 + minute) * 60 + second) * 1e3 + (microsecond / 1e3 | 0);
 }
 // src/base/maps.ts
 function getOrAdd(map, key, make) {
@@ -642,17 +867,17 @@ var OpaqueValue = class {
 	}
 };
 function findTypeFailure(value) {
-	return hasAnyFailed ? findOpaque(value, ({ error }) => error !== void 0)?.error : void 0;
+	return hasAnyFailed ? findFailed(value)?.error : void 0;
 }
 function checkRestored(value) {
 	const failure = findTypeFailure(value);
 	if (failure !== void 0) throw failure;
 	return value;
 }
-function findOpaque(root, matches = (_) => true) {
+function findFailed(root) {
 	const values = new Set([root]);
 	for (const value of values) {
-		if (value instanceof OpaqueValue && matches(value)) return value;
+		if (value instanceof OpaqueValue && value.error !== void 0) return value;
 		for (const part of partsOf(value)) if (typeof part === "object") values.add(part);
 	}
 }
@@ -1396,20 +1621,43 @@ function copyRecordMeta(source, rebuilt) {
 	const meta = recordMeta(source);
 	return meta === void 0 ? rebuilt : setRecordMeta(rebuilt, meta, recordOutline(source));
 }
+var lastWritten;
+var lastRead;
 function recordLabel(meta) {
-	return atom(LABEL_START + meta.join("	"));
+	if (!lastWritten?.meta.every((part, i) => part === meta[i])) lastWritten = {
+		meta: [...meta],
+		label: atom(LABEL_START + meta.join("	"))
+	};
+	return lastWritten.label;
+}
+function parseLabel(label) {
+	if (lastRead?.label === label) return lastRead.meta;
+	const meta = label.split("	").slice(1);
+	if (meta.length !== 4) return void 0;
+	lastRead = {
+		meta,
+		label
+	};
+	return meta;
+}
+function keyName(key) {
+	return typeof key === "string" ? key : atomName(key) ?? "";
 }
 var copiedFields = new WeakMap();
 function restoreRecord(map) {
-	const pairs = map instanceof Map ? [...map] : Object.entries(map);
-	const keys = pairs.map(([key]) => typeof key === "string" ? key : atomName(key));
-	const index = keys.findIndex((key) => key?.startsWith(LABEL_START));
-	const meta = keys[index]?.split("	").slice(1);
-	if (meta?.length !== 4) return map;
+	const keys = map instanceof Map ? [...map.keys()] : Object.keys(map);
+	const label = keys.find((key) => keyName(key).startsWith(LABEL_START));
+	const meta = parseLabel(keyName(label));
+	if (meta === void 0) return map;
 	noteRecord(meta);
-	const outline = text(pairs.splice(index, 1)[0]?.[1]);
-	for (const [key, value] of pairs) if (outline && typeof value === "object" && value !== null && !isAtom(value)) copiedFields.set(value, [outline, String(key)]);
-	const record = map instanceof Map ? new Map(pairs) : Object.fromEntries(pairs);
+	const get = (key) => map instanceof Map ? map.get(key) : Reflect.get(map, key);
+	const outline = text(get(label));
+	for (const key of keys) {
+		const value = key === label ? void 0 : get(key);
+		if (outline && typeof value === "object" && value !== null && !isAtom(value)) copiedFields.set(value, [outline, String(key)]);
+	}
+	const { [keyName(label)]: _outline, ...fields } = map;
+	const record = map instanceof Map ? new Map([...map].filter(([key]) => key !== label)) : fields;
 	if (UnmarkedMaps.has(map)) UnmarkedMaps.add(record);
 	return setRecordMeta(record, meta, outline);
 }
@@ -1499,18 +1747,19 @@ var Reference = class Reference extends Identifier {
 	}
 };
 // src/erlang/term/utf8.ts
+var MAX_LOOP_BYTES = 12;
+var MAX_UNVALIDATED_BYTES = 256;
 function readUtf8(bytes, start, end) {
 	const length = end - start;
-	if (length <= 12) {
-		const text = shortAscii(bytes, start, length);
-		if (text !== void 0) return text;
-	} else if (length < 64) {
-		let high = 0;
-		for (let i = start; i < end; i++) high |= bytes[i];
-		if (high < 128) return bytes.latin1Slice(start, end);
-	}
-	if (!(0, node_buffer.isUtf8)(bytes.subarray(start, end))) return void 0;
-	return bytes.utf8Slice(start, end);
+	const ascii = length <= MAX_LOOP_BYTES ? shortAscii(bytes, start, length) : void 0;
+	if (ascii !== void 0) return ascii;
+	const native = bytes;
+	const text = length <= MAX_UNVALIDATED_BYTES ? native.utf8Slice(start, end) : void 0;
+	if (text !== void 0 && !text.includes("�")) return text;
+	return (0, node_buffer.isUtf8)(bytes.subarray(start, end)) ? text ?? native.utf8Slice(start, end) : void 0;
+}
+function writeUtf8(bytes, text, at) {
+	return bytes.utf8Write(text, at, bytes.length - at);
 }
 var { fromCharCode } = String;
 function shortAscii(bytes, at, length) {
@@ -1547,7 +1796,7 @@ function shortAscii(bytes, at, length) {
 	}
 }
 // src/erlang/term/decoder.ts
-var float$1 = new DataView(new ArrayBuffer(8));
+var float = new DataView(new ArrayBuffer(8));
 var LARGE_BINARY_BYTES = 4096;
 var HEAP_BINARY_BYTES = 64;
 var MAX_BIG_BYTES = 2 ** 27 - 1;
@@ -1570,6 +1819,9 @@ var Decoder = class {
 	#maxDepth;
 	#maxCount;
 	#count = 0;
+	#view;
+	#datePattern;
+	#hasDatePattern = false;
 	constructor(options = {}, limits = defaultLimits) {
 		this.#maxDepth = limits.termDepth;
 		this.#maxCount = limits.termCount;
@@ -1582,12 +1834,18 @@ var Decoder = class {
 		this.#exactFloats = options.floats === "exact";
 	}
 	reset(bytes, start, end) {
+		if (bytes !== this.bytes) this.#view = void 0;
 		this.bytes = bytes;
 		this.position = start;
 		this.end = end;
 		this.#count = 0;
 	}
+	get view() {
+		this.#view ??= new DataView(this.bytes.buffer, this.bytes.byteOffset, this.bytes.length);
+		return this.#view;
+	}
 	read() {
+		this.#hasDatePattern = false;
 		try {
 			return this.#term(0);
 		} catch (error) {
@@ -1736,7 +1994,8 @@ var Decoder = class {
 			if (isTwice && this.#maps === "object") return this.#map(pairs, depth);
 			this.#checkCount(pairs, 2, depth);
 			if (isTwice && pairs > 1 && this.#skipKeyMark()) return this.#keyMarked(pairs, depth);
-			return isTwice ? this.#fillMap(new Map(), pairs, depth) : this.#struct(new Map(), pairs, depth);
+			if (isTwice) return this.#fillMap(new Map(), pairs, depth);
+			return this.#date(pairs, depth) ?? this.#struct(new Map(), pairs, depth);
 		}
 		if (isTwice && kind === 108 && bytes[position + 10] === 116 && bytes.readUInt32BE(position + 6) === 0) {
 			this.skip(5);
@@ -1876,9 +2135,9 @@ var Decoder = class {
 		return this.#binaries === "string" ? this.bytes.toString("utf8", at, at + length) : this.#bytes(at, length);
 	}
 	#newFloat() {
-		float$1.setUint32(0, this.u32());
-		float$1.setUint32(4, this.u32());
-		return this.#float(float$1.getFloat64(0));
+		float.setUint32(0, this.u32());
+		float.setUint32(4, this.u32());
+		return this.#float(float.getFloat64(0));
 	}
 	#float(value) {
 		if (!Number.isFinite(value)) throw this.fail("a float is not finite");
@@ -1900,8 +2159,7 @@ var Decoder = class {
 			return sign === 1 && value !== 0 ? -value : value;
 		}
 		if (length > MAX_BIG_BYTES) throw this.fail(`an integer has ${length} bytes, more than JavaScript supports`);
-		const reversed = Buffer.from(this.bytes.subarray(at, at + length)).reverse();
-		const magnitude = BigInt(`0x${reversed.toString("hex")}`);
+		const magnitude = length === 8 ? this.view.getBigUint64(at, true) : readMagnitude(this.bytes.subarray(at, at + length));
 		const value = sign === 1 ? -magnitude : magnitude;
 		const small = Number(value);
 		return Number.isSafeInteger(small) ? small : value;
@@ -2004,7 +2262,24 @@ var Decoder = class {
 		return result;
 	}
 	#keyMarked(pairs, depth) {
-		return this.#struct(new Map([[MARK_KEY, MARK_VALUE]]), pairs - 1, depth);
+		return this.#date(pairs - 1, depth) ?? this.#struct(new Map([[MARK_KEY, MARK_VALUE]]), pairs - 1, depth);
+	}
+	#date(pairs, depth) {
+		if (pairs !== 13 || depth + 1 >= this.#maxDepth || this.#count + 2 > this.#maxCount) return void 0;
+		const date = INLINE_DATE.read(this) ?? this.#referencePattern()?.read(this);
+		if (date !== void 0) this.#count += 2;
+		return date;
+	}
+	#referencePattern() {
+		const { refs, refCount } = this;
+		if (refs === void 0) return void 0;
+		this.#datePattern ??= new DatePattern();
+		if (this.#hasDatePattern) return this.#datePattern;
+		this.#hasDatePattern = true;
+		return this.#datePattern.prepare((atom) => {
+			const index = refs.indexOf(atom);
+			return index < refCount ? index : -1;
+		});
 	}
 	#skipKeyMark() {
 		const { bytes, position } = this;
@@ -2039,6 +2314,9 @@ function toObject(map) {
 		setProperty(result, String(name), value);
 	}
 	return result;
+}
+function readMagnitude(littleEndian) {
+	return BigInt(`0x${Buffer.from(littleEndian).reverse().toString("hex")}`);
 }
 function isAtomTag(kind) {
 	return kind === 82 || kind === 119 || kind === 118 || kind === 100 || kind === 115;
@@ -2204,6 +2482,13 @@ function inflate(input, maxBytes) {
 	if (result.engine.bytesWritten !== input.length - 6) throw new DecodeError("bytes are left over after the term", 6);
 	return result.buffer;
 }
+var lostIterables = { count: 0 };
+function countLostItems(value) {
+	const { [Symbol.iterator]: sync, [Symbol.asyncIterator]: async } = value;
+	if (sync === void 0 && async === void 0) return;
+	const isCollection = (it) => typeof it === "object" && it !== null && "forEach" in it;
+	if (!Object.values(value).some(isCollection)) lostIterables.count++;
+}
 function floatValue(value) {
 	if (value instanceof Float) return value.value;
 	if (typeof value !== "number") return void 0;
@@ -2300,11 +2585,11 @@ function recordParts({ module, name, flags, fields }) {
 	];
 }
 // src/erlang/term/map-keys.ts
-var RECENT_KEYS = 64;
-var recentKeys = Array.from({ length: RECENT_KEYS }, () => "");
-var recentKeyAtoms = recentKeys.map((key) => atom(key));
-function keyAtom(key, position) {
-	const slot = position & RECENT_KEYS - 1;
+var RECENT_KEYS = 1024;
+var recentKeys = new Array(RECENT_KEYS).fill("");
+var recentKeyAtoms = new Array(RECENT_KEYS).fill(atom(""));
+function keyAtom(key, depth, index) {
+	const slot = depth * 331 + index * 32 + key.length & RECENT_KEYS - 1;
 	if (recentKeys[slot] !== key) {
 		recentKeyAtoms[slot] = atom(key);
 		recentKeys[slot] = key;
@@ -2345,11 +2630,16 @@ function distinct(values, types) {
 	return result;
 }
 function distinctSetStruct(set, types) {
+	if (areSimpleKeys(set)) return setStruct(set);
 	const members = distinct(set, types);
 	return members.length === set.size ? setStruct(set) : {
 		...setStruct(members),
 		members: [...set]
 	};
+}
+function areSimpleKeys(keys) {
+	for (const key of keys) if (typeof key === "string" ? !key.isWellFormed() : !Number.isSafeInteger(key)) return false;
+	return true;
 }
 function hasOnlyAtomKeys(map) {
 	for (const key of map.keys()) if (atomName(key) === void 0) return false;
@@ -2376,8 +2666,9 @@ var UNDEFINED = atom("undefined");
 var REGISTERED = atom("registered");
 var ANY_KEYS_EXTRA_DEPTH = 6;
 var EQUAL_MEMBERS_EXTRA_DEPTH = 300;
+var MAX_LOOP_CHARACTERS = 16;
 var hasOwn = Object.prototype.hasOwnProperty;
-var float = new DataView(new ArrayBuffer(8));
+var scratch = new DataView(new ArrayBuffer(8));
 var Encoder = class {
 	out;
 	refs;
@@ -2392,19 +2683,20 @@ var Encoder = class {
 	#isExact = false;
 	#marksWritten = 0;
 	#keysWritten = 0;
+	#datePattern;
+	#hasDatePattern = false;
 	constructor(out) {
 		this.out = out;
 	}
 	write(value) {
 		this.#keysWritten = 0;
+		this.#hasDatePattern = false;
 		this.#term(value, 0);
 	}
 	#term(value, depth) {
 		switch (typeof value) {
 			case "number": return this.#number(value);
-			case "string":
-				this.#string(value);
-				return;
+			case "string": return this.#string(value);
 			case "object":
 				if (value === null) return this.atom(NIL_ATOM);
 				switch (Object.getPrototypeOf(value)) {
@@ -2412,6 +2704,7 @@ var Encoder = class {
 					case AtomClass.prototype: return this.atom(value);
 					case Tuple.prototype: return this.#tuple(value, depth);
 					case Array.prototype: return this.#list(value, depth);
+					case Date.prototype: return this.#date(value, depth);
 					case ExactValue.prototype: return this.#exact(value, depth);
 					default: return this.#object(value, depth);
 				}
@@ -2484,14 +2777,16 @@ var Encoder = class {
 	}
 	#float(value) {
 		const out = this.out;
-		float.setFloat64(0, value);
-		out.tag32(70, float.getInt32(0));
-		out.u32(float.getInt32(4));
+		scratch.setFloat64(0, value);
+		out.tag32(70, scratch.getInt32(0));
+		out.u32(scratch.getInt32(4));
 	}
 	#bigint(value) {
 		const out = this.out;
 		if (value >= -2147483648n && value <= 2147483647n) return this.#number(Number(value));
-		let hex = (value < 0n ? -value : value).toString(16);
+		const magnitude = value < 0n ? -value : value;
+		if (BigInt.asUintN(64, magnitude) === magnitude) return this.#uint64(magnitude, value < 0n);
+		let hex = magnitude.toString(16);
 		if (hex.length % 2 === 1) hex = `0${hex}`;
 		const length = hex.length / 2;
 		if (this.forBeam && length > BEAM_LIMITS.integerBytes) throw tooLarge("an integer", length, BEAM_LIMITS.integerBytes, "bytes");
@@ -2505,10 +2800,19 @@ var Encoder = class {
 		out.bytes.subarray(out.position, out.position + length).reverse();
 		out.position += length;
 	}
+	#uint64(magnitude, isNegative) {
+		const out = this.out;
+		scratch.setBigUint64(0, magnitude, true);
+		let length = 8;
+		while (scratch.getUint8(length - 1) === 0) length--;
+		out.u16(28160 | length);
+		out.u8(isNegative ? 1 : 0);
+		for (let i = 0; i < length; i++) out.u8(scratch.getUint8(i));
+	}
 	#string(value) {
 		const out = this.out;
 		const { length } = value;
-		if (length < 40) {
+		if (length <= MAX_LOOP_CHARACTERS) {
 			out.ensure(5 + length);
 			const { bytes } = out;
 			let position = out.position + 5;
@@ -2526,14 +2830,13 @@ var Encoder = class {
 				bytes[start + 3] = 0;
 				bytes[start + 4] = length;
 				out.position = position;
-				return true;
+				return;
 			}
 		}
 		out.ensure(5 + length * 3);
-		const written = out.bytes.write(value, out.position + 5, "utf8");
+		const written = writeUtf8(out.bytes, value, out.position + 5);
 		out.tag32(109, written);
 		out.position += written;
-		return value.isWellFormed();
 	}
 	atom(value, isKey = false) {
 		const index = this.refs === void 0 ? -1 : this.refs.index(value, isKey);
@@ -2682,16 +2985,38 @@ var Encoder = class {
 	}
 	#struct(struct, depth) {
 		if (depth >= 2e3) throw tooDeep();
-		const fields = Object.entries(struct);
-		if (this.markBytes) fields.unshift([MARK_KEY.name, MARK_VALUE]);
-		else this.#mark();
-		this.out.tag32(116, fields.length);
+		const names = Object.keys(struct);
+		this.#structHeader(names.length);
 		if (this.forBeam && "map" in struct) this.#recordSet(0);
-		for (const [name, value] of fields) {
-			this.atom(atom(name), true);
-			if (name === "map") this.#pairs(value, depth + 1);
-			else this.#term(value, depth + 1);
+		for (let i = 0; i < names.length; i++) {
+			const name = names[i];
+			this.atom(keyAtom(name, depth, i), true);
+			if (name === "map") this.#pairs(struct.map, depth + 1);
+			else this.#term(struct[name], depth + 1);
 		}
+	}
+	#structHeader(pairs) {
+		if (this.markBytes) {
+			this.out.tag32(116, pairs + 1);
+			this.atom(MARK_KEY, true);
+			this.atom(MARK_VALUE);
+		} else {
+			this.#mark();
+			this.out.tag32(116, pairs);
+		}
+	}
+	#date(value, depth) {
+		const timeMs = node_util.types.isDate(value) ? value.getTime() : NaN;
+		if (!fitsDatePattern(timeMs) || depth + 1 >= 2e3) return this.#object(value, depth);
+		const registered = this.types?.encode(value);
+		if (registered !== void 0) return this.#registered(registered, value, depth);
+		const { out, refs } = this;
+		this.#structHeader(13);
+		if (refs === void 0) return INLINE_DATE.write(out, timeMs);
+		this.#datePattern ??= new DatePattern();
+		if (!this.#hasDatePattern) this.#datePattern.prepare((atom, isKey) => refs.index(atom, isKey));
+		this.#hasDatePattern = true;
+		this.#datePattern.write(out, timeMs);
 	}
 	#recordSet(bytesAhead) {
 		this.sets ??= [];
@@ -2719,10 +3044,16 @@ var Encoder = class {
 		for (const key in value) {
 			if (!hasOwn.call(value, key)) continue;
 			pairs++;
-			if (stringKeys) keysWellFormed = this.#string(key) && keysWellFormed;
-			else this.atom(keyAtom(key, this.#keysWritten++), true);
+			if (stringKeys) {
+				this.#string(key);
+				keysWellFormed &&= key.isWellFormed();
+			} else {
+				this.#keysWritten++;
+				this.atom(keyAtom(key, depth, pairs), true);
+			}
 			this.#term(value[key], depth + 1);
 		}
+		if (this.#isExact && (pairs === 0 || this.#keysWritten <= 64)) countLostItems(value);
 		if (!keysWellFormed && new Set(Object.keys(value).map((key) => key.toWellFormed())).size < pairs) throw new EncodeError("two keys of an object are the same string once their lone surrogates are replaced");
 		const { bytes } = out;
 		const position = out.start + at;
@@ -2740,7 +3071,7 @@ var Encoder = class {
 		if (depth >= 2e3) throw tooDeep();
 		const out = this.out;
 		out.tag32(116, value.size);
-		const seen = value.size > 1 ? new Set() : void 0;
+		const seen = value.size > 1 && !areSimpleKeys(value.keys()) ? new Set() : void 0;
 		let needsComparison = false;
 		for (const [key, element] of value) {
 			const from = out.position - out.start;

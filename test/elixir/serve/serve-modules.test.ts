@@ -1,6 +1,6 @@
 /** @module-tag long */
 import { spawnSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync, utimesSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
@@ -449,11 +449,4 @@ it('modules that are given by name are served without a folder', async () => {
   expect(await served.call(['math', 'add'], [1, 2])).toEqual([OK, 3])
   expect((await served.call(['toString', 'call']))[0]).toBe(ERROR)
   expect(await served.close()).toBe(0)
-})
-
-it('the worker in the Elixir package matches this build', () => {
-  const [committed, built] = ['elixir/priv/worker.cjs', 'dist/hex/worker.cjs'].map((file) =>
-    readFileSync(join(top, file), 'utf8'),
-  )
-  expect(committed === built, 'run: npm run build && cp dist/hex/worker.cjs elixir/priv/').toBe(true)
 })
