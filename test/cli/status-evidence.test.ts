@@ -148,5 +148,5 @@ it('does not pass while a connection between two reachable nodes carries no data
   isCut = true
   await sleep(UNRESPONSIVE_AFTER_MS)
   const outcome = await runCommand(['status', b.name], cluster)
-  expect(outcome).toMatchObject({ code: 1, text: expect.stringContaining('is not responding') })
+  expect(outcome).toMatchObject({ code: 1, text: expect.stringContaining('Split: a | b') })
 })
