@@ -48,7 +48,7 @@ describeServer(REDIS, 'the driver', (shared) => {
 
     await slow.stop()
     await slow.resume({ 'key-load-delay': '500' })
-    expect(nodes.warnings).toEqual([])
+    expect(nodes.warnings).toEqual([expect.stringContaining('is unreachable')])
   })
 
   it('refuses a policy that can evict the store, and loses nothing when memory is full', async () => {
