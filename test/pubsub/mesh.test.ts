@@ -55,8 +55,9 @@ describe('a pub/sub over the mesh', () => {
     const inboxes = Array.from({ length: 50 }, () => new Inbox(b!.pubsub(NAME), 't'))
     const before = a!.links()[0]!.messagesOut
     for (let n = 0; n < 10; n++) a!.pubsub(NAME).broadcast('t', n)
-    for (const inbox of inboxes) expect(await inbox.atLeast(10)).toEqual([0, 1, 2, 3, 4, 5, 6, 7, 8, 9])
+    // Counted in the same turn, because the link also carries the nodes' own messages.
     expect(a!.links()[0]!.messagesOut - before).toBe(10)
+    for (const inbox of inboxes) expect(await inbox.atLeast(10)).toEqual([0, 1, 2, 3, 4, 5, 6, 7, 8, 9])
   })
 
   it('distinguishes bytes from text between Tsunagi nodes', async () => {
