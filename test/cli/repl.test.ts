@@ -70,10 +70,12 @@ describe('the REPL on a terminal', () => {
     vi.stubEnv('TSUNAGI_REPL_HISTORY', '').stubEnv('TERM', 'xterm')
     const [input, output] = [new PassThrough(), new PassThrough()]
     const server = await openTerminal(node, { input, output, terminal: true })
+    // Without a size, Node.js 26 reads only the first buffered chunk.
+    const drain = (): string => String(output.read(output.readableLength))
     const printEvent = (): string => {
-      output.read()
+      drain()
       abovePrompt(() => output.write('+ other\n'))
-      return String(output.read())
+      return drain()
     }
 
     server.write('await new Promise(() => {})')
