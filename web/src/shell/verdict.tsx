@@ -6,6 +6,7 @@ import { formatDuration, formatTime, plural, shortName } from '../ui/format.ts'
 import { BadIcon, GoodIcon, InfoIcon, WarnIcon } from '../ui/icons.tsx'
 import { ProblemText } from '../ui/problem-text.tsx'
 import { Remedy } from '../ui/remedy.tsx'
+import { fitHeading } from './heading.ts'
 
 const TONES: Readonly<Record<Level, 'good' | 'warn' | 'bad'>> = { good: 'good', warning: 'warn', alarm: 'bad' }
 
@@ -28,7 +29,7 @@ export function Verdict() {
   const { verdict } = overview
   const tone = TONES[verdict.level]
   const [worst] = verdict.problems
-  const what = pickHeading(verdict)
+  const { overflow, text: what } = fitHeading(verdict)
   const lost = state === 'lost'
 
   return (
@@ -37,7 +38,7 @@ export function Verdict() {
       <h1 class="sentence">{lost ? <LastKnown what={what} /> : <Sentence verdict={verdict} />}</h1>
       {worst !== undefined && (
         <p class="why">
-          {what !== verdict.text && <span class="because">{worst.reason}.</span>}
+          {overflow !== null && <span class="because">{overflow}.</span>}
           <Remedy problem={worst} />
         </p>
       )}
@@ -45,13 +46,6 @@ export function Verdict() {
       <Announcer text={what} />
     </div>
   )
-}
-
-/** If the text is longer than this, the reason moves from the heading to its own line. */
-const MAX_HEADING_LENGTH = 110
-
-function pickHeading({ problems: [worst], text }: VerdictView): string {
-  return worst === undefined || text.length <= MAX_HEADING_LENGTH ? text : worst.what
 }
 
 /** The last state before the connection to the server was lost. */
@@ -65,7 +59,7 @@ function LastKnown({ what }: { readonly what: string }) {
 
 function Sentence({ verdict }: { readonly verdict: VerdictView }) {
   const now = useNow()
-  const what = pickHeading(verdict)
+  const { reason, text: what } = fitHeading(verdict)
   if (verdict.level === 'good') {
     return (
       <>
@@ -77,7 +71,7 @@ function Sentence({ verdict }: { readonly verdict: VerdictView }) {
   const [worst] = verdict.problems
   return (
     <>
-      {worst === undefined ? what : <ProblemText problem={worst} reason={what === verdict.text} />}{' '}
+      {worst === undefined ? what : <ProblemText problem={{ ...worst, reason }} />}{' '}
       <span class="soft">since {formatTime(verdict.since, now)}</span>
     </>
   )
