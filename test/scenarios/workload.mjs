@@ -18,10 +18,11 @@ const job = (id) => ({ name: 'job', data: { id, text: 'x'.repeat(180) } })
 
 /** Keeps the ids of its calls and finished tasks in its state, and in its storage a key for each call and each note from a socket. */
 class Counter extends ConnectedActor {
-  state = { steps: [], finished: [] }
+  state = { steps: [], finished: [], taskKeys: [] }
 
-  #task = defineTask(this, 'task', (id) => {
+  #task = defineTask(this, 'task', (id, { key }) => {
     this.state.finished.push(id)
+    this.state.taskKeys.push(key)
     this.broadcast(this.#summary())
   })
 

@@ -187,3 +187,44 @@ it("keeps the larger side's state, and of the cut-off host's tasks only those th
   expect(await Promise.all(ids.map(tasksOf))).toEqual([[], ['next', 'reminder'], ['next']])
   for (const id of ids) await expect.poll(() => plan(served, id).read(), EVENTUALLY).toBe('canceled')
 })
+
+it('keeps both tasks of a call that was retried across a partition, unless the task has a key', async () => {
+  await using cluster = await startCluster(3, { logger: silentLogger })
+  const [isolated, caller] = cluster.nodes
+  let runs = 0
+  class Order extends StorageActor {
+    override state = { placed: 0 }
+    readonly #keyed = defineTask(this, 'keyed', () => {})
+    readonly #random = defineTask(this, 'random', () => {})
+
+    place(): void {
+      if (runs++ === 0) cluster.partition([isolated])
+      this.state.placed++
+      this.#keyed.schedule(undefined, { key: 'unpaid', delay: 3_600_000 })
+      this.#random.schedule(undefined, { delay: 3_600_000 })
+    }
+
+    open(): void {
+      this.storage.put('customer', 'ada')
+    }
+
+    read(): number {
+      return this.state.placed
+    }
+  }
+
+  const order = (node: TsunagiNode) => node.actor<Order>('Order', 'a', { timeout: 40_000 })
+  await isolated.hostActors({ Order }, { rebalance: false })
+  await order(isolated).open()
+  for (const node of cluster.nodes.slice(1)) await node.hostActors({ Order }, { rebalance: false })
+
+  await order(caller).place()
+  expect(await order(isolated).read()).toBe(1)
+  await merge(cluster.nodes, () => cluster.heal())
+
+  const prefix = storagePrefix(storageIdOf(coreOf(caller).live('actor:Order:a')) ?? '')
+  expect(runs).toBe(2)
+  expect(await order(caller).read()).toBe(1)
+  expect(await countKeys(caller, `${prefix}tkeyed:`)).toBe(1)
+  expect(await countKeys(caller, `${prefix}trandom:`)).toBe(2)
+})

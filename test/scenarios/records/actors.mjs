@@ -71,7 +71,7 @@ export class ActorRecords {
     findings.add('sockets that closed unexpectedly', this.#sockets.failures)
   }
 
-  #auditActor(actor, { steps, finished, keys }, findings) {
+  #auditActor(actor, { steps, finished, taskKeys, keys }, findings) {
     const { calls, notes } = this.#actors[actor]
     const report = (what, found) =>
       findings.add(
@@ -81,7 +81,7 @@ export class ActorRecords {
     const absentFrom = (ids, expected) => expected.filter(({ id }) => !ids.includes(id))
     // A call with no reply may have taken effect too, but only once and as a whole.
     const asSteps = (ids) => ids.map((id) => this.#options.findStep(id))
-    const repeated = (ids) => asSteps(ids.filter((id, index) => ids.indexOf(id) !== index))
+    const repeated = (ids, by = ids) => asSteps(ids.filter((_id, index) => by.indexOf(by[index]) !== index))
     const stepKeys = keys.filter((key) => !key.startsWith('note-'))
 
     report('actor calls lost', absentFrom(steps, calls))
@@ -89,7 +89,8 @@ export class ActorRecords {
     report('storage keys lost', absentFrom(keys, asSteps(steps)))
     report('storage keys without their state', absentFrom(steps, asSteps(stepKeys)))
     report('tasks lost', absentFrom(finished, asSteps(steps)))
-    report('tasks applied twice', repeated(finished))
+    report('calls with two tasks', repeated(finished))
+    report('tasks applied twice', repeated(finished, taskKeys))
     report(
       'socket messages lost',
       absentFrom(keys, notes).filter(({ isOwed }) => isOwed()),

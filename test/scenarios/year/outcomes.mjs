@@ -61,6 +61,8 @@ export const SMALLER_SIDE = {
   excuse(what, steps, incident) {
     const during = steps.filter((step) => overlaps(step, incident))
     if (what === 'invalidations lost') return during.filter(({ url, reader }) => [url, reader].includes(incident.url))
+    // Any node's call can be retried on the other side, and the actor keeps both sides' tasks.
+    if (what === 'calls with two tasks') return during
     return [...CONFLICTS, TWO_HOLDERS].includes(what) ? during.filter(({ url }) => url === incident.url) : []
   },
 }
