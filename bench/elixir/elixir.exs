@@ -1,6 +1,6 @@
 # Compares Tsunagi.JS with elixir-nodejs, in interleaved rounds on one BEAM, and prints a table of medians:
 #
-#     elixir bench/elixir.exs [ROUNDS]
+#     elixir bench/elixir/elixir.exs [ROUNDS]
 unless Code.ensure_loaded?(NodeJS) and Code.ensure_loaded?(Tsunagi.JS) do
   Mix.install([{:nodejs, "~> 3.1"}, {:tsunagi, path: Path.expand("../../elixir", __DIR__)}])
 end
