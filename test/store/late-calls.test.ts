@@ -1,7 +1,9 @@
 /** @module-tag long */
-import { describe, it } from 'vitest'
+import { describe, it, vi } from 'vitest'
+import { ConnectError } from '../../src/erlang/link/errors.ts'
 import { Actor, silentLogger, type TsunagiNode } from '../../src/index.ts'
 import { startCluster } from '../../src/testing/cluster.ts'
+import { MemoryNetwork } from '../../src/testing/memory-network.ts'
 
 const STORE = { name: 'app' }
 const PATIENT = { timeout: 60_000 }
@@ -76,3 +78,62 @@ describe.concurrent.each(Object.entries(targets))(
     })
   },
 )
+
+/** Makes new clusters refuse connections between any two of the nodes in `names`, even after `heal()`. */
+function keepApart(names: ReadonlySet<string>): Disposable {
+  const { attach } = MemoryNetwork.prototype
+  return vi.spyOn(MemoryNetwork.prototype, 'attach').mockImplementation(function (this: MemoryNetwork, host) {
+    const network = attach.call(this, host)
+    return {
+      ...network,
+      dial(peer) {
+        if (names.has(host.name) && names.has(peer)) throw new ConnectError('ERR_CONNECT_TIMEOUT', peer, 'still cut')
+        return network.dial(peer)
+      },
+    }
+  })
+}
+
+describe.each(Object.entries(targets))('when links heal one at a time, a call to the %s', (_, { host, add }) => {
+  it.for([0, 1, 2])('stays on the larger side until node %i has merged', async (index, { expect }) => {
+    const loaders = new Set<string>()
+    using _network = keepApart(loaders)
+    await using cluster = await startCluster(3, { logger: silentLogger })
+    const small = cluster.nodes[index] as TsunagiNode
+    const large = cluster.nodes.filter((node) => node !== small)
+    const withRole = (role: string) => large.find((node) => node.store(STORE).status.role === role) as TsunagiNode
+    for (const node of cluster.nodes) {
+      await host(node)
+      await node.store(STORE).put(node.name, true, { durability: 'all' })
+    }
+    await add(small, 'first')
+    for (const node of large) await add(node)
+
+    cluster.partition([small])
+    await expect.poll(() => withRole('loader') && withRole('follower')?.name, PATIENT).toBeDefined()
+    const [loader, follower] = [withRole('loader'), withRole('follower')]
+    await add(loader, 'apart')
+    await add(small)
+    await small.store(STORE).put('merged', true)
+
+    loaders.add(small.name).add(loader.name)
+    const healing = cluster.heal().catch(() => {})
+    await follower.connect(small.name)
+    const members = () => [
+      ...follower.pg('tsunagi_service').members('flag'),
+      ...follower.pg('tsunagi_actor_hosts').members('Flag'),
+    ]
+    await expect.poll(() => members().map(({ node }) => node), PATIENT).toContain(small.name)
+    expect(await add(follower, 'healing')).toEqual(['first', 'apart', 'healing'])
+
+    loaders.clear()
+    await healing
+    await cluster.heal()
+    await expect.poll(() => follower.store(STORE).peek('merged'), PATIENT).toBe(true)
+    await expect.poll(() => add(small), PATIENT).toEqual(['first', 'apart', 'healing'])
+
+    // Calls fail over normally again.
+    await loader.leave()
+    expect(await add(follower)).toEqual(['first', 'apart', 'healing'])
+  })
+})

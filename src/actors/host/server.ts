@@ -84,7 +84,7 @@ export class ActorServer {
 
   constructor(node: ActorNode, client: ActorClient, store: Store) {
     const internals = internalsOf(node)
-    const { core } = storeInternals(store)
+    const { core, roles } = storeInternals(store)
     this.store = store
     this.#node = node
     this.#client = client
@@ -108,6 +108,9 @@ export class ActorServer {
     client.scope.on('leave', (group) => this.#taskWakes.hostLeft(group))
 
     client.onReceipt = (address, caller, oldest) => this.#host.find(address)?.acknowledge(caller, oldest)
+    // Other classes may use another store.
+    client.isOnOtherSide = (host, address) =>
+      host !== node.name && roles.isOnOtherSide(host) && this.#host.classes.has(splitAddress(address)[0])
 
     const createCleanup = () => new StorageCleanup(this.#host.environment, (address) => this.#isResponsible(address))
     void this.#watch(TRASH_PREFIX, 'the list of deleted actors', createCleanup)

@@ -3,6 +3,7 @@ import { PauseDetector } from '../../base/pause-detector.ts'
 import { candidateNode, isRoleKey, ROLE_PREFIX, tenureMs } from '../engine/role-rules.ts'
 import type { Version } from '../engine/version.ts'
 import { toFencingToken } from '../engine/version.ts'
+import { RoleCensus } from './role-census.ts'
 
 /** The kinds of role. A role is held by at most one node at a time. */
 export type RoleKind = 'lock' | 'leader' | 'singleton'
@@ -102,6 +103,7 @@ export interface CandidateOptions {
 export class Candidates {
   /** Pending actions, in order. The caller removes them as it executes them. */
   actions: CandidateAction[] = []
+  readonly census = new RoleCensus()
   readonly #options: CandidateOptions
   /** Each role's candidates, in queue order. */
   readonly #queues = new Map<string, QueuedCandidate[]>()
@@ -185,6 +187,7 @@ export class Candidates {
     const queued = this.#queues.get(queue) ?? []
     const first = queued[0]
     if (this.#keys.delete(key)) {
+      this.census.removed(candidateNode(key))
       queued.splice(
         queued.findIndex((other) => other.key === key),
         1,
@@ -193,6 +196,7 @@ export class Candidates {
 
     if (version !== undefined) {
       this.#keys.add(key)
+      this.census.added(candidateNode(key))
       let index = queued.length
       while (index > 0 && (queued[index - 1] as QueuedCandidate).version.compare(version) > 0) index--
       queued.splice(index, 0, { key, version })

@@ -211,6 +211,18 @@ export class Roles {
     return this.holder(kind, name)?.fence === fence
   }
 
+  /**
+   * Whether a node that acts as the holder of a role can only have it from another side of a partition, because it has
+   * lost all of its roles in this copy of the store. Links heal before the sides merge, so such a node can be reachable,
+   * and would acknowledge calls that the merge discards. A node that this copy has never seen gets the benefit of the doubt.
+   */
+  isOnOtherSide(node: string): boolean {
+    if (!this.#candidates.census.isAbsent(node) || this.#core.closed) return false
+    const { engine, engineOptions } = this.#core.options
+    // Without a loader, this copy would never learn that the node is back.
+    return engine.name === 'mesh' && engineOptions.members === undefined && this.#core.engine.status().role !== 'alone'
+  }
+
   /** Whether a node is queued for a role behind the holder. */
   waits(kind: RoleKind, name: string, node: string): boolean {
     return this.#candidates.waits(kind, name, node)

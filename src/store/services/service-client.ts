@@ -1,4 +1,5 @@
 import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
+import { Callbacks } from '../../base/events.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { rejectUnknownOptions } from '../../base/options.ts'
 import { queueMicrotask, wallClock } from '../../base/timers.ts'
@@ -9,6 +10,7 @@ import { recordCallTimeout, TIMED_OUT_CALLS } from '../../erlang/process/timed-o
 import { type Pid, type Sendable, type Term, tuple } from '../../erlang/term/index.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { LocalNode } from '../../node/local-node.ts'
+import type { Roles } from '../locks/roles.ts'
 import type { ServiceReply } from './call-processor.ts'
 import { ServiceCaller, type SizedCall } from './caller.ts'
 import { AWAITED, QUERY_NUMBER, RESEND_DELAY_MS, type ReplyMessage, sendInBatches, toPayload } from './messages.ts'
@@ -30,7 +32,7 @@ export class ServiceClient {
   /** The reject functions of pending calls, by call number. */
   readonly #rejecters = new Map<number, (error: unknown) => void>()
   #closed: TsunagiError | undefined
-  /** The most recently started instance that this node knows of. */
+  /** The most recently started instance that this node knows of, on its own side of a partition. */
   #instance: Pid | undefined
 
   /** Use `node.service`. */
@@ -61,9 +63,15 @@ export class ServiceClient {
       later: queueMicrotask,
     })
 
-    const find = (): void => this.#setInstance(this.#scope.members(name).at(-1))
+    const view = candidateView(host, name)
+    const isUsable = (pid: Pid | undefined): boolean =>
+      pid !== undefined && view.roles?.isOnOtherSide(pid.node) !== true
+    const find = (): void => this.#setInstance(this.#scope.members(name).findLast(isUsable))
+    view.listeners.add(() => {
+      if (!this.#scope.closed && !isUsable(this.#instance)) find()
+    })
     this.#scope.on('join', (group, pids) => {
-      if (group === name) this.#setInstance(pids.at(-1))
+      if (group === name && isUsable(pids.at(-1))) this.#setInstance(pids.at(-1))
     })
     this.#scope.on('leave', (group, pids) => {
       if (group === name && pids.some((left) => left.equals(this.#instance))) find()
@@ -154,6 +162,31 @@ export class ServiceClient {
 export interface TypedServiceClient<Request extends Sendable, Reply> extends Omit<ServiceClient, 'call'> {
   /** See {@link ServiceClient.call}. The types are not checked at run time. */
   call(request: Request, options?: WaitOptions): Promise<Reply>
+}
+
+/** What the clients on a node know from the store, while that node is a candidate to run their service. */
+interface CandidateView {
+  roles: Roles | undefined
+  readonly listeners: Callbacks<[]>
+}
+
+const views = new WeakMap<LocalNode, Map<string, CandidateView>>()
+
+function candidateView(host: LocalNode, name: string): CandidateView {
+  const known = getOrAdd(views, host, () => new Map<string, CandidateView>())
+  return getOrAdd(known, name, () => ({ roles: undefined, listeners: new Callbacks() }))
+}
+
+/** Keeps a node's calls to a service on its own side of a partition, until the returned function is called. */
+export function keepCallsOnSide(host: LocalNode, name: string, roles: Roles, role: string): () => void {
+  const view = candidateView(host, name)
+  const unsubscribe = roles.onChange('singleton', role, () => view.listeners.call())
+  view.roles = roles
+  return () => {
+    unsubscribe()
+    view.roles = undefined
+    view.listeners.call()
+  }
 }
 
 const clients = new WeakMap<LocalNode, Map<string, ServiceClient>>()
