@@ -94,6 +94,11 @@ function keepApart(names: ReadonlySet<string>): Disposable {
   })
 }
 
+const hostsSeenBy = (node: TsunagiNode): string[] =>
+  [...node.pg('tsunagi_service').members('flag'), ...node.pg('tsunagi_actor_hosts').members('Flag')].map(
+    (pid) => pid.node,
+  )
+
 describe.each(Object.entries(targets))('when links heal one at a time, a call to the %s', (_, { host, add }) => {
   it.for([0, 1, 2])('stays on the larger side until node %i has merged', async (index, { expect }) => {
     const loaders = new Set<string>()
@@ -119,11 +124,7 @@ describe.each(Object.entries(targets))('when links heal one at a time, a call to
     loaders.add(small.name).add(loader.name)
     const healing = cluster.heal().catch(() => {})
     await follower.connect(small.name)
-    const members = () => [
-      ...follower.pg('tsunagi_service').members('flag'),
-      ...follower.pg('tsunagi_actor_hosts').members('Flag'),
-    ]
-    await expect.poll(() => members().map(({ node }) => node), PATIENT).toContain(small.name)
+    await expect.poll(() => hostsSeenBy(follower), PATIENT).toContain(small.name)
     expect(await add(follower, 'healing')).toEqual(['first', 'apart', 'healing'])
 
     loaders.clear()
@@ -135,5 +136,31 @@ describe.each(Object.entries(targets))('when links heal one at a time, a call to
     // Calls fail over normally again.
     await loader.leave()
     expect(await add(follower)).toEqual(['first', 'apart', 'healing'])
+  })
+
+  it('reaches the larger side from a lone node', async ({ expect }) => {
+    const loaders = new Set<string>()
+    using _network = keepApart(loaders)
+    await using cluster = await startCluster(3, { logger: silentLogger })
+    const [loader, server, small] = cluster.nodes
+    await loader.store(STORE).ready()
+    await host(server)
+    await add(small, 'first')
+    await host(small)
+    await small.store(STORE).put('joined', true, { durability: 'all' })
+
+    cluster.partition([small])
+    await add(server, 'apart')
+    await add(small)
+
+    loaders.add(small.name).add(loader.name)
+    void cluster.heal().catch(() => {})
+    await server.connect(small.name)
+    await expect.poll(() => hostsSeenBy(small), PATIENT).toContain(server.name)
+    // An actor's caller chooses a host again only after its route has been idle.
+    await expect.poll(() => add(small), { interval: 1000, timeout: 10_000 }).toEqual(['first', 'apart'])
+
+    await expect.poll(() => hostsSeenBy(server), PATIENT).toContain(small.name)
+    expect(await add(server)).toEqual(['first', 'apart'])
   })
 })

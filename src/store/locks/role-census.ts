@@ -7,6 +7,11 @@ export class RoleCensus {
   readonly #counts = new Map<string, number>()
   readonly #emptied = new Map<string, true>()
 
+  /** The number of nodes that have candidates. */
+  get size(): number {
+    return this.#counts.size
+  }
+
   added(node: string): void {
     this.#counts.set(node, (this.#counts.get(node) ?? 0) + 1)
   }

@@ -214,13 +214,21 @@ export class Roles {
   /**
    * Whether a node that acts as the holder of a role can only have it from another side of a partition, because it has
    * lost all of its roles in this copy of the store. Links heal before the sides merge, so such a node can be reachable,
-   * and would acknowledge calls that the merge discards. A node that this copy has never seen gets the benefit of the doubt.
+   * and would acknowledge calls that the merge discards.
+   *
+   * It is false for a node that this copy has never seen, which may be new. It is also false if this node may be the only
+   * one on its side, because its calls are then more likely to survive on the other side.
    */
   isOnOtherSide(node: string): boolean {
-    if (!this.#candidates.census.isAbsent(node) || this.#core.closed) return false
+    const { census } = this.#candidates
+    if (!census.isAbsent(node) || this.#core.closed) return false
+
     const { engine, engineOptions } = this.#core.options
+    if (engine.name !== 'mesh' || engineOptions.members !== undefined) return false
+
     // Without a loader, this copy would never learn that the node is back.
-    return engine.name === 'mesh' && engineOptions.members === undefined && this.#core.engine.status().role !== 'alone'
+    const { role } = this.#core.engine.status()
+    return role === 'follower' || (role !== 'alone' && census.size > 1)
   }
 
   /** Whether a node is queued for a role behind the holder. */
