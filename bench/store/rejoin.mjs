@@ -3,7 +3,7 @@
  *
  * Measures what it costs one of three nodes to rejoin a large store, and prints the results next to their targets.
  * Exits with 1 if a target is missed. `cut` and `restart` use `--sessions` values of 1 KB. `cpu` uses `--keys` values
- * of 100 bytes, and needs 0.5.0, the last release to send everything: see `scripts/released-setup.sh`. Run `npm run build` first.
+ * of 100 bytes, and needs the last release: see `scripts/released-setup.sh`. Run `npm run build` first.
  */
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -11,6 +11,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import { parseArgs } from 'node:util'
+import { released } from '../participants/nodes.mjs'
 import { Cluster } from './large-store/cluster.mjs'
 
 const SESSION_BYTES = 1000
@@ -25,7 +26,7 @@ const REWRITES = 20
 
 const MAX_CUT_BYTES = 1e6
 const MAX_RESTART_SHARE = 0.03
-const MAX_CPU_RATIO = 0.2
+const MAX_CPU_RATIO = 1
 
 const { values: options } = parseArgs({
   options: {
@@ -92,15 +93,14 @@ async function cpu() {
   // Members catch up from the log after a short cut, in every release.
   if (options.members) return
 
-  const measurement = `CPU time to rejoin with ${keys.toLocaleString('en')} keys, relative to 0.5.0`
+  const measurement = `CPU time to rejoin with ${keys.toLocaleString('en')} keys, relative to the last release`
   const target = `≤ ${MAX_CPU_RATIO}×`
-  const entry = join(`${process.env.TSUNAGI_RELEASED_DIR ?? '/var/cache/tsunagi-released'}-0.5.0`, 'dist/index.js')
-  if (!existsSync(entry)) return addRow({ measurement, result: `${entry} is missing`, target, met: false })
+  if (!existsSync(released)) return addRow({ measurement, result: `${released} is missing`, target, met: false })
 
   const current = await measureCut(keys, SMALL_VALUE_BYTES)
-  const released = await measureCut(keys, SMALL_VALUE_BYTES, pathToFileURL(entry).href)
-  const ratio = current.cpuMs / released.cpuMs
-  const details = [current, released].map(({ cpuMs, bytes }) => `${Math.round(cpuMs)} ms and ${megabytes(bytes)}`)
+  const baseline = await measureCut(keys, SMALL_VALUE_BYTES, pathToFileURL(released).href)
+  const ratio = current.cpuMs / baseline.cpuMs
+  const details = [current, baseline].map(({ cpuMs, bytes }) => `${Math.round(cpuMs)} ms and ${megabytes(bytes)}`)
   addRow({ measurement, result: `${ratio.toFixed(2)}× (${details.join('; ')})`, target, met: ratio <= MAX_CPU_RATIO })
 }
 
