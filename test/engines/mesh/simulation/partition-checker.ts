@@ -21,8 +21,9 @@ interface PendingWrite {
 
 /**
  * Splits a store without members into two unequal sides, which both write and delete plain keys and the keys of a
- * service. Nodes of the larger side may crash or restart, and the network heals at once or link by link. Checks that
- * what the larger side has acknowledged survives, and that the smaller side's writes are kept, reported or set aside.
+ * service. Nodes of the larger side may crash or restart, and the network heals at once or link by link. Silent
+ * connections resume later than new ones, so empty nodes may meet both sides first. Checks that what the larger side
+ * has acknowledged survives, and that the smaller side's writes are kept, reported or set aside.
  * Returns the number of keys that both sides have changed.
  *
  * @throws ScheduleError
@@ -42,6 +43,8 @@ class Partition implements SimulationObserver {
   readonly #byLarger = new Map<string, number | undefined>()
   readonly #bySmaller = new Map<string, number | undefined>()
   readonly #reported = new Set<string>()
+  /** The connections between the sides are still open, but deliver nothing. */
+  #isSilent = false
   #isHealing = false
   /** The sides no longer exist, so later acknowledgments belong to neither. */
   #isOver = false
@@ -70,6 +73,7 @@ class Partition implements SimulationObserver {
     const repairs = this.#split()
     this.#work(random.pick([8000, 12_000, 30_000]), [this.#smaller, this.#larger])
     if (random.chance(0.3)) this.#faultLargerSide()
+    if (this.#isSilent && random.chance(0.5)) this.#startNewcomers()
 
     // The larger side goes on working until its loader steps down.
     const loader = this.#running(this.#larger).find(({ replica }) => replica.acceptsWrites)
@@ -89,9 +93,9 @@ class Partition implements SimulationObserver {
   /** Resets or silences the links between the sides, and returns a function for each that repairs it. */
   #split(): (() => void)[] {
     const { links } = this.#simulation
-    const isSilent = this.#random.chance(0.5)
+    this.#isSilent = this.#random.chance(0.5)
     const cut = (a: string, b: string): (() => void) => {
-      if (isSilent) {
+      if (this.#isSilent) {
         links.mute(a, b)
         links.mute(b, a)
       } else links.block(a, b)
@@ -114,6 +118,7 @@ class Partition implements SimulationObserver {
       if (restarts || process.replica.acceptsWrites) simulation.kill(process)
     }
     if (restarts) {
+      this.#isSilent = false
       for (const name of this.#larger) simulation.start(name)
       for (const key of PLAIN_KEYS.filter((it) => this.#byLarger.has(it) && this.#byLarger.get(it) === undefined)) {
         this.#byLarger.delete(key)
@@ -121,6 +126,14 @@ class Partition implements SimulationObserver {
       }
     }
     this.#wait(10_000)
+  }
+
+  /** The network is back, but the old connections wait for TCP's next retransmission. */
+  #startNewcomers(): void {
+    for (let count = 1 + this.#random.below(3); count > 0; count--) {
+      this.#simulation.start(`new${count}`)
+      this.#work(this.#random.below(5000), [this.#smaller, this.#larger])
+    }
   }
 
   #work(durationMs: number, sides: readonly (readonly string[])[], loader?: SimulatedProcess): void {

@@ -49,11 +49,37 @@ export function sideSize(originOf: (key: string) => Version | undefined, other: 
  * Measures a leader's side after its followers have changed. It counts the copies of the last request, and then those of
  * the next one, which no former follower can have. Only committed requests count, because a side that has acknowledged
  * nothing must not outrank a node that has every acknowledged write.
+ *
+ * After a network outage, new connections work at once, while old ones stay silent until TCP's next retransmission. A
+ * node that starts in between reaches both sides, and may join the smaller one. So an outnumbered side does not count
+ * the empty nodes that join it. Any other side does, because they may be replacing the nodes that it has lost.
  */
 export class RollCall {
   /** The request whose copies are being counted, and the count so far. */
   #counted: SideSize | undefined
   #awaitsRequest = false
+  /** The empty nodes that have joined since this side was outnumbered. Undefined unless it is outnumbered. */
+  #newcomers: Set<string> | undefined
+
+  /**
+   * Takes stock of the connected peers that have data. A side stays outnumbered until none of them is absent, because
+   * the other side keeps its size when it loses a node. Returns whether the side must be counted again.
+   */
+  takeAttendance(peers: Iterable<string>, isPresent: (peer: string) => boolean): boolean {
+    const veterans = [...peers].filter((peer) => !this.#newcomers?.has(peer))
+    const present = veterans.filter(isPresent).length
+    const absent = veterans.length - present
+    if (absent > 1 + present) this.#newcomers ??= new Set()
+    if (absent > 0 || this.#newcomers === undefined) return false
+
+    const hasGrown = this.#newcomers.size > 0
+    this.#newcomers = undefined
+    return hasGrown
+  }
+
+  emptyNodeJoined(peer: string): void {
+    this.#newcomers?.add(peer)
+  }
 
   restart(lastRequest: Version | undefined): void {
     this.#counted = lastRequest && { nodes: 1, stored: lastRequest }
@@ -76,8 +102,9 @@ export class RollCall {
   ): SideSize | undefined {
     if (this.#counted === undefined || commitIndex < this.#counted.stored.sequence) return undefined
     const { nodes: recorded, stored } = this.#counted
-    const nodes = 1 + [...followers.values()].filter(({ matchIndex }) => matchIndex >= stored.sequence).length
-    const isComplete = nodes > followers.size
+    const veterans = [...followers].filter(([peer]) => !this.#newcomers?.has(peer))
+    const nodes = 1 + veterans.filter(([, { matchIndex }]) => matchIndex >= stored.sequence).length
+    const isComplete = nodes > veterans.length
     if (!isComplete && !isHeartbeat) return undefined
 
     this.#counted = isComplete ? undefined : { nodes, stored }

@@ -7,7 +7,7 @@ import { isConditional } from '../replica/held-requests.ts'
 import { type IndexQuery, type LeaderContext, LogLeader } from '../replica/log-leader.ts'
 import type { TickScheduler } from '../replica/tick-scheduler.ts'
 import { type JoinContext, JoinQueue } from './join-queue.ts'
-import { hasStaleRank } from './leader-choice.ts'
+import { hasStaleRank, holdsData } from './leader-choice.ts'
 import type { LeadershipClaim } from './leadership-claim.ts'
 import { LeadershipTransfer, transferMessages } from './leadership-transfer.ts'
 
@@ -134,6 +134,7 @@ export class OpenLeader extends LogLeader {
 
     if (ticks.takeHeartbeat(this.replica.now)) {
       this.heartbeatDue = true
+      this.#takeAttendance()
       // Joining nodes get no heartbeats, but need to know that the leader is alive.
       for (const peer of this.joins.waiting.keys()) this.replica.send(peer, this.replica.hello(false))
     }
@@ -172,6 +173,10 @@ export class OpenLeader extends LogLeader {
     follower.contacted(this.replica.now)
     this.#awaited.delete(peer)
     this.followers.set(peer, follower)
+    if (lastApplied.sequence === 0) {
+      this.#takeAttendance()
+      this.#rollCall?.emptyNodeJoined(peer)
+    }
     this.#rollCall?.restart(this.#lastRequest)
     const isInLog = log.at(lastApplied.sequence)?.equals(lastApplied) === true
     // A leader that cannot store commits nothing, so its commit index would not tell the follower how far to catch up.
@@ -270,6 +275,20 @@ export class OpenLeader extends LogLeader {
 
     this.#completeHandover()
     this.sendToFollowers()
+  }
+
+  /** A follower is absent before it is dropped, because a short outage can silence its connection for a whole lease. */
+  #takeAttendance(): void {
+    // These peers have not had time to join yet.
+    if (this.#awaited.size > 0) return
+
+    const { now, options, peers } = this.replica
+    const withData = Array.from(peers).flatMap(([peer, hello]) => (holdsData(hello) ? [peer] : []))
+    const isPresent = (peer: string): boolean => {
+      const follower = this.followers.get(peer)
+      return follower !== undefined && now - follower.lastContact < options.lease / 2
+    }
+    if (this.#rollCall?.takeAttendance(withData, isPresent)) this.#rollCall.restart(this.#lastRequest)
   }
 
   #recordSize(): void {

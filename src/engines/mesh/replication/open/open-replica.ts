@@ -81,6 +81,8 @@ export class OpenReplica extends OpenFollower {
   readonly #acceptance = new TransferAcceptance(this.ticks, this.options.heartbeat)
   readonly #copies = new PeerCopies()
   #selectedAt = 0
+  /** This replica's normal rank: see `#forfeitSeniority`. */
+  #openedAt = this.options.openedAt
 
   /** Whether this leader still has to merge the state of a joining node. */
   get isMerging(): boolean {
@@ -239,7 +241,8 @@ export class OpenReplica extends OpenFollower {
   // Leader selection
 
   hello(wantsReply: boolean): Hello {
-    const { client, loader, openedAt } = this.options
+    const { client, loader } = this.options
+    const openedAt = this.#openedAt
     const isLeavingFollower = this.#leavingRank !== undefined && this.leading === undefined
     return {
       kind: 'hello',
@@ -390,6 +393,7 @@ export class OpenReplica extends OpenFollower {
   /** @param predecessor the leader that has handed over to this node */
   #becomeLeader(predecessor?: string): void {
     this.#switchLeader(undefined)
+    if (this.#isStale && this.#unresponsive.size > 0) this.#forfeitSeniority()
     this.guard.becameCurrent()
     this.hasData = true
     this.allIndex = 0
@@ -404,6 +408,15 @@ export class OpenReplica extends OpenFollower {
     this.startTerm(0)
     this.setLeader(this.options.self)
     this.sendHello()
+  }
+
+  /**
+   * A silent peer may have acknowledged writes that this stale node has missed. The older leader's side wins a merge
+   * between equals, so this node ranks as the youngest from now on, even if its clock is behind.
+   */
+  #forfeitSeniority(): void {
+    const ranks = Array.from(this.peers.values(), (it) => it.openedAt + 1).filter((it) => it < LEAVING_RANKS.follower)
+    this.#openedAt = Math.max(this.#openedAt, Math.floor(this.now + this.options.wallOffset()), ...ranks)
   }
 
   /** A peer has taken over first, and may have acknowledged writes since. */

@@ -23,6 +23,25 @@ function cutOff(scene: Scene, ...side: string[]): void {
   scene.run(10_000)
 }
 
+/** Unlike {@link cutOff}, this leaves the connections open. */
+function silence(scene: Scene, name: string, durationMs = 10_000): void {
+  for (const other of scene.others(scene.process(name))) {
+    scene.simulation.links.mute(name, other.name)
+    scene.simulation.links.mute(other.name, name)
+  }
+  scene.run(durationMs)
+}
+
+/** Starts empty nodes that meet only this node and each other. */
+function addNodes(scene: Scene, to: string, ...added: string[]): void {
+  const others = scene.others(scene.process(to))
+  for (const name of added) {
+    for (const other of others) scene.simulation.links.block(name, other.name)
+    scene.simulation.start(name)
+  }
+  scene.run(10_000)
+}
+
 function write(scene: Scene, name: string, key: string, text: string | undefined, ttl?: number): void {
   const writes = [{ key, bytes: text === undefined ? text : Buffer.from(text), ttl, stale: 0, expected: undefined }]
   scene.simulation.submit(scene.process(name), { kind: 'write', writes }, 'majority')
@@ -30,6 +49,7 @@ function write(scene: Scene, name: string, key: string, text: string | undefined
 }
 
 function healAndRead(scene: Scene, key = 'k'): unknown {
+  scene.simulation.links.unmuteAll()
   scene.simulation.links.unblockAll()
   scene.run(20_000)
   scene.expectEqual()
@@ -88,6 +108,61 @@ describe("the remaining loader's value wins, and a deletion loses,", () => {
 
     expect([healAndRead(scene), healAndRead(scene, 'deleted')]).toEqual([names[0], 'written'])
   })
+})
+
+describe('empty nodes that join while old connections are silent', () => {
+  it.each([
+    ['the loader', 0, 10_000],
+    ['a loader that has not dropped its followers yet', 0, 3000],
+    ['a former follower', 2, 10_000],
+  ] as const)('do not make the side of %s larger', (_name, index, outageMs) => {
+    const { scene, names } = start(3)
+    silence(scene, names[index], outageMs)
+    addNodes(scene, names[index], 'x', 'y')
+    write(scene, names[index], 'k', 'alone')
+    write(scene, names[1], 'k', 'larger')
+
+    expect(healAndRead(scene)).toBe('larger')
+  })
+
+  it('count on a side that is not outnumbered', () => {
+    const { scene, names } = start(2)
+    silence(scene, names[0])
+    addNodes(scene, names[1], 'x')
+    write(scene, names[0], 'k', 'alone')
+    write(scene, names[1], 'k', 'larger')
+
+    expect(healAndRead(scene)).toBe('larger')
+  })
+
+  it('count once those connections have closed', () => {
+    const { scene, names } = start(3)
+    silence(scene, names[2])
+    addNodes(scene, names[2], 'x', 'y')
+    write(scene, names[2], 'k', 'three')
+    write(scene, names[1], 'k', 'two')
+    cutOff(scene, names[0], names[1])
+
+    expect(healAndRead(scene)).toBe('three')
+  })
+})
+
+it.each([
+  ['is right', 0],
+  ['was reset', -1_800_000_000_000],
+])('the older of two nodes loses the tie after its machine was suspended, if its clock %s', (_name, shiftMs) => {
+  const { scene, names } = start(2)
+  const older = scene.process(names[0])
+  scene.simulation.pause(older)
+  silence(scene, older.name, 30_000)
+  write(scene, names[1], 'k', 'awake')
+  scene.simulation.setClock(older, shiftMs)
+  scene.simulation.resume(older)
+  scene.run(15_000)
+  write(scene, older.name, 'k', 'suspended')
+
+  expect(older.replica.table.read('k')?.value).toBe('suspended')
+  expect(healAndRead(scene)).toBe('awake')
 })
 
 it('nodes that started empty do not win by their number', () => {
@@ -151,12 +226,7 @@ describe("a lock holder on the smaller side cannot overwrite the larger side's v
     for (let i = 0; i < 50; i++) scene.put(names[1], `filler${i}`)
     scene.run(1000)
     // After a broken connection, the loader would hold all conditional writes until it has the peer's data.
-    const { links } = scene.simulation
-    for (const other of names.slice(1)) {
-      links.mute(names[0], other)
-      links.mute(other, names[0])
-    }
-    scene.run(10_000)
+    silence(scene, names[0])
     write(scene, names[1], 'k', 'larger')
     const writeWithFence = holdLock(scene, names[0])
     writeWithFence()
@@ -166,7 +236,6 @@ describe("a lock holder on the smaller side cannot overwrite the larger side's v
       applied.mockRestore()
       scene.simulation.at(0, writeWithFence)
     })
-    links.unmuteAll()
 
     expect(healAndRead(scene)).toBe('larger')
     expect(scene.refusals).toEqual([`${names[0]} ERR_LOCK_LOST`])
