@@ -156,11 +156,12 @@ describe('docs/failure-modes.md', () => {
       'engines/nats/pubsub',
     ],
     'A GenServer crashes': ['erlang/process/calls', 'erlang/process/supervisor', 'erlang/process/process'],
+    'Rare conditions': ['erlang/epmd/takeover'],
   }
 
   it('has tests for every section', () => {
     const headings = Array.from(read('docs/failure-modes.md').matchAll(/^## (.*)/gm), ([, heading]) => heading)
-    expect(headings).toEqual(Object.keys(evidence))
+    expect(headings).toEqual([expect.stringMatching(/^Example: /), ...Object.keys(evidence)])
     const files = Object.values(evidence).flat()
     expect(files.filter((file) => !existsSync(join(top, `test/${file}.test.ts`)))).toEqual([])
   })
