@@ -9,7 +9,7 @@ const report = process.env.TSUNAGI_TEST_REPORT
 
 const common = {
   tags: [
-    { name: 'long', description: 'Left out of `npm test`, which must finish within five minutes.' },
+    { name: 'long', description: 'Left out of `npm test`, which must finish within six minutes.' },
     { name: 'build', description: 'Uses the built package, so `npm run test:changed` leaves it out.' },
     {
       name: 'isolated',
