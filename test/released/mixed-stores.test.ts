@@ -22,7 +22,7 @@ const describeMixed = existsSync(source)
 
 /** The released build's loaders may roll back writes, but there must be exactly one loader. */
 describeMixed('stores of today and of the last release', async () => {
-  const { OpenReplica } = await import(/* @vite-ignore */ join(source, 'replication/open-replica.ts'))
+  const { OpenReplica } = await import(/* @vite-ignore */ join(source, 'replication/open/open-replica.ts'))
   const { packMessage: packAsReleased, unpackMessage: unpackAsReleased } = await import(
     /* @vite-ignore */ join(source, 'pack-message.ts')
   )
