@@ -62,7 +62,7 @@ export class ChangeFeed {
 
   /** Whether a permanent mirror is being loaded from the server. */
   get isLoading(): boolean {
-    return this.#permanent.some(({ staging }) => staging !== undefined)
+    return this.#permanent.some(isOutdated)
   }
 
   /** Whether changes to a key reach this node. */
@@ -77,14 +77,18 @@ export class ChangeFeed {
    * @param keys the commit's keys, whose copies must be loaded as well as the permanent ones
    */
   async catchUp(version = Number.POSITIVE_INFINITY, keys: readonly string[] = []): Promise<void> {
-    const mirrors = [...new Set([...this.#permanent, ...keys.flatMap((key) => this.#mirrorOf(key) ?? [])])]
-    const isLoading = (): boolean => mirrors.some(({ staging }) => staging !== undefined)
+    const mirrors = this.#mirrorsFor(keys)
     do {
-      if (isLoading()) await Promise.all(mirrors.map((mirror) => this.#loaded(mirror)))
+      if (mirrors.some(isOutdated)) await Promise.all(mirrors.map((mirror) => this.#loaded(mirror)))
       // A poll that is already running often brings the commit, which saves a round trip.
       if (this.cursor < version && Number.isFinite(version)) await this.#lastPoll?.catch(() => {})
       if (this.cursor < version) await this.poll()
-    } while (isLoading())
+    } while (mirrors.some(isOutdated))
+  }
+
+  /** Whether {@link catchUp} would have nothing to wait for. */
+  hasApplied(version: number, keys: readonly string[]): boolean {
+    return this.cursor >= version && !this.#mirrorsFor(keys).some(isOutdated)
   }
 
   /** Repeats a wait that has run into the default timeout, for as long as a load is making progress. */
@@ -275,6 +279,12 @@ export class ChangeFeed {
     }
   }
 
+  /** The permanent mirrors, and those of the keys. */
+  #mirrorsFor(keys: readonly string[]): readonly Mirror[] {
+    if (this.#mirrors.size === this.#permanent.length) return this.#permanent
+    return [...new Set([...this.#permanent, ...keys.flatMap((key) => this.#mirrorOf(key) ?? [])])]
+  }
+
   #mirrorOf(key: string): Mirror | undefined {
     for (const mirror of this.#mirrors) if (key.startsWith(mirror.prefix)) return mirror
     return undefined
@@ -291,6 +301,10 @@ export class ChangeFeed {
 /** A restored server can reuse a version until a node notices the rewind. */
 function isSameEntry(a: Entry | undefined, b: Entry | undefined): boolean {
   return a !== undefined && b !== undefined && a.version.equals(b.version) && Buffer.compare(a.bytes, b.bytes) === 0
+}
+
+function isOutdated({ staging }: Mirror): boolean {
+  return staging !== undefined
 }
 
 function emptyMirror(prefix: string): Mirror {

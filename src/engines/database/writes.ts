@@ -1,4 +1,3 @@
-import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { addAbortCallback } from '../../base/wait.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { Applied, Counter, Delete, EngineIncrementOptions, Put, SubmitOptions } from '../../store/engine/engine.ts'
@@ -10,8 +9,8 @@ import type { ChangeFeed } from './change-feed.ts'
 import type { Commits } from './commits.ts'
 import { isWrite, LEASE_PREFIX, Op, type WriteStep } from './driver.ts'
 import { BEGIN, checkStep, toStoredLifetime, toVersion, writeStep } from './encoding.ts'
+import { ReadBacks } from './read-backs.ts'
 import { within } from './request-queue.ts'
-import { isRefusal } from './server-pool.ts'
 import type { Session } from './session.ts'
 
 /** Translates a store's commands into steps, and their results back. */
@@ -19,12 +18,14 @@ export class Writes {
   readonly #session: Session
   readonly #commits: Commits
   readonly #feed: ChangeFeed
+  readonly #readBacks: ReadBacks
   readonly #failures: WriteFailures
 
   constructor(session: Session, commits: Commits, feed: ChangeFeed) {
     this.#session = session
     this.#commits = commits
     this.#feed = feed
+    this.#readBacks = new ReadBacks(feed)
     this.#failures = new WriteFailures(session.context)
     addAbortCallback(session.signal, () => this.#failures.end())
   }
@@ -66,13 +67,15 @@ export class Writes {
   }
 
   /** See `StoreEngine.increment`. */
-  async increment(key: string, by: number, options: EngineIncrementOptions): Promise<Counter | undefined> {
-    const add: WriteStep = { op: Op.add, key, number: by, ...toStoredLifetime(options) }
-    const steps = options.keepsExpiry && add.ttl !== undefined ? addKeepingExpiry(add) : [BEGIN, add]
-    const result = sumOf(steps, await this.#run(steps, options))
-    if (result === undefined) return undefined
-    const [sum, expiresAt] = result.split(':')
-    return { value: Number(sum), expiresAt: expiresAt ? Number(expiresAt) : undefined }
+  async increment(key: string, by: number, options: EngineIncrementOptions): Promise<number | undefined> {
+    const steps = incrementSteps(key, by, options)
+    return counterOf(steps, await this.#run(steps, options))?.value
+  }
+
+  /** See `RemoteValues.increment`. */
+  async incrementWithExpiry(key: string, by: number, options: EngineIncrementOptions): Promise<Counter | undefined> {
+    const steps = incrementSteps(key, by, options)
+    return counterOf(steps, await this.#run(steps, options))
   }
 
   /** Commits a command, and waits until this node has applied it if it follows one of the written keys. */
@@ -92,13 +95,8 @@ export class Writes {
     const followed = steps.filter((step) => isWrite(step) && this.#feed.follows(step.key)).map(({ key }) => key)
     if (followed.length === 0) return results
 
-    const applied = () =>
-      this.#feed.catchUp(Number(results[steps.lastIndexOf(BEGIN)]), followed).catch((cause: unknown) => {
-        // The server has refused a read. Passing that on would tell the caller that the write was not applied.
-        if (!isRefusal(cause)) throw cause
-        const message = `a write may have taken effect, but could not be read back: ${errorMessage(cause)}`
-        throw new TsunagiError('ERR_TIMEOUT', message, { cause })
-      })
+    let readBack: Promise<void> | undefined
+    const applied = () => (readBack ??= this.#readBacks.wait(Number(results[steps.lastIndexOf(BEGIN)]), followed))
     let elapsedMs = clock.now() - startedAt
     await this.#feed.whileLoading(options, () => {
       const timeout = Math.max(0, (options.timeout ?? defaultTimeout(defaults)) - elapsedMs)
@@ -144,6 +142,11 @@ export class Writes {
   }
 }
 
+function incrementSteps(key: string, by: number, options: EngineIncrementOptions): WriteStep[] {
+  const add: WriteStep = { op: Op.add, key, number: by, ...toStoredLifetime(options) }
+  return options.keepsExpiry && add.ttl !== undefined ? addKeepingExpiry(add) : [BEGIN, add]
+}
+
 /**
  * Returns steps that give the lifetime of `add` only to a new key. Installed SQL is never replaced, so they build an
  * if-else from the operations that every installation has: the first command creates the key and sets a flag, and the
@@ -158,8 +161,11 @@ function addKeepingExpiry(add: WriteStep): WriteStep[] {
 }
 
 /** The result of the `add` step that took effect, if any. */
-function sumOf(steps: readonly WriteStep[], results: readonly string[]): string | undefined {
-  return results.find((result, i) => result !== '' && steps[i]?.op === Op.add)
+function counterOf(steps: readonly WriteStep[], results: readonly string[]): Counter | undefined {
+  const result = results.find((result, i) => result !== '' && steps[i]?.op === Op.add)
+  if (result === undefined) return undefined
+  const [sum, expiresAt] = result.split(':')
+  return { value: Number(sum), expiresAt: expiresAt ? Number(expiresAt) : undefined }
 }
 
 function storesData(step: WriteStep): boolean {
@@ -168,7 +174,7 @@ function storesData(step: WriteStep): boolean {
 
 /** A failed check skips the command's writes. */
 function hasStoredData(steps: readonly WriteStep[], results: readonly string[]): boolean {
-  if (sumOf(steps, results) !== undefined) return true
+  if (counterOf(steps, results) !== undefined) return true
   return steps.some(storesData) && steps.every(({ op }, i) => op !== Op.check || results[i] === '')
 }
 

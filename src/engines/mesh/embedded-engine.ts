@@ -253,13 +253,13 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       await this.#admission.admitOwn(command)
       this.#checkOpen()
     }
-    return this.#calls.submit(writes, options)
+    return await this.#calls.submit(writes, options)
   }
 
-  async increment(key: string, by: number, given: EngineIncrementOptions): Promise<number | undefined> {
-    const options = this.opening === undefined ? given : await this.opening(given)
-    this.#checkOpen()
-    return this.#calls.increment(key, by, options)
+  /** It is not `async`, because that would let a later `submit` resolve first. */
+  increment(key: string, by: number, options: EngineIncrementOptions): Promise<number | undefined> {
+    if (this.opening !== undefined) return this.opening(options).then((rest) => this.increment(key, by, rest))
+    return this.#isClosed ? Promise.reject(this.#closedError()) : this.#calls.increment(key, by, options)
   }
 
   async lease(key: string, given: LeaseOptions = {}): Promise<LeaseOutcome> {

@@ -13,10 +13,15 @@ export function abortedWriteError(reason: unknown): unknown {
   return new TsunagiError('ERR_TIMEOUT', message, { cause: reason })
 }
 
-/** Submits a write to an engine, which rejects with the signal's reason. See {@link abortedWriteError}. */
-export function submitAbortable<T>(signal: AbortSignal | undefined, submit: () => Promise<T>): Promise<T> {
-  if (signal === undefined || signal.aborted) return submit()
-  return submit().catch((error: unknown) => {
-    throw error === signal.reason ? abortedWriteError(error) : error
-  })
+/**
+ * Submits a write to an engine, which rejects with the signal's reason. See {@link abortedWriteError}. The result takes
+ * one microtask with or without a signal, so that writes resolve in order.
+ */
+export async function submitAbortable<T>(signal: AbortSignal | undefined, submit: () => Promise<T>): Promise<T> {
+  const canAbort = signal !== undefined && !signal.aborted
+  try {
+    return await submit()
+  } catch (error) {
+    throw canAbort && error === signal.reason ? abortedWriteError(error) : error
+  }
 }

@@ -17,8 +17,11 @@ export class PendingBytes {
 
     const written = submit()
     this.#bytes += bytes
-    return written.finally(() => {
+    const release = (): void => {
       this.#bytes -= bytes
-    })
+    }
+    // Returning a derived promise would let a later, smaller write resolve first.
+    written.then(release, release)
+    return written
   }
 }

@@ -1,6 +1,7 @@
 import { TsunagiError } from '../../base/errors.ts'
 import { duration } from '../../base/options.ts'
 import { until, withTimeout } from '../../base/wait.ts'
+import { abortedWriteError } from '../engine/aborted-writes.ts'
 import type { Delete, Entry, Put, SubmitOptions } from '../engine/engine.ts'
 import { lifetimeAfter } from '../engine/increment.ts'
 import { isConflict, StoreError } from '../engine/store-error.ts'
@@ -18,12 +19,12 @@ const CATCH_UP_TIMEOUT_MS = 5000
  *
  * @throws the same errors as `StoreEngine.submit`, but `ERR_VERSION` only if the caller made a write conditional
  */
-export async function submitKeepingExpiry(
+export function submitKeepingExpiry(
   core: StoreCore,
   writes: readonly (Put | Delete)[],
-  given: SubmitOptions,
+  options: SubmitOptions,
 ): Promise<Version> {
-  const options = core.opening === undefined ? given : await core.opening(given)
+  if (core.opening !== undefined) return core.opening(options).then((rest) => submitKeepingExpiry(core, writes, rest))
   const timeout = duration(options.timeout ?? defaultTimeout(core.options.engineOptions), 'timeout')
   const deadline = core.clock.now() + timeout
 
@@ -36,10 +37,12 @@ export async function submitKeepingExpiry(
       const attempt = batch.map((write, i) =>
         keepsExpiry(write) ? withCurrentExpiry(core, write, fetched?.[i] ?? core.engine.read(write.key)) : write,
       )
+      options.signal?.throwIfAborted()
       try {
         const timeLeft = Math.max(0, deadline - core.clock.now())
-        return (await core.submit({ kind: 'batch', writes: attempt }, { ...options, timeout: timeLeft })).version
+        return (await core.engine.submit({ kind: 'batch', writes: attempt }, { ...options, timeout: timeLeft })).version
       } catch (error) {
+        if (error === options.signal?.reason) throw abortedWriteError(error)
         if (!isConflict(error) || batch.some(({ expected }) => expected !== undefined)) throw error
 
         const conflict = error as StoreError
@@ -53,10 +56,18 @@ export async function submitKeepingExpiry(
       }
     }
   }
-  if (core.options.engine.capabilities.atomicBatch) return submit(writes)
+  return core.options.engine.capabilities.atomicBatch ? submit(writes) : submitOneByOne(core, writes, submit)
+}
 
-  // Retrying a batch that is not atomic would repeat the writes that succeeded, so each write is retried alone. As in
-  // any batch, nothing is written if a value cannot be encoded.
+/**
+ * Retrying a batch that is not atomic would repeat the writes that succeeded, so each write is retried alone. As in any
+ * batch, nothing is written if a value cannot be encoded.
+ */
+async function submitOneByOne(
+  core: StoreCore,
+  writes: readonly (Put | Delete)[],
+  submit: (batch: readonly (Put | Delete)[]) => Promise<Version>,
+): Promise<Version> {
   for (const write of writes) if (write.kind === 'put') encodeValue(write.value, core.options.terms, false)
   let version: Version | undefined
   for (const write of writes) version = await submit([write])

@@ -3,16 +3,7 @@ import type { Timer } from '../../base/clock.ts'
 import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import type { Term } from '../../erlang/term/index.ts'
-import type {
-  Command,
-  Counter,
-  EngineIncrementOptions,
-  Entry,
-  Lease,
-  Lifetime,
-  Put,
-  SubmitOptions,
-} from '../engine/engine.ts'
+import type { Command, Entry, Lease, Lifetime, Put, SubmitOptions } from '../engine/engine.ts'
 import { lifetimeAfter } from '../engine/increment.ts'
 import { isConflict, type StoreError } from '../engine/store-error.ts'
 import { NO_VERSION, Version } from '../engine/version.ts'
@@ -255,7 +246,10 @@ export class Updates {
 
     const { lifetime, keepsExpiry, timeLeft } = first
     const options = { ...lifetime, ...first.options, keepsExpiry, timeout: timeLeft, signal: undefined }
-    const { value: sum, expiresAt } = (Number.isSafeInteger(by) && (await this.#add(key, by, options))) || {}
+    const adder = this.#core.engine.remote ?? this.#core.features
+    const result = Number.isSafeInteger(by) ? await adder.increment(key, by, options) : undefined
+    const { value: sum, expiresAt } =
+      typeof result === 'object' ? result : { value: result, expiresAt: this.#core.live(key)?.expiresAt }
 
     let value = (sum ?? 0) - by
     for (const update of waiting) {
@@ -267,13 +261,6 @@ export class Updates {
       }
     }
     return sum !== undefined
-  }
-
-  async #add(key: string, by: number, options: EngineIncrementOptions): Promise<Counter | undefined> {
-    const { engine } = this.#core
-    if (engine.remote !== undefined) return engine.remote.increment(key, by, options)
-    const value = await this.#core.features.increment(key, by, options)
-    return value === undefined ? undefined : { value, expiresAt: this.#core.live(key)?.expiresAt }
   }
 
   /** Fetches a value that is not in this node's memory. */
@@ -467,8 +454,17 @@ export class Updates {
       keep,
       keepsOwner,
     }
-    const version =
-      normalized === undefined ? await this.#delete(key, current, options) : (await engine.submit(put, options)).version
+    // A key that is missing here may have a value that has not arrived yet. So its deletion is still submitted, with a
+    // version that no key has, and the resulting conflict reports whether there is a value.
+    const write: Command =
+      normalized === undefined ? { kind: 'delete', key, expected: current?.version ?? NO_VERSION } : put
+    let version = NO_VERSION
+    try {
+      version = (await engine.submit(write, options)).version
+    } catch (error) {
+      const isMissing = current === undefined && isConflict(error) && (error as StoreError).current === undefined
+      if (write === put || !isMissing) throw error
+    }
     // `expire` and `ttl: 'keep'` have kept the owner in every release.
     if (keepsOwner && (last.keep === undefined || update.by !== undefined)) this.#checkOwner(key, current, engine.owner)
 
@@ -488,20 +484,6 @@ export class Updates {
     this.#hasWarnedAboutOwner = true
     const what = `the updated key ${JSON.stringify(key)} is ephemeral, and is still deleted when the other node that owns it leaves`
     this.#warn({ key }, `${what}. Use put() to make it permanent, or update() with \`ttl: 'keep'\` if that is intended`)
-  }
-
-  /**
-   * A key that is missing here may have a value that has not arrived yet. So the deletion is still submitted, with a
-   * version that no key has, and the resulting conflict reports whether there is a value.
-   */
-  async #delete(key: string, current: Entry | undefined, options: SubmitOptions): Promise<Version> {
-    const expected = current?.version ?? NO_VERSION
-    try {
-      return (await this.#core.engine.submit({ kind: 'delete', key, expected }, options)).version
-    } catch (error) {
-      if (current === undefined && isConflict(error) && (error as StoreError).current === undefined) return NO_VERSION
-      throw error
-    }
   }
 
   #toTimestamps({ ttl, stale = 0 }: Lifetime): Pick<Entry, 'staleAt' | 'expiresAt'> {

@@ -1,3 +1,6 @@
+// An engine often resolves several writes at once, and their callers must resume in that order. So every kind of write
+// resolves exactly two microtasks after the engine's promise. One more `await` on any path would let later writes
+// overtake it, which `write-order.test.ts` detects.
 import { describe, OptionError, TsunagiError } from '../../base/errors.ts'
 import { boolean, duration, fn, instance, integer, rejectUnknownOptions, warnOnce } from '../../base/options.ts'
 import { isAtom, type Sendable, type Term } from '../../erlang/term/index.ts'
@@ -239,7 +242,7 @@ export class Values {
 
     const copy = this.#copy(value)
     if (expected === undefined) return (await this.#modify(key, () => copy, options)).version
-    return submitKeepingExpiry(this.#core, [{ ...write, value: copy, keep: 'expiry' }], submitOptions)
+    return await submitKeepingExpiry(this.#core, [{ ...write, value: copy, keep: 'expiry' }], submitOptions)
   }
 
   /**
@@ -285,7 +288,7 @@ export class Values {
       const copies = writes.map((write) =>
         write.kind === 'put' ? { ...write, value: this.#copy(write.value) } : write,
       )
-      return submitKeepingExpiry(this.#core, copies, submitOptions)
+      return await submitKeepingExpiry(this.#core, copies, submitOptions)
     }
     return (await this.#submit({ kind: 'batch', writes }, submitOptions)).version
   }
