@@ -1,3 +1,4 @@
+import { BUILT_IN_STORE } from '../base/internal-protocol.ts'
 import { withNode } from '../base/node-argument.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { Store, StoreOptions } from '../store/index.ts'
@@ -15,7 +16,10 @@ export interface OpenStore {
  * @throws like `node.store`
  */
 export function openStore(given: TsunagiNode | Promise<TsunagiNode>, options: StoreOptions): () => Promise<OpenStore> {
-  const opened = withNode(given, (node) => ({ node, store: node.store(withKeepDefault(node, options)) }))
+  const opened = withNode(given, (node) => ({
+    node,
+    store: node.store(withKeepDefault(node, { ...options, ...BUILT_IN_STORE })),
+  }))
 
   let ready = opened.then(async (it) => {
     await it.node.discovered()

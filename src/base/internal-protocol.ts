@@ -6,3 +6,13 @@ export const INTERNAL_PROTOCOL: Readonly<Record<string, never>> = Object.freeze(
 
 /** An event for adapters. A pub/sub emits it just before the other nodes stop sending to it, which can be long after `leaving`. */
 export const BEFORE_WITHDRAWAL = Symbol.for('tsunagi.before-withdrawal')
+
+const IS_BUILT_IN = Symbol.for('tsunagi.built-in-store')
+
+/** Added to the options of a store that actors or an adapter open on the application's behalf. */
+export const BUILT_IN_STORE: object = Object.freeze({ [IS_BUILT_IN]: true })
+
+/** Whether a store's options include {@link BUILT_IN_STORE}. */
+export function isBuiltInStore(options: object): boolean {
+  return IS_BUILT_IN in options
+}

@@ -47,6 +47,7 @@ import { Stores } from '../store/stores.ts'
 import { announceCleanExit } from './clean-exit.ts'
 import { warnOfIgnoredVariables } from './ignored-variables.ts'
 import { addNamedNode } from './named-nodes.ts'
+import { checkForMissingDefaults, type StoreCheck, warnOfUrlObjects } from './store-warnings.ts'
 import { checkStoreUrl, resolveStoreDefaults } from './tsunagi-store-url.ts'
 
 /** Options for `startNode`: the node's own options, plus options for the components that start with it. */
@@ -149,6 +150,7 @@ export class TsunagiNode extends LocalNode {
   readonly #pubsubs: PubSubs
   readonly #stores: Stores
   readonly #actors: NodeActors = new NodeActors(this)
+  #checkStore: StoreCheck | undefined
   #dashboard: Dashboard | undefined
   #closing: Promise<void> | undefined
 
@@ -172,7 +174,8 @@ export class TsunagiNode extends LocalNode {
     try {
       internalsOf(node).processes.tracer = tracer
       for (const [name, topology] of Object.entries(topologies)) node.topology(name, topology)
-      if (store !== undefined) node.store(store)
+      warnOfUrlObjects(options, node.logger)
+      if (store !== undefined) node.#checkStore = checkForMissingDefaults(node.store(store), options, node.logger)
       if (dashboard !== undefined) {
         const { openDashboard } = await import('../observe/dashboard.ts')
         node.#dashboard = await openDashboard(node, dashboard)
@@ -276,7 +279,9 @@ export class TsunagiNode extends LocalNode {
    *   `ERR_CLOSED`
    */
   store(options?: StoreOptions): Store {
-    return this.#stores.get(options)
+    const store = this.#stores.get(options)
+    if (options) this.#checkStore?.(store, options)
+    return store
   }
 
   /**
