@@ -1,6 +1,7 @@
 import { randomUUID } from 'node:crypto'
+import type { EventEmitter } from 'node:events'
 import { systemClock } from '../base/clock.ts'
-import { INTERNAL_PROTOCOL } from '../base/internal-protocol.ts'
+import { INTERNAL_PROTOCOL, USES_NODE_NAMES } from '../base/internal-protocol.ts'
 import { pause } from '../base/wait.ts'
 import type { TsunagiNode } from '../index.ts'
 import type { EngineFactory, PubSub, Subscription } from '../pubsub/index.ts'
@@ -89,6 +90,9 @@ export class PubSubEndpoint implements NestEndpoint {
   }
 
   servers(pattern: string): readonly EndpointAddress[] {
+    // Only a request needs a server's address.
+    const emitter = this.#pubsub as EventEmitter
+    emitter.emit(USES_NODE_NAMES)
     return [...this.#directory.values()].filter(({ patterns }) => patterns.has(pattern)).map(({ address }) => address)
   }
 

@@ -85,6 +85,7 @@ const CONDITIONS = {
   'refusing-service': { level: 'notice' },
 
   // Pub/sub
+  'duplicate-name': { level: 'alarm' },
   'failing-subscriber': { level: 'alarm', symptomOf: NEEDS_STORE, namesNodes: true },
   'pubsub-disconnected': { level: 'alarm', quotesErrors: true },
   'refused-broadcasts': { level: 'warning', quotesErrors: true },

@@ -7,6 +7,9 @@ export const INTERNAL_PROTOCOL: Readonly<Record<string, never>> = Object.freeze(
 /** An event for adapters. A pub/sub emits it just before the other nodes stop sending to it, which can be long after `leaving`. */
 export const BEFORE_WITHDRAWAL = Symbol.for('tsunagi.before-withdrawal')
 
+/** An adapter emits this event on its pub/sub when it sends a request, whose reply needs unique node names. */
+export const USES_NODE_NAMES = Symbol.for('tsunagi.uses-node-names')
+
 const IS_BUILT_IN = Symbol.for('tsunagi.built-in-store')
 
 /** Added to the options of a store that actors or an adapter open on the application's behalf. */

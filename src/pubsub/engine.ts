@@ -183,6 +183,8 @@ export interface Engine {
   count?(topic: string, options: WaitOptions): Promise<ReadonlyMap<string, number>>
   /** @internal Whether the broker confirms that a node is not connected to it. Must not reject. */
   isDetached?(node: string): Promise<boolean>
+  /** @internal Called when the application uses a feature that needs unique node names. */
+  markNamesAsUsed?(): void
   /** Resolves when no broadcast is waiting for node discovery. Must not reject. */
   flush?(): Promise<void>
   /** Stops receiving. Local broadcasts are still sent to other nodes. Called when the node is about to stop. */

@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events'
 import { inspect } from 'node:util'
 import { OptionError, TsunagiError } from '../base/errors.ts'
 import { warnAboutUnknownEvents } from '../base/events.ts'
-import { BEFORE_WITHDRAWAL } from '../base/internal-protocol.ts'
+import { BEFORE_WITHDRAWAL, INTERNAL_PROTOCOL, USES_NODE_NAMES } from '../base/internal-protocol.ts'
 import { instance, integer, plainObject, rejectUnknownOptions, string } from '../base/options.ts'
 import { deferred, WAIT_OPTIONS, type WaitOptions } from '../base/wait.ts'
 import { checkSchema, type StandardSchemaV1 } from '../erlang/kernel/rpc/schema.ts'
@@ -115,6 +115,8 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
 
     this.#messages = new OutgoingMessages(host.name, options, this.#retained)
     this.#engine = options.engine.open(this.#context())
+    const emitter = this as EventEmitter
+    emitter.once(USES_NODE_NAMES, () => this.#engine.markNamesAsUsed?.())
     this.#presences = new Presences({
       pubsub: this,
       node: host,
@@ -286,6 +288,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   directBroadcast(node: string, topic: string, message: Sendable, options?: BroadcastOptions): boolean {
     const outgoing = this.#outgoing(topic, message, options, false)
     if (!this.capabilities.directBroadcast) throw unsupported('broadcasts to one node', this.#options.engine.name)
+    if (options !== INTERNAL_PROTOCOL) this.#engine.markNamesAsUsed?.()
     if (string(node, 'node') !== this.#host.name) {
       const belowHighWater = this.#engine.direct(node, outgoing)
       this.#published++
@@ -352,6 +355,7 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
    */
   presence<M extends object = Meta>(options: PresenceOptions): Presence<M>
   presence(options: PresenceOptions): Presence {
+    this.#engine.markNamesAsUsed?.()
     return this.#presences.get(options)
   }
 

@@ -199,3 +199,8 @@ function hasBytes(value: unknown, depth = 0): boolean {
   for (const key in value) if (hasBytes(value[key as keyof typeof value], depth + 1)) return true
   return false
 }
+
+/** Whether the other servers respond to a message. */
+export function isRequest(message: AdapterMessage): boolean {
+  return Boolean((message as { readonly data?: { readonly requestId?: string } }).data?.requestId)
+}

@@ -2,7 +2,7 @@ import type { EventEmitter } from 'node:events'
 import { systemClock } from '../../base/clock.ts'
 import { estimateBytes } from '../../base/estimate-bytes.ts'
 import { addListeners } from '../../base/events.ts'
-import { BEFORE_WITHDRAWAL, INTERNAL_PROTOCOL } from '../../base/internal-protocol.ts'
+import { BEFORE_WITHDRAWAL, INTERNAL_PROTOCOL, USES_NODE_NAMES } from '../../base/internal-protocol.ts'
 import { type Logger, stderrLogger } from '../../base/logger.ts'
 import { withNode } from '../../base/node-argument.ts'
 import { probePort } from '../../base/port-probe.ts'
@@ -133,6 +133,12 @@ export class NamespaceChannel {
     if (this.#batchChars + term.length > MAX_BATCH_CHARS) this.flush()
     this.#batchChars += term.length
     if (this.#batch.push(term) === 1) queueMicrotask(this.flush)
+  }
+
+  /** Records that a request is being sent. Its responses are addressed to this node's name. */
+  expectResponses(): void {
+    const emitter = this.#link?.pubsub as EventEmitter | undefined
+    emitter?.emit(USES_NODE_NAMES)
   }
 
   sendTo(node: string, topic: string, term: Term): void {

@@ -16,6 +16,7 @@ import {
   type EventPacket,
   fromTerm,
   isOperation,
+  isRequest,
   isVolatile,
   MessageType,
   RESTORE,
@@ -238,6 +239,7 @@ export class Participant {
   }
 
   send(message: AdapterMessage): void {
+    if (isRequest(message)) this.channel.expectResponses()
     try {
       this.channel.broadcast(this.#encode(this.#describeSender(message)))
     } catch (error) {

@@ -6,9 +6,11 @@ import { type WaitOptions, withTimeout } from '../../../base/wait.ts'
 import { encode, type Term } from '../../../erlang/term/index.ts'
 import type { EngineContext } from '../../../pubsub/engine.ts'
 import { header, lengthPrefixed, type Packet, type Subjects } from './packet.ts'
+import { SharedNames } from './shared-names.ts'
 
 /** Maximum number of known nodes, and of remembered replies. */
 const MAX_MEMBERS = 10_000
+const MAX_REPLACED_SENDERS = 32
 const PROBE_TIMEOUT_MS = 1_000
 
 /** To all nodes: asks each node to reply with HEARTBEAT. */
@@ -24,6 +26,8 @@ const COUNT_REPLY = 5
 
 interface Member {
   readonly sender: number
+  /** The last senders that had the name before. */
+  readonly replaced: readonly number[]
   lastSeen: number
 }
 
@@ -52,6 +56,7 @@ export interface MembersOptions {
  * leaving, or after it misses `silentHeartbeats` heartbeats.
  */
 export class NatsMembers {
+  readonly sharedNames: SharedNames
   readonly #options: MembersOptions
   readonly #context: EngineContext
   readonly #members = new Map<string, Member>()
@@ -66,7 +71,6 @@ export class NatsMembers {
   /** False if the server's permissions allow this node to broadcast, but not to publish to individual nodes. */
   #canReplyDirectly = true
   #timer: Timer | undefined
-  #warned = false
   /** Whether this node announces itself. */
   #announces: boolean
   #closed = false
@@ -74,6 +78,7 @@ export class NatsMembers {
   constructor(options: MembersOptions) {
     this.#options = options
     this.#context = options.context
+    this.sharedNames = new SharedNames(options.context, options.heartbeatInterval * options.silentHeartbeats)
     this.#announces = !options.context.options.publishOnly
   }
 
@@ -95,7 +100,7 @@ export class NatsMembers {
   /** Handles a packet from another member. Returns false if the packet is invalid. */
   handle(packet: Packet, term: () => Term): boolean {
     const { kind, node } = packet
-    if (node === this.#context.host.name) this.#warnOfDuplicate()
+    if (node === this.#context.host.name) this.#onNamesake(packet)
     else if (kind === HEARTBEAT) this.#onHeartbeat(packet)
     else if (kind === BYE) this.#onBye(packet)
     else if (kind === DISCOVER) {
@@ -185,6 +190,12 @@ export class NatsMembers {
     })
   }
 
+  #onNamesake({ kind, node }: Packet): void {
+    if (kind !== BYE) this.sharedNames.report(node)
+    // The reply lets the newcomer warn too.
+    if (kind === DISCOVER && this.#announces) this.#send(HEARTBEAT, undefined, node)
+  }
+
   #onHeartbeat({ node, sender }: Packet): void {
     const lastSeen = this.#context.clock.now()
     const known = this.#members.get(node)
@@ -193,10 +204,12 @@ export class NatsMembers {
       return
     }
 
-    // The node was restarted.
+    // The node was restarted, unless the process that it seemed to replace is still alive.
+    if (known?.replaced.includes(sender)) this.sharedNames.report(node)
     if (known !== undefined) this.#remove(node)
     else if (this.#members.size >= MAX_MEMBERS) return
-    this.#members.set(node, { sender, lastSeen })
+    const replaced = known === undefined ? [] : [known.sender, ...known.replaced].slice(0, MAX_REPLACED_SENDERS)
+    this.#members.set(node, { sender, replaced, lastSeen })
     this.#context.nodeUp(node)
     this.#options.joined()
   }
@@ -246,14 +259,6 @@ export class NatsMembers {
   #packet(kind: number, term: Term | undefined): Buffer {
     const head = header(kind, this.#options.sender, this.#context.host.name, undefined)
     return term === undefined ? head : Buffer.concat([head, lengthPrefixed(encode(term))])
-  }
-
-  #warnOfDuplicate(): void {
-    if (this.#warned) return
-    this.#warned = true
-    const { logger, host } = this.#context
-    const node = host.name
-    logger.warn({ node }, `another node on NATS is also named ${node}: direct messages to that name reach both nodes`)
   }
 }
 

@@ -63,7 +63,7 @@ const capabilities: EngineCapabilities = Object.freeze({
 /**
  * Carries messages over a NATS server or cluster. Use it for clusters that are too large for a full mesh, or for nodes
  * that cannot reach each other. Nodes need no direct connections, and can connect to different servers of a NATS
- * cluster. Only Tsunagi nodes can participate.
+ * cluster. Only Tsunagi nodes can participate, and each needs a unique `name`.
  *
  * The engine reconnects indefinitely, even if the first attempt fails; `pubsub.ready()` rejects with the reason.
  * Delivery is at most once, and messages from one node arrive in order.
@@ -184,6 +184,10 @@ class NatsEngine implements Engine {
     // The replies then confirm that earlier broadcasts have arrived, as on the mesh.
     this.#publisher.flush()
     return this.#members.count(topic, options)
+  }
+
+  markNamesAsUsed(): void {
+    this.#members.sharedNames.markNamesAsUsed()
   }
 
   async isDetached(node: string): Promise<boolean> {
