@@ -80,3 +80,9 @@ export function visitorName(): string {
 export function isCliNode(name: string): boolean {
   return /^tsunagi-[0-9a-f]{12}@/.test(name)
 }
+
+/** Describes the unreachable process that holds a lock, for the error of a call. `self` is the node that saw the lock. */
+export function describeUnreachable(holder: string, self: string): string {
+  const which = holder === self ? `another process that is also named ${holder}` : holder
+  return `${which}, which is unreachable (it has crashed, or is not connected to this node: check TSUNAGI_PEERS)`
+}

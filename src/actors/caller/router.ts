@@ -1,6 +1,7 @@
 import type { Clock, Timer } from '../../base/clock.ts'
 import { type ErrorCode, TsunagiError } from '../../base/errors.ts'
 import { setLatest } from '../../base/maps.ts'
+import { describeUnreachable } from '../../base/node-name.ts'
 import type { PeerHealth } from '../../base/peer-health.ts'
 import { UNAVAILABLE } from '../../calls/protocol/wire.ts'
 import { isTuple, type Term } from '../../erlang/term/index.ts'
@@ -23,6 +24,8 @@ import type { AwaitedCall, Turn } from '../runtime/turn.ts'
 /** A call is sent again immediately this often, which covers a redirect or a failover. Then it backs off. */
 const IMMEDIATE_RETRIES = 3
 const MAX_RETRY_DELAY_MS = 100
+/** Until a refusal is this old, an attempt in flight is probably about to get the same one. */
+const RECENT_REFUSAL_MS = 1000
 const MAX_REMEMBERED_REDIRECTS = 100_000
 
 /** A call, as its {@link ActorRouter} sees it. */
@@ -66,6 +69,8 @@ interface Route {
   retries: number
   /** The hosts that have turned these calls away since the last reply. */
   avoided: Set<string> | undefined
+  /** The last refusal, if it has named the actor's host. */
+  moved: { readonly by: string; readonly to: string; readonly at: number } | undefined
   timer: Timer | undefined
   /** See {@link ActorRouter.whenSettled}. */
   waiter: { readonly lastNumber: number; notify(): void } | undefined
@@ -114,6 +119,7 @@ export class ActorRouter {
       inFlight: 0,
       retries: 0,
       avoided: undefined,
+      moved: undefined,
       timer: undefined,
       waiter: undefined,
     }
@@ -133,7 +139,9 @@ export class ActorRouter {
     if (kind === DECLINED || kind === UNAVAILABLE) route.avoided = (route.avoided ?? new Set<string>()).add(host)
     if (kind === DECLINED || kind === UNAVAILABLE || kind === UNOWNED) this.#redirects.delete(call.address)
 
+    route.moved = undefined
     if (kind === MOVED && typeof detail === 'string') {
+      route.moved = { by: host, to: detail, at: this.#environment.clock.now() }
       setLatest(this.#redirects, call.address, detail, MAX_REMEMBERED_REDIRECTS)
       const ownersError = call.declined?.get(detail)
       if (ownersError !== undefined && !call.mayHaveRun) return call.fail(ownersError)
@@ -191,6 +199,13 @@ export class ActorRouter {
 
   /** Explains why a call has no reply yet. */
   describeDelay({ address, declined, host }: RoutedCall): string {
+    const { clock, isConnected } = this.#environment
+    const moved = this.#routes.get(address)?.moved
+    if (moved !== undefined && clock.now() - moved.at < RECENT_REFUSAL_MS) {
+      const { by, to } = moved
+      if (to === by || !isConnected(to, address)) return `it is on ${describeUnreachable(to, by)}`
+    }
+
     if (host !== undefined) return `it is waiting on ${host}`
     const [className] = splitAddress(address)
     if (this.#environment.hosts(className).length === 0) {

@@ -68,6 +68,11 @@ export class HostLock {
     }
   }
 
+  /** See `Roles.isHeldByNamesake`. */
+  isHeldByNamesake(name: string): boolean {
+    return !this.#ended.has(name) && this.#store.roles.isHeldByNamesake('lock', lockName(name))
+  }
+
   /** Releases the lock permanently. */
   close(): Promise<void> {
     this.#closing.abort()

@@ -296,7 +296,8 @@ export class ActorHost implements ActivationHost {
 
     const owner = record.owner === null ? undefined : await environment.locate(record.owner)
     if (activation.isStopped) return AGAIN
-    if (owner !== undefined && owner !== self) return tuple(MOVED, owner)
+    const isOwn = owner === self && environment.isHeldByNamesake?.(record.owner as string) !== true
+    if (owner !== undefined && !isOwn) return tuple(MOVED, owner)
     // The caller must choose a host afresh. Otherwise actors would never move to hosts that have joined.
     if (owner === undefined && isRedirected) return UNOWNED
 

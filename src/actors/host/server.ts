@@ -221,6 +221,7 @@ export class ActorServer {
       later: nextTurn,
       hostLock: (now) => this.#hostLock.nameAt(now),
       locate: (hostLock) => this.#hostLock.locate(hostLock),
+      isHeldByNamesake: (hostLock) => this.#hostLock.isHeldByNamesake(hostLock),
       lockEndedAt: (hostLock) => endedLocks.get(hostLock),
       hasSurvived: (hostLock) => hasSurvived(storeInternals(this.store), hostLock),
       isOnlyCopy: () => this.#isOnlyCopy,

@@ -4,7 +4,7 @@
 //
 // A host that does not run a call refuses it with one of:
 //
-//   {moved, Node}               the actor is live on Node
+//   {moved, Node}               the actor is live on Node. If that is this host's name, another process has it too
 //   unowned                     the caller was redirected here, but the actor has stopped since
 //   unavailable                 this host takes no calls, because it is leaving or has no lock
 //   again                       send the call again after the earlier ones

@@ -52,6 +52,8 @@ export interface HostEnvironment extends CommitterHost {
   hostLock(now: number): string | undefined
   /** Resolves with the node that holds a lock, or with undefined if the lock has ended. */
   locate(hostLock: string): Promise<string | undefined>
+  /** Whether the holder of a lock has this node's name, but may be another live process. */
+  isHeldByNamesake?(hostLock: string): boolean
   /** When this host first saw that a lock had ended, on the wall clock. */
   lockEndedAt(hostLock: string): number | undefined
   /** Whether the host of an ended lock is known to have neither crashed nor frozen. */

@@ -1,5 +1,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import { errorMessage, OptionError, TsunagiError } from '../../base/errors.ts'
+import { BUILT_IN_STORE } from '../../base/internal-protocol.ts'
 import { withoutUndefined } from '../../base/options.ts'
 import { setImmediate } from '../../base/timers.ts'
 import type { PgScope, TsunagiNode } from '../../index.ts'
@@ -118,7 +119,7 @@ export class QueueClient {
   }
 
   #serve(): { service: Service; store: Store } {
-    const store = this.#node.store(this.#storeOptions)
+    const store = this.#node.store({ ...this.#storeOptions, ...BUILT_IN_STORE })
     const isOnServer = store.engine !== 'mesh'
     const host: ServerHost = {
       node: this.#node,
@@ -205,7 +206,9 @@ export class QueueClient {
 
   #timeoutError(timeoutMs: number): TsunagiError {
     const why =
-      this.#service.node === undefined ? 'no reachable process serves them' : `${this.#service.node} serves them`
+      this.#service.node === undefined
+        ? `no reachable process serves them${this.#service.describeHolder() ?? ''}`
+        : `${this.#service.node} serves them`
     return new TsunagiError('ERR_TIMEOUT', `the queues did not respond within ${Math.round(timeoutMs)} ms: ${why}`)
   }
 

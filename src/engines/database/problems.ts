@@ -40,9 +40,11 @@ export function watchUnconnectedNodes(context: EngineContext, server: string, ot
     const kind = 'separate-clusters'
     const message = `nodes share a store on ${server} but are not connected`
     const more = nodes.length > 1 ? ` and ${nodes.length - 1} more` : ''
-    const reason = `broadcasts and calls from ${host.name} do not reach ${nodes[0]}${more}`
+    const other = nodes.includes(host.name) ? `${host.name} (another process with the same name)` : nodes[0]
+    const reason = `broadcasts and calls from ${host.name} do not reach ${other}${more}`
     const advice =
       'Set TSUNAGI_PEERS, and use one `cluster` name and TSUNAGI_COOKIE. ' +
+      "In a container with published ports, put its machine's address in `name`, and set listen.host to 0.0.0.0. " +
       'Unrelated applications need their own Redis prefix or PostgreSQL schema.'
     const isReported = host.conditions.list().some((it) => it.kind === kind && it.subject === server)
     if (!isReported) logger.warn({ server, nodes }, `${message}: ${reason}. ${advice}`)

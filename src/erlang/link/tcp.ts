@@ -135,7 +135,9 @@ export async function listenTcp(options: ListenTcpOptions): Promise<TcpListener>
 
 const listenErrors: Readonly<Record<string, string>> = {
   EADDRINUSE: 'another program uses the port',
-  EADDRNOTAVAIL: 'this machine does not have that address',
+  EADDRNOTAVAIL:
+    'this machine does not have that address. ' +
+    'In a container with published ports, keep the address in `name`, and set listen.host to 0.0.0.0',
   EACCES: 'permission denied',
 }
 

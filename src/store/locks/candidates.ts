@@ -270,6 +270,17 @@ export class Candidates {
     return this.#findHolder(queueId(kind, name))
   }
 
+  /** Whether a key belongs to a candidate with this node's name, but of another process or an earlier store. */
+  isNamesake(key: string): boolean {
+    return !this.#isOwn(key) && candidateNode(key) === candidateNode(this.#options.client)
+  }
+
+  /** Whether a role's holder is a {@link isNamesake | namesake}. */
+  isHeldByNamesake(kind: RoleKind, name: string): boolean {
+    const first = this.#queues.get(queueId(kind, name))?.[0]
+    return first !== undefined && this.isNamesake(first.key)
+  }
+
   /** Whether a local candidate is at the head of its queue. Its grant may still be postponed. */
   isFirst(key: string): boolean {
     const own = this.#localCandidates.get(key)
@@ -292,11 +303,14 @@ export class Candidates {
     }
   }
 
+  #isOwn(key: string): boolean {
+    return key.endsWith(`\0${this.#options.client}`)
+  }
+
   #findHolder(queue: string): Holder | undefined {
     const first = this.#queues.get(queue)?.[0]
     if (first === undefined) return undefined
-    const isOwn = first.key.endsWith(`\0${this.#options.client}`)
-    if (isOwn && this.#localCandidates.get(first.key)?.state !== 'holding') return undefined
+    if (this.#isOwn(first.key) && this.#localCandidates.get(first.key)?.state !== 'holding') return undefined
     return { node: candidateNode(first.key), fence: toFencingToken(first.version) }
   }
 
@@ -304,7 +318,7 @@ export class Candidates {
     const own = this.#localCandidates.get(key)
     if (own === undefined) {
       // The candidate left while its key was being written.
-      if (version !== undefined && key.endsWith(`\0${this.#options.client}`)) this.#emit({ kind: 'delete', key })
+      if (version !== undefined && this.#isOwn(key)) this.#emit({ kind: 'delete', key })
       return
     }
 

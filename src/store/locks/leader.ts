@@ -57,9 +57,9 @@ export class Leader extends EventEmitter<LeaderEvents> implements AsyncDisposabl
     return this.#holder?.node
   }
 
-  /** Whether this node is the leader. */
+  /** Whether this node is the leader. Prefer it to comparing names, which processes on a server engine can share. */
   get isSelf(): boolean {
-    return this.node === this.#self
+    return this.node === this.#self && !this.#roles.isHeldByNamesake('leader', this.name)
   }
 
   /**

@@ -1,6 +1,7 @@
 import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
 import { Callbacks } from '../../base/events.ts'
 import { getOrAdd } from '../../base/maps.ts'
+import { describeUnreachable } from '../../base/node-name.ts'
 import { rejectUnknownOptions } from '../../base/options.ts'
 import { queueMicrotask, wallClock } from '../../base/timers.ts'
 import { isTimeoutReason, WAIT_OPTIONS, type WaitOptions, withTimeout } from '../../base/wait.ts'
@@ -117,7 +118,10 @@ export class ServiceClient {
     const timeoutError = (): Error => {
       recordCallTimeout(conditions, `the service ${this.name}`, timeout, this.node)
       const unused = internalsOf(this.#host).groups.explainUnused('service', this.name)
-      const why = this.#instance === undefined ? `no reachable node runs it${unused}` : `it runs on ${this.node}`
+      const why =
+        this.#instance === undefined
+          ? `no reachable node runs it${this.describeHolder() ?? unused}`
+          : `it runs on ${this.node}`
       return new TsunagiError(
         'ERR_TIMEOUT',
         `the service ${this.name} did not answer within ${Math.round(timeout)} ms: ${why}`,
@@ -140,6 +144,18 @@ export class ServiceClient {
     }
   }
 
+  /** @internal Continues a timeout's message if the instance is on an unreachable node. Only a candidate can tell. */
+  describeHolder(): string | undefined {
+    const host = this.#host
+    const { role, roles } = candidateView(host, this.name)
+    const holder = roles?.holder('singleton', role)?.node
+    if (roles === undefined || holder === undefined) return undefined
+
+    const isReachable =
+      holder === host.name ? !roles.isHeldByNamesake('singleton', role) : host.nodes().includes(holder)
+    return isReachable ? undefined : `. The instance is on ${describeUnreachable(holder, host.name)}`
+  }
+
   /** The instance holds this client's calls until it gets the list. */
   #listAwaited(instance: Pid): void {
     const awaited = instance.equals(this.#instance) ? this.#caller.pending : []
@@ -159,7 +175,8 @@ export class ServiceClient {
 }
 
 /** A {@link ServiceClient} with checked requests and replies. Returned by `node.service<Request, Reply>`. */
-export interface TypedServiceClient<Request extends Sendable, Reply> extends Omit<ServiceClient, 'call'> {
+export interface TypedServiceClient<Request extends Sendable, Reply>
+  extends Omit<ServiceClient, 'call' | 'describeHolder'> {
   /** See {@link ServiceClient.call}. The types are not checked at run time. */
   call(request: Request, options?: WaitOptions): Promise<Reply>
 }
@@ -167,6 +184,8 @@ export interface TypedServiceClient<Request extends Sendable, Reply> extends Omi
 /** What the clients on a node know from the store, while that node is a candidate to run their service. */
 interface CandidateView {
   roles: Roles | undefined
+  /** The name of the service's singleton. */
+  role: string
   readonly listeners: Callbacks<[]>
 }
 
@@ -174,7 +193,7 @@ const views = new WeakMap<LocalNode, Map<string, CandidateView>>()
 
 function candidateView(host: LocalNode, name: string): CandidateView {
   const known = getOrAdd(views, host, () => new Map<string, CandidateView>())
-  return getOrAdd(known, name, () => ({ roles: undefined, listeners: new Callbacks() }))
+  return getOrAdd(known, name, () => ({ roles: undefined, role: '', listeners: new Callbacks() }))
 }
 
 /** Keeps a node's calls to a service on its own side of a partition, until the returned function is called. */
@@ -182,6 +201,7 @@ export function keepCallsOnSide(host: LocalNode, name: string, roles: Roles, rol
   const view = candidateView(host, name)
   const unsubscribe = roles.onChange('singleton', role, () => view.listeners.call())
   view.roles = roles
+  view.role = role
   return () => {
     unsubscribe()
     view.roles = undefined

@@ -1,0 +1,87 @@
+/**
+ * A process is killed, and its successor has the same name.
+ *
+ * @module-tag long
+ * @module-tag build
+ */
+import { spawnSync } from 'node:child_process'
+import { randomUUID } from 'node:crypto'
+import { fileURLToPath } from 'node:url'
+import { expect, test } from 'vitest'
+import { startNodeProcess } from '../../support/child.ts'
+import type { OsProcess } from '../../support/os-process.ts'
+import { describeServer, POSTGRES, REDIS } from './servers.ts'
+
+const PROGRAM = fileURLToPath(new URL('fixtures/namesake.mjs', import.meta.url))
+const CONTAINER = ['--map-root-user', '--pid', '--mount-proc', '--kill-child']
+const missingForContainers = spawnSync('unshare', [...CONTAINER, 'true']).status === 0 ? [] : ['PID namespaces']
+/** The default timeout of an actor call, which is half of the program's lease. */
+const WITHIN_LEASE_MS = 15_000
+const REFUSED = { count: expect.stringContaining('also named app@127.0.0.1'), isLeader: false }
+
+async function add(process: OsProcess, timeout: number): Promise<unknown> {
+  const from = process.output.length
+  process.writeLine(`${timeout}`)
+  const line = await process.waitForOutput(/^result /, { from, timeout: 90_000 })
+  return JSON.parse(line.slice('result'.length))
+}
+
+async function kill(process: OsProcess): Promise<void> {
+  process.kill('SIGKILL')
+  await process.waitUntil(() => process.exit, 'to exit')
+}
+
+for (const kind of [POSTGRES, REDIS]) {
+  describeServer(kind, 'a service with a 30-second lease on one machine', (server) => {
+    test('takes over from its dead predecessor without waiting for the lease', async () => {
+      const args = [PROGRAM, server().url, randomUUID()]
+      await using first = startNodeProcess(args)
+      expect(await add(first, WITHIN_LEASE_MS)).toEqual({ count: 1, isLeader: true })
+      await kill(first)
+
+      await using second = startNodeProcess(args)
+      expect(await add(second, WITHIN_LEASE_MS)).toEqual({ count: 2, isLeader: true })
+    })
+
+    test('takes nothing from a frozen namesake', async () => {
+      const args = [PROGRAM, server().url, randomUUID()]
+      await using first = startNodeProcess(args)
+      await add(first, WITHIN_LEASE_MS)
+      first.kill('SIGSTOP')
+
+      await using second = startNodeProcess(args)
+      const result = await add(second, 2000)
+      first.kill('SIGCONT')
+      expect(result).toEqual(REFUSED)
+      expect(await add(first, WITHIN_LEASE_MS)).toEqual({ count: 2, isLeader: true })
+    })
+  })
+
+  const withContainers = { ...kind, missing: [...kind.missing, ...missingForContainers] }
+  describeServer(withContainers, 'a container with a 30-second lease', (server) => {
+    const options = { within: ['unshare', ...CONTAINER] }
+
+    test('cannot tell a dead namesake from a live one, and waits for its lease', async () => {
+      const args = [PROGRAM, server().url, randomUUID()]
+      await using first = startNodeProcess(args, options)
+      expect(await add(first, WITHIN_LEASE_MS)).toEqual({ count: 1, isLeader: true })
+
+      await using second = startNodeProcess(args, options)
+      expect(await add(second, 2000)).toEqual(REFUSED)
+      await kill(first)
+      expect(await add(second, 2000)).toEqual(REFUSED)
+      expect(await add(second, 60_000)).toEqual({ count: 2, isLeader: true })
+    })
+
+    // It waits for the lease too, unless Linux reuses the number of the old PID namespace, which proves that one gone.
+    test('continues after a restart', async () => {
+      const args = [PROGRAM, server().url, randomUUID()]
+      await using first = startNodeProcess(args, options)
+      await add(first, WITHIN_LEASE_MS)
+      await kill(first)
+
+      await using second = startNodeProcess(args, options)
+      expect(await add(second, 60_000)).toEqual({ count: 2, isLeader: true })
+    })
+  })
+}
