@@ -6,7 +6,7 @@ import { build, type Rolldown } from 'vite'
 import { startNodeProcess } from '../support/child.ts'
 import type { OsProcess } from '../support/os-process.ts'
 import type { NodeConfig, Requests } from './fixtures/node.ts'
-import { eventsOf, type Fact, readHistory, recorder } from './history.ts'
+import { eventsOf, type Fact, readHistory, recorder, type Table } from './history.ts'
 import { addressOf, Network } from './network.ts'
 import type { Server, StartServer } from './servers.ts'
 
@@ -27,6 +27,8 @@ export interface ClusterOptions {
   readonly hasDirectory?: boolean
   readonly startServer?: StartServer
   readonly keep?: 'none'
+  /** All nodes have one name, so they share only the server. */
+  readonly hasNamesakes?: boolean
 }
 
 interface RunningNode {
@@ -127,7 +129,19 @@ export class Cluster implements AsyncDisposable {
     await this.#ask(this.hosts, 'drain')
     await this.converge()
     const keys = new Set(eventsOf(readHistory(this.#directory), 'invoke').map(({ key }) => key))
-    this.record({ type: 'final', tables: await this.#ask(this.hosts, 'dump', [...keys]) })
+    if (!this.#options.hasNamesakes) {
+      return this.record({ type: 'final', tables: await this.#ask(this.hosts, 'dump', [...keys]) })
+    }
+
+    // A node can reach every actor and the service only while it runs alone.
+    const tables: Table[] = []
+    await this.stop(this.hosts.slice(1), 'SIGTERM')
+    for (const [index, host] of this.hosts.entries()) {
+      if (index > 0) this.#spawn(host)
+      tables.push(...(await this.#ask([host], 'dump', [...keys])))
+      await this.stop([host], 'SIGTERM')
+    }
+    this.record({ type: 'final', tables })
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -137,7 +151,7 @@ export class Cluster implements AsyncDisposable {
   }
 
   #spawn(host: number): void {
-    const { workloads, keep = 'all', hasDirectory } = this.#options
+    const { workloads, keep = 'all', hasDirectory, hasNamesakes = false } = this.#options
     const id = `n${host}-${++this.#starts}`
     const mesh = {
       ...(hasDirectory && { directory: this.#path('disk', host) }),
@@ -147,6 +161,7 @@ export class Cluster implements AsyncDisposable {
       id,
       name: nameOf(host),
       peers: this.hosts.filter((peer) => peer !== host).map(nameOf),
+      hasNamesakes,
       build: resolve(process.env.TSUNAGI_HISTORY_BUILD ?? ROOT),
       historyDirectory: this.#directory,
       seed: this.#seed + this.#starts,

@@ -24,6 +24,12 @@ const onDisk = { ...inMemory, hasDirectory: true }
 const linearizable = { workloads: [...KEY_WORKLOADS, ...ROLE_WORKLOADS], guarantee: 'linearizable' } as const
 const onServer = { ...linearizable, size: 3, faults: [...DURABLE_FAULTS, ...SERVER_FAULTS, ...DATABASE_FAULTS] }
 const onPostgres = { ...onServer, startServer: startPostgres, faults: [...onServer.faults, ...POSTGRES_FAULTS] }
+const namesakes = {
+  ...linearizable,
+  size: 2,
+  hasNamesakes: true,
+  faults: [...PROCESS_FAULTS, 'longPause', 'killAll', ...SERVER_FAULTS, ...DATABASE_FAULTS],
+} as const
 
 export const SETUPS: Readonly<Record<string, Setup>> = {
   'mesh-one-loader': { ...linearizable, size: 3, faults: ['shortPause', 'clockJump'] },
@@ -48,4 +54,6 @@ export const SETUPS: Readonly<Record<string, Setup>> = {
     workloads: KEY_WORKLOADS,
     faults: [...PROCESS_FAULTS, ...SERVER_FAULTS, 'longPause', 'killAll'],
   },
+  'namesakes-postgres': { ...namesakes, startServer: startPostgres },
+  'namesakes-redis': { ...namesakes, startServer: startRedis },
 }

@@ -29,6 +29,7 @@ export function openCoordination(node, { authors, jobLog, port }) {
   const store = node.store({ name: 'shop', functions: { from: authors } })
   const prices = store.namespace('prices')
   const reminders = store.singleton('reminders', () => {})
+  const leader = store.leader('billing')
 
   /** The source of a price is outside the cluster: a file exists once the price has changed. */
   async function computePrice(id) {
@@ -62,5 +63,9 @@ export function openCoordination(node, { authors, jobLog, port }) {
       }),
     'list-charges': listCharges,
     'runs-singleton': () => reminders.isRunning,
+    async 'list-owners'() {
+      const inspecting = node.actor('Counter', '0', { timeout: 2000 }).inspect()
+      return { actor: await inspecting.then(() => 'reachable', String), isLeader: leader.isSelf }
+    },
   }
 }

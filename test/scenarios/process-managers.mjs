@@ -12,6 +12,7 @@ import { freePort, launch } from './servers.mjs'
 const KILL_TIMEOUT_MS = 30_000
 const PROBE_TIMEOUT_MS = 5000
 const START_TIMEOUT_MS = 60_000
+const IN_CONTAINER = ['unshare', '--pid', '--mount-proc', '--kill-child']
 
 const exitWithParent = new URL('inject-faults.mjs', import.meta.url).href
 const { resolve } = createRequire(import.meta.url)
@@ -52,14 +53,16 @@ export class Orchestrator {
   /**
    * Starts a process, and resolves with it when it could receive traffic.
    *
-   * @param machine another machine: its `env`, and the command `within` which programs run there
+   * @param machine another machine: its `env`, and the command `within` which programs run there. With `isContainer`,
+   *   the program is process 1 of its own PID namespace
    */
   async launch(build = this.#options.build, machine = {}) {
     const { hasProbe, log, program = 'app.mjs' } = this.#options
     const env = { ...this.#options.env, ...machine.env }
     const port = await freePort()
     const args = ['--import', exitWithParent, join(build, program)]
-    const child = launchLogged(args, { cwd: build, env: { ...env, PORT: port }, log, within: machine.within })
+    const within = machine.isContainer ? [...machine.within, ...IN_CONTAINER] : machine.within
+    const child = launchLogged(args, { cwd: build, env: { ...env, PORT: port }, log, within })
     const instance = { child, machine, url: `http://${env.HOST}:${port}`, exited: once(child, 'exit') }
     log(`${child.pid} started from ${build}`)
 
@@ -86,9 +89,11 @@ export class Orchestrator {
     const { log } = this.#options
     this.inService = this.inService.filter((instance) => !instances.includes(instance))
 
-    const terminate = async ({ child, exited }) => {
+    const terminate = async ({ child, exited, machine }) => {
       log(`${child.pid} gets SIGTERM`)
-      child.kill('SIGTERM')
+      // `unshare` does not forward SIGTERM.
+      if (machine.isContainer) child.send({ signal: 'SIGTERM' })
+      else child.kill('SIGTERM')
       const timer = setTimeout(() => child.kill('SIGKILL'), KILL_TIMEOUT_MS)
       const [code, signal] = await exited
       clearTimeout(timer)

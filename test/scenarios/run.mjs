@@ -108,7 +108,7 @@ function missingFor(name) {
   if (name === 'clock-set' && libfaketime === undefined) return 'libfaketime'
   if (isCut(name) && !has('ip', 'nft', 'nsenter', 'unshare')) return 'root, iproute2, nftables and util-linux'
   if (name === 'new-container' && !has('unshare')) return 'root and util-linux'
-  if (name in recipeScenarios && !has('dnsmasq', 'erl', 'ip', 'nsenter', 'pg_ctlcluster', 'unshare'))
+  if (name in recipeScenarios && !has('dnsmasq', 'erl', 'ip', 'nft', 'nsenter', 'pg_ctlcluster', 'unshare'))
     return 'root, scripts/otp-setup.sh and scripts/services-setup.sh'
   if (name in cells && !has('dnsmasq', 'ip', 'nft', 'nsenter', 'pg_ctlcluster', 'redis-server', 'unshare'))
     return 'root and scripts/services-setup.sh'

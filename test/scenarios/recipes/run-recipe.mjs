@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '../clock.mjs'
 import { openScenario } from '../scenario.mjs'
 import { Instance, SCRIPT } from './instance.mjs'
-import { buildNetwork, HTTP_PORT, powerCycle, servers } from './network.mjs'
+import { buildNetwork, HTTP_PORT, powerCycle, publishPorts, servers } from './network.mjs'
 import { recipeScenarios, recipes } from './recipes.mjs'
 
 /** How long a deploy keeps a node down, while its peers' backoff grows. A killed node is restarted at once. */
@@ -165,6 +165,7 @@ async function settle(round, probes) {
   acknowledged = visits
 }
 
+if (recipe.hasPublishedPorts) publishPorts()
 await servers[recipe.server]?.(running)
 for (const [event, run] of Object.entries({ restarts, upgrade, reboot }[events])) {
   currentEvent = event

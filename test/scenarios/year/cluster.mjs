@@ -3,12 +3,15 @@ import { execFile } from 'node:child_process'
 import { join } from 'node:path'
 import { until } from '../clock.mjs'
 import { Orchestrator } from '../process-managers.mjs'
-import { COOKIE, HOSTS, hostOf, ipOf, servers, within } from '../recipes/network.mjs'
+import { COOKIE, HOSTS, hostOf, ipOf, isolateHosts, servers, within } from '../recipes/network.mjs'
 import { call } from '../requests.mjs'
 
 const COMMAND_TIMEOUT_MS = 60_000
 
-const nameOf = (id) => `app@${ipOf(id)}`
+/** A container sets no name, so it gets one from its program, its process ID and the address that reaches its peers. */
+function nodeName({ hasContainers, isIsolated }, id) {
+  return `${hasContainers ? 'app-1' : 'app'}@${isIsolated ? '127.0.0.1' : ipOf(id)}`
+}
 
 export class Cluster extends Orchestrator {
   /** The running database, with `stop` and `start`. */
@@ -16,12 +19,13 @@ export class Cluster extends Orchestrator {
   #options
 
   constructor({ setup, build, env: baseEnv, log }) {
+    const nameOf = (id) => nodeName(setup, id)
     const env = {
       ...baseEnv,
       ACTORS: 'true',
-      AUTHORS: HOSTS.map(nameOf).join(),
+      AUTHORS: [...new Set(HOSTS.map(nameOf))].join(),
       TSUNAGI_COOKIE: COOKIE,
-      TSUNAGI_PEERS: HOSTS.slice(0, setup.nodes).map(hostOf).join(),
+      ...(!setup.isIsolated && { TSUNAGI_PEERS: HOSTS.slice(0, setup.nodes).map(hostOf).join() }),
       TSUNAGI_PORTS: '4370-4379',
       ...(setup.url && { TSUNAGI_STORE: setup.url }),
       ...(setup.hasMembers && { MEMBERS: HOSTS.slice(0, setup.nodes).map(nameOf).join() }),
@@ -33,8 +37,9 @@ export class Cluster extends Orchestrator {
     const machines = HOSTS.map((id) => {
       const home = `/run/host${id}`
       const directory = setup.hasDirectory && { DATA_DIR: join(home, 'data') }
-      const own = { HOME: home, TMPDIR: home, HOST: ipOf(id), NODE_NAME: nameOf(id), ...directory }
-      return { id, within: within(id), env: own }
+      const name = !setup.hasContainers && { NODE_NAME: nameOf(id) }
+      const own = { HOME: home, TMPDIR: home, HOST: ipOf(id), ...name, ...directory }
+      return { id, within: within(id), env: own, isContainer: setup.hasContainers }
     })
     this.machines = machines.slice(0, setup.nodes)
     this.spareMachine = machines[setup.nodes]
@@ -42,6 +47,7 @@ export class Cluster extends Orchestrator {
 
   /** Starts the setup for the first time. The first node gets a head start, and so every role, unless it needs a quorum. */
   async open(build) {
+    if (this.setup.isIsolated) isolateHosts()
     this.database = await servers[this.setup.server]?.()
     if (this.setup.hasMembers) return this.startOn(this.machines, build)
 

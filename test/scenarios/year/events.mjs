@@ -3,19 +3,35 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { now } from '../clock.mjs'
 import { cutOff } from '../recipes/network.mjs'
+import { call } from '../requests.mjs'
 import { backups } from './backups.mjs'
 
 const BLOCK_MS = 10_000
 const CUT_MS = 15_000
+const OVERLAP_MS = 4000
 /** Longer than a lease, so that every lock and actor is lost. */
 const DATABASE_DOWN_MS = 8000
 
 /** Replaces the processes one at a time, oldest first, as docs/production.md says. */
 async function deploy(cluster, build) {
+  if (cluster.setup.isIsolated) return overlap(cluster, build)
   for (const old of [...cluster.inService]) {
     await cluster.stop([old])
     await cluster.startOn([old.machine], build)
   }
+}
+
+/** Replaces a platform's only container. Both get requests for a while, and the old one must keep its actor and its role. */
+async function overlap(cluster, build) {
+  const [old] = cluster.inService
+  const before = await call(old.url, 'list-owners')
+  await cluster.startOn([old.machine === cluster.spareMachine ? cluster.machines[0] : cluster.spareMachine], build)
+  const [fresh] = await Promise.all([call(cluster.urls[1], 'list-owners'), sleep(OVERLAP_MS)])
+
+  // The last release mistakes its namesake's locks for its own.
+  const hasOneOwner = before.isLeader && !fresh.isLeader && fresh.actor.includes('also named app-1@127.0.0.1')
+  if (build === undefined && !hasOneOwner) throw new Error(`two owners: ${JSON.stringify([before, fresh])}`)
+  await cluster.stop([old])
 }
 
 /** The load balancer notices none of these faults, and keeps sending requests to a process for as long as it exists. */
@@ -23,7 +39,7 @@ const faults = {
   async kill(victim, { cluster, ledger, incident }) {
     incident.isKill = true
     await cluster.kill(victim)
-    await ledger.progress()
+    if (cluster.urls.length > 0) await ledger.progress()
     await cluster.startOn([victim.machine])
   },
 
@@ -32,7 +48,7 @@ const faults = {
     await sleep(BLOCK_MS)
   },
 
-  async cut(victim, { ledger, incident }) {
+  async cut(victim, { cluster, ledger, incident }) {
     incident.isCut = true
     const repair = cutOff(victim.machine.id, new URL(victim.url).port)
     const cutAt = now()
@@ -41,7 +57,7 @@ const faults = {
     const isWrite = ({ id, from, url }) => id.startsWith('login-') && from > cutAt && url !== victim.url
     const hasWritten = [...ledger.steps.values()].some((step) => isWrite(step) && step.isAcknowledged)
     repair()
-    if (!hasWritten) throw new Error('the other nodes acknowledged no write during the cut')
+    if (!hasWritten && cluster.urls.length > 1) throw new Error('the other nodes acknowledged no write during the cut')
   },
 }
 
@@ -62,12 +78,10 @@ export const events = {
 
   deploy: ({ cluster }) => deploy(cluster),
 
-  async 'upgrade-rollback'({ cluster, incident, ledger, old }) {
-    incident.oldUrls = cluster.urls
+  async 'upgrade-rollback'({ cluster, ledger, old }) {
     await deploy(cluster)
     await ledger.progress()
     await deploy(cluster, old)
-    incident.oldUrls.push(...cluster.urls)
   },
 
   /** The additional node is not a member, and the others do not list it among their peers. */

@@ -5,7 +5,6 @@
 //   isKill, isCut  the kind of fault
 //   backupFrom     when the backup began
 //   lostUntil      when the store was empty or restored
-//   oldUrls        the processes that ran the last release
 //
 // `excuse` returns the steps whose loss the manual predicts. `certain` lists findings that must occur, so that the manual
 // overstates no loss, and so that every run of the table shows that the ledger notices one.
@@ -27,17 +26,17 @@ const CONFLICTS = ['service calls lost', 'fenced writes lost', 'actor calls lost
 const TWO_HOLDERS = 'lock holders that overlapped or reused a token'
 
 export const NO_DATABASE = { notApplicable: 'the setup has no database' }
+export const ONE_NODE = { notApplicable: 'the setup runs one node' }
 
 export const NOTHING = { certain: [], excuse: () => [] }
 
 /** The blocked loader may have applied a write that it never acknowledged. The merge discards it, and `tsunagi status` says so. */
 export const UNACKED = { ...NOTHING, mayReportLoss: true }
 
-/** As docs/upgrading.md says, a node of the last release can store an outdated computed value when the loader changes. */
-export const STALE_CACHE = {
-  certain: [],
-  excuse: (what, steps, { oldUrls }) =>
-    what === 'invalidations lost' ? steps.filter(({ reader }) => oldUrls.includes(reader)) : [],
+/** While a deploy overlaps two containers that cannot reach each other, a broadcast stays in its own. */
+export const OVERLAP = {
+  certain: ['broadcasts missed'],
+  excuse: (what, steps) => (what === 'broadcasts missed' ? steps.filter(({ url, listener }) => url !== listener) : []),
 }
 
 export const EVERYTHING = {

@@ -44,7 +44,8 @@ async function disrupt(fault) {
 
 /** Status must name the data that a merge or a running cluster's database has lost, and nothing else. */
 async function checkStatus() {
-  const mustNameLoss = outcome.certain.length > 0 && (incident.isCut || setup.server !== undefined)
+  const isRewound = setup.server !== undefined && incident.backupFrom !== undefined
+  const mustNameLoss = outcome.certain.length > 0 && (incident.isCut || isRewound)
   const isLoss = ({ id }) => id.includes(setup.server === undefined ? 'discarded-writes' : 'store-rewound')
   const isExpected = (problem) => (mustNameLoss || outcome.mayReportLoss) && isLoss(problem)
   let wrong

@@ -4,12 +4,15 @@ import {
   EVERYTHING,
   NO_DATABASE,
   NOTHING,
+  ONE_NODE,
   ONE_SIDE,
+  OVERLAP,
   SINCE_BACKUP,
   SMALLER_SIDE,
-  STALE_CACHE,
   UNACKED,
 } from './outcomes.mjs'
+
+const onPostgres = { nodes: 3, backup: 'dump', server: 'postgres', url: DATABASE_URL }
 
 /** Each node has its own host. `backup` names a procedure in backups.mjs. */
 const setups = {
@@ -17,25 +20,28 @@ const setups = {
   'memory-3': { nodes: 3, backup: 'export' },
   directory: { nodes: 3, backup: 'archive', hasDirectory: true },
   members: { nodes: 3, backup: 'archive', hasDirectory: true, hasMembers: true },
-  postgres: { nodes: 3, backup: 'dump', server: 'postgres', url: DATABASE_URL },
+  postgres: onPostgres,
   redis: { nodes: 3, backup: 'snapshot', server: 'redis', url: REDIS_URL },
+  containers: { ...onPostgres, hasContainers: true },
+  // Containers with no route between them, as on Heroku. They all have one name, and only a deploy runs two at once.
+  isolated: { ...onPostgres, hasContainers: true, isIsolated: true, nodes: 1 },
 }
 
 // biome-ignore format: one column per setup
 const losses = {
-  //                   memory-2      memory-3      directory     members       postgres      redis
-  'cold-start':       [EVERYTHING,   EVERYTHING,   NOTHING,      NOTHING,      NOTHING,      NOTHING],
-  'deploy':           [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
-  'upgrade-rollback': [STALE_CACHE,  STALE_CACHE,  STALE_CACHE,  STALE_CACHE,  NOTHING,      NOTHING],
-  'scale':            [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
-  'kill-loader':      [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
-  'kill-other':       [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
-  'block-loader':     [UNACKED,      UNACKED,      UNACKED,      NOTHING,      NOTHING,      NOTHING],
-  'block-other':      [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
-  'cut-loader':       [ONE_SIDE,     SMALLER_SIDE, SMALLER_SIDE, NOTHING,      NOTHING,      NOTHING],
-  'cut-other':        [ONE_SIDE,     SMALLER_SIDE, SMALLER_SIDE, NOTHING,      NOTHING,      NOTHING],
-  'database-restart': [NO_DATABASE,  NO_DATABASE,  NO_DATABASE,  NO_DATABASE,  NOTHING,      NOTHING],
-  'backup-restore':   [SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP],
+  //                   memory-2      memory-3      directory     members       postgres      redis         containers    isolated
+  'cold-start':       [EVERYTHING,   EVERYTHING,   NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
+  'deploy':           [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      OVERLAP],
+  'upgrade-rollback': [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      OVERLAP],
+  'scale':            [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      ONE_NODE],
+  'kill-loader':      [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
+  'kill-other':       [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      ONE_NODE],
+  'block-loader':     [UNACKED,      UNACKED,      UNACKED,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
+  'block-other':      [NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING,      ONE_NODE],
+  'cut-loader':       [ONE_SIDE,     SMALLER_SIDE, SMALLER_SIDE, NOTHING,      NOTHING,      NOTHING,      NOTHING,      NOTHING],
+  'cut-other':        [ONE_SIDE,     SMALLER_SIDE, SMALLER_SIDE, NOTHING,      NOTHING,      NOTHING,      NOTHING,      ONE_NODE],
+  'database-restart': [NO_DATABASE,  NO_DATABASE,  NO_DATABASE,  NO_DATABASE,  NOTHING,      NOTHING,      NOTHING,      NOTHING],
+  'backup-restore':   [SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP, SINCE_BACKUP],
 }
 
 /** The cells, by names such as `year/postgres/kill-loader`. */
