@@ -14,7 +14,6 @@ const DATABASE_DOWN_MS = 8000
 
 /** Replaces the processes one at a time, oldest first, as docs/production.md says. */
 async function deploy(cluster, build) {
-  if (cluster.setup.isIsolated) return overlap(cluster, build)
   for (const old of [...cluster.inService]) {
     await cluster.stop([old])
     await cluster.startOn([old.machine], build)
@@ -22,17 +21,19 @@ async function deploy(cluster, build) {
 }
 
 /** Replaces a platform's only container. Both get requests for a while, and the old one must keep its actor and its role. */
-async function overlap(cluster, build) {
+async function overlap(cluster, incident) {
   const [old] = cluster.inService
   const before = await call(old.url, 'list-owners')
-  await cluster.startOn([old.machine === cluster.spareMachine ? cluster.machines[0] : cluster.spareMachine], build)
+  await cluster.startOn([cluster.spareMachine])
   const [fresh] = await Promise.all([call(cluster.urls[1], 'list-owners'), sleep(OVERLAP_MS)])
 
-  // The last release mistakes its namesake's locks for its own.
   const hasOneOwner = before.isLeader && !fresh.isLeader && fresh.actor.includes('also named app-1@127.0.0.1')
-  if (build === undefined && !hasOneOwner) throw new Error(`two owners: ${JSON.stringify([before, fresh])}`)
+  if (!hasOneOwner) throw new Error(`two owners: ${JSON.stringify([before, fresh])}`)
   await cluster.stop([old])
+  incident.overlap = { url: cluster.urls[0], to: now() }
 }
+
+const deployToday = ({ cluster, incident }) => (cluster.setup.isIsolated ? overlap(cluster, incident) : deploy(cluster))
 
 /** The load balancer notices none of these faults, and keeps sending requests to a process for as long as it exists. */
 const faults = {
@@ -76,11 +77,12 @@ export const events = {
       await cluster.startOn(cluster.machines)
     }),
 
-  deploy: ({ cluster }) => deploy(cluster),
+  deploy: deployToday,
 
-  async 'upgrade-rollback'({ cluster, ledger, old }) {
-    await deploy(cluster)
+  async 'upgrade-rollback'({ cluster, incident, ledger, old }) {
+    await deployToday({ cluster, incident })
     await ledger.progress()
+    // As docs/upgrading.md says, a rollback must not overlap namesakes, because the last release takes their actors.
     await deploy(cluster, old)
   },
 

@@ -5,6 +5,7 @@
 //   isKill, isCut  the kind of fault
 //   backupFrom     when the backup began
 //   lostUntil      when the store was empty or restored
+//   overlap        the `url` of a container that has replaced its namesake, and the time (`to`) until which both ran
 //
 // `excuse` returns the steps whose loss the manual predicts. `certain` lists findings that must occur, so that the manual
 // overstates no loss, and so that every run of the table shows that the ledger notices one.
@@ -33,10 +34,18 @@ export const NOTHING = { certain: [], excuse: () => [] }
 /** The blocked loader may have applied a write that it never acknowledged. The merge discards it, and `tsunagi status` says so. */
 export const UNACKED = { ...NOTHING, mayReportLoss: true }
 
-/** While a deploy overlaps two containers that cannot reach each other, a broadcast stays in its own. */
+/**
+ * While a deploy overlaps two containers that cannot reach each other, a broadcast stays in its own, and the new
+ * container's calls to actors, services and queues wait for the old one to stop.
+ */
 export const OVERLAP = {
   certain: ['broadcasts missed'],
-  excuse: (what, steps) => (what === 'broadcasts missed' ? steps.filter(({ url, listener }) => url !== listener) : []),
+  excuse(what, steps, { overlap }) {
+    if (what === 'broadcasts missed') return steps.filter(({ url, listener }) => url !== listener)
+    const hasWaited = ({ error, from, url }) =>
+      url === overlap.url && from < overlap.to && /ERR_TIMEOUT: the (actor|service|queues) /.test(error)
+    return what === 'failed requests' ? steps.filter(hasWaited) : []
+  },
 }
 
 export const EVERYTHING = {
