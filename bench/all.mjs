@@ -26,6 +26,7 @@ const COMMANDS = {
   'write-cost': 'node cost.mjs --only writes',
   commits: 'node store/postgres-commits.mjs',
   snapshot: 'node store/postgres-snapshot.mjs',
+  'engine-writes': 'node store/engine-writes.mjs',
   servers: 'node store/server-engines.mjs',
   'server-recovery': 'node store/server-recovery.mjs',
   'consistent-reads': 'node store/consistent-reads.mjs --seconds 1',

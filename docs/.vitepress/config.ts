@@ -106,6 +106,7 @@ const sidebar = [
     items: [
       { text: 'Recommended setup', link: '/production' },
       { text: 'Deployment', link: '/deployment' },
+      { text: 'Containers', link: '/containers' },
       { text: 'Rolling deploys and shutdown', link: '/shutdown' },
       { text: 'PostgreSQL and Redis', link: '/postgres-and-redis' },
       { text: 'Disks and members', link: '/replication' },

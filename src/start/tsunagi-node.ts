@@ -133,7 +133,7 @@ const NO_PEERS_HINT_DELAY_MS = 15_000
 /** Advice for a node that finds no peers. */
 const NO_PEERS_HINT =
   'On this machine, start another process with the same `cluster`, as the same user. ' +
-  'For other machines, set TSUNAGI_PEERS to a host name that resolves to them, and TSUNAGI_COOKIE to a shared secret.'
+  'For other machines or containers, set TSUNAGI_PEERS to a host name that resolves to them, and TSUNAGI_COOKIE to a shared secret.'
 
 const TEST_RUN_HINT =
   'This process belongs to a test run or a build, so it finds only its own nodes: set TSUNAGI_APART=false to find others.'
