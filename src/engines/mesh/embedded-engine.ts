@@ -157,7 +157,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       })
     }
 
-    this.#calls = new PendingCalls(context, replica, (event) => this.#handle(event, true))
+    this.#calls = new PendingCalls(context, replica, (event) => this.#handle(event, true), this.catchUp.bind(this))
     this.#fetcher = new ValueFetcher(context, replica, (to, message) => this.#channel.send(to, message))
     this.#readIndex = new ReadIndex(replica, (to, message) => this.#channel.send(to, message))
     this.#capacity = new Capacity(context, replica, {

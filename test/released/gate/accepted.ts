@@ -9,4 +9,15 @@ export interface AcceptedFailure {
   readonly reason: string
 }
 
-export const ACCEPTED: readonly AcceptedFailure[] = []
+export const ACCEPTED: readonly AcceptedFailure[] = [
+  ...[
+    'runs again, because the loader may have seen a deletion',
+    "runs again with the latest caller's function",
+    'gives its first result to an earlier caller if the second run',
+  ].map((title) => ({
+    file: 'test/store/values/invalidation.test.ts',
+    title,
+    kind: 'corrected' as const,
+    reason: 'It demands a second run after a graceful handover, although nobody has deleted the key.',
+  })),
+]

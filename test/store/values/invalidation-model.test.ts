@@ -18,6 +18,7 @@ const STRICT = { consistent: 'strict', timeout: 60_000 } as const
 const EVENTS = Object.entries<(cluster: TestCluster<3>, node: TsunagiNode, store: Store) => unknown>({
   stays: () => {},
   'closes its store': (_cluster, _node, store) => store.close(),
+  leaves: (_cluster, node) => node.leave(),
   crashes: (cluster, node) => cluster.stop(node),
   'hangs and crashes': async (cluster, node) => {
     cluster.pause(node)
@@ -91,7 +92,7 @@ function races(open: OpenStores): void {
   it.each(EVENTS)(
     'leave no outdated value if the loader or a peer %s',
     { timeout: ROUNDS * 60_000 },
-    async (_, event) => {
+    async (title, event) => {
       for (let round = 0; round < ROUNDS; round++) {
         await using scene = await open({ heartbeat: 200 })
         const { cluster, stores } = scene
@@ -106,6 +107,8 @@ function races(open: OpenStores): void {
 
         const racing = rows.map((row) => row.race())
         await Promise.all(rows.map((row) => row.computing.promise))
+        // A handover takes longer than most races, so in every other round they start as it ends.
+        if (title === 'leaves' && round % 2 === 0) await event(cluster, victim, affected)
         start.resolve()
         await Promise.all([...racing, jitter(random).then(() => event(cluster, victim, affected))])
         await Promise.all(rows.map((row) => row.readEverywhere()))

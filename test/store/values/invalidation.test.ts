@@ -3,6 +3,9 @@ import { describe, expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import { Reads } from '../../../src/engines/database/reads.ts'
+import { PendingCalls } from '../../../src/engines/mesh/pending-calls.ts'
+import { Table } from '../../../src/engines/mesh/replication/log/table.ts'
+import { Replica } from '../../../src/engines/mesh/replication/replica/replica.ts'
 import { Bucket } from '../../../src/engines/nats/store/bucket.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
 import type { Store } from '../../../src/store/index.ts'
@@ -105,14 +108,94 @@ describe('a computation that outlasts its loader', () => {
     return { cluster, loader, store, [Symbol.asyncDispose]: () => cluster.close() }
   }
 
-  it('runs again, because the loader may have seen a deletion', async () => {
+  it('stores its value after a graceful handover', async () => {
+    await using scene = await open()
+    const { loader, store } = scene
+    const first = new HeldComputation<string>()
+    const read = store.get('k', first.run)
+    await first.begun.promise
+
+    await loader.leave()
+    first.value.resolve('value')
+    expect([await read, store.peek('k'), first.calls]).toEqual(['value', 'value', 1])
+  })
+
+  it.each(['before', 'after'])('does not store a value that is deleted just %s its new lease', async (when) => {
+    await using scene = await open()
+    const { loader, store } = scene
+    const row = new HeldComputation<string>()
+    const read = store.get('k', row.run)
+    await row.begun.promise
+
+    await loader.leave()
+    using _lease = vi.spyOn(PendingCalls.prototype, 'lease').mockImplementationOnce(async function (
+      this: PendingCalls,
+      ...args
+    ) {
+      if (when === 'before') await store.delete('k')
+      return this.lease(...args).finally(() => when === 'after' && store.delete('k'))
+    })
+    row.value.resolve('old')
+    expect([await read, store.has('k'), row.calls]).toEqual(['old', false, 1])
+  })
+
+  it('does not store its value if its new lease overtakes a deletion', async () => {
+    await using scene = await open()
+    const { cluster, loader, store } = scene
+    const third = await cluster.add()
+    await third.store({ heartbeat: 50 }).put('joined', true, { durability: 'all' })
+    const row = new HeldComputation<string>()
+    const read = third.store().get('k', row.run)
+    await row.begun.promise
+    await loader.leave()
+
+    using _lease = vi.spyOn(PendingCalls.prototype, 'lease').mockImplementationOnce(async function (
+      this: PendingCalls,
+      ...args
+    ) {
+      const { applyTo } = Replica.prototype
+      using _lag = vi.spyOn(Replica.prototype, 'applyTo').mockImplementation(function (this: Replica, ...upTo) {
+        if (this.options.self !== third.name) applyTo.apply(this, upTo)
+      })
+      await store.delete('k')
+      return await this.lease(...args)
+    })
+    row.value.resolve('old')
+    expect([await read, await store.get('k', STRICT)]).toEqual(['old', undefined])
+  })
+
+  it.each(['snapshot', 'merge'])('runs again after a %s, which may have hidden a deletion', async (gap) => {
+    await using scene = await open()
+    const { cluster, loader, store } = scene
+    const third = await cluster.add()
+    await third.store({ heartbeat: 50 }).put('joined', true, { durability: 'all' })
+    const first = new HeldComputation<string>()
+    const read = store.get('k', (context) => (first.calls === 0 ? first.run(context) : 'new'))
+    await first.begun.promise
+
+    if (gap === 'merge') {
+      cluster.partition([third])
+      await Promise.all([third.store().delete('k'), third.store().put('merged', true)])
+      await cluster.heal()
+      await vi.waitUntil(() => store.has('merged'), { timeout: 10_000 })
+    } else {
+      using apply = vi.spyOn(Table.prototype, 'apply')
+      await store.put('other', 1, { durability: 'all' })
+      for (const table of apply.mock.contexts as Table[]) table.patch(table.state(), new Map())
+    }
+    await loader.leave()
+    first.value.resolve('old')
+    expect(await read).toBe('new')
+  })
+
+  it('runs again after a crash, because the loader may have seen a deletion', async () => {
     await using scene = await open()
     const { loader, store } = scene
     const first = new HeldComputation<string>()
     const read = store.get('k', (context) => (first.calls === 0 ? first.run(context) : 'new'))
     await first.begun.promise
 
-    await loader.leave()
+    await scene.cluster.stop(loader)
     first.value.resolve('old')
     expect([await read, store.peek('k'), store.stats.failed]).toEqual(['new', 'new', 0])
   })
@@ -153,7 +236,7 @@ describe('a computation that outlasts its loader', () => {
     const before = store.get('k', first.run)
     await first.begun.promise
 
-    await loader.leave()
+    await scene.cluster.stop(loader)
     const after = store.get('k', () => 'new')
     first.value.resolve('old')
     expect(await Promise.all([before, after])).toEqual(['new', 'new'])
@@ -169,7 +252,7 @@ describe('a computation that outlasts its loader', () => {
     })
     await first.begun.promise
 
-    await loader.leave()
+    await scene.cluster.stop(loader)
     first.value.resolve('old')
     await second.begun.promise
     if (ending === 'fails') second.value.reject(new Error('the body was already read'))
@@ -200,7 +283,7 @@ describe('a computation that outlasts its loader', () => {
     await first.begun.promise
     const late = get().catch(({ code }) => code)
 
-    await loader.leave()
+    await scene.cluster.stop(loader)
     first.value.resolve('old')
     expect([await early, await late, store.has('k')]).toEqual(['old', 'ERR_TIMEOUT', false])
   })

@@ -83,6 +83,8 @@ export class OpenReplica extends OpenFollower {
   #selectedAt = 0
   /** This replica's normal rank: see `#forfeitSeniority`. */
   #openedAt = this.options.openedAt
+  /** The current leader has announced that it is leaving, so it hands over its whole log. */
+  #isLeaderLeaving = false
 
   /** Whether this leader still has to merge the state of a joining node. */
   get isMerging(): boolean {
@@ -295,6 +297,7 @@ export class OpenReplica extends OpenFollower {
   protected helloReceived(peer: string, hello: Hello, known: Hello | undefined): void {
     this.highestTerm = Math.max(this.highestTerm, hello.highestTerm)
     if (known === undefined && holdsData(hello)) this.leading?.awaitData(peer)
+    if (peer === this.leader) this.#isLeaderLeaving = hello.openedAt <= LEAVING_RANKS.leaderWithSuccessor
     const chosen = this.selectedLeader
     const isNewClaim = hello.isLeader && known?.isLeader !== true
     // Two leaders must learn about each other, so that one of them steps down.
@@ -332,6 +335,15 @@ export class OpenReplica extends OpenFollower {
 
     this.setLeader(undefined)
     if (chosen !== undefined) this.join(chosen)
+  }
+
+  /** A leader that was lost in any other way than a handover may have accepted more writes, or still be accepting them. */
+  protected override setLeader(leader: string | undefined): void {
+    if (this.leader !== undefined && this.leader !== leader) {
+      if (!this.#isLeaderLeaving || this.#unresponsive.has(this.leader)) this.logGaps++
+      this.#isLeaderLeaving = false
+    }
+    super.setLeader(leader)
   }
 
   /** Leaves the previously selected leader. `next` is undefined if this node will lead, or if no node can. */

@@ -22,6 +22,7 @@ import {
   type ReplicaMessage,
   type SnapshotPart,
 } from '../log/messages.ts'
+import { isSizeKey } from '../log/side-size.ts'
 import type { Snapshot, TableState } from '../log/snapshot.ts'
 import { Table, type TableChange } from '../log/table.ts'
 import { AckScheduler } from './ack-scheduler.ts'
@@ -58,10 +59,12 @@ export abstract class Replica {
   /** This node's pending requests to the leader. */
   readonly requests: ClientRequests
   /**
-   * This node's compute leases by key, which are marked when it applies a deletion. An unmarked lease proves nothing,
-   * because a snapshot hides deletions, so only the leader decides whether a value is stored.
+   * This node's compute leases by key, which are marked when it applies a deletion. An unmarked lease proves something
+   * only while {@link logGaps} stays the same.
    */
   readonly leasedKeys = new Map<string, { hasSeenDeletion: boolean }>()
+  /** Counts the events that may have hidden a deletion from this node, such as snapshots and merges. */
+  logGaps = 0
   /** The nodes that have sent a hello. */
   readonly peers = new Map<string, Hello>()
   readonly owners: EphemeralOwners
@@ -103,7 +106,10 @@ export abstract class Replica {
     const emit = (action: ReplicaAction): void => this.emit(action)
     this.table = new Table(reader, {
       change: (change) => this.tableChanged(change),
-      replaced: (changes) => this.emit({ kind: 'replaced', changes }),
+      replaced: (changes) => {
+        this.logGaps++
+        this.emit({ kind: 'replaced', changes })
+      },
       conflict: (conflict) => this.emit({ kind: 'conflict', conflict }),
     })
 
@@ -486,7 +492,11 @@ export abstract class Replica {
     for (let next = this.table.lastApplied.sequence + 1; next <= index; next++) {
       const entry = this.log.entry(next)
       if (entry === undefined) return
-      if (entry.operation.kind === 'merge') this.beforeMerge(entry.operation)
+      if (entry.operation.kind === 'merge') {
+        // A size record merges nothing, and every new leader writes one.
+        if (!isSizeKey(entry.operation.writes[0]?.key ?? '')) this.logGaps++
+        this.beforeMerge(entry.operation)
+      }
       const outcome = this.table.apply(entry)
       if (outcome !== undefined && entry.client === this.options.client) {
         this.requests.decided(entry.request, outcome, next, entry)
