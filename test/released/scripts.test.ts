@@ -28,4 +28,22 @@ describeRelease('0.7.0', 'a visitor without a cluster name', (released) => {
     await meet(shop, mailer)
     expect(shop.store().status.nodes.includes(mailer.name)).toBe(merges)
   })
+
+  it.each([
+    ['nothing', false],
+    ['one cluster name', true],
+    ['mutual listing', true],
+  ])('shares with a peer without a name given %s: %s, and otherwise both warn', async (fix, shares) => {
+    await using cluster = await Cluster.create()
+    const shop = await startApp(cluster, 'shop', { cluster: { name: 'shop', imports: {} } })
+    const named = fix === 'one cluster name' ? { cluster: { name: 'mail', imports: {} } } : {}
+    const listed = fix === 'mutual listing' ? { connectTo: 'web@127.0.0.1' } : {}
+    const worker = await cluster.start('worker', { store: {}, ...named, ...listed })
+    const web = await cluster.start('web', { store: {}, ...named, connectTo: [shop.name, worker.name] })
+
+    const warnings = () => cluster.lines('warn', 'give both nodes one `cluster` name')
+    await Promise.all([meet(web, shop), meet(web, worker)])
+    await expect.poll(() => web.store().status.nodes.includes(worker.name), WAIT).toBe(shares)
+    await expect.poll(warnings, WAIT).toHaveLength(shares ? 0 : 2)
+  })
 })

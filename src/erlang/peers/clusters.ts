@@ -5,7 +5,7 @@ import { getOrAdd, setLatest } from '../../base/maps.ts'
 import { isCliNode } from '../../base/node-name.ts'
 import { ConnectError } from '../link/errors.ts'
 import { atom } from '../term/index.ts'
-import { ClusterLinks, clusterName, type LinkCause } from './cluster-links.ts'
+import { type Affiliation, ClusterLinks, clusterName, type LinkCause } from './cluster-links.ts'
 import type { ResolvedNodeOptions } from './node-options.ts'
 import type { Peers } from './peers.ts'
 
@@ -215,7 +215,12 @@ export class Clusters {
 
     const other = this.describe(peer)
     const apart = `${peer} shares no store with this node`
-    if (this.names.length === 0) {
+    if (known.affiliation.origin === 'none' && hasInheritedIsolation(this.links.affiliation)) {
+      if (!this.#hasIntent(peer, 'chosen') || isCliNode(this.#options.name.full)) return
+      this.#warnOnce('left behind', peer, `${apart}. ${leftBehind('This node', peer, this.names[0] as string)}`)
+    } else if (this.names.length === 0 && hasInheritedIsolation(known.affiliation)) {
+      this.#warnOnce('left behind', peer, `${apart}. ${leftBehind(peer, 'this node', other)}`)
+    } else if (this.names.length === 0) {
       const advice = namingAdvice(other)
       this.#warnOnce('unnamed', peer, `${apart}, which cannot tell whether it belongs to ${other}. ${advice}`)
     } else if (this.#hasIntent(peer, 'chosen') && known.affiliation.origin !== 'none' && !this.#options.imports) {
@@ -236,6 +241,17 @@ export class Clusters {
 /** Explains why nothing is shared with an outdated peer. */
 export function outdatedPeer(peer: string): string {
   return `${peer} runs a version of Tsunagi before 0.7.0, so it counts as a node of a separate cluster`
+}
+
+function hasInheritedIsolation({ isIsolated, origin }: Affiliation): boolean {
+  return isIsolated && origin !== 'named'
+}
+
+/** Explains why two nodes without a cluster name are apart. Up to 0.7.0, the one that had joined brought the other along. */
+function leftBehind(joined: string, other: string, cluster: string): string {
+  const what = `${joined} has no \`cluster\` name and has joined ${cluster}, which sets \`imports\`, without ${other}`
+  const advice = 'To share them, give both nodes one `cluster` name, or make each list the other: see docs/clusters.md'
+  return `${what}, so each has its own data and locks. ${advice}`
 }
 
 function namingAdvice(cluster: string): string {
