@@ -1,5 +1,6 @@
 import { EventEmitter } from 'node:events'
 import { bindContext } from '../../base/async-context.ts'
+import { BroadcastWaits } from '../../base/broadcast-waits.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { boolean, fn } from '../../base/options.ts'
@@ -196,13 +197,19 @@ function bindStream(
 ): CallIterator {
   const reader = openSource(from)
   call.logCleanupFailure?.(reader)
-  const read = bindContext(() => invoke(reader.next, undefined, [], call) as Promise<IteratorResult<unknown>>)
+  const waits = new BroadcastWaits()
+  const next = (): Promise<IteratorResult<unknown>> => waits.watch(reader.next)
+  const read = bindContext(() => invoke(next, undefined, [], call) as Promise<IteratorResult<unknown>>)
   const readValid = async (): Promise<IteratorResult<unknown>> => {
     const step = await read()
     return step.done === true ? step : { value: await validate?.(step.value) }
   }
   const close = bindContext(reader.close)
-  call.onEnd(close)
+  call.onEnd(() => {
+    const resumed = waits.resumed()
+    if (resumed !== undefined) call.stallUntil?.(resumed)
+    return close()
+  })
   return toIterable({ next: validate === undefined ? read : readValid, close })
 }
 
