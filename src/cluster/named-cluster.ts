@@ -184,6 +184,7 @@ export function namedCluster({ name, mark, peers, database }: NamedCluster, neig
       const { addresses, hasOwnName, errors } = await resolveAddresses(peers)
       if (peers.length === 0 || hasOwnName) addresses.push('localhost')
       if (addresses.length === 0 && errors.length > 0) throw combinedError(errors)
+      context.bootstrap?.reportSelf(addresses.length > 0)
 
       const { host } = context.self
       if (isIP(host) !== 0 && peers.some((peer) => isIP(peer) === 0))

@@ -63,6 +63,15 @@ export interface StrategyContext {
   readonly reportSelf?: ((isListed: boolean) => void) | undefined
   /** @internal */
   readonly heartbeats?: HeartbeatObserver | undefined
+  /** @internal */
+  readonly bootstrap?: BootstrapContext | undefined
+}
+
+/** @internal Lets a strategy take part in deciding whether a store may start empty. */
+export interface BootstrapContext {
+  isStrict(): boolean
+  /** Like `StrategyContext.reportSelf`, but an omission is only a doubt, and does not delay readiness by itself. */
+  reportSelf(isListed: boolean): void
 }
 
 /** @internal A heartbeat from a disconnected node asks the running nodes to dial it. */

@@ -25,13 +25,15 @@
 // | leading a store, `ERR_NO_LOADER`, `ERR_NO_QUORUM`      | 8 s         | `stale`, which is normal for a new pod  |
 // | `isReady()` with a store, fallbacks to other clusters  | 35 s        |                                         |
 //
-// `isReady()` gives `unanswered` and `stale` their full time, and the cluster rule gives them none.
+// `isReady()` gives `unanswered` and `stale` their full time, and the cluster rule gives them none. What remains
+// unknown afterwards is a doubt: see `bootstrap.ts`.
 import { pause } from '../base/wait.ts'
 import { hasTsunagiFlags } from '../erlang/kernel/mesh/mesh.ts'
 import type { Link } from '../erlang/link/link.ts'
 import type { Connector } from '../erlang/peers/connector.ts'
 import type { NodeCore, NodeService } from '../erlang/peers/node-core.ts'
 import type { Atom } from '../erlang/term/index.ts'
+import { Bootstrap, type LookupOutcome } from './bootstrap.ts'
 
 /** CoreDNS caches answers for 30 s by default. */
 export const DISCOVERY_TIMEOUT_MS = 35_000
@@ -71,6 +73,7 @@ export interface FirstRefresh {
 
 /** Keeps the list of open questions. Most of them are derived from the state of the connections. */
 export class InitialDiscovery implements NodeService {
+  readonly bootstrap: Bootstrap
   readonly #core: NodeCore
   /** The questions that a promise answers. */
   readonly #pending = new Set<Question & { readonly answered: Promise<void>; readonly expiresAt: number }>()
@@ -87,6 +90,7 @@ export class InitialDiscovery implements NodeService {
 
   constructor(core: NodeCore) {
     this.#core = core
+    this.bootstrap = new Bootstrap(core)
   }
 
   // Asking
@@ -97,10 +101,13 @@ export class InitialDiscovery implements NodeService {
     this.#ask('dial', settled, DIAL_TIMEOUT_MS)
   }
 
-  /** Records the progress of a topology's discovery. */
-  setDiscovery(topology: string, state: SourceQuestion | 'complete'): void {
+  /** Records the progress of a topology's discovery. A stopped topology has no `outcome`. */
+  setDiscovery(topology: string, state: SourceQuestion | 'complete' | 'failed', outcome?: LookupOutcome): void {
     if (state === 'complete') this.#sources.delete(topology)
-    else this.#sources.set(topology, state)
+    else if (state !== 'failed') this.#sources.set(topology, state)
+
+    if (outcome === undefined) this.bootstrap.lookups.delete(topology)
+    else this.bootstrap.lookups.set(topology, outcome)
   }
 
   /** A topology has sent its first heartbeat. */

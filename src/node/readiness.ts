@@ -24,6 +24,8 @@ export interface ReadinessSource {
   readonly needsQuorum: boolean
   /** Whether it has caught up with the cluster at least once. Never reverts to false. */
   readonly hasCaughtUp: boolean
+  /** Why `bootstrap: 'strict'` keeps it from starting, and the way out. */
+  readonly bootstrapProblem?: string | undefined
   /** Whether it has acknowledged a write that a merge could discard. */
   readonly hasMergeableWrites?: boolean
   /** Why this member does not count toward a quorum that the other members currently have. */
@@ -43,6 +45,9 @@ export function unreadyReason(
 
   if (isLeaving) return 'the node is leaving'
   if (nodes !== undefined && connected < nodes) return `connected to ${connected} of ${nodes} nodes`
+  for (const { bootstrapProblem, description } of readiness) {
+    if (bootstrapProblem !== undefined) return `${description} is waiting: ${bootstrapProblem}`
+  }
   if (initialDiscovery.sourceQuestion === 'unanswered') return 'discovery has not answered yet'
   if (initialDiscovery.sourceQuestion === 'stale') return "DNS does not list this node's address yet"
   // A node with a peer can serve calls and broadcasts. If it has stores, they wait for the remaining questions.

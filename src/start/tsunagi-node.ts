@@ -7,7 +7,7 @@ import type { ActorsReport } from '../actors/host/report.ts'
 import { NodeActors } from '../actors/node-actors.ts'
 import { withoutContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
-import { instance, plainObject, rejectUnknownOptions } from '../base/options.ts'
+import { instance, oneOf, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import { yieldToEventLoop } from '../base/timers.ts'
 import { WAIT_OPTIONS, type WaitOptions, withTimeout } from '../base/wait.ts'
 import {
@@ -84,7 +84,16 @@ export interface StartOptions extends Omit<NodeOptions, 'cluster'> {
    * precedence. Default: the URL in `TSUNAGI_STORE`, or else the memory of the nodes.
    */
   readonly stores?: StoreDefaults | string
+  /**
+   * What a store without data does if another node may be running but cannot be reached, as after a wrong cookie or a
+   * DNS outage. `auto` starts it empty, with a warning. `strict` keeps the store and the node unready, without a time
+   * limit, so that a rolling deploy stops. Stores with `members` or on a server are not affected. See
+   * `docs/bootstrap.md`. Default: `TSUNAGI_BOOTSTRAP`, or else `auto`.
+   */
+  readonly bootstrap?: 'auto' | 'strict'
 }
+
+const bootstrapMode = oneOf('auto', 'strict')
 
 /**
  * Checks options as `startNode` does, without starting a node.
@@ -105,8 +114,20 @@ function splitOptions(options: StartOptions) {
     'tracing',
     'store',
     'stores',
+    'bootstrap',
   ])
-  const { cluster, topologies = {}, dashboard, observable = true, tracing, store, stores, ...nodeOptions } = options
+  const {
+    cluster,
+    topologies = {},
+    dashboard,
+    observable = true,
+    tracing,
+    store,
+    stores,
+    bootstrap,
+    ...nodeOptions
+  } = options
+  if (bootstrap !== undefined) bootstrapMode(bootstrap, 'bootstrap')
   checkTopologies(topologies)
   if (typeof store === 'string') {
     // The value is left out, because a URL may contain a password.
@@ -162,6 +183,7 @@ export class TsunagiNode extends LocalNode {
   static async #start(options: StartOptions, about: ClusterMetadata | undefined): Promise<TsunagiNode> {
     const { cluster, topologies, dashboard, observable, tracing, store, nodeOptions } = splitOptions(options)
     if (about === undefined) warnOfIgnoredVariables(options)
+    const bootstrap = options.bootstrap ?? bootstrapMode(process.env.TSUNAGI_BOOTSTRAP || 'auto', 'TSUNAGI_BOOTSTRAP')
     const tracer = await tracing?.open()
     const storeDefaults = await resolveStoreDefaults(options.stores)
     const make = (foundation: Foundation): TsunagiNode => new TsunagiNode(foundation, observable, storeDefaults)
@@ -173,13 +195,15 @@ export class TsunagiNode extends LocalNode {
 
     try {
       internalsOf(node).processes.tracer = tracer
+      internalsOf(node).initialDiscovery.bootstrap.isStrict = bootstrap === 'strict'
       for (const [name, topology] of Object.entries(topologies)) node.topology(name, topology)
       warnOfUrlObjects(options, node.logger)
-      if (store !== undefined) node.#checkStore = checkForMissingDefaults(node.store(store), options, node.logger)
       if (dashboard !== undefined) {
         const { openDashboard } = await import('../observe/dashboard.ts')
         node.#dashboard = await openDashboard(node, dashboard)
       }
+      // Nothing may be awaited between these two steps, or the store would conclude that its node is alone.
+      if (store !== undefined) node.#checkStore = checkForMissingDefaults(node.store(store), options, node.logger)
       if (cluster !== undefined) await node.holdEvents(node.#join(cluster))
       return node
     } catch (error) {

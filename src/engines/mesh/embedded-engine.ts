@@ -128,6 +128,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     const reader = new FrozenValues(context.terms, context.clock, rules)
     const replica = createReplica(context, reader, {
       awaitsPeers: (since) => this.#lifecycle.awaitsPeers(since),
+      bootstrapProblem: () => this.#lifecycle.findBootstrapProblem(),
       awaitsDirectories: (orphanedAt) => this.#storage?.awaitsDirectories(orphanedAt) === true,
     })
     this.#replica = replica
@@ -180,6 +181,10 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
 
   get hasCaughtUp(): boolean {
     return this.#lifecycle.hasCaughtUp(this.#context.clock.now())
+  }
+
+  get bootstrapProblem(): string | undefined {
+    return this.#replica.bootstrapProblem
   }
 
   /** If the store has no loader, all members stay ready, so that they can still serve reads. */
@@ -362,6 +367,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       peers: internalsOf(this.#context.host),
       onLoss: () => shutdown.cutShort('stores were not handed over', [this.#context.name]),
       changes: this.#changes,
+      bootstrap: initialDiscovery.bootstrap,
       openQuestions: (since) => initialDiscovery.openQuestions(toNodeTime(since), this.#wake),
       announceClose: () => this.#storage?.announceClose(),
     }

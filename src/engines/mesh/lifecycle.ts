@@ -1,9 +1,10 @@
+import type { Bootstrap } from '../../node/bootstrap.ts'
 import { DISCOVERY_TIMEOUT_MS, type Question } from '../../node/initial-discovery.ts'
 import type { ServiceHost } from '../../node/service-host.ts'
 import type { WorkKind } from '../../node/shutdown.ts'
 import type { EngineContext, EngineOptions } from '../../store/engine/engine.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
-import { DISK_FAULT_RANK } from './replication/open/leader-choice.ts'
+import { DISK_FAULT_RANK, holdsData } from './replication/open/leader-choice.ts'
 import { OpenReplica } from './replication/open/open-replica.ts'
 import type { Replica } from './replication/replica/replica.ts'
 
@@ -65,6 +66,7 @@ export interface LifecycleHost extends Pick<EngineContext, 'name'> {
   readonly logger: Pick<EngineContext['logger'], 'warn' | 'error'>
   readonly peers: Pick<ServiceHost, 'isStaying' | 'siblings'>
   readonly changes: { readonly isEmpty: boolean }
+  readonly bootstrap?: Pick<Bootstrap, 'doubt' | 'isSettled' | 'isStrict'>
   /** See `InitialDiscovery.openQuestions`. */
   openQuestions(since: number): readonly Question[]
   /** Tells processes that start from now on to wait for this node's directory. */
@@ -117,14 +119,19 @@ export class StoreLifecycle {
 
   /** A human-readable reason why the store is not ready. Undefined if it only needs more time. */
   get missing(): string | undefined {
-    return this.#phase === 'opening' ? this.#pendingReason : this.#replica.missing
+    if (this.#phase === 'opening') return this.#pendingReason
+    const { bootstrapProblem, missing, now } = this.#replica
+    // Every start has doubts at first, and they deserve no alarm.
+    return missing ?? (now - this.#startedAt >= this.deadlines.silentPeers ? bootstrapProblem : undefined)
   }
 
   /** Moves to the next phase if it is due. Call it before each flush of the replica. */
   advance(now: number): void {
     if (this.#replica.isSearching && this.#phase !== 'opening') this.#replica.isSearching = this.#isSearching(now)
-    if (this.#isJoining) this.#phase = this.#joiningPhase(now)
-    else if (this.#phase === 'sealed') this.#finishHandover(this.#replica as OpenReplica, now)
+    if (this.#isJoining) {
+      this.#phase = this.#joiningPhase(now)
+      if (this.#phase === 'serving') this.#settleBootstrap()
+    } else if (this.#phase === 'sealed') this.#finishHandover(this.#replica as OpenReplica, now)
   }
 
   // Opening and joining
@@ -172,6 +179,41 @@ export class StoreLifecycle {
     return false
   }
 
+  /** See `DataSources.bootstrapProblem`. */
+  findBootstrapProblem(): string | undefined {
+    if (!this.#host.bootstrap?.isStrict) return undefined
+    const [silent] = [...this.#replica.peers].find(([, hello]) => holdsData(hello)) ?? []
+    const doubt = silent === undefined ? this.#doubt : `${silent} has stopped responding`
+    if (doubt === undefined) return undefined
+
+    const wayOut = "To start empty, run one process with TSUNAGI_BOOTSTRAP=auto or bootstrap: 'auto'"
+    return `another node may have its data (${doubt}). ${wayOut}`
+  }
+
+  get #doubt(): string | undefined {
+    const { bootstrap } = this.#host
+    if (bootstrap === undefined || bootstrap.isSettled) return undefined
+    // `Bootstrap` judges lookups and dials, since only it knows which failures are answers.
+    const open = this.#host.openQuestions(this.#startedAt).find(({ kind }) => kind !== 'stale' && kind !== 'unanswered')
+    return bootstrap.doubt ?? (open && `${open.subject} has not answered`)
+  }
+
+  /** Runs when the node may report ready. Most doubts of a healthy start have ended by then, so they cause no warning. */
+  #settleBootstrap(): void {
+    const { bootstrap } = this.#host
+    if (bootstrap === undefined) return
+    const replica = this.#replica
+    const doubt = this.#doubt
+    const isFounder = replica instanceof OpenReplica && replica.hasStartedEmpty && replica.acceptsWrites
+    // A store that has only read its own directory says nothing about the stores that are in memory.
+    bootstrap.isSettled = doubt === undefined || isFounder || replica.nodes.length > 0
+    if (doubt === undefined || !isFounder) return
+
+    const risk = "Data that is only in that node's memory will be lost if it stops before the two connect"
+    const advice = 'To wait instead, set TSUNAGI_BOOTSTRAP=strict on every process'
+    this.#log('warn', `has started empty, but another node may have its data (${doubt}). ${risk}. ${advice}`)
+  }
+
   /** Who must answer before the store concludes that no other node has its data, or that a listed node is down. */
   #awaited(since: number): string[] {
     const questions = this.#host.openQuestions(since).filter(({ kind }) => kind !== 'stale')
@@ -215,8 +257,10 @@ export class StoreLifecycle {
 
   #logMissing(): void {
     const { missing } = this
-    if (missing !== undefined && missing !== this.#loggedMissing) this.#log('warn', `is not ready: ${missing}`)
-    this.#loggedMissing = missing
+    // The text of a doubt can change with every retry.
+    const key = missing !== undefined && this.#replica.bootstrapProblem !== undefined ? 'bootstrap' : missing
+    if (key !== undefined && key !== this.#loggedMissing) this.#log('warn', `is not ready: ${missing}`)
+    this.#loggedMissing = key
   }
 
   // Leaving and closing

@@ -91,7 +91,7 @@ export class ReadyWaiters {
     const what = `the store ${this.#context.name} was not ready (${state}) within ${Math.round(timeoutMs)} ms`
     const peers = this.#replica.nodes.length
     const tooFew = peers < nodes ? `it is open on ${peers} of ${nodes} other nodes` : undefined
-    const why = missing ?? tooFew ?? this.#replica.diskRefusal?.message
+    const why = missing ?? this.#replica.bootstrapProblem ?? tooFew ?? this.#replica.diskRefusal?.message
     return new TsunagiError('ERR_TIMEOUT', why === undefined ? what : `${what}: ${why}`)
   }
 }

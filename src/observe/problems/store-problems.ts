@@ -84,12 +84,19 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
     shownAt: isConclusive ? shownAt : shownAt - LOADER_FAILOVER_MS,
     cause: 'store-outage',
     ...(store.engine === 'mesh'
-      ? { symptomOf: ['absent-node'] }
+      ? meshDetails(store)
       : {
           source: store.server ?? store.engine,
           advice: `${adviceForServer(store)} The store then recovers automatically.`,
         }),
   }
+}
+
+/** A store that refuses to start empty is a problem of its own, because starting the absent nodes does not help. */
+function meshDetails({ missing }: StoreReport): Pick<Finding, 'advice' | 'symptomOf'> {
+  if (!missing?.includes('may have its data')) return { symptomOf: ['absent-node'] }
+  const repair = 'Keep the old nodes running, and repair the connection or the list of peers.'
+  return { advice: `${repair} If no node has data, start one process with TSUNAGI_BOOTSTRAP=auto.` }
 }
 
 function adviceForServer({ engine, missing, server }: StoreReport): string {

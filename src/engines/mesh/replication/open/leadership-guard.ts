@@ -1,16 +1,18 @@
 import { PauseDetector } from '../../../../base/pause-detector.ts'
 import type { ReplicaOptions } from '../log/actions.ts'
 
-/** Consulted by a replica that is about to lead although its data may be incomplete. Both waits must be bounded. */
+/** Consulted by a replica that is about to lead although its data may be incomplete. */
 export interface DataSources {
-  /** Whether to wait for a node that appears to be running but has not responded since this time. */
+  /** Whether to wait for a node that appears to be running but has not responded since this time. Bounded. */
   awaitsPeers(since: number): boolean
   /**
-   * Whether to wait for the directory of another process.
+   * Whether to wait for the directory of another process. Bounded.
    *
    * @param orphanedAt when this replica lost the leader that it was copying from, if it did
    */
   awaitsDirectories(orphanedAt: number | undefined): boolean
+  /** Why the store must not start empty. This wait has no limit, so only `bootstrap: 'strict'` causes it. */
+  bootstrapProblem?(): string | undefined
 }
 
 /**
@@ -122,6 +124,13 @@ export class LeadershipGuard {
   becameCurrent(): void {
     this.#isStale = false
     this.caughtUp()
+  }
+
+  /** Asked while no responsive replica has data. The bounded waits start over when this one ends. */
+  checkEmptyStart(now: number): string | undefined {
+    const problem = this.#sources?.bootstrapProblem?.()
+    if (problem !== undefined) this.#unsureSince = now
+    return problem
   }
 
   /** @param hasHeardData whether a peer with data has been in contact after the given time */

@@ -60,6 +60,10 @@ import { PeerCopies } from './peer-copies.ts'
  * state may reuse a term number.
  */
 export class OpenReplica extends OpenFollower {
+  /** Whether this replica began to lead without any data. */
+  hasStartedEmpty = false
+  /** Peers that have selected this empty replica. They are free to start the store, and would wait for it forever. */
+  readonly #selectedBy = new Set<string>()
   /** The rank that this replica announces whenever it leads. Undefined unless it is leaving. */
   #leavingRank: number | undefined
   /** This closing replica cannot reach the leader: see `#detectStranding`. */
@@ -123,6 +127,7 @@ export class OpenReplica extends OpenFollower {
     }
     this.#unresponsive.delete(peer)
     this.#contacts.delete(peer)
+    this.#selectedBy.delete(peer)
     this.leading?.nodeDown(peer)
     this.#chooseLeader()
   }
@@ -194,10 +199,12 @@ export class OpenReplica extends OpenFollower {
       case 'timeout-now':
         return this.#handoverReceived(peer)
       case 'join':
+        if (!this.hasData) this.#selectedBy.add(peer)
         this.leading?.removeFollower(peer)
         // If this node is not the leader yet, the peer rejoins when this node announces its leadership.
         return this.leading?.joins.add(peer, message)
       case 'leave':
+        this.#selectedBy.delete(peer)
         this.leading?.removeFollower(peer)
         if (peer !== this.selectedLeader) return
         if (this.peers.get(peer)?.isLeader) this.guard.fellBehind(this.now)
@@ -361,6 +368,10 @@ export class OpenReplica extends OpenFollower {
     const { self, loader } = this.options
     const candidates = this.#responsivePeers.filter(({ hello }) => hello.isLeader || !this.#isStranded)
     candidates.push({ name: self, hello: this.hello(false) })
+    const needsProof = this.#selectedBy.size === 0 && !candidates.some(({ hello }) => holdsData(hello))
+    this.bootstrapProblem = needsProof ? this.guard.checkEmptyStart(this.now) : undefined
+    if (this.bootstrapProblem !== undefined) return undefined
+
     const leaders = candidates.filter(({ hello }) => hello.isLeader)
     if (this.#staysWithLeader(leaders)) return this.selectedLeader
 
@@ -407,6 +418,7 @@ export class OpenReplica extends OpenFollower {
     this.#switchLeader(undefined)
     if (this.#isStale && this.#unresponsive.size > 0) this.#forfeitSeniority()
     this.guard.becameCurrent()
+    this.hasStartedEmpty ||= !this.hasData
     this.hasData = true
     this.allIndex = 0
 

@@ -86,6 +86,8 @@ export abstract class Replica {
   isSealed = false
   /** The node is still looking for its peers, so a loader or member that is not connected may well be running. */
   isSearching = false
+  /** Why this replica selects no leader: see `DataSources.bootstrapProblem`. */
+  bootstrapProblem: string | undefined
   /** The time of the current event. */
   now = Number.NEGATIVE_INFINITY
   /** Undefined unless this node is the leader. */
@@ -235,7 +237,8 @@ export abstract class Replica {
   protected loaderRefusal(isAvailable: (name: string) => boolean): Refusal | undefined {
     const { loader } = this.options
     if (loader?.some(isAvailable) !== false) return undefined
-    return { code: 'ERR_NO_LOADER', message: `no node that can be loader is connected: ${loader.join(', ')}` }
+    const why = this.bootstrapProblem === undefined ? '' : `; ${this.bootstrapProblem}`
+    return { code: 'ERR_NO_LOADER', message: `no node that can be loader is connected: ${loader.join(', ')}${why}` }
   }
 
   /** Whether a node has joined the store. Always true for this node. */
