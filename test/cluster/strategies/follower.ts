@@ -1,5 +1,5 @@
 import { expect, vi } from 'vitest'
-import type { Answer, FoundNode, PushStrategy } from '../../../src/cluster/strategy.ts'
+import type { Answer, BootstrapContext, FoundNode, PushStrategy } from '../../../src/cluster/strategy.ts'
 import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { type StrategyContextOptions, strategyContext } from '../../../src/testing/strategy-context.ts'
 import { LogBook } from '../../erlang/process/network.ts'
@@ -17,10 +17,14 @@ export class Follower implements AsyncDisposable {
   readonly #abort = new AbortController()
 
   /** `clock` replaces the default clock, which does not advance. */
-  constructor(strategy: PushStrategy, more: Pick<StrategyContextOptions, 'self' | 'cookie' | 'clock' | 'epmd'> = {}) {
+  constructor(
+    strategy: PushStrategy,
+    more: Pick<StrategyContextOptions, 'self' | 'cookie' | 'clock' | 'epmd'> = {},
+    bootstrap?: BootstrapContext,
+  ) {
     const context = strategyContext({ clock: this.clock, ...more, logger: this.log, signal: this.#abort.signal })
     const follow = async (): Promise<void> => {
-      for await (const answer of strategy.watch(context)) {
+      for await (const answer of strategy.watch(Object.assign(context, { bootstrap }))) {
         this.answers++
         this.#take(answer)
       }

@@ -503,6 +503,49 @@ describeTools('kubernetes', ['openssl'], () => {
     const endpoints = (api: KubeApi, more: Partial<KubernetesOptions> = {}): ReturnType<typeof kubernetes> =>
       kubernetes({ service: 'nodes', server: api.url, serviceAccountPath: api.directory, ...more })
 
+    describe('while a pod starts', () => {
+      const self = 'app@127.0.0.9'
+      const unready = (ip: string) => endpoint(ip, { conditions: { ready: false } })
+
+      it('finds all endpoints with a strict bootstrap, but only until the pod has been ready', async () => {
+        const others = [
+          unready('127.0.0.1'),
+          endpoint('127.0.0.2', { conditions: { ready: false, terminating: true } }),
+        ]
+        await using api = await KubeApi.open([slice('others', others)])
+        const reportSelf = vi.fn()
+        await using node = new Follower(endpoints(api), { self }, { isStrict: () => true, reportSelf })
+        await node.sees('app@127.0.0.1', 'app@127.0.0.2')
+        expect(reportSelf).toHaveBeenLastCalledWith(false)
+
+        api.put(slice('own', [unready('127.0.0.9')]))
+        await node.sees('app@127.0.0.1', 'app@127.0.0.2', self)
+        expect(reportSelf).toHaveBeenLastCalledWith(true)
+
+        api.put(slice('own', [endpoint('127.0.0.9')]))
+        await node.sees(self)
+        api.put(slice('own', [unready('127.0.0.9')]))
+        await node.sees()
+      })
+
+      it.each([
+        ['once if pods start together', 1, [unready('127.0.0.1'), unready('127.0.0.9')]],
+        ['of nothing if a pod starts alone', 0, [unready('127.0.0.9')]],
+        ['of nothing beside a ready pod', 0, [unready('127.0.0.1'), endpoint('127.0.0.2'), unready('127.0.0.9')]],
+      ])('warns %s', async (_name, count, listed) => {
+        await using api = await KubeApi.open([slice('nodes', listed)])
+        await using node = new Follower(endpoints(api), { self })
+        const warn = vi.spyOn(node.log, 'warn')
+        await vi.waitFor(() => expect(api.watches).toBe(1), longWait)
+        api.put(slice('nodes', [...listed].reverse()))
+        api.put(slice('nodes', [endpoint('127.0.0.3')]))
+        await node.sees('app@127.0.0.3')
+
+        const warning = [expect.anything(), expect.stringContaining('publishNotReadyAddresses')]
+        expect(warn.mock.calls).toEqual(new Array(count).fill(warning))
+      })
+    })
+
     it('finds the ready pods in all slices of a service', async () => {
       await using api = await KubeApi.open([
         slice('nodes-1', [endpoint('10.0.0.1', { conditions: { ready: true } }), endpoint('10.0.0.2')]),
