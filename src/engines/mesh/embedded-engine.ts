@@ -31,6 +31,7 @@ import { DiskQuota } from './disk/disk-quota.ts'
 import { Storage } from './disk/storage.ts'
 import { logFullTransfer, logRewind } from './full-transfer.ts'
 import { type LifecycleHost, StoreLifecycle } from './lifecycle.ts'
+import { logLoaderChange } from './loader-change.ts'
 import { PeerChannel } from './peer-channel.ts'
 import { PendingCalls } from './pending-calls.ts'
 import { isReadMessage, ReadIndex } from './read-index.ts'
@@ -550,6 +551,7 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
       case 'conflict':
         return this.#changes.add(action)
       case 'leader':
+        logLoaderChange(this.#context, action)
         if (action.name === this.#context.host.name) this.#storage?.warnIfEmpty()
         return this.#context.observer.loader?.(action.name)
       case 'wake':

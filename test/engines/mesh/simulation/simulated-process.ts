@@ -1,7 +1,7 @@
 import { ChangeQueue } from '../../../../src/engines/mesh/change-queue.ts'
 import type { Save } from '../../../../src/engines/mesh/disk/disk.ts'
 import type { StoreLifecycle } from '../../../../src/engines/mesh/lifecycle.ts'
-import type { FullTransfer, Saved } from '../../../../src/engines/mesh/replication/log/actions.ts'
+import type { FullTransfer, LeaderChange, Saved } from '../../../../src/engines/mesh/replication/log/actions.ts'
 import type { CacheLimits } from '../../../../src/engines/mesh/replication/log/eviction.ts'
 import type { LogEntry, Outcome } from '../../../../src/engines/mesh/replication/log/log.ts'
 import type { LeaseVerdict, ReplicaMessage } from '../../../../src/engines/mesh/replication/log/messages.ts'
@@ -70,7 +70,7 @@ export interface SimulationObserver {
   /** Called before the first event of a process. */
   started?(process: SimulatedProcess): void
   /** Another node accepts writes; undefined: none is known. */
-  leader?(process: SimulatedProcess, name: string | undefined): void
+  leader?(process: SimulatedProcess, name: string | undefined, lost: LeaderChange['lost']): void
 }
 
 /** One run of a node, from startup to exit. */

@@ -386,7 +386,7 @@ export class StoreSimulation {
       case 'conflict':
         return process.changes.add(action)
       case 'leader':
-        return this.#observer.leader?.(process, action.name)
+        return this.#observer.leader?.(process, action.name, action.lost)
       case 'wake':
         return this.at(action.delay / process.rate, () => {
           if (process.alive) this.handle(process, (now) => process.replica.tick(now))

@@ -56,8 +56,7 @@ export type ReplicaAction =
   | { readonly kind: 'lease-lost'; readonly request: number }
   /** A table change, for the engine's `ChangeQueue`. */
   | TableEvent
-  /** The leader has changed. `name` is undefined if no leader is known. */
-  | { readonly kind: 'leader'; readonly name: string | undefined }
+  | LeaderChange
   /** Requests an extra `tick` after `delay` milliseconds. */
   | { readonly kind: 'wake'; readonly delay: number }
   | ({ readonly kind: 'full-transfer' } & FullTransfer)
@@ -136,4 +135,23 @@ export interface RequestOptions {
   readonly lease?: number | undefined
   /** See {@link Request.fence}. */
   readonly fence?: number | undefined
+}
+
+export type LeaderLossReason =
+  | 'disconnected'
+  | 'unresponsive'
+  | 'paused'
+  | 'disk'
+  | 'handover'
+  | 'outranked'
+  | 'resigned'
+  | 'quorum'
+  | 'election'
+
+export interface LeaderChange {
+  readonly kind: 'leader'
+  /** Undefined if no leader is known. */
+  readonly name: string | undefined
+  /** The previous leader, and why it no longer leads this replica. Undefined for the first leader. */
+  readonly lost: { readonly name: string; readonly reason: LeaderLossReason } | undefined
 }

@@ -1,5 +1,5 @@
 import { PauseDetector } from '../../../../base/pause-detector.ts'
-import type { Refusal } from '../log/actions.ts'
+import type { LeaderLossReason, Refusal } from '../log/actions.ts'
 import type { Hello, ReplicaMessage } from '../log/messages.ts'
 import {
   type Candidate,
@@ -167,7 +167,7 @@ export class OpenReplica extends OpenFollower {
 
     this.#probingUntil = this.now + this.options.heartbeat
     this.stopLeading()
-    this.setLeader(undefined)
+    this.setLeader(undefined, 'paused')
     this.#updateRank()
     for (const peer of this.peers.keys()) this.send(peer, this.hello(true))
   }
@@ -238,7 +238,7 @@ export class OpenReplica extends OpenFollower {
   #resignIfReplaceable(): void {
     if (!this.#hasDiskFault || !this.leading?.isReplaceable) return
     this.stopLeading()
-    this.setLeader(undefined)
+    this.setLeader(undefined, 'disk')
     this.#updateRank()
     this.sendHello()
   }
@@ -333,6 +333,7 @@ export class OpenReplica extends OpenFollower {
     }
     if (chosen === this.selectedLeader && this.leading === undefined) return
 
+    const reason = this.#lossReason
     this.#switchLeader(chosen)
     if (this.leading !== undefined) {
       this.stopLeading()
@@ -340,17 +341,30 @@ export class OpenReplica extends OpenFollower {
       this.sendHello()
     }
 
-    this.setLeader(undefined)
+    this.setLeader(undefined, reason)
     if (chosen !== undefined) this.join(chosen)
   }
 
   /** A leader that was lost in any other way than a handover may have accepted more writes, or still be accepting them. */
-  protected override setLeader(leader: string | undefined): void {
+  protected override setLeader(leader: string | undefined, reason?: LeaderLossReason): void {
     if (this.leader !== undefined && this.leader !== leader) {
       if (!this.#isLeaderLeaving || this.#unresponsive.has(this.leader)) this.logGaps++
       this.#isLeaderLeaving = false
     }
-    super.setLeader(leader)
+    super.setLeader(leader, reason)
+  }
+
+  /** Why the current leader is no longer selected. */
+  get #lossReason(): LeaderLossReason {
+    const { leader = '' } = this
+    // A leader that hands over stops leading before it selects its successor.
+    if (leader === this.options.self) return this.leading === undefined ? 'handover' : 'outranked'
+
+    const hello = this.peers.get(leader)
+    if (hello === undefined) return 'disconnected'
+    if (this.#unresponsive.has(leader)) return 'unresponsive'
+    if (hello.openedAt === DISK_FAULT_RANK) return 'disk'
+    return hello.isLeader ? 'outranked' : 'resigned'
   }
 
   /** Leaves the previously selected leader. `next` is undefined if this node will lead, or if no node can. */
@@ -430,7 +444,7 @@ export class OpenReplica extends OpenFollower {
     this.#updateRank()
 
     this.startTerm(0)
-    this.setLeader(this.options.self)
+    this.setLeader(this.options.self, predecessor === undefined ? this.#lossReason : 'handover')
     this.sendHello()
   }
 
@@ -446,7 +460,7 @@ export class OpenReplica extends OpenFollower {
   /** A peer has taken over first, and may have acknowledged writes since. */
   #withdrawClaim(): void {
     this.stopLeading()
-    this.setLeader(undefined)
+    this.setLeader(undefined, 'outranked')
     this.guard.fellBehind(this.now)
     this.#updateRank()
   }

@@ -1,6 +1,6 @@
 import type { RaftTerm, Version } from '../../../../store/engine/version.ts'
 import { compareTerms } from '../../../../store/engine/version.ts'
-import type { Refusal } from '../log/actions.ts'
+import type { LeaderLossReason, Refusal } from '../log/actions.ts'
 import { isOpenTerm, type LogEntry } from '../log/log.ts'
 import type { Append, Appended, Hello, ReplicaMessage } from '../log/messages.ts'
 import { ANNOUNCEMENT, Lineage } from './lineage.ts'
@@ -115,13 +115,13 @@ export class VoterReplica extends Voter {
     if (this.leading !== undefined) {
       this.leading.removeFollower(peer)
       // A leader without a majority cannot commit anything, and the other members may soon elect a new leader.
-      if (this.connectedMembers < this.members.quorum) this.stepDown()
+      if (this.connectedMembers < this.members.quorum) this.stepDown('quorum')
       return
     }
 
     if (this.leaderTerm.loader === peer) {
       this.receiver.drop()
-      this.#forgetLeader()
+      this.#forgetLeader('disconnected')
     }
     if (this.currentTerm.loader === peer) this.leaderLost()
   }
@@ -133,7 +133,7 @@ export class VoterReplica extends Voter {
       this.leading.tick()
       this.#announceChanges()
       if (!this.acceptsWrites) this.#transferLeadership()
-    } else if (this.leader !== undefined && this.isLeaderSilent()) this.#forgetLeader()
+    } else if (this.leader !== undefined && this.isLeaderSilent()) this.#forgetLeader('unresponsive')
     this.tickElection()
     this.tickRecovery()
   }
@@ -187,8 +187,8 @@ export class VoterReplica extends Voter {
 
   protected afterDiskFailure(): void {
     // The connections stay open, so the voters would otherwise wait for this leader's lease to end.
-    this.#transferLeadership(this.leading?.bestCandidate)
-    this.stepDown()
+    this.#transferLeadership(this.leading?.bestCandidate, 'disk')
+    this.stepDown('disk')
     this.savesLost()
     // Until this node has followed or led, its whole log comes from the disk.
     if (this.#isReadOnly)
@@ -224,7 +224,7 @@ export class VoterReplica extends Voter {
     this.#announceChanges()
     if (!this.recovered) this.completeRecovery()
     this.leading.appendOwn({ kind: 'none' })
-    this.setLeader(acceptsWrites ? this.options.self : undefined)
+    this.setLeader(acceptsWrites ? this.options.self : undefined, 'election')
   }
 
   get #incarnations(): [member: string, incarnation: number][] {
@@ -255,13 +255,13 @@ export class VoterReplica extends Voter {
   }
 
   protected checkDeadlines(): void {
-    if (this.leading !== undefined && this.now >= this.leading.leaseUntil) this.stepDown()
+    if (this.leading !== undefined && this.now >= this.leading.leaseUntil) this.stepDown('quorum')
   }
 
-  #transferLeadership(successor = this.leading?.successor): void {
+  #transferLeadership(successor = this.leading?.successor, reason: LeaderLossReason = 'handover'): void {
     if (successor === undefined) return
     this.send(successor, { kind: 'timeout-now', term: this.leaderTerm })
-    this.stepDown()
+    this.stepDown(reason)
     this.delayElection()
   }
 
@@ -282,10 +282,10 @@ export class VoterReplica extends Voter {
 
   // Follower
 
-  #forgetLeader(): void {
+  #forgetLeader(reason: LeaderLossReason): void {
     this.#readyIndex = Number.POSITIVE_INFINITY
     this.#isUpToDate = false
-    if (this.leader !== undefined) this.setLeader(undefined)
+    if (this.leader !== undefined) this.setLeader(undefined, reason)
   }
 
   /** Whether to accept the sender as the leader. Enters its term if that term is new. */
@@ -309,7 +309,7 @@ export class VoterReplica extends Voter {
       this.#isUpToDate = false
       this.#unanimous = false
       this.receiver.drop()
-      this.setLeader(undefined)
+      this.setLeader(undefined, 'election')
       if (this.members.includesSelf && this.persistence.isWorking) this.#saveTerm()
     }
 

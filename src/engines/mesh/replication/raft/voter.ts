@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import type { RaftTerm } from '../../../../store/engine/version.ts'
 import { compareTerms, Version } from '../../../../store/engine/version.ts'
-import type { ReplicaMeta, ReplicaOptions, Saved } from '../log/actions.ts'
+import type { LeaderLossReason, ReplicaMeta, ReplicaOptions, Saved } from '../log/actions.ts'
 import { laterTerm, noTerm } from '../log/log.ts'
 import type { Hello, RecoverReply, Vote, VoteRequest } from '../log/messages.ts'
 import { Replica } from '../replica/replica.ts'
@@ -161,18 +161,18 @@ export abstract class Voter extends Replica {
   }
 
   /** Stops leading. Does nothing on a node that is not the leader. */
-  protected stepDown(): void {
+  protected stepDown(reason: LeaderLossReason): void {
     if (this.leading === undefined) return
     this.stopLeading()
     this.delayElection(this.options.heartbeat)
-    this.setLeader(undefined)
+    this.setLeader(undefined, reason)
   }
 
   /** Enters a later term, stepping down if this node is the leader. */
   enterTerm(term: RaftTerm): void {
     this.currentTerm = term
     if (this.#election !== undefined && compareTerms(term, this.#election.term) > 0) this.#election = undefined
-    this.stepDown()
+    this.stepDown('election')
   }
 
   /** Transfers leadership to this node itself, so that the voters do not wait for its lease to end. */

@@ -1,7 +1,15 @@
 import type { Durability } from '../../../../store/engine/engine.ts'
 import { ownerId, type StoredEntry } from '../../../../store/engine/stored-entry.ts'
 import type { RaftTerm, Version } from '../../../../store/engine/version.ts'
-import type { Refusal, ReplicaAction, ReplicaMeta, ReplicaOptions, Saved } from '../log/actions.ts'
+import type {
+  LeaderChange,
+  LeaderLossReason,
+  Refusal,
+  ReplicaAction,
+  ReplicaMeta,
+  ReplicaOptions,
+  Saved,
+} from '../log/actions.ts'
 import type { Differences } from '../log/comparison.ts'
 import { explainOversizedWrite, ReadKeys } from '../log/eviction.ts'
 import { addsData, type Quota } from '../log/growth.ts'
@@ -88,6 +96,7 @@ export abstract class Replica {
   isSearching = false
   /** Why this replica selects no leader: see `DataSources.bootstrapProblem`. */
   bootstrapProblem: string | undefined
+  #lostLeader: LeaderChange['lost']
   /** The time of the current event. */
   now = Number.NEGATIVE_INFINITY
   /** Undefined unless this node is the leader. */
@@ -473,13 +482,14 @@ export abstract class Replica {
     for (const request of this.requests.takeLeases()) this.send(leader, request)
   }
 
-  /** Sets the leader that accepts writes. Unanswered requests are resent. */
-  protected setLeader(name: string | undefined): void {
+  /** Sets the leader that accepts writes. Unanswered requests are resent. @param reason why the old one is gone */
+  protected setLeader(name: string | undefined, reason: LeaderLossReason = 'resigned'): void {
     const changed = this.leader !== name
+    if (changed && this.leader !== undefined) this.#lostLeader = { name: this.leader, reason }
     this.leader = name
     if (name !== undefined && name !== this.options.self) this.lastLeader = name
     this.requests.leaderChanged()
-    if (changed) this.emit({ kind: 'leader', name })
+    if (changed) this.emit({ kind: 'leader', name, lost: this.#lostLeader })
   }
 
   protected stopLeading(): void {
