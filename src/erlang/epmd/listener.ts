@@ -202,6 +202,10 @@ export async function addressesFor(scope: DiscoveryScope, own = ownAddresses()):
   if (scope === 'everywhere') return own
   const found = await resolveHost(scope.host, { all: true }).catch(() => [])
   const matching = own.filter((address) => found.some((it) => it.address === address))
+  // No link is up yet. Waiting for the next update would refuse the first lookups, which tells peers that nobody is here.
+  for (const { address } of own.length === 0 ? found : []) {
+    if (!isLoopbackHost(address) && (await isAssigned(address))) matching.push(address)
+  }
   const aliases = found.map(({ address }) => address).filter((it) => it.startsWith('127.') && it !== '127.0.0.1')
   return [...(matching.length > 0 ? matching : own), ...aliases]
 }

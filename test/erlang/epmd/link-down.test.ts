@@ -11,6 +11,7 @@ const program = `
   import { startNode } from ${JSON.stringify(new URL('../../../dist/index.js', import.meta.url).href)}
   for await (const name of createInterface(process.stdin)) {
     await startNode({ name, cookie: 'secret', epmd: { port: 4369 } })
+    console.log('started')
   }`
 
 /** The IPv4 addresses with a listener on port 4369, in a process's network namespace. */
@@ -20,6 +21,16 @@ function epmdAddresses(pid: number | undefined): string[] {
 }
 
 const body = (): void => {
+  it('opens the address of a node that starts before its link is up', async () => {
+    using networks = Networks.open(1)
+    networks.cut()
+    await using host = startNodeProcess(['--input-type=module', '--eval', program], { within: networks.inside('left') })
+    host.writeLine(`a@${networks.address('left')}`)
+    await host.waitForOutput(/^started/)
+
+    expect(epmdAddresses(host.pid)).toContain(networks.address('left'))
+  })
+
   it('keeps its address while the link is down, and closes it once the address is removed', async () => {
     using networks = Networks.open(1)
     const cabled = networks.address('left')
