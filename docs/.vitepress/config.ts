@@ -108,6 +108,7 @@ const sidebar = [
       { text: 'Deployment', link: '/deployment' },
       { text: 'Containers', link: '/containers' },
       { text: 'Rolling deploys and shutdown', link: '/shutdown' },
+      { text: 'Stop a broken rollout', link: '/bootstrap' },
       { text: 'PostgreSQL and Redis', link: '/postgres-and-redis' },
       { text: 'Disks and members', link: '/replication' },
       { text: 'NATS', link: '/nats' },

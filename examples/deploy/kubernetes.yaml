@@ -60,6 +60,9 @@ spec:
                 secretKeyRef:
                   name: tsunagi
                   key: cookie
+            # A pod that cannot reach the others stays unready, instead of replacing their data with an empty store.
+            - name: TSUNAGI_BOOTSTRAP
+              value: strict
             # A fixed port, for the NetworkPolicy below.
             - name: TSUNAGI_PORTS
               value: "4370"

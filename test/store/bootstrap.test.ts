@@ -1,10 +1,13 @@
 /** @module-tag long */
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { custom, gossip } from '../../src/cluster/index.ts'
 import { loadConfig } from '../../src/config/index.ts'
+import { OpenReplica } from '../../src/engines/mesh/replication/open/open-replica.ts'
 import type { StartOptions, TsunagiNode } from '../../src/index.ts'
+import * as dashboards from '../../src/observe/dashboard.ts'
 import { runCommand } from '../cli/support.ts'
 import { Folder } from '../config/folder.ts'
 import { describeReleased } from '../released/build.ts'
@@ -100,6 +103,20 @@ describe('a strict store', () => {
   })
 
   describeTools('with TLS', ['openssl'], () => {
+    it('keeps data that was in memory, by the steps in docs/bootstrap.md', async () => {
+      using folder = new Folder()
+      await using cluster = await Cluster.create()
+      const old = await startOld(cluster, { cluster: 'shop' })
+      const options = { ...strict, cluster: 'shop', stores: `file:${folder.path}`, store: quick }
+      const onDisk = await cluster.start('disk', options)
+      await becomesReady(onDisk)
+      await old.leave()
+      await onDisk.leave()
+
+      const node = await cluster.start('new', { ...options, tls: makeCertificates() })
+      expect(await node.store().get('cart')).toBe('tea')
+    })
+
     it('waits beside a node without it, and starts once that node has stopped', async () => {
       await using cluster = await Cluster.create()
       const old = await startOld(cluster, { cluster: 'shop' })
@@ -109,6 +126,34 @@ describe('a strict store', () => {
       await old.close()
       await becomesReady(node)
     })
+  })
+
+  it('waits if its node is slow to open the dashboard', async () => {
+    await using cluster = await Cluster.create()
+    await startOld(cluster, { cluster: 'shop', cookie: 'another' })
+    const { openDashboard } = dashboards
+    const slow = vi.spyOn(dashboards, 'openDashboard').mockImplementation(async (...given) => {
+      await sleep(500)
+      return await openDashboard(...given)
+    })
+    onTestFinished(() => slow.mockRestore())
+
+    const node = await cluster.start('new', { ...strict, cluster: 'shop', store: quick, dashboard: { port: 0 } })
+    await expectWaiting(cluster, node, 'cookie')
+  })
+
+  it('waits for a node that freezes after it has announced its data', async () => {
+    await using cluster = await Cluster.create()
+    const old = await startOld(cluster)
+    const { receive } = OpenReplica.prototype
+    let isFrozen = false
+    const deaf = vi.spyOn(OpenReplica.prototype, 'receive').mockImplementation(function (this: OpenReplica, ...given) {
+      isFrozen ||= given[1].kind === 'join'
+      if (!isFrozen) receive.apply(this, given)
+    })
+    onTestFinished(() => deaf.mockRestore())
+
+    await expectWaiting(cluster, await cluster.join('new', strict), `${old.name} has stopped responding`)
   })
 
   it('waits for a frozen peer', async () => {
