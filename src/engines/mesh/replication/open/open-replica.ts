@@ -85,10 +85,10 @@ export class OpenReplica extends OpenFollower {
   readonly #acceptance = new TransferAcceptance(this.ticks, this.options.heartbeat)
   readonly #copies = new PeerCopies()
   #selectedAt = 0
-  /** This replica's normal rank: see `#forfeitSeniority`. */
-  #openedAt = this.options.openedAt
   /** The current leader has announced that it is leaving, so it hands over its whole log. */
   #isLeaderLeaving = false
+  /** This replica ranks as if it had opened no earlier than this: see `#forfeitSeniority`. */
+  #demotedAt = 0
 
   /** Whether this leader still has to merge the state of a joining node. */
   get isMerging(): boolean {
@@ -251,7 +251,7 @@ export class OpenReplica extends OpenFollower {
 
   hello(wantsReply: boolean): Hello {
     const { client, loader } = this.options
-    const openedAt = this.#openedAt
+    const openedAt = Math.max(this.options.openedAt, this.#demotedAt)
     const isLeavingFollower = this.#leavingRank !== undefined && this.leading === undefined
     return {
       kind: 'hello',
@@ -454,7 +454,7 @@ export class OpenReplica extends OpenFollower {
    */
   #forfeitSeniority(): void {
     const ranks = Array.from(this.peers.values(), (it) => it.openedAt + 1).filter((it) => it < LEAVING_RANKS.follower)
-    this.#openedAt = Math.max(this.#openedAt, Math.floor(this.now + this.options.wallOffset()), ...ranks)
+    this.#demotedAt = Math.max(this.#demotedAt, Math.floor(this.now + this.options.wallOffset()), ...ranks)
   }
 
   /** A peer has taken over first, and may have acknowledged writes since. */
