@@ -1,6 +1,6 @@
-import { connect } from 'node:net'
 import type { Clock } from './clock.ts'
 import { splitNodeName } from './node-name.ts'
+import { connectToHost } from './resolve-host.ts'
 import { addAbortCallback, removeAbortCallback } from './wait.ts'
 
 const PROBE_TIMEOUT_MS = 1_000
@@ -18,7 +18,7 @@ export function probePort(node: string, port: number, clock: Clock, signal: Abor
   if (host === undefined || port === 0 || signal.aborted) return Promise.resolve('unreachable')
 
   return new Promise((resolve) => {
-    const socket = connect({ host, port })
+    const socket = connectToHost({ host, port })
     const giveUp = (): void => settle('unreachable')
     const timer = clock.after(PROBE_TIMEOUT_MS, giveUp)
     const settle = (result: ProbeResult): void => {

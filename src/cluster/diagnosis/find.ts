@@ -1,8 +1,8 @@
-import { lookup } from 'node:dns/promises'
 import { connect as connectTcp, isIP, type Socket } from 'node:net'
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { isLongHost, isLoopbackHost, type NodeName } from '../../base/node-name.ts'
+import { resolveHost } from '../../base/resolve-host.ts'
 import { withTimeout } from '../../base/wait.ts'
 import { epmdDirectory } from '../../erlang/peers/epmd-directory.ts'
 import { internalsOf } from '../../node/internals.ts'
@@ -123,7 +123,9 @@ export async function checkHost(
   try {
     const limits = { timeout: checks.stepTimeout(STEP_TIMEOUT_MS), clock, signal }
     const late = (): Error => Object.assign(new Error('no answer'), { code: 'ETIMEDOUT' })
-    const addresses = (await withTimeout(limits, late, lookup(host, { all: true }))).map(({ address }) => address)
+    const addresses = (await withTimeout(limits, late, (signal) => resolveHost(host, signal))).map(
+      ({ address }) => address,
+    )
     const message = `${host} resolves to ${addresses.join(', ')}`
     if (isLoopbackHost(host) || !addresses.some(isLoopbackHost)) return checks.ok('host', message)
     const advice = 'This address only works on this machine. Other machines need another entry (see /etc/hosts).'

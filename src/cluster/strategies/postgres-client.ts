@@ -1,8 +1,8 @@
-import { lookup } from 'node:dns/promises'
 import { connect, isIP, type Socket } from 'node:net'
 import { checkServerIdentity } from 'node:tls'
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { loadOptional } from '../../base/optional-package.ts'
+import { resolveHost } from '../../base/resolve-host.ts'
 import { abortable, addAbortCallback } from '../../base/wait.ts'
 import type { StrategyContext } from '../strategy.ts'
 import type { Database, DatabaseHost } from './postgres-database.ts'
@@ -93,7 +93,7 @@ function withSupportedSecurity(postgres: (options: object) => Sql, given: Databa
 async function resolveAddresses(server: DatabaseHost): Promise<DatabaseHost[]> {
   if (server.path !== undefined || server.address !== undefined || isIP(server.host) !== 0) return [server]
   // If there are none, the connection attempt reports the error.
-  const found = await lookup(server.host, { all: true }).catch(() => [])
+  const found = await resolveHost(server.host).catch(() => [])
   return found.length === 0 ? [server] : found.map(({ address }) => ({ ...server, address }))
 }
 

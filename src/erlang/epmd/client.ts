@@ -1,10 +1,10 @@
-import { lookup as resolveHost } from 'node:dns/promises'
 import { once } from 'node:events'
 import { connect, isIP, type Socket } from 'node:net'
 import { type Clock, systemClock } from '../../base/clock.ts'
 import { type ErrorInit, TsunagiError } from '../../base/errors.ts'
 import { isLoopbackHost } from '../../base/node-name.ts'
-import { abortable, addAbortCallback, withTimeout } from '../../base/wait.ts'
+import { resolveHost } from '../../base/resolve-host.ts'
+import { addAbortCallback, withTimeout } from '../../base/wait.ts'
 import { listeningProcess } from './listening-sockets.ts'
 import { epmdEnvironment } from './options.ts'
 import {
@@ -270,7 +270,7 @@ async function connectEpmd(options: ConnectOptions): Promise<Socket> {
 async function resolveAddresses({ host, port, signal }: ConnectOptions): Promise<string[]> {
   if (isIP(host) !== 0) return [host]
   try {
-    const found = await abortable(resolveHost(host, { all: true }), signal)
+    const found = await resolveHost(host, signal)
     return [...new Set(found.map((it) => it.address))]
   } catch (cause) {
     signal.throwIfAborted()

@@ -1,9 +1,9 @@
-import { lookup as resolveHost } from 'node:dns/promises'
 import { createServer, isIPv6, type Server, type Socket } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
 import { isLoopbackHost } from '../../base/node-name.ts'
+import { resolveHost } from '../../base/resolve-host.ts'
 import type { DiscoveryScope } from './discovery-scope.ts'
 
 interface ListenerOptions {
@@ -39,7 +39,7 @@ export class EpmdListener {
   #updates: Promise<void> = Promise.resolve()
   #recheck: Timer | undefined
   #recheckMs = RECHECK_INTERVAL_MS.first
-  #closed = false
+  readonly #closing = new AbortController()
   #port: number
 
   constructor(options: ListenerOptions) {
@@ -64,7 +64,7 @@ export class EpmdListener {
 
   /** Stops listening. Resolves once the port is free and the caller has closed all connections. */
   async close(): Promise<void> {
-    this.#closed = true
+    this.#closing.abort()
     this.#recheck?.cancel()
     const closed = this.#closeAll()
     // An update in progress may have opened one more address.
@@ -96,16 +96,17 @@ export class EpmdListener {
 
   /** Opens and closes addresses until they match the registered nodes. Updates are serialized. */
   #update(): void {
-    if (this.#closed) return
+    const { signal } = this.#closing
+    if (signal.aborted) return
     const { clock, logger, onChange } = this.#options
     const run = async (): Promise<void> => {
       const own = await this.#ownAddresses()
-      const needed = await Promise.all([...this.#scopes.values()].map((scope) => addressesFor(scope, own)))
-      if (this.#closed) return
+      const needed = await Promise.all([...this.#scopes.values()].map((scope) => addressesFor(scope, own, signal)))
+      if (signal.aborted) return
 
       const before = this.addresses.join(', ')
       await this.#listenOn([...new Set([...this.#fixed, ...needed.flat()])])
-      if (this.#closed) return
+      if (signal.aborted) return
 
       const after = this.addresses.join(', ')
       if (after !== before) {
@@ -197,10 +198,14 @@ function fixedAddresses(configured: readonly string[]): string[] {
  * none of them is on a network interface, all interface addresses are added. That happens behind NAT, and when
  * `/etc/hosts` maps the name to 127.0.1.1 while other machines resolve it to the real address.
  */
-export async function addressesFor(scope: DiscoveryScope, own = ownAddresses()): Promise<string[]> {
+export async function addressesFor(
+  scope: DiscoveryScope,
+  own = ownAddresses(),
+  signal?: AbortSignal,
+): Promise<string[]> {
   if (scope === 'loopback') return []
   if (scope === 'everywhere') return own
-  const found = await resolveHost(scope.host, { all: true }).catch(() => [])
+  const found = await resolveHost(scope.host, signal).catch(() => [])
   const matching = own.filter((address) => found.some((it) => it.address === address))
   // No link is up yet. Waiting for the next update would refuse the first lookups, which tells peers that nobody is here.
   for (const { address } of own.length === 0 ? found : []) {
@@ -211,7 +216,7 @@ export async function addressesFor(scope: DiscoveryScope, own = ownAddresses()):
 }
 
 /** Whether an address belongs to one of this machine's interfaces, even one that is down. */
-function isAssigned(host: string): Promise<boolean> {
+export function isAssigned(host: string): Promise<boolean> {
   return new Promise((resolve) => {
     const server = createServer((socket) => socket.destroy()).once('error', () => resolve(false))
     server.listen({ host, port: 0, exclusive: true }, () => server.close(() => resolve(true)))

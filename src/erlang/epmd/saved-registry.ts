@@ -1,5 +1,4 @@
 import { randomUUID } from 'node:crypto'
-import { lookup } from 'node:dns/promises'
 import { closeSync, constants, fstatSync, openSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -7,6 +6,7 @@ import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/logger.ts'
 import { isLoopbackHost } from '../../base/node-name.ts'
+import { resolveHost } from '../../base/resolve-host.ts'
 import { ownAddresses } from './listener.ts'
 import { decodeMark, encodeRequest, type NodeEntry, RequestParser } from './wire.ts'
 
@@ -123,7 +123,7 @@ function hostOf(entry: NodeEntry): string | undefined {
 
 /** Only local addresses are probed. The file can outlive the machine's address, which then belongs to another machine. */
 async function isListening(entry: NodeEntry): Promise<boolean> {
-  const found = await lookup(hostOf(entry) as string, { all: true }).catch(() => [])
+  const found = await resolveHost(hostOf(entry) as string).catch(() => [])
   const local = found.filter(({ address }) => isLoopbackHost(address) || ownAddresses().includes(address))
   return (await Promise.all(local.map(({ address }) => accepts(address, entry.port)))).includes(true)
 }

@@ -1,7 +1,8 @@
-import { connect, createServer, isIPv6, type Server, type Socket } from 'node:net'
+import { createServer, isIP, isIPv6, type Server, type Socket } from 'node:net'
 import { type Clock, systemClock, type Timer } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { plainAddress } from '../../base/node-name.ts'
+import { connectToHost } from '../../base/resolve-host.ts'
 import { nextTick, queueMicrotask, setImmediate } from '../../base/timers.ts'
 import { withTimeout } from '../../base/wait.ts'
 import type { Carrier, CarrierHandler, LinkTls } from './carrier.ts'
@@ -35,7 +36,11 @@ export async function openSocket(options: DialTcpOptions): Promise<Socket> {
 
   const address = isIPv6(host) ? `[${host}]:${port}` : `${host}:${port}`
   const socketOptions = { host, port, autoSelectFamily: true, noDelay: true, highWaterMark: HIGH_WATER_BYTES }
-  const socket = connect(socketOptions)
+  const socket = connectToHost(socketOptions)
+  let isResolved = isIP(host) !== 0
+  socket.once('lookup', () => {
+    isResolved = true
+  })
   const connected = new Promise<Socket>((resolve, reject) => {
     socket.once('connect', () => resolve(socket))
     // Never removed: a socket that is destroyed during its DNS lookup can still emit an error.
@@ -43,15 +48,20 @@ export async function openSocket(options: DialTcpOptions): Promise<Socket> {
   })
 
   try {
-    return await withTimeout({ clock, timeout, signal }, () => timeoutError(address, node, timeout), connected)
+    return await withTimeout(
+      { clock, timeout, signal },
+      () => timeoutError(address, node, timeout, isResolved),
+      connected,
+    )
   } catch (error) {
     socket.destroy()
     throw error
   }
 }
 
-function timeoutError(address: string, node: string | undefined, ms: number): ConnectError {
-  const reason = `${address}${nodeSuffix(node)} did not accept a connection within ${Math.round(ms)} ms: a firewall may be blocking it`
+function timeoutError(address: string, node: string | undefined, ms: number, isResolved: boolean): ConnectError {
+  const hint = isResolved ? 'a firewall may be blocking it' : 'the lookup of its host has not finished'
+  const reason = `${address}${nodeSuffix(node)} did not accept a connection within ${Math.round(ms)} ms: ${hint}`
   return new ConnectError('ERR_CONNECT_TIMEOUT', node, reason)
 }
 

@@ -5,10 +5,10 @@
  * A generated name adapts to this. A fixed name keeps listening where it resolves, because listening on more addresses
  * could expose a node that its owner believes to be private. Such a node warns instead.
  */
-import { lookup } from 'node:dns/promises'
 import { systemClock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { checkNodeName, isLoopbackHost, type NodeName } from '../../base/node-name.ts'
+import { resolveHost } from '../../base/resolve-host.ts'
 import { withTimeout } from '../../base/wait.ts'
 import type { ResolvedNodeOptions } from './node-options.ts'
 import { locateHost, ownAddress } from './own-address.ts'
@@ -48,7 +48,7 @@ export async function chooseAddresses(options: ResolvedNodeOptions): Promise<{ n
 
 async function resolveOwnHost({ hasRandomName, name: { host } }: ResolvedNodeOptions): Promise<string[]> {
   try {
-    return [(await lookup(host)).address]
+    return (await resolveHost(host)).slice(0, 1).map(({ address }) => address)
   } catch (cause) {
     if (hasRandomName) return []
     const reason = `the host of this node's name, ${host}, has no address, so no node could connect to it`
@@ -66,7 +66,7 @@ export async function hostsBeyondLoopback(hosts: readonly string[], self: NodeNa
   const others = hosts.filter((host) => host !== self.host && !isLoopbackHost(host))
   const limits = { clock: systemClock, timeout: LOOKUP_TIMEOUT_MS }
   const found = await Promise.all(
-    others.map((host) => withTimeout(limits, host, locateHost(host)).catch(() => 'unknown')),
+    others.map((host) => withTimeout(limits, host, (signal) => locateHost(host, signal)).catch(() => 'unknown')),
   )
   return others.filter((_, i) => (isLoopbackHost(self.host) ? found[i] === 'remote' : found[i] !== 'loopback'))
 }

@@ -1,9 +1,9 @@
 import { createSocket } from 'node:dgram'
-import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
 import { isIPv6 } from 'node:net'
 import { hostname, networkInterfaces } from 'node:os'
 import { isLoopbackHost } from '../../base/node-name.ts'
+import { hasFailedSlowly, resolveHost } from '../../base/resolve-host.ts'
 
 /** Reserved for documentation, so only a default route leads to them. */
 const UNASSIGNED_ADDRESSES = ['198.51.100.1', '2001:db8::1']
@@ -21,7 +21,11 @@ const DEBIAN_OWN_ADDRESS = '127.0.1.1'
 export async function ownAddress(peers: readonly string[]): Promise<string> {
   const own = Object.values(networkInterfaces()).flatMap((all) => all ?? [])
 
-  const resolved = await Promise.all(peers.map((peer) => resolveAddresses([peer])))
+  // Retries take turns, so waiting for all of them would take longer than the first lookups did.
+  const mustSkipRetries = peers.filter(hasFailedSlowly).length > 1 && !peers.every(hasFailedSlowly)
+  const resolved = await Promise.all(
+    peers.map((peer) => resolveAddresses(mustSkipRetries && hasFailedSlowly(peer) ? [] : [peer])),
+  )
   const isLocal = resolved.every(({ addresses }) => addresses.length > 0 && addresses.every(isLoopbackHost))
   const theirs = resolved.flatMap(({ addresses }) => addresses).filter((address) => isLocal || !isLoopbackHost(address))
   const shared = own.find(({ address }) => theirs.includes(address))
@@ -72,7 +76,7 @@ export async function resolveAddresses(peers: readonly string[]): Promise<Resolv
   const errors: Error[] = []
   let hasOwnName = false
   const resolve = async (peer: string): Promise<string[]> => {
-    const found = await lookup(peer, { all: true }).catch((error: NodeJS.ErrnoException) => {
+    const found = await resolveHost(peer).catch((error: NodeJS.ErrnoException) => {
       if (error.code !== 'ENOTFOUND') errors.push(error)
       return []
     })
@@ -91,8 +95,8 @@ function isOwnNameOnLoopback(host: string, address: string): boolean {
 }
 
 /** Tells whether a host is on loopback, on one of this machine's interfaces, or elsewhere. Rejects if it is unknown. */
-export async function locateHost(host: string): Promise<'loopback' | 'local' | 'remote'> {
-  const addresses = (await lookup(host, { all: true })).filter(({ address }) => !isLoopbackHost(address))
+export async function locateHost(host: string, signal: AbortSignal): Promise<'loopback' | 'local' | 'remote'> {
+  const addresses = (await resolveHost(host, signal)).filter(({ address }) => !isLoopbackHost(address))
   if (addresses.length === 0) return 'loopback'
   const own = Object.values(networkInterfaces()).flatMap((all = []) => all.map(({ address }) => address))
   return addresses.every(({ address }) => own.includes(address)) ? 'local' : 'remote'

@@ -1,0 +1,100 @@
+// All lookups of nodes' hosts through the system's resolver. `getaddrinfo` cannot be canceled, and libuv runs it on at
+// most half of its threads, which is two by default. A `.local` name whose device is off takes five seconds to fail, so
+// unchecked retries would starve the application's lookups, and those of healthy peers. Three rules prevent that:
+//
+// 1. Callers share a host's pending lookup.
+// 2. Hosts that have failed slowly are retried one at a time, which leaves a thread for all other hosts.
+// 3. Lookups wait here instead of in libuv's queue, so the application's lookups get the next free thread.
+import type { LookupAddress } from 'node:dns'
+import { lookup } from 'node:dns/promises'
+import { connect, isIP, type LookupFunction, type Socket, type TcpNetConnectOpts } from 'node:net'
+import { systemClock } from './clock.ts'
+import { getOrAdd } from './maps.ts'
+import { abortable } from './wait.ts'
+
+/** A faster failure is cheap to repeat, as for a container that has not started yet. */
+const SLOW_FAILURE_MS = 1000
+/** The process can exit in this gap between two retries, if nobody is waiting for them. */
+const RETRY_GAP_MS = 10
+const MAX_SLOW_HOSTS = 1000
+
+/** Runs tasks in order, with limited concurrency. */
+class TaskSlots {
+  readonly #waiting: (() => void)[] = []
+  readonly #handOver: (start: () => void) => void
+  #free: number
+
+  constructor(count: number, handOver = (start: () => void): void => start()) {
+    this.#free = count
+    this.#handOver = handOver
+  }
+
+  async run<T>(task: () => Promise<T>): Promise<T> {
+    if (this.#free > 0) this.#free--
+    else await new Promise<void>((resolve) => this.#waiting.push(resolve))
+    try {
+      return await task()
+    } finally {
+      const next = this.#waiting.shift()
+      if (next === undefined) this.#free++
+      else this.#handOver(next)
+    }
+  }
+}
+
+const threads = new TaskSlots(Math.max(2, Math.ceil(Number(process.env.UV_THREADPOOL_SIZE) / 2) || 0))
+const retries = new TaskSlots(1, (start) => void systemClock.after(RETRY_GAP_MS, start))
+const pending = new Map<string, Promise<LookupAddress[]>>()
+const slowHosts = new Set<string>()
+
+/**
+ * Returns all addresses of a host, or rejects as `dns.lookup` does.
+ *
+ * @param signal ends the wait. The lookup keeps its place in the queue, but no longer keeps the process alive there.
+ * @param hints flags for `getaddrinfo`, which apply if this call starts the lookup
+ */
+export async function resolveHost(host: string, signal?: AbortSignal, hints = 0): Promise<readonly LookupAddress[]> {
+  const family = isIP(host)
+  if (family !== 0) return [{ address: host, family }]
+  signal?.throwIfAborted()
+
+  const result = getOrAdd(pending, host, () => {
+    const run = (): Promise<LookupAddress[]> => threads.run(() => timedLookup(host, hints))
+    return (slowHosts.has(host) ? retries.run(run) : run()).finally(() => pending.delete(host))
+  })
+  const keepAlive = systemClock.after(Number.POSITIVE_INFINITY, () => {}, { keepAlive: true })
+  try {
+    return await (signal === undefined ? result : abortable(result, signal))
+  } finally {
+    keepAlive.cancel()
+  }
+}
+
+/** Whether a host's last lookup failed slowly, so that its next one may have to wait for other retries. */
+export function hasFailedSlowly(host: string): boolean {
+  return slowHosts.has(host)
+}
+
+async function timedLookup(host: string, hints: number): Promise<LookupAddress[]> {
+  const startedAt = systemClock.now()
+  try {
+    return await lookup(host, { all: true, hints }).finally(() => slowHosts.delete(host))
+  } catch (error) {
+    if (systemClock.now() - startedAt >= SLOW_FAILURE_MS) slowHosts.add(host)
+    if (slowHosts.size > MAX_SLOW_HOSTS) slowHosts.delete(slowHosts.values().next().value as string)
+    throw error
+  }
+}
+
+/** `net.connect` with {@link resolveHost}. */
+export function connectToHost(options: TcpNetConnectOpts): Socket {
+  let waiting: AbortController | undefined
+  const resolve: LookupFunction = (host, { all, hints }, done) => {
+    waiting = new AbortController()
+    resolveHost(host, waiting.signal, hints).then(
+      (found) => done(null, all ? [...found] : (found[0]?.address ?? ''), found[0]?.family),
+      (error: Error) => done(error, []),
+    )
+  }
+  return connect({ ...options, lookup: resolve }).once('close', () => waiting?.abort())
+}
