@@ -1,6 +1,7 @@
 import { randomInt } from 'node:crypto'
 import type { Socket } from 'node:net'
 import { TsunagiError } from '../../base/errors.ts'
+import { isLoopbackHost } from '../../base/node-name.ts'
 import type { PortRange } from '../../base/options.ts'
 import { listeningProcesses } from '../epmd/listening-sockets.ts'
 import { Registration } from '../epmd/registration.ts'
@@ -9,6 +10,7 @@ import type { Identity } from '../link/handshake-state.ts'
 import type { Listener } from '../link/listener.ts'
 import { listenTcp, type TcpListener } from '../link/tcp.ts'
 import type { TlsTransport } from '../link/tls.ts'
+import { AddressFollower } from './address-follower.ts'
 import type { ResolvedNodeOptions } from './node-options.ts'
 
 /** Receives incoming connections. */
@@ -22,6 +24,7 @@ export class Endpoint {
   readonly creation: number
   readonly #listeners: readonly TcpListener[]
   readonly #registration: Registration | undefined
+  #follower: AddressFollower | undefined
   #leaveNetwork: (() => void) | undefined
 
   /**
@@ -41,11 +44,16 @@ export class Endpoint {
       return endpoint
     }
 
-    const listeners = await listen(options, addresses, handler, tls)
+    const bind = createBinder(options, handler, tls)
+    const listeners = await listen(options, addresses, bind)
+    const [first] = listeners
     try {
-      const registration = listeners[0] && createRegistration(options, listeners[0].port)
+      const registration = first && createRegistration(options, first.port)
       const registered = await registration?.start()
-      return new Endpoint(registered?.creation ?? randomCreation(), listeners, registration)
+      const endpoint = new Endpoint(registered?.creation ?? randomCreation(), listeners, registration)
+      if (first !== undefined && canBeLost(first.host))
+        endpoint.#follower = new AddressFollower(options, first.host, (host) => bind(host, first.port))
+      return endpoint
     } catch (error) {
       await closeAll(listeners)
       throw error
@@ -61,7 +69,7 @@ export class Endpoint {
   /** The address and port peers connect to. */
   get listening(): { readonly host: string; readonly port: number } | undefined {
     const [first] = this.#listeners
-    return first && { host: first.host, port: first.port }
+    return first && { host: this.#follower?.address ?? first.host, port: first.port }
   }
 
   /** Whether this process serves the EPMD. */
@@ -72,7 +80,7 @@ export class Endpoint {
   /** Releases the port and the name. Idempotent. */
   async close(): Promise<void> {
     this.#leaveNetwork?.()
-    await Promise.all([closeAll(this.#listeners), this.#registration?.close()])
+    await Promise.all([closeAll(this.#listeners), this.#follower?.close(), this.#registration?.close()])
   }
 }
 
@@ -87,19 +95,32 @@ function randomCreation(): number {
   return randomInt(4, 2 ** 32)
 }
 
-/** Listens on the first port of the range that is free on all addresses. */
-async function listen(
-  { listen: where, clock, logger, resolvedEpmd }: ResolvedNodeOptions,
-  addresses: readonly string[],
+function canBeLost(address: string): boolean {
+  return !isLoopbackHost(address) && address !== '0.0.0.0' && address !== '::'
+}
+
+/** Opens one of a node's listeners. */
+type Binder = (host: string, port: number) => Promise<TcpListener>
+
+function createBinder(
+  { clock, logger }: ResolvedNodeOptions,
   handler: ConnectionHandler,
   tls: TlsTransport | undefined,
-): Promise<TcpListener[]> {
-  if (where === false) return []
-
+): Binder {
   const onError = (error: Error): void => logger.warn({ err: error }, `cannot accept connections: ${error.message}`)
   const onCarrier = (carrier: Carrier): void => handler.accept(carrier)
   const admits = (address: string): boolean => handler.admits(address)
   const carry = tls && { carry: (socket: Socket) => tls.accept(socket) }
+  return (host, port) => listenTcp({ host, port, admits, onCarrier, onError, clock, ...carry })
+}
+
+/** Listens on the first port of the range that is free on all addresses. */
+async function listen(
+  { listen: where, resolvedEpmd }: ResolvedNodeOptions,
+  addresses: readonly string[],
+  bind: Binder,
+): Promise<TcpListener[]> {
+  if (where === false) return []
 
   const [first, last] = where.ports
   let taken: unknown
@@ -108,10 +129,7 @@ async function listen(
     if (port === resolvedEpmd?.port && first < last) continue
     const listeners: TcpListener[] = []
     try {
-      for (const host of addresses) {
-        const bind = { host, port: listeners[0]?.port ?? port }
-        listeners.push(await listenTcp({ ...bind, admits, onCarrier, onError, clock, ...carry }))
-      }
+      for (const host of addresses) listeners.push(await bind(host, listeners[0]?.port ?? port))
       return listeners
     } catch (error) {
       await closeAll(listeners)
