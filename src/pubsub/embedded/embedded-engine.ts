@@ -232,6 +232,7 @@ export class EmbeddedPubSubEngine implements Engine {
       return
     }
     const { topic, message: sent, dispatcher, retained } = read
+    if (retained !== undefined) this.#extension.checkStamp(retained)
     const decodePayload = (terms: DecodeOptions): Term => extractPayload(decodeEnvelope(terms))
     this.#context.deliver({ topic, message: sent, node, dispatcher, retained, bytes, as: decodePayload })
   }

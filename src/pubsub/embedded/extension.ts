@@ -1,3 +1,4 @@
+import { every, healthCheckClock, type Timer } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { addListeners } from '../../base/events.ts'
 import { getOrAdd } from '../../base/maps.ts'
@@ -20,6 +21,8 @@ const RETAINED = atom('retained')
 const ERROR = atom('error')
 /** Maximum size of the retained values in one reply. The requesting node then asks for the rest. */
 const MAX_REPLY_BYTES = 1024 * 1024
+/** How often a node that has ignored a retained value checks whether its clock has been corrected. */
+const CLOCK_CHECK_INTERVAL_MS = 5000
 
 /**
  * Adds subscriber counts and retained values, which the Phoenix.PubSub protocol lacks. Tsunagi nodes exchange them
@@ -38,6 +41,9 @@ export class TsunagiExtension {
   /** Nodes to request retained values from. They are queried one at a time, because most have the same values. */
   readonly #queue = new Set<Atom>()
   #requesting = false
+  /** Set while values are missing because of their stamps. `time` is the earliest of those stamps. */
+  #ignored: { time: number; readonly timer: Timer } | undefined
+  #hasWarnedAboutClock = false
   readonly #closing = new AbortController()
 
   /** @throws TsunagiError `ERR_NAME_TAKEN`, `ERR_CLOSED` */
@@ -83,7 +89,34 @@ export class TsunagiExtension {
     return counts
   }
 
+  /**
+   * Call this for every stamp from another node. A device without a real-time clock can start days behind, and then
+   * ignores all retained values. They are requested again once the clock allows them.
+   */
+  checkStamp({ node, time }: RetainedStamp): void {
+    const { host, logger, name, retained } = this.#context
+    if (!retained?.isTooFarAhead(time) || this.#closing.signal.aborted) return
+
+    const clock = healthCheckClock(internalsOf(host).clock)
+    this.#ignored ??= { time, timer: every(CLOCK_CHECK_INTERVAL_MS, clock, () => this.#requestIgnored()) }
+    this.#ignored.time = Math.min(this.#ignored.time, time)
+
+    if (this.#hasWarnedAboutClock) return
+    this.#hasWarnedAboutClock = true
+    const problem = `ignoring retained values from ${node}, which are over a day ahead of this machine's clock`
+    logger.warn({ pubsub: name, node }, `pub/sub ${name}: ${problem}. Synchronize the clocks of both machines`)
+  }
+
+  #requestIgnored(): void {
+    if (this.#ignored === undefined || this.#context.retained?.isTooFarAhead(this.#ignored.time)) return
+    this.#ignored.timer.cancel()
+    this.#ignored = undefined
+    for (const node of this.#byNode.keys()) this.#queue.add(node)
+    void this.#requestAll()
+  }
+
   close(): void {
+    this.#ignored?.timer.cancel()
     this.#stop()
     this.#closing.abort(new TsunagiError('ERR_CLOSED', `the pub/sub ${this.#context.name} is closed`))
     this.#process.end()
@@ -176,7 +209,9 @@ export class TsunagiExtension {
   #restore(value: Term): boolean {
     if (!isTuple(value) || value.length !== 3 || typeof value[0] !== 'string') return false
     const stamp = readStamp(value[2])
-    return stamp !== undefined && this.#context.restored(value[0], stamp, value[1])
+    if (stamp === undefined) return false
+    this.checkStamp(stamp)
+    return this.#context.restored(value[0], stamp, value[1])
   }
 }
 

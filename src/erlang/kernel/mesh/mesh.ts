@@ -11,6 +11,7 @@ import type { NodeCore, NodeService } from '../../peers/node-core.ts'
 import type { Peers } from '../../peers/peers.ts'
 import type { Atom, Pid, Term } from '../../term/index.ts'
 import { Announcer } from './announcer.ts'
+import { ClockWarning, encodeTimeFeature, TIME_FEATURE } from './clock-warning.ts'
 import { ClusterExchange } from './cluster-exchange.ts'
 import { ClusterGroups } from './cluster-groups.ts'
 import { BeamPeerPoller, EpmdMarkCache, type ErlangCall, LearnedNames } from './learned-names.ts'
@@ -40,6 +41,7 @@ export class Mesh implements NodeService {
   readonly autoNamed: AutoNamedProcess | undefined
   readonly groups: ClusterGroups
   readonly #clock: Clock
+  readonly #clockWarning: ClockWarning
   readonly #clusters: Clusters
   readonly #exchange: ClusterExchange
   readonly #hello: Omit<HelloMessage, 'affiliation'>
@@ -55,6 +57,7 @@ export class Mesh implements NodeService {
     const { clusters, self, options, peers, processes } = core
     const { clock, mesh, connectAll, limits, visible, meshRefresh, listen, epmd, program } = options
     this.#clock = clock
+    this.#clockWarning = new ClockWarning(options.logger)
     if (program !== undefined) this.autoNamed = { program, startedAt: clock.now() }
 
     // Without EPMD, peers assume that this node has the same fixed port as they do.
@@ -204,6 +207,7 @@ export class Mesh implements NodeService {
   #sendHello(link: Link): void {
     const { features } = this.#hello
     const own = this.autoNamed === undefined ? [] : [encodeProgramFeature(this.autoNamed, this.#clock.now())]
+    own.push(encodeTimeFeature())
     const peers = [...this.#peers.links].filter((other) => other !== link && other.hidden && hasTsunagiFlags(other))
     if (this.#hello.active && peers.length >= INTRODUCERS) own.push(INTRODUCED_FEATURE)
     this.#send(link, { ...this.#hello, features: [...features, ...own], affiliation: this.#clusters.links.affiliation })
@@ -216,6 +220,7 @@ export class Mesh implements NodeService {
     connector.ours = true
     connector.autoNamed = parseProgramFeature(features, this.#clock.now())
     link.setPeerFeatures(features)
+    this.#clockWarning.check(link.peer.name, link.featureValue(TIME_FEATURE))
     this.#exchange.handleHello(link, hello)
     this.onGreeted(link.peer)
 
