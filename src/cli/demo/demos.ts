@@ -8,9 +8,6 @@ const AKI = 'aki@127.0.0.1'
 const FUYU = 'fuyu@127.0.0.1'
 const SEASONS = [HARU, NATSU, AKI]
 
-/** The single seed peer that each node starts with. */
-const FIRST_PEER: Readonly<Record<string, string>> = { [HARU]: NATSU, [NATSU]: HARU, [AKI]: NATSU }
-
 /** `tsunagi demo`. Each step waits for the events it describes, and throws if they do not happen. */
 export class ClusterDemo {
   readonly #runner: DemoRunner
@@ -27,9 +24,12 @@ export class ClusterDemo {
   /** Runs all steps. Returns the nodes, which keep running. */
   async run(): Promise<readonly MemberProcess[]> {
     const runner = this.#runner
-    await runner.step('start', 'Three processes start, each with its own node', [
-      'Each node knows one peer, and discovers the rest automatically.',
-    ])
+    await runner.step(
+      'start',
+      'Three processes start, each with its own node',
+      ['They discover each other: topologies: { demo: { strategy: localEpmd() } }'],
+      'Barnacle',
+    )
     // Start haru first, so that it serves EPMD.
     const haru = await this.start(HARU)
     const [natsu, aki] = await Promise.all([this.start(NATSU), this.start(AKI)])
@@ -40,9 +40,12 @@ export class ClusterDemo {
 
     await this.#shop(haru, natsu, aki)
 
-    await runner.step('publish', 'Each node publishes a temperature, and receives the readings from all nodes', [
-      "node.pubsub('Demo.PubSub').broadcast('temperatures', tuple(atom('temperature'), 21.5))",
-    ])
+    await runner.step(
+      'publish',
+      'Each node publishes a temperature, and receives the readings from all nodes',
+      ["node.pubsub('Demo.PubSub').broadcast('temperatures', tuple(atom('temperature'), 21.5))"],
+      'KantanCluster',
+    )
     await Promise.all(members.map((it) => it.exchangeTemperatures(SEASONS)))
     for (const member of members) runner.output.node(member.name, temperatures(member))
 
@@ -54,7 +57,7 @@ export class ClusterDemo {
   }
 
   start(name: string): Promise<MemberProcess> {
-    return this.#runner.start(name, FIRST_PEER[name] as string, name === NATSU ? this.#dashboardPort : undefined)
+    return this.#runner.start(name, name === NATSU ? this.#dashboardPort : undefined)
   }
 
   /** Rejoins a restarted node to the shop, the store and the pub/sub. */
@@ -83,13 +86,20 @@ export class ClusterDemo {
 
   async #share(haru: MemberProcess, natsu: MemberProcess, aki: MemberProcess): Promise<void> {
     const { output } = this.#runner
-    await this.#runner.step('store', 'The nodes share values: a missing one is computed once', [
-      "store.get('forecast', () => 'sunny')",
-    ])
+    await this.#runner.step(
+      'store',
+      'The nodes share values: a missing one is computed once',
+      ["store.get('forecast', () => 'sunny')", "store.call('sum', [1, 4], () => (a, b) => a + b)"],
+      'Clustorage',
+    )
     await Promise.all([haru, natsu, aki].map((it) => it.ask({ do: 'open-store', nodes: SEASONS })))
     for (const member of [haru, natsu, aki]) {
       const { isNew, value } = await member.ask({ do: 'get', key: 'forecast', term: '<<"sunny">>' })
       output.node(member.name, `get('forecast') -> ${unquote(value)}${isNew ? ', computed here' : ''}`)
+    }
+    for (const member of [haru, natsu, aki]) {
+      const { isNew, value } = await member.ask({ do: 'sum', term: '[1,4]' })
+      output.node(member.name, `call('sum', [1, 4]) -> ${value}${isNew ? ', defined here' : ''}`)
     }
   }
 
@@ -110,9 +120,12 @@ export class ClusterDemo {
     await this.#runner.step('failover', 'The actor continues on another host, with its state')
     await this.#addToCart(aki, ['tea', 'rice', 'miso'])
 
-    await this.#runner.step('heal', 'haru is restarted', [
-      'The others have been trying to reconnect since it was killed.',
-    ])
+    await this.#runner.step(
+      'heal',
+      'haru is restarted',
+      ['Discovery keeps running, so the cluster heals by itself.'],
+      'gen_cluster',
+    )
 
     const restarted = await this.start(HARU)
     await this.#runner.waitForMesh([restarted, natsu, aki])
@@ -125,7 +138,12 @@ export class ClusterDemo {
 
   async #connectBeam(natsu: MemberProcess): Promise<void> {
     const { options, output } = this.#runner
-    await this.#runner.step('beam', 'An Elixir or Erlang node joins, and calls a GenServer on natsu')
+    await this.#runner.step(
+      'beam',
+      'An Elixir or Erlang node joins, and calls a GenServer on natsu',
+      [],
+      'interconnect_nodes',
+    )
     const fuyu = await BeamNode.start({ ...options, name: FUYU, counter: NATSU }, (node) => this.#runner.add(node))
     if (fuyu === undefined) return output.node(FUYU, 'skipped: neither `elixir` nor `erl` is installed')
     output.node(FUYU, `${fuyu.language} without any libraries: ${fuyu.call} -> ${await fuyu.printed('called')}`)
@@ -169,10 +187,15 @@ export class StoreDemo {
 
   async run(): Promise<void> {
     const runner = this.#runner
-    await runner.step('start', 'Three nodes share a store', ['app1 is the loader: the primary that orders all writes.'])
-    const app1 = await this.#start(APP1, APP2)
-    const app2 = await this.#start(APP2, APP1)
-    const app3 = await this.#start(APP3, APP1)
+    await runner.step(
+      'start',
+      'Three nodes share a store',
+      ['app1 is the loader: the primary that orders all writes.'],
+      'Clustorage',
+    )
+    const app1 = await this.#start(APP1)
+    const app2 = await this.#start(APP2)
+    const app3 = await this.#start(APP3)
     await runner.waitForMesh([app1, app2, app3])
 
     await runner.step('get', "store.get('hello', () => atom('world'))", [
@@ -189,7 +212,7 @@ export class StoreDemo {
     await this.#sum(app1, '[31,82]', '113', false)
 
     await runner.step('late', 'A fourth node joins later', ['It gets all values before it is ready.'])
-    const app4 = await this.#start(APP4, APP2)
+    const app4 = await this.#start(APP4)
     await this.#get(app4, false)
     await this.#sum(app4, '[2,3]', '5', false)
 
@@ -219,7 +242,7 @@ export class StoreDemo {
       'It has lost its values, and gets them from the other nodes.',
     ])
 
-    const restarted = await this.#start(APP1, APP2)
+    const restarted = await this.#start(APP1)
     await this.#peek(restarted, 'hello')
 
     await app3.ask(put)
@@ -232,8 +255,8 @@ export class StoreDemo {
     this.#runner.output.node(member.name, `peek('${key}') -> ${value}`)
   }
 
-  async #start(name: string, connectTo: string): Promise<MemberProcess> {
-    const member = await this.#runner.start(name, connectTo)
+  async #start(name: string): Promise<MemberProcess> {
+    const member = await this.#runner.start(name)
     await member.ask({ do: 'open-store', nodes: APPS, loader: APP1 })
     return member
   }

@@ -43,8 +43,6 @@ export interface MemberOptions {
   readonly name: string
   readonly cookie: string
   readonly epmdPort: number
-  /** The only peer that the node knows at startup. */
-  readonly connectTo: string
   /** Serve the dashboard on this port. */
   readonly dashboardPort?: number | undefined
   readonly signal: AbortSignal
@@ -60,11 +58,11 @@ export class MemberProcess extends DemoProcess {
   #started: Extract<MemberReport, { type: 'started' }> | undefined
   #requests = 0
 
-  constructor({ name, cookie, epmdPort, connectTo, dashboardPort, signal }: MemberOptions) {
+  constructor({ name, cookie, epmdPort, dashboardPort, signal }: MemberOptions) {
     const child = fork(
       // The `tsunagi` executable itself.
       process.argv[1] as string,
-      [MEMBER, name, String(epmdPort), connectTo, ...(dashboardPort === undefined ? [] : [String(dashboardPort)])],
+      [MEMBER, name, String(epmdPort), ...(dashboardPort === undefined ? [] : [String(dashboardPort)])],
       {
         env: { ...process.env, TSUNAGI_COOKIE: cookie, ERL_EPMD_ADDRESS: '' },
         stdio: ['ignore', 'ignore', 'pipe', 'ipc'],

@@ -1,6 +1,7 @@
 import { every, systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/logger.ts'
 import { withoutUndefined } from '../../base/options.ts'
+import { localEpmd } from '../../cluster/strategies/epmd.ts'
 import { atom, isTuple, parse, print, type Term, tuple } from '../../erlang/term/index.ts'
 import { Actor } from '../../index.ts'
 import { startNode, type TsunagiNode } from '../../start/tsunagi.ts'
@@ -9,15 +10,10 @@ import { describeFailure } from '../failure.ts'
 import type { MemberReport, MemberRequest, StoreResult } from './member-process.ts'
 
 /**
- * Runs one node of the demo: `tsunagi __member NAME EPMD_PORT PEER [DASHBOARD_PORT]`, with the cookie in
+ * Runs one node of the demo: `tsunagi __member NAME EPMD_PORT [DASHBOARD_PORT]`, with the cookie in
  * TSUNAGI_COOKIE. `MemberProcess` forks it, and it terminates when the IPC channel closes.
  */
-export async function runMember([
-  name = '',
-  epmdPort = '',
-  peer = '',
-  dashboardPort,
-]: readonly string[]): Promise<void> {
+export async function runMember([name = '', epmdPort = '', dashboardPort]: readonly string[]): Promise<void> {
   // Ctrl-C reaches the whole process group, but the demo decides when its nodes terminate.
   process.on('SIGINT', () => {})
   process.on('disconnect', () => process.exit())
@@ -26,7 +22,8 @@ export async function runMember([
 
   const node = await startNode({
     name,
-    connectTo: peer,
+    // The demo has its own EPMD, so this finds no other nodes on the machine.
+    topologies: { demo: { strategy: localEpmd() } },
     // TSUNAGI_PORTS may have fewer ports than the demo has nodes.
     listen: { port: 0 },
     epmd: { port: Number(epmdPort) },

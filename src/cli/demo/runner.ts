@@ -20,16 +20,20 @@ export class DemoRunner {
     this.options = options
   }
 
-  /** Announces the next step, with pauses that give the user time to read. */
-  async step(name: string, title: string, lines: readonly string[] = []): Promise<void> {
+  /**
+   * Announces the next step, with pauses that give the user time to read.
+   *
+   * @param library the BEAM library whose job the step does
+   */
+  async step(name: string, title: string, lines: readonly string[] = [], library?: string): Promise<void> {
     if (this.output.slow) await pause(1200, this.options.signal)
-    this.output.step(name, title, lines)
+    this.output.step(name, title, lines, library)
     if (this.output.slow) await pause(600, this.options.signal)
   }
 
-  /** Starts a node that initially knows one other node. With a port, it serves the dashboard. */
-  async start(name: string, connectTo: string, dashboardPort?: number): Promise<MemberProcess> {
-    const member = new MemberProcess({ name, connectTo, dashboardPort, ...this.options })
+  /** Starts a node that discovers the others. With a port, it serves the dashboard. */
+  async start(name: string, dashboardPort?: number): Promise<MemberProcess> {
+    const member = new MemberProcess({ name, dashboardPort, ...this.options })
     this.add(member)
     const { port, servesEpmd } = await member.started()
     const epmd = servesEpmd ? `; serves EPMD on port ${this.options.epmdPort}` : ''
@@ -71,7 +75,7 @@ export class DemoRunner {
 export interface DemoOutput {
   /** Whether a user is reading along and needs pauses. */
   readonly slow: boolean
-  step(name: string, title: string, lines: readonly string[]): void
+  step(name: string, title: string, lines: readonly string[], library?: string): void
   /** Reports what a node did. */
   node(name: string, text: string): void
   note(text: string): void
@@ -89,8 +93,8 @@ export function textOutput(): DemoOutput {
   }
   return {
     slow: process.stdout.isTTY === true,
-    step(_name, title, lines) {
-      print(`\n${paint.bold(`${++steps}. ${title}`)}`)
+    step(_name, title, lines, library) {
+      print(`\n${paint.bold(`${++steps}. ${title}`)}${library === undefined ? '' : ` (like ${library})`}`)
       for (const line of lines) print(`   ${paint.dim(line)}`)
     },
     node: (name, text) => {
@@ -110,9 +114,9 @@ export function jsonOutput(): DemoOutput {
   let current = ''
   return {
     slow: false,
-    step(step, title) {
+    step(step, title, _lines, library) {
       current = step
-      print({ step, title })
+      print({ step, title, library })
     },
     node: (node, text) => print({ step: current, node, text }),
     note: (text) => print({ note: text }),
