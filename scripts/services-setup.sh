@@ -9,6 +9,9 @@ packages=(
   dnsmasq-base
   fonts-dejavu-core
   iproute2
+  libavahi-core7
+  libdaemon0
+  libdbus-1-3
   libfaketime
   nats-server
   nftables
@@ -17,6 +20,7 @@ packages=(
   postgresql
   prometheus
   redis-server
+  tmux
   util-linux
 )
 
@@ -55,6 +59,17 @@ if [ "${#missing[@]}" -gt 0 ]; then
   fi
   apt-get update -qq
   apt-get install -y -qq --no-install-recommends -o Dpkg::Options::=--force-confold "${missing[@]}" >/dev/null
+fi
+# Installing these two would add a service and edit /etc/nsswitch.conf, so they are only unpacked.
+avahi=/var/cache/tsunagi-avahi
+if [ ! -d "$avahi" ]; then
+  downloads=$(mktemp -d)
+  chown _apt "$downloads"
+  [ "${#missing[@]}" -gt 0 ] || apt-get update -qq
+  (cd "$downloads" && apt-get download -qq avahi-daemon libnss-mdns)
+  for archive in "$downloads"/*.deb; do dpkg-deb --extract "$archive" "$downloads/root"; done
+  mv "$downloads/root" "$avahi"
+  rm -r "$downloads"
 fi
 # Debian 12 packages neither the Gleam compiler nor Valkey. Their tests are skipped if they are missing.
 for program in gleam valkey-server; do

@@ -107,6 +107,7 @@ const sidebar = [
       { text: 'Recommended setup', link: '/production' },
       { text: 'Deployment', link: '/deployment' },
       { text: 'Containers', link: '/containers' },
+      { text: 'Devices', link: '/devices' },
       { text: 'Rolling deploys and shutdown', link: '/shutdown' },
       { text: 'Stop a broken rollout', link: '/bootstrap' },
       { text: 'PostgreSQL and Redis', link: '/postgres-and-redis' },

@@ -1,0 +1,103 @@
+/** @module-tag long */
+/** Runs the programs of docs/devices.md with real Avahi, and checks what the page says about other setups. */
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { expect, it } from 'vitest'
+import { HomeNetwork, missingForHomeNetwork } from '../support/home-network.ts'
+import type { OsProcess } from '../support/os-process.ts'
+import { describeNeeding } from '../support/tools.ts'
+import { read, top } from './pages.ts'
+
+const page = 'docs/devices.md'
+const folder = 'examples/devices'
+const HOSTS = { hub: 10, kitchen: 11, garden: 12 }
+const SENSORS = ['kitchen', 'garden'] as const
+const slow = { timeout: 400_000 }
+
+it.each(readdirSync(join(top, folder)))(`${page} shows %s as it is`, (file) => {
+  expect(read(page)).toContain(`\n${read(`${folder}/${file}`)}\`\`\``)
+})
+
+function boot(network: HomeNetwork, name: keyof typeof HOSTS): OsProcess {
+  const settings = read(`${folder}/home.service`).matchAll(/^Environment=(\w+)=(.*)$/gm)
+  const env = Object.fromEntries(Array.from(settings, ([, key, value]) => [key, value]))
+  return network.powerOn(name, HOSTS[name], [join(top, folder, name === 'hub' ? 'hub.mjs' : 'sensor.mjs')], env)
+}
+
+async function expectLine(device: OsProcess, pattern: RegExp, from = 0): Promise<void> {
+  await expect(device.waitForOutput(pattern, { from, timeout: 90_000 })).resolves.toMatch(pattern)
+}
+
+/** Waits for several new readings from each sensor, because one may have been under way. */
+async function expectReadings(hub: OsProcess): Promise<void> {
+  for (const sensor of [...SENSORS, ...SENSORS, ...SENSORS])
+    await expectLine(hub, new RegExp(`^sensor@${sensor}.local: \\d+ °C`), hub.output.length)
+}
+
+/** The arguments for a node that prints its peers. */
+function program(options: object): string[] {
+  const source = `
+    import { startNode } from ${JSON.stringify(new URL('../../dist/index.js', import.meta.url).href)}
+    const node = await startNode(${JSON.stringify(options)})
+    for (const name of node.nodes()) console.log('up', name)
+    node.on('nodeup', (name) => console.log('up', name))
+    console.log('listening on', node.listening.host)`
+  return ['--input-type=module', '--eval', source]
+}
+
+describeNeeding('devices with Avahi', missingForHomeNetwork(), () => {
+  it("recover from a power cut of each of the guide's devices", slow, async () => {
+    await using network = new HomeNetwork()
+    for (const sensor of SENSORS) boot(network, sensor)
+    const hub = boot(network, 'hub')
+    await expectReadings(hub)
+
+    for (const sensor of SENSORS) {
+      await network.cutPower(sensor)
+      await expectLine(boot(network, sensor), /^setpoint: 21/)
+      await expectReadings(hub)
+    }
+    await network.cutPower('hub')
+    await expectReadings(boot(network, 'hub'))
+  })
+
+  it("recover when the guide's sensor and hub get new addresses", slow, async () => {
+    await using network = new HomeNetwork()
+    const hub = boot(network, 'hub')
+    for (const sensor of SENSORS) boot(network, sensor)
+    await expectReadings(hub)
+
+    for (const name of ['kitchen', 'hub'] as const) {
+      network.lease(name, HOSTS[name] + 10)
+      await expectReadings(hub)
+    }
+  })
+
+  it('follow their name to a new address without listen.host, as does their EPMD', slow, async () => {
+    await using network = new HomeNetwork()
+    const hub = network.powerOn('hub', 10, program({ name: 'hub@hub.local' }))
+    await expectLine(hub, /^listening on 10.85.0.10/)
+    network.lease('hub', 20)
+    network.powerOn('kitchen', 11, program({ name: 'sensor@kitchen.local', connectTo: 'hub@hub.local' }))
+    await expectLine(hub, /^up sensor@kitchen/)
+  })
+
+  it('warn about a loopback name that they chose while their peer did not resolve', slow, async () => {
+    await using network = new HomeNetwork()
+    const sensor = network.powerOn('kitchen', 11, program({ connectTo: 'hub@hub.local' }))
+    await expectLine(sensor, /^listening on 127.0.0.1/)
+    boot(network, 'hub')
+    await expectLine(sensor, /only on loopback.*before the network.*docs\/devices.md/)
+  })
+
+  it('return to a hub that lists eight absent devices, whichever side dials', slow, async () => {
+    await using network = new HomeNetwork()
+    const connectTo = Array.from({ length: 8 }, (_, i) => `sensor@room${i}.local`)
+    const hub = network.powerOn('hub', 10, program({ name: 'hub@hub.local', connectTo }))
+    await expectLine(hub, /room7\.local/)
+
+    network.powerOn('room0', 20, program({ name: connectTo[0], mesh: false }))
+    network.powerOn('room7', 27, program({ name: connectTo[7], mesh: false, connectTo: 'hub@hub.local' }))
+    await Promise.all([expectLine(hub, /^up sensor@room0/), expectLine(hub, /^up sensor@room7/)])
+  })
+})
