@@ -61,13 +61,20 @@ async function resolveOwnHost({ hasRandomName, name: { host } }: ResolvedNodeOpt
  * Returns the peer hosts that need this node to listen beyond loopback. A node with a name such as `a@127.0.0.1` is
  * meant for one machine, so only hosts that are certainly remote are returned. If the node has a host name, loopback is
  * probably an accident, so every host that is not on loopback is returned, even if it does not resolve yet.
+ *
+ * @param onUnknown called for each host that has not resolved
  */
-export async function hostsBeyondLoopback(hosts: readonly string[], self: NodeName): Promise<string[]> {
+export async function hostsBeyondLoopback(
+  hosts: readonly string[],
+  self: NodeName,
+  onUnknown?: (host: string) => void,
+): Promise<string[]> {
   const others = hosts.filter((host) => host !== self.host && !isLoopbackHost(host))
   const limits = { clock: systemClock, timeout: LOOKUP_TIMEOUT_MS }
   const found = await Promise.all(
     others.map((host) => withTimeout(limits, host, (signal) => locateHost(host, signal)).catch(() => 'unknown')),
   )
+  for (const [i, host] of others.entries()) if (found[i] === 'unknown') onUnknown?.(host)
   return others.filter((_, i) => (isLoopbackHost(self.host) ? found[i] === 'remote' : found[i] !== 'loopback'))
 }
 
@@ -90,7 +97,8 @@ export class LoopbackWarning {
     const unchecked = hosts.filter((host) => !this.#checked.has(host))
     for (const host of unchecked) this.#checked.add(host)
 
-    const [peer] = await hostsBeyondLoopback(unchecked, name)
+    // No host resolves before the network is up, so the next dial checks again.
+    const [peer] = await hostsBeyondLoopback(unchecked, name, (host) => this.#checked.delete(host))
     const address = this.#address
     if (peer === undefined || address === undefined) return
     this.#address = undefined
@@ -100,6 +108,7 @@ export class LoopbackWarning {
       fix = "Name the node after this machine's network address, or a host that /etc/hosts does not map to loopback"
     } else if (listen !== false && listen.host !== undefined) fix = "Set listen.host to this machine's network address"
     const problem = `${name.full} listens only on loopback (${address}), so nodes on ${peer} cannot connect to it`
-    logger.warn({ host: address, peer }, `${problem}. ${fix}`)
+    const early = 'If the node started before the network was up, start it later: see docs/devices.md'
+    logger.warn({ host: address, peer }, `${problem}. ${fix}. ${early}`)
   }
 }

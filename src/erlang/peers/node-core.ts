@@ -161,11 +161,16 @@ export class NodeCore {
     const transport: Transport = {
       dial: (peer, port, signal, reached) => {
         void loopbackWarning.check([hostOf(peer)])
+        const onReached: typeof reached = (by) => {
+          // The host may have resolved too late for the first check.
+          if (by === 'peer') void loopbackWarning.check([hostOf(peer)])
+          reached(by)
+        }
         const known = {
           assumedPort: assumedPort(options, peer, this.peers.connectors),
           lastError: this.peers.find(atom(peer))?.lastError,
         }
-        return dial({ ...dialOptions, ...known, refusal }, peer, port, signal, reached)
+        return dial({ ...dialOptions, ...known, refusal }, peer, port, signal, onReached)
       },
       isAccepting: (peer) => this.listener.isAccepting(peer),
       dismiss: (peer) => this.listener.abortHandshakesFrom(peer),
