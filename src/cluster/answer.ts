@@ -83,6 +83,11 @@ export class DiscoveredNodes {
     return { nodes, rejected: rejected.list, errors: [], whole: false }
   }
 
+  /** Whether the strategy has found this node, selected or not. */
+  has(name: string): boolean {
+    return this.#found.has(name)
+  }
+
   /** The name under which a known node is dialed. Undefined if it is skipped. */
   selectedName(name: string, options: SelectionOptions): string | undefined {
     const found = this.#found.get(name)

@@ -1,5 +1,4 @@
 import { createHash } from 'node:crypto'
-import { isIP } from 'node:net'
 import { basename, dirname, extname } from 'node:path'
 import { OptionError } from '../base/errors.ts'
 import { isLoopbackHost } from '../base/node-name.ts'
@@ -8,11 +7,10 @@ import { redactUrl } from '../base/redact.ts'
 import { clusterName, tagsMatch } from '../erlang/peers/cluster-links.ts'
 import { hostsBeyondLoopback } from '../erlang/peers/listen-address.ts'
 import { type NodeOptions, resolveNodeOptions } from '../erlang/peers/node-options.ts'
-import { ownAddress, resolveAddresses } from '../erlang/peers/own-address.ts'
+import { ownAddress } from '../erlang/peers/own-address.ts'
 import { isPlainObject } from '../erlang/term/type-guards.ts'
+import { ListedPeers } from './listed-peers.ts'
 import { readPeerHosts } from './peer-hosts.ts'
-import { EpmdHosts } from './strategies/epmd.ts'
-import { combinedError } from './strategies/staggered-race.ts'
 import type { PushStrategy, Strategy } from './strategy.ts'
 import { clusterTag, isBuildStep, isTestRun } from './test-run.ts'
 
@@ -171,32 +169,13 @@ export function programName(): string {
 export function namedCluster({ name, mark, peers, database }: NamedCluster, neighbors: Set<string>): Strategy {
   if (database !== undefined) return clusterInDatabase(database, mark)
 
-  const hosts = new EpmdHosts(({ cluster }) => {
+  const hosts = new ListedPeers(peers, ({ cluster }) => {
     if (cluster === undefined) return false
     const other = clusterName(cluster)
     if (other !== name) neighbors.add(other)
     return tagsMatch(cluster, mark)
   })
-  return {
-    name: 'cluster',
-    intent: 'member',
-    async discover(context) {
-      const { addresses, hasOwnName, errors } = await resolveAddresses(peers)
-      if (peers.length === 0 || hasOwnName) addresses.push('localhost')
-      if (addresses.length === 0 && errors.length > 0) throw combinedError(errors)
-      context.bootstrap?.reportSelf(addresses.length > 0)
-
-      const { host } = context.self
-      if (isIP(host) !== 0 && peers.some((peer) => isIP(peer) === 0))
-        context.reportSelf?.(hasOwnName || addresses.includes(host))
-
-      const answer = await hosts.find(
-        context,
-        addresses.map((host) => ({ host, port: undefined })),
-      )
-      return errors.length === 0 ? answer : { nodes: answer.nodes, errors: [...errors, ...answer.errors] }
-    },
-  }
+  return { name: 'cluster', intent: 'member', discover: (context) => hosts.discover(context) }
 }
 
 function clusterInDatabase(url: string, tag: string): PushStrategy {

@@ -65,6 +65,18 @@ export interface StrategyContext {
   readonly heartbeats?: HeartbeatObserver | undefined
   /** @internal */
   readonly bootstrap?: BootstrapContext | undefined
+  /** @internal */
+  readonly progress?: LookupProgress | undefined
+}
+
+/** @internal Lets a strategy with several sources report each source's nodes without waiting for the others. */
+export interface LookupProgress {
+  /** The topology's `timeout`. */
+  readonly timeoutMs: number
+  /** Aborts when the topology stops or changes its strategy, even if the lookup has ended. */
+  readonly stopped: AbortSignal
+  /** Dials these nodes now. It prunes nothing, and does not count as the lookup's answer. */
+  found(nodes: readonly FoundNode[]): Promise<void>
 }
 
 /** @internal Lets a strategy take part in deciding whether a store may start empty. */

@@ -151,7 +151,12 @@ export interface EpmdHost {
 export const HOST_TIMEOUT_MS = 4000
 
 /** Selects nodes by their EPMD entry and the part of their name before the `@`. */
-type EpmdFilter = (entry: EpmdEntry, alive: string) => boolean
+export type EpmdFilter = (entry: EpmdEntry, alive: string) => boolean
+
+/** The nodes that some EPMDs list, and an error for each EPMD that did not respond. */
+export interface EpmdAnswer extends PartialAnswer {
+  readonly nodes: readonly FoundNode[]
+}
 
 /** Discovers nodes through the EPMDs of several hosts. */
 export class EpmdHosts {
@@ -174,11 +179,7 @@ export class EpmdHosts {
    * Queries all hosts. For a host that does not respond, the nodes from its last reply are used. The answer is partial
    * if such a host was being queried for the first time.
    */
-  async query(
-    context: StrategyContext,
-    hosts: readonly EpmdHost[],
-    timeoutMs = HOST_TIMEOUT_MS,
-  ): Promise<PartialAnswer> {
+  async query(context: StrategyContext, hosts: readonly EpmdHost[], timeoutMs = HOST_TIMEOUT_MS): Promise<EpmdAnswer> {
     const before = this.#hosts
     this.#hosts = new Map()
     const known = hosts.map(({ host, port }) => {

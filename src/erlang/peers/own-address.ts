@@ -72,11 +72,11 @@ export interface ResolvedPeers {
  * Resolves `peers` to IP addresses. A name that does not exist is not an error, because the first machine with that name
  * may still be starting. Other DNS errors are returned, so that one failing name does not hide the other peers.
  */
-export async function resolveAddresses(peers: readonly string[]): Promise<ResolvedPeers> {
+export async function resolveAddresses(peers: readonly string[], signal?: AbortSignal): Promise<ResolvedPeers> {
   const errors: Error[] = []
   let hasOwnName = false
   const resolve = async (peer: string): Promise<string[]> => {
-    const found = await resolveHost(peer).catch((error: NodeJS.ErrnoException) => {
+    const found = await resolveHost(peer, signal).catch((error: NodeJS.ErrnoException) => {
       if (error.code !== 'ENOTFOUND') errors.push(error)
       return []
     })

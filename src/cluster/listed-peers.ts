@@ -1,0 +1,110 @@
+import { isIP } from 'node:net'
+import { TsunagiError } from '../base/errors.ts'
+import { getOrAdd } from '../base/maps.ts'
+import { hasFailedSlowly } from '../base/resolve-host.ts'
+import { withTimeout } from '../base/wait.ts'
+import { type ResolvedPeers, resolveAddresses } from '../erlang/peers/own-address.ts'
+import { type EpmdAnswer, type EpmdFilter, EpmdHosts } from './strategies/epmd.ts'
+import { combinedError } from './strategies/staggered-race.ts'
+import type { PartialAnswer, StrategyContext } from './strategy.ts'
+
+/** A lookup ends just before its topology's timeout, whose error could not name the slow host. */
+const TIMEOUT_SHARE = 0.99
+const THIS_MACHINE: ResolvedPeers = { addresses: [], hasOwnName: true, errors: [] }
+
+/** How far a lookup has come with one peer. */
+interface PeerSearch {
+  /** Undefined for this machine, if no peer is listed. */
+  readonly peer: string | undefined
+  resolved?: ResolvedPeers
+  /** One for each of the peer's addresses. */
+  answers?: EpmdAnswer[]
+}
+
+/**
+ * Finds the nodes on the hosts in `cluster.peers`. Each host's nodes are dialed as soon as they are known, even after
+ * the lookup has ended. The lookup itself waits for all hosts as long as it may, because a new store waits for the
+ * lookup, and the slowest host could have the only copy of its data.
+ */
+export class ListedPeers {
+  readonly #peers: readonly string[]
+  readonly #accepts: EpmdFilter
+  /** By address. Each remembers its last answer. */
+  readonly #epmds = new Map<string, EpmdHosts>()
+  /** The peers whose names were too slow for the last lookup. */
+  #slowPeers: readonly string[] = []
+
+  constructor(peers: readonly string[], accepts: EpmdFilter) {
+    this.#peers = peers
+    this.#accepts = accepts
+  }
+
+  async discover(context: StrategyContext): Promise<PartialAnswer> {
+    const searches = await this.#searchAll(context)
+    const timeouts = this.#takeTimeouts(searches)
+    const resolved = searches.flatMap((it) => (this.#slowPeers.includes(it.peer ?? '') ? [] : (it.resolved ?? [])))
+    const gaps = [...timeouts, ...resolved.flatMap((it) => it.errors)]
+    const answers = [...new Set(searches.flatMap((it) => it.answers ?? []))]
+    if (answers.length === 0 && gaps.length > 0) throw combinedError(gaps)
+    if (timeouts.length === 0) this.#reportSelf(context, resolved)
+
+    const nodes = answers.flatMap((it) => it.nodes)
+    const failures = answers.flatMap((it) => it.errors)
+    const errors = [...gaps, ...failures]
+    // A node that has found nobody must keep waiting for its cluster, so it gets no answer rather than a partial one.
+    const isStillAlone = timeouts.length > 0 && nodes.every(({ name }) => name === context.self.full)
+    if (isStillAlone || (answers.length > 0 && failures.length === answers.length)) throw combinedError(errors)
+    return { nodes, errors, whole: gaps.length === 0 && answers.every((it) => it.whole) }
+  }
+
+  async #searchAll(context: StrategyContext): Promise<PeerSearch[]> {
+    const { clock, progress, signal } = context
+    const stopped = progress?.stopped ?? signal
+    const searches: PeerSearch[] = (this.#peers.length === 0 ? [undefined] : this.#peers).map((peer) => ({ peer }))
+    const queries = new Map<string, Promise<EpmdAnswer>>()
+    const query = (host: string): Promise<EpmdAnswer> => {
+      const epmd = getOrAdd(this.#epmds, host, () => new EpmdHosts(this.#accepts))
+      return getOrAdd(queries, host, () => epmd.query(context, [{ host, port: undefined }]))
+    }
+
+    let hasEnded = false
+    const run = async (search: PeerSearch): Promise<void> => {
+      search.resolved = search.peer === undefined ? THIS_MACHINE : await resolveAddresses([search.peer], stopped)
+      const { addresses, hasOwnName } = search.resolved
+      search.answers = await Promise.all([...addresses, ...(hasOwnName ? ['localhost'] : [])].map(query))
+      if (hasEnded || searches.some((it) => it.answers === undefined))
+        await progress?.found(search.answers.flatMap((it) => it.nodes))
+    }
+
+    const timeout = (progress?.timeoutMs ?? Number.POSITIVE_INFINITY) * TIMEOUT_SHARE
+    const finished = Promise.allSettled(searches.map(run))
+    await withTimeout({ clock, signal, timeout }, 'no answer', finished).catch(() => signal.throwIfAborted())
+    hasEnded = true
+
+    if (queries.size > 0) for (const host of this.#epmds.keys()) if (!queries.has(host)) this.#epmds.delete(host)
+    return searches
+  }
+
+  /** Returns an error for each peer that has not answered in time, and remembers the slow names. */
+  #takeTimeouts(searches: readonly PeerSearch[]): Error[] {
+    const slow: string[] = []
+    const reasons: string[] = []
+    for (const { peer = 'localhost', resolved, answers } of searches) {
+      // A retry of an absent name can happen to end during a lookup. That is no recovery, and must not be logged as one.
+      if (resolved === undefined || (this.#slowPeers.includes(peer) && hasFailedSlowly(peer))) {
+        slow.push(peer)
+        reasons.push(`the name ${peer} did not resolve in time`)
+      } else if (answers === undefined) reasons.push(`the EPMD at ${peer} did not reply in time`)
+    }
+    this.#slowPeers = slow
+    return reasons.map((reason) => new TsunagiError('ERR_TIMEOUT', reason))
+  }
+
+  #reportSelf({ bootstrap, reportSelf, self }: StrategyContext, resolved: readonly ResolvedPeers[]): void {
+    const hasOwnName = resolved.some((it) => it.hasOwnName)
+    const addresses = resolved.flatMap((it) => it.addresses)
+    bootstrap?.reportSelf(hasOwnName || addresses.length > 0)
+    if (isIP(self.host) !== 0 && this.#peers.some((peer) => isIP(peer) === 0))
+      reportSelf?.(hasOwnName || addresses.includes(self.host))
+  }
+}
