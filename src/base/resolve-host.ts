@@ -58,15 +58,16 @@ export async function resolveHost(host: string, signal?: AbortSignal, hints = 0)
   if (family !== 0) return [{ address: host, family }]
   signal?.throwIfAborted()
 
+  const isRetry = slowHosts.has(host)
   const result = getOrAdd(pending, host, () => {
     const run = (): Promise<LookupAddress[]> => threads.run(() => timedLookup(host, hints))
-    return (slowHosts.has(host) ? retries.run(run) : run()).finally(() => pending.delete(host))
+    return (isRetry ? retries.run(run) : run()).finally(() => pending.delete(host))
   })
-  const keepAlive = systemClock.after(Number.POSITIVE_INFINITY, () => {}, { keepAlive: true })
+  const keepAlive = isRetry ? systemClock.after(Number.POSITIVE_INFINITY, () => {}, { keepAlive: true }) : undefined
   try {
     return await (signal === undefined ? result : abortable(result, signal))
   } finally {
-    keepAlive.cancel()
+    keepAlive?.cancel()
   }
 }
 

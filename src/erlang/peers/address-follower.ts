@@ -8,7 +8,7 @@ import type { TcpListener } from '../link/tcp.ts'
 import type { ResolvedNodeOptions } from './node-options.ts'
 
 /** Node.js has no event for address changes. While the address exists, a check only lists the interfaces. */
-const CHECK_INTERVAL_MS = 15_000
+const CHECK_INTERVAL_MS = 30_000
 
 interface InterfaceAddress {
   readonly device: string

@@ -34,7 +34,7 @@ function start(given: NodeOptions = {}) {
   const change = async (state: Partial<typeof machine>): Promise<string[]> => {
     await turn()
     Object.assign(machine, state)
-    clock.advance(15_000)
+    clock.advance(30_000)
     await turn()
     return [...open]
   }
