@@ -37,12 +37,12 @@ export function checkForMissingDefaults(
 
   const warnings = new LogThrottle()
   return (store, options) => {
-    if (!isBuiltInStore(options) || options.engine !== undefined || !isInMemory(store)) return
-    // With TSUNAGI_STORE, only an option such as `maxEntries` keeps a store in memory.
-    if (process.env.TSUNAGI_STORE?.trim() || !warnings.once(store.name)) return
+    const isDeliberate = (options.engine ?? options.loader ?? options.maxEntries ?? options.maxBytes) !== undefined
+    if (!isBuiltInStore(options) || isDeliberate || !isInMemory(store) || !warnings.once(store.name)) return
 
     const problem = `the store ${store.name} is only in memory, because the \`store\` option applies only to ${first.name}`
-    const advice = 'Set `stores` to keep the data of actors and adapters too, or `stores: {}` if this is intended'
+    const advice =
+      'Keep `store`, and set `stores` as well for actors and adapters. If memory is intended, set `stores: {}`'
     logger.warn({ store: store.name }, `${problem}. ${advice}`)
   }
 }

@@ -28,11 +28,14 @@ test('a durable store without stores reports each store of actors and adapters t
   new KeyvTsunagi(node, { name: 'deliberate', engine: mesh() })
   new KeyvTsunagi(node, { name: 'cache' })
   new KeyvTsunagi(node, { name: 'cache' })
+  new KeyvTsunagi(node, { name: 'bounded', maxEntries: 10 })
   const queue = new Queue('mail', { connection: node }, createTsunagiBackend)
   await Promise.all([node.hostActors({ Counter }), queue.waitUntilReady()])
   await queue.close()
 
-  const stores = cluster.lines('warn', 'Set `stores`').map((line) => /store (\S+) is only in memory/.exec(line)?.[1])
+  const stores = cluster
+    .lines('warn', 'Keep `store`, and set `stores`')
+    .map((line) => /store (\S+) is only in memory/.exec(line)?.[1])
   expect(stores.sort()).toEqual(['bullmq', 'cache', 'tsunagi_actor_store'])
 })
 

@@ -16,7 +16,7 @@ import { StoreError } from '../../store/engine/store-error.ts'
 /** The version of the stored layouts. */
 export const FORMAT_VERSION = 1
 
-/** Prefix of the ephemeral keys that list a store's nodes. The session ID follows, and the value is the node's name. */
+/** Prefix of the ephemeral keys that list a store's nodes. See `store-nodes.ts`. */
 export const NODE_PREFIX = '\0node\0'
 /** Prefix of the leases of computed values. The key follows. */
 export const LEASE_PREFIX = '\0lease\0'

@@ -180,6 +180,14 @@ export class Session implements SessionLease {
     return this.retry(this.renew)
   }
 
+  /** Sends the last heartbeat of another session in this store, whose process must have exited. */
+  async endOther(id: number): Promise<void> {
+    const ref = { store: this.ref.store, id, joined: 0, acknowledged: { heartbeat: 0, commit: 0 } }
+    const last = { serial: Number.MAX_SAFE_INTEGER, leaseMs: 0, cursor: 0, prefixes: [], floor: 0 }
+    await this.retry(() => this.pool.request((connection) => connection.heartbeat(ref, last)))
+    this.#listener.wake()
+  }
+
   /** Ends the session on the server if that is reachable. Otherwise the session expires. */
   async close(): Promise<void> {
     this.#closer.abort(new TsunagiError('ERR_CLOSED', `the store ${this.context.name} is closed`))

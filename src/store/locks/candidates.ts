@@ -270,15 +270,10 @@ export class Candidates {
     return this.#findHolder(queueId(kind, name))
   }
 
-  /** Whether a key belongs to a candidate with this node's name, but of another process or an earlier store. */
-  isNamesake(key: string): boolean {
-    return !this.#isOwn(key) && candidateNode(key) === candidateNode(this.#options.client)
-  }
-
-  /** Whether a role's holder is a {@link isNamesake | namesake}. */
+  /** Whether a role's holder has this node's name, but belongs to another process or an earlier store. */
   isHeldByNamesake(kind: RoleKind, name: string): boolean {
-    const first = this.#queues.get(queueId(kind, name))?.[0]
-    return first !== undefined && this.isNamesake(first.key)
+    const key = this.#queues.get(queueId(kind, name))?.[0]?.key
+    return key !== undefined && !this.#isOwn(key) && candidateNode(key) === candidateNode(this.#options.client)
   }
 
   /** Whether a local candidate is at the head of its queue. Its grant may still be postponed. */

@@ -3,7 +3,6 @@ import { withoutContext } from '../../base/async-context.ts'
 import type { Timer } from '../../base/clock.ts'
 import { hasCode, TsunagiError } from '../../base/errors.ts'
 import { Callbacks } from '../../base/events.ts'
-import { processIdentity, processState } from '../../base/os-process.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import {
   addAbortCallback,
@@ -14,7 +13,7 @@ import {
   type WaitOptions,
   withTimeout,
 } from '../../base/wait.ts'
-import type { Change, Durability, Entry, SubmitOptions } from '../engine/engine.ts'
+import type { Change, Durability, SubmitOptions } from '../engine/engine.ts'
 import { ROLE_PREFIX, STARTUP_GRACE_MS, startupKey } from '../engine/role-rules.ts'
 import { StoreError } from '../engine/store-error.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
@@ -139,7 +138,6 @@ export class Roles {
   #timer: Timer | undefined
   /** When the store lost its loader. Infinite while it has one, and undefined until it has had one. */
   #loaderLostAt: number | undefined
-  /** Whether nodes can share the store without being connected, so that nothing keeps their names unique. */
   #isOnServer = false
   #isActionDue = false
   readonly #stoppedKinds = new Set<RoleKind>()
@@ -192,8 +190,6 @@ export class Roles {
   /** Handles a table change. Returns whether the key belongs to a role. */
   changed({ key, entry }: Change): boolean {
     if (!this.#candidates.changed(key, entry?.version)) return false
-    if (entry !== undefined && this.#isFromDeadPredecessor(key, entry))
-      this.#candidates.actions.push({ kind: 'delete', key })
     this.#scheduleActions()
     return true
   }
@@ -378,14 +374,6 @@ export class Roles {
     for (const done of this.#onDeleted.values()) done()
   }
 
-  /**
-   * A node that restarts under its old name need not wait for its predecessor's lease, if the operating system confirms
-   * that the process has exited. The server cannot confirm that: a node that has lost its connection keeps its roles.
-   */
-  #isFromDeadPredecessor(key: string, entry: Entry): boolean {
-    return this.#isOnServer && this.#candidates.isNamesake(key) && processState(String(entry.value)) === 'exited'
-  }
-
   /** Resolves when a candidate's key has been deleted, or after one heartbeat. The deletion is retried regardless. */
   async #deletion(key: string): Promise<void> {
     const { clock, closed, options } = this.#core
@@ -434,9 +422,8 @@ export class Roles {
 
   async #put(key: string, options: SubmitOptions): Promise<void> {
     const { expected } = this.#candidates
-    const value = this.#isOnServer ? processIdentity() : null
     try {
-      await this.#core.engine.submit({ kind: 'put', key, value, ephemeral: true, expected }, options)
+      await this.#core.engine.submit({ kind: 'put', key, value: null, ephemeral: true, expected }, options)
     } catch (error) {
       if (!hasCode(error, 'ERR_VERSION')) throw error
     }

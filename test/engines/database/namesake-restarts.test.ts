@@ -17,7 +17,7 @@ const CONTAINER = ['--map-root-user', '--pid', '--mount-proc', '--kill-child']
 const missingForContainers = spawnSync('unshare', [...CONTAINER, 'true']).status === 0 ? [] : ['PID namespaces']
 /** The default timeout of an actor call, which is half of the program's lease. */
 const WITHIN_LEASE_MS = 15_000
-const REFUSED = { count: expect.stringContaining('also named app@127.0.0.1'), isLeader: false }
+const REFUSED = { count: expect.stringContaining('also named app@127.0.0.1'), isLeader: false, keys: [2, 2] }
 
 async function add(process: OsProcess, timeout: number): Promise<unknown> {
   const from = process.output.length
@@ -33,14 +33,14 @@ async function kill(process: OsProcess): Promise<void> {
 
 for (const kind of [POSTGRES, REDIS]) {
   describeServer(kind, 'a service with a 30-second lease on one machine', (server) => {
-    test('takes over from its dead predecessor without waiting for the lease', async () => {
+    test('ends the sessions of its dead predecessor, with its locks and ephemeral keys, without waiting for the lease', async () => {
       const args = [PROGRAM, server().url, randomUUID()]
       await using first = startNodeProcess(args)
-      expect(await add(first, WITHIN_LEASE_MS)).toEqual({ count: 1, isLeader: true })
+      expect(await add(first, WITHIN_LEASE_MS)).toMatchObject({ count: 1, isLeader: true })
       await kill(first)
 
       await using second = startNodeProcess(args)
-      expect(await add(second, WITHIN_LEASE_MS)).toEqual({ count: 2, isLeader: true })
+      expect(await add(second, WITHIN_LEASE_MS)).toEqual({ count: 2, isLeader: true, keys: [1, 1] })
     })
 
     test('takes nothing from a frozen namesake', async () => {
@@ -53,7 +53,7 @@ for (const kind of [POSTGRES, REDIS]) {
       const result = await add(second, 2000)
       first.kill('SIGCONT')
       expect(result).toEqual(REFUSED)
-      expect(await add(first, WITHIN_LEASE_MS)).toEqual({ count: 2, isLeader: true })
+      expect(await add(first, WITHIN_LEASE_MS)).toMatchObject({ count: 2, isLeader: true })
     })
   })
 
@@ -64,13 +64,13 @@ for (const kind of [POSTGRES, REDIS]) {
     test('cannot tell a dead namesake from a live one, and waits for its lease', async () => {
       const args = [PROGRAM, server().url, randomUUID()]
       await using first = startNodeProcess(args, options)
-      expect(await add(first, WITHIN_LEASE_MS)).toEqual({ count: 1, isLeader: true })
+      expect(await add(first, WITHIN_LEASE_MS)).toMatchObject({ count: 1, isLeader: true })
 
       await using second = startNodeProcess(args, options)
       expect(await add(second, 2000)).toEqual(REFUSED)
       await kill(first)
       expect(await add(second, 2000)).toEqual(REFUSED)
-      expect(await add(second, 60_000)).toEqual({ count: 2, isLeader: true })
+      expect(await add(second, 60_000)).toMatchObject({ count: 2, isLeader: true })
     })
 
     // It waits for the lease too, unless Linux reuses the number of the old PID namespace, which proves that one gone.
@@ -81,7 +81,7 @@ for (const kind of [POSTGRES, REDIS]) {
       await kill(first)
 
       await using second = startNodeProcess(args, options)
-      expect(await add(second, 60_000)).toEqual({ count: 2, isLeader: true })
+      expect(await add(second, 60_000)).toMatchObject({ count: 2, isLeader: true })
     })
   })
 }

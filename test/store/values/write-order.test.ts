@@ -1,8 +1,6 @@
 /**
  * Runs the same overlapping writes on every engine. These are not conformance checks, because other people's engines
  * have never had to pass them.
- *
- * @module-tag long
  */
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -126,14 +124,16 @@ test('writes of all kinds resolve in order on a lone node, which applies them at
   }
 })
 
-for (const [index, role] of ['loader', 'follower'].entries()) {
-  describe(`the ${role} of the default store`, () => defineTests(() => ({}), index))
-  describe(`the ${role} of a store with members`, () => defineTests((members) => ({ members }), index))
-}
-for (const kind of [POSTGRES, REDIS]) {
-  describeServer(kind, 'overlapping writes', (server) => {
-    describe.each(['all', 'none'] as const)('with keep: %s', (keep) => {
-      defineTests(() => ({ engine: kind.engine(server().url), keep }))
+describe('with two nodes', { tags: ['long'] }, () => {
+  for (const [index, role] of ['loader', 'follower'].entries()) {
+    describe(`the ${role} of the default store`, () => defineTests(() => ({}), index))
+    describe(`the ${role} of a store with members`, () => defineTests((members) => ({ members }), index))
+  }
+  for (const kind of [POSTGRES, REDIS]) {
+    describeServer(kind, 'overlapping writes', (server) => {
+      describe.each(['all', 'none'] as const)('with keep: %s', (keep) => {
+        defineTests(() => ({ engine: kind.engine(server().url), keep }))
+      })
     })
-  })
-}
+  }
+})
