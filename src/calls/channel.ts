@@ -9,7 +9,7 @@ import { IdMap } from './protocol/id-map.ts'
 import { CallTransport } from './protocol/transport.ts'
 import * as wire from './protocol/wire.ts'
 import { type CallHandler, CallServer } from './provider/call-server.ts'
-import { type CallFilter, methodsOf, ServedCalls } from './provider/served-calls.ts'
+import { methodsOf, ServedCalls } from './provider/served-calls.ts'
 
 /**
  * A node's endpoint for typed calls, in both directions. It carries values, errors, cancellation and streams between
@@ -45,8 +45,8 @@ export class CallChannel implements NodeService, CallerChannel {
   }
 
   /** Whether a leaving node has to wait for a served call that is running, or cleaning up after its result or stream. */
-  hasCalls(isIgnored: CallFilter): boolean {
-    return this.served.some((call) => call.delaysLeave && call.scopeState !== 'streaming' && !isIgnored(call))
+  get hasCalls(): boolean {
+    return this.served.some((call) => call.delaysLeave && call.scopeState !== 'streaming')
   }
 
   /**
@@ -111,10 +111,10 @@ export class CallChannel implements NodeService, CallerChannel {
    * Cancels the calls that this node serves, and refuses new ones. Resolves when their methods, `finally` blocks and
    * cleanups have run, which may be never. Those can still call other nodes.
    */
-  cancelRunning(isIgnored?: CallFilter): Promise<void> {
+  cancelRunning(): Promise<void> {
     this.#server.close()
     for (const call of this.served.list()) call.cancel()
-    return this.served.whenClosed(isIgnored)
+    return this.served.whenClosed()
   }
 
   close(): void {

@@ -1,11 +1,10 @@
 // The part that every node plays in its shutdown: its connections, processes and calls.
 import { LogThrottle } from '../base/log-throttle.ts'
 import type { CallChannel } from '../calls/channel.ts'
-import { type CallFilter, methodsOf } from '../calls/provider/served-calls.ts'
+import { methodsOf } from '../calls/provider/served-calls.ts'
 import type { Mesh } from '../erlang/kernel/mesh/mesh.ts'
 import type { PgScopeRegistry } from '../erlang/kernel/pg/pg-scope.ts'
 import type { NodeCore } from '../erlang/peers/node-core.ts'
-import { ServerBacklogs } from './server-backlogs.ts'
 import { Shutdown, type ShutdownParticipant, WITHDRAW_MS } from './shutdown.ts'
 
 /** How often a leaving node looks for unresponsive peers. */
@@ -21,12 +20,11 @@ export function createShutdown(core: NodeCore, mesh: Mesh, calls: CallChannel): 
 
   const hasOutput = (): boolean => [...core.peers.links].some(({ stats }) => stats.queuedBytes > 0)
   shutdown.add({ has: (kind) => (kind === 'call' && core.busy) || (kind === 'output' && hasOutput()) })
-  const isDeferred: CallFilter = (call) => call.isStalled && shutdown.defersWaits
   shutdown.add({
-    has: (kind) => (kind === 'call' && calls.hasCalls(isDeferred)) || (kind === 'transfer' && calls.hasTransfers),
+    has: (kind) => (kind === 'call' && calls.hasCalls) || (kind === 'transfer' && calls.hasTransfers),
     advance: () => shutdown.movesQueuedCalls && calls.moveQueued(),
   })
-  shutdown.add(acceptedCalls(shutdown, core, calls))
+  shutdown.add(acceptedCalls(core, calls))
   shutdown.add(silentPeerReporter(core))
 
   const cancelCalls = (): Promise<void> => {
@@ -38,14 +36,11 @@ export function createShutdown(core: NodeCore, mesh: Mesh, calls: CallChannel): 
         ? 'calls were canceled'
         : 'outgoing calls, global transactions, or calls to GenServers and RPC functions, had not finished'
     if (core.busy || calls.hasTransfers || unfinished.some((call) => call.delaysLeave)) shutdown.cutShort(what, names)
-    return calls.cancelRunning(isDeferred)
+    return calls.cancelRunning()
   }
-  const reportRunning = (): boolean => shutdown.cutShort('canceled calls did not stop in time', calls.running)
-  shutdown.during('cancel', cancelCalls, reportRunning)
-  shutdown.add(deferredCalls(calls, isDeferred, reportRunning))
+  shutdown.during('cancel', cancelCalls, () => shutdown.cutShort('canceled calls did not stop in time', calls.running))
 
   const onKill = (): boolean => shutdown.cutShort('GenServers were killed')
-  shutdown.add({ has: (kind) => kind === 'terminate' && core.processes.servers().some((it) => it.hasTerminate) })
   shutdown.during('servers', () => core.processes.stopServers(shutdown.serversMs, onKill))
   return shutdown
 }
@@ -59,33 +54,14 @@ export function withdrawNode(core: NodeCore, calls: CallChannel, pg: PgScopeRegi
   return core.stopListening(WITHDRAW_MS)
 }
 
-/** Follows the calls that the `cancel` phase does not wait for. One that resumes keeps its time for cleaning up. */
-function deferredCalls({ served }: CallChannel, isDeferred: CallFilter, onCutShort: () => void): ShutdownParticipant {
-  const skipped = new WeakSet<object>()
-  const isRunning = (): boolean => served.some((call) => skipped.has(call))
-  return {
-    has: (kind) => kind === 'deferred' && isRunning(),
-    advance(phase) {
-      for (const call of served.list()) if (isDeferred(call)) skipped.add(call)
-      if (phase === 'close' && isRunning()) onCutShort()
-    },
-  }
-}
-
-function acceptedCalls(shutdown: Shutdown, core: NodeCore, { served }: CallChannel): ShutdownParticipant {
-  const backlogs = new ServerBacklogs()
-  let overloaded: ReadonlySet<object> = new Set()
+function acceptedCalls(core: NodeCore, { served }: CallChannel): ShutdownParticipant {
   let earlier: WeakSet<object> | undefined
   const isRunning = (): boolean =>
     served.some((call) => call.delaysLeave && (call.caller !== core.self.name || earlier?.has(call) === true))
   return {
-    has: (kind) =>
-      (kind === 'accepted-call' && (core.isBusyApartFrom(overloaded) || isRunning())) ||
-      (kind === 'backlog' && overloaded.size > 0),
+    has: (kind) => kind === 'accepted-call' && (core.busy || isRunning()),
     advance(phase) {
       if (phase === 'withdraw') earlier ??= new WeakSet(served.list())
-      if (phase === 'drain')
-        overloaded = backlogs.longerThan(shutdown.spareMs, core.processes.servers(), core.options.clock.now())
     },
   }
 }

@@ -77,12 +77,6 @@ export type WorkKind =
   | 'call'
   /** The calls that a subscriber on this node cannot have made since the withdrawal. Only subscriptions wait for these. */
   | 'accepted-call'
-  /** A GenServer is falling too far behind to finish in the spare time. That is `call` work, but no `accepted-call`. */
-  | 'backlog'
-  /** A GenServer has a `terminate` callback, or a supervisor is running. No phase waits for this: see {@link Shutdown.spareMs}. */
-  | 'terminate'
-  /** The rest of a wait for which the spare time has run out. It continues while the servers terminate. */
-  | 'deferred'
   /** Open result streams, and outgoing calls from before the withdrawal. They get as long as calls, but protect no lock. */
   | 'transfer'
   /** Bytes that are queued for a peer. */
@@ -181,7 +175,7 @@ function waitsOf(phase: ShutdownPhase, start: number, deadline: number, callsEnd
     case 'services':
       return { handler: handlersEnd, step: handlersEnd, cleanup: deadline }
     case 'servers':
-      return { step: deadline, deferred: callsEnd + CLEANUP_MS }
+      return { step: deadline }
     default:
       return {}
   }
@@ -197,7 +191,6 @@ export class Shutdown {
   #phase: ShutdownPhase = 'running'
   #deadlineMs = DEFAULT_DEADLINE_MS
   #callsMs = DEFAULT_CALLS_MS
-  #defersWaits = false
   // These times are on the node's clock.
   /** When the deadline started. */
   #startedAt = 0
@@ -274,32 +267,10 @@ export class Shutdown {
    */
   get expectsBroadcasts(): boolean {
     if (!this.hasReached('drain')) return true
-    if (!this.hasReached('cancel') && this.broadcastsLeftMs > 0 && this.has('accepted-call')) return true
+    const callsEnd = Math.min(this.#callsMs, this.#deadlineMs / 2) - POLL_MS
+    if (!this.hasReached('cancel') && this.#elapsedMs < callsEnd && this.has('accepted-call')) return true
     const kinds = ['step', 'actor', 'socket', 'handler'] as const
     return !this.hasReached('handover') && kinds.some((kind) => this.has(kind))
-  }
-
-  /** How much longer calls can keep the subscriptions running. */
-  get broadcastsLeftMs(): number {
-    return Math.max(0, Math.min(this.#callsMs, this.#deadlineMs / 2) - POLL_MS - this.#elapsedMs)
-  }
-
-  /**
-   * How much of the calls' time is left that no server needs in order to terminate. Running code may use all of the
-   * calls' time, but a wait for something that merely might happen gets only this part before the `servers` phase.
-   */
-  get spareMs(): number {
-    return this.has('terminate') ? Math.min(this.#spareEnd, this.#callsMs) - this.#elapsedMs : Number.POSITIVE_INFINITY
-  }
-
-  /** Whether calls and servers compete for the end of the deadline. They do not by default. */
-  get mayDeferWaits(): boolean {
-    return this.#spareEnd < this.#callsMs && this.has('terminate')
-  }
-
-  /** Whether the spare time has run out, so that participants report such waits as `deferred`. It then stays true. */
-  get defersWaits(): boolean {
-    return this.#defersWaits
   }
 
   /** Whether it is time to abort lock holders. A call, turn or handler may be one, so they keep their locks while they have time. */
@@ -381,7 +352,6 @@ export class Shutdown {
   /** Moves on as far as possible. A participant can call it when its work ends, but not from `advance`. */
   poll(): void {
     while (this.#isWaiting) {
-      this.#defersWaits ||= this.hasReached('drain') && this.#elapsedMs >= this.#spareEnd && this.mayDeferWaits
       for (const participant of [...this.#participants]) if (this.#isWaiting) participant.advance?.(this.#phase)
       // Participants run the application's code, which may have closed the node.
       if (!this.#isWaiting) return
@@ -452,11 +422,6 @@ export class Shutdown {
 
   get #waits(): Waits {
     return waitsOf(this.#phase, this.#phaseStartedAt - this.#startedAt, this.#deadlineMs, this.#callsMs)
-  }
-
-  /** Servers get their usual time, as far as that leaves a second for the broadcasts that arrive last. */
-  get #spareEnd(): number {
-    return Math.max(this.#deadlineMs - TERMINATE_MS, this.#deadlineMs / 2 + CLEANUP_MS)
   }
 
   get #elapsedMs(): number {

@@ -384,17 +384,6 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     await this.#engine.flush?.()
   }
 
-  /** @internal See {@link hasIdleSubscribers}. */
-  watchSubscribers(): void {
-    this.#subscriptions.work.startWatching()
-  }
-
-  /** @internal Whether no subscriber is running, and none has started anything since {@link watchSubscribers}. */
-  get hasIdleSubscribers(): boolean {
-    const { isSynchronous, running } = this.#subscriptions.work
-    return isSynchronous && running === 0 && ![...this.#subscribers.all()].some(({ mayBeBusy }) => mayBeBusy)
-  }
-
   /** @internal Emits `leaving`. Subscriptions keep receiving. */
   announceLeaving(): void {
     this.#reports.leaving()

@@ -1,4 +1,3 @@
-import { BroadcastWaits } from '../base/broadcast-waits.ts'
 import type { Term } from '../erlang/term/index.ts'
 import { bufferedBytes, type Delivery, type Overflow } from './delivery.ts'
 import { Subscription, type SubscriptionSettings } from './subscription.ts'
@@ -21,8 +20,6 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
   #head = 0
   #length = 0
   readonly #waiters: Waiter[] = []
-  /** Code that calls `next()` itself may race it against something else, such as a timer. */
-  #isLoopedOver = false
 
   /** @param maxBytes the limit on the total size of the buffered messages */
   constructor(settings: SubscriptionSettings, capacity: number, overflow: Overflow, maxBytes: number) {
@@ -37,13 +34,7 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
     return this.#length
   }
 
-  /** @internal */
-  override get mayBeBusy(): boolean {
-    return this.#waiters.length === 0 || super.mayBeBusy
-  }
-
   override receive(delivery: Delivery, wireBytes: number): void {
-    this.work.isSynchronous = false
     const waiting = this.#waiters.shift()
     if (waiting !== undefined) return waiting(delivery)
 
@@ -75,7 +66,6 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
   }
 
   [Symbol.asyncIterator](): this {
-    this.#isLoopedOver = true
     return this
   }
 
@@ -117,13 +107,11 @@ export class MessageStream<T = Term> extends Subscription implements AsyncIterab
     const held = this.#shift()
     if (held !== undefined) return Promise.resolve({ value: read(held), done: false })
     if (this.closed) return Promise.resolve({ value: undefined, done: true })
-    const next = new Promise<IteratorResult<R, undefined>>((resolve) => {
+    return new Promise((resolve) => {
       this.#waiters.push((delivery) =>
         resolve(delivery === undefined ? { value: undefined, done: true } : { value: read(delivery), done: false }),
       )
     })
-    if (this.#isLoopedOver) BroadcastWaits.note(next)
-    return next
   }
 
   /** An empty buffer has room for a message of any size. */

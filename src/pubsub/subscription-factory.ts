@@ -22,7 +22,6 @@ import {
 } from './pubsub-options.ts'
 import type { PubSubReports } from './pubsub-reports.ts'
 import { MessageStream } from './stream.ts'
-import { SubscriberWork } from './subscriber-work.ts'
 import {
   CallbackSubscription,
   type SchemaGate,
@@ -39,7 +38,6 @@ export class SubscriptionFactory {
   readonly #reports: PubSubReports
   readonly #options: ResolvedPubSubOptions
   readonly #subscribers: Subscribers
-  readonly work = new SubscriberWork()
   readonly #owner: SubscriptionOwner
   /** Functions that remove each subscription's abort listener. */
   readonly #abortCleanups = new Map<Subscription, () => void>()
@@ -50,7 +48,6 @@ export class SubscriptionFactory {
     this.#options = options
     this.#subscribers = subscribers
     this.#owner = {
-      work: this.work,
       ended: (subscription) => this.#ended(subscription),
       failed: (subscription, error) => reports.subscriberFailed(subscription, error),
       lost: ({ topic }, cause, detail) => reports.lost(cause, 1, { topic, ...detail }),

@@ -80,8 +80,6 @@ export interface ServedCall extends ProviderCall {
   onEnd(cleanup: () => unknown): void
   /** Makes the call log the error if one of its streams fails to clean up. Returns `reader`. */
   logCleanupFailure?(reader: SourceReader): SourceReader
-  /** Notes that the call has ended while its generator is waiting for a broadcast. */
-  stallUntil?(resumed: Promise<unknown>): void
   /** Calls `callback` whenever `remainingMs` grows or the call finishes, until the returned function is called. */
   watchDeadline?(callback: () => void): () => void
 }

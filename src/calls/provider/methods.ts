@@ -1,6 +1,5 @@
 import { EventEmitter } from 'node:events'
 import { bindContext } from '../../base/async-context.ts'
-import { BroadcastWaits } from '../../base/broadcast-waits.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { boolean, fn } from '../../base/options.ts'
@@ -197,19 +196,13 @@ function bindStream(
 ): CallIterator {
   const reader = openSource(from)
   call.logCleanupFailure?.(reader)
-  const waits = new BroadcastWaits()
-  const next = (): Promise<IteratorResult<unknown>> => waits.watch(reader.next)
-  const read = bindContext(() => invoke(next, undefined, [], call) as Promise<IteratorResult<unknown>>)
+  const read = bindContext(() => invoke(reader.next, undefined, [], call) as Promise<IteratorResult<unknown>>)
   const readValid = async (): Promise<IteratorResult<unknown>> => {
     const step = await read()
     return step.done === true ? step : { value: await validate?.(step.value) }
   }
   const close = bindContext(reader.close)
-  call.onEnd(() => {
-    const resumed = waits.resumed()
-    if (resumed !== undefined) call.stallUntil?.(resumed)
-    return close()
-  })
+  call.onEnd(close)
   return toIterable({ next: validate === undefined ? read : readValid, close })
 }
 

@@ -43,7 +43,6 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
   #controller: AbortController | undefined
   /** JavaScript cannot stop a method, so a canceled call can end long before its method returns. */
   #hasReturned = false
-  #awaitsBroadcast = false
 
   constructor(served: ServedCalls, args: readonly unknown[], now: number, meta?: CallMeta) {
     super()
@@ -81,16 +80,6 @@ export abstract class ProviderScope extends CallScope implements ServedCall {
 
   get isFinished(): boolean {
     return this.#hasReturned && this.hasEnded
-  }
-
-  /** Whether the call has ended, but its generator cannot notice that before the next broadcast. No cleanup has started. */
-  get isStalled(): boolean {
-    return this.#awaitsBroadcast && this.#hasReturned && this.#controller === undefined
-  }
-
-  stallUntil(resumed: Promise<unknown>): void {
-    this.#awaitsBroadcast = true
-    void resumed.then(() => (this.#awaitsBroadcast = false))
   }
 
   get holdsSlot(): boolean {

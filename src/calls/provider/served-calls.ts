@@ -14,11 +14,8 @@ interface Call extends ServedCall {
   readonly holdsSlot: boolean
   readonly countsTowardLimit: boolean
   readonly delaysLeave: boolean
-  readonly isStalled: boolean
   cancel(): void
 }
-
-export type CallFilter = (call: Call) => boolean
 
 /** A call's place in {@link ServedCalls}. */
 export interface ServedEntry {
@@ -48,7 +45,6 @@ export class ServedCalls {
   #newest: ServedEntry | undefined
   /** By method. */
   readonly #logThrottle = new LogThrottle()
-  /** Called whenever a call has closed. */
   readonly #waiters: (() => void)[] = []
   #timer: Timer | undefined
 
@@ -73,7 +69,7 @@ export class ServedCalls {
     if (earlier !== undefined) earlier.later = later
     // The application may keep the call, which must not keep its neighbors alive.
     entry.earlier = entry.later = undefined
-    if (this.#waiters.length > 0) for (const resolve of this.#waiters.splice(0)) resolve()
+    if (this.#waiters.length > 0 && !this.some(hasStarted)) for (const resolve of this.#waiters.splice(0)) resolve()
   }
 
   some(matches: (call: Call) => boolean): boolean {
@@ -87,9 +83,8 @@ export class ServedCalls {
   }
 
   /** Resolves when no call has code or a cleanup that is running. */
-  async whenClosed(isIgnored?: CallFilter): Promise<void> {
-    while (this.some((call) => hasStarted(call) && !isIgnored?.(call)))
-      await new Promise<void>((resolve) => this.#waiters.push(resolve))
+  async whenClosed(): Promise<void> {
+    if (this.some(hasStarted)) await new Promise<void>((resolve) => this.#waiters.push(resolve))
   }
 
   /** Tells the operator if a call that has ended takes long to close. */

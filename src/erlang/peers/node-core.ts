@@ -252,12 +252,6 @@ export class NodeCore {
     return this.processes.serving || this.#services.some(({ busy }) => busy)
   }
 
-  /** Like {@link busy}, but ignores some servers. */
-  isBusyApartFrom(servers: ReadonlySet<object>): boolean {
-    const isServing = this.processes.servers().some((server) => server.serving && !servers.has(server))
-    return isServing || this.#services.some(({ busy }) => busy)
-  }
-
   /** Frees the node's name and port. Resolves once the peers have read everything so far, and their replies have arrived. */
   async stopListening(timeoutMs: number): Promise<void> {
     this.listener.close()

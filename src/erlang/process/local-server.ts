@@ -16,7 +16,6 @@ import { EXIT, ExitError, type ExitSource, isCleanExit, NORMAL, SHUTDOWN, toExit
 import { From } from './from.ts'
 import { GEN_CALL, GEN_CAST, isFromTuple, SYSTEM } from './gen.ts'
 import {
-  GenServer,
   makeServer,
   noReply,
   type ServerHandlers,
@@ -51,7 +50,6 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
    * leaked.
    */
   #unanswered = 0
-  #started = 0
   #stopping: { readonly reason: Term } | undefined
   /** The message being handled, which is logged if the handler throws. */
   #currentMessage: Term
@@ -113,17 +111,6 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   /** The handlers created from the source. */
   get handlers(): ServerHandlers {
     return this.#handlers
-  }
-
-  /** How many messages the server has started to handle. */
-  get started(): number {
-    return this.#started
-  }
-
-  /** Whether the server runs any code when it stops, as every supervisor does. */
-  get hasTerminate(): boolean {
-    const { terminate } = this.#handlers
-    return terminate !== undefined && terminate !== GenServer.prototype.terminate
   }
 
   stop(reason: Term = NORMAL): void {
@@ -313,7 +300,6 @@ export class LocalServer extends LocalProcess implements ServerProcess, SystemTa
   }
 
   #handle(message: Term): PromiseLike<void> | undefined {
-    this.#started++
     this.#currentMessage = message
     this.#isContinuing = false
     if (this.#timeout !== undefined && !this.#isUrgent(message)) this.#takeTimeout()

@@ -316,11 +316,6 @@ export class ProcessSystem {
     return false
   }
 
-  /** @internal All GenServers and supervisors. */
-  servers(): LocalServer[] {
-    return [...this.#table.processes].filter((process) => process instanceof LocalServer)
-  }
-
   /** Whether a local process is alive. */
   isAlive(pid: Pid): boolean {
     return this.#table.find(pid) !== undefined
