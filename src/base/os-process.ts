@@ -35,6 +35,14 @@ export function processState(other: string): 'running' | 'exited' | undefined {
   return fields !== undefined && (fields[0] === 'Z' || fields[19] !== started) ? 'exited' : 'running'
 }
 
+/**
+ * Whether a process that this one has never seen running has certainly exited. If /proc hides the boot or the pid
+ * namespace, a live process in another namespace would look like one that is gone.
+ */
+export function hasCertainlyExited(other: string): boolean {
+  return (process.platform !== 'linux' || systemId().includes(' pid:')) && processState(other) === 'exited'
+}
+
 /** When a process was started, in the system's own unit. Linux only. */
 export function startTime(pid: number): string | undefined {
   return statFields(pid)?.[19]

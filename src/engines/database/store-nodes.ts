@@ -1,4 +1,4 @@
-import { processIdentity, processState } from '../../base/os-process.ts'
+import { hasCertainlyExited, processIdentity } from '../../base/os-process.ts'
 import { decode } from '../../erlang/term/index.ts'
 import type { Entry } from '../../store/engine/engine.ts'
 import { NODE_PREFIX } from './driver.ts'
@@ -62,7 +62,7 @@ export class StoreNodes {
   #endDeadPredecessors(): void {
     for (const [key, { bytes }] of this.#entries) {
       const { id, identity } = parseKey(key)
-      if (identity === undefined || decode(bytes) !== this.#self || processState(identity) !== 'exited') continue
+      if (identity === undefined || decode(bytes) !== this.#self || !hasCertainlyExited(identity)) continue
       // If this fails, the session expires.
       this.#session.endOther(id).catch(() => {})
     }

@@ -73,6 +73,16 @@ for (const kind of [POSTGRES, REDIS]) {
       expect(await add(second, 60_000)).toMatchObject({ count: 2, isLeader: true })
     })
 
+    test('takes nothing from a live namesake if /proc hides the boot ID', async () => {
+      const hidden = { within: [...options.within, 'sh', '-c', 'mount -t tmpfs none /proc/sys && exec "$@"', 'sh'] }
+      const args = [PROGRAM, server().url, randomUUID()]
+      await using first = startNodeProcess(args, hidden)
+      await add(first, WITHIN_LEASE_MS)
+
+      await using second = startNodeProcess(args, hidden)
+      expect(await add(second, 2000)).toEqual(REFUSED)
+    })
+
     // It waits for the lease too, unless Linux reuses the number of the old PID namespace, which proves that one gone.
     test('continues after a restart', async () => {
       const args = [PROGRAM, server().url, randomUUID()]

@@ -92,7 +92,8 @@ describeServer(POSTGRES, 'a cleanup', (server) => {
     await store.putMany(entries, { ttl: 1, timeout: 60_000 })
     const rows = () => sql`select from tsunagi_entries where store = ${store.name}
       union all select from tsunagi_changes where store = ${store.name}`
-    await expect.poll(rows, { ...EVENTUALLY, interval: 200 }).toHaveLength(1)
+    // Only the node's own two keys remain.
+    await expect.poll(rows, { ...EVENTUALLY, interval: 200 }).toHaveLength(2)
 
     // A backend publishes its statistics with a delay, so earlier work can spoil the first samples.
     const indexReads = async () => {

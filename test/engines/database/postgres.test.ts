@@ -120,8 +120,8 @@ describeServer(POSTGRES, 'the driver', (server) => {
       Array.from({ length: 1200 }, (_, i) => [`k${i}`, i]),
       { ttl: 1 },
     )
-    // Each node has one key.
-    await expect.poll(() => Promise.all(['tsunagi_entries', 'tsunagi_changes'].map(rows)), EVENTUALLY).toEqual([2, 0])
+    // Each node has two keys.
+    await expect.poll(() => Promise.all(['tsunagi_entries', 'tsunagi_changes'].map(rows)), EVENTUALLY).toEqual([4, 0])
     await nodes.cluster.close()
     expect(await Promise.all(['tsunagi_entries', 'tsunagi_changes', 'tsunagi_sessions'].map(rows))).toEqual([0, 0, 0])
   })

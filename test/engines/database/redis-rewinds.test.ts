@@ -138,7 +138,7 @@ describeTools('Redis: Sentinel', ['redis-server'], () => {
     await using sentinel = await startSentinel(primary)
     await using nodes = await readyStores([throughSentinels([sentinel])], { ...OPTIONS, lease: 600_000 })
     const { signal } = await holdLock(nodes.stores[0], 'job')
-    await replica.waitFor(/^2$/, 'hlen', 'tsunagi:{shop}:entries')
+    await replica.waitFor(/^3$/, 'hlen', 'tsunagi:{shop}:entries')
     await sentinel.waitFor(/master-link-status\sok/, 'sentinel', 'replicas', 'shop')
 
     await primary.kill()

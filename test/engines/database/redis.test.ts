@@ -260,10 +260,10 @@ describeServer(REDIS, 'the driver', (shared) => {
       Array.from({ length: 1200 }, (_, i) => [`k${i}`, i]),
       { ttl: 1 },
     )
-    // Each node has one key.
+    // Each node has two keys.
     await expect
       .poll(() => Promise.all([client.hlen(`${main}:entries`), client.zcard(`${main}:changes`)]), EVENTUALLY)
-      .toEqual([2, 0])
+      .toEqual([4, 0])
     await nodes.cluster.close()
     expect(await client.keys(`${main}*`)).toEqual([main])
     expect((await client.hkeys(main)).sort()).toEqual(['format', 'id', 'version'])
