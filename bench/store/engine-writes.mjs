@@ -44,7 +44,7 @@ async function compare(engine, url, keep) {
   /** @param {string} name @param {string | URL} build */
   async function open(name, build) {
     /** @type {typeof import('../../dist/testing/index.js')} */
-    const { startCluster } = createRequire(build)('tsunagi/testing')
+    const { startCluster } = createRequire(build)('./testing/index.js')
     const cluster = await startCluster(2, url === undefined ? {} : { stores: url })
     const stores = cluster.nodes.map((node) => node.store({ name: `${name}-${keep}`, keep }))
     await Promise.all(stores.map((store) => store.ready({ nodes: 1, timeout: 60_000 })))
