@@ -296,8 +296,9 @@ export class ActorHost implements ActivationHost {
 
     const owner = record.owner === null ? undefined : await environment.locate(record.owner)
     if (activation.isStopped) return AGAIN
-    const isOwn = owner === self && environment.isHeldByNamesake?.(record.owner as string) !== true
-    if (owner !== undefined && !isOwn) return tuple(MOVED, owner)
+    const isNamesake = owner === self && environment.isHeldByNamesake?.(record.owner as string) === true
+    if (isNamesake) skipWakes(activation)
+    if (isNamesake || (owner !== undefined && owner !== self)) return tuple(MOVED, owner)
     // The caller must choose a host afresh. Otherwise actors would never move to hosts that have joined.
     if (owner === undefined && isRedirected) return UNOWNED
 
@@ -399,6 +400,14 @@ function suspectAlarm(address: string, record: ActorRecord, { environment, probl
   const delayMs = crashDelayMs(address, '', crashes - 1)
   record.alarmCrashes = [crashes, lostAt + delayMs]
   problems.alarmCrashed(address, crashes, delayMs)
+}
+
+/** No call can reach a namesake, and it watches the same alarms. With this reply, the sender checks again in a second. */
+function skipWakes(activation: Activation): void {
+  for (const turn of activation.removeQueued(({ name }) => name === WAKE_METHOD)) {
+    turn.finish(false, null)
+    turn.committed()
+  }
 }
 
 function staysHere(verdict: Verdict): boolean {

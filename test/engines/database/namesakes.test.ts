@@ -6,7 +6,8 @@
 import { randomUUID } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Queue } from 'bullmq'
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
+import { ActorRouter } from '../../../src/actors/caller/router.ts'
 import { createTsunagiBackend } from '../../../src/adapters/bullmq/index.ts'
 import { Actor, defineTask } from '../../../src/index.ts'
 import { Cluster } from '../../support/cluster.ts'
@@ -88,6 +89,31 @@ for (const kind of [POSTGRES, REDIS]) {
       await order.place()
       await expect.poll(() => order.finished(), POLL).toBe(2)
       expect(runs.sort()).toEqual(['alarm', 'task'])
+    })
+
+    test("with one name make no call for each other's alarms, which would delay leave()", async () => {
+      const hosts: unknown[] = []
+      class Ticker extends Actor {
+        arm() {
+          this.setAlarm(Date.now() + 100)
+        }
+        override async onAlarm() {
+          await sleep(200)
+          hosts.push(this.node)
+          this.arm()
+        }
+      }
+      await using cluster = await start()
+      const [first, second] = cluster.nodes
+      for (const node of cluster.nodes) await node.hostActors({ Ticker }, { store: cluster.store })
+      await first.actor<Ticker>('Ticker', 'a').arm()
+
+      using dispatch = vi.spyOn(ActorRouter.prototype, 'dispatch')
+      await expect.poll(() => hosts.length, POLL).toBeGreaterThan(3)
+      expect(dispatch.mock.calls.length).toBe(0)
+
+      await first.close()
+      await expect.poll(() => hosts.includes(second), POLL).toBe(true)
     })
 
     test.each(HOLDERS)('run a service once, and %s says where it is', async (name, holder) => {
