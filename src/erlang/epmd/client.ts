@@ -252,9 +252,13 @@ async function connectEpmd(options: ConnectOptions): Promise<Socket> {
   for (const [index, address] of addresses.entries()) {
     const timeout = Math.max(0, deadline - clock.now()) / (addresses.length - index)
     const timeoutError = () => new EpmdError('ERR_EPMD_TIMEOUT', `${address}:${port} did not accept in time`, options)
+    let socket: Socket | undefined
     try {
-      return await withTimeout({ timeout, clock, signal }, timeoutError, (limit) => connectTo(address, port, limit))
+      socket = connect({ host: address, port, noDelay: true })
+      await withTimeout({ timeout, clock, signal }, timeoutError, once(socket, 'connect'))
+      return socket
     } catch (error) {
+      socket?.destroy()
       signal.throwIfAborted()
       failures.push(error)
     }
@@ -286,10 +290,4 @@ async function resolveAddresses({ host, port, signal }: ConnectOptions): Promise
 export function isUnknownHost(error: unknown): boolean {
   const code = (error as NodeJS.ErrnoException | undefined)?.code
   return code === 'ENOTFOUND' || code === 'EAI_AGAIN'
-}
-
-async function connectTo(address: string, port: number, signal: AbortSignal): Promise<Socket> {
-  const socket = connect({ host: address, port, noDelay: true, signal })
-  await once(socket, 'connect')
-  return socket
 }
