@@ -1,6 +1,6 @@
 // All lookups of nodes' hosts through the system's resolver. `getaddrinfo` cannot be canceled, and libuv runs it on at
 // most half of its threads, which is two by default. A `.local` name whose device is off takes five seconds to fail, so
-// unchecked retries would starve the application's lookups, and those of healthy peers. Three rules prevent that:
+// unchecked retries would starve the lookups of the application and of healthy peers. Three rules prevent that:
 //
 // 1. Callers share a host's pending lookup.
 // 2. Hosts that have failed slowly are retried one at a time, which leaves a thread for all other hosts.

@@ -79,10 +79,10 @@ export interface LookupProgress {
   found(nodes: readonly FoundNode[]): Promise<void>
 }
 
-/** @internal Lets a strategy take part in deciding whether a store may start empty. */
+/** @internal Lets a strategy help decide whether a store may start empty. */
 export interface BootstrapContext {
   isStrict(): boolean
-  /** Like `StrategyContext.reportSelf`, but an omission is only a doubt, and does not delay readiness by itself. */
+  /** Like `StrategyContext.reportSelf`, but an omission is only a doubt, not a reason to delay readiness. */
   reportSelf(isListed: boolean): void
 }
 

@@ -1,6 +1,6 @@
 // A store may start empty only if no other node has its data, and a failed question does not show that. A *doubt* is a
 // reason why a node that this one has not met may be running. Unlike the questions in `initial-discovery.ts`, a doubt
-// has no time limit: it ends with a connection, or with proof that nobody is there.
+// has no time limit: it ends with a connection, or with proof that no node is running.
 //
 // | A lookup or a dial ends in                                                        | Doubt            |
 // |-----------------------------------------------------------------------------------|------------------|

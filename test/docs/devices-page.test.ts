@@ -28,7 +28,7 @@ async function expectLine(device: OsProcess, pattern: RegExp, from = 0): Promise
   await expect(device.waitForOutput(pattern, { from, timeout: 90_000 })).resolves.toMatch(pattern)
 }
 
-/** Waits for several new readings from each sensor, because one may have been under way. */
+/** Waits for several new readings from each sensor, because one may have been in flight. */
 async function expectReadings(hub: OsProcess): Promise<void> {
   for (const sensor of [...SENSORS, ...SENSORS, ...SENSORS])
     await expectLine(hub, new RegExp(`^sensor@${sensor}.local: \\d+ °C`), hub.output.length)

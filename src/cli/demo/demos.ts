@@ -123,7 +123,7 @@ export class ClusterDemo {
     await this.#runner.step(
       'heal',
       'haru is restarted',
-      ['Discovery keeps running, so the cluster heals by itself.'],
+      ['Discovery keeps running, so the cluster heals automatically.'],
       'gen_cluster',
     )
 

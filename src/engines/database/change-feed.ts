@@ -279,7 +279,7 @@ export class ChangeFeed {
     }
   }
 
-  /** The permanent mirrors, and those of the keys. */
+  /** The permanent mirrors, and the keys' mirrors. */
   #mirrorsFor(keys: readonly string[]): readonly Mirror[] {
     if (this.#mirrors.size === this.#permanent.length) return this.#permanent
     return [...new Set([...this.#permanent, ...keys.flatMap((key) => this.#mirrorOf(key) ?? [])])]

@@ -19,7 +19,7 @@ interface InterfaceAddress {
 /**
  * Keeps a node reachable when DHCP replaces the address that it listens on. The node follows its host name only within
  * the same interface and subnet, so that a laptop that joins another network does not expose the node there. The
- * original listener stays open, and works again if its address returns. The embedded EPMD follows the name by itself.
+ * original listener stays open, and works again if its address returns. The embedded EPMD follows the name independently.
  */
 export class AddressFollower {
   readonly #options: ResolvedNodeOptions

@@ -92,7 +92,7 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
   }
 }
 
-/** A store that refuses to start empty is a problem of its own, because starting the absent nodes does not help. */
+/** A store that refuses to start empty is a separate problem, because starting the absent nodes does not help. */
 function meshDetails({ missing }: StoreReport): Pick<Finding, 'advice' | 'symptomOf'> {
   if (!missing?.includes('may have its data')) return { symptomOf: ['absent-node'] }
   const repair = 'Keep the old nodes running, and repair the connection or the list of peers.'
