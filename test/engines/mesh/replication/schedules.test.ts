@@ -46,6 +46,11 @@ describe('random schedules', () => {
     expect(checkSchedule({ voters: true, durable: false, seed: 102428435 }).acknowledged).toBeGreaterThan(0)
   })
 
+  it('recover a disk that is repaired twice during one pause', () => {
+    const options = { voters: true, durable: true, diskFaults: true, seed: 141080097 }
+    expect(checkSchedule(options).acknowledged).toBeGreaterThan(0)
+  })
+
   it('keep the later order of two writes that both leaders have applied', () => {
     disableSizeRecords()
     expect(checkSchedule({ voters: false, durable: true, seed: 2130593468 }).acknowledged).toBeGreaterThan(0)

@@ -222,6 +222,8 @@ export class StoreSimulation {
     finish?.()
     if (!process.diskFailed) return
     this.handle(process, (now) => {
+      // Two repairs can queue up during a pause. The second must not discard the save that the first has started.
+      if (!process.diskFailed) return
       process.diskFailed = false
       process.saves = []
       if (hasRoomForTable || process.replica.backlogBytes === Number.POSITIVE_INFINITY)
