@@ -72,6 +72,10 @@ describe('random lifecycles', () => {
     expect(checkLifecycles({ seed: pinned, durable: true, diskFaults: true }).lost).toBeGreaterThan(0)
   })
 
+  it('lose no write silently when a leaving loader with a bad disk hands over to an unknown node', () => {
+    expect(checkLifecycles({ seed: 141060392, durable: true, diskFaults: true }).lost).toBeGreaterThan(0)
+  })
+
   it.each([
     ['nodes close without waiting for their merge', { seals: false }],
     ['nodes do not log what they lose', { logs: false }],

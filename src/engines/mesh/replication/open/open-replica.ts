@@ -524,11 +524,11 @@ export class OpenReplica extends OpenFollower {
       // A follower relies on its leader to reach the other nodes.
       const version = this.isMerged && !this.#unresponsive.has(peer) ? table.lastApplied : confirmed
       const isOtherSide = needsMerge && (isLeader || leading?.joins.mergingPeers.includes(peer) === true)
-      // A leader resigns because of its disk only if it has a successor, which a leaving node may never meet.
-      const hasResigned = peer === this.selectedLeader && !isLeader && hasStaleRank({ openedAt })
+      // The rank of a leader with a bad disk hides whether it has a successor, which a leaving node may never meet.
+      const mayBeReplaced = peer === this.selectedLeader && hasStaleRank({ openedAt })
       // Likewise, a later term without a leader in sight may belong to a node that started after this one began to leave.
       const followsUnknownLeader = lacksLeader && highestTerm > table.lastApplied.epoch
-      const hasSuccessor = hasResigned || followsUnknownLeader || openedAt === LEAVING_RANKS.leaderWithSuccessor
+      const hasSuccessor = mayBeReplaced || followsUnknownLeader || openedAt === LEAVING_RANKS.leaderWithSuccessor
       this.#copies.record(peer, version, isOtherSide || (isLeaving && hasSuccessor))
     }
   }
