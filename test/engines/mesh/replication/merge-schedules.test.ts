@@ -36,6 +36,13 @@ describe('in random schedules, a merge', () => {
     expect((await checkStorage({ seed })).commits).toBeGreaterThan(0)
   })
 
+  it.each([
+    [141_020_014, 'after'],
+    [141_050_034, 'before'],
+  ])("cleans up a third side's keys with seed %i, in which an id is reused %s its expiry", OPTIONS, async (seed) => {
+    expect((await checkStorage({ seed })).commits).toBeGreaterThan(0)
+  })
+
   it('does not fail a BullMQ job that succeeds in the meantime', OPTIONS, async () => {
     let rejected = 0
     for (let run = 0; run < RUNS; run++) rejected += (await checkQueues({ seed: seed + run })).rejected

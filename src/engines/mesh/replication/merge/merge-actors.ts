@@ -51,6 +51,12 @@ interface Side {
   readonly isIncomplete?: boolean
 }
 
+/** An actor's two records, of which one has lost without a conflict. */
+interface DiscardedRecord extends Readonly<Record<'own' | 'theirs', RecordSummary | undefined>> {
+  readonly key: string
+  readonly loser: 'own' | 'theirs'
+}
+
 /** Whether the joining node's record wins against an equally good one. */
 type TieBreaker = (own: StoredEntry, theirs: MergeEntry) => boolean
 
@@ -101,8 +107,7 @@ export class ActorMerge {
   readonly #ownOnly: string[] = []
   /** The joining node's markers. They follow the records, because a host drops the marker of storage that is in use. */
   readonly #markers: MergeEntry[] = []
-  /** The markers for the storage of discarded records. */
-  readonly #cleanups: MergedWrite[] = []
+  readonly #discarded: DiscardedRecord[] = []
   /** The side whose record wins, for each storage that both records name. */
   readonly #winners = new Map<string, 'own' | 'theirs'>()
   /** By the key of the record. */
@@ -153,17 +158,21 @@ export class ActorMerge {
   }
 
   /**
-   * Called for an entry that the leader has deleted, and that the joining node has kept in a merge with a third side.
-   * If it is a record, that merge may have added keys to its storage, which the leader's cleanup has not seen.
+   * Called for an entry that one side has kept in a merge with a third side, while the other has replaced or deleted it.
+   * If it is a record, that merge may have added keys to its storage, which the other side has never seen.
    */
-  discard({ key, bytes }: MergeEntry): void {
-    const storageId = key.startsWith(RECORD_PREFIX) ? summarize(bytes)?.storageId : undefined
-    if (storageId !== undefined) this.#cleanups.push(toWrite(TRASH_PREFIX + storageId, key.slice(RECORD_PREFIX.length)))
+  discard(loser: 'own' | 'theirs', key: string, theirs?: MergeEntry): void {
+    if (!key.startsWith(RECORD_PREFIX)) return
+    this.#discarded.push({ loser, key, own: summarize(this.#table.read(key)?.bytes), theirs: summarize(theirs?.bytes) })
   }
 
-  /** Call it once all storage keys are merged. */
+  /** Returns the markers for the storage of discarded records. Call it once all storage keys are merged. */
   takeCleanups(): MergedWrite[] {
-    return this.#cleanups.splice(0)
+    return this.#discarded.splice(0).flatMap(({ loser, key, ...records }) => {
+      const [own, theirs] = [this.#ownSideOf(records.own), this.#theirSide(records.theirs)]
+      const address = key.slice(RECORD_PREFIX.length)
+      return loser === 'own' ? markStorage(address, theirs, own) : markStorage(address, own, theirs)
+    })
   }
 
   /** Whether a value is an actor's record, marker, alarm or wake time. Applications also use keys such as `tasks:1`. */
@@ -277,7 +286,10 @@ export class ActorMerge {
   }
 
   #ownSide(key: string): Side {
-    const record = summarize(this.#table.read(key)?.bytes)
+    return this.#ownSideOf(summarize(this.#table.read(key)?.bytes))
+  }
+
+  #ownSideOf(record: RecordSummary | undefined): Side {
     const id = record?.storageId
     const hasLostKeys = id !== undefined && (this.#deletedThere.has(id) || this.#theirKeys.has(TRASH_PREFIX + id))
     return {
@@ -316,10 +328,7 @@ export class ActorMerge {
     const hasTasks = this.#has(tasksKey) || this.#theirKeys.has(tasksKey)
     if (hasTasks && winner.record !== undefined && loser.record !== undefined) writes.push(toWrite(tasksKey, 0))
 
-    const orphan = loser.record?.storageId
-    if (orphan === undefined || orphan === winner.record?.storageId) return writes
-    const isDeleted = !winner.record?.hasData || hasDeleted(winner, loser) || succeeds(winner, loser)
-    return [...writes, toWrite((isDeleted ? TRASH_PREFIX : MERGE_PREFIX) + orphan, address)]
+    return [...writes, ...markStorage(address, winner, loser)]
   }
 
   #has(key: string): boolean {
@@ -441,6 +450,14 @@ function succeeds({ record, vector }: Side, { record: rival, hasLostKeys }: Side
   if (isSameActor || record.createdAt <= rival.createdAt) return false
   const hasOnlyConnections = !record.hasData && record.storageId !== undefined
   return hasLostKeys || (!hasOnlyConnections && rival.firstVersion !== undefined && vector.covers(rival.firstVersion))
+}
+
+/** The marker that has the hosts delete or move the loser's keys. There is none if the winner shares the storage. */
+function markStorage(address: string, winner: Side, loser: Side): MergedWrite[] {
+  const orphan = loser.record?.storageId
+  if (orphan === undefined || orphan === winner.record?.storageId) return []
+  const isDeleted = !winner.record?.hasData || hasDeleted(winner, loser) || succeeds(winner, loser)
+  return [toWrite((isDeleted ? TRASH_PREFIX : MERGE_PREFIX) + orphan, address)]
 }
 
 function isMarker(key: string): boolean {

@@ -186,7 +186,7 @@ export class Merge {
     const own = this.#table.read(key)
     if (own === undefined) {
       const deletion = this.#tombstones.get(key)?.version
-      if (isSeenHere) return this.#actors.discard(entry)
+      if (isSeenHere) return this.#actors.discard('theirs', key, entry)
       if (this.#actors.defer(entry)) return
       // A value that expired or was evicted leaves no tombstone, so the sessions are consulted too.
       const id = this.#theirRequests.requestOf(origin)
@@ -199,11 +199,13 @@ export class Merge {
       return
     }
 
-    const isSeenThere = this.#theirs.covers(own.origin)
-    if (this.#theirs.covers(own.version) || (isSeenThere && !isSeenHere)) merged.take(entry)
-    // If only one side has seen the other's value, that side overwrote it, so there is no conflict.
-    else if (isSeenHere !== isSeenThere) merged.keep(own)
-    else if (!this.#actors.defer(entry)) this.#undecided.push(entry)
+    if (this.#theirs.covers(own.version)) return merged.take(entry)
+    if (isSeenHere !== this.#theirs.covers(own.origin)) {
+      // If only one side has seen the other's value, that side overwrote it, so there is no conflict.
+      this.#actors.discard(isSeenHere ? 'theirs' : 'own', key, entry)
+      return isSeenHere ? merged.keep(own) : merged.take(entry)
+    }
+    if (!this.#actors.defer(entry)) this.#undecided.push(entry)
   }
 
   /** Does one turn's work on the services, and adds the results to `operations`. Returns whether they are merged. */
@@ -360,8 +362,11 @@ export class Merge {
       }
 
       const isSeenThere = this.#theirs.covers(own.version) || this.#theirs.covers(own.origin)
-      if (isSeenThere && this.#trusts(key)) merged.delete(key)
-      else if (this.#isUndone('own', own) && this.#trusts(key)) merged.delete(key, own)
+      if (isSeenThere && this.#trusts(key)) {
+        if (!this.#theirs.covers(own.version)) this.#actors.discard('own', key)
+        merged.delete(key)
+        merged.attach(this.#actors.takeCleanups())
+      } else if (this.#isUndone('own', own) && this.#trusts(key)) merged.delete(key, own)
       else if (this.#losesToDeletion('own', own) && this.#trusts(key)) merged.delete(key, own)
       else if (this.#needsNewToken(own)) merged.keep(own)
     }

@@ -41,7 +41,10 @@ function saved(shared: readonly Commit[], own: readonly Commit[], loader: string
 
 describe.each(['left', 'right'])("a merge of an actor's records that the %s side leads", (leader) => {
   function merge(shared: readonly Commit[], left: readonly Commit[], right: readonly Commit[]): Commit {
-    const sides = [saved(shared, left, 'left'), saved(shared, right, 'right')]
+    return mergeSides(saved(shared, left, 'left'), saved(shared, right, 'right'))
+  }
+
+  function mergeSides(...sides: Saved[]): Commit {
     const [first, second] = (leader === 'left' ? sides : sides.reverse()) as [Saved, Saved]
     const { state } = runToEnd(mergeSaved(first, second, 'merge', reader, () => {}))
     return Object.fromEntries([...(state?.entries.values() ?? [])].map(({ key, bytes }) => [key, decode(bytes)]))
@@ -195,6 +198,24 @@ describe.each(['left', 'right'])("a merge of an actor's records that the %s side
     const result = merge([newer], [{ ...moved, [keyIn('B')]: undefined }], [late])
 
     expect(result).toEqual({ ...moved, [keyIn('B', 'late')]: 3, 'actor-merge:B': 'Room:a' })
+  })
+
+  it.each<[string, Commit, string | undefined]>([
+    ['deleted', record(undefined, [1, 1]), 'actor-trash:A'],
+    ['deleted and forgotten', expired, 'actor-trash:A'],
+    ['deleted and started again', record('next', [1, 1], 'B'), 'actor-trash:A'],
+    ['forgotten and started again', record('next', [9, 0], 'B'), 'actor-trash:A'],
+    ['moved into an older one', record('older', [0, 0], 'B'), 'actor-merge:A'],
+    ['only changed', record('next', [1, 0], 'A'), undefined],
+  ])('finds an owner for the keys that an earlier merge has added to an actor that was %s', (_, commit, marker) => {
+    const shared = [created, record('kept', [1, 0], 'A')]
+    const added = { [keyIn('A', 'added')]: 2 }
+    const third = saved([created], [{ ...touched(record('old', [1, 0], 'A'), 'incidental'), ...added }], 'third')
+    const merged = runToEnd(mergeSaved(saved(shared, [], 'right'), third, 'earlier', reader, () => {}))
+
+    const result = mergeSides(saved(shared, [commit, cleaned], 'left'), merged)
+
+    expect(result).toEqual({ ...commit, ...added, ...(marker && { [marker]: 'Room:a' }) })
   })
 
   const connections = (storageId: string, values: Commit): Commit =>
