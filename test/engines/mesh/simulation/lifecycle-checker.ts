@@ -23,7 +23,7 @@ export function checkLifecycles(options: DeployOptions): LifecycleReport {
   return { ...schedule.run(), ...schedule.counts }
 }
 
-class Lifecycles extends Deploys {
+export class Lifecycles extends Deploys {
   readonly counts = { leftUnmerged: 0, lost: 0 }
   #round = 0
 
