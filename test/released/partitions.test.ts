@@ -1,13 +1,13 @@
 /**
- * The corrections to the merge rules. Each has a program whose result was wrong on 0.7.0, and one that relies on a rule
- * of 0.7.0 and gets the same result on both versions.
+ * The corrections to the merge rules. Each has a program whose result was wrong on a release, and one that relies on a
+ * rule of that release and gets the same result on both versions.
  *
  * @module-tag long
  */
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import * as current from '../../src/index.ts'
 import type { Store } from '../../src/store/index.ts'
-import { startCluster } from '../../src/testing/cluster.ts'
+import { type PartitionOptions, startCluster } from '../../src/testing/cluster.ts'
 import { type Build, describeRelease, requireReleased } from './build.ts'
 
 const EVENTUALLY = { timeout: 40_000 }
@@ -30,7 +30,7 @@ async function open(version: Version, size: number) {
     await Promise.all(cluster.nodes.map((node) => node.store(STORE).put(node.name, 'merged')))
     await cluster.heal()
     const hasMerged = (store: Store) => cluster.nodes.every(({ name }) => store.peek(name) === 'merged')
-    await expect.poll(() => stores.every(hasMerged), EVENTUALLY).toBe(true)
+    await vi.waitUntil(() => stores.every(hasMerged), EVENTUALLY)
   }
   return { cluster, oldest, other, heal, [Symbol.asyncDispose]: () => cluster.close() }
 }
@@ -94,10 +94,64 @@ async function subscription(version: Version, hasCaller: boolean) {
   return [...(await nextRuns('tick'))].filter((key) => key !== 'tick')
 }
 
-describeRelease('0.7.0', 'after a partition', (build) => {
-  const released = () => ({ ...build, ...requireReleased('tsunagi/testing', '0.7.0') }) as Version
+/** Two empty nodes join the oldest of three while it is cut off. Returns the counter that both sides have changed. */
+async function scaleOut(version: Version, options: PartitionOptions) {
+  await using scene = await open(version, 3)
+  const { cluster } = scene
+  const [alone, rest] = [scene.oldest.store(STORE), scene.other.store(STORE)]
+
+  cluster.partition(cluster.nodes.slice(1), options)
+  await Promise.all([rest.increment('sales', 50, EVENTUALLY), alone.increment('sales', 1, EVENTUALLY)])
+  for (let i = 0; i < 2; i++) await (await cluster.add()).store(STORE).ready(EVENTUALLY)
+  await scene.heal()
+  return rest.peek('sales')
+}
+
+/** The older of two nodes is unreachable until the other has taken over. Returns the counter that both have changed. */
+async function outage(version: Version, { isSuspended }: { readonly isSuspended: boolean }) {
+  await using scene = await open(version, 2)
+  const { cluster, oldest, other } = scene
+
+  if (isSuspended) cluster.pause(oldest)
+  cluster.partition([oldest], { silent: true })
+  await other.store(STORE).increment('sales', 50, EVENTUALLY)
+  cluster.resume(oldest)
+  await oldest.store(STORE).increment('sales', 1, EVENTUALLY)
+  await scene.heal()
+  return other.store(STORE).peek('sales')
+}
+
+/** Returns a function that runs a program on a release and on today's source, and returns the results in that order. */
+function compareWith(release: string, build: Build) {
+  const released = () => ({ ...build, ...requireReleased('tsunagi/testing', release) }) as Version
   const today = { ...current, startCluster }
-  const onBoth = <T>(program: (version: Version) => Promise<T>) => Promise.all([program(released()), program(today)])
+  return <T>(program: (version: Version) => Promise<T>) => Promise.all([program(released()), program(today)])
+}
+
+describeRelease('0.8.0', 'after a partition', (build) => {
+  const onBoth = compareWith('0.8.0', build)
+  // These programs spend their time waiting for leases to expire.
+  const options = { concurrent: true, timeout: 90_000 }
+
+  it('empty nodes no longer make a cut-off node win while its old connections are silent', options, async () => {
+    expect(await onBoth((version) => scaleOut(version, { silent: true }))).toEqual([1, 50])
+  })
+
+  it('empty nodes still count once those connections have closed', options, async () => {
+    expect(await onBoth((version) => scaleOut(version, { silent: false }))).toEqual([1, 1])
+  })
+
+  it('the older of two nodes no longer wins after it was suspended', options, async () => {
+    expect(await onBoth((version) => outage(version, { isSuspended: true }))).toEqual([1, 50])
+  })
+
+  it('the older of two nodes still wins if it has only lost its network', options, async () => {
+    expect(await onBoth((version) => outage(version, { isSuspended: false }))).toEqual([1, 1])
+  })
+})
+
+describeRelease('0.7.0', 'after a partition', (build) => {
+  const onBoth = compareWith('0.7.0', build)
 
   it('one node no longer undoes the writes and deletions of two', async () => {
     expect(await onBoth((version) => shop(version, 3))).toEqual([
