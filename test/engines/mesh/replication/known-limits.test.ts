@@ -61,6 +61,22 @@ it("when the loader's disk recovers as a follower rejoins, a rejected write is a
   expect(actions('n1#6', 'refused').find(({ request }) => request === 74)?.code).toBe('ERR_STORE_DISK')
 })
 
+it('when a rejection for a disk fault does not arrive, the next loader applies the write after a later one', () => {
+  const actions = recordActions()
+
+  expect(() => checkSchedule({ seed: 141120204, voters: false, durable: true, diskFaults: true })).toThrow(
+    "n3'#7 reads 56 from its own key, after 63 was acknowledged",
+  )
+
+  const rejection = expect.objectContaining({ kind: 'refused', request: 56, code: 'ERR_STORE_DISK' })
+  expect(actions('n1#3', 'send')).toContainEqual({ kind: 'send', to: "n3'", message: rejection })
+  expect(actions("n3'#7", 'refused')).not.toContainEqual(rejection)
+  const submits = actions("n3'#7", 'send').filter(
+    ({ message }) => message.kind === 'submit' && message.requests.some(({ request }) => request === 56),
+  )
+  expect(submits.map(({ to }) => to)).toEqual(['n1', 'n0'])
+})
+
 it.each([
   ['without', false],
   ['with', true],
