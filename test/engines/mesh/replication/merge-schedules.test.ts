@@ -37,9 +37,10 @@ describe('in random schedules, a merge', () => {
   })
 
   it.each([
-    [141_020_014, 'after'],
-    [141_050_034, 'before'],
-  ])("cleans up a third side's keys with seed %i, in which an id is reused %s its expiry", OPTIONS, async (seed) => {
+    [141_020_014, 'an id is reused after its record has expired'],
+    [141_050_034, 'an id is reused before its record expires'],
+    [141_120_028, 'a merge keeps a marker that another side has finished with'],
+  ])("cleans up a third side's keys with seed %i, in which %s", OPTIONS, async (seed) => {
     expect((await checkStorage({ seed })).commits).toBeGreaterThan(0)
   })
 

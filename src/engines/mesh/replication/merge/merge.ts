@@ -248,7 +248,7 @@ export class Merge {
       }
       if (this.#undecided.length === 0 && this.#actors.storage.isDone) {
         // Markers wait for the next turn, in which the table has the markers that this merge has written.
-        for (const marker of this.#actors.takeMarkers(this.#batchSize)) this.#resolveConflict(marker, merged)
+        for (const marker of this.#actors.takeMarkers(this.#batchSize)) this.#resolveMarker(marker, merged)
         merged.write(this.#actors.takeCleanups())
         for (const conflict of this.#actors.take(this.#batchSize)) this.#resolveActor(conflict, merged)
       }
@@ -286,6 +286,12 @@ export class Merge {
     const isConcurrent = deletion !== undefined && !this.#theirs.covers(deletion)
     merged.take(theirs, isConcurrent ? { key, version: deletion, bytes: undefined } : undefined)
     return 'theirs'
+  }
+
+  /** A third side may have finished the work for either of two markers, but without the keys that the other one covers. */
+  #resolveMarker(marker: MergeEntry, merged: MergedValues): void {
+    this.#resolveConflict(marker, merged)
+    if (this.#table.read(marker.key) !== undefined) merged.renewLast()
   }
 
   #resolveActor({ key, theirs, winner, storageWrites, writesFor }: ActorConflict, merged: MergedValues): void {

@@ -31,6 +31,11 @@ export class MergedValues {
     for (const write of writes) this.#writes.push(write)
   }
 
+  /** Drops the origin of the previous write, so that its value is new even to a side that has deleted the original. */
+  renewLast(): void {
+    this.#writes.push({ ...(this.#writes.pop() as MergedWrite), origin: undefined })
+  }
+
   /** Adds writes that are applied atomically with the previous one. */
   attach(writes: readonly MergedWrite[]): void {
     for (const write of writes) this.#attached.add(write)
