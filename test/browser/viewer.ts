@@ -73,7 +73,7 @@ export class Viewer implements AsyncDisposable {
 
   static async open(browser: Browser, url: string, viewport = WIDE): Promise<Viewer> {
     const phone = viewport === PHONE
-    const options = { viewport, hasTouch: phone, isMobile: phone } as const
+    const options = { viewport, hasTouch: phone, isMobile: phone, ignoreHTTPSErrors: true } as const
     const context = await browser.newContext({ ...options, colorScheme: 'light', reducedMotion: 'reduce' })
     return new Viewer(context, await context.newPage(), url)
   }

@@ -1,10 +1,11 @@
-import { createHash, randomBytes, timingSafeEqual } from 'node:crypto'
+import { createHash } from 'node:crypto'
 import { isIP } from 'node:net'
 import { hostname } from 'node:os'
 import type { Clock } from '../../base/clock.ts'
 import { addressBlock, FailureBudget } from '../../base/failure-budget.ts'
 import type { Logger } from '../../base/logger.ts'
 import { isLoopbackHost } from '../../base/node-name.ts'
+import type { Credentials } from './credentials.ts'
 import type { ResolvedAccess } from './dashboard-options.ts'
 import { type HttpRefusal, type RejectionCounter, rejectionResponse } from './responses.ts'
 
@@ -47,16 +48,26 @@ export class AccessGate {
     return this.#credentials !== undefined
   }
 
-  /** Returns the response to a request that is not allowed, or undefined if it is. */
-  check(visit: IncomingRequest): Response | undefined {
+  /** Responds with the result of `serve` if the request is allowed, and renews its session. */
+  async guard(visit: IncomingRequest, serve: () => Response | Promise<Response>): Promise<Response> {
     const { header, path } = visit
     // Another site's page cannot add this header, so the origin needs no check.
     const bearer = parseBearerToken(header('authorization'))
-    if (this.#credentials !== undefined && bearer !== undefined) return this.#checkBearerToken(visit, bearer)
+    if (this.#credentials !== undefined && bearer !== undefined) return this.#checkBearerToken(visit, bearer) ?? serve()
 
     const refused = this.checkOrigin(visit)
     if (refused !== undefined) return refused
-    if (this.#credentials === undefined || this.#credentials.isSession(header('cookie'))) return undefined
+    if (this.#credentials === undefined) return serve()
+
+    const session = await this.#credentials.findSession(header('cookie'))
+    if (session !== undefined) {
+      const response = await serve()
+      // A shared cache could hand a stored cookie to someone else.
+      if (response.headers.get('cache-control')?.includes('no-store')) {
+        response.headers.set('set-cookie', await this.#credentials.cookie(session))
+      }
+      return response
+    }
 
     const given = path === '/' && visit.method === 'GET' ? visit.query.get('token') : null
     if (given !== null) return this.logIn(visit, given)
@@ -86,7 +97,7 @@ export class AccessGate {
   }
 
   /** Exchanges a token for a cookie, and redirects to the page without the token in its address. */
-  logIn(visit: IncomingRequest, given: string): Response {
+  async logIn(visit: IncomingRequest, given: string): Promise<Response> {
     const wait = this.#attempts.wait(visit.address)
     if (wait > 0) {
       this.#refusals.count('too_many_attempts')
@@ -103,7 +114,7 @@ export class AccessGate {
       status: 303,
       headers: {
         location: './',
-        'set-cookie': this.#credentials.cookie(visit.secure),
+        'set-cookie': await this.#credentials.cookie({ isSecure: usesHttps(visit) }),
         'cache-control': 'no-store',
       },
     })
@@ -137,47 +148,17 @@ function retryAfter(ms: number): Record<string, string> {
 }
 
 /**
- * The token, and the session cookie that a browser gets for it. The cookie is random, so it reveals nothing about the
- * token.
+ * Whether the browser used HTTPS, which a proxy may have terminated. The headers need no trusted proxy, because a client
+ * that forges them affects only its own cookie.
  */
-export class Credentials {
-  readonly cookieName: string
-  readonly #token: Buffer
-  readonly #session = randomBytes(32).toString('base64url')
+function usesHttps({ header, secure }: IncomingRequest): boolean {
+  if (secure) return true
+  const origin = header('origin')
+  if (origin !== null) return origin.startsWith('https:')
 
-  /** @param id distinguishes dashboards on the same host, because cookies are shared between ports */
-  constructor(token: string, id: string) {
-    this.#token = digest(token)
-    this.cookieName = `tsunagi_${createHash('sha256').update(id).digest('hex').slice(0, 12)}`
-  }
-
-  isToken(text: string): boolean {
-    return timingSafeEqual(digest(text), this.#token)
-  }
-
-  /** @param header the request's `Cookie` */
-  isSession(header: string | null): boolean {
-    const own = digest(this.#session)
-    let found = false
-    for (const pair of (header ?? '').split(';')) {
-      const at = pair.indexOf('=')
-      if (at === -1 || pair.slice(0, at).trim() !== this.cookieName) continue
-      if (timingSafeEqual(digest(pair.slice(at + 1).trim()), own)) found = true
-    }
-    return found
-  }
-
-  /**
-   * Builds the `Set-Cookie` value. It has no `Path`, so the browser uses the URL it sees, which a proxy may rewrite.
-   */
-  cookie(secure: boolean): string {
-    return `${this.cookieName}=${this.#session}; HttpOnly; SameSite=Strict${secure ? '; Secure' : ''}`
-  }
-}
-
-/** `timingSafeEqual` requires values of equal length. */
-function digest(text: string): Buffer {
-  return createHash('sha256').update(text).digest()
+  // Each proxy appends to these lists, so the first entry describes the browser's connection.
+  const forwarded = /^[^,]*\bproto="?(\w+)/i.exec(header('forwarded') ?? '')?.[1]
+  return /^https\b/i.test(header('x-forwarded-proto') ?? forwarded ?? '')
 }
 
 /** The token of an `Authorization: Bearer` header. */

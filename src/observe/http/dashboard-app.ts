@@ -113,9 +113,8 @@ export class DashboardApp {
 
     // The login request needs no credentials, because its body contains the token.
     const isLogin = visit.method === 'POST' && path === '/login'
-    const refused = isLogin ? gate.checkOrigin(visit) : gate.check(visit)
-    if (refused !== undefined) return refused
-    return await this.#routes.fetch(request, { visit, connection })
+    const serve = () => this.#routes.fetch(request, { visit, connection })
+    return await (isLogin ? (gate.checkOrigin(visit) ?? serve()) : gate.guard(visit, serve))
   }
 
   #openEndpoint(path: string, method: string, target: string): Response | Promise<Response> | undefined {
@@ -143,6 +142,8 @@ export class DashboardApp {
     for (const section of SECTIONS) routes.get(`/api/${section}`, () => jsonResponse(observatory.section(section)))
     routes.post('/api/actions', (c) => this.#act(c))
     routes.post('/login', (c) => this.#login(c))
+    // The page renews its session here, because a cookie that is set under /api is sent only to /api.
+    routes.get('/session', () => jsonResponse({}))
     routes.get('*', (c) => this.#asset(c))
     routes.all('*', () => this.#reject('not_found', 'nothing accepts POST requests at this path'))
 

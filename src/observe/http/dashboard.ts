@@ -4,10 +4,12 @@ import type { AddressInfo, Socket } from 'node:net'
 import { getRequestListener } from '@hono/node-server'
 import { TsunagiError } from '../../base/errors.ts'
 import { isLoopbackHost } from '../../base/node-name.ts'
+import { wallClock } from '../../base/timers.ts'
 import { internalsOf } from '../../node/internals.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import type { Observatory } from '../schema/observatory.ts'
-import { AccessGate, Credentials, LoginThrottle } from './access-gate.ts'
+import { AccessGate, LoginThrottle } from './access-gate.ts'
+import { Credentials } from './credentials.ts'
 import { DashboardApp, type NodeBindings } from './dashboard-app.ts'
 import type { ResolvedDashboardOptions, ResolvedMountOptions } from './dashboard-options.ts'
 import { Feed, Viewers } from './feed.ts'
@@ -42,6 +44,7 @@ export interface Dashboard extends AsyncDisposable {
 export interface DashboardInternals {
   readonly page?: () => Promise<ReadonlyMap<string, Asset> | undefined>
   readonly server?: Partial<ServerLimits>
+  readonly wallClock?: () => number
 }
 
 /** Creates a dashboard for an existing server. Closing the dashboard also closes the observatory. */
@@ -115,7 +118,7 @@ function assemble(
   const refusals = new RejectionCounter(clock, logger)
   const viewers = new Viewers(options.viewers, clock, logger)
   const metrics = new Metrics({ node, observatory, processMetrics, readyNodes, refusals, viewers })
-  const credentials = token === undefined ? undefined : new Credentials(token, node.name)
+  const credentials = token === undefined ? undefined : new Credentials(token, internals.wallClock ?? wallClock)
   let page: ReturnType<typeof loadPage> | undefined
 
   const app = new DashboardApp({

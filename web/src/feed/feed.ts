@@ -40,6 +40,7 @@ const IDLE_TIMEOUT_MS = 20_000
 const ALIVE_TIMEOUT_MS = 5_000
 /** Unused sections are still received for this long, because users often switch back. */
 const LINGER_MS = 20_000
+const SESSION_RENEWAL_MS = 300_000
 
 /** Receives server-sent events from the dashboard server, and reconnects when the stream closes. */
 export class Feed {
@@ -66,6 +67,7 @@ export class Feed {
   constructor() {
     document.addEventListener('visibilitychange', () => this.#visibility())
     addEventListener('online', () => this.reconnect())
+    setInterval(() => this.#renewSession(), SESSION_RENEWAL_MS)
   }
 
   section<K extends WholeSection>(name: K): View[K] | undefined {
@@ -135,6 +137,7 @@ export class Feed {
       this.#failures = 0
       this.#become('live')
       this.#alive()
+      this.#renewSession()
     }
 
     source.onerror = () => this.#failed()
@@ -168,9 +171,13 @@ export class Feed {
     this.#ahead = at - Date.now()
     const before = this.#sections.overview?.instance
     if (before === undefined || before === instance) return
-    // The node was restarted: it no longer has the old events, and its cursors are not comparable.
+
+    // The node was restarted, or a load balancer chose another one, so the cursors are not comparable. A stream that
+    // started without a cursor is complete. Reopening it too would never end under round-robin routing.
+    if (this.log.cursor === 0) return
     this.log.clear()
-    this.#retry = setTimeout(() => this.#open())
+    this.#notify('timeline')
+    this.#open()
   }
 
   #on<T>(source: EventSource, name: string, take: (data: T) => void): void {
@@ -186,6 +193,11 @@ export class Feed {
     const pause = Math.min(MAX_RETRY_DELAY_MS, MIN_RETRY_DELAY_MS * 2 ** this.#failures++)
     this.#retry = setTimeout(() => this.#open(), pause * (0.75 + Math.random() / 2))
     void this.#checkSession()
+  }
+
+  /** An open stream cannot receive a new cookie, so a live page asks for one. */
+  #renewSession(): void {
+    if (this.state === 'live') fetch('session').catch(() => {})
   }
 
   /** If the session has expired, reloading the page shows the login form. */
