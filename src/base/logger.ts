@@ -1,6 +1,7 @@
 import { withoutContext } from './async-context.ts'
 import { describe, errorMessage, errorMessageWithName, TsunagiError } from './errors.ts'
 import { onRejection } from './promise-like.ts'
+import { writeLogLine } from './stderr.ts'
 import { printableLines } from './terminal-text.ts'
 
 /**
@@ -65,7 +66,7 @@ function causesOf(error: unknown): unknown[] {
 
 /** Escapes the message, which may contain text from a peer. */
 function print(message: string): void {
-  process.stderr.write(`tsunagi: ${printableLines(message)}\n`)
+  writeLogLine(`tsunagi: ${printableLines(message)}\n`)
 }
 
 /** A logger that ignores everything. */

@@ -1,5 +1,6 @@
-import { destination, pino } from 'pino'
+import { pino } from 'pino'
 import type { Logger } from '../base/logger.ts'
+import { writeLogLine } from '../base/stderr.ts'
 import { printable, printableLines } from '../base/terminal-text.ts'
 import type { LOG_LEVELS } from './choices.ts'
 import { escapeControls, type Paint, paintFor } from './output.ts'
@@ -17,11 +18,10 @@ export function loggerFrom(level: (typeof LOG_LEVELS)[number]): Logger {
   const options = { level, base: null }
   if (process.stderr.isTTY !== true) {
     // Escape control characters, because the log may be viewed on a terminal later.
-    const lines = destination({ dest: 2, sync: true })
-    return pino(options, { write: (line: string) => void lines.write(escapeControls(line)) })
+    return pino(options, { write: (line: string) => writeLogLine(escapeControls(line)) })
   }
   const paint = paintFor(process.stderr)
-  return pino(options, { write: (line: string) => void process.stderr.write(formatLine(line, paint)) })
+  return pino(options, { write: (line: string) => writeLogLine(formatLine(line, paint)) })
 }
 
 /** Formats a pino JSON line as `12:03:04.567 warn  cannot connect to b@host  code=ERR_CONNECT_COOKIE`. */
