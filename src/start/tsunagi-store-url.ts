@@ -2,7 +2,7 @@
 import { resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { errorMessage, OptionError } from '../base/errors.ts'
-import { redactUrlsIn } from '../base/redact.ts'
+import { AMBIGUOUS_URL, isAmbiguousUrl, redactUrlsIn } from '../base/redact.ts'
 import { checkStoreDefaults, inheritDefaults, type StoreDefaults } from '../store/store-defaults.ts'
 
 type ReadUrl = (url: string) => Promise<StoreDefaults> | StoreDefaults
@@ -76,7 +76,9 @@ async function readRedisUrl(url: string): Promise<StoreDefaults> {
 
 /** Reads `nats://user:password@host:port` or `nats://token@host:port`. More servers can follow, after commas. */
 async function readNatsUrl(url: string): Promise<StoreDefaults> {
-  const urls = url.split(/,(?![^,/]*@)/).map((it) => new URL(it.includes('://') ? it : `nats://${it}`))
+  const parts = url.split(/,(?![^,/]*@)/)
+  if (parts.some(isAmbiguousUrl)) throw new Error(AMBIGUOUS_URL)
+  const urls = parts.map((it) => new URL(it.includes('://') ? it : `nats://${it}`))
   const servers = urls.map(({ host }) => host)
   const [user, pass] = [urls[0]?.username ?? '', urls[0]?.password ?? ''].map(decodeURIComponent) as [string, string]
   const credentials = pass !== '' ? { user, pass } : user !== '' ? { token: user } : {}

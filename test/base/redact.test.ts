@@ -1,7 +1,7 @@
 import { inspect } from 'node:util'
 import { describe, expect, test } from 'vitest'
 import { OptionError } from '../../src/base/errors.ts'
-import { redactUrl, redactUrlsIn } from '../../src/base/redact.ts'
+import { isAmbiguousUrl, redactUrl, redactUrlsIn } from '../../src/base/redact.ts'
 import { environmentOptions } from '../../src/config/environment.ts'
 import { runHere } from '../cli/support.ts'
 
@@ -15,6 +15,7 @@ describe('redactUrl', () => {
     ['postgres://db/shop?user=shop&password=se@cret&port=1', 'postgres://db/shop?user=shop&password=***&port=1'],
     ['postgres://shop:secret@db?sslPassword=secret', 'postgres://***@db?sslPassword=***'],
     ['postgres://shop:se&key=cret@db/shop', 'postgres://***'],
+    ['nats://se&key=cret@nats.internal', 'nats://***'],
     ['"postgres://shop:secret@db"', '"postgres://***@db"'],
   ])('masks the credentials in %s', (url, redacted) => {
     expect(redactUrl(url)).toBe(redacted)
@@ -29,6 +30,24 @@ test('redactUrlsIn masks every URL in a message, and leaves node names alone', (
   expect(redactUrlsIn('a@host uses redis://:one@cache, but b@host uses postgres://u:two@db/shop')).toBe(
     'a@host uses redis://***@cache, but b@host uses postgres://***@db/shop',
   )
+})
+
+test.each([
+  ["unknown command 'postgres://u:correct horse battery@db'", "unknown command 'postgres://***@db'"],
+  ['redis://cache:6379 is unreachable from a@host', 'redis://cache:6379 is unreachable from a@host'],
+  ['redis://cache: a@host has left', 'redis://cache: a@host has left'],
+])('redactUrlsIn tells a space in a password from the end of a URL in %s', (text, redacted) => {
+  expect(redactUrlsIn(text)).toBe(redacted)
+})
+
+test.each([
+  ['postgres://shop:se@cret@db/shop', false],
+  ['postgres://db/shop?user=shop@server&application_name=a@host', false],
+  ['postgres://shop:12/34@db/shop', true],
+  ['redis://:se@cr?e=t@cache', true],
+  ['se#cret@nats.internal', true],
+])('%s is an ambiguous URL: %s', (url, isAmbiguous) => {
+  expect(isAmbiguousUrl(url)).toBe(isAmbiguous)
 })
 
 describe('a URL in the wrong place is shown without its password', () => {

@@ -7,6 +7,8 @@ import { Backoff } from '../../base/backoff.ts'
 import type { Clock } from '../../base/clock.ts'
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { loadOptional } from '../../base/optional-package.ts'
+import { separatePemBlocks } from '../../base/pem.ts'
+import { redactFileError } from '../../base/secret-file.ts'
 import { wallClock } from '../../base/timers.ts'
 import { abortable, pause, withTimeout } from '../../base/wait.ts'
 import type { StrategyContext } from '../strategy.ts'
@@ -421,7 +423,7 @@ export function serviceAccount(directory: string, server: URL | undefined): Acce
     return {
       options: {
         ...toRequestOptions(url),
-        ca,
+        ca: separatePemBlocks(ca),
         headers: { authorization: `Bearer ${token}` },
         rejectUnauthorized: true,
       },
@@ -483,8 +485,12 @@ export function kubeconfig(file: string | undefined, context: string | undefined
     )
 
     const config = new KubeConfig()
-    if (file === undefined) config.loadFromDefault()
-    else config.loadFromFile(file)
+    try {
+      if (file === undefined) config.loadFromDefault()
+      else config.loadFromFile(file)
+    } catch (error) {
+      throw kubeconfigError(error, file ?? process.env.KUBECONFIG)
+    }
     if (context !== undefined) config.setCurrentContext(context)
 
     const current = config.getCurrentContext()
@@ -505,12 +511,31 @@ export function kubeconfig(file: string | undefined, context: string | undefined
     }
 
     const options: RequestOptions = { headers: {} }
-    await config.applyToHTTPSOptions(options)
+    await config.applyToHTTPSOptions(options).catch((error: unknown) => Promise.reject(kubeconfigError(error)))
     return {
       options: { ...options, ...toRequestOptions(url) },
       namespace: config.getContextObject(current)?.namespace ?? 'default',
     }
   }
+}
+
+/**
+ * Replaces the errors that quote credentials: those of the YAML and JSON parsers, and of a path that is really content.
+ *
+ * @param source the whole setting, of which the error's path can be a part, because `KUBECONFIG` is split at colons
+ */
+function kubeconfigError(error: unknown, source?: string): unknown {
+  const { mark, name, path } = fields(error)
+  if (typeof path === 'string') return redactFileError(error, source ?? path)
+  if (name === 'SyntaxError')
+    return new TsunagiError('ERR_DISCOVERY', 'kubeconfig: the credential plugin printed invalid JSON')
+  if (name !== 'YAMLException') return error
+
+  const { line } = fields(mark)
+  return new TsunagiError(
+    'ERR_DISCOVERY',
+    `kubeconfig: invalid YAML${typeof line === 'number' ? ` in line ${line + 1}` : ''}`,
+  )
 }
 
 /** An object of the Kubernetes API. Its fields are not validated. */

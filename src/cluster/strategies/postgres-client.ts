@@ -2,6 +2,7 @@ import { connect, isIP, type Socket } from 'node:net'
 import { checkServerIdentity } from 'node:tls'
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { loadOptional } from '../../base/optional-package.ts'
+import { redactConnectError } from '../../base/redact.ts'
 import { resolveHost } from '../../base/resolve-host.ts'
 import { abortable, addAbortCallback } from '../../base/wait.ts'
 import type { StrategyContext } from '../strategy.ts'
@@ -42,7 +43,7 @@ const HEAD_START_MS = 1000
  * @throws TsunagiError, or the signal's reason
  */
 export async function openNotifyClient(
-  { hosts, options: settings, pool, isTlsOptional, mustBeWritable }: Database,
+  { hosts, options: settings, pool, isAmbiguous, isTlsOptional, mustBeWritable }: Database,
   channels: readonly string[],
   listener: NotifyListener,
   { signal, clock }: Pick<StrategyContext, 'signal' | 'clock'>,
@@ -69,7 +70,8 @@ export async function openNotifyClient(
     })
   } catch (error) {
     signal.throwIfAborted()
-    throw toDiscoveryError(error)
+    const failure = toDiscoveryError(error)
+    throw isAmbiguous ? toDiscoveryError(redactConnectError(failure.cause)) : failure
   }
 }
 

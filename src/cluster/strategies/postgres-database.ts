@@ -5,6 +5,9 @@ import type { ConnectionOptions } from 'node:tls'
 import { TsunagiError } from '../../base/errors.ts'
 import { homeFile } from '../../base/home-file.ts'
 import { withoutUndefined } from '../../base/options.ts'
+import { rejectEscapedPem, withSeparatePemBlocks } from '../../base/pem.ts'
+import { isAmbiguousUrl } from '../../base/redact.ts'
+import { readSecretFile } from '../../base/secret-file.ts'
 
 /** The beginning of a PostgreSQL URL. Ecto has its own scheme. */
 export const POSTGRES_URL = /^(?:postgres|postgresql|ecto):\/\//
@@ -37,6 +40,8 @@ export interface Database {
   readonly mustBeWritable: boolean
   /** The `lock_timeout` setting. It is not sent at startup, where PgBouncer would reject it. */
   readonly lockTimeout: string | undefined
+  /** Whether the hosts and the database's name may be parts of a password, which errors must not quote. */
+  readonly isAmbiguous: boolean
   /** Names of settings that are ignored. */
   readonly ignored: readonly string[]
   /** Settings for the connections that do not listen. By default there is one, without prepared statements. */
@@ -173,6 +178,7 @@ export async function readDatabase(connection: PostgresTarget, env = process.env
       connect_timeout: seconds(settings, 'connect_timeout') ?? 10,
       keep_alive: take(settings, 'keepalives') === '0' ? 0 : keepAlive,
       ...own,
+      ...(own.ssl instanceof Object && { ssl: withSeparatePemBlocks(own.ssl) }),
       connection: {
         application_name: take(settings, 'fallback_application_name') ?? 'tsunagi',
         ...Object.fromEntries(settings),
@@ -182,6 +188,8 @@ export async function readDatabase(connection: PostgresTarget, env = process.env
     isTlsOptional: 'ssl' in own ? own.ssl === 'prefer' : isOptional,
     mustBeWritable: target === 'read-write',
     lockTimeout,
+    // libpq gives `#` no special meaning.
+    isAmbiguous: typeof connection === 'string' && isAmbiguousUrl(connection.replaceAll('#', '')),
     ignored,
   }
 }
@@ -289,7 +297,7 @@ async function resolveTls(
   const mode = resolveSslMode(settings, ca === 'system' ? 'verify-full' : 'prefer')
   if (mode === 'disable') return { ssl: false, isOptional: false }
   for (const [name, file] of Object.entries({ ca: ca === 'system' ? undefined : ca, ...identity })) {
-    if (file !== undefined) given[name] = await readFile(file)
+    if (file !== undefined) given[name] = await readSecretFile(file)
   }
 
   const isOptional = mode === 'prefer'
@@ -297,7 +305,9 @@ async function resolveTls(
   // When a CA is given, `prefer` and `require` verify the certificate chain but not the host name.
   const rejectUnauthorized = mode.startsWith('verify') || (mode !== 'no-verify' && ca !== undefined)
   const anyName = mode === 'verify-full' ? {} : { checkServerIdentity: () => undefined }
-  return { ssl: { ...given, rejectUnauthorized, ...anyName }, isOptional }
+  const ssl = withSeparatePemBlocks({ ...given, rejectUnauthorized, ...anyName })
+  if (!isOptional) rejectEscapedPem(ssl)
+  return { ssl, isOptional }
 }
 
 /** Combines `sslmode` with the settings that make it stricter. @throws TsunagiError */

@@ -5,7 +5,9 @@ import type { Clock } from '../../base/clock.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { loadOptional } from '../../base/optional-package.ts'
 import { instance, plainObject, type Resolved, type Rules, resolveOptions, withoutNulls } from '../../base/options.ts'
+import { isAmbiguousUrl, redactConnectError } from '../../base/redact.ts'
 import { pause } from '../../base/wait.ts'
+import { withCheckedTls } from './tls.ts'
 
 /** Options that the engine sets itself, because it reconnects indefinitely and ignores its own messages. */
 const ENGINE_CONTROLLED_OPTIONS = [
@@ -106,18 +108,19 @@ export type ConnectionSource = { readonly connection: NatsConnection } | { reado
 /** Members shared by the pub/sub and store engine factories. */
 export interface NatsFactory<Setup> {
   readonly name: 'nats'
-  readonly setup: Setup
+  /** A function, so that printing or serializing the factory does not show the credentials. */
+  readSetup(): Setup
   same(other: { readonly name: string }): boolean
 }
 
 /** Creates the shared part of a factory. Two factories are equivalent if their settings and connection match. */
 export function natsFactory<Setup extends { readonly source: ConnectionSource }>(setup: Setup): NatsFactory<Setup> {
   const same = (other: { readonly name: string }): boolean => {
-    if (other.name !== 'nats' || !('setup' in other)) return false
-    const [{ source, ...rest }, { source: theirs, ...others }] = [setup, other.setup as Setup]
+    if (other.name !== 'nats' || !('readSetup' in other)) return false
+    const [{ source, ...rest }, { source: theirs, ...others }] = [setup, (other as NatsFactory<Setup>).readSetup()]
     return sameSource(source, theirs) && isDeepStrictEqual(rest, others)
   }
-  return { name: 'nats', setup, same }
+  return { name: 'nats', readSetup: () => setup, same }
 }
 
 function sameSource(a: ConnectionSource, b: ConnectionSource): boolean {
@@ -236,7 +239,7 @@ export class NatsClient {
       const connection = await connect({
         timeout: CONNECT_TIMEOUT_MS,
         pingInterval: PING_INTERVAL_MS,
-        ...this.#source.options,
+        ...(await withCheckedTls(this.#source.options)),
         noEcho: true,
         maxReconnectAttempts: -1,
         ignoreAuthErrorAbort: true,
@@ -246,7 +249,9 @@ export class NatsClient {
       if (this.#abort.signal.aborted) await connection.close()
       return connection
     } catch (error) {
-      if ((error as TsunagiError).code !== 'ERR_PACKAGE_MISSING') throw natsError(this.servers, error)
+      if ((error as TsunagiError).code !== 'ERR_PACKAGE_MISSING') {
+        throw natsError(this.servers, withoutCredentials(error as Error, this.#source.options))
+      }
       this.failure = error as TsunagiError
       throw error
     }
@@ -315,6 +320,14 @@ export class NatsClient {
     this.#up = false
     if (!this.#abort.signal.aborted) this.#listener.down(error)
   }
+}
+
+/** The client does not expect credentials in `servers`, and attaches the address or parts of it to its errors. */
+function withoutCredentials(error: Error, { servers = [] }: NodeConnectionOptions): Error {
+  const withLogin = [servers].flat().filter((server) => server.includes('@'))
+  if (withLogin.length === 0) return error
+  if (withLogin.some(isAmbiguousUrl)) return redactConnectError(error)
+  return Object.assign(new Error(error?.message), { name: error?.name })
 }
 
 /**

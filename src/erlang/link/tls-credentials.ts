@@ -1,10 +1,11 @@
 import { constants, createHash, createPrivateKey, randomBytes, type X509Certificate } from 'node:crypto'
-import { readFile } from 'node:fs/promises'
 import { createSecureContext, type SecureContext } from 'node:tls'
 import { withoutContext } from '../../base/async-context.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
+import { escapedLinesError, hasEscapedLines, separatePemBlocks } from '../../base/pem.ts'
+import { isPrintablePath, readSecretFile } from '../../base/secret-file.ts'
 import { decodeFile } from '../../base/text-file.ts'
 import { wallClock } from '../../base/timers.ts'
 import { withTimeout } from '../../base/wait.ts'
@@ -181,25 +182,24 @@ function hasRoot({ certificates }: TlsSettings): boolean {
   return certificates.some(({ issuer, subject }) => issuer === subject)
 }
 
-async function readPemData({ cert, certFile, key, keyFile, ca, caFile }: ResolvedTlsRole): Promise<PemData> {
-  const [certPem, keyPem, caPem] = await Promise.all([
-    readPem(cert, certFile),
-    readPem(key, keyFile),
-    readPem(ca, caFile),
-  ])
-  return { cert: certPem, key: keyPem ?? certPem, ca: caPem }
+async function readPemData(role: ResolvedTlsRole): Promise<PemData> {
+  const [cert, key, ca] = await Promise.all([readPem(role, 'cert'), readPem(role, 'key'), readPem(role, 'ca')])
+  return { cert, key: key ?? cert, ca }
 }
 
-/**
- * Returns the given PEM data, or reads it from `file`. PEM is ASCII, but the comments around it can use any encoding.
- */
-async function readPem(given: string | Uint8Array | undefined, file: string | undefined): Promise<string | undefined> {
-  if (given !== undefined) return typeof given === 'string' ? given : Buffer.from(given).toString('utf8')
+/** Returns the given PEM data, or reads its file. PEM is ASCII, but the comments around it can use any encoding. */
+async function readPem(role: ResolvedTlsRole, kind: keyof PemData): Promise<string | undefined> {
+  const [given, file] = [role[kind], role[`${kind}File`]]
+  if (given !== undefined) return separatePemBlocks(typeof given === 'string' ? given : Buffer.from(given).toString())
   if (file === undefined) return undefined
   try {
-    return decodeFile(await readFile(file), 'latin1')
+    return separatePemBlocks(decodeFile(await readSecretFile(file), 'latin1'))
   } catch (cause) {
-    throw credentialsError(`${file} cannot be read: ${(cause as NodeJS.ErrnoException).code}`, cause)
+    const { code, message } = cause as NodeJS.ErrnoException
+    throw credentialsError(
+      isPrintablePath(file) ? `${file} cannot be read: ${code}` : `tls.${kind}File: ${message}`,
+      cause,
+    )
   }
 }
 
@@ -212,7 +212,8 @@ function buildSecureContext(
   const { passphrase, minVersion, maxVersion, ciphers, verify } = role
   const what = `tls, as ${name}`
   if (cert !== undefined) checkKey(cert, key, passphrase, `${what}: ${role.certFile ?? 'cert'}`, role.keyFile ?? 'key')
-  if (verify === 'peer' && parseCertificatesOrThrow(ca ?? '', `${what}: ${role.caFile ?? 'ca'}`).length === 0) {
+  const authorities = parseCertificatesOrThrow(ca ?? '', `${what}: ${role.caFile ?? 'ca'}`)
+  if (verify === 'peer' && authorities.length === 0) {
     throw credentialsError(`${what}: ${role.caFile ?? 'ca'} contains no certificate`)
   }
 
@@ -251,6 +252,7 @@ function checkKey(
       createPrivateKey({ key: key ?? '', ...(passphrase === undefined ? {} : { passphrase }) }),
     )
   } catch (cause) {
+    if (hasEscapedLines(key ?? '')) throw escapedLinesError(`${label}: its key (${file})`)
     const hint = passphrase === undefined && key?.includes('ENCRYPTED') ? ': it needs a passphrase' : ''
     throw credentialsError(`${label}: its key (${file}) cannot be read${hint}`, cause)
   }
@@ -261,6 +263,7 @@ function parseCertificatesOrThrow(text: string, label: string): X509Certificate[
   try {
     return parseCertificates(text)
   } catch (cause) {
+    if (hasEscapedLines(text)) throw escapedLinesError(label)
     throw credentialsError(`${label} contains an invalid certificate`, cause)
   }
 }

@@ -12,6 +12,7 @@ import {
   string,
   withoutNulls,
 } from '../../base/options.ts'
+import { secretPath } from '../../base/secret-file.ts'
 import type { Certificate } from './tls-certificate.ts'
 
 const VERSIONS = ['TLSv1.2', 'TLSv1.3'] as const
@@ -101,7 +102,7 @@ const pem: Check<string | Uint8Array> = (value, option) => {
 }
 
 const path: Check<string> = (value, option) => {
-  if (!String(value).includes('-----BEGIN ')) return string(value, option)
+  if (!String(value).includes('-----BEGIN ')) return secretPath(value, option)
   throw redactedError(option, 'expected a path, but got PEM (the value is not shown)')
 }
 

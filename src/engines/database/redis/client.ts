@@ -1,6 +1,7 @@
 import { createConnection, isIP, type Socket } from 'node:net'
 import { type ConnectionOptions, connect as connectTls } from 'node:tls'
 import { loadOptional } from '../../../base/optional-package.ts'
+import { rejectEscapedPem, withSeparatePemBlocks } from '../../../base/pem.ts'
 import { addAbortCallback } from '../../../base/wait.ts'
 
 /** The pool reconnects and retries, and knows which requests are safe to repeat. */
@@ -22,6 +23,7 @@ export interface Client {
   on(event: string, listener: (...args: never[]) => void): unknown
   call(command: string, ...args: string[]): Promise<unknown>
   callBuffer(command: string, args: Argument[]): Promise<unknown>
+  sendCommand(command: { isTraced?: boolean }, stream?: unknown): unknown
   subscribe(...channels: string[]): Promise<unknown>
 }
 
@@ -61,7 +63,9 @@ class RedisConnector {
     const address = path ? { path } : { host, port, ...(family && { family }) }
     // Hosted services route by server name, which Node.js does not send by default.
     const name = isIP(host) || tls?.host ? {} : { servername: host }
-    this.#socket = tls ? connectTls({ ...address, ...name, ...tls }) : createConnection(address)
+    this.#socket = tls
+      ? connectTls({ ...address, ...name, ...withSeparatePemBlocks({ ...tls }) })
+      : createConnection(address)
     return this.#socket.on('error', () => {})
   }
 
@@ -74,12 +78,14 @@ class RedisConnector {
 export async function connect(options: RedisClientOptions, signal: AbortSignal, onClose: () => void): Promise<Client> {
   const { Redis } = await loadOptional('ioredis', 'the redis engine', () => import('ioredis'))
   signal.throwIfAborted()
+  rejectEscapedPem({ ...options.tls })
   const client = new (Redis as unknown as new (options: object) => Client)({
     Connector: RedisConnector,
     ...options,
     ...FIXED_OPTIONS,
   })
   addAbortCallback(signal, () => client.disconnect())
+  skipTracing(client)
 
   // The error event has the reason, whereas `connect` only reports that the connection is closed.
   let failure: Error | undefined
@@ -92,6 +98,26 @@ export async function connect(options: RedisClientOptions, signal: AbortSignal, 
 
   client.on('close', onClose)
   return client
+}
+
+/**
+ * Keeps a client's commands off the diagnostics channel of ioredis, where each heartbeat would start a trace. ioredis
+ * has no option for that, but skips a command that is marked as already traced. `test/agents` checks this internal mark.
+ */
+function skipTracing(client: Client): void {
+  const send = client.sendCommand.bind(client)
+  client.sendCommand = (command, stream) => {
+    command.isTraced = true
+    return send(command, stream)
+  }
+}
+
+const printMask = (): string => '?'
+
+/** Masks an argument for agents that patch ioredis. They mask the value of `SET`, but print all arguments of a script. */
+export function maskForTracers(argument: Buffer): Buffer {
+  argument.toString = printMask
+  return argument
 }
 
 /** Whether an error is the server's reply, rather than a failure of the connection. */

@@ -1,5 +1,5 @@
 import { type Check, plainObject, resolveOptions, string } from '../../../base/options.ts'
-import { redactUrl } from '../../../base/redact.ts'
+import { isAmbiguousUrl, redactConnectError, redactUrl } from '../../../base/redact.ts'
 import type { EngineFactory } from '../../../store/engine/engine.ts'
 import { serverAddress } from '../address.ts'
 import { serverEngine } from '../server-engine.ts'
@@ -41,7 +41,10 @@ export function redis(url: string | undefined, options: RedisStoreOptions = {}):
       address,
       settings,
       maxGroupSteps: MAX_GROUP_STEPS,
-      connect: (context) => RedisConnection.open(settings, context),
+      connect: (context) =>
+        RedisConnection.open(settings, context).catch((error: Error) => {
+          throw 'syscall' in error && isAmbiguousUrl(settings.url) ? redactConnectError(error) : error
+        }),
       classify: classifyError,
     },
     `${redactUrl(settings.url)} ${settings.prefix}`,

@@ -18,7 +18,7 @@ import {
   type SessionRef,
   type WriteStep,
 } from '../driver.ts'
-import { type Argument, type Client, connect, isErrorReply, type RedisClientOptions } from './client.ts'
+import { type Argument, type Client, connect, isErrorReply, maskForTracers, type RedisClientOptions } from './client.ts'
 import { BEGIN_SKIPPED, SCRIPTS } from './scripts.ts'
 import { followPrimary } from './sentinel.ts'
 import { type CheckedServer, checkServer } from './server-checks.ts'
@@ -117,7 +117,7 @@ export class RedisConnection implements ServerConnection {
   async commit(session: SessionRef, serial: number, steps: readonly WriteStep[]): Promise<string | undefined> {
     const { store, id, joined, acknowledged } = session
     const run = (script: Script, isFull = false) =>
-      this.#run(script, [store], [id, joined, serial, packSteps(steps, isFull), acknowledged.commit])
+      this.#run(script, [store], [id, joined, serial, maskForTracers(packSteps(steps, isFull)), acknowledged.commit])
 
     const results = await run(steps.some(needsMemory) ? 'commit' : 'commitWhenFull').catch((error: unknown) => {
       if (!errorMessage(error).startsWith('OOM')) throw error

@@ -1,5 +1,5 @@
-import { readFile } from 'node:fs/promises'
 import { errorMessage, OptionError } from '../../../base/errors.ts'
+import { readSecretFile } from '../../../base/secret-file.ts'
 import { StoreError } from '../../../store/engine/store-error.ts'
 import type { RedisClientOptions } from './client.ts'
 
@@ -74,7 +74,7 @@ export async function readUrl(
 }
 
 function readPem(parameter: string, path: string): Promise<Buffer> {
-  return readFile(path).catch((error: unknown) => {
+  return readSecretFile(path).catch((error: unknown) => {
     throw new StoreError('ERR_STORE_REFUSED', `${parameter}: ${errorMessage(error)}`)
   })
 }

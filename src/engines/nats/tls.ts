@@ -1,0 +1,29 @@
+import { readFileSync } from 'node:fs'
+import type { NodeConnectionOptions } from '@nats-io/transport-node'
+import { PEM_OPTIONS, rejectEscapedPem, separatePemBlocks, withSeparatePemBlocks } from '../../base/pem.ts'
+import { readSecretFile, secretPath } from '../../base/secret-file.ts'
+
+/**
+ * Checks and repairs the PEM of the `tls` option. The files are read before the client reads them, because its error
+ * would quote a key that was given in place of a path.
+ */
+export async function withCheckedTls(options: NodeConnectionOptions): Promise<NodeConnectionOptions> {
+  if (typeof options.tls !== 'object' || options.tls === null) return options
+  const tls = withSeparatePemBlocks(options.tls)
+  const loaded = { ...tls }
+
+  for (const name of PEM_OPTIONS) {
+    const file = tls[`${name}File`]
+    if (!file) continue
+    const pem = String(await readSecretFile(secretPath(file, `tls.${name}File`)))
+    loaded[name] = pem
+    if (separatePemBlocks(pem) === pem) continue
+
+    // The client reads its options again for each reconnect, so a getter keeps up with renewed files.
+    delete tls[`${name}File`]
+    Object.defineProperty(tls, name, { enumerable: true, get: () => separatePemBlocks(readFileSync(file, 'utf8')) })
+  }
+
+  rejectEscapedPem(loaded)
+  return { ...options, tls }
+}
