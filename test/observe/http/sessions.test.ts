@@ -43,6 +43,7 @@ describe('a dashboard session', () => {
     const cookie = await logIn()
     now += 11 * HOUR_MS
     const { renewed } = await visit(path, [cookie])
+    expect(renewed).not.toBe('')
 
     now += 11 * HOUR_MS
     expect(await visit(path, [cookie])).toEqual({ status: 401, renewed: '' })
