@@ -49,7 +49,7 @@ class Partitions extends Scene {
 
     // These writes reach the leader after it has taken stock of its table, and before the other side's keys do.
     const late = [this.#plainWrite(), ...this.#actorWrites('a', { ...this.#plainWrite(), bytes: undefined })]
-    this.onMergeStart = () => this.simulation.at(0, () => this.#submit('a', late))
+    this.onMergeStart = () => this.simulation.at(0, () => this.#applyNow('a', late))
     this.events = []
     this.sentMessages.length = 0
     this.fullTransfers.length = 0
@@ -125,6 +125,13 @@ class Partitions extends Scene {
     if (writes.length > 0) this.simulation.submit(this.process(name), { kind: 'write', writes }, 'local')
   }
 
+  /** A request normally waits for the end of the turn, and a fast round trip could overtake it. */
+  #applyNow(name: string, writes: Write[]): void {
+    const leader = this.process(name)
+    this.#submit(name, writes)
+    this.simulation.handle(leader, (now) => leader.replica.flush(now))
+  }
+
   override change({ name }: SimulatedProcess, { key, entry, previous, cause }: TableChange): void {
     this.events?.push(`${name}: ${cause} ${key} from ${describeEntry(previous)} to ${describeEntry(entry)}`)
   }
@@ -155,4 +162,8 @@ it('a merge of the differences has the same values, changes and conflicts as a f
     conflicts += outcome.events.filter((event) => event.includes('conflict')).length
   }
   expect(conflicts).toBeGreaterThan(0)
+})
+
+it('both merges see a late write, even if the upload takes less than a turn', () => {
+  expect(new Partitions(141130206).outcome(true)).toEqual(new Partitions(141130206).outcome(false))
 })
