@@ -18,6 +18,24 @@ describeReleased('typed calls in a cluster with a released node', (released) => 
     expect(cluster.log.filter(({ level }) => level === 'warn' || level === 'error')).toEqual([])
   })
 
+  it('keep a single nameless error class, and no longer confuse two of them', async () => {
+    const [NotFound, Declined] = [class extends Error {}, class extends Error {}]
+    const orders = { pay: (): Promise<void> => Promise.reject(new Declined()) }
+    await using cluster = await Cluster.create()
+    const old = await cluster.start('old', {}, released.startNode)
+    old.expose({ orders })
+    const current = await cluster.join('current')
+    const classOn = (node: typeof old, errors: (typeof NotFound)[]) =>
+      node
+        .proxy<typeof orders>('orders', { errors })
+        .pay()
+        .catch((error: Error) => error.constructor)
+
+    for (const node of [old, current]) expect(await classOn(node, [Declined])).toBe(Declined)
+    expect(await classOn(old, [NotFound, Declined])).toBe(NotFound)
+    expect(await classOn(current, [NotFound, Declined])).toBe(Error)
+  })
+
   it('reach the released node through a selector', async () => {
     await using cluster = await Cluster.create()
     const old = await cluster.start('old', {}, released.startNode)

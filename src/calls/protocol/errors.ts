@@ -20,6 +20,7 @@ import {
   type ErrorClass,
   fieldNames,
   hasPrivateMembers,
+  isMinifiedName,
   STANDARD_ERRORS,
 } from '../../erlang/term/error-values.ts'
 import type { Term } from '../../erlang/term/index.ts'
@@ -129,6 +130,7 @@ class ErrorDescriber {
     const name = typeof error.name === 'string' ? truncate(error.name) : 'Error'
     const types = this.#types?.errorTypes(error).map((type) => type.name) ?? []
     const encoded = this.#admit(() => this.#types?.encodeWithCodec(value), `the class of a thrown ${name}`)
+    if (types.length === 0 && this.#types?.knowsError(value) === false) this.#types.checkSentClass(value)
     const fields = this.#fields(error, types[0])
     const errors = depth === MAX_CAUSES ? undefined : aggregatedErrors(error)?.slice(0, this.#aggregatedLeft)
     this.#aggregatedLeft -= errors?.length ?? 0
@@ -273,21 +275,33 @@ function findClass(
   const typeNames = toList(parts.types)
   const names = [own, parts.name, ...inherited]
   // An `RpcError` always describes the caller's own call.
-  const listedClass = findFirst(names, (name) =>
-    listed.find((it) => it.name === name && it.prototype !== RpcError.prototype),
-  )
+  const candidates = [...new Set(listed)].filter((it) => it.prototype !== RpcError.prototype)
+  const matches = names.map((name) => candidates.filter((it) => it.name === name)).filter((it) => it.length > 0)
+  // An empty name cannot choose between several nameless classes.
+  const listedClass = matches.find((it) => it.length === 1 || it[0]?.name !== '')?.[0]
   const registered = findFirst(typeNames, (name) => types?.errorClass(name))
 
   const [type] = typeNames
   if (typeof type === 'string' && (listedClass ?? types?.errorClass(type)) === undefined) types?.reportMissing(type)
-  if (registered !== undefined && !(listedClass?.prototype instanceof registered)) return registered
 
   const fix = 'register the class and its fields with startNode({ types }) on both nodes'
+  const [closest = []] = matches
+  const isRegisteredClosest = registered !== undefined && !(listedClass?.prototype instanceof registered)
+  // Beside a registered class, names matter only for its unregistered subclasses.
+  const reliesOnName =
+    !isRegisteredClosest || closest.some((it) => it.prototype instanceof registered && !types?.hasErrorClass(it))
+  const ambiguity = reliesOnName ? describeAmbiguity(closest) : undefined
+  if (ambiguity !== undefined) types?.warnOnce(`errors: ${ambiguity}: ${fix}`)
+
+  if (isRegisteredClosest) {
+    types?.checkListedClasses(listed, registered)
+    return registered
+  }
   if (listedClass !== undefined) {
     // Version 0.4.0 does not say whether the error had fields.
     const isBare = parts.isBare ?? toList(parts.fields).length === 0
     if (isBare || hasPrivateMembers(listedClass))
-      types?.warnOnce(`errors: ${listedClass.name} was restored without its fields: ${fix}`)
+      types?.warnOnce(`errors: ${listedClass.name || 'an error'} was restored without its fields: ${fix}`)
     return listedClass
   }
 
@@ -295,12 +309,25 @@ function findClass(
   const isCustom =
     typeof own === 'string' && !BUILT_IN_CLASSES.has(own) && builtIn !== TsunagiError && type === undefined
   const isExpected = (isOutermost && listed.length > 0) || names.some((name) => types?.errorClass(name) !== undefined)
-  if (isCustom && isExpected) {
+  if (isCustom && isExpected && ambiguity === undefined) {
     types?.warnOnce(
-      `a thrown ${own.slice(0, 100)} lost its class: its sender has not registered it, and no class in \`errors\` has that name, which a minifier may have changed: ${fix}`,
+      `a thrown ${own.slice(0, 100) || 'error'} lost its class: its sender has not registered it, and no class in \`errors\` has that name, which a minifier may have changed: ${fix}`,
     )
   }
   return builtIn ?? Error
+}
+
+/** Explains why the name that these listed classes share cannot identify a thrown error. Undefined if it can. */
+function describeAmbiguity([first, second]: readonly ErrorClass[]): string | undefined {
+  if (first === undefined) return undefined
+  const { name } = first
+  if (second !== undefined) {
+    return name === ''
+      ? 'several classes have no name, as after minification, so an error arrives as none of them'
+      : `several classes are named ${name}, so an error always arrives as the first of them`
+  }
+  if (!isMinifiedName(name)) return undefined
+  return `a class ${name === '' ? 'has no name' : `is named ${name}`}, as after minification, so an unrelated error can arrive as that class`
 }
 
 function findFirst(names: readonly unknown[], find: (name: unknown) => ErrorClass | undefined): ErrorClass | undefined {

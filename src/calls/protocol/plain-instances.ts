@@ -27,6 +27,7 @@ export function toPlainInstances(root: unknown, types: TypeRegistry): unknown {
     path.push(step)
     if (ancestors.has(value)) throw new EncodeError('an object contains itself', path.join(''))
 
+    types.checkSentClass(value)
     ancestors.add(value)
     const { toJSON } = value as { toJSON?: unknown }
     const view: unknown = typeof toJSON === 'function' ? toJSON.call(value, key) : value

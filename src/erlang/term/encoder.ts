@@ -394,7 +394,10 @@ export class Encoder {
     const struct = types.isSet(value) ? distinctSetStruct(value, this.types) : toStruct(value)
     if (struct !== undefined)
       return this.#struct(struct, 'members' in struct ? depth + EQUAL_MEMBERS_EXTRA_DEPTH : depth)
-    throw new EncodeError(`an instance of ${value.constructor?.name ?? 'an unknown class'} has no Erlang form`)
+
+    const problem = `an instance of ${value.constructor?.name || 'an unknown class'} has no Erlang form`
+    const advice = this.types?.adviceOnCopies(value)
+    throw new EncodeError(advice === undefined ? problem : `${problem} (${advice})`)
   }
 
   /** See `type-registry.ts`. The node's options do not apply, so that `decode` gets what `encode` returned. */

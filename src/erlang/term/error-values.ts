@@ -87,3 +87,8 @@ export function hasPrivateMembers(Class: ErrorClass): boolean {
   }
   return false
 }
+
+/** Whether a class name is empty, or so short that a minifier has probably chosen it. */
+export function isMinifiedName(name: unknown): boolean {
+  return typeof name === 'string' && name.length <= 2
+}

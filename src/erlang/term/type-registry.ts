@@ -10,7 +10,14 @@ import { errorMessage, errorMessageWithName, OptionError } from '../../base/erro
 import { LogThrottle } from '../../base/log-throttle.ts'
 import type { Logger } from '../../base/logger.ts'
 import { fn, listOf, plainObject, rejectUnknownOptions, string } from '../../base/options.ts'
-import { aggregatedErrors, createError, type ErrorClass, fieldNames, hasPrivateMembers } from './error-values.ts'
+import {
+  aggregatedErrors,
+  createError,
+  type ErrorClass,
+  fieldNames,
+  hasPrivateMembers,
+  isMinifiedName,
+} from './error-values.ts'
 import { EncodeError } from './errors.ts'
 import { findTypeFailure, OpaqueValue } from './opaque-value.ts'
 import { isBytes, isPlainObject, isTermObject } from './type-guards.ts'
@@ -62,6 +69,9 @@ export function withTypes<const Options extends object>(terms: Options, types: T
 }
 
 const MAX_NAME_LENGTH = 255
+
+const COPIES_ADVICE =
+  'If a bundler or a hot reload has made two copies of the class, keep one on globalThis and use it everywhere'
 
 type NamedErrorType = ErrorType & { readonly name: string }
 
@@ -140,6 +150,7 @@ export class TypeRegistry {
   }
 
   #encodeError(value: object): OpaqueValue | undefined {
+    if (value instanceof Error) this.checkSentClass(value)
     const [type] = this.errorTypes(value)
     if (type === undefined) return undefined
 
@@ -191,6 +202,54 @@ export class TypeRegistry {
 
   errorClass(name: unknown): ErrorClass | undefined {
     return this.#errors.get(name)?.class
+  }
+
+  /** Whether this very class is registered, rather than a superclass or a copy. */
+  hasErrorClass(Class: ErrorClass): boolean {
+    return this.#errorsByPrototype.has(Class.prototype)
+  }
+
+  // Next.js gives routes their own copies of the application's classes, and so does a hot reload. Only its name gives a
+  // copy away, and unrelated classes can share a name. A suspected copy is therefore reported, but never accepted.
+
+  /** Warns if an instance that no codec has accepted seems to belong to a copy of a registered class. */
+  checkSentClass(value: object): void {
+    const name = this.#findOriginal(value)
+    if (name !== undefined)
+      this.warnOnce(`a value was sent without its class, which is not the one in types.${name}. ${COPIES_ADVICE}`)
+  }
+
+  /** Warns if a caller's `errors` seem to list a copy of the registered class that an error has arrived as. */
+  checkListedClasses(listed: readonly ErrorClass[], registered: ErrorClass): void {
+    const name = this.#errorsByPrototype.get(registered.prototype)?.name
+    const isCopy = (Class: ErrorClass): boolean =>
+      !this.hasErrorClass(Class) &&
+      (Class.name === name || Class.name === registered.name || isMinifiedName(Class.name))
+    if (listed.some((Class) => Class === registered || registered.prototype instanceof Class) || !listed.some(isCopy))
+      return
+    this.warnOnce(`an error arrived as types.${name}, which is not the class that \`errors\` lists. ${COPIES_ADVICE}`)
+  }
+
+  /** Returns advice for an instance that cannot be sent, if it may belong to a copy of a registered class. */
+  adviceOnCopies(value: object): string | undefined {
+    const name = this.#findOriginal(value)
+    if (name !== undefined) return `types.${name} does not accept it. ${COPIES_ADVICE}`
+    return this.#codecs.size > 0 && isMinifiedName(value.constructor?.name) ? COPIES_ADVICE : undefined
+  }
+
+  /** The name of the registration that a value resembles, but does not match. */
+  #findOriginal(value: object): string | undefined {
+    const prototype = Object.getPrototypeOf(value)
+    if (this.isEmpty || this.#errorsByPrototype.has(prototype)) return undefined
+    const className = prototype?.constructor?.name
+    if (this.#codecs.has(className)) return className
+    if (!(value instanceof Error)) return undefined
+
+    const errors = [...this.#errors.values()]
+    const original =
+      this.#errors.get(isMinifiedName(className) ? value.name : className) ??
+      errors.find((type) => type.class.name === className)
+    return original === undefined || value instanceof original.class ? undefined : original.name
   }
 
   /** Restores a value. If that fails, returns an {@link OpaqueValue} with the error. Never throws. */
