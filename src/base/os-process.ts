@@ -5,6 +5,9 @@ import { hostname, networkInterfaces } from 'node:os'
 /** Prefix of the link feature whose value is the node's {@link processIdentity}. */
 export const PROCESS_FEATURE = 'process:'
 
+/** The kernel's flag for a thread that will run no more code. */
+const PF_EXITING = 0x4
+
 let identity: string | undefined
 let fingerprint: string | undefined
 
@@ -48,6 +51,30 @@ export function startTime(pid: number): string | undefined {
   return statFields(pid)?.[19]
 }
 
+/** The kernel's id of this thread. Undefined on the main thread, and on systems other than Linux. */
+export function workerThreadId(): number | undefined {
+  try {
+    const [pid, thread] = readlinkSync('/proc/thread-self').split('/task/').map(Number)
+    // The pids differ if /proc belongs to another pid namespace.
+    return pid === process.pid && thread !== pid ? thread : undefined
+  } catch {
+    return undefined
+  }
+}
+
+/** Whether a thread has certainly exited. Its process must be visible in /proc. */
+export function hasThreadExited(pid: number, thread: number): boolean {
+  try {
+    // A thread stays listed for a moment after it has been joined.
+    const flags = parseStat(readFileSync(`/proc/${pid}/task/${thread}/stat`, 'utf8'))[6]
+    return (Number(flags) & PF_EXITING) !== 0
+  } catch (error) {
+    // Other errors, such as EMFILE, say nothing about the thread.
+    const { code } = error as NodeJS.ErrnoException
+    return code === 'ENOENT' || code === 'ESRCH'
+  }
+}
+
 /** Equal only in processes that see the same pids. On Linux, it identifies the current boot and the pid namespace. */
 export function systemId(): string {
   const boot = readIfPresent('/proc/sys/kernel/random/boot_id')?.trim()
@@ -79,10 +106,14 @@ function networkFingerprint(): string {
   }
 }
 
-/** The fields of `/proc/PID/stat` from the third on, see proc(5). The second can contain spaces and parentheses. */
 function statFields(pid: number): string[] | undefined {
   const stat = readIfPresent(`/proc/${pid}/stat`)
-  return stat?.slice(stat.lastIndexOf(')') + 2).split(' ')
+  return stat === undefined ? undefined : parseStat(stat)
+}
+
+/** The fields of `/proc/PID/stat` from the third on, see proc(5). The second can contain spaces and parentheses. */
+function parseStat(stat: string): string[] {
+  return stat.slice(stat.lastIndexOf(')') + 2).split(' ')
 }
 
 function readIfPresent(path: string): string | undefined {

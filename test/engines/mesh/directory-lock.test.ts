@@ -1,11 +1,13 @@
 /** @module-tag long */
 
 import { spawnSync } from 'node:child_process'
+import { once } from 'node:events'
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { Worker } from 'node:worker_threads'
+import { afterEach, beforeEach, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { systemClock } from '../../../src/base/clock.ts'
 import { type DirectoryHolder, DirectoryLock, Heartbeats } from '../../../src/engines/mesh/disk/directory-lock.ts'
 import { startNodeProcess } from '../../support/child.ts'
@@ -103,6 +105,22 @@ describe('a directory lock', () => {
   })
 
   describeWithProc(() => {
+    it('is held by a worker thread until that thread is terminated', async () => {
+      const startThread = async (): Promise<[Worker, string]> => {
+        const code = `require('tsx/cjs'); require(${JSON.stringify(HOLDER)})`
+        const thread = new Worker(code, { eval: true, argv: [directory], execArgv: [], stdout: true })
+        onTestFinished(async () => void (await thread.terminate()))
+        return [thread, String(await once(thread.stdout, 'data'))]
+      }
+      const [holder, first] = await startThread()
+      const [, second] = await startThread()
+      expect([first, second]).toEqual(['taken\n', expect.stringContaining('in use')])
+      expect(tryToTake()).toMatchObject({ isRunning: true })
+
+      await holder.terminate()
+      expect(take().isContested).toBe(false)
+    })
+
     it('is taken over if its pid has been reused', () => {
       take()
       rewrite({ started: '1' })

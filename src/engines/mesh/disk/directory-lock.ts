@@ -21,7 +21,7 @@ import {
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { every, systemClock, type Timer } from '../../../base/clock.ts'
-import { startTime, systemId } from '../../../base/os-process.ts'
+import { hasThreadExited, startTime, systemId, workerThreadId } from '../../../base/os-process.ts'
 import { monotonicNow, wallClock } from '../../../base/timers.ts'
 import { isNoSpace } from './disk-space.ts'
 
@@ -30,6 +30,8 @@ interface LockFile {
   readonly pid: number
   /** When the process was started, in the system's own unit. Linux only. */
   readonly started: string | undefined
+  /** See {@link workerThreadId}. Versions up to 0.8.0 neither write nor read it. */
+  readonly thread?: number | undefined
   readonly host: string
   /** See {@link systemId}. Versions up to 0.4.0 write it only on Linux. */
   readonly system: string | undefined
@@ -66,7 +68,7 @@ const ownLocks = new Map<string, 'running' | 'ended'>()
  * heartbeat finds room.
  *
  * A holder on the same system can be checked directly, so its lock is taken over as soon as it exits, even after `kill
- * -9`. On Linux, the process start time detects pid reuse.
+ * -9`. On Linux, the process start time detects pid reuse, and a worker thread's lock ends with that thread.
  *
  * A holder on another machine, in another container, or from before a reboot cannot be checked. The holder therefore
  * rewrites the file every 2 s, and such a lock is taken over once it is 10 s old. The old holder may only have been
@@ -326,7 +328,8 @@ function readLockFile(path: string): LockFile | 'unreadable' | undefined {
 function ownLockFile(store: string): LockFile {
   const { pid } = process
   const system = systemId()
-  return { pid, started: startTime(pid), host: hostname(), system, token: randomUUID(), store, busy: true }
+  const thread = workerThreadId()
+  return { pid, started: startTime(pid), thread, host: hostname(), system, token: randomUUID(), store, busy: true }
 }
 
 /** Whether the lock holder is running. Undefined if this process cannot tell. */
@@ -334,7 +337,7 @@ function checkProcess(owner: LockFile | 'unreadable'): 'running' | 'ended' | und
   // A power cut or a full disk can leave an empty file.
   if (owner === 'unreadable' || owner.host !== hostname() || owner.system !== systemId()) return undefined
 
-  const { pid, started, token } = owner
+  const { pid, started, thread, token } = owner
   const own = ownLocks.get(token)
   if (own !== undefined && started === startTime(pid)) return own
   // Without /proc, two containers with the same host name and network look like one system, but see different pids.
@@ -349,5 +352,7 @@ function checkProcess(owner: LockFile | 'unreadable'): 'running' | 'ended' | und
   const now = startTime(pid)
   // Without a start time, pid reuse cannot be ruled out.
   if (started === undefined || now === undefined) return undefined
-  return now === started ? 'running' : 'ended'
+  if (now !== started) return 'ended'
+  // Node.js waits for a worker's pending file operations before its thread exits, so no late write can follow.
+  return typeof thread === 'number' && hasThreadExited(pid, thread) ? 'ended' : 'running'
 }
