@@ -82,6 +82,8 @@ interface ExposedModule {
 
 /** Exposes modules to the whole cluster, and calls them on any node that exposes them. */
 export class ModuleDirectory {
+  /** Tracks the methods of each module that is exposed with `replace: true`, until the returned function is called. */
+  reloads: { add(description: string, code: readonly unknown[]): () => void } | undefined
   readonly #core: NodeCore
   readonly #channel: CallChannel
   readonly #balancer: LoadBalancer
@@ -128,6 +130,12 @@ export class ModuleDirectory {
       call.reply([...(this.#exposed.get(call.target)?.methods.names ?? [])]),
     )
     const withdrawals = modules.map((module) => this.#add(module, scope, pid))
+    if (replace && this.reloads !== undefined) {
+      for (const { methods, receiver } of modules) {
+        const code = Array.from(methods.names, (method) => Reflect.get(receiver, method))
+        withdrawals.push(this.reloads.add(`the module ${methods.name}`, code))
+      }
+    }
 
     const close = async (): Promise<void> => {
       for (const withdraw of withdrawals.splice(0)) withdraw()

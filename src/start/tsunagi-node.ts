@@ -47,6 +47,7 @@ import { Stores } from '../store/stores.ts'
 import { announceCleanExit } from './clean-exit.ts'
 import { warnOfIgnoredVariables } from './ignored-variables.ts'
 import { addNamedNode } from './named-nodes.ts'
+import { ReloadDetector } from './reload-detector.ts'
 import { checkForMissingDefaults, type StoreCheck, warnOfUrlObjects } from './store-warnings.ts'
 import { checkStoreUrl, resolveStoreDefaults } from './tsunagi-store-url.ts'
 
@@ -172,6 +173,7 @@ export class TsunagiNode extends LocalNode {
   readonly #stores: Stores
   readonly #actors: NodeActors = new NodeActors(this)
   #checkStore: StoreCheck | undefined
+  #reloads: ReloadDetector | undefined
   #dashboard: Dashboard | undefined
   #closing: Promise<void> | undefined
 
@@ -198,6 +200,11 @@ export class TsunagiNode extends LocalNode {
       internalsOf(node).initialDiscovery.bootstrap.isStrict = bootstrap === 'strict'
       for (const [name, topology] of Object.entries(topologies)) node.topology(name, topology)
       warnOfUrlObjects(options, node.logger)
+      // With a fixed name, a reload fails instead, because the name is taken.
+      if ((options.name ?? options.sname) === undefined) {
+        node.#reloads = new ReloadDetector(node.name, cluster?.name, internalsOf(node))
+        node.services.modules.reloads = node.#reloads
+      }
       if (dashboard !== undefined) {
         const { openDashboard } = await import('../observe/dashboard.ts')
         node.#dashboard = await openDashboard(node, dashboard)
@@ -351,7 +358,11 @@ export class TsunagiNode extends LocalNode {
     classes: Classes & NoInfer<CheckedActors<Classes>>,
     options: NoInfer<HostActorsOptions<Classes>> = {},
   ): Promise<void> {
-    return withoutContext(() => this.#actors.host(classes, options as HostActorsOptions))
+    return withoutContext(async () => {
+      await this.#actors.host(classes, options as HostActorsOptions)
+      if (options.replace !== true) return
+      for (const [name, Class] of Object.entries(classes)) this.#reloads?.add(`the actor class ${name}`, [Class])
+    })
   }
 
   /**
