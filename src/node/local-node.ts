@@ -28,6 +28,7 @@ import { type PeerInfo, peerInfo } from '../erlang/peers/peers.ts'
 import { syncNodes } from '../erlang/peers/sync-nodes.ts'
 import { type Atom, atom } from '../erlang/term/index.ts'
 import { withdrawNode } from './core-shutdown.ts'
+import { warnOfEarlyExit } from './early-exit.ts'
 import { NodeCalls } from './node-calls.ts'
 import { type ReadinessOptions, unreadyReason } from './readiness.ts'
 import type { ServiceHost } from './service-host.ts'
@@ -468,6 +469,7 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
       this.withdraw()
       await withdrawNode(this.core, host.calls, pg, mesh)
     })
-    return shutdown.run(deadlineMs, () => this.close())
+    const leaving = shutdown.run(deadlineMs, () => this.close())
+    return warnOfEarlyExit(leaving, host.logger)
   }
 }
