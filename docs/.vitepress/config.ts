@@ -73,6 +73,15 @@ const sidebar = [
         ],
       },
       {
+        text: 'Web frameworks',
+        collapsed: true,
+        items: [
+          { text: 'Next.js', link: '/nextjs' },
+          { text: 'SvelteKit', link: '/sveltekit' },
+          { text: 'Nuxt', link: '/nuxt' },
+        ],
+      },
+      {
         text: 'Replace Redis',
         collapsed: true,
         items: [
