@@ -1,6 +1,6 @@
 import { readFileSync, realpathSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { TsunagiError } from './errors.ts'
+import { errorMessage, TsunagiError } from './errors.ts'
 
 /** The versions of an optional package that work with Tsunagi. */
 interface SupportedVersions {
@@ -98,11 +98,20 @@ function checkVersion(name: string, feature: string, versions: readonly string[]
   }
 }
 
+/** Adds the fix to a bundler's error about a missing `require`. Other errors are returned unchanged. */
+export function explainBundleError(feature: string, cause: unknown): unknown {
+  if (!errorMessage(cause).startsWith('Dynamic require of ')) return cause
+  const banner = "const require = process.getBuiltinModule('node:module').createRequire(import.meta.url);"
+  const problem = `${feature} loads a CommonJS package, but this ES module bundle has no \`require\``
+  return new TsunagiError('ERR_UNSUPPORTED', `${problem}. Add this banner to the bundle: ${banner}`, { cause })
+}
+
 /** Returns `cause` itself if the package is installed, but one of its dependencies is missing. */
 function toMissingPackageError(name: string, feature: string, cause: unknown): unknown {
   const { code, message } = cause as NodeJS.ErrnoException
   const isMissing = (code === 'ERR_MODULE_NOT_FOUND' || code === 'MODULE_NOT_FOUND') && message.includes(`'${name}'`)
-  return isMissing ? packageError(name, `${feature} needs the package ${name}, which is not installed`, cause) : cause
+  if (!isMissing) return explainBundleError(feature, cause)
+  return packageError(name, `${feature} needs the package ${name}, which is not installed`, cause)
 }
 
 function packageError(name: string, text: string, cause?: unknown): TsunagiError {

@@ -1,4 +1,5 @@
 import { withNode } from '../base/node-argument.ts'
+import { explainBundleError } from '../base/optional-package.ts'
 import { openObservatory } from './cluster-observatory.ts'
 import type { Dashboard, MountedDashboard } from './http/dashboard.ts'
 import {
@@ -27,7 +28,7 @@ export function openDashboard(
 ): Promise<Dashboard> {
   return withNode(node, async (node) => {
     const resolved = resolveDashboardOptions(options, '')
-    const { serveDashboard } = await import('./http/dashboard.ts')
+    const { serveDashboard } = await loadServer()
     return serveDashboard(node, observatoryFor(node, resolved), resolved)
   })
 }
@@ -48,9 +49,17 @@ export function mountDashboard(
 ): Promise<MountedDashboard> {
   return withNode(node, async (node) => {
     const resolved = resolveMountOptions(options)
-    const { attachDashboard } = await import('./http/dashboard.ts')
+    const { attachDashboard } = await loadServer()
     return attachDashboard(node, observatoryFor(node, resolved), resolved)
   })
+}
+
+async function loadServer(): Promise<typeof import('./http/dashboard.ts')> {
+  try {
+    return await import('./http/dashboard.ts')
+  } catch (error) {
+    throw explainBundleError('the dashboard', error)
+  }
 }
 
 function observatoryFor(node: ObservedNode, { actions, tail }: ResolvedAccess): Observatory {

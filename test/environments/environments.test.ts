@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { read } from '../docs/pages.ts'
 import { OsProcess } from '../support/os-process.ts'
 import { freePort } from '../support/otp.ts'
 
@@ -174,6 +175,19 @@ it.each(Object.keys(environments))(
   },
   300_000,
 )
+
+it('an ES module bundle serves metrics with the banner that its error and the manual name', async () => {
+  cpSync(join(programs, 'metrics.mjs'), join(work, 'metrics.mjs'))
+  const run = async (banner: string): Promise<string> => {
+    await succeeds(`${esbuild} metrics.mjs --format=esm --outfile=${bundles}/metrics.mjs --banner:js="${banner}"`, work)
+    return (await succeeds('node metrics.mjs', bundles)).join('\n')
+  }
+
+  const [, banner = ''] = (await run('')).split('Add this banner to the bundle: ')
+  expect(banner).toContain('createRequire')
+  expect(read('docs/compatibility.md').replace(/\n +(?=\.)/g, '')).toContain(banner)
+  expect(await run(banner)).toBe('200')
+})
 
 async function succeeds(line: string, cwd: string, env?: NodeJS.ProcessEnv): Promise<string[]> {
   await using child = shell(line, cwd, env)
