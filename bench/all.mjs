@@ -21,6 +21,7 @@ const COMMANDS = {
   'durable-actors': 'node actors/durable-actors.mjs',
   workerd: 'node actors/workerd.mjs',
   footprint: 'node footprint.mjs',
+  'retained-memory': 'node retained-memory.mjs',
   connections: 'node actors/actor-connections.mjs',
   'pubsub-and-store': 'node run.mjs --only pubsub,store --rounds 3',
   'write-cost': 'node cost.mjs --only writes',

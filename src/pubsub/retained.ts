@@ -84,6 +84,7 @@ export class RetainedValues {
     this.#delete(topic)
     if (weight > this.#limits.bytes) return true
 
+    encoded.detach()
     this.#values.set(topic, { topic, stamp, encoded })
     this.#bytes += weight
     while (this.#values.size > this.#limits.topics || this.#bytes > this.#limits.bytes) {

@@ -47,6 +47,8 @@ export class Activation extends TurnRunner<ActivationHost> {
   #stopCause: 'idle' | CallTurn | undefined
   /** When the expiry of a record without data was last extended. */
   #refreshedAt = 0
+  /** Whether the snapshots and replies own their memory. Any turn can replace them with pooled ones. */
+  #isDetached = false
 
   get isStopped(): boolean {
     return this.#phase === 'released' || this.#phase === 'aborted'
@@ -211,6 +213,16 @@ export class Activation extends TurnRunner<ActivationHost> {
       this.#refreshedAt = now
       this.record.save()
     }
+    if (!this.#isDetached) this.#detach()
+  }
+
+  /** Turns encode into Node's buffer pool, which is faster. Only the bytes that last until a sweep are copied out. */
+  #detach(): void {
+    this.#isDetached = true
+    this.record.state?.detach()
+    this.record.replies.detach()
+    this.state?.detach()
+    this.connections?.detach()
   }
 
   /** Stops an instance that must not run any more code. A queued request to stop or delete it still takes effect. */
@@ -257,6 +269,7 @@ export class Activation extends TurnRunner<ActivationHost> {
   }
 
   protected turnEnded(turn: Turn, isChange: boolean, stopCause: CallTurn | 'stale-fields' | undefined): void {
+    this.#isDetached = false
     if (stopCause instanceof CallTurn) this.#stopCause = stopCause
     if (turn instanceof LocalTurn && turn.name === START) this.#started(turn)
     if (turn instanceof LocalTurn && turn.name === STOP) void this.#release()

@@ -117,6 +117,11 @@ export class ActorState {
     this.#snapshot = snapshot
   }
 
+  /** See {@link EncodedTerm.detach}. */
+  detach(): void {
+    this.#snapshot.detach()
+  }
+
   /** Replaces the objects that a failed turn has changed. The others are kept, because the actor may refer to them. */
   rollBack(): void {
     // Nothing is lost if a failed turn has written to a replaced object.

@@ -146,6 +146,11 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     return isSending || outlets.some(({ isInDoubt }) => isInDoubt)
   }
 
+  /** See {@link EncodedTerm.detach}. */
+  detach(): void {
+    for (const { snapshot } of this.#connections.values()) snapshot?.detach()
+  }
+
   /**
    * Waits until the gateways have all output. The next instance's frames take another route, and could overtake these.
    */

@@ -1,9 +1,11 @@
+import { detachBytes } from '../../base/detach-bytes.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { asBuffer } from '../../base/layout.ts'
 import { AnyKeysTerm } from '../../calls/protocol/call-values.ts'
 import { describeError } from '../../calls/protocol/errors.ts'
 import { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { Term } from '../../erlang/term/index.ts'
+import { isBytes, isPlainObject } from '../../erlang/term/type-guards.ts'
 import { type CallHeader, MAX_TIMEOUT_MS } from '../protocol/wire.ts'
 
 /** How long a caller's replies are kept. The margin beyond the longest timeout allows for clock skew between hosts. */
@@ -35,6 +37,16 @@ function pack(reply: SavedReply): SavedReply {
 function unpack(reply: SavedReply): SavedReply {
   const [number, , , packed] = reply
   return packed === undefined ? reply : [number, false, new AnyKeysTerm(asBuffer(packed), [], []) as unknown as Term]
+}
+
+/** Detaches the encoded details of an error's description, in place. */
+function detachDetails(description: unknown): void {
+  if (!Array.isArray(description) && !isPlainObject(description)) return
+  for (const [key, detail] of Object.entries(description)) {
+    if (detail instanceof EncodedTerm) detail.detach()
+    else if (isBytes(detail)) Reflect.set(description, key, detachBytes(detail))
+    else detachDetails(detail)
+  }
 }
 
 /** The stored form of a caller's replies. */
@@ -161,6 +173,16 @@ export class ReplyCache {
   expire(now: number): void {
     const isCurrent = ({ usedAt }: CallerReplies): boolean => now - usedAt < REPLY_TTL_MS
     if (!this.#callers.every(isCurrent)) this.#callers = this.#callers.filter(isCurrent)
+  }
+
+  /** See {@link EncodedTerm.detach}. */
+  detach(): void {
+    for (const { replies } of this.#callers) {
+      for (const [, isError, outcome] of replies) {
+        if (outcome instanceof EncodedTerm) outcome.detach()
+        else if (isError) detachDetails(outcome)
+      }
+    }
   }
 
   /** Returns a snapshot of the replies to commit with the state. */

@@ -1,4 +1,5 @@
 import { types } from 'node:util'
+import { detachBytes } from '../../base/detach-bytes.ts'
 import { type Atom, AtomClass, atom, fitsAtom, isAtom } from './atom.ts'
 import { DATE_PAIRS, DatePattern, fitsDatePattern, INLINE_DATE } from './date-pattern.ts'
 import { ORIGIN, recordLabel, recordMeta, recordOutline, seenRecords } from './ecto-records.ts'
@@ -716,7 +717,7 @@ export class ExactValue {
  */
 export class EncodedTerm {
   /** The encoded term without a version byte. Must not be changed. */
-  readonly bytes: Buffer
+  bytes: Buffer
   /** The atoms that count towards the receiver's limit, each once. Keys of plain objects are in `keys`. */
   readonly atoms: readonly Atom[]
   readonly keys: readonly Atom[]
@@ -728,5 +729,10 @@ export class EncodedTerm {
     this.atoms = atoms
     this.keys = keys
     this.sets = sets
+  }
+
+  /** @internal Called for a term that is kept for a long time. See {@link detachBytes}. */
+  detach(): void {
+    this.bytes = detachBytes(this.bytes)
   }
 }

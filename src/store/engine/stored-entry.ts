@@ -1,5 +1,6 @@
 import { createHash } from 'node:crypto'
 import type { Clock, Timer } from '../../base/clock.ts'
+import { detachBytes } from '../../base/detach-bytes.ts'
 import { heapLimitBytes, heapUsedBytes } from '../../base/heap.ts'
 import { asBuffer } from '../../base/layout.ts'
 import { isAtom } from '../../erlang/term/atom.ts'
@@ -270,12 +271,9 @@ function storesAsString(length: number): boolean {
   return length <= MAX_STRING_BYTES && heapShare(length) < MAX_HEAP_SHARE_FOR_STRINGS
 }
 
-/** Copies the bytes if they would otherwise pin a much larger buffer, such as a whole message. */
-function detachBytes(bytes: Uint8Array): Uint8Array {
-  if (bytes.buffer.byteLength < 2 * bytes.length) return bytes
-  const copy = Buffer.allocUnsafeSlow(bytes.length)
-  copy.set(bytes)
-  return copy
+/** Returns the cheapest form in which to keep an encoded value: a Latin-1 string, or bytes that own their memory. */
+export function compactBytes(bytes: Uint8Array): Uint8Array | string {
+  return storesAsString(bytes.length) ? asBuffer(bytes).toString('latin1') : detachBytes(bytes)
 }
 
 /** The bytes returned for a dropped value. */
@@ -327,8 +325,7 @@ export class StoredEntry implements Entry {
     this.#reader = reader
     this.key = key
     this.version = version
-    if (typeof bytes === 'number') this.#bytes = bytes
-    else this.#bytes = storesAsString(bytes.length) ? asBuffer(bytes).toString('latin1') : detachBytes(bytes)
+    this.#bytes = typeof bytes === 'number' ? bytes : compactBytes(bytes)
 
     const owner = extractOwnerId(staleAt, expiresAt)
     if (owner !== undefined) expiresAt = staleAt !== undefined && staleAt < NO_EXPIRY_MS ? staleAt : undefined

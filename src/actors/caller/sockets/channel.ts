@@ -35,7 +35,8 @@ export interface ChannelOwner {
 interface Member extends MessageSequence {
   readonly number: number
   readonly socket: AcceptedSocket
-  readonly data: unknown
+  /** Dropped once it is sent, because its bytes would pin a slab of Node's buffer pool while the socket is open. */
+  data: unknown
   /** The progress of its `(onConnect)` call. */
   phase: 'unsent' | 'sent' | 'answered'
   inFlight: number
@@ -157,6 +158,7 @@ export class Channel {
     if (member.phase === 'unsent') {
       member.phase = 'sent'
       this.#send(member, CONNECT_METHOD, [this.id, number, this.#owner.creation, member.data])
+      member.data = undefined
       return true
     }
 

@@ -1,4 +1,5 @@
-import { isOwner, NO_EXPIRY_MS, type StoredEntry } from '../../../../store/engine/stored-entry.ts'
+import { detachBytes } from '../../../../base/detach-bytes.ts'
+import { compactBytes, isOwner, NO_EXPIRY_MS, StoredEntry } from '../../../../store/engine/stored-entry.ts'
 import type { RaftTerm, TermProgress } from '../../../../store/engine/version.ts'
 import { compareTerms, Version } from '../../../../store/engine/version.ts'
 
@@ -241,7 +242,7 @@ export function sizeOf({ operation }: { readonly operation: Operation | Incremen
     case 'write': {
       let bytes = 64
       for (const write of operation.writes) {
-        bytes += 32 + (write instanceof SharedWrite ? write.size : write.key.length + (write.bytes?.length ?? 0))
+        bytes += 32 + (write instanceof AppliedWrite ? write.size : write.key.length + (write.bytes?.length ?? 0))
       }
       return bytes
     }
@@ -284,32 +285,42 @@ export function retentionBounds(
   }
 }
 
-/** A write that shares its bytes with the table entry. */
-class SharedWrite implements Write {
+/** A write that stays in the log after it was applied. It pins neither its message nor a slab of Node's buffer pool. */
+class AppliedWrite implements Write {
+  readonly key: string
   readonly ttl: number | undefined
   readonly stale: number
   readonly expected: Write['expected']
-  readonly #entry: StoredEntry
+  /** The table's entry, or the result of {@link compactBytes} if the table does not have the value. */
+  readonly #value: StoredEntry | Uint8Array | string
 
-  constructor(entry: StoredEntry, { ttl, stale, expected }: Write) {
+  constructor({ key, ttl, stale, expected }: Write, value: StoredEntry | Uint8Array | string) {
+    this.key = key
     this.ttl = ttl
     this.stale = stale
     this.expected = expected
-    this.#entry = entry
-  }
-
-  get key(): string {
-    return this.#entry.key
+    this.#value = value
   }
 
   get bytes(): Uint8Array {
-    return this.#entry.bytes
+    const value = this.#value
+    if (value instanceof StoredEntry) return value.bytes
+    return typeof value === 'string' ? Buffer.from(value, 'latin1') : value
   }
 
   /** The length of the key and the value. Reading `bytes` for that would copy a value that is stored as a string. */
   get size(): number {
-    return this.#entry.size
+    return this.#value instanceof StoredEntry ? this.#value.size : this.key.length + this.#value.length
   }
+}
+
+/** The values of a larger merge were allocated together, so separate allocations would take more memory. */
+const MAX_DETACHED_MERGE_VALUES = 64
+
+function detachMerge({ writes, discarded }: MergeOperation): void {
+  if (writes.length + discarded.length > MAX_DETACHED_MERGE_VALUES) return
+  const values: { bytes: Uint8Array | undefined }[] = [...writes, ...discarded]
+  for (const value of values) value.bytes &&= detachBytes(value.bytes)
 }
 
 /** Placeholder for a trimmed entry, so that its values can be garbage collected. */
@@ -392,19 +403,22 @@ export class Log {
 
   /**
    * Makes newly applied entries, up to `index`, share their values with the table, so that each value is in memory only
-   * once.
+   * once. The other values, such as those that were refused or are overwritten already, get their own memory.
    */
   share(index: number, read: (key: string) => StoredEntry | undefined): void {
     for (let next = Math.max(this.#shared, this.#base.sequence) + 1; next <= index; next++) {
       const entry = this.entry(next)
+      if (entry?.operation.kind === 'merge') detachMerge(entry.operation)
       if (entry?.operation.kind !== 'write') continue
 
       const writes = entry.operation.writes as Write[]
       for (const [i, write] of writes.entries()) {
-        const stored = write.bytes && read(write.key)
+        const { bytes } = write
+        if (bytes === undefined) continue
+        const stored = read(write.key)
         // Identity: the table entry was created from this log entry.
-        if (stored?.version === entry.version && stored.missingBytes === undefined)
-          writes[i] = new SharedWrite(stored, write)
+        const isStored = stored?.version === entry.version && stored.missingBytes === undefined
+        writes[i] = new AppliedWrite(write, isStored ? stored : compactBytes(bytes))
       }
     }
     this.#shared = index
