@@ -18,6 +18,7 @@ const COMMANDS = {
   'large-messages': 'node calls/large-messages.mjs',
   actors: 'node actors/actors.mjs',
   'actor-storage': 'node actors/actor-storage.mjs',
+  'actor-deletions': 'node actors/deletions.mjs',
   'durable-actors': 'node actors/durable-actors.mjs',
   workerd: 'node actors/workerd.mjs',
   footprint: 'node footprint.mjs',

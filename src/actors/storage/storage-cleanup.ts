@@ -5,13 +5,21 @@ import {
   storagePrefix,
   TRASH_PREFIX,
 } from '../../store/engine/actor-keys.ts'
-import type { KeyRange } from '../../store/engine/engine.ts'
+import type { Delete, KeyRange } from '../../store/engine/engine.ts'
 import { rangeAfter } from '../api/key-order.ts'
 import type { HostEnvironment } from '../runtime/environment.ts'
 
-const DELETES_PER_BATCH = 200
+const ACTORS_PER_BATCH = 250
+/** Limits on the keys in one write, in total and for one actor. */
+const DELETES_PER_WRITE = 2000
+const DELETES_PER_ACTOR = 200
 /** After this time, a failed cleanup is retried, and other hosts take over from the responsible one. */
 const RETRY_DELAY_MS = 10_000
+
+interface MarkedStorage {
+  readonly storageId: string
+  readonly address: string
+}
 
 /** Deletes the keys of deleted actors, one batch at a time. A marker outlasts its keys, so any host can resume. */
 export class StorageCleanup {
@@ -20,6 +28,8 @@ export class StorageCleanup {
   /** The storage IDs that have a marker. */
   readonly #marked = new Set<string>()
   #queue = Promise.resolve()
+  /** The last batch in the queue, until it starts. */
+  #openBatch: Map<string, MarkedStorage> | undefined
 
   constructor(environment: HostEnvironment, isResponsible: (address: string) => boolean) {
     this.#environment = environment
@@ -30,38 +40,80 @@ export class StorageCleanup {
   changed(storageId: string, address: unknown): void {
     if (typeof address !== 'string') return void this.#marked.delete(storageId)
     this.#marked.add(storageId)
-    this.#schedule(storageId, address, this.#isResponsible(address) ? 0 : RETRY_DELAY_MS)
+    this.#schedule({ storageId, address }, this.#isResponsible(address) ? 0 : RETRY_DELAY_MS)
   }
 
   close(): void {
     this.#marked.clear()
   }
 
-  #schedule(storageId: string, address: string, delay: number): void {
+  #schedule(storage: MarkedStorage, delay: number): void {
     this.#environment.clock.after(delay, () => {
-      this.#queue = this.#queue
-        .then(() => this.#clean(storageId, address))
-        // The store reports why it cannot be written.
-        .catch(() => this.#schedule(storageId, address, RETRY_DELAY_MS))
+      if (this.#openBatch === undefined || this.#openBatch.size >= ACTORS_PER_BATCH) this.#openBatch = this.#addBatch()
+      this.#openBatch.set(storage.storageId, storage)
     })
   }
 
-  async #clean(storageId: string, address: string): Promise<void> {
-    const { range, read, submit } = this.#environment
-    const marker = this.#marked.has(storageId) ? await read(TRASH_PREFIX + storageId) : undefined
-    if (marker === undefined) return
+  #addBatch(): Map<string, MarkedStorage> {
+    const batch = new Map<string, MarkedStorage>()
+    this.#queue = this.#queue.then(() => {
+      if (this.#openBatch === batch) this.#openBatch = undefined
+      return this.#cleanOrRetry([...batch.values()])
+    })
+    return batch
+  }
 
-    // After a partition, the record of a side that has not deleted the actor may have won.
-    const isInUse = async () => storageIdOf(await read(RECORD_PREFIX + address)) === storageId
-    const start = storagePrefix(storageId)
-    let rest: KeyRange = { start, end: start + LAST_CHARACTER, reverse: true, limit: DELETES_PER_BATCH }
-    while (!(await isInUse())) {
-      const keys = (await range(rest)).map(([key]) => key)
-      if (keys.length === 0) break
-      await submit(keys.map((key) => ({ kind: 'delete', key })))
-      rest = rangeAfter(rest, keys.at(-1) as string, 0)
+  /** One actor can fail a whole batch, as when another host has removed its marker, so a failed batch is bisected. */
+  async #cleanOrRetry(batch: readonly MarkedStorage[]): Promise<void> {
+    try {
+      await this.#clean(batch.filter(({ storageId }) => this.#marked.has(storageId)))
+    } catch {
+      // The store reports why it cannot be written.
+      if (batch.length === 1) return this.#schedule(batch[0] as MarkedStorage, RETRY_DELAY_MS)
+      const half = batch.length >> 1
+      await this.#cleanOrRetry(batch.slice(0, half))
+      await this.#cleanOrRetry(batch.slice(half))
     }
-    // A merge may have brought more keys, and renewed the marker.
-    await submit([{ kind: 'delete', key: TRASH_PREFIX + storageId, expected: marker.version }])
+  }
+
+  async #clean(batch: readonly MarkedStorage[]): Promise<void> {
+    const { read, submit } = this.#environment
+    const markers = await Promise.all(batch.map(({ storageId }) => read(TRASH_PREFIX + storageId)))
+    await this.#deleteKeys(batch.filter((_, i) => markers[i] !== undefined))
+
+    // A merge may have brought more keys, and renewed a marker.
+    const deletions = batch.flatMap(({ storageId }, i): Delete[] => {
+      const marker = markers[i]
+      return marker === undefined ? [] : [{ kind: 'delete', key: TRASH_PREFIX + storageId, expected: marker.version }]
+    })
+    if (deletions.length > 0) await submit(deletions)
+  }
+
+  /** Each round reads a page of every storage, which a server engine does in one query, and deletes them in one write. */
+  async #deleteKeys(batch: readonly MarkedStorage[]): Promise<void> {
+    const { range, read, submit } = this.#environment
+    const unread = new Map<MarkedStorage, KeyRange>()
+    for (const storage of batch) {
+      const start = storagePrefix(storage.storageId)
+      unread.set(storage, { start, end: start + LAST_CHARACTER, reverse: true, limit: DELETES_PER_ACTOR })
+    }
+
+    while (unread.size > 0) {
+      const limit = Math.min(DELETES_PER_ACTOR, Math.floor(DELETES_PER_WRITE / unread.size))
+      const pages = await Promise.all(
+        Array.from(unread, async ([storage, rest]) => {
+          const keys = (await range({ ...rest, limit })).map(([key]) => key)
+          return { storage, rest, keys }
+        }),
+      )
+      const found = pages.filter(({ keys }) => keys.length > 0)
+      // After a partition, the record of a side that has not deleted the actor may have won.
+      const records = await Promise.all(found.map(({ storage }) => read(RECORD_PREFIX + storage.address)))
+      const unused = found.filter(({ storage }, i) => storageIdOf(records[i]) !== storage.storageId)
+
+      unread.clear()
+      for (const { storage, rest, keys } of unused) unread.set(storage, rangeAfter(rest, keys.at(-1) as string, 0))
+      if (unused.length > 0) await submit(unused.flatMap(({ keys }) => keys.map((key) => ({ kind: 'delete', key }))))
+    }
   }
 }

@@ -6,6 +6,8 @@ import { deferred } from '../../../src/base/wait.ts'
 import { encode } from '../../../src/erlang/term/index.ts'
 import { RECORD_PREFIX, STORAGE_FORMAT, storagePrefix, TRASH_PREFIX } from '../../../src/store/engine/actor-keys.ts'
 import type { KeyRange } from '../../../src/store/engine/engine.ts'
+import { FakeClock } from '../../../src/testing/fake-clock.ts'
+import { EVENTUALLY, range } from '../hosts.ts'
 
 const ADDRESS = 'Room:lobby'
 const RECORD = RECORD_PREFIX + ADDRESS
@@ -37,6 +39,31 @@ async function keysAfterCleanup(storageId: string): Promise<string[]> {
 describe('the cleanup of marked storage', () => {
   it('deletes the keys if the actor has other storage by now', async () => {
     expect(await keysAfterCleanup('newer')).toEqual([RECORD])
+  })
+
+  it('shares its writes between actors, and is not held up by one that fails', async () => {
+    const ids = range(300).map(String)
+    const keys = new Set(ids.flatMap((id) => [TRASH_PREFIX + id, `${storagePrefix(id)}kline`]))
+    const clock = new FakeClock()
+    let writes = 0
+    const environment = {
+      clock,
+      read: async (key: string) => (keys.has(key) ? {} : undefined),
+      range: async ({ start, end }: KeyRange) =>
+        [...keys].filter((key) => key >= start && key < end).map((key) => [key]),
+      async submit(deletions: readonly { key: string }[]) {
+        writes++
+        if (deletions.some(({ key }) => key === `${TRASH_PREFIX}7`)) throw new Error('renewed')
+        for (const { key } of deletions) keys.delete(key)
+      },
+    }
+
+    const cleanup = new StorageCleanup(environment as unknown as HostEnvironment, () => true)
+    for (const id of ids) cleanup.changed(id, `Room:${id}`)
+    clock.advance(1)
+
+    await expect.poll(() => [...keys], EVENTUALLY).toEqual([`${TRASH_PREFIX}7`])
+    expect(writes).toBeLessThan(30)
   })
 
   it('keeps the keys if a merge has restored the record that uses them', async () => {
