@@ -213,6 +213,7 @@ export class Activation extends TurnRunner<ActivationHost> {
       this.#refreshedAt = now
       this.record.save()
     }
+    this.usedTasks?.sweep()
     if (!this.#isDetached) this.#detach()
   }
 

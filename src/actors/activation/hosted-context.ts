@@ -132,7 +132,7 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
   }
 
   ensureLifetime(): ActorLifetime {
-    this.lifetime ??= new ActorLifetime(this.address)
+    this.lifetime ??= new ActorLifetime(this.address, () => this.usedTasks?.becameMovable())
     if (this.isStopped || this.running?.name === STOP) this.lifetime.stop()
     return this.lifetime
   }

@@ -1,6 +1,7 @@
 import type { Clock, Timer } from '../../base/clock.ts'
+import { DeadlineHeap } from '../../base/deadline-heap.ts'
 
-/** The shortest time between two searches for due alarms, which visit every alarm. */
+/** The shortest time between two searches for due alarms, so that their wakes share commits. */
 const MIN_SCAN_INTERVAL_MS = 50
 /** The longest time between two searches, because the wall clock can jump. */
 const MAX_SCAN_INTERVAL_MS = 10_000
@@ -13,6 +14,9 @@ const MAX_RETRY_DELAY_MS = 60_000
 const MAX_CONCURRENT_WAKES = 1000
 /** If no wake has ended for this long, the unfinished ones no longer hold up the other alarms. */
 const STALLED_WAKES_MS = 15_000
+/** A change leaves at most one outdated deadline, so checking a few each time bounds their share of the heap. */
+const PRUNED_PER_CHANGE = 4
+const NEVER = Number.POSITIVE_INFINITY
 
 /** Everything that {@link Alarms} needs from its host. */
 export interface AlarmEnvironment {
@@ -30,10 +34,23 @@ export interface AlarmEnvironment {
 interface Alarm {
   readonly address: string
   readonly time: number
-  /** When to look at the alarm next. */
+  /** Alarms that one search finds are woken in the order in which their keys appeared. */
+  readonly order: number
+  /** When to look at the alarm next. `NEVER` while it is being woken, and once it has been replaced. */
   dueAt: number
+  /** See {@link Alarms.defer}. */
+  deferredUntil: number | undefined
   attempts: number
   postponements: number
+}
+
+interface Deadline {
+  readonly at: number
+  readonly alarm: Alarm
+}
+
+function isCurrent({ at, alarm }: Deadline): boolean {
+  return at === alarm.dueAt
 }
 
 /**
@@ -43,8 +60,10 @@ interface Alarm {
 export class Alarms {
   readonly #environment: AlarmEnvironment
   readonly #alarms = new Map<string, Alarm>()
+  readonly #deadlines = new DeadlineHeap<Deadline>()
+  #nextOrder = 0
   #timer: Timer | undefined
-  #scanAt = Number.POSITIVE_INFINITY
+  #scanAt = NEVER
   /** The alarms that wait for one of the concurrent wakes, with the next one last. */
   #due: Alarm[] = []
   readonly #waking = new Set<Alarm>()
@@ -57,16 +76,36 @@ export class Alarms {
     this.#environment = environment
   }
 
-  /** Called when an alarm key has changed. `time` is undefined if it was deleted. */
+  /** Called when an alarm key was written. `time` is undefined if it was deleted. */
   changed(address: string, time: unknown): void {
     const previous = this.#alarms.get(address)
-    if (previous?.time === time) return
+    if (previous?.time === time) {
+      if (previous?.deferredUntil === undefined) return
+      previous.deferredUntil = undefined
+      return this.#reschedule(previous, Math.min(previous.dueAt, this.#environment.wallClock() + MIN_RETRY_DELAY_MS))
+    }
+
+    if (previous !== undefined) this.#setDueAt(previous, NEVER)
     this.#environment.onChange?.(address, time)
     if (previous?.postponements) this.#firedElsewhere = { time: previous.time, at: this.#environment.wallClock() }
     if (typeof time !== 'number') return void this.#alarms.delete(address)
 
-    this.#alarms.set(address, { address, time, dueAt: time, attempts: 0, postponements: 0 })
-    this.#scheduleScan(time)
+    const order = previous?.order ?? this.#nextOrder++
+    const alarm = { address, time, order, dueAt: NEVER, deferredUntil: undefined, attempts: 0, postponements: 0 }
+    this.#alarms.set(address, alarm)
+    this.#setDueAt(alarm, time)
+  }
+
+  /**
+   * Suspends the retries of an overdue alarm until `time`. Any write to its key resumes them, even with the same value,
+   * because that is the only sign that the actor has scheduled another task on another host.
+   */
+  defer(address: string, time: number): void {
+    const alarm = this.#alarms.get(address)
+    if (alarm === undefined) return
+    alarm.attempts = 0
+    alarm.deferredUntil = Math.min(time, Number.MAX_SAFE_INTEGER)
+    this.#reschedule(alarm, alarm.deferredUntil)
   }
 
   /** Treats the alarms that are overdue as if they had just become due. */
@@ -75,9 +114,8 @@ export class Alarms {
     for (const alarm of this.#alarms.values()) {
       if (alarm.time > now) continue
       alarm.attempts = 0
-      if (alarm.dueAt === Number.POSITIVE_INFINITY) continue
-      alarm.dueAt = alarm.time
-      this.#scheduleScan(now)
+      alarm.deferredUntil = undefined
+      this.#reschedule(alarm, alarm.time)
     }
   }
 
@@ -85,6 +123,19 @@ export class Alarms {
     this.#isClosed = true
     this.#due = []
     this.#timer?.cancel()
+  }
+
+  /** Skips an alarm that is being woken, because the end of its wake schedules it. */
+  #reschedule(alarm: Alarm, time: number): void {
+    if (alarm.dueAt !== NEVER && alarm.dueAt !== time) this.#setDueAt(alarm, time)
+  }
+
+  #setDueAt(alarm: Alarm, at: number): void {
+    alarm.dueAt = at
+    this.#deadlines.prune(PRUNED_PER_CHANGE, isCurrent)
+    if (!(at < NEVER)) return
+    this.#deadlines.push({ at, alarm })
+    this.#scheduleScan(at)
   }
 
   #scheduleScan(time: number): void {
@@ -101,21 +152,18 @@ export class Alarms {
   #scan(): void {
     const now = this.#environment.wallClock()
     const due: Alarm[] = []
-    let next = Number.POSITIVE_INFINITY
-
-    for (const alarm of this.#alarms.values()) {
-      if (alarm.dueAt <= now && !this.#postpone(alarm, now)) {
-        alarm.dueAt = Number.POSITIVE_INFINITY
-        due.push(alarm)
-      }
-      next = Math.min(next, alarm.dueAt)
+    for (const deadline of this.#deadlines.takeExpired(now, this.#deadlines.size)) {
+      if (!isCurrent(deadline) || this.#postpone(deadline.alarm, now)) continue
+      deadline.alarm.dueAt = NEVER
+      due.push(deadline.alarm)
     }
 
+    const next = this.#deadlines.next ?? NEVER
     if (now - this.#lastWakeAt >= STALLED_WAKES_MS) this.#waking.clear()
-    this.#scanAt = Number.POSITIVE_INFINITY
-    this.#due = due.reverse().concat(this.#due)
+    this.#scanAt = NEVER
+    this.#due = due.sort((a, b) => b.order - a.order).concat(this.#due)
     this.#wakeDue()
-    if (next < Number.POSITIVE_INFINITY || this.#due.length > 0) this.#scheduleScan(next)
+    if (next < NEVER || this.#due.length > 0) this.#scheduleScan(next)
   }
 
   /** Leaves a due alarm to its responsible host for now, unless that host has had its chance. */
@@ -125,7 +173,7 @@ export class Alarms {
     if ((alarm.dueAt !== alarm.time && !isBacklog) || this.#environment.isResponsible(alarm.address)) return false
 
     alarm.postponements++
-    alarm.dueAt = now + TAKEOVER_DELAY_MS
+    this.#setDueAt(alarm, now + TAKEOVER_DELAY_MS)
     return true
   }
 
@@ -142,13 +190,14 @@ export class Alarms {
       if (nextTime !== undefined) alarm.attempts = 0
       // An alarm that was set again for the same time leaves its key unchanged.
       const delay = nextTime === alarm.time ? 0 : MIN_RETRY_DELAY_MS * 2 ** alarm.attempts++
-      alarm.dueAt = wallClock() + Math.min(maxRetryDelayMs, delay)
-      if (this.#alarms.get(alarm.address) === alarm) this.#scheduleScan(alarm.dueAt)
+      const retryAt = alarm.deferredUntil ?? wallClock() + Math.min(maxRetryDelayMs, delay)
+      if (this.#alarms.get(alarm.address) === alarm) this.#setDueAt(alarm, retryAt)
 
       this.#waking.delete(alarm)
       this.#wakeDue()
     }
 
+    alarm.deferredUntil = undefined
     this.#waking.add(alarm)
     this.#lastWakeAt = wallClock()
     wake(alarm.address, alarm.postponements > 0).then(ended, () => ended(undefined))

@@ -33,6 +33,7 @@ import { ActorProblems } from '../runtime/problems.ts'
 import { CallTurn, type Invocation, TaskTurn, type Turn, WakeTurn } from '../runtime/turn.ts'
 import { crashDelayMs, MAX_COPY_WAIT_MS, mayHaveCrashed } from '../tasks/crash-guard.ts'
 import { TaskHandover } from '../tasks/task-handover.ts'
+import { WaitingTasks } from '../tasks/waiting-tasks.ts'
 import { receiveProbe, startProbe } from './cycles.ts'
 import { Departure, type DepartureEnvironment } from './departure.ts'
 import { type ActorsReport, SlowTurns } from './report.ts'
@@ -52,6 +53,7 @@ export class ActorHost implements ActivationHost {
   readonly backgroundWork = new Set<BackgroundWork>()
   readonly departure: Departure
   readonly taskHandover: TaskHandover = new TaskHandover(this)
+  readonly waitingTasks: WaitingTasks = new WaitingTasks(this)
   readonly #live = new Map<string, Activation>()
   readonly #stopWaiters = new WeakMap<Activation, ReturnType<typeof deferred<void>>>()
   /** By address. See {@link ActorHost.holdBack}. */
@@ -358,6 +360,7 @@ export class ActorHost implements ActivationHost {
     const [now, wallTime] = [clock.now(), wallClock()]
 
     this.problems.tasks.expire(wallTime)
+    this.waitingTasks.check(now)
     this.#isSweeping = true
     await this.visitAll((activation) => activation.sweep(now, wallTime))
     this.#isSweeping = false

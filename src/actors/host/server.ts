@@ -105,6 +105,7 @@ export class ActorServer {
     void this.#watch(MERGE_PREFIX, 'the list of merged actors', () => moves)
 
     this.#taskWakes = new TaskWakes(this.#host, (address) => this.#isResponsible(address))
+    client.scope.on('join', (group) => this.#taskWakes.hostJoined(group))
     client.scope.on('leave', (group) => this.#taskWakes.hostLeft(group))
 
     client.onReceipt = (address, caller, oldest) => this.#host.find(address)?.acknowledge(caller, oldest)

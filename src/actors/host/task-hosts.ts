@@ -3,7 +3,7 @@ import { TsunagiError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import type { CallChannel } from '../../calls/channel.ts'
 import type { ServiceProcess } from '../../erlang/process/service-process.ts'
-import { atom, type Term, tuple } from '../../erlang/term/index.ts'
+import { atom, isTuple, type Term, tuple } from '../../erlang/term/index.ts'
 import { type ActorCall, callActor, resolveActorOptions } from '../caller/actor-call.ts'
 import type { ActorClient } from '../caller/client.ts'
 import { encodeHeader, splitAddress, WAKE_METHOD } from '../protocol/wire.ts'
@@ -85,6 +85,11 @@ export class GroupTaskHosts implements TaskHosts {
     const { scope } = this.#client
     if (!scope.closed && !this.#process.ended) scope[action](group, this.#process.pid)
   }
+}
+
+/** The class that a group is about, if its members lack one of that class's tasks. */
+export function classLackingTask(group: unknown): string | undefined {
+  return isTuple(group) && group[0] === TASK && group[3] === false ? String(group[1]) : undefined
 }
 
 function groupOf(className: string, name: string, isDefined: boolean): Term {

@@ -1,6 +1,7 @@
 import { pollingClock } from '../../base/clock.ts'
 import { Alarms } from './alarms.ts'
 import type { ActorHost } from './host.ts'
+import { classLackingTask } from './task-hosts.ts'
 
 /** While a task is due and another host has its actor, a host checks at least this often whether the actor is free. */
 const MAX_WAKE_DELAY_MS = 15_000
@@ -29,12 +30,23 @@ export class TaskWakes {
       wake: (address) => this.#host.wakeTasks(address),
     })
     this.#alarms.set(className, alarms)
+    this.#host.waitingTasks.follow(className, {
+      // One host's periodic retries are enough. When the responsibility moves, all hosts retry.
+      defer: (address, retryAt, nextTaskAt) =>
+        alarms.defer(address, this.#isResponsible(address) ? Math.min(retryAt, nextTaskAt) : nextTaskAt),
+      retryNow: () => alarms.retryNow(),
+    })
     return alarms
   }
 
-  /** The host that has left a group may have been running tasks. */
+  /** The host that has joined a class's group may define the tasks that are waiting. */
+  hostJoined(group: unknown): void {
+    if (typeof group === 'string') this.#host.waitingTasks.retry(group)
+  }
+
+  /** The host that has left a group may have been running tasks, or may have replaced a class that lacked some. */
   hostLeft(group: unknown): void {
-    this.#alarms.get(group)?.retryNow()
+    this.#alarms.get(classLackingTask(group) ?? group)?.retryNow()
   }
 
   /** The actors of a lost host are free now. */
@@ -44,6 +56,7 @@ export class TaskWakes {
 
   /** Clears the problems of an actor that does not run here. Its wake time is the only sign that its tasks have run. */
   #wakeTimeChanged(address: string, time: unknown): void {
+    this.#host.waitingTasks.delete(address)
     if (this.#host.isRunning(address)) return
     this.#host.problems.tasks.endedBefore(address, typeof time === 'number' ? time : Number.POSITIVE_INFINITY)
     this.#host.problems.tasks.unknown(address)

@@ -111,7 +111,7 @@ export class BackgroundWork implements TurnEffect {
       timer?.cancel()
       removeAbortCallback(stopping, this.#onActorStop)
       this.#host.backgroundWork.delete(this)
-      this.#lifetime.backgroundWork.delete(this)
+      this.#lifetime.workEnded(this)
     }
   }
 

@@ -22,10 +22,13 @@ export class ActorLifetime {
   readonly backgroundWork = new Set<Work>()
   readonly #address: string
   readonly #stopping = new AbortController()
+  readonly #onUnused: () => void
   #streams = 0
 
-  constructor(address: string) {
+  /** @param onUnused called when {@link ActorLifetime.keepsAlive} becomes false */
+  constructor(address: string, onUnused: () => void) {
     this.#address = address
+    this.#onUnused = onUnused
   }
 
   get signal(): AbortSignal {
@@ -35,6 +38,16 @@ export class ActorLifetime {
   /** Whether background work or a stream keeps the actor alive. */
   get keepsAlive(): boolean {
     return this.backgroundWork.size > 0 || this.#streams > 0
+  }
+
+  workEnded(work: Work): void {
+    this.backgroundWork.delete(work)
+    if (!this.keepsAlive) this.#onUnused()
+  }
+
+  #streamEnded(): void {
+    this.#streams--
+    if (!this.keepsAlive) this.#onUnused()
   }
 
   stop(): void {
@@ -62,7 +75,7 @@ export class ActorLifetime {
 
   /** Wraps the stream that a method has returned. The actor stays alive while the stream is open. */
   guardStream(source: AsyncIterable<unknown>, record: ActorRecord, types?: TypeRegistry): AsyncIterable<unknown> {
-    const stream = new CommittedStream(source, record, this.signal, () => this.#streams--, types)
+    const stream = new CommittedStream(source, record, this.signal, () => this.#streamEnded(), types)
     this.#streams++
     return stream
   }

@@ -242,7 +242,8 @@ export class ActorProblems {
     this.warnOnce(actor, `ignored ${name}`, `${message}. Check signal.aborted first`)
   }
 
-  taskUnknown(address: string, name: string): void {
+  taskUnknown(address: string, name: string, waitedMs = 0): void {
+    this.tasks.unknown(address, name, 'no host defines it', waitedMs)
     const message = `the class defines no task ${name} on any host, so the task waits`
     const advice = 'To discard such tasks, define it with an empty function'
     this.#log('warn', address, `unknown ${name}`, UNKNOWN_TASK_LOG_INTERVAL_MS, `${message}. ${advice}`)

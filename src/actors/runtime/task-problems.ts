@@ -125,7 +125,7 @@ export class TaskProblems {
   }
 
   /** Called repeatedly while a task is due that this host's code lacks. Without `name`, clears the problem. */
-  unknown(address: string, name?: string, reason?: string): void {
+  unknown(address: string, name?: string, reason?: string, waitedMs = 0): void {
     const { conditions } = this.#environment.node
     if (name === undefined) return conditions.clear('unknown-task', address)
     conditions.report({
@@ -135,6 +135,7 @@ export class TaskProblems {
       reason,
       advice:
         'Deploy code that defines the task to all hosts. To discard such tasks, define it with an empty function.',
+      age: waitedMs,
       ttl: WAITING_TTL_MS,
     })
   }

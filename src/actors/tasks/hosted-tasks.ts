@@ -43,12 +43,14 @@ import {
 import type { ActorRecord } from '../records/record.ts'
 import type { BackgroundHost } from '../runtime/background.ts'
 import type { HostEnvironment } from '../runtime/environment.ts'
+import type { HostedClass } from '../runtime/hosted-class.ts'
 import { EXCLUSIVE, START, stoppedError, TaskTurn, type Turn, type TurnEffect } from '../runtime/turn.ts'
 import { CrashGuard, MIN_CRASH_DELAY_MS } from './crash-guard.ts'
 import { HANDOVER_INTERVAL_MS, type TaskHandover } from './task-handover.ts'
 import { type Instance, TaskRunner } from './task-runner.ts'
 import { TaskStore } from './task-store.ts'
 import type { TaskStep } from './task-turns.ts'
+import type { WaitingTasks } from './waiting-tasks.ts'
 
 /** The most tasks that a pass loads from one queue. */
 const BATCH_TASKS = 32
@@ -62,7 +64,9 @@ const NEVER = Number.POSITIVE_INFINITY
 
 /** The parts of an `ActorHost` that tasks use. */
 export interface TaskHost extends BackgroundHost {
+  readonly classes: ReadonlyMap<string, HostedClass>
   readonly taskHandover: TaskHandover
+  readonly waitingTasks: WaitingTasks
 }
 
 /** What a pass has found, and what has changed since it began to read. */
@@ -101,6 +105,8 @@ export class HostedTasks implements TaskBackend {
   #pass: Pass | undefined
   /** From the last pass that has read the queues. */
   #unknownNames: Iterable<string> = []
+  /** Whether another host may define one of those tasks. */
+  #shouldMove = false
   #nextPassAt = NEVER
   #timer: Timer | undefined
   /** Stale entries tend to come in runs, so after finding one, the next pass checks a whole batch. */
@@ -262,6 +268,16 @@ export class HostedTasks implements TaskBackend {
     else this.#requestPass(0)
   }
 
+  /** Called when the actor's last stream or background work has ended. */
+  becameMovable(): void {
+    if (this.#shouldMove) this.#requestPass(0)
+  }
+
+  /** Called periodically, because an instance can define a waiting task at any time. */
+  sweep(): void {
+    for (const name of this.#unknownNames) if (this.definitions.has(name)) this.#requestPass(0)
+  }
+
   close(): void {
     this.#host.problems.tasks.blocking(this.#activation.address)
     this.#timer?.cancel()
@@ -305,14 +321,28 @@ export class HostedTasks implements TaskBackend {
       const tasks = this.#guardAgainstCrashes(await this.#findDueTasks(pass), pass)
       this.#unknownNames = pass.unknownNames
       if (await this.#record.flush()) await this.#runAll(tasks, pass)
-      if (this.#activation.isRunning) this.#host.taskHandover.update(this.#activation.address, pass.unknownNames)
-      if (pass.unknownNames.size > 0) this.#requestPass(this.now() + HANDOVER_INTERVAL_MS)
+      if (this.#activation.isRunning) this.#handleUnknown(pass, tasks.length > 0)
     } catch (error) {
       if (this.#activation.isRunning) this.#host.problems.failed(this.#activation.address, 'reading its tasks', error)
       this.#nextPassAt = this.now() + LAZY_PASS_MS
     }
     this.#pass = undefined
     this.#wait()
+  }
+
+  /** Moves the actor to a host that may define its unknown tasks, or else backs off. */
+  #handleUnknown({ changedIds, unknownNames }: Pass, hadDueTasks: boolean): void {
+    const { address, type } = this.#activation
+    const { classes, taskHandover, waitingTasks } = this.#host
+    this.#shouldMove = taskHandover.update(address, unknownNames)
+    if (unknownNames.size === 0) return waitingTasks.delete(address)
+
+    // Only after a pass that had nothing to do is `#nextPassAt` the time of the next task that the class defines.
+    const isIdle =
+      !hadDueTasks && changedIds.size === 0 && this.#runner.runs.size === 0 && this.#nextPassAt > this.now()
+    const canBackOff = isIdle && !this.#shouldMove && classes.get(type.name) === type
+    if (canBackOff && waitingTasks.add(address, unknownNames, this.#nextPassAt)) return
+    this.#requestPass(this.now() + HANDOVER_INTERVAL_MS)
   }
 
   async #findDueTasks(pass: Pass): Promise<LoadedTask[]> {

@@ -29,32 +29,41 @@ export class TaskHandover {
     this.#host = host
   }
 
-  /** Called after each pass of a live actor, with the names of the due tasks that its class does not define. */
-  update(address: string, unknownNames: ReadonlySet<string>): void {
+  /**
+   * Called after each pass of a live actor, with the names of the due tasks that its class does not define. Returns whether
+   * another host may define one of them.
+   */
+  update(address: string, unknownNames: ReadonlySet<string>): boolean {
     const { environment, problems } = this.#host
-    if (unknownNames.size === 0) return problems.tasks.unknown(address)
+    if (unknownNames.size === 0) problems.tasks.unknown(address)
 
+    let hasTarget = false
     const [className] = splitAddress(address)
     const now = environment.clock.now()
     for (const name of unknownNames) {
       environment.taskHosts.announce(className, name, false)
       // Hashing the time picks a different host for each attempt, so that a broken host does not get all of them.
       const target = pickOwner(environment.taskHosts.candidates(className, name), `${address} ${now}`)
-      const reason = target === undefined ? 'no host defines it' : 'its host lacks it, and the actor has not moved'
-      problems.tasks.unknown(address, name, reason)
+      if (target === undefined) {
+        problems.taskUnknown(address, name)
+        continue
+      }
 
-      if (target === undefined) problems.taskUnknown(address, name)
-      else if (now - (this.#attemptedAt.get(address) ?? Number.NEGATIVE_INFINITY) >= HANDOVER_INTERVAL_MS) {
+      hasTarget = true
+      problems.tasks.unknown(address, name, 'its host lacks it, and the actor has not moved')
+      if (now - (this.#attemptedAt.get(address) ?? Number.NEGATIVE_INFINITY) >= HANDOVER_INTERVAL_MS) {
         setLatest(this.#attemptedAt, address, now, MAX_REMEMBERED_ATTEMPTS)
         // A waiting call would otherwise start the actor here again before the other host could claim it.
         this.#host.holdBack(address, this.#move(address, target))
       }
     }
+    return hasTarget
   }
 
   async #move(address: string, target: string): Promise<void> {
     const { environment, problems } = this.#host
-    const hasMoved = (await this.#host.release(address)) && (await environment.taskHosts.start(target, address))
-    if (hasMoved) problems.tasks.unknown(address)
+    // An actor that is in use has not troubled the other host, so it can try again as soon as it is free.
+    if (!(await this.#host.release(address))) this.#attemptedAt.delete(address)
+    else if (await environment.taskHosts.start(target, address)) problems.tasks.unknown(address)
   }
 }

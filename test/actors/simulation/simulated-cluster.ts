@@ -101,8 +101,8 @@ export abstract class SimulatedCluster implements World {
   }
 
   #reportTime(node: SimulatedNode, key: string): void {
-    const follower = key.startsWith(ALARM_PREFIX) ? node.alarms : node.taskWakes
-    follower.changed(key.slice(key.indexOf(':') + 1), this.#times.get(key))
+    const follower = key.startsWith(ALARM_PREFIX) ? node.alarms : node.taskWakes.get(key.split(':')[1] as string)
+    follower?.changed(key.slice(key.indexOf(':') + 1), this.#times.get(key))
   }
 
   // Nodes

@@ -72,8 +72,8 @@ export class SimulatedNode implements CallingNode {
   readonly incarnation: string
   readonly host: ActorHost
   readonly alarms: Alarms
-  /** Follows the wake times of all classes' tasks. */
-  readonly taskWakes: Alarms
+  /** Follows the wake times of each class's tasks. */
+  readonly taskWakes = new Map<string, Alarms>()
   readonly gateway: Gateway
   readonly watcher: HostWatcher
   readonly cleanup: StorageCleanup
@@ -147,7 +147,8 @@ export class SimulatedNode implements CallingNode {
     // A host that has seen a marker has also seen the record that was written with it.
     const read = (key: string) => this.#askStore(() => world.store.read(key, false))
     this.cleanup = new StorageCleanup({ ...environment, read }, isResponsible)
-    this.taskWakes = new TaskWakes(this.host, isResponsible).follow('')
+    const wakes = new TaskWakes(this.host, isResponsible)
+    for (const name of this.host.classes.keys()) this.taskWakes.set(name, wakes.follow(name))
     this.alarms = new Alarms({
       clock,
       wallClock: environment.wallClock,
@@ -275,7 +276,7 @@ export class SimulatedNode implements CallingNode {
     this.#peers.delete(peer)
     this.#statuses.delete(peer)
     this.#hosts = this.#hosts.filter((host) => host !== peer)
-    this.taskWakes.retryNow()
+    for (const wakes of this.taskWakes.values()) wakes.retryNow()
     this.#pings.get(peer)?.()
     for (const [attempt, from] of this.#incoming) if (from === peer) attempt.isCanceled = true
 
