@@ -5,7 +5,7 @@
  *
  * Items that are created in a burst share the slabs of Node's buffer pool, which hides what each of them pins. Here, a
  * whole slab is used up after each item. Each workload runs in its own process, on two nodes, and a figure is the sum over
- * both. The run fails if an item holds more than twice its bytes plus 1 KB outside the heap, on each node that has a copy.
+ * both. The run fails if an item holds more outside the heap than twice its bytes per node, plus 1 KB.
  */
 import { execFileSync } from 'node:child_process'
 import { createRequire } from 'node:module'

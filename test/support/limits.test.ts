@@ -131,7 +131,8 @@ const rowsOf = (table: string | undefined): string[] =>
     .flatMap((row) => row.slice(2).split(' | ')[0] ?? [])
 
 describe('docs/limits.md', () => {
-  const [_sizingGuidelines, options, ...others] = tables
+  const [_sizingGuidelines, options, ...rest] = tables
+  const others = rest.filter((table) => !table.includes('| Outside the heap |'))
 
   it('has exactly one row for each configurable limit', () => {
     expect(rowsOf(options)).toEqual(Object.keys(defaultLimits).map((name) => `\`${name}\``))
