@@ -30,7 +30,10 @@ const SERVICE = atom('module')
 export interface ExposeModulesOptions<Modules> extends ProviderOptions, ConcurrencyOptions {
   /** Standard Schemas by module and method. They are checked on this node, whoever calls. */
   readonly schemas?: { readonly [Name in keyof Modules]?: MethodSchemas<Modules[Name]> }
-  /** What callers learn about a thrown error besides its name, message, code and cause. Default: nothing. */
+  /**
+   * What callers learn about a thrown error besides its name, message, code and cause. Default: nothing. The `errors`
+   * option of `proxy` is different: it lists error classes.
+   */
   readonly errors?: ErrorDetails
 }
 

@@ -32,6 +32,7 @@ import { warnOfEarlyExit } from './early-exit.ts'
 import { NodeCalls } from './node-calls.ts'
 import { type ReadinessOptions, unreadyReason } from './readiness.ts'
 import type { ServiceHost } from './service-host.ts'
+import { warnOfTickSeconds, warnOfTimestamp } from './unit-warnings.ts'
 
 export type { NodeResources as Foundation } from '../erlang/peers/node-core.ts'
 export type { LocalNodeEvents } from '../erlang/peers/node-reports.ts'
@@ -68,6 +69,7 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
     about?: ClusterMetadata,
   ): Promise<N> {
     const options = resolveNodeOptions(given, about)
+    warnOfTickSeconds(options)
     let node: N | undefined
     const foundation = await openNodeResources(options, {
       admits: (address) => (node === undefined ? false : node.core.listener.admits(address)),
@@ -409,14 +411,16 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
    * once incoming calls have finished and a node that is staying has confirmed the data of every store without
    * `members`. Its store services answer until then. One warning lists whatever it has to cut short. Idempotent.
    *
-   * @param options `deadline`: how many milliseconds to wait, or `Infinity`. By default, calls get 5 s, and actors and
-   *   data 25 s. Whatever hangs, cleanup and closing add at most 2 s. The `gracePeriod` of `hostActors` comes first.
+   * @param options `deadline`: how many milliseconds to wait (not a timestamp), or `Infinity`. By default, calls get 5 s,
+   *   and actors and data 25 s. Whatever hangs, cleanup and closing add at most 2 s.
+   *   The `gracePeriod` of `hostActors` comes first.
    * @throws OptionError
    */
   async leave(options: { readonly deadline?: number } = {}): Promise<void> {
     rejectUnknownOptions(options, ['deadline'])
     const deadline = options.deadline ?? undefined
     if (deadline !== undefined) duration(deadline, 'deadline')
+    if (this.#leaving === undefined) warnOfTimestamp(deadline, this.logger)
     this.#leaving ??= this.#leave(deadline)
     await this.#leaving
   }

@@ -20,6 +20,7 @@ export type {
   Outgoing,
   PubSubHost,
   ReadyOptions,
+  ResolvedPubSubOptions,
 } from './engine.ts'
 export type { PresenceHandle } from './presence/owners.ts'
 export type { Presence } from './presence/presence.ts'

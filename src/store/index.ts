@@ -1,18 +1,35 @@
 // biome-ignore lint/style/noRestrictedImports: this entry point publishes the engine, but the store does not use it.
 export { mesh } from '../engines/mesh/embedded-engine.ts'
 export type {
+  Applied,
+  Batch,
   Change,
+  Command,
   Conflict,
   Counter,
+  Delete,
   Durability,
   EngineContext,
   EngineFactory,
   EngineIncrementOptions,
+  EngineObserver,
+  EngineOptions,
   EngineStatus,
   Entry,
+  EntryPage,
+  KeyRange,
+  Lease,
+  LeaseOptions,
+  LeaseOutcome,
   Lifetime,
+  Put,
+  ReadyOptions,
+  RemoteValues,
+  RemoteWatchOptions,
+  SessionLease,
   StoreCapabilities,
   StoreEngine,
+  SubmitOptions,
 } from './engine/engine.ts'
 export { StoreError, type StoreErrorCode } from './engine/store-error.ts'
 export { Version } from './engine/version.ts'

@@ -9,7 +9,10 @@ import { MAX_WINDOW_ITEMS, WINDOW_ITEMS } from '../streams/flow-control.ts'
 
 /** The options that all typed proxies have. They apply to each call. */
 export interface TypedCallOptions extends WaitOptions {
-  /** Error classes that thrown errors keep, so that `instanceof` works. Prefer the node's `types`, which survive minification. */
+  /**
+   * Error classes that thrown errors keep, so that `instanceof` works. Prefer the node's `types`, which survive
+   * minification. The `errors` option of `expose` is different: it decides which fields are sent.
+   */
   readonly errors?: readonly ErrorClass[]
   /** Runs around each call, including its retries. Use it to set `call.meta`. In a list, the first is outermost. */
   readonly intercept?: Interceptor<ProxyCall> | readonly Interceptor<ProxyCall>[]

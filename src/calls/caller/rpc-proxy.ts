@@ -26,7 +26,10 @@ export interface FunctionSchemas<Function extends AnyFunction = AnyFunction> {
   readonly result?: StandardSchemaV1<unknown, Awaited<ReturnType<Function>>>
 }
 
-/** Options for `node.proxy`. `timeout`, `signal` and `terms` apply to each call. */
+/**
+ * Options for `node.proxy(node, module)`, which makes Erlang-style calls. `timeout`, `signal` and `terms` apply to each
+ * call. Between Node.js processes, prefer `node.proxy(module)`, which takes `ModuleProxyOptions`.
+ */
 export interface ProxyOptions<Api = Record<string, AnyFunction>> extends RpcOptions {
   readonly schemas?: {
     readonly [Name in keyof Api]?: Api[Name] extends AnyFunction ? FunctionSchemas<Api[Name]> : never

@@ -113,8 +113,8 @@ export interface NodeOptions extends TermOptions {
    */
   readonly tls?: TlsSource
   /**
-   * A peer that sends nothing for this long is considered down. Default 60000, like OTP's `net_ticktime`. `Infinity`
-   * disables the check.
+   * A peer that sends nothing for this many milliseconds is considered down. Default 60000, like OTP's `net_ticktime`,
+   * which is in seconds. `Infinity` disables the check.
    */
   readonly netTickTime?: number
   /** The timeout for each step of the handshake. Default 7000, like OTP's `net_setuptime`. */

@@ -87,7 +87,8 @@ export class Functions {
   }
 
   /**
-   * Defines or replaces a function on every node that accepts functions from this one.
+   * Defines or replaces a function on every node that accepts functions from this one. Prefer the shorter
+   * `store.define`, which does the same.
    *
    * @throws FunctionError `ERR_FUNCTION_SOURCE` with every problem in the source; `ERR_FUNCTION_REFUSED` if the loader
    *   does not accept the function or has a newer version
@@ -112,7 +113,7 @@ export class Functions {
   /**
    * Runs a function on this node. If it is not defined yet, the function that `make` returns is defined on all nodes
    * first. If two nodes do this at the same time, both run the same function. `timeout` applies to the definition, and
-   * then to the run.
+   * then to the run. Prefer the shorter `store.call`, which does the same.
    *
    * A definition outlives a deploy, and only {@link define} replaces it. A warning is logged once if it seems outdated.
    *
@@ -165,7 +166,7 @@ export class Functions {
   }
 
   /**
-   * Runs a function on this node.
+   * Runs a function on this node. Prefer the shorter `store.run`, which does the same.
    *
    * Without a worker thread, the arguments and the result are passed by reference, and an `async` function keeps
    * running after a timeout or an abort. In a worker thread, they are copied as terms, and a timeout or an abort
@@ -214,7 +215,7 @@ export class Functions {
   }
 
   /**
-   * Validates a function definition on the loader before the write is sequenced.
+   * @internal Validates a function definition on the loader before the write is sequenced.
    *
    * @param peer the node that sent the definition over its connection, or this node
    * @throws FunctionError `ERR_FUNCTION_REFUSED`, `ERR_FUNCTION_SOURCE`
@@ -232,7 +233,7 @@ export class Functions {
   }
 
   /**
-   * Called on the loader before it orders the removal of a function.
+   * @internal Called on the loader before it orders the removal of a function.
    *
    * @throws FunctionError `ERR_FUNCTION_REFUSED`
    */
@@ -241,13 +242,13 @@ export class Functions {
     if (refusal !== undefined) throw refusal
   }
 
-  /** Whether this node accepts functions from `peer`, which must be listed in `functions.from` or be this node. */
+  /** @internal Whether this node accepts functions from `peer`, which must be listed in `functions.from` or be this node. */
   trusts(peer: string): boolean {
     return this.#from !== undefined && (peer === this.#context.self || this.#from.has(peer))
   }
 
   /**
-   * Installs a definition that the loader has ordered. Both the submitter and `peer`, the node that delivered it, must
+   * @internal Installs a definition that the loader has ordered. Both the submitter and `peer`, the node that delivered it, must
    * be trusted, because `peer` could claim any submitter. Never throws.
    */
   install(definition: FunctionDefinition, peer: string): void {
@@ -255,7 +256,7 @@ export class Functions {
     this.#library.install(definition, this.#refusal(definition, peer), this.#from === undefined ? 'debug' : 'warn')
   }
 
-  /** Uninstalls a function after an ordered removal. `peer` is as for {@link Functions.install}. */
+  /** @internal Uninstalls a function after an ordered removal. `peer` is as for {@link Functions.install}. */
   uninstall(name: string, peer: string): void {
     if (this.trusts(peer) && this.#library.uninstall(name)) this.#verified.delete(name)
   }
@@ -271,7 +272,7 @@ export class Functions {
   }
 
   /**
-   * Called when the engine is open. Definitions loaded from disk are treated as delivered by this node, but their
+   * @internal Called when the engine is open. Definitions loaded from disk are treated as delivered by this node, but their
    * submitters must still be trusted.
    */
   attach(engine: StoreEngine): void {
@@ -305,7 +306,7 @@ export class Functions {
     })
   }
 
-  /** Handles an engine change. Returns whether the key belongs to a function. */
+  /** @internal Handles an engine change. Returns whether the key belongs to a function. */
   changed({ key, entry, source }: Pick<Change, 'key' | 'entry' | 'source'>): boolean {
     if (!key.startsWith(FUNCTION_PREFIX)) return false
     if (entry === undefined) this.#keys.delete(key)
@@ -325,7 +326,7 @@ export class Functions {
     return true
   }
 
-  /** See `EngineContext.admit`. */
+  /** @internal See `EngineContext.admit`. */
   async admitWrite(write: Put | Delete, peer: string): Promise<void> {
     const name = functionName(write.key)
     if (write.kind === 'delete') return this.admitRemoval(name, peer)

@@ -46,7 +46,7 @@ export interface LockHandle {
 /** The former name of `LockHandle`. @deprecated Use {@link LockHandle}. */
 export type Tenure = LockHandle
 
-/** Options for acquiring a lock. */
+/** Options for `store.lock`. */
 export interface HoldOptions extends WaitOptions {
   readonly durability?: Durability | undefined
 }

@@ -30,7 +30,7 @@ export interface RegisterNameOptions {
   readonly signal?: AbortSignal | undefined
 }
 
-/** Options for acquiring a lock. */
+/** Options for a `node.global` lock. Unless BEAM nodes share the lock, prefer `store.lock`, which takes `HoldOptions`. */
 export interface LockOptions {
   /** The nodes to lock. Default: this node and all connected visible ones. */
   readonly nodes?: readonly string[]

@@ -44,7 +44,10 @@ export interface ExposedWithArity {
 /** Functions, keyed by the names that peers call them by. Only own enumerable properties are exposed. */
 export type ExposedFunctions = Readonly<Record<string, ExposedFunction | ExposedWithArity>>
 
-/** Options for `node.expose`. */
+/**
+ * Options for `node.expose(module, functions)`, which serves Erlang-style calls. Between Node.js processes, prefer
+ * `node.expose({ name: object })`, which takes `ExposeModulesOptions`.
+ */
 export interface ExposeOptions {
   /** Overrides the node's term options for the arguments and results of these functions. */
   readonly terms?: OwnTermOptions
