@@ -197,7 +197,9 @@ export class ModuleDirectory {
       explainAbsence: () => {
         const { name } = module
         const hint = this.#groups.explainUnused('module', name) || `; expose('${name}', …) serves only node.rpc`
-        return `none of the ${this.#core.nodes('connected').length} connected nodes has called expose({ ${name} })${hint}`
+        const isAlone = this.#core.nodes('connected').length === 0
+        const nobody = isAlone ? 'no other node is connected, and this node has not' : 'no connected node has'
+        return `${nobody} called expose({ ${name} })${hint}`
       },
     }
   }

@@ -22,7 +22,7 @@ export async function readSettings(flags: CliNodeOptions): Promise<Partial<CliNo
   // A flag or a variable would override the file anyway. If the cookie is unusable, the command itself reports that.
   const used = await findCookie(cookie).catch(() => undefined)
   if ((used?.source === 'file' || used?.source === 'random') && setsAnother(ignoredFile, 'cookie', [used.value])) {
-    warn(flags, `ignoring the cookie in ${ignoredFile.path}: to use it, pass the file with --config`)
+    warn(flags, `ignoring the cookie in ${ignoredFile.path}: if the connection fails, pass the file with --config`)
   }
   return { ignoredFile }
 }

@@ -24,6 +24,8 @@ export interface ReadinessSource {
   readonly needsQuorum: boolean
   /** Whether it has caught up with the cluster at least once. Never reverts to false. */
   readonly hasCaughtUp: boolean
+  /** The peers and topologies that must answer before it can catch up. */
+  readonly awaited?: readonly string[]
   /** Why `bootstrap: 'strict'` keeps it from starting, and the way out. */
   readonly bootstrapProblem?: string | undefined
   /** Whether it has acknowledged a write that a merge could discard. */
@@ -55,10 +57,10 @@ export function unreadyReason(
 
   for (const { quorumProblem } of quorum ? readiness : []) if (quorumProblem !== undefined) return quorumProblem
 
-  const behind = [...readiness]
-    .filter((source) => (quorum || !source.needsQuorum) && !source.hasCaughtUp)
-    .map(({ description }) => description)
-  return behind.length === 0
-    ? undefined
-    : `${behind.join(', ')} ${behind.length === 1 ? 'is' : 'are'} still catching up`
+  const behind = [...readiness].filter((source) => (quorum || !source.needsQuorum) && !source.hasCaughtUp)
+  if (behind.length === 0) return undefined
+
+  const subject = behind.map(({ description }) => description).join(', ')
+  const awaited = [...new Set(behind.flatMap((source) => source.awaited ?? []))].join(', ')
+  return `${subject} ${behind.length === 1 ? 'is' : 'are'} still catching up${awaited && ` (waiting for ${awaited})`}`
 }

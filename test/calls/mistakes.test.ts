@@ -37,6 +37,14 @@ it('explains that a proxy cannot call functions that were exposed under a name',
   )
 })
 
+it.each([
+  [1, 'no other node is connected, and this node has not called expose({ calc })'],
+  [2, 'no connected node has called expose({ calc })'],
+])('explains a missing provider in a cluster of %d', async (count, message) => {
+  await using cluster = await startCluster(count)
+  await expect(cluster.nodes[0]?.proxy<{ zero(): 0 }>('calc', { timeout: 20 }).zero()).rejects.toThrow(message)
+})
+
 it('explains that a stream cannot be a field of a result or an argument', async () => {
   await using cluster = await startCluster(1, { logger: silentLogger })
   const [node] = cluster.nodes

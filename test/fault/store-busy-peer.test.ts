@@ -48,7 +48,9 @@ it('a node that starts next to a frozen one can write before calls time out, but
   a.process.kill('SIGSTOP')
   const b = await nodes.start(B)
   await b.run(async ({ store }) => void (await store.put('meanwhile', 1)))
-  expect(await b.run(({ node }) => node.unreadyReason())).toBe('store tsunagi_store is still catching up')
+  expect(await b.run(({ node }) => node.unreadyReason())).toBe(
+    `store tsunagi_store is still catching up (waiting for ${A})`,
+  )
 
   a.process.kill('SIGCONT')
   await expect.poll(() => b.run(({ node }) => node.isReady()), { timeout: 30_000 }).toBe(true)

@@ -184,6 +184,10 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     return this.#lifecycle.hasCaughtUp(this.#context.clock.now())
   }
 
+  get awaited(): readonly string[] {
+    return this.#lifecycle.awaited
+  }
+
   get bootstrapProblem(): string | undefined {
     return this.#replica.bootstrapProblem
   }

@@ -117,6 +117,11 @@ export class StoreLifecycle {
     return this.#replica.ready && this.#host.changes.isEmpty
   }
 
+  /** See `ReadinessSource.awaited`. */
+  get awaited(): readonly string[] {
+    return this.#phase === 'searching' ? this.#awaited(this.#startedAt) : []
+  }
+
   /** A human-readable reason why the store is not ready. Undefined if it only needs more time. */
   get missing(): string | undefined {
     if (this.#phase === 'opening') return this.#pendingReason

@@ -83,7 +83,10 @@ export class ExceptionLog {
     const intervalMs = before === undefined || skipped === 0 ? first : Math.min(2 * before.intervalMs, max)
     setLatest(this.#repeats, key, { loggedAt: now, intervalMs, skipped: 0 }, MAX_TRACKED_ERRORS)
 
-    const what = level === 'error' ? 'an unexpected exception' : 'an error of an unregistered type'
+    const what =
+      level === 'error'
+        ? 'an unexpected exception'
+        : "an error (if it is expected, add its class to the node's `types` to stop this warning)"
     const details = error instanceof Error ? String(error.stack ?? error) : inspect(error, PLAIN_OBJECT_FORMAT)
     const others = skipped === 0 ? '' : ` (and ${skipped} more since the last report)`
     this.#options.logger[level]({ err: error, method }, `${method} threw ${what}${others}: ${details}`)

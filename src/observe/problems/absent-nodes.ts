@@ -131,22 +131,28 @@ const ADVICE_BY_ERROR_CODE: Readonly<Record<string, string>> = {
 function findConnectFailure(name: string, model: ClusterModel): ConnectFailure | undefined {
   const command = isShellSafe(name) ? `tsunagi doctor ${name}` : null
   const unknown = { advice: 'It is running but cannot connect. Check which step fails.', command }
-  for (const { links, reports, sees } of [model.self, ...model.nodes]) {
+  for (const { links, name: reporter, reports, sees } of [model.self, ...model.nodes]) {
     const refusal = reports.refusals.find(({ node }) => node === name)
-    if (refusal !== undefined) return { reason: stripNodeName(refusal.reason, name), runs: true, cure: unknown }
+    if (refusal !== undefined)
+      return { reason: toProblemReason(refusal.reason, name, reporter), runs: true, cure: unknown }
     const link = sees === undefined ? undefined : links.find(({ to }) => to === name)
     // Until a reconnect fails, `error` holds the disconnect reason rather than a connect error.
     if (link?.state === 'connected' || link?.error?.code.startsWith('ERR_') !== true) continue
     const { code, reason } = link.error
     const advice = ADVICE_BY_ERROR_CODE[code]
     const cure = advice === undefined ? unknown : { advice, command: null }
-    return { reason: stripNodeName(reason, name), runs: inferIsRunning(code), cure }
+    return { reason: toProblemReason(reason, name, reporter), runs: inferIsRunning(code), cure }
   }
 
   return undefined
 }
 
-/** Strips the node name that many error messages start with, because the problem text already includes it. */
+/** Adapts the reporter's error to a problem, which already names `node`, and may be read on any node. */
+function toProblemReason(message: string, node: string, reporter: string): string {
+  return stripNodeName(message, node).replaceAll("This node's cookie", () => `The cookie of ${reporter}`)
+}
+
+/** Many error messages start with the node's name. */
 function stripNodeName(reason: string, node: string): string {
   if (reason.startsWith(`${node}: `)) return reason.slice(node.length + 2)
   return reason.startsWith(`${node} `) ? `it ${reason.slice(node.length + 1)}` : reason
@@ -236,7 +242,7 @@ function findDisconnectedPairs(pairs: readonly OddPair[], model: ClusterModel, n
   return groupByPair(pairs.filter(({ from, to }) => !isCliNode(from) && !isCliNode(to))).map((both) => {
     const errors = both.flatMap((pair) => {
       const error = model.find(pair.from)?.links.find((link) => link.to === pair.to)?.error
-      return error == null ? [] : [stripNodeName(error.reason, pair.to)]
+      return error == null ? [] : [toProblemReason(error.reason, pair.to, pair.from)]
     })
 
     return {
@@ -327,10 +333,10 @@ function findMissingNodes(model: ClusterModel, now: number, nameOf: NodeNameForm
     found.set(node.name, { ...base, ...cure, since: Math.min(node.since, ...times), noted: true })
   }
 
-  for (const { reports } of model.nodes) {
+  for (const { name: reporter, reports } of model.nodes) {
     for (const { at, node, reason } of reports.refusals) {
       if (found.has(node) || model.isUp(node)) continue
-      const base = { subject: nameOf(node), reason: stripNodeName(reason, node), nodes: [node], since: at }
+      const base = { subject: nameOf(node), reason: toProblemReason(reason, node, reporter), nodes: [node], since: at }
       found.set(node, { ...base, kind: 'missing', noted: true })
     }
   }

@@ -74,10 +74,11 @@ function* findBlocked(name: string, open: readonly StoreOnNode[], nameOf: NodeNa
   const isConclusive = withReason !== undefined || shownAt - (since ?? shownAt) >= LOADER_FAILOVER_MS
   const names = rest.map(({ node }) => nameOf(node.name))
   const where = store.engine !== 'mesh' && rest.length < open.length ? `on ${formatList(names, 3)}, ` : ''
+  const lack = store.engine === 'mesh' ? 'has no loader' : 'is waiting for its server'
   yield {
     kind: 'store',
     subject: name,
-    reason: store.missing === null ? `it has no loader on ${nameOf(node.name)}` : where + store.missing,
+    reason: store.missing === null ? `it ${lack} on ${nameOf(node.name)}` : where + store.missing,
     nodes: rest.map(({ node }) => node.name),
     item: name,
     since,

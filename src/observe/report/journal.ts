@@ -235,8 +235,9 @@ export class JournalWriter {
     }
     return addListeners<StoreEvents>(store, {
       loader: (loader) => {
-        if (loader === undefined) add('warning', 'has no loader')
-        else add('info', `now has ${loader} as its loader`)
+        const isOnServer = store.engine !== 'mesh'
+        if (loader === undefined) add('warning', isOnServer ? 'has lost its server' : 'has no loader')
+        else add('info', isOnServer ? `is connected to ${loader}` : `now has ${loader} as its loader`)
       },
       conflict: ({ service, key, discarded, kept }) => {
         const owner = service === undefined ? store.name : `${store.name}/${service}`

@@ -2,6 +2,7 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import type { Conditions } from '../../base/conditions.ts'
 import { asBuffer } from '../../base/layout.ts'
 import type { Logger } from '../../base/logger.ts'
+import { MERGE_PREFIX, STORAGE_PREFIX, TRASH_PREFIX } from './actor-keys.ts'
 import { isBookkeeping } from './bookkeeping.ts'
 
 /** A merge reports its conflicts over several turns. It counts as over after an interval without any. */
@@ -17,6 +18,8 @@ const SECRET_NAME = /sess|token|secret/i
 const LONG_ID = /([\w+=-]{6})[\w+/=-]{14,}/g
 /** These keys name an actor's class and id, which the operator needs in full. */
 const ACTOR_KEY = /^(actor|alarm|tasks):/
+/** These keys name only a storage ID. The actor's record has a conflict too, and its key names the actor. */
+const INTERNAL_PREFIXES = [STORAGE_PREFIX, TRASH_PREFIX, MERGE_PREFIX]
 
 /** A write that a merge has discarded. */
 export interface DiscardedWrite {
@@ -91,10 +94,11 @@ export class ConflictWarnings {
 }
 
 /**
- * Returns the key as a log or a report may show it, or undefined if it may be a session id. Sessions are also recognized by their
- * `cookie` field, because their store can have any name, and this node may not run the session adapter.
+ * Returns the key as a log or a report may show it, or undefined if it is internal or may be a session id. Sessions are also
+ * recognized by their `cookie` field, because their store can have any name, and this node may not run the session adapter.
  */
 export function loggableKey(store: string, { key, bytes }: DiscardedWrite): string | undefined {
+  if (INTERNAL_PREFIXES.some((prefix) => key.startsWith(prefix))) return undefined
   if (ACTOR_KEY.test(key)) {
     const prefix = key.split(':', 2).join(':')
     return (SECRET_NAME.test(prefix) ? `${prefix}:…` : key).slice(0, MAX_SAMPLE_LENGTH)

@@ -62,11 +62,12 @@ interface HoldLimits extends HoldOptions {
 }
 
 const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
-  taken: 'the loader lost its connection to this node',
+  taken: 'the loader lost its connection to this node, or the store was merged after a network fault',
   frozen: 'this process was frozen or busy for too long',
   'no-loader': 'this node has lost its loader',
   unconfirmed: 'this node could not reach a majority of the members in time',
-  expired: 'this node could not renew its lease in time, or the server failed over or lost data',
+  expired:
+    'this node could not renew its lease in time. The server may be unreachable, or have failed over or lost data',
 }
 
 /** A local request for a role. It lasts from joining the role's queue until leaving it. */
@@ -402,9 +403,14 @@ export class Roles {
     const timeoutError = (): Error => {
       const node = this.holder(request.kind, request.name)?.node
       if (node !== undefined && timeout > 0) onTimeout?.(node, timeout)
+      const isUnreleased = ({ description, fence, isAborted }: RoleRequest): boolean =>
+        description === request.description && fence > 0 && isAborted
+      const why = [...this.#requests.values()].some(isUnreleased)
+        ? 'this node has lost it earlier, and must release that handle first'
+        : `${node ?? 'no node'} holds it`
       return new TsunagiError(
         'ERR_TIMEOUT',
-        `${request.description} was not acquired within ${Math.round(timeout)} ms: ${node ?? 'no node'} holds it`,
+        `${request.description} was not acquired within ${Math.round(timeout)} ms: ${why}`,
       )
     }
     if (timeout === 0 && !this.#candidates.isFirst(key)) throw timeoutError()

@@ -94,8 +94,9 @@ export class ReadBarrier {
   async #join(batch: StrictBatch, timeout: number, signal: AbortSignal | undefined): Promise<void> {
     const timedOut = (): Error => {
       const { lastError: cause } = batch
-      const { loader, missing } = this.#engine.status()
-      const silence = loader === undefined ? 'the store has no loader' : `${loader} did not confirm it`
+      const { loader, missing, server } = this.#engine.status()
+      const source = server?.address ?? loader
+      const silence = source === undefined ? 'the store has no loader' : `${source} did not confirm it`
       const reason = missing ?? (cause === undefined ? silence : errorMessage(cause))
       return new TsunagiError('ERR_TIMEOUT', `a strict read timed out after ${Math.round(timeout)} ms: ${reason}`, {
         cause,

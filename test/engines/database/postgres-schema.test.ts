@@ -46,6 +46,13 @@ describeServer(POSTGRES, 'an installation', (server) => {
     expect((await countStart(db.url, options)).logs).not.toContain('default access')
   })
 
+  it('does not warn about the role that `store schema --role` grants access', async () => {
+    await using db = await createOwnedDatabase(server())
+    await db.sql.unsafe(`alter default privileges grant select on tables to ${db.app}`)
+    const input = (await runCommand(['store', 'schema', '--role', db.app])).text
+    expect(spawnSync('psql', [db.url], { input, encoding: 'utf8' })).toMatchObject({ status: 0, stderr: '' })
+  })
+
   it('cleans up in the heartbeat without the separate function, until a role that may add them starts', async () => {
     await using db = await createOwnedDatabase(server())
     await countStart(db.url)

@@ -213,6 +213,13 @@ describe('the list of problems', () => {
       })
     })
 
+    it('says whose cookie a refusal describes', () => {
+      const cluster = new FakeCluster()
+      const reason = "a different cookie. This node's cookie comes from TSUNAGI_COOKIE"
+      cluster.report('a@h', [], { refusals: [{ node: 'x@h', at: 990_000, reason }] })
+      expect(cluster.verdict().text).toContain('The cookie of a@h comes from')
+    })
+
     it('reports a member that has left and does not come back', () => {
       const cluster = new FakeCluster()
       const left = { node: 'b@h', at: cluster.now, left: true, reason: '', ours: true, hidden: true, heardAt: null }

@@ -49,6 +49,8 @@ it.each([
   ['express-session', 'abc', []],
   ['shop', 'reset-token:abc', []],
   ['shop', `logins\0${ID}`, ['logins/0b9f6c…']],
+  ['actors', `\0storage\0${ID}\0c1`, []],
+  ['actors', `actor-trash:${ID}`, []],
   ['actors', `actor:Cart:${ID}`, [`actor:Cart:${ID}`]],
   ['actors', `actor:UserSession:${ID}`, ['actor:UserSession:…']],
 ])('in the store %s, shows the key %j as %j', (store, key, keys) => {

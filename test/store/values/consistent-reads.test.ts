@@ -180,6 +180,14 @@ describe('the read barrier', () => {
     return { clock, engine, status, requests, barrier: new ReadBarrier(engine, clock, 25) }
   }
 
+  it('names the server when a strict read times out, because a server has no loader', async () => {
+    const { barrier, clock, status } = stalledBarrier()
+    Object.assign(status, { loader: undefined, server: { address: 'postgres://db' } })
+    const failed = expect(barrier.waitStrictly(100)).rejects.toThrow('postgres://db did not confirm it')
+    await clock.advance(100)
+    await failed
+  })
+
   it('sends one request for all reads of a turn, and gives up after the timeout', async () => {
     const { barrier, clock, requests } = stalledBarrier()
     const reads = [barrier.wait(), barrier.wait()]

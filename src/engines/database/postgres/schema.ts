@@ -52,8 +52,14 @@ export const REVOKED_STATE = '01T01'
 const TABLE_PRIVILEGES = 'select, insert, update, delete'
 const GRANTEE = `case item.grantee when 0 then 'public' else item.grantee::regrole::text end`
 
-/** Returns the SQL that creates whatever is missing in a schema, in one transaction. */
-export function setupSql(schema: string): string {
+/**
+ * Returns the SQL that creates whatever is missing in a schema, in one transaction.
+ *
+ * @param grantee a role that is about to get access, and so needs no warning
+ */
+export function setupSql(schema: string, grantee?: string): string {
+  const exemption =
+    grantee === undefined ? '' : `excluded := array_remove(excluded, quote_ident(${literal(grantee)}));\n`
   const creations = Object.entries(OBJECTS).map(([name, sql]) => `if '${name}' <> all(existing) then\n${sql}\nend if;`)
   const advice =
     `. They cannot read the tables in the schema ${schema}, which makes pg_dump fail for them. To let a backup role read: ` +
@@ -112,7 +118,7 @@ loop
     item.relname, ${GRANTEE});
   excluded := array_remove(excluded, ${GRANTEE});
 end loop;
-if excluded <> '{}' then
+${exemption}if excluded <> '{}' then
   raise warning using errcode = '${REVOKED_STATE}',
     message = 'Tsunagi gives no default access to these roles: ' || array_to_string(excluded, ', ') || ${literal(advice)};
 end if;
