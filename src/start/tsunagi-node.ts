@@ -413,7 +413,7 @@ export class TsunagiNode extends LocalNode {
    * Stops an actor on whichever host has it, after the calls that are queued for it. A method that has run for 30 s is
    * aborted, so the default timeout is 60,000 ms. The next call starts the actor again.
    *
-   * @throws OptionError; TsunagiError `ERR_TIMEOUT`, or `ERR_RPC_UNDEF` if the actor is live on a 0.4.0 host
+   * @throws OptionError; TsunagiError `ERR_TIMEOUT`
    */
   stopActor(className: string, id: string, options: ActorOptions = {}): Promise<void> {
     return this.#actors.stop(className, id, false, options)

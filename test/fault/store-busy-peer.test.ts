@@ -49,7 +49,7 @@ it('a node that starts next to a frozen one can write before calls time out, but
   const b = await nodes.start(B)
   await b.run(async ({ store }) => void (await store.put('meanwhile', 1)))
   expect(await b.run(({ node }) => node.unreadyReason())).toBe(
-    `store tsunagi_store is still catching up (waiting for ${A})`,
+    `store tsunagi_store is still catching up (waiting for ${A.name})`,
   )
 
   a.process.kill('SIGCONT')

@@ -6,7 +6,6 @@ import { defaultLimits, type Limits } from '../../base/limits.ts'
 import { CONNECT_METHOD, CONNECTION_METHODS } from '../protocol/connection-wire.ts'
 import {
   AGAIN,
-  CANCEL_IS_FINAL,
   type CallHeader,
   DELETE_METHOD,
   REJECTED,
@@ -119,8 +118,8 @@ export function shedLateCalls(
  * A lost connection also cancels a call, but that call is sent again. Connection events never
  * qualify, because a connection's messages must have no holes.
  */
-export function isGivenUp({ type }: MailboxOwner, { call, header, name }: CallTurn): boolean {
-  const isAborted = call.isWithdrawn === true && (header.flags & CANCEL_IS_FINAL) !== 0
+export function isGivenUp({ type }: MailboxOwner, { call, name }: CallTurn): boolean {
+  const isAborted = call.isWithdrawn === true
   return type.methods.has(name) && (isAborted || (call.remainingMs ?? Number.POSITIVE_INFINITY) <= 0)
 }
 

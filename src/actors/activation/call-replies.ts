@@ -38,7 +38,7 @@ export function mustRun(activation: Instance, turn: CallTurn): boolean {
 
 /** Turns the outcome of a finished call into its reply, and saves it. Returns false if the call must get no reply. */
 export function saveReply(activation: Instance, turn: CallTurn, isChange: boolean): boolean {
-  // A 0.4.0 caller cancels an attempt before it sends the call again, so the cancellation must not become the reply.
+  // The error may only result from the cancellation, so it must not become the reply to another attempt.
   if (turn.isError && turn.call.isCanceled) return false
 
   const { address, host, record, type } = activation

@@ -32,7 +32,7 @@ export { REJECTED }
  * argument `true` marks a move, which also starts an actor that has no data.
  */
 export const WAKE_METHOD = '(alarm)'
-/** Stop or delete an actor without starting it. A 0.4.0 host declines these calls like any unknown method. */
+/** Stop or delete an actor without starting it. */
 export const STOP_METHOD = '(stop)'
 export const DELETE_METHOD = '(delete)'
 /** Streams the ids of the addressed class. The host answers it without an actor. */
@@ -50,7 +50,7 @@ export const FROM_TURN = 1
 export const REDIRECTED = 2
 /** An earlier attempt ended without a refusal, so it may have run, or may still be on its way to a host. */
 export const REPEATED = 4
-/** The caller cancels an attempt only when it gives up the call. A 0.4.0 caller also does so before it sends it again. */
+/** The caller cancels an attempt only when it gives up the call. Always set, because hosts up to 0.8.0 check it. */
 export const CANCEL_IS_FINAL = 8
 
 const MAX_ID_BYTES = 1024
@@ -102,7 +102,7 @@ export type Probe = readonly [
 /**
  * Every commit rewrites the stored replies, and normally only a caller's next call shows that it has its last reply.
  * So after storing a sizable reply, a host sends `[Address, Caller]` to this process on the calling node, which answers
- * with `[Address, Caller, Oldest]`. Before 0.6.0, nodes have no such process, and their replies stay.
+ * with `[Address, Caller, Oldest]`.
  */
 export const RECEIPTS = atom('tsunagi_actor_receipts')
 

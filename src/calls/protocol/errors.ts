@@ -244,7 +244,7 @@ export function restoreError(description: Term, listed: readonly ErrorClass[], t
     return error
   }
 
-  // Version 0.4.0 passes on the failure of a nested call as it is.
+  // A reply that 0.4.0 has stored has the failure of a nested call as it is.
   const error = restore(description, 0)
   const isNested = error instanceof TsunagiError && error.name === 'RpcError' && error.code !== 'ERR_RPC_EXCEPTION'
   return isNested ? nestedFailure(error) : error
@@ -298,7 +298,7 @@ function findClass(
     return registered
   }
   if (listedClass !== undefined) {
-    // Version 0.4.0 does not say whether the error had fields.
+    // A reply that 0.4.0 has stored does not say whether the error had fields.
     const isBare = parts.isBare ?? toList(parts.fields).length === 0
     if (isBare || hasPrivateMembers(listedClass))
       types?.warnOnce(`errors: ${listedClass.name || 'an error'} was restored without its fields: ${fix}`)

@@ -37,7 +37,7 @@ import { getAbsenceTracker } from './absences.ts'
 import { findBacklogs, formatPid, isInternalProcess, mailboxReports, shownNames } from './backlogs.ts'
 import { BusyMeter } from './busy-meter.ts'
 import { conditionReports } from './condition-reports.ts'
-import { HIGH_LATENCY_MS, SLOW_EVENT_LOOP_MS } from './condition-start-times.ts'
+import { HIGH_LATENCY_MS } from './condition-start-times.ts'
 import { runGuarded } from './guard.ts'
 import { Journal, JournalWriter } from './journal.ts'
 import {
@@ -272,9 +272,7 @@ export class Reporter {
 
   #recordConditions(top: readonly ProcessInfo[]): void {
     const { clock } = internalsOf(this.node)
-    // Observers up to version 0.5.0 judge the event loop by its delay.
-    const conditions = (this.#eventLoop.delay?.p99 ?? 0) > SLOW_EVENT_LOOP_MS ? ['slow'] : []
-    conditions.push(...findBacklogs(this.node, top))
+    const conditions = [...findBacklogs(this.node, top)]
     for (const { node } of this.node.links()) {
       if ((this.#roundTrips.of(node)?.last ?? 0) > HIGH_LATENCY_MS) conditions.push(`distant ${node}`)
     }

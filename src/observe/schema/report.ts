@@ -121,7 +121,7 @@ const link = fields({
   error: maybe(fields(linkErrorFields)),
   totals: maybe(fields(trafficFields)),
   rtt: maybe(fields(rttFields)),
-  /** When the connection last proved to work. Null if it is not pinged, and up to version 0.6.0. */
+  /** When the connection last proved to work. Null if it is not pinged. */
   verifiedAt: maybe(time),
   tls: maybe(fields({ ...linkTlsFields, subject: maybe(text(200)) })),
 })
@@ -283,9 +283,9 @@ export const queueFields = {
 const store = fields({
   name: text(255),
   engine: text(60),
-  /** The server that holds the data, without credentials. Null for the mesh, and in reports from version 0.3.0. */
+  /** The server that holds the data, without credentials. Null for the mesh. */
   server: maybe(reason),
-  /** The `keep` option. With `none`, `size` is 0. Null in reports from version 0.3.0. */
+  /** The `keep` option. With `none`, `size` is 0. */
   keep: maybe(text(10)),
   ...storeStatusFields,
   members: list(REPORT_LIMITS.names, nodeName),
@@ -309,7 +309,7 @@ const store = fields({
   roleCount: count,
   /** Null unless this node serves the store's queues. */
   queues: maybe(list(REPORT_LIMITS.queues, fields(queueFields))),
-  /** Connected nodes that have an incompatible store with the same name. Null in reports from version 0.2.0. */
+  /** Connected nodes that have an incompatible store with the same name. */
   excluded: maybe(list(10, fields({ node: nodeName, reason }))),
 })
 
@@ -404,7 +404,7 @@ const condition = fields({
   advice: reason,
   level: text(30),
   peer: maybe(reason),
-  /** See `BuiltInCondition`. Null in reports from version 0.6.0. */
+  /** See `BuiltInCondition`. */
   about: maybe(list(10, reason)),
   since: time,
 })
@@ -433,11 +433,11 @@ const vitals = fields({
       until: time,
     }),
   ),
-  /** See `node.conditions`. Null in reports from version 0.3.0. */
+  /** See `node.conditions`. */
   conditions: maybe(list(REPORT_LIMITS.conditions, condition)),
-  /** Separate from `conditions`, which versions up to 0.5.0 all treat as problems. Null in their reports. */
+  /** The conditions that are not problems. */
   notices: maybe(list(REPORT_LIMITS.conditions, condition)),
-  /** See `Blocking`. `since` is null while the event loop is healthy. Null in reports up to version 0.5.0. */
+  /** See `Blocking`. `since` is null while the event loop is healthy. */
   blocking: maybe(fields({ longestMs: count, share: number(0, 1), since: maybe(time) })),
 })
 
@@ -534,7 +534,6 @@ export const reportShape = fields({
   vitals: maybe(vitals),
   actors: maybe(actors),
   calls: maybe(list(MAX_MEASURED_METHODS + 1, methodCounts)),
-  /** Null in reports up to version 0.5.0. */
   responses: maybe(responses),
 })
 
