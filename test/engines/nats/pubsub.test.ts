@@ -552,7 +552,7 @@ describeTools('the NATS engine', ['nats-server'], () => {
     await using scene = await NatsFixture.create('authorization { token: "secret" }')
     const node = await scene.cluster.start('a')
     const page = readFileSync(new URL('../../../docs/nats.md', import.meta.url), 'utf8')
-    const [, block = ''] = /^```js\nimport \{ nats \}.*\n([\s\S]*?)^```$/m.exec(page) ?? []
+    const [, block = ''] = /^(const engine = nats\([\s\S]*?)^```$/m.exec(page) ?? []
     const AsyncFunction = (async () => {}).constructor as new (
       ...words: string[]
     ) => (...words: unknown[]) => Promise<void>
