@@ -77,7 +77,9 @@ async function readRedisUrl(url: string): Promise<StoreDefaults> {
 /** Reads `nats://user:password@host:port` or `nats://token@host:port`. More servers can follow, after commas. */
 async function readNatsUrl(url: string): Promise<StoreDefaults> {
   const parts = url.split(/,(?![^,/]*@)/)
-  if (parts.some(isAmbiguousUrl)) throw new Error(AMBIGUOUS_URL)
+  // Parameters are ignored, so after an evident host, an `@` in one is harmless.
+  if (parts.some((part) => isAmbiguousUrl(part.replace(/(?<=(?::\d+|\.\w+|localhost)\/?)\?\w+=.*/, ''))))
+    throw new Error(AMBIGUOUS_URL)
   const urls = parts.map((it) => new URL(it.includes('://') ? it : `nats://${it}`))
   const servers = urls.map(({ host }) => host)
   const [user, pass] = [urls[0]?.username ?? '', urls[0]?.password ?? ''].map(decodeURIComponent) as [string, string]

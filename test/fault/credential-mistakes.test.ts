@@ -170,6 +170,10 @@ describe('a NATS token or password', () => {
     expect(await storeFailure(nats({ servers: 'nats://hunter2@127.0.0.1:99999' }))).not.toContain('hunter2')
   })
 
+  it('is not suspected in a parameter after the host', async () => {
+    expect(await readStoreUrl('nats://127.0.0.1:1?owner=ops@shop', 'stores')).toHaveProperty('engine')
+  })
+
   it.each(['hunter2/x', 'hunter2#x', 'hunter2?x=y', 'user:x@hunter2/y'])(
     'is not taken for the host in %s',
     async (login) => {
