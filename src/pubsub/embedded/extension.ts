@@ -24,6 +24,9 @@ const MAX_REPLY_BYTES = 1024 * 1024
 /** How often a node that has ignored a retained value checks whether its clock has been corrected. */
 const CLOCK_CHECK_INTERVAL_MS = 5000
 
+/** Which retained values to request: all that are newer than this node's, or only those of topics that have none here. */
+type Wanted = 'newer' | 'missing'
+
 /**
  * Adds subscriber counts and retained values, which the Phoenix.PubSub protocol lacks. Tsunagi nodes exchange them
  * between processes in a separate pg scope. BEAM nodes do not participate.
@@ -39,7 +42,7 @@ export class TsunagiExtension {
   readonly #stop: () => void
   readonly #byNode = new Map<Atom, Pid>()
   /** Nodes to request retained values from. They are queried one at a time, because most have the same values. */
-  readonly #queue = new Set<Atom>()
+  readonly #queue = new Map<Atom, Wanted>()
   #requesting = false
   /** Set while values are missing because of their stamps. `time` is the earliest of those stamps. */
   #ignored: { time: number; readonly timer: Timer } | undefined
@@ -111,7 +114,8 @@ export class TsunagiExtension {
     if (this.#ignored === undefined || this.#context.retained?.isTooFarAhead(this.#ignored.time)) return
     this.#ignored.timer.cancel()
     this.#ignored = undefined
-    for (const node of this.#byNode.keys()) this.#queue.add(node)
+    // A value that was published by a slow clock looks older than the one it replaced, which must not come back.
+    for (const node of this.#byNode.keys()) if (!this.#queue.has(node)) this.#queue.set(node, 'missing')
     void this.#requestAll()
   }
 
@@ -129,7 +133,7 @@ export class TsunagiExtension {
     if (pid.node === this.#context.host.name) return
     this.#byNode.set(pid.nodeAtom, pid)
     if (this.#context.retained === undefined) return
-    this.#queue.add(pid.nodeAtom)
+    this.#queue.set(pid.nodeAtom, 'newer')
     void this.#requestAll()
   }
 
@@ -168,10 +172,10 @@ export class TsunagiExtension {
   async #requestAll(): Promise<void> {
     if (this.#requesting) return
     this.#requesting = true
-    for (const node of this.#queue) {
+    for (const [node, wanted] of this.#queue) {
       this.#queue.delete(node)
       try {
-        await this.#request(node)
+        await this.#request(node, wanted)
       } catch (error) {
         // The node has left or is not responding. Other nodes have the same values, and this one is queried again when
         // it rejoins.
@@ -186,7 +190,7 @@ export class TsunagiExtension {
     this.#requesting = false
   }
 
-  async #request(node: Atom): Promise<void> {
+  async #request(node: Atom, wanted: Wanted): Promise<void> {
     const { retained, host } = this.#context
     if (retained === undefined) return
 
@@ -194,7 +198,9 @@ export class TsunagiExtension {
     for (let left = retained.maxBytes; left > 0; left -= MAX_REPLY_BYTES) {
       const pid = this.#byNode.get(node)
       if (pid === undefined) return
-      const digest = Array.from(retained.all(), ({ topic, stamp }) => tuple(topic, stamp.time, stamp.node))
+      const digest = Array.from(retained.all(), ({ topic, stamp }) =>
+        tuple(topic, wanted === 'missing' ? Number.MAX_SAFE_INTEGER : stamp.time, stamp.node),
+      )
       const options = { terms: LOSSLESS, signal: this.#closing.signal }
       const answer = await asInternalCall(() => host.call(pid, tuple(RETAINED, digest), options))
       if (!isTuple(answer) || answer.length !== 2 || !isList(answer[1])) return
