@@ -5,7 +5,7 @@
  * A generated name adapts to this. A fixed name keeps listening where it resolves, because listening on more addresses
  * could expose a node that its owner believes to be private. Such a node warns instead.
  */
-import { systemClock } from '../../base/clock.ts'
+import { healthCheckClock, systemClock, type Timer } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { checkNodeName, isLoopbackHost, type NodeName } from '../../base/node-name.ts'
 import { resolveHost } from '../../base/resolve-host.ts'
@@ -17,6 +17,9 @@ import { locateHost, ownAddress } from './own-address.ts'
 const LOOKUP_TIMEOUT_MS = 1000
 /** The maximum number of hosts that a node looks up to decide whether to warn. */
 const MAX_CHECKED_HOSTS = 100
+/** A node on loopback looks up its own host at doubling intervals, so an idle node soon does almost no work. */
+const FIRST_RECHECK_MS = 10_000
+const MAX_RECHECK_MS = 3_600_000
 
 /**
  * Returns the node's final name, and the addresses to listen on. Peers on other machines use the first address.
@@ -78,16 +81,49 @@ export async function hostsBeyondLoopback(
   return others.filter((_, i) => (isLoopbackHost(self.host) ? found[i] === 'remote' : found[i] !== 'loopback'))
 }
 
-/** Warns once if a node listens only on loopback although it has a peer on another machine. */
+/** Warns once if a node listens only on loopback although it has a peer on another machine, or its host has moved. */
 export class LoopbackWarning {
   readonly #options: ResolvedNodeOptions
   readonly #checked = new Set<string>()
-  /** The loopback address to warn about. Undefined if there is none, and after the warning. */
+  /** The loopback address to warn about. Undefined if there is none, after the warning, and after closing. */
   #address: string | undefined
+  #timer: Timer | undefined
+  readonly #closing = new AbortController()
 
   constructor(options: ResolvedNodeOptions, address: string | undefined) {
     this.#options = options
     if (address !== undefined && isLoopbackHost(address)) this.#address = address
+  }
+
+  /**
+   * Until DHCP has finished, Avahi resolves this machine's name to loopback. A node that dials nobody can only notice
+   * that it started too early by looking up its own host again.
+   */
+  watchOwnHost(delayMs = FIRST_RECHECK_MS): void {
+    const { clock, listen, name } = this.#options
+    if (this.#address === undefined || isLoopbackHost(name.host) || listen === false || listen.host !== undefined)
+      return
+    this.#timer = healthCheckClock(clock).after(delayMs, () => {
+      void this.#checkOwnHost().then(() => this.watchOwnHost(Math.min(2 * delayMs, MAX_RECHECK_MS)))
+    })
+  }
+
+  close(): void {
+    this.#address = undefined
+    this.#timer?.cancel()
+    this.#closing.abort()
+  }
+
+  async #checkOwnHost(): Promise<void> {
+    const { logger, name } = this.#options
+    const found = (await resolveHost(name.host, this.#closing.signal).catch(() => [])).map((it) => it.address)
+    const address = this.#address
+    if (address === undefined || found.length === 0 || found.some(isLoopbackHost)) return
+    this.#address = undefined
+
+    const problem = `${name.full} listens only on loopback (${address}), but ${name.host} now resolves to ${found[0]}`
+    const fix = 'The node probably started before the network was up. Restart it, and see docs/devices.md'
+    logger.warn({ host: address }, `${problem}, so no node can connect to it. ${fix}`)
   }
 
   /** Checks the hosts of peers that are configured, or that are about to be dialed. Never rejects. */

@@ -69,11 +69,17 @@ export async function openNodeResources(
 
   const cookies = [cookie.value, ...options.cookies.values()]
   warnIfExposed(options.logger, { listening: endpoint.listening, tls: tls !== undefined, cookies })
+  loopbackWarning.watchOwnHost()
   return { options, cookie, endpoint, loopbackWarning, tls }
 }
 
 /** Releases the node's port and name, and stops watching its certificates. */
-export async function closeNodeResources({ endpoint, tls }: Pick<NodeResources, 'endpoint' | 'tls'>): Promise<void> {
+export async function closeNodeResources({
+  endpoint,
+  loopbackWarning,
+  tls,
+}: Omit<NodeResources, 'options' | 'cookie'>): Promise<void> {
+  loopbackWarning.close()
   await endpoint.close()
   tls?.[Symbol.dispose]()
 }
@@ -117,6 +123,7 @@ export class NodeCore {
   readonly options: ResolvedNodeOptions
   readonly cookies: Cookies
   readonly endpoint: Endpoint
+  readonly loopbackWarning: LoopbackWarning
   readonly tls: TlsTransport | undefined
   readonly peers: Peers
   readonly clusters: Clusters
@@ -143,6 +150,7 @@ export class NodeCore {
     this.options = options
     this.#createdAt = clock.now()
     this.endpoint = endpoint
+    this.loopbackWarning = loopbackWarning
     this.tls = tls
     this.cookies = new Cookies(name.full, cookie, options.cookies)
     this.reports = new NodeReports(name.full, events, logger, clock)

@@ -1,8 +1,12 @@
 /** @module-tag isolated */
+
+import { setImmediate as turn } from 'node:timers/promises'
 import { beforeEach, describe, expect, it, vi } from 'vitest'
 import { chooseAddresses, LoopbackWarning } from '../../../src/erlang/peers/listen-address.ts'
 import { type NodeOptions, resolveNodeOptions } from '../../../src/erlang/peers/node-options.ts'
 import { ownAddress } from '../../../src/erlang/peers/own-address.ts'
+import { FakeClock } from '../../../src/testing/fake-clock.ts'
+import { Cluster } from '../../support/cluster.ts'
 import { LogBook } from '../process/network.ts'
 
 // Real interfaces and routes are covered by test/cluster/debian-hosts.test.ts.
@@ -80,4 +84,22 @@ describe('a node with a fixed name', () => {
   it('does not start if the name has no address', async () => {
     await expect(start({ sname: 'a' })).rejects.toThrow('add it to /etc/hosts')
   })
+})
+
+it('a node that dials nobody warns once, when its own host no longer resolves to loopback', async () => {
+  await using cluster = await Cluster.create()
+  const clock = new FakeClock()
+  records.set('hub.local', '127.0.0.1')
+  await cluster.start('hub', { name: 'hub@hub.local', clock, epmd: false, listen: { port: 0 } })
+  const warningsAfterAMinute = async (): Promise<unknown[]> => {
+    clock.advance(60_000)
+    await turn()
+    return cluster.lines('warn', 'docs/devices.md')
+  }
+  expect(await warningsAfterAMinute()).toEqual([])
+
+  // This is not a loopback address, but cannot lead to another machine.
+  records.set('hub.local', '0.0.0.0')
+  expect(await warningsAfterAMinute()).toHaveLength(1)
+  expect(await warningsAfterAMinute()).toHaveLength(1)
 })
