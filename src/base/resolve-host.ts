@@ -3,7 +3,8 @@
 // unchecked retries would starve the lookups of the application and of healthy peers. Three rules prevent that:
 //
 // 1. Callers share a host's pending lookup.
-// 2. Hosts that have failed slowly are retried one at a time, which leaves a thread for all other hosts.
+// 2. Hosts that have failed slowly are retried one at a time, which leaves a thread for all other hosts. Only a
+//    caller that explicitly connects to such a host skips that queue.
 // 3. Lookups wait here instead of in libuv's queue, so the application's lookups get the next free thread.
 import type { LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
@@ -17,6 +18,12 @@ const SLOW_FAILURE_MS = 1000
 /** The process can exit in this gap between two retries, if nobody is waiting for them. */
 const RETRY_GAP_MS = 10
 const MAX_SLOW_HOSTS = 1000
+
+/** A host's last lookup, which failed slowly. */
+export interface SlowFailure {
+  readonly error: NodeJS.ErrnoException
+  readonly durationMs: number
+}
 
 /** Runs tasks in order, with limited concurrency. */
 class TaskSlots {
@@ -45,7 +52,9 @@ class TaskSlots {
 const threads = new TaskSlots(Math.max(2, Math.ceil(Number(process.env.UV_THREADPOOL_SIZE) / 2) || 0))
 const retries = new TaskSlots(1, (start) => void systemClock.after(RETRY_GAP_MS, start))
 const pending = new Map<string, Promise<LookupAddress[]>>()
-const slowHosts = new Set<string>()
+const slowHosts = new Map<string, SlowFailure & { isExpedited?: boolean }>()
+/** The retries that are waiting for their turn, each with a function that starts it. */
+const queuedRetries = new Map<string, () => Promise<unknown>>()
 
 /**
  * Returns all addresses of a host, or rejects as `dns.lookup` does.
@@ -58,10 +67,11 @@ export async function resolveHost(host: string, signal?: AbortSignal, hints = 0)
   if (family !== 0) return [{ address: host, family }]
   signal?.throwIfAborted()
 
-  const isRetry = slowHosts.has(host)
+  const failure = slowHosts.get(host)
+  const isRetry = failure !== undefined && !failure.isExpedited
   const result = getOrAdd(pending, host, () => {
     const run = (): Promise<LookupAddress[]> => threads.run(() => timedLookup(host, hints))
-    return (isRetry ? retries.run(run) : run()).finally(() => pending.delete(host))
+    return (isRetry ? queueRetry(host, run) : run()).finally(() => pending.delete(host))
   })
   const keepAlive = isRetry ? systemClock.after(Number.POSITIVE_INFINITY, () => {}, { keepAlive: true }) : undefined
   try {
@@ -69,6 +79,35 @@ export async function resolveHost(host: string, signal?: AbortSignal, hints = 0)
   } finally {
     keepAlive?.cancel()
   }
+}
+
+function queueRetry(host: string, run: () => Promise<LookupAddress[]>): Promise<LookupAddress[]> {
+  return new Promise((resolve, reject) => {
+    const start = (): Promise<void> => {
+      queuedRetries.delete(host)
+      return run().then(resolve, reject)
+    }
+    queuedRetries.set(host, start)
+    void retries.run(async () => {
+      if (queuedRetries.get(host) === start) await start()
+    })
+  })
+}
+
+/** Lets a host's pending or next lookup run without waiting for the retries of other hosts. */
+export function expediteLookup(host: string): void {
+  const failure = slowHosts.get(host)
+  if (failure !== undefined) failure.isExpedited = true
+  void queuedRetries.get(host)?.()
+}
+
+/** Whether a host's pending lookup is waiting for the retries of other hosts. */
+export function isRetryQueued(host: string): boolean {
+  return queuedRetries.has(host)
+}
+
+export function lastSlowFailure(host: string): SlowFailure | undefined {
+  return slowHosts.get(host)
 }
 
 /** Whether a host's last lookup failed slowly, so that its next one may have to wait for other retries. */
@@ -81,8 +120,9 @@ async function timedLookup(host: string, hints: number): Promise<LookupAddress[]
   try {
     return await lookup(host, { all: true, hints }).finally(() => slowHosts.delete(host))
   } catch (error) {
-    if (systemClock.now() - startedAt >= SLOW_FAILURE_MS) slowHosts.add(host)
-    if (slowHosts.size > MAX_SLOW_HOSTS) slowHosts.delete(slowHosts.values().next().value as string)
+    const durationMs = systemClock.now() - startedAt
+    if (durationMs >= SLOW_FAILURE_MS) slowHosts.set(host, { error: error as Error, durationMs })
+    if (slowHosts.size > MAX_SLOW_HOSTS) slowHosts.delete(slowHosts.keys().next().value as string)
     throw error
   }
 }

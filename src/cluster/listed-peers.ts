@@ -1,7 +1,7 @@
 import { isIP } from 'node:net'
 import { TsunagiError } from '../base/errors.ts'
 import { getOrAdd } from '../base/maps.ts'
-import { hasFailedSlowly } from '../base/resolve-host.ts'
+import { isRetryQueued, lastSlowFailure } from '../base/resolve-host.ts'
 import { withTimeout } from '../base/wait.ts'
 import { type ResolvedPeers, resolveAddresses } from '../erlang/peers/own-address.ts'
 import { type EpmdAnswer, type EpmdFilter, EpmdHosts } from './strategies/epmd.ts'
@@ -40,8 +40,9 @@ export class ListedPeers {
   }
 
   async discover(context: StrategyContext): Promise<PartialAnswer> {
-    const searches = await this.#searchAll(context)
-    const timeouts = this.#takeTimeouts(searches)
+    const timeoutMs = (context.progress?.timeoutMs ?? Number.POSITIVE_INFINITY) * TIMEOUT_SHARE
+    const searches = await this.#searchAll(context, timeoutMs)
+    const timeouts = this.#takeTimeouts(searches, timeoutMs)
     const resolved = searches.flatMap((it) => (this.#slowPeers.includes(it.peer ?? '') ? [] : (it.resolved ?? [])))
     const gaps = [...timeouts, ...resolved.flatMap((it) => it.errors)]
     const answers = [...new Set(searches.flatMap((it) => it.answers ?? []))]
@@ -57,7 +58,7 @@ export class ListedPeers {
     return { nodes, errors, whole: gaps.length === 0 && answers.every((it) => it.whole) }
   }
 
-  async #searchAll(context: StrategyContext): Promise<PeerSearch[]> {
+  async #searchAll(context: StrategyContext, timeoutMs: number): Promise<PeerSearch[]> {
     const { clock, progress, signal } = context
     const stopped = progress?.stopped ?? signal
     const searches: PeerSearch[] = (this.#peers.length === 0 ? [undefined] : this.#peers).map((peer) => ({ peer }))
@@ -76,9 +77,16 @@ export class ListedPeers {
         await progress?.found(search.answers.flatMap((it) => it.nodes))
     }
 
-    const timeout = (progress?.timeoutMs ?? Number.POSITIVE_INFINITY) * TIMEOUT_SHARE
-    const finished = Promise.allSettled(searches.map(run))
-    await withTimeout({ clock, signal, timeout }, 'no answer', finished).catch(() => signal.throwIfAborted())
+    const start = async (search: PeerSearch): Promise<void> => {
+      const running = run(search).catch(() => {})
+      const last = search.peer === undefined ? undefined : resultWhileQueued(search.peer, timeoutMs)
+      if (last === undefined) return await running
+      search.resolved = last
+      search.answers = []
+    }
+
+    const finished = Promise.all(searches.map(start))
+    await withTimeout({ clock, signal, timeout: timeoutMs }, 'no answer', finished).catch(() => signal.throwIfAborted())
     hasEnded = true
 
     if (queries.size > 0) for (const host of this.#epmds.keys()) if (!queries.has(host)) this.#epmds.delete(host)
@@ -86,12 +94,13 @@ export class ListedPeers {
   }
 
   /** Returns an error for each peer that has not answered in time, and remembers the slow names. */
-  #takeTimeouts(searches: readonly PeerSearch[]): Error[] {
+  #takeTimeouts(searches: readonly PeerSearch[], timeoutMs: number): Error[] {
     const slow: string[] = []
     const reasons: string[] = []
     for (const { peer = 'localhost', resolved, answers } of searches) {
       // A retry of an absent name can happen to end during a lookup. That is no recovery, and must not be logged as one.
-      if (resolved === undefined || (this.#slowPeers.includes(peer) && hasFailedSlowly(peer))) {
+      const isStillSlow = this.#slowPeers.includes(peer) && (lastSlowFailure(peer)?.durationMs ?? 0) >= timeoutMs
+      if (resolved === undefined || isStillSlow) {
         slow.push(peer)
         reasons.push(`the name ${peer} did not resolve in time`)
       } else if (answers === undefined) reasons.push(`the EPMD at ${peer} did not reply in time`)
@@ -107,4 +116,14 @@ export class ListedPeers {
     if (isIP(self.host) !== 0 && this.#peers.some((peer) => isIP(peer) === 0))
       reportSelf?.(hasOwnName || addresses.includes(self.host))
   }
+}
+
+/**
+ * Retries take turns, so names that each fail in time could exceed the timeout together. Such a name counts with its
+ * last result while its retry is queued. If the retry succeeds, the host's nodes are still dialed.
+ */
+function resultWhileQueued(peer: string, timeoutMs: number): ResolvedPeers | undefined {
+  const last = lastSlowFailure(peer)
+  if (last === undefined || last.durationMs >= timeoutMs || !isRetryQueued(peer)) return undefined
+  return { addresses: [], hasOwnName: false, errors: last.error.code === 'ENOTFOUND' ? [] : [last.error] }
 }

@@ -4,8 +4,12 @@ import { afterEach, expect, it, vi } from 'vitest'
 import { systemClock } from '../../src/base/clock.ts'
 import { probePort } from '../../src/base/port-probe.ts'
 import { resolveHost } from '../../src/base/resolve-host.ts'
+import { ListedPeers } from '../../src/cluster/listed-peers.ts'
+import type { StrategyContext } from '../../src/cluster/strategy.ts'
 import { listNames } from '../../src/erlang/epmd/client.ts'
 import { dialTcp } from '../../src/erlang/link/tcp.ts'
+import { FakeClock } from '../../src/testing/fake-clock.ts'
+import { Cluster } from '../support/cluster.ts'
 
 /** The lookups that occupy a thread. */
 const running = vi.hoisted(() => {
@@ -71,4 +75,35 @@ it('hosts stop taking turns once they fail quickly', async () => {
   }
   void ask('web1', 'web2')
   expect(hosts()).toEqual(['web1', 'web2'])
+})
+
+it('an EPMD request says so if it times out before its host has resolved', async () => {
+  await expect(listNames({ host: 'slow', port: 1, timeout: 1 })).rejects.toThrow('the name slow did not resolve')
+})
+
+it.each(['queued', 'new'])('a ping does not wait for other retries if its own is %s', async (state) => {
+  await using cluster = await Cluster.create()
+  const node = await cluster.start('hub')
+  const [off, back] = [`off.${state}.localhost`, `back.${state}.localhost`]
+  await Promise.all([ask(off, back), failRunning(5000)])
+  void ask(off, ...(state === 'queued' ? [back] : []))
+
+  void node.ping(`sensor@${back}`)
+  await expect.poll(() => hosts().toSorted()).toEqual([back, off])
+})
+
+it('a listed peer whose retry is queued counts with its last result, if that came in time', async () => {
+  const discover = (peer: string) => {
+    const { signal } = new AbortController()
+    const [clock, progress] = [new FakeClock(), { timeoutMs: 5000, stopped: signal, found: async () => {} }]
+    const context = { clock, signal, progress, self: { host: 'localhost' } } as unknown as StrategyContext
+    void turn().then(() => clock.advance(5000))
+    return new ListedPeers([peer], () => true).discover(context)
+  }
+  await Promise.all([ask('first', 'timely'), failRunning(2700)])
+  await Promise.all([ask('late'), failRunning(6000)])
+  void ask('first')
+
+  expect(await discover('timely')).toEqual({ nodes: [], errors: [], whole: true })
+  await expect(discover('late')).rejects.toThrow('the name late did not resolve in time')
 })

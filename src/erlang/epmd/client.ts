@@ -183,10 +183,18 @@ async function exchange<T>(
   const { host = '127.0.0.1', port = epmdEnvironment().port, timeout = 5000, clock = systemClock, signal } = options
   const epmdError = (code: EpmdError['code'], what: string, cause?: unknown) =>
     new EpmdError(code, `the EPMD at ${host}:${port} ${what}`, { host, port }, { cause })
-  const timeoutError = () => epmdError('ERR_EPMD_TIMEOUT', `did not reply within ${Math.round(timeout)} ms`)
+  let isResolved = isIP(host) !== 0
+  const timeoutError = (): EpmdError => {
+    const within = `within ${Math.round(timeout)} ms`
+    if (isResolved) return epmdError('ERR_EPMD_TIMEOUT', `did not reply ${within}`)
+    return new EpmdError('ERR_EPMD_TIMEOUT', `the name ${host} did not resolve ${within}`, { host, port })
+  }
 
   const exchanged: Promise<Exchange<T>> = withTimeout({ timeout, clock, signal }, timeoutError, async (limit) => {
-    const socket = await connectEpmd({ host, port, timeout, clock, signal: limit })
+    const target = { host, port, timeout, clock, signal: limit }
+    const addresses = await resolveAddresses(target)
+    isResolved = true
+    const socket = await connectEpmd(addresses, target)
     options.onConnect?.()
     return new Promise((resolve, reject) => {
       const chunks: Uint8Array[] = []
@@ -243,9 +251,8 @@ interface ConnectOptions extends Required<Omit<QueryOptions, 'onConnect'>> {
 }
 
 /** Connects to the EPMD at `host`. Tries the host's addresses one by one and divides the time among them. */
-async function connectEpmd(options: ConnectOptions): Promise<Socket> {
+async function connectEpmd(addresses: readonly string[], options: ConnectOptions): Promise<Socket> {
   const { host, port, clock, signal } = options
-  const addresses = await resolveAddresses(options)
   const deadline = clock.now() + options.timeout
   const failures: unknown[] = []
 

@@ -4,6 +4,8 @@
 // - Signals and callers wait only while there is no link. They are all served by the next link, or fail with the dial.
 // - A retry is scheduled only while no dial is pending.
 // - The record is released once it has no link, dial, waiter or interest, unless `disconnect` has barred the peer.
+import { hostOf } from '../../base/node-name.ts'
+import { expediteLookup } from '../../base/resolve-host.ts'
 import type { ConnectError } from '../link/errors.ts'
 import type { Link, LinkDownReason } from '../link/link.ts'
 import { type Atom, atom } from '../term/index.ts'
@@ -185,6 +187,7 @@ export class Connector implements DialOwner {
     if (this.#link !== undefined) return Promise.resolve(this.#link)
     this.#waiters ??= new LinkWaiters()
     const { connected } = this.#waiters
+    expediteLookup(hostOf(this.peer.name))
     this.#requestDial()
     return connected
   }
