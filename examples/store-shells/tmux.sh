@@ -1,5 +1,5 @@
 #!/bin/sh
-# Opens three shells that share a store. Ctrl-B O moves to the next one, and `tmux kill-session -t clustor` stops them.
+# Opens three shells that share a store. Ctrl-B o moves to the next one, and `tmux kill-session -t clustor` stops them.
 set -eu
 cd "$(dirname "$0")"
 
