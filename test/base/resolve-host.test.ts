@@ -24,7 +24,13 @@ vi.mock('node:dns/promises', () => ({
 }))
 
 const hosts = (): string[] => running.map(({ host }) => host)
-const ask = (...names: string[]) => Promise.allSettled(names.map((name) => resolveHost(name)))
+let unanswered = 0
+
+async function ask(...names: string[]): Promise<void> {
+  unanswered++
+  await Promise.allSettled(names.map((name) => resolveHost(name)))
+  unanswered--
+}
 
 async function failRunning(afterMs = 0): Promise<void> {
   const now = systemClock.now() + afterMs
@@ -34,7 +40,8 @@ async function failRunning(afterMs = 0): Promise<void> {
 }
 
 afterEach(async () => {
-  await failRunning()
+  do await failRunning()
+  while (unanswered > 0)
   vi.restoreAllMocks()
 })
 
@@ -89,6 +96,7 @@ it.each(['queued', 'new'])('a ping does not wait for other retries if its own is
   void ask(off, ...(state === 'queued' ? [back] : []))
 
   void node.ping(`sensor@${back}`)
+  void ask(back)
   await expect.poll(() => hosts().toSorted()).toEqual([back, off])
 })
 
@@ -102,7 +110,7 @@ it('a listed peer whose retry is queued counts with its last result, if that cam
   }
   await Promise.all([ask('first', 'timely'), failRunning(2700)])
   await Promise.all([ask('late'), failRunning(6000)])
-  void ask('first')
+  void ask('first', 'timely', 'late')
 
   expect(await discover('timely')).toEqual({ nodes: [], errors: [], whole: true })
   await expect(discover('late')).rejects.toThrow('the name late did not resolve in time')
