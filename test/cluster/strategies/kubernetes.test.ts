@@ -506,6 +506,17 @@ describeTools('kubernetes', ['openssl'], () => {
     describe('while a pod starts', () => {
       const self = 'app@127.0.0.9'
       const unready = (ip: string) => endpoint(ip, { conditions: { ready: false } })
+      const published = (ip: string) => endpoint(ip, { conditions: { ready: true, serving: false } })
+      const terminating = (ip: string) => endpoint(ip, { conditions: { serving: true, terminating: true } })
+
+      it('finds terminating endpoints with a strict bootstrap until a published pod is serving', async () => {
+        await using api = await KubeApi.open([slice('nodes', [terminating('127.0.0.1'), published('127.0.0.9')])])
+        await using node = new Follower(endpoints(api), { self }, { isStrict: () => true, reportSelf: vi.fn() })
+        await node.sees('app@127.0.0.1', self)
+
+        api.put(slice('nodes', [terminating('127.0.0.1'), endpoint('127.0.0.9')]))
+        await node.sees(self)
+      })
 
       it('finds all endpoints with a strict bootstrap, but only until the pod has been ready', async () => {
         const others = [
@@ -529,10 +540,13 @@ describeTools('kubernetes', ['openssl'], () => {
       })
 
       it.each([
-        ['once if pods start together', 1, [unready('127.0.0.1'), unready('127.0.0.9')]],
-        ['of nothing if a pod starts alone', 0, [unready('127.0.0.9')]],
-        ['of nothing beside a ready pod', 0, [unready('127.0.0.1'), endpoint('127.0.0.2'), unready('127.0.0.9')]],
-      ])('warns %s', async (_name, count, listed) => {
+        ['once if pods start together', ['publishNotReadyAddresses'], [unready('127.0.0.1'), unready('127.0.0.9')]],
+        ['of nothing if a pod starts alone', [], [unready('127.0.0.9')]],
+        ['of nothing beside a ready pod', [], [unready('127.0.0.1'), endpoint('127.0.0.2'), unready('127.0.0.9')]],
+        ['once beside a terminating pod', ['strict'], [terminating('127.0.0.1'), unready('127.0.0.9')]],
+        ['once if published beside a terminating pod', ['strict'], [terminating('127.0.0.1'), published('127.0.0.9')]],
+        ['of nothing in a rollout', [], [terminating('127.0.0.1'), endpoint('127.0.0.2'), unready('127.0.0.9')]],
+      ])('warns %s', async (_name, advice, listed) => {
         await using api = await KubeApi.open([slice('nodes', listed)])
         await using node = new Follower(endpoints(api), { self })
         const warn = vi.spyOn(node.log, 'warn')
@@ -541,8 +555,7 @@ describeTools('kubernetes', ['openssl'], () => {
         api.put(slice('nodes', [endpoint('127.0.0.3')]))
         await node.sees('app@127.0.0.3')
 
-        const warning = [expect.anything(), expect.stringContaining('publishNotReadyAddresses')]
-        expect(warn.mock.calls).toEqual(new Array(count).fill(warning))
+        expect(warn.mock.calls).toEqual(advice.map((text) => [expect.anything(), expect.stringContaining(text)]))
       })
     })
 
