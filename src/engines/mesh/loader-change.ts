@@ -2,6 +2,7 @@ import type { EngineContext } from '../../store/engine/engine.ts'
 import type { LeaderChange, LeaderLossReason } from './replication/log/actions.ts'
 
 const explanations: Record<LeaderLossReason, string> = {
+  left: 'left gracefully',
   disconnected: 'left or disconnected',
   unresponsive: 'stopped responding',
   paused: 'was paused or blocked',

@@ -3,18 +3,21 @@ import { Cluster } from '../../support/cluster.ts'
 import { Scene } from './replication/scene.ts'
 import type { SimulationObserver } from './simulation/simulated-process.ts'
 
-it('a node logs each loader, with the reason', async () => {
+it.each([
+  ['close', 'left or disconnected'],
+  ['leave', 'left gracefully'],
+] as const)('a node logs each loader, with the reason after %s()', async (stop, reason) => {
   await using cluster = await Cluster.create()
   const a = await cluster.join('a')
   await a.store().ready()
   const b = await cluster.join('b')
   await b.store().ready()
-  await a.close()
+  await a[stop]()
   await b.store().put('k', 1)
 
   const lines = cluster.lines('info', 'now has the loader').map((line) => line.replace(/.*the loader /, ''))
   const first = `${a.name}, after this node opened the store`
-  expect(lines).toEqual([first, first, `${b.name}, after ${a.name} left or disconnected`])
+  expect(lines).toEqual([first, first, `${b.name}, after ${a.name} ${reason}`])
 })
 
 it.each([

@@ -138,6 +138,7 @@ export interface RequestOptions {
 }
 
 export type LeaderLossReason =
+  | 'left'
   | 'disconnected'
   | 'unresponsive'
   | 'paused'

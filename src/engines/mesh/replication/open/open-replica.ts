@@ -361,7 +361,7 @@ export class OpenReplica extends OpenFollower {
     if (leader === this.options.self) return this.leading === undefined ? 'handover' : 'outranked'
 
     const hello = this.peers.get(leader)
-    if (hello === undefined) return 'disconnected'
+    if (hello === undefined) return this.#isLeaderLeaving ? 'left' : 'disconnected'
     if (this.#unresponsive.has(leader)) return 'unresponsive'
     if (hello.openedAt === DISK_FAULT_RANK) return 'disk'
     return hello.isLeader ? 'outranked' : 'resigned'
