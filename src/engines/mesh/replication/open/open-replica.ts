@@ -118,6 +118,8 @@ export class OpenReplica extends OpenFollower {
 
   override peerDown(peer: string, now: number): void {
     this.#recordCopies()
+    // A silent peer can disconnect before this node leads. The stale rank hides the demotion until the next hello.
+    if (this.#isStale && this.#staleRank !== undefined && this.#unresponsive.has(peer)) this.#forfeitSeniority()
     super.peerDown(peer, now)
     // This can be the first event after a pause.
     this.checkDeadlines()

@@ -165,6 +165,26 @@ it.each([
   expect(healAndRead(scene)).toBe('awake')
 })
 
+it('a suspended node loses the tie if its silent peer disconnects before it takes over', () => {
+  let awaitsPeers = false
+  const sources = () => ({ awaitsPeers: () => awaitsPeers, awaitsDirectories: () => false })
+  const { scene, names } = start(2, 'k', { sources })
+  const older = scene.process(names[0])
+  scene.simulation.pause(older)
+  silence(scene, older.name, 15_000)
+  write(scene, names[1], 'k', 'awake')
+  awaitsPeers = true
+  scene.simulation.resume(older)
+  scene.run(7000)
+  cutOff(scene, older.name)
+  expect(older.replica.acceptsWrites).toBe(false)
+  awaitsPeers = false
+  write(scene, older.name, 'k', 'suspended')
+
+  expect(older.replica.table.read('k')?.value).toBe('suspended')
+  expect(healAndRead(scene)).toBe('awake')
+})
+
 it('nodes that started empty do not win by their number', () => {
   const winners = [1, 2, 3, 4, 5, 6, 7, 8].map((seed) => {
     const { scene } = start(1, 'k', { seed })
