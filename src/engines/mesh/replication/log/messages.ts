@@ -103,7 +103,10 @@ export interface Vote {
   readonly incarnations: readonly (readonly [voter: string, incarnation: number])[]
 }
 
-/** Announces a new incarnation. A voter that has lost its state learns from the replies how far it must catch up. */
+/**
+ * Announces a new incarnation. A voter that has lost its state learns from the replies how far it must catch up. For
+ * stores without members, see `peerListMessages`.
+ */
 export interface Recover {
   readonly kind: 'recover'
   readonly incarnation: number
@@ -128,6 +131,24 @@ export interface RecoverReply {
   readonly incarnations: readonly (readonly [voter: string, incarnation: number])[]
   /** Set only by the leader: its term and its last log index. */
   readonly leaderLast: Version | undefined
+}
+
+/**
+ * A leader asks a follower which peers it is connected to. Stores without members have no other use for the recovery
+ * messages, so 0.8.0 nodes can decode the request, and ignore it.
+ */
+export const peerListMessages = {
+  request: { kind: 'recover', incarnation: 0 } as Recover,
+  reply: (currentTerm: RaftTerm, peers: Iterable<string>): RecoverReply => ({
+    kind: 'recover-reply',
+    incarnation: 0,
+    known: 0,
+    currentTerm,
+    recovered: true,
+    incarnations: Array.from(peers, (peer) => [peer, 0]),
+    leaderLast: undefined,
+  }),
+  read: ({ incarnations }: RecoverReply): string[] => incarnations.map(([peer]) => peer),
 }
 
 /**

@@ -51,15 +51,17 @@ export function sideSize(originOf: (key: string) => Version | undefined, other: 
  * nothing must not outrank a node that has every acknowledged write.
  *
  * After a network outage, new connections work at once, while old ones stay silent until TCP's next retransmission. A
- * node that starts in between reaches both sides, and may join the smaller one. So an outnumbered side does not count
- * the empty nodes that join it. Any other side does, because they may be replacing the nodes that it has lost.
+ * node that starts in between reaches both sides, and may join the smaller one. So an outnumbered side counts an empty
+ * node that joins it only once that node has failed to reach the absent peers too. Any other side counts it at once,
+ * because it may be replacing a node that the side has lost.
  */
 export class RollCall {
   /** The request whose copies are being counted, and the count so far. */
   #counted: SideSize | undefined
   #awaitsRequest = false
-  /** The empty nodes that have joined since this side was outnumbered. Undefined unless it is outnumbered. */
-  #newcomers: Set<string> | undefined
+  /** The empty nodes that do not count yet, and when each joined. Undefined unless this side is outnumbered. */
+  #newcomers: Map<string, number> | undefined
+  #absent: readonly string[] = []
 
   /**
    * Takes stock of the connected peers that have data. A side stays outnumbered until none of them is absent, because
@@ -67,9 +69,10 @@ export class RollCall {
    */
   takeAttendance(peers: Iterable<string>, isPresent: (peer: string) => boolean): boolean {
     const veterans = [...peers].filter((peer) => !this.#newcomers?.has(peer))
-    const present = veterans.filter(isPresent).length
-    const absent = veterans.length - present
-    if (absent > 1 + present) this.#newcomers ??= new Set()
+    this.#absent = veterans.filter((peer) => !isPresent(peer))
+    const absent = this.#absent.length
+    const present = veterans.length - absent
+    if (absent > 1 + present) this.#newcomers ??= new Map()
     if (absent > 0 || this.#newcomers === undefined) return false
 
     const hasGrown = this.#newcomers.size > 0
@@ -77,8 +80,18 @@ export class RollCall {
     return hasGrown
   }
 
-  emptyNodeJoined(peer: string): void {
-    this.#newcomers?.add(peer)
+  emptyNodeJoined(peer: string, now: number): void {
+    this.#newcomers?.set(peer, now)
+  }
+
+  /** The uncounted nodes that had joined by this time. */
+  newcomersAsOf(time: number): string[] {
+    return [...(this.#newcomers ?? [])].flatMap(([peer, joinedAt]) => (joinedAt <= time ? [peer] : []))
+  }
+
+  /** Counts a newcomer from now on, unless it has reached an absent peer. Returns whether the side has grown. */
+  admit(newcomer: string, reached: readonly string[]): boolean {
+    return !this.#absent.some((peer) => reached.includes(peer)) && this.#newcomers?.delete(newcomer) === true
   }
 
   restart(lastRequest: Version | undefined): void {

@@ -1,6 +1,13 @@
 import { compareTerms, type Version } from '../../../../store/engine/version.ts'
 import type { LogEntry } from '../log/log.ts'
-import type { Appended, CompareReply, Hello, Join, Request } from '../log/messages.ts'
+import {
+  type Appended,
+  type CompareReply,
+  type Hello,
+  type Join,
+  peerListMessages,
+  type Request,
+} from '../log/messages.ts'
 import { RollCall, sizeRecord } from '../log/side-size.ts'
 import { type Copy, FollowerProgress } from '../replica/followers.ts'
 import { isConditional } from '../replica/held-requests.ts'
@@ -135,6 +142,7 @@ export class OpenLeader extends LogLeader {
     if (ticks.takeHeartbeat(this.replica.now)) {
       this.heartbeatDue = true
       this.#takeAttendance()
+      this.#requestPeerLists()
       // Joining nodes get no heartbeats, but need to know that the leader is alive.
       for (const peer of this.joins.waiting.keys()) this.replica.send(peer, this.replica.hello(false))
     }
@@ -175,7 +183,7 @@ export class OpenLeader extends LogLeader {
     this.followers.set(peer, follower)
     if (lastApplied.sequence === 0) {
       this.#takeAttendance()
-      this.#rollCall?.emptyNodeJoined(peer)
+      this.#rollCall?.emptyNodeJoined(peer, this.replica.now)
     }
     this.#rollCall?.restart(this.#lastRequest)
     const isInLog = log.at(lastApplied.sequence)?.equals(lastApplied) === true
@@ -289,6 +297,18 @@ export class OpenLeader extends LogLeader {
       return follower !== undefined && now - follower.lastContact < options.lease / 2
     }
     if (this.#rollCall?.takeAttendance(withData, isPresent)) this.#rollCall.restart(this.#lastRequest)
+  }
+
+  /** A newcomer gets one `lease` to connect to the absent peers, before they count as unreachable for it. */
+  #requestPeerLists(): void {
+    const { now, options } = this.replica
+    for (const peer of this.#rollCall?.newcomersAsOf(now - options.lease) ?? []) {
+      if (this.followers.has(peer)) this.replica.send(peer, peerListMessages.request)
+    }
+  }
+
+  peerListReceived(peer: string, reached: readonly string[]): void {
+    if (this.#rollCall?.admit(peer, reached)) this.#rollCall.restart(this.#lastRequest)
   }
 
   #recordSize(): void {

@@ -1,6 +1,6 @@
 import { PauseDetector } from '../../../../base/pause-detector.ts'
 import type { LeaderLossReason, Refusal } from '../log/actions.ts'
-import type { Hello, ReplicaMessage } from '../log/messages.ts'
+import { type Hello, peerListMessages, type ReplicaMessage } from '../log/messages.ts'
 import {
   type Candidate,
   DISK_FAULT_RANK,
@@ -211,6 +211,10 @@ export class OpenReplica extends OpenFollower {
         if (peer !== this.selectedLeader) return
         if (this.peers.get(peer)?.isLeader) this.guard.fellBehind(this.now)
         return this.join(peer)
+      case 'recover':
+        return this.send(peer, peerListMessages.reply(this.leaderTerm, this.peers.keys()))
+      case 'recover-reply':
+        return this.leading?.peerListReceived(peer, peerListMessages.read(message))
       case 'merge-history':
         return this.historyReceived(message)
       case 'merge-part':

@@ -32,14 +32,16 @@ function silence(scene: Scene, name: string, durationMs = 10_000): void {
   scene.run(durationMs)
 }
 
-/** Starts empty nodes that meet only this node and each other. */
-function addNodes(scene: Scene, to: string, ...added: string[]): void {
+/** Starts empty nodes that join this node. They meet the other nodes soon afterward, unless the outage continues. */
+function addNodes(scene: Scene, to: string, added: string[], outage: 'is over' | 'continues'): void {
   const others = scene.others(scene.process(to))
   for (const name of added) {
     for (const other of others) scene.simulation.links.block(name, other.name)
     scene.simulation.start(name)
   }
-  scene.run(10_000)
+  scene.run(2000)
+  if (outage === 'is over') scene.simulation.links.unblockAll()
+  scene.run(8000)
 }
 
 function write(scene: Scene, name: string, key: string, text: string | undefined, ttl?: number): void {
@@ -118,17 +120,30 @@ describe('empty nodes that join while old connections are silent', () => {
   ] as const)('do not make the side of %s larger', (_name, index, outageMs) => {
     const { scene, names } = start(3)
     silence(scene, names[index], outageMs)
-    addNodes(scene, names[index], 'x', 'y')
+    addNodes(scene, names[index], ['x', 'y'], 'is over')
     write(scene, names[index], 'k', 'alone')
     write(scene, names[1], 'k', 'larger')
 
     expect(healAndRead(scene)).toBe('larger')
   })
 
+  it.each([
+    ['the loader', 0],
+    ['a former follower', 2],
+  ] as const)('count on the side of %s if they cannot reach the other side', (_name, index) => {
+    const { scene, names } = start(3)
+    silence(scene, names[index])
+    write(scene, names[index], 'k', 'three')
+    addNodes(scene, names[index], ['x', 'y'], 'continues')
+    write(scene, names[1], 'k', 'two')
+
+    expect(healAndRead(scene)).toBe('three')
+  })
+
   it('count on a side that is not outnumbered', () => {
     const { scene, names } = start(2)
     silence(scene, names[0])
-    addNodes(scene, names[1], 'x')
+    addNodes(scene, names[1], ['x'], 'is over')
     write(scene, names[0], 'k', 'alone')
     write(scene, names[1], 'k', 'larger')
 
@@ -138,7 +153,7 @@ describe('empty nodes that join while old connections are silent', () => {
   it('count once those connections have closed', () => {
     const { scene, names } = start(3)
     silence(scene, names[2])
-    addNodes(scene, names[2], 'x', 'y')
+    addNodes(scene, names[2], ['x', 'y'], 'is over')
     write(scene, names[2], 'k', 'three')
     write(scene, names[1], 'k', 'two')
     cutOff(scene, names[0], names[1])
