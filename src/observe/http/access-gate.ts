@@ -59,7 +59,7 @@ export class AccessGate {
     if (refused !== undefined) return refused
     if (this.#credentials === undefined) return serve()
 
-    const session = await this.#credentials.findSession(header('cookie'))
+    const session = await this.#credentials.findSession(header('cookie'), visit.address)
     if (session !== undefined) {
       const response = await serve()
       // A shared cache could hand a stored cookie to someone else.

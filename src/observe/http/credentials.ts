@@ -1,4 +1,6 @@
-import { createHash, createHmac, scrypt, timingSafeEqual } from 'node:crypto'
+import { createHash, createHmac, randomBytes, scrypt, timingSafeEqual } from 'node:crypto'
+import { setLatest } from '../../base/maps.ts'
+import type { GuessThrottle } from './guess-throttle.ts'
 
 /** A session expires this long after its last use. */
 const SESSION_IDLE_MS = 12 * 3_600_000
@@ -9,10 +11,16 @@ const SCRYPT_COST = { N: 2 ** 14, r: 8, p: 4 }
 const KEY_BYTES = 32
 const NAME_BYTES = 6
 
-// A cookie's value, in base64url: ExpiresAt:48 IsSecure:8 Signature:200
+// A cookie's value, in base64url: ExpiresAt:48 Issuer:64 Signature:144
 const EXPIRY_BYTES = 6
-const CLAIM_BYTES = EXPIRY_BYTES + 1
+const ISSUER_BYTES = 8
+const CLAIM_BYTES = EXPIRY_BYTES + ISSUER_BYTES
 const COOKIE_BYTES = 32
+const MAX_KNOWN_ISSUERS = 1000
+
+/** An HTTP page cannot overwrite a `Secure` cookie, so such a cookie has its own name. */
+const SECURE_SUFFIX = '_s'
+const SESSION_COOKIE = /(?:^|;)\s*(tsunagi_[0-9a-f]{12})(_s)?=([^;\s]*)/g
 
 /** A browser's login. */
 export interface Session {
@@ -30,14 +38,21 @@ interface Signer {
  * The token, and the session cookies that browsers get for it. A cookie is a signed expiry time, so every process with
  * the same token accepts it. A cookie also lets its holder test guesses of the token, so the signing key is derived
  * with scrypt, which makes each guess expensive.
+ *
+ * A forged cookie is a guess too. Once an address has sent too many, its cookies are accepted only if they have the
+ * random id of a known process, which a forger lacks.
  */
 export class Credentials {
   readonly #token: string
   readonly #wallClock: () => number
+  readonly #guesses: GuessThrottle
+  readonly #issuer = randomBytes(ISSUER_BYTES).toString('hex')
+  readonly #knownIssuers = new Map<string, true>()
   /** Derived on first use, because many dashboards only serve probes and metrics. */
   #signer: Promise<Signer> | undefined
 
-  constructor(token: string, wallClock: () => number) {
+  constructor(token: string, wallClock: () => number, guesses: GuessThrottle) {
+    this.#guesses = guesses
     this.#token = token
     this.#wallClock = wallClock
   }
@@ -47,16 +62,23 @@ export class Credentials {
   }
 
   /** Finds a valid session in a `Cookie` header, which can have one cookie of the same name per path. */
-  async findSession(header: string | null): Promise<Session | undefined> {
+  async findSession(header: string | null, address: string): Promise<Session | undefined> {
     if (header === null) return undefined
     const { cookieName, key } = await this.#loadSigner()
 
-    for (const pair of header.split(';')) {
-      const [name, value = ''] = pair.trim().split('=')
+    const cookies = [...header.matchAll(SESSION_COOKIE)]
+    const otherNames = cookies.map(([, name = '']) => name).filter((name) => name !== cookieName)
+    const mayGuess = this.#guesses.admit(address, otherNames)
+
+    for (const [, name, suffix, value = ''] of cookies) {
       if (name !== cookieName) continue
       const claim = Buffer.from(value, 'base64url').subarray(0, CLAIM_BYTES)
       const isValid = isSameSecret(value, sign(claim, key)) && claim.readUIntBE(0, EXPIRY_BYTES) > this.#wallClock()
-      if (isValid) return { isSecure: claim[EXPIRY_BYTES] === 1 }
+      const issuer = claim.toString('hex', EXPIRY_BYTES)
+      if (!isValid || !(mayGuess || issuer === this.#issuer || this.#knownIssuers.has(issuer))) continue
+
+      setLatest(this.#knownIssuers, issuer, true, MAX_KNOWN_ISSUERS)
+      return { isSecure: suffix === SECURE_SUFFIX }
     }
     return undefined
   }
@@ -69,8 +91,9 @@ export class Credentials {
     const { cookieName, key } = await this.#loadSigner()
     const claim = Buffer.alloc(CLAIM_BYTES)
     claim.writeUIntBE(this.#wallClock() + SESSION_IDLE_MS, 0, EXPIRY_BYTES)
-    claim[EXPIRY_BYTES] = isSecure ? 1 : 0
-    return `${cookieName}=${sign(claim, key)}; HttpOnly; SameSite=Strict${isSecure ? '; Secure' : ''}`
+    claim.write(this.#issuer, EXPIRY_BYTES, 'hex')
+    const name = isSecure ? cookieName + SECURE_SUFFIX : cookieName
+    return `${name}=${sign(claim, key)}; HttpOnly; SameSite=Strict${isSecure ? '; Secure' : ''}`
   }
 
   #loadSigner(): Promise<Signer> {

@@ -13,6 +13,7 @@ import { Credentials } from './credentials.ts'
 import { DashboardApp, type NodeBindings } from './dashboard-app.ts'
 import type { ResolvedDashboardOptions, ResolvedMountOptions } from './dashboard-options.ts'
 import { Feed, Viewers } from './feed.ts'
+import { GuessThrottle } from './guess-throttle.ts'
 import { Metrics } from './metrics.ts'
 import { type Asset, loadPage } from './page.ts'
 import { addSecurityHeaders, RejectionCounter, rejectionResponse } from './responses.ts'
@@ -118,7 +119,9 @@ function assemble(
   const refusals = new RejectionCounter(clock, logger)
   const viewers = new Viewers(options.viewers, clock, logger)
   const metrics = new Metrics({ node, observatory, processMetrics, readyNodes, refusals, viewers })
-  const credentials = token === undefined ? undefined : new Credentials(token, internals.wallClock ?? wallClock)
+  const guesses = new GuessThrottle(clock, logger)
+  const credentials =
+    token === undefined ? undefined : new Credentials(token, internals.wallClock ?? wallClock, guesses)
   let page: ReturnType<typeof loadPage> | undefined
 
   const app = new DashboardApp({
@@ -134,7 +137,14 @@ function assemble(
     metrics: () => metrics.answer(),
   })
 
-  const listener = getRequestListener((request, bindings) => app.fetch(request, bindings as NodeBindings), {
+  const respond: Parameters<typeof getRequestListener>[0] = async (request, bindings) => {
+    const response = await app.fetch(request, bindings as NodeBindings)
+    // The session's cookie would replace the cookies that the application's middleware has set.
+    const earlier = response.headers.has('set-cookie') ? bindings.outgoing.getHeader('set-cookie') : undefined
+    for (const cookie of [earlier ?? []].flat()) response.headers.append('set-cookie', String(cookie))
+    return response
+  }
+  const listener = getRequestListener(respond, {
     // A library must not replace the application's global Request and Response.
     overrideGlobalObjects: false,
     // Called if the request cannot be converted to a Request, for example without a host.

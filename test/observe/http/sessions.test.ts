@@ -1,3 +1,6 @@
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { describe, expect, it } from 'vitest'
 import { FakeNode, TOKEN } from './support.ts'
 
@@ -63,6 +66,36 @@ describe('a dashboard session', () => {
       const changed = cookie.slice(0, at) + (cookie[at] === 'z' ? 'y' : 'z') + cookie.slice(at + 1)
       expect((await visit('/api/nodes', [cookie.slice(0, at), changed])).status).toBe(401)
     }
+  })
+
+  it('has another name over HTTPS, because an HTTP page cannot overwrite a Secure cookie', async () => {
+    const cookies = [await logIn(), await logIn({ origin: 'https://localhost' })]
+    expect(new Set(cookies.map((it) => it.split('=')[0])).size).toBe(2)
+  })
+
+  it("is renewed without dropping the application's cookies", async () => {
+    await using server = createServer((request, response) =>
+      first.handler(request, response.setHeader('set-cookie', 'own=1')),
+    )
+    await once(server.listen(0, '127.0.0.1'), 'listening')
+    const [cookie = ''] = (await logIn()).split(';')
+    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/session`
+    const { headers } = await fetch(url, { headers: { cookie, connection: 'close' } })
+    expect(headers.getSetCookie()).toEqual([expect.stringMatching(/^tsunagi_/), 'own=1'])
+  })
+
+  it('cannot be used to guess the token, and outlasts such guesses', async () => {
+    await using target = mount('c@127.0.0.1', TOKEN)
+    const guesses = Array.from({ length: 20 }, (_, i) => `tsunagi_${String(i).padStart(12, '0')}=x`)
+    const [own, known, unknown] = [await logIn({}, target), await logIn(), await logIn({}, second)]
+    const statusOf = async (...cookies: string[]) => (await visit('/session', cookies, target)).status
+
+    // Another dashboard on the same host counts only once.
+    for (let i = 0; i < 20; i++) await statusOf(...guesses.slice(0, 1))
+    expect(await statusOf(known)).toBe(200)
+
+    expect(await statusOf(...guesses, unknown)).toBe(401)
+    expect([await statusOf(own), await statusOf(known), await statusOf(unknown)]).toEqual([200, 200, 401])
   })
 
   it.each([
