@@ -2,14 +2,8 @@ export type { EpmdDirectory, EpmdEntry } from '../erlang/peers/epmd-directory.ts
 export { type Diagnosis, diagnose } from './diagnose.ts'
 export type { Check, Step } from './diagnosis/find.ts'
 export { type CustomOptions, custom } from './strategies/custom.ts'
-export {
-  type CommonDnsOptions,
-  type DnsOptions,
-  type DnsQuery,
-  type DnsSrvOptions,
-  dns,
-  dnsSrv,
-} from './strategies/dns.ts'
+export type { CommonDnsOptions, DnsOptions, DnsQuery, DnsSrvOptions } from './strategies/dns.ts'
+export { dns, dnsSrv } from './strategies/dns.ts'
 export { type ErlangHostsOptions, epmd, erlangHosts, localEpmd } from './strategies/epmd.ts'
 export { type GossipOptions, gossip } from './strategies/gossip.ts'
 export { type KubernetesOptions, kubernetes } from './strategies/kubernetes.ts'
