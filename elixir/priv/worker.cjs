@@ -61,7 +61,7 @@ function redactUrl(url) {
 	const start = separator + 3;
 	const rest = url.slice(start).replace(SECRET_PARAMETER, `$1${MASK}`);
 	const at = rest.lastIndexOf("@");
-	if (/^[^/?&]*:/.test(rest) && url.split("@").length > rest.split("@").length) return url.slice(0, start) + MASK;
+	if (/^[^/?]*[:&]/.test(rest) && url.split("@").length > rest.split("@").length) return url.slice(0, start) + MASK;
 	return url.slice(0, start) + (at === -1 ? rest : MASK + rest.slice(at));
 }
 // src/base/errors.ts
@@ -477,6 +477,47 @@ var LogThrottle = class {
 		return false;
 	}
 };
+// src/base/timers.ts
+function isFake(timer) {
+	return "clock" in timer || "mock" in timer || timer.name.startsWith("bound #");
+}
+var afterMicrotask = (callback, ...args) => void Promise.resolve().then(() => callback(...args));
+var afterYield = (callback, ...args) => void node_timers_promises.scheduler.yield().then(() => callback(...args));
+var setImmediate$1 = isFake(node_timers.default.setImmediate) ? afterYield : node_timers.default.setImmediate;
+var nextTick = isFake(process.nextTick) ? afterMicrotask : process.nextTick;
+isFake(globalThis.queueMicrotask) || globalThis.queueMicrotask.bind(globalThis);
+var { setTimeout, clearTimeout } = node_timers.default;
+var timeouts = isFake(setTimeout) || isFake(clearTimeout) ? {
+	start(ms, keepAlive, callback, argument) {
+		const controller = new AbortController();
+		const { wait } = Object.getPrototypeOf(node_timers_promises.scheduler);
+		wait.call(node_timers_promises.scheduler, ms, {
+			ref: keepAlive,
+			signal: controller.signal
+		}).then(() => callback(argument), () => {});
+		return controller;
+	},
+	cancel: (controller) => controller.abort()
+} : {
+	start(ms, keepAlive, callback, argument) {
+		const timeout = setTimeout(callback, ms, argument);
+		return keepAlive ? timeout : timeout.unref();
+	},
+	cancel: (timeout) => clearTimeout(timeout)
+};
+var { now = node_perf_hooks.performance.now } = Object.getPrototypeOf(node_perf_hooks.performance);
+var monotonicNow = now.bind(node_perf_hooks.performance);
+node_perf_hooks.performance.timeOrigin;
+Function.prototype.toString.call(Date.now).includes("[native code]") ? Date.now : process.getBuiltinModule("node:vm").runInNewContext("Date.now");
+function emitWarning(warning, code) {
+	process.emitWarning(warning, { code });
+	nextTick(tolerateFailedWrite);
+}
+function tolerateFailedWrite() {
+	const { stderr } = process;
+	if ((stderr.errored || stderr.writableLength > 0) && !stderr.listeners("error").includes(ignore)) stderr.on("error", ignore);
+}
+function ignore() {}
 var warnings = new LogThrottle();
 function warnAboutUnknownOptions(options, known, of) {
 	if (options === void 0) return;
@@ -490,7 +531,7 @@ function warnAboutNonObject(given, known, of) {
 	warnOnce(`${of}: expected an object such as { ${known.join(", ")} }, got a ${type}, which is ignored`);
 }
 function warnOnce(warning, code = "TSUNAGI_UNKNOWN_OPTION") {
-	if (warnings.once(warning)) process.emitWarning(warning, { code });
+	if (warnings.once(warning)) emitWarning(warning, code);
 }
 function hintFor(name, known, path) {
 	const similar = findSimilar(name, known);
@@ -2482,6 +2523,13 @@ function inflate(input, maxBytes) {
 	if (result.engine.bytesWritten !== input.length - 6) throw new DecodeError("bytes are left over after the term", 6);
 	return result.buffer;
 }
+// src/base/detach-bytes.ts
+function detachBytes(bytes) {
+	if (bytes.buffer.byteLength <= 2 * bytes.length) return bytes;
+	const copy = Buffer.allocUnsafeSlow(bytes.length);
+	copy.set(bytes);
+	return copy;
+}
 var lostIterables = { count: 0 };
 function countLostItems(value) {
 	const { [Symbol.iterator]: sync, [Symbol.asyncIterator]: async } = value;
@@ -2914,7 +2962,9 @@ var Encoder = class {
 		if (isAtom(value)) return this.atom(atom(value.name));
 		const struct = node_util.types.isSet(value) ? distinctSetStruct(value, this.types) : toStruct(value);
 		if (struct !== void 0) return this.#struct(struct, "members" in struct ? depth + EQUAL_MEMBERS_EXTRA_DEPTH : depth);
-		throw new EncodeError(`an instance of ${value.constructor?.name ?? "an unknown class"} has no Erlang form`);
+		const problem = `an instance of ${value.constructor?.name || "an unknown class"} has no Erlang form`;
+		const advice = this.types?.adviceOnCopies(value);
+		throw new EncodeError(advice === void 0 ? problem : `${problem} (${advice})`);
 	}
 	#registered(registered, original, depth) {
 		const value = new ExactValue(registered.value);
@@ -3184,38 +3234,10 @@ var EncodedTerm = class {
 		this.keys = keys;
 		this.sets = sets;
 	}
+	detach() {
+		this.bytes = detachBytes(this.bytes);
+	}
 };
-// src/base/timers.ts
-function isFake(timer) {
-	return "clock" in timer || "mock" in timer || timer.name.startsWith("bound #");
-}
-var afterYield = (callback, ...args) => void node_timers_promises.scheduler.yield().then(() => callback(...args));
-var setImmediate$1 = isFake(node_timers.default.setImmediate) ? afterYield : node_timers.default.setImmediate;
-isFake(process.nextTick) || process.nextTick;
-isFake(globalThis.queueMicrotask) || globalThis.queueMicrotask.bind(globalThis);
-var { setTimeout, clearTimeout } = node_timers.default;
-var timeouts = isFake(setTimeout) || isFake(clearTimeout) ? {
-	start(ms, keepAlive, callback, argument) {
-		const controller = new AbortController();
-		const { wait } = Object.getPrototypeOf(node_timers_promises.scheduler);
-		wait.call(node_timers_promises.scheduler, ms, {
-			ref: keepAlive,
-			signal: controller.signal
-		}).then(() => callback(argument), () => {});
-		return controller;
-	},
-	cancel: (controller) => controller.abort()
-} : {
-	start(ms, keepAlive, callback, argument) {
-		const timeout = setTimeout(callback, ms, argument);
-		return keepAlive ? timeout : timeout.unref();
-	},
-	cancel: (timeout) => clearTimeout(timeout)
-};
-var { now = node_perf_hooks.performance.now } = Object.getPrototypeOf(node_perf_hooks.performance);
-var monotonicNow = now.bind(node_perf_hooks.performance);
-node_perf_hooks.performance.timeOrigin;
-Function.prototype.toString.call(Date.now).includes("[native code]") ? Date.now : process.getBuiltinModule("node:vm").runInNewContext("Date.now");
 var systemClock = {
 	now: monotonicNow,
 	after(ms, callback, options) {

@@ -46,9 +46,9 @@ export class Example {
     writeFileSync(path, change(readFileSync(path, 'utf8')))
   }
 
-  /** The command of a script. Servers run without npm, so that signals reach them directly. */
+  /** The command of a script, to run without npm. */
   script(name: string): string {
-    return JSON.parse(readFileSync(join(this.folder, 'package.json'), 'utf8')).scripts[name]
+    return JSON.parse(readFileSync(join(this.folder, 'package.json'), 'utf8')).scripts[name].replace('exec ', '')
   }
 
   /** Returns the variables for a cluster with its own EPMD and cookie file. */

@@ -14,6 +14,7 @@ import { Example, POLL, type Purchase, run, type Server } from './example.ts'
 const PNPM = 'pnpm@12.31.0'
 const TIMEOUT_MS = 600_000
 const USERS = ['ada', 'grace', 'joe', 'robert']
+const EVENT_STREAM = `export default defineEventHandler(({ node }) => new Promise(() => node.res.write('open')))`
 
 /** `lib` holds the server code, and the flags keep the servers on loopback. */
 const frameworks = [
@@ -95,6 +96,7 @@ function defineTests(): void {
             text.replace(/no price \w+/, `no price v${version}`).replace(/Added\w*/, `Added${version}`),
           )
         setVersion(1)
+        if (name === 'nuxt') writeFileSync(join(example.folder, 'server/api/events.get.ts'), EVENT_STREAM)
         rmSync(join(example.folder, '.data'), { recursive: true, force: true })
         await using server = await example.serve(`${example.script('dev')} ${devFlags}`, {
           ...(await example.newCluster()),
@@ -103,6 +105,7 @@ function defineTests(): void {
         await server.ready()
 
         for (const version of oneTo(4)) {
+          if (version === 2 && name === 'nuxt') await holdRequest(server)
           if (version > 1) setVersion(version)
           await expect
             .poll(() => server.buy('ada', 'gin'), POLL)
@@ -153,8 +156,8 @@ async function deploy(example: Example, flags: string): Promise<void> {
   const failures: unknown[] = []
 
   async function addServer(): Promise<void> {
-    const server = await example.serve(`${example.script('start')} ${flags}`, env)
-    onTestFinished(() => server.process[Symbol.asyncDispose]())
+    const server = await example.serve(`npm start --silent -- ${flags}`, env)
+    onTestFinished(() => server[Symbol.asyncDispose]())
     started.push(server)
     await server.ready()
     expect(await server.buy('ada', 'gin')).toEqual({ status: 404, error: 'no price for gin' })
@@ -204,6 +207,14 @@ async function deploy(example: Example, flags: string): Promise<void> {
     const counts = purchases.filter((it) => it.user === user).map(({ items }) => items)
     expect(counts).toEqual(oneTo(counts.length))
   }
+}
+
+/** Keeps an event stream open, for which Nuxt would keep the old thread running. */
+async function holdRequest(server: Server): Promise<void> {
+  const pending = request(`${server.url}/api/events`, { agent: false }).on('error', () => {})
+  onTestFinished(() => void pending.destroy())
+  const [response] = await once(pending.end(), 'response')
+  expect(response.on('error', () => {}).statusCode).toBe(200)
 }
 
 /** Resolves when the server has accepted a request. The returned function sends its body. */

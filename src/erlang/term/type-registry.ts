@@ -227,7 +227,9 @@ export class TypeRegistry {
       (Class.name === name || Class.name === registered.name || isMinifiedName(Class.name))
     if (listed.some((Class) => Class === registered || registered.prototype instanceof Class) || !listed.some(isCopy))
       return
-    this.warnOnce(`an error arrived as types.${name}, which is not the class that \`errors\` lists. ${COPIES_ADVICE}`)
+    this.warnOnce(
+      `an error arrived as types.${name}, which is not the class that \`errors\` lists. ${COPIES_ADVICE}. If the listed class is unrelated, register it too`,
+    )
   }
 
   /** Returns advice for an instance that cannot be sent, if it may belong to a copy of a registered class. */

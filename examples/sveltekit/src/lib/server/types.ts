@@ -16,6 +16,7 @@ declare global {
 }
 globalThis.shopClasses ??= defineClasses()
 export const { Money, UnknownSku } = globalThis.shopClasses
+export type Money = InstanceType<typeof Money>
 
 export const types = {
   UnknownSku,
