@@ -258,7 +258,7 @@ function loginPage(hint: 'none' | 'wrong' | 'wait', headers: Readonly<Record<str
 
   const html = `<!doctype html>
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width">
-<title>Tsunagi</title><style>${LOGIN_PAGE_STYLE}</style></head>
+<meta name="referrer" content="same-origin"><title>Tsunagi</title><style>${LOGIN_PAGE_STYLE}</style></head>
 <body><main><h1>Tsunagi</h1>${hints[hint]}
 <form method="post" action="login"><label for="token">Dashboard token</label>
 <input id="token" name="token" type="password" autocomplete="current-password" required autofocus><button>Log in</button>
@@ -289,7 +289,7 @@ function page(status: number, html: string, headers: Readonly<Record<string, str
       'content-type': 'text/html; charset=utf-8',
       'cache-control': 'no-store',
       'content-security-policy': policy,
-      // A stricter policy would make browsers send the form without its origin.
+      // A stricter policy would make browsers send the form without its origin. The form repeats it, for proxies that set one.
       'referrer-policy': 'same-origin',
       ...headers,
     },

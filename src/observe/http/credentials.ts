@@ -4,6 +4,8 @@ import type { GuessThrottle } from './guess-throttle.ts'
 
 /** A session expires this long after its last use. */
 const SESSION_IDLE_MS = 12 * 3_600_000
+/** No clock is this far ahead. A later expiry marks the random cookie of an earlier version, which is not a guess. */
+const MAX_REMAINING_MS = 365 * 24 * 3_600_000
 
 // Processes share nothing but the token, so the salt is fixed. Changing it or the cost ends all sessions.
 const SCRYPT_SALT = 'tsunagi dashboard session'
@@ -20,12 +22,19 @@ const MAX_KNOWN_ISSUERS = 1000
 
 /** An HTTP page cannot overwrite a `Secure` cookie, so such a cookie has its own name. */
 const SECURE_SUFFIX = '_s'
-const SESSION_COOKIE = /(?:^|;)\s*(tsunagi_[0-9a-f]{12})(_s)?=([^;\s]*)/g
+const SESSION_COOKIE = /(?:^|;)\s*(tsunagi_[0-9a-f]{12})(_s)?=([\w-]{43})(?![^;\s])/g
 
 /** A browser's login. */
 export interface Session {
   /** Whether the browser logged in over HTTPS. Its later requests may not reveal that. */
   readonly isSecure: boolean
+}
+
+/** A cookie whose signature has not been checked. Its `name` has no suffix. */
+interface SessionCookie extends Session {
+  readonly name: string
+  readonly value: string
+  readonly claim: Buffer
 }
 
 interface Signer {
@@ -66,19 +75,18 @@ export class Credentials {
     if (header === null) return undefined
     const { cookieName, key } = await this.#loadSigner()
 
-    const cookies = [...header.matchAll(SESSION_COOKIE)]
-    const otherNames = cookies.map(([, name = '']) => name).filter((name) => name !== cookieName)
+    const cookies = readUnexpired(header, this.#wallClock())
+    const otherNames = [...new Set(cookies.map(({ name }) => name))].filter((name) => name !== cookieName)
     const mayGuess = this.#guesses.admit(address, otherNames)
 
-    for (const [, name, suffix, value = ''] of cookies) {
-      if (name !== cookieName) continue
-      const claim = Buffer.from(value, 'base64url').subarray(0, CLAIM_BYTES)
-      const isValid = isSameSecret(value, sign(claim, key)) && claim.readUIntBE(0, EXPIRY_BYTES) > this.#wallClock()
+    for (const { claim, isSecure, name, value } of cookies) {
+      // This comes first, because the time that a signature takes would show a throttled address the right name.
       const issuer = claim.toString('hex', EXPIRY_BYTES)
-      if (!isValid || !(mayGuess || issuer === this.#issuer || this.#knownIssuers.has(issuer))) continue
+      if (!mayGuess && issuer !== this.#issuer && !this.#knownIssuers.has(issuer)) continue
+      if (name !== cookieName || !isSameSecret(value, sign(claim, key))) continue
 
       setLatest(this.#knownIssuers, issuer, true, MAX_KNOWN_ISSUERS)
-      return { isSecure: suffix === SECURE_SUFFIX }
+      return { isSecure }
     }
     return undefined
   }
@@ -105,6 +113,15 @@ export class Credentials {
     })
     return this.#signer
   }
+}
+
+function readUnexpired(header: string, now: number): SessionCookie[] {
+  return [...header.matchAll(SESSION_COOKIE)].flatMap(([, name = '', suffix, value = '']) => {
+    const claim = Buffer.from(value, 'base64url').subarray(0, CLAIM_BYTES)
+    const remainingMs = claim.readUIntBE(0, EXPIRY_BYTES) - now
+    if (remainingMs <= 0 || remainingMs > MAX_REMAINING_MS) return []
+    return [{ name, value, claim, isSecure: suffix === SECURE_SUFFIX }]
+  })
 }
 
 function sign(claim: Buffer, key: Buffer): string {

@@ -86,11 +86,13 @@ describe('a dashboard session', () => {
 
   it('cannot be used to guess the token, and outlasts such guesses', async () => {
     await using target = mount('c@127.0.0.1', TOKEN)
-    const guesses = Array.from({ length: 20 }, (_, i) => `tsunagi_${String(i).padStart(12, '0')}=x`)
+    const [, value] = (await logIn()).split(/[=;]/)
+    const guesses = Array.from({ length: 20 }, (_, i) => `tsunagi_${String(i).padStart(12, '0')}=${value}`)
     const [own, known, unknown] = [await logIn({}, target), await logIn(), await logIn({}, second)]
     const statusOf = async (...cookies: string[]) => (await visit('/session', cookies, target)).status
 
-    // Another dashboard on the same host counts only once.
+    // The random cookies of 0.8.0 do not count, and another dashboard on the same host counts only once.
+    await statusOf(...guesses.map((it) => it.replace(/=.*/, `=${'q'.repeat(43)}`)))
     for (let i = 0; i < 20; i++) await statusOf(...guesses.slice(0, 1))
     expect(await statusOf(known)).toBe(200)
 
