@@ -1,23 +1,26 @@
 // All lookups of nodes' hosts through the system's resolver. `getaddrinfo` cannot be canceled, and libuv runs it on at
 // most half of its threads, which is two by default. A `.local` name whose device is off takes five seconds to fail, so
-// unchecked retries would starve the lookups of the application and of healthy peers. Three rules prevent that:
+// unchecked retries would starve the lookups of the application and of healthy peers. Four rules prevent that:
 //
 // 1. Callers share a host's pending lookup.
 // 2. Hosts that have failed slowly are retried one at a time, which leaves a thread for all other hosts. Only a
-//    caller that explicitly connects to such a host skips that queue.
+//    dial that a caller or a message waits for skips that queue.
 // 3. Lookups wait here instead of in libuv's queue, so the application's lookups get the next free thread.
+// 4. While slow lookups hold all threads, a host's recent answer stands in, because one dial takes several lookups.
 import type { LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
 import { connect, isIP, type LookupFunction, type Socket, type TcpNetConnectOpts } from 'node:net'
 import { systemClock } from './clock.ts'
-import { getOrAdd } from './maps.ts'
+import { getOrAdd, setLatest } from './maps.ts'
 import { abortable } from './wait.ts'
 
 /** A faster failure is cheap to repeat, as for a container that has not started yet. */
 const SLOW_FAILURE_MS = 1000
 /** The process can exit in this gap between two retries, if nobody is waiting for them. */
 const RETRY_GAP_MS = 10
-const MAX_SLOW_HOSTS = 1000
+const MAX_REMEMBERED_HOSTS = 1000
+const MAX_THREAD_WAIT_MS = 200
+const MAX_ANSWER_AGE_MS = 30_000
 
 /** A host's last lookup, which failed slowly. */
 export interface SlowFailure {
@@ -55,6 +58,8 @@ const pending = new Map<string, Promise<LookupAddress[]>>()
 const slowHosts = new Map<string, SlowFailure & { isExpedited?: boolean }>()
 /** The retries that are waiting for their turn, each with a function that starts it. */
 const queuedRetries = new Map<string, () => Promise<unknown>>()
+const awaitingThread = new Set<string>()
+const lastAnswers = new Map<string, { readonly addresses: LookupAddress[]; readonly at: number }>()
 
 /**
  * Returns all addresses of a host, or rejects as `dns.lookup` does.
@@ -69,16 +74,29 @@ export async function resolveHost(host: string, signal?: AbortSignal, hints = 0)
 
   const failure = slowHosts.get(host)
   const isRetry = failure !== undefined && !failure.isExpedited
-  const result = getOrAdd(pending, host, () => {
-    const run = (): Promise<LookupAddress[]> => threads.run(() => timedLookup(host, hints))
+  const fresh = getOrAdd(pending, host, () => {
+    const run = (): Promise<LookupAddress[]> => {
+      awaitingThread.add(host)
+      return threads.run(() => timedLookup(host, hints))
+    }
     return (isRetry ? queueRetry(host, run) : run()).finally(() => pending.delete(host))
   })
+  const result = awaitingThread.has(host) ? Promise.race([fresh, recentAnswer(host)]) : fresh
   const keepAlive = isRetry ? systemClock.after(Number.POSITIVE_INFINITY, () => {}, { keepAlive: true }) : undefined
   try {
     return await (signal === undefined ? result : abortable(result, signal))
   } finally {
     keepAlive?.cancel()
   }
+}
+
+/** Resolves only if the host has a recent answer, and its lookup does not get a thread soon. */
+function recentAnswer(host: string): Promise<LookupAddress[]> {
+  return new Promise((resolve) => {
+    const last = lastAnswers.get(host)
+    if (last === undefined || systemClock.now() - last.at > MAX_ANSWER_AGE_MS) return
+    systemClock.after(MAX_THREAD_WAIT_MS, () => awaitingThread.has(host) && resolve(last.addresses))
+  })
 }
 
 function queueRetry(host: string, run: () => Promise<LookupAddress[]>): Promise<LookupAddress[]> {
@@ -117,12 +135,16 @@ export function hasFailedSlowly(host: string): boolean {
 
 async function timedLookup(host: string, hints: number): Promise<LookupAddress[]> {
   const startedAt = systemClock.now()
+  awaitingThread.delete(host)
+  lastAnswers.delete(host)
   try {
-    return await lookup(host, { all: true, hints }).finally(() => slowHosts.delete(host))
+    const addresses = await lookup(host, { all: true, hints }).finally(() => slowHosts.delete(host))
+    setLatest(lastAnswers, host, { addresses, at: systemClock.now() }, MAX_REMEMBERED_HOSTS)
+    return addresses
   } catch (error) {
     const durationMs = systemClock.now() - startedAt
-    if (durationMs >= SLOW_FAILURE_MS) slowHosts.set(host, { error: error as Error, durationMs })
-    if (slowHosts.size > MAX_SLOW_HOSTS) slowHosts.delete(slowHosts.keys().next().value as string)
+    if (durationMs >= SLOW_FAILURE_MS)
+      setLatest(slowHosts, host, { error: error as Error, durationMs }, MAX_REMEMBERED_HOSTS)
     throw error
   }
 }

@@ -18,7 +18,8 @@ const running = vi.hoisted(() => {
 })
 vi.mock('node:dns/promises', () => ({
   lookup: (host: string) =>
-    new Promise((_, reject) => {
+    new Promise((resolve, reject) => {
+      if (host === 'live') return resolve([{ address: '127.0.0.1', family: 4 }])
       running.push({ host, fail: () => reject(Object.assign(new Error(host), { code: 'ENOTFOUND' })) })
     }),
 }))
@@ -98,6 +99,23 @@ it.each(['queued', 'new'])('a ping does not wait for other retries if its own is
   void node.ping(`sensor@${back}`)
   void ask(back)
   await expect.poll(() => hosts().toSorted()).toEqual([back, off])
+})
+
+it('a message does not wait for other retries', async () => {
+  await using cluster = await Cluster.create()
+  const node = await cluster.start('hub')
+  const [off, back] = ['off.send.localhost', 'back.send.localhost']
+  await Promise.all([ask(off, back), failRunning(5000)])
+  void ask(off, back)
+
+  node.send({ name: 'relay', node: `sensor@${back}` }, 'on')
+  await expect.poll(() => hosts().toSorted()).toEqual([back, off])
+})
+
+it('a host that has just resolved does not wait while slow lookups hold all threads', async () => {
+  const found = await resolveHost('live')
+  void ask('absent1', 'absent2')
+  expect(await resolveHost('live')).toEqual(found)
 })
 
 it('a listed peer whose retry is queued counts with its last result, if that came in time', async () => {

@@ -185,9 +185,7 @@ export class Connector implements DialOwner {
   connect(): Promise<Link> {
     this.#barred = false
     if (this.#link !== undefined) return Promise.resolve(this.#link)
-    this.#waiters ??= new LinkWaiters()
-    const { connected } = this.#waiters
-    expediteLookup(hostOf(this.peer.name))
+    const { connected } = this.#awaitLink()
     this.#requestDial()
     return connected
   }
@@ -223,10 +221,16 @@ export class Connector implements DialOwner {
     }
 
     if (!force && this.isQueueFull) return false
-    this.#waiters ??= new LinkWaiters()
-    this.#waiters.hold(signal, bytes)
+    this.#awaitLink().hold(signal, bytes)
     this.#requestDial()
     return true
+  }
+
+  /** Unlike a background retry, a dial that someone waits for must not queue behind the lookups of absent hosts. */
+  #awaitLink(): LinkWaiters {
+    expediteLookup(hostOf(this.peer.name))
+    this.#waiters ??= new LinkWaiters()
+    return this.#waiters
   }
 
   /** Whether no more messages can wait for the link. */
