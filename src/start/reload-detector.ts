@@ -39,7 +39,7 @@ export class ReloadDetector {
     if (stale !== undefined) {
       const problem = `replace: true did not replace ${description}, because ${stale.name} in this process still runs the old code`
       const fix = 'Keep one node across hot reloads: await (globalThis.tsunagi ??= startNode(options))'
-      this.#host.logger.warn({ node: stale.name }, `${problem}. ${fix}`)
+      this.#host.logger.warn({ node: stale.name }, `${problem}. ${fix}. If both nodes are intended, give them names`)
     }
 
     provided.set(description, code)

@@ -71,7 +71,7 @@ export function withTypes<const Options extends object>(terms: Options, types: T
 const MAX_NAME_LENGTH = 255
 
 const COPIES_ADVICE =
-  'If a bundler or a hot reload has made two copies of the class, keep one on globalThis and use it everywhere'
+  'If a bundler or a hot reload has made two copies of the class, keep one on globalThis and use it everywhere. If the classes are unrelated, register both'
 
 type NamedErrorType = ErrorType & { readonly name: string }
 
@@ -227,9 +227,7 @@ export class TypeRegistry {
       (Class.name === name || Class.name === registered.name || isMinifiedName(Class.name))
     if (listed.some((Class) => Class === registered || registered.prototype instanceof Class) || !listed.some(isCopy))
       return
-    this.warnOnce(
-      `an error arrived as types.${name}, which is not the class that \`errors\` lists. ${COPIES_ADVICE}. If the listed class is unrelated, register it too`,
-    )
+    this.warnOnce(`an error arrived as types.${name}, which is not the class that \`errors\` lists. ${COPIES_ADVICE}`)
   }
 
   /** Returns advice for an instance that cannot be sent, if it may belong to a copy of a registered class. */
