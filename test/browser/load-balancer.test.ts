@@ -25,6 +25,7 @@ async function startBalancer(targets: readonly string[]) {
 
     const target = targets[turn % targets.length] + url.slice('/cluster/'.length)
     const upstream = request(target, { agent: false, headers, method }, (response) => {
+      if (outgoing.destroyed) return void response.destroy()
       pipeline(response, outgoing.writeHead(response.statusCode as number, response.headers), () => {})
     })
     incoming.pipe(upstream).on('error', () => outgoing.destroy())
