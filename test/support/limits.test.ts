@@ -104,6 +104,7 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
     'other processes can have 10,000 watches of a store, and the next one gets an error',
   ],
   Viewers: ['observe/http/security', 'cap the number of viewers, and ask additional viewers to retry later'],
+  'Time without using a session': ['observe/http/sessions', 'expires 12 hours after its last request for %s'],
   'Buffer per viewer': [
     'observe/http/streams',
     'has a bounded buffer and gets only the latest of what it missed, while other viewers get everything',
