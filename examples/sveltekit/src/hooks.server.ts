@@ -1,5 +1,5 @@
-import { getNode } from '#lib/server/tsunagi.ts'
 import { building } from '$app/env'
+import { getNode } from './lib/server/tsunagi.ts'
 
 export async function init() {
   if (!building) await getNode()

@@ -1,6 +1,6 @@
-import type { Cart, pricing } from '#lib/server/shop.ts'
-import { getNode } from '#lib/server/tsunagi.ts'
-import { UnknownSku } from '#lib/server/types.ts'
+import type { Cart, pricing } from '../../../lib/server/shop.ts'
+import { getNode } from '../../../lib/server/tsunagi.ts'
+import { UnknownSku } from '../../../lib/server/types.ts'
 import type { RequestEvent } from './$types'
 
 export async function POST({ request }: RequestEvent) {

@@ -1,4 +1,4 @@
-import { getNode } from '#lib/server/tsunagi.ts'
+import { getNode } from '../../../lib/server/tsunagi.ts'
 
 export async function GET() {
   const node = await getNode()
