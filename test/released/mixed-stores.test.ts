@@ -60,6 +60,28 @@ describeMixed('stores of today and of the last release', async () => {
     },
   )
 
+  it('count released nodes that join the smaller side of a partition', () => {
+    const scene = new Scene({ others: ['a', 'c', 'e'], released, mutation })
+    const { links } = scene.simulation
+    scene.put('a', 'k', 'old')
+    scene.run(1000)
+    for (const name of 'ce') {
+      links.mute('a', name)
+      links.mute(name, 'a')
+      for (const added of 'bd') links.block(name, added)
+    }
+    scene.run(10_000)
+    for (const name of 'bd') scene.simulation.start(name)
+    scene.put('a', 'k', 'three')
+    scene.put('c', 'k', 'two')
+    scene.run(10_000)
+    links.unmuteAll()
+    links.unblockAll()
+    scene.run(20_000)
+
+    expect(scene.all.map(({ replica }) => replica.table.read('k')?.value)).toEqual(new Array(5).fill('three'))
+  })
+
   it('have one loader and the same values after random faults', { timeout: 60_000 + RUNS * 2000 }, () => {
     for (let run = 0; run < RUNS; run++) {
       const random = new Random(seed + run)

@@ -52,14 +52,17 @@ export function sideSize(originOf: (key: string) => Version | undefined, other: 
  *
  * After a network outage, new connections work at once, while old ones stay silent until TCP's next retransmission. A
  * node that starts in between reaches both sides, and may join the smaller one. So an outnumbered side counts an empty
- * node that joins it only once that node has failed to reach the absent peers too. Any other side counts it at once,
- * because it may be replacing a node that the side has lost.
+ * node that joins it only after a while, and not as long as that node reports a connection to an absent peer. Any other
+ * side counts it at once, because it may be replacing a node that the side has lost.
  */
 export class RollCall {
   /** The request whose copies are being counted, and the count so far. */
   #counted: SideSize | undefined
   #awaitsRequest = false
-  /** The empty nodes that do not count yet, and when each joined. Undefined unless this side is outnumbered. */
+  /**
+   * The empty nodes that do not count yet, and when each joined or last reached an absent peer. Undefined unless this
+   * side is outnumbered.
+   */
   #newcomers: Map<string, number> | undefined
   #absent: readonly string[] = []
 
@@ -68,7 +71,7 @@ export class RollCall {
    * the other side keeps its size when it loses a node. Returns whether the side must be counted again.
    */
   takeAttendance(peers: Iterable<string>, isPresent: (peer: string) => boolean): boolean {
-    const veterans = [...peers].filter((peer) => !this.#newcomers?.has(peer))
+    const veterans = [...peers].filter((peer) => !this.isNewcomer(peer))
     this.#absent = veterans.filter((peer) => !isPresent(peer))
     const absent = this.#absent.length
     const present = veterans.length - absent
@@ -84,14 +87,17 @@ export class RollCall {
     this.#newcomers?.set(peer, now)
   }
 
-  /** The uncounted nodes that had joined by this time. */
-  newcomersAsOf(time: number): string[] {
-    return [...(this.#newcomers ?? [])].flatMap(([peer, joinedAt]) => (joinedAt <= time ? [peer] : []))
+  isNewcomer(peer: string): boolean {
+    return this.#newcomers?.has(peer) === true
   }
 
-  /** Counts a newcomer from now on, unless it has reached an absent peer. Returns whether the side has grown. */
-  admit(newcomer: string, reached: readonly string[]): boolean {
-    return !this.#absent.some((peer) => reached.includes(peer)) && this.#newcomers?.delete(newcomer) === true
+  peerListReceived(peer: string, reached: readonly string[], now: number): void {
+    if (this.isNewcomer(peer) && this.#absent.some((it) => reached.includes(it))) this.#newcomers?.set(peer, now)
+  }
+
+  /** Counts a newcomer from now on, unless it has joined or reached an absent peer since then. Returns whether it did. */
+  admit(peer: string, since: number): boolean {
+    return (this.#newcomers?.get(peer) ?? since) <= since && this.#newcomers?.delete(peer) === true
   }
 
   restart(lastRequest: Version | undefined): void {
@@ -115,7 +121,7 @@ export class RollCall {
   ): SideSize | undefined {
     if (this.#counted === undefined || commitIndex < this.#counted.stored.sequence) return undefined
     const { nodes: recorded, stored } = this.#counted
-    const veterans = [...followers].filter(([peer]) => !this.#newcomers?.has(peer))
+    const veterans = [...followers].filter(([peer]) => !this.isNewcomer(peer))
     const nodes = 1 + veterans.filter(([, { matchIndex }]) => matchIndex >= stored.sequence).length
     const isComplete = nodes > veterans.length
     if (!isComplete && !isHeartbeat) return undefined

@@ -142,7 +142,7 @@ export class OpenLeader extends LogLeader {
     if (ticks.takeHeartbeat(this.replica.now)) {
       this.heartbeatDue = true
       this.#takeAttendance()
-      this.#requestPeerLists()
+      this.#checkNewcomers()
       // Joining nodes get no heartbeats, but need to know that the leader is alive.
       for (const peer of this.joins.waiting.keys()) this.replica.send(peer, this.replica.hello(false))
     }
@@ -299,16 +299,18 @@ export class OpenLeader extends LogLeader {
     if (this.#rollCall?.takeAttendance(withData, isPresent)) this.#rollCall.restart(this.#lastRequest)
   }
 
-  /** A newcomer gets one `lease` to connect to the absent peers, before they count as unreachable for it. */
-  #requestPeerLists(): void {
+  /** A newcomer has one `lease` to report a connection to an absent peer. A 0.8.0 node never does. */
+  #checkNewcomers(): void {
     const { now, options } = this.replica
-    for (const peer of this.#rollCall?.newcomersAsOf(now - options.lease) ?? []) {
-      if (this.followers.has(peer)) this.replica.send(peer, peerListMessages.request)
+    for (const peer of this.followers.keys()) {
+      if (!this.#rollCall?.isNewcomer(peer)) continue
+      if (this.#rollCall.admit(peer, now - options.lease)) this.#rollCall.restart(this.#lastRequest)
+      else this.replica.send(peer, peerListMessages.request)
     }
   }
 
   peerListReceived(peer: string, reached: readonly string[]): void {
-    if (this.#rollCall?.admit(peer, reached)) this.#rollCall.restart(this.#lastRequest)
+    this.#rollCall?.peerListReceived(peer, reached, this.replica.now)
   }
 
   #recordSize(): void {

@@ -89,6 +89,8 @@ export class OpenReplica extends OpenFollower {
   #isLeaderLeaving = false
   /** This replica ranks as if it had opened no earlier than this: see `#forfeitSeniority`. */
   #demotedAt = 0
+  /** The nodes that this stale replica was replicating with when it froze. */
+  #partners: readonly string[] | undefined
 
   /** Whether this leader still has to merge the state of a joining node. */
   get isMerging(): boolean {
@@ -118,8 +120,6 @@ export class OpenReplica extends OpenFollower {
 
   override peerDown(peer: string, now: number): void {
     this.#recordCopies()
-    // A silent peer can disconnect before this node leads. The stale rank hides the demotion until the next hello.
-    if (this.#isStale && this.#staleRank !== undefined && this.#unresponsive.has(peer)) this.#forfeitSeniority()
     super.peerDown(peer, now)
     // This can be the first event after a pause.
     this.checkDeadlines()
@@ -157,9 +157,12 @@ export class OpenReplica extends OpenFollower {
 
   /** Detects that this node was paused, in which case its peers' silence does not mean that they have failed. */
   protected checkDeadlines(): void {
+    if (!this.#isStale) this.#partners = undefined
     if (this.guard.detectStall(this.now)) this.doubtPendingWrites()
     if (!this.#pauses.tick(this.now)) return
 
+    if (this.#isStale)
+      this.#partners ??= this.selectedLeader ? [this.selectedLeader] : [...(this.leading?.followers.keys() ?? [])]
     for (const peer of this.peers.keys()) this.#contacts.set(peer, this.now)
     if (this.leading === undefined) {
       // Replies to the hellos that have queued up must not carry the rank from before the pause.
@@ -436,7 +439,7 @@ export class OpenReplica extends OpenFollower {
   /** @param predecessor the leader that has handed over to this node */
   #becomeLeader(predecessor?: string): void {
     this.#switchLeader(undefined)
-    if (this.#isStale && this.#unresponsive.size > 0) this.#forfeitSeniority()
+    if (this.#partners?.some((peer) => !this.peers.has(peer) || this.#unresponsive.has(peer))) this.#forfeitSeniority()
     this.guard.becameCurrent()
     this.hasStartedEmpty ||= !this.hasData
     this.hasData = true
@@ -455,7 +458,7 @@ export class OpenReplica extends OpenFollower {
   }
 
   /**
-   * A silent peer may have acknowledged writes that this stale node has missed. The older leader's side wins a merge
+   * An absent partner may have acknowledged writes while this node was frozen. The older leader's side wins a merge
    * between equals, so this node ranks as the youngest from now on, even if its clock is behind.
    */
   #forfeitSeniority(): void {

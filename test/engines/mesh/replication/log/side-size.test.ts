@@ -180,7 +180,7 @@ it.each([
   expect(healAndRead(scene)).toBe('awake')
 })
 
-it('a suspended node loses the tie if its silent peer disconnects before it takes over', () => {
+it.each([0, 7000])('a suspended node loses the tie if its peer disconnects %i ms after it resumes', (delayMs) => {
   let awaitsPeers = false
   const sources = () => ({ awaitsPeers: () => awaitsPeers, awaitsDirectories: () => false })
   const { scene, names } = start(2, 'k', { sources })
@@ -190,7 +190,7 @@ it('a suspended node loses the tie if its silent peer disconnects before it take
   write(scene, names[1], 'k', 'awake')
   awaitsPeers = true
   scene.simulation.resume(older)
-  scene.run(7000)
+  scene.run(delayMs)
   cutOff(scene, older.name)
   expect(older.replica.acceptsWrites).toBe(false)
   awaitsPeers = false
@@ -198,6 +198,23 @@ it('a suspended node loses the tie if its silent peer disconnects before it take
 
   expect(older.replica.table.read('k')?.value).toBe('suspended')
   expect(healAndRead(scene)).toBe('awake')
+})
+
+it.each([1, 2])('the older of two nodes wins the tie if it freezes only after losing its peer (%i times)', (count) => {
+  const { scene, names } = start(2)
+  const older = scene.process(names[0])
+  silence(scene, names[1])
+  write(scene, older.name, 'k', 'older')
+  write(scene, names[1], 'k', 'cut off')
+  for (let i = 0; i < count; i++) {
+    scene.simulation.pause(older)
+    scene.run(6000)
+    scene.simulation.resume(older)
+    scene.run(500)
+  }
+  scene.run(15_000)
+
+  expect(healAndRead(scene)).toBe('older')
 })
 
 it('nodes that started empty do not win by their number', () => {
