@@ -4,7 +4,6 @@ import type { ServiceHost } from '../../node/service-host.ts'
 import type { WorkKind } from '../../node/shutdown.ts'
 import type { EngineContext, EngineOptions } from '../../store/engine/engine.ts'
 import { defaultTimeout } from '../../store/engine/timeout.ts'
-import { DISK_FAULT_RANK, holdsData } from './replication/open/leader-choice.ts'
 import { OpenReplica } from './replication/open/open-replica.ts'
 import type { Replica } from './replication/replica/replica.ts'
 
@@ -187,7 +186,7 @@ export class StoreLifecycle {
   /** See `DataSources.bootstrapProblem`. */
   findBootstrapProblem(): string | undefined {
     if (!this.#host.bootstrap?.isStrict) return undefined
-    const [silent] = [...this.#replica.peers].find(([, hello]) => holdsData(hello)) ?? []
+    const [silent] = [...this.#replica.peers].find(([, { hasData }]) => hasData) ?? []
     const doubt = silent === undefined ? this.#doubt : `${silent} has stopped responding`
     if (doubt === undefined) return undefined
 
@@ -254,9 +253,10 @@ export class StoreLifecycle {
     }
 
     // A store can be ready and empty, because it has not met the nodes with the data yet. But a loader that has been
-    // running for a while has met every node that it is going to meet.
-    const loaderAgeMs = now + options.wallOffset() - (peers.get(leader)?.openedAt ?? Number.POSITIVE_INFINITY)
-    if (Math.max(ageMs, loaderAgeMs) >= this.deadlines.discovery) return false
+    // running for a while, or is leaving, has met every node that it is going to meet.
+    const rank = peers.get(leader)?.rank
+    const loaderAgeMs = rank?.kind === 'normal' ? now + options.wallOffset() - rank.openedAt : 0
+    if (rank?.kind === 'leaving-leader' || Math.max(ageMs, loaderAgeMs) >= this.deadlines.discovery) return false
     return this.#host.openQuestions(this.#startedAt).length > 0
   }
 
@@ -344,7 +344,7 @@ export class StoreLifecycle {
     // A leader has everything that its follower has, and hands it over in turn.
     if (state !== 'done' && !isTrusted && !replica.isMerged) this.#logUnconfirmed(replica, state, now)
     else if (this.#staying.length === 0 || replica.role === 'alone') this.#logUnshared(replica)
-    else if (this.#staying.every((peer) => replica.peers.get(peer)?.openedAt === DISK_FAULT_RANK)) {
+    else if (this.#staying.every((peer) => replica.peers.get(peer)?.rank.kind === 'disk-fault')) {
       const fix = 'Do not stop them or delete any directory until one of their disks works'
       this.#log(
         'warn',

@@ -7,8 +7,8 @@ import { StoreError } from '../../../store/engine/store-error.ts'
 import { deadlines, type Obstacle } from '../lifecycle.ts'
 import type { Saved } from '../replication/log/actions.ts'
 import { DISK_FAULT_QUOTA } from '../replication/log/growth.ts'
+import { isImpaired } from '../replication/log/rank.ts'
 import { replaySaved } from '../replication/merge/merge-saved.ts'
-import { hasStaleRank } from '../replication/open/leader-choice.ts'
 import { OpenReplica } from '../replication/open/open-replica.ts'
 import type { Replica } from '../replication/replica/replica.ts'
 import { runUpTo, runWhile, SlicedTask, type Steps } from '../sliced-task.ts'
@@ -177,7 +177,7 @@ export class Storage {
     // Writes that an earlier loader has acknowledged may now exist only in this process.
     const { lastLeader, outdated, peers } = this.#replica
     const { logger, name, options } = this.#context
-    const hasHealthyPeer = [...peers.values()].some((hello) => hello.hasData && !hasStaleRank(hello))
+    const hasHealthyPeer = [...peers.values()].some(({ hasData, rank }) => hasData && !isImpaired(rank))
     const mayBeLastCopy = !options.members && lastLeader !== undefined && !hasHealthyPeer && !outdated.isReleased
     if ((await this.#writer?.close(mayBeLastCopy)) !== false) return
     if (!mayBeLastCopy && !this.#writer?.hasLostFile) return

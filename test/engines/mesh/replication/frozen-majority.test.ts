@@ -1,8 +1,9 @@
 import { expect, it } from 'vitest'
 import type { ReplicaMessage } from '../../../../src/engines/mesh/replication/log/messages.ts'
-import { hasStaleRank, rankWhileStale } from '../../../../src/engines/mesh/replication/open/leader-choice.ts'
+import { decodeHello } from '../../../../src/engines/mesh/replication/log/rank.ts'
 import type { OpenReplica } from '../../../../src/engines/mesh/replication/open/open-replica.ts'
 import { decode } from '../../../../src/erlang/term/index.ts'
+import { toFencingToken } from '../../../../src/store/engine/version.ts'
 import type { SimulatedProcess } from '../simulation/simulated-process.ts'
 import { Scene } from './scene.ts'
 
@@ -80,7 +81,8 @@ it('a follower is stale in its first hello after a long pause', () => {
   })
   simulation.resume(follower)
 
-  expect(scene.sentMessages.find((message) => message.kind === 'hello')).toSatisfy(hasStaleRank)
+  const hello = scene.sentMessages.find((message) => message.kind === 'hello')
+  expect(hello && decodeHello(hello).rank.kind).toBe('stale')
 })
 
 it('the rank that a stale follower has announced follows its log while it reads queued appends', () => {
@@ -103,7 +105,8 @@ it('the rank that a stale follower has announced follows its log while it reads 
   simulation.handle(follower, (now) => replica.tick(now))
 
   expect(replica.table.read('queued')).toBeDefined()
-  expect(replica.hello(false).openedAt).toBe(rankWhileStale(replica.table.lastApplied))
+  const position = toFencingToken(replica.table.lastApplied)
+  expect(decodeHello(replica.hello(false)).rank).toEqual({ kind: 'stale', position })
 })
 
 it('a preferred follower leads only after the loader has stepped down', () => {

@@ -25,11 +25,11 @@ export interface Hello {
   readonly setup: string
   /** The incarnation of the store on this node. */
   readonly client: string
-  /** When the store was opened, in milliseconds since 1970. Stores without members only. */
+  /** An encoded `Rank`, which is normally the time when the store was opened. Read it with `decodeHello`. */
   readonly openedAt: number
   /**
    * Whether the node's data may win an election or a merge. With members, the node has recovered; without members, it
-   * has joined the store before.
+   * has joined the store before, and is not standing aside.
    */
   readonly hasData: boolean
   readonly isLeader: boolean

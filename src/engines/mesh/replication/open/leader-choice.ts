@@ -1,47 +1,13 @@
-import type { Version } from '../../../../store/engine/version.ts'
-import { toFencingToken } from '../../../../store/engine/version.ts'
-import type { Hello } from '../log/messages.ts'
+import { compareRanks, type PeerInfo } from '../log/rank.ts'
 
-/** Higher than any time of opening, and than the rank of a leaving node. */
-const MIN_STALE_RANK = 2 ** 48
-
-/**
- * The `openedAt` that a leaving node announces, which steers the choice on nodes of earlier versions too. A follower
- * ranks last, so that a node that is staying takes over. A leader ranks first: it accepts no new connections, so it may
- * never meet a rival leader, and can hand its writes over only to a peer that prefers it. One that has a successor
- * needs that less. Its rank also tells leaving followers that the cluster will outlive them.
- */
-export const LEAVING_RANKS = { leader: 0, leaderWithSuccessor: 1, follower: 2 ** 47 } as const
-
-/**
- * The `openedAt` that a stale node announces: see `LeadershipGuard`. It ranks below every node that is up to date.
- * Among stale nodes, the most recent log ranks first, as in Raft. Nodes of earlier versions compare the same numbers, so
- * they choose the same leader.
- */
-export function rankWhileStale(lastApplied: Version): number {
-  return Math.max(MIN_STALE_RANK, Number.MAX_SAFE_INTEGER - toFencingToken(lastApplied))
-}
-
-/**
- * The `openedAt` of a node that is up to date, but whose disk is not working. It is the best stale rank, so nodes of all
- * versions prefer any up-to-date node with a working disk, but no stale or empty one.
- */
-export const DISK_FAULT_RANK = MIN_STALE_RANK
-
-/** Whether a node has announced that it may lack acknowledged writes, or cannot store them. */
-export function hasStaleRank({ openedAt }: Pick<Hello, 'openedAt'>): boolean {
-  return openedAt >= MIN_STALE_RANK
-}
-
-/** Whether a node has data, even if it denies that in order to rank lower. */
-export function holdsData(hello: Pick<Hello, 'hasData' | 'openedAt'>): boolean {
-  return hello.hasData || hasStaleRank(hello)
-}
-
-/** A potential leader and its latest hello. */
-export interface Candidate {
+/** A potential leader, as its latest hello describes it. */
+export interface Candidate extends PeerInfo {
   readonly name: string
-  readonly hello: Pick<Hello, 'hasData' | 'isLeader' | 'openedAt'>
+}
+
+/** Whether a node ranks above the empty ones. */
+export function offersData({ hasData, isStandingAside }: PeerInfo): boolean {
+  return hasData && !isStandingAside
 }
 
 /** Picks the leader. `loader` lists the eligible nodes in order of preference; undefined allows any node. */
@@ -58,8 +24,9 @@ export function pickLeader(
 }
 
 function isPreferred(a: Candidate, b: Candidate, loader: readonly string[] | undefined): boolean {
-  if (a.hello.hasData !== b.hello.hasData) return a.hello.hasData
+  if (offersData(a) !== offersData(b)) return offersData(a)
   if (loader !== undefined) return loader.indexOf(a.name) < loader.indexOf(b.name)
-  if (a.hello.isLeader !== b.hello.isLeader) return a.hello.isLeader
-  return a.hello.openedAt === b.hello.openedAt ? a.name < b.name : a.hello.openedAt < b.hello.openedAt
+  if (a.isLeader !== b.isLeader) return a.isLeader
+  const order = compareRanks(a.rank, b.rank)
+  return order === 0 ? a.name < b.name : order < 0
 }

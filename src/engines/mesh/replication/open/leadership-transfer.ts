@@ -24,8 +24,6 @@ export const transferMessages = { offer: timeoutNow, accept: timeoutNow, takeOve
  * 2. Responsive followers reply with `accept`. The first reply wins.
  * 3. The leader stops appending. Once the successor has the whole log, the leader sends it `takeOver`.
  * 4. The successor starts leading, but appends no requests until the old leader has joined it.
- *
- * Version 0.2.0 ignores the offer.
  */
 export class LeadershipTransfer {
   /** The follower that will lead next. */

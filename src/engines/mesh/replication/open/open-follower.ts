@@ -15,18 +15,33 @@ export interface OpenOptions extends ReplicaOptions {
   readonly sources?: DataSources | undefined
 }
 
+/**
+ * The state of a replica without members. Only these methods change it:
+ *
+ * | From              | To       | Method            | When                                                              |
+ * |-------------------|----------|-------------------|-------------------------------------------------------------------|
+ * | alone             | joining  | `join`            | It has selected a peer                                            |
+ * | joining, follower | joining  | `join`            | The leader is new, silent or has dropped it, or their logs differ |
+ * | joining           | follower | `#becomeFollower` | The leader's append or snapshot has been applied                  |
+ * | joining, follower | alone    | `leaveLeader`     | Its selection changes, or it accepts a handover                   |
+ * | alone             | loader   | `#becomeLeader`   | It has selected itself, or has accepted a handover                |
+ * | loader            | alone    | `stopLeading`     | It is outranked or replaced, was paused, or has a disk fault      |
+ *
+ * A replica can be stale or leaving in several of these states, so those conditions are part of its `Rank` instead.
+ */
+type OpenState =
+  | { readonly role: 'alone' }
+  | { readonly role: 'joining' | 'follower'; readonly leader: string }
+  | { readonly role: 'loader'; readonly leading: OpenLeader }
+
 /** Loads the saved state, joins the selected leader and applies its log, as a base class of `OpenReplica`. */
 export abstract class OpenFollower extends MergingReplica {
   declare readonly options: OpenOptions
-  declare protected leading: OpenLeader | undefined
+  protected state: OpenState = { role: 'alone' }
   protected readonly guard: LeadershipGuard
   /** This replica has joined the store before, so it ranks above empty replicas. */
   hasData = false
   protected highestTerm = 0
-  /** The selected leader. Undefined if it is this node, or if there is no candidate. */
-  protected selectedLeader: string | undefined
-  /** The selected leader is replicating its log to this node. */
-  protected isFollowing = false
   /** This follower is ready once it has applied this index. */
   #readyIndex = 0
   #joinedAt = Number.NEGATIVE_INFINITY
@@ -74,10 +89,21 @@ export abstract class OpenFollower extends MergingReplica {
     return this.isFollowing || this.receiver.isReceiving
   }
 
-  get role(): 'loader' | 'follower' | 'joining' | 'alone' {
-    if (this.leading !== undefined) return 'loader'
-    if (this.selectedLeader === undefined) return 'alone'
-    return this.isFollowing ? 'follower' : 'joining'
+  get role(): OpenState['role'] {
+    return this.state.role
+  }
+
+  protected get leading(): OpenLeader | undefined {
+    return this.state.role === 'loader' ? this.state.leading : undefined
+  }
+
+  /** The peer that this node is joining or following. */
+  protected get selectedLeader(): string | undefined {
+    return 'leader' in this.state ? this.state.leader : undefined
+  }
+
+  protected get isFollowing(): boolean {
+    return this.state.role === 'follower'
   }
 
   /** Commits the entries for which this node's copy completes a majority. */
@@ -97,15 +123,29 @@ export abstract class OpenFollower extends MergingReplica {
 
   protected join(leader: string): void {
     this.#joinedAt = this.now
-    this.stopFollowing()
+    this.state = { role: 'joining', leader }
+    this.#resetReplication()
     const joinId = ++this.joinId
     if (this.outdated.isReleased) return
     const { lastApplied, vector } = this.table
     this.send(leader, { kind: 'join', joinId, lastApplied, vector: vector.copy() })
   }
 
-  protected stopFollowing(): void {
-    this.isFollowing = false
+  /** Leaves the selected leader, if there is one. The replica must not be leading. */
+  protected leaveLeader(): void {
+    const leader = this.selectedLeader
+    if (leader !== undefined && this.peers.has(leader)) this.send(leader, { kind: 'leave' })
+    this.state = { role: 'alone' }
+    this.#resetReplication()
+  }
+
+  protected stopLeading(): void {
+    if (this.state.role !== 'loader') return
+    this.state.leading.end()
+    this.state = { role: 'alone' }
+  }
+
+  #resetReplication(): void {
     this.commitIndex = 0
     this.#commitIfStored = 0
     this.resetUpload()
@@ -170,7 +210,7 @@ export abstract class OpenFollower extends MergingReplica {
 
     const { bytes } = this.log
     for (const entry of entries) this.log.append(entry)
-    this.#accepted(peer, term.epoch, append.commitIndex)
+    this.#becomeFollower(peer, term.epoch, append.commitIndex)
     this.leaderTerm = term
     this.applyTo(this.log.last.sequence, peer)
     this.replies.received(append.canWait, this.log.bytes - bytes)
@@ -184,10 +224,10 @@ export abstract class OpenFollower extends MergingReplica {
   }
 
   /** Called when the leader replicates to this node. `readyIndex` is how far a new follower must catch up. */
-  #accepted(leader: string, term: number, readyIndex: number): void {
+  #becomeFollower(leader: string, term: number, readyIndex: number): void {
     this.highestTerm = Math.max(this.highestTerm, term)
     if (!this.isFollowing || this.leader !== leader) {
-      this.isFollowing = true
+      this.state = { role: 'follower', leader }
       this.#readyIndex = readyIndex
       this.setLeader(leader)
     }
@@ -232,7 +272,7 @@ export abstract class OpenFollower extends MergingReplica {
   protected snapshotInstalled(lastIncluded: Version, from: string): void {
     this.reportConflicts()
     this.leaderTerm = lastIncluded
-    this.#accepted(from, lastIncluded.epoch, lastIncluded.sequence)
+    this.#becomeFollower(from, lastIncluded.epoch, lastIncluded.sequence)
     this.guard.caughtUp()
     this.replies.isDue = true
   }

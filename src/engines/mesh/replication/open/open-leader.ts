@@ -8,13 +8,13 @@ import {
   peerListMessages,
   type Request,
 } from '../log/messages.ts'
+import { isImpaired } from '../log/rank.ts'
 import { RollCall, sizeRecord } from '../log/side-size.ts'
 import { type Copy, FollowerProgress } from '../replica/followers.ts'
 import { isConditional } from '../replica/held-requests.ts'
 import { type IndexQuery, type LeaderContext, LogLeader } from '../replica/log-leader.ts'
 import type { TickScheduler } from '../replica/tick-scheduler.ts'
 import { type JoinContext, JoinQueue } from './join-queue.ts'
-import { hasStaleRank, holdsData } from './leader-choice.ts'
 import type { LeadershipClaim } from './leadership-claim.ts'
 import { LeadershipTransfer, transferMessages } from './leadership-transfer.ts'
 
@@ -120,8 +120,8 @@ export class OpenLeader extends LogLeader {
   get isReplaceable(): boolean {
     const { log, peers } = this.replica
     return this.#healthyFollowers.some(([peer, { hasReplied, isTransferring, sentIndex }]) => {
-      const hello = peers.get(peer)
-      return hello?.hasData && !hasStaleRank(hello) && hasReplied && !isTransferring && sentIndex >= log.last.sequence
+      const info = peers.get(peer)
+      return info?.hasData && !isImpaired(info.rank) && hasReplied && !isTransferring && sentIndex >= log.last.sequence
     })
   }
 
@@ -291,7 +291,7 @@ export class OpenLeader extends LogLeader {
     if (this.#awaited.size > 0) return
 
     const { now, options, peers } = this.replica
-    const withData = Array.from(peers).flatMap(([peer, hello]) => (holdsData(hello) ? [peer] : []))
+    const withData = Array.from(peers).flatMap(([peer, { hasData }]) => (hasData ? [peer] : []))
     const isPresent = (peer: string): boolean => {
       const follower = this.followers.get(peer)
       return follower !== undefined && now - follower.lastContact < options.lease / 2

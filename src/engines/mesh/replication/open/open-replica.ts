@@ -1,20 +1,15 @@
 import { PauseDetector } from '../../../../base/pause-detector.ts'
+import { toFencingToken } from '../../../../store/engine/version.ts'
 import type { LeaderLossReason, Refusal } from '../log/actions.ts'
 import { type Hello, peerListMessages, type ReplicaMessage } from '../log/messages.ts'
-import {
-  type Candidate,
-  DISK_FAULT_RANK,
-  hasStaleRank,
-  holdsData,
-  LEAVING_RANKS,
-  pickLeader,
-  rankWhileStale,
-} from './leader-choice.ts'
+import { compareRanks, decodeHello, encodeRank, isImpaired, type PeerInfo, type Rank } from '../log/rank.ts'
+import { type Candidate, offersData, pickLeader } from './leader-choice.ts'
 import { LeadershipClaim } from './leadership-claim.ts'
 import { TransferAcceptance, transferMessages } from './leadership-transfer.ts'
 import { OpenFollower } from './open-follower.ts'
 import { OpenLeader } from './open-leader.ts'
 import { PeerCopies } from './peer-copies.ts'
+import { Seniority } from './seniority.ts'
 
 /**
  * Replication for a store without members. Membership is whichever nodes are connected, so there is no fixed quorum,
@@ -64,14 +59,13 @@ export class OpenReplica extends OpenFollower {
   hasStartedEmpty = false
   /** Peers that have selected this empty replica. They are free to start the store, and would wait for it forever. */
   readonly #selectedBy = new Set<string>()
-  /** The rank that this replica announces whenever it leads. Undefined unless it is leaving. */
-  #leavingRank: number | undefined
+  /** Undefined unless this replica is leaving. */
+  #leaving: { readonly hasSuccessor: boolean } | undefined
   /** This closing replica cannot reach the leader: see `#detectStranding`. */
   #isStranded = false
-  /** The announced rank of a stale replica. It changes only with a hello, so that all nodes compare the same ranks. */
-  #staleRank: number | undefined
-  /** This stale replica announces that it has no data, which is the only way to rank lower in a `loader` list. */
-  #isStandingAside = false
+  /** The announced staleness or disk fault. It changes only with a hello, so that all nodes compare the same ranks. */
+  #impairment: Pick<PeerInfo, 'rank' | 'isStandingAside'> | undefined
+  readonly #seniority = new Seniority()
   /** The end of the initial discovery period. A node without data cannot lead before then. */
   #discoveryEndsAt: number | undefined
   readonly #pauses = new PauseDetector(this.options.lease)
@@ -87,10 +81,6 @@ export class OpenReplica extends OpenFollower {
   #selectedAt = 0
   /** The current leader has announced that it is leaving, so it hands over its whole log. */
   #isLeaderLeaving = false
-  /** This replica ranks as if it had opened no earlier than this: see `#forfeitSeniority`. */
-  #demotedAt = 0
-  /** The nodes that this stale replica was replicating with when it froze. */
-  #partners: readonly string[] | undefined
 
   /** Whether this leader still has to merge the state of a joining node. */
   get isMerging(): boolean {
@@ -157,12 +147,12 @@ export class OpenReplica extends OpenFollower {
 
   /** Detects that this node was paused, in which case its peers' silence does not mean that they have failed. */
   protected checkDeadlines(): void {
-    if (!this.#isStale) this.#partners = undefined
+    if (!this.#isStale) this.#seniority.caughtUp()
     if (this.guard.detectStall(this.now)) this.doubtPendingWrites()
     if (!this.#pauses.tick(this.now)) return
 
-    if (this.#isStale)
-      this.#partners ??= this.selectedLeader ? [this.selectedLeader] : [...(this.leading?.followers.keys() ?? [])]
+    const partners = this.selectedLeader === undefined ? this.leading?.followers.keys() : [this.selectedLeader]
+    if (this.#isStale) this.#seniority.froze(partners ?? [])
     for (const peer of this.peers.keys()) this.#contacts.set(peer, this.now)
     if (this.leading === undefined) {
       // Replies to the hellos that have queued up must not carry the rank from before the pause.
@@ -253,25 +243,31 @@ export class OpenReplica extends OpenFollower {
   }
 
   protected refusal(): Refusal | undefined {
-    return this.loaderRefusal((name) => this.isConnected(name) && !this.#unresponsive.has(name))
+    return this.loaderRefusal((name) => this.#isResponsive(name))
   }
 
   // Leader selection
 
   hello(wantsReply: boolean): Hello {
     const { client, loader } = this.options
-    const openedAt = Math.max(this.options.openedAt, this.#demotedAt)
-    const isLeavingFollower = this.#leavingRank !== undefined && this.leading === undefined
     return {
       kind: 'hello',
       setup: JSON.stringify([null, loader]),
       client,
-      openedAt: this.#staleRank ?? (isLeavingFollower ? LEAVING_RANKS.follower : (this.#leavingRank ?? openedAt)),
-      hasData: this.hasData && !this.#isStandingAside,
+      openedAt: encodeRank(this.#rank),
+      hasData: this.hasData && !this.#impairment?.isStandingAside,
       isLeader: this.leading !== undefined,
       highestTerm: this.highestTerm,
       wantsReply,
     }
+  }
+
+  get #rank(): Rank {
+    if (this.#impairment !== undefined) return this.#impairment.rank
+    if (this.#leaving !== undefined) {
+      return this.leading === undefined ? { kind: 'leaving-follower' } : { kind: 'leaving-leader', ...this.#leaving }
+    }
+    return { kind: 'normal', openedAt: Math.max(this.options.openedAt, this.#seniority.demotedAt) }
   }
 
   get #isStale(): boolean {
@@ -281,41 +277,42 @@ export class OpenReplica extends OpenFollower {
   /** Updates what this node announces about its staleness and its disk. Returns whether that has changed. */
   #updateRank(): boolean {
     const { loader } = this.options
-    const hasNormalRank = this.#staleRank === undefined && !this.#hasDiskFault
+    const hasNormalRank = this.#impairment === undefined && !this.#hasDiskFault
     if (!this.#isStale && hasNormalRank) return false
-    const rivals = this.#responsivePeers.filter(
-      ({ name, hello }) => holdsData(hello) && loader?.includes(name) !== false,
-    )
+    const rivals = this.#responsivePeers.filter(({ name, hasData }) => hasData && loader?.includes(name) !== false)
     // Every follower is briefly stale after a failover. That matters to nobody while there is a leader. But a rank that
     // has been announced must follow the log, because the leader's queued appends can outlast the leader.
-    const hasLeader = loader === undefined && rivals.some(({ hello }) => hello.isLeader)
+    const hasLeader = loader === undefined && rivals.some((it) => it.isLeader)
     if (hasLeader && hasNormalRank) return false
 
-    const rank = this.#isStale
-      ? rankWhileStale(this.table.lastApplied)
-      : this.#hasDiskFault
-        ? DISK_FAULT_RANK
-        : undefined
+    const previous = this.#impairment
+    if (!this.#isStale && !this.#hasDiskFault) {
+      this.#impairment = undefined
+      return true
+    }
+
+    const position = toFencingToken(this.table.lastApplied)
+    const rank: Rank = this.#isStale ? { kind: 'stale', position } : { kind: 'disk-fault' }
     const canStandAside = loader !== undefined && this.leading === undefined
-    const standsAside = canStandAside && rank !== undefined && rivals.some(({ hello }) => hello.openedAt < rank)
-    const hasChanged = rank !== this.#staleRank || standsAside !== this.#isStandingAside
-    this.#staleRank = rank
-    this.#isStandingAside = standsAside
-    return hasChanged
+    const isStandingAside = canStandAside && rivals.some((it) => compareRanks(it.rank, rank) < 0)
+    this.#impairment = { rank, isStandingAside }
+    return previous?.isStandingAside !== isStandingAside || compareRanks(previous.rank, rank) !== 0
+  }
+
+  #isResponsive(name: string): boolean {
+    return this.isConnected(name) && !this.#unresponsive.has(name)
   }
 
   get #responsivePeers(): Candidate[] {
-    return Array.from(this.peers, ([name, hello]) => ({ name, hello })).filter(
-      ({ name }) => !this.#unresponsive.has(name),
-    )
+    return Array.from(this.peers, ([name, info]) => ({ name, ...info })).filter((it) => this.#isResponsive(it.name))
   }
 
-  protected helloReceived(peer: string, hello: Hello, known: Hello | undefined): void {
-    this.highestTerm = Math.max(this.highestTerm, hello.highestTerm)
-    if (known === undefined && holdsData(hello)) this.leading?.awaitData(peer)
-    if (peer === this.leader) this.#isLeaderLeaving = hello.openedAt <= LEAVING_RANKS.leaderWithSuccessor
+  protected helloReceived(peer: string, info: PeerInfo, known: PeerInfo | undefined): void {
+    this.highestTerm = Math.max(this.highestTerm, info.highestTerm)
+    if (known === undefined && info.hasData) this.leading?.awaitData(peer)
+    if (peer === this.leader) this.#isLeaderLeaving = info.rank.kind === 'leaving-leader'
     const chosen = this.selectedLeader
-    const isNewClaim = hello.isLeader && known?.isLeader !== true
+    const isNewClaim = info.isLeader && known?.isLeader !== true
     // Two leaders must learn about each other, so that one of them steps down.
     if (this.leading !== undefined && isNewClaim) {
       if (this.leading.isSuccessor(peer)) this.stopLeading()
@@ -323,10 +320,10 @@ export class OpenReplica extends OpenFollower {
       this.sendHello()
     }
     if (this.leading === undefined && isNewClaim) this.guard.fellBehind(this.now)
-    if (hasStaleRank(hello)) this.guard.metStalePeer()
+    if (isImpaired(info.rank)) this.guard.metStalePeer()
 
     this.#chooseLeader()
-    const hasBecomeLeader = hello.isLeader && known?.isLeader === false
+    const hasBecomeLeader = info.isLeader && known?.isLeader === false
     if (peer === chosen && peer === this.selectedLeader && hasBecomeLeader) this.join(peer)
   }
 
@@ -343,15 +340,19 @@ export class OpenReplica extends OpenFollower {
     if (chosen === this.selectedLeader && this.leading === undefined) return
 
     const reason = this.#lossReason
-    this.#switchLeader(chosen)
-    if (this.leading !== undefined) {
-      this.stopLeading()
+    const wasLeading = this.leading !== undefined
+    this.stopLeading()
+    this.leaveLeader()
+    this.#selectedAt = this.now
+    if (wasLeading) {
       if (chosen !== undefined && this.peers.get(chosen)?.isLeader) this.guard.fellBehind(this.now)
       this.sendHello()
     }
 
     this.setLeader(undefined, reason)
-    if (chosen !== undefined) this.join(chosen)
+    if (chosen === undefined) return
+    this.#contacts.set(chosen, this.now)
+    this.join(chosen)
   }
 
   /** A leader that was lost in any other way than a handover may have accepted more writes, or still be accepting them. */
@@ -369,39 +370,28 @@ export class OpenReplica extends OpenFollower {
     // A leader that hands over stops leading before it selects its successor.
     if (leader === this.options.self) return this.leading === undefined ? 'handover' : 'outranked'
 
-    const hello = this.peers.get(leader)
-    if (hello === undefined) return this.#isLeaderLeaving ? 'left' : 'disconnected'
+    const info = this.peers.get(leader)
+    if (info === undefined) return this.#isLeaderLeaving ? 'left' : 'disconnected'
     if (this.#unresponsive.has(leader)) return 'unresponsive'
-    if (hello.openedAt === DISK_FAULT_RANK) return 'disk'
-    return hello.isLeader ? 'outranked' : 'resigned'
-  }
-
-  /** Leaves the previously selected leader. `next` is undefined if this node will lead, or if no node can. */
-  #switchLeader(next: string | undefined): void {
-    if (this.selectedLeader !== undefined && this.peers.has(this.selectedLeader)) {
-      this.send(this.selectedLeader, { kind: 'leave' })
-    }
-    this.selectedLeader = next
-    this.#selectedAt = this.now
-    if (next !== undefined) this.#contacts.set(next, this.now)
-    this.stopFollowing()
+    if (info.rank.kind === 'disk-fault') return 'disk'
+    return info.isLeader ? 'outranked' : 'resigned'
   }
 
   #preferredLeader(): string | undefined {
     const { self, loader } = this.options
-    const candidates = this.#responsivePeers.filter(({ hello }) => hello.isLeader || !this.#isStranded)
-    candidates.push({ name: self, hello: this.hello(false) })
-    const needsProof = this.#selectedBy.size === 0 && !candidates.some(({ hello }) => holdsData(hello))
+    const candidates = this.#responsivePeers.filter((it) => it.isLeader || !this.#isStranded)
+    candidates.push({ name: self, ...decodeHello(this.hello(false)) })
+    const needsProof = this.#selectedBy.size === 0 && !candidates.some((it) => it.hasData)
     this.bootstrapProblem = needsProof ? this.guard.checkEmptyStart(this.now) : undefined
     if (this.bootstrapProblem !== undefined) return undefined
 
-    const leaders = candidates.filter(({ hello }) => hello.isLeader)
+    const leaders = candidates.filter((it) => it.isLeader)
     if (this.#staysWithLeader(leaders)) return this.selectedLeader
 
     const awaitsStepDown = loader !== undefined && this.leading === undefined && leaders.length > 0
     const first = pickLeader(awaitsStepDown || this.now < this.#probingUntil ? leaders : candidates, loader)?.name
     if (first !== self) return first
-    if (this.#isStandingAside || this.#mayHaveUnreadClaim) return undefined
+    if (this.#impairment?.isStandingAside || this.#mayHaveUnreadClaim) return undefined
 
     const isTooEarly = !this.hasData && this.now < (this.#discoveryEndsAt as number)
     return isTooEarly || this.guard.mustWait(this.now, (since) => this.#hasHeardData(since)) ? undefined : self
@@ -413,7 +403,7 @@ export class OpenReplica extends OpenFollower {
    */
   #staysWithLeader(leaders: readonly Candidate[]): boolean {
     if (!this.isFollowing || this.options.loader !== undefined) return false
-    const isAnyLeaving = leaders.some(({ hello }) => hello.openedAt <= LEAVING_RANKS.leaderWithSuccessor)
+    const isAnyLeaving = leaders.some((it) => it.rank.kind === 'leaving-leader')
     return !isAnyLeaving && leaders.some(({ name }) => name === this.selectedLeader)
   }
 
@@ -427,43 +417,36 @@ export class OpenReplica extends OpenFollower {
   }
 
   #hasHeardData(since: number): boolean {
-    return this.#responsivePeers.some(({ name, hello }) => hello.hasData && (this.#contacts.get(name) ?? since) > since)
+    return this.#responsivePeers.some((it) => offersData(it) && (this.#contacts.get(it.name) ?? since) > since)
   }
 
   /** Clears the peer's leader flag until its next hello. */
   #clearLeaderFlag(peer: string): void {
-    const hello = this.peers.get(peer)
-    if (hello !== undefined) this.peers.set(peer, { ...hello, isLeader: false })
+    const info = this.peers.get(peer)
+    if (info !== undefined) this.peers.set(peer, { ...info, isLeader: false })
   }
 
   /** @param predecessor the leader that has handed over to this node */
   #becomeLeader(predecessor?: string): void {
-    this.#switchLeader(undefined)
-    if (this.#partners?.some((peer) => !this.peers.has(peer) || this.#unresponsive.has(peer))) this.#forfeitSeniority()
+    this.leaveLeader()
+    this.#selectedAt = this.now
+    const wall = this.now + this.options.wallOffset()
+    this.#seniority.tookOver(wall, this.peers.values(), (peer) => this.#isResponsive(peer))
     this.guard.becameCurrent()
     this.hasStartedEmpty ||= !this.hasData
     this.hasData = true
     this.allIndex = 0
 
-    const withData = Array.from(this.peers).flatMap(([name, hello]) => (holdsData(hello) ? [name] : []))
+    const withData = Array.from(this.peers).flatMap(([name, { hasData }]) => (hasData ? [name] : []))
     const awaited = withData.filter((name) => !this.#unresponsive.has(name))
     const isContested = predecessor === undefined && withData.length > 0
     const claim = new LeadershipClaim(this, { isContested, hasPassedOver: awaited.length < withData.length })
-    this.leading = new OpenLeader(this, claim, awaited, predecessor)
+    this.state = { role: 'loader', leading: new OpenLeader(this, claim, awaited, predecessor) }
     this.#updateRank()
 
     this.startTerm(0)
     this.setLeader(this.options.self, predecessor === undefined ? this.#lossReason : 'handover')
     this.sendHello()
-  }
-
-  /**
-   * An absent partner may have acknowledged writes while this node was frozen. The older leader's side wins a merge
-   * between equals, so this node ranks as the youngest from now on, even if its clock is behind.
-   */
-  #forfeitSeniority(): void {
-    const ranks = Array.from(this.peers.values(), (it) => it.openedAt + 1).filter((it) => it < LEAVING_RANKS.follower)
-    this.#demotedAt = Math.max(this.#demotedAt, Math.floor(this.now + this.options.wallOffset()), ...ranks)
   }
 
   /** A peer has taken over first, and may have acknowledged writes since. */
@@ -498,9 +481,9 @@ export class OpenReplica extends OpenFollower {
 
   /** Works toward another node having this replica's data. Call it until it returns true, when waiting cannot help. */
   handOver(staying: readonly string[]): boolean {
-    const rank = staying.length === 0 ? LEAVING_RANKS.leader : LEAVING_RANKS.leaderWithSuccessor
-    if (rank !== this.#leavingRank) {
-      this.#leavingRank = rank
+    const hasSuccessor = staying.length > 0
+    if (hasSuccessor !== this.#leaving?.hasSuccessor) {
+      this.#leaving = { hasSuccessor }
       this.sendHello()
     }
 
@@ -524,20 +507,21 @@ export class OpenReplica extends OpenFollower {
 
   #recordCopies(): void {
     const { leading, log, table } = this
-    const isLeaving = this.#leavingRank !== undefined
+    const isLeaving = this.#leaving !== undefined
     const needsMerge = !this.isMerged && (isLeaving || this.isUploading)
     const lacksLeader = isLeaving && leading === undefined && ![...this.peers.values()].some((it) => it.isLeader)
-    for (const [peer, { highestTerm, isLeader, openedAt }] of this.peers) {
+    for (const [peer, { highestTerm, isLeader, rank }] of this.peers) {
       const matchIndex = leading?.followers.get(peer)?.matchIndex
       const confirmed = matchIndex ? log.at(matchIndex) : undefined
       // A follower relies on its leader to reach the other nodes.
       const version = this.isMerged && !this.#unresponsive.has(peer) ? table.lastApplied : confirmed
       const isOtherSide = needsMerge && (isLeader || leading?.joins.mergingPeers.includes(peer) === true)
       // The rank of a leader with a bad disk hides whether it has a successor, which a leaving node may never meet.
-      const mayBeReplaced = peer === this.selectedLeader && hasStaleRank({ openedAt })
+      const mayBeReplaced = peer === this.selectedLeader && isImpaired(rank)
       // Likewise, a later term without a leader in sight may belong to a node that started after this one began to leave.
       const followsUnknownLeader = lacksLeader && highestTerm > table.lastApplied.epoch
-      const hasSuccessor = mayBeReplaced || followsUnknownLeader || openedAt === LEAVING_RANKS.leaderWithSuccessor
+      const hasSuccessor =
+        mayBeReplaced || followsUnknownLeader || (rank.kind === 'leaving-leader' && rank.hasSuccessor)
       this.#copies.record(peer, version, isOtherSide || (isLeaving && hasSuccessor))
     }
   }

@@ -2,7 +2,8 @@ import type { RaftTerm, Version } from '../../../../store/engine/version.ts'
 import { compareTerms } from '../../../../store/engine/version.ts'
 import type { LeaderLossReason, Refusal } from '../log/actions.ts'
 import { isOpenTerm, type LogEntry } from '../log/log.ts'
-import type { Append, Appended, Hello, ReplicaMessage } from '../log/messages.ts'
+import type { Append, Appended, ReplicaMessage } from '../log/messages.ts'
+import type { PeerInfo } from '../log/rank.ts'
 import { ANNOUNCEMENT, Lineage } from './lineage.ts'
 import { type Election, Voter } from './voter.ts'
 import { VoterLeader } from './voter-leader.ts'
@@ -61,7 +62,7 @@ export class VoterReplica extends Voter {
   #isUpToDate = false
   /** The commit index of the last append, even a rejected one. Infinite while no leader is in contact. */
   #readyIndex = Number.POSITIVE_INFINITY
-  /** The leader's {@link Hello.client}. */
+  /** The leader's {@link PeerInfo.client}. */
   #leaderClient: string | undefined
   /** The highest index known to match the leader's log. Undefined until the first match in this term. */
   #matchIndex: number | undefined
@@ -173,7 +174,7 @@ export class VoterReplica extends Voter {
     }
   }
 
-  protected helloReceived(peer: string, _hello: Hello, known: Hello | undefined): void {
+  protected helloReceived(peer: string, _info: PeerInfo, known: PeerInfo | undefined): void {
     if (known !== undefined) return
     this.#announceTo(peer)
     this.leading?.follow(peer)

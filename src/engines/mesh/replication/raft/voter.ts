@@ -21,7 +21,7 @@ export interface VoterOptions extends ReplicaOptions {
  * leader, but do not vote.
  */
 export abstract class Voter extends Replica {
-  declare protected leading: VoterLeader | undefined
+  protected leading: VoterLeader | undefined
   readonly members: Members
   /** The members that may accept writes as leader, in order of preference. */
   readonly loaders: readonly string[]
@@ -163,7 +163,8 @@ export abstract class Voter extends Replica {
   /** Stops leading. Does nothing on a node that is not the leader. */
   protected stepDown(reason: LeaderLossReason): void {
     if (this.leading === undefined) return
-    this.stopLeading()
+    this.leading.end()
+    this.leading = undefined
     this.delayElection(this.options.heartbeat)
     this.setLeader(undefined, reason)
   }

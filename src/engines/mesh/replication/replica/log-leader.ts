@@ -9,7 +9,6 @@ import { type Increment, type Log, type LogEntry, NO_WRITE, type Operation, type
 import type {
   Appended,
   CompareReply,
-  Hello,
   LeaseAnswer,
   LeaseEnd,
   LeaseLost,
@@ -21,6 +20,7 @@ import type {
   Submit,
   Used,
 } from '../log/messages.ts'
+import type { PeerInfo } from '../log/rank.ts'
 import { liveAt, type Table, type TableChange } from '../log/table.ts'
 import { type ClientRequests, RequestBacklog } from './client-requests.ts'
 import { ComputeLeaseTable } from './compute-leases.ts'
@@ -55,7 +55,7 @@ export interface LeaderContext {
   readonly persistence: Persistence
   readonly requests: ClientRequests
   readonly owners: EphemeralOwners
-  readonly peers: ReadonlyMap<string, Hello>
+  readonly peers: ReadonlyMap<string, PeerInfo>
   readonly leaderTerm: RaftTerm
   readonly lastLeader: string | undefined
   readonly diskRefusal: Refusal | undefined

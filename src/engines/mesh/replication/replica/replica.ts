@@ -30,6 +30,7 @@ import {
   type ReplicaMessage,
   type SnapshotPart,
 } from '../log/messages.ts'
+import { decodeHello, type PeerInfo } from '../log/rank.ts'
 import { isSizeKey } from '../log/side-size.ts'
 import type { Snapshot, TableState } from '../log/snapshot.ts'
 import { Table, type TableChange } from '../log/table.ts'
@@ -74,7 +75,7 @@ export abstract class Replica {
   /** Counts the events that may have hidden a deletion from this node, such as snapshots and merges. */
   logGaps = 0
   /** The nodes that have sent a hello. */
-  readonly peers = new Map<string, Hello>()
+  readonly peers = new Map<string, PeerInfo>()
   readonly owners: EphemeralOwners
   /** The term in which this node currently follows or leads. */
   leaderTerm: RaftTerm = noTerm
@@ -100,7 +101,7 @@ export abstract class Replica {
   /** The time of the current event. */
   now = Number.NEGATIVE_INFINITY
   /** Undefined unless this node is the leader. */
-  protected leading: LogLeader | undefined
+  protected abstract readonly leading: LogLeader | undefined
   /** Decides when this node acknowledges the leader's appends. */
   protected readonly replies = new AckScheduler()
   protected readonly receiver = new SnapshotReceiver(this)
@@ -234,7 +235,7 @@ export abstract class Replica {
   abstract startTerm(above: number): void
   protected abstract hello(wantsReply: boolean): Hello
   /** @param known the previous hello from the same incarnation, if any */
-  protected abstract helloReceived(peer: string, hello: Hello, known: Hello | undefined): void
+  protected abstract helloReceived(peer: string, info: PeerInfo, known: PeerInfo | undefined): void
   /** Handles the messages that {@link receive} does not. */
   protected abstract handle(peer: string, message: ReplicaMessage): void
   /** Lets a follower acknowledge appends at the end of a turn. */
@@ -288,7 +289,7 @@ export abstract class Replica {
 
     switch (message.kind) {
       case 'bye': {
-        const { client } = this.peers.get(peer) as Hello
+        const { client } = this.peers.get(peer) as PeerInfo
         this.peerDown(peer, now)
         return this.peerExited(peer, client)
       }
@@ -334,9 +335,10 @@ export abstract class Replica {
     }
 
     if (hello.wantsReply) this.send(peer, own)
-    this.peers.set(peer, hello)
+    const info = decodeHello(hello)
+    this.peers.set(peer, info)
     this.owners.connected(peer, hello.client, this.now)
-    this.helloReceived(peer, hello, known)
+    this.helloReceived(peer, info, known)
   }
 
   /** Called when this save and all earlier saves are on disk. */
@@ -490,11 +492,6 @@ export abstract class Replica {
     if (name !== undefined && name !== this.options.self) this.lastLeader = name
     this.requests.leaderChanged()
     if (changed) this.emit({ kind: 'leader', name, lost: this.#lostLeader })
-  }
-
-  protected stopLeading(): void {
-    this.leading?.end()
-    this.leading = undefined
   }
 
   // Log and table

@@ -1,6 +1,6 @@
 import { expect, it } from 'vitest'
 import type { ReplicaMessage } from '../../../../../src/engines/mesh/replication/log/messages.ts'
-import { hasStaleRank } from '../../../../../src/engines/mesh/replication/open/leader-choice.ts'
+import { decodeHello } from '../../../../../src/engines/mesh/replication/log/rank.ts'
 import type { OpenReplica } from '../../../../../src/engines/mesh/replication/open/open-replica.ts'
 import { decode } from '../../../../../src/erlang/term/index.ts'
 import type { SimulatedProcess } from '../../simulation/simulated-process.ts'
@@ -109,7 +109,7 @@ it('a follower is stale if it ignores an append from the loader that it has just
   simulation.resume(a)
   scene.run(20)
 
-  expect((c.replica as OpenReplica).hello(false)).toSatisfy(hasStaleRank)
+  expect(decodeHello((c.replica as OpenReplica).hello(false)).rank.kind).toBe('stale')
 })
 
 it('a follower is stale if it rejects an append', () => {
@@ -128,7 +128,7 @@ it('a follower is stale if it rejects an append', () => {
   simulation.pause(a)
   scene.run(1000)
 
-  expect((b.replica as OpenReplica).hello(false)).toSatisfy(hasStaleRank)
+  expect(decodeHello((b.replica as OpenReplica).hello(false)).rank.kind).toBe('stale')
 })
 
 it('a new loader waits for a node that it has passed over, if that node responds at once', () => {
