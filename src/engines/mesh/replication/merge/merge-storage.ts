@@ -78,8 +78,7 @@ export class StorageMerge {
       if (!isConnectionKey(key) && !isUndone && !(withTasks && isTaskKey(key))) continue
       held?.delete(key)
       this.#decided.add(key)
-      // A 0.6.0 node does not upload a value that the leader has seen.
-      if (kept !== undefined && (kept.bytes === undefined || lost?.version.equals(kept.version))) continue
+      if (kept !== undefined && lost?.version.equals(kept.version)) continue
 
       const isOutdated = isConnectionKey(key) && lost === undefined && change === 'written'
       const bytes = kept?.bytes && isOutdated ? markOutdated(kept.bytes) : kept?.bytes

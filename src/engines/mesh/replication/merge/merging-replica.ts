@@ -19,11 +19,6 @@ export abstract class MergingReplica extends Replica {
   protected joinId = 0
   readonly tombstones = new Tombstones()
   readonly #history = new MergeHistory()
-  /**
-   * Deleted keys that the current merge has restored, and that the history does not show to be conflicts yet. They are
-   * checked again when the merge ends, because a node of version 0.3.0 does not send its history in advance.
-   */
-  #restored: { readonly tombstone: Tombstone; readonly entry: StoredEntry }[] = []
   #upload: StateUpload | undefined
   /** Values that the leader discarded. They are reported once the leader's snapshot is installed. */
   #discarded: StoredEntry[] = []
@@ -62,9 +57,8 @@ export abstract class MergingReplica extends Replica {
     const tombstone = cause === 'merge' ? this.tombstones.get(key) : undefined
     if (tombstone === undefined) return
 
-    // Report it now if possible. If the leader is replaced, this node may never see the end of the merge.
+    // The history arrives before the merge. If the leader is replaced, this node may never see the end of the merge.
     this.#reportDeletion(tombstone, entry)
-    if (!tombstone.isReported) this.#restored.push({ tombstone, entry })
   }
 
   /**
@@ -81,8 +75,6 @@ export abstract class MergingReplica extends Replica {
     if (vector.length === 0) return
     this.#history.add(this.table.vector.copy())
     this.#history.add(vector)
-    for (const { tombstone, entry } of this.#restored) this.#reportDeletion(tombstone, entry)
-    this.#restored = []
   }
 
   /** This node's side may have been merged through another node, and the leader does not send that vector back. */

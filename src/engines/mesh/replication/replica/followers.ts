@@ -393,7 +393,7 @@ export class FollowerProgress {
     this.#sentAll = head.allIndex
     this.#sentCommitIfStored = commitIfStored
 
-    // In a store without members, version 0.2.0 infers a commit only from an append that has entries.
+    // Without members, a stale follower infers no commit, so an empty append does not replace the commit index.
     if (entries.length > 0 || this.#storeHasMembers) this.#expectedCommit = Math.min(commitIfStored, last)
     const asks = mustReply || this.#awaitedIndex > this.#ackRequestedIndex
     if (asks) {
