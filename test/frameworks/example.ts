@@ -26,7 +26,7 @@ export async function run(line: string, cwd: string, env?: NodeJS.ProcessEnv): P
   return child.output
 }
 
-/** A copy of an application in `examples/` that depends on a tarball of Tsunagi. */
+/** A copy of an application in `examples/` that depends on a Tsunagi tarball. */
 export class Example {
   readonly folder: string
 

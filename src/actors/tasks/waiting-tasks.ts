@@ -23,7 +23,7 @@ interface WaitingClass {
   readonly wakes: Wakes
   /** The tasks that the actors wait for. */
   readonly names: Set<string>
-  /** By address: one of those tasks, and since when it has waited, on the monotonic clock. */
+  /** By address: one of those tasks, and when it began to wait, on the monotonic clock. */
   readonly actors: Map<string, { readonly name: string; readonly since: number }>
 }
 

@@ -520,7 +520,7 @@ export function kubeconfig(file: string | undefined, context: string | undefined
 }
 
 /**
- * Replaces the errors that quote credentials: those of the YAML and JSON parsers, and of a path that is really content.
+ * Replaces the errors that quote credentials: YAML and JSON syntax errors, and a missing file whose path is a secret.
  *
  * @param source the whole setting, of which the error's path can be a part, because `KUBECONFIG` is split at colons
  */

@@ -24,7 +24,7 @@ const MAX_REPLY_BYTES = 1024 * 1024
 /** How often a node that has ignored a retained value checks whether its clock has been corrected. */
 const CLOCK_CHECK_INTERVAL_MS = 5000
 
-/** Which retained values to request: all that are newer than this node's, or only those of topics that have none here. */
+/** Which retained values to request: all that are newer than this node's, or only for topics that have none here. */
 type Wanted = 'newer' | 'missing'
 
 /**

@@ -101,7 +101,7 @@ export async function connect(options: RedisClientOptions, signal: AbortSignal, 
 }
 
 /**
- * Keeps a client's commands off the diagnostics channel of ioredis, where each heartbeat would start a trace. ioredis
+ * Keeps a client's commands off ioredis's diagnostics channel, where each heartbeat would start a trace. ioredis
  * has no option for that, but skips a command that is marked as already traced. `test/agents` checks this internal mark.
  */
 function skipTracing(client: Client): void {
