@@ -181,8 +181,6 @@ class NatsEngine implements Engine {
   }
 
   count(topic: string, options: WaitOptions): Promise<ReadonlyMap<string, number>> {
-    // The replies then confirm that earlier broadcasts have arrived, as on the mesh.
-    this.#publisher.flush()
     return this.#members.count(topic, options)
   }
 
@@ -277,6 +275,8 @@ class NatsEngine implements Engine {
 
   /** Sends a membership message. It is dropped while disconnected, because it would be stale after a reconnect. */
   #sendToMembers(subject: string, packet: Buffer): void {
+    // As on the mesh, neither a count nor its reply may overtake the sender's earlier broadcasts.
+    this.#publisher.flush()
     try {
       this.#session.connection?.publish(subject, packet)
     } catch {
