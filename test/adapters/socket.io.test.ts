@@ -8,8 +8,9 @@ import { fileURLToPath } from 'node:url'
 import { Server, type ServerOptions, type Socket as ServerSocket } from 'socket.io'
 import { Server as Server481 } from 'socket.io-4.8.1'
 import { type ManagerOptions, io as open, type Socket, type SocketOptions } from 'socket.io-client'
-import { beforeAll, describe, expect, it } from 'vitest'
+import { beforeAll, describe, expect, it, vi } from 'vitest'
 import { createAdapter, type TsunagiAdapterOptions } from '../../src/adapters/socket.io.ts'
+import { Standbys } from '../../src/adapters/socket-io/standbys.ts'
 import { staticNodes } from '../../src/cluster/index.ts'
 import { nats } from '../../src/engines/nats/pubsub/index.ts'
 import type { TsunagiNode } from '../../src/index.ts'
@@ -586,6 +587,15 @@ describeEngines('connection state recovery', (on) => {
     return heard
   }
 
+  /** Waits until `owner` knows the standby for `/tenant` on `other`. Returns a function that counts that node's subscriptions. */
+  async function awaitStandby(owner: TestNode, other: TestNode) {
+    const subscribers = async () => (await owner.pubsub('socket.io').count('/tenant')).get(other.name)
+    await expect.poll(subscribers, { timeout: 5000 }).toBe(1)
+    // A standby subscribes before it announces itself, so only the next reply is certain to follow the announcement.
+    await subscribers()
+    return subscribers
+  }
+
   it('restores a session on another server, with the missed events from all servers', async () => {
     await using stage = new Stage()
     await using scene = await Scene.open()
@@ -662,8 +672,7 @@ describeEngines('connection state recovery', (on) => {
       for (const { io } of [one, two]) io.of((_name, _auth, allow) => allow(null, true))
       const client = await one.connect('/tenant', { reconnection: false })
       const tenant = one.io.of('/tenant')
-      const subscribers = async () => (await a.pubsub('socket.io').count('/tenant')).get(b.name)
-      await expect.poll(subscribers, { timeout: 5000 }).toBe(1)
+      const subscribers = await awaitStandby(a, b)
       expect([await tenant.serverSideEmitWithAck('anyone'), two.io._nsps.has('/tenant')]).toEqual([[], false])
       tenant.emit('first')
       await next(client, 'first')
@@ -678,6 +687,28 @@ describeEngines('connection state recovery', (on) => {
     },
   )
 
+  it('keeps a standby whose first heartbeat is due before it has heard from its namespace', async () => {
+    await using stage = new Stage()
+    await using scene = await Scene.open()
+    const [a, b] = [await scene.node(), await scene.node()]
+    await a.connect(b.name)
+    const serve = (node: TestNode) => stage.serve(node, { connectionStateRecovery }, { ...on, heartbeatInterval: 20 })
+    const [one, two] = [await serve(a), await serve(b)]
+    await meet([one, two])
+    const { start } = Standbys.prototype
+    using requests = vi.spyOn(Standbys.prototype, 'start').mockImplementationOnce(function (this: Standbys, name) {
+      start.call(this, name)
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 50)
+    })
+
+    one.io.of(/tenant/)
+    await one.connect('/tenant')
+    const subscribers = await awaitStandby(a, b)
+
+    // A standby that had stopped would have been requested again.
+    expect([await subscribers(), requests.mock.calls]).toEqual([1, [['/tenant']]])
+  })
+
   it.each([[[]], [['all']]])(
     'refuses a session that has missed an event of its parent namespace to %j',
     async (rooms) => {
@@ -687,8 +718,7 @@ describeEngines('connection state recovery', (on) => {
       one.io.of(/tenant/).on('connection', (socket) => socket.join(rooms))
       const parent = two.io.of(/tenant/)
       const client = await one.connect('/tenant', { reconnection: false })
-      const subscribers = async () => (await a.pubsub('socket.io').count('/tenant')).get(b.name)
-      await expect.poll(subscribers, { timeout: 5000 }).toBe(1)
+      const subscribers = await awaitStandby(a, b)
       one.io.of('/tenant').emit('first')
       await Promise.all([next(client, 'first'), subscribers()])
       await Promise.all([next(client, 'disconnect'), one.io.close()])
