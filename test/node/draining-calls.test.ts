@@ -12,6 +12,7 @@ import type { PubSubOptions } from '../../src/pubsub/index.ts'
 import { describeServer } from '../engines/database/servers.ts'
 import { Cluster } from '../support/cluster.ts'
 import { NatsServer } from '../support/nats-server.ts'
+import { SlowPort } from '../support/slow-network.ts'
 import { createDatabase, STORE_SERVERS } from '../support/store-server.ts'
 import { describeTools } from '../support/tools.ts'
 
@@ -19,7 +20,7 @@ const WAIT = { timeout: 20_000 }
 
 interface Engine {
   readonly stores?: StartOptions['stores']
-  readonly pubsub?: PubSubOptions
+  readonly pubsub?: readonly [leaving: PubSubOptions, staying: PubSubOptions]
   readonly lacksLocks?: boolean
   readonly hasThird?: boolean
 }
@@ -37,8 +38,9 @@ function rowsFor(leaving: TsunagiNode, staying: TsunagiNode, { lacksLocks }: Eng
   const [here, there] = [leaving.pubsub('events'), staying.pubsub('events')]
   const receives = async (receiver: typeof here, sender: typeof here): Promise<boolean> => {
     await using messages = receiver.subscribe('news')
-    // A broker drops what it gets before the subscription.
-    await receiver.count('news', WAIT)
+    // A broker drops what it gets before the subscription. `count` makes no round trip once the only peer has withdrawn.
+    if (receiver.engine === 'nats') await receiver.ready({ nodes: 0, ...WAIT })
+    else await receiver.count('news', WAIT)
     sender.broadcast('news', 'headline')
     return (await messages.next()).value === 'headline'
   }
@@ -65,7 +67,7 @@ async function startPair(cluster: Cluster, engine: Engine): Promise<[leaving: Ts
   const [leaving, staying] = nodes
   const third = engine.hasThird ? await cluster.join('third', options) : undefined
   third?.store()
-  await Promise.all(nodes.map((node) => node.pubsub('events', engine.pubsub).ready({ nodes: 1, ...WAIT })))
+  await Promise.all(nodes.map((node, i) => node.pubsub('events', engine.pubsub?.[i]).ready({ nodes: 1, ...WAIT })))
   await Promise.all(nodes.map((node) => node.store().ready({ nodes: engine.stores ? 0 : 1, ...WAIT })))
   staying.expose({ theirs: { ok: () => true } })
   leaving.expose({ own: { ok: () => true } })
@@ -284,15 +286,23 @@ for (const kind of Object.values(STORE_SERVERS)) {
 
 describeTools('a call on a leaving node (NATS)', ['nats-server'], () => {
   let server: NatsServer
+  let slow: SlowPort
   let tests = 0
   beforeAll(async () => {
     server = await NatsServer.start('jetstream: { store_dir: "js" }')
+    slow = await SlowPort.to(server.port, () => 10)
+    return () => slow[Symbol.asyncDispose]()
   })
   afterAll(() => server[Symbol.asyncDispose]())
 
-  testTable(() => ({
-    stores: { engine: natsStore({ servers: server.address, storage: 'memory' }) },
-    pubsub: { engine: nats({ servers: server.address, prefix: `test${++tests}` }) },
-    lacksLocks: true,
-  }))
+  testTable(() => {
+    const prefix = `test${++tests}`
+    const through = (port: number) => ({ engine: nats({ servers: `127.0.0.1:${port}`, prefix }) })
+    return {
+      stores: { engine: natsStore({ servers: server.address, storage: 'memory' }) },
+      // The leaving node's messages overtake the staying node's, as they can on a busy broker.
+      pubsub: [through(server.port), through(slow.port)],
+      lacksLocks: true,
+    }
+  })
 })
