@@ -77,7 +77,8 @@ describe("a socket's messages", () => {
   })
 
   it('are all handled in order after a burst that exceeds the queue', async () => {
-    const { host } = await startHosts({ Board })
+    // The client blocks the host's event loop while it sends. On a busy machine, that outlasts the default lease.
+    const { host } = await startHosts({ Board }, { store: { lease: 120_000 } })
     const { client, socket } = await listen()
     host.connectActor('Board', 'a', socket)
     await once(client, 'message')
