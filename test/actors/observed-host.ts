@@ -36,7 +36,7 @@ export async function startObservedHost(
   onTestFinished(() => passUntil(cluster.close()))
   const [node] = cluster.nodes
   await passUntil(node.hostActors(classes, options))
-  return { node, logged, pass, passUntil }
+  return { cluster, node, logged, pass, passUntil }
 }
 
 export async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {

@@ -117,7 +117,15 @@ export class HostLock {
   }
 }
 
-/** Records when each host lock has ended, and calls `onEnd` once for each. */
+/**
+ * Records when this node first sees each host lock without a holder, and calls `onEnd` once for each. For another host's
+ * lock, that is when the lock ends.
+ *
+ * This host's own lock usually has no holder between its key's arrival and the write's acknowledgment, so it is recorded
+ * when it is acquired instead. A host that takes its own actors back after one freeze therefore does not suspect the
+ * alarms that have become due under that lock. With the exact time, a lone host would delay them by `MAX_COPY_WAIT_MS`.
+ * An alarm that freezes the host again is suspected, because it was due before the next lock.
+ */
 export function watchHostLocks(
   { roles }: StoreInternals,
   now: () => number,
