@@ -10,7 +10,7 @@ import { Turn } from '../../src/actors/runtime/turn.ts'
 import { HostedStorage } from '../../src/actors/storage/storage.ts'
 import { StorageCleanup } from '../../src/actors/storage/storage-cleanup.ts'
 import type { Term } from '../../src/erlang/term/index.ts'
-import { seed } from '../support/seed.ts'
+import { reportSearch, seed } from '../support/seed.ts'
 import { checkActors, checkConnections, type Focus } from './simulation/actor-checker.ts'
 import { ModelStore } from './simulation/model-store.ts'
 import { SimulatedNode } from './simulation/simulated-node.ts'
@@ -30,7 +30,7 @@ describe('actors in random schedules', () => {
       seen.faults += report.faults
     }
 
-    process.stdout.write(`Actors, ${RUNS} schedules from seed ${seed}: ${JSON.stringify(seen)}\n`)
+    reportSearch(`Actors, ${RUNS} schedules from seed ${seed}: ${JSON.stringify(seen)}`)
     // Schedules in which nothing happens would prove nothing.
     expect(seen.answered / RUNS).toBeGreaterThan(50)
     expect(seen.starts / RUNS).toBeGreaterThan(10)
@@ -42,7 +42,7 @@ describe('actors in random schedules', () => {
     let delivered = 0
     for (let run = 0; run < runs; run++) delivered += (await checkConnections(seed + run)).delivered
 
-    process.stdout.write(`Connections, ${runs} schedules from seed ${seed}: ${delivered} messages delivered\n`)
+    reportSearch(`Connections, ${runs} schedules from seed ${seed}: ${delivered} messages delivered`)
     expect(delivered / runs).toBeGreaterThan(30)
   })
 

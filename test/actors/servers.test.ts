@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import { silentLogger } from '../../src/base/logger.ts'
 import { startCluster } from '../../src/testing/index.ts'
 import { describeServer, FAST_LEASE, POSTGRES, REDIS } from '../engines/database/servers.ts'
 import { EVENTUALLY, Log, range, startHosts } from './hosts.ts'
@@ -17,7 +18,7 @@ for (const kind of [POSTGRES, REDIS]) {
   describeServer(kind, 'actors', (server) => {
     it('fail to be hosted if the server rejects the credentials', async () => {
       const url = Object.assign(new URL(server().url), { username: 'nobody', password: 'wrong' })
-      await using cluster = await startCluster(1, { stores: { engine: kind.engine(url.href) } })
+      await using cluster = await startCluster(1, { logger: silentLogger, stores: { engine: kind.engine(url.href) } })
 
       await expect(cluster.nodes[0].hostActors({ Log })).rejects.toMatchObject({ code: 'ERR_STORE_REFUSED' })
     })

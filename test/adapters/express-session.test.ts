@@ -200,7 +200,7 @@ describe('the express-session store', () => {
   it('lists, counts and clears sessions, with callbacks or promises', async () => {
     await using scene = await open()
     const { sessions } = scene
-    const call = (method: 'all' | 'ids' | 'length' | 'clear') => promisify(sessions[method] as never).call(sessions)
+    const call = (method: 'all' | 'ids' | 'length' | 'clear') => promisify((done) => void sessions[method](done))()
     for (const user of ['Ada', 'Bob']) await sessions.set(user.toLowerCase(), data(HOUR, { user }))
     const all = [
       expect.objectContaining({ id: 'ada', user: 'Ada' }),

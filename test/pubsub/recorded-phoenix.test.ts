@@ -1,4 +1,5 @@
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { silentLogger } from '../../src/base/logger.ts'
 import { atom, decode, print, type Term, tuple } from '../../src/erlang/term/index.ts'
 import { LOSSLESS } from '../../src/pubsub/delivery.ts'
 import { extractPayload, readForward } from '../../src/pubsub/embedded/messages.ts'
@@ -27,7 +28,13 @@ describe.each(recordings)('Phoenix.PubSub $phoenixPubSub on OTP $otp, as recorde
   let pubsub: PubSub
 
   beforeEach(async () => {
-    node = await startNode({ name: 'tsunagi@127.0.0.1', cookie: 'secret', epmd: false, mesh: false })
+    node = await startNode({
+      name: 'tsunagi@127.0.0.1',
+      cookie: 'secret',
+      epmd: false,
+      mesh: false,
+      logger: silentLogger,
+    })
     pubsub = node.pubsub('App.PubSub')
     phoenix = await RecordedPhoenix.connect(node, recording)
     await phoenix.meet()

@@ -12,3 +12,8 @@ if (!Number.isSafeInteger(seed)) throw new TypeError('TSUNAGI_SEED must be an in
 
 // Applies to every property test in a file that imports this module.
 fc.configureGlobal({ seed })
+
+/** Prints what a search with a chosen seed has covered. With the default seed, the line would always be the same. */
+export function reportSearch(line: string): void {
+  if (process.env.TSUNAGI_SEED) process.stdout.write(`${line}\n`)
+}

@@ -15,7 +15,7 @@ import { HostedStorage } from '../../../src/actors/storage/storage.ts'
 import { TaskHandover } from '../../../src/actors/tasks/task-handover.ts'
 import { TaskStore } from '../../../src/actors/tasks/task-store.ts'
 import { TaskTurns } from '../../../src/actors/tasks/task-turns.ts'
-import { seed } from '../../support/seed.ts'
+import { reportSearch, seed } from '../../support/seed.ts'
 import type { ModelTurn } from './model.ts'
 import { checkProgram } from './run-program.ts'
 
@@ -35,7 +35,7 @@ describe('random actor programs', () => {
     }
 
     const seen = Object.fromEntries(committed)
-    process.stdout.write(`Actor model, ${RUNS} programs from seed ${seed}: ${JSON.stringify(seen)}\n`)
+    reportSearch(`Actor model, ${RUNS} programs from seed ${seed}: ${JSON.stringify(seen)}`)
     // Programs in which nothing happens would prove nothing.
     const expected = [
       'call',

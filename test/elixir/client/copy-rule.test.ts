@@ -15,6 +15,7 @@ import { atom, decode, encode, equal, Float, print, type Term, tuple } from '../
 import { Actor } from '../../../src/index.ts'
 import { clusterOf } from '../../calls/support.ts'
 import { seed } from '../../support/seed.ts'
+import { allowWarnings } from '../../support/warnings.ts'
 
 const { t, fromElixir, toElixir } = elixir
 type Fields = Record<string, Term>
@@ -251,6 +252,7 @@ describe('a copy of a struct', () => {
   })
 
   it('marks the lost secret of an embed, so that Ecto cannot overwrite it', async () => {
+    allowWarnings('without its redacted fields (secret)')
     t.struct('Rule.Hook', undefined, { redact: ['secret'] })
     const received = await sent(copyOf(fromElixir(struct('Rule.Hook', { secret: 'hunter2' }))))
     expectSame(received, struct('Rule.Hook', { secret: LOST_FIELD }))
@@ -259,6 +261,7 @@ describe('a copy of a struct', () => {
   })
 
   it('is plain data in a map column unless Elixir can encode its struct as JSON', async () => {
+    allowWarnings('has no JSON encoder')
     const type = t.params(t.struct('Rule.Audit', { data: t.record(t.string, t.json) }))
     const data = { a: copyOf(fromElixir(user())), b: copyOf(fromElixir(scope())) }
     const keyed = (fields: Fields) => new Map(Object.entries(fields))
@@ -310,6 +313,7 @@ describe('a copy of a struct', () => {
   })
 
   it('is a plain map among params if it has gained a key, as in version 0.6.0', async () => {
+    allowWarnings('has an extra key', 'Rule.run/1 has no schema')
     const value = { ...copyOf(fromElixir(scope())), reason: 'moved' }
     expectSame(await sent(value, t.params()), elixir.params(value))
   })
@@ -328,6 +332,7 @@ describe('a copy of a struct', () => {
   it.each([copyOf, copyWithoutOutline])(
     'stays a struct if it gains keys in an untyped parameter (%#)',
     async (copy) => {
+      allowWarnings('with extra keys')
       const banned = { status: atom('banned') }
       const decorated = { ...copy(fromElixir(user(banned))), selected: true, evil: 1 }
       expectSame(await sent(decorated), user({ ...banned, selected: true }))
@@ -335,6 +340,7 @@ describe('a copy of a struct', () => {
   )
 
   it("is plain data in a job's args if Elixir cannot encode its struct as JSON", async () => {
+    allowWarnings('has no JSON encoder')
     const plain = new Map(Object.entries({ currentUser: null, extra: null }))
     const args = { scope: copyOf(fromElixir(scope())) }
     expectSame(await sent(args, t.record(t.string, t.json)), new Map([['scope', plain]]))

@@ -5,6 +5,7 @@ import type { OtpNode } from '../../support/otp.ts'
 import { describeOtp } from '../../support/releases.ts'
 import { Scene, type TestNode } from '../../support/scene.ts'
 import { seed } from '../../support/seed.ts'
+import { allowWarnings } from '../../support/warnings.ts'
 
 const RUNS = Number(process.env.TSUNAGI_FUZZ_RUNS ?? 150)
 
@@ -146,6 +147,7 @@ describeOtp(
     })
 
     it('return to JavaScript unchanged, for every type', async () => {
+      allowWarnings('is a bigint, beyond 2^53')
       const typed = sample.chain(({ type, value }) => fc.tuple(fc.constant(type), value))
       const property = fc.asyncProperty(typed, async ([type, value]) => {
         // Cloning drops the symbol that marks a received struct.

@@ -1,10 +1,10 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { expect, it, onTestFinished } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { TsunagiSessionStore } from '../../../src/adapters/express-session.ts'
 import { Conditions } from '../../../src/base/conditions.ts'
-import { createLogger } from '../../../src/base/logger.ts'
+import { createLogger, silentLogger } from '../../../src/base/logger.ts'
 import { Actor, type TsunagiNode } from '../../../src/index.ts'
 import { ConflictWarnings } from '../../../src/store/engine/conflict-warnings.ts'
 import { FakeClock, startCluster } from '../../../src/testing/index.ts'
@@ -93,8 +93,10 @@ it('reports what is discarded when the directories of two processes are merged',
   onTestFinished(() => rmSync(directory, { recursive: true }))
   {
     await using first = await startCluster(1)
-    await using second = await startCluster(1)
+    const warn = vi.fn()
+    await using second = await startCluster(1, { logger: { ...silentLogger, warn } })
     for (const node of [...first.nodes, ...second.nodes]) await node.store({ directory }).increment('sold', 1, WAIT)
+    expect(warn).toHaveBeenCalledWith(expect.anything(), expect.stringContaining('another process is using the data'))
   }
 
   const { warnings, logger } = collectWarnings()

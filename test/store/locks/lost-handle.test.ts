@@ -1,10 +1,11 @@
 import { expect, it } from 'vitest'
+import { silentLogger } from '../../../src/base/logger.ts'
 import { startCluster } from '../../../src/testing/index.ts'
 
 const WAIT = { timeout: 30_000 }
 
 it('explains that a lock was lost in a merge, and that its handle must still be released', async () => {
-  await using cluster = await startCluster(2)
+  await using cluster = await startCluster(2, { logger: silentLogger })
   const stores = cluster.nodes.map((node) => node.store())
   await Promise.all(stores.map((store) => store.ready({ nodes: 1, ...WAIT })))
 
