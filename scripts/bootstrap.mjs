@@ -53,13 +53,15 @@ function buildWithoutTypes() {
 }
 
 function prepareTests() {
-  // `npm ci` also builds. The build needs devDependencies, which npm omits under NODE_ENV=production.
-  if (!isInstalled('vitest')) run('npm ci --include=dev')
-  else if (!isBuilt()) run('npm run build')
+  if (isInstalled('vitest')) return
+  console.log('Installing the development dependencies')
+  // npm omits devDependencies under NODE_ENV=production. Its scripts would build, which `npm test` does next. Its warnings
+  // are about test dependencies that declare a newer Node.js than 20.
+  run('npm ci --include=dev --ignore-scripts --loglevel=error')
 }
 
 function prepareDemo() {
-  if (isInstalled('vitest')) return prepareTests()
+  if (isInstalled('vitest')) return isBuilt() || run('npm run build')
   if (isBuilt() && Object.keys(dependencies).every(isInstalled)) return
   installWith(BUNDLE_DEPENDENCIES)
   buildWithoutTypes()
