@@ -1,5 +1,6 @@
 import { configDefaults, defineConfig, type TestProjectConfiguration, type TestUserConfig } from 'vitest/config'
 import { ClosestFirstSequencer, TimeLimitReporter } from './test/runner/changed.ts'
+import { ProgressReporter } from './test/runner/progress-reporter.ts'
 import { RetryReporter } from './test/runner/retry-reporter.ts'
 import { SeedReporter } from './test/runner/seed-reporter.ts'
 import { SkippedReporter } from './test/runner/skipped-reporter.ts'
@@ -9,7 +10,11 @@ const report = process.env.TSUNAGI_TEST_REPORT
 
 const common = {
   tags: [
-    { name: 'long', description: 'Left out of `npm test`, which must finish within six minutes.' },
+    {
+      name: 'slow',
+      description: 'Left out of `npm test`, which must finish within five minutes, but not of `.ci/run`.',
+    },
+    { name: 'long', description: 'Left out of `npm test`, and of `.ci/run` unless that script lists the file.' },
     { name: 'build', description: 'Uses the built package, so `npm run test:changed` leaves it out.' },
     {
       name: 'isolated',
@@ -72,7 +77,7 @@ function selectSuite(mode: string): TestUserConfig {
   }
   if (mode === 'short' && process.env.TSUNAGI_TEST !== 'all') {
     process.env.TSUNAGI_OTP ||= 'one'
-    return suiteWithout('long')
+    return process.env.TSUNAGI_TEST === 'slow' ? suiteWithout('long') : suiteWithout('long', 'slow')
   }
   return fullSuite
 }
@@ -84,7 +89,7 @@ export default defineConfig(({ mode }) => ({
     teardownTimeout: 10_000,
     coverage: { provider: 'v8', include: ['src/**/*.ts'], reporter: ['text-summary', 'html'], reportOnFailure: true },
     reporters: [
-      'default',
+      mode === 'short' ? new ProgressReporter() : 'default',
       process.argv.includes('--changed') ? new TimeLimitReporter() : new SkippedReporter(),
       new RetryReporter(),
       new SeedReporter(),

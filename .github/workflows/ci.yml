@@ -9,6 +9,9 @@ on:
 permissions:
   contents: read
 
+env:
+  TSUNAGI_TEST: slow
+
 concurrency:
   group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: true

@@ -31,6 +31,7 @@ linkOlderBuilds(tree, builds)
 
 process.chdir(tree)
 process.env.TSUNAGI_RELEASED_DIR = builds
+process.env.TSUNAGI_TEST ??= 'slow'
 const vitest = await startVitest('test', process.argv.slice(2), { mode: 'short', run: true })
 await vitest.close()
 
