@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { Channel } from '../../src/actors/caller/sockets/channel.ts'
 import { Connections } from '../../src/actors/connections/connections.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { createCache } from 'cache-manager'
 import { Keyv } from 'keyv'
 import { Keyv as Keyv5 } from 'keyv-5'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describeEngines } from '../support/pubsub-engines.ts'
 import 'reflect-metadata'
 import { Controller, Module } from '@nestjs/common'

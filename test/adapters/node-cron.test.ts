@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import cron from 'node-cron'
 import { describe, expect, it } from 'vitest'
 import { createRunCoordinator } from '../../src/adapters/node-cron.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { RateLimiterMemory, RateLimiterRes } from 'rate-limiter-flexible'
 import { describe, expect, it } from 'vitest'
 import { RateLimiterTsunagi, type RateLimiterTsunagiOptions } from '../../src/adapters/rate-limiter-flexible.ts'

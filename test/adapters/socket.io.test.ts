@@ -1,4 +1,7 @@
-/** @module-tag build */
+/**
+ * @module-tag build
+ * @module-tag slow
+ */
 
 import { EventEmitter, once } from 'node:events'
 import { createServer } from 'node:http'

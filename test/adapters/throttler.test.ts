@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import 'reflect-metadata'
 import { Controller, Get, Module } from '@nestjs/common'
 import { APP_GUARD, NestFactory } from '@nestjs/core'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { it } from 'vitest'
 import { deferred } from '../../src/base/wait.ts'
 import { describeEveryEngine } from '../store/every-engine.ts'

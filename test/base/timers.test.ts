@@ -1,4 +1,7 @@
-/** @module-tag build */
+/**
+ * @module-tag build
+ * @module-tag slow
+ */
 /** @module-tag isolated */
 import { readdirSync, readFileSync } from 'node:fs'
 import { createRequire } from 'node:module'

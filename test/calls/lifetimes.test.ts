@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 // Crosses the kinds of argument, result, interceptor, route and ending, and checks that a call leaves nothing behind.
 import { once } from 'node:events'
 import { Readable } from 'node:stream'

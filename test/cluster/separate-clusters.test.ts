@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, it } from 'vitest'
 import { gossip, localEpmd, postgres, staticNodes } from '../../src/cluster/index.ts'
 import { override } from '../../src/config/load-config.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { Actor, type Interceptor } from '../../src/index.ts'
 import { describeOtp } from '../support/releases.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { dirname } from 'node:path'
 import { expect, it, vi } from 'vitest'
 import { createClient } from '../../src/elixir/client/index.ts'

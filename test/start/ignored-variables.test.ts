@@ -1,4 +1,7 @@
-/** @module-tag isolated */
+/**
+ * @module-tag isolated
+ * @module-tag slow
+ */
 import { afterEach, beforeEach, expect, it, vi } from 'vitest'
 import type { StartOptions } from '../../src/start/tsunagi.ts'
 import { Cluster } from '../support/cluster.ts'

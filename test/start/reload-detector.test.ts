@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
 import { Actor, type StartOptions, startNode, type TsunagiNode } from '../../src/index.ts'

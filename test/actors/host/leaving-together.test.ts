@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { setTimeout } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'

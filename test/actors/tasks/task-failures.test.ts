@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { ActorRecord } from '../../../src/actors/records/record.ts'
 import { yieldToEventLoop } from '../../../src/base/timers.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 // Random programs emit, change rooms, break connections and replace servers, while messages arrive in any order.
 import { setImmediate } from 'node:timers/promises'
 import { expect, it } from 'vitest'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 // Checks inferred types against what the functions in `corpus/` returned when they ran on Ecto and PostgreSQL.
 
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'

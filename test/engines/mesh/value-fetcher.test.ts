@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { KeyvTsunagi } from '../../../src/adapters/keyv.ts'
 import { atom, tuple } from '../../../src/erlang/term/index.ts'

@@ -1,4 +1,7 @@
-/** @module-tag build */
+/**
+ * @module-tag build
+ * @module-tag slow
+ */
 /** @module-tag isolated */
 import { describe, expect, it } from 'vitest'
 import { startNodeProcess } from '../../support/child.ts'

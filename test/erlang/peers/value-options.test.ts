@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
 import { atom, isAtom, type Term, tuple } from '../../../src/erlang/term/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { beforeEach, describe, expect, it } from 'vitest'
 import { atom } from '../../../src/erlang/term/atom.ts'
 import { Pid, Reference } from '../../../src/erlang/term/identifiers.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 // Increments that the engine applies, and updates of keys whose owner only the engine knows.
 import { expect, it, vi } from 'vitest'
 import type { TsunagiNode } from '../../../src/index.ts'
