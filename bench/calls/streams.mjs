@@ -1,5 +1,5 @@
 /**
- * `node bench/calls/streams.mjs [--rounds 7] [--only items,joined,delayed,upload,download]`: streams and uploads, relative to piping
+ * `node bench/calls/streams.mjs [--rounds 7] [--only items,ahead,joined,delayed,upload,download]`: streams and uploads, relative to piping
  * HTTP and to the last release. Needs `npm run build` and `scripts/released-setup.sh` in the root first.
  *
  * Each participant has a server and a client process, and each ratio is the median over alternating rounds. HTTP sends
@@ -20,21 +20,27 @@ import { released } from '../participants/nodes.mjs'
 
 const host = '127.0.0.1'
 const CHUNK = Buffer.alloc(65_536, 'tsunagi')
-const READ_AHEAD = 4096
 const WORKLOADS = [
   { name: 'items', label: 'Small items', amount: 50_000, goal: 0.5 },
-  { name: 'joined', label: 'The same, if the HTTP server joins lines into 16 KiB chunks', amount: 50_000, goal: 0.5 },
+  { name: 'ahead', label: 'With `readAhead: 1024`', amount: 50_000, goal: 0.9, readAhead: 1024 },
+  {
+    name: 'joined',
+    label: 'Small items, if the HTTP server joins lines into 16 KiB chunks',
+    amount: 50_000,
+    goal: 0.5,
+  },
   {
     name: 'delayed',
-    label: `With \`readAhead: ${READ_AHEAD}\` and 1 ms of delay each way`,
+    label: 'With `readAhead: 4096` and 1 ms of delay each way',
     amount: 50_000,
     goal: 0.35,
+    readAhead: 4096,
   },
   { name: 'upload', label: 'A 256 MiB upload', amount: 2 ** 28, goal: 0.8 },
   { name: 'download', label: 'A 256 MiB download', amount: 2 ** 28, goal: 0.8 },
 ]
 
-/** @typedef {{ kind: string, port: number, target?: number, isDelayed?: boolean, isJoined?: boolean }} Setup */
+/** @typedef {{ kind: string, port: number, target?: number, readAhead?: number | undefined, isJoined?: boolean }} Setup */
 
 const service = {
   async *items(/** @type {number} */ count) {
@@ -51,7 +57,7 @@ const service = {
 
 const { values } = parseArgs({
   options: {
-    only: { type: 'string', default: 'items,joined,delayed,upload,download' },
+    only: { type: 'string', default: 'items,ahead,joined,delayed,upload,download' },
     rounds: { type: 'string', default: '7' },
     child: { type: 'string' },
   },
@@ -68,18 +74,18 @@ else {
 }
 
 /** @param {typeof WORKLOADS[number]} workload */
-async function measure({ amount, goal, label, name }) {
+async function measure({ amount, goal, label, name, readAhead }) {
   const [isDelayed, isJoined] = [name === 'delayed', name === 'joined']
   const start = async (/** @type {string} */ kind) => {
     const port = await freePort()
     const server = await startChild(import.meta.url, { kind, port, isJoined })
     const target = isDelayed ? await freePort() : port
     if (isDelayed) await startChild(import.meta.url, { kind: 'relay', port: target, target: port })
-    const client = await startChild(import.meta.url, { kind, port: await freePort(), target, isDelayed })
+    const client = await startChild(import.meta.url, { kind, port: await freePort(), target, readAhead })
     const cpu = async () => (await server('cpu')) + (await client('cpu'))
     return async () => {
       const [before, startedAt] = [await cpu(), performance.now()]
-      if ((await client(isDelayed || isJoined ? 'items' : name, amount)) !== amount)
+      if ((await client(readAhead || isJoined ? 'items' : name, amount)) !== amount)
         throw new Error(`${kind} has lost data`)
       return { ms: performance.now() - startedAt, cpu: (await cpu()) - before }
     }
@@ -117,7 +123,7 @@ async function runChild(setup) {
 }
 
 /** @param {Setup} setup */
-async function startTsunagi({ isDelayed, kind, port, target }) {
+async function startTsunagi({ kind, port, readAhead, target }) {
   /** @type {typeof import('../../dist/index.js')} */
   const { startNode } = await import(kind === 'released' ? pathToFileURL(released).href : '../../dist/index.js')
   const name = `${target === undefined ? 'server' : 'client'}@${host}`
@@ -127,7 +133,7 @@ async function startTsunagi({ isDelayed, kind, port, target }) {
   /** @type {import('../../dist/index.js').Remote<typeof service>} */
   const proxy = node.proxy('service', {
     timeout: 60_000,
-    ...(isDelayed && kind === 'today' && { readAhead: READ_AHEAD }),
+    ...(readAhead !== undefined && { readAhead }),
   })
   return proxy
 }

@@ -3,6 +3,7 @@ import { callers } from '../harness/callers.mjs'
 import { lists, noise, payloadOf, reading } from '../harness/payloads.mjs'
 import { serveCommands } from '../harness/serve-commands.mjs'
 import { Tally } from '../harness/tally.mjs'
+import { asEctoStructs, moneyTypes, withInstances } from '../harness/typed-rows.mjs'
 
 const tally = new Tally()
 /** @type {typeof import('../../dist/index.js')} */
@@ -17,6 +18,8 @@ let echo
 let proxy
 /** Resolves when all monitors have fired. @type {Promise<unknown>} */
 let allFired
+/** @type {{ types?: typeof moneyTypes }} */
+const registered = {}
 
 /** @param {string} payload */
 function term(payload) {
@@ -56,6 +59,12 @@ function monitor(count) {
 }
 
 await serveCommands({
+  /** Changes the rows that this node returns and expects. Must precede `listen`. */
+  typedRows(entry, kind) {
+    if (kind === 'ecto') return asEctoStructs(entry)
+    registered.types = moneyTypes
+    return withInstances()
+  },
   async listen(entry, name, cookie, epmdPort, certificates) {
     tsunagi = await import(/** @type {string} */ (entry))
     const tls = certificates && {
@@ -67,7 +76,7 @@ await serveCommands({
     }
     const logger = tsunagi.silentLogger
     const epmd = { port: Number(epmdPort) }
-    node = await tsunagi.startNode({ name, cookie, epmd, ...(tls ? { ...tls, logger } : {}) })
+    node = await tsunagi.startNode({ name, cookie, epmd, ...registered, ...(tls ? { ...tls, logger } : {}) })
     node.spawn(
       async (self) => {
         for await (const message of self) tally.take(check(message))

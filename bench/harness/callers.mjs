@@ -1,6 +1,9 @@
 import { deepEqual } from 'node:assert/strict'
 import { createHistogram } from 'node:perf_hooks'
-import { lists, reading } from './payloads.mjs'
+import { lists, reading, shapes } from './payloads.mjs'
+
+/** Leaves out the symbol under which an Ecto struct keeps its origin. @param {object} row */
+const columns = (row) => Object.fromEntries(Object.entries(row))
 
 /**
  * The calling side of a Node.js endpoint: the same two loops for every participant.
@@ -13,13 +16,18 @@ import { lists, reading } from './payloads.mjs'
 export function callers({ ping, echo, list }) {
   const checked = new Set()
 
-  /** @param {string} [payload] `map` selects `echo`, and the name of a list selects `list` */
+  /** @param {string} [payload] `map` and `shapes` select `echo`, and the name of a list selects `list` */
   async function choose(payload = '') {
     if (payload in lists && list !== undefined) {
       // The check is too slow to repeat in each measured round.
-      if (!checked.has(payload)) deepEqual(await list(payload), lists[payload])
+      if (!checked.has(payload)) deepEqual((await list(payload)).map(columns), lists[payload]?.map(columns))
       checked.add(payload)
       return () => list(payload)
+    }
+    if (payload === 'shapes' && echo !== undefined) {
+      const maps = shapes()
+      let calls = 0
+      return () => echo(/** @type {object} */ (maps[calls++ % maps.length]))
     }
     if (payload !== 'map' && ping !== undefined) return ping
     if (payload !== 'map' || echo === undefined) throw new Error(`has no call with the payload "${payload}"`)

@@ -47,6 +47,12 @@ export function reading(id = 12_345) {
   return { id, name: 'sensor-17', temperature: 21.5, unit: 'celsius', ok: true }
 }
 
+/** The five-key map in 50 shapes that have no key in common. */
+export function shapes() {
+  const pairs = Object.entries(reading())
+  return Array.from({ length: 50 }, (_, i) => Object.fromEntries(pairs.map(([key, value]) => [key + i, value])))
+}
+
 /** @typedef {{ createdAt?: Date | string | number, updatedAt?: Date | string | number }} Row */
 
 /** 100 database rows of eight columns. Parsing makes the strings flat, as they are when they come from a database. */

@@ -7,9 +7,10 @@ export const today = new URL('../../dist/index.mjs', import.meta.url).href
 /** The entry point of the released build. */
 export const released = join(process.env.TSUNAGI_RELEASED_DIR ?? '/var/cache/tsunagi-released', 'dist/index.js')
 
-/** @param {import('../harness/stage.mjs').Stage} stage */
-async function tsunagiNode(stage, entry = today) {
+/** @param {import('../harness/stage.mjs').Stage} stage @param {string} [rows] see `typed-rows.mjs` */
+async function tsunagiNode(stage, entry = today, rows) {
   const endpoint = stage.node('tsunagi')
+  if (rows !== undefined) await endpoint.ask('typedRows', entry, rows)
   const name = stage.nodeName('ts')
   const { address } = await endpoint.ask('listen', entry, name, stage.cookie, await stage.epmd())
   return { endpoint, address }
@@ -37,6 +38,18 @@ function pair(from, to) {
     await sender.endpoint.ask('connect', receiver.address)
     return { sender: sender.endpoint, receiver: receiver.endpoint }
   }
+}
+
+/**
+ * Connects two nodes of one build.
+ *
+ * @param {import('../harness/stage.mjs').Stage} stage
+ * @param {'today' | 'released'} build
+ * @param {'ecto' | 'instances'} [rows] the types in their rows
+ */
+export function openBuild(stage, build, rows) {
+  const start = () => tsunagiNode(stage, build === 'today' ? today : pathToFileURL(released).href, rows)
+  return pair(start, start)(stage)
 }
 
 /** @param {import('../harness/stage.mjs').Stage} stage */
