@@ -268,7 +268,7 @@ function isMap(value) {
 	return value instanceof Map || node_util.types.isMap(value);
 }
 function isBytes(value) {
-	return value instanceof Uint8Array || node_util.types.isUint8Array(value);
+	return value instanceof Uint8Array || ArrayBuffer.isView(value) && node_util.types.isUint8Array(value);
 }
 var kind = Symbol.for("tsunagi.term");
 function brandClass(Class, name) {
@@ -1377,6 +1377,9 @@ var Fun = class Fun extends TermObject {
 // src/erlang/term/js-values.ts
 var MARK_KEY = atom("__js__");
 var MARK_VALUE = atom("tsunagi");
+var STRUCT_FIELD = atom("__struct__");
+var TYPE_FIELD = atom("__type__");
+var BYTES_FIELD = atom("bytes");
 var DATE_TIME = atom("Elixir.DateTime");
 var ISO_CALENDAR = atom("Elixir.Calendar.ISO");
 var MAP_SET = atom("Elixir.MapSet");
@@ -1634,12 +1637,13 @@ function text(field) {
 // src/erlang/term/ecto-records.ts
 var ORIGIN = Symbol.for("tsunagi.elixir");
 var LABEL_START = "__meta__	";
+var DIGIT_NINE = 57;
 var MAX_SCHEMAS = 1e4;
 var seenRecords = sharedAcrossCopies("records.1", () => ({
 	any: false,
 	prefixes: new Map()
 }));
-function noteRecord([module, , , prefix]) {
+function noteRecord({ 0: module, 3: prefix }) {
 	seenRecords.any = true;
 	if (prefix === "nil" || seenRecords.prefixes.size >= MAX_SCHEMAS) return;
 	const prefixes = getOrAdd(seenRecords.prefixes, module, () => new Set());
@@ -1651,12 +1655,31 @@ function recordMeta(value) {
 function recordOutline(value) {
 	return value[ORIGIN]?.outline;
 }
+var recentOrigins = new Map();
+var MAX_RECENT_ORIGINS = 32;
+var MAX_SHARED_OUTLINE_CHARACTERS = 2048;
+function originFor(meta, outline) {
+	if (outline !== void 0 && outline.length > MAX_SHARED_OUTLINE_CHARACTERS) return createOrigin(meta, outline);
+	const recent = recentOrigins.get(outline);
+	if (recent?.meta !== void 0 && isSameMeta(recent.meta, meta)) return recent;
+	if (recentOrigins.size >= MAX_RECENT_ORIGINS) recentOrigins.clear();
+	const origin = createOrigin(meta, outline);
+	recentOrigins.set(outline, origin);
+	return origin;
+}
+function createOrigin(meta, outline) {
+	const origin = { meta: Object.freeze(meta) };
+	Object.defineProperty(origin, "outline", { value: outline });
+	Object.defineProperty(origin, Symbol.toStringTag, { value: "Origin" });
+	return Object.freeze(origin);
+}
+function isSameMeta(a, b) {
+	return a === b || a[0] === b[0] && a[1] === b[1] && a[2] === b[2] && a[3] === b[3];
+}
 function setRecordMeta(value, meta, outline) {
-	const origin = Object.defineProperties({ meta: Object.freeze(meta) }, {
-		outline: { value: outline },
-		[Symbol.toStringTag]: { value: "Origin" }
-	});
-	return Object.assign(value, { [ORIGIN]: Object.freeze(origin) });
+	const labeled = value;
+	labeled[ORIGIN] = originFor(meta, outline);
+	return value;
 }
 function copyRecordMeta(source, rebuilt) {
 	const meta = recordMeta(source);
@@ -1665,14 +1688,19 @@ function copyRecordMeta(source, rebuilt) {
 var lastWritten;
 var lastRead;
 function recordLabel(meta) {
-	if (!lastWritten?.meta.every((part, i) => part === meta[i])) lastWritten = {
+	if (lastWritten === void 0 || !isSameMeta(lastWritten.meta, meta)) lastWritten = {
 		meta: [...meta],
 		label: atom(LABEL_START + meta.join("	"))
 	};
 	return lastWritten.label;
 }
+function canPrependLabel(fields, label) {
+	for (const key in fields) return key.charCodeAt(0) > DIGIT_NINE && !Object.hasOwn(fields, label.name);
+	return true;
+}
 function parseLabel(label) {
 	if (lastRead?.label === label) return lastRead.meta;
+	if (!label.startsWith(LABEL_START)) return void 0;
 	const meta = label.split("	").slice(1);
 	if (meta.length !== 4) return void 0;
 	lastRead = {
@@ -1685,6 +1713,9 @@ function keyName(key) {
 	return typeof key === "string" ? key : atomName(key) ?? "";
 }
 var copiedFields = new WeakMap();
+function noteField(key, value, outline) {
+	if (typeof value === "object" && value !== null && outline && !isAtom(value)) copiedFields.set(value, [outline, String(key)]);
+}
 function restoreRecord(map) {
 	const keys = map instanceof Map ? [...map.keys()] : Object.keys(map);
 	const label = keys.find((key) => keyName(key).startsWith(LABEL_START));
@@ -1693,10 +1724,7 @@ function restoreRecord(map) {
 	noteRecord(meta);
 	const get = (key) => map instanceof Map ? map.get(key) : Reflect.get(map, key);
 	const outline = text(get(label));
-	for (const key of keys) {
-		const value = key === label ? void 0 : get(key);
-		if (outline && typeof value === "object" && value !== null && !isAtom(value)) copiedFields.set(value, [outline, String(key)]);
-	}
+	for (const key of keys) if (key !== label) noteField(key, get(key), outline);
 	const { [keyName(label)]: _outline, ...fields } = map;
 	const record = map instanceof Map ? new Map([...map].filter(([key]) => key !== label)) : fields;
 	if (UnmarkedMaps.has(map)) UnmarkedMaps.add(record);
@@ -1788,11 +1816,11 @@ var Reference = class Reference extends Identifier {
 	}
 };
 // src/erlang/term/utf8.ts
-var MAX_LOOP_BYTES = 12;
+var MAX_SHORT_BYTES = 12;
 var MAX_UNVALIDATED_BYTES = 256;
 function readUtf8(bytes, start, end) {
 	const length = end - start;
-	const ascii = length <= MAX_LOOP_BYTES ? shortAscii(bytes, start, length) : void 0;
+	const ascii = length <= MAX_SHORT_BYTES ? shortAscii(bytes, start, length) : void 0;
 	if (ascii !== void 0) return ascii;
 	const native = bytes;
 	const text = length <= MAX_UNVALIDATED_BYTES ? native.utf8Slice(start, end) : void 0;
@@ -1805,36 +1833,42 @@ function writeUtf8(bytes, text, at) {
 var { fromCharCode } = String;
 function shortAscii(bytes, at, length) {
 	if (length === 0) return "";
-	let text = "";
-	let i = at;
-	const end = at + length;
-	while (i + 4 <= end) {
-		const a = bytes[i];
-		const b = bytes[i + 1];
-		const c = bytes[i + 2];
-		const d = bytes[i + 3];
-		if ((a | b | c | d) > 127) return void 0;
-		text += fromCharCode(a, b, c, d);
-		i += 4;
-	}
-	switch (end - i) {
-		case 3: {
-			const a = bytes[i];
-			const b = bytes[i + 1];
-			const c = bytes[i + 2];
-			return (a | b | c) > 127 ? void 0 : text + fromCharCode(a, b, c);
-		}
-		case 2: {
-			const a = bytes[i];
-			const b = bytes[i + 1];
-			return (a | b) > 127 ? void 0 : text + fromCharCode(a, b);
-		}
-		case 1: {
-			const a = bytes[i];
-			return a > 127 ? void 0 : text + fromCharCode(a);
-		}
-		default: return text;
-	}
+	const a = bytes[at];
+	if (a > 127) return void 0;
+	if (length === 1) return fromCharCode(a);
+	const b = bytes[at + 1];
+	if (b > 127) return void 0;
+	if (length === 2) return fromCharCode(a, b);
+	const c = bytes[at + 2];
+	if (c > 127) return void 0;
+	if (length === 3) return fromCharCode(a, b, c);
+	const d = bytes[at + 3];
+	if (d > 127) return void 0;
+	if (length === 4) return fromCharCode(a, b, c, d);
+	const e = bytes[at + 4];
+	if (e > 127) return void 0;
+	if (length === 5) return fromCharCode(a, b, c, d, e);
+	const f = bytes[at + 5];
+	if (f > 127) return void 0;
+	if (length === 6) return fromCharCode(a, b, c, d, e, f);
+	const g = bytes[at + 6];
+	if (g > 127) return void 0;
+	if (length === 7) return fromCharCode(a, b, c, d, e, f, g);
+	const h = bytes[at + 7];
+	if (h > 127) return void 0;
+	if (length === 8) return fromCharCode(a, b, c, d, e, f, g, h);
+	const i = bytes[at + 8];
+	if (i > 127) return void 0;
+	if (length === 9) return fromCharCode(a, b, c, d, e, f, g, h, i);
+	const j = bytes[at + 9];
+	if (j > 127) return void 0;
+	if (length === 10) return fromCharCode(a, b, c, d, e, f, g, h, i, j);
+	const k = bytes[at + 10];
+	if (k > 127) return void 0;
+	if (length === 11) return fromCharCode(a, b, c, d, e, f, g, h, i, j, k);
+	const l = bytes[at + 11];
+	if (l > 127) return void 0;
+	return fromCharCode(a, b, c, d, e, f, g, h, i, j, k, l);
 }
 // src/erlang/term/decoder.ts
 var float = new DataView(new ArrayBuffer(8));
@@ -1843,8 +1877,6 @@ var HEAP_BINARY_BYTES = 64;
 var MAX_BIG_BYTES = 2 ** 27 - 1;
 var PROTO_KEY = atom("__proto__");
 var SET_MEMBERS_FIELD = atom("map");
-var BYTES_FIELD = atom("bytes");
-var TYPE_FIELD = atom("__type__");
 var VALUE_FIELD = atom("value");
 var Decoder = class {
 	bytes = Buffer.alloc(0);
@@ -1978,6 +2010,16 @@ var Decoder = class {
 		if (found === void 0) throw this.fail("the header has no atom for this reference");
 		return found;
 	}
+	#optionalAtom() {
+		const { bytes, position } = this;
+		if (position + 2 > this.end) return void 0;
+		const kind = bytes[position];
+		const operand = bytes[position + 1];
+		this.position = position + 2;
+		if (kind === 82) return operand < this.refCount ? this.refs?.[operand] : void 0;
+		this.position += operand;
+		return kind === 119 && this.position <= this.end ? atomFromUtf8(bytes, position + 2, operand) : void 0;
+	}
 	#inlineAtom(kind) {
 		switch (kind) {
 			case 119: return this.#utf8Atom(this.u8());
@@ -2040,19 +2082,22 @@ var Decoder = class {
 		}
 		if (isTwice && kind === 108 && bytes[position + 10] === 116 && bytes.readUInt32BE(position + 6) === 0) {
 			this.skip(5);
-			const map = this.#map(this.u32(), depth);
+			const pairs = this.u32();
+			const meta = pairs > 0 && this.#maps === "auto" ? this.#peekLabel() : void 0;
+			if (meta !== void 0) return this.#ectoRecord(meta, pairs, depth);
+			const map = this.#map(pairs, depth);
 			return isMapLike(map) ? restoreRecord(map) : map;
 		}
-		if (kind === 109 && this.#binaries !== "string") {
-			const length = this.u32();
-			const at = this.#consume(length);
-			return isTwice && this.#binaries !== "bytes" ? this.#buffer(at, length) : this.#bytes(at, length);
-		}
+		if (kind === 109 && this.#binaries !== "string") return this.#markedBinary(this.u32(), isTwice);
 		this.position--;
 		if (isIntegerTag(kind)) return BigInt(this.#term(depth));
 		if (!isAtomTag(kind)) return this.#tail([], depth);
 		const found = this.atom();
 		return nonFiniteNumber(found) ?? found.value;
+	}
+	#markedBinary(length, isBuffer) {
+		const at = this.#consume(length);
+		return isBuffer && this.#binaries !== "bytes" ? this.#buffer(at, length) : this.#bytes(at, length);
 	}
 	#struct(fields, pairs, depth) {
 		for (let i = 0; i < pairs; i++) {
@@ -2283,13 +2328,7 @@ var Decoder = class {
 		let seenKeys = 0;
 		for (let i = 0; i < pairs; i++) {
 			const kind = this.bytes[this.position];
-			if (!isAtomTag(kind)) {
-				const pairsSoFar = Object.entries(result).map(([name, value]) => [atom(name).value, value]);
-				const map = this.#fillMap(new Map(pairsSoFar), pairs - i, depth);
-				const converted = this.#maps === "object" ? toObject(map) : map;
-				if (converted !== void 0 || this.types !== void 0) return converted ?? map;
-				throw this.fail("a map key is not an atom, string or number (maps: 'object')");
-			}
+			if (!isAtomTag(kind)) return this.#convertMap(this.#fillMap(toMap(result), pairs - i, depth));
 			this.position++;
 			const key = this.#readAtom(kind);
 			const bit = 1 << key.id;
@@ -2302,8 +2341,52 @@ var Decoder = class {
 		}
 		return result;
 	}
+	#convertMap(map) {
+		const converted = this.#maps === "object" ? toObject(map) : map;
+		if (converted !== void 0 || this.types !== void 0) return converted ?? map;
+		throw this.fail("a map key is not an atom, string or number (maps: 'object')");
+	}
+	#peekLabel() {
+		const { position } = this;
+		const key = this.#optionalAtom();
+		this.position = position;
+		return key && parseLabel(key.name);
+	}
+	#ectoRecord(meta, pairs, depth) {
+		this.#checkCount(pairs, 2, depth);
+		const label = this.atom();
+		const outline = text(this.#term(depth + 1));
+		const fields = {};
+		let seenKeys = 0;
+		while (--pairs > 0) {
+			const kind = this.bytes[this.position];
+			if (!isAtomTag(kind)) return restoreRecord(this.#fillMap(toMap({
+				[label.name]: outline,
+				...fields
+			}), pairs, depth));
+			this.position++;
+			const key = this.#readAtom(kind);
+			if (key === label || (seenKeys & 1 << key.id) !== 0 && Object.hasOwn(fields, key.name)) throw this.fail(`a map has the key ${key.name} twice`);
+			seenKeys |= 1 << key.id;
+			const value = this.#term(depth + 1);
+			if (key === PROTO_KEY) setProperty(fields, key.name, value);
+			else fields[key.name] = value;
+			if (typeof value === "object") noteField(key.name, value, outline);
+		}
+		noteRecord(meta);
+		return setRecordMeta(fields, meta, outline);
+	}
 	#keyMarked(pairs, depth) {
+		const type = pairs === 4 ? this.#registeredType() : void 0;
+		if (type !== void 0) return this.#registered(type, true, depth + 1);
 		return this.#date(pairs - 1, depth) ?? this.#struct(new Map([[MARK_KEY, MARK_VALUE]]), pairs - 1, depth);
+	}
+	#registeredType() {
+		const { position } = this;
+		const hasType = this.#optionalAtom() === STRUCT_FIELD && this.#optionalAtom() !== void 0 && this.#optionalAtom() === TYPE_FIELD && this.u8() === 109;
+		const type = hasType ? text(this.#binary(this.u32())) : void 0;
+		if (hasType && this.#optionalAtom() === BYTES_FIELD) return type;
+		this.position = position;
 	}
 	#date(pairs, depth) {
 		if (pairs !== 13 || depth + 1 >= this.#maxDepth || this.#count + 2 > this.#maxCount) return void 0;
@@ -2347,6 +2430,9 @@ var Decoder = class {
 		return result;
 	}
 };
+function toMap(object) {
+	return new Map(Object.entries(object).map(([name, value]) => [atom(name).value, value]));
+}
 function toObject(map) {
 	const result = {};
 	for (const [key, value] of map) {
@@ -2742,39 +2828,35 @@ var Encoder = class {
 		this.#term(value, 0);
 	}
 	#term(value, depth) {
-		switch (typeof value) {
-			case "number": return this.#number(value);
-			case "string": return this.#string(value);
-			case "object":
-				if (value === null) return this.atom(NIL_ATOM);
-				switch (Object.getPrototypeOf(value)) {
-					case Object.prototype: return this.#plain(value, depth);
-					case AtomClass.prototype: return this.atom(value);
-					case Tuple.prototype: return this.#tuple(value, depth);
-					case Array.prototype: return this.#list(value, depth);
-					case Date.prototype: return this.#date(value, depth);
-					case ExactValue.prototype: return this.#exact(value, depth);
-					default: return this.#object(value, depth);
-				}
-			case "boolean": return this.atom(value ? TRUE : FALSE);
-			case "undefined": return this.atom(UNDEFINED);
-			case "bigint":
-				if (this.#isExact || this.#keepsBigints && Number.isSafeInteger(Number(value))) this.#mark();
-				return this.#bigint(value);
-			default: throw new EncodeError(`a ${typeof value} has no Erlang form`);
+		if (typeof value === "string") return this.#string(value);
+		if (typeof value === "number") return this.#number(value);
+		if (typeof value !== "object" || value === null) return this.#otherPrimitive(value);
+		switch (Object.getPrototypeOf(value)) {
+			case Object.prototype: return this.#plain(value, depth);
+			case AtomClass.prototype: return this.atom(value);
+			case Tuple.prototype: return this.#tuple(value, depth);
+			case Array.prototype: return this.#list(value, depth);
+			case Date.prototype: return this.#date(value, depth);
+			case ExactValue.prototype: return this.#exact(value, depth);
+			default: return this.#object(value, depth);
 		}
 	}
-	get #keepsBigints() {
+	#otherPrimitive(value) {
+		if (value === null) return this.atom(NIL_ATOM);
+		if (value === void 0) return this.atom(UNDEFINED);
+		if (typeof value === "boolean") return this.atom(value ? TRUE : FALSE);
+		if (typeof value !== "bigint") throw new EncodeError(`a ${typeof value} has no Erlang form`);
+		if (this.#isExact || this.#keepsBigints() && Number.isSafeInteger(Number(value))) this.#mark();
+		this.#bigint(value);
+	}
+	#keepsBigints() {
 		return this.#isExact || this.types?.keepsBigints === true;
 	}
 	#tuple(tuple, depth) {
 		const out = this.out;
 		const { length } = tuple;
-		if (length < 256) {
-			out.ensure(2);
-			out.bytes[out.position++] = 104;
-			out.bytes[out.position++] = length;
-		} else {
+		if (length < 256) out.u16(26624 | length);
+		else {
 			if (this.forBeam && length > BEAM_LIMITS.tupleElements) throw tooLarge("a tuple", length, BEAM_LIMITS.tupleElements, "elements");
 			out.tag32(105, length);
 		}
@@ -2791,11 +2873,8 @@ var Encoder = class {
 	#number(value) {
 		const out = this.out;
 		if ((value | 0) === value && (value !== 0 || 1 / value > 0)) {
-			if (value >= 0 && value < 256) {
-				out.ensure(2);
-				out.bytes[out.position++] = 97;
-				out.bytes[out.position++] = value;
-			} else out.tag32(98, value);
+			if (value >= 0 && value < 256) out.u16(24832 | value);
+			else out.tag32(98, value);
 		} else if (Number.isSafeInteger(value) && value !== 0) this.#safeInteger(value);
 		else if (Number.isFinite(value)) this.#float(value);
 		else if (this.markBytes) this.#struct({
@@ -2825,9 +2904,10 @@ var Encoder = class {
 	}
 	#float(value) {
 		const out = this.out;
-		scratch.setFloat64(0, value);
-		out.tag32(70, scratch.getInt32(0));
-		out.u32(scratch.getInt32(4));
+		out.ensure(9);
+		out.view.setUint8(out.position, 70);
+		out.view.setFloat64(out.position + 1, value);
+		out.position += 9;
 	}
 	#bigint(value) {
 		const out = this.out;
@@ -2860,31 +2940,18 @@ var Encoder = class {
 	#string(value) {
 		const out = this.out;
 		const { length } = value;
-		if (length <= MAX_LOOP_CHARACTERS) {
-			out.ensure(5 + length);
-			const { bytes } = out;
-			let position = out.position + 5;
-			let i = 0;
-			for (; i < length; i++) {
-				const code = value.charCodeAt(i);
-				if (code > 127) break;
-				bytes[position++] = code;
-			}
-			if (i === length) {
-				const start = out.position;
-				bytes[start] = 109;
-				bytes[start + 1] = 0;
-				bytes[start + 2] = 0;
-				bytes[start + 3] = 0;
-				bytes[start + 4] = length;
-				out.position = position;
-				return;
-			}
-		}
 		out.ensure(5 + length * 3);
-		const written = writeUtf8(out.bytes, value, out.position + 5);
-		out.tag32(109, written);
-		out.position += written;
+		const { view, position } = out;
+		let written = 0;
+		if (length <= MAX_LOOP_CHARACTERS) for (; written < length; written++) {
+			const code = value.charCodeAt(written);
+			if (code > 127) break;
+			view.setUint8(position + 5 + written, code);
+		}
+		if (written < length) written = writeUtf8(out.bytes, value, position + 5);
+		view.setUint8(position, 109);
+		view.setUint32(position + 1, written);
+		out.position = position + 5 + written;
 	}
 	atom(value, isKey = false) {
 		const index = this.refs === void 0 ? -1 : this.refs.index(value, isKey);
@@ -2893,11 +2960,8 @@ var Encoder = class {
 	}
 	#inlineAtom({ utf8 }) {
 		const out = this.out;
-		if (utf8.length < 256) {
-			out.ensure(2);
-			out.bytes[out.position++] = 119;
-			out.bytes[out.position++] = utf8.length;
-		} else {
+		if (utf8.length < 256) out.u16(30464 | utf8.length);
+		else {
 			out.u8(118);
 			out.u16(utf8.length);
 		}
@@ -2907,7 +2971,7 @@ var Encoder = class {
 		const out = this.out;
 		const { length } = list;
 		if (length === 0) return out.u8(106);
-		if (length <= 65535 && isByteList(list, this.#keepsBigints)) {
+		if (length <= 65535 && typeof list[0] !== "object" && isByteList(list, this.#keepsBigints())) {
 			out.ensure(3 + length);
 			out.u8(107);
 			out.u16(length);
@@ -2962,9 +3026,7 @@ var Encoder = class {
 		if (isAtom(value)) return this.atom(atom(value.name));
 		const struct = node_util.types.isSet(value) ? distinctSetStruct(value, this.types) : toStruct(value);
 		if (struct !== void 0) return this.#struct(struct, "members" in struct ? depth + EQUAL_MEMBERS_EXTRA_DEPTH : depth);
-		const problem = `an instance of ${value.constructor?.name || "an unknown class"} has no Erlang form`;
-		const advice = this.types?.adviceOnCopies(value);
-		throw new EncodeError(advice === void 0 ? problem : `${problem} (${advice})`);
+		throw unknownClass(value, this.types);
 	}
 	#registered(registered, original, depth) {
 		const value = new ExactValue(registered.value);
@@ -2973,11 +3035,14 @@ var Encoder = class {
 			value
 		}, depth);
 		const { out, refs } = this;
-		this.#struct({
-			__struct__: REGISTERED,
-			__type__: registered.type,
-			bytes: ""
-		}, depth);
+		if (depth >= 2e3) throw tooDeep();
+		this.#structHeader(3);
+		this.atom(STRUCT_FIELD, true);
+		this.atom(REGISTERED);
+		this.atom(TYPE_FIELD, true);
+		this.#term(registered.type, depth + 1);
+		this.atom(BYTES_FIELD, true);
+		out.tag32(109, 0);
 		const at = out.position - out.start;
 		this.refs = void 0;
 		try {
@@ -2985,7 +3050,7 @@ var Encoder = class {
 		} finally {
 			this.refs = refs;
 		}
-		out.bytes.writeUInt32BE(out.position - out.start - at, out.start + at - 4);
+		out.patch32(at - 4, out.position - out.start - at);
 	}
 	#ectoRecord(value, depth) {
 		const meta = this.markBytes ? recordMeta(value) : void 0;
@@ -2998,6 +3063,7 @@ var Encoder = class {
 			...value,
 			[label, outline]
 		]), depth);
+		else if (!this.anyKeys && !this.stringKeys && canPrependLabel(value, label)) this.#plain(value, depth, label);
 		else this.#plain({
 			[label.name]: outline,
 			...value,
@@ -3081,8 +3147,8 @@ var Encoder = class {
 		}
 		this.out.raw(bytes);
 	}
-	#plain(value, depth) {
-		if (seenRecords.any && this.#ectoRecord(value, depth)) return;
+	#plain(value, depth, label) {
+		if (seenRecords.any && label === void 0 && this.#ectoRecord(value, depth)) return;
 		if (this.anyKeys && !Object.keys(value).every(fitsAtom)) return this.#struct(objectStruct(value), depth + ANY_KEYS_EXTRA_DEPTH);
 		if (depth >= 2e3) throw tooDeep();
 		const out = this.out;
@@ -3090,6 +3156,12 @@ var Encoder = class {
 		out.tag32(116, 0);
 		const stringKeys = this.stringKeys && !isAtom(value.__struct__);
 		let pairs = 0;
+		if (label !== void 0) {
+			pairs++;
+			this.#keysWritten++;
+			this.atom(label, true);
+			this.#term(recordOutline(value), depth + 1);
+		}
 		let keysWellFormed = true;
 		for (const key in value) {
 			if (!hasOwn.call(value, key)) continue;
@@ -3105,12 +3177,7 @@ var Encoder = class {
 		}
 		if (this.#isExact && (pairs === 0 || this.#keysWritten <= 64)) countLostItems(value);
 		if (!keysWellFormed && new Set(Object.keys(value).map((key) => key.toWellFormed())).size < pairs) throw new EncodeError("two keys of an object are the same string once their lone surrogates are replaced");
-		const { bytes } = out;
-		const position = out.start + at;
-		bytes[position + 1] = pairs >>> 24;
-		bytes[position + 2] = pairs >>> 16;
-		bytes[position + 3] = pairs >>> 8;
-		bytes[position + 4] = pairs;
+		out.patch32(at + 1, pairs);
 	}
 	#map(value, depth) {
 		if (this.#ectoRecord(value, depth)) return;
@@ -3188,7 +3255,7 @@ var Encoder = class {
 			this.markBytes = markBytes;
 			this.marks = marks;
 		}
-		out.bytes.writeUInt32BE(out.position - out.start - at, out.start + at);
+		out.patch32(at, out.position - out.start - at);
 	}
 	#recordHeader(value) {
 		if (this.forBeam && !this.nativeRecords) throw new EncodeError("native records need OTP 29 or later");
@@ -3206,6 +3273,11 @@ function isByteList(list, keepsBigints) {
 }
 function isByte(item) {
 	return typeof item === "number" && (item & 255) === item && (item !== 0 || 1 / item > 0);
+}
+function unknownClass(value, registry) {
+	const problem = `an instance of ${value.constructor?.name || "an unknown class"} has no Erlang form`;
+	const advice = registry?.adviceOnCopies(value);
+	return new EncodeError(advice === void 0 ? problem : `${problem} (${advice})`);
 }
 function tooLarge(what, size, limit, unit) {
 	return new EncodeError(`${what} of ${size} ${unit} is too large for Erlang nodes: the limit is ${limit}`);
@@ -3269,13 +3341,26 @@ var IDLE_BYTES = 4096;
 var Writer = class {
 	position = 0;
 	start = 0;
-	bytes;
+	#bytes;
+	#view;
+	#capacity = 0;
 	onSeal;
 	constructor(size) {
 		this.bytes = Buffer.allocUnsafeSlow(size);
 	}
+	get bytes() {
+		return this.#bytes;
+	}
+	set bytes(bytes) {
+		this.#bytes = bytes;
+		this.#view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+		this.#capacity = bytes.length;
+	}
+	get view() {
+		return this.#view;
+	}
 	ensure(count) {
-		if (this.position + count > this.bytes.length) this.#grow(count);
+		if (this.position + count > this.#capacity) this.#grow(count);
 	}
 	#grow(count) {
 		const old = this.bytes;
@@ -3307,40 +3392,34 @@ var Writer = class {
 		return frame;
 	}
 	u8(value) {
-		if (this.position + 1 > this.bytes.length) this.#grow(1);
+		if (this.position + 1 > this.#capacity) this.#grow(1);
 		this.bytes[this.position++] = value;
 	}
 	u16(value) {
-		if (this.position + 2 > this.bytes.length) this.#grow(2);
-		const { bytes, position } = this;
-		bytes[position] = value >>> 8;
-		bytes[position + 1] = value;
-		this.position = position + 2;
+		if (this.position + 2 > this.#capacity) this.#grow(2);
+		this.#view.setUint16(this.position, value);
+		this.position += 2;
 	}
 	u32(value) {
-		if (this.position + 4 > this.bytes.length) this.#grow(4);
-		const { bytes, position } = this;
-		bytes[position] = value >>> 24;
-		bytes[position + 1] = value >>> 16;
-		bytes[position + 2] = value >>> 8;
-		bytes[position + 3] = value;
-		this.position = position + 4;
+		if (this.position + 4 > this.#capacity) this.#grow(4);
+		this.#view.setUint32(this.position, value);
+		this.position += 4;
 	}
 	tag32(tag, value) {
-		if (this.position + 5 > this.bytes.length) this.#grow(5);
-		const { bytes, position } = this;
-		bytes[position] = tag;
-		bytes[position + 1] = value >>> 24;
-		bytes[position + 2] = value >>> 16;
-		bytes[position + 3] = value >>> 8;
-		bytes[position + 4] = value;
+		if (this.position + 5 > this.#capacity) this.#grow(5);
+		const { view, position } = this;
+		view.setUint8(position, tag);
+		view.setUint32(position + 1, value);
 		this.position = position + 5;
+	}
+	patch32(offset, value) {
+		this.#view.setUint32(this.start + offset, value);
 	}
 	raw(source) {
 		const { length } = source;
-		if (this.position + length > this.bytes.length) this.#grow(length);
+		if (this.position + length > this.#capacity) this.#grow(length);
 		const { bytes, position } = this;
-		if (length < 48) for (let i = 0; i < length; i++) bytes[position + i] = source[i];
+		if (length < 16) for (let i = 0; i < length; i++) bytes[position + i] = source[i];
 		else bytes.set(source, position);
 		this.position = position + length;
 	}

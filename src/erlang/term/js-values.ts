@@ -31,6 +31,11 @@ export type Struct = Readonly<Record<string, unknown>>
 export const MARK_KEY: Atom = atom('__js__')
 export const MARK_VALUE: Atom = atom('tsunagi')
 
+/** The fields of a registered value between Tsunagi nodes, in order; see `type-registry.ts`. */
+export const STRUCT_FIELD: Atom = atom('__struct__')
+export const TYPE_FIELD: Atom = atom('__type__')
+export const BYTES_FIELD: Atom = atom('bytes')
+
 const DATE_TIME = atom('Elixir.DateTime')
 const ISO_CALENDAR = atom('Elixir.Calendar.ISO')
 const MAP_SET = atom('Elixir.MapSet')
