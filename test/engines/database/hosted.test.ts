@@ -55,7 +55,7 @@ describeServer(POSTGRES, 'behind a proxy', (server) => {
     }
     for (let i = 0; i < 10; i++) await nodes.stores[0].get('k')
     // The statement is not prepared, so each request repeats its text.
-    expect(requests.filter((text) => text.includes('id = any($2)')).length).toBeGreaterThanOrEqual(10)
+    expect(requests.filter((text) => text.includes('store = $1 and id = $2')).length).toBeGreaterThanOrEqual(10)
   })
 
   describeTools('in transaction mode', ['pgbouncer'], () => {

@@ -146,6 +146,10 @@ export class PostgresConnection implements ServerConnection {
   }
 
   async get(store: string, keys: readonly string[]): Promise<Row[]> {
+    if (keys.length === 1) {
+      return (await this.#query(this.#statements.getOne, [store, toId(Buffer.from(keys[0] as string))])).map(toRow)
+    }
+
     const rows = (await this.#query(this.#statements.get, [store, idArray(keys)])).map(toRow)
     return rows.map((row) => (row.value === undefined ? { ...row, value: 0 } : row))
   }

@@ -56,8 +56,10 @@ export interface Statements {
   readonly singlePut: string
   /** Session, cursor and prefixes. */
   readonly changes: string
-  /** Store and IDs. */
+  /** Store and IDs. A value is null if it does not fit in the reply. */
   readonly get: string
+  /** Store and ID. */
+  readonly getOne: string
   /** Store, the range of IDs, and the maximum number of rows. */
   readonly scanValues: string
   readonly scanSizes: string
@@ -165,11 +167,18 @@ export function createStatements(installation: Installation, lockTimeout: string
     changes: isParallel
       ? `select c.* from ${oneRow}, ${prefix}tsunagi_changes_v2(case when ${canCall} then $1::text end, $2, $3, $4, $5, $6, $7) c`
       : pageRows(prefix, pageEnd(prefix), `${isSameTable} and ${hasLastCommit}`),
+    // Without current statistics, `id = any($2)` would scan the whole store. The limit keeps each key a separate lookup.
+    // The subquery hides the array's length, or the server would plan the statement again for every short array.
     get: `
       select coalesce(long_key, id), version,
         case when id = ($2::bytea[])[1] or sum(length(value)) over (rows unbounded preceding) <= ${PAGE_BYTES} then value end,
         stale_at, expires_at, owner
-      from ${entries} where ${isSameTable} and store = $1 and id = any($2) and ${IS_LIVE}`,
+      from unnest((select $2::bytea[])) wanted,
+        lateral (select * from ${entries} where ${isSameTable} and store = $1 and id = wanted limit 1) entry
+      where ${IS_LIVE}`,
+    getOne: `
+      select coalesce(long_key, id), version, value, stale_at, expires_at, owner
+      from ${entries} where ${isSameTable} and store = $1 and id = $2 and ${IS_LIVE}`,
     scanValues: scan('value', PAGE_BYTES),
     ranges: ranges('id'),
     rangesBackward: ranges('id desc'),
