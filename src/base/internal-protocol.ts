@@ -19,3 +19,6 @@ export const BUILT_IN_STORE: object = Object.freeze({ [IS_BUILT_IN]: true })
 export function isBuiltInStore(options: object): boolean {
   return IS_BUILT_IN in options
 }
+
+/** A store option that names a service. The store is only used for that service until someone else opens it too. */
+export const ONLY_FOR_SERVICE = Symbol.for('tsunagi.only-for-service')

@@ -1,8 +1,10 @@
 import { withoutContext } from '../base/async-context.ts'
 import { OptionError, TsunagiError } from '../base/errors.ts'
+import { ONLY_FOR_SERVICE } from '../base/internal-protocol.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { EngineFactory } from './engine/engine.ts'
+import { batchWhileStandingBy } from './services/standby.ts'
 import { Store, storeInternals } from './store.ts'
 import { applyDefaults, type StoreDefaults } from './store-defaults.ts'
 import {
@@ -13,12 +15,19 @@ import {
   storeName,
 } from './store-options.ts'
 
+interface OpenStore {
+  readonly store: Store
+  readonly options: ResolvedStoreOptions
+  /** Defined if the store was opened with {@link ONLY_FOR_SERVICE}. */
+  readonly stopBatching: (() => void) | undefined
+}
+
 /** The open stores of a node, by name. */
 export class Stores {
   readonly #host: LocalNode
   readonly #defaults: StoreDefaults
   readonly #defaultEngine: EngineFactory
-  readonly #open = new Map<string, { readonly store: Store; readonly options: ResolvedStoreOptions }>()
+  readonly #open = new Map<string, OpenStore>()
   /** Stores that have left the cluster but are still readable. */
   #leftStores: Store[] = []
   #closed = false
@@ -53,11 +62,12 @@ export class Stores {
   }
 
   /** @throws OptionError; TsunagiError `ERR_CLOSED`, `ERR_NAME_TAKEN`, `ERR_UNSUPPORTED`; see `node.store` */
-  get(given: StoreOptions | undefined): Store {
+  get(given: (StoreOptions & { readonly [ONLY_FOR_SERVICE]?: string }) | undefined): Store {
     if (this.#closed) throw new TsunagiError('ERR_CLOSED', `the node ${this.#host.name} is closed`)
 
     const name = storeName(given ?? {})
     const open = this.#open.get(name)
+    open?.stopBatching?.()
     const hasOptions = given !== undefined && Object.keys(given).some((option) => option !== 'name')
     if (open !== undefined && !hasOptions) return open.store
 
@@ -66,7 +76,7 @@ export class Stores {
       internalsOf(this.#host).terms,
       this.#defaultEngine,
     )
-    if (open === undefined) return this.#add(options)
+    if (open === undefined) return this.#add(options, given?.[ONLY_FOR_SERVICE])
     if (sameStoreOptions(options, open.options)) return open.store
     throw new OptionError('options', given, `the same options as before for the store ${name}`)
   }
@@ -92,13 +102,15 @@ export class Stores {
     for (const store of this.#leftStores.splice(0)) void store.close()
   }
 
-  #add(options: ResolvedStoreOptions): Store {
+  #add(options: ResolvedStoreOptions, service: string | undefined): Store {
     const store = withoutContext(() => new Store(options, this.#host, () => this.#open.delete(options.name)))
     const { clusters, groups } = internalsOf(this.#host)
     clusters.hasDirectory ||= store.directory !== undefined
     groups.setStoreId(options.name, undefined)
     groups.setStoreLocation(options.name, options.engine.location)
-    this.#open.set(options.name, { store, options })
+    const stopBatching =
+      service === undefined ? undefined : batchWhileStandingBy(this.#host, storeInternals(store).core, service)
+    this.#open.set(options.name, { store, options, stopBatching })
     return store
   }
 }

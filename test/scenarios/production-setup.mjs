@@ -13,7 +13,8 @@ import { createAdapter } from 'tsunagi/socket.io'
 const PAYMENT_MS = { min: 100, max: 1000 }
 
 const events = node.pubsub('events')
-const payments = new Queue('payments', { connection: node }, createTsunagiBackend).on('error', console.error)
+const connection = { node, standby: 'cold' }
+const payments = new Queue('payments', { connection }, createTsunagiBackend).on('error', console.error)
 node.expose({
   orders: {
     async checkout(id) {
@@ -50,7 +51,7 @@ async function pay({ data: { id } }) {
   io.emit('paid', id)
   events.broadcast(`paid:${id}`, `receipt ${id}`)
 }
-const worker = new Worker('payments', pay, { connection: node, concurrency: 20 }, createTsunagiBackend)
+const worker = new Worker('payments', pay, { connection, concurrency: 20 }, createTsunagiBackend)
 worker.on('error', console.error)
 
 cron.setRunCoordinator(createRunCoordinator(node))

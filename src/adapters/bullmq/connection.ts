@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { OptionError } from '../../base/errors.ts'
 import { withNode } from '../../base/node-argument.ts'
 import { checkNodeName } from '../../base/node-name.ts'
-import { boolean, type Check, listOf, plainObject, resolveOptions, string } from '../../base/options.ts'
+import { boolean, type Check, listOf, oneOf, plainObject, resolveOptions, string } from '../../base/options.ts'
 import type { StartOptions, TsunagiNode } from '../../index.ts'
 import { watchSiblings } from '../../start/named-nodes.ts'
 import { startNode } from '../../start/tsunagi.ts'
@@ -34,7 +34,12 @@ export interface Connection {
 
 const EXPECTED = 'a node, as `startNode()` returns it, { node, directory } or { cluster, directory }'
 const nodeName: Check<string> = (value, option) => checkNodeName(value, option).full
-const RULES = { directory: [string], members: [listOf(nodeName, 'node names')], serve: [boolean] } as const
+const RULES = {
+  directory: [string],
+  members: [listOf(nodeName, 'node names')],
+  serve: [boolean],
+  standby: [oneOf('warm', 'cold')],
+} as const
 
 /** @throws OptionError */
 export function connect(given: TsunagiConnection): Connection {
@@ -46,8 +51,8 @@ export function connect(given: TsunagiConnection): Connection {
     return { client: opener(options)(node) }
   }
 
-  const { directory, members, serve, ...startOptions } = connection
-  const open = opener({ directory, members, serve })
+  const { directory, members, serve, standby, ...startOptions } = connection
+  const open = opener({ directory, members, serve, standby })
   const { node, release } = borrowNode(startOptions)
   return { client: open(node), release }
 }

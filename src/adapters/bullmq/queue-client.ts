@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util'
 import { errorMessage, OptionError, TsunagiError } from '../../base/errors.ts'
-import { BUILT_IN_STORE } from '../../base/internal-protocol.ts'
+import { BUILT_IN_STORE, ONLY_FOR_SERVICE } from '../../base/internal-protocol.ts'
 import { withoutUndefined } from '../../base/options.ts'
 import { setImmediate } from '../../base/timers.ts'
 import type { PgScope, TsunagiNode } from '../../index.ts'
@@ -30,6 +30,12 @@ export interface QueueStoreOptions {
    * processor and on a node that `members` does not list.
    */
   readonly serve?: boolean | undefined
+  /**
+   * What this process does on PostgreSQL or Redis while another one serves the queues. A `'warm'` standby holds a replica.
+   * A `'cold'` one adds nothing to the cost of a job, but has to load all jobs when it takes over, and opens the `bullmq`
+   * store with `keep: 'none'`. Has no effect on other engines, or if that store is already open. Default `'warm'`.
+   */
+  readonly standby?: 'warm' | 'cold' | undefined
 }
 
 /** The names of the store and the service that back the queues. */
@@ -118,8 +124,17 @@ export class QueueClient {
     clients.set(node, this)
   }
 
+  #openStore(): Store {
+    const options = { ...this.#storeOptions, ...BUILT_IN_STORE, [ONLY_FOR_SERVICE]: SERVICE_NAME }
+    if (this.#options.standby !== 'cold' || !options.engine?.keepNone) return this.#node.store(options)
+
+    // The application may have opened the store itself.
+    const open = this.#node.stores().find(({ name }) => name === STORE_NAME)
+    return this.#node.store({ ...options, keep: open?.keep ?? 'none' })
+  }
+
   #serve(): { service: Service; store: Store } {
-    const store = this.#node.store({ ...this.#storeOptions, ...BUILT_IN_STORE })
+    const store = this.#openStore()
     const isOnServer = store.engine !== 'mesh'
     const host: ServerHost = {
       node: this.#node,

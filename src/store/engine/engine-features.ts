@@ -1,7 +1,15 @@
 import { wallClock } from '../../base/timers.ts'
 import type { SessionLease, StoreEngine } from './engine.ts'
 
-type Method = 'catchUp' | 'increment' | 'invalidateLeases' | 'fetch' | 'raiseFence' | 'finishLoading' | 'wallClock'
+type Method =
+  | 'catchUp'
+  | 'increment'
+  | 'invalidateLeases'
+  | 'fetch'
+  | 'raiseFence'
+  | 'finishLoading'
+  | 'batchChanges'
+  | 'wallClock'
 
 /** An engine's optional members, with their documented defaults. */
 export interface EngineFeatures extends Required<Pick<StoreEngine, Method>> {
@@ -29,6 +37,7 @@ export function engineFeatures(engine: Partial<StoreEngine>): EngineFeatures {
     fetch: async (key, options) => engine.fetch?.(key, options),
     raiseFence: async (floor) => engine.raiseFence?.(floor),
     finishLoading: () => engine.finishLoading?.() ?? false,
+    batchChanges: (isEnabled) => engine.batchChanges?.(isEnabled),
     wallClock: () => engine.wallClock?.() ?? wallClock(),
     isRejoining: () => engine.isRejoining ?? false,
     isCurrent: () => engine.isCurrent ?? true,

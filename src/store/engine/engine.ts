@@ -406,6 +406,8 @@ export interface StoreEngine {
   readonly opening?: (<T extends WaitOptions>(options: T) => Promise<T>) | undefined
   /** Synchronously finishes loading the data directory. Returns false if no load was in progress. */
   finishLoading?(): boolean
+  /** @internal While enabled, other nodes' changes may arrive late, because nothing on this node is waiting for them. */
+  batchChanges?(isEnabled: boolean): void
   /** Returns a key's local entry in a single lookup. The entry may be expired but not yet removed. */
   read(key: string): Entry | undefined
   /** All keys with their entries, in no particular order. It may include changes that are made during the iteration. */
