@@ -9,10 +9,15 @@ export async function startChild(url, setup) {
   child.on('exit', (code) => process.exit(code || 1))
   await once(child, 'message')
   /** @param {string} command @param {number} [amount] @returns {Promise<number>} */
-  return async (command, amount) => {
+  const ask = async (command, amount) => {
     child.send([command, amount])
     return (await once(child, 'message'))[0]
   }
+  const stop = async () => {
+    child.removeAllListeners('exit').disconnect()
+    await once(child, 'exit')
+  }
+  return Object.assign(ask, { stop })
 }
 
 /** The child's side of {@link startChild}. @param {Record<string, (amount: number) => unknown>} commands */

@@ -1,11 +1,12 @@
 /**
- * `node bench/queues/bullmq.mjs [--rounds 3] [--jobs 10000] [--only memory,copies,disks,killed] [--workers 1,2]`
+ * `node bench/queues/bullmq.mjs [--rounds 3] [--jobs 10000] [--warm-up 30000] [--only memory,copies,disks,killed]
+ * [--workers 1,2]`
  *
  * Compares BullMQ on `tsunagi/bullmq` with BullMQ on `redis-server`, in interleaved rounds. Run `npm run build` in the
  * root and `npm ci` here first.
  *
  * One process adds 200-byte jobs, 50 at a time, and workers process them with a concurrency of 50. CPU time is summed
- * over all processes.
+ * over all processes. Every participant first runs `--warm-up` jobs, so that the JIT compiler has finished its work.
  *
  * - `memory`: one process holds the queues, and Redis has no persistence.
  * - `copies`: three processes hold replicas. Redis runs alone, and then with two replicas. It replicates
@@ -145,8 +146,12 @@ async function startRedis(directory, { isDurable = false, replicas = 0 } = {}) {
   return { port: primary, pids: servers.map(({ pid }) => pid), stop }
 }
 
-/** One round of one participant. @param {Kind} kind @param {string} mode @param {number} workers @param {number} jobs */
-async function round(kind, mode, workers, jobs) {
+/**
+ * One round of one participant.
+ *
+ * @param {Kind} kind @param {string} mode @param {number} workers @param {number} jobs @param {number} warmUp
+ */
+async function round(kind, mode, workers, jobs, warmUp) {
   const directory = mkdtempSync(join(tmpdir(), 'bench-bullmq-'))
   const options = { isDurable: mode === 'disks', replicas: kind === 'replicated' ? 2 : 0 }
   const redis = kind === 'tsunagi' ? undefined : await startRedis(directory, options)
@@ -186,8 +191,8 @@ async function round(kind, mode, workers, jobs) {
   }
   /** @type {Record<string, number>} */
   const result = {}
-  await ask(adder, 'fill', 2000)
-  await until(2000)
+  await ask(adder, 'fill', warmUp)
+  await until(warmUp)
   await ask(adder, 'pause')
   let before = cpu()
   result.add = (jobs / (await ask(adder, 'fill', jobs))) * 1000
@@ -195,12 +200,12 @@ async function round(kind, mode, workers, jobs) {
   before = cpu()
   let start = now()
   await ask(adder, 'resume')
-  result.process = (jobs / ((await until(2000 + jobs)) - start)) * 1000
+  result.process = (jobs / ((await until(warmUp + jobs)) - start)) * 1000
   result.processCpu = ((cpu() - before) / jobs) * 1000
   before = cpu()
   start = now()
   await ask(adder, 'fill', jobs)
-  result.both = (jobs / ((await until(2000 + 2 * jobs)) - start)) * 1000
+  result.both = (jobs / ((await until(warmUp + 2 * jobs)) - start)) * 1000
   result.bothCpu = ((cpu() - before) / jobs) * 1000
   await after(300)
   for (const child of working) await ask(child, 'state')
@@ -273,10 +278,12 @@ async function measure() {
     options: {
       rounds: { type: 'string' },
       jobs: { type: 'string' },
+      'warm-up': { type: 'string' },
       only: { type: 'string' },
       workers: { type: 'string' },
     },
   })
+  const [jobs, warmUp] = [Number(values.jobs ?? 10_000), Number(values['warm-up'] ?? 30_000)]
   const median = (/** @type {number[]} */ list) =>
     /** @type {number} */ (list.sort((a, b) => a - b)[Math.floor(list.length / 2)])
   for (const mode of (values.only ?? 'memory,copies,disks,killed').split(',')) {
@@ -295,7 +302,7 @@ async function measure() {
       /** @type {Record<Kind, Record<string, number>[]>} */
       const rounds = { tsunagi: [], redis: [], replicated: [] }
       for (let i = 0; i < Number(values.rounds ?? 3); i++) {
-        for (const kind of kinds) rounds[kind].push(await round(kind, mode, workers, Number(values.jobs ?? 10_000)))
+        for (const kind of kinds) rounds[kind].push(await round(kind, mode, workers, jobs, warmUp))
       }
 
       console.log(`\n${mode}, ${workers} worker(s)`)

@@ -1,11 +1,13 @@
 /**
- * `node bench/queues/large-queue.mjs [--jobs 500000] [--events 10000] [--only jobs,events] [--profile DIRECTORY]`
+ * `node bench/queues/large-queue.mjs [--jobs 500000] [--events 10000] [--only jobs,events,warm,cold] [--profile DIRECTORY]`
  *
  * Measures BullMQ queues at a large size, with real processes. Run `npm run build` first.
  *
  * - `jobs`: one process holds waiting jobs with 200 bytes of data each, and two more join. The serving process is killed.
  *   Then all processes are killed, and one restarts from its directory.
  * - `events`: the serving process is killed after it has stored the events in separate writes.
+ * - `warm` and `cold`: the jobs are on PostgreSQL, with two standbys of that kind. The serving process is killed, and then
+ *   its successor leaves. Each time, one `add` has to outlast the takeover.
  *
  * Each result is shown as wall time and as CPU time of the main thread, which other load on the machine affects less.
  * Exits with 1 if a wall time misses its target. `--profile` writes CPU profiles of the processes that take over.
@@ -20,15 +22,19 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
+import { startPostgres } from '../harness/servers.mjs'
 
 const TURN_TARGET_MS = 200
 const JOBS_FAILOVER_TARGET_MS = 5_000
 const EVENTS_FAILOVER_TARGET_MS = 500
+/** The timeout of `add`. */
+const TAKEOVER_TARGET_MS = 30_000
 const TIMEOUT_MS = 240_000
 const BULK_SIZE = 1_000
 const THREAD_STATS = '/proc/thread-self/schedstat'
 
-/** @typedef {{ name: string, peers: string[], epmd: number, directory?: string | undefined }} ProcessOptions */
+/** @typedef {{ directory?: string | undefined, stores?: string, standby?: 'warm' | 'cold' }} Storage */
+/** @typedef {{ name: string, peers: string[], epmd: number } & Storage} ProcessOptions */
 /** @typedef {{ wall: number, cpu: number }} Duration */
 /** @typedef {{ turn: Duration, cpu: number }} Usage */
 
@@ -66,7 +72,7 @@ function watchEventLoop() {
 }
 
 /** @param {ProcessOptions} options */
-async function serve({ directory, epmd, name, peers }) {
+async function serve({ directory, epmd, name, peers, standby, stores }) {
   process.on('disconnect', () => process.exit())
   const { Queue, QueueEvents } = await import('bullmq')
   const { startNode } = await import('../../dist/index.js')
@@ -75,8 +81,16 @@ async function serve({ directory, epmd, name, peers }) {
   const usage = watchEventLoop()
   const logger = { debug() {}, info() {}, warn() {}, error: console.error }
   const listen = { host: '127.0.0.1' }
-  const node = await startNode({ name, cookie: 'bench', epmd: { port: epmd }, connectTo: peers, listen, logger })
-  const connection = { node, directory }
+  const node = await startNode({
+    name,
+    cookie: 'bench',
+    epmd: { port: epmd },
+    connectTo: peers,
+    listen,
+    logger,
+    ...(stores && { stores }),
+  })
+  const connection = { node, directory, standby }
   const queue = new Queue('mails', { connection }, createTsunagiBackend)
   queue.on('error', () => {})
   const profiler = new Session()
@@ -85,6 +99,9 @@ async function serve({ directory, epmd, name, peers }) {
   const commands = {
     usage,
     server: () => node.service('bullmq_queues').node,
+    ready: () => queue.waitUntilReady().then(() => {}),
+    add: () => queue.add('mail', {}).then(({ id }) => id),
+    leave: () => queue.close().then(() => node.leave()),
     async count() {
       for (;;) {
         const count = await queue.getWaitingCount().catch(() => undefined)
@@ -242,12 +259,47 @@ async function run(kind, size, profiles) {
   }
 }
 
+/** @param {'warm' | 'cold'} standby @param {number} size */
+async function runOnPostgres(standby, size) {
+  const [epmd, server] = [await freePort(), await startPostgres()]
+  /** @type {Child[]} */
+  const children = []
+  const start = async (/** @type {string} */ alive) => {
+    const peers = children.map(({ name }) => name)
+    const child = new Child({ name: `${alive}@127.0.0.1`, peers, epmd, standby, stores: server.url })
+    children.push(child)
+    await child.started
+    await child.ask('ready')
+    return child
+  }
+
+  try {
+    const first = await start('a')
+    await first.ask('addJobs', size)
+    const [second, third] = [await start('b'), await start('c')]
+    const count = await third.ask('count')
+
+    await second.ask('usage')
+    const failover = () => first.kill().then(() => third.ask('add'))
+    await measure(`${size} jobs, ${standby} failover`, [second], failover, TAKEOVER_TARGET_MS)
+    if ((await third.ask('server')) !== second.name) throw new Error(`${second.name} did not take over`)
+
+    await third.ask('usage')
+    const handover = () => second.ask('leave').then(() => third.ask('add'))
+    await measure(`${size} jobs, ${standby} handover`, [third], handover, TAKEOVER_TARGET_MS)
+    if ((await third.ask('count')) !== count + 2) throw new Error('jobs were lost or duplicated')
+  } finally {
+    await Promise.all(children.map((child) => child.kill()))
+    await server.stop()
+  }
+}
+
 async function main() {
   const { values } = parseArgs({
     options: {
       jobs: { type: 'string', default: '500000' },
       events: { type: 'string', default: '10000' },
-      only: { type: 'string', default: 'jobs,events' },
+      only: { type: 'string', default: 'jobs,events,warm,cold' },
       profile: { type: 'string' },
     },
   })
@@ -255,6 +307,9 @@ async function main() {
   console.log(`${''.padEnd(44)}${['wall', 'CPU', 'target'].map((title) => title.padStart(10)).join('')}`)
   for (const kind of /** @type {const} */ (['jobs', 'events'])) {
     if (values.only.split(',').includes(kind)) await run(kind, Number(values[kind]), values.profile)
+  }
+  for (const standby of /** @type {const} */ (['warm', 'cold'])) {
+    if (values.only.split(',').includes(standby)) await runOnPostgres(standby, Number(values.jobs))
   }
 }
 

@@ -1,16 +1,20 @@
 /**
- * `node bench/store/postgres-libraries.mjs [--rounds 7] [--seconds 1] [--warm-up 3000] [--only jobs,sessions]`
+ * `node bench/store/postgres-libraries.mjs [--rounds 7] [--seconds 1] [--warm-up 3000] [--callers 1,50]
+ * [--only jobs,five,sessions]`
  *
  * Compares jobs and sessions in a store on PostgreSQL with BullMQ's own PostgreSQL backend, pg-boss and connect-pg-simple.
  * Needs Linux, PostgreSQL, Node.js 22.12 or later, `npm run build` in the root, and `npm ci` here.
  *
  * Each participant has its own database on one server, which syncs every commit to disk. One process adds 200-byte jobs,
- * and another runs them. With Tsunagi, both hold a replica, and the worker serves the queues. A single caller waits until
- * each job has finished, whereas concurrent callers build up a backlog. Sessions of the same size are written and read
- * through the store interface of express-session.
+ * and another runs them. In the group `five`, three more processes have the queue open. With Tsunagi, the worker serves
+ * the queues, and the other processes are cold or warm standbys. A single caller waits until each job has finished,
+ * whereas concurrent callers build up a backlog.
+ *
+ * Sessions of the same size are written and read through the store interface of express-session. A request makes the
+ * calls that express-session makes for an unchanged session: `get`, `createSession` and `touch`.
  *
  * CPU time is that of the participant's processes and the server. Each figure is the median of interleaved rounds, after
- * a warm-up. The processes run throughout, so the server's time includes the others' idle heartbeats.
+ * a warm-up. A group's processes run throughout, so the server's time includes the others' idle heartbeats.
  */
 import { subscribe } from 'node:diagnostics_channel'
 import { once } from 'node:events'
@@ -33,13 +37,20 @@ const READY_FOR_QUERY = Buffer.from('Z\0\0\0\x05', 'latin1')
 /** Pools would otherwise close their connections while the other participants are measured. */
 const KEEP_CONNECTIONS = { idleTimeoutMillis: 0 }
 
-/** The first participant of each group is compared with the others. The process with the last role makes the calls. */
+const [COLD, WARM] = ['Tsunagi, cold standby', 'Tsunagi, warm standby']
+
+/** Each participant is compared with the first one of its group. The process with the last role makes the calls. */
 const GROUPS = {
-  jobs: { participants: ['Tsunagi', 'BullMQ', 'pg-boss'], roles: ['worker', 'producer'], operations: ['job'] },
+  jobs: { participants: ['BullMQ', COLD, WARM, 'pg-boss'], roles: ['worker', 'producer'], operations: ['job'] },
+  five: {
+    participants: ['BullMQ', COLD, WARM],
+    roles: ['worker', 'idle1', 'idle2', 'idle3', 'producer'],
+    operations: ['job'],
+  },
   sessions: {
-    participants: ['Tsunagi', 'connect-pg-simple'],
+    participants: ['connect-pg-simple', 'Tsunagi'],
     roles: ['web'],
-    operations: ['session write', 'session read'],
+    operations: ['session write', 'session read', 'session request'],
   },
 }
 
@@ -54,12 +65,11 @@ const { values } = parseArgs({
     rounds: { type: 'string', default: '7' },
     seconds: { type: 'string', default: '1' },
     'warm-up': { type: 'string', default: '3000' },
-    only: { type: 'string', default: 'jobs,sessions' },
+    callers: { type: 'string', default: `1,${CONCURRENT_CALLERS}` },
+    only: { type: 'string', default: 'jobs,five,sessions' },
     child: { type: 'string' },
   },
 })
-
-let isServerStopping = false
 
 if (values.child === undefined) await compare()
 else await runChild(JSON.parse(values.child))
@@ -71,11 +81,10 @@ async function compare() {
   const version = (await admin.query('show server_version')).rows[0].server_version.split(' ')[0]
   console.log(`Node.js ${process.versions.node}, PostgreSQL ${version}, medians of ${values.rounds} rounds\n`)
   console.log(
-    '| Operation | Callers | Participant | Queries | Node.js | Server | Total CPU | Per second | Tsunagi ÷ peer (range) |',
+    '| Operation | Callers | Participant | Queries | Node.js | Server | Total CPU | Per second | CPU ÷ first (range) |',
   )
   console.log('|---|--:|---|--:|--:|--:|--:|--:|--:|')
 
-  const children = []
   for (const [group, { participants, roles, operations }] of Object.entries(GROUPS)) {
     if (!values.only.split(',').includes(group)) continue
 
@@ -89,16 +98,17 @@ async function compare() {
       for (const role of roles) team.push(await startChild(import.meta.url, { ...setup, role }))
       teams.push(team)
     }
-    children.push(...teams.flat())
 
     for (const operation of operations) {
-      for (const callers of [1, CONCURRENT_CALLERS]) {
-        report(operation, callers, participants, await interleave(teams, operation, callers, server.pid))
+      const label = roles.length > 1 ? `${operation}, ${roles.length} processes` : operation
+      for (const callers of values.callers.split(',').map(Number)) {
+        report(label, callers, participants, await interleave(teams, operation, callers, server.pid))
       }
     }
+    await Promise.all(teams.flat().map((child) => child.stop()))
   }
 
-  await Promise.all([admin.end(), ...children.map((child) => child('expectServerStop'))])
+  await admin.end()
   await server.stop()
   process.exit()
 }
@@ -156,7 +166,7 @@ function report(operation, callers, participants, samples) {
   for (const [i, rounds] of samples.entries()) {
     const figure = (/** @type {keyof Sample} */ field) => median(rounds.map((sample) => sample[field]))
     const times = [figure('nodeUs'), figure('serverUs'), figure('totalUs')].map((us) => `${us.toFixed(0)} µs`)
-    const ratios = rounds.map(({ totalUs }, round) => Number(samples[0]?.[round]?.totalUs) / totalUs)
+    const ratios = rounds.map(({ totalUs }, round) => totalUs / Number(samples[0]?.[round]?.totalUs))
     const range = `${Math.min(...ratios).toFixed(2)}–${Math.max(...ratios).toFixed(2)}`
     const ratio = i === 0 ? '' : `${median(ratios).toFixed(2)}× (${range})`
     const figures = [figure('queries').toFixed(2), ...times, figure('perSecond').toFixed(0), ratio]
@@ -167,7 +177,7 @@ function report(operation, callers, participants, samples) {
 /** @param {Setup} setup */
 async function runChild(setup) {
   const queries = countQueries(Number(new URL(setup.url).port))
-  const start = { worker: startWorker, producer: startProducer }[setup.role] ?? startWeb
+  const start = { worker: startWorker, web: startWeb }[setup.role] ?? startProducer
   const { operations = {}, setConcurrency } = await start(setup)
 
   let callers = 1
@@ -186,15 +196,12 @@ async function runChild(setup) {
       const { user, system } = process.cpuUsage()
       return user + system
     },
-    expectServerStop() {
-      isServerStopping = true
-    },
   })
 }
 
 /** @param {unknown} error */
 function logError(error) {
-  if (!isServerStopping) console.error(String(error))
+  console.error(String(error))
 }
 
 /** Returns a function that tells how many queries the server has answered, whichever client sent them. @param {number} port */
@@ -267,6 +274,8 @@ async function startProducer(setup) {
     add = (data) => queue.add('welcome', data)
   }
 
+  if (setup.role !== 'producer') return {}
+
   let unfinished = 0
   const reports = connect(setup.reportPort, '127.0.0.1').on('data', ({ length }) => {
     unfinished -= length
@@ -306,7 +315,9 @@ async function startWeb(setup) {
   const setWithCallback = (...args) => void store.set(...args)
   /** @type {typeof store.get} */
   const getWithCallback = (...args) => void store.get(...args)
-  const [set, get] = [promisify(setWithCallback), promisify(getWithCallback)]
+  /** @type {typeof store.set} */
+  const touchWithCallback = (...args) => void store.touch?.(...args)
+  const [set, get, touch] = [promisify(setWithCallback), promisify(getWithCallback), promisify(touchWithCallback)]
   const idOf = (/** @type {number} */ index) => String(index % SESSIONS).padStart(32, '0')
   const cookie = Object.assign(new session.Cookie(), { maxAge: 86_400_000 })
   const write = (/** @type {number} */ index) => {
@@ -314,7 +325,15 @@ async function startWeb(setup) {
     return set(idOf(index), data)
   }
   const read = async (/** @type {number} */ index) => {
-    if (!(await get(idOf(index)))) throw new Error(`${setup.participant} has lost a session`)
+    const data = await get(idOf(index))
+    if (!data) throw new Error(`${setup.participant} has lost a session`)
+    return data
+  }
+  const request = async (/** @type {number} */ index) => {
+    const sessionID = idOf(index)
+    const loaded = store.createSession(/** @type {any} */ ({ sessionID }), await read(index))
+    loaded.touch()
+    await touch(sessionID, loaded)
   }
 
   await repeat(SESSIONS, 1, write)
@@ -322,6 +341,7 @@ async function startWeb(setup) {
     operations: {
       'session write': (count, callers) => repeat(count, callers, write),
       'session read': (count, callers) => repeat(count, callers, read),
+      'session request': (count, callers) => repeat(count, callers, request),
     },
   }
 }
@@ -335,7 +355,7 @@ async function startTsunagi({ role, url, epmdPort }) {
     cookie: 'bench',
     epmd: { port: epmdPort },
     listen: { host: '127.0.0.1' },
-    connectTo: role === 'producer' ? ['worker@127.0.0.1'] : [],
+    connectTo: role === 'worker' || role === 'web' ? [] : ['worker@127.0.0.1'],
     stores: { engine: postgres(url) },
     logger: { debug() {}, info() {}, warn() {}, error: (_fields, message) => logError(message) },
   })
@@ -343,9 +363,10 @@ async function startTsunagi({ role, url, epmdPort }) {
 
 /** @param {Setup} setup @returns {Promise<{ connection: any, backend: any }>} */
 async function bullmqBackend(setup) {
-  if (setup.participant === 'Tsunagi') {
+  if (setup.participant !== 'BullMQ') {
     const { createTsunagiBackend } = await import('../../dist/adapters/bullmq/index.js')
-    return { connection: await startTsunagi(setup), backend: createTsunagiBackend }
+    const standby = setup.participant === COLD ? 'cold' : 'warm'
+    return { connection: { node: await startTsunagi(setup), standby }, backend: createTsunagiBackend }
   }
 
   // BullMQ's guide recommends a pool that is large enough for the concurrency.
