@@ -309,6 +309,7 @@ export class OpenReplica extends OpenFollower {
 
   protected helloReceived(peer: string, info: PeerInfo, known: PeerInfo | undefined): void {
     this.highestTerm = Math.max(this.highestTerm, info.highestTerm)
+    this.#seniority.met(info.rank)
     if (known === undefined && info.hasData) this.leading?.awaitData(peer)
     if (peer === this.leader) this.#isLeaderLeaving = info.rank.kind === 'leaving-leader'
     const chosen = this.selectedLeader
@@ -430,8 +431,7 @@ export class OpenReplica extends OpenFollower {
   #becomeLeader(predecessor?: string): void {
     this.leaveLeader()
     this.#selectedAt = this.now
-    const wall = this.now + this.options.wallOffset()
-    this.#seniority.tookOver(wall, this.peers.values(), (peer) => this.#isResponsive(peer))
+    this.#seniority.tookOver((peer) => this.#isResponsive(peer))
     this.guard.becameCurrent()
     this.hasStartedEmpty ||= !this.hasData
     this.hasData = true

@@ -1,27 +1,30 @@
-import type { PeerInfo } from '../log/rank.ts'
+import type { Rank } from '../log/rank.ts'
 
 /**
  * The age by which a replica ranks. The older leader's side wins a merge between equals. So a node that froze, and then
- * leads without a partner that may have acknowledged writes meanwhile, ranks as the youngest from then on.
+ * leads without a partner that may have acknowledged writes meanwhile, ranks just below the peers that it knew. It stays
+ * above any node that has started since, and may have started empty.
  */
 export class Seniority {
   /** The replica ranks as if it had opened no earlier than this. */
   demotedAt = 0
+  #youngestPeerAt = 0
   /** The nodes that the replica was replicating with when it froze. Undefined while it is up to date. */
-  #partners: readonly string[] | undefined
+  #freeze: { readonly partners: readonly string[]; readonly youngestPeerAt: number } | undefined
+
+  met(rank: Rank): void {
+    if (rank.kind === 'normal') this.#youngestPeerAt = Math.max(this.#youngestPeerAt, rank.openedAt)
+  }
 
   froze(partners: Iterable<string>): void {
-    this.#partners ??= [...partners]
+    this.#freeze ??= { partners: [...partners], youngestPeerAt: this.#youngestPeerAt }
   }
 
   caughtUp(): void {
-    this.#partners = undefined
+    this.#freeze = undefined
   }
 
-  /** The peers' times count too, because this node's clock may be behind. */
-  tookOver(wall: number, peers: Iterable<PeerInfo>, isResponsive: (peer: string) => boolean): void {
-    if (this.#partners === undefined || this.#partners.every(isResponsive)) return
-    const times = Array.from(peers, ({ rank }) => (rank.kind === 'normal' ? rank.openedAt + 1 : 0))
-    this.demotedAt = Math.max(this.demotedAt, Math.floor(wall), ...times)
+  tookOver(isResponsive: (peer: string) => boolean): void {
+    if (this.#freeze?.partners.every(isResponsive) === false) this.demotedAt = this.#freeze.youngestPeerAt + 1
   }
 }

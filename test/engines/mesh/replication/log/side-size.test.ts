@@ -217,6 +217,22 @@ it.each([1, 2])('the older of two nodes wins the tie if it freezes only after lo
   expect(healAndRead(scene)).toBe('older')
 })
 
+it('a suspended node still wins against a peer that has restarted empty', () => {
+  const { scene, names } = start(2)
+  const older = scene.process(names[0])
+  scene.simulation.pause(older)
+  cutOff(scene, older.name)
+  scene.simulation.kill(scene.process(names[1]))
+  scene.simulation.start(names[1])
+  Object.assign(scene.process(names[1]).replica.options, { openedAt: scene.simulation.now })
+  scene.run(10_000)
+  write(scene, names[1], 'k', 'empty')
+  scene.simulation.resume(older)
+  scene.run(15_000)
+
+  expect(healAndRead(scene)).toBe('old')
+})
+
 it('nodes that started empty do not win by their number', () => {
   const winners = [1, 2, 3, 4, 5, 6, 7, 8].map((seed) => {
     const { scene } = start(1, 'k', { seed })
