@@ -29,6 +29,8 @@ export class Bootstrap {
   isStrict = false
   /** A store has joined or founded the cluster. From then on, a machine that is down holds up no further store. */
   isSettled = false
+  /** The node is shutting down, which ends its lookups and dials without answering them. */
+  isAbandoned = false
   /** By topology. */
   readonly lookups = new Map<string, LookupOutcome>()
   readonly #core: NodeCore
@@ -39,6 +41,8 @@ export class Bootstrap {
 
   /** Describes the most specific doubt. Undefined if there is none. */
   get doubt(): string | undefined {
+    if (this.isStrict && this.isAbandoned) return 'this node is shutting down, and has stopped looking'
+
     const { clusters, options, peers } = this.#core
     const connectors = [...peers.connectors].filter(({ peer }) => !clusters.isForeign(peer.name))
     const unmet = connectors.filter((it) => mayBeRunning(it, options.epmd !== false))

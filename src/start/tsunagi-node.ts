@@ -436,11 +436,12 @@ export class TsunagiNode extends LocalNode {
   }
 
   protected override withdraw(): void {
+    internalsOf(this).initialDiscovery.bootstrap.isAbandoned = true
     this.#topologies.close()
   }
 
   override close(): Promise<void> {
-    this.#topologies.close()
+    this.withdraw()
     this.#closing ??= super.close().then(() => this.#stores.close())
     return this.#closing
   }

@@ -198,6 +198,20 @@ describe('a strict store', () => {
     expect(new Set([a, b, c].map((node) => node.store().status.loader)).size).toBe(1)
   })
 
+  it.each([0, 1])('keeps waiting when another waiting node leaves (%i)', async (index) => {
+    await using cluster = await Cluster.create()
+    const start = (name: string) => cluster.join(name, { ...strict, ...partial(), store: quick })
+    const nodes = [await start('a'), await start('b')]
+    const [leaving, staying] = (index === 0 ? nodes : nodes.reverse()) as [TsunagiNode, TsunagiNode]
+    const save = vi.fn(async () => void (await leaving.store().put('cart', 'empty', { timeout: 2000 })))
+    leaving.expose({ cart: { save } })
+    const saved = expect(staying.proxy<{ save: typeof save }>('cart').save()).rejects.toThrow(WAY_OUT)
+    await seen(() => expect(save).toHaveBeenCalled())
+    await Promise.all([saved, leaving.leave()])
+
+    expect(staying.unreadyReason()).toContain(WAY_OUT)
+  })
+
   it('keeps a node unready that cannot reach its fixed loader', async () => {
     await using cluster = await Cluster.create()
     const old = await startOld(cluster, { cookie: 'another' })

@@ -6,6 +6,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { systemClock } from '../../../src/base/clock.ts'
 import { type KubernetesOptions, kubernetes } from '../../../src/cluster/strategies/kubernetes.ts'
+import { internalsOf } from '../../../src/node/internals.ts'
 import type { StrategyUnderTest } from '../../../src/testing/strategy-checks.ts'
 import { makeCertificates } from '../../support/certificates.ts'
 import { Cluster } from '../../support/cluster.ts'
@@ -538,6 +539,30 @@ describeTools('kubernetes', ['openssl'], () => {
         await node.sees(self)
         api.put(slice('own', [unready('127.0.0.9')]))
         await node.sees()
+      })
+
+      it('finds terminating pods by their labels with a strict bootstrap, until the pod is ready', async () => {
+        const metadata = { deletionTimestamp: '2026-01-01T00:00:00Z' }
+        await using api = await KubeApi.open([pod('old', '127.0.0.1', { metadata }), pod('own', '127.0.0.9')])
+        await using node = new Follower(pods(api), { self }, { isStrict: () => true, reportSelf: vi.fn() })
+        await node.sees('app@127.0.0.1', self)
+
+        api.put(pod('own', '127.0.0.9', { status: { conditions: [{ type: 'Ready', status: 'True' }] } }))
+        await node.sees(self)
+      })
+
+      it.each([
+        ['pods', pods, pod('own', '127.0.0.9')],
+        ['endpoints', endpoints, slice('own', [unready('127.0.0.9')])],
+      ])('doubts a list of %s until it has this pod', async (_name, strategy, own) => {
+        await using api = await KubeApi.open([])
+        await using cluster = await Cluster.create()
+        const node = await cluster.start('app', { name: self, topologies: { k8s: { strategy: strategy(api) } } })
+        const { bootstrap } = internalsOf(node).initialDiscovery
+        await vi.waitFor(() => expect(bootstrap.doubt).toContain('own address'), longWait)
+
+        api.put(own)
+        await vi.waitFor(() => expect(bootstrap.doubt).toBeUndefined(), longWait)
       })
 
       it.each([
