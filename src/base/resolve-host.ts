@@ -2,20 +2,22 @@
 // most half of its threads, which is two by default. A `.local` name whose device is off takes five seconds to fail, so
 // unchecked retries would starve the lookups of the application and of healthy peers. Four rules prevent that:
 //
-// 1. Callers share a host's pending lookup.
+// 1. Callers share a host's pending lookup. If that stalls unexpectedly, as after a lost packet, they get one more.
 // 2. Hosts that have failed slowly are retried one at a time, which leaves a thread for all other hosts. Only a
 //    dial that a caller or a message waits for skips that queue.
 // 3. Lookups wait here instead of in libuv's queue, so the application's lookups get the next free thread.
 // 4. While slow lookups hold all threads, a host's recent answer stands in, because one dial takes several lookups.
-import type { LookupAddress } from 'node:dns'
+import dns, { type LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
 import { connect, isIP, type LookupFunction, type Socket, type TcpNetConnectOpts } from 'node:net'
 import { systemClock } from './clock.ts'
-import { getOrAdd, setLatest } from './maps.ts'
+import { setLatest } from './maps.ts'
 import { abortable } from './wait.ts'
 
 /** A faster failure is cheap to repeat, as for a container that has not started yet. */
 const SLOW_FAILURE_MS = 1000
+/** Less than the second for which a starting node waits for a host, so that its first dial asks again. */
+const STALLED_LOOKUP_MS = 900
 /** The process can exit in this gap between two retries, if nobody is waiting for them. */
 const RETRY_GAP_MS = 10
 const MAX_REMEMBERED_HOSTS = 1000
@@ -28,6 +30,12 @@ export interface SlowFailure {
   readonly durationMs: number
 }
 
+interface PendingLookup {
+  readonly result: Promise<LookupAddress[]>
+  /** From this time on, a new caller may start a second lookup. */
+  readonly stallsAt: number
+}
+
 /** Runs tasks in order, with limited concurrency. */
 class TaskSlots {
   readonly #waiting: (() => void)[] = []
@@ -37,6 +45,10 @@ class TaskSlots {
   constructor(count: number, handOver = (start: () => void): void => start()) {
     this.#free = count
     this.#handOver = handOver
+  }
+
+  get hasFree(): boolean {
+    return this.#free > 0
   }
 
   async run<T>(task: () => Promise<T>): Promise<T> {
@@ -54,7 +66,7 @@ class TaskSlots {
 
 const threads = new TaskSlots(Math.max(2, Math.ceil(Number(process.env.UV_THREADPOOL_SIZE) / 2) || 0))
 const retries = new TaskSlots(1, (start) => void systemClock.after(RETRY_GAP_MS, start))
-const pending = new Map<string, Promise<LookupAddress[]>>()
+const pending = new Map<string, PendingLookup>()
 const slowHosts = new Map<string, SlowFailure & { isExpedited?: boolean }>()
 /** The retries that are waiting for their turn, each with a function that starts it. */
 const queuedRetries = new Map<string, () => Promise<unknown>>()
@@ -74,13 +86,7 @@ export async function resolveHost(host: string, signal?: AbortSignal, hints = 0)
 
   const failure = slowHosts.get(host)
   const isRetry = failure !== undefined && !failure.isExpedited
-  const fresh = getOrAdd(pending, host, () => {
-    const run = (): Promise<LookupAddress[]> => {
-      awaitingThread.add(host)
-      return threads.run(() => timedLookup(host, hints))
-    }
-    return (isRetry ? queueRetry(host, run) : run()).finally(() => pending.delete(host))
-  })
+  const fresh = sharedLookup(host, hints, isRetry)
   const result = awaitingThread.has(host) ? Promise.race([fresh, recentAnswer(host)]) : fresh
   const keepAlive = isRetry ? systemClock.after(Number.POSITIVE_INFINITY, () => {}, { keepAlive: true }) : undefined
   try {
@@ -88,6 +94,28 @@ export async function resolveHost(host: string, signal?: AbortSignal, hints = 0)
   } finally {
     keepAlive?.cancel()
   }
+}
+
+function sharedLookup(host: string, hints: number, isRetry: boolean): Promise<LookupAddress[]> {
+  const run = (): Promise<LookupAddress[]> => {
+    awaitingThread.add(host)
+    return threads.run(() => timedLookup(host, hints))
+  }
+  const share = (started: Promise<LookupAddress[]>, stallsAt = Number.POSITIVE_INFINITY): Promise<LookupAddress[]> => {
+    const result = started.finally(() => {
+      if (pending.get(host)?.result === result) pending.delete(host)
+    })
+    pending.set(host, { result, stallsAt })
+    return result
+  }
+
+  const first = pending.get(host)
+  const now = systemClock.now()
+  if (first === undefined) return share(isRetry ? queueRetry(host, run) : run(), now + STALLED_LOOKUP_MS)
+  if (now < first.stallsAt || slowHosts.has(host) || !threads.hasFree) return first.result
+
+  const second = run()
+  return share(Promise.race([second, first.result.catch(() => second)]))
 }
 
 /** Resolves only if the host has a recent answer, and its lookup does not get a thread soon. */
@@ -143,14 +171,22 @@ async function timedLookup(host: string, hints: number): Promise<LookupAddress[]
     return addresses
   } catch (error) {
     const durationMs = systemClock.now() - startedAt
-    if (durationMs >= SLOW_FAILURE_MS)
+    // The host's other lookup may have succeeded in the meantime.
+    if (durationMs >= SLOW_FAILURE_MS && !lastAnswers.has(host))
       setLatest(slowHosts, host, { error: error as Error, durationMs }, MAX_REMEMBERED_HOSTS)
     throw error
   }
 }
 
-/** `net.connect` with {@link resolveHost}. */
+/** Undefined if `dns.lookup` was replaced before this module loaded. Node.js marks its own for `util.promisify`. */
+const builtInLookup = Object.getOwnPropertySymbols(dns.lookup).some((it) => it.description === 'customPromisifyArgs')
+  ? dns.lookup
+  : undefined
+
+/** `net.connect` with {@link resolveHost}, unless the application has replaced `dns.lookup`. */
 export function connectToHost(options: TcpNetConnectOpts): Socket {
+  if (dns.lookup !== builtInLookup) return connect(options)
+
   let waiting: AbortController | undefined
   const resolve: LookupFunction = (host, { all, hints }, done) => {
     waiting = new AbortController()

@@ -1,9 +1,10 @@
 /** @module-tag isolated */
+import dns from 'node:dns'
 import { setImmediate as turn } from 'node:timers/promises'
 import { afterEach, expect, it, vi } from 'vitest'
 import { systemClock } from '../../src/base/clock.ts'
 import { probePort } from '../../src/base/port-probe.ts'
-import { resolveHost } from '../../src/base/resolve-host.ts'
+import { hasFailedSlowly, resolveHost } from '../../src/base/resolve-host.ts'
 import { ListedPeers } from '../../src/cluster/listed-peers.ts'
 import type { StrategyContext } from '../../src/cluster/strategy.ts'
 import { listNames } from '../../src/erlang/epmd/client.ts'
@@ -14,13 +15,14 @@ import { Cluster } from '../support/cluster.ts'
 /** The lookups that occupy a thread. */
 const running = vi.hoisted(() => {
   vi.stubEnv('UV_THREADPOOL_SIZE', '4')
-  return [] as { host: string; fail(): void }[]
+  return [] as { host: string; answer(): void; fail(): void }[]
 })
 vi.mock('node:dns/promises', () => ({
   lookup: (host: string) =>
     new Promise((resolve, reject) => {
-      if (host === 'live') return resolve([{ address: '127.0.0.1', family: 4 }])
-      running.push({ host, fail: () => reject(Object.assign(new Error(host), { code: 'ENOTFOUND' })) })
+      const answer = (): void => resolve([{ address: '127.0.0.1', family: 4 }])
+      if (host === 'live') return answer()
+      running.push({ host, answer, fail: () => reject(Object.assign(new Error(host), { code: 'ENOTFOUND' })) })
     }),
 }))
 
@@ -132,4 +134,32 @@ it('a listed peer whose retry is queued counts with its last result, if that cam
 
   expect(await discover('timely')).toEqual({ nodes: [], errors: [], whole: true })
   await expect(discover('late')).rejects.toThrow('the name late did not resolve in time')
+})
+
+it('a lost query does not delay later callers, or count against a host that has answered since', async () => {
+  void ask('lossy')
+  const later = systemClock.now() + 1000
+  vi.spyOn(systemClock, 'now').mockReturnValue(later)
+  const found = Promise.all([resolveHost('lossy'), resolveHost('lossy')]).catch(() => [])
+  expect(hosts()).toEqual(['lossy', 'lossy'])
+
+  running.pop()?.answer()
+  expect(await found).toHaveLength(2)
+  await failRunning(4000)
+  expect(hasFailedSlowly('lossy')).toBe(false)
+})
+
+it('a host that has failed slowly gets no second lookup', async () => {
+  await Promise.all([ask('gone'), failRunning(5000)])
+  void ask('gone')
+  await expect.poll(hosts).toEqual(['gone'])
+  vi.spyOn(systemClock, 'now').mockReturnValue(systemClock.now() + 1000)
+  void ask('gone')
+  expect(hosts()).toEqual(['gone'])
+})
+
+it("a dial uses the application's replacement of dns.lookup", async () => {
+  const replacement = vi.spyOn(dns, 'lookup').mockImplementation(() => {})
+  await expect(dialTcp({ host: 'replaced.localhost', port: 1, timeout: 1 })).rejects.toThrow()
+  expect(replacement).toHaveBeenCalledOnce()
 })
