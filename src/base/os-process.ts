@@ -41,9 +41,13 @@ export function processState(other: string): 'running' | 'exited' | undefined {
 /**
  * Whether a process that this one has never seen running has certainly exited. If /proc hides the boot or the pid
  * namespace, a live process in another namespace would look like one that is gone.
+ *
+ * @param thread a {@link workerThreadId}, whose exit also counts if it ran in this process. /proc may hide other threads.
  */
-export function hasCertainlyExited(other: string): boolean {
-  return (process.platform !== 'linux' || systemId().includes(' pid:')) && processState(other) === 'exited'
+export function hasCertainlyExited(other: string, thread?: number): boolean {
+  if (process.platform === 'linux' && !systemId().includes(' pid:')) return false
+  if (thread !== undefined && other === processIdentity()) return hasThreadExited(process.pid, thread)
+  return processState(other) === 'exited'
 }
 
 /** When a process was started, in the system's own unit. Linux only. */

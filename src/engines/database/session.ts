@@ -180,7 +180,7 @@ export class Session implements SessionLease {
     return this.retry(this.renew)
   }
 
-  /** Sends the last heartbeat of another session in this store, whose process must have exited. */
+  /** Sends the last heartbeat of another session in this store, whose node must have stopped. */
   async endOther(id: number): Promise<void> {
     const ref = { store: this.ref.store, id, joined: 0, acknowledged: { heartbeat: 0, commit: 0 } }
     const last = { serial: Number.MAX_SAFE_INTEGER, leaseMs: 0, cursor: 0, prefixes: [], floor: 0 }

@@ -1,13 +1,19 @@
-import { hasCertainlyExited, processIdentity } from '../../base/os-process.ts'
+import { setLatest } from '../../base/maps.ts'
+import { hasCertainlyExited, processIdentity, workerThreadId } from '../../base/os-process.ts'
 import { decode } from '../../erlang/term/index.ts'
 import type { Entry } from '../../store/engine/engine.ts'
 import { NODE_PREFIX } from './driver.ts'
 import type { Session } from './session.ts'
 import type { Writes } from './writes.ts'
 
+const MAX_CLOSED_SESSIONS = 1000
+/** The process keys of the sessions that this thread has closed. During an outage, the server does not learn of that. */
+const closedSessions = new Map<string, true>()
+
 /**
  * The nodes that have a store open. Each has two ephemeral keys under {@link NODE_PREFIX}: its session ID, and that ID
- * followed by U+0000 and its process identity. Both hold the node's name, which is all that earlier releases can read.
+ * followed by its process identity and any worker thread's ID, each after U+0000. Both hold the node's name, which is
+ * all that earlier releases can read.
  */
 export class StoreNodes {
   readonly #session: Session
@@ -15,6 +21,7 @@ export class StoreNodes {
   readonly #entries: ReadonlyMap<string, Entry>
   readonly #self: string
   readonly #ownKey: string
+  readonly #processKey: string
   #isAnnouncing = false
 
   /** @param entries this node's copy of the keys */
@@ -24,6 +31,10 @@ export class StoreNodes {
     this.#entries = entries
     this.#self = session.context.host.name
     this.#ownKey = NODE_PREFIX + session.ref.id
+    this.#processKey = [this.#ownKey, processIdentity(), workerThreadId() ?? []].flat().join('\0')
+    session.signal.addEventListener('abort', () =>
+      setLatest(closedSessions, this.#processKey, true, MAX_CLOSED_SESSIONS),
+    )
   }
 
   get isAnnounced(): boolean {
@@ -48,7 +59,7 @@ export class StoreNodes {
     this.#isAnnouncing = true
     this.#endDeadPredecessors()
 
-    const keys = [this.#ownKey, `${this.#ownKey}\0${processIdentity()}`]
+    const keys = [this.#ownKey, this.#processKey]
     const puts = keys.map((key) => ({ kind: 'put', key, value: this.#self, ephemeral: true }) as const)
     await this.#writes.submit(puts, {}).catch(() => {})
     this.#isAnnouncing = false
@@ -56,20 +67,22 @@ export class StoreNodes {
 
   /**
    * A node that restarts under its old name need not wait for its predecessor's lease, if the operating system confirms
-   * that the process has exited. A closed connection would prove nothing, because a node keeps its locks while it
-   * reconnects. Ending the whole session removes its locks and its ephemeral keys together, as an expiry does.
+   * that its process or thread has exited, or if this thread has closed it. A closed connection would prove nothing,
+   * because a node keeps its locks while it reconnects. Ending the whole session removes its locks and its
+   * ephemeral keys together, as an expiry does.
    */
   #endDeadPredecessors(): void {
     for (const [key, { bytes }] of this.#entries) {
-      const { id, identity } = parseKey(key)
-      if (identity === undefined || decode(bytes) !== this.#self || !hasCertainlyExited(identity)) continue
+      const { id, identity, thread } = parseKey(key)
+      if (identity === undefined || decode(bytes) !== this.#self) continue
+      if (!closedSessions.has(key) && !hasCertainlyExited(identity, thread)) continue
       // If this fails, the session expires.
       this.#session.endOther(id).catch(() => {})
     }
   }
 }
 
-function parseKey(key: string): { id: number; identity: string | undefined } {
-  const [id, identity] = key.slice(NODE_PREFIX.length).split('\0')
-  return { id: Number(id), identity }
+function parseKey(key: string): { id: number; identity: string | undefined; thread: number | undefined } {
+  const [id, identity, thread] = key.slice(NODE_PREFIX.length).split('\0')
+  return { id: Number(id), identity, thread: thread ? Number(thread) : undefined }
 }

@@ -6,8 +6,12 @@
  */
 import { spawnSync } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
+import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import { expect, test } from 'vitest'
+import { Worker } from 'node:worker_threads'
+import { expect, onTestFinished, test } from 'vitest'
+import { silentLogger } from '../../../src/base/logger.ts'
+import { startNode } from '../../../src/index.ts'
 import { startNodeProcess } from '../../support/child.ts'
 import type { OsProcess } from '../../support/os-process.ts'
 import { describeServer, POSTGRES, REDIS } from './servers.ts'
@@ -31,6 +35,16 @@ async function kill(process: OsProcess): Promise<void> {
   await process.waitUntil(() => process.exit, 'to exit')
 }
 
+async function addInThread(argv: string[], timeout: number): Promise<{ worker: Worker; result?: unknown }> {
+  const worker = new Worker(PROGRAM, { argv, execArgv: [], stdin: true, stdout: true, stderr: true })
+  onTestFinished(async () => void (await worker.terminate()))
+  worker.stdin?.write(`${timeout}\n`)
+  for await (const line of createInterface(worker.stdout)) {
+    if (line.startsWith('result ')) return { worker, result: JSON.parse(line.slice('result'.length)) }
+  }
+  return { worker }
+}
+
 for (const kind of [POSTGRES, REDIS]) {
   describeServer(kind, 'a service with a 30-second lease on one machine', (server) => {
     test('ends the sessions of its dead predecessor, with its locks and ephemeral keys, without waiting for the lease', async () => {
@@ -41,6 +55,38 @@ for (const kind of [POSTGRES, REDIS]) {
 
       await using second = startNodeProcess(args)
       expect(await add(second, WITHIN_LEASE_MS)).toEqual({ count: 2, isLeader: true, keys: [1, 1] })
+    })
+
+    test.runIf(process.platform === 'linux')('takes over from a worker thread only once that has exited', async () => {
+      const args = [server().url, randomUUID()]
+      const first = await addInThread(args, WITHIN_LEASE_MS)
+      const second = await addInThread(args, 2000)
+      expect(second.result).toEqual(REFUSED)
+
+      await second.worker.terminate()
+      await first.worker.terminate()
+      expect((await addInThread(args, WITHIN_LEASE_MS)).result).toEqual({ count: 2, isLeader: true, keys: [1, 1] })
+    })
+
+    test('takes over from a node that this process closed during an outage', async () => {
+      const options = { name: randomUUID(), lease: 30_000 }
+      const start = () =>
+        startNode({
+          name: 'app@127.0.0.1',
+          cookie: 'c',
+          epmd: false,
+          listen: false,
+          logger: silentLogger,
+          stores: server().url,
+        })
+      await using first = await start()
+      await first.store(options).lock('job')
+      await server().stop()
+      await first.close()
+      await server().resume()
+
+      await using second = await start()
+      await expect(second.store(options).lock('job', { timeout: 10_000 })).resolves.toBeDefined()
     })
 
     test('takes nothing from a frozen namesake', async () => {
