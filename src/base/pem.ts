@@ -1,4 +1,5 @@
 // Handles the accidents that certificates and keys have on their way through shells and secret managers.
+import { isDeepStrictEqual } from 'node:util'
 import { TsunagiError } from './errors.ts'
 
 /** The end of a block with more on its line, such as the next file's byte order mark. */
@@ -25,7 +26,10 @@ export function escapedLinesError(source: string): TsunagiError {
   return new TsunagiError('ERR_TLS_CREDENTIALS', text)
 }
 
-/** Applies {@link separatePemBlocks} to the options of `tls.connect`. */
+/**
+ * Applies {@link separatePemBlocks} to the options of `tls.connect`. Clients read their options for each reconnect, and
+ * must see renewed certificates, so the result is either `tls` itself or reads its PEM from `tls`.
+ */
 export function withSeparatePemBlocks<T extends object>(tls: T): T {
   const separate = (pem: unknown): unknown => {
     if (Array.isArray(pem)) return pem.map(separate)
@@ -33,7 +37,16 @@ export function withSeparatePemBlocks<T extends object>(tls: T): T {
     return typeof pem === 'string' ? separatePemBlocks(pem) : pem
   }
   const given = PEM_OPTIONS.filter((name) => name in tls)
-  return { ...tls, ...Object.fromEntries(given.map((name) => [name, separate(Reflect.get(tls, name))])) }
+  if (given.map((name) => Reflect.get(tls, name)).every((pem) => isDeepStrictEqual(separate(pem), pem))) return tls
+
+  const repaired = { ...tls }
+  for (const name of given)
+    Object.defineProperty(repaired, name, {
+      enumerable: true,
+      configurable: true,
+      get: () => separate(Reflect.get(tls, name)),
+    })
+  return repaired
 }
 
 /**

@@ -9,7 +9,7 @@ import { readSecretFile, secretPath } from '../../base/secret-file.ts'
  */
 export async function withCheckedTls(options: NodeConnectionOptions): Promise<NodeConnectionOptions> {
   if (typeof options.tls !== 'object' || options.tls === null) return options
-  const tls = withSeparatePemBlocks(options.tls)
+  let tls = withSeparatePemBlocks(options.tls)
   const loaded = { ...tls }
 
   for (const name of PEM_OPTIONS) {
@@ -20,8 +20,10 @@ export async function withCheckedTls(options: NodeConnectionOptions): Promise<No
     if (separatePemBlocks(pem) === pem) continue
 
     // The client reads its options again for each reconnect, so a getter keeps up with renewed files.
-    delete tls[`${name}File`]
-    Object.defineProperty(tls, name, { enumerable: true, get: () => separatePemBlocks(readFileSync(file, 'utf8')) })
+    const descriptors: PropertyDescriptorMap = { ...Object.getOwnPropertyDescriptors(tls) }
+    delete descriptors[`${name}File`]
+    descriptors[name] = { enumerable: true, get: () => separatePemBlocks(readFileSync(file, 'utf8')) }
+    tls = Object.defineProperties({}, descriptors)
   }
 
   rejectEscapedPem(loaded)
