@@ -76,12 +76,15 @@ async function readRedisUrl(url: string): Promise<StoreDefaults> {
 
 /** Reads `nats://user:password@host:port` or `nats://token@host:port`. More servers can follow, after commas. */
 async function readNatsUrl(url: string): Promise<StoreDefaults> {
-  const parts = url.split(/,(?![^,/]*@)/)
-  // Parameters are ignored, so after an evident host, an `@` in one is harmless.
-  if (parts.some((part) => isAmbiguousUrl(part.replace(/(?<=(?::\d+|\.\w+|localhost)\/?)\?\w+=.*/, ''))))
+  const parts = url.split(/,(?![^,/]*@)/).map((it) => (it.includes('://') ? it : `nats://${it}`))
+  // After an evident host, an `@` in a parameter is harmless. But `nats://a?b=c@d` could also have the token `a?b=c`.
+  const doubtful = parts.filter((it) => isAmbiguousUrl(it.replace(/(?<=(?::\d+|\.\w+|localhost)\/?)\?\w+=.*/, '')))
+  if (doubtful.some((it) => !URL.canParse(it) || isAmbiguousUrl(it.replace(/\?[\w.-]+=.*/, ''))))
     throw new Error(AMBIGUOUS_URL)
-  const urls = parts.map((it) => new URL(it.includes('://') ? it : `nats://${it}`))
-  const servers = urls.map(({ host }) => host)
+
+  const urls = parts.map((it) => new URL(it))
+  // The client ignores a server's query, and the engine's messages show only what follows an `@`.
+  const servers = urls.map(({ host }) => (doubtful.length > 0 ? `${host}?@***` : host))
   const [user, pass] = [urls[0]?.username ?? '', urls[0]?.password ?? ''].map(decodeURIComponent) as [string, string]
   const credentials = pass !== '' ? { user, pass } : user !== '' ? { token: user } : {}
 
@@ -90,7 +93,9 @@ async function readNatsUrl(url: string): Promise<StoreDefaults> {
   const engine = nats({ servers, ...credentials, replicas: Number(replicas) as 1 | 3 | 5 })
 
   // Earlier releases ignored all parameters, so applying `bucket` would hide an existing store's data.
-  const ignored = Object.keys(others).join(', ')
+  const ignored = Object.keys(others)
+    .map((name) => (doubtful.length > 0 ? '***' : name))
+    .join(', ')
   const open: typeof engine.open = (context) => {
     context.logger.warn(
       { store: context.name },

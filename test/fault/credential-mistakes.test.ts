@@ -1,6 +1,7 @@
 /** @module-tag long */
 // Certificates, keys and passwords as shells and secret managers deliver them, in every place that accepts them.
 import { createPrivateKey } from 'node:crypto'
+import dns from 'node:dns'
 import { inspect } from 'node:util'
 import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { createLogger, silentLogger } from '../../src/base/logger.ts'
@@ -35,12 +36,12 @@ async function failureOf(work: () => unknown): Promise<string> {
 }
 
 /** Opens a store that cannot connect. Returns its error, its log and its printed engine. */
-async function storeFailure(engine: EngineFactory): Promise<string> {
+async function storeFailure(engine: EngineFactory, awaitedText = ''): Promise<string> {
   const log: unknown[] = []
   const logger = createLogger((level, ...entry) => void (level !== 'debug' && level !== 'info' && log.push(entry)))
   await using cluster = await startCluster(1, { logger })
   const store = cluster.nodes[0].store({ engine })
-  await vi.waitUntil(() => log.length > 0, { timeout: 30_000 })
+  await vi.waitUntil(() => log.length > 0 && show(log).includes(awaitedText), { timeout: 30_000 })
   return (await failureOf(() => store.ready({ timeout: 1 }))) + show([log, engine, store.status])
 }
 
@@ -174,7 +175,19 @@ describe('a NATS token or password', () => {
     expect(await readStoreUrl('nats://127.0.0.1:1?owner=ops@shop', 'stores')).toHaveProperty('engine')
   })
 
-  it.each(['hunter2/x', 'hunter2#x', 'hunter2?x=y', 'user:x@hunter2/y'])(
+  it('is not shown if it cannot be told from a host with a parameter', async () => {
+    const lookup = vi.spyOn(dns, 'lookup').mockImplementation((host: string, ...rest: unknown[]) => {
+      process.nextTick(rest.at(-1) as () => void, new Error(`getaddrinfo ENOTFOUND ${host}`))
+    })
+    onTestFinished(() => lookup.mockRestore())
+
+    const { engine } = await readStoreUrl('nats://hunter2?hunter2=a@b', 'stores')
+    const failure = await storeFailure(engine as EngineFactory, 'percent-encoded')
+    expect(failure).not.toContain('hunter2')
+    expect(lookup.mock.calls[0]?.[0]).toBe('hunter2')
+  })
+
+  it.each(['hunter2/x', 'hunter2#x', 'hunter2?x', 'user:hunter2?x=y', 'user:x@hunter2/y'])(
     'is not taken for the host in %s',
     async (login) => {
       const failure = await failureOf(() => readStoreUrl(`nats://${login}@127.0.0.1`, 'stores'))
