@@ -3,7 +3,7 @@ import * as module from 'node:module'
 
 const isServing = process.argv[2] === 'start' || process.argv[2] === 'epmd'
 /** A server's output is a log, whose loss must not stop it. Any other output is the command's result. */
-const isOutputLog = isServing && !process.argv.includes('--repl')
+const isOutputLog = isServing && !process.argv.some((it) => ['--repl', '--help', '-h', '--version', '-V'].includes(it))
 
 process.stdout.once('error', ({ code, message }: NodeJS.ErrnoException) => {
   // The reader of a pipe may close it early, as in `tsunagi names | head -1`.

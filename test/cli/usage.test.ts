@@ -88,6 +88,11 @@ describe('tsunagi', () => {
     expect([code, text]).toEqual([1, 'tsunagi: the output cannot be written: ENOSPC: no space left on device'])
   })
 
+  it.runIf(process.platform === 'linux')("fails if a server's help cannot be written", async () => {
+    const { code } = await runCommand([], { within: ['sh', '-c', 'exec "$0" "$@" start --help > /dev/full'] })
+    expect(code).toBe(1)
+  })
+
   it('reports errors as JSON with --json, and with a stack trace with DEBUG', async () => {
     const port = await freePort()
     const json = await runCommand(['names', '--port', String(port), '--json'])
