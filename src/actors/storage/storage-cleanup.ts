@@ -15,6 +15,11 @@ const DELETES_PER_WRITE = 2000
 const DELETES_PER_ACTOR = 200
 /** After this time, a failed cleanup is retried, and other hosts take over from the responsible one. */
 const RETRY_DELAY_MS = 10_000
+/** A mass deletion is at least this many deletions without a gap of this length. */
+const BURST_SIZE = 500
+const BURST_GAP_MS = 100
+/** How long a batch yields to a mass deletion. This bounds the backlog, and ends before other hosts take over. */
+const MAX_YIELD_MS = RETRY_DELAY_MS / 2
 
 interface MarkedStorage {
   readonly storageId: string
@@ -30,6 +35,7 @@ export class StorageCleanup {
   #queue = Promise.resolve()
   /** The last batch in the queue, until it starts. */
   #openBatch: Map<string, MarkedStorage> | undefined
+  #burst = { size: 0, endsAt: 0 }
 
   constructor(environment: HostEnvironment, isResponsible: (address: string) => boolean) {
     this.#environment = environment
@@ -39,6 +45,8 @@ export class StorageCleanup {
   /** Called when a marker has changed. `address` is undefined if it was deleted. */
   changed(storageId: string, address: unknown): void {
     if (typeof address !== 'string') return void this.#marked.delete(storageId)
+    const now = this.#environment.clock.now()
+    this.#burst = { size: now < this.#burst.endsAt ? this.#burst.size + 1 : 1, endsAt: now + BURST_GAP_MS }
     this.#marked.add(storageId)
     this.#schedule({ storageId, address }, this.#isResponsible(address) ? 0 : RETRY_DELAY_MS)
   }
@@ -56,7 +64,13 @@ export class StorageCleanup {
 
   #addBatch(): Map<string, MarkedStorage> {
     const batch = new Map<string, MarkedStorage>()
-    this.#queue = this.#queue.then(() => {
+    const { clock } = this.#environment
+    const deadline = clock.now() + MAX_YIELD_MS
+    this.#queue = this.#queue.then(async () => {
+      // Callers wait for deletions, but nobody waits for the cleanup.
+      while (this.#burst.size >= BURST_SIZE && clock.now() < Math.min(this.#burst.endsAt, deadline))
+        await new Promise<void>((resolve) => clock.after(BURST_GAP_MS, resolve))
+
       if (this.#openBatch === batch) this.#openBatch = undefined
       return this.#cleanOrRetry([...batch.values()])
     })

@@ -1,4 +1,5 @@
-import { describe, expect, it } from 'vitest'
+import { setImmediate as turn } from 'node:timers/promises'
+import { describe, expect, it, vi } from 'vitest'
 import type { HostEnvironment } from '../../../src/actors/runtime/environment.ts'
 import { StorageCleanup } from '../../../src/actors/storage/storage-cleanup.ts'
 import { systemClock } from '../../../src/base/clock.ts'
@@ -64,6 +65,26 @@ describe('the cleanup of marked storage', () => {
 
     await expect.poll(() => [...keys], EVENTUALLY).toEqual([`${TRASH_PREFIX}7`])
     expect(writes).toBeLessThan(30)
+  })
+
+  it.each(['ends', 'continues'])('yields to a mass deletion, and catches up if that %s', async (outcome) => {
+    const clock = new FakeClock()
+    const read = vi.fn(async () => undefined)
+    const cleanup = new StorageCleanup({ clock, read } as unknown as HostEnvironment, () => true)
+    const runFor = async (durationMs: number, isDeleting: boolean): Promise<void> => {
+      for (const _ of range(durationMs / 50)) {
+        if (isDeleting) cleanup.changed(`at ${clock.now()}`, ADDRESS)
+        clock.advance(50)
+        await turn()
+      }
+    }
+
+    for (const id of range(1000)) cleanup.changed(`${id}`, ADDRESS)
+    await runFor(1000, true)
+    expect(read.mock.calls.length).toBe(0)
+
+    await (outcome === 'ends' ? runFor(300, false) : runFor(5000, true))
+    expect(read.mock.calls.length).toBeGreaterThanOrEqual(1000)
   })
 
   it('keeps the keys if a merge has restored the record that uses them', async () => {
