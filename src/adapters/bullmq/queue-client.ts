@@ -222,7 +222,7 @@ export class QueueClient {
   #timeoutError(timeoutMs: number): TsunagiError {
     const why =
       this.#service.node === undefined
-        ? `no reachable process serves them${this.#service.describeHolder() ?? ''}`
+        ? `no reachable process serves them${this.#service.describeHolder?.() ?? ''}`
         : `${this.#service.node} serves them`
     return new TsunagiError('ERR_TIMEOUT', `the queues did not respond within ${Math.round(timeoutMs)} ms: ${why}`)
   }

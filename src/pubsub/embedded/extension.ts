@@ -98,7 +98,7 @@ export class TsunagiExtension {
    */
   checkStamp({ node, time }: RetainedStamp): void {
     const { host, logger, name, retained } = this.#context
-    if (!retained?.isTooFarAhead(time) || this.#closing.signal.aborted) return
+    if (!retained?.isTooFarAhead?.(time) || this.#closing.signal.aborted) return
 
     const clock = healthCheckClock(internalsOf(host).clock)
     this.#ignored ??= { time, timer: every(CLOCK_CHECK_INTERVAL_MS, clock, () => this.#requestIgnored()) }
@@ -111,7 +111,7 @@ export class TsunagiExtension {
   }
 
   #requestIgnored(): void {
-    if (this.#ignored === undefined || this.#context.retained?.isTooFarAhead(this.#ignored.time)) return
+    if (this.#ignored === undefined || this.#context.retained?.isTooFarAhead?.(this.#ignored.time)) return
     this.#ignored.timer.cancel()
     this.#ignored = undefined
     // A value that was published by a slow clock looks older than the one it replaced, which must not come back.

@@ -19,13 +19,21 @@ export interface LeaderEvents {
 
 /** Listener methods that also accept a generic event name, unlike the inherited ones. */
 export interface Leader {
+  // biome-ignore-start lint/style/useUnifiedTypeSignatures: recent @types/node accepts these only if they are overloaded.
   /** Adds a listener. If the listener throws, the error becomes an uncaught exception. */
+  on<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
+  /** @hidden */
   on<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
   /** Adds a listener for the next event only. */
   once<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
+  /** @hidden */
+  once<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
   /** Removes a listener. */
   off<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
+  /** @hidden */
+  off<K extends keyof LeaderEvents>(event: K, listener: (...args: LeaderEvents[K]) => void): this
 }
+// biome-ignore-end lint/style/useUnifiedTypeSignatures: see above.
 
 /** This node's view of a leader election. Returned by `store.leader`. */
 // biome-ignore lint/suspicious/noUnsafeDeclarationMerging: the interface only retypes inherited methods.

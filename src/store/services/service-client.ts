@@ -120,7 +120,7 @@ export class ServiceClient {
       const unused = internalsOf(this.#host).groups.explainUnused('service', this.name)
       const why =
         this.#instance === undefined
-          ? `no reachable node runs it${this.describeHolder() ?? unused}`
+          ? `no reachable node runs it${this.describeHolder?.() ?? unused}`
           : `it runs on ${this.node}`
       return new TsunagiError(
         'ERR_TIMEOUT',
@@ -144,8 +144,11 @@ export class ServiceClient {
     }
   }
 
-  /** @internal Continues a timeout's message if the instance is on an unreachable node. Only a candidate can tell. */
-  describeHolder(): string | undefined {
+  /**
+   * @internal Continues a timeout's message if the instance is on an unreachable node. Only a candidate can tell.
+   * Optional, so that applications' fakes do not need it.
+   */
+  describeHolder?(): string | undefined {
     const host = this.#host
     const { role, roles } = candidateView(host, this.name)
     const holder = roles?.holder('singleton', role)?.node

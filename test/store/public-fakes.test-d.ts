@@ -1,0 +1,15 @@
+import { expectTypeOf, it } from 'vitest'
+import type { RetainedValues } from '../../src/pubsub/index.ts'
+import type { Leader, ServiceClient } from '../../src/store/index.ts'
+
+type Public<T> = { [K in keyof T]: T[K] }
+
+it('a fake needs no internal members that were added later', () => {
+  expectTypeOf<Pick<ServiceClient, 'name' | 'node' | 'call'>>().toExtend<Public<ServiceClient>>()
+  expectTypeOf<Omit<RetainedValues, 'isTooFarAhead'>>().toExtend<Public<RetainedValues>>()
+})
+
+it('the parameters of a fake listener method are inferred', () => {
+  const on: Leader['on'] = (_event, _listener) => ({}) as Leader
+  expectTypeOf<Parameters<typeof on>[0]>().toEqualTypeOf<'change'>()
+})
