@@ -17,10 +17,12 @@ if (!isolated) {
 execFileSync('ip', ['link', 'set', 'lo', 'up'])
 for (const [name, value] of Object.entries(sysctls)) writeFileSync(`/proc/sys/net/ipv4/${name}`, value)
 
+/** @type {Awaited<ReturnType<typeof startNode>>[]} */
 const nodes = []
+/** @type {Parameters<typeof startNode>[0]} */
 const common = { cookie: 'bench', epmd: false, netTickTime: Number(netTickTime), logger: silentLogger }
 for (const port of [4000, 4001, 4002]) {
-  const connectTo = nodes.map(({ name, listening }) => `${name}:${listening.port}`)
+  const connectTo = nodes.map(({ name, listening }) => `${name}:${listening?.port}`)
   const node = await startNode({ ...common, name: `n${port}@127.0.0.1`, listen: { port }, connectTo })
   await node.store().put('started', port)
   nodes.push(node)
