@@ -30,14 +30,4 @@ export const ACCEPTED: readonly AcceptedFailure[] = [
     kind: 'internal' as const,
     reason: "The release's manual lacks the `bootstrap` option, and the pages that today's source and changelog name.",
   })),
-  ...[
-    { file: 'frozen-majority', title: 'a follower is stale in its first hello' },
-    { file: 'frozen-majority', title: 'the rank that a stale follower has announced' },
-    { file: 'open/takeover', title: 'a follower is stale if it' },
-  ].map(({ file, title }) => ({
-    file: `test/engines/mesh/replication/${file}.test.ts`,
-    title,
-    kind: 'internal' as const,
-    reason: "It reads a hello with functions that `decodeHello` has replaced. Today's suite has the same test.",
-  })),
 ]

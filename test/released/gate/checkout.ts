@@ -50,10 +50,15 @@ export function checkOut(tree: string): [file: string, missing: string][] {
 
 /**
  * Provides the builds that the release's tests form mixed clusters with. Today's nodes no longer support those versions,
- * so the release itself stands in for each of them.
+ * so the release itself stands in for each of them. Tests of older data and unsupported peers get the real builds.
  */
 export function linkOlderBuilds(tree: string, target: string): void {
   const source = readFileSync(join(tree, 'test/released/build.ts'), 'utf8')
   const suffixes = new Set(['', ...(source.match(/\d+\.\d+\.\d+/g) ?? []).map((version) => `-${version}`)])
   for (const suffix of suffixes) symlinkSync(releasedDirectory, target + suffix)
+
+  const setup = readFileSync(join(tree, 'scripts/released-setup.sh'), 'utf8')
+  for (const suffix of new Set(setup.match(/(?<=\$released)-[\d.]+/g))) {
+    if (!suffixes.has(suffix)) symlinkSync(releasedDirectory + suffix, target + suffix)
+  }
 }
