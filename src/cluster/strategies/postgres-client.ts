@@ -1,10 +1,11 @@
+import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { connect, isIP, type Socket } from 'node:net'
 import { checkServerIdentity } from 'node:tls'
 import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { loadOptional } from '../../base/optional-package.ts'
 import { redactConnectError } from '../../base/redact.ts'
 import { resolveHost } from '../../base/resolve-host.ts'
-import { abortable, addAbortCallback } from '../../base/wait.ts'
+import { abortable, addAbortCallback, deferred } from '../../base/wait.ts'
 import type { StrategyContext } from '../strategy.ts'
 import type { Database, DatabaseHost } from './postgres-database.ts'
 import { staggeredRace } from './staggered-race.ts'
@@ -23,7 +24,7 @@ export interface NotifyListener {
  * in projects that don't have it installed.
  */
 export interface Sql {
-  readonly options: { readonly max: number; max_pipeline?: number }
+  readonly options: { readonly max: number; readonly user: unknown; max_pipeline?: number }
   unsafe(text: string, parameters?: readonly unknown[], options?: { prepare: boolean }): { values(): Promise<SqlRows> }
   listen(channel: string, onPayload: (payload: string) => void): Promise<unknown>
   notify(channel: string, payload: string): Promise<unknown>
@@ -101,6 +102,19 @@ async function resolveAddresses(server: DatabaseHost): Promise<DatabaseHost[]> {
 
 /** The SQLSTATE with which a standby rejects `LISTEN`. */
 const READ_ONLY_TRANSACTION = '25006'
+/** The SQLSTATE for the connection limit of a server, a database or a role. */
+export const TOO_MANY_CONNECTIONS = '53300'
+
+/** The diagnostics channel on which version 4 of the package reports each {@link FailedConnect} in the process. */
+const FAILED_CONNECTS = 'tracing:postgres:connect:error'
+
+interface FailedConnect {
+  readonly host: string | null
+  readonly port: number | null
+  readonly path: string | null
+  readonly user: string | null
+  readonly error?: NodeJS.ErrnoException
+}
 
 /** Version 3 of the package has no public API for some of what we need. It is recognized by an option that it lacks. */
 function needsWorkarounds({ options }: Sql): boolean {
@@ -157,9 +171,9 @@ export class NotifyClient {
       client.#sql = sql
       client.#create = (other, more) => createClient(postgres, other.#options({ ...options, ...more }))
       const listening = channels.map((channel) => sql.listen(channel, (payload) => listener.onPayload(payload)))
-      await abortable(Promise.all(listening), signal)
+      await client.unlessFull(abortable(Promise.all(listening), signal))
       if (mustBeWritable) {
-        const [row] = await abortable(sql.unsafe('show transaction_read_only').values(), signal)
+        const [row] = await client.unlessFull(abortable(sql.unsafe('show transaction_read_only').values(), signal))
         if (row?.[0] === 'on') throw new TsunagiError('ERR_DISCOVERY', `${host}:${port} is read-only`)
       }
       client.#state = 'open'
@@ -174,6 +188,31 @@ export class NotifyClient {
   /** The client of the connections that do not listen. */
   get sql(): Sql {
     return this.#sql as Sql
+  }
+
+  /**
+   * Waits for a query that has to open a connection, and rejects with {@link TOO_MANY_CONNECTIONS} if the server has no
+   * room for one. Version 4 of the package would retry silently, so a full server would look like an unresponsive one.
+   */
+  async unlessFull<T>(query: Promise<T>): Promise<T> {
+    const refused = deferred<never>()
+    const onFailure = (message: unknown): void => {
+      const { error, host, path, port, user } = message as FailedConnect
+      const own = this.#server
+      const isOwnServer = own.path === undefined ? host === own.host && port === own.port : path === own.path
+      if (error?.code === TOO_MANY_CONNECTIONS && isOwnServer && user === this.sql.options.user) refused.reject(error)
+    }
+
+    subscribe(FAILED_CONNECTS, onFailure)
+    try {
+      return await Promise.race([query, refused.promise])
+    } catch (error) {
+      const { code, message } = error as NodeJS.ErrnoException
+      if (code !== TOO_MANY_CONNECTIONS) throw error
+      throw Object.assign(new Error(`${message}: raise the connection limit, or open fewer connections`), { code })
+    } finally {
+      unsubscribe(FAILED_CONNECTS, onFailure)
+    }
   }
 
   /**
