@@ -4,7 +4,8 @@
 //
 // 1. Callers share a host's pending lookup. If that stalls unexpectedly, as after a lost packet, they get one more.
 // 2. Hosts that have failed slowly are retried one at a time, which leaves a thread for all other hosts. Only a
-//    dial that a caller or a message waits for skips that queue.
+//    dial that a caller or a message waits for skips that queue. It does not rely on a retry that is already running,
+//    whose query may have been lost before the host returned.
 // 3. Lookups wait here instead of in libuv's queue, so the application's lookups get the next free thread.
 // 4. While slow lookups hold all threads, a host's recent answer stands in, because one dial takes several lookups.
 import dns, { type LookupAddress } from 'node:dns'
@@ -32,8 +33,8 @@ export interface SlowFailure {
 
 interface PendingLookup {
   readonly result: Promise<LookupAddress[]>
-  /** From this time on, a new caller may start a second lookup. */
-  readonly stallsAt: number
+  /** From this time on, a new caller may start a second lookup, unless that would only be a retry. */
+  stallsAt: number
 }
 
 /** Runs tasks in order, with limited concurrency. */
@@ -111,8 +112,11 @@ function sharedLookup(host: string, hints: number, isRetry: boolean): Promise<Lo
 
   const first = pending.get(host)
   const now = systemClock.now()
-  if (first === undefined) return share(isRetry ? queueRetry(host, run) : run(), now + STALLED_LOOKUP_MS)
-  if (now < first.stallsAt || slowHosts.has(host) || !threads.hasFree) return first.result
+  if (first === undefined) {
+    if (isRetry) return share(queueRetry(host, run), now)
+    return slowHosts.has(host) ? share(run()) : share(run(), now + STALLED_LOOKUP_MS)
+  }
+  if (isRetry || now < first.stallsAt || !threads.hasFree) return first.result
 
   const second = run()
   return share(Promise.race([second, first.result.catch(() => second)]))
@@ -144,7 +148,11 @@ function queueRetry(host: string, run: () => Promise<LookupAddress[]>): Promise<
 export function expediteLookup(host: string): void {
   const failure = slowHosts.get(host)
   if (failure !== undefined) failure.isExpedited = true
-  void queuedRetries.get(host)?.()
+
+  const [start, retry] = [queuedRetries.get(host), pending.get(host)]
+  if (start === undefined || retry === undefined) return
+  retry.stallsAt = Number.POSITIVE_INFINITY
+  void start()
 }
 
 /** Whether a host's pending lookup is waiting for the retries of other hosts. */

@@ -4,7 +4,7 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { afterEach, expect, it, vi } from 'vitest'
 import { systemClock } from '../../src/base/clock.ts'
 import { probePort } from '../../src/base/port-probe.ts'
-import { hasFailedSlowly, resolveHost } from '../../src/base/resolve-host.ts'
+import { expediteLookup, hasFailedSlowly, resolveHost } from '../../src/base/resolve-host.ts'
 import { ListedPeers } from '../../src/cluster/listed-peers.ts'
 import type { StrategyContext } from '../../src/cluster/strategy.ts'
 import { listNames } from '../../src/erlang/epmd/client.ts'
@@ -149,13 +149,41 @@ it('a lost query does not delay later callers, or count against a host that has 
   expect(hasFailedSlowly('lossy')).toBe(false)
 })
 
-it('a host that has failed slowly gets no second lookup', async () => {
+it('a host that has failed slowly gets no second lookup in the background', async () => {
   await Promise.all([ask('gone'), failRunning(5000)])
   void ask('gone')
   await expect.poll(hosts).toEqual(['gone'])
   vi.spyOn(systemClock, 'now').mockReturnValue(systemClock.now() + 1000)
   void ask('gone')
   expect(hosts()).toEqual(['gone'])
+})
+
+it('a caller does not depend on a running retry, whose query may predate the return of the host', async () => {
+  await Promise.all([ask('returned'), failRunning(5000)])
+  void ask('returned')
+  await expect.poll(hosts).toEqual(['returned'])
+
+  expediteLookup('returned')
+  const found = resolveHost('returned').catch(() => [])
+  expect(hosts()).toEqual(['returned', 'returned'])
+  running.pop()?.answer()
+  expect(await found).toHaveLength(1)
+})
+
+it.each(['queued', 'new'])('repeated calls to an absent host take one thread if its retry is %s', async (state) => {
+  const [other, called] = [`other-${state}`, `called-${state}`]
+  await Promise.all([ask(other, called), failRunning(5000)])
+  void ask(other, ...(state === 'queued' ? [called] : []))
+  await expect.poll(hosts).toEqual([other])
+  expediteLookup(called)
+  void ask(called)
+  running.shift()?.answer()
+  await turn()
+
+  vi.spyOn(systemClock, 'now').mockReturnValue(systemClock.now() + 1000)
+  expediteLookup(called)
+  void ask(called)
+  expect(hosts()).toEqual([called])
 })
 
 it("a dial uses the application's replacement of dns.lookup", async () => {
