@@ -1,4 +1,4 @@
-import { pino } from 'pino'
+import { destination, pino } from 'pino'
 import type { Logger } from '../base/logger.ts'
 import { writeLogLine } from '../base/stderr.ts'
 import { printable, printableLines } from '../base/terminal-text.ts'
@@ -17,8 +17,15 @@ const LEVELS: Readonly<Record<number, { readonly name: string; readonly colour: 
 export function loggerFrom(level: (typeof LOG_LEVELS)[number]): Logger {
   const options = { level, base: null }
   if (process.stderr.isTTY !== true) {
+    // Unlike `process.stderr`, this destination waits for a slow pipe, so an abrupt exit loses no lines. After a failed
+    // write it would buffer without limit, so it is replaced.
+    const open = (): ReturnType<typeof destination> =>
+      destination({ dest: 2, sync: true }).on('error', () => {
+        lines = open()
+      })
+    let lines = open()
     // Escape control characters, because the log may be viewed on a terminal later.
-    return pino(options, { write: (line: string) => writeLogLine(escapeControls(line)) })
+    return pino(options, { write: (line: string) => void lines.write(escapeControls(line)) })
   }
   const paint = paintFor(process.stderr)
   return pino(options, { write: (line: string) => writeLogLine(formatLine(line, paint)) })

@@ -2,6 +2,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, openSync } from 'node:fs'
+import { text } from 'node:stream/consumers'
 import { describe, expect, it, vi } from 'vitest'
 import { Home, newPlace, runCommand } from '../cli/support.ts'
 import { top } from '../docs/pages.ts'
@@ -54,3 +55,16 @@ describe.runIf(process.platform === 'linux').each(['a full disk', 'a closed pipe
     })
   },
 )
+
+it('a JSON log is complete if the process exits while its reader is behind', async () => {
+  using home = new Home()
+  const place = await newPlace()
+  const env = { HOME: home.path, ERL_EPMD_PORT: place.epmdPort, TSUNAGI_COOKIE: place.cookie }
+  const args = ['dist/cli/main.js', ...'start --name a@127.0.0.1 --log-level info --repl'.split(' ')]
+  const child = spawn(process.execPath, args, { cwd: top, env, stdio: ['pipe', 'ignore', 'pipe'] })
+
+  // Each line is larger than the pipe's buffer.
+  child.stdin.end("for (let i = 0; i < 10; i++) node.logger.info({}, 'x'.repeat(500_000)); process.exit(0)\n")
+  const lines = (await text(child.stderr)).split('\n')
+  expect(lines.filter((line) => line.endsWith('x"}')).length).toBe(10)
+})
