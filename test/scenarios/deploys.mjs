@@ -2,9 +2,9 @@
 import { Orchestrator, Pm2 } from './process-managers.mjs'
 
 /** Replaces one process at a time: starts a new process, then stops the oldest. */
-async function rollOut(orchestrator) {
+async function rollOut(orchestrator, { build } = {}) {
   for (const old of [...orchestrator.inService]) {
-    await orchestrator.start(1)
+    await orchestrator.start(1, build)
     await orchestrator.stop([old])
   }
 }
@@ -64,11 +64,20 @@ const brokenReload = { processes: 1, Manager: Pm2, hasProbe: true, deploy: (pm2)
 /** year/ upgrades every setup with little data. These runs do so at full size, and start each new process first. */
 const upgrade = { processes: 2, Manager: Orchestrator, hasProbe: true, from: 'released', deploy: rollOut }
 
+const upgradeAndRollBack = {
+  ...upgrade,
+  async deploy(orchestrator, { ledger, old }) {
+    await rollOut(orchestrator)
+    await ledger.progress()
+    await rollOut(orchestrator, { build: old })
+  },
+}
+
 export const deploys = {
   ...combinations,
   'deploy/upgrade+probe': upgrade,
-  'deploy/upgrade+actors': { ...upgrade, hasActors: true },
-  'deploy/upgrade+actors+postgres': { ...upgrade, hasActors: true, hasPostgres: true },
+  'deploy/upgrade+actors': { ...upgradeAndRollBack, hasActors: true },
+  'deploy/upgrade+actors+postgres': { ...upgradeAndRollBack, hasActors: true, hasPostgres: true },
   'deploy/pm2-broken': { ...brokenReload, expectsLoss: true },
   'deploy/pm2-broken+directory': { ...brokenReload, hasDirectory: true },
 }

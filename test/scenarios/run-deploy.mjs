@@ -25,7 +25,7 @@ log('seeding')
 await ledger.start()
 
 log('deploying')
-await deploy(manager, { ledger })
+await deploy(manager, { ledger, old })
 await ledger.progress()
 
 // Anything that the deploy left only in memory is lost by a full restart.
