@@ -2,7 +2,8 @@
 // most half of its threads, which is two by default. A `.local` name whose device is off takes five seconds to fail, so
 // unchecked retries would starve the lookups of the application and of healthy peers. Four rules prevent that:
 //
-// 1. Callers share a host's pending lookup. If that stalls unexpectedly, as after a lost packet, they get one more.
+// 1. Callers share a host's pending lookup. If that stalls unexpectedly, as after a lost packet, they get one more:
+//    beside it if a thread is free, and otherwise once it has failed.
 // 2. Hosts that have failed slowly are retried one at a time, which leaves a thread for all other hosts. Only a
 //    dial that a caller or a message waits for skips that queue. It does not rely on a retry that is already running,
 //    whose query may have been lost before the host returned.
@@ -33,6 +34,7 @@ export interface SlowFailure {
 
 interface PendingLookup {
   readonly result: Promise<LookupAddress[]>
+  readonly askedAt: number
   /** From this time on, a new caller may start a second lookup, unless that would only be a retry. */
   stallsAt: number
 }
@@ -87,7 +89,9 @@ export async function resolveHost(host: string, signal?: AbortSignal, hints = 0)
 
   const failure = slowHosts.get(host)
   const isRetry = failure !== undefined && !failure.isExpedited
-  const fresh = sharedLookup(host, hints, isRetry)
+  const shared = sharedLookup(host, hints, isRetry)
+  const isLate = !isRetry && systemClock.now() - shared.askedAt >= STALLED_LOOKUP_MS
+  const fresh = isLate ? shared.result.catch(() => resolveHost(host, signal, hints)) : shared.result
   const result = awaitingThread.has(host) ? Promise.race([fresh, recentAnswer(host)]) : fresh
   const keepAlive = isRetry ? systemClock.after(Number.POSITIVE_INFINITY, () => {}, { keepAlive: true }) : undefined
   try {
@@ -97,26 +101,27 @@ export async function resolveHost(host: string, signal?: AbortSignal, hints = 0)
   }
 }
 
-function sharedLookup(host: string, hints: number, isRetry: boolean): Promise<LookupAddress[]> {
+function sharedLookup(host: string, hints: number, isRetry: boolean): PendingLookup {
+  const now = systemClock.now()
   const run = (): Promise<LookupAddress[]> => {
     awaitingThread.add(host)
     return threads.run(() => timedLookup(host, hints))
   }
-  const share = (started: Promise<LookupAddress[]>, stallsAt = Number.POSITIVE_INFINITY): Promise<LookupAddress[]> => {
+  const share = (started: Promise<LookupAddress[]>, stallsAt = Number.POSITIVE_INFINITY): PendingLookup => {
     const result = started.finally(() => {
       if (pending.get(host)?.result === result) pending.delete(host)
     })
-    pending.set(host, { result, stallsAt })
-    return result
+    const shared = { result, askedAt: now, stallsAt }
+    pending.set(host, shared)
+    return shared
   }
 
   const first = pending.get(host)
-  const now = systemClock.now()
   if (first === undefined) {
     if (isRetry) return share(queueRetry(host, run), now)
     return slowHosts.has(host) ? share(run()) : share(run(), now + STALLED_LOOKUP_MS)
   }
-  if (isRetry || now < first.stallsAt || !threads.hasFree) return first.result
+  if (isRetry || now < first.stallsAt || !threads.hasFree) return first
 
   const second = run()
   return share(Promise.race([second, first.result.catch(() => second)]))

@@ -186,6 +186,19 @@ it.each(['queued', 'new'])('repeated calls to an absent host take one thread if 
   expect(hosts()).toEqual([called])
 })
 
+it('a caller does not inherit the failure of a lookup that stalled before it asked', async () => {
+  const early = resolveHost('recovered').catch(() => [])
+  void ask('occupant')
+  vi.spyOn(systemClock, 'now').mockReturnValue(systemClock.now() + 7000)
+  const late = resolveHost('recovered').catch(() => [])
+
+  await failRunning(3000)
+  expect(await early).toEqual([])
+  await expect.poll(hosts).toEqual(['recovered'])
+  running.pop()?.answer()
+  expect(await late).toHaveLength(1)
+})
+
 it("a dial uses the application's replacement of dns.lookup", async () => {
   const replacement = vi.spyOn(dns, 'lookup').mockImplementation(() => {})
   await expect(dialTcp({ host: 'replaced.localhost', port: 1, timeout: 1 })).rejects.toThrow()

@@ -59,7 +59,7 @@ describe.runIf(process.platform === 'linux').each(['a full disk', 'a closed pipe
 it('a JSON log is complete if the process exits while its reader is behind', async () => {
   using home = new Home()
   const place = await newPlace()
-  const env = { HOME: home.path, ERL_EPMD_PORT: place.epmdPort, TSUNAGI_COOKIE: place.cookie }
+  const env = { HOME: home.path, ERL_EPMD_PORT: String(place.epmdPort), TSUNAGI_COOKIE: place.cookie }
   const args = ['dist/cli/main.js', ...'start --name a@127.0.0.1 --log-level info --repl'.split(' ')]
   const child = spawn(process.execPath, args, { cwd: top, env, stdio: ['pipe', 'ignore', 'pipe'] })
 
