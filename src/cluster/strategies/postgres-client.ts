@@ -5,7 +5,7 @@ import { errorMessage, TsunagiError } from '../../base/errors.ts'
 import { loadOptional } from '../../base/optional-package.ts'
 import { redactConnectError } from '../../base/redact.ts'
 import { resolveHost } from '../../base/resolve-host.ts'
-import { abortable, addAbortCallback, deferred } from '../../base/wait.ts'
+import { abortable, addAbortCallback } from '../../base/wait.ts'
 import type { StrategyContext } from '../strategy.ts'
 import type { Database, DatabaseHost } from './postgres-database.ts'
 import { staggeredRace } from './staggered-race.ts'
@@ -24,7 +24,7 @@ export interface NotifyListener {
  * in projects that don't have it installed.
  */
 export interface Sql {
-  readonly options: { readonly max: number; readonly user: unknown; max_pipeline?: number }
+  readonly options: { readonly max: number; readonly user: unknown; readonly database: unknown; max_pipeline?: number }
   unsafe(text: string, parameters?: readonly unknown[], options?: { prepare: boolean }): { values(): Promise<SqlRows> }
   listen(channel: string, onPayload: (payload: string) => void): Promise<unknown>
   notify(channel: string, payload: string): Promise<unknown>
@@ -113,6 +113,7 @@ interface FailedConnect {
   readonly port: number | null
   readonly path: string | null
   readonly user: string | null
+  readonly database: string
   readonly error?: NodeJS.ErrnoException
 }
 
@@ -143,6 +144,8 @@ export class NotifyClient {
   /** Creates the package's client for another instance, with this one's settings. */
   #create: ((client: NotifyClient, more: object) => Sql) | undefined
   #state: 'opening' | 'open' | 'closed' = 'opening'
+  /** The error for a connection that closes while the client is opening. */
+  #closeReason = 'the server closed the connection'
 
   private constructor(server: DatabaseHost) {
     this.#server = server
@@ -170,10 +173,16 @@ export class NotifyClient {
       const sql = createClient(postgres, client.#options(options, listener))
       client.#sql = sql
       client.#create = (other, more) => createClient(postgres, other.#options({ ...options, ...more }))
+      const onFull = (reason: string): void => {
+        client.#closeReason = reason
+      }
       const listening = channels.map((channel) => sql.listen(channel, (payload) => listener.onPayload(payload)))
-      await client.unlessFull(abortable(Promise.all(listening), signal))
+      await client.watchLimit(abortable(Promise.all(listening), signal), onFull)
       if (mustBeWritable) {
-        const [row] = await client.unlessFull(abortable(sql.unsafe('show transaction_read_only').values(), signal))
+        const [row] = await client.watchLimit(
+          abortable(sql.unsafe('show transaction_read_only').values(), signal),
+          onFull,
+        )
         if (row?.[0] === 'on') throw new TsunagiError('ERR_DISCOVERY', `${host}:${port} is read-only`)
       }
       client.#state = 'open'
@@ -191,25 +200,23 @@ export class NotifyClient {
   }
 
   /**
-   * Waits for a query that has to open a connection, and rejects with {@link TOO_MANY_CONNECTIONS} if the server has no
-   * room for one. Version 4 of the package would retry silently, so a full server would look like an unresponsive one.
+   * Waits for work that has to open a connection, and calls `onFull` whenever the server has no room for one. Version 4
+   * of the package retries silently, so a full server would look like an unresponsive one. Version 3 rejects instead.
    */
-  async unlessFull<T>(query: Promise<T>): Promise<T> {
-    const refused = deferred<never>()
+  async watchLimit<T>(work: Promise<T>, onFull: (reason: string) => void): Promise<T> {
     const onFailure = (message: unknown): void => {
-      const { error, host, path, port, user } = message as FailedConnect
-      const own = this.#server
-      const isOwnServer = own.path === undefined ? host === own.host && port === own.port : path === own.path
-      if (error?.code === TOO_MANY_CONNECTIONS && isOwnServer && user === this.sql.options.user) refused.reject(error)
+      const { database, error, host, path, port, user } = message as FailedConnect
+      const [server, { options }] = [this.#server, this.sql]
+      const isOwnServer =
+        server.path === undefined ? host === server.host && port === server.port : path === server.path
+      const isOwnLogin = user === options.user && database === options.database
+      if (error?.code !== TOO_MANY_CONNECTIONS || !isOwnServer || !isOwnLogin) return
+      onFull(`${error.message}: raise the connection limit, or open fewer connections`)
     }
 
     subscribe(FAILED_CONNECTS, onFailure)
     try {
-      return await Promise.race([query, refused.promise])
-    } catch (error) {
-      const { code, message } = error as NodeJS.ErrnoException
-      if (code !== TOO_MANY_CONNECTIONS) throw error
-      throw Object.assign(new Error(`${message}: raise the connection limit, or open fewer connections`), { code })
+      return await work
     } finally {
       unsubscribe(FAILED_CONNECTS, onFailure)
     }
@@ -278,7 +285,7 @@ export class NotifyClient {
     for (const socket of this.#sockets) {
       if (!socket.destroyed) continue
       // Without this error, the package would reconnect immediately in an endless loop.
-      if (this.#state === 'opening') throw new TsunagiError('ERR_DISCOVERY', 'the server closed the connection')
+      if (this.#state === 'opening') throw new TsunagiError('ERR_DISCOVERY', this.#closeReason)
       this.#sockets.delete(socket)
     }
 

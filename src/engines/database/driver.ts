@@ -210,6 +210,8 @@ export interface ConnectContext {
   wake(sessionId: number): void
   /** Called when a connection has closed unexpectedly. */
   lost(): void
+  /** Says why connecting is taking long, for the errors of requests that time out meanwhile. */
+  delayed(reason: string): void
   /** Names the current primary. If that has changed, the node gives up its locks and connects again. */
   primary(address: string): void
   /** Reports a setting that is ignored, or that can lose acknowledged writes. */

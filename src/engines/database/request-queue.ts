@@ -105,7 +105,7 @@ export async function within<T>(
 
 /** Creates an `ERR_TIMEOUT` that names the server and its last failure. */
 function timeoutError({ context, pool }: Session, what: string, timeoutMs: number): TsunagiError {
-  const reason = (pool.blockage ?? pool.failure)?.message ?? `it is waiting for ${pool.driver.address}`
+  const reason = pool.obstacle?.message ?? `it is waiting for ${pool.driver.address}`
   return new TsunagiError(
     'ERR_TIMEOUT',
     `the store ${context.name} ${what} within ${Math.round(timeoutMs)} ms: ${reason}`,

@@ -32,6 +32,8 @@ interface Attempt {
   readonly requests: Set<{ readonly sentAt: number; readonly deadline: number; fail(error: unknown): void }>
   readonly waits: WaitMonitor
   connection?: ServerConnection
+  /** See `ConnectContext.delayed`. Undefined once there is a connection. */
+  delay?: Error | undefined
 }
 
 interface RequestOptions {
@@ -95,6 +97,12 @@ export class ServerPool {
     return wait === undefined
       ? undefined
       : new StoreError('ERR_NO_LOADER', `${this.driver.address} is blocked: ${wait}`)
+  }
+
+  /** The best explanation for a request that has had no reply. */
+  get obstacle(): TsunagiError | undefined {
+    const delay = this.#attempt?.delay
+    return this.blockage ?? (delay === undefined ? this.failure : this.#toError(delay, 'lost'))
   }
 
   release(sessionId: number): void {
@@ -183,7 +191,7 @@ export class ServerPool {
       const [oldest] = attempt.requests
       if (oldest === undefined || waits.isWorthWaiting(oldest.sentAt)) return
       for (const { deadline, fail } of attempt.requests)
-        if (this.#clock.now() >= deadline) fail(new Error('it does not respond'))
+        if (this.#clock.now() >= deadline) fail(attempt.delay ?? new Error('it does not respond'))
     })
     addAbortCallback(closer.signal, () => {
       watchdog.cancel()
@@ -196,6 +204,9 @@ export class ServerPool {
       previous: this.#lastConnection,
       wake: (sessionId) => this.#sessions.get(sessionId)?.wake(),
       lost: () => this.#drop(attempt, new Error('the connection was closed')),
+      delayed: (reason) => {
+        attempt.delay = new Error(reason)
+      },
       primary: (address) => {
         const previous = this.#primary ?? address
         this.#primary = address
@@ -215,6 +226,7 @@ export class ServerPool {
     const connecting = opening.then((connection) => {
       closer.signal.throwIfAborted()
       attempt.connection = connection
+      attempt.delay = undefined
       this.#lastConnection = connection
       return connection
     })

@@ -35,6 +35,23 @@ describeServer(POSTGRES, 'a server at its connection limit', (server) => {
     expect(await store.get('k')).toBe(2)
   })
 
+  it('lets a node keep its first connection while it waits for the second', async () => {
+    await using database = await createOwnedDatabase(server())
+    await using admin = connect(server().url)
+    const role = new URL(database.url).username
+    const backends = () =>
+      admin`select pid from pg_stat_activity where usename = ${role} and query ilike 'listen%'`.values()
+    await limitConnections(database.url, 1)
+    await using cluster = await startCluster(1, { logger: silentLogger })
+    const store = cluster.nodes[0].store({ engine: postgres(database.url) })
+
+    await vi.waitFor(() => expect(store.put('k', 1, { timeout: 50 })).rejects.toThrow('too many'), EVENTUALLY)
+    const [listener] = await backends()
+    await limitConnections(database.url, 2)
+    await store.put('k', 2, { timeout: 60_000 })
+    expect(await backends()).toContainEqual(listener)
+  })
+
   it('keeps the connections of a blocked node that cannot ask why it is blocked', async () => {
     await using database = await createOwnedDatabase(server())
     await using node = await startStore(database.url, { poolSize: 1 })

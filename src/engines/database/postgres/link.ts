@@ -69,7 +69,7 @@ export async function openLink(url: string, poolSize: number, context: ConnectCo
   )
   const { sql } = client
 
-  const settings = await client.unlessFull(sql.unsafe(SETTINGS).values())
+  const settings = await client.watchLimit(sql.unsafe(SETTINGS).values(), context.delayed)
   const [pid, isolation, statementTimeout, fsync, synchronousCommit, probe] = settings[0] as Settings
   // Version 3 of the client decodes every `bytea` as hex.
   if (String(probe) !== PROBE) throw refusal("its client cannot read bytea_output: set it to 'hex' for this role")
