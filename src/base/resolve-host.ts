@@ -2,11 +2,10 @@
 // most half of its threads, which is two by default. A `.local` name whose device is off takes five seconds to fail, so
 // unchecked retries would starve the lookups of the application and of healthy peers. Four rules prevent that:
 //
-// 1. Callers share a host's pending lookup. If that stalls unexpectedly, as after a lost packet, they get one more:
-//    beside it if a thread is free, and otherwise once it has failed.
+// 1. Callers share a host's pending lookup, unless it is outdated: its queries may have been lost before the host
+//    returned. They then get a new one, at once if a thread is free, and otherwise when the old one has failed.
 // 2. Hosts that have failed slowly are retried one at a time, which leaves a thread for all other hosts. Only a
-//    dial that a caller or a message waits for skips that queue. It does not rely on a retry that is already running,
-//    whose query may have been lost before the host returned.
+//    dial that a caller or a message waits for skips that queue.
 // 3. Lookups wait here instead of in libuv's queue, so the application's lookups get the next free thread.
 // 4. While slow lookups hold all threads, a host's recent answer stands in, because one dial takes several lookups.
 import dns, { type LookupAddress } from 'node:dns'
@@ -34,9 +33,8 @@ export interface SlowFailure {
 
 interface PendingLookup {
   readonly result: Promise<LookupAddress[]>
-  readonly askedAt: number
-  /** From this time on, a new caller may start a second lookup, unless that would only be a retry. */
-  stallsAt: number
+  /** When the lookup stalls, or someone begins to wait for a dial to its host. Retries share it regardless. */
+  outdatedAt: number
 }
 
 /** Runs tasks in order, with limited concurrency. */
@@ -89,9 +87,7 @@ export async function resolveHost(host: string, signal?: AbortSignal, hints = 0)
 
   const failure = slowHosts.get(host)
   const isRetry = failure !== undefined && !failure.isExpedited
-  const shared = sharedLookup(host, hints, isRetry)
-  const isLate = !isRetry && systemClock.now() - shared.askedAt >= STALLED_LOOKUP_MS
-  const fresh = isLate ? shared.result.catch(() => resolveHost(host, signal, hints)) : shared.result
+  const fresh = sharedLookup(host, hints, isRetry, signal)
   const result = awaitingThread.has(host) ? Promise.race([fresh, recentAnswer(host)]) : fresh
   const keepAlive = isRetry ? systemClock.after(Number.POSITIVE_INFINITY, () => {}, { keepAlive: true }) : undefined
   try {
@@ -101,27 +97,29 @@ export async function resolveHost(host: string, signal?: AbortSignal, hints = 0)
   }
 }
 
-function sharedLookup(host: string, hints: number, isRetry: boolean): PendingLookup {
+function sharedLookup(
+  host: string,
+  hints: number,
+  isRetry: boolean,
+  signal: AbortSignal | undefined,
+): Promise<readonly LookupAddress[]> {
   const now = systemClock.now()
   const run = (): Promise<LookupAddress[]> => {
     awaitingThread.add(host)
     return threads.run(() => timedLookup(host, hints))
   }
-  const share = (started: Promise<LookupAddress[]>, stallsAt = Number.POSITIVE_INFINITY): PendingLookup => {
+  const share = (started: Promise<LookupAddress[]>): Promise<LookupAddress[]> => {
     const result = started.finally(() => {
       if (pending.get(host)?.result === result) pending.delete(host)
     })
-    const shared = { result, askedAt: now, stallsAt }
-    pending.set(host, shared)
-    return shared
+    pending.set(host, { result, outdatedAt: now + STALLED_LOOKUP_MS })
+    return result
   }
 
   const first = pending.get(host)
-  if (first === undefined) {
-    if (isRetry) return share(queueRetry(host, run), now)
-    return slowHosts.has(host) ? share(run()) : share(run(), now + STALLED_LOOKUP_MS)
-  }
-  if (isRetry || now < first.stallsAt || !threads.hasFree) return first
+  if (first === undefined) return share(isRetry ? queueRetry(host, run) : run())
+  if (isRetry || now < first.outdatedAt) return first.result
+  if (!threads.hasFree) return first.result.catch(() => resolveHost(host, signal, hints))
 
   const second = run()
   return share(Promise.race([second, first.result.catch(() => second)]))
@@ -149,15 +147,14 @@ function queueRetry(host: string, run: () => Promise<LookupAddress[]>): Promise<
   })
 }
 
-/** Lets a host's pending or next lookup run without waiting for the retries of other hosts. */
+/** Called when someone begins to wait for a dial, which must depend on neither an earlier query nor other hosts' retries. */
 export function expediteLookup(host: string): void {
   const failure = slowHosts.get(host)
   if (failure !== undefined) failure.isExpedited = true
 
-  const [start, retry] = [queuedRetries.get(host), pending.get(host)]
-  if (start === undefined || retry === undefined) return
-  retry.stallsAt = Number.POSITIVE_INFINITY
-  void start()
+  const [shared, start] = [pending.get(host), queuedRetries.get(host)]
+  if (shared !== undefined) shared.outdatedAt = systemClock.now() + (start === undefined ? 0 : STALLED_LOOKUP_MS)
+  void start?.()
 }
 
 /** Whether a host's pending lookup is waiting for the retries of other hosts. */

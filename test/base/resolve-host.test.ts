@@ -4,7 +4,7 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { afterEach, expect, it, vi } from 'vitest'
 import { systemClock } from '../../src/base/clock.ts'
 import { probePort } from '../../src/base/port-probe.ts'
-import { expediteLookup, hasFailedSlowly, resolveHost } from '../../src/base/resolve-host.ts'
+import { expediteLookup, hasFailedSlowly, isRetryQueued, resolveHost } from '../../src/base/resolve-host.ts'
 import { ListedPeers } from '../../src/cluster/listed-peers.ts'
 import type { StrategyContext } from '../../src/cluster/strategy.ts'
 import { listNames } from '../../src/erlang/epmd/client.ts'
@@ -158,32 +158,32 @@ it('a host that has failed slowly gets no second lookup in the background', asyn
   expect(hosts()).toEqual(['gone'])
 })
 
-it('a caller does not depend on a running retry, whose query may predate the return of the host', async () => {
-  await Promise.all([ask('returned'), failRunning(5000)])
-  void ask('returned')
-  await expect.poll(hosts).toEqual(['returned'])
+it.each([
+  ['a background retry', 'retried', 5000, false],
+  ["another dial's retry", 'expedited', 5000, true],
+  ['a first lookup that has only just begun', 'recent', 0, true],
+])('a dial that someone waits for does not depend on %s', async (_, host, failedAfterMs, isExpedited) => {
+  await Promise.all([ask(host), failRunning(failedAfterMs)])
+  if (isExpedited) expediteLookup(host)
+  void ask(host)
+  await expect.poll(hosts).toEqual([host])
 
-  expediteLookup('returned')
-  const found = resolveHost('returned').catch(() => [])
-  expect(hosts()).toEqual(['returned', 'returned'])
+  expediteLookup(host)
+  const found = resolveHost(host).catch(() => [])
+  expect(hosts()).toEqual([host, host])
   running.pop()?.answer()
   expect(await found).toHaveLength(1)
 })
 
-it.each(['queued', 'new'])('repeated calls to an absent host take one thread if its retry is %s', async (state) => {
-  const [other, called] = [`other-${state}`, `called-${state}`]
-  await Promise.all([ask(other, called), failRunning(5000)])
-  void ask(other, ...(state === 'queued' ? [called] : []))
-  await expect.poll(hosts).toEqual([other])
-  expediteLookup(called)
-  void ask(called)
-  running.shift()?.answer()
-  await turn()
-
-  vi.spyOn(systemClock, 'now').mockReturnValue(systemClock.now() + 1000)
-  expediteLookup(called)
-  void ask(called)
-  expect(hosts()).toEqual([called])
+it('dials to an absent host leave no lookups behind once they have given up', async () => {
+  const controller = new AbortController()
+  for (let dial = 0; dial < 10; dial++) {
+    expediteLookup('called')
+    resolveHost('called', controller.signal).catch(() => {})
+  }
+  controller.abort()
+  await failRunning(5000)
+  expect([hosts(), isRetryQueued('called')]).toEqual([[], false])
 })
 
 it('a caller does not inherit the failure of a lookup that stalled before it asked', async () => {

@@ -1,8 +1,8 @@
 import type { Clock, Timer } from '../../../base/clock.ts'
 import { abortable, deferred } from '../../../base/wait.ts'
-import { type NotifyClient, TOO_MANY_CONNECTIONS } from '../../../cluster/strategies/postgres-client.ts'
+import type { NotifyClient } from '../../../cluster/strategies/postgres-client.ts'
 
-const SERVER_IS_FULL = 'requests are slow, and it has no free connection'
+const TOO_MANY_CONNECTIONS = '53300'
 /** How long a pooler may hold the question back before it counts as exhausted. */
 const POOLER_QUEUE_MS = 1500
 
@@ -55,11 +55,10 @@ export async function explainWait(
 
   try {
     const described = findCause(async (text) => (await sibling.sql.unsafe(text, [tag]).values())[0])
-    const answer = abortable(Promise.race([described, queued.promise]), signal)
-    return await sibling.watchLimit(answer, () => queued.resolve(SERVER_IS_FULL))
+    return await abortable(Promise.race([described, queued.promise]), signal)
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== TOO_MANY_CONNECTIONS) throw error
-    return SERVER_IS_FULL
+    return 'requests are slow, and it has no free connection'
   } finally {
     timer?.cancel()
     void sibling.close()
