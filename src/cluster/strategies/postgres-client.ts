@@ -103,7 +103,7 @@ async function resolveAddresses(server: DatabaseHost): Promise<DatabaseHost[]> {
 /** The SQLSTATE with which a standby rejects `LISTEN`. */
 const READ_ONLY_TRANSACTION = '25006'
 /** The SQLSTATE for the connection limit of a server, a database or a role. */
-export const TOO_MANY_CONNECTIONS = '53300'
+const TOO_MANY_CONNECTIONS = '53300'
 
 /** The diagnostics channel on which version 4 of the package reports each {@link FailedConnect} in the process. */
 const FAILED_CONNECTS = 'tracing:postgres:connect:error'

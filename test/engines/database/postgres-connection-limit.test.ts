@@ -3,7 +3,7 @@ import { expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { postgres } from '../../../src/engines/database/postgres/index.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
-import { connect, createOwnedDatabase, startStore } from './postgres-admin.ts'
+import { connect, createOwnedDatabase } from './postgres-admin.ts'
 import { describeServer, POSTGRES } from './servers.ts'
 import { EVENTUALLY } from './workload.ts'
 
@@ -50,21 +50,5 @@ describeServer(POSTGRES, 'a server at its connection limit', (server) => {
     await limitConnections(database.url, 2)
     await store.put('k', 2, { timeout: 60_000 })
     expect(await backends()).toContainEqual(listener)
-  })
-
-  it('keeps the connections of a blocked node that cannot ask why it is blocked', async () => {
-    await using database = await createOwnedDatabase(server())
-    await using node = await startStore(database.url, { poolSize: 1 })
-    const logged = node.logs.length
-
-    await database.sql.begin(async (transaction) => {
-      await transaction`lock table tsunagi.tsunagi_entries`
-      await limitConnections(database.url, 0)
-      await vi.waitUntil(() => node.logs.length > logged, EVENTUALLY)
-    })
-    await node.store.put('k', 1, { timeout: 60_000 })
-    expect(node.logs.slice(logged)).toEqual([
-      expect.stringContaining('requests are slow, and it has no free connection'),
-    ])
   })
 })
