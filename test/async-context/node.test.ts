@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { subscribe, unsubscribe } from 'node:diagnostics_channel'
 import { describe, expect, it } from 'vitest'
 import { createLogger } from '../../src/base/logger.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, vi } from 'vitest'
 import { localEpmd } from '../../src/cluster/strategies/epmd.ts'
 import { staticNodes } from '../../src/cluster/strategies/static-nodes.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { mesh } from '../../src/pubsub/index.ts'
 import { pubsubEngineChecks } from '../../src/testing/pubsub-engine-checks.ts'

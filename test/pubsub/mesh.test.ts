@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { setImmediate } from 'node:timers/promises'
 import { afterEach, beforeEach, describe, expect, it } from 'vitest'
 import { atom, Float, type Term, tuple } from '../../src/erlang/term/index.ts'

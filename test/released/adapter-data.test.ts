@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { cpSync } from 'node:fs'
 import { Queue, Worker } from 'bullmq'
 import { describe, expect, it, vi } from 'vitest'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 // The codec's shortcuts must be invisible: the same bytes, values and errors as in the last release. Links and stores use
 // settings that the package does not export, so this test loads the release's source.
 import { existsSync } from 'node:fs'

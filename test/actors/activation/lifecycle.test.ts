@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, vi } from 'vitest'
 import { WAKE_METHOD } from '../../../src/actors/protocol/wire.ts'
 import { TsunagiError } from '../../../src/base/errors.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { yieldToEventLoop } from '../../../src/base/timers.ts'
 import { Actor } from '../../../src/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { deepStrictEqual } from 'node:assert'
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { Backlog } from '../../../src/actors/activation/backlog.ts'
 import { ActorState } from '../../../src/actors/activation/state.ts'

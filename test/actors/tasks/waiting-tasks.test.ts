@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { afterEach, describe, expect, it, vi } from 'vitest'
 import { TaskStore } from '../../../src/actors/tasks/task-store.ts'
 import { yieldToEventLoop } from '../../../src/base/timers.ts'

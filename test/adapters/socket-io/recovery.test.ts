@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { createServer } from 'node:http'
 import { Server } from 'socket.io'
 import { describe, expect, it } from 'vitest'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { Readable } from 'node:stream'
 import { describe, expect, it, vi } from 'vitest'
 import type { CallHeader } from '../../../src/actors/protocol/wire.ts'

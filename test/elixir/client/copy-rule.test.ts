@@ -1,3 +1,4 @@
+/** @module-tag slow */
 // The rule: Elixir receives the same term for a struct and for any copy that Tsunagi has made of it.
 
 import { execFileSync } from 'node:child_process'

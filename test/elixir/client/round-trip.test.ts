@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import fc from 'fast-check'
 import { beforeAll, expect, it } from 'vitest'
 import { createClient, type Type, t } from '../../../src/elixir/client/index.ts'

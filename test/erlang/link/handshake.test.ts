@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { ConnectError } from '../../../src/erlang/link/errors.ts'
 import { DFLAG, MANDATORY_25, ourFlags } from '../../../src/erlang/link/flags.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { inspect } from 'node:util'
 import { runInNewContext } from 'node:vm'
 import fc from 'fast-check'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { Queue, Worker } from 'bullmq'
 import { describe, expect, it } from 'vitest'
 import { createTsunagiBackend } from '../../../src/adapters/bullmq/index.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { once } from 'node:events'
 import { inspect } from 'node:util'
 import { afterEach, beforeEach, expect, it } from 'vitest'

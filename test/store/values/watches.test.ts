@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { mesh } from '../../../src/engines/mesh/embedded-engine.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { expect, it } from 'vitest'
 import { Random } from '../../../support/random.ts'
 import { seed } from '../../../support/seed.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { createHash, createHmac } from 'node:crypto'
 import { describe, expect, it } from 'vitest'
 import { plainFormat, SignedFormat } from '../../../../src/cluster/strategies/gossip.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { isSizeKey } from '../../../../src/engines/mesh/replication/log/side-size.ts'
 import { DELETED_KEY } from '../../../../src/engines/mesh/replication/merge/state-upload.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, vi } from 'vitest'
 import type { LocalNode } from '../../../../src/node/local-node.ts'
 import { Cluster } from '../../../support/cluster.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it } from 'vitest'
 import { packMessage } from '../../../../../src/engines/mesh/pack-message.ts'
 import { FollowerComparison } from '../../../../../src/engines/mesh/replication/log/comparison.ts'

@@ -1,3 +1,4 @@
+/** @module-tag slow */
 import { describe, expect, it, vi } from 'vitest'
 import type { OpenReplica } from '../../../../../src/engines/mesh/replication/open/open-replica.ts'
 import { silentLogger } from '../../../../../src/index.ts'
