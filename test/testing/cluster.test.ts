@@ -1,7 +1,9 @@
 /** @module-tag isolated */
 import { once } from 'node:events'
+import { setImmediate } from 'node:timers/promises'
 import { describe, expect, it, onTestFinished, vi } from 'vitest'
 import { silentLogger } from '../../src/base/logger.ts'
+import { takeTurn } from '../../src/base/turn.ts'
 import { FakeClock, startCluster } from '../../src/testing/index.ts'
 
 async function start<const Count extends number>(count: Count, options = {}) {
@@ -89,6 +91,19 @@ describe('a test cluster', () => {
     clock.advance(0)
     await ping
     expect(events).toEqual(['timer', 'pong'])
+  })
+
+  it('stays connected if its fake clock jumps while a busy link yields to the event loop', async () => {
+    const clock = new FakeClock()
+    const [a, b] = (await start(2, { clock })).nodes
+
+    for (let turn = 0; turn < 5; turn++) {
+      void a.ping(b.name)
+      const jump = setImmediate().then(() => clock.advance(3_600_000))
+      while (takeTurn());
+      await jump
+      expect([a.nodes(), b.nodes()]).toEqual([[b.name], [a.name]])
+    }
   })
 
   it('partitions nodes and reconnects them', async () => {

@@ -135,8 +135,9 @@ class MemoryCarrier implements Carrier {
     return this.#queuedBytes
   }
 
+  /** A paused peer is still healthy, because a busy link pauses for a turn of the event loop. */
   get isHealthy(): boolean {
-    return this.#reportsHealth && !this.#cable.isCut && this.#canDeliver()
+    return this.#reportsHealth && !this.#cable.isCut && !this.#cable.isFrozen
   }
 
   open(handler: CarrierHandler): void {
