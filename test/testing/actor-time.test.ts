@@ -5,7 +5,7 @@ import { createLogger } from '../../src/base/logger.ts'
 import { deferred } from '../../src/base/wait.ts'
 import { Actor, defineTask } from '../../src/index.ts'
 import { FakeClock, runTasks, scheduledTasks, startCluster } from '../../src/testing/index.ts'
-import { EVENTUALLY, range } from '../actors/hosts.ts'
+import { EVENTUALLY, range, startHosts } from '../actors/hosts.ts'
 import { type Body, definePuppet } from '../actors/puppet.ts'
 
 const HOUR = 3_600_000
@@ -38,9 +38,9 @@ describe('a fake clock', () => {
     }
     const clock = new FakeClock()
     const logger = createLogger((level, _, message) => ['warn', 'error'].includes(level) && events.push(message))
-    await using cluster = await startCluster(count, { clock, logger })
-    for (const node of cluster.nodes) await node.hostActors({ Trial })
-    expect(await cluster.nodes[0]?.actor<Trial>('Trial', 'a').begin()).toBe(true)
+    // The caller knows all hosts, so the actor starts on the one that wakes it. A move could need a retry, in fake time.
+    const { caller, host } = await startHosts({ Trial }, { hosts: count, node: { clock, logger } })
+    expect(await caller.actor<Trial>('Trial', 'a').begin()).toBe(true)
 
     const steps = { stop: HOUR - 1, delay: 1, at: HOUR / 2 }
     const later = [
@@ -54,7 +54,7 @@ describe('a fake clock', () => {
       await expect.poll(() => events, EVENTUALLY).toEqual([event])
       events.length = 0
     }
-    expect(cluster.nodes[0]?.nodes()).toHaveLength(count - 1)
+    expect(host.nodes()).toHaveLength(count)
 
     // The cost of a jump must not depend on its length.
     using timers = vi.spyOn(clock, 'after')
