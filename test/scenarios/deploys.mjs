@@ -66,6 +66,7 @@ const upgrade = { processes: 2, Manager: Orchestrator, hasProbe: true, from: 're
 
 const upgradeAndRollBack = {
   ...upgrade,
+  timeoutMs: 480_000, // Twice the default, for two rollouts.
   async deploy(orchestrator, { ledger, old }) {
     await rollOut(orchestrator)
     await ledger.progress()

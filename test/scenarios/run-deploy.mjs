@@ -3,10 +3,11 @@ import { join } from 'node:path'
 import { startPostgres } from '../../bench/harness/servers.mjs'
 import { deploys } from './deploys.mjs'
 import { Ledger } from './ledger.mjs'
-import { openScenario } from './scenario.mjs'
+import { openScenario, settings } from './scenario.mjs'
 
-const { name, build, old, size, env, jobLog, log, logFile, finish } = await openScenario()
-const { Manager, deploy, expectsLoss, from, hasActors, hasDirectory, hasPostgres, hasProbe, processes } = deploys[name]
+const scenario = deploys[settings.name]
+const { Manager, deploy, expectsLoss, from, hasActors, hasDirectory, hasPostgres, hasProbe, processes } = scenario
+const { build, old, size, env, jobLog, log, logFile, finish } = await openScenario({ timeoutMs: scenario.timeoutMs })
 
 if (hasDirectory) env.DATA_DIR = join(env.HOME, 'data')
 if (hasActors) env.ACTORS = 'true'

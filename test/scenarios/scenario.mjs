@@ -4,8 +4,9 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freePort } from './servers.mjs'
 
+export const settings = JSON.parse(process.argv[2])
+
 export async function openScenario({ timeoutMs = 240_000 } = {}) {
-  const settings = JSON.parse(process.argv[2])
   const { logFile, title } = settings
 
   const home = mkdtempSync(join(tmpdir(), 'scenario-'))
