@@ -23,8 +23,8 @@ const frameworks = [
   { name: 'nuxt', lib: 'server/utils', devFlags: '', startFlags: '' },
 ]
 
-/** Vite says this about the configuration that Nuxt itself passes. */
-const UNRELATED = /css\.devSourcemap.* is deprecated/
+/** Vite warns about the configuration that Nuxt itself passes, and Rolldown about any build on a slow machine. */
+const UNRELATED = /css\.devSourcemap.* is deprecated|\[PLUGIN_TIMINGS\]/
 
 const warningsIn = (output: readonly string[]): string[] =>
   output.filter((line) => /tsunagi: |\bwarn|warning|error(?![-.\w])|⚠|⨯/i.test(line) && !UNRELATED.test(line))
