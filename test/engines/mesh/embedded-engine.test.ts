@@ -143,7 +143,7 @@ describe.each([
     expect((await (await last).complete('at last', WAIT)).value).toBe('at last')
   })
 
-  it('refuses the result of a computation after its loader has left', async () => {
+  it('stores the result of a computation whose loader has closed only if no deletion can have been missed', async () => {
     await using stage = new Stage()
     const actors = await three(stage, {}, members)
     const loader = actors.find(({ engine }) => engine.status().role === 'loader') as Actor
@@ -159,7 +159,10 @@ describe.each([
     await settled(holder, other)
     await other.engine.submit(put('taken', 'by the other'), WAIT)
     expect([mine.signal.aborted, taken.signal.aborted]).toEqual([false, false])
-    await expect(mine.complete('value', WAIT)).rejects.toMatchObject({ code: 'ERR_COMPUTE_TIMEOUT' })
+    // Members elect a loader that has the whole log. Without members, only a handover rules out a gap.
+    const completed = mine.complete('value', WAIT)
+    if (members) expect((await completed).value).toBe('value')
+    else await expect(completed).rejects.toMatchObject({ code: 'ERR_COMPUTE_TIMEOUT' })
     expect((await taken.complete('value', WAIT)).value).toBe('by the other')
     if (late.kind !== 'lease') throw new Error(late.kind)
     const { signal } = late.lease
