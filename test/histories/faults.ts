@@ -48,9 +48,9 @@ const FAULTS = {
     ),
 
   /** Clocks stay within the 5 minutes of each other that actors require. */
-  async clockJump(cluster, nodes, random) {
-    for (const node of nodes) cluster.setClock(node, random.below(240) - 120)
-  },
+  clockJump: settingClocks(120),
+  /** A backward step delays the NATS client's next reconnect by up to as much, which must fit in a barrier's timeout. */
+  smallClockJump: settingClocks(30),
 
   kill: (cluster, [victim]) => restart(cluster, [victim], 'SIGKILL'),
   leave: (cluster, [victim]) => restart(cluster, [victim], 'SIGTERM'),
@@ -129,6 +129,12 @@ export async function injectFaults(cluster: Cluster, kinds: readonly FaultName[]
     cluster.record({ type: 'fault', name, nodes })
     await FAULTS[name](cluster, nodes, random)
     await cluster.converge()
+  }
+}
+
+function settingClocks(maxOffsetSeconds: number): Fault {
+  return async (cluster, nodes, random) => {
+    for (const node of nodes) cluster.setClock(node, random.below(2 * maxOffsetSeconds) - maxOffsetSeconds)
   }
 }
 

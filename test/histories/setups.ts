@@ -52,7 +52,12 @@ export const SETUPS: Readonly<Record<string, Setup>> = {
     ...onServer,
     startServer: startNats,
     workloads: KEY_WORKLOADS,
-    faults: [...PROCESS_FAULTS, ...SERVER_FAULTS, 'longPause', 'killAll'],
+    faults: [
+      ...PROCESS_FAULTS.map((fault) => (fault === 'clockJump' ? 'smallClockJump' : fault)),
+      ...SERVER_FAULTS,
+      'longPause',
+      'killAll',
+    ],
   },
   'namesakes-postgres': { ...namesakes, startServer: startPostgres },
   'namesakes-redis': { ...namesakes, startServer: startRedis },
