@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { type AddressInfo, createConnection, createServer, type Server, type Socket } from 'node:net'
 import { connect, type NatsConnection } from '@nats-io/transport-node'
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import { type NatsOptions, nats } from '../../../src/engines/nats/pubsub/index.ts'
 import { header, MESSAGES_KIND, stamp } from '../../../src/engines/nats/pubsub/packet.ts'
 import { encode, type Term } from '../../../src/erlang/term/index.ts'
@@ -188,6 +188,30 @@ describeTools('the NATS engine', ['nats-server'], () => {
     expect([...inbox.messages].sort()).toEqual(inbox.messages)
     expect(lost).toEqual([])
     expect([a.nodes(), b.nodes()]).toEqual([['b@127.0.0.1'], ['a@127.0.0.1']])
+  })
+
+  // A documented limit of the NATS client, and the reason for `smallClockJump` in the histories.
+  it('does not reconnect until a clock that was set back has passed the last attempt', async () => {
+    await using scene = await NatsFixture.create()
+    const realNow = Date.now
+    let offsetMs = 0
+    using _now = vi.spyOn(Date, 'now').mockImplementation(() => realNow() + offsetMs)
+    const before = await scene.pubsub('before')
+    await before.ready({ timeout: patience })
+    offsetMs = -240_000
+    const after = await scene.pubsub('after')
+    await after.ready({ timeout: patience })
+
+    const onUp = vi.fn()
+    before.on('engine-up', onUp)
+    for (let restarts = 0; restarts < 3; restarts++) {
+      await Promise.all([event(after, 'engine-down'), scene.server.stop()])
+      await Promise.all([event(after, 'engine-up'), scene.server.resume()])
+    }
+    expect(onUp).not.toHaveBeenCalled()
+
+    offsetMs = 0
+    await event(before, 'engine-up')
   })
 
   it('buffers a limited number of bytes without a connection, and counts further messages', async () => {
