@@ -15,10 +15,7 @@ const DELETES_PER_WRITE = 2000
 const DELETES_PER_ACTOR = 200
 /** After this time, a failed cleanup is retried, and other hosts take over from the responsible one. */
 const RETRY_DELAY_MS = 10_000
-/** A mass deletion is at least this many deletions without a gap of this length. */
-const BURST_SIZE = 500
-const BURST_GAP_MS = 100
-/** How long a batch yields to a mass deletion. This bounds the backlog, and ends before other hosts take over. */
+/** How long the cleanup yields to further deletions. This bounds the backlog, and ends before other hosts take over. */
 const MAX_YIELD_MS = RETRY_DELAY_MS / 2
 
 interface MarkedStorage {
@@ -32,10 +29,9 @@ export class StorageCleanup {
   readonly #isResponsible: (address: string) => boolean
   /** The storage IDs that have a marker. */
   readonly #marked = new Set<string>()
-  #queue = Promise.resolve()
-  /** The last batch in the queue, until it starts. */
-  #openBatch: Map<string, MarkedStorage> | undefined
-  #burst = { size: 0, endsAt: 0 }
+  /** By storage ID, oldest first. */
+  readonly #backlog = new Map<string, MarkedStorage & { readonly queuedAt: number }>()
+  #isDraining = false
 
   constructor(environment: HostEnvironment, isResponsible: (address: string) => boolean) {
     this.#environment = environment
@@ -45,8 +41,6 @@ export class StorageCleanup {
   /** Called when a marker has changed. `address` is undefined if it was deleted. */
   changed(storageId: string, address: unknown): void {
     if (typeof address !== 'string') return void this.#marked.delete(storageId)
-    const now = this.#environment.clock.now()
-    this.#burst = { size: now < this.#burst.endsAt ? this.#burst.size + 1 : 1, endsAt: now + BURST_GAP_MS }
     this.#marked.add(storageId)
     this.#schedule({ storageId, address }, this.#isResponsible(address) ? 0 : RETRY_DELAY_MS)
   }
@@ -56,24 +50,37 @@ export class StorageCleanup {
   }
 
   #schedule(storage: MarkedStorage, delay: number): void {
-    this.#environment.clock.after(delay, () => {
-      if (this.#openBatch === undefined || this.#openBatch.size >= ACTORS_PER_BATCH) this.#openBatch = this.#addBatch()
-      this.#openBatch.set(storage.storageId, storage)
+    const { clock } = this.#environment
+    clock.after(delay, () => {
+      if (this.#backlog.has(storage.storageId)) return
+      this.#backlog.set(storage.storageId, { ...storage, queuedAt: clock.now() })
+      if (!this.#isDraining) void this.#drain()
     })
   }
 
-  #addBatch(): Map<string, MarkedStorage> {
-    const batch = new Map<string, MarkedStorage>()
-    const { clock } = this.#environment
-    const deadline = clock.now() + MAX_YIELD_MS
-    this.#queue = this.#queue.then(async () => {
-      // Callers wait for deletions, but nobody waits for the cleanup.
-      while (this.#burst.size >= BURST_SIZE && clock.now() < Math.min(this.#burst.endsAt, deadline))
-        await new Promise<void>((resolve) => clock.after(BURST_GAP_MS, resolve))
+  /**
+   * Full batches would slow down a mass deletion, which callers wait for, and a pause would let steady deletions fill
+   * the store. So the cleanup never pauses, but takes one actor at a time while more are arriving.
+   */
+  async #drain(): Promise<void> {
+    this.#isDraining = true
+    let hasGrown = false
+    for (const oldest of this.#backlog.values()) {
+      const isYielding = hasGrown && this.#environment.clock.now() - oldest.queuedAt < MAX_YIELD_MS
+      const batch = this.#take(isYielding ? 1 : ACTORS_PER_BATCH)
+      const remaining = this.#backlog.size
+      await this.#cleanOrRetry(batch)
+      hasGrown = this.#backlog.size > remaining
+    }
+    this.#isDraining = false
+  }
 
-      if (this.#openBatch === batch) this.#openBatch = undefined
-      return this.#cleanOrRetry([...batch.values()])
-    })
+  #take(count: number): MarkedStorage[] {
+    const batch: MarkedStorage[] = []
+    for (const storage of this.#backlog.values()) {
+      this.#backlog.delete(storage.storageId)
+      if (batch.push(storage) === count) break
+    }
     return batch
   }
 

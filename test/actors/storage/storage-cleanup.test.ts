@@ -13,6 +13,7 @@ import { EVENTUALLY, range } from '../hosts.ts'
 const ADDRESS = 'Room:lobby'
 const RECORD = RECORD_PREFIX + ADDRESS
 const KEY = `${storagePrefix('marked')}kline`
+const STEP_MS = 10
 
 /** Cleans up the storage `marked` while the actor's record names `storageId`, and returns the keys that remain. */
 async function keysAfterCleanup(storageId: string): Promise<string[]> {
@@ -35,6 +36,28 @@ async function keysAfterCleanup(storageId: string): Promise<string[]> {
   new StorageCleanup(environment as unknown as HostEnvironment, () => true).changed('marked', ADDRESS)
   await finished.promise
   return [...entries.keys()]
+}
+
+/** A cleanup whose store takes one step per batch. The backlog counts the actors that it has not started on. */
+function slowStore() {
+  const clock = new FakeClock()
+  let deleted = 0
+  let started = 0
+  const read = () => {
+    started++
+    return new Promise<void>((resolve) => clock.after(STEP_MS, resolve))
+  }
+  const cleanup = new StorageCleanup({ clock, read } as unknown as HostEnvironment, () => true)
+
+  async function runFor(steps: number, deletionsPerStep: number): Promise<void> {
+    const before = deleted
+    for (let step = 1; step <= steps; step++) {
+      while (deleted < before + step * deletionsPerStep) cleanup.changed(`${deleted++}`, ADDRESS)
+      clock.advance(STEP_MS)
+      await turn()
+    }
+  }
+  return { runFor, backlog: () => deleted - started }
 }
 
 describe('the cleanup of marked storage', () => {
@@ -67,24 +90,38 @@ describe('the cleanup of marked storage', () => {
     expect(writes).toBeLessThan(30)
   })
 
-  it.each(['ends', 'continues'])('yields to a mass deletion, and catches up if that %s', async (outcome) => {
+  it('keeps up with steady deletions', async () => {
+    const { runFor, backlog } = slowStore()
+    for (const _ of range(20)) {
+      await runFor(100, 1 / 2)
+      expect(backlog()).toBe(0)
+    }
+  })
+
+  it('takes one actor at a time during a mass deletion, and catches up afterward', async () => {
+    const { runFor, backlog } = slowStore()
+    await runFor(1, 1000)
+    const before = backlog()
+    await runFor(100, 1)
+    expect(backlog()).toBe(before)
+    await runFor(5, 0)
+    expect(backlog()).toBe(0)
+  })
+
+  it('falls at most five seconds behind a mass deletion that continues', async () => {
+    const { runFor, backlog } = slowStore()
+    await runFor(2000, 10)
+    expect(backlog()).toBeLessThanOrEqual((5000 / STEP_MS + 1) * 10)
+  })
+
+  it('needs no time to pass on a fake clock', async () => {
     const clock = new FakeClock()
     const read = vi.fn(async () => undefined)
     const cleanup = new StorageCleanup({ clock, read } as unknown as HostEnvironment, () => true)
-    const runFor = async (durationMs: number, isDeleting: boolean): Promise<void> => {
-      for (const _ of range(durationMs / 50)) {
-        if (isDeleting) cleanup.changed(`at ${clock.now()}`, ADDRESS)
-        clock.advance(50)
-        await turn()
-      }
-    }
-
     for (const id of range(1000)) cleanup.changed(`${id}`, ADDRESS)
-    await runFor(1000, true)
-    expect(read.mock.calls.length).toBe(0)
-
-    await (outcome === 'ends' ? runFor(300, false) : runFor(5000, true))
-    expect(read.mock.calls.length).toBeGreaterThanOrEqual(1000)
+    clock.advance(0)
+    await turn()
+    expect(read).toHaveBeenCalledTimes(1000)
   })
 
   it('keeps the keys if a merge has restored the record that uses them', async () => {
