@@ -46,6 +46,7 @@ describe.each(['added', 'read', 'running', 'running with a custom id'])('a job t
       () => held.changeDelay(5),
       () => held.retry(),
       () => held.moveToWait(),
+      () => held.moveToFailed(new Error('late'), 'token'),
       () => held.removeChildDependency(),
     ]
     for (const change of changes) await expect(change()).rejects.toThrow(`Missing key for job ${held.id}`)

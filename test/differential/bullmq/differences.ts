@@ -19,6 +19,16 @@ export async function skipIdsAfterFailover(redis: Redis, expected: QueueScene, a
   await Promise.all([probe.remove(), (await expected.queue.add('probe', {})).remove()])
 }
 
+/**
+ * A `Job` object that is running or has an automatic id never reaches a later job with its id. On Redis it does.
+ * `test/adapters/bullmq/job-identity.test.ts` covers those calls.
+ */
+export async function wouldReachLaterJob({ queue }: QueueScene, held: Job): Promise<boolean> {
+  if (held.repeatJobKey || (held.opts.jobId && held.finishedOn)) return false
+  const current = await queue.getJob(held.id as string)
+  return current !== undefined && current.timestamp !== held.timestamp
+}
+
 // --- Locks ---
 
 /**

@@ -61,6 +61,7 @@ function manual(title: string, weight: number, run: (job: Job, token: string) =>
   return script(title, weight, { index: input.index, isStale, token }, async (pair, queue, args) => {
     const expected = await heldJob(pair.redis.scenes[queue], args.index, args.isStale)
     if (expected === undefined || (title === 'moveToWait' && (await wouldTie(pair, queue, expected.job)))) return
+    if (await differences.wouldReachLaterJob(pair.redis.scenes[queue], expected.job)) return
 
     await pair.compare(queue, async (scene) => {
       const job = scene.held.get(expected.job.id as string)?.job as Job
