@@ -10,17 +10,20 @@ import { rangeAfter } from '../api/key-order.ts'
 import type { HostEnvironment } from '../runtime/environment.ts'
 
 const ACTORS_PER_BATCH = 250
-/** Limits on the keys in one write, in total and for one actor. */
-const DELETES_PER_WRITE = 2000
-const DELETES_PER_ACTOR = 200
+const KEYS_PER_PAGE = 200
+/** Pages share a write until it reaches either limit. A server's work to delete a value grows with the value's size. */
+const KEYS_PER_WRITE = 200
+const BYTES_PER_WRITE = 1024 * 1024
 /** After this time, a failed cleanup is retried, and other hosts take over from the responsible one. */
 const RETRY_DELAY_MS = 10_000
-/** How long the cleanup yields to further deletions. This bounds the backlog, and ends before other hosts take over. */
-const MAX_YIELD_MS = RETRY_DELAY_MS / 2
 
 interface MarkedStorage {
   readonly storageId: string
   readonly address: string
+}
+
+interface Page extends MarkedStorage {
+  readonly keys: readonly string[]
 }
 
 /** Deletes the keys of deleted actors, one batch at a time. A marker outlasts its keys, so any host can resume. */
@@ -29,9 +32,9 @@ export class StorageCleanup {
   readonly #isResponsible: (address: string) => boolean
   /** The storage IDs that have a marker. */
   readonly #marked = new Set<string>()
-  /** By storage ID, oldest first. */
-  readonly #backlog = new Map<string, MarkedStorage & { readonly queuedAt: number }>()
-  #isDraining = false
+  #queue = Promise.resolve()
+  /** The last batch in the queue, until it starts. */
+  #openBatch: Map<string, MarkedStorage> | undefined
 
   constructor(environment: HostEnvironment, isResponsible: (address: string) => boolean) {
     this.#environment = environment
@@ -50,37 +53,18 @@ export class StorageCleanup {
   }
 
   #schedule(storage: MarkedStorage, delay: number): void {
-    const { clock } = this.#environment
-    clock.after(delay, () => {
-      if (this.#backlog.has(storage.storageId)) return
-      this.#backlog.set(storage.storageId, { ...storage, queuedAt: clock.now() })
-      if (!this.#isDraining) void this.#drain()
+    this.#environment.clock.after(delay, () => {
+      if (this.#openBatch === undefined || this.#openBatch.size >= ACTORS_PER_BATCH) this.#openBatch = this.#addBatch()
+      this.#openBatch.set(storage.storageId, storage)
     })
   }
 
-  /**
-   * Full batches would slow down a mass deletion, which callers wait for, and a pause would let steady deletions fill
-   * the store. So the cleanup never pauses, but takes one actor at a time while more are arriving.
-   */
-  async #drain(): Promise<void> {
-    this.#isDraining = true
-    let hasGrown = false
-    for (const oldest of this.#backlog.values()) {
-      const isYielding = hasGrown && this.#environment.clock.now() - oldest.queuedAt < MAX_YIELD_MS
-      const batch = this.#take(isYielding ? 1 : ACTORS_PER_BATCH)
-      const remaining = this.#backlog.size
-      await this.#cleanOrRetry(batch)
-      hasGrown = this.#backlog.size > remaining
-    }
-    this.#isDraining = false
-  }
-
-  #take(count: number): MarkedStorage[] {
-    const batch: MarkedStorage[] = []
-    for (const storage of this.#backlog.values()) {
-      this.#backlog.delete(storage.storageId)
-      if (batch.push(storage) === count) break
-    }
+  #addBatch(): Map<string, MarkedStorage> {
+    const batch = new Map<string, MarkedStorage>()
+    this.#queue = this.#queue.then(() => {
+      if (this.#openBatch === batch) this.#openBatch = undefined
+      return this.#cleanOrRetry([...batch.values()])
+    })
     return batch
   }
 
@@ -110,31 +94,40 @@ export class StorageCleanup {
     if (deletions.length > 0) await submit(deletions)
   }
 
-  /** Each round reads a page of every storage, which a server engine does in one query, and deletes them in one write. */
+  /** Reads one page at a time, because a page includes its values, and concurrent ones would hold up the actors' requests. */
   async #deleteKeys(batch: readonly MarkedStorage[]): Promise<void> {
-    const { range, read, submit } = this.#environment
-    const unread = new Map<MarkedStorage, KeyRange>()
+    const { range } = this.#environment
+    const pages: Page[] = []
+    let size = { keys: 0, bytes: 0 }
+
     for (const storage of batch) {
       const start = storagePrefix(storage.storageId)
-      unread.set(storage, { start, end: start + LAST_CHARACTER, reverse: true, limit: DELETES_PER_ACTOR })
-    }
+      let rest: KeyRange = { start, end: start + LAST_CHARACTER, reverse: true, limit: KEYS_PER_PAGE }
+      for (let entries = await range(rest); entries.length > 0; entries = await range(rest)) {
+        const keys = entries.map(([key]) => key)
+        pages.push({ ...storage, keys })
+        rest = rangeAfter(rest, keys.at(-1) as string, 0)
 
-    while (unread.size > 0) {
-      const limit = Math.min(DELETES_PER_ACTOR, Math.floor(DELETES_PER_WRITE / unread.size))
-      const pages = await Promise.all(
-        Array.from(unread, async ([storage, rest]) => {
-          const keys = (await range({ ...rest, limit })).map(([key]) => key)
-          return { storage, rest, keys }
-        }),
-      )
-      const found = pages.filter(({ keys }) => keys.length > 0)
-      // After a partition, the record of a side that has not deleted the actor may have won.
-      const records = await Promise.all(found.map(({ storage }) => read(RECORD_PREFIX + storage.address)))
-      const unused = found.filter(({ storage }, i) => storageIdOf(records[i]) !== storage.storageId)
+        size.keys += keys.length
+        for (const [, { bytes }] of entries) size.bytes += bytes.length
+        if (size.keys < KEYS_PER_WRITE && size.bytes < BYTES_PER_WRITE) continue
 
-      unread.clear()
-      for (const { storage, rest, keys } of unused) unread.set(storage, rangeAfter(rest, keys.at(-1) as string, 0))
-      if (unused.length > 0) await submit(unused.flatMap(({ keys }) => keys.map((key) => ({ kind: 'delete', key }))))
+        const deleted = await this.#deleteUnused(pages.splice(0))
+        size = { keys: 0, bytes: 0 }
+        const isInUse = deleted.at(-1)?.storageId !== storage.storageId
+        if (isInUse) break
+      }
     }
+    await this.#deleteUnused(pages)
+  }
+
+  /** Returns the pages that it has deleted. */
+  async #deleteUnused(pages: readonly Page[]): Promise<Page[]> {
+    const { read, submit } = this.#environment
+    // After a partition, the record of a side that has not deleted the actor may have won.
+    const records = await Promise.all(pages.map(({ address }) => read(RECORD_PREFIX + address)))
+    const unused = pages.filter(({ storageId }, i) => storageIdOf(records[i]) !== storageId)
+    if (unused.length > 0) await submit(unused.flatMap(({ keys }) => keys.map((key) => ({ kind: 'delete', key }))))
+    return unused
   }
 }

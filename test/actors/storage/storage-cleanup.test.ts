@@ -13,7 +13,6 @@ import { EVENTUALLY, range } from '../hosts.ts'
 const ADDRESS = 'Room:lobby'
 const RECORD = RECORD_PREFIX + ADDRESS
 const KEY = `${storagePrefix('marked')}kline`
-const STEP_MS = 10
 
 /** Cleans up the storage `marked` while the actor's record names `storageId`, and returns the keys that remain. */
 async function keysAfterCleanup(storageId: string): Promise<string[]> {
@@ -38,28 +37,6 @@ async function keysAfterCleanup(storageId: string): Promise<string[]> {
   return [...entries.keys()]
 }
 
-/** A cleanup whose store takes one step per batch. The backlog counts the actors that it has not started on. */
-function slowStore() {
-  const clock = new FakeClock()
-  let deleted = 0
-  let started = 0
-  const read = () => {
-    started++
-    return new Promise<void>((resolve) => clock.after(STEP_MS, resolve))
-  }
-  const cleanup = new StorageCleanup({ clock, read } as unknown as HostEnvironment, () => true)
-
-  async function runFor(steps: number, deletionsPerStep: number): Promise<void> {
-    const before = deleted
-    for (let step = 1; step <= steps; step++) {
-      while (deleted < before + step * deletionsPerStep) cleanup.changed(`${deleted++}`, ADDRESS)
-      clock.advance(STEP_MS)
-      await turn()
-    }
-  }
-  return { runFor, backlog: () => deleted - started }
-}
-
 describe('the cleanup of marked storage', () => {
   it('deletes the keys if the actor has other storage by now', async () => {
     expect(await keysAfterCleanup('newer')).toEqual([RECORD])
@@ -74,7 +51,7 @@ describe('the cleanup of marked storage', () => {
       clock,
       read: async (key: string) => (keys.has(key) ? {} : undefined),
       range: async ({ start, end }: KeyRange) =>
-        [...keys].filter((key) => key >= start && key < end).map((key) => [key]),
+        [...keys].filter((key) => key >= start && key < end).map((key) => [key, { bytes: encode('hello') }]),
       async submit(deletions: readonly { key: string }[]) {
         writes++
         if (deletions.some(({ key }) => key === `${TRASH_PREFIX}7`)) throw new Error('renewed')
@@ -90,38 +67,47 @@ describe('the cleanup of marked storage', () => {
     expect(writes).toBeLessThan(30)
   })
 
-  it('keeps up with steady deletions', async () => {
-    const { runFor, backlog } = slowStore()
-    for (const _ of range(20)) {
-      await runFor(100, 1 / 2)
-      expect(backlog()).toBe(0)
+  it('reads one page at a time, and deletes large values before it reads more', async () => {
+    const entry = { bytes: Buffer.alloc(2 ** 20) }
+    const ids = range(50).map(String)
+    const keys = new Set(ids.map((id) => `${storagePrefix(id)}kline`))
+    const clock = new FakeClock()
+    const steps: string[] = []
+    const environment = {
+      clock,
+      read: async (key: string) => (key.startsWith(TRASH_PREFIX) ? {} : undefined),
+      async range({ start, end }: KeyRange) {
+        const page = [...keys].filter((key) => key >= start && key < end).map((key) => [key, entry])
+        if (page.length > 0) steps.push('read')
+        return page
+      },
+      async submit(deletions: readonly { key: string }[]) {
+        for (const { key } of deletions) if (keys.delete(key)) steps.push('delete')
+      },
     }
+
+    const cleanup = new StorageCleanup(environment as unknown as HostEnvironment, () => true)
+    for (const id of ids) cleanup.changed(id, `Room:${id}`)
+    clock.advance(0)
+    await turn()
+
+    expect(steps).toEqual(ids.flatMap(() => ['read', 'delete']))
   })
 
-  it('takes one actor at a time during a mass deletion, and catches up afterward', async () => {
-    const { runFor, backlog } = slowStore()
-    await runFor(1, 1000)
-    const before = backlog()
-    await runFor(100, 1)
-    expect(backlog()).toBe(before)
-    await runFor(5, 0)
-    expect(backlog()).toBe(0)
-  })
-
-  it('falls at most five seconds behind a mass deletion that continues', async () => {
-    const { runFor, backlog } = slowStore()
-    await runFor(2000, 10)
-    expect(backlog()).toBeLessThanOrEqual((5000 / STEP_MS + 1) * 10)
-  })
-
-  it('needs no time to pass on a fake clock', async () => {
+  it.each([
+    { kind: 'steady deletions', rounds: 1000, perRound: 1, gapMs: 20 },
+    { kind: 'a mass deletion', rounds: 1, perRound: 1000, gapMs: 0 },
+  ])('does not pause for $kind', async ({ rounds, perRound, gapMs }) => {
     const clock = new FakeClock()
     const read = vi.fn(async () => undefined)
     const cleanup = new StorageCleanup({ clock, read } as unknown as HostEnvironment, () => true)
-    for (const id of range(1000)) cleanup.changed(`${id}`, ADDRESS)
-    clock.advance(0)
-    await turn()
-    expect(read).toHaveBeenCalledTimes(1000)
+
+    for (const round of range(rounds)) {
+      for (const id of range(perRound)) cleanup.changed(`${round} ${id}`, ADDRESS)
+      clock.advance(gapMs)
+      await turn()
+      expect(read.mock.calls.length).toBe((round + 1) * perRound)
+    }
   })
 
   it('keeps the keys if a merge has restored the record that uses them', async () => {
