@@ -94,7 +94,7 @@ export class StorageCleanup {
     if (deletions.length > 0) await submit(deletions)
   }
 
-  /** Reads one page at a time, because a page includes its values, and concurrent ones would hold up the actors' requests. */
+  /** Pages and records can be large, so they are read in turn. Concurrent reads would hold up the actors' requests. */
   async #deleteKeys(batch: readonly MarkedStorage[]): Promise<void> {
     const { range } = this.#environment
     const pages: Page[] = []
@@ -124,9 +124,11 @@ export class StorageCleanup {
   /** Returns the pages that it has deleted. */
   async #deleteUnused(pages: readonly Page[]): Promise<Page[]> {
     const { read, submit } = this.#environment
-    // After a partition, the record of a side that has not deleted the actor may have won.
-    const records = await Promise.all(pages.map(({ address }) => read(RECORD_PREFIX + address)))
-    const unused = pages.filter(({ storageId }, i) => storageIdOf(records[i]) !== storageId)
+    const unused: Page[] = []
+    for (const page of pages) {
+      // After a partition, the record of a side that has not deleted the actor may have won.
+      if (storageIdOf(await read(RECORD_PREFIX + page.address)) !== page.storageId) unused.push(page)
+    }
     if (unused.length > 0) await submit(unused.flatMap(({ keys }) => keys.map((key) => ({ kind: 'delete', key }))))
     return unused
   }

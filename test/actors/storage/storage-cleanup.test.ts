@@ -94,6 +94,26 @@ describe('the cleanup of marked storage', () => {
     expect(steps).toEqual(ids.flatMap(() => ['read', 'delete']))
   })
 
+  it('reads one record at a time, because a reused id can have a large state', async () => {
+    const ids = range(50).map(String)
+    const keys = ids.map((id) => `${storagePrefix(id)}kline`)
+    const clock = new FakeClock()
+    const readRecord = vi.fn(() => new Promise(() => {}))
+    const environment = {
+      clock,
+      read: async (key: string) => (key.startsWith(TRASH_PREFIX) ? {} : readRecord()),
+      range: async ({ start, end }: KeyRange) =>
+        keys.filter((key) => key >= start && key < end).map((key) => [key, { bytes: encode('hello') }]),
+    }
+
+    const cleanup = new StorageCleanup(environment as unknown as HostEnvironment, () => true)
+    for (const id of ids) cleanup.changed(id, `Room:${id}`)
+    clock.advance(0)
+    await turn()
+
+    expect(readRecord).toHaveBeenCalledOnce()
+  })
+
   it.each([
     { kind: 'steady deletions', rounds: 1000, perRound: 1, gapMs: 20 },
     { kind: 'a mass deletion', rounds: 1, perRound: 1000, gapMs: 0 },
