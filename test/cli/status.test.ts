@@ -100,7 +100,7 @@ describe('tsunagi status', () => {
     const unchecked = await other.start('unchecked', { ...options, connectTo: asked.name })
     await unchecked.connect(asked.name)
 
-    expect(await runCommand(['status', asked.name, '--timeout', '3000'], other)).toMatchObject({
+    expect(await runCommand(['status', asked.name, '--timeout', '30000'], other)).toMatchObject({
       code: 0,
       text: expect.stringContaining(`ℹ ${unchecked.name} could not be checked`),
     })

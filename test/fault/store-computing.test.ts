@@ -71,12 +71,12 @@ describe('a value computed once for several nodes', () => {
   it('is not stored if the computation throws, and every waiter receives the error', async () => {
     const [a, b, c] = abc
     const { outcome } = await computing(b, 'throws', 'throw')
-    const others = [a, c].map((node) => node.run(get, 'throws', 'text'))
+    const others = Promise.allSettled([a, c].map((node) => node.run(get, 'throws', 'text')))
     for (const node of [a, c]) await node.run(syncWithLoader)
     await b.run(({ kept }) => kept.go())
     await expect(outcome).rejects.toMatchObject({ name: 'RangeError', message: 'it broke' })
     const told = { code: 'ERR_COMPUTE', message: expect.stringContaining('RangeError: it broke') }
-    for (const other of others) await expect(other).rejects.toMatchObject(told)
+    for (const other of await others) expect(other).toMatchObject({ status: 'rejected', reason: told })
     const has = abc.map((node) => node.run(({ store }) => store.has('throws')))
     expect(await Promise.all(has)).toEqual([false, false, false])
     expect(await c.run(get, 'throws', 'text')).toBe('throws of tsunagi_store')
