@@ -56,11 +56,13 @@ it('a node that merges after a partition exchanges only the differences, and its
 })
 
 it('the loader logs why it transfers all of a large store', async () => {
+  // A join is repeated after a heartbeat without a reply, and each one is logged, so this keeps the default heartbeat.
+  const large = { name: 'large' }
   await using cluster = await Cluster.create()
-  const first = (await cluster.join('a')).store({ ...options, name: 'large' })
+  const first = (await cluster.join('a')).store(large)
   await fill(first, 1000)
 
-  await (await cluster.join('b')).store({ ...options, name: 'large' }).ready(WAIT)
+  await (await cluster.join('b')).store(large).ready(WAIT)
 
   expect(cluster.lines('info', 'sends all')).toEqual([
     'store large sends all of its 10 MiB to b@127.0.0.1, because that node has no data',

@@ -157,7 +157,8 @@ it('a merge of the differences has the same values, changes and conflicts as a f
     const outcome = partial.outcome(true)
 
     expect(outcome, `seed ${seed + run}`).toEqual(full.outcome(false))
-    expect(partial.fullTransfers.filter(({ reason }) => reason !== 'empty')).toEqual([])
+    const fallbacks = partial.fullTransfers.filter(({ reason }) => reason !== 'empty')
+    expect(fallbacks, `seed ${seed + run}`).toEqual([])
     expect(full.sentMessages.map(({ kind }) => kind)).not.toContain('differences')
     conflicts += outcome.events.filter((event) => event.includes('conflict')).length
   }
@@ -166,4 +167,10 @@ it('a merge of the differences has the same values, changes and conflicts as a f
 
 it('both merges see a late write, even if the upload takes less than a turn', () => {
   expect(new Partitions(141130206).outcome(true)).toEqual(new Partitions(141130206).outcome(false))
+})
+
+it('falls back to a full merge if two fingerprints share their cells in every sketch', () => {
+  const colliding = new Partitions(914386578)
+  expect(colliding.outcome(true)).toEqual(new Partitions(914386578).outcome(false))
+  expect(colliding.fullTransfers).toMatchObject([{ reason: 'different' }])
 })
