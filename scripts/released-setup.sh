@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Builds the last release, 0.8.0, from this repository's history, for the tests in test/released and test/scenarios and for the
-# benchmarks. It also builds 0.7.0, to compare results, and 0.4.0 and 0.6.0, to test their data and that they are kept out
-# of a cluster.
+# Builds the last release, 0.9.0, from this repository's history, for the tests in test/released and test/scenarios and for the
+# benchmarks. It also builds 0.7.0 and 0.8.0, to compare results, and 0.4.0 and 0.6.0, to test their data and that they are
+# kept out of a cluster.
 # An existing build of the same commit is kept.
 #
 #   TSUNAGI_RELEASED_DIR   where the last release lives (default /var/cache/tsunagi-released); older ones get a suffix such as -0.4.0
@@ -35,7 +35,8 @@ build() {
 }
 
 released=${TSUNAGI_RELEASED_DIR:-/var/cache/tsunagi-released}
-build 90c8366 "$released"
+build f1b28b6 "$released"
+build 90c8366 "$released-0.8.0"
 build 46e2258 "$released-0.7.0"
 build b2c69af "$released-0.6.0"
 build 2b814ec "$released-0.4.0"
