@@ -4,9 +4,9 @@ import type { MarkdownRenderer } from 'vitepress'
 
 /** Files at the top of the repository that are pages of the site. */
 const pages: Readonly<Record<string, string>> = {
-  'SECURITY.md': 'reporting.md',
-  'CONTRIBUTING.md': 'contributing.md',
-  'CHANGELOG.md': 'changelog.md',
+  'SECURITY.md': 'internals/reporting.md',
+  'CONTRIBUTING.md': 'internals/contributing.md',
+  'CHANGELOG.md': 'reference/changelog.md',
 }
 
 /**

@@ -72,7 +72,7 @@ const server = createServer(({ url }, response) => {
   else response.setHeader('Content-Type', 'text/html; charset=utf-8').end(page)
 })
 new WebSocketServer({ server, maxPayload: 4096 }).on('connection', (socket, { url }) => {
-  node.connectActor('Chat', url, socket) // Anyone can join any chat. See docs/websockets.md for authentication.
+  node.connectActor('Chat', url, socket) // Anyone can join any chat. See docs/actors/websockets.md for authentication.
 })
 server.listen(process.argv[2] ?? 3000, '127.0.0.1', () => console.log(`http://127.0.0.1:${server.address().port}`))
 

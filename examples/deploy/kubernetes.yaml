@@ -4,7 +4,7 @@
 #   kubectl apply -f examples/deploy/kubernetes.yaml
 #
 # Build the image from the Dockerfile in this directory. For data that survives a full restart, add TSUNAGI_STORE to the
-# environment, as docs/production.md describes, or use statefulset.yaml instead.
+# environment, as docs/operate/production.md describes, or use statefulset.yaml instead.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,4 @@
-// A visit counter that keeps its count through a deploy. The manifests in this directory run it; see docs/deployment.md.
+// A visit counter that keeps its count through a deploy. The manifests in this directory run it; see docs/operate/deployment.md.
 import { createServer } from 'node:http'
 import { setTimeout } from 'node:timers/promises'
 import { startNode } from 'tsunagi'

@@ -1,7 +1,7 @@
 import { matchAcrossCopies } from './package-copies.ts'
 import { redactUrl } from './redact.ts'
 
-/** The codes of all errors that Tsunagi throws. Each has an entry in `docs/errors.md`. */
+/** The codes of all errors that Tsunagi throws. Each has an entry in `docs/reference/errors.md`. */
 export type ErrorCode =
   | 'ERR_ACTOR_CYCLE'
   | 'ERR_ACTOR_STATE'

@@ -108,7 +108,7 @@ const defaults = {
 }
 
 /**
- * All limits on the resources that a peer can use, in one place. `docs/limits.md` explains each limit. Set them with
+ * All limits on the resources that a peer can use, in one place. `docs/reference/limits.md` explains each limit. Set them with
  * `startNode({ limits })`. Sizes are in bytes, times in milliseconds.
  */
 export type Limits = { readonly [Name in keyof typeof defaults as Exclude<Name, 'actorBackgroundTasks'>]: number } & {

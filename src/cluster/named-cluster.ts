@@ -26,13 +26,13 @@ export interface ClusterOptions {
   readonly peers?: string | readonly string[]
   /**
    * Whether the node discovers only nodes from the same test run, so that tests do not join a development server's
-   * cluster. Default: `TSUNAGI_APART` if set, otherwise true in a test run or `next build`. See `docs/testing.md`.
+   * cluster. Default: `TSUNAGI_APART` if set, otherwise true in a test run or `next build`. See `docs/start/testing.md`.
    */
   readonly apart?: boolean
   /**
    * The modules and actor classes that this node calls in other clusters, each with that cluster's name, as in
    * `{ pdf: 'documents' }`. A node with `imports`, even empty ones, calls nothing else there, and its connections link no
-   * clusters. See `docs/clusters.md` for the default.
+   * clusters. See `docs/clusters/several-applications.md` for the default.
    */
   readonly imports?: Readonly<Record<string, string>>
 }

@@ -9,7 +9,7 @@ type Environment = Readonly<Record<string, string | undefined>>
 type Read = (text: string) => StartOptions | string
 
 /**
- * The environment variables that set node options, listed in `docs/configuration.md`. `loadConfig` itself reads
+ * The environment variables that set node options, listed in `docs/reference/configuration.md`. `loadConfig` itself reads
  * `TSUNAGI_CONFIG`.
  */
 export const variables: Readonly<Record<string, Read>> = {

@@ -1,5 +1,5 @@
 // The sequence behind `node.leave()`. This file owns the phases, their order and their time limits. The participants
-// only act on the current phase and say what they have not finished. `docs/shutdown-guarantees.md` has the timeline.
+// only act on the current phase and say what they have not finished. `docs/guarantees/shutdown.md` has the timeline.
 import type { Clock, Timer } from '../base/clock.ts'
 import type { Logger } from '../base/logger.ts'
 import { getOrAdd } from '../base/maps.ts'
@@ -16,7 +16,7 @@ const PHASES = [
   'flush',
   // The node tells its peers, frees its name, groups and port, and closes its actors' sockets. From now on, it
   // dials the new nodes that its peers report, because they cannot dial it. Withdrawing stops only new work:
-  // `docs/shutdown-guarantees.md` lists what running work can use, and until when.
+  // `docs/guarantees/shutdown.md` lists what running work can use, and until when.
   'withdraw',
   // Running work finishes, actors stop, and stores start copying. The last host of a class still runs new calls.
   'drain',

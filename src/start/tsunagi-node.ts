@@ -57,24 +57,24 @@ export interface StartOptions extends Omit<NodeOptions, 'cluster'> {
    * Finds and joins the other nodes that were started with the same name: `cluster: 'shop'`. On one machine nothing
    * else is needed. For several machines, set `TSUNAGI_PEERS` to a host name that resolves to them, and
    * `TSUNAGI_COOKIE`. `startNode` then resolves after the first lookup and its connections, or after 2 s. See
-   * `docs/nodes.md`. Default: none.
+   * `docs/clusters/nodes.md`. Default: none.
    */
   readonly cluster?: string | ClusterOptions
-  /** Discovery topologies, by name: `{ app: { strategy: localEpmd() } }`. See `docs/discovery.md`. Default: none. */
+  /** Discovery topologies, by name: `{ app: { strategy: localEpmd() } }`. See `docs/clusters/discovery.md`. Default: none. */
   readonly topologies?: Readonly<Record<string, TopologyOptions>>
   /**
    * Serves a web page that shows the whole cluster, health checks, and metrics, at `http://127.0.0.1:<port>`:
-   * `{ port: 4040 }`. See `docs/monitoring.md`. Default: none.
+   * `{ port: 4040 }`. See `docs/operate/monitoring.md`. Default: none.
    */
   readonly dashboard?: DashboardOptions
   /**
    * Whether dashboards on other nodes can see this node's state: its connections, processes, topics and store keys, but
    * no messages or values. With `{ actions: true }` they can also act on it; with `false` they see nothing. See
-   * `docs/monitoring.md`. Default true.
+   * `docs/operate/monitoring.md`. Default true.
    */
   readonly observable?: boolean | Observable
   /**
-   * Traces the node's calls, with `openTelemetry()` from `tsunagi/observe`. See `docs/monitoring.md`. Default: none.
+   * Traces the node's calls, with `openTelemetry()` from `tsunagi/observe`. See `docs/operate/monitoring.md`. Default: none.
    */
   readonly tracing?: Tracing
   /** Opens a store with the node, like `node.store`. Default: none. */
@@ -89,7 +89,7 @@ export interface StartOptions extends Omit<NodeOptions, 'cluster'> {
    * What a store without data does if another node may be running but cannot be reached, as after a wrong cookie or a
    * DNS outage. `auto` starts it empty, with a warning. `strict` keeps the store and the node unready, without a time
    * limit, so that a rolling deploy stops. Stores with `members` or on a server are not affected. See
-   * `docs/bootstrap.md`. Default: `TSUNAGI_BOOTSTRAP`, or else `auto`.
+   * `docs/operate/bootstrap.md`. Default: `TSUNAGI_BOOTSTRAP`, or else `auto`.
    */
   readonly bootstrap?: 'auto' | 'strict'
 }
@@ -347,7 +347,7 @@ export class TsunagiNode extends LocalNode {
 
   /**
    * Lets this node run actors of the given classes. Call it on each node that may host them. Resolves when the node
-   * takes calls, which requires a writable store. See {@link Actor} and `docs/actors.md`.
+   * takes calls, which requires a writable store. See {@link Actor} and `docs/actors/actors.md`.
    *
    * @throws OptionError; TsunagiError `ERR_NAME_TAKEN`, `ERR_UNSUPPORTED` for a store without locks, `ERR_CLOSED`;
    *   StoreError `ERR_STORE_REFUSED` if the store's server cannot be used
@@ -383,7 +383,7 @@ export class TsunagiNode extends LocalNode {
   /**
    * Connects a WebSocket to a {@link ConnectedActor}, until either side closes it. The socket stays on this node, which
    * needs neither the class nor the store. If the id is invalid or the actor fails, the socket is closed and a warning
-   * is logged. See `docs/websockets.md`.
+   * is logged. See `docs/actors/websockets.md`.
    *
    * @param data becomes the connection's `data`
    * @throws OptionError; TsunagiError `ERR_ENCODE`

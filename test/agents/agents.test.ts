@@ -25,7 +25,7 @@ describeTools('a tracing agent', ['psql', 'redis-server'], () => {
     let redis: RedisServer
 
     beforeAll(async () => {
-      const sampler = blocksOf('docs/monitoring.md').find(({ file }) => file === 'sampler.mjs')?.text ?? ''
+      const sampler = blocksOf('docs/operate/monitoring.md').find(({ file }) => file === 'sampler.mjs')?.text ?? ''
       project = new Folder({ 'sampler.mjs': sampler })
       cpSync(join(top, 'test/agents/programs'), project.path, { recursive: true })
       postgres = await PostgresServer.start()

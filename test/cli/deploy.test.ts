@@ -89,8 +89,8 @@ describe('examples/deploy', () => {
     expect(env).toContainEqual({ name: 'MEMBERS', value: replicas.join() })
   })
 
-  it('all examples use variables documented in docs/nodes.md, and allow enough time for a graceful shutdown', () => {
-    const page = readFileSync(new URL('../../docs/nodes.md', import.meta.url), 'utf8')
+  it('all examples use variables documented in docs/clusters/nodes.md, and allow enough time for a graceful shutdown', () => {
+    const page = readFileSync(new URL('../../docs/clusters/nodes.md', import.meta.url), 'utf8')
     for (const variables of [pods, compose.environment]) {
       expect(Object.keys(variables)).toContain('TSUNAGI_PEERS')
       const names = Object.keys(variables).filter((name) => name.startsWith('TSUNAGI_'))

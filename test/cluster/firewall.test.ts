@@ -6,7 +6,7 @@ import { missingForNetworks, Networks, type Side } from '../support/network-name
 import type { OsProcess } from '../support/os-process.ts'
 import { describeSkipped, hasTool } from '../support/tools.ts'
 
-const page = readFileSync(new URL('../../docs/nodes.md', import.meta.url), 'utf8')
+const page = readFileSync(new URL('../../docs/clusters/nodes.md', import.meta.url), 'utf8')
 const [, ports = ''] = /TSUNAGI_PORTS=([\d-]+)/.exec(page) ?? []
 const program = `
   import { startNode } from ${JSON.stringify(new URL('../../dist/index.js', import.meta.url).href)}
@@ -23,7 +23,7 @@ function start(networks: Networks, side: Side, env: Readonly<Record<string, stri
 }
 
 const body = (): void => {
-  it('nodes on two machines need only the ports listed in docs/nodes.md', async () => {
+  it('nodes on two machines need only the ports listed in docs/clusters/nodes.md', async () => {
     using networks = Networks.open(1)
     for (const side of ['left', 'right'] as const) networks.firewall(side, `4369, ${ports}`)
     const env = { TSUNAGI_PORTS: ports }

@@ -14,7 +14,7 @@ const names = ['a', 'b', 'c']
 
 /** Runs the page's backup command, and retries it as the page says. */
 async function backUp(directory: string, archive: string): Promise<void> {
-  const command = blocksOf('docs/backups.md').find(({ text }) => text.includes('$BACKUP'))?.text ?? 'exit 2'
+  const command = blocksOf('docs/operate/backups.md').find(({ text }) => text.includes('$BACKUP'))?.text ?? 'exit 2'
   for (let attempt = 0; attempt < 5; attempt++) {
     const env = { PATH: process.env.PATH, BACKUP: archive }
     const [status] = await once(spawn('sh', ['-c', command], { cwd: directory, env, stdio: 'ignore' }), 'exit')
@@ -23,7 +23,7 @@ async function backUp(directory: string, archive: string): Promise<void> {
   throw new Error('the backup command kept failing')
 }
 
-describe('the backup procedure of docs/backups.md', () => {
+describe('the backup procedure of docs/operate/backups.md', () => {
   it.each([
     { title: 'without members', options: {}, backedUp: ['a'] },
     { title: 'with members', options: { members: names.map((name) => `${name}@127.0.0.1`) }, backedUp: names },

@@ -1,5 +1,5 @@
 /** @module-tag long */
-/** Follows docs/from-beam-libraries.md: runs each program with the commands and sessions that the page shows. */
+/** Follows docs/beam/from-beam-libraries.md: runs each program with the commands and sessions that the page shows. */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -12,7 +12,7 @@ import { describeOtp } from '../support/releases.ts'
 import { Scene, sees } from '../support/scene.ts'
 import { blocksOf, read, top } from './pages.ts'
 
-const page = 'docs/from-beam-libraries.md'
+const page = 'docs/beam/from-beam-libraries.md'
 const folder = 'examples/beam-libraries'
 
 function blocksIn(library: string, ...languages: string[]): string[] {

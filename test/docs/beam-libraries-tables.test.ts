@@ -1,12 +1,12 @@
 /** @module-tag long */
-/** Evaluates the Tsunagi column of every table in docs/from-beam-libraries.md as it is written. */
+/** Evaluates the Tsunagi column of every table in docs/beam/from-beam-libraries.md as it is written. */
 import { expect, it } from 'vitest'
 import * as strategies from '../../src/cluster/index.ts'
 import { atom, type StartOptions, type TsunagiNode } from '../../src/index.ts'
 import { Cluster } from '../support/cluster.ts'
 import { read } from './pages.ts'
 
-const rows = read('docs/from-beam-libraries.md').matchAll(/^\| .* \| `(.*)` \|$/gm)
+const rows = read('docs/beam/from-beam-libraries.md').matchAll(/^\| .* \| `(.*)` \|$/gm)
 const expressions = [...new Set(Array.from(rows, ([, expression]) => expression!))]
 
 const [topic, message] = ['measurements', 21.5]
@@ -145,7 +145,7 @@ const expectations: [RegExp, Expectation][] = [
 ]
 
 it('every row of the tables has an expression', () => {
-  const all = read('docs/from-beam-libraries.md').match(/^\| .*(?<!\| Tsunagi \|)$/gm) ?? []
+  const all = read('docs/beam/from-beam-libraries.md').match(/^\| .*(?<!\| Tsunagi \|)$/gm) ?? []
   expect(all.filter((row) => !expressions.some((expression) => row.endsWith(`| \`${expression}\` |`)))).toEqual([])
   expect(all.length).toBeGreaterThan(40)
 })

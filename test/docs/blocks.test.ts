@@ -22,7 +22,7 @@ const scripts = ['ts', 'js', 'mts', 'mjs']
 const known = [...scripts, 'json', 'yaml', 'sh', 'elixir', 'erlang', 'text']
 
 /** Pages whose blocks need other nodes to run, and have a test that starts them. */
-const apart = new Set(['docs/phoenix.md'])
+const apart = new Set(['docs/beam/phoenix.md'])
 
 /** The allowed reasons for skipping a block. Add new reasons here. */
 const skipped = /^(quoted from \S|untyped, and run by \S|for another tool: \S|\S+ is not a dependency$)/

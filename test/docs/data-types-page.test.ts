@@ -1,4 +1,4 @@
-/** Tests docs/data-types.md: the values that it describes reach a real Elixir node as it says. */
+/** Tests docs/calls/data-types.md: the values that it describes reach a real Elixir node as it says. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -9,7 +9,7 @@ import { Scene } from '../support/scene.ts'
 import { blocksOf } from './pages.ts'
 import { Programs, programOf } from './type-script.ts'
 
-const page = 'docs/data-types.md'
+const page = 'docs/calls/data-types.md'
 
 const program = `
 import { atom, type Sendable, startNode } from 'tsunagi'

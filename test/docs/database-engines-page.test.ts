@@ -25,7 +25,7 @@ for (const { kind, tool, dump } of recipes) {
       }
       expect(run(dump)).toMatch(/carts\b/)
 
-      run(blocksOf('docs/database-engines.md').find(({ text }) => text.startsWith(tool))?.text)
+      run(blocksOf('docs/guarantees/databases.md').find(({ text }) => text.startsWith(tool))?.text)
 
       expect(run(dump)).not.toMatch(/carts\b/)
       expect(await kept.stores[0].get('ada')).toBe(1)

@@ -1,5 +1,5 @@
 /** @module-tag long */
-/** Runs the programs of docs/devices.md with real Avahi, and checks what the page says about other setups. */
+/** Runs the programs of docs/operate/devices.md with real Avahi, and checks what the page says about other setups. */
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, it } from 'vitest'
@@ -8,7 +8,7 @@ import type { OsProcess } from '../support/os-process.ts'
 import { describeNeeding } from '../support/tools.ts'
 import { read, top } from './pages.ts'
 
-const page = 'docs/devices.md'
+const page = 'docs/operate/devices.md'
 const folder = 'examples/devices'
 const HOSTS = { hub: 10, kitchen: 11, garden: 12 }
 const SENSORS = ['kitchen', 'garden'] as const
@@ -87,7 +87,7 @@ describeNeeding('devices with Avahi', missingForHomeNetwork(), () => {
     const sensor = network.powerOn('kitchen', 11, program({ connectTo: 'hub@hub.local' }))
     await expectLine(sensor, /^listening on 127.0.0.1/)
     boot(network, 'hub')
-    await expectLine(sensor, /only on loopback.*before the network.*docs\/devices.md/)
+    await expectLine(sensor, /only on loopback.*before the network.*docs\/operate\/devices.md/)
   })
 
   it('return to a hub that lists eight absent devices, whichever side dials', slow, async () => {

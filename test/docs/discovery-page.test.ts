@@ -11,8 +11,8 @@ function cellsOf(page: string, heading: string): string[] {
   )
 }
 
-describe('docs/discovery.md', () => {
-  const page = 'docs/discovery.md'
+describe('docs/clusters/discovery.md', () => {
+  const page = 'docs/clusters/discovery.md'
 
   it('has an entry for every option of a topology, and no other', () => {
     const options = membersOf('src/cluster/topology-options.ts', 'TopologyOptions')

@@ -6,7 +6,7 @@ describe.each(['nextjs', 'sveltekit', 'nuxt'])('the %s guide', (name) => {
   const manifest = JSON.parse(read(`examples/${name}/package.json`))
 
   it('prints only the files and scripts of its example', () => {
-    for (const { language, text } of blocksOf(`docs/${name}.md`)) {
+    for (const { language, text } of blocksOf(`docs/frameworks/${name}.md`)) {
       const [, file] = /^\/\/ (\S+)\n/.exec(text) ?? []
       if (language === 'json') expect(manifest).toMatchObject(JSON.parse(text))
       else expect(`${text}\n`).toBe(`// ${file}\n${read(`examples/${name}/${file}`)}`)
@@ -14,9 +14,9 @@ describe.each(['nextjs', 'sveltekit', 'nuxt'])('the %s guide', (name) => {
   })
 
   it('has the tested versions on the compatibility page', () => {
-    const row = read('docs/compatibility.md')
+    const row = read('docs/reference/compatibility.md')
       .split('\n')
-      .find((line) => line.includes(`(${name}.md) |`))
+      .find((line) => line.includes(`/${name}.md) |`))
     const installed = { ...manifest.dependencies, ...manifest.devDependencies }
     for (const [, dependency, version] of row!.matchAll(/`(\S+)` ([\d.]+)/g))
       expect(installed[dependency!]).toBe(version)

@@ -1,5 +1,5 @@
 /** @module-tag long */
-/** Follows docs/getting-started.md and the start of README.md to the letter: their files, commands and output. */
+/** Follows docs/start/getting-started.md and the start of README.md to the letter: their files, commands and output. */
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -10,7 +10,7 @@ import { freePort } from '../support/otp.ts'
 import { blocksOf, read, top } from './pages.ts'
 import { commandsOf } from './shell.ts'
 
-const steps = 'docs/getting-started.md'
+const steps = 'docs/start/getting-started.md'
 
 /** A folder with the files of the page, in which the package is installed. */
 class Project implements Disposable {

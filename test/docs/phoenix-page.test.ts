@@ -1,4 +1,4 @@
-/** Tests docs/phoenix.md: runs the service against an Elixir node, and follows the page's steps in order. */
+/** Tests docs/beam/phoenix.md: runs the service against an Elixir node, and follows the page's steps in order. */
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -11,7 +11,7 @@ import { Scene, sees } from '../support/scene.ts'
 import { blocksOf, top } from './pages.ts'
 import { Programs, programOf } from './type-script.ts'
 
-const page = 'docs/phoenix.md'
+const page = 'docs/beam/phoenix.md'
 const blocks = blocksOf(page)
 const elixirBlock = (start: string): string => {
   const block = blocks.find(({ language, text }) => language === 'elixir' && text.startsWith(start))

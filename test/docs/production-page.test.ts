@@ -10,7 +10,7 @@ import { missingForPostgres, PostgresServer } from '../support/postgres-server.t
 import { describeNeeding } from '../support/tools.ts'
 import { blocksOf, top } from './pages.ts'
 
-const PAGE = 'docs/production.md'
+const PAGE = 'docs/operate/production.md'
 const WAIT = { timeout: 60_000 }
 
 interface Instance {

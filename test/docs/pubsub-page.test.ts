@@ -1,4 +1,4 @@
-/** Runs the blocks of docs/pubsub.md verbatim and in order: TypeScript locally, and Elixir on an Elixir node. */
+/** Runs the blocks of docs/messaging/pubsub.md verbatim and in order: TypeScript locally, and Elixir on an Elixir node. */
 import { inspect } from 'node:util'
 import { expect, it, vi } from 'vitest'
 import { atom, tuple } from '../../src/erlang/term/index.ts'
@@ -8,14 +8,14 @@ import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
 import { blocksOf } from './pages.ts'
 
-const blocks = blocksOf('docs/pubsub.md').filter(
+const blocks = blocksOf('docs/messaging/pubsub.md').filter(
   ({ language, hidden }) => !hidden && ['ts', 'elixir'].includes(language),
 )
 
 const AsyncFunction = (async () => {}).constructor as new (...args: string[]) => (...args: unknown[]) => Promise<void>
 
 describeOtp(
-  'docs/pubsub.md',
+  'docs/messaging/pubsub.md',
   (release) => {
     it('works as documented, block by block', async () => {
       await using scene = await Scene.open(release)

@@ -13,9 +13,9 @@ function messageTable(page: string): string[][] {
   )
 }
 
-it('README.md quotes the figures in docs/benchmarks.md', () => {
+it('README.md quotes the figures in docs/reference/benchmarks.md', () => {
   const [columns = [], ...quoted] = messageTable('README.md')
-  const [allColumns = [], ...measured] = messageTable('docs/benchmarks.md')
+  const [allColumns = [], ...measured] = messageTable('docs/reference/benchmarks.md')
   expect(quoted.length).toBeGreaterThan(2)
 
   for (const row of quoted) {

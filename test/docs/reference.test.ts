@@ -18,8 +18,8 @@ const sources = readdirSync(join(top, 'src'), { recursive: true, encoding: 'utf8
   file.endsWith('.ts'),
 )
 
-describe('docs/cli.md', () => {
-  const page = read('docs/cli.md')
+describe('docs/reference/cli.md', () => {
+  const page = read('docs/reference/cli.md')
   const { commands } = createProgram()
   const optionsOf = (command: Command): Option[] => [...command.options, ...command.commands.flatMap(optionsOf)]
   const options = commands.flatMap(optionsOf)
@@ -39,12 +39,12 @@ describe('docs/cli.md', () => {
   })
 })
 
-describe('docs/errors.md', () => {
+describe('docs/reference/errors.md', () => {
   const codes = Array.from(read('src/base/errors.ts').matchAll(/^ {2}\| '(ERR_\w+)'/gm), ([, code]) => code as string)
 
   it('has an entry for every code, and no other', () => {
     expect(codes.length).toBeGreaterThan(20)
-    const listed = read('docs/errors.md').match(/^\| `[^|]+/gm) ?? []
+    const listed = read('docs/reference/errors.md').match(/^\| `[^|]+/gm) ?? []
     expect(listed.flatMap((cell) => cell.match(/ERR_\w+/g) ?? []).sort()).toEqual([...codes].sort())
   })
 
@@ -58,17 +58,17 @@ describe('docs/errors.md', () => {
   })
 })
 
-describe('docs/limits.md', () => {
+describe('docs/reference/limits.md', () => {
   it('has an entry for every limit with its default, and no other', () => {
     const rows = Object.entries(defaultLimits).map(([name, value]) => `| \`${name}\` | ${inWords(name, value)} |`)
-    for (const row of rows) expect(read('docs/limits.md')).toContain(row)
-    expect(firstCells('docs/limits.md')).toEqual(Object.keys(defaultLimits))
+    for (const row of rows) expect(read('docs/reference/limits.md')).toContain(row)
+    expect(firstCells('docs/reference/limits.md')).toEqual(Object.keys(defaultLimits))
   })
 })
 
-describe('docs/configuration.md', () => {
+describe('docs/reference/configuration.md', () => {
   it('has an entry for every option of startNode, and no other', () => {
-    const [, section = ''] = read('docs/configuration.md').split(/^## /m)
+    const [, section = ''] = read('docs/reference/configuration.md').split(/^## /m)
     const documented = Array.from(section.matchAll(/^\| `(\w+)` \|/gm), ([, option]) => option)
     const options = new Set([
       ...membersOf('src/erlang/peers/node-options.ts', 'NodeOptions'),
@@ -79,8 +79,8 @@ describe('docs/configuration.md', () => {
   })
 })
 
-describe('docs/options.md', () => {
-  const sections = read('docs/options.md').split(/^## /m)
+describe('docs/reference/options.md', () => {
+  const sections = read('docs/reference/options.md').split(/^## /m)
 
   it.each([
     ['Modules and actors', 'ProviderOptions'],
@@ -111,9 +111,9 @@ describe('docs/options.md', () => {
   })
 })
 
-describe('docs/from-redis.md', () => {
+describe('docs/adapters/from-redis.md', () => {
   it('lists the library versions that the adapters accept', () => {
-    const rows = Array.from(read('docs/from-redis.md').matchAll(/^\| \[`([^`]+)`\]\S+ \| (\S+) to (\d+)\.x/gm))
+    const rows = Array.from(read('docs/adapters/from-redis.md').matchAll(/^\| \[`([^`]+)`\]\S+ \| (\S+) to (\d+)\.x/gm))
     expect(rows.length).toBeGreaterThan(8)
     for (const [, name = '', oldest, newest] of rows) {
       expect(OPTIONAL_PACKAGES[name], name).toMatchObject({ oldest, newest: Number(newest) })
@@ -121,7 +121,7 @@ describe('docs/from-redis.md', () => {
   })
 })
 
-describe('docs/failure-modes.md', () => {
+describe('docs/guarantees/failure-modes.md', () => {
   /** The tests that demonstrate each section. */
   const evidence: Readonly<Record<string, readonly string[]>> = {
     'A node crashes or disconnects': [
@@ -160,7 +160,10 @@ describe('docs/failure-modes.md', () => {
   }
 
   it('has tests for every section', () => {
-    const headings = Array.from(read('docs/failure-modes.md').matchAll(/^## (.*)/gm), ([, heading]) => heading)
+    const headings = Array.from(
+      read('docs/guarantees/failure-modes.md').matchAll(/^## (.*)/gm),
+      ([, heading]) => heading,
+    )
     expect(headings).toEqual([expect.stringMatching(/^Example: /), ...Object.keys(evidence)])
     const files = Object.values(evidence).flat()
     expect(files.filter((file) => !existsSync(join(top, `test/${file}.test.ts`)))).toEqual([])

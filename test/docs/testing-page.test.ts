@@ -4,9 +4,9 @@ import { startNodeProcess } from '../support/child.ts'
 import { freePort } from '../support/otp.ts'
 import { blocksOf, top } from './pages.ts'
 
-describe('docs/testing.md', () => {
+describe('docs/start/testing.md', () => {
   it('shows tests that pass and let their process exit', async () => {
-    const examples = blocksOf('docs/testing.md').map(({ text }) => text)
+    const examples = blocksOf('docs/start/testing.md').map(({ text }) => text)
     const env = { ERL_EPMD_PORT: String(await freePort()), TSUNAGI_COOKIE: 'c' }
     await using child = startNodeProcess(['--input-type=module', '-e', examples.join('\n')], { cwd: top, env })
 

@@ -185,7 +185,7 @@ it('an ES module bundle serves metrics with the banner that its error and the ma
 
   const [, banner = ''] = (await run('')).split('Add this banner to the bundle: ')
   expect(banner).toContain('createRequire')
-  expect(read('docs/compatibility.md').replace(/\n +(?=\.)/g, '')).toContain(banner)
+  expect(read('docs/reference/compatibility.md').replace(/\n +(?=\.)/g, '')).toContain(banner)
   expect(await run(banner)).toBe('200')
 })
 

@@ -4,7 +4,7 @@ import { checkLinearizability, type Operation } from './linearizability.ts'
 import { checkRewindReports, isUnnoticed, mayBeUndone, type Rewind, withRewinds } from './rewinds.ts'
 
 /**
- * What a setup promises under its faults, according to `docs/store-guarantees.md`. Each level includes those before it.
+ * What a setup promises under its faults, according to `docs/guarantees/stores.md`. Each level includes those before it.
  *
  * - `convergent`: nodes end up with the same data, no value is invented, and every discarded write is reported.
  * - `lossless`: no acknowledged write is discarded.

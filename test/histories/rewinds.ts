@@ -1,4 +1,4 @@
-// What a restore or a failover may do to a history, according to `docs/database-engines.md`. Each key returns to its
+// What a restore or a failover may do to a history, according to `docs/guarantees/databases.md`. Each key returns to its
 // state at the capture. Until a node has reached the server again, it may still trust its locks and its copies.
 import { type Event, eventsOf, type RecordedOperation, workloadOf } from './history.ts'
 import type { Operation } from './linearizability.ts'

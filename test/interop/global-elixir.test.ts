@@ -5,7 +5,7 @@ import { describeOtp } from '../support/releases.ts'
 import { Scene } from '../support/scene.ts'
 import { connectOnce, LONG_TIMEOUT } from './support/global-cluster.ts'
 
-// Runs both halves of the example in docs/groups-and-names.md.
+// Runs both halves of the example in docs/messaging/groups-and-names.md.
 describeOtp(
   'global names from Elixir',
   (release) => {

@@ -9,18 +9,18 @@ import { type Epmd, startElixir, startEpmd, startErl } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
 
 const top = fileURLToPath(new URL('../../', import.meta.url))
-const page = readFileSync(join(top, 'docs/tls.md'), 'utf8')
+const page = readFileSync(join(top, 'docs/operate/tls.md'), 'utf8')
 
-/** The first code block in docs/tls.md that starts with this text. */
+/** The first code block in docs/operate/tls.md that starts with this text. */
 function block(language: string, start: string): string {
   const blocks = Array.from(page.matchAll(/^```(\w+)\n(.*?)^```$/gms), ([, of, text]) => ({ of, text: text as string }))
   const found = blocks.find(({ of, text }) => of === language && text.startsWith(start))
-  if (found === undefined) throw new Error(`docs/tls.md has no block that begins with ${start}`)
+  if (found === undefined) throw new Error(`docs/operate/tls.md has no block that begins with ${start}`)
   return found.text
 }
 
 describeOtp(
-  'docs/tls.md',
+  'docs/operate/tls.md',
   (release) => {
     let folder: string
     let epmd: Epmd

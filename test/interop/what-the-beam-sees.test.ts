@@ -2,7 +2,7 @@ import { expect, it } from 'vitest'
 import { describeOtp } from '../support/releases.ts'
 import { Scene, sees } from '../support/scene.ts'
 
-/** The table "What a BEAM node sees" of `docs/nodes.md`, row by row. */
+/** The table "What a BEAM node sees" of `docs/clusters/nodes.md`, row by row. */
 describeOtp('what a BEAM node sees of a Tsunagi node', (release) => {
   it.each(['hidden', 'visible'] as const)('when the node is %s', async (kind) => {
     await using scene = await Scene.open(release)

@@ -48,18 +48,18 @@ function insertAt(program, marker, code) {
 
 /** The manual's code for shutdown and for pm2's readiness. Requests add jobs, so the workload closes after the HTTP drain. */
 function documentedCode() {
-  const shutdown = firstBlock('shutdown.md', 'Handle SIGTERM').replace(
+  const shutdown = firstBlock('operate/shutdown.md', 'Handle SIGTERM').replace(
     'await node.leave()',
     'await workload.close()\n$&',
   )
-  return shutdown + firstBlock('deployment.md', 'Deploy with pm2')
+  return shutdown + firstBlock('operate/deployment.md', 'Deploy with pm2')
 }
 
-/** The program in docs/production.md, with the adapters that production-setup.mjs opens, and their pages' lines for stopping. */
+/** The program in docs/operate/production.md, with the adapters that production-setup.mjs opens, and their pages' lines for stopping. */
 function productionProgram() {
   const setup = readFileSync(join(here, 'production-setup.mjs'), 'utf8')
-  const lines = ['socket.io.md', 'node-cron.md', 'bullmq.md'].map((page) => firstBlock(page, 'Shut down'))
-  const program = insertAt(firstBlock('production.md', 'Write the server'), 'Open stores', setup)
+  const lines = ['socket.io.md', 'node-cron.md', 'bullmq.md'].map((page) => firstBlock(`adapters/${page}`, 'Shut down'))
+  const program = insertAt(firstBlock('operate/production.md', 'Write the server'), 'Open stores', setup)
   return insertAt(program, 'Stop Socket.IO', lines.join(''))
 }
 

@@ -8,7 +8,7 @@ import { until } from './clock.mjs'
 import { request } from './requests.mjs'
 import { freePort, launch } from './servers.mjs'
 
-/** Kubernetes' default, which is a little stricter than what docs/shutdown.md asks for. */
+/** Kubernetes' default, which is a little stricter than what docs/operate/shutdown.md asks for. */
 const KILL_TIMEOUT_MS = 30_000
 const PROBE_TIMEOUT_MS = 5000
 const START_TIMEOUT_MS = 60_000

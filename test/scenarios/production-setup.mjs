@@ -1,4 +1,4 @@
-// A fragment, which install.mjs inserts where the program in docs/production.md opens its adapters. A checkout passes
+// A fragment, which install.mjs inserts where the program in docs/operate/production.md opens its adapters. A checkout passes
 // through all of them: an HTTP request calls a module, which adds a job and waits for the worker's broadcast.
 import { appendFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'

@@ -1,4 +1,4 @@
-// Takes the program in docs/production.md through the rolling deploys that the page describes, for run.mjs.
+// Takes the program in docs/operate/production.md through the rolling deploys that the page describes, for run.mjs.
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { io as connect } from 'socket.io-client'

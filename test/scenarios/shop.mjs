@@ -20,7 +20,7 @@ const { DATA, HOST = '127.0.0.1', JOB_LOG, PORT } = process.env
 const onDisk = (name) => (DATA === undefined ? {} : { directory: `${DATA}/${name}` })
 const tell = (what, which) => console.log(`${what} ${which} ${process.hrtime.bigint()}`)
 
-// docs/nodes.md
+// docs/clusters/nodes.md
 const node = await startNode({ cluster: 'shop' })
 
 const workload = openWorkload(node, { directory: DATA, jobLog: JOB_LOG })
@@ -29,17 +29,17 @@ const app = express()
 app.get('/health', (_request, response) => response.sendStatus(node.isReady({ nodes: 0 }) ? 200 : 503))
 app.use('/workload', workload.handle)
 
-// docs/sessions-and-caches.md
+// docs/adapters/sessions-and-caches.md
 app.use(session({ store: workload.sessions, secret: 'change me', resave: false, saveUninitialized: false }))
 app.get('/visit', (request, response) => {
   request.session.visits = (request.session.visits ?? 0) + 1
   response.json(request.session.visits)
 })
 
-// docs/rate-limiting.md
+// docs/adapters/rate-limiting.md
 app.use('/order', rateLimit({ windowMs: 60_000, limit: 1_000_000, store: new TsunagiRateLimitStore(node) }))
 
-// docs/locks.md
+// docs/state/locks.md
 const store = node.store(onDisk('shop'))
 await store.ready()
 app.get('/order', async (_request, response) => response.json(await store.increment('orders')))
@@ -60,7 +60,7 @@ app.get('/stores', (_request, response) => {
   response.json(node.stores().map(({ name, status: { loader, role } }) => ({ name, loader, role })))
 })
 
-// docs/sessions-and-caches.md
+// docs/adapters/sessions-and-caches.md
 const cache = createCache({ stores: [new Keyv({ store: new KeyvTsunagi(node) })] })
 const fetchRates = async () => {
   tell('fetch', 'rates')
@@ -68,14 +68,14 @@ const fetchRates = async () => {
 }
 app.get('/rates', async (_request, response) => response.json(await cache.wrap('rates', fetchRates, 60_000)))
 
-// docs/processes.md
+// docs/messaging/genservers.md
 await node.start({ handleCall: () => process.pid }, { name: 'till' })
 app.get('/tills', async (_request, response) => {
   const { replies } = await node.multiCall('till', 'who')
   response.json([...replies.values()])
 })
 
-// docs/socket.io.md and docs/pubsub.md
+// docs/adapters/socket.io.md and docs/messaging/pubsub.md
 const http = createServer(app)
 const io = new Server(http, { adapter: createAdapter(node) })
 io.on('connection', (socket) => {
@@ -86,7 +86,7 @@ io.on('connection', (socket) => {
 })
 node.pubsub('shop').subscribe('news', { onMessage: (text) => io.local.emit('said', text) })
 
-// docs/node-cron.md
+// docs/adapters/node-cron.md
 cron.setRunCoordinator(createRunCoordinator(node))
 cron.schedule('*/2 * * * * *', ({ date }) => tell('report', date.toISOString()), { name: 'report', distributed: true })
 

@@ -103,7 +103,7 @@ describe('a strict store', () => {
   })
 
   describeTools('with TLS', ['openssl'], () => {
-    it('keeps data that was in memory, by the steps in docs/bootstrap.md', async () => {
+    it('keeps data that was in memory, by the steps in docs/operate/bootstrap.md', async () => {
       using folder = new Folder()
       await using cluster = await Cluster.create()
       const old = await startOld(cluster, { cluster: 'shop' })

@@ -123,7 +123,7 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
   ],
 }
 
-const page = readFileSync(new URL('../../docs/limits.md', import.meta.url), 'utf8')
+const page = readFileSync(new URL('../../docs/reference/limits.md', import.meta.url), 'utf8')
 const tables = page.split(/\n\n/).filter((part) => part.startsWith('| '))
 const rowsOf = (table: string | undefined): string[] =>
   (table ?? '')
@@ -131,7 +131,7 @@ const rowsOf = (table: string | undefined): string[] =>
     .slice(2)
     .flatMap((row) => row.slice(2).split(' | ')[0] ?? [])
 
-describe('docs/limits.md', () => {
+describe('docs/reference/limits.md', () => {
   const [_sizingGuidelines, options, ...rest] = tables
   const others = rest.filter((table) => !table.includes('| Outside the heap |'))
 

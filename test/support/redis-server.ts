@@ -82,7 +82,7 @@ export class RedisServer implements AsyncDisposable {
     this.port = other.port
   }
 
-  /** Takes a backup, and returns a function that restores it. Both follow `docs/backups.md`. */
+  /** Takes a backup, and returns a function that restores it. Both follow `docs/operate/backups.md`. */
   async backUp(): Promise<() => Promise<void>> {
     const file = join(this.#directory, 'dump.rdb')
     await this.command('config', 'set', 'repl-diskless-sync-delay', '0')

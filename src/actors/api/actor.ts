@@ -92,7 +92,7 @@ export function createActor(Class: new () => Actor, context: ActorContext): Acto
 
 /**
  * The base class of actors: objects of which the cluster has one live instance per id. An actor starts on its first
- * call and stops when it is idle. Its methods run one at a time. See `docs/actors.md`.
+ * call and stops when it is idle. Its methods run one at a time. See `docs/actors/actors.md`.
  *
  * Any node can call the methods of a subclass, including `private` ones, so use `#name` for helpers. The members of
  * `Actor` itself are never callable.

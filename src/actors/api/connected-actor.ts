@@ -7,7 +7,7 @@ import { StorageActor } from './storage-actor.ts'
 /**
  * An actor that WebSockets connect to, with `node.connectActor`. The sockets stay open when the actor moves or stops.
  * Hooks run one at a time, like methods. If a hook throws, its changes and messages are discarded, the error is logged,
- * and the connection is closed. See `docs/websockets.md`.
+ * and the connection is closed. See `docs/actors/websockets.md`.
  *
  * @example
  * class Chat extends ConnectedActor<{ user: string }> {

@@ -63,7 +63,7 @@ const factory: EngineFactory = Object.freeze<EngineFactory>({
 
 /**
  * The default engine. It replicates over the existing connections between nodes and needs no external service. One
- * node, the loader, orders all writes. `docs/store-guarantees.md` has the guarantees with and without `members`.
+ * node, the loader, orders all writes. `docs/guarantees/stores.md` has the guarantees with and without `members`.
  */
 export function mesh(): EngineFactory {
   return factory

@@ -79,7 +79,7 @@ export class AddressFollower {
     const lost = `this machine no longer has the address ${host}`
     if (obstacle === undefined) logger.info({ host }, `${lost}, so ${name.full} now listens on ${this.address}`)
     else if (!this.#hasWarned) {
-      const advice = 'If the address does not return, restart the node. See docs/devices.md'
+      const advice = 'If the address does not return, restart the node. See docs/operate/devices.md'
       logger.warn({ host }, `${lost}, so no node can connect to ${name.full}: ${obstacle}. ${advice}`)
     }
     this.#hasWarned = obstacle !== undefined

@@ -203,7 +203,8 @@ export class Clusters {
     if (names.length < 2 || !this.links.isNamed) return
 
     const why = cause === 'chosen' ? `this node's options or topologies list ${peer}` : `${peer} has linked them`
-    const advice = 'If that is intended, give them one name. To separate them, see docs/clusters.md'
+    const advice =
+      'If that is intended, give them one name. To separate them, see docs/clusters/several-applications.md'
     const text = `the clusters ${list} are linked, and share stores, actors and modules, because ${why}. ${advice}`
     this.#warnOnce(list, peer, text)
   }
@@ -250,11 +251,12 @@ function hasInheritedIsolation({ isIsolated, origin }: Affiliation): boolean {
 /** Explains why two nodes without a cluster name are apart. Up to 0.7.0, the one that had joined brought the other along. */
 function leftBehind(joined: string, other: string, cluster: string): string {
   const what = `${joined} has no \`cluster\` name and has joined ${cluster}, which sets \`imports\`, without ${other}`
-  const advice = 'To share them, give both nodes one `cluster` name, or make each list the other: see docs/clusters.md'
+  const advice =
+    'To share them, give both nodes one `cluster` name, or make each list the other: see docs/clusters/several-applications.md'
   return `${what}, so each has its own data and locks. ${advice}`
 }
 
 function namingAdvice(cluster: string): string {
   const other = 'Under any other name it is separate and starts with empty in-memory stores, so move its data first'
-  return `Set \`cluster\` to ${cluster} if this node belongs there, and set \`cluster.imports\`. ${other}: see docs/clusters.md`
+  return `Set \`cluster\` to ${cluster} if this node belongs there, and set \`cluster.imports\`. ${other}: see docs/clusters/several-applications.md`
 }

@@ -122,7 +122,7 @@ export class LoopbackWarning {
     this.#address = undefined
 
     const problem = `${name.full} listens only on loopback (${address}), but ${name.host} now resolves to ${found[0]}`
-    const fix = 'The node probably started before the network was up. Restart it, and see docs/devices.md'
+    const fix = 'The node probably started before the network was up. Restart it, and see docs/operate/devices.md'
     logger.warn({ host: address }, `${problem}, so no node can connect to it. ${fix}`)
   }
 
@@ -144,7 +144,7 @@ export class LoopbackWarning {
       fix = "Name the node after this machine's network address, or a host that /etc/hosts does not map to loopback"
     } else if (listen !== false && listen.host !== undefined) fix = "Set listen.host to this machine's network address"
     const problem = `${name.full} listens only on loopback (${address}), so nodes on ${peer} cannot connect to it`
-    const early = 'If the node started before the network was up, start it later: see docs/devices.md'
+    const early = 'If the node started before the network was up, start it later: see docs/operate/devices.md'
     logger.warn({ host: address, peer }, `${problem}. ${fix}. ${early}`)
   }
 }

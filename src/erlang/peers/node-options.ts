@@ -74,7 +74,7 @@ export interface NodeOptions extends TermOptions {
   readonly cookies?: Readonly<Record<string, string>>
   /** Peers to stay connected to: `'b@host'`, or `'b@host:9100'` to dial a port without asking EPMD. */
   readonly connectTo?: string | readonly string[]
-  /** Join the cluster as a visible node. Default false; see `docs/nodes.md`. */
+  /** Join the cluster as a visible node. Default false; see `docs/clusters/nodes.md`. */
   readonly visible?: boolean
   /** Also connect to the nodes that peers report. A visible node leaves this to `global`. Default true. */
   readonly mesh?: boolean
@@ -109,7 +109,7 @@ export interface NodeOptions extends TermOptions {
   /**
    * Connect over TLS, like BEAM nodes with `-proto_dist inet_tls`. Either all nodes in a cluster use TLS or none do.
    * Takes an options object or a function that returns one. Default: no TLS, which means that anyone on the network
-   * path can read the traffic and hijack connections. See `docs/tls.md`.
+   * path can read the traffic and hijack connections. See `docs/operate/tls.md`.
    */
   readonly tls?: TlsSource
   /**
@@ -121,7 +121,7 @@ export interface NodeOptions extends TermOptions {
   readonly setupTimeout?: number
   /**
    * Error classes and other types that keep their class in calls, topics, stores and actor state, by name:
-   * `{ NotFound, Decimal: { is, encode, decode } }`. See `docs/data-types.md`. Default: none.
+   * `{ NotFound, Decimal: { is, encode, decode } }`. See `docs/calls/data-types.md`. Default: none.
    */
   readonly types?: Types
   /**
@@ -129,7 +129,7 @@ export interface NodeOptions extends TermOptions {
    * `toJSON`, or as its own enumerable properties, including any secrets. Default `'reject'`: it fails with `ERR_ENCODE`.
    */
   readonly instances?: 'reject' | 'json'
-  /** Limits on sizes and counts; see `docs/limits.md`. */
+  /** Limits on sizes and counts; see `docs/reference/limits.md`. */
   readonly limits?: Partial<Limits>
   /**
    * Default: warnings and errors on stderr. pino and similar loggers work.

@@ -11,7 +11,7 @@ import { typesOf } from './type-registry.ts'
 
 /** Options of {@link decode}. */
 export interface ExternalDecodeOptions extends DecodeOptions {
-  /** Limits on depth, size and decompressed bytes; see `docs/limits.md`. */
+  /** Limits on depth, size and decompressed bytes; see `docs/reference/limits.md`. */
   readonly limits?: Partial<Pick<Limits, 'termDepth' | 'termCount' | 'inflatedBytes'>>
 }
 

@@ -366,7 +366,7 @@ export interface ParseOptions extends Omit<DecodeOptions, 'atoms'> {
    * these are rejected, because a node drops messages to an identifier with a different creation.
    */
   readonly creation?: (node: string) => number | undefined
-  /** Limits on depth and on the total size of binaries; see `docs/limits.md`. */
+  /** Limits on depth and on the total size of binaries; see `docs/reference/limits.md`. */
   readonly limits?: Partial<Pick<Limits, 'termDepth' | 'inflatedBytes'>>
 }
 

@@ -18,7 +18,7 @@ import {
 import { brandClass, isMap, isPlainObject } from './type-guards.ts'
 import { typesOf, withTypes } from './type-registry.ts'
 
-/** Any Erlang term, as JavaScript represents it. See `docs/data-types.md` for the mapping. */
+/** Any Erlang term, as JavaScript represents it. See `docs/calls/data-types.md` for the mapping. */
 export type Term =
   | number
   | bigint

@@ -400,7 +400,7 @@ const DASHBOARD_METRICS: readonly MetricRow[] = [
   ),
 ]
 
-/** All metrics of a node except the histograms. `docs/metrics.md` lists them. */
+/** All metrics of a node except the histograms. `docs/reference/metrics.md` lists them. */
 export const METRIC_ROWS: readonly MetricRow[] = [
   ...NODE_METRICS,
   ...PROCESS_METRICS,

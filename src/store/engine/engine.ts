@@ -8,7 +8,7 @@ import type { Version } from './version.ts'
 
 /**
  * Which nodes must have a write before it is acknowledged: the loader, a majority, or all nodes. See
- * `docs/store-guarantees.md`.
+ * `docs/guarantees/stores.md`.
  */
 export type Durability = 'local' | 'majority' | 'all'
 

@@ -43,7 +43,7 @@ const PUT_OPTIONS = ['expected', 'ephemeral', ...UPDATE_OPTIONS] as const
  * The values of a store, or of one of its namespaces.
  *
  * Without `members` or a server, operations are atomic only within each side of a network partition, and healing keeps
- * one side's value for each key. `docs/store-guarantees.md` has the consistency of each operation.
+ * one side's value for each key. `docs/guarantees/stores.md` has the consistency of each operation.
  */
 export class Values {
   readonly #core: StoreCore

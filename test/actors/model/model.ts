@@ -1,4 +1,4 @@
-// What docs/actor-guarantees.md and its guides promise about an actor's data. The model knows nothing of records, locks
+// What docs/guarantees/actors.md and its guides promise about an actor's data. The model knows nothing of records, locks
 // or retries. It is told when a turn starts and ends, and when the store accepts an instance's commit.
 import { isDeepStrictEqual } from 'node:util'
 import { type Script, type Step, taskKeyOf } from './program.ts'

@@ -618,8 +618,8 @@ describeTools('kubernetes', ['openssl'], () => {
       await node.sees(...names)
     })
 
-    it('makes only requests that the role in docs/discovery.md allows', async () => {
-      const page = readFileSync(new URL('../../../docs/discovery.md', import.meta.url), 'utf8')
+    it('makes only requests that the role in docs/clusters/discovery.md allows', async () => {
+      const page = readFileSync(new URL('../../../docs/clusters/discovery.md', import.meta.url), 'utf8')
       const list = (name: string): string[] =>
         JSON.parse((new RegExp(`${name}: (\\[.*\\])`).exec(page)?.[1] ?? '').replaceAll("'", '"'))
       await using api = await KubeApi.open([slice('nodes-1', [endpoint('10.0.0.1')])])

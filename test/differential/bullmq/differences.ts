@@ -1,4 +1,4 @@
-// Every deliberate difference from BullMQ on Redis. `docs/bullmq-reference.md` lists the same ones for users.
+// Every deliberate difference from BullMQ on Redis. `docs/guarantees/bullmq.md` lists the same ones for users.
 //
 // Each export is the only allowance that the test makes for its difference: a comparison that is relaxed, a state in
 // which an operation is skipped, or a step that brings Redis into line.

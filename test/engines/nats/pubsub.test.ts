@@ -572,10 +572,10 @@ describeTools('the NATS engine', ['nats-server'], () => {
     expect(inbox.messages).toHaveLength(1000)
   })
 
-  it('can be set up as described in docs/nats.md', async () => {
+  it('can be set up as described in docs/operate/nats.md', async () => {
     await using scene = await NatsFixture.create('authorization { token: "secret" }')
     const node = await scene.cluster.start('a')
-    const page = readFileSync(new URL('../../../docs/nats.md', import.meta.url), 'utf8')
+    const page = readFileSync(new URL('../../../docs/operate/nats.md', import.meta.url), 'utf8')
     const [, block = ''] = /^(const engine = nats\([\s\S]*?)^```$/m.exec(page) ?? []
     const AsyncFunction = (async () => {}).constructor as new (
       ...words: string[]
@@ -587,8 +587,8 @@ describeTools('the NATS engine', ['nats-server'], () => {
     await pubsub.ready({ timeout: patience })
   })
 
-  it('needs only the permissions in docs/nats.md', async () => {
-    const page = blocksOf('docs/nats.md').find(({ text }) => text.startsWith('authorization:'))
+  it('needs only the permissions in docs/operate/nats.md', async () => {
+    const page = blocksOf('docs/operate/nats.md').find(({ text }) => text.startsWith('authorization:'))
     await using scene = await NatsFixture.create(page?.text)
     const as = (user: string): NatsOptions => ({ user, pass: 'change-me' })
     const publisher = await scene.pubsub('a', as('publisher'), { publishOnly: true })

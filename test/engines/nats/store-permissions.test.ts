@@ -31,8 +31,8 @@ async function scene(authorization: string) {
 }
 
 describeTools('permissions of a store on NATS', ['nats-server'], () => {
-  it('in docs/nats.md are sufficient, and a write that they forbid is rejected', async () => {
-    const page = blocksOf('docs/nats.md').findLast(({ text }) => text.startsWith('authorization:'))
+  it('in docs/operate/nats.md are sufficient, and a write that they forbid is rejected', async () => {
+    const page = blocksOf('docs/operate/nats.md').findLast(({ text }) => text.startsWith('authorization:'))
     await using nodes = await scene(page?.text ?? '')
     const writer = await nodes.store('writer')
     // More than the server sends without a reply from the client.

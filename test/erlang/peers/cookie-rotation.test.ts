@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest'
 import { Cluster } from '../../support/cluster.ts'
 
-describe('rotating the cookie as docs/security.md describes', () => {
+describe('rotating the cookie as docs/operate/security.md describes', () => {
   it('keeps the cluster and its data, and locks out the old cookie', async () => {
     await using cluster = await Cluster.create()
     const start = async (name: string, cookie: string, peers: number) => {

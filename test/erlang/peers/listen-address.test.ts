@@ -94,7 +94,7 @@ it('a node that dials nobody warns once, when its own host no longer resolves to
   const warningsAfterAMinute = async (): Promise<unknown[]> => {
     clock.advance(60_000)
     await turn()
-    return cluster.lines('warn', 'docs/devices.md')
+    return cluster.lines('warn', 'docs/operate/devices.md')
   }
   expect(await warningsAfterAMinute()).toEqual([])
 

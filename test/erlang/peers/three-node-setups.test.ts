@@ -1,4 +1,4 @@
-// Enumerates every setup of three nodes. The expectations restate docs/clusters.md.
+// Enumerates every setup of three nodes. The expectations restate docs/clusters/several-applications.md.
 import { describe, expect, it } from 'vitest'
 import { SimulatedNode } from './simulated-node.ts'
 

@@ -24,9 +24,9 @@ function used(text: string): string[] {
   return [...new Set(text.match(/\btsunagi_\w+/g))]
 }
 
-describe('docs/metrics.md', () => {
+describe('docs/reference/metrics.md', () => {
   it('lists exactly the existing metrics with their types and labels', () => {
-    const listed = [...read('metrics.md').matchAll(/^\| `(tsunagi_\w+)` \| (\w+) \|(?: (.*?))? \|$/gm)]
+    const listed = [...read('reference/metrics.md').matchAll(/^\| `(tsunagi_\w+)` \| (\w+) \|(?: (.*?))? \|$/gm)]
     const rows = listed.map(([, name, type, labels = '']) => [name, type, labels] as const)
     expect(rows.map(([name]) => name).sort()).toEqual([...metrics.keys()].sort())
     for (const [name, type, labels] of rows) {

@@ -1,4 +1,4 @@
-// The procedures in docs/backups.md. Each takes a backup under load, and returns the function that restores it.
+// The procedures in docs/operate/backups.md. Each takes a backup under load, and returns the function that restores it.
 import { copyFileSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { until } from '../clock.mjs'

@@ -12,7 +12,7 @@ const OVERLAP_MS = 4000
 /** Longer than a lease, so that every lock and actor is lost. */
 const DATABASE_DOWN_MS = 8000
 
-/** Replaces the processes one at a time, oldest first, as docs/production.md says. */
+/** Replaces the processes one at a time, oldest first, as docs/operate/production.md says. */
 async function deploy(cluster, build) {
   for (const old of [...cluster.inService]) {
     await cluster.stop([old])
@@ -82,7 +82,7 @@ export const events = {
   async 'upgrade-rollback'({ cluster, incident, ledger, old }) {
     await deployToday({ cluster, incident })
     await ledger.progress()
-    // As docs/upgrading.md says, a rollback must not overlap namesakes, because the last release takes their actors.
+    // As docs/operate/upgrading.md says, a rollback must not overlap namesakes, because the last release takes their actors.
     await deploy(cluster, old)
   },
 

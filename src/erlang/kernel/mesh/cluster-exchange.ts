@@ -51,7 +51,7 @@ export class ClusterExchange {
   #reportOutdated(subject: string): void {
     const { options, processes } = this.#core
     const message = outdatedPeer(subject)
-    const advice = 'Upgrade every node to 0.7.0 first, and then to this version: see docs/upgrading.md.'
+    const advice = 'Upgrade every node to 0.7.0 first, and then to this version: see docs/operate/upgrading.md.'
     options.logger.error({ node: subject }, `${message}. ${advice}`)
     const ttl = Number.POSITIVE_INFINITY
     processes.conditions.report({ kind: 'outdated-peer', subject, message, advice, after: 0, ttl })
