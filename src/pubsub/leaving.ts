@@ -7,8 +7,12 @@ const MAX_SETTLE_MS = 5000
 
 /**
  * The pub/subs' part in a shutdown. They emit `leaving` when the node withdraws, but keep receiving while its running work
- * may need a broadcast. If messages have arrived meanwhile, the node then waits as long again for their subscribers,
- * including the calls that they make.
+ * may need a broadcast. If a message arrives during that time, its subscriber needs time to handle it, and nothing tells
+ * when it has. As an estimate, the node waits for as long as it kept receiving, and then for any running calls.
+ *
+ * For example, a job runs for 800 ms after the node withdraws, and a broadcast arrives at 700 ms. The pub/subs stop
+ * receiving at 800 ms, and the node waits until 1,600 ms. If the subscriber has made a call that is still running then,
+ * the node waits for that too, until 5,800 ms at most. Without the broadcast, it would not wait at all.
  */
 export function leavingPubSubs(
   { clock, shutdown }: ServiceHost,

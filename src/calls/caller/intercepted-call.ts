@@ -98,7 +98,14 @@ class InterceptedCall extends CallScope implements OwningCall {
   #streams: Set<AsyncIterable<unknown>> | undefined
   /** The streams among the arguments, and whether they have been sent. Until then, this call must close them. */
   #uploads: Map<object, boolean> | undefined
-  /** Whether a stream has been sent that probably reads an unsent one, as a counting or compressing wrapper does. */
+  /**
+   * Whether a stream has been sent that probably reads an unsent one, which rules out a retry.
+   *
+   * For example, the application passes `file`, and an interceptor sends `gzip(file)` instead. After a failure, it calls
+   * `next` again with a new `gzip(file)`. Neither that stream nor `file` has been sent, but the first attempt has read
+   * part of `file`, so the provider would get a truncated upload. This call cannot see what a stream reads from, so it
+   * assumes a wrapper whenever one stream is sent while another is neither sent nor fully read.
+   */
   #hasSentWrapper = false
   /**
    * Whether the result is an interceptor's own kind of iterable. Its end cannot be observed, and its iterator may outlive

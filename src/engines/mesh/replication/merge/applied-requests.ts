@@ -4,7 +4,7 @@ import type { MergeEntry } from '../log/messages.ts'
 
 /**
  * The key of the entries that carry `Outcome.replaced` as their `origin`, in the last part of a merge. Their `version` is
- * the outcome's. They have no value, so leaders before 0.6.0 ignore them.
+ * the outcome's. They have no value.
  */
 const REPLACED_KEY = '\0replaced'
 
@@ -108,6 +108,12 @@ export class AppliedRequests {
   /**
    * Whether the other side, which lacks the key, has undone a write on this side. To have finished the request is not
    * enough: if that side never applied it, dropping the write would also drop whatever the write has replaced here.
+   *
+   * For example, this side applies a client's `put(k, 1)`, but a partition cuts off the reply:
+   *
+   * - The client resends the request to the other side, and then deletes `k`. The write is undone, and `k` must not return.
+   * - The client gives up instead, and its write has replaced another client's value that only this side has seen. The
+   *   write stays. Otherwise `k` would vanish, although it had an acknowledged value and nobody has deleted it.
    *
    * @param deletion the other side's latest deletion of the key, if it is known
    */

@@ -377,6 +377,9 @@ function haveSameStart({ record }: Side, { record: rival }: Side): boolean {
 /**
  * A host that is cut off sees its actors lose their sockets, although they are in use on the other side. An actor may
  * then delete itself in `onClose`, or later in an alarm or a task.
+ *
+ * For example, a room deletes itself when its last player leaves. The cut-off host sees every player leave and deletes the
+ * room, while the players keep playing on the other side. No caller asked for that deletion, so the room in use wins.
  */
 function undoesDeletion(side: Side, other: Side): boolean {
   if (!hasDeleted(other, side) || side.isIncomplete) return false
@@ -388,6 +391,9 @@ function undoesDeletion(side: Side, other: Side): boolean {
 /**
  * Whether the loser has only run tasks, alarms and hooks. Its tasks then just continue those that the winner has run, has
  * canceled or still has. A record that an earlier merge has rewritten may have gained the tasks of a third side's callers.
+ *
+ * For example, a task sends a reminder and schedules the next one. Both sides run it during a partition, but a caller
+ * cancels the reminders on the winning side. Keeping the tasks of both sides would bring the reminders back.
  */
 function hadNoCallers(loser: Side, entry: MergeEntry | undefined, winner: Side): boolean {
   const lastRequest = entry?.origin.equals(entry.version) ? loser.record?.lastRequest : undefined

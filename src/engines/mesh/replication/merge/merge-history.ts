@@ -53,6 +53,10 @@ const MAX_VECTORS = 32
  * concurrently with it. A node needs them even if its own state was never merged: once another node from the same side
  * has been merged, the leader's version vector covers the deletion, so the leader accepts this node without a merge.
  *
+ * For example, `b` and `c` delete a key while `a` writes it on the other side, and the write survives when `b` is merged.
+ * When `c` joins, it only sees that the key is back, as it would after an ordinary later write. The vector of `a`'s side
+ * covers the write but not the deletion, which tells `c` that this was a conflict.
+ *
  * A node that has seen two concurrent writes must be able to show that, whichever way they arrived. So it records its
  * own vector before a merge or a snapshot, and its peers need not send it the vectors that its own covers.
  */

@@ -84,7 +84,9 @@ export function* mergeServices(
  * **Writes** of the loser are its entries whose origin the winner has not seen. **Deletions** are the winner's entries
  * that the loser once had and no longer has. A version vector alone cannot tell "once had": after a merge, the vector
  * also covers the writes that were set aside, which never were in the state. Each state therefore lists these writes in
- * `BRANCHES`. Without that list, a second merge would report them as deleted.
+ * `BRANCHES`. Without that list, a second merge would report them as deleted. For example, side A adds an order, and
+ * loses a merge against B, so the order is set aside. Side C, which split off from A and still has the order, wins the
+ * next merge. B's vector covers the order and B's state lacks it, just as if B had deleted it.
  *
  * If the joining node wins, only the differences are written. When they need several operations, the first one writes
  * the `INCOMPLETE_HEAD`, which stops the running instance and keeps the next one from starting. If the leader fails at

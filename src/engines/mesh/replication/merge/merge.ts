@@ -32,7 +32,8 @@ import { DELETED_KEY, MERGE_BATCH_ENTRIES } from './state-upload.ts'
  *   A deletion wins only if the larger side has requested it. The loser is reported as a conflict.
  * - Versions must also increase on the other side, so values are rewritten with new versions. Each keeps its *origin*,
  *   the version of the original write. Judged by its new version alone, a value would look new to a side that has
- *   already deleted it.
+ *   already deleted it. For example, sides A and C have a value, and B's leader rewrites it when A joins. C deletes the
+ *   value, and joins later. C has never seen the new version, so only the origin shows that this is the value it deleted.
  * - A resent request does not override later writes. A client that loses its leader resends unanswered requests to the
  *   next leader, so both sides may apply the same write under different versions. The client sessions reveal this. If one
  *   side has finished the request and no longer has the key, the other side's copy is dropped, whichever side leads,
@@ -383,6 +384,10 @@ export class Merge {
    * Whether a value's fencing token was issued without the other side's knowledge. That side may have seen a higher
    * token for the same lock, or issued the same number for another one. If it is the larger side, the holder may also
    * have read values that the merge has replaced.
+   *
+   * For example, a job on this side holds a lock with token 30. The other side granted the same lock with token 40, to a
+   * job that has written to a database and finished. That database now rejects token 30, so the surviving holder needs
+   * one above 40.
    */
   #needsNewToken({ owner, version }: StoredEntry): boolean {
     if (owner === undefined || this.#theirs.covers(version)) return false
@@ -393,7 +398,13 @@ export class Merge {
 
 type Value = Pick<MergeEntry, 'key' | 'bytes' | 'origin'>
 
-/** Whether the preferred side's value loses, because it came from a resent request. */
+/**
+ * Whether the preferred side's value loses, because it came from a resent request.
+ *
+ * For example, leader A applies a client's `put(k, 1)`, but a partition cuts off the reply. The client resends the
+ * request to leader B, and then puts 2. The versions say that the two values are concurrent, so A's 1 would win if its
+ * side is larger. B's sessions show that B has finished the request that wrote 1, so the 2 stays.
+ */
 function givesWay(value: Value, rival: Value, side: AppliedRequests, other: AppliedRequests): boolean {
   const [id, rivalId] = [side.requestOf(value.origin), other.requestOf(rival.origin)]
   const isRepeated = id !== undefined && id.client === rivalId?.client && id.request === rivalId.request
@@ -404,7 +415,12 @@ function givesWay(value: Value, rival: Value, side: AppliedRequests, other: Appl
   return !side.isOver(rivalId) || rival.origin.compare(value.origin) > 0
 }
 
-/** A resent increment on top of writes that the earlier leader lacks is more than a repetition, and must stay. */
+/**
+ * A resent increment on top of writes that the earlier leader lacks is more than a repetition, and must stay.
+ *
+ * For example, a counter is at 10, and leader A applies an increment of 1. Leader B applies another client's increment
+ * of 5, and then the resent one. The same request wrote both 11 and 16, but keeping the earlier copy would lose the 5.
+ */
 function isLaterSum(value: Value, rival: Value): boolean {
   return value.origin.compare(rival.origin) >= 0 && isIntegerTag(value.bytes?.[1] ?? 0)
 }

@@ -12,7 +12,9 @@ interface Probes {
 /**
  * Tracks the heartbeat rounds that prove to a leader that it had not been deposed when a read began (Ongaro 2014,
  * section 6.4). Its lease cannot prove that, because a voter that sees its connection close votes again at once, and
- * the leader may not have seen the close.
+ * the leader may not have seen the close. For example, a firewall resets the connections of `b` and `c` to their leader
+ * `a`, and tells only them. They elect `b`, which acknowledges a write while `a`'s lease has seconds left. If `a` relied
+ * on that lease, its reads would miss the write.
  *
  * A round is identified by a timestamp later than every append sent so far. Followers of all versions echo the
  * timestamp of the last append, so an echo of at least this value was sent after the round began. Only the order of

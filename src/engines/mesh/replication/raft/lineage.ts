@@ -10,7 +10,9 @@ export const ANNOUNCEMENT = 0
  *
  * Raft compares logs by version, which assumes that no term is used twice. Members that have lost their data can break
  * that assumption. They cannot mislead another member, because they need its vote and so learn its term. But a
- * non-member does not participate in elections, and may be cut off while the members issue its versions again.
+ * non-member does not participate in elections, and may be cut off while the members issue its versions again. For
+ * example, a non-member has applied entry 50 of `a`'s first term. While it is cut off, all members restart without data,
+ * elect `a` for a new first term, and append 50 other entries. Both logs end with the same version, but share nothing.
  *
  * Leaders therefore announce the incarnation of every member. Each entry that a non-member has applied was stored by a
  * majority, so it survives, as does its term, unless a majority has new incarnations. In that case the non-member trusts
@@ -34,7 +36,7 @@ export class Lineage {
   }
 
   /**
-   * Adopts the leader's announcement. Leaders before 0.6.0 send none.
+   * Adopts the leader's announcement.
    *
    * @param mustCheck false if this node's log is empty, or was already matched with this leader's
    */

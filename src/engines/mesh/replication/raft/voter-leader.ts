@@ -202,7 +202,11 @@ export class VoterLeader extends LogLeader {
     return counts ? persistence.savedIndex : 0
   }
 
-  /** The highest index that is committed as soon as this follower has stored it. */
+  /**
+   * The highest index that is committed as soon as this follower has stored it. With three members, a leader that has
+   * saved entry 10 needs only one more copy, so each follower may apply that entry without waiting for the next append.
+   * With five, that holds only once another follower has acknowledged the entry too.
+   */
   #commitWith(follower: FollowerProgress): number | undefined {
     if (!follower.countsTowardQuorum) return undefined
     const reached = this.#quorumValue((voter) => {
@@ -216,7 +220,9 @@ export class VoterLeader extends LogLeader {
     const { allIndex, members, options } = this.replica
     const own = this.#ownMatch
     const reached = this.#quorumValue((voter) => (voter.countsTowardQuorum ? voter.matchIndex : 0), own)
-    // Entries from earlier terms are committed only through an entry of the current term (Raft, section 5.4.2).
+    // Entries from earlier terms are committed only through an entry of the current term (Raft, section 5.4.2). Suppose
+    // that this leader of term 4 has copied an entry of term 2 to a majority. A member whose log ends with an entry of
+    // term 3 can still win the next election, and overwrite it. Once a majority has an entry of term 4, it no longer can.
     if (reached < this.facts.termStart) return
 
     this.replica.commitTo(reached)

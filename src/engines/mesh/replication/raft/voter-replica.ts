@@ -41,7 +41,9 @@ import { VoterLeader } from './voter-leader.ts'
  *    to that index, it has everything it could have acknowledged. A vote from its previous incarnation may still be in
  *    flight, so votes carry the latest known incarnation of every voter, and candidates ignore votes from older
  *    incarnations. Without that, this kind of recovery loses writes (Michael, Ports, Sharma, Szekeres: Recovering
- *    Shared Objects Without Stable Storage, DISC 2017).
+ *    Shared Objects Without Stable Storage, DISC 2017). For example, `a` votes for `b` in term 5, and loses its state
+ *    while the vote is delayed. It recovers in term 4, and helps that term's leader to commit a write. If the old vote
+ *    still counted, `b` could win term 5 without that write.
  * 2. All members, recovered or not, elect a leader unanimously. Then no other state exists, and the leader has the
  *    longest log of any recovered voter. A new store bootstraps this way, because a voter without data cannot know
  *    whether the store is new. With disks, this happens once; without disks, whenever a majority has restarted.
@@ -50,6 +52,10 @@ import { VoterLeader } from './voter-leader.ts'
  * minority can therefore have a higher number than its recovered successor, whose votes and acknowledgments are ignored
  * once that number spreads. Whoever ignores them says so, and the voter picks a higher number. It uses that number only
  * after a majority knows it, so that its own successor is certain to learn of it.
+ *
+ * For example, of five members, `a` starts as incarnation 900, tells only `e`, and dies. It restarts as 500, and recovers
+ * through `b`, `c` and `d`. When `e` returns and 900 spreads, the members take the live `a` for the outdated one. `a` then
+ * announces a number above 900, and switches to it once two other members have stored it. Its log stays as it is.
  *
  * Non-members follow the leader in the same way, but neither vote nor count toward a majority. They can outlive
  * the data of all members: see {@link Lineage}.
@@ -241,7 +247,7 @@ export class VoterReplica extends Voter {
     for (const peer of this.peers.keys()) this.#announceTo(peer)
   }
 
-  /** Sends a non-member the incarnations for its {@link Lineage}. Nodes before 0.6.0 ignore the message. */
+  /** Sends a non-member the incarnations for its {@link Lineage}. */
   #announceTo(peer: string): void {
     if (this.leading === undefined || this.members.names.includes(peer)) return
     this.send(peer, {
