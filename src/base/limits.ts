@@ -114,7 +114,7 @@ const defaults = {
 export type Limits = { readonly [Name in keyof typeof defaults as Exclude<Name, 'actorBackgroundTasks'>]: number } & {
   /**
    * The maximum number of background tasks that one actor runs at a time. Others wait. Default 32. It is optional, so
-   * that a complete set of limits that was written for 0.5.0 still compiles.
+   * that a program that lists all other limits still compiles.
    */
   readonly actorBackgroundTasks?: number
 }

@@ -28,7 +28,7 @@ export async function locks(target: string, prefix: string, options: CliNodeOpti
   await withCliNode(target, options, show, { mesh: true })
 }
 
-/** A report has only a store's first locks. For more, the node must search, which 0.4.0 cannot do. */
+/** A report has only a store's first locks. For more, the node must search. */
 async function findLocks(
   cliNode: LocalNode,
   node: string,

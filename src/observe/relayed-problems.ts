@@ -66,7 +66,7 @@ export async function answerProblems(node: ObservedNode): Promise<string> {
   return JSON.stringify({ problems, settled, checked, unchecked } satisfies Relay)
 }
 
-/** Asks a peer for the problems that it sees. @throws ObserveRequestError, for example if it runs version 0.6.0 */
+/** Asks a peer for the problems that it sees. @throws ObserveRequestError */
 export async function requestProblems(node: ObservedNode, peer: string, signal: AbortSignal): Promise<Relay> {
   const answer = await sendRequest(node, peer, 'problems', {}, { timeout: REQUEST_TIMEOUT_MS, signal })
   // A peer must not choose the shell commands that an operator is shown.

@@ -38,8 +38,8 @@ interface PeerStore {
  * Detects nodes of this cluster that keep a store of the same name somewhere else, which would silently divide its data.
  *
  * A store on a server engine takes the process name that the mesh engine would use, and announces its
- * {@link EngineIdentity} to that name on each peer. Another server store replies with its own identity. A mesh store,
- * including one of version 0.3.0, is recognized by its process, which exists but does not reply.
+ * {@link EngineIdentity} to that name on each peer. Another server store replies with its own identity. A mesh store
+ * is recognized by its process, which exists but does not reply.
  *
  * A restored copy of a server has the same id, but each copy lists only its own nodes. A peer is also absent from the list
  * while it is loading, blocked or cut off from the server, so its absence counts only while it keeps saying that its own

@@ -1,4 +1,4 @@
-// A task is two hidden keys in its actor's storage, so it commits with the state, and a 0.5.0 host keeps it:
+// A task is two hidden keys in its actor's storage, so it commits with the state:
 //
 //   tNAME:KEY                       [Position, Failures, Data]. Data is encoded separately, as a binary.
 //   (f|b)DUE FENCE NUMBER NAME:KEY  The position: an entry in the foreground or the background queue. Its value is

@@ -134,8 +134,8 @@ export class ActorHost implements ActivationHost {
   }
 
   /**
-   * Starts an actor for its tasks, unless another host has it. That host watches the same key, or runs 0.5.0 and knows
-   * no tasks, so a call would be of no use.
+   * Starts an actor for its tasks, unless another host has it. That host watches the same key, so a call would be of
+   * no use.
    */
   async wakeTasks(address: string): Promise<void> {
     const previous = this.#live.get(address)

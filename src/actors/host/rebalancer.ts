@@ -15,7 +15,7 @@ const STEP_MS = 200
 const MAX_FAILURES = 3
 const SINCE = atom('since')
 
-/** The group that a host joins to announce when it started, in milliseconds since 1970. Version 0.4.0 joins none. */
+/** The group that a host joins to announce when it started, in milliseconds since 1970. */
 export function ageGroup(startedAt: number): Term {
   return tuple(SINCE, startedAt)
 }

@@ -15,7 +15,7 @@ const START_SETTINGS = resolveActorOptions({ timeout: 2000 })
 /** A class could derive task names from actor ids, which would make their number unbounded. */
 const MAX_ANNOUNCED_NAMES = 1000
 
-/** Announces a host's tasks through `pg` groups named `{task, Class, Name, IsDefined}`. A 0.6.0 host joins none. */
+/** Announces a host's tasks through `pg` groups named `{task, Class, Name, IsDefined}`. */
 export class GroupTaskHosts implements TaskHosts {
   readonly #calls: CallChannel
   readonly #client: ActorClient

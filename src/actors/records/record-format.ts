@@ -47,10 +47,10 @@ export function nextLastChanges(previous: LastChanges, version: Version | undefi
  */
 export type LastRequest = string | undefined
 
-/** How many hosts in a row were lost while the alarm was due, and when it may run again. A 0.6.0 host drops this. */
+/** How many hosts in a row were lost while the alarm was due, and when it may run again. */
 export type AlarmCrashes = readonly [crashes: number, notBefore: number]
 
-/** Hosts before 0.6.0 ignore the origin and do not write it back. Their actors count as the oldest. */
+/** A record that was written before 0.6.0 has no origin. Its actor counts as the oldest. */
 const UNKNOWN_ORIGIN: Origin = [0, 0]
 
 type StoredRecord = readonly [

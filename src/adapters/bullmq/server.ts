@@ -30,7 +30,6 @@ export type QueueRequest = [
   now: number,
   args: readonly unknown[],
   worker?: WorkerSettings | undefined,
-  /** Servers before 0.6.0 ignore it. */
   job?: JobIdentity | undefined,
 ]
 

@@ -18,7 +18,7 @@ export interface TypedCallOptions extends WaitOptions {
   readonly intercept?: Interceptor<ProxyCall> | readonly Interceptor<ProxyCall>[]
   /**
    * How many items a result stream may run ahead of its reader, from 64 (the default) to 8192. The limit of about 1 MiB
-   * still applies. Providers before 0.7.0 use the default.
+   * still applies.
    */
   readonly readAhead?: number
 }

@@ -4,10 +4,10 @@
 //
 // `classes` names the error's class and its superclasses, and `types` their registrations. `encoded` is the error as its
 // registered codec sends it. `fields` is a list of maps, and `isBare` says that the error has fields but none was sent.
-// Version 0.4.0 knows neither `errors` nor the last four. A thrown value that is not an object travels as `#{value}`.
+// A reply stored by 0.4.0 lacks `errors` and the last four. A thrown value that is not an object travels as `#{value}`.
 //
 // A description can be stored, or reach any node. So a field with a key that cannot be an atom is a binary that holds its
-// map, and `packed` is such a binary in place of `encoded` or `value`. Nodes before 0.6.0 ignore both.
+// map, and `packed` is such a binary in place of `encoded` or `value`.
 import { types as nodeTypes } from 'node:util'
 import { errorMessage, OptionError, TsunagiError } from '../../base/errors.ts'
 import { asBuffer } from '../../base/layout.ts'

@@ -354,7 +354,7 @@ export class LinkSender {
 
   /**
    * A BEAM node accepts only a `seq_trace` token, which is a 5-tuple. A Tsunagi node gets just the label of such a
-   * token, because version 0.3.0 reads nothing else.
+   * token, which is all that it reads.
    */
   #acceptedToken(token: Term): Term {
     if (token === undefined) return undefined

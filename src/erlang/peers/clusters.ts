@@ -153,7 +153,7 @@ export class Clusters {
     return known.affiliation.origin === 'named' && !known.affiliation.isIsolated
   }
 
-  /** Warns that such a peer has its own copy of a store, if a topology has found it. Up to 0.6.0, they shared it. */
+  /** Warns that such a peer has its own copy of a store, if a topology has found it. */
   reportSeparateStore(peer: string, store: string): void {
     const interests = [...(this.#peers.find(atom(peer))?.interests ?? [])]
     if (!interests.some((interest) => interest.startsWith(TOPOLOGY_INTEREST))) return
@@ -209,7 +209,7 @@ export class Clusters {
     this.#warnOnce(list, peer, text)
   }
 
-  /** Warns about a peer in another cluster that a program written for 0.6.0 would expect to share with. */
+  /** Warns about a peer in another cluster that a program may expect to share with. */
   #reportForeign(peer: string): void {
     const known = this.links.peer(peer)
     if (known?.relation !== 'foreign' || known.isOutdated || isCliNode(peer)) return
@@ -248,7 +248,7 @@ function hasInheritedIsolation({ isIsolated, origin }: Affiliation): boolean {
   return isIsolated && origin !== 'named'
 }
 
-/** Explains why two nodes without a cluster name are apart. Up to 0.7.0, the one that had joined brought the other along. */
+/** Explains why two nodes without a cluster name are apart. The one that joins a cluster does not bring the other along. */
 function leftBehind(joined: string, other: string, cluster: string): string {
   const what = `${joined} has no \`cluster\` name and has joined ${cluster}, which sets \`imports\`, without ${other}`
   const advice =

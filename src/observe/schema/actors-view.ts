@@ -1,4 +1,4 @@
-/** The actors of the whole cluster. Nodes running Tsunagi 0.3.0 or earlier have no actors, and are not listed. */
+/** The actors of the whole cluster. */
 export interface ActorsView {
   /** By name; at most 100. */
   readonly classes: readonly ActorClassView[]
@@ -16,7 +16,7 @@ export interface ActorLoad {
   readonly turns: number
   /** Calls waiting in mailboxes. */
   readonly queued: number
-  /** Tasks that are running. Hosts before 0.7.0 report no tasks. */
+  /** Tasks that are running. */
   readonly runningTasks: number
   /** Tasks whose last attempt has failed. */
   readonly failingTasks: number

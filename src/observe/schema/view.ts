@@ -226,7 +226,7 @@ export interface NodeView {
     readonly runQueue: number | null
   } | null
   readonly os: Fields<typeof osFields> | null
-  /** Memory and disk usage. Empty for BEAM nodes, for Tsunagi 0.2.0 nodes, and for a few seconds after startup. */
+  /** Memory and disk usage. Empty for BEAM nodes, and for a few seconds after startup. */
   readonly supplies: readonly SupplyView[]
   /** The addresses it listens on; empty if it makes only outgoing connections, null if unknown. */
   readonly listening: readonly { readonly host: string; readonly port: number; readonly tls: boolean }[] | null
@@ -283,7 +283,7 @@ export interface NodeMemory {
 /** A TLS certificate and its expiry time. */
 export interface CertificateView {
   readonly subject: string
-  /** Known only for the own certificates of nodes since 0.7.0. */
+  /** Known only for a node's own certificates. */
   readonly validFrom?: number | null | undefined
   readonly expires: number
   /** `own`, or the peer that presented it. */

@@ -2,7 +2,7 @@
 //
 //   {tsunagi_store, engine, Json}
 //
-// where `Json` is a binary that holds an `EngineIdentity`. Versions up to 0.3.0 ignore the message.
+// where `Json` is a binary that holds an `EngineIdentity`.
 import { atom, type Term } from '../../erlang/term/index.ts'
 
 export const STORE_TAG = atom('tsunagi_store')

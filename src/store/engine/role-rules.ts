@@ -5,7 +5,7 @@ import { SERVICE_PREFIX } from './service-keys.ts'
 /** Prefix of the candidates' keys. Kind, name, number and client follow, separated by U+0000. */
 export const ROLE_PREFIX = '\0role\0'
 
-/** No service has an empty name. Version 0.3.0 hides these keys, too. */
+/** No service has an empty name. */
 const STARTUP_PREFIX = `${SERVICE_PREFIX}\0starting\0`
 
 /** How long a holder may be unresponsive while it starts, as long as it stays connected. */

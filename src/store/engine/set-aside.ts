@@ -8,7 +8,7 @@
 // is the changed key, or its hash if the key is long.
 //
 // These are ordinary keys, not part of the service's state. They therefore survive further partitions, whichever side
-// wins, and even merges led by 0.3.0.
+// wins.
 
 import { createHash } from 'node:crypto'
 import { asBuffer } from '../../base/layout.ts'

@@ -114,7 +114,7 @@ export const COMPUTATION_CHECKS: readonly Expectation<StoreTrial>[] = [
       strictEqual(await b.delete('k', wait), false)
       computation.value.resolve('computed')
       strictEqual(await computed, 'computed')
-      // An engine should discard the result, but one written for 0.6.0 stores it. Either way, the nodes must agree.
+      // An engine should discard the result, but may store it. Either way, the nodes must agree.
       const stored = await b.get('k', () => 'recomputed', wait)
       strictEqual(await a.get('k', never, wait), stored)
     },

@@ -43,7 +43,7 @@ const ignoreDescriptorLimit = ignoring('EMFILE', 'ENFILE')
  * can truncate a log's last record, but that record was never acknowledged.
  *
  * A `position` record in a log is a commit mark: the entries up to that version will never be replaced, so a member can
- * apply them while it reads the log. Versions up to 0.3.0 ignore these records.
+ * apply them while it reads the log.
  *
  * A table's log also has a commit mark for that table, so that a missing table is noticed even if no entry follows it.
  * A snapshot that replaces the data writes the mark twice: at the very start of its log, and once the table is complete.

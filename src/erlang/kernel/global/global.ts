@@ -237,7 +237,7 @@ export class Global {
     return { client: new LockClient(service.state, holder), nodes: targets }
   }
 
-  /** Up to 0.6.0, a node released its names when it started to leave, so a successor may try only once. */
+  /** A leaving node keeps its names for a while, so a successor that tries only once does not get them. */
   #warnIfLeaving({ core, state }: NameServer, name: Term, { node }: Pid): void {
     if (this.#hasWarnedAboutLeaving || core.peers.find(atom(node))?.leaving === undefined) return
     this.#hasWarnedAboutLeaving = true

@@ -77,8 +77,8 @@ export class Mesh implements NodeService {
     this.#learned = new LearnedNames(self.name, peers, clock, listening)
     this.#announcer = new Announcer(clock, this.#sender, this.#learned, (a, b) => clusters.introduces(a, b))
     const lookUp = { epmdPort: options.resolvedEpmd?.port, setupTimeout: options.setupTimeout, clock: options.clock }
-    // Without EPMD, Tsunagi nodes did not find each other through a BEAM node before 0.7.0. Connecting them now could
-    // make unrelated services share data, so it requires `imports`, which rules that out.
+    // Without EPMD, connecting the Tsunagi nodes that find each other through a BEAM node could make unrelated
+    // services share data. So it requires `imports`, which rules that out.
     const marks = new EpmdMarkCache(clock, meshRefresh, async (name, signal) =>
       epmd === false
         ? options.imports !== undefined && mayHaveCommonPort(options, name, core.nodes('known'))

@@ -182,7 +182,7 @@ export class LeaderComparison extends Comparison {
     this.send({ kind: 'start', vector: table.vector.copy(), seed, isForMerge })
 
     const { vector, clients } = yield* this.expect('accept')
-    // A node that has followed only leaders before 0.6.0 has no `Lineage`. Unknown clients still reveal a lost history.
+    // Unknown clients reveal a lost history, even if the `Lineage` has no announcement to compare.
     if (!isForMerge && !clients.every((client) => table.hasClient(client))) return 'unrelated'
     yield* own.scan(vector, seed, MAX_DIFFERENCES)
     if (isTooDifferent()) return 'different'

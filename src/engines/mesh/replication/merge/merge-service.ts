@@ -253,7 +253,7 @@ class ServiceMerge {
     return [toWrite({ key: this.#prefix + BRANCHES, bytes: branches.isEmpty ? undefined : branches.encode() })]
   }
 
-  /** The value of an internal key. Version 0.3.0 does not send a value that the leader has seen. */
+  /** The value of an internal key. An upload may omit a value that the leader has seen. */
   #metadata(side: Side, name: string): Uint8Array | undefined {
     const key = this.#prefix + name
     const own = this.#context.table.read(key)

@@ -25,7 +25,7 @@ interface KeyLease {
   readonly waiting: Set<LeaseClaim>
 }
 
-/** Followed by a namespace's prefix. `clear` deletes this key, which never exists, so a 0.6.0 node ignores the deletion. */
+/** Followed by a namespace's prefix. `clear` deletes this key, which never exists, so the deletion changes no data. */
 export const CLEAR_MARKER = '\0clear\0'
 
 /** Maximum number of keys being computed concurrently. */

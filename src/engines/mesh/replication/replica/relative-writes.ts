@@ -6,8 +6,7 @@
 // transit time and the clock skew, and a frequently updated key would outlive its TTL. The client therefore marks the
 // write, and the leader takes the lifetime from the entry that the write replaces.
 //
-// A marker is a deletion of a reserved key that never exists, placed after the real writes. A 0.3.0 leader applies it
-// as a no-op and uses the client's estimate.
+// A marker is a deletion of a reserved key that never exists, placed after the real writes.
 import { decode } from '../../../../erlang/term/index.ts'
 import type { Delete, Entry, Put } from '../../../../store/engine/engine.ts'
 import { lifetimeAfter, safeSum } from '../../../../store/engine/increment.ts'
