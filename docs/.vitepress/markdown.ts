@@ -9,6 +9,13 @@ const pages: Readonly<Record<string, string>> = {
   'CHANGELOG.md': 'reference/changelog.md',
 }
 
+/** A page that includes one of those files starts with a link to it, because GitHub ignores includes. The site drops the link. */
+export function includedPages(md: MarkdownRenderer): void {
+  md.core.ruler.before('normalize', 'included-pages', (state) => {
+    if (Object.values(pages).includes(state.env.relativePath)) state.src = state.src.replace(/^See \[.*\n/, '')
+  })
+}
+
 /**
  * Rewrites links, which are written to work in the repository. Links to pages become site links, and a link from a type's
  * name to its source goes to the API reference. Links to other files, such as examples, point to the repository, or become

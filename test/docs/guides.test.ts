@@ -5,8 +5,7 @@ import { pages, read } from './pages.ts'
 const MAX_WORDS = 900
 const MAX_LIMITS = 5
 
-const [, sidebar = ''] = /text: 'Start'([\s\S]*?)text: 'Guarantees'/.exec(read('docs/.vitepress/config.ts')) ?? []
-const guides = pages.filter((page) => sidebar.includes(`link: '${page.replace(/^docs|\.md$/g, '')}'`))
+const guides = pages.filter((page) => /^docs\/(?!guarantees|reference|internals)\w+\//.test(page))
 
 /** Counts words as `scripts/prose.mjs` does: tables count, code blocks do not, and inline code is one word. */
 function wordsOf(markdown: string): number {
@@ -22,7 +21,7 @@ function limitsOf(markdown: string): number {
   return section?.match(/^- /gm)?.length ?? 0
 }
 
-describe('the pages under Start, Guides and Operate', () => {
+describe('the pages outside Guarantees, Reference and Internals', () => {
   it(`have fewer than ${MAX_WORDS} words of prose`, () => {
     expect(guides.length).toBeGreaterThan(30)
     expect(guides.filter((page) => wordsOf(read(page)) >= MAX_WORDS)).toEqual([])

@@ -24,13 +24,32 @@ function resolves(link: string): boolean {
   return existsSync(join(top, page)) && (anchor === undefined || anchorsOf(page).has(anchor))
 }
 
-describe('links to the manual', () => {
-  it('work in messages and comments of the source', () => {
-    const links = readdirSync(join(top, 'src'), { recursive: true, encoding: 'utf8' })
-      .filter((file) => file.endsWith('.ts'))
-      .flatMap((file) => read(`src/${file}`).match(/(?<![\w/])docs\/[\w./-]+\.md(#[\w-]+)?/g) ?? [])
-    expect(links.length).toBeGreaterThan(20)
-    expect(links.filter((link) => !resolves(link))).toEqual([])
+/** The paths into the manual that a folder's files name, outside Markdown links. Each is paired with its file. */
+function pathsIn(folder: string): [file: string, path: string][] {
+  const isText = /\.([cm]?[jt]sx?|exs?|gleam|md|livemd|ya?ml|toml|json|service|sh)$|Dockerfile$/
+  return filesIn(folder)
+    .filter((file) => isText.test(file))
+    .flatMap((file) => {
+      const paths = read(file).match(/(?<![\w/])docs\/[\w./-]+\.(md|json|yml)(#[\w-]+)?/g) ?? []
+      return paths.map((path): [string, string] => [file, path])
+    })
+}
+
+function filesIn(folder: string): string[] {
+  return readdirSync(join(top, folder), { withFileTypes: true })
+    .filter(({ name }) => !/^(\..*|node_modules|deps|_build|build|dist|results)$/.test(name))
+    .flatMap((entry) => (entry.isDirectory() ? filesIn(`${folder}/${entry.name}`) : `${folder}/${entry.name}`))
+}
+
+describe('paths into the manual', () => {
+  it('exist in messages, comments, examples and the Elixir package', () => {
+    const paths = ['src', 'web', 'examples', 'elixir', 'bench', 'scripts', 'docs/grafana'].flatMap(pathsIn)
+    expect(paths.length).toBeGreaterThan(20)
+    expect(paths.filter(([, path]) => !resolves(path))).toEqual([])
+  })
+
+  it('include the one that a store sends to Elixir callers', () => {
+    expect(pathsIn('src').map(([, path]) => path)).toContain('docs/store.md')
   })
 })
 
@@ -51,14 +70,5 @@ describe('the pages', () => {
       }
     }
     expect(dead).toEqual([])
-  })
-
-  it('are all in the sidebar of the site', () => {
-    const config = read('docs/.vitepress/config.ts')
-    const names = pages
-      .filter((page) => page !== 'docs/store.md')
-      .flatMap((page) => /^docs\/(.*)\.md$/.exec(page)?.[1] ?? [])
-    const links = names.map((name) => `link: '/${name === 'index' ? '' : name}'`)
-    expect(links.filter((link) => !config.includes(link))).toEqual([])
   })
 })

@@ -1,4 +1,5 @@
 import { expect, it } from 'vitest'
+import { sidebar } from '../../docs/.vitepress/sidebar.ts'
 import { read } from './pages.ts'
 
 /** The rows of the first table that has a column for the CPU time of a call, without the separator row. */
@@ -24,18 +25,15 @@ it('README.md quotes the figures in docs/reference/benchmarks.md', () => {
   }
 })
 
-it("the site's sidebar has the groups and words of the README's table of pages", () => {
-  const groups = read('docs/.vitepress/config.ts')
-    .toLowerCase()
-    .split(/^ {4}text: /m)
+it("the README's table of pages has the sections and words of the site's sidebar", () => {
   const table = read('README.md').split('## Documentation')[1]?.toLowerCase() ?? ''
   const rows = [...table.matchAll(/^\| ([^|]+) \| (\[.*) \|$/gm)]
-  expect(rows.length).toBeGreaterThan(4)
+  expect(rows.map(([, topic]) => topic)).toEqual(sidebar.map(({ text }) => text.toLowerCase()))
 
-  for (const [, topic, links = ''] of rows) {
-    const group = groups.find((text) => text.startsWith(`'${topic}'`))
-    for (const [, text, page] of links.matchAll(/\[([^\]]+)\]\(docs\/([\w-]+)\.md\)/g)) {
-      expect(group, topic).toContain(`{ text: '${text}', link: '/${page}' }`)
-    }
+  for (const [index, [, topic, cell = '']] of rows.entries()) {
+    const items = sidebar[index]?.items.map(({ text, link }) => `[${text.toLowerCase()}](docs${link}.md)`)
+    const links = cell.match(/\[[^\]]+\]\(docs\/[^)]+\)/g) ?? []
+    expect(links, topic).not.toEqual([])
+    expect(items, topic).toEqual(expect.arrayContaining(links))
   }
 })
