@@ -83,6 +83,7 @@ export const sidebar: Section[] = [
     text: 'Web frameworks',
     collapsed: true,
     items: [
+      { text: 'Common steps', link: '/frameworks/common-steps' },
       { text: 'Next.js', link: '/frameworks/nextjs' },
       { text: 'SvelteKit', link: '/frameworks/sveltekit' },
       { text: 'Nuxt', link: '/frameworks/nuxt' },
