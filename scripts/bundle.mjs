@@ -24,7 +24,8 @@ const programs = ['cli/main']
 const threads = { epmd: 'erlang/epmd/worker', functions: 'store/functions/worker' }
 
 // The script behind `Tsunagi.JS`. It is committed with the Elixir package, so that Elixir users do not need npm.
-await bundle({ 'hex/worker': 'elixir/serve/worker' }, { codeSplitting: false, entryFileNames: '[name].cjs' })
+const banner = '// Generated from src/elixir/serve/worker.ts by `npm run build`. Do not edit.'
+await bundle({ 'hex/worker': 'elixir/serve/worker' }, { codeSplitting: false, entryFileNames: '[name].cjs', banner })
 
 const texts = {}
 for (const [name, program] of Object.entries(threads)) {

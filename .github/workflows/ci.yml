@@ -21,7 +21,7 @@ jobs:
   everything:
     name: Pull request checks on Debian 12
     runs-on: ubuntu-24.04
-    # .ci/run allows 30 minutes for installation and 20 for the checks, and then prints its summary.
+    # .ci/run allows 30 minutes for installation and 24 for the checks, and then prints its summary.
     timeout-minutes: 55
     container:
       image: node:20-bookworm

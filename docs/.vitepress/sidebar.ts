@@ -167,6 +167,8 @@ export const sidebar: Section[] = [
       { text: 'Protocol support', link: '/internals/protocol' },
       { text: 'Wire and file formats', link: '/internals/formats' },
       { text: 'Contributing', link: '/internals/contributing' },
+      { text: 'Testing Tsunagi', link: '/internals/testing' },
+      { text: 'Releasing', link: '/internals/releasing' },
       { text: 'Reporting vulnerabilities', link: '/internals/reporting' },
     ],
   },

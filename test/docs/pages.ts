@@ -45,6 +45,7 @@ export const pages: readonly string[] = [
   'README.md',
   'CONTRIBUTING.md',
   'SECURITY.md',
+  '.ci/README.md',
   'examples/README.md',
   'bench/README.md',
   ...['docs', ...sections.map((section) => `docs/${section}`)].flatMap((directory) =>

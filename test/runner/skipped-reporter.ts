@@ -35,7 +35,7 @@ export class SkippedReporter implements Reporter {
     }
     printCounts('LEFT OUT, because they need software that the setup scripts do not install', leftOut)
     const where = process.env.TSUNAGI_OTP === 'none' ? 'on this machine or by TSUNAGI_OTP=none' : 'on this machine'
-    printCounts(`SKIPPED ${where} (CONTRIBUTING.md lists the setup scripts)`, skipped)
+    printCounts(`SKIPPED ${where} (docs/internals/testing.md lists the setup scripts)`, skipped)
 
     if (skipped.length === 0 || !interopRequired) return
     process.stdout.write('TSUNAGI_REQUIRE_INTEROP=1 allows no skipped test.\n')
