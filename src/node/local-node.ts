@@ -413,7 +413,7 @@ export class LocalNode extends NodeCalls implements AsyncDisposable {
    *
    * @param options `deadline`: how many milliseconds to wait (not a timestamp), or `Infinity`. By default, calls get 5 s,
    *   and actors and data 25 s. Whatever hangs, cleanup and closing add at most 2 s.
-   *   The `gracePeriod` of `hostActors` comes first.
+   *   The `gracePeriod` of `hostActors` and `store.lock` comes first.
    * @throws OptionError
    */
   async leave(options: { readonly deadline?: number } = {}): Promise<void> {

@@ -10,7 +10,7 @@ import type { RemainingWork } from '../erlang/peers/connector.ts'
 const PHASES = [
   // `leave()` has not been called.
   'running',
-  // The node is unready, but otherwise works as usual while actors finish their background work.
+  // The node is unready, but otherwise works as usual while jobs under locks and actors' background work finish.
   'grace',
   // The deadline starts. Broadcasts that were waiting for discovery are sent.
   'flush',
@@ -69,7 +69,7 @@ const MAX_NAMES = 5
 
 /** What a participant can be busy with. {@link waitsOf} says in which phases the node waits for each kind. */
 export type WorkKind =
-  /** Actors' background work that is within its `gracePeriod`, and the accepted turns that may start some. */
+  /** Locks and actors' background work within their `gracePeriod`, and the accepted turns that may start such work. */
   | 'background'
   /** An operation that belongs to the current phase: see {@link Shutdown.during}. */
   | 'step'
@@ -138,7 +138,7 @@ function waitsOf(phase: ShutdownPhase, start: number, deadline: number, callsEnd
 
   switch (phase) {
     case 'grace':
-      // Each actor class has its own `gracePeriod`, after which its work no longer counts.
+      // Each actor class and each lock has its own `gracePeriod`, after which its work no longer counts.
       return { background: Number.POSITIVE_INFINITY }
     case 'flush':
       return { step: Math.max(POLL_MS, drainedCallsEnd) }
@@ -187,6 +187,8 @@ export class Shutdown {
   readonly #participants = new Set<ShutdownParticipant>()
   /** The names of what was cut short, by what happened to it. */
   readonly #losses = new Map<string, Set<string>>()
+  /** What the warning says after its list of losses. */
+  readonly #advice = new Set<string>()
   readonly #expired = deferred()
   #phase: ShutdownPhase = 'running'
   #deadlineMs = DEFAULT_DEADLINE_MS
@@ -234,13 +236,13 @@ export class Shutdown {
   }
 
   /** Makes a leaving node wait for code whose signal has just aborted, and report it if it never stops. */
-  awaitCleanup(code: keyof typeof ABORTED_CODE_MS, name: string, stopped: Promise<unknown>): void {
+  awaitCleanup(code: keyof typeof ABORTED_CODE_MS, name: string, stopped: Promise<unknown>, advice?: string): void {
     if (!this.#isWaiting) return
     const { clock } = this.#environment
     const endsAt = clock.now() + ABORTED_CODE_MS[code]
     const remove = this.add({
       has: (kind) => kind === 'cleanup' && clock.now() < endsAt,
-      advance: (phase) => phase === 'close' && this.cutShort('aborted code did not stop in time', [name]),
+      advance: (phase) => phase === 'close' && this.cutShort('aborted code did not stop in time', [name], advice),
     })
     stopped.then(remove, remove)
   }
@@ -248,6 +250,11 @@ export class Shutdown {
   /** Whether a phase has started. It may be over. */
   hasReached(phase: ShutdownPhase): boolean {
     return PHASES.indexOf(this.#phase) >= PHASES.indexOf(phase)
+  }
+
+  /** Whether a `gracePeriod` of this length is still running. */
+  isWithinGrace(gracePeriodMs: number): boolean {
+    return this.#phase === 'grace' && this.#phaseAgeMs < gracePeriodMs
   }
 
   /** Whether any participant has unfinished work of a kind. */
@@ -313,11 +320,13 @@ export class Shutdown {
    * Adds a loss to the one warning that `leave()` logs. Returns false if the node is not leaving.
    *
    * @param what a clause, such as `calls were canceled`
+   * @param advice full sentences about the consequence and the remedy
    */
-  cutShort(what: string, names: Iterable<string> = []): boolean {
+  cutShort(what: string, names: Iterable<string> = [], advice?: string): boolean {
     if (this.#phase === 'running' || this.#phase === 'closed') return false
     const known = getOrAdd(this.#losses, what, () => new Set<string>())
     for (const name of names) known.add(name)
+    if (advice !== undefined) this.#advice.add(advice)
     return true
   }
 
@@ -446,7 +455,9 @@ export class Shutdown {
       const more = names.size > MAX_NAMES ? ` and ${names.size - MAX_NAMES} more` : ''
       return names.size === 0 ? what : `${what} (${[...names].slice(0, MAX_NAMES).join(', ')}${more})`
     })
-    if (cutShort.length > 0)
-      this.#environment.logger.warn({ cutShort }, `leave() cut work short: ${cutShort.join('; ')}`)
+    if (cutShort.length === 0) return
+
+    const advice = this.#advice.size === 0 ? '' : `. ${[...this.#advice].join(' ')}`
+    this.#environment.logger.warn({ cutShort }, `leave() cut work short: ${cutShort.join('; ')}${advice}`)
   }
 }

@@ -4,6 +4,7 @@ import { ONLY_FOR_SERVICE } from '../base/internal-protocol.ts'
 import { internalsOf } from '../node/internals.ts'
 import type { LocalNode } from '../node/local-node.ts'
 import type { EngineFactory } from './engine/engine.ts'
+import type { RoleRequest } from './locks/roles.ts'
 import { batchWhileStandingBy } from './services/standby.ts'
 import { Store, storeInternals } from './store.ts'
 import { applyDefaults, type StoreDefaults } from './store-defaults.ts'
@@ -43,10 +44,14 @@ export class Stores {
 
     const { shutdown } = internalsOf(host)
     shutdown.add({
-      has: () => false,
+      // A store's default counts even without a lock, so that this node keeps its vote while its peers use that period.
+      graceMs: () =>
+        Math.max(this.#lockGraceMs, ...Array.from(this.#open.values(), (open) => open.options.gracePeriod)),
+      has: (kind) => kind === 'background' && shutdown.isWithinGrace(this.#lockGraceMs),
       advance: () => {
         if (shutdown.hasReached('close')) return
-        const onAborted = (name: string, stopped: Promise<void>): void => shutdown.awaitCleanup('lock', name, stopped)
+        const onAborted = ({ description, overlapAdvice }: RoleRequest, stopped: Promise<void>): void =>
+          shutdown.awaitCleanup('lock', description, stopped, overlapAdvice)
         const stop = (kind: 'lock' | 'singleton'): void => {
           for (const store of this.list()) storeInternals(store).roles.stopApplication(kind, onAborted)
         }
@@ -100,6 +105,11 @@ export class Stores {
   /** Called when the node is closed. */
   close(): void {
     for (const store of this.#leftStores.splice(0)) void store.close()
+  }
+
+  /** The longest `gracePeriod` among the unfinished calls to `store.lock`. */
+  get #lockGraceMs(): number {
+    return Math.max(0, ...this.list().map((store) => storeInternals(store).roles.graceMs))
   }
 
   #add(options: ResolvedStoreOptions, service: string | undefined): Store {

@@ -1,6 +1,6 @@
 import { types } from 'node:util'
 import { OptionError } from '../../base/errors.ts'
-import { boolean, duration, fn, integer, listOf, string } from '../../base/options.ts'
+import { boolean, checkGracePeriod, duration, fn, listOf, string } from '../../base/options.ts'
 import { TimeSlice } from '../../base/time-slice.ts'
 import { keepContext } from '../../calls/context/current-call.ts'
 import type { ErrorDetails } from '../../calls/protocol/errors.ts'
@@ -18,7 +18,6 @@ const SAMPLED_BYTES_PER_MS = 100
 const SLOW_MS = 5
 /** The weight of the latest turn in a method's average duration. */
 const AVERAGE_GAIN = 1 / 8
-const MAX_GRACE_PERIOD_MS = 86_400_000
 const HOOKS = ['onStart', 'onAlarm', 'onStop', 'onConnect', 'onMessage', 'onReattach', 'onClose']
 
 /** An actor as its host sees it, including the hooks, which are `protected`. */
@@ -107,7 +106,7 @@ export class HostedClass {
     this.idleTimeout = idleTimeout
     this.errors = errors
     this.turnTimeout = duration(turnTimeout ?? Number.POSITIVE_INFINITY, 'turnTimeout')
-    this.gracePeriod = integer(0, MAX_GRACE_PERIOD_MS, 'a number of milliseconds')(gracePeriod ?? 0, 'gracePeriod')
+    this.gracePeriod = checkGracePeriod(gracePeriod ?? 0, 'gracePeriod')
     this.migrate = migrate === undefined ? undefined : fn(migrate, `migrate.${name}`)
     this.hasStopHook = prototype.onStop !== (Actor.prototype as unknown as HostedActor).onStop
 

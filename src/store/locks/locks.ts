@@ -1,5 +1,5 @@
 import { type Conditions, timeoutTiming } from '../../base/conditions.ts'
-import { duration, rejectUnknownOptions } from '../../base/options.ts'
+import { checkGracePeriod, duration, rejectUnknownOptions } from '../../base/options.ts'
 import { deferred, WAIT_OPTIONS } from '../../base/wait.ts'
 import { checkDurability } from '../values/write-options.ts'
 import type { HoldOptions, LockHandle, Roles } from './roles.ts'
@@ -19,22 +19,32 @@ export interface AcquiredLock extends LockHandle, AsyncDisposable {
 /** Implements both forms of `store.lock`. */
 export class Locks {
   readonly #store: string
+  readonly #defaultGracePeriod: number
   readonly #roles: Roles
   readonly #conditions: Conditions
+  readonly #isLeaving: () => boolean
 
-  /** @param store the store's name */
-  constructor(store: string, roles: Roles, conditions: Conditions) {
-    this.#store = store
+  /** @param isLeaving whether `node.leave()` has been called */
+  constructor(
+    store: { readonly name: string; readonly gracePeriod: number },
+    roles: Roles,
+    conditions: Conditions,
+    isLeaving: () => boolean,
+  ) {
+    this.#store = store.name
+    this.#defaultGracePeriod = store.gracePeriod
     this.#roles = roles
     this.#conditions = conditions
+    this.#isLeaving = isLeaving
   }
 
   /** Holds a lock while `fn` runs. */
   async run<T>(name: string, fn: (lock: LockHandle) => Promise<T> | T, options: HoldOptions = {}): Promise<T> {
-    rejectUnknownOptions(options, ['durability', ...WAIT_OPTIONS])
+    rejectUnknownOptions(options, ['durability', 'gracePeriod', ...WAIT_OPTIONS])
     const { durability, signal, timeout = DEFAULT_TIMEOUT_MS } = options
     if (durability !== undefined) checkDurability(durability, 'durability')
     duration(timeout, 'timeout')
+    const gracePeriod = checkGracePeriod(options.gracePeriod ?? this.#defaultGracePeriod, 'gracePeriod')
 
     const onTimeout = (holder: string, waitedMs: number): void => {
       recordLockTimeout(this.#conditions, this.#store, name, holder, waitedMs)
@@ -50,6 +60,8 @@ export class Locks {
     }
     return this.#roles.hold('lock', name, use, {
       durability,
+      // If later calls counted, a steady flow of short locks would make every shutdown use up the whole period.
+      gracePeriod: this.#isLeaving() ? 0 : gracePeriod,
       signal,
       timeout,
       onTimeout,

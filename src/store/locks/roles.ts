@@ -49,6 +49,12 @@ export type Tenure = LockHandle
 /** Options for `store.lock`. */
 export interface HoldOptions extends WaitOptions {
   readonly durability?: Durability | undefined
+  /**
+   * How long `node.leave()` lets this call acquire the lock and finish, in milliseconds. The deadline of `leave()` starts
+   * afterward. It covers only a call that was made before `leave()`. Default: the store's `gracePeriod`, which is 0
+   * unless it is set. At most a day.
+   */
+  readonly gracePeriod?: number | undefined
 }
 
 interface HoldLimits extends HoldOptions {
@@ -70,12 +76,20 @@ const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
     'this node could not renew its lease in time. The server may be unreachable, or have failed over or lost data',
 }
 
+/** What `leave()` adds to its warning when it gives up on the application's code under a role. */
+const OVERLAP_ADVICE: Readonly<Partial<Record<RoleKind, string>>> = {
+  lock: 'A job under a lock can now run twice, because another node can take the lock. To prevent that, give the lock a `gracePeriod` that covers the job, and start no jobs after calling leave().',
+  singleton:
+    "A singleton's work can now run twice, because another node can start it. To prevent that, call `await singleton.close()` before leave().",
+}
+
 /** A local request for a role. It lasts from joining the role's queue until leaving it. */
 export class RoleRequest implements LockHandle {
   readonly kind: RoleKind
   readonly name: string
   readonly #granted = deferred()
   isApplication = false
+  gracePeriod = 0
   /** Set once a leaving node waits for this request. Called when its code has stopped. */
   onStopped: (() => void) | undefined
   fence = 0
@@ -99,6 +113,11 @@ export class RoleRequest implements LockHandle {
   /** Describes the role in error messages. */
   get description(): string {
     return `the ${this.kind} ${JSON.stringify(this.name)}`
+  }
+
+  /** What it means if a leaving node gives up on this request, and how the application can prevent that. */
+  get overlapAdvice(): string | undefined {
+    return this.isApplication && this.fence > 0 ? OVERLAP_ADVICE[this.kind] : undefined
   }
 
   get signal(): AbortSignal {
@@ -179,6 +198,15 @@ export class Roles {
     // Code that a leaving node has already waited for gets no more time.
     for (const { onStopped } of this.#requests.values()) if (onStopped === undefined) return true
     return this.#pendingDeletes > 0 && !this.#core.closed && this.#core.engine.status().loader !== undefined
+  }
+
+  /** The longest `gracePeriod` among the requests that hold a role, or wait for one. */
+  get graceMs(): number {
+    let longest = 0
+    for (const { gracePeriod, isAborted } of this.#requests.values()) {
+      if (!isAborted) longest = Math.max(longest, gracePeriod)
+    }
+    return longest
   }
 
   /** Must be called once the engine is attached to the store. */
@@ -285,6 +313,7 @@ export class Roles {
     const request = new RoleRequest(kind, name)
     request.isSingleAttempt = options.timeout === 0
     request.isApplication = options.isApplication === true
+    request.gracePeriod = options.gracePeriod ?? 0
     const key = this.#candidates.join(kind, name)
     this.#requests.set(key, request)
     const onAbort = (): void => request.abort(signal?.reason)
@@ -337,12 +366,12 @@ export class Roles {
    * Aborts the application's singletons or lock requests, while the leaving node can still serve their cleanup. New
    * locks can be taken until the store closes, because cleanup code may need them. Idempotent.
    */
-  stopApplication(kind: RoleKind, onAborted: (description: string, stopped: Promise<void>) => void): void {
+  stopApplication(kind: RoleKind, onAborted: (request: RoleRequest, stopped: Promise<void>) => void): void {
     if (this.#stoppedKinds.has(kind)) return
     this.#stoppedKinds.add(kind)
     for (const request of [...this.#requests.values()]) {
       if (!request.isApplication || request.kind !== kind) continue
-      onAborted(request.description, new Promise((resolve) => (request.onStopped = resolve)))
+      onAborted(request, new Promise((resolve) => (request.onStopped = resolve)))
       request.abort(this.#core.closedError())
     }
   }
@@ -350,7 +379,7 @@ export class Roles {
   /** Aborts all work running under this node's roles, and releases the roles once that work has stopped. */
   async close(shutdown: {
     readonly terminateMs: number
-    cutShort(what: string, names: string[]): void
+    cutShort(what: string, names: string[], advice?: string): void
   }): Promise<void> {
     this.#isClosing = true
     for (const request of this.#requests.values()) request.abort(this.#core.closedError())
@@ -363,8 +392,9 @@ export class Roles {
     const { clock } = this.#core
     // After a timeout, the roles pass to the next candidates when the loader loses its connection to this node.
     await withTimeout({ clock, timeout: shutdown.terminateMs }, 'its roles were not released', idle).catch(() => {
-      const held = Array.from(this.#requests.values(), ({ description }) => description)
-      if (held.length > 0) shutdown.cutShort('aborted code did not stop in time', held)
+      for (const { description, overlapAdvice } of this.#requests.values()) {
+        shutdown.cutShort('aborted code did not stop in time', [description], overlapAdvice)
+      }
     })
   }
 

@@ -1,0 +1,150 @@
+/** @module-tag slow */
+import { once } from 'node:events'
+import { setTimeout as pause } from 'node:timers/promises'
+import { describe, expect, it } from 'vitest'
+import { silentLogger } from '../../../src/base/logger.ts'
+import { deferred } from '../../../src/base/wait.ts'
+import { internalsOf } from '../../../src/node/internals.ts'
+import { startCluster } from '../../../src/testing/index.ts'
+import { describeEveryEngine } from '../every-engine.ts'
+
+/** Longer than any test, so a shutdown that waits it out fails. */
+const gracePeriod = 600_000
+/** Without a grace period, a shutdown reaches its locks well within this time. */
+const SETTLE_MS = 300
+
+describeEveryEngine('a lock with a `gracePeriod`', (open) => {
+  it.for(['call', 'store'])('stays with a leaving node until its job ends, if the %s sets it', async (where) => {
+    await using scene = await open(where === 'store' ? { gracePeriod } : {})
+    const [old, next] = scene.stores
+    const lock = await old.lock('invoice', where === 'call' ? { gracePeriod } : {})
+    const successor = next.lock('invoice', () => next.get('paid'))
+
+    const left = scene.cluster.nodes[0]?.leave({ deadline: 100 })
+    await pause(SETTLE_MS)
+    await old.lock('ledger', () => old.put('paid', true, { fence: lock.fence }))
+    expect(lock.signal.aborted).toBe(false)
+    await lock.release()
+
+    expect(await successor).toBe(true)
+    await left
+  })
+})
+
+describe('the `gracePeriod` of locks', () => {
+  it('covers a call that is waiting for its lock, but not a call that is made after leave()', async () => {
+    await using cluster = await startCluster(2, { store: { gracePeriod } })
+    const [node, other] = cluster.nodes
+    const held = await other.store().lock('export')
+    const waiting = node.store().lock('export', ({ signal }) => signal.aborted)
+
+    const left = node.leave()
+    const later = await node.store().lock('later')
+    const isAborted = once(later.signal, 'abort')
+    await pause(SETTLE_MS)
+    await held.release()
+
+    expect(await waiting).toBe(false)
+    await isAborted
+    await Promise.all([later.release(), left])
+  })
+
+  it.for([0, 50])("lets a call's %i ms replace the store's default, and then aborts the job", async (own) => {
+    await using cluster = await startCluster(1, { store: { gracePeriod } })
+    const [node] = cluster.nodes
+    const lock = await node.store().lock('export', { gracePeriod: own })
+
+    const left = node.leave()
+    if (!lock.signal.aborted) await once(lock.signal, 'abort')
+
+    expect(lock.signal.reason).toMatchObject({ code: 'ERR_CLOSED' })
+    await Promise.all([lock.release(), left])
+  })
+
+  it('does not apply to singletons', async () => {
+    await using cluster = await startCluster(1, { store: { gracePeriod } })
+    const [node] = cluster.nodes
+    const singleton = node.store().singleton('cron', () => {})
+    await expect.poll(() => singleton.isRunning).toBe(true)
+
+    await node.leave()
+
+    expect(singleton.isRunning).toBe(false)
+  })
+
+  it("keeps idle members voting while a job uses the store's default", async () => {
+    const members = [1, 2, 3].map((number) => `node${number}@127.0.0.1`)
+    await using cluster = await startCluster(3, { store: { gracePeriod, members } })
+    const [busy, ...idle] = cluster.nodes
+    await Promise.all(cluster.nodes.map((node) => node.store().ready({ nodes: 2 })))
+    const lock = await busy.store().lock('export')
+
+    const left = [busy.leave()]
+    await pause(SETTLE_MS)
+    left.push(...idle.map((node) => node.leave({ deadline: 200 })))
+    // Without the period, a member keeps its vote for a second after its deadline.
+    await pause(1500)
+
+    expect(idle.map((node) => internalsOf(node).shutdown.hasReached('services'))).toEqual([false, false])
+    await busy.store().put('exported', true, { fence: lock.fence })
+    await Promise.all([lock.release(), ...left])
+  })
+
+  it.for([-1, 1.5, Number.POSITIVE_INFINITY, '60s'])('rejects %s', async (value) => {
+    await using cluster = await startCluster(1)
+    const [node] = cluster.nodes
+    const options = { gracePeriod: value as number }
+
+    expect(() => node.store({ name: 'other', ...options })).toThrow(/gracePeriod.*milliseconds/)
+    await expect(node.store().lock('export', options)).rejects.toThrow(/gracePeriod.*milliseconds/)
+  })
+})
+
+describe('a leaving node that gives up on running work', () => {
+  async function start() {
+    const warnings: string[] = []
+    const logger = { ...silentLogger, warn: (_: unknown, message: string) => void warnings.push(message) }
+    const cluster = await startCluster(1, { logger })
+    return { node: cluster.nodes[0], warnings, [Symbol.asyncDispose]: () => cluster.close() }
+  }
+
+  it.for(['before', 'during'])('warns of a lock taken %s leave(), and resolves its finished job', async (when) => {
+    await using scene = await start()
+    const { node, warnings } = scene
+    const store = node.store()
+    const [started, finished] = [deferred(), deferred<string>()]
+    const runJob = (): Promise<string> =>
+      store.lock('export', () => {
+        started.resolve()
+        return finished.promise
+      })
+    const first = await store.lock('first')
+    const cleanUp = async (): Promise<string> => {
+      await once(first.signal, 'abort')
+      void started.promise.then(first.release)
+      return runJob()
+    }
+    const job = when === 'before' ? first.release().then(runJob) : cleanUp()
+    if (when === 'before') await started.promise
+
+    await node.leave({ deadline: 500 })
+    finished.resolve('done')
+
+    expect(await job).toBe('done')
+    expect(warnings).toEqual([expect.stringMatching(/\(the lock "export"\)\. .* can now run twice.*`gracePeriod`/)])
+  })
+
+  it('warns of a singleton, with its own remedy', async () => {
+    await using scene = await start()
+    const { node, warnings } = scene
+    const finished = deferred()
+    const singleton = node.store().singleton('cron', () => finished.promise)
+    await expect.poll(() => singleton.isRunning).toBe(true)
+
+    await node.leave({ deadline: 200 })
+    finished.resolve()
+
+    expect(warnings).toEqual([expect.stringMatching(/"cron"\)\. .* can now run twice.*`await singleton.close\(\)`/)])
+    expect(warnings[0]).not.toContain('gracePeriod')
+  })
+})
