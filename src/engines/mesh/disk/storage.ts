@@ -18,6 +18,7 @@ import { noMeta, readDirectory } from './disk-reader.ts'
 import type { Damage } from './disk-repair.ts'
 import { isNoSpace, noSpaceError } from './disk-space.ts'
 import { DiskWriter, SLOW_SECONDS } from './disk-writer.ts'
+import { explainDisabledApi } from './permission-model.ts'
 import { SoloWrites } from './solo-writes.ts'
 
 /** How often a store retries a directory that it cannot use yet. */
@@ -253,7 +254,7 @@ export class Storage {
       if (isRetry) return this.#attemptFailed(error)
       // Other errors, such as EACCES, point to the configuration and keep their codes.
       const { code } = error as NodeJS.ErrnoException
-      throw isNoSpace(error) || code === 'EIO' || code === 'EROFS' ? this.#openError(error) : error
+      throw isNoSpace(error) || code === 'EIO' || code === 'EROFS' ? this.#openError(error) : explainDisabledApi(error)
     }
     if (finished !== undefined) return this.#attempted(finished.result, isRetry)
 
@@ -270,7 +271,7 @@ export class Storage {
   }
 
   #openError(cause: unknown): StoreError {
-    const message = `${this.#context.host.name} cannot open ${this.#path}: ${errorMessage(cause)}`
+    const message = `${this.#context.host.name} cannot open ${this.#path}: ${errorMessage(explainDisabledApi(cause))}`
     return new StoreError('ERR_STORE_DISK', message, { cause })
   }
 
@@ -325,7 +326,7 @@ export class Storage {
       this.#host.measured(replica.persistence.isWorking ? 0 : DISK_FAULT_QUOTA, writer.directory)
       this.#report(new StoreError('ERR_STORE_DISK', message, { cause }))
     }
-    const describe = (cause: unknown): string => `${writer.directory}: ${errorMessage(cause)}`
+    const describe = (cause: unknown): string => `${writer.directory}: ${errorMessage(explainDisabledApi(cause))}`
     const measured = (): void => {
       if (!replica.persistence.isWorking) return
       const limit = writer.updateLimit()
