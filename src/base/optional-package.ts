@@ -82,6 +82,11 @@ export function checkPackage(name: string, adapter: string): void {
   checkVersion(name, adapter, installedVersions(name))
 }
 
+/** Returns the version of a package that Tsunagi itself loads. Undefined if none is found, as in a bundle. */
+export function installedVersion(name: string): string | undefined {
+  return installedVersions(name)[0]
+}
+
 /** @param versions the versions of the installed copies that could be used. If empty, nothing is checked */
 function checkVersion(name: string, feature: string, versions: readonly string[]): void {
   const supported = OPTIONAL_PACKAGES[name]
@@ -125,7 +130,7 @@ function isNodeTooOld({ node }: SupportedVersions): boolean {
   return node !== undefined && isOlder(process.versions.node, node)
 }
 
-function isOlder(version: string, other: string): boolean {
+export function isOlder(version: string, other: string): boolean {
   return version.localeCompare(other, 'en', { numeric: true }) < 0
 }
 

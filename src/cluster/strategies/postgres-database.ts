@@ -94,13 +94,17 @@ const IGNORED_SETTINGS = [
 ]
 
 /**
- * The settings of clients that share the URL: Prisma, Ecto, and then `pg` and hosting providers. Prisma's `schema` is
- * where the application's tables are, so it says nothing about ours.
+ * The settings of clients that share the URL: Prisma, Ecto, pgx, Active Record, and then `pg` and hosting providers.
+ * Prisma's `schema` is where the application's tables are, so it says nothing about ours.
  */
 const FOREIGN_SETTINGS = [
   ...['schema', 'pgbouncer', 'connection_limit', 'pool_timeout', 'socket_timeout', 'statement_cache_size'],
-  ...['max_connection_lifetime', 'max_idle_connection_lifetime'],
+  ...['max_connection_lifetime', 'max_idle_connection_lifetime', 'single_use_connections'],
   ...['pool', 'pool_size', 'pool_count', 'timeout', 'queue_target', 'queue_interval', 'idle_interval'],
+  ...['pool_max_conns', 'pool_min_conns', 'pool_min_idle_conns', 'pool_health_check_period', 'pool_ping_timeout'],
+  ...['pool_max_conn_lifetime', 'pool_max_conn_lifetime_jitter', 'pool_max_conn_idle_time'],
+  ...['statement_cache_capacity', 'description_cache_capacity', 'default_query_exec_mode'],
+  ...['checkout_timeout', 'reaping_frequency', 'prepared_statements', 'advisory_locks'],
   ...['uselibpqcompat', 'query_timeout', 'supa', 'workaround', 'pool_mode'],
 ]
 

@@ -103,7 +103,12 @@ describe('the postgres connection option', () => {
 
   it.each([
     'schema=shop&pgbouncer=true&connection_limit=1&pool_timeout=0&sslaccept=accept_invalid_certs',
+    'connection_limit=1&max_idle_connection_lifetime=0&single_use_connections=true&socket_timeout=0',
     'pool_size=10&timeout=15000&queue_target=50',
+    'pool_max_conns=10&pool_min_conns=1&pool_min_idle_conns=1&pool_health_check_period=1m&pool_ping_timeout=1s',
+    'pool_max_conn_lifetime=1h&pool_max_conn_lifetime_jitter=1m&pool_max_conn_idle_time=30m',
+    'statement_cache_capacity=0&description_cache_capacity=0&default_query_exec_mode=simple_protocol',
+    'checkout_timeout=5&reaping_frequency=10&prepared_statements=false&advisory_locks=false',
     'sslmode=require&supa=base-pooler.x&uselibpqcompat=true',
   ])("neither sends nor reports other clients' settings in ?%s", async (query) => {
     const { options, ignored } = await readDatabase(`postgres://u@h?${query}`, {})

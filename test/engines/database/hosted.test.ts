@@ -121,6 +121,11 @@ describeServer(POSTGRES, 'behind a proxy', (server) => {
     expect(await staging.store.increment('starts')).toBe(11)
   })
 
+  it("connects with a URL that has other clients' pool settings", async () => {
+    await using db = await createOwnedDatabase(server())
+    expect((await countStart(`${db.url}?pool_max_conns=5&single_use_connections=true`)).count).toBe(1)
+  })
+
   it('does not warn about fsync on Neon', async () => {
     await using db = await createOwnedDatabase(server())
     expect((await countStart(db.url)).logs).toContain('fsync is off')
