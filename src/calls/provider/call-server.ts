@@ -1,4 +1,5 @@
 import { withoutContext } from '../../base/async-context.ts'
+import { CallLimit } from '../../erlang/kernel/rpc/call-limit.ts'
 import { outdatedPeer } from '../../erlang/peers/clusters.ts'
 import { type Atom, type Term, tuple } from '../../erlang/term/index.ts'
 import { findTypeFailure } from '../../erlang/term/opaque-value.ts'
@@ -32,6 +33,7 @@ type Caller = CallerState<IncomingCall>
 export class CallServer {
   readonly #served: ServedCalls
   readonly #transport: CallTransport
+  readonly #limit: CallLimit
   readonly #handlers = new Map<Term, CallHandler>()
   readonly #callers = new Map<Atom, Caller>()
   #hasServed = false
@@ -40,6 +42,7 @@ export class CallServer {
   constructor(served: ServedCalls, transport: CallTransport) {
     this.#transport = transport
     this.#served = served
+    this.#limit = new CallLimit(served.core)
   }
 
   /** The calls that are waiting for a `concurrency` slot. */
@@ -73,10 +76,10 @@ export class CallServer {
     caller.lastId = id
 
     const { clusters, options } = this.#served.core
-    const { clock, limits } = options
+    const { clock } = options
     const now = clock.now()
     const call = new IncomingCall(caller, id, message, now)
-    if (caller.calls.size - caller.streams >= limits.spawnedPerPeer) return call.refuse(SYSTEM_LIMIT)
+    if (!this.#limit.admits(node.name, caller.calls.size - caller.streams)) return call.refuse(SYSTEM_LIMIT)
     // Such a peer sees no providers here, but a shared database can still lead it to an actor's host.
     if (clusters.isOutdated(node.name)) return call.refuse(tuple(DECLINED, 'ERR_UNSUPPORTED', outdatedPeer(node.name)))
 

@@ -321,6 +321,24 @@ describe('a burst that exceeds the limit of the connection', () => {
   })
 })
 
+describe('calls over spawnedPerPeer', () => {
+  it('are refused, with one warning that names the limit', async () => {
+    const warn = vi.fn()
+    const options = { limits: { spawnedPerPeer: 1 }, logger: { ...silentLogger, warn } }
+    const [caller, provider] = (await clusterOf(2, options)).nodes
+    const worker = new Worker()
+    provider.expose({ worker })
+    await knowsProviders(caller)
+
+    const remote = caller.proxy<Worker>('worker')
+    const running = remote.work(0)
+    for (const id of [1, 2]) expect((await failure(remote.work(id))).code).toBe('ERR_RPC_REFUSED')
+    worker.gate.resolve()
+    await running
+    expect(warn.mock.calls).toEqual([[{ node: caller.name }, expect.stringContaining('limits.spawnedPerPeer')]])
+  })
+})
+
 describe('open streams', () => {
   it('have their own limit, and do not block other calls', async () => {
     const [node] = (await clusterOf(1, { limits: { spawnedPerPeer: 1 } })).nodes
