@@ -99,6 +99,7 @@ export class Link {
   #bytesSeen = 0
   #bytesSent = 0
   #bytesWritten = 0
+  #bytesSentAtPeerTick = 0
   #idleTicks = 0
   #isYielding = false
 
@@ -120,8 +121,10 @@ export class Link {
     const tickMs = options.netTickTime / TICK_INTENSITY
     this.#pauses = new PauseDetector(tickMs / 2, (TICK_INTENSITY - 1) * tickMs)
     this.#fragments = new IncomingFragments(limits)
-    this.#frames = new FrameReader(limits.frameBytes, (bytes, start, end, owned) =>
-      this.#frame(bytes, start, end, owned),
+    this.#frames = new FrameReader(
+      limits.frameBytes,
+      (bytes, start, end, owned) => this.#frame(bytes, start, end, owned),
+      () => this.#answerTick(),
     )
     this.#decoder = new Decoder(options.terms, limits)
     this.#control = new ControlReader(this.#decoder, {
@@ -328,6 +331,17 @@ export class Link {
     this.#control.read(size)
   }
 
+  /**
+   * Answers a tick if nothing was sent since the peer's previous one, so that a peer with a shorter tick time hears from
+   * this node in time. An answer is itself a send. It therefore replaces this node's next tick, and two ticks in a row
+   * are never both answered: neither two Tsunagi nodes nor a C node, which answers every tick, can start an echo.
+   */
+  #answerTick(): void {
+    const wasSilent = this.send.bytes === this.#bytesSentAtPeerTick
+    this.#bytesSentAtPeerTick = this.send.bytes
+    if (wasSilent && !this.#down && this.send.queuedBytes === 0) this.send.tick()
+  }
+
   #scheduleTick(clock: Clock = this.#options.clock): void {
     const interval = this.#options.netTickTime / TICK_INTENSITY
     if (!Number.isFinite(interval)) return
@@ -379,6 +393,7 @@ let scratch: Buffer | undefined
 export class FrameReader {
   readonly #limit: number
   readonly #onFrame: (bytes: Buffer, start: number, end: number, owned: boolean) => void
+  readonly #onTick: (() => void) | undefined
   /** The frame that is being assembled, its final length, and the number of bytes received so far. */
   #frame: Buffer | undefined
   #length = 0
@@ -393,9 +408,14 @@ export class FrameReader {
    * @param limit the longest frame in bytes
    * @param onFrame receives each frame as `bytes[start, end)`; `owned` is true if nothing else uses that memory
    */
-  constructor(limit: number, onFrame: (bytes: Buffer, start: number, end: number, owned: boolean) => void) {
+  constructor(
+    limit: number,
+    onFrame: (bytes: Buffer, start: number, end: number, owned: boolean) => void,
+    onTick?: () => void,
+  ) {
     this.#limit = limit
     this.#onFrame = onFrame
+    this.#onTick = onTick
   }
 
   /** @throws ProtocolError if a frame is longer than the limit; or any error of `onFrame` */
@@ -420,9 +440,10 @@ export class FrameReader {
           (bytes[at + 3] as number)) >>>
         0
       at += 4
-      if (length === 0) continue
 
-      if (length <= end - at) {
+      if (length === 0) {
+        this.#onTick?.()
+      } else if (length <= end - at) {
         this.#checkLength(length)
         this.#onFrame(bytes, at, at + length, false)
         at += length
@@ -483,6 +504,7 @@ export class FrameReader {
     this.#prefixFilled = 0
     const length = this.#prefix.readUInt32BE(0)
     if (length > 0) this.#start(length)
+    else this.#onTick?.()
     return at
   }
 }

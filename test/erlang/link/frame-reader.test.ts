@@ -23,6 +23,19 @@ describe('a frame reader', () => {
     expect(everySplit(stream, () => reader(100), { lend: true })).toEqual([[1, 2, 3], [4], [5, 6, 7, 8, 9]])
   })
 
+  it('reports each tick however the data is split', () => {
+    const counter = (): Sink<number> => {
+      let ticks = 0
+      const inner = new FrameReader(
+        100,
+        () => {},
+        () => ticks++,
+      )
+      return { push: (chunk) => inner.push(chunk), end: () => ticks }
+    }
+    expect(everySplit(Buffer.concat([frame(), frame(0, 0, 0, 0), frame(), frame()]), counter)).toBe(3)
+  })
+
   it('reads a Uint8Array that is part of a larger buffer', () => {
     const sink = reader(100)
     sink.push(new Uint8Array([9, 9, ...frame(1, 2)]).subarray(2))

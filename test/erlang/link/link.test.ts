@@ -136,6 +136,53 @@ describe('ticks', () => {
   })
 })
 
+describe("a peer's ticks", () => {
+  it('are answered only if nothing was sent since the previous one', async () => {
+    const { end, say } = scriptedPeer({ netTickTime: 60_000 })
+    const isAnswered = async (): Promise<boolean> => {
+      await settle(2)
+      const before = end.link.stats.bytesOut
+      say(0, 0, 0, 0)
+      await settle(2)
+      return end.link.stats.bytesOut > before
+    }
+    expect([await isAnswered(), await isAnswered(), await isAnswered(), await isAnswered()]).toEqual([
+      true,
+      false,
+      true,
+      false,
+    ])
+    end.link.send.sendToPid(to, from, 'instead of an answer')
+    expect([await isAnswered(), await isAnswered()]).toEqual([false, true])
+    end.link.close()
+  })
+
+  it('do not echo if the peer answers every tick, as a C node does', async () => {
+    const clock = new FakeClock()
+    const { a, b } = memoryCarriers({ clock })
+    const { link } = makeEnd(b, B, A, clock, { netTickTime: 40_000 })
+    link.open()
+    a.open({ data: (chunk) => void a.write(Buffer.from(chunk)), drain() {}, closed() {} })
+    for (let i = 0; i < 10; i++) {
+      clock.advance(10_000)
+      await settle()
+    }
+    expect(link.stats).toMatchObject({ bytesOut: 10 * 4, bytesIn: 10 * 4 })
+    link.close()
+  })
+
+  it('do not put off the timeout by being answered', async () => {
+    const { end, say, clock } = scriptedPeer({ netTickTime: 40_000 })
+    say(0, 0, 0, 0)
+    await settle(2)
+    expect(end.link.stats.bytesOut).toBe(4)
+    clock.advance(49_999)
+    expect(end.link.down).toBe(false)
+    clock.advance(1)
+    expect(end.link.down).toBe(true)
+  })
+})
+
 describe('a link', () => {
   it('counts the same messages and bytes on both sides', async () => {
     const { a, b } = join()

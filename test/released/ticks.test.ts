@@ -1,0 +1,102 @@
+/** @module-tag slow */
+import { describe, expect, it } from 'vitest'
+import * as today from '../../src/index.ts'
+import { FakeClock } from '../../src/testing/fake-clock.ts'
+import { Cluster } from '../support/cluster.ts'
+import { type Build, describeReleased } from './build.ts'
+
+const NET_TICK_TIME_MS = 60_000
+const INTERVAL_MS = NET_TICK_TIME_MS / 4
+const TICK_BYTES = 4
+const ROUNDS = 24
+
+type Side = 'a' | 'b'
+
+/** Two connected nodes, each with its own clock. */
+async function connect(cluster: Cluster, builds: Record<Side, Build>, tickTimeOfA = NET_TICK_TIME_MS) {
+  const clocks = { a: new FakeClock(), b: new FakeClock() }
+  const a = await cluster.start('a', { clock: clocks.a, mesh: false, netTickTime: tickTimeOfA }, builds.a.startNode)
+  const b = await cluster.start('b', { clock: clocks.b, mesh: false }, builds.b.startNode)
+  await a.connect(b.name)
+  await Promise.all([a.ping(b.name), b.ping(a.name)])
+
+  const total = (counter: 'bytesIn' | 'bytesOut' | 'messagesOut'): number =>
+    [...a.links(), ...b.links()].reduce((sum, link) => sum + link[counter], 0)
+
+  /** Advances these clocks at once, and waits until nothing is in transit. An endless echo would never get there. */
+  async function advance(sides: readonly Side[], ms = INTERVAL_MS): Promise<void> {
+    for (const side of sides) clocks[side].advance(ms)
+    do await new Promise(setImmediate)
+    while (total('bytesIn') !== total('bytesOut'))
+  }
+
+  await advance([])
+  return { a, b, clocks, total, advance }
+}
+
+describeReleased('an idle link', (released) => {
+  const pairs: Record<string, Record<Side, Build>> = {
+    'two current nodes': { a: today, b: today },
+    'a current and a released node': { a: today, b: released },
+    'a released and a current node': { a: released, b: today },
+  }
+
+  /** The order in which the nodes' timers fire in a round. */
+  const schedules: Record<string, (round: number) => Side[][]> = {
+    together: () => [['a', 'b']],
+    'in turn': () => [['a'], ['b']],
+    'in a changing order': (round) => (round % 2 === 0 ? [['a'], ['b']] : [['b'], ['a']]),
+  }
+
+  async function countTicks(builds: Record<Side, Build>, schedule: (round: number) => Side[][]): Promise<number> {
+    await using cluster = await Cluster.create()
+    const { a, b, total, advance } = await connect(cluster, builds)
+    const [bytes, messages] = [total('bytesOut'), total('messagesOut')]
+    for (let round = 0; round < ROUNDS; round++) for (const sides of schedule(round)) await advance(sides)
+
+    expect(a.nodes()).toEqual([b.name])
+    expect(total('messagesOut')).toBe(messages)
+    return (total('bytesOut') - bytes) / TICK_BYTES
+  }
+
+  describe.each(Object.entries(pairs))('between %s', (_, builds) => {
+    it.each(Object.entries(schedules))('carries no more ticks than before if timers fire %s', async (_, schedule) => {
+      const before = await countTicks({ a: released, b: released }, schedule)
+      expect(before).toBe(2 * (ROUNDS - 1))
+      expect(await countTicks(builds, schedule)).toBeLessThanOrEqual(before)
+    })
+  })
+
+  it.each([
+    ['current', today],
+    ['released', released],
+  ])('survives the shorter tick time of a %s peer, whose every other tick is answered', async (_, build) => {
+    await using cluster = await Cluster.create()
+    const { a, b, total, advance } = await connect(cluster, { a: build, b: today }, NET_TICK_TIME_MS / 100)
+    const bytes = total('bytesOut')
+    for (let round = 0; round <= ROUNDS; round++) await advance(['a'], INTERVAL_MS / 100)
+
+    expect(a.nodes()).toEqual([b.name])
+    expect((total('bytesOut') - bytes) / TICK_BYTES).toBe(ROUNDS + ROUNDS / 2)
+  })
+
+  it.each(Object.entries(schedules))(
+    'to a dead peer closes as soon as before if timers fire %s',
+    async (_, schedule) => {
+      async function intervalsUntilDown(build: Build): Promise<number> {
+        await using cluster = await Cluster.create()
+        const { a, clocks, advance } = await connect(cluster, { a: build, b: build })
+        for (let round = 0; round < ROUNDS; round++) for (const sides of schedule(round)) await advance(sides)
+
+        // This loop never yields, so the peer can neither tick nor answer.
+        let intervals = 0
+        for (; a.nodes().length > 0 && intervals < ROUNDS; intervals++) clocks.a.advance(INTERVAL_MS)
+        return intervals
+      }
+
+      const before = await intervalsUntilDown(released)
+      expect(before).toBeLessThanOrEqual(5)
+      expect(await intervalsUntilDown(today)).toBeLessThanOrEqual(before)
+    },
+  )
+})
