@@ -100,6 +100,17 @@ function traceTests(release: Release, loadOpenTelemetry: (elixir: OtpNode) => Pr
     expect(exporter.getFinishedSpans().map(({ name }) => name)).toEqual(['Elixir.Shop:charge/0'])
   })
 
+  it('continues with forwardOutput: false, which leaves the log line on the Elixir node', async () => {
+    const other = await scene.node({ tracing: tracing(true), forwardOutput: false, mesh: false })
+    const headers = await other.rpc(elixir.name, 'Elixir.Shop', 'headers')
+    const { traceId, spanId } = finishedSpan('Elixir.Shop:headers/0', SpanKind.CLIENT)
+    expect(header(headers, 'traceparent')).toBe(`00-${traceId}-${spanId}-01`)
+
+    await other.rpc(elixir.name, 'Elixir.Shop', 'charge')
+    await elixir.waitForOutput(/\[error\] /)
+    expect(other.log.messages('error')).toEqual([])
+  })
+
   it('does not change how a call fails', async () => {
     await expect(node.rpc(elixir.name, 'Elixir.Shop', 'crash')).rejects.toThrow('RuntimeError: out of stock')
     await expect(node.rpc(elixir.name, 'Elixir.Shop', 'missing')).rejects.toMatchObject({ code: 'ERR_RPC_UNDEF' })

@@ -16,7 +16,7 @@ import {
   atom,
   type DecodeOptions,
   isTuple,
-  type Pid,
+  Pid,
   type Reference,
   type Term,
   tuple,
@@ -330,14 +330,15 @@ export class Rpc implements NodeService {
   }
 
   #spawn(
-    { send }: Link,
+    link: Link,
     id: Reference,
     fn: readonly [Atom, Atom],
     args: readonly Term[],
     options: Term,
     token?: Term,
   ): boolean {
-    return send.spawnRequest(id, this.#core.processes.pid, this.#leader.pid, fn, args, options, token)
+    const groupLeader = this.#core.options.forwardOutput ? this.#leader.pid : initProcessOf(link)
+    return link.send.spawnRequest(id, this.#core.processes.pid, groupLeader, fn, args, options, token)
   }
 
   #cast(link: Link, { peer, module, name, args }: RpcRequest): boolean {
@@ -404,6 +405,14 @@ function checkRequest(node: string, module: string, name: string, args: readonly
 
 function formatTarget({ arity, module, name, node }: RpcTarget): string {
   return `${module.name}:${name.name}/${arity} on ${node}`
+}
+
+/**
+ * The peer's `init` process, as a group leader that keeps output on the peer. It passes I/O requests on to `user`, and
+ * unlike `user`, it has the same pid on every BEAM node, so a cast needs no lookup. Tsunagi peers ignore group leaders.
+ */
+function initProcessOf({ peer, peerCreation }: Link): Pid {
+  return new Pid(peer, 0, 0, peerCreation)
 }
 
 /** Whether the peer accepts spawn requests. */
