@@ -218,9 +218,8 @@ export function checkAtom(name: unknown, option: string): string {
   return name
 }
 
-type Kind = 'visible' | 'hidden' | 'connected' | 'known'
-
-const KINDS: readonly Kind[] = ['visible', 'hidden', 'connected', 'known']
+/** The kinds of peers that a node can list. */
+export const NODE_KINDS = ['visible', 'hidden', 'connected', 'known'] as const
 
 /**
  * Exposes the functions that every node has: `erlang:nodes/0,1`, which `tsunagi nodes`, `erl_call` and nodes
@@ -233,22 +232,28 @@ const KINDS: readonly Kind[] = ['visible', 'hidden', 'connected', 'known']
 export function exposeBuiltins(
   exposed: ExposedRegistry,
   netTickTime: number,
-  nodes: (kind: Kind) => readonly string[],
+  nodes: (kind: (typeof NODE_KINDS)[number]) => readonly string[],
 ): void {
-  const call = (...args: readonly Term[]): Term => {
-    const kinds = args.length === 0 ? (['visible'] as const) : parseKinds(args[0])
-    if (kinds === undefined) throw new ErlangError(atom('badarg'))
-    return [...new Set(kinds.flatMap(nodes))].map((node) => atom(node))
-  }
-  exposed.expose('erlang', { nodes: { arity: [0, 1], call } }, { terms: {} })
+  exposed.expose('erlang', { nodes: nodeListFunction(NODE_KINDS, nodes) }, { terms: {} })
   // In whole seconds, as in OTP.
   const seconds = Number.isFinite(netTickTime) ? Math.floor(netTickTime / 1000) : atom('ignored')
   exposed.expose('net_kernel', { get_net_ticktime: () => seconds })
 }
 
-/** Parses a node kind or a list of kinds. */
-function parseKinds(given: Term): readonly Kind[] | undefined {
-  const wanted: readonly Term[] = isList(given) ? given : [given]
-  const kinds = wanted.map((kind) => KINDS.find((known) => isAtom(kind) && kind.name === known))
-  return kinds.every((kind) => kind !== undefined) ? kinds : undefined
+/** A function like `erlang:nodes/0,1`, which takes one of `kinds` or a list of them, and defaults to `visible`. */
+export function nodeListFunction<Kind extends string>(
+  kinds: readonly Kind[],
+  nodes: (kind: Kind) => readonly string[],
+): ExposedWithArity {
+  const parseKind = (given: Term): Kind => {
+    const kind = kinds.find((known) => isAtom(given) && given.name === known)
+    if (kind === undefined) throw new ErlangError(atom('badarg'))
+    return kind
+  }
+  const call = (...args: readonly Term[]): Term => {
+    const given = args.length === 0 ? atom('visible') : args[0]
+    const wanted: readonly Term[] = isList(given) ? given : [given]
+    return [...new Set(wanted.map(parseKind).flatMap(nodes))].map((node) => atom(node))
+  }
+  return { arity: [0, 1], call }
 }

@@ -10,9 +10,9 @@ import { fromIncomingTerm, toOutgoingTerm } from '../../term/json-values.ts'
 import { checkRestored } from '../../term/opaque-value.ts'
 import { isList } from '../../term/term.ts'
 import type { CallContext, ExposedEntry, ExposedRegistry } from './exposed.ts'
+import { lookupFunctions } from './lookup-functions.ts'
 import { EXPOSED_ARITIES, type ExceptionClass, type RpcOutcome, thrownOutcome } from './outcome.ts'
-import { processFunctions } from './process-functions.ts'
-import { UnexposedModules } from './unexposed-modules.ts'
+import { UndefinedCalls } from './undefined-calls.ts'
 
 /** A requested function call. The module and name come from a peer, so they can be any terms. */
 export interface RpcInvocation {
@@ -53,8 +53,8 @@ const ERROR_INFO: Term = [tuple(atom('error_info'), { module: atom('erl_erts_err
 export class RpcRunner implements NodeService {
   readonly #core: NodeCore
   readonly #exposed: ExposedRegistry
-  readonly #processFunctions: ExposedRegistry
-  readonly #unexposed: UnexposedModules
+  readonly #lookups: ExposedRegistry
+  readonly #undefinedCalls: UndefinedCalls
   /** The number of running functions per peer. */
   readonly #running = new Map<string, number>()
   /** The number of running functions whose result is awaited. */
@@ -63,8 +63,8 @@ export class RpcRunner implements NodeService {
   constructor(core: NodeCore, exposed: ExposedRegistry) {
     this.#core = core
     this.#exposed = exposed
-    this.#processFunctions = processFunctions(core)
-    this.#unexposed = new UnexposedModules(core.options.logger)
+    this.#lookups = lookupFunctions(core)
+    this.#undefinedCalls = new UndefinedCalls(core, exposed)
   }
 
   get busy(): boolean {
@@ -122,7 +122,7 @@ export class RpcRunner implements NodeService {
 
   /** Calls the function and resolves to the outcome. Never rejects. */
   async apply(application: RpcInvocation, running: RunningCall): Promise<RpcOutcome> {
-    const found = this.#find(application)
+    const found = this.#find(application, true)
     if ('kind' in found) return found
 
     this.#calls++
@@ -161,7 +161,7 @@ export class RpcRunner implements NodeService {
    * it resolves to the reason to exit with.
    */
   async run(application: RpcInvocation, running: RunningCall): Promise<Term> {
-    const found = this.#find(application)
+    const found = this.#find(application, false)
     if ('kind' in found) return tuple(found.reason, found.stack)
     await withoutContext(() => this.#invoke(application, found, running))
     return undefined
@@ -169,7 +169,7 @@ export class RpcRunner implements NodeService {
 
   /** The exposed function with this name. Does not unwrap `erlang:apply`. */
   findEntry({ module, name, args }: Pick<RpcInvocation, 'module' | 'name' | 'args'>): ExposedEntry | undefined {
-    return this.#exposed.find(module, name, args.length) ?? this.#processFunctions.find(module, name, args.length)
+    return this.#exposed.find(module, name, args.length) ?? this.#lookups.find(module, name, args.length)
   }
 
   #invoke({ caller, carrier }: RpcInvocation, { entry, args, frame }: ResolvedFunction, running: RunningCall): unknown {
@@ -205,8 +205,10 @@ export class RpcRunner implements NodeService {
 
   /**
    * Finds the exposed function, unwrapping `erlang:apply`. If there is none, returns the error that OTP would raise.
+   *
+   * @param isAwaited whether the caller waits for the outcome
    */
-  #find(application: RpcInvocation): ResolvedFunction | Raised {
+  #find(application: RpcInvocation, isAwaited: boolean): ResolvedFunction | Raised {
     let { module, name, args } = application
     // If the function was called through `apply`, the stack trace includes that frame too.
     let applyFrames: readonly Term[] = []
@@ -217,13 +219,15 @@ export class RpcRunner implements NodeService {
       const applied = module === ERLANG && name === APPLY ? parseApply(args) : undefined
       if (applied === 'badarg') return { kind: 'error', reason: BADARG, stack: [tuple(module, name, args, ERROR_INFO)] }
       if (applied === undefined) {
-        const { caller } = application
-        const isFromPeer = caller !== this.#core.self.name
-        if (isFromPeer && !this.#exposed.hasModule(module)) this.#unexposed.report(caller, module, name, args.length)
-        return undef([this.#undefinedFrame({ ...application, module, name, args }), ...applyFrames])
+        const call = { caller: application.caller, module, name, args }
+        this.#undefinedCalls.report(call, isAwaited)
+        return undef([this.#undefinedFrame(call), ...applyFrames])
       }
       applyFrames = [tuple(application.module, application.name, application.args.length, [])]
-      if (applied instanceof UnknownFun) return undef([tuple(applied.fun, applied.args, []), ...applyFrames])
+      if (applied instanceof UnknownFun) {
+        this.#undefinedCalls.reportClosure(application.caller, applied.fun)
+        return undef([tuple(applied.fun, applied.args, []), ...applyFrames])
+      }
       ;({ module, name, args } = applied)
     }
   }

@@ -117,7 +117,7 @@ describe.each([
         stacktrace: [tuple(atom('m'), atom(fn), args, location)],
       })
     }
-    expect(await failure(a.rpc(name, 'erlang', 'node'))).toMatchObject({
+    expect(await failure(a.rpc(name, 'erlang', 'registered'))).toMatchObject({
       message: /not exposed$/,
       code: 'ERR_RPC_UNDEF',
     })

@@ -1,13 +1,14 @@
 import type { NodeCore } from '../../peers/node-core.ts'
 import { ErlangError } from '../../process/exit-reason.ts'
-import { atom, isAtom, Pid, type Term } from '../../term/index.ts'
-import { ExposedRegistry } from './exposed.ts'
+import { type Atom, atom, isAtom, Pid, type Term } from '../../term/index.ts'
+import { ExposedRegistry, NODE_KINDS, nodeListFunction } from './exposed.ts'
 
 /**
- * The functions that BEAM code calls through `erpc` to look up a process on another node, because `Process.alive?` and
- * `Process.whereis` work only locally. They have their own registry, so that an application can expose the same names.
+ * The functions that BEAM code calls through `erpc` to look up another node's name, peers and processes. They have their
+ * own registry, so that an application can expose the same names.
  */
-export function processFunctions({ processes, self }: NodeCore): ExposedRegistry {
+export function lookupFunctions(core: NodeCore): ExposedRegistry {
+  const { processes, self } = core
   const isAlive = (pid: Term): boolean => {
     if (!(pid instanceof Pid) || pid.nodeAtom !== self) throw new ErlangError(atom('badarg'))
     return processes.isAlive(pid)
@@ -19,10 +20,13 @@ export function processFunctions({ processes, self }: NodeCore): ExposedRegistry
     return processes.whereis(name)
   }
   const whereisOrNil = (name: Term): Pid | null => whereis(name) ?? null
+  const node = (): Atom => self
+  const list = nodeListFunction([...NODE_KINDS, 'this'], (kind) => (kind === 'this' ? [self.name] : core.nodes(kind)))
 
   const registry = new ExposedRegistry()
   const options = { terms: {} }
-  registry.expose('erlang', { is_process_alive: isAlive, whereis }, options)
+  registry.expose('erlang', { is_process_alive: isAlive, whereis, node }, options)
+  registry.expose('Elixir.Node', { self: node, list }, options)
   registry.expose('Elixir.Process', { 'alive?': isAlive, whereis: whereisOrNil }, options)
   registry.expose('Elixir.GenServer', { whereis: (to: Term) => (to instanceof Pid ? to : whereisOrNil(to)) }, options)
   return registry
