@@ -18,6 +18,7 @@ import {
 import type { StartOptions } from '../start/tsunagi.ts'
 import { ConfigError, withSource } from './config-error.ts'
 import { jsonError } from './json-error.ts'
+import { conversionCommand } from './sys-config.ts'
 
 /** In order of precedence. */
 export const DEFAULT_FILES = [
@@ -31,6 +32,11 @@ export const DEFAULT_FILES = [
 /** Reads options from the default export of a module, or from JSON. Does not check them. @throws ConfigError */
 export async function readConfigFile(path: string): Promise<StartOptions> {
   const extension = extname(path).toLowerCase()
+  if (extension === '.exs') {
+    const fix = `Convert it in the Mix project's folder, and load the resulting sys.config:\n${conversionCommand(path)}`
+    throw new ConfigError(path, `Node.js cannot evaluate Elixir. ${fix}`)
+  }
+
   const read = readers[extension]
   if (read === undefined) {
     throw new ConfigError(path, `expected a file with the extension ${Object.keys(readers).join(', ')} or .config`)

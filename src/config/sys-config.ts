@@ -53,6 +53,22 @@ export async function readSysConfig(
   return { options, ignored }
 }
 
+/**
+ * A shell command that converts an Elixir configuration file to a `sys.config`. It keeps only the sections that
+ * {@link readSysConfig} reads, because others hold secrets, and values such as regexes that have no Erlang syntax. Mix is
+ * started because configuration files may call `Mix.env/0` and `Mix.target/0`.
+ */
+export function conversionCommand(path: string): string {
+  const sections = ['kernel', 'libcluster', ...LIBRARIES].join(' ')
+  const script = [
+    'Mix.start()',
+    'config = Config.Reader.read!(hd(System.argv()), env: Mix.env(), target: Mix.target())',
+    `text = :io_lib.format("~tp.~n", [Keyword.take(config, ~w(${sections})a)])`,
+    'File.write!("sys.config", to_string(text))',
+  ].join('; ')
+  return `MIX_ENV=prod elixir -e '${script}' -- '${path.replaceAll("'", "'\\''")}'`
+}
+
 /** As in OTP, values in a file override values from files included earlier. */
 async function readInto(applications: Applications, path: string, { cwd, depth }: IncludeContext): Promise<void> {
   if (depth > MAX_DEPTH) throw new ConfigError(path, `includes are nested more than ${MAX_DEPTH} levels deep`)
