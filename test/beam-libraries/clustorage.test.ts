@@ -32,6 +32,20 @@ it('simple key and value data', async () => {
   }
 })
 
+it('a loader that omits `loader`, as Clustorage allows, is told to set it', async () => {
+  await using cluster = await Cluster.create()
+  const app1 = await cluster.start('app1')
+  app1.store({ functions: { from: names } })
+  storeOf(await cluster.join('app2'))
+
+  const fix = 'Set the same `loader` on every node, including the loader itself'
+  await expect
+    .poll(() => cluster.lines('warn', 'cannot share this store'), { timeout: 30_000 })
+    .toContainEqual(
+      expect.stringContaining(`it sets \`loader\` to app1@127.0.0.1, and this node does not set \`loader\`. ${fix}`),
+    )
+})
+
 it('distributed functions', async () => {
   await using cluster = await Cluster.create()
   const { stores } = await demo(cluster)

@@ -5,6 +5,7 @@ import type { LeaderLossReason, ReplicaMeta, ReplicaOptions, Saved } from '../lo
 import { laterTerm, noTerm } from '../log/log.ts'
 import type { Hello, RecoverReply, Vote, VoteRequest } from '../log/messages.ts'
 import { Replica } from '../replica/replica.ts'
+import { readSetup } from '../replica/setup.ts'
 import { Members } from './members.ts'
 import { Recovery, type RecoveryProgress } from './recovery.ts'
 import type { VoterLeader } from './voter-leader.ts'
@@ -101,8 +102,9 @@ export abstract class Voter extends Replica {
   }
 
   protected override isCompatible(peer: string, setup: string): boolean {
-    const [members, loader] = readSetup(setup)
-    return isDeepStrictEqual(loader, this.options.loader ?? null) && this.members.agreesWith(peer, members)
+    const { members, loader } = readSetup(setup)
+    if (members === undefined) return false
+    return isDeepStrictEqual(loader, this.options.loader) && this.members.agreesWith(peer, members)
   }
 
   protected meta(): ReplicaMeta {
@@ -452,18 +454,4 @@ export class Election {
     }
     return { granted, recovered }
   }
-}
-
-/**
- * Parses the members and loaders in {@link Hello.setup}. Any other input, such as the setup of a store without members,
- * yields no members.
- */
-function readSetup(setup: string): readonly [members: readonly string[], loader: unknown] {
-  try {
-    const read: unknown = JSON.parse(setup)
-    if (Array.isArray(read) && Array.isArray(read[0])) return [read[0].map(String), read[1]]
-  } catch {
-    // Invalid JSON is treated as having no members.
-  }
-  return [[], undefined]
 }

@@ -41,6 +41,7 @@ import { EphemeralOwners } from './ephemeral.ts'
 import type { IndexQuery, LogLeader } from './log-leader.ts'
 import { OutdatedTable } from './outdated-table.ts'
 import { type DiskFault, Persistence } from './persistence.ts'
+import { explainSetupConflict } from './setup.ts'
 import { SnapshotReceiver } from './snapshot-receiver.ts'
 import { TickScheduler } from './tick-scheduler.ts'
 
@@ -323,8 +324,7 @@ export abstract class Replica {
     const own = this.hello(false)
     if (!this.isCompatible(peer, hello.setup)) {
       this.peerDown(peer, this.now)
-      const reason = `its options [members, loader] are ${hello.setup}, but here they are ${own.setup}`
-      this.emit({ kind: 'incompatible', peer, reason })
+      this.emit({ kind: 'incompatible', peer, reason: explainSetupConflict(hello.setup, own.setup) })
       return
     }
 
