@@ -41,7 +41,7 @@ describeOtp(
 
     async function expectReport(tag: string): Promise<void> {
       await elixir.waitForOutput(new RegExp(`printed ${tag}$`))
-      await elixir.waitForOutput(new RegExp(`logged ${tag}$`))
+      expect(await elixir.waitForOutput(new RegExp(`logged ${tag}$`))).toContain('[error]')
     }
 
     const ways: Record<string, (tag: string) => unknown> = {

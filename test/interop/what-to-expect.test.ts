@@ -35,7 +35,7 @@ describeOtp(
       ['ask.(Process, :info, [ask.(Process, :whereis, [:echo])])', ':undef'],
       ['ask.(:erlang, :process_info, [ask.(Process, :whereis, [:echo])])', ':undef'],
       ['elem(:sys.get_status({:echo, node}), 0)', ':status'],
-      // The first requests of Livebook's attached runtime and of Observer.
+      // What Livebook's attached runtime and Observer ask for.
       ['ask.(System, :version, [])', ':undef'],
       ['ask.(:observer_backend, :sys_info, [])', ':undef'],
     ])('evaluates %s to %s', async (code, value) => {
