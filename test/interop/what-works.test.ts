@@ -1,5 +1,5 @@
 /** @module-tag long */
-/** The rows of `docs/beam/what-to-expect.md` that need no third-party library. */
+/** The rows of `docs/beam/what-works.md` that need no third-party library. */
 import { beforeAll, expect, it, vi } from 'vitest'
 import type { OtpNode } from '../support/otp.ts'
 import { describeOtp } from '../support/releases.ts'
