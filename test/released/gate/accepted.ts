@@ -19,4 +19,10 @@ export const ACCEPTED: readonly AcceptedFailure[] = [
     kind: 'wording' as const,
     reason: "Messages and the changelog name the pages' new paths. Each release ships its own manual.",
   })),
+  {
+    file: 'test/erlang/kernel/rpc/calls.test.ts',
+    title: 'reports that a function is undefined, or not exposed',
+    kind: 'corrected',
+    reason: 'Its example of an undefined function is `erlang:node/0`, which a node now answers.',
+  },
 ]
