@@ -63,6 +63,7 @@ export const sidebar: Section[] = [
     collapsed: true,
     items: [
       { text: 'Joining a Phoenix cluster', link: '/beam/phoenix' },
+      { text: 'What works from Elixir', link: '/beam/what-works' },
       { text: 'Calling Elixir', link: '/beam/calling-elixir' },
       { text: 'Erlang RPC', link: '/beam/erpc' },
       { text: 'JavaScript for Elixir', link: '/beam/javascript-for-elixir' },
