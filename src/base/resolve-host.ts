@@ -4,8 +4,8 @@
 //
 // 1. Callers share a host's pending lookup, unless it is outdated: its queries may have been lost before the host
 //    returned. They then get a new one, at once if a thread is free, and otherwise when the old one has failed.
-// 2. Hosts that have failed slowly are retried one at a time, which leaves a thread for all other hosts. Only a
-//    dial that a caller or a message waits for skips that queue.
+// 2. Hosts that have failed slowly are retried on half of those threads, which leaves the rest for all other hosts.
+//    Only a dial that a caller or a message waits for skips that queue.
 // 3. Lookups wait here instead of in libuv's queue, so the application's lookups get the next free thread.
 // 4. While slow lookups hold all threads, a host's recent answer stands in, because one dial takes several lookups.
 import dns, { type LookupAddress } from 'node:dns'
@@ -24,6 +24,7 @@ const RETRY_GAP_MS = 10
 const MAX_REMEMBERED_HOSTS = 1000
 const MAX_THREAD_WAIT_MS = 200
 const MAX_ANSWER_AGE_MS = 30_000
+const LOOKUP_THREADS = Math.max(2, Math.ceil(Number(process.env.UV_THREADPOOL_SIZE) / 2) || 0)
 
 /** A host's last lookup, which failed slowly. */
 export interface SlowFailure {
@@ -65,8 +66,8 @@ class TaskSlots {
   }
 }
 
-const threads = new TaskSlots(Math.max(2, Math.ceil(Number(process.env.UV_THREADPOOL_SIZE) / 2) || 0))
-const retries = new TaskSlots(1, (start) => void systemClock.after(RETRY_GAP_MS, start))
+const threads = new TaskSlots(LOOKUP_THREADS)
+const retries = new TaskSlots(Math.floor(LOOKUP_THREADS / 2), (start) => void systemClock.after(RETRY_GAP_MS, start))
 const pending = new Map<string, PendingLookup>()
 const slowHosts = new Map<string, SlowFailure & { isExpedited?: boolean }>()
 /** The retries that are waiting for their turn, each with a function that starts it. */
