@@ -34,6 +34,7 @@ export class TaskWakes {
       // One host's periodic retries are enough. When the responsibility moves, all hosts retry.
       defer: (address, retryAt, nextTaskAt) =>
         alarms.defer(address, this.#isResponsible(address) ? Math.min(retryAt, nextTaskAt) : nextTaskAt),
+      resume: (address) => alarms.defer(address, wallClock()),
       retryNow: () => alarms.retryNow(),
     })
     return alarms

@@ -259,6 +259,7 @@ export class HostedTasks implements TaskBackend {
   started(): void {
     for (const name of this.definitions.keys())
       this.#host.environment.taskHosts.announce(this.#activation.type.name, name, true)
+    this.#host.waitingTasks.started(this.#activation.address, this.definitions)
     if (this.#record.storageId !== undefined) this.#requestPass(0)
   }
 

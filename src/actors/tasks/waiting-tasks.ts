@@ -1,13 +1,20 @@
 // A release that removes a task can leave every stored actor with a due task that no host defines. Starting those actors
-// again is pointless until the hosts or their code change, so their wakes back off.
+// again is usually pointless until the hosts or their code change, so their wakes back off.
+//
+// A feature flag can bring a task back without either change, and only a new instance shows that. So each host keeps
+// starting one waiting actor per class, a *scout*, and ends the backoff when a scout defines its task. Each scout is
+// chosen afresh, because a fixed one could be deleted, move, or stay live with its old definitions. Other instances prove
+// nothing: with a flag per actor, each of them would restart the whole class.
 //
 // The backoff exists only in each host's memory. The stored wake time stays overdue, so a host that starts later, with
 // any version, tries at once.
+import { getOrAdd } from '../../base/maps.ts'
 import { splitAddress } from '../protocol/wire.ts'
 import type { ReportingHost } from '../runtime/problems.ts'
 
 const MIN_RETRY_DELAY_MS = 60_000
 const MAX_RETRY_DELAY_MS = 3_600_000
+const SCOUT_INTERVAL_MS = 15_000
 const MIN_CHECK_INTERVAL_MS = 1000
 /** Per class. A node tracks no more conditions of one kind anyway. */
 const MAX_REPORTED_ACTORS = 100
@@ -16,30 +23,47 @@ const MAX_REPORTED_ACTORS = 100
 interface Wakes {
   /** Suspends an actor's wakes until its waiting tasks should be retried, or another of its tasks is due. */
   defer(address: string, retryAt: number, nextTaskAt: number): void
+  /** Resumes one actor's wakes. */
+  resume(address: string): void
   retryNow(): void
+}
+
+interface WaitingActor {
+  /** One of the tasks that it waits for. For a scout, the task for which it was chosen. */
+  readonly name: string
+  /** When it began to wait, on the monotonic clock. */
+  readonly since: number
+  readonly isScout: boolean
+}
+
+/** The part of an `ActorHost` that waiting tasks use. */
+interface Host extends ReportingHost {
+  isRunning(address: string): boolean
 }
 
 interface WaitingClass {
   readonly wakes: Wakes
-  /** The tasks that the actors wait for. */
-  readonly names: Set<string>
-  /** By address: one of those tasks, and when it began to wait, on the monotonic clock. */
-  readonly actors: Map<string, { readonly name: string; readonly since: number }>
+  /** By task name: the addresses that wait for it. Names and addresses take turns to provide the scout, in this order. */
+  readonly queues: Map<string, Set<string>>
+  /** By address. */
+  readonly actors: Map<string, WaitingActor>
+  /** On the monotonic clock. */
+  nextScoutAt: number
 }
 
 /** The actors, live or stopped, that a host has found waiting for a task that no host defines. */
 export class WaitingTasks {
-  readonly #host: ReportingHost
+  readonly #host: Host
   readonly #classes = new Map<string, WaitingClass>()
   #checkedAt = Number.NEGATIVE_INFINITY
 
-  constructor(host: ReportingHost) {
+  constructor(host: Host) {
     this.#host = host
   }
 
   /** Called when the host starts to follow a class's wake times, or starts over. */
   follow(className: string, wakes: Wakes): void {
-    this.#classes.set(className, { wakes, names: new Set(), actors: new Map() })
+    this.#classes.set(className, { wakes, queues: new Map(), actors: new Map(), nextScoutAt: 0 })
   }
 
   /** Backs off an actor that has nothing else to run before `nextTaskAt`. Returns false if its class is not followed yet. */
@@ -48,10 +72,11 @@ export class WaitingTasks {
     const waiting = this.#classes.get(splitAddress(address)[0])
     if (waiting === undefined) return false
 
+    if (waiting.queues.size === 0) waiting.nextScoutAt = clock.now() + SCOUT_INTERVAL_MS
     const since = waiting.actors.get(address)?.since ?? clock.now()
     for (const name of names) {
-      waiting.names.add(name)
-      waiting.actors.set(address, { name, since })
+      getOrAdd(waiting.queues, name, () => new Set<string>()).add(address)
+      waiting.actors.set(address, { name, since, isScout: false })
     }
     // Waiting as long again doubles the delay, however many passes other tasks have caused in between.
     const delay = Math.min(MAX_RETRY_DELAY_MS, Math.max(MIN_RETRY_DELAY_MS, clock.now() - since))
@@ -59,33 +84,63 @@ export class WaitingTasks {
     return true
   }
 
+  /** Called with the tasks that a new instance defines. */
+  started(address: string, definitions: ReadonlyMap<string, unknown>): void {
+    const [className] = splitAddress(address)
+    const actor = this.#classes.get(className)?.actors.get(address)
+    if (actor?.isScout && definitions.has(actor.name)) this.retry(className)
+  }
+
   delete(address: string): void {
-    this.#classes.get(splitAddress(address)[0])?.actors.delete(address)
+    const waiting = this.#classes.get(splitAddress(address)[0])
+    if (waiting?.actors.delete(address)) for (const queue of waiting.queues.values()) queue.delete(address)
   }
 
   /** Ends the backoff of a class's actors, because some host may define their tasks now. */
   retry(className: string): void {
     const waiting = this.#classes.get(className)
-    if (waiting === undefined || waiting.names.size === 0) return
-    waiting.names.clear()
+    if (waiting === undefined || waiting.queues.size === 0) return
+    waiting.queues.clear()
     waiting.actors.clear()
     waiting.wakes.retryNow()
   }
 
-  /** Keeps the problems raised, and notices a host that has become responsive. Called periodically, and reads no keys. */
+  /** Keeps the problems raised, notices a host that has become responsive, and starts scouts. Called periodically. */
   check(now: number): void {
     if (now - this.#checkedAt < MIN_CHECK_INTERVAL_MS) return
     this.#checkedAt = now
 
     const { environment, problems } = this.#host
-    for (const [className, { actors, names }] of this.#classes) {
-      if ([...names].some((name) => environment.taskHosts.candidates(className, name).length > 0)) this.retry(className)
+    for (const [className, waiting] of this.#classes) {
+      const hasCandidates = (name: string): boolean => environment.taskHosts.candidates(className, name).length > 0
+      if ([...waiting.queues.keys()].some(hasCandidates)) this.retry(className)
+      else if (now >= waiting.nextScoutAt && this.#startScout(waiting)) waiting.nextScoutAt = now + SCOUT_INTERVAL_MS
 
       let reported = 0
-      for (const [address, { name, since }] of actors) {
+      for (const [address, { name, since }] of waiting.actors) {
         if (++reported > MAX_REPORTED_ACTORS) break
         problems.taskUnknown(address, name, now - since)
       }
     }
+  }
+
+  /**
+   * Returns false if all waiting actors are live here. The scout leaves its queue until it backs off again. If another
+   * host has it, its wakes continue until it has run here, or its wake time changes.
+   */
+  #startScout({ actors, queues, wakes }: WaitingClass): boolean {
+    for (const [name, queue] of queues) {
+      for (const address of queue) {
+        if (this.#host.isRunning(address)) continue
+
+        queue.delete(address)
+        queues.delete(name)
+        queues.set(name, queue)
+        actors.set(address, { ...(actors.get(address) as WaitingActor), name, isScout: true })
+        wakes.resume(address)
+        return true
+      }
+    }
+    return false
   }
 }

@@ -77,8 +77,8 @@ describe.for([
       await pass(10_000, 200)
     }
 
-    // The retries come after one, two and four minutes.
-    expect(passes).toHaveBeenCalledTimes(3)
+    // The retries come after one, two and four minutes. A stopped actor is its class's scout every 15 seconds.
+    expect(passes).toHaveBeenCalledTimes(idleTimeout === LIVE ? 3 : 20)
   })
 
   it('does not delay another task', async () => {
