@@ -14,6 +14,7 @@ import type { Term } from '../../src/erlang/term/index.ts'
 import { reportSearch, seed } from '../support/seed.ts'
 import { checkActors, checkConnections, type Focus } from './simulation/actor-checker.ts'
 import { ModelStore } from './simulation/model-store.ts'
+import { checkSilentHost } from './simulation/silent-host-checker.ts'
 import { SimulatedNode } from './simulation/simulated-node.ts'
 
 /** The number of schedules. `npm run check:actors` runs many more. */
@@ -46,6 +47,20 @@ describe('actors in random schedules', () => {
     reportSearch(`Connections, ${runs} schedules from seed ${seed}: ${delivered} messages delivered`)
     expect(delivered / runs).toBeGreaterThan(30)
   })
+
+  it.for([
+    ['alarm', 'frozen'],
+    ['alarm', 'unheard'],
+    ['task', 'frozen'],
+    ['task', 'unheard'],
+  ] as const)(
+    'run each %s and cleanup on time beside a host that is %s',
+    { timeout: 60_000 + RUNS * 100 },
+    async ([work, silence]) => {
+      for (let run = 0; run < RUNS / 30; run++)
+        await expect(checkSilentHost(seed + run, silence, work)).resolves.toBeUndefined()
+    },
+  )
 
   it('send a call elsewhere if the host of the previous call has gone since', async () => {
     await expect(checkActors(20_261_892)).resolves.toBeDefined()

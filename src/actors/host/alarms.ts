@@ -18,6 +18,9 @@ const STALLED_WAKES_MS = 15_000
 const PRUNED_PER_CHANGE = 4
 const NEVER = Number.POSITIVE_INFINITY
 
+/** The result of a wake that has left the alarm to another host until the takeover. */
+export const POSTPONED = Symbol('postponed')
+
 /** Everything that {@link Alarms} needs from its host. */
 export interface AlarmEnvironment {
   readonly clock: Clock
@@ -27,7 +30,10 @@ export interface AlarmEnvironment {
   /** Whether this host is the first to try firing an actor's alarm. */
   isResponsible(address: string): boolean
   onChange?(address: string, time: unknown): void
-  /** Asks an actor to run its alarm if it is due. If the alarm ran, resolves with the next time or null. */
+  /**
+   * Asks an actor to run its alarm if it is due. If the alarm ran, resolves with the next time or null. Unless it is a
+   * takeover, it may resolve with {@link POSTPONED} instead.
+   */
   wake(address: string, isTakeover: boolean): Promise<unknown>
 }
 
@@ -51,6 +57,17 @@ interface Deadline {
 
 function isCurrent({ at, alarm }: Deadline): boolean {
   return at === alarm.dueAt
+}
+
+/** Records how a wake has ended, and returns the delay before the next one, in case the alarm's key stays the same. */
+function noteResult(alarm: Alarm, result: unknown): number {
+  if (result === POSTPONED) {
+    alarm.postponements++
+    return TAKEOVER_DELAY_MS
+  }
+  if (result !== undefined) alarm.attempts = 0
+  // An alarm that was set again for the same time leaves its key unchanged.
+  return result === alarm.time ? 0 : MIN_RETRY_DELAY_MS * 2 ** alarm.attempts++
 }
 
 /**
@@ -186,10 +203,8 @@ export class Alarms {
 
   #wake(alarm: Alarm): void {
     const { maxRetryDelayMs = MAX_RETRY_DELAY_MS, wake, wallClock } = this.#environment
-    const ended = (nextTime: unknown): void => {
-      if (nextTime !== undefined) alarm.attempts = 0
-      // An alarm that was set again for the same time leaves its key unchanged.
-      const delay = nextTime === alarm.time ? 0 : MIN_RETRY_DELAY_MS * 2 ** alarm.attempts++
+    const ended = (result: unknown): void => {
+      const delay = noteResult(alarm, result)
       const retryAt = alarm.deferredUntil ?? wallClock() + Math.min(maxRetryDelayMs, delay)
       if (this.#alarms.get(alarm.address) === alarm) this.#setDueAt(alarm, retryAt)
 

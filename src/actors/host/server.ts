@@ -1,4 +1,3 @@
-import { pollingClock } from '../../base/clock.ts'
 import { errorMessage, hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import { nextTurn, takeTurn } from '../../base/turn.ts'
@@ -24,7 +23,6 @@ import {
   TRASH_PREFIX,
 } from '../../store/engine/actor-keys.ts'
 import type { Change } from '../../store/engine/engine.ts'
-import { pickOwner } from '../../store/locks/rendezvous-hash.ts'
 import { type Store, storeInternals } from '../../store/store.ts'
 import type { ActorNode } from '../api/actor.ts'
 import { callActor, DEFAULT_CALL_SETTINGS } from '../caller/actor-call.ts'
@@ -46,13 +44,14 @@ import type { HostedClass } from '../runtime/hosted-class.ts'
 import { StorageCleanup } from '../storage/storage-cleanup.ts'
 import { StorageIndex } from '../storage/storage-index.ts'
 import { StorageMoves } from '../storage/storage-moves.ts'
-import { Alarms } from './alarms.ts'
+import { followAlarms } from './alarm-wakes.ts'
 import { type DepartureEnvironment, onUncaughtException } from './departure.ts'
 import { describeActor, listActors, watchUnhostedClasses } from './directory.ts'
 import { ActorHost } from './host.ts'
 import { HostLock, hasOtherHost, hasSurvived, watchHostLocks } from './host-lock.ts'
 import { ageGroup, hostsStartedAfter, Rebalancer } from './rebalancer.ts'
 import type { ActorsReport } from './report.ts'
+import { Responsibility } from './responsibility.ts'
 import { GroupTaskHosts } from './task-hosts.ts'
 import { TaskWakes } from './task-wakes.ts'
 
@@ -74,6 +73,7 @@ export class ActorServer {
   readonly #client: ActorClient
   readonly #process: ServiceProcess
   readonly #host: ActorHost
+  readonly #responsibility: Responsibility
   readonly #taskWakes: TaskWakes
   readonly #taskHosts: GroupTaskHosts
   readonly #ready = deferred()
@@ -89,6 +89,11 @@ export class ActorServer {
     this.#node = node
     this.#client = client
     this.#process = this.#openProcess()
+    this.#responsibility = new Responsibility({
+      self: node.name,
+      health: internals.calls.core.health,
+      hosts: (className) => client.hosts(className),
+    })
     this.#taskHosts = new GroupTaskHosts(internals.calls, client, this.#process, (host) => this.#canSucceed(host))
     this.#host = new ActorHost(this.#createEnvironment(), this.#createDepartureEnvironment())
     this.#hostLock = this.#createLock()
@@ -104,7 +109,8 @@ export class ActorServer {
     const moves = new StorageMoves(this.#host, this.#closing.signal)
     void this.#watch(MERGE_PREFIX, 'the list of merged actors', () => moves)
 
-    this.#taskWakes = new TaskWakes(this.#host, (address) => this.#isResponsible(address))
+    const isResponsible = (address: string): boolean => this.#responsibility.covers(address)
+    this.#taskWakes = new TaskWakes(this.#host, isResponsible)
     client.scope.on('join', (group) => this.#taskWakes.hostJoined(group))
     client.scope.on('leave', (group) => this.#taskWakes.hostLeft(group))
 
@@ -113,7 +119,7 @@ export class ActorServer {
     client.isOnOtherSide = (host, address) =>
       host !== node.name && roles.isOnOtherSide(host) && this.#host.classes.has(splitAddress(address)[0])
 
-    const createCleanup = () => new StorageCleanup(this.#host.environment, (address) => this.#isResponsible(address))
+    const createCleanup = () => new StorageCleanup(this.#host.environment, isResponsible)
     void this.#watch(TRASH_PREFIX, 'the list of deleted actors', createCleanup)
     watchUnhostedClasses(core, this.#host.environment, client)
 
@@ -208,7 +214,10 @@ export class ActorServer {
     const { core } = storeInternals(this.store)
     const index = new StorageIndex(core)
     const wallClock = clock.fake?.wallClock ?? core.wallClock
-    const endedLocks = watchHostLocks(storeInternals(this.store), wallClock, () => this.#taskWakes.lockEnded())
+    const endedLocks = watchHostLocks(storeInternals(this.store), wallClock, () => {
+      this.#responsibility.probeHosts(this.#host.classes.keys())
+      this.#taskWakes.lockEnded()
+    })
 
     return {
       node,
@@ -292,7 +301,8 @@ export class ActorServer {
       hosts: (className) => this.#client.hosts(className),
       newerHosts: () => hostsStartedAfter(scope, startedAt),
       actors: () => this.#host.movableActors(),
-      release: (address) => this.#host.release(address),
+      release: async (address) =>
+        !this.#responsibility.isPreferredHostSilent(address) && (await this.#host.release(address)),
       restart: async (address) => {
         await this.#call(address, WAKE_METHOD, [true])
         if (this.#host.isRunning(address)) throw new TsunagiError('ERR_LIMIT', 'that host is full or unresponsive')
@@ -339,22 +349,9 @@ export class ActorServer {
     )
   }
 
-  /** Whether this host is the first to try an actor's alarm or cleanup. */
-  #isResponsible(address: string): boolean {
-    return pickOwner(this.#client.hosts(splitAddress(address)[0]), address) === this.#node.name
-  }
-
   #watchAlarms(className: string): Promise<void> {
-    const { clock, wallClock } = this.#host.environment
     const call = (address: string): Promise<unknown> => this.#call(address, WAKE_METHOD, [])
-    const createAlarms = (): Alarms =>
-      new Alarms({
-        clock: pollingClock(clock),
-        wallClock,
-        isResponsible: (address) => this.#isResponsible(address),
-        // Hosts that take an alarm over must agree on where the actor starts, or their claims would collide.
-        wake: (address, isTakeover) => (isTakeover ? call(address) : this.#host.wake(address, call)),
-      })
+    const createAlarms = (): KeyFollower => followAlarms(this.#host, this.#responsibility, call)
     return this.#watch(`${ALARM_PREFIX}${className}:`, `the alarms of the actor class ${className}`, createAlarms)
   }
 

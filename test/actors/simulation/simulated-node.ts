@@ -3,9 +3,11 @@ import { ActorRouter } from '../../../src/actors/caller/router.ts'
 import { Gateway } from '../../../src/actors/caller/sockets/gateway.ts'
 import { HostWatcher } from '../../../src/actors/caller/sockets/host-watcher.ts'
 import type { MessageSequence } from '../../../src/actors/caller/sockets/message-call.ts'
-import { Alarms } from '../../../src/actors/host/alarms.ts'
+import { followAlarms } from '../../../src/actors/host/alarm-wakes.ts'
+import type { Alarms } from '../../../src/actors/host/alarms.ts'
 import type { DepartureEnvironment } from '../../../src/actors/host/departure.ts'
 import { ActorHost } from '../../../src/actors/host/host.ts'
+import { Responsibility } from '../../../src/actors/host/responsibility.ts'
 import { TaskWakes } from '../../../src/actors/host/task-wakes.ts'
 import { WAKE_METHOD } from '../../../src/actors/protocol/wire.ts'
 import type { GatewayLinks, HostEnvironment, TaskHosts } from '../../../src/actors/runtime/environment.ts'
@@ -23,7 +25,6 @@ import type { Term } from '../../../src/erlang/term/index.ts'
 import { Shutdown } from '../../../src/node/shutdown.ts'
 import { RECORD_PREFIX } from '../../../src/store/engine/actor-keys.ts'
 import type { Delete, Put } from '../../../src/store/engine/engine.ts'
-import { pickOwner } from '../../../src/store/locks/rendezvous-hash.ts'
 import type { Random } from '../../support/random.ts'
 import type { SimulatedLinks } from '../../support/simulated-links.ts'
 import type { ModelStore } from './model-store.ts'
@@ -71,6 +72,7 @@ export class SimulatedNode implements CallingNode {
   readonly name: string
   readonly incarnation: string
   readonly host: ActorHost
+  readonly responsibility: Responsibility
   readonly alarms: Alarms
   /** Follows the wake times of each class's tasks. */
   readonly taskWakes = new Map<string, Alarms>()
@@ -141,7 +143,9 @@ export class SimulatedNode implements CallingNode {
       isConnected: (peer) => peer === name || this.#peers.has(peer),
       health,
     })
-    const isResponsible = (address: string): boolean => pickOwner(this.#hosts, address) === name
+    const responsibility = new Responsibility({ self: name, health, hosts: () => this.#hosts })
+    this.responsibility = responsibility
+    const isResponsible = (address: string): boolean => responsibility.covers(address)
     const callWake = (address: string): Promise<unknown> =>
       new Promise((resolve) => this.call(address, WAKE_METHOD, [], WAKE_TIMEOUT_MS, (_, value) => resolve(value)))
     // A host that has seen a marker has also seen the record that was written with it.
@@ -149,12 +153,7 @@ export class SimulatedNode implements CallingNode {
     this.cleanup = new StorageCleanup({ ...environment, read }, isResponsible)
     const wakes = new TaskWakes(this.host, isResponsible)
     for (const name of this.host.classes.keys()) this.taskWakes.set(name, wakes.follow(name))
-    this.alarms = new Alarms({
-      clock,
-      wallClock: environment.wallClock,
-      isResponsible,
-      wake: (address, isTakeover) => (isTakeover ? callWake(address) : this.host.wake(address, callWake)),
-    })
+    this.alarms = followAlarms(this.host, responsibility, callWake)
   }
 
   get now(): number {
