@@ -25,4 +25,10 @@ export const ACCEPTED: readonly AcceptedFailure[] = [
     kind: 'corrected',
     reason: 'Its example of an undefined function is `erlang:node/0`, which a node now answers.',
   },
+  {
+    file: 'test/actors/tasks/waiting-tasks.test.ts',
+    title: 'of a stopped actor backs off, and stays reported',
+    kind: 'internal',
+    reason: "It counts the reads of a class's only waiting actor, which now starts every 15 seconds to look for its task.",
+  },
 ]
