@@ -1,5 +1,6 @@
 import { randomInt } from 'node:crypto'
 import { OptionError, TsunagiError } from '../base/errors.ts'
+import { checkNodeName } from '../base/node-name.ts'
 import { boolean, instance, plainObject, rejectUnknownOptions } from '../base/options.ts'
 import type { ClusterGroups } from '../erlang/kernel/mesh/cluster-groups.ts'
 import type { PgScope, PgScopeRegistry } from '../erlang/kernel/pg/pg-scope.ts'
@@ -67,6 +68,11 @@ export interface ModuleProxyOptions<Api> extends TypedCallOptions {
    * disconnects or stops responding. Default: none.
    */
   readonly idempotent?: boolean | readonly (keyof Api & string)[]
+  /**
+   * Pins the calls to the node with this full name, such as `b@host`. They wait until that node is connected and
+   * provides the module, and never go to another one, even if they are `idempotent`. Default: any provider.
+   */
+  readonly node?: string
 }
 
 /** A handle to exposed modules. They stay exposed until it is closed. */
@@ -149,7 +155,8 @@ export class ModuleDirectory {
   /** @throws OptionError */
   proxy<Api>(module: string, options: ModuleProxyOptions<Api> = {}): Remote<Api> {
     checkAtom(module, 'module')
-    rejectUnknownOptions(options, [...CALL_OPTIONS, 'idempotent'])
+    rejectUnknownOptions(options, [...CALL_OPTIONS, 'idempotent', 'node'])
+    const pinned = options.node === undefined ? undefined : checkNodeName(options.node, 'node').full
     const settings = { ...resolveCallSettings(options), allowsUploads: true }
     const isIdempotent = resolveIdempotent(options.idempotent)
     const scope = this.#openScope()
@@ -163,7 +170,8 @@ export class ModuleDirectory {
       checkAtom(method, 'method')
       const idempotent = isIdempotent(method)
       const methodKey = JSON.stringify([module, method])
-      const pool = this.#createPool(scope, atom(module), methodKey, checkTypos)
+      const all = this.#createPool(scope, atom(module), methodKey, checkTypos)
+      const pool = pinned === undefined ? all : this.#pinPool(all, module, pinned)
       const send = (args: readonly unknown[], own: CallSettings): Promise<unknown> => {
         const call = new ModuleCall(this.#channel, this.#balancer, module, method, args, own)
         call.pool = pool
@@ -182,6 +190,7 @@ export class ModuleDirectory {
 
     return {
       module: group,
+      pinnedNode: undefined,
       sending: (node) => {
         checkTypos(node)
         this.#channel.outliers.sent(methodKey, node)
@@ -202,6 +211,29 @@ export class ModuleDirectory {
         return `${nobody} called expose({ ${name} })${hint}`
       },
     }
+  }
+
+  /** Narrows a pool to one node. */
+  #pinPool(pool: ModulePool, module: string, node: string): ModulePool {
+    const { pid } = this.#channel.transport
+    const providers = (): ReturnType<ModulePool['providers']> => {
+      if (node !== this.#core.self.name) return pool.providers().filter(({ nodeAtom }) => nodeAtom.name === node)
+      // This node has left the group if it is leaving, but the calls that it is draining may still need the module.
+      return this.#exposed.has(pool.module) ? [pid] : []
+    }
+    return { ...pool, pinnedNode: node, providers, explainAbsence: () => this.#explainPinnedAbsence(module, node) }
+  }
+
+  #explainPinnedAbsence(module: string, node: string): string {
+    const { clusters, peers, self } = this.#core
+    if (node !== self.name) {
+      const peer = peers.find(atom(node))
+      if (peer?.link === undefined) return `${node} is not connected`
+      if (peer.leaving !== undefined) return `${node} is leaving`
+      if (!this.#groups.uses(node, 'module', module))
+        return `${node} belongs to the cluster ${clusters.describe(node)}; see cluster.imports`
+    }
+    return `${node} has not called expose({ ${module} })`
   }
 
   #openScope(): PgScope {
@@ -304,6 +336,7 @@ function parseModules(
 
 interface ModulePool extends ProviderPool {
   readonly module: Term
+  readonly pinnedNode: string | undefined
   sending(node: Atom): void
 }
 
@@ -313,8 +346,14 @@ class ModuleCall extends TypedCall implements BalancedCall {
   refusals: Map<Atom, Term> | undefined = undefined
   reruns = 0
 
+  protected override get pinnedNode(): string | undefined {
+    return this.pool.pinnedNode
+  }
+
   attempt(node: Atom): void {
-    this.pool.sending(node)
-    this.sendTo(node, SERVICE, this.pool.module, isBusy(this.refusals?.get(node)))
+    const { pool } = this
+    pool.sending(node)
+    // A pinned call has nowhere else to go, so a busy provider must queue it.
+    this.sendTo(node, SERVICE, pool.module, pool.pinnedNode !== undefined || isBusy(this.refusals?.get(node)))
   }
 }

@@ -112,7 +112,8 @@ export abstract class NodeCalls extends NodeProcesses {
   /**
    * Returns a proxy for a module on a node, whose methods call the remote functions: `await math.add(1, 2)`. `Api`
    * declares the functions, and their names are used unchanged. With `schemas`, arguments and results are validated at
-   * run time.
+   * run time. The calls use `erpc`, so errors lose their class and results cannot stream. For a module on a Tsunagi
+   * node, prefer `proxy(module, { node })`.
    *
    * @throws OptionError; calls reject like {@link NodeCalls.rpc}, or with SchemaError `ERR_SCHEMA`
    * @example
@@ -122,7 +123,7 @@ export abstract class NodeCalls extends NodeProcesses {
   proxy<Api extends object = UntypedApi>(name: string, module: string, options?: ProxyOptions<Api>): RemoteModule<Api>
   /**
    * Returns a proxy for a module that other nodes, or this one, have passed to `expose({ name: object })`. Each call
-   * goes to the least loaded of them, and waits until there is one.
+   * goes to the least loaded of them, and waits until there is one. The `node` option pins the calls to one provider.
    *
    * @throws OptionError; TsunagiError `ERR_CLOSED`. Calls reject with the method's error; RpcError `ERR_TIMEOUT`,
    *   `ERR_NOCONNECTION`, `ERR_RPC_UNDEF`, `ERR_RPC_REFUSED`; SchemaError; or TsunagiError `ERR_ENCODE`, `ERR_CLOSED`

@@ -1,4 +1,7 @@
+import { Readable } from 'node:stream'
 import { expect, it } from 'vitest'
+import { withOptions } from '../../src/index.ts'
+import { toArray } from '../calls/support.ts'
 import { Cluster } from '../support/cluster.ts'
 import { describeReleased } from './build.ts'
 
@@ -34,6 +37,32 @@ describeReleased('typed calls in a cluster with a released node', (released) => 
     for (const node of [old, current]) expect(await classOn(node, [Declined])).toBe(Declined)
     expect(await classOn(old, [NotFound, Declined])).toBe(NotFound)
     expect(await classOn(current, [NotFound, Declined])).toBe(Error)
+  })
+
+  it('can be pinned to the released node', async () => {
+    class SoldOut extends Error {}
+    await using cluster = await Cluster.create()
+    const old = await cluster.start('old', { types: { SoldOut } }, released.startNode)
+    const current = await cluster.join('current', { types: { SoldOut } })
+    const shopOn = (name: string) => ({
+      where: () => name,
+      buy: (): Promise<void> => Promise.reject(new SoldOut()),
+      async *sign(lines: AsyncIterable<string>) {
+        for await (const line of lines) yield `${line} from ${name}`
+      },
+    })
+    for (const node of [old, current]) node.expose({ shop: shopOn(node.name) }, { concurrency: 2 })
+    const shop = current.proxy<ReturnType<typeof shopOn>>('shop', { node: old.name, idempotent: true })
+
+    expect(await Promise.all([shop.where(), shop.where(), shop.where()])).toEqual([old.name, old.name, old.name])
+    await expect(shop.buy()).rejects.toBeInstanceOf(SoldOut)
+    expect(await toArray(shop.sign(Readable.from(['tea'])))).toEqual([`tea from ${old.name}`])
+
+    await old.leave()
+    await expect(withOptions(shop, { timeout: 50 }).where()).rejects.toMatchObject({
+      code: 'ERR_TIMEOUT',
+      node: old.name,
+    })
   })
 
   it('reach the released node through a selector', async () => {

@@ -134,18 +134,28 @@ export class TypedCall extends CallAttempts implements Expiring {
     return 'module'
   }
 
-  get label(): string {
+  /** The only node that may take the call, if the caller has chosen one. */
+  protected get pinnedNode(): string | undefined {
+    return undefined
+  }
+
+  get #signature(): string {
     return `${this.module}:${this.method}/${this.#arity}`
+  }
+
+  /** Names the call in problem reports. A pinned call has its own name, so that other providers' replies do not count. */
+  get label(): string {
+    return this.pinnedNode === undefined ? this.#signature : `${this.#signature} on ${this.pinnedNode}`
   }
 
   /** Narrows the label to the one provider or actor that the call has gone to. */
   get providerLabel(): string {
-    return `${this.label} on ${this.lastNode?.name}`
+    return `${this.#signature} on ${this.lastNode?.name}`
   }
 
   /** Describes the call for an `RpcError`. */
   get target(): RpcTarget {
-    const node = this.lastNode?.name ?? 'any node'
+    const node = this.lastNode?.name ?? this.pinnedNode ?? 'any node'
     return { node, module: atom(this.module), name: atom(this.method), arity: this.#arity }
   }
 
@@ -398,7 +408,7 @@ export class TypedCall extends CallAttempts implements Expiring {
 
   #startTrace(node: Atom): void {
     const { options, processes, self } = this.channel.core
-    const describe = (): TracedCall => ({ kind: 'rpc', self: self.name, node: node.name, target: this.label })
+    const describe = (): TracedCall => ({ kind: 'rpc', self: self.name, node: node.name, target: this.#signature })
     this.#trace = this.#inCallerContext?.(() =>
       OutgoingCall.begin(processes.tracer, describe, options.clock.now() - this.#startedAt),
     )
