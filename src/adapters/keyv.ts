@@ -98,17 +98,16 @@ export class KeyvTsunagi extends EventEmitter {
   get(key: string, { raw = false }: { readonly raw?: boolean } = {}): Promise<unknown> {
     return this.#attempt('get', undefined, () =>
       this.#withKey('read', key, async (values, storedKey) => {
-        if (!raw) return values.get(storedKey)
+        if (!raw) return this.#forCaller(await values.get(storedKey))
         const entry = await values.getEntry(storedKey)
-        return entry && { value: entry.value, expires: entry.expiresAt && toApplicationTime(entry.expiresAt) }
+        if (entry === undefined) return undefined
+        return { value: this.#forCaller(entry.value), expires: entry.expiresAt && toApplicationTime(entry.expiresAt) }
       }),
     )
   }
 
-  getMany(keys: readonly string[]): Promise<unknown[]> {
-    const none = keys.map(() => undefined)
-    const read = (key: string) => this.#withKey('read', key, (values, storedKey) => values.get(storedKey))
-    return this.#attempt('getMany', none, () => Promise.all(keys.map(read)))
+  async getMany(keys: readonly string[]): Promise<unknown[]> {
+    return (await this.#readMany(keys)).map((value) => this.#forCaller(value))
   }
 
   async has(key: string): Promise<boolean> {
@@ -116,10 +115,13 @@ export class KeyvTsunagi extends EventEmitter {
   }
 
   async hasMany(keys: readonly string[]): Promise<boolean[]> {
-    return (await this.getMany(keys)).map((value) => value !== undefined)
+    return (await this.#readMany(keys)).map((value) => value !== undefined)
   }
 
-  /** @param expiry a duration or a Unix timestamp, in milliseconds. The value never expires if this is 0 or omitted */
+  /**
+   * @param value `undefined` deletes the key
+   * @param expiry a duration or a Unix timestamp, in milliseconds. The value never expires if this is 0 or omitted
+   */
   set(key: string, value: unknown, expiry?: number): Promise<boolean> {
     return this.#attempt('write', false, () =>
       this.#withKey('write', key, async (values, storedKey) => {
@@ -128,8 +130,8 @@ export class KeyvTsunagi extends EventEmitter {
         const ttl = isTimestamp ? time - Date.now() : time
 
         // Keyv passes a string unless serialization is disabled.
-        const written = typeof value === 'string' ? value : JSON.parse(JSON.stringify(value))
-        if (ttl !== undefined && ttl <= 0) await values.delete(storedKey)
+        const written = typeof value === 'string' || value === undefined ? value : JSON.parse(JSON.stringify(value))
+        if (written === undefined || (ttl !== undefined && ttl <= 0)) await values.delete(storedKey)
         else await values.put(storedKey, written, { ttl })
         return true
       }),
@@ -189,7 +191,7 @@ export class KeyvTsunagi extends EventEmitter {
       const next = await this.#attempt('getMany', undefined, () => entries.next())
       if (next === undefined || next.done === true) return
       const [key, { value }] = next.value
-      yield [isPrefix ? `${namespace}${SEPARATOR}${key}` : key, value]
+      yield [isPrefix ? `${namespace}${SEPARATOR}${key}` : key, this.#forCaller(value)]
     }
   }
 
@@ -203,6 +205,17 @@ export class KeyvTsunagi extends EventEmitter {
   /** The namespace of keys without a prefix. */
   get #defaultNamespace(): string | undefined {
     return this.namespace ?? this.#firstNamespace
+  }
+
+  /** A Keyv deserializes values itself. Other callers, such as cache-manager, expect the same from the adapter. */
+  #forCaller(stored: unknown): unknown {
+    return this.#isKeyv5 || this.#keyv6Count > 0 ? stored : deserialize(stored)
+  }
+
+  #readMany(keys: readonly string[]): Promise<unknown[]> {
+    const none = keys.map(() => undefined)
+    const read = (key: string) => this.#withKey('read', key, (values, storedKey) => values.get(storedKey))
+    return this.#attempt('getMany', none, () => Promise.all(keys.map(read)))
   }
 
   #inNamespace(store: Store, name: string | undefined): Values {
@@ -243,4 +256,20 @@ export class KeyvTsunagi extends EventEmitter {
       return fallback
     }
   }
+}
+
+/** Returns a mutable copy of a stored JSON value, in which the result of a Buffer's `toJSON` is a Buffer again. */
+function deserialize(stored: unknown): unknown {
+  if (Array.isArray(stored)) return stored.map(deserialize)
+  if (typeof stored !== 'object' || stored === null || Object.getPrototypeOf(stored) !== Object.prototype) return stored
+
+  const copy: Record<string, unknown> = { ...stored }
+  const keys = Object.keys(copy)
+  if (keys.length === 2 && copy.type === 'Buffer' && isByteList(copy.data)) return Buffer.from(copy.data)
+  for (const key of keys) copy[key] = deserialize(copy[key])
+  return copy
+}
+
+function isByteList(value: unknown): value is number[] {
+  return Array.isArray(value) && value.every((item) => Number.isInteger(item) && item >= 0 && item <= 255)
 }

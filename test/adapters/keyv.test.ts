@@ -240,3 +240,49 @@ it('works under cache-manager without a Keyv, and with a lifetime from the envir
   expect(errors).toEqual([])
   await expect(store.set('rates', 1, '1h' as never)).rejects.toThrow('ttl: expected milliseconds, got "1h"')
 })
+
+describe('under cache-manager without a Keyv', () => {
+  const photo = Buffer.from('png')
+
+  it.for([
+    ['a Buffer', photo],
+    ['nested Buffers', { photos: [photo, Buffer.alloc(0)] }],
+    ['a date', { at: new Date(0) }],
+    ['null', null],
+    ['undefined', undefined],
+    [
+      'an object that only resembles a Buffer',
+      [
+        { type: 'Buffer', data: [256] },
+        { ...photo.toJSON(), name: 'a' },
+      ],
+    ],
+    ['a __proto__ key', JSON.parse('{ "__proto__": { "isAdmin": true } }')],
+  ] as const)('returns %s as a serializing Keyv does', async ([, value]) => {
+    await using cluster = await Cluster.create()
+    const adapter = new KeyvTsunagi(await cluster.start('a')) as unknown as Keyv5
+    const [ours, original] = await Promise.all(
+      [adapter, new Keyv5()].map(async (store) => {
+        const cache = createCache({ stores: [store] })
+        await cache.set('set', 'outdated')
+        await cache.set('set', value)
+        await cache.mset([{ key: 'mset', value }])
+        await cache.wrap('wrap', () => value)
+        return [await cache.get('set'), await cache.mget(['mset']), await cache.wrap('wrap', () => 'missed')]
+      }),
+    )
+    expect(ours).toStrictEqual(original)
+  })
+
+  it('gives each hit its own copy', async () => {
+    await using cluster = await Cluster.create()
+    const store = new KeyvTsunagi(await cluster.start('a'))
+    const cache = createCache({ stores: [store as unknown as Keyv5] })
+    await cache.set('cart', { prices: [3, 1, 2] })
+
+    const hits = [await cache.get('cart'), await cache.wrap('cart', () => null), ...(await cache.mget(['cart']))]
+    for await (const [, value] of store.iterator()) hits.push(value)
+    expect(hits.map((hit) => (hit as { prices: number[] }).prices.pop())).toEqual([2, 2, 2, 2])
+    expect(await cache.get('cart')).toEqual({ prices: [3, 1, 2] })
+  })
+})
