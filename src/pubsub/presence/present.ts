@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util'
 import { OptionError } from '../../base/errors.ts'
 import { getOrAdd } from '../../base/maps.ts'
 import { encodeMarked, encodeTerm } from '../../erlang/term/encode.ts'
@@ -69,6 +70,17 @@ export class Views {
   /** Returns the same object each time. Treat it as immutable. */
   meta(entry: Entry): Meta {
     return getOrAdd(this.#metas, entry, () => this.of(entry.meta) as Meta)
+  }
+
+  /** Returns a meta that an update may edit, without changing what diffs and queries report for the old entry. */
+  editableMeta(entry: Entry): Meta {
+    const shared = this.#metas.get(entry)
+    const copy = this.of(entry.meta) as Meta
+    if (shared === undefined || isDeepStrictEqual(shared, copy)) return copy
+
+    // The application has already edited the shared object, and expects the update to publish those edits.
+    this.#metas.set(entry, copy)
+    return shared
   }
 
   /** Returns the stored term itself if the options cannot represent it. Other nodes can store any term. */

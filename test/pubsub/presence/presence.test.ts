@@ -39,6 +39,31 @@ describeEngines('a presence', (on) => {
     await cluster[Symbol.asyncDispose]()
   })
 
+  it('reports the old metadata in diffs after an update has edited it in place', async () => {
+    const watch = presence.watch('room')[Symbol.asyncIterator]()
+    const handle = presence.track('room', 'ann', { tabs: ['chat'] })
+    handle.update((meta) => {
+      ;(meta as { tabs: string[] }).tabs.push('mail')
+      return meta
+    })
+
+    expect((await watch.next()).value).toMatchObject({ joins: [{ meta: { tabs: ['chat'] } }] })
+    expect((await watch.next()).value).toMatchObject({
+      leaves: [{ meta: { tabs: ['chat'] } }],
+      joins: [{ meta: { tabs: ['chat', 'mail'] } }],
+    })
+  })
+
+  it('keeps the metadata if an update edits it and then throws', () => {
+    const handle = presence.track('room', 'ann', { status: 'online' })
+    const edit = (meta: Meta): never => {
+      Object.assign(meta, { status: 'away' })
+      throw new Error('undecided')
+    }
+    expect(() => handle.update(edit)).toThrow('undecided')
+    expect(presence.get('room', 'ann').map(bare)).toEqual([{ status: 'online' }])
+  })
+
   it('lists entries until they are untracked', () => {
     const phone = presence.track('room', 'ann', { device: 'phone' })
     const tablet = presence.track('room', 'ann', { device: 'tablet' })

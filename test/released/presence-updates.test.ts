@@ -1,0 +1,36 @@
+import { expect, it } from 'vitest'
+import { startNode } from '../../src/index.ts'
+import { Cluster } from '../support/cluster.ts'
+import { describeReleased } from './build.ts'
+
+interface Status {
+  status: string
+  edits: number
+}
+
+/** Tracks a user, and returns the diff that the node itself sees for `update`. */
+async function diffOf(start: typeof startNode, update: (meta: Status) => Status, before?: (meta: Status) => void) {
+  await using cluster = await Cluster.create()
+  const presence = (await cluster.start('a', {}, start)).pubsub('chat').presence<Status>({ name: 'users' })
+  const handle = presence.track('room', 'ada', { status: 'online', edits: 0 })
+  const diffs = presence.watch('room')[Symbol.asyncIterator]()
+  before?.(handle.meta as Status)
+  handle.update(update)
+  return (await diffs.next()).value
+}
+
+const goAway = (meta: Status): Status => Object.assign(meta, { status: 'away', edits: meta.edits + 1 })
+
+describeReleased('a presence update that edits its meta in place', (released) => {
+  it('no longer changes the leave in the local diff', async () => {
+    expect(await diffOf(released.startNode, goAway)).toMatchObject({ leaves: [{ meta: { status: 'away' } }] })
+    expect(await diffOf(startNode, goAway)).toMatchObject({ leaves: [{ meta: { status: 'online' } }] })
+  })
+
+  it('publishes its edits on both versions, with those made to handle.meta before it', async () => {
+    for (const start of [released.startNode, startNode]) {
+      expect(await diffOf(start, goAway)).toMatchObject({ joins: [{ meta: { status: 'away', edits: 1 } }] })
+      expect(await diffOf(start, goAway, goAway)).toMatchObject({ joins: [{ meta: { status: 'away', edits: 2 } }] })
+    }
+  })
+})
