@@ -82,9 +82,13 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
     return this.host.environment.clock.fake
   }
 
+  warnOnce(kind: string, message: string): void {
+    this.host.problems.warnOnce(this, kind, message)
+  }
+
   setAlarm(time: number | null): void {
     if (time !== null && this.actor?.onAlarm === this.type.emptyAlarmHook) {
-      this.host.problems.warnOnce(this, 'alarm', 'setAlarm() has no effect, because the class has no onAlarm() method')
+      this.warnOnce('alarm', 'setAlarm() has no effect, because the class has no onAlarm() method')
     }
     if (this.turn !== undefined) this.alarm = time
     else void this.runExclusive(() => this.setAlarm(time))
@@ -98,7 +102,7 @@ export abstract class HostedContext<Host extends TaskHost> implements ActorConte
     }
     if (this.turn.queuedBy?.mayDeleteActor(this.usedTasks) === false) {
       const message = 'deleteSelf() has no effect in a task that was replaced or canceled. Check signal.aborted first'
-      return this.host.problems.warnOnce(this, 'outdated deletion', message)
+      return this.warnOnce('outdated deletion', message)
     }
     this.usedTasks?.checkDeletion(this.turn)
     this.turn.deletesActor = true

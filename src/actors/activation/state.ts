@@ -6,7 +6,7 @@ import { findTypeFailure } from '../../erlang/term/opaque-value.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { snapshotState } from '../records/snapshot.ts'
-import { findSharedObject, ReplacedObjects } from '../records/state-graph.ts'
+import { findSharedObject, ReplacedObjects, SharedDefaults } from '../records/state-graph.ts'
 import type { HostedActor, HostedClass } from '../runtime/hosted-class.ts'
 import type { ReportingHost } from '../runtime/problems.ts'
 
@@ -33,6 +33,7 @@ export class ActorState {
     this.#host = host
     this.#activation = activation
     this.#actor = actor
+    SharedDefaults.of(activation.type.Class).addInitial(actor.state)
     this.#snapshot = stored === undefined ? this.#takeSnapshot(actor.state, NO_STATE) : this.#load(stored)
   }
 
@@ -95,12 +96,7 @@ export class ActorState {
     const path = this.#replaced?.findWrite(state)
     if (path !== undefined) this.#fail(turnName, new TsunagiError('ERR_ACTOR_STATE', describeLostWrite(path)))
 
-    const shared = isThorough ? findSharedObject(state) : undefined
-    if (shared !== undefined) {
-      const message = `${shared.join(' and ')} are the same object, but will be separate copies after a restart`
-      this.#host.problems.warnOnce(this.#activation, 'shared', `${message}. Store an id or a copy in one of them`)
-    }
-
+    if (isThorough) this.#warnOfSharedObjects(state)
     if (encoded === this.#snapshot) return undefined
 
     // A state that is over a lowered limit may still shrink.
@@ -110,6 +106,22 @@ export class ActorState {
     const message = `the state of ${address} would have ${length} bytes, and the limit is ${actorStateBytes}`
     const advice = 'Keep large data in the storage of a StorageActor'
     return this.#fail(turnName, new TsunagiError('ERR_LIMIT', `${message} (limits.actorStateBytes). ${advice}`))
+  }
+
+  #warnOfSharedObjects(state: unknown): void {
+    const { problems } = this.#host
+    const paths = findSharedObject(state)
+    if (paths !== undefined) {
+      const message = `${paths.join(' and ')} are the same object, but will be separate copies after a restart`
+      problems.warnOnce(this.#activation, 'shared', `${message}. Store an id or a copy in one of them`)
+    }
+
+    const path = SharedDefaults.of(this.#activation.type.Class).findWrite()
+    if (path !== undefined) {
+      const message = `${path} has changed, but all new actors of this class share that object, so they store each other's data`
+      const advice = 'Give each actor its own copy, as in state = structuredClone(DEFAULTS)'
+      problems.warnOnce(this.#activation, 'shared defaults', `${message}. ${advice}`)
+    }
   }
 
   /** Adopts the result of {@link ActorState.encode}. */

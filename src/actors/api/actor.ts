@@ -1,10 +1,11 @@
 import { type FakeTime, systemClock } from '../../base/clock.ts'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
-import { fn } from '../../base/options.ts'
+import { fn, warnOnce } from '../../base/options.ts'
 import { matchAcrossCopies, sharedAcrossCopies } from '../../base/package-copies.ts'
 import { pause } from '../../base/wait.ts'
 import type { TypedCallOptions } from '../../calls/caller/call-settings.ts'
 import type { Remote } from '../../calls/types.ts'
+import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import type { LocalNode } from '../../node/local-node.ts'
 import type { PubSub } from '../../pubsub/pubsub.ts'
@@ -12,6 +13,7 @@ import type { PubSubOptions } from '../../pubsub/pubsub-options.ts'
 import type { KeyRange } from '../../store/engine/engine.ts'
 import type { Store } from '../../store/store.ts'
 import type { StoreOptions } from '../../store/store-options.ts'
+import { type MistakeReporter, warnIfAsync, warnOfEarlyTime, warnOfIgnoredArgument } from './argument-warnings.ts'
 import { currentRun } from './background-run.ts'
 import type { ConnectedActorMember, ConnectionList } from './connection.ts'
 import { MemoryTasks, type TaskBackend } from './task-backend.ts'
@@ -55,7 +57,7 @@ export interface StorageBackend {
 }
 
 /** What a host provides to an actor. */
-export interface ActorContext {
+export interface ActorContext extends MistakeReporter {
   readonly id: string
   readonly node: ActorNode
   readonly fence: number
@@ -159,11 +161,14 @@ export abstract class Actor {
    * Schedules `onAlarm`, replacing any earlier alarm. `null` cancels it. The alarm is committed with the state, and
    * wakes the actor if it has stopped.
    *
-   * @param time a date, or milliseconds since 1970
+   * @param time a date, or milliseconds since 1970. A time in the past, such as 0, is due at once.
    */
-  protected setAlarm(time: Date | number | null): void {
+  protected setAlarm(time: Date | number | null): void
+  protected setAlarm(time: Date | number | null, ignored?: unknown): void {
     const at = time instanceof Date ? time.getTime() : time
     if (at !== null && !Number.isFinite(at)) throw new OptionError('time', time, 'a date, a timestamp or null')
+    if (at !== null) warnOfEarlyTime(this.#context, 'setAlarm()', at)
+    if (ignored !== undefined) warnOfIgnoredArgument(this.#context, 'setAlarm()')
     this.#context.setAlarm(at === null ? null : (this.#context.fakeTime?.fromDate(at) ?? at))
   }
 
@@ -184,7 +189,9 @@ export abstract class Actor {
    *
    * @param work receives a signal that aborts when the actor stops or the returned controller is aborted
    */
-  protected runInBackground(work: (signal: AbortSignal) => unknown): AbortController {
+  protected runInBackground(work: (signal: AbortSignal) => unknown): AbortController
+  protected runInBackground(work: (signal: AbortSignal) => unknown, ignored?: unknown): AbortController {
+    if (isPlainObject(ignored)) warnOfIgnoredArgument(this.#context, 'runInBackground()')
     return this.#context.runInBackground(fn(work, 'work'))
   }
 
@@ -195,7 +202,9 @@ export abstract class Actor {
    *
    * @throws any error from `work`; TsunagiError `ERR_ACTOR_STOPPED`, `ERR_LIMIT`
    */
-  protected runExclusive<T>(work: () => T): Promise<Awaited<T>> {
+  protected runExclusive<T>(work: () => T): Promise<Awaited<T>>
+  protected runExclusive<T>(work: () => T, ignored?: unknown): Promise<Awaited<T>> {
+    if (isPlainObject(ignored)) warnOfIgnoredArgument(this.#context, 'runExclusive()')
     return this.#context.runExclusive(fn<() => T>(work, 'work'))
   }
 
@@ -203,10 +212,11 @@ export abstract class Actor {
    * Resolves when `condition` is true. It is checked now and after each change. Use it in streams and background work.
    * A method that awaits it blocks the change that it waits for.
    *
+   * @param condition must be synchronous
    * @throws TsunagiError `ERR_ACTOR_STOPPED`; the signal's reason
    */
   protected waitForState(condition: () => boolean, signal?: AbortSignal): Promise<void> {
-    return this.#context.waitForState(fn(condition, 'condition'), signal)
+    return this.#context.waitForState(warnIfAsync(this.#context, fn(condition, 'condition')), signal)
   }
 
   /** Runs before the first method, with the stored state. If it throws, the waiting calls fail with its error. */
@@ -243,6 +253,10 @@ class DetachedContext implements ActorContext {
 
   get node(): never {
     throw new TsunagiError('ERR_UNSUPPORTED', 'this actor has no node, because it was created with `new`')
+  }
+
+  warnOnce(_kind: string, message: string): void {
+    warnOnce(message, 'TSUNAGI_ACTOR_ARGUMENT')
   }
 
   setAlarm(time: number | null): void {

@@ -1,6 +1,7 @@
 import { rejectUnknownOptions } from '../../base/options.ts'
 import { matchAcrossCopies } from '../../base/package-copies.ts'
 import { contextOf } from './actor.ts'
+import { warnOfIgnoredArgument } from './argument-warnings.ts'
 import type { Connection, ConnectionMessage, ConnectionSelection } from './connection.ts'
 import { StorageActor } from './storage-actor.ts'
 
@@ -40,6 +41,7 @@ export abstract class ConnectedActor<Data = unknown> extends StorageActor {
     options?: { readonly except?: ConnectionSelection | undefined },
   ): void {
     if (options !== undefined) rejectUnknownOptions(options, ['except'])
+    if (options instanceof Set) warnOfIgnoredArgument(contextOf(this), 'broadcast()')
     contextOf(this).connections?.broadcast(message, options?.except)
   }
 

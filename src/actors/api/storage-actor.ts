@@ -3,6 +3,7 @@ import { boolean, integer, resolveOptions } from '../../base/options.ts'
 import { encodeValue, restoreValue } from '../../calls/protocol/wire.ts'
 import { LAST_CHARACTER } from '../../store/engine/actor-keys.ts'
 import { Actor, contextOf, type StorageBackend } from './actor.ts'
+import { type MistakeReporter, warnOfIgnoredArgument } from './argument-warnings.ts'
 import { compareKeys, selectRange } from './key-order.ts'
 
 /** With its prefix, a key must fit into the 1,024 bytes by which servers order keys. */
@@ -69,7 +70,8 @@ export abstract class StorageActor extends Actor {
 
   /** This actor's keys. `deleteSelf` deletes them too. An actor without a host keeps them in memory. */
   protected get storage(): ActorStorage {
-    this.#storage ??= new StorageSection(contextOf(this).storage ?? memoryBackend(), APPLICATION_SECTION)
+    const context = contextOf(this)
+    this.#storage ??= new StorageSection(context.storage ?? memoryBackend(), APPLICATION_SECTION, context)
     return this.#storage
   }
 }
@@ -78,22 +80,27 @@ export abstract class StorageActor extends Actor {
 export class StorageSection implements ActorStorage {
   readonly #backend: StorageBackend
   readonly #letter: string
+  readonly #reporter: MistakeReporter
 
-  constructor(backend: StorageBackend, letter: string) {
+  constructor(backend: StorageBackend, letter: string, reporter: MistakeReporter = {}) {
     this.#backend = backend
     this.#letter = letter
+    this.#reporter = reporter
   }
 
-  async get<T>(key: string): Promise<T | undefined> {
+  async get<T>(key: string, ignored?: unknown, collection?: unknown): Promise<T | undefined> {
+    if (isExtraArgument(ignored, collection)) warnOfIgnoredArgument(this.#reporter, 'storage.get()')
     const bytes = await this.#backend.read(this.#letter + checkKey(key))
     return bytes && (restoreValue(bytes, this.#backend.types) as T)
   }
 
-  put(key: string, value: unknown): void {
+  put(key: string, value: unknown, ignored?: unknown): void {
+    if (ignored !== undefined) warnOfIgnoredArgument(this.#reporter, 'storage.put()')
     this.#backend.write(this.#letter + checkKey(key), encodeValue(value, this.#backend.types).bytes)
   }
 
-  delete(key: string): void {
+  delete(key: string, ignored?: unknown, collection?: unknown): void {
+    if (isExtraArgument(ignored, collection)) warnOfIgnoredArgument(this.#reporter, 'storage.delete()')
     this.#backend.write(this.#letter + checkKey(key), undefined)
   }
 
@@ -105,6 +112,11 @@ export class StorageSection implements ActorStorage {
     const entries = compareKeys(start, end) < 0 ? await this.#backend.list({ start, end, reverse, limit }) : []
     return new Map(entries.map(([key, bytes]) => [key.slice(1), restoreValue(bytes, this.#backend.types) as T]))
   }
+}
+
+/** Correct code such as `keys.map(storage.get, storage)` also passes a second argument, followed by the collection. */
+function isExtraArgument(second: unknown, third: unknown): boolean {
+  return second !== undefined && typeof third !== 'object'
 }
 
 function checkKey(key: unknown, option = 'key'): string {

@@ -1,6 +1,7 @@
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { boolean, fn, instance, resolveOptions } from '../../base/options.ts'
 import { Actor, contextOf } from './actor.ts'
+import { warnOfEarlyTime, warnOfOptionsAsData, warnOfTimestampDelay } from './argument-warnings.ts'
 import type { TaskBackend, TaskDefinition, TaskRun } from './task-backend.ts'
 import { checkTaskKey, checkTaskName, MAX_DUE_TIME, newTaskKey } from './task-format.ts'
 
@@ -29,7 +30,7 @@ export interface ActorTask<Data = void> {
    * Schedules a task, and returns its key. The task is committed with the state if the method succeeds.
    * A background run that other code has replaced or canceled can no longer schedule or cancel its own key.
    *
-   * @param data any value that can be sent. It is copied.
+   * @param data any value that can be sent. It is copied. Pass `undefined` if the task has options but no data.
    * @throws OptionError; EncodeError; TsunagiError `ERR_LIMIT`, or `ERR_UNSUPPORTED` outside a method, a hook or
    *   `runExclusive`, and in a method that deletes the actor
    */
@@ -78,11 +79,18 @@ export function defineTask<Data = void>(
   tasks.definitions.set(name, definition)
 
   return {
-    schedule(data, given = {}) {
-      const { at, delay, key = newTaskKey() } = resolveOptions(given, 'options such as { delay }', SCHEDULE_RULES)
+    schedule(data, given) {
+      const options = given === undefined ? {} : given
+      const { at, delay, key = newTaskKey() } = resolveOptions(options, 'options such as { delay }', SCHEDULE_RULES)
       if (at !== undefined && delay !== undefined)
         throw new OptionError('delay', delay, 'no value, because `at` is set')
-      const time = at === undefined ? undefined : (contextOf(actor).fakeTime?.fromDate(at) ?? at)
+
+      const [context, call] = [contextOf(actor), `schedule() of the task ${name}`]
+      if (at !== undefined) warnOfEarlyTime(context, call, at)
+      if (delay !== undefined) warnOfTimestampDelay(context, call, delay)
+      if (given === undefined && run.length === 0) warnOfOptionsAsData(context, call, data)
+
+      const time = at === undefined ? undefined : (context.fakeTime?.fromDate(at) ?? at)
       const dueAt = time ?? Math.floor(tasks.now()) + Math.ceil(delay ?? 0)
       tasks.schedule(definition, key, data, Math.min(dueAt, MAX_DUE_TIME))
       return key

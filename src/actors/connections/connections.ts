@@ -75,7 +75,7 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
   readonly #keptData = new KeptData({
     store: (connection, turn) => this.#store(connection, turn),
     encode: (connection) => this.#encode(connection),
-    warnOnce: (kind, message) => this.#host.problems.warnOnce(this, kind, message),
+    warnOnce: (kind, message) => this.warnOnce(kind, message),
   })
   /** The output of the running turn. */
   #outbox: PendingFrames | undefined
@@ -232,6 +232,10 @@ export class Connections implements ConnectionList, ConnectionOwner, FrameSource
     return [...this.#connections.values()].filter(
       (each) => each.isOpen && (isInTurn || each.snapshot !== undefined || each === included),
     )
+  }
+
+  warnOnce(kind: string, message: string): void {
+    this.#host.problems.warnOnce(this, kind, message)
   }
 
   broadcast(message: ConnectionMessage | ArrayBuffer, except: ConnectionSelection | undefined): void {

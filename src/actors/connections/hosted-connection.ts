@@ -3,6 +3,7 @@ import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { decodeValue, VALUE_TERMS } from '../../calls/protocol/wire.ts'
 import type { EncodedTerm } from '../../erlang/term/encoder.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
+import { type MistakeReporter, warnOfIgnoredArgument } from '../api/argument-warnings.ts'
 import type { Connection, ConnectionMessage } from '../api/connection.ts'
 import type { CloseStatus, GatewayId } from '../protocol/connection-wire.ts'
 import { snapshotState } from '../records/snapshot.ts'
@@ -24,7 +25,7 @@ export type StoredConnection = readonly [
 ]
 
 /** The actor of a {@link HostedConnection}. */
-export interface ConnectionOwner {
+export interface ConnectionOwner extends MistakeReporter {
   readonly types: TypeRegistry | undefined
   send(connection: HostedConnection, message: ConnectionMessage | ArrayBuffer): void
   close(connection: HostedConnection, status: CloseStatus): void
@@ -73,7 +74,8 @@ export class HostedConnection implements Connection {
     return this.closing === null && !this.isRemoved
   }
 
-  send(message: ConnectionMessage | ArrayBuffer): void {
+  send(message: ConnectionMessage | ArrayBuffer, ...ignored: unknown[]): void {
+    if (typeof ignored.at(-1) === 'function') warnOfIgnoredArgument(this.#owner, 'connection.send()')
     this.#owner.send(this, message)
   }
 

@@ -1,16 +1,17 @@
 // Walks the objects of a state, to find what its encoding cannot preserve: their identity.
 import { types } from 'node:util'
+import { getOrAdd } from '../../base/maps.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { snapshotState } from './snapshot.ts'
 
-/** Bounds the work that {@link ReplacedObjects} adds to each turn. Outer objects take precedence. */
-const MAX_REPLACED_OBJECTS = 1000
+/** Bounds the work that comparing objects adds to a turn. Outer objects take precedence. */
+const MAX_WATCHED_OBJECTS = 1000
 
 /** An object, and where the state has it. */
 type Part = readonly [object: object, path: string]
 
-interface ReplacedObject {
+interface WatchedObject {
   readonly object: object
   readonly path: string
   contents: readonly unknown[]
@@ -22,7 +23,7 @@ interface ReplacedObject {
  */
 export class ReplacedObjects {
   readonly #registry: TypeRegistry | undefined
-  #objects: ReplacedObject[] = []
+  #objects: WatchedObject[] = []
 
   constructor(registry?: TypeRegistry) {
     this.#registry = registry
@@ -32,7 +33,7 @@ export class ReplacedObjects {
   addInitial(initial: unknown, state: unknown): void {
     const kept = new Set(isPlainObject(initial) && isPlainObject(state) ? Object.values(state) : [])
     for (const [object, path] of partsOf(initial, kept)) {
-      if (this.#objects.push({ object, path, contents: contentsOf(object) }) === MAX_REPLACED_OBJECTS) break
+      if (this.#objects.push({ object, path, contents: contentsOf(object) }) === MAX_WATCHED_OBJECTS) break
     }
     // A copy has no spare capacity, which adds up over many actors.
     this.#objects = this.#objects.slice()
@@ -42,7 +43,7 @@ export class ReplacedObjects {
   restore(current: unknown, restored: unknown, path = 'state'): unknown {
     if (!isObject(current) || !isObject(restored)) return restored
     if (isEqual(current, restored, this.#registry)) return current
-    if (this.#objects.length >= MAX_REPLACED_OBJECTS) return restored
+    if (this.#objects.length >= MAX_WATCHED_OBJECTS) return restored
 
     // For each path, a field most likely refers to the initial object, the first stored one, or the latest.
     const latest = this.#objects.filter((each) => each.path === path)[2]
@@ -61,7 +62,7 @@ export class ReplacedObjects {
 
   /** Returns the path of an object that has changed since the last call, unless it is back in the state. */
   findWrite(state: unknown): string | undefined {
-    let changed: ReplacedObject[] | undefined
+    let changed: WatchedObject[] | undefined
     for (const each of this.#objects) {
       if (hasContents(each.object, each.contents)) continue
       const [before, contents] = [each.contents, contentsOf(each.object)]
@@ -74,6 +75,40 @@ export class ReplacedObjects {
     const live = new Set(Array.from(partsOf(state), ([object]) => object))
     this.#objects = this.#objects.filter(({ object }) => !live.has(object))
     return changed.find(({ object }) => !live.has(object))?.path
+  }
+}
+
+/**
+ * The objects that the initial states of a class's instances have in common, as after `state = { ...DEFAULTS }`. Sharing
+ * is harmless until one of them changes. Only the first two instances are compared, so later starts cost nothing.
+ */
+export class SharedDefaults {
+  static readonly #byClass = new WeakMap<object, SharedDefaults>()
+  /** The parts of the first instance's initial state and, once there is a second instance, only those that both have. */
+  #objects: WatchedObject[] = []
+  #instances = 0
+
+  /** The defaults belong to the class rather than to a host, because several nodes may run in one process. */
+  static of(Class: object): SharedDefaults {
+    return getOrAdd(SharedDefaults.#byClass, Class, () => new SharedDefaults())
+  }
+
+  /** Called with each instance's initial state, before any of its methods run. */
+  addInitial(initial: unknown): void {
+    if (this.#instances === 2) return
+    const paths = new Map<object, string>()
+    for (const [object, path] of partsOf(initial)) {
+      if (!paths.has(object) && paths.set(object, path).size === MAX_WATCHED_OBJECTS) break
+    }
+
+    if (++this.#instances === 2) this.#objects = this.#objects.filter(({ object }) => paths.has(object))
+    else this.#objects = Array.from(paths, ([object, path]) => ({ object, path, contents: contentsOf(object) }))
+  }
+
+  /** Returns the path of a shared object that has changed since the first instance was created. */
+  findWrite(): string | undefined {
+    if (this.#instances < 2) return undefined
+    return this.#objects.find(({ object, contents }) => !isSameList(contentsOf(object), contents))?.path
   }
 }
 
