@@ -161,7 +161,7 @@ export abstract class Actor {
    * Schedules `onAlarm`, replacing any earlier alarm. `null` cancels it. The alarm is committed with the state, and
    * wakes the actor if it has stopped.
    *
-   * @param time a date, or milliseconds since 1970. A time in the past, such as 0, is due at once.
+   * @param time a date, or milliseconds since 1970. A time in the past, such as 0, is due immediately.
    */
   protected setAlarm(time: Date | number | null): void
   protected setAlarm(time: Date | number | null, ignored?: unknown): void {

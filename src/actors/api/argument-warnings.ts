@@ -25,7 +25,7 @@ export interface MistakeReporter {
 export function warnOfEarlyTime(reporter: MistakeReporter, call: string, time: number): void {
   // A test's fake clock may start in 1970.
   if (time < MIN_MISTAKEN_TIME || time >= MAX_MISTAKEN_TIME || Date.now() < TIMESTAMPS.min) return
-  const problem = `${call} got a time before 1974, which is due at once. It looks like a delay, or like seconds`
+  const problem = `${call} got a time before 1974, which is due immediately. It looks like a delay, or like seconds`
   const advice = 'Pass milliseconds since 1970, as in Date.now() + delay or seconds * 1000, or 0 for now'
   reporter.warnOnce?.(`time of ${call}`, `${problem}. ${advice}`)
 }
@@ -42,7 +42,7 @@ export function warnOfOptionsAsData(reporter: MistakeReporter, call: string, dat
   const keys = isPlainObject(data) ? Object.keys(data) : []
   if (keys.length === 0 || !keys.every((key) => SCHEDULE_OPTIONS.includes(key))) return
   const options = `{ ${keys.join(', ')} }`
-  const problem = `${call} got ${options} as its data, so the task is due at once, under a new key`
+  const problem = `${call} got ${options} as its data, so the task is due immediately, under a new key`
   const advice = `Use schedule(undefined, ${options}), or schedule(data, {}) if this is the data`
   reporter.warnOnce?.(`data of ${call}`, `${problem}. ${advice}`)
 }
@@ -52,7 +52,7 @@ export function warnIfAsync(reporter: MistakeReporter, condition: () => boolean)
   return () => {
     const result = condition()
     if (isPromiseLike(result)) {
-      const problem = 'waitForState() does not wait, because its condition returned a promise, which counts as true'
+      const problem = 'waitForState() does not wait, because its condition returned a promise, which is truthy'
       reporter.warnOnce?.('async condition', `${problem}. Pass a synchronous function that reads this.state`)
     }
     return result
@@ -70,7 +70,7 @@ const IGNORED_ARGUMENTS = {
   'storage.put()': 'its third argument, so the value never expires. Schedule a task that deletes the key',
   'storage.delete()': 'its second argument, and deletes only the first key. Call it once for each key',
   'connection.send()': 'a callback, and never calls it. Remove it: the message is sent once the method is committed',
-  'broadcast()': 'a Set in place of its options, and skips nobody. Pass { except: connections }',
+  'broadcast()': 'a Set in place of its options, and skips no connection. Pass { except: connections }',
 } as const
 
 /** Warns that a call has been given an argument that it does not take. */
