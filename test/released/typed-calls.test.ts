@@ -21,7 +21,7 @@ describeReleased('typed calls in a cluster with a released node', (released) => 
     expect(cluster.log.filter(({ level }) => level === 'warn' || level === 'error')).toEqual([])
   })
 
-  it('keep a single nameless error class, and no longer confuse two of them', async () => {
+  it('keep a single nameless error class, and do not confuse two of them', async () => {
     const [NotFound, Declined] = [class extends Error {}, class extends Error {}]
     const orders = { pay: (): Promise<void> => Promise.reject(new Declined()) }
     await using cluster = await Cluster.create()
@@ -34,9 +34,10 @@ describeReleased('typed calls in a cluster with a released node', (released) => 
         .pay()
         .catch((error: Error) => error.constructor)
 
-    for (const node of [old, current]) expect(await classOn(node, [Declined])).toBe(Declined)
-    expect(await classOn(old, [NotFound, Declined])).toBe(NotFound)
-    expect(await classOn(current, [NotFound, Declined])).toBe(Error)
+    for (const node of [old, current]) {
+      expect(await classOn(node, [Declined])).toBe(Declined)
+      expect(await classOn(node, [NotFound, Declined])).toBe(Error)
+    }
   })
 
   it('can be pinned to the released node', async () => {
