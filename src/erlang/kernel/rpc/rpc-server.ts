@@ -9,6 +9,7 @@ import { atom, ExternalFun, Fun, type Pid, type Term, type Tuple, tuple } from '
 import { fromIncomingTerm, toOutgoingTerm } from '../../term/json-values.ts'
 import { checkRestored } from '../../term/opaque-value.ts'
 import { isList } from '../../term/term.ts'
+import { CallLimit } from './call-limit.ts'
 import type { CallContext, ExposedEntry, ExposedRegistry } from './exposed.ts'
 import { lookupFunctions } from './lookup-functions.ts'
 import { EXPOSED_ARITIES, type ExceptionClass, type RpcOutcome, thrownOutcome } from './outcome.ts'
@@ -55,6 +56,7 @@ export class RpcRunner implements NodeService {
   readonly #exposed: ExposedRegistry
   readonly #lookups: ExposedRegistry
   readonly #undefinedCalls: UndefinedCalls
+  readonly #limit: CallLimit
   /** The number of running functions per peer. */
   readonly #running = new Map<string, number>()
   /** The number of running functions whose result is awaited. */
@@ -63,6 +65,7 @@ export class RpcRunner implements NodeService {
   constructor(core: NodeCore, exposed: ExposedRegistry) {
     this.#core = core
     this.#exposed = exposed
+    this.#limit = new CallLimit(core)
     this.#lookups = lookupFunctions(core)
     this.#undefinedCalls = new UndefinedCalls(core, exposed)
   }
@@ -95,7 +98,7 @@ export class RpcRunner implements NodeService {
   start(application: RpcInvocation, ties: RunnerRelations, body: RunnerBody): Pid | undefined {
     const { caller, from } = application
     const running = this.#running.get(caller) ?? 0
-    if (running >= this.#core.options.limits.spawnedPerPeer) return undefined
+    if (!this.#limit.admits(caller, running)) return undefined
     this.#running.set(caller, running + 1)
 
     const call = new RunningCall(application)

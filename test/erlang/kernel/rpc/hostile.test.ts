@@ -288,6 +288,7 @@ describe('a request to spawn', () => {
     }
     execute(5, atom('m'), atom('f'), [])
     expect((await answered(5))[4]).toBe(atom('system_limit'))
+    expect(target.log.messages('warn')).toEqual([expect.stringContaining('limits.spawnedPerPeer')])
     // Another peer has its own limit.
     await using other = await target.peer({ flags: PLAIN })
     const request = tuple(
