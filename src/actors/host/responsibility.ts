@@ -2,7 +2,7 @@
 // and the others step in only if the work is still undone after a delay.
 //
 // An actor's *preferred* host is the one that rendezvous hashing picks. A frozen host stays in the list until its
-// connections time out, so while the preferred host is suspect, the next one that responds is responsible too.
+// connections time out, so while the preferred host is suspect, the next responsive host is responsible too.
 //
 // Suspicion is local, so hosts can disagree, and a 0.9.0 host ignores it. That is safe, because responsibility only
 // decides who tries first: claims and deletions are compare-and-set. A preferred host always counts itself, so a

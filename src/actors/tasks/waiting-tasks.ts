@@ -31,7 +31,7 @@ interface Wakes {
 interface WaitingActor {
   /** One of the tasks that it waits for. For a scout, the task for which it was chosen. */
   readonly name: string
-  /** When it began to wait, on the monotonic clock. */
+  /** When it started waiting, on the monotonic clock. */
   readonly since: number
   readonly isScout: boolean
 }

@@ -24,7 +24,7 @@ export type Work = 'alarm' | 'task'
  * but silent. Nothing calls the actors meanwhile.
  *
  * It checks that, after the failover, no alarm, task or cleanup waits for a takeover, that no host's wakes wait for the
- * silent host, and that every actor finishes.
+ * silent host, and that every actor finishes. With an even seed, actors stop between two runs.
  *
  * @throws Error that names the seed
  */
@@ -37,7 +37,7 @@ class SilentHostSchedule extends SimulatedCluster {
   protected readonly leasesHold = true
   protected readonly isGraceful = true
   readonly #work: Work
-  readonly #idleTimeout = this.random.pick([400, 60_000])
+  readonly #idleTimeout: number
   /** When each marker of deleted storage was written. */
   readonly #markedAt = new Map<string, number>()
   #cleanups = 0
@@ -45,6 +45,7 @@ class SilentHostSchedule extends SimulatedCluster {
   constructor(seed: number, work: Work) {
     super(seed)
     this.#work = work
+    this.#idleTimeout = seed % 2 === 0 ? 400 : 60_000
   }
 
   async run(silence: Silence): Promise<void> {
@@ -58,13 +59,11 @@ class SilentHostSchedule extends SimulatedCluster {
     // Hosts do this whenever any host's lock ends.
     for (const node of [observer, other]) node.after(MAX_LEASE_MS, () => node.responsibility.probeHosts(['Ticker']))
 
-    while (this.#cleanups < ACTORS) {
+    for (let idleAt = SETTLED_AT_MS; this.#cleanups < ACTORS; await this.runFor(TICK_MS / 10)) {
       if (this.now >= END_MS) this.violated(`only ${this.#cleanups} actors have finished`)
-      await this.runFor(TICK_MS)
+      if (!observer.isCalling) idleAt = Math.max(idleAt, this.now)
+      if (this.now - idleAt > MAX_DELAY_MS) this.violated(`a wake of ${observer.name} is waiting for ${silent.name}`)
     }
-    await this.runFor(TICK_MS)
-    if (observer.isCalling) this.violated(`a wake of ${observer.name} is waiting for ${silent.name}`)
-    this.throwIfViolated()
   }
 
   checkDelay(what: string, dueAt: number): void {
