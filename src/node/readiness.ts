@@ -64,3 +64,18 @@ export function unreadyReason(
   const awaited = [...new Set(behind.flatMap((source) => source.awaited ?? []))].join(', ')
   return `${subject} ${behind.length === 1 ? 'is' : 'are'} still catching up${awaited && ` (waiting for ${awaited})`}`
 }
+
+/** The parts of the reasons above that name no peer, host or server error. Any other text counts as private. */
+const PUBLIC_PARTS = [
+  /^the node is leaving$/,
+  /^connected to \d+ of \d+ nodes$/,
+  /^discovery has not answered yet$/,
+  /^DNS does not list this node's address yet$/,
+  /^still looking for other nodes$/,
+  /^[^:@]+? (is waiting|(is|are) still catching up)/,
+]
+
+/** Reduces a result of {@link unreadyReason} to what a client without credentials may see. */
+export function publicReason(reason: string): string {
+  return PUBLIC_PARTS.map((part) => part.exec(reason)?.[0]).find(Boolean) ?? 'a store is not ready'
+}

@@ -32,7 +32,7 @@ function findExecutable(program: string): string {
 }
 
 /**
- * Launches Debian's Chromium.
+ * Launches Debian's Chromium, in which names under `.test` lead to the loopback address.
  *
  * @param program an alternative launcher, for example one that enters another network namespace
  */
@@ -40,7 +40,7 @@ export async function launchBrowser(program = findExecutable('chromium')): Promi
   // Chromium cannot use its sandbox as root, and /dev/shm is small in containers.
   return await chromium.launch({
     executablePath: program,
-    args: ['--no-sandbox', '--disable-dev-shm-usage', '--disable-gpu'],
+    args: ['--no-sandbox', '--disable-dev-shm-usage', '--disable-gpu', '--host-resolver-rules=MAP *.test 127.0.0.1'],
   })
 }
 

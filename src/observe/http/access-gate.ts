@@ -1,4 +1,3 @@
-import { createHash } from 'node:crypto'
 import { isIP } from 'node:net'
 import { hostname } from 'node:os'
 import type { Clock } from '../../base/clock.ts'
@@ -7,7 +6,8 @@ import type { Logger } from '../../base/logger.ts'
 import { isLoopbackHost } from '../../base/node-name.ts'
 import type { Credentials } from './credentials.ts'
 import type { ResolvedAccess } from './dashboard-options.ts'
-import { type HttpRefusal, type RejectionCounter, rejectionResponse } from './responses.ts'
+import { loginPage, reloadPage } from './login-pages.ts'
+import { type HttpRefusal, type RejectionCounter, redirect, rejectionResponse } from './responses.ts'
 
 /** The parts of a request that decide whether it is allowed. */
 export interface IncomingRequest {
@@ -51,17 +51,22 @@ export class AccessGate {
   /** Responds with the result of `serve` if the request is allowed, and renews its session. */
   async guard(visit: IncomingRequest, serve: () => Response | Promise<Response>): Promise<Response> {
     const { header, path } = visit
+    const given = path === '/' && visit.method === 'GET' ? visit.query.get('token') : null
+    // A token must leave the address bar even if the request does not need it, or is refused.
+    const tokenRemoval = given === null ? undefined : redirect('./')
+
     // Another site's page cannot add this header, so the origin needs no check.
     const bearer = parseBearerToken(header('authorization'))
-    if (this.#credentials !== undefined && bearer !== undefined) return this.#checkBearerToken(visit, bearer) ?? serve()
+    if (this.#credentials !== undefined && bearer !== undefined)
+      return this.#checkBearerToken(visit, bearer) ?? tokenRemoval ?? serve()
 
     const refused = this.checkOrigin(visit)
-    if (refused !== undefined) return refused
-    if (this.#credentials === undefined) return serve()
+    if (refused !== undefined) return tokenRemoval ?? refused
+    if (this.#credentials === undefined) return tokenRemoval ?? serve()
 
     const session = await this.#credentials.findSession(header('cookie'), visit.address)
     if (session !== undefined) {
-      const response = await serve()
+      const response = tokenRemoval ?? (await serve())
       // A shared cache could hand a stored cookie to someone else.
       if (response.headers.get('cache-control')?.includes('no-store')) {
         response.headers.set('set-cookie', await this.#credentials.cookie(session))
@@ -69,7 +74,6 @@ export class AccessGate {
       return response
     }
 
-    const given = path === '/' && visit.method === 'GET' ? visit.query.get('token') : null
     if (given !== null) return this.logIn(visit, given)
     if (path !== '/') {
       this.#refusals.count('unauthorized')
@@ -88,6 +92,10 @@ export class AccessGate {
     if (name === undefined || !isAllowedHost(name, localAddress, this.#access.allowedHosts)) {
       const text = 'unknown host name; add it to the allowedHosts option if it belongs to this dashboard'
       return this.#refuse('unknown_host', visit, `Host: ${host}`, text)
+    }
+    if (lacksPortOfOrigin(visit)) {
+      const text = `the Host header lacks the port of the page's origin. If a proxy drops it, make the proxy pass on the whole header (in nginx, $http_host instead of $host)`
+      return this.#refuse('foreign_origin', visit, `Host: ${host} lacks the port of Origin: ${header('origin')}`, text)
     }
     if (isCrossOrigin(visit)) {
       const detail = `Origin: ${header('origin')}, Sec-Fetch-Site: ${header('sec-fetch-site')}`
@@ -231,6 +239,14 @@ function isCrossOrigin({ method, host, header }: IncomingRequest): boolean {
   return origin !== null && !originMatchesHost(origin, host)
 }
 
+/** Whether a request looks cross-origin only because its `Host` header has no port. */
+function lacksPortOfOrigin({ host, header }: IncomingRequest): boolean {
+  const origin = header('origin')
+  if (origin === null || !URL.canParse(origin)) return false
+  const { hostname: name, port } = new URL(origin)
+  return port !== '' && name === host.toLowerCase() && (header('sec-fetch-site') ?? 'same-origin') === 'same-origin'
+}
+
 /** Whether the user followed a link or entered an address. */
 function isNavigation(method: string, header: IncomingRequest['header']): boolean {
   return method === 'GET' && header('sec-fetch-mode') === 'navigate' && header('sec-fetch-dest') === 'document'
@@ -242,56 +258,4 @@ function originMatchesHost(origin: string, host: string): boolean {
   if (url === undefined || (url.protocol !== 'http:' && url.protocol !== 'https:')) return false
   const own = `${url.protocol}//${host}`
   return URL.canParse(own) && new URL(own).host === url.host
-}
-
-const LOGIN_PAGE_STYLE =
-  ':root{color-scheme:light dark;font:16px/1.5 system-ui,sans-serif}body{max-width:26rem;margin:15vh auto;padding:0 1rem}' +
-  'label{display:block}input,button{font:inherit;padding:.4rem .6rem;margin:.4rem .4rem .4rem 0}input{width:16rem;max-width:100%}'
-
-/** The login form. Contains no text from the request. */
-function loginPage(hint: 'none' | 'wrong' | 'wait', headers: Readonly<Record<string, string>> = {}): Response {
-  const hints = {
-    none: '',
-    wrong: '<p role="alert">Wrong token.</p>',
-    wait: '<p role="alert">Too many wrong tokens. Try again in a minute.</p>',
-  }
-
-  const html = `<!doctype html>
-<html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width">
-<meta name="referrer" content="same-origin"><title>Tsunagi</title><style>${LOGIN_PAGE_STYLE}</style></head>
-<body><main><h1>Tsunagi</h1>${hints[hint]}
-<form method="post" action="login"><label for="token">Dashboard token</label>
-<input id="token" name="token" type="password" autocomplete="current-password" required autofocus><button>Log in</button>
-</form></main></body></html>
-`
-
-  return page(hint === 'wait' ? 429 : 401, html, headers)
-}
-
-/**
- * Makes the browser reload the page. After a click on another site's link it omits strict cookies; the second request
- * comes from the dashboard's own page and includes them.
- */
-function reloadPage(): Response {
-  const html = `<!doctype html>
-<html lang="en"><head><meta charset="utf-8"><meta http-equiv="refresh" content="0"><title>Tsunagi</title></head>
-<body><p><a href=".//">Continue to the dashboard</a></p></body></html>
-`
-  return page(200, html, {})
-}
-
-function page(status: number, html: string, headers: Readonly<Record<string, string>>): Response {
-  const hash = createHash('sha256').update(LOGIN_PAGE_STYLE).digest('base64')
-  const policy = `default-src 'none'; style-src 'sha256-${hash}'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'`
-  return new Response(html, {
-    status,
-    headers: {
-      'content-type': 'text/html; charset=utf-8',
-      'cache-control': 'no-store',
-      'content-security-policy': policy,
-      // A stricter policy would make browsers send the form without its origin. The form repeats it, for proxies that set one.
-      'referrer-policy': 'same-origin',
-      ...headers,
-    },
-  })
 }

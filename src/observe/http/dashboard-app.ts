@@ -4,6 +4,7 @@ import { type Context, Hono } from 'hono'
 import { OptionError, TsunagiError } from '../../base/errors.ts'
 import type { Logger } from '../../base/logger.ts'
 import { parseBooleanFlag } from '../../base/options.ts'
+import { publicReason } from '../../node/readiness.ts'
 import type { ObservedNode } from '../report/observed-node.ts'
 import type { Action, Observatory, PageQuery } from '../schema/observatory.ts'
 import type { SectionName } from '../schema/view.ts'
@@ -22,6 +23,7 @@ import {
   parseQuery,
   type RejectionCounter,
   readBody,
+  redirect,
   rejectionResponse,
 } from './responses.ts'
 
@@ -108,7 +110,7 @@ export class DashboardApp {
     // Redirects are relative, as are the URLs in the page, because a proxy may serve the dashboard under any path.
     if (path === '' && options.path !== '') return redirect(`${basename(options.path)}/${url.search}`)
 
-    // Reloading the page after a failed login sends a GET request to the form's URL.
+    // A reload after a failed login sends a GET request to the form's URL, and so do the login pages' scripts.
     if (path === '/login' && request.method !== 'POST') return redirect('./')
 
     // The login request needs no credentials, because its body contains the token.
@@ -124,9 +126,11 @@ export class DashboardApp {
   }
 
   #probe(name: 'alive' | 'ready' | 'metrics', target: string): Response | Promise<Response> {
-    const { metrics, node, options } = this.#parts
+    const { gate, metrics, node, options } = this.#parts
     if (name === 'metrics') return metrics()
-    return name === 'alive' ? alive() : ready(node, options.readyNodes, parseQuery(target))
+    if (name === 'alive') return alive()
+    const needsToken = gate.hasToken && !options.open.has('ready')
+    return ready(node, options.readyNodes, parseQuery(target), needsToken)
   }
 
   #makeRoutes(): Hono<Env> {
@@ -251,10 +255,6 @@ function asBindings(env: unknown): Env['Bindings'] | undefined {
   return env as Env['Bindings'] | undefined
 }
 
-function redirect(location: string): Response {
-  return new Response(null, { status: 303, headers: { location, 'cache-control': 'no-store' } })
-}
-
 function parseJsonObject(text: string): object | undefined {
   try {
     const value: unknown = JSON.parse(text)
@@ -284,7 +284,7 @@ function alive(): Response {
 }
 
 /** The readiness probe: 503 while `node.isReady()` is false. `?quorum=true` includes stores with `members`. */
-function ready(node: ObservedNode, needed: number, query: URLSearchParams): Response {
+function ready(node: ObservedNode, needed: number, query: URLSearchParams, needsToken: boolean): Response {
   const nodes = { connected: node.closed ? 0 : node.nodes().length, needed }
   const given = query.get('quorum')
   const quorum = given !== null && parseBooleanFlag(given) !== false
@@ -292,5 +292,5 @@ function ready(node: ObservedNode, needed: number, query: URLSearchParams): Resp
   const reason = node.unreadyReason({ nodes: needed, quorum })
   return reason === undefined
     ? jsonResponse({ ready: true, nodes })
-    : jsonResponse({ ready: false, reason, nodes }, 503)
+    : jsonResponse({ ready: false, reason: needsToken ? reason : publicReason(reason), nodes }, 503)
 }

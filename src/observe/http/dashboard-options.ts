@@ -36,7 +36,8 @@ export interface DashboardAccess {
   readonly allowedHosts?: readonly string[]
   /**
    * Endpoints that need no token. Default: `['alive', 'ready']`, for Kubernetes probes; they reveal only the number of
-   * connected nodes. `/metrics` also reveals the names of nodes.
+   * connected nodes, and a reason for being unready that names no peers, hosts or server errors.
+   * `/metrics` also reveals the names of nodes.
    */
   readonly open?: readonly OpenEndpoint[]
   /** The number of other nodes that must be connected for `/ready` to succeed. Default 0. */

@@ -113,6 +113,11 @@ export class RejectionCounter {
   }
 }
 
+/** A redirect to a relative address, which keeps the fragment of the request's address. */
+export function redirect(location: string): Response {
+  return new Response(null, { status: 303, headers: { location, 'cache-control': 'no-store' } })
+}
+
 const MAX_BODY_BYTES = 16 * 1024
 
 /** Reads the request body as a string. Returns undefined if it is too long or not valid UTF-8. */

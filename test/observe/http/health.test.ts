@@ -1,5 +1,7 @@
 import { describe, expect, it } from 'vitest'
-import { FakeNode, sendRawRequest } from './support.ts'
+import { type ReadinessSource, unreadyReason } from '../../../src/node/readiness.ts'
+import type { ServiceHost } from '../../../src/node/service-host.ts'
+import { FakeNode, sendRawRequest, TOKEN } from './support.ts'
 
 describe('/ready', () => {
   it('returns 503 until enough nodes are connected, and while the node leaves', async () => {
@@ -21,6 +23,27 @@ describe('/ready', () => {
     ])
     // It is still alive, so nothing should restart it.
     expect((await sendRawRequest(dashboard.address.port, 'GET /alive HTTP/1.1')).status).toBe(200)
+  })
+
+  it.for<[Partial<ReadinessSource>, string]>([
+    [{ awaited: ['b@10.0.0.5'] }, 'store carts is still catching up'],
+    [{ bootstrapProblem: 'getaddrinfo ENOTFOUND shop.internal' }, 'store carts is waiting'],
+    [{ quorumProblem: 'the disk of a@10.0.0.4 failed: ENOSPC /var/lib/shop' }, 'a store is not ready'],
+  ])('gives the details of %j only if it needs a token', async ([problem, summary]) => {
+    const node = new FakeNode()
+    const readiness = [{ description: 'store carts', needsQuorum: false, hasCaughtUp: false, ...problem }]
+    const host = { readiness, initialDiscovery: {} } as unknown as ServiceHost
+    node.unreadyReason = (options) => unreadyReason(host, { connected: 0, isLeaving: false }, options)
+    const probe = async (options: Parameters<FakeNode['open']>[0]) => {
+      await using dashboard = await node.open(options)
+      const request = `GET /ready?quorum=true HTTP/1.1\nAuthorization: Bearer ${TOKEN}`
+      const { body, status } = await sendRawRequest(dashboard.address.port, request)
+      return [status, JSON.parse(body).reason]
+    }
+
+    expect(await probe({ token: TOKEN })).toEqual([503, summary])
+    expect(await probe({ open: [] })).toEqual([503, summary])
+    expect(await probe({ token: TOKEN, open: [] })).toEqual([503, node.unreadyReason({ quorum: true })])
   })
 
   it('needs no other node by default', async () => {
