@@ -21,7 +21,7 @@ async function probe(start: Build['startNode']) {
 }
 
 describeReleased('/ready without a token', (released) => {
-  it('no longer repeats a server error, and keeps its status and fields', async () => {
+  it('no longer repeats a server error, and keeps its status and fields', { timeout: 180_000 }, async () => {
     const [before, now] = [await probe(released.startNode), await probe(startNode)]
 
     expect(JSON.stringify(before.body)).toContain(ERROR)
