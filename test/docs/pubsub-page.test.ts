@@ -58,6 +58,7 @@ describeOtp(
         'iterator { celsius: 21.5 }',
         'callback { celsius: 20.5 }',
         'mailbox { celsius: 19.5 }',
+        'closed: true',
         'sensor:kitchen 1 true',
         'set to 21',
         "new_msg { body: 'hello' }",

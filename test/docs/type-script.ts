@@ -107,6 +107,8 @@ export class Programs {
       'graphql-subscriptions',
       'socket.io',
       'socket.io-client',
+      '@trpc',
+      'eventsource',
     ]) {
       symlinkSync(join(top, 'node_modules', name), join(folder, 'node_modules', name))
     }
