@@ -14,6 +14,7 @@ import { Example, POLL, type Purchase, run, type Server } from './example.ts'
 const PNPM = 'pnpm@12.31.0'
 const TIMEOUT_MS = 600_000
 const USERS = ['ada', 'grace', 'joe', 'robert']
+const OPEN_TIMER = 'data:text/javascript,setInterval(()=>{},1000)'
 const EVENT_STREAM = `export default defineEventHandler(({ node }) => new Promise(() => node.res.write('open')))`
 
 /** `lib` holds the server code, and the flags keep the servers on loopback. */
@@ -71,6 +72,24 @@ function defineTests(): void {
       await using server = await example.serve(`${example.script('start')} ${startFlags}`, env)
       await server.process.waitForOutput(/TSUNAGI_BOOTSTRAP/)
       expect(await server.process.waitUntil(() => server.process.exit, 'to exit')).toEqual({ code: 1, signal: null })
+    })
+
+    it('exits on SIGTERM although the application has a timer', async () => {
+      const env = { ...(await example.newCluster()), NODE_OPTIONS: `--import=${OPEN_TIMER}` }
+      await using server = await example.serve(`${example.script('start')} ${startFlags}`, env)
+      await server.ready()
+      server.process.kill('SIGTERM')
+      expect(await server.process.waitUntil(() => server.process.exit, 'to exit')).toEqual({ code: 0, signal: null })
+    })
+
+    it('keeps its data when the development server restarts', async () => {
+      const env = await example.newCluster()
+      rmSync(join(example.folder, '.data'), { recursive: true, force: true })
+      for (const count of oneTo(2)) {
+        await using server = await example.serve(`${example.script('dev')} ${devFlags}`, env)
+        await server.ready()
+        expect(await server.buy('ada')).toMatchObject({ items: count, sold: count })
+      }
     })
 
     it('keeps every write in a rolling deploy of two processes under load', async () => {

@@ -16,7 +16,10 @@ export function getNode() {
 
 async function start() {
   const node = await startNode({ cluster: 'shop', types, store: {} })
-  process.once('sveltekit:shutdown', () => node.leave())
+  process.once('sveltekit:shutdown', async () => {
+    await node.leave()
+    process.exit()
+  })
   return node
 }
 
