@@ -43,6 +43,7 @@ export const sidebar: Section[] = [
     collapsed: true,
     items: [
       { text: 'Pub/sub', link: '/messaging/pubsub' },
+      { text: 'Stream to browsers', link: '/messaging/stream-to-browsers' },
       { text: 'Presence', link: '/messaging/presence' },
       { text: 'GenServers', link: '/messaging/genservers' },
       { text: 'Process groups', link: '/messaging/groups-and-names' },
