@@ -3,7 +3,11 @@
  * `scripts/released-setup.sh` in the root first.
  *
  *     node bench/calls/ratios.mjs [--starts 3] [--rounds 21] [--sides today,json,released,control]
- *       [--only call,single,send,put,actor,rows,undated,shapes,ecto,ectoDated,instances]
+ *       [--only call,single,send,get,getDated,put,update,actor,rows,undated,shapes,ecto,ectoDated,instances]
+ *
+ * This short run checks the store and actors against the last release:
+ *
+ *     node bench/calls/ratios.mjs --only get,getDated,put,update,actor --sides today,released,control --starts 2 --rounds 11
  *
  * Each side has two processes, whose CPU time is summed. The sides take turns in short rounds, and a ratio is the median
  * of the rounds' ratios. V8 optimizes each process differently, so all are restarted `--starts` times. The last release
@@ -27,6 +31,7 @@ const WARM_UP_ROUNDS = 15
  * @property {string} title
  * @property {number} count operations per round, which takes 50 to 200 ms
  * @property {'ecto' | 'instances'} [rows] such rows change how a node encodes other values, so they get their own nodes
+ * @property {boolean} [usesStore] JSON lines have no equivalent
  * @property {(pair: Pair, count: number) => Promise<unknown>} run
  */
 
@@ -43,14 +48,34 @@ const workloads = {
     run: ({ sender }, count) => sender.ask('crowd', count, 1, 'map'),
   },
   send: { title: '`send` of that map', count: 20_000, run: (pair, count) => flood(pair, 'map', count) },
+  get: {
+    title: '`get` of that map',
+    count: 200_000,
+    usesStore: true,
+    run: ({ sender }, count) => sender.ask('gets', count, 'plain'),
+  },
+  getDated: {
+    title: 'The same with a date, which is decoded for each read',
+    count: 15_000,
+    usesStore: true,
+    run: ({ sender }, count) => sender.ask('gets', count, 'dated'),
+  },
   put: {
     title: '`put` of that map, on two nodes',
     count: 2_000,
+    usesStore: true,
     run: ({ sender }, count) => sender.ask('puts', count, CALLERS),
+  },
+  update: {
+    title: '`update` of one of its fields',
+    count: 1_000,
+    usesStore: true,
+    run: ({ sender }, count) => sender.ask('updates', count, CALLERS),
   },
   actor: {
     title: 'Actor call that echoes it',
     count: 32 * CALLERS,
+    usesStore: true,
     run: ({ sender }, count) => sender.ask('actorCalls', count, CALLERS),
   },
   rows: {
@@ -148,7 +173,7 @@ async function measure(rows) {
     for (const side of options.sides.split(',')) sides.push([side, await open(stage, side, rows)])
     for (const [name, workload] of selected) {
       if (workload.rows !== rows) continue
-      const able = sides.filter(([side]) => side !== 'json' || (name !== 'put' && name !== 'actor'))
+      const able = sides.filter(([side]) => side !== 'json' || !workload.usesStore)
       results[name]?.push(await takeTurns(able, workload))
     }
   } finally {

@@ -114,6 +114,24 @@ await serveCommands({
     }
     await Promise.all(Array.from({ length: Number(writers) }, write))
   },
+  /** Reads the five-key map. With `dated`, it also has a date, so each read decodes it again. */
+  async gets(count, kind) {
+    const store = node.store().namespace(String(kind))
+    const value = kind === 'dated' ? { ...reading(), at: new Date() } : reading()
+    const keys = Array.from({ length: 1000 }, (_, i) => `key${i}`)
+    if (!store.has('key0')) await store.putMany(keys.map((key) => [key, value]))
+    for (let i = 0; i < Number(count); i++) await store.get(/** @type {string} */ (keys[i % keys.length]))
+  },
+  /** Concurrent writers change one field of the five-key map. */
+  async updates(count, writers) {
+    const [store, initial] = [node.store(), reading()]
+    const change = (map = initial) => ({ ...map, id: map.id + 1 })
+    let left = Number(count)
+    const write = async () => {
+      while (left > 0) await store.update(`updated${left-- % 1000}`, change)
+    }
+    await Promise.all(Array.from({ length: Number(writers) }, write))
+  },
   async hostActors() {
     class Echo extends tsunagi.Actor {
       /** @param {object} map */
