@@ -1,6 +1,6 @@
 import { expectTypeOf, it } from 'vitest'
 import { type Atom, atom, type Term, type TsunagiNode, type Tuple, type TupleOf, tuple } from '../src/index.ts'
-import { deleteKey } from '../src/store/index.ts'
+import { deleteKey, noChange, type StoreEntry } from '../src/store/index.ts'
 
 declare const node: TsunagiNode
 interface User {
@@ -27,6 +27,26 @@ it('adds undefined to the result of an update only if it may delete its key', as
   expectTypeOf(inferred.value).toEqualTypeOf<number | undefined>()
   await store.update('n', (old) => (old === 1 ? deleteKey : 1))
   await store.update<number>('n', (_old) => deleteKey)
+})
+
+it('infers the value of an update that may return noChange, whose key may be missing', async () => {
+  const store = node.store()
+  const declared = await store.update<number>('n', (n = 0) => (n > 1 ? noChange : n + 1))
+  expectTypeOf(declared.value).toEqualTypeOf<number | undefined>()
+  const awaited = await store.update<User>('user', async (old) => (old ? noChange : user))
+  expectTypeOf(awaited.value).toEqualTypeOf<User | undefined>()
+  const inferred = await store.update('n', (n: number | undefined) => (n === 0 ? deleteKey : (n ?? noChange)))
+  expectTypeOf(inferred.value).toEqualTypeOf<number | undefined>()
+  // @ts-expect-error the other results are still checked
+  await store.update<number>('n', (n) => (n ? noChange : 'one'))
+})
+
+it('keeps the inferred types of updates that return no symbol', async () => {
+  const store = node.store()
+  expectTypeOf(await store.update('n', (n: number | undefined) => (n ?? 0) + 1)).toEqualTypeOf<StoreEntry<number>>()
+  expectTypeOf(await store.update<User>('user', async (old) => old ?? user)).toEqualTypeOf<StoreEntry<User>>()
+  expectTypeOf(await store.update('user', () => user)).toEqualTypeOf<StoreEntry<User>>()
+  expectTypeOf(await store.update('any', (old) => old)).toEqualTypeOf<StoreEntry<Term>>()
 })
 
 it('checks the name of a typed atom', () => {

@@ -301,6 +301,9 @@ export class TsunagiNode extends LocalNode {
     return this.#pubsubs.list()
   }
 
+  // The intersection keeps a fake of this method that takes only options assignable to both overloads.
+  /** Short for `node.store({ name })`. */
+  store(name: string & StoreOptions): Store
   /**
    * Values and functions, shared with all nodes that have a store of the same name. Returns the same object each time.
    * To get a store that is already open, pass just its name. It closes with the node. See {@link Store}.
@@ -309,7 +312,9 @@ export class TsunagiNode extends LocalNode {
    * @throws TsunagiError `ERR_UNSUPPORTED` for an option that its engine does not support, `ERR_NAME_TAKEN`,
    *   `ERR_CLOSED`
    */
-  store(options?: StoreOptions): Store {
+  store(options?: StoreOptions): Store
+  store(given?: string | StoreOptions): Store {
+    const options = typeof given === 'string' ? { name: given } : given
     const store = this.#stores.get(options)
     if (options) this.#checkStore?.(store, options)
     return store

@@ -174,8 +174,10 @@ export class StoreServer {
       },
       has: {
         arity: [1],
-        call: (key: Key) =>
-          (!this.#isRemote && values.has(key)) || this.#core.read(keyText(space.prefix, key)).then(Boolean),
+        call: (key: Key) => {
+          const text = keyText(space.prefix, key)
+          return (!this.#isRemote && this.#core.liveNow(text) !== undefined) || this.#core.read(text).then(Boolean)
+        },
       },
       keys: {
         arity: [0, 1],

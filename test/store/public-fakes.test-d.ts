@@ -1,12 +1,21 @@
 import { expectTypeOf, it } from 'vitest'
+import type { TsunagiNode } from '../../src/index.ts'
 import type { RetainedValues } from '../../src/pubsub/index.ts'
-import type { Leader, ServiceClient } from '../../src/store/index.ts'
+import type { Leader, ServiceClient, Store, StoreOptions } from '../../src/store/index.ts'
 
 type Public<T> = { [K in keyof T]: T[K] }
 
 it('a fake needs no internal members that were added later', () => {
   expectTypeOf<Pick<ServiceClient, 'name' | 'node' | 'call'>>().toExtend<Public<ServiceClient>>()
   expectTypeOf<Omit<RetainedValues, 'isTooFarAhead'>>().toExtend<Public<RetainedValues>>()
+})
+
+it('node.store takes a name, and a fake of it needs to take only options', () => {
+  expectTypeOf(({} as TsunagiNode).store('carts')).toEqualTypeOf<Store>()
+  expectTypeOf<Parameters<TsunagiNode['store']>>().toEqualTypeOf<[options?: StoreOptions | undefined]>()
+  expectTypeOf<(options?: StoreOptions) => Store>().toExtend<TsunagiNode['store']>()
+  const store: TsunagiNode['store'] = (options) => ({ name: options?.name }) as Store
+  expectTypeOf(store).returns.toEqualTypeOf<Store>()
 })
 
 it('the parameters of a fake listener method are inferred', () => {

@@ -5,6 +5,7 @@ import { atom, tuple } from '../../src/erlang/term/index.ts'
 import { Version } from '../../src/store/engine/version.ts'
 import { Cluster } from '../support/cluster.ts'
 import { MemoryCluster } from './memory-engine.ts'
+import { allowWarnings } from '../support/warnings.ts'
 
 /** A node with a store. All stores of the test share one engine. */
 async function open(options: object = {}) {
@@ -30,6 +31,7 @@ describe('the values of a store', () => {
   })
 
   it('are readable on a new node as soon as it has synced', async () => {
+    allowWarnings('was called before the store')
     await using cluster = await Cluster.create()
     await (await cluster.start('a')).store().put('k', 1)
     const store = (await cluster.start('b', { connectTo: 'a@127.0.0.1' })).store()

@@ -42,6 +42,7 @@ export interface ActorOptions extends TypedCallOptions {
 export interface ActorNode extends LocalNode {
   actor<A extends Actor>(className: string, id: string, options?: ActorOptions): RemoteActor<A>
   pubsub(name: string, options?: PubSubOptions): PubSub
+  store(name: string & StoreOptions): Store
   store(options?: StoreOptions): Store
   stores(): Store[]
   withStoreDefaults(options?: StoreOptions): StoreOptions

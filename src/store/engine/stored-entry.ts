@@ -15,6 +15,7 @@ import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { typesOf } from '../../erlang/term/type-registry.ts'
 import { Writer } from '../../erlang/term/writer.ts'
 import type { Entry } from './engine.ts'
+import { ValueOrigin } from './frozen-writes.ts'
 import type { Version } from './version.ts'
 
 const INITIAL_BUFFER_BYTES = 4096
@@ -56,8 +57,12 @@ export function encodeValue(given: Term, terms: TermOptions, isOwned = true): Bu
 
 /** Decodes stored values. */
 export interface ValueReader {
-  /** `shared`: the value is deeply frozen, so all readers can get the same copy. */
-  read(bytes: Uint8Array): { readonly value: Term; readonly shared: boolean }
+  /**
+   * `shared`: the value is deeply frozen, so all readers can get the same copy.
+   *
+   * @param key the key that has this value, so that writing the value back to it can be detected
+   */
+  read(bytes: Uint8Array, key?: string): { readonly value: Term; readonly shared: boolean }
   /** Called when an entry caches its decoded value, which it keeps until {@link StoredEntry.forgetValue} drops it. */
   kept?(entry: StoredEntry): void
   /** Called when an entry receives the bytes of a value larger than {@link SMALL_VALUE_BYTES}. */
@@ -122,8 +127,9 @@ export class FrozenValues implements ValueReader {
   }
 
   /** @throws DecodeError */
-  read(bytes: Uint8Array): { readonly value: Term; readonly shared: boolean } {
+  read(bytes: Uint8Array, key?: string): { readonly value: Term; readonly shared: boolean } {
     const value = decode(bytes, this.#terms)
+    if (key !== undefined) ValueOrigin.record(value, this.#terms, key)
     return { value, shared: freeze(value) }
   }
 
@@ -386,7 +392,7 @@ export class StoredEntry implements Entry {
   get value(): Term {
     this.#lastUse = JUST_USED
     if (this.#value !== NOT_DECODED) return this.#value
-    const { value, shared } = this.#reader.read(this.bytes)
+    const { value, shared } = this.#reader.read(this.bytes, this.key)
     if (shared && heapShare(this.size) < MAX_HEAP_SHARE_FOR_CACHING) {
       this.#value = value
       this.#reader.kept?.(this)

@@ -2,6 +2,7 @@ import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { encodeMarked } from '../../erlang/term/encode.ts'
 import { encode, type Sendable, type Term, type TermOptions } from '../../erlang/term/index.ts'
 import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
+import { ValueOrigin, warnAboutFrozenWrite } from '../engine/frozen-writes.ts'
 import { isInternal } from '../engine/service-keys.ts'
 import { FrozenValues } from '../engine/stored-entry.ts'
 import { type Key, keyText, MAX_KEY_BYTES } from '../values/keys.ts'
@@ -23,7 +24,7 @@ interface StateLimits {
  * A service's key-value state, which only its instance modifies. A change is readable immediately, and is committed
  * before any reply that could depend on it is sent.
  *
- * Values are stored as frozen copies. To change a value, replace it with `set`.
+ * Values are stored as frozen copies. To change a value, pass an edited copy to `set`.
  */
 export class ServiceState {
   readonly #draft: Draft
@@ -60,7 +61,8 @@ export class ServiceState {
 
   /** Returns a key's value, or undefined if there is none. @throws OptionError for an invalid key */
   get<T extends Sendable = Term>(key: Key): T | undefined {
-    return this.#forReader(this.#draft.read(keyText('', key), this.#call)) as T | undefined
+    const text = keyText('', key)
+    return this.#forReader(text, this.#draft.read(text, this.#call)) as T | undefined
   }
 
   /** Whether the key has a value. */
@@ -94,9 +96,12 @@ export class ServiceState {
     else if (this.#keepsText && typeof value === 'string' && value.isWellFormed()) {
       this.#draft.set(text, value, Buffer.byteLength(value), this.#call)
     } else {
+      const storeKey = this.#storeKey(text)
+      if (ValueOrigin.matches(value, this.#terms, storeKey)) warnAboutFrozenWrite('set')
+
       // Round-trip the value, so that it reads the same before and after it is committed.
       const bytes = encodeMarked(toOutgoingTerm(value, this.#terms))
-      const stored = this.#values.read(bytes)
+      const stored = this.#values.read(bytes, storeKey)
       if (!stored.shared) this.#unfrozen.set(stored.value as object, bytes)
       this.#draft.set(text, stored.value, bytes.length, this.#call)
     }
@@ -105,9 +110,13 @@ export class ServiceState {
   }
 
   /** Copies a value that its reader could change in place, because no rollback would undo that. */
-  #forReader(value: Term): Term {
+  #forReader(key: string, value: Term): Term {
     const bytes = this.#unfrozen.get(value as object)
-    return bytes === undefined ? value : this.#values.read(bytes).value
+    return bytes === undefined ? value : this.#values.read(bytes, this.#storeKey(key)).value
+  }
+
+  #storeKey(key: string): string {
+    return (this.#limits?.prefix ?? '') + key
   }
 
   #grows(key: string, value: Sendable): boolean {
@@ -125,7 +134,7 @@ export class ServiceState {
   /** All entries, in no particular order. None is copied in advance, so a large state can be read over several turns. */
   *entries<T extends Sendable = Term>(): Generator<[key: string, value: T], void, undefined> {
     for (const [key, value] of this.#draft.entries(this.#call))
-      if (value !== undefined && !isInternal(key)) yield [key, this.#forReader(value) as T]
+      if (value !== undefined && !isInternal(key)) yield [key, this.#forReader(key, value) as T]
   }
 
   /** Iterates over all keys. */

@@ -50,11 +50,13 @@ export interface KeyFilter {
 /**
  * Iterates over the live entries of one namespace, and yields what `select` returns unless that is undefined.
  *
+ * @param method the public method, for a warning
  * @param namespace the result of {@link namespacePrefix}, or an empty string
  * @throws OptionError immediately, not on the first iteration
  */
 export function scanKeys<T>(
   core: StoreCore,
+  method: string,
   namespace: string,
   filter: KeyFilter,
   select: (key: string, entry: Entry) => T | undefined,
@@ -63,6 +65,7 @@ export function scanKeys<T>(
 
   function* scan(): IterableIterator<T> {
     core.finishLoading()
+    core.warnIfNotReady(method, 'scan')
     for (const [text, entry] of core.table.entries()) {
       const key = text.startsWith(prefix, namespace.length) ? keyWithin(namespace, text) : undefined
       const selected = key === undefined || core.isExpired(entry) ? undefined : select(key, entry)
@@ -102,10 +105,20 @@ function joinKeyParts(key: Exclude<Key, string>): string {
   if (isAtom(key)) return key.name
   if (!isList(key as Term) || key.length === 0) throw invalidKey(key)
   const parts = key.map((part: unknown) => (isAtom(part) ? part.name : part))
-  if (!parts.every((part) => typeof part === 'string' && part !== '')) throw invalidKey(key)
+  const invalidAt = parts.findIndex((part) => typeof part !== 'string' || part === '')
+  if (invalidAt !== -1) throw invalidKeyPart(key, parts[invalidAt], invalidAt)
   return parts.join('.')
 }
 
+const VALID_KEY = 'a non-empty string without U+0000, an atom, or a list of these'
+
 function invalidKey(key: unknown): OptionError {
-  return new OptionError('key', key, 'a non-empty string without U+0000, an atom, or a list of these')
+  return new OptionError('key', key, VALID_KEY)
+}
+
+function invalidKeyPart(key: unknown, part: unknown, index: number): OptionError {
+  const isNumber = typeof part === 'number' || typeof part === 'bigint'
+  const found = `${isNumber ? 'the number ' : ''}${describe(part)} at index ${index}`
+  const fix = isNumber ? '. Convert it with String()' : ''
+  return new OptionError('key', key, '', `key: expected ${VALID_KEY}, got a list with ${found}${fix}`)
 }

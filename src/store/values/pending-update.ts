@@ -5,6 +5,7 @@ import type { Sendable, Term } from '../../erlang/term/index.ts'
 import { abortedWriteError } from '../engine/aborted-writes.ts'
 import type { Lifetime, SubmitOptions } from '../engine/engine.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
+import { NO_VERSION } from '../engine/version.ts'
 import type { StoreCore, StoreEntry } from './store-core.ts'
 
 /** Returns the new value of a key. */
@@ -13,7 +14,7 @@ export type ChangeValue<T extends Sendable = Term> = (
   entry: StoreEntry<T> | undefined,
 ) => T | Promise<T>
 
-/** Returns the new value of a key, or {@link deleteKey}, whose type TypeScript widens to `symbol` in a result. */
+/** Returns the new value of a key, {@link deleteKey} or {@link noChange}. TypeScript widens those two to `symbol`. */
 export type ChangeOrDelete<T extends Sendable> = (
   value: T | undefined,
   entry: StoreEntry<T> | undefined,
@@ -26,10 +27,18 @@ export type ChangeOrDelete<T extends Sendable> = (
  * await store.update<number>('viewers', (count = 0) => (count > 1 ? count - 1 : deleteKey))
  */
 export const deleteKey: unique symbol = Symbol.for('tsunagi.deleteKey')
+/**
+ * Return this from the function of `store.update` to write nothing. The key keeps its value, version and expiry, and
+ * watchers see no event. The update resolves to the current entry, whose `value` is undefined if the key is missing.
+ *
+ * @example
+ * await store.update<string[]>('cart', (items = []) => (items.includes('tea') ? noChange : [...items, 'tea']))
+ */
+export const noChange: unique symbol = Symbol.for('tsunagi.noChange')
 /** Returned by an internal `change` to write the existing value again with a new lifetime. */
 export const KEEP_VALUE = Symbol('keep value')
 
-export type Changed = Term | typeof deleteKey | typeof KEEP_VALUE
+export type Changed = Term | typeof deleteKey | typeof noChange | typeof KEEP_VALUE
 
 /** A read-modify-write operation on one key. */
 export interface UpdateRequest {
@@ -43,6 +52,16 @@ export interface UpdateRequest {
   readonly keepsExpiry?: boolean
   /** For an increment: the amount that `change` adds. */
   readonly by?: number | undefined
+  /** The application wrote `change`, so its results are checked for common mistakes. */
+  readonly checksResult?: boolean
+}
+
+/** What `change` saw when it returned {@link noChange}. */
+interface Unchanged {
+  /** Undefined if the key was missing. */
+  readonly entry: StoreEntry | undefined
+  /** The earlier update in the batch whose unwritten result `entry` is. Undefined if `entry` is the stored one. */
+  readonly source: Update | undefined
 }
 
 /** Extra time for a write that is in flight at the timeout, so that the engine's more specific error wins. */
@@ -59,6 +78,7 @@ export class Update extends Pending<StoreEntry> {
   readonly lifetime: Lifetime
   readonly hasOwnTtl: boolean
   readonly keepsExpiry: boolean
+  readonly checksResult: boolean
   readonly options: SubmitOptions
   /** Its `change` callback took so long that the other updates went ahead without it. */
   wasSlow = false
@@ -67,6 +87,10 @@ export class Update extends Pending<StoreEntry> {
   maxBatchSize = 1000
   /** What the last run of `change` threw. It counts only once the value that `change` saw is confirmed. */
   failure: { readonly cause: unknown } | undefined
+  /** Set if the last run of `change` returned {@link noChange}. It needs the same confirmation as a failure. */
+  unchanged: Unchanged | undefined
+  /** This update's result, once its batch has been written. */
+  written: StoreEntry | undefined
   /** Whether reads now reflect every write that was acknowledged before this update was requested. */
   isCaughtUp: boolean
   readonly #core: StoreCore
@@ -79,7 +103,7 @@ export class Update extends Pending<StoreEntry> {
 
   constructor(
     core: StoreCore,
-    { name, change, lifetime, hasOwnTtl, keepsExpiry = false, by }: UpdateRequest,
+    { name, change, lifetime, hasOwnTtl, keepsExpiry = false, by, checksResult = false }: UpdateRequest,
     options: SubmitOptions,
     [resolve, reject, onSettled]: [(entry: StoreEntry) => void, (error: unknown) => void, () => void],
   ) {
@@ -93,6 +117,7 @@ export class Update extends Pending<StoreEntry> {
     this.lifetime = lifetime
     this.hasOwnTtl = hasOwnTtl
     this.keepsExpiry = keepsExpiry
+    this.checksResult = checksResult
     this.options = options
     this.#onSettled = onSettled
     this.#remainingMs = this.#timeout
@@ -135,14 +160,17 @@ export class Update extends Pending<StoreEntry> {
     )
   }
 
-  /** Rejects with the exception from `change`. */
-  confirmFailure(): void {
-    this.reject(this.failure?.cause)
+  /** Settles an update whose `change` threw or returned {@link noChange}, now that the value it saw is confirmed. */
+  confirm(): void {
+    if (this.unchanged === undefined) return this.reject(this.failure?.cause)
+    const { entry, source } = this.unchanged
+    const missing = { version: NO_VERSION, staleAt: undefined, expiresAt: undefined }
+    this.resolve({ ...(source?.written ?? entry ?? missing), value: entry?.value })
   }
 
   rejectWithTimeout(): void {
-    const reason =
-      this.failure === undefined ? '' : ': its function threw on a value that could not be confirmed as current'
+    const outcome = this.failure ? 'threw' : this.unchanged && 'returned noChange'
+    const reason = outcome ? `: its function ${outcome} on a value that could not be confirmed as current` : ''
     this.reject(
       new TsunagiError(
         'ERR_TIMEOUT',

@@ -1,6 +1,7 @@
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { Callbacks } from '../../base/events.ts'
+import { warnOnce } from '../../base/options.ts'
 import { wallClock, yieldToEventLoop } from '../../base/timers.ts'
 import { takeTurn } from '../../base/turn.ts'
 import { type WaitOptions, withTimeout } from '../../base/wait.ts'
@@ -147,6 +148,8 @@ export class StoreCore {
   #barrier: ReadBarrier | undefined
   #synced: Promise<void> | undefined
   #isSynced = false
+  /** Once one read has been checked or has caught up, no later read needs {@link StoreCore.warnIfNotReady}. */
+  #checksEarlyReads = true
   #closed = false
 
   /** @param onConsistentRead called after each read that may fall back, with false if it did */
@@ -240,7 +243,8 @@ export class StoreCore {
     const isCurrent = await wait
     signal?.throwIfAborted()
     if (this.#closed) throw this.closedError()
-    if (!isCurrent) this.counts.fallbackReads++
+    if (isCurrent) this.#checksEarlyReads = false
+    else this.counts.fallbackReads++
     this.#onConsistentRead(isCurrent)
     return isCurrent
   }
@@ -276,6 +280,20 @@ export class StoreCore {
   /** Like {@link StoreCore.live}, for synchronous reads, which cannot wait until a directory has been loaded. */
   liveNow(key: string): Entry | undefined {
     return this.live(key) ?? (this.finishLoading() ? this.live(key) : undefined)
+  }
+
+  /** Called when the synchronous `method` may have missed a key. @param alternative its asynchronous counterpart */
+  warnIfNotReady(method: string, alternative: string): void {
+    if (!this.#checksEarlyReads) return
+    this.#checksEarlyReads = false
+    if (this.#closed || !this.isLoading) return
+
+    // The store may be ready although nobody has waited for that, and only the engine knows.
+    this.engine.ready({ timeout: 0 }).catch(() => {
+      if (this.#closed) return
+      const what = `store.${method}() was called before the store ${this.options.name} was ready, so it can miss existing keys`
+      warnOnce(`${what}. Await store.ready() first, or use ${alternative}()`, 'TSUNAGI_NOT_READY')
+    })
   }
 
   /** Reads a key's live entry with its value, from the server or another node if necessary. */

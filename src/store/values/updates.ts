@@ -1,14 +1,16 @@
 import { AsyncLocalStorage } from 'node:async_hooks'
 import type { Timer } from '../../base/clock.ts'
 import { hasCode, OptionError, TsunagiError } from '../../base/errors.ts'
+import { warnOnce } from '../../base/options.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import type { Command, Entry, Lease, Lifetime, Put, SubmitOptions } from '../engine/engine.ts'
+import { isFrozenContainer, ValueOrigin, warnAboutFrozenWrite } from '../engine/frozen-writes.ts'
 import { lifetimeAfter } from '../engine/increment.ts'
 import { isConflict, type StoreError } from '../engine/store-error.ts'
 import { NO_VERSION, Version } from '../engine/version.ts'
 import { awaitConflictingWrite, catchUpOnKey, isSameVersion } from './conditional-writes.ts'
-import { type Changed, deleteKey, KEEP_VALUE, Update, type UpdateRequest } from './pending-update.ts'
+import { type Changed, deleteKey, KEEP_VALUE, noChange, Update, type UpdateRequest } from './pending-update.ts'
 import { type StoreCore, type StoreEntry, toStoreEntry } from './store-core.ts'
 import { type NormalizedValue, ValueNormalizer } from './value-normalizer.ts'
 
@@ -27,6 +29,10 @@ const MAX_TURN_MS = 2 * SLOW_CHANGE_RETRY_MS
 
 /** The prefix of the lease key that a node holds during its turn to update a key. User keys cannot have this prefix. */
 const TURN_PREFIX = '\0update\0'
+
+const UNDEFINED_RESULT =
+  "the function of store.update() returned undefined, which replaces the key's value. Return the new value, noChange " +
+  'to write nothing, or deleteKey to delete the key. To store undefined on purpose, call put() with `expected`'
 
 /** The state of a key after an update, before it is written. */
 interface Result {
@@ -47,8 +53,9 @@ interface Result {
  * are batched into the next write: each `change` receives the previous result, and only the last result is written.
  * When several nodes contend for a key, they take turns through a lease from the loader, so no node starves.
  *
- * An exception from `change` is validated like a result, because `change` may have seen an outdated value, or a result
- * that is never written. The batch's write confirms it, or a strict read if there is nothing to write.
+ * An update is "declined" if `change` throws or returns `noChange`. That outcome is validated like a result, because
+ * `change` may have seen an outdated value, or a result that is never written. The batch's write confirms it, or a
+ * strict read if there is nothing to write.
  */
 export class Updates {
   readonly #core: StoreCore
@@ -167,21 +174,21 @@ export class Updates {
     const [first] = queue as [Update]
     const updates = takeBatch(queue)
 
-    const failed = new Set<Update>()
+    const declined = new Set<Update>()
     let current: Entry | undefined
     try {
       if (first.isForLoader && (await this.#increment(key, updates))) return true
       current = this.#core.engine.read(key)
       if (this.#core.remote !== undefined || current?.missingBytes !== undefined)
         current = await this.#fetch(key, updates)
-      const results = await this.#callAll(key, current, updates, queue, failed)
+      const results = await this.#callAll(key, current, updates, queue, declined)
       if (results.length > 0) {
         await this.#submit(key, current, results)
-        for (const update of failed) update.confirmFailure()
-      } else if (failed.size > 0) queue.unshift(...(await this.#validateFailures(key, current, [...failed])))
+        for (const update of declined) update.confirm()
+      } else if (declined.size > 0) queue.unshift(...(await this.#validateDeclined(key, current, [...declined])))
       return true
     } catch (error) {
-      const unwritten = updates.filter((update) => (update.isBeingWritten || failed.has(update)) && !update.isSettled)
+      const unwritten = updates.filter((update) => (update.isBeingWritten || declined.has(update)) && !update.isSettled)
       for (const update of unwritten) update.isBeingWritten = false
       if (
         unwritten.length > 1 &&
@@ -195,7 +202,7 @@ export class Updates {
       if (!isConflict(error)) {
         const rejected = this.#core.closed
           ? [...updates, ...queue.splice(0)]
-          : unwritten.filter((it) => !failed.has(it))
+          : unwritten.filter((it) => !declined.has(it))
         for (const update of rejected) update.reject(error)
         queue.unshift(...unwritten.filter(({ isSettled }) => !isSettled))
         return true
@@ -208,12 +215,12 @@ export class Updates {
   }
 
   /**
-   * Rejects updates whose `change` threw on `seen`, if that is still the key's entry. Returns the updates that must run
-   * again. Their next exception needs no validation, so a busy key cannot starve them.
+   * Settles updates that were declined on `seen`, if that is still the key's entry. Returns the updates that must run
+   * again. If they are declined again, they need no validation, so a busy key cannot starve them.
    */
-  async #validateFailures(key: string, seen: Entry | undefined, failed: readonly Update[]): Promise<Update[]> {
-    const unconfirmed = failed.filter(({ isCaughtUp, isSettled }) => !isCaughtUp && !isSettled)
-    for (const update of failed) if (update.isCaughtUp) update.confirmFailure()
+  async #validateDeclined(key: string, seen: Entry | undefined, declined: readonly Update[]): Promise<Update[]> {
+    const unconfirmed = declined.filter(({ isCaughtUp, isSettled }) => !isCaughtUp && !isSettled)
+    for (const update of declined) if (update.isCaughtUp) update.confirm()
     if (unconfirmed.length === 0) return []
 
     try {
@@ -221,7 +228,7 @@ export class Updates {
       const isCurrent = isSameVersion(seen?.version, this.#core.engine.read(key)?.version)
       for (const update of unconfirmed) {
         update.isCaughtUp = true
-        if (isCurrent) update.confirmFailure()
+        if (isCurrent) update.confirm()
       }
     } catch (error) {
       for (const update of unconfirmed) {
@@ -279,14 +286,14 @@ export class Updates {
   /**
    * Calls the `change` callbacks in order. Updates behind a slow callback are requeued for the next write.
    *
-   * @param failed receives the updates whose callback threw
+   * @param declined receives the updates whose callback threw or returned `noChange`
    */
   async #callAll(
     key: string,
     current: Entry | undefined,
     updates: readonly Update[],
     queue: Update[],
-    failed: Set<Update>,
+    declined: Set<Update>,
   ): Promise<Result[]> {
     const results: Result[] = []
     const isLive = current !== undefined && !this.#core.isExpired(current)
@@ -301,14 +308,8 @@ export class Updates {
       const update = updates[i] as Update
       if (update.isSettled) continue
       try {
-        // A `Map` or the like cannot be frozen. Each callback gets its own copy, which it may change before it throws.
         const last = results.at(-1)
-        if (entry !== undefined && i > 0 && !last?.normalized?.shared) {
-          entry =
-            last === undefined
-              ? toStoreEntry(current as Entry)
-              : { ...entry, value: this.#normalizer.normalize(last.given).value }
-        }
+        if (i > 0) entry = this.#ownCopy(entry, current, last)
 
         const result = this.#call(key, update, entry)
         const isInTime = !isPromiseLike(result) || (await this.#settlesInTime(update, result))
@@ -320,25 +321,44 @@ export class Updates {
           break
         }
 
-        const next = this.#result(update, isPromiseLike(result) ? await result : result, entry, results.at(-1))
+        const changed = isPromiseLike(result) ? await result : result
+        if (changed === noChange) {
+          update.unchanged = { entry: this.#ownCopy(entry, current, last), source: last?.update }
+          declined.add(update)
+          continue
+        }
+
+        const next = this.#result(key, update, changed, entry, last)
         results.push(next)
         const { staleAt, expiresAt } = this.#toTimestamps(next.lifetime)
         const version = entry?.version ?? NO_VERSION
         entry = next.normalized && { value: next.normalized.value, version, staleAt, expiresAt }
       } catch (error) {
         update.failure = { cause: error }
-        failed.add(update)
+        declined.add(update)
       }
     }
 
-    // Trailing results whose callers have given up can be dropped, because no other result depends on them. An
-    // exception may, so the failed updates run again.
+    // Trailing results whose callers have given up can be dropped, because no other result depends on them. The
+    // declined updates may, so they run again.
     if (results.at(-1)?.update.isSettled) {
-      queue.unshift(...failed)
-      failed.clear()
+      queue.unshift(...declined)
+      declined.clear()
     }
     while (results.at(-1)?.update.isSettled) results.pop()
     return results
+  }
+
+  /**
+   * Renews an entry that a callback has seen. A `Map` or the like cannot be frozen, so the callback may have edited it.
+   *
+   * @param last the unwritten result that `entry` comes from; undefined if it comes from `current`
+   */
+  #ownCopy(entry: StoreEntry | undefined, current: Entry | undefined, last?: Result): StoreEntry | undefined {
+    if (entry === undefined || last?.normalized?.shared) return entry
+    if (last !== undefined) return { ...entry, value: this.#normalizer.normalize(last.given).value }
+    // With `keep: 'used'`, the bytes may have been dropped while a slow callback ran.
+    return current?.missingBytes === undefined ? toStoreEntry(current as Entry) : entry
   }
 
   /**
@@ -346,7 +366,13 @@ export class Updates {
    * @param previous the unwritten result that `entry` comes from; undefined if `entry` is the stored one
    * @throws EncodeError
    */
-  #result(update: Update, changed: Changed, entry: StoreEntry | undefined, previous?: Result): Result {
+  #result(
+    key: string,
+    update: Update,
+    changed: Exclude<Changed, typeof noChange>,
+    entry: StoreEntry | undefined,
+    previous?: Result,
+  ): Result {
     const { by, keepsExpiry, lifetime } = update
     if (changed === deleteKey) return { update, given: undefined, normalized: undefined, lifetime: {}, keep: undefined }
     if (changed === KEEP_VALUE) {
@@ -355,7 +381,8 @@ export class Updates {
       return { update, given: value, normalized: { value, shared: false }, lifetime, keep: 'value' }
     }
 
-    const normalized = this.#normalizer.normalize(changed, previous?.normalized)
+    if (update.checksResult) this.#checkResult(key, changed, entry?.value)
+    const normalized = this.#normalizer.normalize(changed, previous?.normalized, key)
     if (entry === undefined || (by === undefined && !keepsExpiry)) {
       return { update, given: changed, normalized, lifetime, keep: undefined }
     }
@@ -366,10 +393,18 @@ export class Updates {
     return { update, given: changed, normalized, lifetime: remaining, keep: keepsExpiry ? keep : undefined }
   }
 
+  /** Warns about the results of a callback that has edited its argument in place, or has returned early. */
+  #checkResult(key: string, changed: Term, seen: Term): void {
+    if (changed === undefined && seen !== undefined) return warnOnce(UNDEFINED_RESULT, 'TSUNAGI_UNDEFINED_UPDATE')
+    const isSeen = changed === seen && isFrozenContainer(changed)
+    if (isSeen || ValueOrigin.matches(changed, this.#core.options.terms, key)) warnAboutFrozenWrite('update')
+  }
+
   #call(key: string, update: Update, entry: StoreEntry | undefined): Changed | Promise<Changed> {
     const outer = this.#callingKey
     this.#callingKey = key
     update.failure = undefined
+    update.unchanged = undefined
     try {
       const call = (): Changed | Promise<Changed> => update.change(entry?.value, entry)
       return update.inCallerContext(update.wasSlow ? () => this.#asyncCallingKey.run(key, call) : call)
@@ -413,7 +448,9 @@ export class Updates {
   ): Promise<void> {
     let next: Result | undefined
     try {
-      next = this.#result(update, await result, base?.entry)
+      const changed = await result
+      if (changed !== noChange) next = this.#result(key, update, changed, base?.entry)
+      else update.unchanged = { entry: this.#ownCopy(base?.entry, base?.current), source: undefined }
     } catch (error) {
       update.failure = { cause: error }
     }
@@ -423,7 +460,7 @@ export class Updates {
 
     try {
       if (base !== undefined && !hasExpired && !update.isSettled) {
-        if (next === undefined) await this.#validateFailures(key, base.current, [update])
+        if (next === undefined) await this.#validateDeclined(key, base.current, [update])
         else await this.#submit(key, base.current, [next])
       }
     } catch (error) {
@@ -474,7 +511,8 @@ export class Updates {
     const replaced = new Version(version.epoch, version.loader, version.sequence - 1)
     for (const [i, { update, normalized }] of results.entries()) {
       const value = normalized?.value
-      update.resolve({ value, version: i === results.length - 1 ? version : replaced, staleAt, expiresAt })
+      update.written = { value, version: i === results.length - 1 ? version : replaced, staleAt, expiresAt }
+      update.resolve(update.written)
     }
   }
 

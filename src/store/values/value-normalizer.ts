@@ -36,19 +36,23 @@ export class ValueNormalizer {
     this.#reader = new FrozenValues(terms)
   }
 
-  /** @param previous the value that `given` was derived from @throws EncodeError */
-  normalize(given: Term, previous?: NormalizedValue): NormalizedValue {
+  /**
+   * @param previous the value that `given` was derived from
+   * @param key the key that is being updated
+   * @throws EncodeError
+   */
+  normalize(given: Term, previous?: NormalizedValue, key?: string): NormalizedValue {
     // Fast path: most updates are counters, and integers survive the round trip unchanged.
     if (Number.isSafeInteger(given) && !Object.is(given, -0)) return { value: given, shared: true }
 
     const patched = previous?.shared ? this.#patch(given, previous.value, 0) : NOT_PATCHABLE
-    return patched === NOT_PATCHABLE ? this.#roundTrip(given) : { value: patched, shared: true }
+    return patched === NOT_PATCHABLE ? this.#roundTrip(given, key) : { value: patched, shared: true }
   }
 
-  #roundTrip(value: Term): NormalizedValue {
+  #roundTrip(value: Term, key?: string): NormalizedValue {
     const bytes = encodeValue(value, this.#terms)
     this.convertedBytes += bytes.length
-    return this.#reader.read(bytes)
+    return this.#reader.read(bytes, key)
   }
 
   #patch(given: Term, previous: Term, depth: number): Term | typeof NOT_PATCHABLE {

@@ -3,8 +3,10 @@
 // overtake it, which `write-order.test.ts` detects.
 import { describe, OptionError, TsunagiError } from '../../base/errors.ts'
 import { boolean, duration, fn, instance, integer, rejectUnknownOptions, warnOnce } from '../../base/options.ts'
+import { isPromiseLike } from '../../base/promise-like.ts'
 import { isAtom, type Sendable, type Term } from '../../erlang/term/index.ts'
-import type { Applied, Command, Counter, Delete, Put, SubmitOptions } from '../engine/engine.ts'
+import type { Applied, Command, Counter, Delete, Entry, Put, SubmitOptions } from '../engine/engine.ts'
+import { ValueOrigin, warnAboutFrozenWrite } from '../engine/frozen-writes.ts'
 import { safeSum } from '../engine/increment.ts'
 import { encodeValue } from '../engine/stored-entry.ts'
 import type { Version } from '../engine/version.ts'
@@ -39,6 +41,10 @@ import {
 const UPDATE_OPTIONS = ['ttl', 'stale', ...WRITE_OPTIONS] as const
 const PUT_OPTIONS = ['expected', 'ephemeral', ...UPDATE_OPTIONS] as const
 
+const IGNORED_PROMISE =
+  'store.get() or store.getMany() was given a promise instead of a function, so its result is neither stored nor ' +
+  'returned. Pass a function, as in get(key, () => load())'
+
 /**
  * The values of a store, or of one of its namespaces.
  *
@@ -62,7 +68,8 @@ export class Values {
 
   /**
    * Synchronously returns the local value, or undefined if there is none. The value is frozen and may be stale. To
-   * distinguish a stored `undefined` from a missing value, use {@link Values.has}.
+   * distinguish a stored `undefined` from a missing value, use {@link Values.has}. Await `store.ready()` before any
+   * synchronous read: until then, existing keys may be missing, and a miss causes a warning.
    *
    * With `keep: 'used'`, this finds only values that are in this node's memory. {@link Values.get} fetches the rest.
    *
@@ -72,16 +79,14 @@ export class Values {
   peek<T extends Sendable = Term>(key: Key): T | undefined
   peek<T extends Sendable = Term>(key: Key, ignored?: unknown): T | undefined {
     if (ignored !== undefined) warnIfConsistent(ignored, 'peek', 'get')
-    this.#core.checkLocalRead('peek', 'get')
-    return this.#core.liveNow(this.#engineKey(key))?.value as T | undefined
+    return this.#readLocally(key, 'peek', 'get')?.value as T | undefined
   }
 
   /** Whether the key has a value, even if that is `undefined`. @throws OptionError for an invalid key */
   has(key: Key): boolean
   has(key: Key, ignored?: unknown): boolean {
     if (ignored !== undefined) warnIfConsistent(ignored, 'has', 'getEntry')
-    this.#core.checkLocalRead('has', 'getEntry')
-    return this.#core.liveNow(this.#engineKey(key)) !== undefined
+    return this.#readLocally(key, 'has', 'getEntry') !== undefined
   }
 
   /**
@@ -93,8 +98,7 @@ export class Values {
   entry<T extends Sendable = Term>(key: Key): StoreEntry<T> | undefined
   entry<T extends Sendable = Term>(key: Key, ignored?: unknown): StoreEntry<T> | undefined {
     if (ignored !== undefined) warnIfConsistent(ignored, 'entry', 'getEntry')
-    this.#core.checkLocalRead('entry', 'getEntry')
-    const entry = this.#core.liveNow(this.#engineKey(key))
+    const entry = this.#readLocally(key, 'entry', 'getEntry')
     return entry === undefined || entry.missingBytes !== undefined ? undefined : toStoreEntry<T>(entry)
   }
 
@@ -108,13 +112,13 @@ export class Values {
    */
   keys(filter: KeyFilter = {}): IterableIterator<string> {
     this.#core.checkLocalRead('keys', 'scan')
-    return scanKeys(this.#core, this.#prefix, filter, (key) => key)
+    return scanKeys(this.#core, 'keys', this.#prefix, filter, (key) => key)
   }
 
   /** Like {@link Values.keys}, but with each key's entry. Skips the values that {@link Values.entry} does not find. */
   entries<T extends Sendable = Term>(filter: KeyFilter = {}): IterableIterator<[string, StoreEntry<T>]> {
     this.#core.checkLocalRead('entries', 'scan')
-    return scanKeys<[string, StoreEntry<T>]>(this.#core, this.#prefix, filter, (key, entry) =>
+    return scanKeys<[string, StoreEntry<T>]>(this.#core, 'entries', this.#prefix, filter, (key, entry) =>
       entry.missingBytes === undefined ? [key, toStoreEntry<T>(entry)] : undefined,
     )
   }
@@ -190,6 +194,7 @@ export class Values {
   ): Promise<T | undefined> {
     try {
       if (isReadOptions(compute)) {
+        if (isPromiseLike(compute)) warnOnce(IGNORED_PROMISE, 'TSUNAGI_IGNORED_PROMISE')
         rejectUnknownOptions(compute, READ_OPTIONS)
         return this.get(key, undefined as never, compute)
       }
@@ -222,6 +227,9 @@ export class Values {
    * Writes a value. Resolves with its version when the write has the requested durability, and can be read on this
    * node.
    *
+   * Values that were read from the store are frozen, so write an edited copy. Writing the same object back to its key
+   * causes a warning.
+   *
    * @throws EncodeError with the path to the field that cannot be encoded, in which case nothing is written
    * @throws StoreError `ERR_NO_LOADER`, `ERR_NO_QUORUM`, `ERR_VERSION`, `ERR_STORE_DISK`; OptionError
    * @throws TsunagiError `ERR_TIMEOUT` after `timeout` ms (default 10,000; the write may still take effect),
@@ -237,6 +245,7 @@ export class Values {
       ? resolveEphemeral(this.#core, options)
       : resolveLifetime(this.#core, options)
     const write: Put = { kind: 'put', key: this.#engineKey(key), value: value as Term, ...lifetime, expected }
+    if (ValueOrigin.matches(value, this.#core.options.terms, write.key)) warnAboutFrozenWrite('put')
     rejectExpiredVersion(this.#core, write)
     if (options.ttl !== 'keep') return (await this.#submit(write, submitOptions)).version
 
@@ -374,15 +383,17 @@ export class Values {
   /**
    * Atomically replaces a value with the result of `change`. No update is lost, even if many nodes update the key
    * concurrently. `change` receives the current value, or undefined if there is none, and is called again if another
-   * node writes the key first. It can return {@link deleteKey} to delete the key.
+   * node writes the key first. It can return {@link deleteKey} to delete the key, or `noChange` to write nothing. Returning
+   * the frozen value itself, or undefined for a key that has a value, writes that result and causes a warning.
    *
-   * If `change` throws on an outdated value, it is called again too. If the value cannot be confirmed in time, the
-   * update rejects with `ERR_TIMEOUT`, and the exception is its `cause`.
+   * If `change` throws or returns `noChange` on an outdated value, it is called again too. If the value cannot be
+   * confirmed in time, the update rejects with `ERR_TIMEOUT`, and any exception is its `cause`.
    *
    * Concurrent updates to a key on one node are combined into a single write. `timeout` does not include the time spent
    * in `change`.
    *
-   * @returns the result of `change`, with its version. After a deletion, `value` is undefined
+   * @returns the result of `change`, with its version. After `noChange`, the current entry. If the key is deleted or
+   *   missing, `value` is undefined
    * @throws any error from `change`; the same errors as {@link Values.put}, except `ERR_VERSION`; `ERR_UNSUPPORTED` if
    *   called from a `change` callback for the same key
    * @example
@@ -402,7 +413,7 @@ export class Values {
   ): Promise<StoreEntry<T>> {
     fn(change, 'change')
     rejectUnknownOptions(options, UPDATE_OPTIONS)
-    return (await this.#modify(key, change as unknown as ChangeValue, options)) as StoreEntry<T>
+    return (await this.#modify(key, change as unknown as ChangeValue, options, { checksResult: true })) as StoreEntry<T>
   }
 
   /**
@@ -438,7 +449,9 @@ export class Values {
     }
     // An increment's own lifetime applies to a permanent key too, but the store's default is only for new keys.
     const usesDefault = this.#core.options.ttl !== undefined && (options.ttl ?? options.stale) === undefined
-    const { value, expiresAt } = await this.#modify(key, add, usesDefault ? { ...options, ttl: 'keep' } : options, by)
+    const { value, expiresAt } = await this.#modify(key, add, usesDefault ? { ...options, ttl: 'keep' } : options, {
+      by,
+    })
     return withExpiry ? { value: value as number, expiresAt } : (value as number)
   }
 
@@ -493,6 +506,14 @@ export class Values {
     return copyContainers(value) as Term
   }
 
+  /** Implements the synchronous `method`. @param alternative its asynchronous counterpart */
+  #readLocally(key: Key, method: string, alternative: string): Entry | undefined {
+    this.#core.checkLocalRead(method, alternative)
+    const entry = this.#core.liveNow(this.#engineKey(key))
+    if (entry === undefined) this.#core.warnIfNotReady(method, alternative)
+    return entry
+  }
+
   #engineKey(key: Key): string {
     return keyText(this.#prefix, key)
   }
@@ -508,9 +529,14 @@ export class Values {
   }
 
   /** Queues a read-modify-write operation behind earlier operations on the same key. */
-  #modify(key: Key, change: UpdateRequest['change'], options: UpdateOptions, by?: number): Promise<StoreEntry> {
+  #modify(
+    key: Key,
+    change: UpdateRequest['change'],
+    options: UpdateOptions,
+    details?: Pick<UpdateRequest, 'by' | 'checksResult'>,
+  ): Promise<StoreEntry> {
     const { opening } = this.#core
-    if (opening !== undefined) return opening(options).then((rest) => this.#modify(key, change, rest, by))
+    if (opening !== undefined) return opening(options).then((rest) => this.#modify(key, change, rest, details))
 
     const lifetime = resolveLifetime(this.#core, options)
     const request = {
@@ -519,7 +545,8 @@ export class Values {
       lifetime,
       hasOwnTtl: options.ttl !== undefined,
       keepsExpiry: options.ttl === 'keep',
-      by,
+      by: details?.by,
+      checksResult: details?.checksResult === true,
     }
     return this.#updates.add(this.#engineKey(key), request, resolveSubmitOptions(this.#core, options))
   }
@@ -531,6 +558,7 @@ export class Values {
       value: value as Term,
       ...resolveLifetime(this.#core, lifetime),
     }
+    if (ValueOrigin.matches(value, this.#core.options.terms, write.key)) warnAboutFrozenWrite('write')
     return lifetime.ttl === 'keep' ? { ...write, keep: 'expiry' } : write
   }
 }

@@ -8,6 +8,7 @@ import { storeInternals } from '../../../src/store/store.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
 import { describeEveryEngine } from '../every-engine.ts'
 import { MemoryCluster } from '../memory-engine.ts'
+import { allowWarnings } from '../../support/warnings.ts'
 
 function debit(balance = 0): number {
   if (balance < 10) throw new RangeError('insufficient funds')
@@ -29,6 +30,7 @@ async function memoryStores() {
 
 describeEveryEngine('an operation right after a write on another node', (open) => {
   it('decides by that write', async () => {
+    allowWarnings('returned undefined')
     await using scene = await open()
     for (const [a, b] of pairs(scene.stores)) {
       await a.put('k', 10)
