@@ -55,7 +55,8 @@ async function startWaiting(count: number, hosts = 1, taskOf = (_id: string) => 
 
   async function nextScout(): Promise<Instance> {
     starts.length = 0
-    while (starts.length === 0) await pass(STEP_MS)
+    for (let left = RECOVERY_MS; left > 0 && starts.length === 0; left -= STEP_MS) await pass(STEP_MS)
+    expect(starts).not.toEqual([])
     return starts[0] as Instance
   }
 
