@@ -1,7 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { defineConfig } from 'vitepress'
 import { writeLlmsTxt } from './llms.ts'
-import { includedPages, outsideLinks, plainCode } from './markdown.ts'
+import { includedPages, outsideLinks, plainCode, repositoryOnly } from './markdown.ts'
 import { miniSearch } from './search.ts'
 import { sidebar } from './sidebar.ts'
 import { slug } from './slug.ts'
@@ -14,8 +14,7 @@ export default defineConfig({
   description: 'Erlang-style clustering for Node.js',
   lang: 'en-US',
   cleanUrls: true,
-  // The sidebar replaces the index, and `store.md` exists only because an error message names it.
-  srcExclude: ['README.md', 'store.md'],
+  srcExclude: repositoryOnly,
   buildEnd: ({ srcDir, outDir }) => writeLlmsTxt(srcDir, outDir),
   // Once for all pages, not within each: there are hundreds, most of the reference.
   metaChunk: true,

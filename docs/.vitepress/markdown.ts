@@ -9,7 +9,10 @@ const pages: Readonly<Record<string, string>> = {
   'CHANGELOG.md': 'reference/changelog.md',
 }
 
-/** A page that includes one of those files starts with a link to it, because GitHub ignores includes. The site drops the link. */
+/** Files in `docs/` that are not on the site. The sidebar replaces the index, and `store.md` exists only for an error message. */
+export const repositoryOnly = ['README.md', 'store.md']
+
+/** A page that includes a file from the repository root starts with a link to it, because GitHub ignores includes. The site drops the link. */
 export function includedPages(md: MarkdownRenderer): void {
   md.core.ruler.before('normalize', 'included-pages', (state) => {
     if (Object.values(pages).includes(state.env.relativePath)) state.src = state.src.replace(/^See \[.*\n/, '')
@@ -66,7 +69,8 @@ function siteLink(href: string, page: string, repository: string | undefined): s
   const target = posix.join(directory, path)
 
   if (target in pages) return `/${pages[target]}${hash}`
-  if (/^docs\/.*(\.md|\/)$/.test(target)) return `${target.slice('docs'.length)}${hash}`
+  const isPage = /^docs\/.*(\.md|\/)$/.test(target) && !repositoryOnly.includes(target.slice('docs/'.length))
+  if (isPage) return `${target.slice('docs'.length)}${hash}`
   return repository === undefined ? undefined : `${repository}/blob/main/${target}${hash}`
 }
 
