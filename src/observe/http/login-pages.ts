@@ -8,7 +8,7 @@ const LOGIN_PAGE_STYLE =
 // scripts append it to `login`, which redirects to the page, and a redirect keeps the fragment.
 
 /**
- * Also removes a rejected `?token=` from the address bar. Over plain HTTP, browsers do not say that a link came from
+ * Also removes a rejected `?token=` from the address bar. Over plain HTTP, browsers do not report that a link came from
  * another site, so a user who is logged in gets this form instead of {@link reloadPage}, and is sent on from here.
  */
 const LOGIN_SCRIPT = `
