@@ -49,7 +49,11 @@ class SilentHostSchedule extends SimulatedCluster {
   }
 
   async run(silence: Silence): Promise<void> {
-    const [observer, other, silent] = NAMES.map((name) => this.start(name)) as [SimulatedNode, SimulatedNode, SimulatedNode]
+    const [observer, other, silent] = NAMES.map((name) => this.start(name)) as [
+      SimulatedNode,
+      SimulatedNode,
+      SimulatedNode,
+    ]
     await this.runFor(SILENT_AT_MS / 2)
     for (let id = 0; id < ACTORS; id++) observer.call(`Ticker:${this.random.below(1e9)}`, 'start', [], END_MS, () => {})
     await this.runFor(SILENT_AT_MS / 2)

@@ -76,7 +76,7 @@ describe('tasks that a feature flag has removed', () => {
       starts.length = 0
       await pass(4 * SCOUT_INTERVAL_MS)
       // Besides four scouts per host, a few actors reach the end of their backoff.
-    expect(starts.length).toBeLessThanOrEqual(8 * hosts)
+      expect(starts.length).toBeLessThanOrEqual(8 * hosts)
 
       flag.isOn = () => true
       await pass(RECOVERY_MS)

@@ -29,6 +29,7 @@ export const ACCEPTED: readonly AcceptedFailure[] = [
     file: 'test/actors/tasks/waiting-tasks.test.ts',
     title: 'of a stopped actor > backs off, and stays reported',
     kind: 'internal',
-    reason: "It counts the reads of a class's only waiting actor, which now starts every 15 seconds to look for its task.",
+    reason:
+      "It counts the reads of a class's only waiting actor, which now starts every 15 seconds to look for its task.",
   },
 ]
