@@ -356,8 +356,17 @@ export abstract class Voter extends Replica {
   }
 
   /**
-   * A dead predecessor may have overtaken the same number, and told only members that this voter cannot reach. So each
-   * process keeps the low bits of its initial number, which come from its start time and a random part.
+   * Returns an incarnation above `known` that no other process of this member has used.
+   *
+   * `known + 1` would not be unique. Suppose that the members know `a` as incarnation 905, and its clock is set back:
+   *
+   * 1. `a` restarts as 342, learns of 905, and picks 906. It reaches only `b` with that number, votes for `b`, and dies.
+   * 2. `a` restarts as 417. It cannot reach `b`, learns of 905 from the other members, and also picks 906.
+   * 3. `b` cannot tell the two processes apart, so it still counts a vote that `a` has forgotten and may contradict.
+   *
+   * Each process therefore keeps the low bits of its initial number, which come from its start time and a random part.
+   * With a modulus of 100, the two processes would pick 942 and 917. The second one moves on to 1017 when it learns of
+   * 942, and that voids the vote.
    */
   #incarnationAbove(known: number): number {
     const own = this.options.incarnation
