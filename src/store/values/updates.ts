@@ -516,7 +516,7 @@ export class Updates {
     }
   }
 
-  /** Up to 0.6.0, an update detached an ephemeral key from its node, so a program may expect the key to outlive it. */
+  /** An updated ephemeral key keeps its owner, although a program may expect the key to outlive that node. */
   #checkOwner(key: string, { owner }: Entry, self: Entry['owner']): void {
     if (self === undefined || owner === self || this.#hasWarnedAboutOwner) return
     this.#hasWarnedAboutOwner = true
