@@ -49,7 +49,7 @@ describeOtp(
     it("converts config.exs with its imports, and leaves out other applications' settings", async () => {
       const { options, ignored, text } = await convert('config.exs')
       expect(options).toEqual({ visible: true, netTickTime: 20_000, connectTo: ['node2@127.0.0.1'] })
-      expect(ignored.sort()).toEqual(['kantan_cluster.cookie', 'kantan_cluster.label', 'kantan_cluster.name'])
+      expect(ignored.toSorted()).toEqual(['kantan_cluster.cookie', 'kantan_cluster.label', 'kantan_cluster.name'])
       expect(text).not.toContain('private')
     })
 
