@@ -32,7 +32,8 @@ export default defineConfig({
       { text: 'API', link: '/api/', activeMatch: '^/api/' },
       { text: manifest('version'), link: '/reference/changelog' },
     ],
-    sidebar: { '/': sidebar, ...apiSidebars() },
+    // Only the current page's section is open, so that it stays in view.
+    sidebar: { '/': sidebar.map((section) => ({ ...section, collapsed: true })), ...apiSidebars() },
     search: { provider: 'local', options: { miniSearch } },
     outline: [2, 3],
     ...(repository !== undefined && {

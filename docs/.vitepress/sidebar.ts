@@ -1,6 +1,5 @@
 export interface Section {
   readonly text: string
-  readonly collapsed: boolean
   readonly items: { readonly text: string; readonly link: string }[]
 }
 
@@ -8,7 +7,6 @@ export interface Section {
 export const sidebar: Section[] = [
   {
     text: 'Start',
-    collapsed: false,
     items: [
       { text: 'Getting started', link: '/start/getting-started' },
       { text: 'Concepts', link: '/start/concepts' },
@@ -20,7 +18,6 @@ export const sidebar: Section[] = [
   },
   {
     text: 'Clusters',
-    collapsed: true,
     items: [
       { text: 'Nodes', link: '/clusters/nodes' },
       { text: 'Discovery', link: '/clusters/discovery' },
@@ -29,7 +26,6 @@ export const sidebar: Section[] = [
   },
   {
     text: 'Calls',
-    collapsed: true,
     items: [
       { text: 'Typed calls', link: '/calls/typed-calls' },
       { text: 'Streams and uploads', link: '/calls/streams' },
@@ -40,7 +36,6 @@ export const sidebar: Section[] = [
   },
   {
     text: 'Messaging',
-    collapsed: true,
     items: [
       { text: 'Pub/sub', link: '/messaging/pubsub' },
       { text: 'Stream to browsers', link: '/messaging/stream-to-browsers' },
@@ -51,7 +46,6 @@ export const sidebar: Section[] = [
   },
   {
     text: 'Shared state',
-    collapsed: true,
     items: [
       { text: 'Store', link: '/state/store' },
       { text: 'Distributed locks', link: '/state/locks' },
@@ -61,7 +55,6 @@ export const sidebar: Section[] = [
   },
   {
     text: 'Erlang and Elixir',
-    collapsed: true,
     items: [
       { text: 'Joining a Phoenix cluster', link: '/beam/phoenix' },
       { text: 'What works from Elixir', link: '/beam/what-works' },
@@ -74,7 +67,6 @@ export const sidebar: Section[] = [
   },
   {
     text: 'Actors',
-    collapsed: true,
     items: [
       { text: 'Actors', link: '/actors/actors' },
       { text: 'Alarms and tasks', link: '/actors/alarms-and-tasks' },
@@ -83,7 +75,6 @@ export const sidebar: Section[] = [
   },
   {
     text: 'Web frameworks',
-    collapsed: true,
     items: [
       { text: 'Common steps', link: '/frameworks/common-steps' },
       { text: 'Next.js', link: '/frameworks/nextjs' },
@@ -93,7 +84,6 @@ export const sidebar: Section[] = [
   },
   {
     text: 'Adapters',
-    collapsed: true,
     items: [
       { text: 'Migrating from Redis', link: '/adapters/from-redis' },
       { text: 'Socket.IO', link: '/adapters/socket.io' },
@@ -107,7 +97,6 @@ export const sidebar: Section[] = [
   },
   {
     text: 'Operate',
-    collapsed: true,
     items: [
       { text: 'Recommended setup', link: '/operate/production' },
       { text: 'Deployment', link: '/operate/deployment' },
@@ -128,7 +117,6 @@ export const sidebar: Section[] = [
   },
   {
     text: 'Guarantees',
-    collapsed: true,
     items: [
       { text: 'Failure modes', link: '/guarantees/failure-modes' },
       { text: 'Clusters', link: '/guarantees/clusters' },
@@ -143,7 +131,6 @@ export const sidebar: Section[] = [
   },
   {
     text: 'Reference',
-    collapsed: true,
     items: [
       { text: 'Configuration', link: '/reference/configuration' },
       { text: 'Options', link: '/reference/options' },
@@ -162,7 +149,6 @@ export const sidebar: Section[] = [
   },
   {
     text: 'Internals',
-    collapsed: true,
     items: [
       { text: 'Architecture', link: '/internals/architecture' },
       { text: 'Replication without members', link: '/internals/open-replication' },
