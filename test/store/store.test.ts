@@ -4,8 +4,8 @@ import { deferred } from '../../src/base/wait.ts'
 import { atom, tuple } from '../../src/erlang/term/index.ts'
 import { Version } from '../../src/store/engine/version.ts'
 import { Cluster } from '../support/cluster.ts'
-import { MemoryCluster } from './memory-engine.ts'
 import { allowWarnings } from '../support/warnings.ts'
+import { MemoryCluster } from './memory-engine.ts'
 
 /** A node with a store. All stores of the test share one engine. */
 async function open(options: object = {}) {

@@ -6,9 +6,9 @@ import { deferred } from '../../../src/base/wait.ts'
 import { deleteKey, type Store } from '../../../src/store/index.ts'
 import { storeInternals } from '../../../src/store/store.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
+import { allowWarnings } from '../../support/warnings.ts'
 import { describeEveryEngine } from '../every-engine.ts'
 import { MemoryCluster } from '../memory-engine.ts'
-import { allowWarnings } from '../../support/warnings.ts'
 
 function debit(balance = 0): number {
   if (balance < 10) throw new RangeError('insufficient funds')
