@@ -1,3 +1,4 @@
+// Generated from src/elixir/serve/worker.ts by `npm run build`. Do not edit.
 // \0rolldown/runtime.js
 var __create = Object.create;
 var __defProp = Object.defineProperty;
@@ -3026,7 +3027,7 @@ var Encoder = class {
 		if (isAtom(value)) return this.atom(atom(value.name));
 		const struct = node_util.types.isSet(value) ? distinctSetStruct(value, this.types) : toStruct(value);
 		if (struct !== void 0) return this.#struct(struct, "members" in struct ? depth + EQUAL_MEMBERS_EXTRA_DEPTH : depth);
-		throw unknownClass(value, this.types);
+		throw unknownClass(value, this.types, this.#isExact);
 	}
 	#registered(registered, original, depth) {
 		const value = new ExactValue(registered.value);
@@ -3274,10 +3275,14 @@ function isByteList(list, keepsBigints) {
 function isByte(item) {
 	return typeof item === "number" && (item & 255) === item && (item !== 0 || 1 / item > 0);
 }
-function unknownClass(value, registry) {
+function unknownClass(value, registry, isExact) {
 	const problem = `an instance of ${value.constructor?.name || "an unknown class"} has no Erlang form`;
-	const advice = registry?.adviceOnCopies(value);
+	const advice = registry?.adviceOnCopies(value) ?? (isExact ? void 0 : adviceOnInstance(value));
 	return new EncodeError(advice === void 0 ? problem : `${problem} (${advice})`);
+}
+function adviceOnInstance(value) {
+	if (node_util.types.isPromise(value)) return "is an `await` missing?";
+	return "convert it to plain data, register its class in `types`, or set `values: 'json'`";
 }
 function tooLarge(what, size, limit, unit) {
 	return new EncodeError(`${what} of ${size} ${unit} is too large for Erlang nodes: the limit is ${limit}`);
