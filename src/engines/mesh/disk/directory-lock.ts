@@ -30,14 +30,14 @@ interface LockFile {
   readonly pid: number
   /** When the process was started, in the system's own unit. Linux only. */
   readonly started: string | undefined
-  /** See {@link workerThreadId}. Absent in the locks of 0.8.0 and earlier. */
+  /** See {@link workerThreadId}. Versions up to 0.8.0 neither write nor read it. */
   readonly thread?: number | undefined
   readonly host: string
-  /** See {@link systemId}. May be absent in old locks. */
+  /** See {@link systemId}. Versions up to 0.4.0 write it only on Linux. */
   readonly system: string | undefined
   /** Unique for each lock. */
   readonly token: string
-  /** The name of the store. Absent in old locks. */
+  /** The name of the store. Version 0.2.0 does not write it. */
   readonly store?: string | undefined
   /** The store is being opened or closed. */
   readonly busy?: boolean | undefined

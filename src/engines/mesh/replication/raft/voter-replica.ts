@@ -41,9 +41,9 @@ import { VoterLeader } from './voter-leader.ts'
  *    to that index, it has everything it could have acknowledged. A vote from its previous incarnation may still be in
  *    flight, so votes carry the latest known incarnation of every voter, and candidates ignore votes from older
  *    incarnations. Without that, this kind of recovery loses writes (Michael, Ports, Sharma, Szekeres: Recovering
- *    Shared Objects Without Stable Storage, DISC 2017). For example, `a` votes for `b` in term 5, and loses its state
- *    while the vote is delayed. It recovers in term 4, and helps that term's leader to commit a write. If the old vote
- *    still counted, `b` could win term 5 without that write.
+ *    Shared Objects Without Stable Storage, DISC 2017). For example, of five members, `a` votes for `b` in term 5, and
+ *    loses its state while the vote is delayed. It recovers through the other three in term 4, and helps two of them to
+ *    commit a write. If the old vote still counted, `b` and the third could complete term 5 without that write.
  * 2. All members, recovered or not, elect a leader unanimously. Then no other state exists, and the leader has the
  *    longest log of any recovered voter. A new store bootstraps this way, because a voter without data cannot know
  *    whether the store is new. With disks, this happens once; without disks, whenever a majority has restarted.

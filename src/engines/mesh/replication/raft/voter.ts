@@ -356,7 +356,7 @@ export abstract class Voter extends Replica {
   }
 
   /**
-   * Returns an incarnation above `known` that no other process of this member has used.
+   * Returns an incarnation above `known` that another process of this member is very unlikely to have used.
    *
    * `known + 1` would not be unique. Suppose that the members know `a` as incarnation 905, and its clock is set back:
    *
