@@ -29,6 +29,7 @@ const COMMANDS = {
   commits: 'node store/postgres-commits.mjs',
   snapshot: 'node store/postgres-snapshot.mjs',
   'engine-writes': 'node store/engine-writes.mjs',
+  'default-writes': 'node store/default-writes.mjs',
   servers: 'node store/server-engines.mjs',
   'server-recovery': 'node store/server-recovery.mjs',
   'consistent-reads': 'node store/consistent-reads.mjs --seconds 1',
