@@ -1,6 +1,7 @@
 import { withoutContext } from '../base/async-context.ts'
 import type { Limits } from '../base/limits.ts'
 import { withoutUndefined } from '../base/options.ts'
+import { PrefixIndex } from '../base/prefix-index.ts'
 import { onRejection } from '../base/promise-like.ts'
 import { setImmediate } from '../base/timers.ts'
 import { type Atom, DecodeError, type DecodeOptions } from '../erlang/term/index.ts'
@@ -15,7 +16,7 @@ import {
   type Recipient,
   tryDecode,
 } from './delivery.ts'
-import { matcher } from './pattern.ts'
+import { literalPrefix, matcher } from './pattern.ts'
 import type { PubSubReports } from './pubsub-reports.ts'
 import type { Subscription } from './subscription.ts'
 
@@ -180,10 +181,17 @@ interface PatternGroup {
   readonly matches: (topic: string) => boolean
 }
 
+interface IndexedPattern {
+  readonly group: SubscriberGroup
+  readonly removeFromIndex: () => void
+}
+
 /** The subscriptions of this node. */
 export class Subscribers {
   readonly #topics = new Map<string, SubscriberGroup>()
-  readonly #patterns = new Map<string, PatternGroup>()
+  readonly #patterns = new Map<string, IndexedPattern>()
+  /** The patterns by their literal prefix, so that a message is tested only against those that could match it. */
+  readonly #patternIndex = new PrefixIndex<PatternGroup>()
   /** The number of subscriptions with their own decode options. While it is 0, messages take a fast path. */
   #customDecodeCount = 0
   readonly #onInterest: OnInterest
@@ -212,7 +220,7 @@ export class Subscribers {
     if (group !== undefined) return group.add(subscription)
     const fresh = new SubscriberGroup()
     fresh.add(subscription)
-    if (pattern) this.#patterns.set(topic, { group: fresh, matches: matcher(topic) })
+    if (pattern) this.#addPattern(topic, fresh)
     else this.#topics.set(topic, fresh)
     this.#onInterest(pattern ? 'pattern' : 'topic', topic, true)
   }
@@ -225,7 +233,7 @@ export class Subscribers {
     this.#size--
     if (subscription.terms !== undefined) this.#customDecodeCount--
     if (group.size > 0) return
-    if (pattern) this.#patterns.delete(topic)
+    if (pattern) this.#deletePattern(topic)
     else this.#topics.delete(topic)
     this.#onInterest(pattern ? 'pattern' : 'topic', topic, false)
   }
@@ -247,9 +255,7 @@ export class Subscribers {
 
   /** Whether a topic has subscriptions, including pattern subscriptions. */
   has(topic: string): boolean {
-    if (this.#topics.has(topic)) return true
-    for (const { matches } of this.#patterns.values()) if (matches(topic)) return true
-    return false
+    return this.#topics.has(topic) || this.#patternIndex.matching(topic).some(({ matches }) => matches(topic))
   }
 
   *counts(): Generator<TopicCount, void, undefined> {
@@ -301,8 +307,18 @@ export class Subscribers {
   #matchingGroups(topic: string): SubscriberGroup[] {
     const group = this.#topics.get(topic)
     const groups = group === undefined ? [] : [group]
-    for (const pattern of this.#patterns.values()) if (pattern.matches(topic)) groups.push(pattern.group)
+    for (const pattern of this.#patternIndex.matching(topic)) if (pattern.matches(topic)) groups.push(pattern.group)
     return groups
+  }
+
+  #addPattern(pattern: string, group: SubscriberGroup): void {
+    const removeFromIndex = this.#patternIndex.addPrefix(literalPrefix(pattern), { group, matches: matcher(pattern) })
+    this.#patterns.set(pattern, { group, removeFromIndex })
+  }
+
+  #deletePattern(pattern: string): void {
+    this.#patterns.get(pattern)?.removeFromIndex()
+    this.#patterns.delete(pattern)
   }
 }
 

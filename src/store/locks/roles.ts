@@ -2,7 +2,7 @@ import { randomUUID } from 'node:crypto'
 import { withoutContext } from '../../base/async-context.ts'
 import type { Timer } from '../../base/clock.ts'
 import { hasCode, TsunagiError } from '../../base/errors.ts'
-import { Callbacks } from '../../base/events.ts'
+import { PrefixIndex } from '../../base/prefix-index.ts'
 import { queueMicrotask } from '../../base/timers.ts'
 import {
   addAbortCallback,
@@ -148,7 +148,7 @@ export class Roles {
   readonly #candidates: Candidates
   readonly #onLost: (error: Error) => void
   readonly #requests = new Map<string, RoleRequest>()
-  readonly #listeners = new Callbacks<[queue: string]>()
+  readonly #listeners = new PrefixIndex<(queue: string) => void>()
   /** The number of candidate keys whose deletion is in flight. */
   #pendingDeletes = 0
   /** The callbacks that wait for the deletion of a candidate's key. */
@@ -277,15 +277,12 @@ export class Roles {
 
   /** Calls `listener` when the holder of a role may have changed. Returns a function that removes it. */
   onChange(kind: RoleKind, name: string, listener: () => void): () => void {
-    const own = queueId(kind, name)
-    return this.#listeners.add((queue) => {
-      if (queue === own) listener()
-    })
+    return this.#listeners.addKey(queueId(kind, name), () => listener())
   }
 
   /** Like {@link onChange}, for all roles. A very long name is passed as its hash. */
   onAnyChange(listener: (name: string) => void): () => void {
-    return this.#listeners.add((queue) => listener(queue.slice(queue.indexOf('\0') + 1)))
+    return this.#listeners.addPrefix('', (queue) => listener(queue.slice(queue.indexOf('\0') + 1)))
   }
 
   /** Waits without a timeout until the store is writable. The store itself reports the reason for any delay. */
@@ -520,7 +517,8 @@ export class Roles {
       case 'lost':
         return this.#lose(action.key, action.loss)
       case 'changed':
-        return this.#listeners.call(action.queue)
+        for (const listener of this.#listeners.matching(action.queue)) listener(action.queue)
+        return
     }
   }
 

@@ -145,7 +145,7 @@ export async function awaitConflictingWrite(
     return expected !== undefined || (winner !== undefined && core.engine.status().sequence >= winner.sequence)
   }
   const follow = (changed: () => void): (() => void) => {
-    const stops = [core.onChange((change) => void (change.key === key && changed())), core.onClose(changed)]
+    const stops = [core.onKeyChange(key, changed), core.onClose(changed)]
     return () => {
       for (const stop of stops) stop()
     }

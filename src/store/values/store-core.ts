@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/clock.ts'
 import { TsunagiError } from '../../base/errors.ts'
-import { Callbacks } from '../../base/events.ts'
 import { warnOnce } from '../../base/options.ts'
+import { PrefixIndex } from '../../base/prefix-index.ts'
 import { wallClock, yieldToEventLoop } from '../../base/timers.ts'
 import { takeTurn } from '../../base/turn.ts'
 import { type WaitOptions, withTimeout } from '../../base/wait.ts'
@@ -140,7 +140,7 @@ export class StoreCore {
     evicted: 0,
     fallbackReads: 0,
   }
-  readonly #listeners = new Callbacks<[change: Change]>()
+  readonly #listeners = new PrefixIndex<(change: Change) => void>()
   readonly #closers = new Set<() => void>()
   readonly #onConsistentRead: (isCurrent: boolean) => void
   #engine: StoreEngine | undefined
@@ -348,13 +348,19 @@ export class StoreCore {
     return staleAt !== undefined && this.wallClock() >= staleAt
   }
 
+  /** Calls the key's listeners in the order in which they were added. They must not throw. */
   changed(change: Change): void {
-    this.#listeners.call(change)
+    for (const listener of this.#listeners.matching(change.key)) listener(change)
   }
 
-  /** Calls `listener` for every change. Returns a function that removes it. */
-  onChange(listener: (change: Change) => void): () => void {
-    return this.#listeners.add(listener)
+  /** Calls `listener` for every change to a key that starts with `prefix`. Returns a function that removes it. */
+  onChange(listener: (change: Change) => void, prefix = ''): () => void {
+    return this.#listeners.addPrefix(prefix, listener)
+  }
+
+  /** Calls `listener` for every change to one key. Returns a function that removes it. */
+  onKeyChange(key: string, listener: (change: Change) => void): () => void {
+    return this.#listeners.addKey(key, listener)
   }
 
   /** Calls `closer` when the store closes. Returns a function that removes it. */

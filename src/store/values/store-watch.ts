@@ -39,8 +39,8 @@ export interface WatchScope {
   readonly prefix: string
   /** The prefix that all watched keys have within the namespace. */
   readonly keyPrefix: string
-  /** Whether to watch a key of the namespace. */
-  readonly matches: (key: string) => boolean
+  /** Whether `keyPrefix` is the only watched key. */
+  readonly isOneKey: boolean
   readonly snapshot: boolean
   readonly capacity: number
   readonly signal: AbortSignal | undefined
@@ -82,14 +82,16 @@ export class StoreWatch<T extends Sendable = Term>
     this.#inSnapshot = scope.snapshot
     if (scope.snapshot) core.finishLoading()
 
+    const prefix = scope.prefix + scope.keyPrefix
     const subscription = core.remote && new AbortController()
     if (subscription !== undefined) {
       const options = { signal: subscription.signal, onGap: (error: Error) => this.#fail(error) }
-      this.#pages = core.engine.remote?.watch(scope.prefix + scope.keyPrefix, options)
+      this.#pages = core.engine.remote?.watch(prefix, options)
     } else if (scope.snapshot && core.isLoading) void this.#awaitExistingData()
     else if (scope.snapshot) this.#takeSnapshot()
 
-    const removeListener = core.onChange((change) => this.#changed(change))
+    const listener = (change: Change): void => this.#changed(change)
+    const removeListener = scope.isOneKey ? core.onKeyChange(prefix, listener) : core.onChange(listener, prefix)
     const removeCloser = core.onClose(() => this.close())
     const onAbort = (): void => void this.return()
     addAbortCallback(scope.signal, onAbort)
@@ -184,9 +186,15 @@ export class StoreWatch<T extends Sendable = Term>
 
   /** The table's own iterator would never end on a busy store, and would retain memory while the reader is idle. */
   #takeSnapshot(): void {
+    const { engine } = this.#core
     const prefix = this.#scope.prefix + this.#scope.keyPrefix
     const entries: (readonly [string, Entry])[] = []
-    for (const entry of this.#core.engine.entries()) if (entry[0].startsWith(prefix)) entries.push(entry)
+    if (this.#scope.isOneKey) {
+      const entry = engine.read(prefix)
+      if (entry !== undefined) entries.push([prefix, entry])
+    } else {
+      for (const entry of engine.entries()) if (entry[0].startsWith(prefix)) entries.push(entry)
+    }
     this.#snapshot = entries.values()
   }
 
@@ -281,8 +289,9 @@ export class StoreWatch<T extends Sendable = Term>
   }
 
   #matchKey(key: string): string | undefined {
-    const name = keyWithin(this.#scope.prefix, key)
-    return name !== undefined && this.#scope.matches(name) ? name : undefined
+    const { isOneKey, keyPrefix, prefix } = this.#scope
+    const name = keyWithin(prefix, key)
+    return (isOneKey ? name === keyPrefix : name?.startsWith(keyPrefix)) ? name : undefined
   }
 
   #putEvent(key: string, entry: Entry, cause: 'snapshot' | Change['cause']): WatchEvent<T> {

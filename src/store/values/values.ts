@@ -476,7 +476,7 @@ export class Values {
     return new StoreWatch<T>(this.#core, {
       prefix: this.#prefix,
       keyPrefix: only ?? prefix,
-      matches: only === undefined ? (name) => name.startsWith(prefix) : (name) => name === only,
+      isOneKey: only !== undefined,
       snapshot: boolean(snapshot, 'snapshot'),
       capacity: integer(1, 2 ** 31)(capacity, 'capacity'),
       signal,
