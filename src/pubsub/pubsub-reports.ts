@@ -10,6 +10,7 @@ import type { AsyncQueue } from '../base/queue.ts'
 import { setImmediate } from '../base/timers.ts'
 import type { Delivery } from './delivery.ts'
 import type { DropCause, DropDetail } from './engine.ts'
+import type { RetainOptions } from './retained.ts'
 import { SubscriberFailures } from './subscriber-failures.ts'
 import type { Subscription } from './subscription.ts'
 
@@ -45,6 +46,7 @@ export class PubSubReports {
   /** Set while the engine is not connected. */
   #outageTimer: Timer | undefined
   #hasLeft = false
+  #hasWarnedAboutEviction = false
 
   constructor(
     of: { readonly name: string; readonly self: string; readonly conditions: Conditions },
@@ -118,6 +120,17 @@ export class PubSubReports {
 
   dispatcherFailed({ topic }: Delivery, error: unknown): void {
     this.#logFailure(topic, error, 'a dispatcher')
+  }
+
+  /** Warns once that a default limit has cost a topic its retained value. */
+  retainedValueEvicted(topic: string, limit: keyof RetainOptions, max: number): void {
+    if (this.#hasWarnedAboutEviction) return
+    this.#hasWarnedAboutEviction = true
+    this.#logger.warn(
+      { topic, limit: `retain.${limit}` },
+      `the retained value of ${formatTopic(topic)} was evicted by the default limit of ${max} ${limit}, so it cannot ` +
+        `be replayed. Set the retain.${limit} option on every node to keep more, or to evict without this warning`,
+    )
   }
 
   leaving(): void {

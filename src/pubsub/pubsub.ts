@@ -39,7 +39,7 @@ import {
 } from './pubsub-options.ts'
 import { type PubSubEvent, type PubSubEvents, PubSubReports, type PubSubStats } from './pubsub-reports.ts'
 import { Replay } from './replay.ts'
-import { type RetainedStamp, RetainedValues } from './retained.ts'
+import { type RetainedStamp, RetainedValues, type RetainOptions } from './retained.ts'
 import type { MessageStream } from './stream.ts'
 import { SchemaGate, Subscription } from './subscription.ts'
 import { SubscriptionFactory } from './subscription-factory.ts'
@@ -82,8 +82,19 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
   #closed = false
   #closing: Promise<void> | undefined
 
-  /** Use `node.pubsub`. @throws OptionError, TsunagiError `ERR_NAME_TAKEN` */
-  constructor(name: string, options: ResolvedPubSubOptions, host: LocalNode, onClose: () => void) {
+  /**
+   * Use `node.pubsub`.
+   *
+   * @param chosenLimits the `retain` option before its defaults were applied
+   * @throws OptionError, TsunagiError `ERR_NAME_TAKEN`
+   */
+  constructor(
+    name: string,
+    options: ResolvedPubSubOptions,
+    host: LocalNode,
+    onClose: () => void,
+    chosenLimits: RetainOptions = {},
+  ) {
     super()
     warnAboutUnknownEvents<PubSubEvents>(this, 'a pub/sub', {
       dropped: 1,
@@ -108,8 +119,11 @@ export class PubSub extends EventEmitter<PubSubEvents> implements AsyncDisposabl
     this.#subscriptions = new SubscriptionFactory(host, options, this.#subscribers, this.#reports)
     this.#local = new LocalDelivery(this.#subscribers, options.dispatchers, this.#reports, limits)
 
-    if (options.retain !== undefined) {
-      this.#retained = new RetainedValues(options.retain)
+    const { retain } = options
+    if (retain !== undefined) {
+      this.#retained = new RetainedValues(retain, undefined, (topic, limit) => {
+        if (chosenLimits[limit] === undefined) this.#reports.retainedValueEvicted(topic, limit, retain[limit])
+      })
       this.#replay = new Replay(this.#retained, tolerantTerms(options.terms))
     }
 

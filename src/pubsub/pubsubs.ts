@@ -8,6 +8,7 @@ import type { ResolvedPubSubOptions } from './engine.ts'
 import { leavingPubSubs } from './leaving.ts'
 import { PubSub } from './pubsub.ts'
 import { type PubSubOptions, resolvePubSubOptions } from './pubsub-options.ts'
+import type { RetainOptions } from './retained.ts'
 
 const ELIXIR_PREFIX = 'Elixir.'
 
@@ -35,7 +36,7 @@ export class PubSubs {
     const existing = this.#open.get(name)
     if (existing !== undefined && options === undefined) return existing
     const resolved = resolvePubSubOptions(options ?? {}, { engine: mesh(), terms: internalsOf(this.#host).terms })
-    if (existing === undefined) return this.#add(name, resolved)
+    if (existing === undefined) return this.#add(name, resolved, { ...options?.retain })
     const other = existing.differingOption(resolved)
     if (other === undefined) return existing
     const value = options?.[other as keyof PubSubOptions]
@@ -56,8 +57,10 @@ export class PubSubs {
     await Promise.all(Array.from(this.#open.values(), (pubsub) => pubsub.close()))
   }
 
-  #add(name: string, options: ResolvedPubSubOptions): PubSub {
-    const pubsub = withoutContext(() => new PubSub(name, options, this.#host, () => this.#open.delete(name)))
+  #add(name: string, options: ResolvedPubSubOptions, chosenLimits: RetainOptions): PubSub {
+    const pubsub = withoutContext(
+      () => new PubSub(name, options, this.#host, () => this.#open.delete(name), chosenLimits),
+    )
     this.#open.set(name, pubsub)
     return pubsub
   }

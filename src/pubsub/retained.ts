@@ -12,7 +12,7 @@ export interface RetainedStamp {
   readonly node: string
 }
 
-/** Limits of the retained values that a node keeps. */
+/** Limits of the retained values that a node keeps. The first eviction by a limit that you have not set logs a warning. */
 export interface RetainOptions {
   /** The maximum number of topics with a retained value. Beyond that, the oldest value is evicted. Default 1000. */
   readonly topics?: number
@@ -33,6 +33,8 @@ const MAX_CLOCK_SKEW_MS = 24 * 3600 * 1000
 const VALUE_OVERHEAD_BYTES = 256
 
 const VERSION = Buffer.from([131])
+/** The value of a topic that has been cleared. It is kept so that an older value cannot return. */
+const CLEARED = encodeTerm(undefined, { forTsunagi: true }).bytes
 
 /**
  * The last retained value of each topic. Values are kept encoded, so a publisher that changes its object later does not
@@ -41,13 +43,22 @@ const VERSION = Buffer.from([131])
 export class RetainedValues {
   readonly #limits: Required<RetainOptions>
   readonly #wall: () => number
+  readonly #onEvicted: ((topic: string, limit: keyof RetainOptions) => void) | undefined
   /** In the order they were stored. */
   readonly #values = new Map<string, Retained>()
   #bytes = 0
   #latest = 0
 
-  /** @param wall returns milliseconds since 1970 */
-  constructor(limits: Required<RetainOptions>, wall: () => number = wallClock) {
+  /**
+   * @param wall returns milliseconds since 1970
+   * @param onEvicted called when a limit costs a topic its value
+   */
+  constructor(
+    limits: Required<RetainOptions>,
+    wall: () => number = wallClock,
+    onEvicted?: (topic: string, limit: keyof RetainOptions) => void,
+  ) {
+    this.#onEvicted = onEvicted
     this.#limits = limits
     this.#wall = wall
   }
@@ -82,14 +93,19 @@ export class RetainedValues {
     const weight = storedBytes(topic, encoded)
     this.#latest = Math.max(this.#latest, stamp.time)
     this.#delete(topic)
-    if (weight > this.#limits.bytes) return true
+    if (weight > this.#limits.bytes) {
+      this.#onEvicted?.(topic, 'bytes')
+      return true
+    }
 
     encoded.detach()
     this.#values.set(topic, { topic, stamp, encoded })
     this.#bytes += weight
     while (this.#values.size > this.#limits.topics || this.#bytes > this.#limits.bytes) {
-      const [oldest] = this.#values.keys()
-      this.#delete(oldest as string)
+      const limit = this.#values.size > this.#limits.topics ? 'topics' : 'bytes'
+      const oldest = this.#values.values().next().value as Retained
+      this.#delete(oldest.topic)
+      if (!oldest.encoded.bytes.equals(CLEARED)) this.#onEvicted?.(oldest.topic, limit)
     }
 
     return true

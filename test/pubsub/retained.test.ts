@@ -1,9 +1,11 @@
 import fc from 'fast-check'
 import { afterEach, beforeEach, describe, expect, it, vi } from 'vitest'
+import { silentLogger } from '../../src/base/logger.ts'
 import { atom, Float, type Term, tuple } from '../../src/erlang/term/index.ts'
 import type { Delivery } from '../../src/pubsub/delivery.ts'
 import { LOSSLESS } from '../../src/pubsub/delivery.ts'
-import { decodeRetained, isLater, RetainedValues } from '../../src/pubsub/retained.ts'
+import { decodeRetained, isLater, RetainedValues, type RetainOptions } from '../../src/pubsub/retained.ts'
+import { clusterOf } from '../calls/support.ts'
 import { Cluster } from '../support/cluster.ts'
 import { Inbox } from './inbox.ts'
 import '../support/seed.ts'
@@ -56,6 +58,43 @@ describe('retained values', () => {
     expect(values.put('t', values.stamp('a'), 'mine')).toBe(true)
     now -= 500
     expect(values.put('t', values.stamp('a'), 'mine, later')).toBe(true)
+  })
+})
+
+describe('the eviction of a retained value', () => {
+  async function open(retain: RetainOptions = {}) {
+    const warnings: string[] = []
+    const warn = (_fields: object, message: string) => void (message.includes('retained') && warnings.push(message))
+    const pubsub = (await clusterOf(1, { logger: { ...silentLogger, warn } })).nodes[0].pubsub(NAME, { retain })
+    const keep = (topic: number, value: Term) => pubsub.broadcast(`t${topic}`, value, { retain: true })
+    return { warnings, keep }
+  }
+
+  it.each([{}, { bytes: 2 ** 30 }])('warns once at the default number of topics, with %o', async (retain) => {
+    const { warnings, keep } = await open(retain)
+    for (let i = 0; i < 1000; i++) keep(i, i)
+    expect(warnings).toEqual([])
+
+    for (let i = 1000; i < 1010; i++) keep(i, i)
+    expect(warnings).toEqual([expect.stringMatching(/"t0" .* default limit of 1000 topics.* retain\.topics/)])
+  })
+
+  it.each([[[9, 9]], [[17]]])('warns at the default size, with values of %o MiB', async (sizes) => {
+    const { warnings, keep } = await open()
+    for (const [i, size] of sizes.entries()) keep(i, new Uint8Array(size * 2 ** 20))
+    expect(warnings).toEqual([expect.stringMatching(/"t0" .* retain\.bytes/)])
+  })
+
+  it.each([{ topics: 1000 }, { bytes: 10_000 }])('is quiet with the limit %o', async (retain) => {
+    const { warnings, keep } = await open(retain)
+    for (let i = 0; i < 1010; i++) keep(i, i)
+    expect(warnings).toEqual([])
+  })
+
+  it('is quiet if the topic had been cleared', async () => {
+    const { warnings, keep } = await open()
+    for (let i = 0; i < 1010; i++) for (const value of [i, undefined]) keep(i, value)
+    expect(warnings).toEqual([])
   })
 })
 
