@@ -30,6 +30,28 @@ describeReleased('typed calls between the builds', (released) => {
       expect(await Readable.from(await proxy.echo(Readable.from(items))).toArray()).toEqual(items)
     })
 
+    it("finish uploads and streams that are larger than today's `readAheadBytes`", async () => {
+      // These chunks are so large that only the thresholds in bytes can trigger an acknowledgement.
+      const chunks = () => Readable.from(Array.from({ length: 40 }, (_, i) => Buffer.alloc(256 * 1024, i)))
+      const firstBytes = (data: AsyncIterable<Buffer>) =>
+        Readable.from(data)
+          .map((chunk: Buffer) => chunk[0])
+          .toArray()
+      const files = { read: chunks, write: firstBytes }
+      await using cluster = await Cluster.create()
+      const provider = await cluster.start('provider', {}, providing.startNode)
+      provider.expose({ files })
+      const caller = await cluster.start('caller', { connectTo: provider.name }, calling.startNode)
+      const proxy = caller.proxy<typeof files>('files', {
+        timeout: 30_000,
+        ...(calling === today && { readAheadBytes: 8 * 1024 * 1024 }),
+      })
+
+      const expected = [...new Array(40).keys()]
+      expect(await firstBytes(await proxy.read())).toEqual(expected)
+      expect(await proxy.write(chunks())).toEqual(expected)
+    })
+
     it('carry values, errors, streams and cancellation', async () => {
       const [isWaiting, isAborted, isStreamClosed] = [deferred(), deferred(), deferred()]
       const shop = {

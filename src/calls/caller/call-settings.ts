@@ -5,7 +5,7 @@ import type { Term } from '../../erlang/term/index.ts'
 import { type Interceptor, keepContext, type ProxyCall, type ServedCall } from '../context/current-call.ts'
 import { resolveInterceptors } from '../context/interceptors.ts'
 import { checkErrorClasses, type ErrorClass } from '../protocol/errors.ts'
-import { MAX_WINDOW_ITEMS, WINDOW_ITEMS } from '../streams/flow-control.ts'
+import { MAX_WINDOW_BYTES, MAX_WINDOW_ITEMS, WINDOW_BYTES, WINDOW_ITEMS } from '../streams/flow-control.ts'
 
 /** The options that all typed proxies have. They apply to each call. */
 export interface TypedCallOptions extends WaitOptions {
@@ -17,16 +17,23 @@ export interface TypedCallOptions extends WaitOptions {
   /** Runs around each call, including its retries. Use it to set `call.meta`. In a list, the first is outermost. */
   readonly intercept?: Interceptor<ProxyCall> | readonly Interceptor<ProxyCall>[]
   /**
-   * How many items a result stream may run ahead of its reader, from 64 (the default) to 8192. The limit of about 1 MiB
-   * still applies.
+   * How many items a result stream may run ahead of its reader, from 64 (the default) to 8192. `readAheadBytes` also
+   * applies.
    */
   readonly readAhead?: number
+  /**
+   * About how many bytes a result stream or an upload may run ahead of its reader, from 1 MiB (the default) to 16 MiB.
+   * Raise it for links with a long round trip. The limit in items also applies: `readAhead` for a result stream, and 64
+   * for an upload. A provider that runs 0.9.0 ignores this option for its results.
+   */
+  readonly readAheadBytes?: number
 }
 
 /** The names of {@link TypedCallOptions}. */
-export const CALL_OPTIONS = ['timeout', 'signal', 'errors', 'intercept', 'readAhead']
+export const CALL_OPTIONS = ['timeout', 'signal', 'errors', 'intercept', 'readAhead', 'readAheadBytes']
 
 const checkReadAhead = integer(WINDOW_ITEMS, MAX_WINDOW_ITEMS, 'a number of items')
+const checkReadAheadBytes = integer(WINDOW_BYTES, MAX_WINDOW_BYTES, 'a number of bytes')
 
 /** Validated {@link TypedCallOptions}. */
 export interface CallSettings {
@@ -37,6 +44,7 @@ export interface CallSettings {
   readonly errors: readonly ErrorClass[]
   readonly intercept: Interceptor<OwningCall> | undefined
   readonly readAhead: number
+  readonly readAheadBytes: number
   /** From `snapshotMeta`. */
   readonly meta: Term
   /** Whether the call is forwarded for a BEAM process. */
@@ -62,7 +70,14 @@ export interface InheritedDeadline {
 
 /** Ignores other options. @throws OptionError */
 export function resolveCallSettings(options: TypedCallOptions): CallSettings {
-  const { timeout = 5000, signal, errors = [], intercept, readAhead = WINDOW_ITEMS } = options
+  const {
+    timeout = 5000,
+    signal,
+    errors = [],
+    intercept,
+    readAhead = WINDOW_ITEMS,
+    readAheadBytes = WINDOW_BYTES,
+  } = options
   if (signal !== undefined) instance(signal, 'signal', 'an AbortSignal', (given) => 'aborted' in given)
   return {
     timeout: duration(timeout, 'timeout'),
@@ -70,6 +85,7 @@ export function resolveCallSettings(options: TypedCallOptions): CallSettings {
     errors: checkErrorClasses(errors, 'errors'),
     intercept: resolveInterceptors<OwningCall>(intercept, (call, inner) => keepContext(() => call.adopt(inner()))),
     readAhead: checkReadAhead(readAhead, 'readAhead'),
+    readAheadBytes: checkReadAheadBytes(readAheadBytes, 'readAheadBytes'),
     // An intercepted call copies these settings, which V8 does slowly if the copy has more properties.
     meta: undefined,
     inherited: undefined,

@@ -10,7 +10,7 @@ import type { TypeRegistry } from '../../erlang/term/type-registry.ts'
 import { findCurrentCall } from '../context/current-call.ts'
 import type { CallTransport } from '../protocol/transport.ts'
 import { CHUNK, MAX_UPLOADS, UPLOADED, type UploadHeader } from '../protocol/wire.ts'
-import { encodeItem, StreamProducer, type StreamSink } from '../streams/flow-control.ts'
+import { encodeItem, StreamProducer, type StreamSink, WINDOW_ITEMS } from '../streams/flow-control.ts'
 import { type IncomingUploads, tracePipes, traceReads } from '../streams/incoming-uploads.ts'
 import { discardResult, isAsyncIterable, openSource } from '../streams/streams.ts'
 
@@ -38,6 +38,7 @@ export class OutgoingUploads {
   readonly args: readonly unknown[]
   readonly #owner: UploadOwner
   readonly #transport: CallTransport
+  readonly #windowBytes: number
   /** By the index of the argument. */
   readonly #producers = new Map<Term, StreamProducer>()
   /** The attempt that is reading the sources. */
@@ -46,7 +47,14 @@ export class OutgoingUploads {
   readonly #upstream = new Set<IncomingUploads>()
 
   /** @throws TsunagiError `ERR_LIMIT`, or `ERR_CLOSED` if a source has been read; TypeError if a web stream is locked */
-  constructor(args: readonly unknown[], transport: CallTransport, types: TypeRegistry, owner: UploadOwner) {
+  constructor(
+    args: readonly unknown[],
+    transport: CallTransport,
+    types: TypeRegistry,
+    owner: UploadOwner,
+    windowBytes: number,
+  ) {
+    this.#windowBytes = windowBytes
     this.#transport = transport
     this.#owner = owner
     const current = findCurrentCall()?.uploads
@@ -109,7 +117,8 @@ export class OutgoingUploads {
     const reader = openSource(isAsyncIterable(source) ? source : readBlob(source), 'upload')
     // A generator's body runs during `next` and `close`, so both get the caller's async context.
     const next = bindContext(() => traceReads(reader.next, this.#upstream))
-    this.#producers.set(index, new StreamProducer({ next, close: bindContext(reader.close) }, sink))
+    const close = bindContext(reader.close)
+    this.#producers.set(index, new StreamProducer({ next, close }, sink, WINDOW_ITEMS, this.#windowBytes))
     this.headers.push(describeUpload(source, index))
   }
 

@@ -27,7 +27,7 @@ import { encodeCallValue, explainUnsendable } from '../protocol/call-values.ts'
 import { noteCallFailure, restoreError } from '../protocol/errors.ts'
 import { warnOfLostItems } from '../protocol/lost-items.ts'
 import * as wire from '../protocol/wire.ts'
-import { StreamConsumer, WINDOW_ITEMS } from '../streams/flow-control.ts'
+import { StreamConsumer, WINDOW_BYTES, WINDOW_ITEMS } from '../streams/flow-control.ts'
 import { alreadyRead } from '../streams/source-guards.ts'
 import { CallIterator } from '../streams/streams.ts'
 import { CallAttempts, type CallRouter } from './call-attempts.ts'
@@ -104,7 +104,7 @@ export class TypedCall extends CallAttempts implements Expiring {
     try {
       if (args.some((arg) => isUpload(arg, types))) {
         const owner = { progressed: () => this.#restartTimeout(), failed: (error: unknown) => this.#giveUp(error) }
-        this.#uploads = new OutgoingUploads(args, transport, types, owner)
+        this.#uploads = new OutgoingUploads(args, transport, types, owner, this.#settings.readAheadBytes)
         if (this.#settings.allowsUploads !== true) {
           const why = 'only the methods of a module can take a stream or a Blob as an argument'
           throw new TsunagiError('ERR_UNSUPPORTED', `${this.module}.${this.method} was not called: ${why}`)
@@ -202,7 +202,7 @@ export class TypedCall extends CallAttempts implements Expiring {
     // An attempt that `start` sends needs no second reading of the clock.
     if (!Number.isNaN(this.#sentAt)) this.#sentAt = this.channel.core.options.clock.now()
 
-    const { meta, readAhead } = this.#settings
+    const { meta, readAhead, readAheadBytes } = this.#settings
     const timeout = this.#timeoutMs
     try {
       const hasDeadline = timeout !== Number.POSITIVE_INFINITY
@@ -221,8 +221,10 @@ export class TypedCall extends CallAttempts implements Expiring {
         meta ?? 0,
       ]
       if (this.#uploads !== undefined) message.push(exact(this.#uploads.headers))
-      if (readAhead !== WINDOW_ITEMS || insists)
-        message.push(...(this.hasUploads ? [readAhead] : [0, readAhead]), insists)
+      if (readAhead !== WINDOW_ITEMS || insists || readAheadBytes !== WINDOW_BYTES) {
+        if (!this.hasUploads) message.push(0)
+        message.push(readAhead, insists, readAheadBytes)
+      }
       transport.send(node, message)
     } catch (error) {
       this.endAttempt(false)

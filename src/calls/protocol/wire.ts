@@ -2,7 +2,8 @@
 // stay in order. The caller chooses the id, which increases with every attempt.
 //
 //   caller to callee
-//     [call, Id, Service, Target, Method, Args, Signals, TraceToken, StartedAt, Timeout, Meta, Uploads, ReadAhead, Insists]
+//     [call, Id, Service, Target, Method, Args, Signals, TraceToken, StartedAt, Timeout, Meta, Uploads, ReadAhead, Insists,
+//       ReadAheadBytes]
 //     [chunk, Id, Index, Value, ...]  items of the upload in the argument with that index
 //     [uploaded, Id, Index]  ends that upload; if its source fails, the call is canceled instead
 //     [ack, Id, Count]       the consumer has read Count more items
@@ -21,7 +22,7 @@
 //     [delayed, Id, Reason]  why there is no reply yet, for the error if the call times out
 //     [ask_time, 0]          see caller-state.ts
 //
-// Only nodes that list `busy-refusals` know Insists and the refusal `busy`.
+// Only nodes that list `busy-refusals` know Insists and the refusal `busy`. 0.9.0 ignores ReadAheadBytes.
 //
 // Receivers ignore unknown messages and additional elements, so later versions can add both. Messages are lists
 // because an array is cheaper to create than a tuple.

@@ -2,6 +2,9 @@
 // of items or bytes is unacknowledged, and the consumer acknowledges whenever it has read half a window. The consumer
 // counts whole messages and the producer only their values, so a consumer that has read everything always owes a blocked
 // producer an acknowledgement.
+//
+// `readAheadBytes` widens only the producer's window. The consumer still acknowledges at half of the default window,
+// because a 0.9.0 producer ignores the option, and would wait forever for a later acknowledgement.
 import { withoutContext } from '../../base/async-context.ts'
 import { TsunagiError } from '../../base/errors.ts'
 import { nextTick } from '../../base/timers.ts'
@@ -16,7 +19,9 @@ import { DONE, type SourceReader } from './streams.ts'
 /** The default and the maximum of the `readAhead` option. */
 export const WINDOW_ITEMS = 64
 export const MAX_WINDOW_ITEMS = 8192
-const WINDOW_BYTES = 1024 * 1024
+/** The default and the maximum of the `readAheadBytes` option. */
+export const WINDOW_BYTES = 1024 * 1024
+export const MAX_WINDOW_BYTES = 16 * WINDOW_BYTES
 /** Items share a message up to this size. A larger batch would save little, and might exceed the receiver's limits. */
 const BATCH_BYTES = 4096
 
@@ -48,6 +53,7 @@ export class StreamProducer {
   readonly #source: SourceReader
   readonly #sink: StreamSink
   readonly #windowItems: number
+  readonly #windowBytes: number
   /** The size of each unacknowledged item. */
   readonly #sizes: number[] = []
   readonly #batch: unknown[] = []
@@ -56,10 +62,11 @@ export class StreamProducer {
   #congestion: Promise<void> | undefined
   #state: 'paused' | 'pumping' | 'stopped' = 'paused'
 
-  constructor(source: SourceReader, sink: StreamSink, windowItems = WINDOW_ITEMS) {
+  constructor(source: SourceReader, sink: StreamSink, windowItems: number, windowBytes: number) {
     this.#source = source
     this.#sink = sink
     this.#windowItems = windowItems
+    this.#windowBytes = windowBytes
   }
 
   acknowledge(count: number): void {
@@ -73,9 +80,13 @@ export class StreamProducer {
     return withoutContext(this.#source.close)
   }
 
+  get #hasRoom(): boolean {
+    return this.#sizes.length < this.#windowItems && this.#unackedBytes < this.#windowBytes
+  }
+
   async #pump(): Promise<void> {
     this.#state = 'pumping'
-    while (this.#state === 'pumping' && this.#sizes.length < this.#windowItems && this.#unackedBytes < WINDOW_BYTES) {
+    while (this.#state === 'pumping' && this.#hasRoom) {
       this.isWaitingForSource = true
       const { done, value } = await this.#source.next()
       this.isWaitingForSource = false
@@ -137,6 +148,10 @@ export class StreamConsumer implements SourceReader {
   constructor(control: StreamControl, windowItems = WINDOW_ITEMS) {
     this.#control = control
     this.#windowItems = windowItems
+  }
+
+  get hasItem(): boolean {
+    return this.#items.length > 0
   }
 
   /** Takes the items of a message of `bytes` bytes. Returns the error that the stream must fail with, if any. */

@@ -24,6 +24,8 @@ export interface SourceReader {
    * Stops the source unless it is exhausted, and resolves when it has cleaned up. Idempotent. Never rejects.
    */
   close(): Promise<void>
+  /** Whether an item is buffered, so that the next read cannot be the end of the stream. */
+  readonly hasItem?: boolean
   /** Set by the reader's owner. Gets what the source throws after `close`, when its consumer has gone. */
   onCleanupFailure?: ((error: unknown) => void) | undefined
 }
@@ -173,7 +175,7 @@ export class CallIterator implements AsyncIterableIterator<unknown> {
 
   next(): Promise<IteratorResult<unknown>> {
     // A stream that ends at its first read has lost nothing.
-    const mayBecomeSpent = this.isUsed && !this.#isSpent
+    const mayBecomeSpent = this.isUsed && !this.#isSpent && this.#reader.hasItem !== true
     this.isUsed = true
     if (!mayBecomeSpent) return this.#reader.next(this)
     return this.#reader.next(this).then((step) => {

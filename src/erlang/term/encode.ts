@@ -1,3 +1,5 @@
+// The global `Buffer` is a getter, which the hot path avoids.
+import { Buffer as NodeBuffer } from 'node:buffer'
 import { types } from 'node:util'
 import { TsunagiError } from '../../base/errors.ts'
 import { warnAboutUnknownOptions } from '../../base/options.ts'
@@ -21,6 +23,9 @@ export interface ExternalEncodeOptions extends EncodeOptions {
 
 const KNOWN_OPTIONS = [...TERM_OPTIONS, 'compressed']
 const INITIAL_BYTES = 4096
+/** Up to this length, a loop copies faster than a call into native code. */
+const MAX_LOOP_BYTES = 64
+const NO_ATOMS: readonly Atom[] = []
 
 interface EncodeContext {
   readonly writer: Writer
@@ -50,8 +55,10 @@ function writeTerm(term: Term, context: EncodeContext): Buffer {
     throw withErrorPath(term, error, encoder)
   }
 
-  const bytes = Buffer.allocUnsafe(writer.position)
-  writer.bytes.copy(bytes, 0, 0, writer.position)
+  const { bytes: source, position } = writer
+  const bytes = NodeBuffer.allocUnsafe(position)
+  if (position > MAX_LOOP_BYTES) source.copy(bytes, 0, 0, position)
+  else for (let i = 0; i < position; i++) bytes[i] = source[i] as number
   writer.reset()
   encoder.refs = undefined
   encoder.types = undefined
@@ -132,7 +139,7 @@ export function encodeTerm(value: Term, options: EncodedTermOptions = {}, regist
   encoder.anyKeys = options.anyKeys === true
 
   const bytes = writeTerm(term, context)
-  return new EncodedTerm(bytes, [...(refs?.atoms ?? [])], [...(refs?.keys ?? [])], encoder.sets)
+  return new EncodedTerm(bytes, refs ? [...refs.atoms] : NO_ATOMS, refs ? [...refs.keys] : NO_ATOMS, encoder.sets)
 }
 
 /** Collects the atoms in an encoded term. */
