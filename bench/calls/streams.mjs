@@ -1,9 +1,15 @@
 /**
- * `node bench/calls/streams.mjs [--rounds 7] [--only items,ahead,joined,delayed,upload,download]`: streams and uploads, relative to piping
- * HTTP and to the last release. Needs `npm run build` and `scripts/released-setup.sh` in the root first.
+ * Streams and uploads, relative to piping HTTP and to the last release. Needs `npm run build` and
+ * `scripts/released-setup.sh` in the root first.
  *
- * Each participant has a server and a client process, and each ratio is the median over alternating rounds. HTTP sends
- * items as JSON Lines, corked for each turn of the event loop. A relay process adds the delay.
+ *     node bench/calls/streams.mjs [--rounds 5] [--starts N] [--only items,ahead,joined,delayed,upload,download,far,farAhead]
+ *
+ * Each participant has a server and a client process, and each ratio is the median over alternating rounds. Garbage
+ * collection makes uploads vary from one process start to the next, so they and small items run in fresh processes several
+ * times, and show the range of the starts' medians. `--starts` sets that number for every workload.
+ *
+ * HTTP sends items as JSON Lines, corked for each turn of the event loop. A relay process adds the delay. The last release
+ * runs without `readAheadBytes`, which it lacks.
  */
 import { once } from 'node:events'
 import http from 'node:http'
@@ -20,27 +26,56 @@ import { released } from '../participants/nodes.mjs'
 
 const host = '127.0.0.1'
 const CHUNK = Buffer.alloc(65_536, 'tsunagi')
-const WORKLOADS = [
-  { name: 'items', label: 'Small items', amount: 50_000, goal: 0.5 },
-  { name: 'ahead', label: 'With `readAhead: 1024`', amount: 50_000, goal: 0.9, readAhead: 1024 },
-  {
-    name: 'joined',
-    label: 'Small items, if the HTTP server joins lines into 16 KiB chunks',
-    amount: 50_000,
-    goal: 0.5,
-  },
-  {
-    name: 'delayed',
-    label: 'With `readAhead: 4096` and 1 ms of delay each way',
-    amount: 50_000,
-    goal: 0.35,
-    readAhead: 4096,
-  },
-  { name: 'upload', label: 'A 256 MiB upload', amount: 2 ** 28, goal: 0.8 },
-  { name: 'download', label: 'A 256 MiB download', amount: 2 ** 28, goal: 0.8 },
-]
+const MiB = 2 ** 20
+const WARM_UP_ROUNDS = 2
+/** Linux's default limit for a TCP sender's unacknowledged data, which the relay imitates. */
+const TCP_WINDOW_BYTES = 4 * MiB
 
-/** @typedef {{ kind: string, port: number, target?: number, readAhead?: number | undefined, isJoined?: boolean }} Setup */
+/**
+ * @typedef {{ readAhead?: number, readAheadBytes?: number }} ProxyOptions
+ * @typedef {{ kind: string, port: number, target?: number, options?: ProxyOptions, isJoined?: boolean, delayMs?: number }} Setup
+ * @typedef {object} Workload
+ * @property {string} label
+ * @property {'items' | 'upload' | 'download'} command
+ * @property {number} amount items or bytes
+ * @property {number} [goal] the throughput relative to HTTP
+ * @property {number} [releaseGoal] the throughput relative to the last release
+ * @property {number} [starts]
+ * @property {number} [delayMs] each way
+ * @property {ProxyOptions} [options]
+ * @property {boolean} [isJoined]
+ */
+
+const ITEMS = /** @type {const} */ ({ command: 'items', amount: 50_000 })
+const FAR_DOWNLOAD = /** @type {const} */ ({ command: 'download', amount: 64 * MiB, delayMs: 10 })
+
+/** @type {Record<string, Workload>} */
+const WORKLOADS = {
+  items: { ...ITEMS, label: 'Small items', goal: 0.5, releaseGoal: 1.1, starts: 5 },
+  ahead: { ...ITEMS, label: 'With `readAhead: 1024`', goal: 0.9, options: { readAhead: 1024 } },
+  joined: {
+    ...ITEMS,
+    label: 'Small items, if the HTTP server joins lines into 16 KiB chunks',
+    goal: 0.5,
+    isJoined: true,
+  },
+  delayed: {
+    ...ITEMS,
+    label: 'With `readAhead: 4096` and 1 ms of delay each way',
+    goal: 0.35,
+    delayMs: 1,
+    options: { readAhead: 4096 },
+  },
+  upload: { label: 'A 256 MiB upload', command: 'upload', amount: 256 * MiB, goal: 0.8, starts: 5 },
+  download: { label: 'A 256 MiB download', command: 'download', amount: 256 * MiB, goal: 0.8 },
+  far: { ...FAR_DOWNLOAD, label: 'A 64 MiB download at a 20 ms round trip' },
+  farAhead: {
+    ...FAR_DOWNLOAD,
+    label: 'The same with a `readAheadBytes` of 4 MiB',
+    goal: 0.7,
+    options: { readAheadBytes: 4 * MiB },
+  },
+}
 
 const service = {
   async *items(/** @type {number} */ count) {
@@ -57,8 +92,9 @@ const service = {
 
 const { values } = parseArgs({
   options: {
-    only: { type: 'string', default: 'items,ahead,joined,delayed,upload,download' },
-    rounds: { type: 'string', default: '7' },
+    only: { type: 'string', default: Object.keys(WORKLOADS).join(',') },
+    rounds: { type: 'string', default: '5' },
+    starts: { type: 'string' },
     child: { type: 'string' },
   },
 })
@@ -66,44 +102,64 @@ const { values } = parseArgs({
 if (values.child !== undefined) await runChild(JSON.parse(values.child))
 else {
   console.log(
-    '| Streams | Throughput, relative to HTTP | Target | | CPU, relative to HTTP | CPU, relative to the last release |',
+    '| Streams | Throughput, relative to HTTP | To the last release | CPU, relative to HTTP | To the last release |',
   )
-  console.log('|---|--:|--:|---|--:|--:|')
-  for (const workload of WORKLOADS) if (values.only.includes(workload.name)) await measure(workload)
-  process.exit()
+  console.log('|---|--:|--:|--:|--:|')
+  for (const [name, workload] of Object.entries(WORKLOADS)) {
+    if (values.only.split(',').includes(name)) await report(workload)
+  }
 }
 
-/** @param {typeof WORKLOADS[number]} workload */
-async function measure({ amount, goal, label, name, readAhead }) {
-  const [isDelayed, isJoined] = [name === 'delayed', name === 'joined']
+/** @param {Workload} workload */
+async function report(workload) {
+  /** @type {number[][][]} */
+  const starts = []
+  for (let i = 0; i < Number(values.starts ?? workload.starts ?? 1); i++) starts.push(await measure(workload))
+
+  const cells = [workload.goal, workload.releaseGoal, undefined, undefined].map((goal, column) => {
+    const ratios = starts.map((rounds) => rounds.map((round) => Number(round[column])))
+    const [ratio, medians] = [median(ratios.flat()).toFixed(2), ratios.map(median)]
+    const range = starts.length > 1 ? ` (${Math.min(...medians).toFixed(2)}–${Math.max(...medians).toFixed(2)})` : ''
+    const verdict = goal === undefined ? '' : `, target ${goal}× ${Number(ratio) >= goal ? 'met' : 'MISSED'}`
+    return `${ratio}×${range}${verdict}`
+  })
+  console.log(`| ${workload.label} | ${cells.join(' | ')} |`)
+}
+
+/** Starts fresh processes, and returns the table's four ratios for each round. @param {Workload} workload */
+async function measure({ amount, command, delayMs, isJoined, options }) {
+  /** @type {{ stop(): Promise<void> }[]} */
+  const children = []
+  const spawn = async (/** @type {object} */ setup) => {
+    const child = await startChild(import.meta.url, setup)
+    children.push(child)
+    return child
+  }
   const start = async (/** @type {string} */ kind) => {
     const port = await freePort()
-    const server = await startChild(import.meta.url, { kind, port, isJoined })
-    const target = isDelayed ? await freePort() : port
-    if (isDelayed) await startChild(import.meta.url, { kind: 'relay', port: target, target: port })
-    const client = await startChild(import.meta.url, { kind, port: await freePort(), target, readAhead })
+    const server = await spawn({ kind, port, isJoined })
+    const target = delayMs === undefined ? port : await freePort()
+    if (delayMs !== undefined) await spawn({ kind: 'relay', port: target, target: port, delayMs })
+    const known = kind === 'released' ? { readAhead: options?.readAhead } : options
+    const client = await spawn({ kind, port: await freePort(), target, options: known })
     const cpu = async () => (await server('cpu')) + (await client('cpu'))
     return async () => {
       const [before, startedAt] = [await cpu(), performance.now()]
-      if ((await client(readAhead || isJoined ? 'items' : name, amount)) !== amount)
-        throw new Error(`${kind} has lost data`)
+      if ((await client(command, amount)) !== amount) throw new Error(`${kind} has lost data`)
       return { ms: performance.now() - startedAt, cpu: (await cpu()) - before }
     }
   }
 
   const [runToday, runHttp, runReleased] = [await start('today'), await start('http'), await start('released')]
-  /** @type {number[][]} */
   const rounds = []
-  // The first two rounds warm up.
-  for (let round = -2; round < Number(values.rounds); round++) {
+  for (let round = -WARM_UP_ROUNDS; round < Number(values.rounds); round++) {
     const first = round % 2 === 0 ? await runToday() : undefined
     const [piped, before, today] = [await runHttp(), await runReleased(), first ?? (await runToday())]
-    if (round >= 0) rounds.push([piped.ms / today.ms, today.cpu / piped.cpu, today.cpu / before.cpu])
+    if (round >= 0)
+      rounds.push([piped.ms / today.ms, before.ms / today.ms, today.cpu / piped.cpu, today.cpu / before.cpu])
   }
-  const [speed, ...cpu] = [0, 1, 2].map((i) => median(rounds.map((ratios) => ratios[i] ?? 0)).toFixed(2))
-  console.log(
-    `| ${label} | ${speed}× | ≥ ${goal}× | ${Number(speed) >= goal ? 'met' : 'MISSED'} | ${cpu.join('× | ')}× |`,
-  )
+  await Promise.all(children.map((child) => child.stop()))
+  return rounds
 }
 
 /** @param {Setup} setup */
@@ -123,7 +179,7 @@ async function runChild(setup) {
 }
 
 /** @param {Setup} setup */
-async function startTsunagi({ kind, port, readAhead, target }) {
+async function startTsunagi({ kind, options, port, target }) {
   /** @type {typeof import('../../dist/index.js')} */
   const { startNode } = await import(kind === 'released' ? pathToFileURL(released).href : '../../dist/index.js')
   const name = `${target === undefined ? 'server' : 'client'}@${host}`
@@ -131,10 +187,7 @@ async function startTsunagi({ kind, port, readAhead, target }) {
   const node = await startNode({ name, cookie: 'bench', epmd: false, listen: { host, port }, connectTo })
   if (target === undefined) node.expose({ service })
   /** @type {import('../../dist/index.js').Remote<typeof service>} */
-  const proxy = node.proxy('service', {
-    timeout: 60_000,
-    ...(readAhead !== undefined && { readAhead }),
-  })
+  const proxy = node.proxy('service', { timeout: 60_000, ...options })
   return proxy
 }
 
@@ -186,9 +239,21 @@ async function* joinLines(items) {
 }
 
 /** @param {Setup} setup */
-async function startRelay({ port, target = 0 }) {
+async function startRelay({ delayMs, port, target = 0 }) {
   /** @param {net.Socket} from @param {net.Socket} to */
-  const forward = (from, to) => from.on('data', (data) => setTimeout(() => to.write(data), 1)).on('error', () => {})
+  const forward = (from, to) => {
+    let unackedBytes = 0
+    const acknowledge = (/** @type {number} */ bytes) => {
+      unackedBytes -= bytes
+      if (unackedBytes < TCP_WINDOW_BYTES) from.resume()
+    }
+    from.on('error', () => {})
+    from.on('data', (data) => {
+      unackedBytes += data.length
+      if (unackedBytes >= TCP_WINDOW_BYTES) from.pause()
+      setTimeout(() => to.write(data, () => setTimeout(acknowledge, delayMs, data.length)), delayMs)
+    })
+  }
   const server = net.createServer({ noDelay: true }, (client) => {
     const upstream = net.connect({ host, port: target, noDelay: true })
     forward(client, upstream)
