@@ -103,6 +103,13 @@ const fixed: Readonly<Record<string, Proof | 'own' | 'many'>> = {
     'store/values/watches',
     'other processes can have 10,000 watches of a store, and the next one gets an error',
   ],
+  'Retained topics, including cleared ones': ['pubsub/retained', 'warns once at the default number of topics, with %o'],
+  'Encoded size of all retained values': ['pubsub/retained', 'warns at the default size, with values of %o MiB'],
+  'Unread items per stream': ['calls/streams/streams', 'widens the window in items, but not in bytes'],
+  'Unread bytes per stream': [
+    'calls/streams/read-ahead-bytes',
+    'with $options, a result runs $results chunks of $bytes bytes ahead',
+  ],
   Viewers: ['observe/http/security', 'cap the number of viewers, and ask additional viewers to retry later'],
   'Time without using a session': ['observe/http/sessions', 'expires 12 hours after its last request for %s'],
   'Buffer per viewer': [
