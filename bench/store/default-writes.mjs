@@ -207,7 +207,7 @@ async function serve(setup) {
 /** @param {Setup} setup @param {number[]} arrivals @returns {Promise<Target[]>} */
 async function openStores({ url, side, index, stores: count }, arrivals) {
   /** @type {typeof import('../../dist/index.js')} */
-  const { silentLogger, startNode } = createRequire(BUILDS[/** @type {keyof BUILDS} */ (side)])('./index.js')
+  const { silentLogger, startNode } = createRequire(BUILDS[/** @type {keyof typeof BUILDS} */ (side)])('./index.js')
   const network = { cookie: 'bench', epmd: /** @type {const} */ (false), listen: { host: '127.0.0.1', port: 0 } }
   const node = await startNode({ name: `n${process.pid}@127.0.0.1`, ...network, stores: url, logger: silentLogger })
 
@@ -219,7 +219,7 @@ async function openStores({ url, side, index, stores: count }, arrivals) {
     if (index !== 1) continue
     store.on('change', ({ key }) => {
       const value = store.peek(key)
-      if (Array.isArray(value)) arrivals.push(nowMs() - value[0])
+      if (Array.isArray(value)) arrivals.push(nowMs() - Number(value[0]))
     })
   }
   return stores

@@ -35,7 +35,7 @@ const sessionOf = (store: Store) => storeInternals(store).core.engine.session as
 async function warmUp(store: Store): Promise<void> {
   for (let i = 0; i < 3; i++) {
     await store.put('k', 'saved')
-    await storeInternals(store).core.engine.catchUp?.()
+    await store.get('k', { consistent: 'strict' })
   }
 }
 
