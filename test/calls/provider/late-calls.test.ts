@@ -5,7 +5,7 @@ import { FakeClock } from '../../../src/testing/fake-clock.ts'
 import { Log } from '../../actors/hosts.ts'
 import { clusterOf, roundTrip } from '../support.ts'
 
-it('starts a call to an actor that arrives on time without a round trip to its caller', async () => {
+it('asks the caller of an actor for its time only if the call arrives late', async () => {
   const clock = new FakeClock()
   const [caller, host] = (await clusterOf(2, { clock })).nodes
   let isHosted = false
@@ -15,7 +15,13 @@ it('starts a call to an actor that arrives on time without a round trip to its c
   const log = caller.actor<Log>('Log', 'a')
   await log.add(1)
   using notify = vi.spyOn(host.serviceHost.calls.transport, 'notify')
+  const hasAsked = (): boolean => notify.mock.calls.some(([, [kind]]) => kind === ASK_TIME)
 
   expect(await log.items()).toEqual([1])
-  expect(notify).not.toHaveBeenCalledWith(expect.anything(), [ASK_TIME, 0])
+  expect(hasAsked()).toBe(false)
+
+  const late = log.items()
+  clock.advance(500)
+  expect(await late).toEqual([1])
+  expect(hasAsked()).toBe(true)
 })
