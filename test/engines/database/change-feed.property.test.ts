@@ -1,0 +1,188 @@
+import { setImmediate as turn } from 'node:timers/promises'
+import { expect, it } from 'vitest'
+import { ChangeFeed } from '../../../src/engines/database/change-feed.ts'
+import { type ChangePage, LEASE_PREFIX, NODE_PREFIX, type Row } from '../../../src/engines/database/driver.ts'
+import { toEntry } from '../../../src/engines/database/encoding.ts'
+import type { Reads } from '../../../src/engines/database/reads.ts'
+import type { Session } from '../../../src/engines/database/session.ts'
+import { Subscriptions } from '../../../src/engines/database/subscriptions.ts'
+import { encode } from '../../../src/erlang/term/index.ts'
+import type { Change, Entry } from '../../../src/store/engine/engine.ts'
+import { ROLE_PREFIX } from '../../../src/store/engine/role-rules.ts'
+import { FrozenValues } from '../../../src/store/engine/stored-entry.ts'
+import { FakeClock } from '../../../src/testing/fake-clock.ts'
+import type { Random } from '../../support/random.ts'
+import { randomRuns } from '../../support/random-runs.ts'
+
+const KEYS = ['a:', 'b:', ROLE_PREFIX, NODE_PREFIX, LEASE_PREFIX].flatMap((prefix) => [`${prefix}1`, `${prefix}2`])
+const VALUE_KEYS = KEYS.filter((key) => !key.startsWith('\0'))
+const VALUE = Buffer.from(encode('value'))
+const reader = new FrozenValues({})
+
+/** A server in memory. Its pages are short, and other nodes write between any two requests while it is busy. */
+class Server {
+  readonly rows = new Map<string, Row>()
+  log: Row[] = []
+  version = 0
+  isBusy = true
+  readonly #random: Random
+
+  constructor(random: Random) {
+    this.#random = random
+  }
+
+  commit(): void {
+    const version = ++this.version
+    for (const key of new Set([this.#random.pick(KEYS), this.#random.pick(VALUE_KEYS)])) {
+      const value = this.rows.has(key) && this.#random.chance(0.5) ? undefined : VALUE
+      const expiresAt = value === undefined && this.#random.chance(0.5) ? 1 : undefined
+      const row = { key, version, value, staleAt: undefined, expiresAt, owner: undefined }
+      this.log.push(row)
+      if (value === undefined) this.rows.delete(key)
+      else this.rows.set(key, row)
+    }
+  }
+
+  async changes(_session: unknown, after: number, prefixes: readonly string[]): Promise<ChangePage> {
+    this.#serveOthers()
+    const cursor = Math.min(this.version, after + 1 + this.#random.below(4))
+    const rows = this.log.filter(({ key, version }) => version > after && version <= cursor && matches(key, prefixes))
+    return { rows, cursor, hasMore: cursor < this.version }
+  }
+
+  async *scan(prefix: string): AsyncGenerator<[string, Entry | undefined][]> {
+    for (const key of KEYS.filter((key) => key.startsWith(prefix))) {
+      const row = this.rows.get(key)
+      this.#serveOthers()
+      if (row !== undefined) yield [[key, toEntry(reader, row)]]
+    }
+  }
+
+  #serveOthers(): void {
+    if (this.isBusy && this.#random.chance(0.3)) this.commit()
+  }
+}
+
+function matches(key: string, prefixes: readonly string[]): boolean {
+  return prefixes.some((prefix) => key.startsWith(prefix))
+}
+
+function openFeed(server: Server, keep: 'all' | 'none') {
+  const changes: Change[] = []
+  const subscriptions = new Subscriptions()
+  const observer = { change: (change: Change) => changes.push(change) }
+  const session = {
+    context: { clock: new FakeClock(), options: { keep }, terms: {}, observer, host: { name: 'a@host' } },
+    signal: new AbortController().signal,
+    ref: {},
+    subscriptions,
+    pool: { driver: { address: 'the server' }, request: (send: (server: Server) => unknown) => send(server) },
+    get isRegistered() {
+      return !subscriptions.isPending
+    },
+    isVerified: () => true,
+    retry: (request: () => unknown) => request(),
+    renew: async () => subscriptions.prepare().confirm(server.version),
+  }
+  const reads = { reader, scan: (prefix: string) => server.scan(prefix) }
+  const feed = new ChangeFeed(session as unknown as Session, reads as unknown as Reads, () => {})
+  feed.load()
+  return { feed, changes, subscriptions }
+}
+
+const versionsOf = (entries: ReadonlyMap<string, Entry>) =>
+  Object.fromEntries(Array.from(entries, ([key, { version }]) => [key, version.sequence]))
+
+function expectCopies(feed: ChangeFeed, server: Server, prefixes: readonly string[]): void {
+  const versionsUnder = (prefixes: readonly string[]) =>
+    [...server.rows.values()]
+      .filter(({ key }) => matches(key, prefixes))
+      .map(({ key, version }) => [key, version] as const)
+
+  expect([versionsOf(feed.table), versionsOf(feed.nodes), feed.cursor, feed.isCurrent]).toEqual([
+    Object.fromEntries(versionsUnder([ROLE_PREFIX, ...prefixes])),
+    Object.fromEntries(versionsUnder([NODE_PREFIX])),
+    server.version,
+    true,
+  ])
+  expect(feed.fences).toEqual(new Map(versionsUnder([ROLE_PREFIX]).map(([key, version]) => [version, key])))
+}
+
+/** Lets the feed catch up with a server that is quiet meanwhile. */
+async function catchUp(feed: ChangeFeed, server: Server): Promise<void> {
+  await turn()
+  server.isBusy = false
+  await feed.catchUp()
+  server.isBusy = true
+}
+
+it("a node's copy and its listeners end up with the server's entries, however much of the log it has missed", async () => {
+  for (const random of randomRuns(15)) {
+    const server = new Server(random)
+    const { feed, changes } = openFeed(server, 'all')
+    const seen = new Map<string, Entry>()
+
+    for (let i = 0; i < 20; i++) {
+      for (let commits = random.below(6); commits > 0; commits--) server.commit()
+      if (random.chance(0.3)) {
+        server.log = []
+        feed.invalidate('forgotten')
+        expect(feed.isCurrent).toBe(false)
+        feed.load()
+      }
+      await catchUp(feed, server)
+      expectCopies(feed, server, ['a:', 'b:'])
+
+      for (const { key, entry, previous } of changes.splice(0)) {
+        expect(previous).toBe(seen.get(key))
+        expect(entry?.version.sequence).not.toBe(previous?.version.sequence)
+        if (entry === undefined) seen.delete(key)
+        else seen.set(key, entry)
+      }
+      expect(versionsOf(seen)).toEqual(versionsOf(feed.table))
+    }
+  }
+})
+
+it('a node that keeps no values follows a prefix only while a mirror or a watch of it is open', async () => {
+  for (const random of randomRuns(15)) {
+    const server = new Server(random)
+    const { feed, changes, subscriptions } = openFeed(server, 'none')
+    const open: { prefix: string; isMirror: boolean; end: AbortController }[] = []
+    let gaps = 0
+
+    for (let i = 0; i < 20; i++) {
+      if (open.length === 0 || random.chance(0.5)) {
+        const [prefix, isMirror, end] = [random.pick(['a:', 'a:1', 'b:']), random.chance(0.5), new AbortController()]
+        // A key belongs to one mirror at a time.
+        if (isMirror && open.some((other) => other.isMirror && other.prefix[0] === prefix[0])) continue
+        open.push({ prefix, isMirror, end })
+        if (isMirror) await feed.mirror(prefix, end.signal)
+        else feed.watch(prefix, { signal: end.signal, onGap: () => gaps++ })
+      } else open.splice(random.below(open.length), 1)[0]?.end.abort()
+      await catchUp(feed, server)
+
+      changes.length = 0
+      server.log = []
+      for (let commits = random.below(4); commits > 0; commits--) server.commit()
+      await catchUp(feed, server)
+
+      const prefixes = open.map(({ prefix }) => prefix)
+      const mirrored = open.filter(({ isMirror }) => isMirror).map(({ prefix }) => prefix)
+      const reported = server.log.filter(({ key }) => matches(key, [ROLE_PREFIX, ...prefixes]))
+      expectCopies(feed, server, mirrored)
+      expect([feed.follows('a:1'), feed.follows('b:1')]).toEqual([matches('a:1', prefixes), matches('b:1', prefixes)])
+      expect(subscriptions.prepare().prefixes).toEqual([...new Set(prefixes)].sort())
+      expect(changes.map(({ key, version, cause }) => [key, version.sequence, cause])).toEqual(
+        reported.map(({ key, version, value, expiresAt }) => [
+          key,
+          version,
+          value ? 'put' : expiresAt ? 'expire' : 'delete',
+        ]),
+      )
+    }
+
+    feed.invalidate('forgotten')
+    expect(gaps).toBe(open.filter(({ isMirror }) => !isMirror).length)
+  }
+})
