@@ -1,0 +1,36 @@
+import { setImmediate as turn } from 'node:timers/promises'
+import { expect, it } from 'vitest'
+import { silentLogger } from '../../../src/base/logger.ts'
+import { ServedCalls, type ServedEntry } from '../../../src/calls/provider/served-calls.ts'
+import type { NodeCore } from '../../../src/erlang/peers/node-core.ts'
+import { FakeClock } from '../../../src/testing/fake-clock.ts'
+import { randomRuns, takeAny } from '../../support/random-runs.ts'
+
+it('a leaving node waits for exactly the calls that are open, in whatever order the others have closed', async () => {
+  for (const random of randomRuns(15)) {
+    const clock = new FakeClock()
+    const served = new ServedCalls({ options: { clock, logger: silentLogger } } as unknown as NodeCore)
+    const [open, closed]: [ServedEntry[], ServedEntry[]] = [[], []]
+
+    for (let i = 0; i < 40; i++) {
+      if (open.length === 0 || random.chance(0.6)) {
+        open.push(served.add({ module: 'worker', method: `${i}` } as ServedEntry['call']))
+      } else {
+        const entry = takeAny(random, open) as ServedEntry
+        closed.push(entry)
+        served.watchClosing(entry)
+        served.remove(entry)
+        served.remove(random.pick(closed))
+      }
+      expect(served.list().map(({ method }) => method)).toEqual(open.map(({ call }) => call.method))
+    }
+
+    const openWhenClosed = served.whenClosed().then(() => open.length)
+    while (open.length > 0) {
+      await turn()
+      served.remove(takeAny(random, open) as ServedEntry)
+    }
+    clock.advance(1000)
+    expect([await openWhenClosed, clock.pending]).toEqual([0, 0])
+  }
+})
