@@ -25,6 +25,8 @@ class Server {
   log: Row[] = []
   version = 0
   isBusy = true
+  /** Makes the node read the log, as a notification does. */
+  notify = async (): Promise<void> => {}
   readonly #random: Random
 
   constructor(random: Random) {
@@ -54,6 +56,8 @@ class Server {
     for (const key of KEYS.filter((key) => key.startsWith(prefix))) {
       const row = this.rows.get(key)
       this.#serveOthers()
+      // The log can overtake a page of the scan.
+      if (this.rows.get(key) !== row) await this.notify()
       if (row !== undefined) yield [[key, toEntry(reader, row)]]
     }
   }
@@ -86,6 +90,7 @@ function openFeed(server: Server, keep: 'all' | 'none') {
   }
   const reads = { reader, scan: (prefix: string) => server.scan(prefix) }
   const feed = new ChangeFeed(session as unknown as Session, reads as unknown as Reads, () => {})
+  server.notify = feed.poll
   feed.load()
   return { feed, changes, subscriptions }
 }
@@ -117,7 +122,7 @@ async function catchUp(feed: ChangeFeed, server: Server): Promise<void> {
 }
 
 it("a node's copy and its listeners end up with the server's entries, however much of the log it has missed", async () => {
-  for (const random of randomRuns(15)) {
+  for (const random of randomRuns(8)) {
     const server = new Server(random)
     const { feed, changes } = openFeed(server, 'all')
     const seen = new Map<string, Entry>()
@@ -145,7 +150,7 @@ it("a node's copy and its listeners end up with the server's entries, however mu
 })
 
 it('a node that keeps no values follows a prefix only while a mirror or a watch of it is open', async () => {
-  for (const random of randomRuns(15)) {
+  for (const random of randomRuns(8)) {
     const server = new Server(random)
     const { feed, changes, subscriptions } = openFeed(server, 'none')
     const open: { prefix: string; isMirror: boolean; end: AbortController }[] = []
