@@ -1,9 +1,8 @@
 import { setImmediate as turn } from 'node:timers/promises'
 import { expect, it } from 'vitest'
-import { StreamConsumer, StreamProducer } from '../../../src/calls/streams/flow-control.ts'
+import { StreamConsumer, StreamProducer, WINDOW_BYTES } from '../../../src/calls/streams/flow-control.ts'
 import { randomRuns, sum } from '../../support/random-runs.ts'
 
-const WINDOW_BYTES = 1024 * 1024
 const MEMORY = new Uint8Array(2 * WINDOW_BYTES)
 const SIZES = [
   [1, 100, 3000],
@@ -16,6 +15,7 @@ const bytesOf = (items: readonly unknown[]): number => sum(items.map((item) => (
 it('a stream keeps its window full but never exceeds it, and never stalls, whatever the sizes and delays', async () => {
   for (const random of randomRuns(20)) {
     const [windowItems, sizes] = [random.pick([1, 2, 5, 16, 64]), random.pick(SIZES)]
+    const windowBytes = random.pick([WINDOW_BYTES, 3 * WINDOW_BYTES])
     const items = Array.from({ length: 80 }, () => MEMORY.subarray(0, random.pick(sizes)))
     /** The messages under way in each direction. */
     const [toConsumer, toProducer]: [(() => void)[], (() => void)[]] = [[], []]
@@ -23,7 +23,7 @@ it('a stream keeps its window full but never exceeds it, and never stalls, whate
     let [produced, sent, acknowledged, acknowledgments, isReading, isDone] = [0, 0, 0, 0, false, false]
 
     const hasRoom = (): boolean =>
-      produced - acknowledged < windowItems && bytesOf(items.slice(acknowledged, produced)) < WINDOW_BYTES
+      produced - acknowledged < windowItems && bytesOf(items.slice(acknowledged, produced)) < windowBytes
     const producer = new StreamProducer(
       {
         async next() {
@@ -43,6 +43,7 @@ it('a stream keeps its window full but never exceeds it, and never stalls, whate
         end: (failure) => void toConsumer.push(() => consumer.end(failure)),
       },
       windowItems,
+      windowBytes,
     )
     const acknowledge = (count: number): void => {
       acknowledgments++
