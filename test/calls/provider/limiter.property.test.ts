@@ -26,7 +26,7 @@ it('only calls that are still running or waiting count toward the limits, howeve
     const [started, expected]: [number[], number[]] = [[], []]
 
     for (let id = 0; id < 80; id++) {
-      // A fresh turn has its whole time slice, so a free slot is filled at once.
+      // A fresh turn has its whole time slice, so a free slot is filled immediately.
       await turn()
       clock.advance(random.below(3))
       const calls = [...running, ...waiting]

@@ -14,7 +14,7 @@ async function arrived({ received, down }: End, count: number): Promise<unknown[
   return signals.map(([, , message]) => (message as Term[])[0])
 }
 
-it('a link has its whole capacity again after any mix of small, large and refused messages', async () => {
+it('a link has its whole capacity again after any mix of small, large and rejected messages', async () => {
   for (const random of randomRuns(8)) {
     const { a, b, cable } = join({ limits })
     const { send } = a.link

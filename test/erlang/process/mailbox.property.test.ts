@@ -63,7 +63,7 @@ it('a receive that has timed out or was aborted takes no message, and leaves no 
     }
 
     for (let id = 0; id < 50; id++) {
-      // A fresh turn has its whole time budget, so the mailbox delivers at once.
+      // A fresh turn has its whole time budget, so the mailbox delivers immediately.
       await turn()
       const step = random.pick(['send', 'send', 'receive', 'receive', 'receive', 'abort', 'wait'])
       if (step === 'send') {

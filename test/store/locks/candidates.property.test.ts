@@ -9,7 +9,7 @@ const TICK_MS = TIMING.heartbeat / 4
 const NODES = ['a@host', 'b@host', 'c@host']
 const LOCKS = ['x', 'y']
 
-/** Nodes that share one log. Their writes commit in order, when the test says so. */
+/** Nodes that share one log. Their writes commit in order, and only when the test calls `commit`. */
 class Cluster {
   readonly nodes: Candidates[]
   readonly table = new Map<string, Version>()
