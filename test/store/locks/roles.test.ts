@@ -128,7 +128,7 @@ describe('a lock', () => {
     expect(await b.lock('k', () => 1, { timeout: 0 })).toBe(1)
   })
 
-  it('is released when its holder dies, and the signal reports the reason', async () => {
+  it('is released when its holder loses the loader, and the signal reports that once they meet again', async () => {
     await using cluster = await Cluster.create()
     const { nodes, stores } = await openStores(cluster, NAMES)
     const [a, b, c] = stores
@@ -142,6 +142,8 @@ describe('a lock', () => {
     await seen(() => expect(a.roles[0]?.waiting).toBe(1))
     await nodes[1]?.disconnect(nodes[0]?.name as string)
     expect(await next).toBeGreaterThan(0)
+    // Neither node has to redial after a deliberate disconnect, and a holder that stays apart becomes its own loader.
+    await nodes[1]?.connect(nodes[0]?.name as string)
     await holding
     expect(signal.reason).toMatchObject({ code: 'ERR_LOCK_LOST' })
   })

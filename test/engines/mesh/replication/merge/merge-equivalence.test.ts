@@ -152,17 +152,21 @@ it('a merge of the differences has the same values, changes and conflicts as a f
   timeout: 60_000 + RUNS * 500,
 }, () => {
   let conflicts = 0
+  const fallbacks: { seed: number; reason: string }[] = []
   for (let run = 0; run < RUNS; run++) {
     const [partial, full] = [new Partitions(seed + run), new Partitions(seed + run)]
     const outcome = partial.outcome(true)
 
     expect(outcome, `seed ${seed + run}`).toEqual(full.outcome(false))
-    const fallbacks = partial.fullTransfers.filter(({ reason }) => reason !== 'empty')
-    expect(fallbacks, `seed ${seed + run}`).toEqual([])
+    for (const { reason } of partial.fullTransfers) if (reason !== 'empty') fallbacks.push({ seed: seed + run, reason })
     expect(full.sentMessages.map(({ kind }) => kind)).not.toContain('differences')
     conflicts += outcome.events.filter((event) => event.includes('conflict')).length
   }
   expect(conflicts).toBeGreaterThan(0)
+
+  // A sketch is probabilistic, so a rare run falls back to a full merge: see the last test. Nothing else may cause one.
+  expect(fallbacks.filter(({ reason }) => reason !== 'different')).toEqual([])
+  expect(fallbacks.length, JSON.stringify(fallbacks)).toBeLessThanOrEqual(Math.ceil(RUNS / 1000))
 })
 
 it('both merges see a late write, even if the upload takes less than a turn', () => {
