@@ -42,7 +42,7 @@ import { PubSubs } from '../pubsub/pubsubs.ts'
 import { type ServiceClient, serviceClient, type TypedServiceClient } from '../store/services/service-client.ts'
 import type { Store } from '../store/store.ts'
 import { checkStoreDefaults, type StoreDefaults } from '../store/store-defaults.ts'
-import { resolveStoreOptions, type StoreOptions } from '../store/store-options.ts'
+import { resolveStoreOptions, type StoreName, type StoreOptions } from '../store/store-options.ts'
 import { Stores } from '../store/stores.ts'
 import { announceCleanExit } from './clean-exit.ts'
 import { warnOfIgnoredVariables } from './ignored-variables.ts'
@@ -301,9 +301,8 @@ export class TsunagiNode extends LocalNode {
     return this.#pubsubs.list()
   }
 
-  // The intersection keeps a fake of this method that takes only options assignable to both overloads.
   /** Short for `node.store({ name })`. */
-  store(name: string & StoreOptions): Store
+  store(name: StoreName | undefined): Store
   /**
    * Values and functions, shared with all nodes that have a store of the same name. Returns the same object each time.
    * To get a store that is already open, pass just its name. It closes with the node. See {@link Store}.
@@ -313,7 +312,10 @@ export class TsunagiNode extends LocalNode {
    *   `ERR_CLOSED`
    */
   store(options?: StoreOptions): Store
-  store(given?: string | StoreOptions): Store {
+  store(given?: StoreOptions, ignored?: unknown): Store {
+    if (typeof given === 'string' && typeof ignored === 'object') {
+      throw new OptionError('options', ignored, '', 'store() takes one argument: use store({ name, ...options })')
+    }
     const options = typeof given === 'string' ? { name: given } : given
     const store = this.#stores.get(options)
     if (options) this.#checkStore?.(store, options)

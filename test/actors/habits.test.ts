@@ -151,7 +151,14 @@ describe('an initial state that comes from a constant', () => {
     ['the constant itself', (defaults: Contents) => defaults],
     ['a shallowly frozen constant', (defaults: Contents) => Object.freeze(defaults)],
   ] as const)('causes one warning when actors change a part of %s', async ([, initial]) => {
-    expect(await shop(initial, push)).toEqual([expect.stringMatching(/state\.items has changed.*structuredClone/)])
+    expect(await shop(initial, push)).toEqual([expect.stringMatching(/state\.items has changed.*createDefaults/)])
+  })
+
+  it('causes a warning if only a reset shares it', async () => {
+    const empty = { items: [] }
+    const resetAndPush = (state: Contents): void => push(Object.assign(state, empty))
+    const logged = await shop((defaults) => structuredClone(defaults), resetAndPush)
+    expect(logged).toEqual([expect.stringContaining('state.items has changed')])
   })
 
   it('is quiet if it is a deep copy', async () => {

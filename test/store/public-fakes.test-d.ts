@@ -18,6 +18,14 @@ it('node.store takes a name, and a fake of it needs to take only options', () =>
   expectTypeOf(store).returns.toEqualTypeOf<Store>()
 })
 
+it('a wrapper of node.store can spread its options', () => {
+  const node = {} as TsunagiNode
+  const wrapper: Pick<TsunagiNode, 'store'> = { store: (options) => node.store({ ...options, name: 'isolated' }) }
+  expectTypeOf(wrapper.store(process.env.STORE)).toEqualTypeOf<Store>()
+  // @ts-expect-error options are still checked
+  node.store({ nmae: 'carts' })
+})
+
 it('the parameters of a fake listener method are inferred', () => {
   const on: Leader['on'] = (_event, _listener) => ({}) as Leader
   expectTypeOf<Parameters<typeof on>[0]>().toEqualTypeOf<'change'>()

@@ -116,10 +116,10 @@ export class ActorState {
       problems.warnOnce(this.#activation, 'shared', `${message}. Store an id or a copy in one of them`)
     }
 
-    const path = SharedDefaults.of(this.#activation.type.Class).findWrite()
+    const path = SharedDefaults.of(this.#activation.type.Class).findWrite(this.#activation.address, state)
     if (path !== undefined) {
-      const message = `${path} has changed, but all new actors of this class share that object, so they store each other's data`
-      const advice = 'Give each actor its own copy, as in state = structuredClone(DEFAULTS)'
+      const message = `${path} has changed, but several actors of this class share that object, so they store each other's data`
+      const advice = 'Give each actor new objects from a function, as in state = createDefaults()'
       problems.warnOnce(this.#activation, 'shared defaults', `${message}. ${advice}`)
     }
   }

@@ -1,6 +1,7 @@
 // Arguments that an actor accepts, but that do not mean what their author thinks. Rejecting them would break programs
 // that run today, so each causes one warning, and the call proceeds.
 import { isPromiseLike } from '../../base/promise-like.ts'
+import { applicationNow } from '../../base/timers.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 
 /** Smaller times, such as 0 and 1, are a way to say "now". */
@@ -24,9 +25,9 @@ export interface MistakeReporter {
 /** Warns about a delay or a number of seconds in place of a timestamp. @param call such as `setAlarm()` */
 export function warnOfEarlyTime(reporter: MistakeReporter, call: string, time: number): void {
   // A test's fake clock may start in 1970.
-  if (time < MIN_MISTAKEN_TIME || time >= MAX_MISTAKEN_TIME || Date.now() < TIMESTAMPS.min) return
+  if (time < MIN_MISTAKEN_TIME || time >= MAX_MISTAKEN_TIME || applicationNow() < TIMESTAMPS.min) return
   const problem = `${call} got a time before 1974, which is due immediately. It looks like a delay, or like seconds`
-  const advice = 'Pass milliseconds since 1970, as in Date.now() + delay or seconds * 1000, or 0 for now'
+  const advice = 'Pass milliseconds since 1970: add a delay to the current time, or multiply seconds by 1000. 0 means now'
   reporter.warnOnce?.(`time of ${call}`, `${problem}. ${advice}`)
 }
 

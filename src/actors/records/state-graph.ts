@@ -7,6 +7,8 @@ import { snapshotState } from './snapshot.ts'
 
 /** Bounds the work that comparing objects adds to a turn. Outer objects take precedence. */
 const MAX_WATCHED_OBJECTS = 1000
+/** Bounds the memory with which {@link SharedDefaults} remembers sampled states. */
+const MAX_OWNED_OBJECTS = 10_000
 
 /** An object, and where the state has it. */
 type Part = readonly [object: object, path: string]
@@ -79,14 +81,18 @@ export class ReplacedObjects {
 }
 
 /**
- * The objects that the initial states of a class's instances have in common, as after `state = { ...DEFAULTS }`. Sharing
- * is harmless until one of them changes. Only the first two instances are compared, so later starts cost nothing.
+ * The objects that the states of a class's actors have in common, as after `state = { ...DEFAULTS }`. Sharing is harmless
+ * until one of them changes. Only the first two initial states are compared, so later starts cost nothing. Objects that
+ * a method adds, as in a reset, are found in the sampled turns.
  */
 export class SharedDefaults {
   static readonly #byClass = new WeakMap<object, SharedDefaults>()
-  /** The parts of the first instance's initial state and, once there is a second instance, only those that both have. */
+  /** The parts of the first instance's initial state and, once there is a second instance, only the shared objects. */
   #objects: WatchedObject[] = []
   #instances = 0
+  /** The address of the first actor whose sampled state had each object, or null once the object is watched. */
+  #owners = new WeakMap<object, string | null>()
+  #ownerCount = 0
 
   /** The defaults belong to the class rather than to a host, because several nodes may run in one process. */
   static of(Class: object): SharedDefaults {
@@ -96,20 +102,39 @@ export class SharedDefaults {
   /** Called with each instance's initial state, before any of its methods run. */
   addInitial(initial: unknown): void {
     if (this.#instances === 2) return
-    const paths = new Map<object, string>()
-    for (const [object, path] of partsOf(initial)) {
-      if (!paths.has(object) && paths.set(object, path).size === MAX_WATCHED_OBJECTS) break
-    }
-
+    const paths = outerPartsOf(initial)
     if (++this.#instances === 2) this.#objects = this.#objects.filter(({ object }) => paths.has(object))
     else this.#objects = Array.from(paths, ([object, path]) => ({ object, path, contents: contentsOf(object) }))
   }
 
-  /** Returns the path of a shared object that has changed since the first instance was created. */
-  findWrite(): string | undefined {
+  /** Called with a sampled turn's state. Returns the path of a shared object that has changed since it was first seen. */
+  findWrite(address: string, state: unknown): string | undefined {
+    if (this.#ownerCount > MAX_OWNED_OBJECTS) [this.#owners, this.#ownerCount] = [new WeakMap(), 0]
+    for (const [object, path] of outerPartsOf(state)) this.#noteOwner(address, object, path)
+
     if (this.#instances < 2) return undefined
     return this.#objects.find(({ object, contents }) => !isSameList(contentsOf(object), contents))?.path
   }
+
+  #noteOwner(address: string, object: object, path: string): void {
+    const owner = this.#owners.get(object)
+    if (owner === undefined) {
+      this.#owners.set(object, address)
+      this.#ownerCount++
+    } else if (owner !== null && owner !== address && this.#objects.length < MAX_WATCHED_OBJECTS) {
+      this.#owners.set(object, null)
+      this.#objects.push({ object, path, contents: contentsOf(object) })
+    }
+  }
+}
+
+/** The outermost objects of a state, each with its first path. */
+function outerPartsOf(state: unknown): Map<object, string> {
+  const paths = new Map<object, string>()
+  for (const [object, path] of partsOf(state)) {
+    if (!paths.has(object) && paths.set(object, path).size === MAX_WATCHED_OBJECTS) break
+  }
+  return paths
 }
 
 /** Returns two paths that lead to the same mutable container, if there is one. */

@@ -53,7 +53,7 @@ const TO_WRITE_AS_IS = 'To write it as it is, use { ...value } or [...value]'
 const FROZEN_WRITES = {
   put: ['store.put() was given', `${TO_RENEW}. ${TO_WRITE_AS_IS}`],
   write: ['store.putMany() or store.write() was given', `${TO_RENEW}. ${TO_WRITE_AS_IS}`],
-  update: ['the function of store.update() returned', `To write nothing, return noChange. ${TO_RENEW}`],
+  update: ['the function of store.update() returned', `To write nothing, return noChange from 'tsunagi/store'. ${TO_RENEW}`],
   set: ["a service's state.set() was given", TO_WRITE_AS_IS],
 } as const
 
@@ -67,6 +67,6 @@ export function warnAboutFrozenWrite(method: keyof typeof FROZEN_WRITES): void {
 
   const [call, alternatives] = FROZEN_WRITES[method]
   const effect = "Outside strict mode, and in lodash's set() and merge(), edits of a frozen value are silently lost"
-  const fix = `Edit a copy, such as structuredClone(value). ${alternatives}`
+  const fix = `Copy each object that you change, as in { ...cart, items: [...cart.items, item] }. ${alternatives}`
   warnOnce(`${call} the frozen value that was read from the same key. ${effect}. ${fix}`, 'TSUNAGI_FROZEN_VALUE')
 }

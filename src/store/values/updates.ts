@@ -32,7 +32,8 @@ const TURN_PREFIX = '\0update\0'
 
 const UNDEFINED_RESULT =
   "the function of store.update() returned undefined, which replaces the key's value. Return the new value, noChange " +
-  'to write nothing, or deleteKey to delete the key. To store undefined on purpose, call put() with `expected`'
+  "to write nothing, or deleteKey to delete the key. Import those two from 'tsunagi/store'. To store undefined on " +
+  'purpose, call put() with `expected`'
 
 /** The state of a key after an update, before it is written. */
 interface Result {

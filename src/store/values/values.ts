@@ -397,7 +397,7 @@ export class Values {
    * @throws any error from `change`; the same errors as {@link Values.put}, except `ERR_VERSION`; `ERR_UNSUPPORTED` if
    *   called from a `change` callback for the same key
    * @example
-   * await store.update('visits', (count = 0) => count + 1)
+   * await store.update<number>('visits', (count = 0) => count + 1)
    */
   update<T extends Term = Term>(key: Key, change: ChangeValue<T>, options?: UpdateOptions): Promise<StoreEntry<T>>
   update<T extends Sendable>(key: Key, change: ChangeValue<T>, options?: UpdateOptions): Promise<StoreEntry<T>>
