@@ -27,7 +27,8 @@ export function warnOfEarlyTime(reporter: MistakeReporter, call: string, time: n
   // A test's fake clock may start in 1970.
   if (time < MIN_MISTAKEN_TIME || time >= MAX_MISTAKEN_TIME || applicationNow() < TIMESTAMPS.min) return
   const problem = `${call} got a time before 1974, which is due immediately. It looks like a delay, or like seconds`
-  const advice = 'Pass milliseconds since 1970: add a delay to the current time, or multiply seconds by 1000. 0 means now'
+  const advice =
+    'Pass milliseconds since 1970: add a delay to the current time, or multiply seconds by 1000. 0 means now'
   reporter.warnOnce?.(`time of ${call}`, `${problem}. ${advice}`)
 }
 

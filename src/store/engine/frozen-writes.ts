@@ -53,7 +53,10 @@ const TO_WRITE_AS_IS = 'To write it as it is, use { ...value } or [...value]'
 const FROZEN_WRITES = {
   put: ['store.put() was given', `${TO_RENEW}. ${TO_WRITE_AS_IS}`],
   write: ['store.putMany() or store.write() was given', `${TO_RENEW}. ${TO_WRITE_AS_IS}`],
-  update: ['the function of store.update() returned', `To write nothing, return noChange from 'tsunagi/store'. ${TO_RENEW}`],
+  update: [
+    'the function of store.update() returned',
+    `To write nothing, return noChange from 'tsunagi/store'. ${TO_RENEW}`,
+  ],
   set: ["a service's state.set() was given", TO_WRITE_AS_IS],
 } as const
 

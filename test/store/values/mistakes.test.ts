@@ -205,7 +205,9 @@ it('opens a store by its name alone', async () => {
   await using scene = await openStore()
   const open = scene.node.store({ name: 'carts', ttl: 1000 })
   expect(scene.node.store('carts')).toBe(open)
-  expect(() => Reflect.apply(scene.node.store, scene.node, ['codes', { ttl: 50 }])).toThrow('store({ name, ...options })')
+  expect(() => Reflect.apply(scene.node.store, scene.node, ['codes', { ttl: 50 }])).toThrow(
+    'store({ name, ...options })',
+  )
   expect(scene.node.store('orders').name).toBe('orders')
   expect(() => scene.node.store('')).toThrow('name')
 })
