@@ -3282,7 +3282,7 @@ function unknownClass(value, registry, isExact) {
 }
 function adviceOnInstance(value) {
 	if (node_util.types.isPromise(value)) return "is an `await` missing?";
-	return "convert it to plain data, register its class in `types`, or set `values: 'json'`";
+	return "convert it to plain data, register its class in `types` with { is, encode, decode }, or set `values: 'json'`";
 }
 function tooLarge(what, size, limit, unit) {
 	return new EncodeError(`${what} of ${size} ${unit} is too large for Erlang nodes: the limit is ${limit}`);
@@ -3485,6 +3485,7 @@ var bufferPool = new BufferPool();
 // src/erlang/term/encode.ts
 var KNOWN_OPTIONS = [...TERM_OPTIONS, "compressed"];
 var INITIAL_BYTES = 4096;
+var MAX_LOOP_BYTES = 64;
 var cachedContext;
 function createContext() {
 	const writer = new Writer(INITIAL_BYTES);
@@ -3505,8 +3506,10 @@ function writeTerm(term, context) {
 	} catch (error) {
 		throw withErrorPath(term, error, encoder);
 	}
-	const bytes = Buffer.allocUnsafe(writer.position);
-	writer.bytes.copy(bytes, 0, 0, writer.position);
+	const { bytes: source, position } = writer;
+	const bytes = node_buffer.Buffer.allocUnsafe(position);
+	if (position > MAX_LOOP_BYTES) source.copy(bytes, 0, 0, position);
+	else for (let i = 0; i < position; i++) bytes[i] = source[i];
 	writer.reset();
 	encoder.refs = void 0;
 	encoder.types = void 0;
