@@ -15,7 +15,7 @@ const Existing = function (this: unknown, object: object) {
 ) => object
 
 /** Where a value was read. Private fields are invisible to the application, and much cheaper than a `WeakMap`. */
-export class ValueOrigin extends Existing {
+export class ReadOrigin extends Existing {
   /** Each store has its own term options, so they identify the store. */
   readonly #terms: TermOptions
   readonly #key: string
@@ -28,7 +28,7 @@ export class ValueOrigin extends Existing {
 
   /** Records the origin of a decoded value, before it is frozen. @param key the engine's key */
   static record(value: unknown, terms: TermOptions, key: string): void {
-    if (isContainer(value) && Object.isExtensible(value) && !(#key in value)) new ValueOrigin(value, terms, key)
+    if (isContainer(value) && Object.isExtensible(value) && !(#key in value)) new ReadOrigin(value, terms, key)
   }
 
   /** Whether a value is a frozen object that was read from this key of this store. */

@@ -15,7 +15,7 @@ import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { typesOf } from '../../erlang/term/type-registry.ts'
 import { Writer } from '../../erlang/term/writer.ts'
 import type { Entry } from './engine.ts'
-import { ValueOrigin } from './frozen-writes.ts'
+import { ReadOrigin } from './frozen-writes.ts'
 import type { Version } from './version.ts'
 
 const INITIAL_BUFFER_BYTES = 4096
@@ -129,7 +129,7 @@ export class FrozenValues implements ValueReader {
   /** @throws DecodeError */
   read(bytes: Uint8Array, key?: string): { readonly value: Term; readonly shared: boolean } {
     const value = decode(bytes, this.#terms)
-    if (key !== undefined) ValueOrigin.record(value, this.#terms, key)
+    if (key !== undefined) ReadOrigin.record(value, this.#terms, key)
     return { value, shared: freeze(value) }
   }
 

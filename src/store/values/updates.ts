@@ -5,7 +5,7 @@ import { warnOnce } from '../../base/options.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import type { Command, Entry, Lease, Lifetime, Put, SubmitOptions } from '../engine/engine.ts'
-import { isFrozenContainer, ValueOrigin, warnAboutFrozenWrite } from '../engine/frozen-writes.ts'
+import { isFrozenContainer, ReadOrigin, warnAboutFrozenWrite } from '../engine/frozen-writes.ts'
 import { lifetimeAfter } from '../engine/increment.ts'
 import { isConflict, type StoreError } from '../engine/store-error.ts'
 import { NO_VERSION, Version } from '../engine/version.ts'
@@ -398,7 +398,7 @@ export class Updates {
   #checkResult(key: string, changed: Term, seen: Term): void {
     if (changed === undefined && seen !== undefined) return warnOnce(UNDEFINED_RESULT, 'TSUNAGI_UNDEFINED_UPDATE')
     const isSeen = changed === seen && isFrozenContainer(changed)
-    if (isSeen || ValueOrigin.matches(changed, this.#core.options.terms, key)) warnAboutFrozenWrite('update')
+    if (isSeen || ReadOrigin.matches(changed, this.#core.options.terms, key)) warnAboutFrozenWrite('update')
   }
 
   #call(key: string, update: Update, entry: StoreEntry | undefined): Changed | Promise<Changed> {
