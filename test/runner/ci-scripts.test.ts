@@ -3,7 +3,9 @@ import { readdirSync } from 'node:fs'
 import { expect, test } from 'vitest'
 
 const scripts = [
-  ...readdirSync('.ci').map((name) => `.ci/${name}`),
+  ...readdirSync('.ci')
+    .filter((name) => name !== 'README.md')
+    .map((name) => `.ci/${name}`),
   ...readdirSync('scripts')
     .filter((name) => name.endsWith('.sh'))
     .map((name) => `scripts/${name}`),
