@@ -23,6 +23,7 @@ export function followAlarms(
     wallClock,
     isResponsible: (address) =>
       responsibility.covers(address) || (host.isRunning(address) && responsibility.isPreferredHostSilent(address)),
+    isPreferredHostSilent: (address) => responsibility.isPreferredHostSilent(address),
     wake: (address, isTakeover) => {
       // Hosts that take an alarm over must agree on where the actor starts, or their claims would collide.
       if (isTakeover) return call(address)

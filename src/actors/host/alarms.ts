@@ -29,6 +29,8 @@ export interface AlarmEnvironment {
   wallClock(): number
   /** Whether this host is the first to try firing an actor's alarm. */
   isResponsible(address: string): boolean
+  /** Whether the host that hashing prefers for an actor has stopped responding. Default: never. */
+  isPreferredHostSilent?(address: string): boolean
   onChange?(address: string, time: unknown): void
   /**
    * Asks an actor to run its alarm if it is due. If the alarm ran, resolves with the next time or null. Unless it is a
@@ -186,8 +188,12 @@ export class Alarms {
   /** Leaves a due alarm to its responsible host for now, unless that host has had its chance. */
   #postpone(alarm: Alarm, now: number): boolean {
     const { time, at } = this.#firedElsewhere
-    const isBacklog = time <= alarm.time && now - at < TAKEOVER_DELAY_MS && alarm.postponements < MAX_POSTPONEMENTS
-    if ((alarm.dueAt !== alarm.time && !isBacklog) || this.#environment.isResponsible(alarm.address)) return false
+    const { isPreferredHostSilent, isResponsible } = this.#environment
+    const isProgressing = time <= alarm.time && now - at < TAKEOVER_DELAY_MS && alarm.postponements < MAX_POSTPONEMENTS
+    // A silent host works through no backlog, and the next host may not know that it is responsible. The alarms that
+    // have fired were then takeovers, and each would postpone the remaining ones again.
+    const isBacklog = isProgressing && !isPreferredHostSilent?.(alarm.address)
+    if ((alarm.dueAt !== alarm.time && !isBacklog) || isResponsible(alarm.address)) return false
 
     alarm.postponements++
     this.#setDueAt(alarm, now + TAKEOVER_DELAY_MS)

@@ -109,8 +109,7 @@ export class ActorServer {
     const moves = new StorageMoves(this.#host, this.#closing.signal)
     void this.#watch(MERGE_PREFIX, 'the list of merged actors', () => moves)
 
-    const isResponsible = (address: string): boolean => this.#responsibility.covers(address)
-    this.#taskWakes = new TaskWakes(this.#host, isResponsible)
+    this.#taskWakes = new TaskWakes(this.#host, this.#responsibility)
     client.scope.on('join', (group) => this.#taskWakes.hostJoined(group))
     client.scope.on('leave', (group) => this.#taskWakes.hostLeft(group))
 
@@ -119,6 +118,7 @@ export class ActorServer {
     client.isOnOtherSide = (host, address) =>
       host !== node.name && roles.isOnOtherSide(host) && this.#host.classes.has(splitAddress(address)[0])
 
+    const isResponsible = (address: string): boolean => this.#responsibility.covers(address)
     const createCleanup = () => new StorageCleanup(this.#host.environment, isResponsible)
     void this.#watch(TRASH_PREFIX, 'the list of deleted actors', createCleanup)
     watchUnhostedClasses(core, this.#host.environment, client)

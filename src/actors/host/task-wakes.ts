@@ -1,6 +1,7 @@
 import { pollingClock } from '../../base/clock.ts'
 import { Alarms } from './alarms.ts'
 import type { ActorHost } from './host.ts'
+import type { Responsibility } from './responsibility.ts'
 import { classLackingTask } from './task-hosts.ts'
 
 /** While a task is due and another host has its actor, a host checks at least this often whether the actor is free. */
@@ -9,13 +10,13 @@ const MAX_WAKE_DELAY_MS = 15_000
 /** Starts the actors whose tasks are due. A live actor has its own timer. */
 export class TaskWakes {
   readonly #host: ActorHost
-  readonly #isResponsible: (address: string) => boolean
+  readonly #responsibility: Responsibility
   /** By class. */
   readonly #alarms = new Map<unknown, Alarms>()
 
-  constructor(host: ActorHost, isResponsible: (address: string) => boolean) {
+  constructor(host: ActorHost, responsibility: Responsibility) {
     this.#host = host
-    this.#isResponsible = isResponsible
+    this.#responsibility = responsibility
   }
 
   /** Returns a new follower for the wake times of a class. */
@@ -25,7 +26,8 @@ export class TaskWakes {
       clock: pollingClock(clock),
       wallClock,
       maxRetryDelayMs: MAX_WAKE_DELAY_MS,
-      isResponsible: (address) => this.#host.isRunning(address) || this.#isResponsible(address),
+      isResponsible: (address) => this.#host.isRunning(address) || this.#responsibility.covers(address),
+      isPreferredHostSilent: (address) => this.#responsibility.isPreferredHostSilent(address),
       onChange: (address, time) => this.#wakeTimeChanged(address, time),
       wake: (address) => this.#host.wakeTasks(address),
     })
@@ -33,7 +35,7 @@ export class TaskWakes {
     this.#host.waitingTasks.follow(className, {
       // One host's periodic retries are enough. When the responsibility moves, all hosts retry.
       defer: (address, retryAt, nextTaskAt) =>
-        alarms.defer(address, this.#isResponsible(address) ? Math.min(retryAt, nextTaskAt) : nextTaskAt),
+        alarms.defer(address, this.#responsibility.covers(address) ? Math.min(retryAt, nextTaskAt) : nextTaskAt),
       resume: (address) => alarms.defer(address, wallClock()),
       retryNow: () => alarms.retryNow(),
     })

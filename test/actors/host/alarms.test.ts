@@ -51,6 +51,27 @@ describe('the search for due alarms', () => {
   })
 })
 
+describe('the takeover of alarms that another host is responsible for', () => {
+  it.for([
+    ['waits while that host works through them', false, 'a'],
+    ['does not wait longer if their preferred host is silent', true, 'abc'],
+  ] as const)('%s', async ([, isSilent, expected]) => {
+    const clock = new FakeClock()
+    const woken: string[] = []
+    const alarms: Alarms = new Alarms({
+      clock,
+      wallClock: () => clock.now(),
+      isResponsible: () => false,
+      isPreferredHostSilent: () => isSilent,
+      wake: async (address) => alarms.changed(address, void woken.push(address)),
+    })
+    for (const [index, id] of [...'abc'].entries()) alarms.changed(id, 100 * (index + 1))
+    for (const _ of range(120)) await Promise.resolve(clock.advance(50))
+
+    expect(woken.join('')).toBe(expected)
+  })
+})
+
 describe('a deferred alarm', () => {
   it.for<[string, (alarms: Alarms) => void]>([
     ['its key is rewritten', (alarms) => alarms.changed('a', 1)],

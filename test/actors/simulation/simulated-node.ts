@@ -151,7 +151,7 @@ export class SimulatedNode implements CallingNode {
     // A host that has seen a marker has also seen the record that was written with it.
     const read = (key: string) => this.#askStore(() => world.store.read(key, false))
     this.cleanup = new StorageCleanup({ ...environment, read }, isResponsible)
-    const wakes = new TaskWakes(this.host, isResponsible)
+    const wakes = new TaskWakes(this.host, responsibility)
     for (const name of this.host.classes.keys()) this.taskWakes.set(name, wakes.follow(name))
     this.alarms = followAlarms(this.host, responsibility, callWake)
   }
