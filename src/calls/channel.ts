@@ -28,6 +28,8 @@ export class CallChannel implements NodeService, CallerChannel {
   #lastId = 0
   callsToDrain = 0
   isLeaving = false
+  /** Whether modules pass new calls to other providers, because the node only stays to finish its jobs under locks. */
+  divertsCalls = false
   #isClosed = false
 
   constructor(core: NodeCore) {

@@ -282,9 +282,15 @@ export class ModuleDirectory {
       .some(({ nodeAtom }) => nodeAtom !== this.#core.self)
   }
 
+  /** This node's own calls stay, because a running job may need them while the other providers are leaving too. */
+  #diverts(call: IncomingCall): boolean {
+    if (!this.#channel.divertsCalls || call.caller === this.#core.self.name) return false
+    return call.canTryElsewhere && this.#hasOtherProvider(call.target)
+  }
+
   #handle(call: IncomingCall): void {
     const module = this.#exposed.get(call.target)
-    if (module === undefined) return call.refuse(UNAVAILABLE)
+    if (module === undefined || this.#diverts(call)) return call.refuse(UNAVAILABLE)
 
     const { errors, limiter, methods, receiver } = module
     call.stats = methods.stats.get(call.method)
@@ -295,9 +301,11 @@ export class ModuleDirectory {
       call.refuse(tuple(BUSY, ...limiter.streamShare))
     else {
       call.canMove = () => this.#hasOtherProvider(call.target)
-      call.waitFor(limiter, () =>
-        call.remainingMs > 0 ? call.runAndReply(methods, receiver, errors) : call.refuse(EXPIRED),
-      )
+      call.waitFor(limiter, () => {
+        if (call.remainingMs <= 0) call.refuse(EXPIRED)
+        else if (this.#diverts(call)) call.refuse(UNAVAILABLE)
+        else call.runAndReply(methods, receiver, errors)
+      })
     }
   }
 }

@@ -25,6 +25,7 @@ export function createShutdown(core: NodeCore, mesh: Mesh, calls: CallChannel): 
     advance: () => shutdown.movesQueuedCalls && calls.moveQueued(),
   })
   shutdown.add(acceptedCalls(core, calls))
+  shutdown.add(earlierCalls(calls))
   shutdown.add(silentPeerReporter(core))
 
   const cancelCalls = (): Promise<void> => {
@@ -62,6 +63,18 @@ function acceptedCalls(core: NodeCore, { served }: CallChannel): ShutdownPartici
     has: (kind) => kind === 'accepted-call' && (core.busy || isRunning()),
     advance(phase) {
       if (phase === 'withdraw') earlier ??= new WeakSet(served.list())
+    },
+  }
+}
+
+function earlierCalls({ served }: CallChannel): ShutdownParticipant {
+  let earlier: WeakSet<object> | undefined
+  const isRunning = (): boolean =>
+    served.some((call) => call.delaysLeave && call.scopeState !== 'streaming' && earlier?.has(call) === true)
+  return {
+    has: (kind) => kind === 'earlier-call' && isRunning(),
+    advance() {
+      earlier ??= new WeakSet(served.list())
     },
   }
 }

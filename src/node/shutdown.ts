@@ -77,6 +77,8 @@ export type WorkKind =
   | 'call'
   /** The calls that a subscriber on this node cannot have made since the withdrawal. Only subscriptions wait for these. */
   | 'accepted-call'
+  /** Incoming calls from before `leave()`, other than streams. They may still request a lock with a `gracePeriod`. */
+  | 'earlier-call'
   /** Open result streams, and outgoing calls from before the withdrawal. They get as long as calls, but protect no lock. */
   | 'transfer'
   /** Bytes that are queued for a peer. */

@@ -9,10 +9,10 @@ import { batchWhileStandingBy } from './services/standby.ts'
 import { Store, storeInternals } from './store.ts'
 import { applyDefaults, type StoreDefaults } from './store-defaults.ts'
 import {
+  differingStoreOption,
   type ResolvedStoreOptions,
   resolveStoreOptions,
   type StoreOptions,
-  sameStoreOptions,
   storeName,
 } from './store-options.ts'
 
@@ -42,14 +42,23 @@ export class Stores {
     // A loader needs its connections to hand over its role, so leave before they are closed.
     internalsOf(host).closeFirst(() => this.leave())
 
-    const { shutdown } = internalsOf(host)
+    const { calls, shutdown } = internalsOf(host)
+    // Once a lock has made the node wait, the calls that may be about to request one share its period.
+    let sharedGraceMs = 0
     shutdown.add({
       // A store's default counts even without a lock, so that this node keeps its vote while its peers use that period.
       graceMs: () =>
         Math.max(this.#lockGraceMs, ...Array.from(this.#open.values(), (open) => open.options.gracePeriod)),
-      has: (kind) => kind === 'background' && shutdown.isWithinGrace(this.#lockGraceMs),
+      has: (kind) =>
+        kind === 'background' &&
+        (shutdown.isWithinGrace(this.#lockGraceMs) ||
+          (shutdown.isWithinGrace(sharedGraceMs) && shutdown.has('earlier-call'))),
       advance: () => {
         if (shutdown.hasReached('close')) return
+        sharedGraceMs = Math.max(sharedGraceMs, this.#lockGraceMs)
+        // A job that a later call started would get no period.
+        calls.divertsCalls = sharedGraceMs > 0
+
         const onAborted = ({ description, overlapAdvice }: RoleRequest, stopped: Promise<void>): void =>
           shutdown.awaitCleanup('lock', description, stopped, overlapAdvice)
         const stop = (kind: 'lock' | 'singleton'): void => {
@@ -82,8 +91,9 @@ export class Stores {
       this.#defaultEngine,
     )
     if (open === undefined) return this.#add(options, given?.[ONLY_FOR_SERVICE])
-    if (sameStoreOptions(options, open.options)) return open.store
-    throw new OptionError('options', given, `the same options as before for the store ${name}`)
+    const other = differingStoreOption(options, open.options)
+    if (other === undefined) return open.store
+    throw new OptionError('options', given, `the same options as before for the store ${name} (\`${other}\` differs)`)
   }
 
   /** See `node.withStoreDefaults`. */

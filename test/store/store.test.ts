@@ -365,7 +365,9 @@ describe('a store', () => {
     expect(node.store({ engine: scene.memory.factory(), ttl: 1000 })).toBe(store)
     // An adapter may have set it.
     expect(node.store({ engine: scene.memory.factory(), ttl: 1000, lag: 10 })).toBe(store)
-    expect(() => node.store({ engine: scene.memory.factory(), ttl: 1 })).toThrow('the same options as before')
+    expect(() => node.store({ engine: scene.memory.factory(), ttl: 1 })).toThrow(
+      /same options as before.*`ttl` differs/,
+    )
     const other = node.store({ engine: scene.memory.factory(), name: 'other' })
     expect(other).not.toBe(store)
     await other.close()

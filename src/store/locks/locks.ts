@@ -22,20 +22,20 @@ export class Locks {
   readonly #defaultGracePeriod: number
   readonly #roles: Roles
   readonly #conditions: Conditions
-  readonly #isLeaving: () => boolean
+  readonly #isLate: () => boolean
 
-  /** @param isLeaving whether `node.leave()` has been called */
+  /** @param isLate whether `node.leave()` has been called, and the incoming calls from before it have finished */
   constructor(
     store: { readonly name: string; readonly gracePeriod: number },
     roles: Roles,
     conditions: Conditions,
-    isLeaving: () => boolean,
+    isLate: () => boolean,
   ) {
     this.#store = store.name
     this.#defaultGracePeriod = store.gracePeriod
     this.#roles = roles
     this.#conditions = conditions
-    this.#isLeaving = isLeaving
+    this.#isLate = isLate
   }
 
   /** Holds a lock while `fn` runs. */
@@ -61,7 +61,7 @@ export class Locks {
     return this.#roles.hold('lock', name, use, {
       durability,
       // If later calls counted, a steady flow of short locks would make every shutdown use up the whole period.
-      gracePeriod: this.#isLeaving() ? 0 : gracePeriod,
+      gracePeriod: this.#isLate() ? 0 : gracePeriod,
       signal,
       timeout,
       onTimeout,

@@ -51,8 +51,8 @@ export interface HoldOptions extends WaitOptions {
   readonly durability?: Durability | undefined
   /**
    * How long `node.leave()` lets this call acquire the lock and finish, in milliseconds. The deadline of `leave()` starts
-   * afterward. It covers only a call that was made before `leave()`. Default: the store's `gracePeriod`, which is 0
-   * unless it is set. At most a day.
+   * afterward. It covers a call that is made before `leave()`, or while a method that was called before `leave()` is
+   * still running. Default: the store's `gracePeriod`, which is 0 unless it is set. At most a day.
    */
   readonly gracePeriod?: number | undefined
 }
@@ -78,7 +78,7 @@ const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
 
 /** What `leave()` adds to its warning when it gives up on the application's code under a role. */
 const OVERLAP_ADVICE: Readonly<Partial<Record<RoleKind, string>>> = {
-  lock: 'A job under a lock can now run twice, because another node can take the lock. To prevent that, give the lock a `gracePeriod` that covers the job, and start no jobs after calling leave().',
+  lock: 'A job under a lock can now run twice, because another node can take the lock. To prevent that, give the lock a `gracePeriod` that covers the job, and start no jobs after calling leave(). If incoming calls start the jobs, also give leave() a `deadline` that covers one.',
   singleton:
     "A singleton's work can now run twice, because another node can start it. To prevent that, call `await singleton.close()` before leave().",
 }

@@ -4,6 +4,7 @@ import { setTimeout as pause } from 'node:timers/promises'
 import { describe, expect, it } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
+import type { TsunagiNode } from '../../../src/index.ts'
 import { internalsOf } from '../../../src/node/internals.ts'
 import { startCluster } from '../../../src/testing/index.ts'
 import { describeEveryEngine } from '../every-engine.ts'
@@ -100,6 +101,56 @@ describe('the `gracePeriod` of locks', () => {
   })
 })
 
+describe('a leaving provider whose lock has a `gracePeriod`', () => {
+  const where = (node: TsunagiNode) => ({ worker: { name: () => node.name } })
+  type Worker = ReturnType<typeof where>['worker']
+
+  it('passes new calls to another provider, unless they are pinned or there is none', async () => {
+    await using cluster = await startCluster(3)
+    const [old, next, web] = cluster.nodes
+    old.expose(where(old))
+    const exposure = next.expose(where(next))
+    const worker = web.proxy<Worker>('worker')
+    const ask = async () => new Set([await worker.name(), await worker.name()])
+    await expect.poll(ask).toEqual(new Set([old.name, next.name]))
+    await old.proxy<Worker>('worker', { node: next.name }).name()
+    const lock = await old.store().lock('export', { gracePeriod })
+
+    const left = old.leave()
+    try {
+      expect(await ask()).toEqual(new Set([next.name]))
+      expect(await web.proxy<Worker>('worker', { node: old.name }).name()).toBe(old.name)
+      await exposure.close()
+      expect(await worker.name()).toBe(old.name)
+    } finally {
+      await Promise.all([lock.release(), left])
+    }
+  })
+
+  it('gives the period to a call that it has accepted, but that has not requested its lock yet', async () => {
+    await using cluster = await startCluster(2, { store: { gracePeriod } })
+    const [old, web] = cluster.nodes
+    const [accepted, loaded] = [deferred(), deferred()]
+    const billing = {
+      async charge(): Promise<boolean> {
+        accepted.resolve()
+        await loaded.promise
+        return old.store().lock('invoice', ({ signal }) => pause(SETTLE_MS).then(() => !signal.aborted))
+      },
+    }
+    old.expose({ billing })
+    const lock = await old.store().lock('export')
+    const charged = web.proxy<typeof billing>('billing').charge()
+    await accepted.promise
+
+    const left = old.leave({ deadline: 100 })
+    void lock.release().then(() => pause(SETTLE_MS).then(loaded.resolve))
+
+    expect(await charged).toBe(true)
+    await left
+  })
+})
+
 describe('a leaving node that gives up on running work', () => {
   async function start() {
     const warnings: string[] = []
@@ -131,7 +182,9 @@ describe('a leaving node that gives up on running work', () => {
     finished.resolve('done')
 
     expect(await job).toBe('done')
-    expect(warnings).toEqual([expect.stringMatching(/\(the lock "export"\)\. .* can now run twice.*`gracePeriod`/)])
+    expect(warnings).toEqual([
+      expect.stringMatching(/\(the lock "export"\)\. .* can now run twice.*`gracePeriod`.*`deadline`/),
+    ])
   })
 
   it('warns of a singleton, with its own remedy', async () => {
