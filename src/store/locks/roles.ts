@@ -51,8 +51,8 @@ export interface HoldOptions extends WaitOptions {
   readonly durability?: Durability | undefined
   /**
    * How long `node.leave()` lets this call acquire the lock and finish, in milliseconds. The deadline of `leave()` starts
-   * afterward. It covers a call that is made before `leave()`, or while a method that was called before `leave()` is
-   * still running. Default: the store's `gracePeriod`, which is 0 unless it is set. At most a day.
+   * afterward. It covers a call that is made before `leave()`, and meanwhile the node's modules pass new calls to other
+   * providers. Default: the store's `gracePeriod`, which is 0 unless it is set. At most a day.
    */
   readonly gracePeriod?: number | undefined
 }
