@@ -181,6 +181,23 @@ describe.each([
     expect(healthy.output).toEqual(['reload', ...new Array(sent).fill('large'), 'again'])
   })
 
+  it("ends a stalled client's stream when a shutdown starts", async () => {
+    const project = await createProject(...programs)
+    const server = await project.startServer()
+    const stalled = await project.startClient(server.url)
+    await server.expectStreams(1)
+    stalled.kill('SIGSTOP')
+    for (let batch = 0; batch < MAX_BATCHES && ((await server.ask('/count')) as number[])[0] === 1; batch++) {
+      await server.publish('large', { bytes: LARGE_MESSAGE_BYTES, times: MESSAGES_PER_BATCH })
+    }
+
+    const drained = server.ask('/until-unsubscribed')
+    await server.process.waitForOutput(/^holding$/)
+    server.process.kill('SIGTERM')
+
+    expect(await drained.finally(() => stalled.kill('SIGCONT'))).toBe(true)
+  })
+
   it("moves a client to another server in a deploy, past a load balancer's 503", async () => {
     const project = await createProject(...programs)
     const [old, next] = await Promise.all([project.startServer(), project.startServer()])
