@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import type { LoadedTask } from '../../../src/actors/api/task-format.ts'
 import type { HostEnvironment } from '../../../src/actors/runtime/environment.ts'
-import { CrashGuard } from '../../../src/actors/tasks/crash-guard.ts'
+import { CrashGuard, crashDelayMs, lingeringMark } from '../../../src/actors/tasks/crash-guard.ts'
 
 it.for([
   ['inherits the crash history of its predecessor on a lost host', 'lost', 1],
@@ -14,4 +14,49 @@ it.for([
 
   guard.remember({ ...task, fence: 1, mark: { startedBy: 1, crashes: 1 } })
   expect(guard.withHistory(task).mark?.crashes).toBe(crashes)
+})
+
+/** A guard whose previous host was lost at time 0, with up to two tasks running. */
+function afterCrash() {
+  const state = { now: 0, isOnlyCopy: false }
+  const environment = { lockEndedAt: () => 0, wallClock: () => state.now, isOnlyCopy: () => state.isOnlyCopy }
+  const claim = { abandonedBy: 'lost', owner: 'own', wasMerged: false }
+  const guard = new CrashGuard(environment as never, 2, claim, { f: 2 } as never)
+  return { guard, state, task: { id: 'send:1', dueAt: 0, fence: 1, position: 'f' } as LoadedTask }
+}
+
+it('suspects only as many tasks as may have been running, among those due within 30 seconds of the loss', () => {
+  const { guard, task } = afterCrash()
+  expect([29_999, 30_000].map((dueAt) => guard.judge({ ...task, dueAt }))).toEqual(['mark', 'run'])
+  for (const verdict of ['mark', 'run']) {
+    guard.mark(task)
+    expect(guard.judge(task)).toBe(verdict)
+  }
+})
+
+it('a suspect waits 12 seconds for a second copy of the store, and 30 if its name has crashed a host', () => {
+  const { guard, state, task } = afterCrash()
+  const judgeAt = (now: number) => {
+    state.now = now
+    return guard.judge(task)
+  }
+  state.isOnlyCopy = true
+  expect([11_999, 12_000].map(judgeAt)).toEqual(['wait', 'mark'])
+  expect(guard.judge({ ...task, id: 'send:2', mark: { startedBy: 1, crashes: 0 } })).toBe('crashed')
+  expect([29_999, 30_000].map(judgeAt)).toEqual(['wait', 'mark'])
+})
+
+it('a finished run leaves a mark for 30 seconds, and resets the count of crashes', () => {
+  const { guard, task } = afterCrash()
+  const mark = lingeringMark({ startedBy: 1, crashes: 3 }, 1000)
+  expect([lingeringMark(mark, 30_999)?.until, lingeringMark(mark, 31_000)]).toEqual([31_000, undefined])
+  expect(guard.mark({ ...task, mark }).mark).toEqual({ startedBy: 2, crashes: 0 })
+})
+
+it('the delay after a crash doubles from 30 seconds to 15 minutes, plus up to half as jitter', () => {
+  for (const [i, seconds] of [30, 60, 120, 240, 480, 900, 900].entries()) {
+    const ratio = crashDelayMs('Cart:1', 'send:1', i + 1) / (seconds * 1000)
+    expect(ratio).toBeGreaterThanOrEqual(1)
+    expect(ratio).toBeLessThan(1.5)
+  }
 })

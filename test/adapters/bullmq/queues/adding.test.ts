@@ -70,6 +70,40 @@ describe('deduplication', () => {
     expect(add(world, { ttl: 100 })).toBe('4')
   })
 
+  it('frees the id of a removed job, unless a later job owns it', () => {
+    const world = new World()
+    add(world, { ttl: 100 })
+    world.now += 100
+    expect(add(world, { ttl: 100 })).toBe('2')
+    world.do('remove', '1', false)
+    expect(world.do('getDeduplicationJobId', 'd')).toBe('2')
+    world.do('remove', '2', false)
+    expect(world.do('getDeduplicationJobId', 'd')).toBeNull()
+  })
+
+  it('keeps the id when a job finishes within its TTL, or after a later job has taken the id', () => {
+    const world = new World()
+    add(world, { ttl: 100 })
+    world.complete(world.take() as string)
+    expect(add(world, {})).toBe('1')
+
+    world.now += 100
+    add(world, { ttl: 100 })
+    world.now += 100
+    const owner = add(world, {})
+    world.complete(world.take() as string)
+    expect(add(world, {})).toBe(owner)
+  })
+
+  it.for([false, true])('renews the TTL of a replaced job only with `extend`: %s', (extend) => {
+    const world = new World()
+    for (let i = 0; i < 2; i++) {
+      add(world, { replace: true, ttl: 100, extend }, { delay: 1000 })
+      world.now += 50
+    }
+    expect(world.do('getDeduplicationJobId', 'd')).toBe(extend ? '2' : null)
+  })
+
   it('replaces a delayed job', () => {
     const world = new World()
     add(world, { replace: true }, { delay: 100 })

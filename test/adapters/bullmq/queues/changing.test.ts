@@ -61,6 +61,17 @@ describe('a queue', () => {
     expect(world.do('getCounts', ['delayed'])).toEqual([0])
   })
 
+  it('is cleaned up to the given time and count, except for jobs whose locks have not expired', () => {
+    const world = new World()
+    for (let i = 0; i < 4; i++) world.add()
+    world.take()
+    expect(world.do('cleanJobsByState', 'wait', world.now - 1)).toEqual([])
+    expect(world.do('cleanJobsByState', 'wait', world.now, 2)).toHaveLength(2)
+    expect([world.do('cleanJobsByState', 'active', world.now), world.do('remove', '1', false)]).toEqual([[], 0])
+    world.now += 3_600_000
+    expect(world.do('cleanJobsByState', 'active', world.now)).toEqual(['1'])
+  })
+
   it('can be cleaned of old jobs, and returns their ids', () => {
     const world = new World()
     const end = () => {

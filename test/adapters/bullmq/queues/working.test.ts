@@ -176,6 +176,17 @@ describe('a rate limit', () => {
     expect([world.do('getRateLimitTtl'), world.take()]).toEqual([0, '3'])
   })
 
+  it('opens a full window when the previous one has ended, even after a failover', () => {
+    const world = new World()
+    for (let i = 0; i < 9; i++) world.add()
+    const takeAfter = (ms: number) => {
+      world.now += ms
+      world.takeOver()
+      return world.take('token', { limiter: { max: 2, duration: 100 } })
+    }
+    expect([0, 60, 39, 1, 0, 99, 1].map(takeAfter)).toEqual(['1', '2', 0, '3', '4', 0, '5'])
+  })
+
   it('that was set manually blocks all workers until it expires or is removed', () => {
     const world = new World()
     world.add()
@@ -212,6 +223,19 @@ describe('waiting for a job', () => {
 })
 
 describe('metrics', () => {
+  it('keep only the newest data points', () => {
+    const world = new World()
+    for (const jobs of [1, 2, 3, 4, 1]) {
+      world.now += 60_000
+      for (let i = 0; i < jobs; i++) {
+        const id = world.add()
+        world.take()
+        world.as({ metricPoints: 3 }, 'finish', id, 'completed', '1', undefined, 'token', false)
+      }
+    }
+    expect(world.do('getMetrics', 'completed')[1]).toEqual(['4', '3', '2'])
+  })
+
   it('count finished jobs per minute', () => {
     const world = new World()
     const end = () => {
