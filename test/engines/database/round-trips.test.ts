@@ -4,10 +4,13 @@
  * @module-tag long
  */
 import { execFile, execFileSync } from 'node:child_process'
+import { setImmediate } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { crc32 } from 'node:zlib'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
+import { ChangeFeed } from '../../../src/engines/database/change-feed.ts'
+import type { Pipeline } from '../../../src/engines/database/driver.ts'
 import { postgres } from '../../../src/engines/database/postgres/index.ts'
 import { PostgresConnection } from '../../../src/engines/database/postgres/postgres-connection.ts'
 import { redis } from '../../../src/engines/database/redis/index.ts'
@@ -53,6 +56,18 @@ async function countRoundTrips(proxy: FaultyProxy, work: () => Promise<unknown>)
   }
   await work()
   return count
+}
+
+/** Holds back replies that have arrived, until `release` is called. */
+function replyGate() {
+  const [arrived, released] = [deferred(), deferred()]
+  const hold = async <T>(reply: Promise<T>): Promise<T> => {
+    await reply
+    arrived.resolve()
+    await released.promise
+    return reply
+  }
+  return { hold, arrived: arrived.promise, release: () => released.resolve() }
 }
 
 /** Lets the server lose a write between its commit and its read-back, and expects the node to notice. */
@@ -102,6 +117,44 @@ for (const kind of [POSTGRES, REDIS]) {
       expect(await countRoundTrips(proxy, () => Promise.all(keys.map((key) => store.increment(key))))).toBe(1)
       expect(keys.map((key) => store.peek(key))).toEqual(keys.map(() => 1))
       expect(await countRoundTrips(proxy, () => store.lock('job', () => {}))).toBe(2)
+    })
+
+    it("shares one further round trip with another node's write that arrives during its read-back", async () => {
+      await using nodes = await readyStores([kind.engine(server().url), kind.engine(server().url)], QUIET)
+      const [store, other] = nodes.stores
+      await warmUp(store)
+      const [readBack, poll] = [replyGate(), replyGate()]
+      let polls = 0
+
+      const { readBehind } = ChangeFeed.prototype
+      using readBacks = vi.spyOn(ChangeFeed.prototype, 'readBehind')
+      readBacks.mockImplementationOnce(function (this: ChangeFeed, pipeline, ...rest) {
+        const changes: Pipeline['changes'] = (...args) => readBack.hold(pipeline.changes(...args))
+        readBehind.call(this, { commit: pipeline.commit, changes }, ...rest)
+      })
+      const connection: Pipeline = (kind === POSTGRES ? PostgresConnection : RedisConnection).prototype
+      const { changes } = connection
+      using reads = vi.spyOn(connection, 'changes')
+      reads.mockImplementation(function (this: Pipeline, ...args) {
+        const page = changes.apply(this, args)
+        // A read-back passes a copy of the session's reference.
+        if (args[0] !== sessionOf(store).ref) return page
+        polls++
+        return poll.hold(page)
+      })
+
+      const write = store.put('k', 1)
+      await readBack.arrived
+      await other.put('other', 2)
+      await poll.arrived
+      readBack.release()
+      await setImmediate()
+      poll.release()
+
+      await write
+      expect(store.peek('k')).toBe(1)
+      await expect.poll(() => store.peek('other'), EVENTUALLY).toBe(2)
+      expect(polls).toBe(1)
     })
 
     it('reaches another node only through the change log, not in a notification', async () => {
