@@ -1,5 +1,5 @@
-import { expect, it } from 'vitest'
-import type { Write } from '../../../../../src/engines/mesh/replication/log/log.ts'
+import { describe, expect, it } from 'vitest'
+import type { Operation, Write } from '../../../../../src/engines/mesh/replication/log/log.ts'
 import { Table } from '../../../../../src/engines/mesh/replication/log/table.ts'
 import { Version } from '../../../../../src/store/engine/version.ts'
 
@@ -32,4 +32,33 @@ it('deleting a value that has expired, but has not been removed yet, reports no 
   expect(write(1009, undefined)).toEqual([true])
   write(2000, new Uint8Array())
   expect([write(2010, undefined), table.size]).toEqual([[false], 0])
+})
+
+describe('the sessions of a table', () => {
+  function setUp() {
+    const listener = { change: () => {}, replaced: () => {}, conflict: () => {} }
+    const table = new Table({ read: () => ({ value: 1, shared: true }) }, listener)
+    let sequence = 0
+    const apply = (client: string, request: number, operation: Operation = { kind: 'write', writes: [] }) =>
+      table.apply({ version: new Version(1, 'a', ++sequence), at: 0, client, request, floor: request, operation })
+    return { table, apply }
+  }
+
+  it('ignore a finished request, even after a merge with a side that has not seen it', () => {
+    const { apply } = setUp()
+    expect(apply('client', 1)).toBeDefined()
+    apply('client', 2)
+
+    const sessions = [{ client: 'client', floor: 0, outcomes: [] }]
+    apply('', 0, { kind: 'merge', writes: [], discarded: [], vector: [], sessions })
+    expect(apply('client', 1)).toBeUndefined()
+  })
+
+  it('are limited to 10,000 clients, and the oldest is forgotten first', () => {
+    const { table, apply } = setUp()
+    for (let client = 0; client <= 10_000; client++) apply(`${client}`, 1)
+
+    const sessions = table.sessions()
+    expect([sessions.length, sessions[0]?.client]).toEqual([10_000, '1'])
+  })
 })
