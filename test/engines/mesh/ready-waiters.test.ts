@@ -16,13 +16,13 @@ function setUp() {
 }
 
 it.each([
-  ['restarts the default timeout', undefined, { kind: 'snapshot' }, 14_000],
-  ['does not extend an explicit timeout', 10_000, { kind: 'snapshot' }, 10_000],
-  ['does not include heartbeats', undefined, { kind: 'append', entries: [] }, 10_000],
-])('progress of the initial sync %s', async (_, timeout, message, expected) => {
+  ['restarts the default timeout', {}, { kind: 'snapshot' }, 14_000],
+  ['does not extend an explicit timeout', { timeout: 10_000 }, { kind: 'snapshot' }, 10_000],
+  ['does not include heartbeats', {}, { kind: 'append', entries: [] }, 10_000],
+])('progress of the initial sync %s', async (_, options, message, expected) => {
   const { clock, waiters } = setUp()
   let failure: [string, number] | undefined
-  waiters.ready({ timeout }).catch(({ code }) => (failure = [code, clock.now()]))
+  waiters.ready(options).catch(({ code }) => (failure = [code, clock.now()]))
 
   for (let second = 1; second <= 15; second++) {
     clock.advance(1000)
