@@ -62,7 +62,7 @@ it("a read asks once per heartbeat until it is aborted, and ignores a previous l
   expect(advance({ now: 5000 })).toEqual([])
 })
 
-it('a loader answers a steady stream of requests, but not those of a follower that has restarted', () => {
+it('a loader answers a steady stream of requests, and drops them when their follower restarts', () => {
   const { index, advance } = setUp()
   const ask = (...ids: number[]): void => {
     for (const id of ids) index.receive('follower', { kind: 'read-index', id })
