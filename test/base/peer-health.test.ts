@@ -33,4 +33,32 @@ describe('PeerHealth', () => {
     clock.advance(6000)
     expect(health.isSuspect('b')).toBe(false)
   })
+
+  it('ignores pings from before a peer reconnected', async () => {
+    const [clock, stale] = [new FakeClock(), deferred()]
+    const replies = [Promise.resolve(), stale.promise]
+    const health = new PeerHealth(clock, () => replies.shift() ?? deferred().promise)
+    health.probe('b')
+    await Promise.resolve()
+    health.probe('b')
+    clock.advance(1000)
+    health.forget('b')
+    expect([health.isSuspect('b'), health.hasAnswered('b', 0, vi.fn())]).toEqual([false, false])
+
+    stale.resolve()
+    await stale.promise
+    clock.advance(1000)
+    expect([health.isSuspect('b'), health.hasAnswered('b', 0, vi.fn()), clock.pending]).toEqual([true, false, 0])
+  })
+
+  it('calls each watcher until it is done, and then keeps no timer', () => {
+    const clock = new FakeClock()
+    const health = new PeerHealth(clock, () => undefined)
+    const checks = { short: 0, long: 0 }
+    health.watch(() => ++checks.short < 2)
+    health.watch(() => ++checks.long < 5)
+    expect(clock.pending).toBe(1)
+    clock.advance(5000)
+    expect([checks, clock.pending]).toEqual([{ short: 2, long: 5 }, 0])
+  })
 })

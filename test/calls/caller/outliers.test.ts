@@ -53,16 +53,19 @@ async function setup(errorOf: (provider: number) => Error | undefined) {
 }
 
 describe('a provider that fails every call', () => {
-  it.each(['count', 'list'] as const)('gets at most 5%% of the calls to %s() until it recovers', async (method) => {
-    let isBroken = true
-    const { callFor } = await setup((i) => (i === 0 && isBroken ? new Error('no database') : undefined))
+  it.each(['count', 'list'] as const)(
+    'gets at most 5 percent of the calls to %s() until it recovers',
+    async (method) => {
+      let isBroken = true
+      const { callFor } = await setup((i) => (i === 0 && isBroken ? new Error('no database') : undefined))
 
-    await callFor(1, 'stock', method)
-    expect((await callFor(3, 'stock', method))[0]).toBeLessThanOrEqual(2)
-    isBroken = false
-    await callFor(4, 'stock', method)
-    expect((await callFor(1, 'stock', method))[0]).toBeGreaterThan(20)
-  })
+      await callFor(1, 'stock', method)
+      expect((await callFor(3, 'stock', method))[0]).toBeLessThanOrEqual(2)
+      isBroken = false
+      await callFor(4, 'stock', method)
+      expect((await callFor(1, 'stock', method))[0]).toBeGreaterThan(20)
+    },
+  )
 
   it('is ejected even if its streams yield an item first', async () => {
     let isBroken = true
@@ -207,4 +210,57 @@ it.each([
   clock.advance(1001)
   await expect(call).rejects.toMatchObject({ code: 'ERR_TIMEOUT' })
   expect(timedOut).toHaveBeenCalledTimes(count)
+})
+
+describe('an outlier', () => {
+  const METHOD = 'stock.count'
+  const [broken, other] = [atom('a@host'), atom('b@host')]
+
+  function failing(failures: number) {
+    const clock = new FakeClock()
+    const outliers = new OutlierDetector(clock)
+    for (let i = 0; i < failures; i++) outliers.failed(METHOD, broken, {})
+    return { clock, outliers }
+  }
+
+  it('gets one trial call at a time, after a delay that doubles from 1 to 4 seconds', () => {
+    const { clock, outliers } = failing(5)
+    outliers.succeeded(METHOD, other, 0)
+    const trials: number[] = []
+    for (; clock.now() < 16_000; clock.advance(100)) {
+      if (outliers.isEjected(METHOD, broken)) continue
+      trials.push(clock.now())
+      outliers.sent(METHOD, broken)
+      expect(outliers.isEjected(METHOD, broken)).toBe(true)
+      outliers.failed(METHOD, broken, {})
+    }
+    expect(trials).toEqual([1000, 3000, 7000, 11_000, 15_000])
+  })
+
+  it('is ejected only for five failures in a row', () => {
+    const { outliers } = failing(4)
+    outliers.succeeded(METHOD, broken, 0)
+    const ejected = Array.from({ length: 5 }, () => {
+      outliers.failed(METHOD, broken, {})
+      outliers.succeeded(METHOD, other, 0)
+      return outliers.isEjected(METHOD, broken)
+    })
+    expect(ejected).toEqual([false, false, false, false, true])
+  })
+
+  it('is avoided for ten calls if no other provider has answered yet', () => {
+    const { outliers } = failing(5)
+    let calls = 0
+    for (; calls < 20 && outliers.isAvoided(METHOD, broken); calls++) outliers.sent(METHOD, other)
+    expect(calls).toBe(10)
+  })
+
+  it('is restored when it disconnects, but not when another provider does', () => {
+    const { outliers } = failing(5)
+    outliers.succeeded(METHOD, other, 0)
+    outliers.down(other)
+    expect(outliers.isEjected(METHOD, broken)).toBe(true)
+    outliers.down(broken)
+    expect(outliers.isAvoided(METHOD, broken)).toBe(false)
+  })
 })

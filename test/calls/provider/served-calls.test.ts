@@ -34,3 +34,21 @@ it('a leaving node waits for exactly the calls that are open, in whatever order 
     expect([await openWhenClosed, clock.pending]).toEqual([0, 0])
   }
 })
+
+it('reports a call that holds its slot 10 seconds after its end, and drops one that no limit bounds', () => {
+  const clock = new FakeClock()
+  const [reported, logged]: [string[], string[]] = [[], []]
+  const logger = { warn: ({ method }: { method: string }) => logged.push(method) }
+  const conditions = { report: ({ subject }: { subject: string }) => reported.push(subject) }
+  const served = new ServedCalls({ options: { clock, logger }, processes: { conditions } } as unknown as NodeCore)
+  const add = (method: string, more: object) => served.add({ module: 'm', method, ...more } as ServedEntry['call'])
+  const ended = [add('slot', { holdsSlot: true }), add('counted', { countsTowardLimit: true }), add('unbounded', {})]
+  add('running', { holdsSlot: true })
+  for (const entry of ended) served.watchClosing(entry)
+
+  clock.advance(9999)
+  expect([reported, served.list().length, clock.pending]).toEqual([[], 4, 1])
+  clock.advance(1001)
+  expect([reported, logged]).toEqual([['m.slot', 'm.slot'], ['m.slot']])
+  expect(served.list().map(({ method }) => method)).toEqual(['slot', 'counted', 'running'])
+})

@@ -1,0 +1,36 @@
+import { expect, it, vi } from 'vitest'
+import type { ServiceHost } from '../../src/node/service-host.ts'
+import { leavingPubSubs } from '../../src/pubsub/leaving.ts'
+import type { PubSub } from '../../src/pubsub/pubsub.ts'
+import { FakeClock } from '../../src/testing/fake-clock.ts'
+
+it.each([
+  { waitMs: 0, deliveries: 0, drainMs: 300, hasCalls: true },
+  { waitMs: 300, deliveries: 1, drainMs: 300, hasCalls: false },
+  { waitMs: 5000, deliveries: 1, drainMs: 9000, hasCalls: false },
+  { waitMs: 5000, deliveries: 1, drainMs: 300, hasCalls: true },
+])(
+  'a leaving node waits $waitMs ms after a drain of $drainMs ms (deliveries: $deliveries, open calls: $hasCalls)',
+  ({ waitMs, deliveries, drainMs, hasCalls }) => {
+    const clock = new FakeClock(1000)
+    const shutdown = { expectsBroadcasts: true, has: () => hasCalls }
+    const pubsub = { stats: { delivered: 7 }, announceLeaving: vi.fn(), withdraw: vi.fn() }
+    const open = new Map([['app', pubsub as unknown as PubSub]])
+    const leaving = leavingPubSubs({ clock, shutdown } as unknown as ServiceHost, open)
+
+    leaving.advance?.('withdraw')
+    expect(pubsub.withdraw).not.toHaveBeenCalled()
+    pubsub.stats.delivered += deliveries
+    clock.advance(drainMs)
+    shutdown.expectsBroadcasts = false
+    leaving.advance?.('withdraw')
+
+    let waitedMs = 0
+    for (; waitedMs < 10_000 && leaving.has('cleanup'); waitedMs += 100) {
+      clock.advance(100)
+      leaving.advance?.('withdraw')
+    }
+    expect(waitedMs).toBe(waitMs)
+    for (const step of [pubsub.announceLeaving, pubsub.withdraw]) expect(step).toHaveBeenCalledOnce()
+  },
+)
