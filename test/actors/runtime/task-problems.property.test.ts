@@ -36,7 +36,7 @@ it('counts and reports exactly the tasks that still wait for a retry', () => {
         const mark = action === 'crash' ? { startedBy: 0, crashes: 1 } : undefined
         problems.failing(address, { id, dueAt, failures, mark } as never)
 
-        const kinds = known?.kinds.filter((kind) => kind === 'failing-task') ?? []
+        const kinds: string[] = known?.kinds.filter((kind) => kind === 'failing-task') ?? []
         if (mark !== undefined) kinds.push('crashing-task')
         else if (failures === 3) kinds.push('failing-task')
         const shared = tasks.some((task) => task.subject === subject) ? (expiries.get(subject) as number) : 0

@@ -13,6 +13,7 @@ describe('a node that disconnected without a graceful shutdown', () => {
   let clock: FakeClock
   let observer: LinkObserver
   let absences: AbsenceTracker
+  let events: EventEmitter
   const autoNamed = new Map<Atom, AutoNamedProcess>()
   beforeEach(() => {
     clock = new FakeClock()
@@ -30,7 +31,8 @@ describe('a node that disconnected without a graceful shutdown', () => {
       follow,
       autoNamedProcess: (node: Atom) => autoNamed.get(node),
     }
-    absences = getAbsenceTracker(Object.assign(new EventEmitter(), { serviceHost }) as unknown as LocalNode)
+    events = new EventEmitter()
+    absences = getAbsenceTracker(Object.assign(events, { serviceHost, nodes: () => [] }) as unknown as LocalNode)
   })
 
   const start = (name: string, program?: string): void => {
@@ -52,6 +54,36 @@ describe('a node that disconnected without a graceful shutdown', () => {
     expect(lost()).toEqual(['shop@h'])
     start('shop@h')
     expect(lost()).toEqual([])
+  })
+
+  it('is remembered among 500 departures, of which the intentional ones are forgotten first', () => {
+    crash('0@h')
+    absences.dismiss('dismissed@h')
+    for (let i = 1; i < 500; i++) crash(`${i}@h`)
+    expect([absences.isGone('0@h'), absences.isGone('dismissed@h')]).toEqual([true, false])
+    crash('0@h')
+    crash('500@h')
+    expect([absences.isGone('0@h'), absences.isGone('1@h'), lost().length]).toEqual([true, false, 500])
+  })
+
+  it('is lost again after a dismissal only if a peer saw it at least five seconds later', () => {
+    absences.dismiss('shop@h')
+    clock.advance(6000)
+    const adopt = (age: number) => absences.adoptLoss(JSON.stringify({ node: 'shop@h', reason: 'closed', age }))
+    expect([adopt(1001), lost()]).toEqual(['shop@h', []])
+    expect([adopt(1000), absences.departures]).toMatchObject([undefined, [{ at: 5000, left: false }]])
+  })
+
+  it('is listed among 20 refused nodes, until it connects or has not tried for a minute', () => {
+    const refuse = (node: string) => events.emit('accept-failed', undefined, { node, reason: 'cookie' })
+    for (let i = 0; i <= 20; i++) refuse(`${i}@h`)
+    clock.advance(MINUTE_MS)
+    refuse('0@h')
+    expect(absences.refusals).toHaveLength(20)
+    clock.advance(1)
+    expect(absences.refusals).toMatchObject([{ node: '0@h', at: 0, lastAt: MINUTE_MS }])
+    start('0@h')
+    expect(absences.refusals).toEqual([])
   })
 
   describe('and is auto-named', () => {

@@ -29,4 +29,13 @@ it('rarely wakes an idle process, and still notices a block between two ticks', 
   clock.advance(2000)
   expect(meter.read().longestMs).toBe(700)
   expect(ticksIn(10_000)).toBe(100)
+
+  // Meters share the timer, which stops when the last one closes.
+  const second = new BlockMeter()
+  second.close()
+  second.close()
+  expect(clock.pending).toBe(1)
+  meter.close()
+  meter.read()
+  expect(clock.pending).toBe(0)
 })

@@ -46,6 +46,18 @@ it('returns the latest events since a revision, and drops the oldest', () => {
   expect(it.since(4, 10).map(({ peer }) => peer)).toEqual(['e'])
 })
 
+it('keeps an event that repeats, even when its earlier series is dropped, and lists a dropped one afresh', () => {
+  const { clock, journal: it } = journal(2)
+  const add = (peers: string): string[] => {
+    for (const peer of peers) it.add({ ...down, peer })
+    return it.since(0, 10).map(({ count, peer }) => `${peer} ${count}`)
+  }
+  expect(add('abac')).toEqual(['a 2', 'c 1'])
+  expect(add('b')).toEqual(['c 1', 'b 1'])
+  clock.now += 10_000
+  expect(add('bdb')).toEqual(['d 1', 'b 2'])
+})
+
 it('truncates long strings', () => {
   const { journal: it } = journal()
   it.add({ ...failed, text: 'x'.repeat(1e6), reason: 'y'.repeat(1e6) })
