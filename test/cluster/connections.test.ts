@@ -68,7 +68,7 @@ it('times each dial from the last failure or disconnect, and only while the node
   expect(ended.mock.calls.map(([, , durationMs]) => durationMs)).toEqual([20, 10, 10])
 })
 
-it("answers each node's heartbeats once a second, and at once after it has connected or was gone", async () => {
+it("answers each node's heartbeats once a second, and immediately after it connects or is gone", async () => {
   const { clock, connections, dialNow } = setup('waiting')
   const isAnswered = (name: string, afterMs = 0): boolean => {
     clock.advance(afterMs)
