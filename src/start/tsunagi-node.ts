@@ -42,7 +42,7 @@ import { PubSubs } from '../pubsub/pubsubs.ts'
 import { type ServiceClient, serviceClient, type TypedServiceClient } from '../store/services/service-client.ts'
 import type { Store } from '../store/store.ts'
 import { checkStoreDefaults, type StoreDefaults } from '../store/store-defaults.ts'
-import { resolveStoreOptions, type StoreOptions, type StoreOptionsOrName } from '../store/store-options.ts'
+import { resolveStoreOptions, type StoreOptions } from '../store/store-options.ts'
 import { Stores } from '../store/stores.ts'
 import { announceCleanExit } from './clean-exit.ts'
 import { warnOfIgnoredVariables } from './ignored-variables.ts'
@@ -303,15 +303,16 @@ export class TsunagiNode extends LocalNode {
 
   /**
    * Values and functions, shared with all nodes that have a store of the same name. Returns the same object each time.
-   * `store('carts')` is short for `store({ name: 'carts' })`, which is all that an open store needs.
-   * It closes with the node. See {@link Store}.
+   * To get a store that is already open, pass just its name: `store({ name })`, or `store(name)` in JavaScript. It closes
+   * with the node. See {@link Store}.
    *
    * @throws OptionError when an option is invalid, or the store is already open with different options
    * @throws TsunagiError `ERR_UNSUPPORTED` for an option that its engine does not support, `ERR_NAME_TAKEN`,
    *   `ERR_CLOSED`
    */
-  store(options?: StoreOptionsOrName): Store
-  store(given?: StoreOptions, ignored?: unknown): Store {
+  store(options?: StoreOptions): Store
+  // The public signature has no string, because any wider type would break wrappers and fakes of this method.
+  store(given?: StoreOptions | string, ignored?: unknown): Store {
     if (typeof given === 'string' && typeof ignored === 'object') {
       throw new OptionError('options', ignored, '', 'store() takes one argument: use store({ name, ...options })')
     }

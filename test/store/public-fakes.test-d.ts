@@ -10,24 +10,8 @@ it('a fake needs no internal members that were added later', () => {
   expectTypeOf<Omit<RetainedValues, 'isTooFarAhead'>>().toExtend<Public<RetainedValues>>()
 })
 
-it('node.store takes a name, and a fake of it needs to take only options', () => {
-  expectTypeOf(({} as TsunagiNode).store('carts')).toEqualTypeOf<Store>()
-  expectTypeOf<Parameters<TsunagiNode['store']>>().toExtend<[options?: StoreOptions | undefined]>()
-  expectTypeOf<[options?: StoreOptions | undefined]>().toExtend<Parameters<TsunagiNode['store']>>()
-  expectTypeOf<{ store(options: StoreOptions): Store }>().toExtend<Pick<TsunagiNode, 'store'>>()
-  expectTypeOf<(options?: StoreOptions) => Store>().toExtend<TsunagiNode['store']>()
-  const store: TsunagiNode['store'] = (options) => ({ name: options?.name }) as Store
-  expectTypeOf(store).returns.toEqualTypeOf<Store>()
-})
-
-it('a wrapper of node.store can spread its options', () => {
-  const node = {} as TsunagiNode
-  const wrapper: Pick<TsunagiNode, 'store'> = { store: (options) => node.store({ ...options, name: 'isolated' }) }
-  expectTypeOf(wrapper.store(process.env.STORE)).toEqualTypeOf<Store>()
-  const named: TsunagiNode['store'] = (options) => node.store({ ttl: 1, ...options }.name)
-  expectTypeOf(named).returns.toEqualTypeOf<Store>()
-  // @ts-expect-error options are still checked
-  node.store({ nmae: 'carts' })
+it('wrappers and fakes of node.store get exactly the options', () => {
+  expectTypeOf<TsunagiNode['store']>().toEqualTypeOf<(options?: StoreOptions) => Store>()
 })
 
 it('the parameters of a fake listener method are inferred', () => {

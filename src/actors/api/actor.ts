@@ -12,7 +12,7 @@ import type { PubSub } from '../../pubsub/pubsub.ts'
 import type { PubSubOptions } from '../../pubsub/pubsub-options.ts'
 import type { KeyRange } from '../../store/engine/engine.ts'
 import type { Store } from '../../store/store.ts'
-import type { StoreOptions, StoreOptionsOrName } from '../../store/store-options.ts'
+import type { StoreOptions } from '../../store/store-options.ts'
 import { type MistakeReporter, warnIfAsync, warnOfEarlyTime, warnOfIgnoredArgument } from './argument-warnings.ts'
 import { currentRun } from './background-run.ts'
 import type { ConnectedActorMember, ConnectionList } from './connection.ts'
@@ -42,7 +42,7 @@ export interface ActorOptions extends TypedCallOptions {
 export interface ActorNode extends LocalNode {
   actor<A extends Actor>(className: string, id: string, options?: ActorOptions): RemoteActor<A>
   pubsub(name: string, options?: PubSubOptions): PubSub
-  store(options?: StoreOptionsOrName): Store
+  store(options?: StoreOptions): Store
   stores(): Store[]
   withStoreDefaults(options?: StoreOptions): StoreOptions
 }

@@ -78,7 +78,7 @@ function frozenWrites(open: OpenStores): void {
       await store.put('k', { ...cart })
       await store.put('other', cart)
       await store.namespace('inner').put('k', cart)
-      await scene.cluster.nodes[i]?.store('other').put('k', cart)
+      await scene.cluster.nodes[i]?.store({ name: 'other' }).put('k', cart)
       await store.expire('k', 600_000)
       await store.update('k', () => noChange)
       await store.put('guests', new Set())
@@ -204,10 +204,10 @@ it('says how to store an instance of a class', async () => {
 it('opens a store by its name alone', async () => {
   await using scene = await openStore()
   const open = scene.node.store({ name: 'carts', ttl: 1000 })
-  expect(scene.node.store('carts')).toBe(open)
+  expect(scene.node.store('carts' as never)).toBe(open)
   expect(() => Reflect.apply(scene.node.store, scene.node, ['codes', { ttl: 50 }])).toThrow(
     'store({ name, ...options })',
   )
-  expect(scene.node.store('orders').name).toBe('orders')
-  expect(() => scene.node.store('')).toThrow('name')
+  expect(scene.node.store('orders' as never).name).toBe('orders')
+  expect(() => scene.node.store('' as never)).toThrow('name')
 })
