@@ -18,6 +18,15 @@ describe('a failure budget', () => {
     expect([budget.charge('a'), budget.retryAfterMs('a')]).toEqual([2, 0])
   })
 
+  it('can be used up again after it has refilled', () => {
+    const clock = new FakeClock()
+    const budget = new FailureBudget({ clock, maxFailures: 3, refillMs: 60_000 })
+    budget.charge('a')
+    clock.advance(60_000)
+    expect([budget.charge('a'), budget.charge('a'), budget.charge('a')]).toEqual([2, 1, 0])
+    expect(budget.retryAfterMs('a')).toBe(20_000)
+  })
+
   it('never becomes negative, however many fail at once', () => {
     const clock = new FakeClock()
     const budget = new FailureBudget({ clock, maxFailures: 2, refillMs: 1000 })

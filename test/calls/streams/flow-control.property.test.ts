@@ -80,3 +80,15 @@ it('a stream keeps its window full but never exceeds it, and never stalls, whate
     expect(acknowledgments).toBeLessThanOrEqual(items.length / (windowItems / 2) + bytesOf(items) / (WINDOW_BYTES / 2))
   }
 })
+
+it('the reader of an aborted stream gets the error at once, instead of its unread items', async () => {
+  const consumer = new StreamConsumer({ acknowledge() {}, cancel() {} })
+  const error = new Error('aborted')
+  consumer.push([1, 2, 3], 10)
+  expect(await consumer.next()).toEqual({ done: false, value: 1 })
+
+  consumer.abort({ error })
+
+  await expect(consumer.next()).rejects.toBe(error)
+  expect(await consumer.next()).toMatchObject({ done: true })
+})
