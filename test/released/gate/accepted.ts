@@ -19,6 +19,18 @@ export const ACCEPTED: readonly AcceptedFailure[] = [
     kind: 'wording' as const,
     reason: "Messages and the changelog name the pages' new paths. Each release ships its own manual.",
   })),
+  ...['has an entry for every option of startNode', 'lists under "Stores" every property'].map((title) => ({
+    file: 'test/docs/reference.test.ts',
+    title,
+    kind: 'internal' as const,
+    reason: "The release's manual lacks the `forwardOutput` and `gracePeriod` options.",
+  })),
+  {
+    file: 'test/released/typed-calls.test.ts',
+    title: 'keep a single nameless error class',
+    kind: 'unsupported peer',
+    reason: 'It expects a wrong result from a 0.8.0 node, for which the last release stands in.',
+  },
   {
     file: 'test/erlang/kernel/rpc/calls.test.ts',
     title: 'reports that a function is undefined, or not exposed',
