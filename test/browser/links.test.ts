@@ -124,6 +124,8 @@ describeTools('links into the dashboard', ['chromium'], () => {
     await viewer.page.goto(home)
     await logIn(viewer.page)
 
-    expect(await viewer.page.getByText('foreign_origin').textContent()).toMatch(/Host header lacks the port.*If a proxy/)
+    expect(await viewer.page.getByText('foreign_origin').textContent()).toMatch(
+      /Host header lacks the port.*If a proxy/,
+    )
   })
 })

@@ -45,7 +45,9 @@ it("postgres-statements.sql has a store's statements for a new installation", as
   const rendered = Object.entries({
     ...statements,
     awaitRows: statements.awaitRows('default', [Buffer.from('key')]),
-  }).map(([name, sql]) => `-- ${commentOn(name)}\n${format(sql ?? '', { language: 'postgresql', expressionWidth: 90 })};\n`)
+  }).map(
+    ([name, sql]) => `-- ${commentOn(name)}\n${format(sql ?? '', { language: 'postgresql', expressionWidth: 90 })};\n`,
+  )
 
   await expect([`${header}\n`, ...rendered].join('\n')).toMatchFileSnapshot(
     '../../docs/internals/postgres-statements.sql',
