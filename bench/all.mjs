@@ -34,6 +34,7 @@ const COMMANDS = {
   'server-recovery': 'node store/server-recovery.mjs',
   'consistent-reads': 'node store/consistent-reads.mjs --seconds 1',
   'large-store': 'node store/large-store.mjs',
+  operations: 'node store/operations.mjs',
   watches: 'node store/watches.mjs',
   rejoin: 'node store/rejoin.mjs',
   bullmq: 'node queues/bullmq.mjs --only memory,copies,disks --workers 1',

@@ -1,50 +1,46 @@
 // Outside strict mode, and in lodash's `set` and `merge`, an assignment to a frozen object is ignored without an error.
 // The only trace of that mistake is that the object is written back to the key that it was read from.
 //
-// Comparing it with the entry's cached value is not enough: nothing is cached with `keep: 'none'`, or for a value that
-// contains a `Date`. So each decoded object records its origin.
+// A store compares it with the entry's cached value. But nothing is cached with `keep: 'none'`, or for a value that
+// contains a `Date`, so the last few decoded objects are remembered as well. Marking every decoded object would miss
+// nothing, but makes each decode about 15% slower.
 import { warnOnce } from '../../base/options.ts'
 import type { TermOptions } from '../../erlang/term/index.ts'
 import { isPlainObject } from '../../erlang/term/type-guards.ts'
 
-/** A base class that returns its argument, so that a subclass adds its private fields to an existing object. */
-const Existing = function (this: unknown, object: object) {
-  return object
-} as unknown as new (
-  object: object,
-) => object
+const REMEMBERED_OBJECTS = 64
+/** Limits the memory that the remembered objects hold. */
+const MAX_REMEMBERED_BYTES = 16 * 1024
 
-/** Where a value was read. Private fields are invisible to the application, and much cheaper than a `WeakMap`. */
-export class ReadOrigin extends Existing {
+interface Read {
+  value: unknown
   /** Each store has its own term options, so they identify the store. */
-  readonly #terms: TermOptions
-  readonly #key: string
+  terms: TermOptions | undefined
+  key: string
+}
 
-  private constructor(value: object, terms: TermOptions, key: string) {
-    super(value)
-    this.#terms = terms
-    this.#key = key
-  }
+/** A ring buffer of the objects that were decoded last. */
+const recent = Array.from({ length: REMEMBERED_OBJECTS }, (): Read => ({ value: undefined, terms: undefined, key: '' }))
+let oldest = 0
 
-  /** Records the origin of a decoded value, before it is frozen. @param key the engine's key */
-  static record(value: unknown, terms: TermOptions, key: string): void {
-    if (isContainer(value) && Object.isExtensible(value) && !(#key in value)) new ReadOrigin(value, terms, key)
-  }
+/** Remembers where a decoded value was read. @param key the engine's key @param size the encoded size */
+export function rememberRead(value: unknown, terms: TermOptions, key: string, size: number): void {
+  if (typeof value !== 'object' || size > MAX_REMEMBERED_BYTES) return
+  const slot = recent[oldest] as Read
+  slot.value = value
+  slot.terms = terms
+  slot.key = key
+  oldest = (oldest + 1) % REMEMBERED_OBJECTS
+}
 
-  /** Whether a value is a frozen object that was read from this key of this store. */
-  static matches(value: unknown, terms: TermOptions, key: string): boolean {
-    if (typeof value !== 'object' || value === null || !(#key in value)) return false
-    return value.#key === key && value.#terms === terms && !Object.isExtensible(value)
-  }
+/** Whether an object was recently decoded for this key of this store. */
+export function wasRecentlyRead(value: unknown, terms: TermOptions, key: string): boolean {
+  return recent.some((slot) => slot.value === value && slot.key === key && slot.terms === terms)
 }
 
 /** Whether a value is an object or an array that cannot be edited. */
 export function isFrozenContainer(value: unknown): boolean {
-  return isContainer(value) && !Object.isExtensible(value)
-}
-
-function isContainer(value: unknown): value is object {
-  return Array.isArray(value) || isPlainObject(value)
+  return typeof value === 'object' && !Object.isExtensible(value) && (Array.isArray(value) || isPlainObject(value))
 }
 
 const TO_RENEW = 'To renew an expiry, call expire()'

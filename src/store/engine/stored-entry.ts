@@ -15,7 +15,7 @@ import { isPlainObject } from '../../erlang/term/type-guards.ts'
 import { typesOf } from '../../erlang/term/type-registry.ts'
 import { Writer } from '../../erlang/term/writer.ts'
 import type { Entry } from './engine.ts'
-import { ReadOrigin } from './frozen-writes.ts'
+import { rememberRead } from './frozen-writes.ts'
 import type { Version } from './version.ts'
 
 const INITIAL_BUFFER_BYTES = 4096
@@ -129,7 +129,7 @@ export class FrozenValues implements ValueReader {
   /** @throws DecodeError */
   read(bytes: Uint8Array, key?: string): { readonly value: Term; readonly shared: boolean } {
     const value = decode(bytes, this.#terms)
-    if (key !== undefined) ReadOrigin.record(value, this.#terms, key)
+    if (key !== undefined) rememberRead(value, this.#terms, key, bytes.length)
     return { value, shared: freeze(value) }
   }
 
@@ -398,6 +398,11 @@ export class StoredEntry implements Entry {
       this.#reader.kept?.(this)
     }
     return value
+  }
+
+  /** Whether this very object is the cached value. Decodes nothing. */
+  caches(value: unknown): boolean {
+    return this.#value === value
   }
 
   /** Returns `other` if it has the same contents, so that only one of the two stays in memory; otherwise this entry. */

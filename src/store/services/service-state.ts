@@ -2,7 +2,7 @@ import { OptionError, TsunagiError } from '../../base/errors.ts'
 import { encodeMarked } from '../../erlang/term/encode.ts'
 import { encode, type Sendable, type Term, type TermOptions } from '../../erlang/term/index.ts'
 import { toOutgoingTerm } from '../../erlang/term/json-values.ts'
-import { ReadOrigin, warnAboutFrozenWrite } from '../engine/frozen-writes.ts'
+import { isFrozenContainer, warnAboutFrozenWrite, wasRecentlyRead } from '../engine/frozen-writes.ts'
 import { isInternal } from '../engine/service-keys.ts'
 import { FrozenValues } from '../engine/stored-entry.ts'
 import { type Key, keyText, MAX_KEY_BYTES } from '../values/keys.ts'
@@ -97,7 +97,7 @@ export class ServiceState {
       this.#draft.set(text, value, Buffer.byteLength(value), this.#call)
     } else {
       const storeKey = this.#storeKey(text)
-      if (ReadOrigin.matches(value, this.#terms, storeKey)) warnAboutFrozenWrite('set')
+      if (isFrozenContainer(value) && wasRecentlyRead(value, this.#terms, storeKey)) warnAboutFrozenWrite('set')
 
       // Round-trip the value, so that it reads the same before and after it is committed.
       const bytes = encodeMarked(toOutgoingTerm(value, this.#terms))

@@ -20,8 +20,10 @@ import type {
   SubmitOptions,
 } from '../engine/engine.ts'
 import { type EngineFeatures, engineFeatures } from '../engine/engine-features.ts'
+import { isFrozenContainer, wasRecentlyRead } from '../engine/frozen-writes.ts'
 import type { StoreError } from '../engine/store-error.ts'
 import { unsupported } from '../engine/store-error.ts'
+import { StoredEntry } from '../engine/stored-entry.ts'
 import { defaultTimeout } from '../engine/timeout.ts'
 import type { Version } from '../engine/version.ts'
 import { ReadBarrier } from './read-barrier.ts'
@@ -280,6 +282,13 @@ export class StoreCore {
   /** Like {@link StoreCore.live}, for synchronous reads, which cannot wait until a directory has been loaded. */
   liveNow(key: string): Entry | undefined {
     return this.live(key) ?? (this.finishLoading() ? this.live(key) : undefined)
+  }
+
+  /** Whether a value that is about to be written is a frozen object that was read from the same key. */
+  isWrittenBack(key: string, value: unknown): boolean {
+    if (!isFrozenContainer(value)) return false
+    const entry = this.#engine?.read(key)
+    return (entry instanceof StoredEntry && entry.caches(value)) || wasRecentlyRead(value, this.options.terms, key)
   }
 
   /** Called when the synchronous `method` may have missed a key. @param alternative its asynchronous counterpart */

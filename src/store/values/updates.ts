@@ -5,7 +5,7 @@ import { warnOnce } from '../../base/options.ts'
 import { isPromiseLike } from '../../base/promise-like.ts'
 import type { Term } from '../../erlang/term/index.ts'
 import type { Command, Entry, Lease, Lifetime, Put, SubmitOptions } from '../engine/engine.ts'
-import { isFrozenContainer, ReadOrigin, warnAboutFrozenWrite } from '../engine/frozen-writes.ts'
+import { isFrozenContainer, warnAboutFrozenWrite } from '../engine/frozen-writes.ts'
 import { lifetimeAfter } from '../engine/increment.ts'
 import { isConflict, type StoreError } from '../engine/store-error.ts'
 import { NO_VERSION, Version } from '../engine/version.ts'
@@ -397,8 +397,8 @@ export class Updates {
   /** Warns about the results of a callback that has edited its argument in place, or has returned early. */
   #checkResult(key: string, changed: Term, seen: Term): void {
     if (changed === undefined && seen !== undefined) return warnOnce(UNDEFINED_RESULT, 'TSUNAGI_UNDEFINED_UPDATE')
-    const isSeen = changed === seen && isFrozenContainer(changed)
-    if (isSeen || ReadOrigin.matches(changed, this.#core.options.terms, key)) warnAboutFrozenWrite('update')
+    if (changed === seen ? isFrozenContainer(changed) : this.#core.isWrittenBack(key, changed))
+      warnAboutFrozenWrite('update')
   }
 
   #call(key: string, update: Update, entry: StoreEntry | undefined): Changed | Promise<Changed> {

@@ -6,7 +6,7 @@ import { boolean, duration, fn, instance, integer, rejectUnknownOptions, warnOnc
 import { isPromiseLike } from '../../base/promise-like.ts'
 import { isAtom, type Sendable, type Term } from '../../erlang/term/index.ts'
 import type { Applied, Command, Counter, Delete, Entry, Put, SubmitOptions } from '../engine/engine.ts'
-import { ReadOrigin, warnAboutFrozenWrite } from '../engine/frozen-writes.ts'
+import { warnAboutFrozenWrite } from '../engine/frozen-writes.ts'
 import { safeSum } from '../engine/increment.ts'
 import { encodeValue } from '../engine/stored-entry.ts'
 import type { Version } from '../engine/version.ts'
@@ -245,7 +245,7 @@ export class Values {
       ? resolveEphemeral(this.#core, options)
       : resolveLifetime(this.#core, options)
     const write: Put = { kind: 'put', key: this.#engineKey(key), value: value as Term, ...lifetime, expected }
-    if (ReadOrigin.matches(value, this.#core.options.terms, write.key)) warnAboutFrozenWrite('put')
+    if (this.#core.isWrittenBack(write.key, value)) warnAboutFrozenWrite('put')
     rejectExpiredVersion(this.#core, write)
     if (options.ttl !== 'keep') return (await this.#submit(write, submitOptions)).version
 
@@ -558,7 +558,7 @@ export class Values {
       value: value as Term,
       ...resolveLifetime(this.#core, lifetime),
     }
-    if (ReadOrigin.matches(value, this.#core.options.terms, write.key)) warnAboutFrozenWrite('write')
+    if (this.#core.isWrittenBack(write.key, value)) warnAboutFrozenWrite('write')
     return lifetime.ttl === 'keep' ? { ...write, keep: 'expiry' } : write
   }
 }

@@ -91,6 +91,19 @@ function frozenWrites(open: OpenStores): void {
 describeEveryEngine('writing a frozen value back to its key', frozenWrites)
 describeNatsEngine('writing a frozen value back to its key', frozenWrites)
 
+it.each([
+  ['is large', { text: 'x'.repeat(100_000) }, 0],
+  ['was read long ago', { tea: 1 }, 200],
+])('reports a frozen write of a cached value that %s', async (_, value, otherReads) => {
+  await using scene = await openStore()
+  await scene.store.put('k', value)
+  const read = await scene.store.get<object>('k')
+  await scene.store.put('dated', { at: new Date(0) })
+  for (let i = 0; i < otherReads; i++) scene.store.peek('dated')
+  await scene.store.put('k', read)
+  expect(takeFrozenWrites()).toEqual(['put'])
+})
+
 it('reports an update that returns the frozen result of the one before it in a batch', async () => {
   await using scene = await openStore()
   const add = (items: number[] = []): number[] => [...items, 1]
