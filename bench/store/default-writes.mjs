@@ -26,7 +26,8 @@ import { released } from '../participants/nodes.mjs'
  * @typedef {object} Row
  * @property {string} title
  * @property {keyof Sample} metric
- * @property {number} [atOnce] writes to each store
+ * @property {number} [writers] independent loops on each store
+ * @property {number} [atOnce] writes that each loop awaits together
  * @property {number} [stores]
  * @property {boolean} [isDistant]
  * @property {boolean} [isPaced] whether the other nodes get time to finish each write
@@ -50,7 +51,8 @@ const NO_SLOWER = { postgres: 1.1, redis: 1.1 }
 /** @type {Row[]} */
 const ROWS = [
   { title: 'CPU per put, one at a time', metric: 'cpu' },
-  { title: 'CPU per put, ten at a time', metric: 'cpu', atOnce: 10, targets: { postgres: 0.7 } },
+  { title: 'CPU per put, ten independent writers', metric: 'cpu', writers: 10, targets: { postgres: 0.7 } },
+  { title: 'CPU per put, ten awaited together', metric: 'cpu', atOnce: 10 },
   { title: 'A put at 3 ms', ...DISTANT, targets: ONE_TRIP },
   { title: 'Ten puts at once at 3 ms', ...DISTANT, atOnce: 10 },
   { title: 'A lock and its release at 3 ms', ...DISTANT, isLock: true, targets: ONE_TRIP },
@@ -194,9 +196,11 @@ async function serve(setup) {
   }
 
   answerParent({
-    async run(row) {
+    async run(index) {
+      const row = /** @type {Row} */ (ROWS[index])
       const [before, until] = [writes, nowMs() + Number(setup.ms)]
-      await Promise.all(targets.map((target) => keepWriting(target, /** @type {Row} */ (ROWS[row]), until)))
+      const loops = targets.flatMap((target) => Array.from({ length: row.writers ?? 1 }, () => target))
+      await Promise.all(loops.map((target) => keepWriting(target, row, until)))
       return writes - before
     },
     cpu: () => Object.values(process.cpuUsage()).reduce((a, b) => a + b),
