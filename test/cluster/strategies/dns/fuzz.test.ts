@@ -34,14 +34,15 @@ it.each([
   let [found, refused] = [0, 0]
   await fc.assert(
     fc.asyncProperty(changes, async ({ bytes, length, more }) => {
+      const clock = new FakeClock()
+      let timeouts: NodeJS.Timeout | undefined
       server.spoil = (rest) => {
+        // A reply that matches no query is ignored until the timeout, and a discovery can send several queries in turn.
+        timeouts ??= setInterval(() => clock.advance(10_000), 20)
         const spoilt = Buffer.concat([rest.subarray(0, length), more])
         for (const [at, bits] of bytes) if (at < spoilt.length) spoilt[at] = (spoilt[at] as number) ^ bits
         return spoilt
       }
-      const clock = new FakeClock()
-      // A reply that matches no query is ignored until the timeout.
-      const over = setTimeout(() => clock.advance(10_000), 20)
       try {
         const answer = await strategy.discover(strategyContext({ self: 'app@10.0.0.9', clock }))
         const { nodes, rejected } = new DiscoveredNodes(100).take(answer, policy)
@@ -53,7 +54,7 @@ it.each([
         expect((error as Error).message).not.toBe('')
         refused++
       } finally {
-        clearTimeout(over)
+        clearInterval(timeouts)
       }
       expect(clock.pending).toBe(0)
     }),
