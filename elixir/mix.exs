@@ -4,7 +4,7 @@ defmodule Tsunagi.MixProject do
   def project do
     [
       app: :tsunagi,
-      version: "0.9.0",
+      version: "1.0.0",
       description: "Calls JavaScript functions, npm packages and Node.js services from Elixir.",
       elixir: "~> 1.14",
       # There are no required dependencies. `:telemetry` and `Jason` are used if available.
