@@ -33,4 +33,14 @@ describeReleased('a presence update that edits its meta in place', (released) =>
       expect(await diffOf(start, goAway, goAway)).toMatchObject({ joins: [{ meta: { status: 'away', edits: 2 } }] })
     }
   })
+
+  it('gets the same object as handle.meta on both versions, which a leave reports unless it was edited', async () => {
+    for (const start of [released.startNode, startNode]) {
+      const seen: Status[] = []
+      const record = (meta: Status): Status => ({ ...meta, edits: seen.push(meta) })
+      const { leaves } = await diffOf(start, record, record)
+      expect(seen[1]).toBe(seen[0])
+      expect(leaves[0].meta).toBe(seen[0])
+    }
+  })
 })

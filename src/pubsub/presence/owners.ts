@@ -188,7 +188,7 @@ export class PresenceHandle<M extends object = Meta> implements AsyncDisposable 
   }
 
   /**
-   * Replaces the metadata. `meta` can be a function, which may edit and return its copy of the current metadata.
+   * Replaces the metadata. `meta` can be a function, which may edit and return the current metadata.
    * Returns false if the handle is closed (Phoenix.Tracker: `:nopresence`).
    *
    * @throws EncodeError, OptionError

@@ -302,7 +302,7 @@ export class Presence<M extends object = Meta> extends EventEmitter<PresenceEven
   #update(handle: PresenceHandle, given: Meta | ((meta: Meta) => Meta)): boolean {
     const { entry } = handle
     if (entry === undefined || this.#closed) return false
-    const meta = typeof given === 'function' ? given(this.#views.editableMeta(entry)) : given
+    const meta = typeof given === 'function' ? this.#views.callUpdate(entry, given) : given
     // The function may have untracked or updated the handle itself.
     if (handle.entry !== entry) return handle.entry !== undefined && this.#update(handle, meta)
     const term = this.#toStored(meta, handle.ref)

@@ -72,15 +72,16 @@ export class Views {
     return getOrAdd(this.#metas, entry, () => this.of(entry.meta) as Meta)
   }
 
-  /** Returns a meta that an update may edit, without changing what diffs and queries report for the old entry. */
-  editableMeta(entry: Entry): Meta {
-    const shared = this.#metas.get(entry)
-    const copy = this.of(entry.meta) as Meta
-    if (shared === undefined || isDeepStrictEqual(shared, copy)) return copy
-
-    // The application has already edited the shared object, and expects the update to publish those edits.
-    this.#metas.set(entry, copy)
-    return shared
+  /** Calls `update` with an entry's meta. If it edits that object, diffs and queries still report the entry's own meta. */
+  callUpdate(entry: Entry, update: (meta: Meta) => Meta): Meta {
+    const wasShared = this.#metas.has(entry)
+    const meta = this.meta(entry)
+    try {
+      return update(meta)
+    } finally {
+      // An unedited object stays, because the application may recognize it in the leave.
+      if (!wasShared || !isDeepStrictEqual(meta, this.of(entry.meta))) this.#metas.delete(entry)
+    }
   }
 
   /** Returns the stored term itself if the options cannot represent it. Other nodes can store any term. */

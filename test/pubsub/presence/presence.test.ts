@@ -42,12 +42,12 @@ describeEngines('a presence', (on) => {
   it('reports the old metadata in diffs after an update has edited it in place', async () => {
     const watch = presence.watch('room')[Symbol.asyncIterator]()
     const handle = presence.track('room', 'ann', { tabs: ['chat'] })
+    expect((await watch.next()).value).toMatchObject({ joins: [{ meta: { tabs: ['chat'] } }] })
     handle.update((meta) => {
       ;(meta as { tabs: string[] }).tabs.push('mail')
       return meta
     })
 
-    expect((await watch.next()).value).toMatchObject({ joins: [{ meta: { tabs: ['chat'] } }] })
     expect((await watch.next()).value).toMatchObject({
       leaves: [{ meta: { tabs: ['chat'] } }],
       joins: [{ meta: { tabs: ['chat', 'mail'] } }],
