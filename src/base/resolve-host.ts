@@ -10,6 +10,7 @@
 // 4. While slow lookups hold all threads, a host's recent answer stands in, because one dial takes several lookups.
 import dns, { type LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
+import { readdirSync } from 'node:fs'
 import { connect, isIP, type LookupFunction, type Socket, type TcpNetConnectOpts } from 'node:net'
 import { systemClock } from './clock.ts'
 import { setLatest } from './maps.ts'
@@ -24,7 +25,10 @@ const RETRY_GAP_MS = 10
 const MAX_REMEMBERED_HOSTS = 1000
 const MAX_THREAD_WAIT_MS = 200
 const MAX_ANSWER_AGE_MS = 30_000
-const LOOKUP_THREADS = Math.max(2, Math.ceil(Number(process.env.UV_THREADPOOL_SIZE) / 2) || 0)
+const POOL_SIZE = Number(process.env.UV_THREADPOOL_SIZE) || 4
+const LOOKUP_THREADS = Math.max(2, Math.ceil(POOL_SIZE / 2))
+/** The main thread, four V8 workers, the scheduler of their delayed tasks, and the inspector. */
+const THREADS_BESIDE_POOL = 7
 
 /** A host's last lookup, which failed slowly. */
 export interface SlowFailure {
@@ -67,7 +71,8 @@ class TaskSlots {
 }
 
 const threads = new TaskSlots(LOOKUP_THREADS)
-const retries = new TaskSlots(Math.floor(LOOKUP_THREADS / 2), (start) => void systemClock.after(RETRY_GAP_MS, start))
+/** Created for the first retry, by when the pool has started. */
+let retries: TaskSlots | undefined
 const pending = new Map<string, PendingLookup>()
 const slowHosts = new Map<string, SlowFailure & { isExpedited?: boolean }>()
 /** The retries that are waiting for their turn, each with a function that starts it. */
@@ -142,10 +147,21 @@ function queueRetry(host: string, run: () => Promise<LookupAddress[]>): Promise<
       return run().then(resolve, reject)
     }
     queuedRetries.set(host, start)
+    retries ??= new TaskSlots(retryThreads(), (next) => void systemClock.after(RETRY_GAP_MS, next))
     void retries.run(async () => {
       if (queuedRetries.get(host) === start) await start()
     })
   })
+}
+
+/** libuv ignores a `UV_THREADPOOL_SIZE` that is set after its pool has started, as dotenv often does. */
+function retryThreads(): number {
+  try {
+    if (readdirSync('/proc/self/task').length < POOL_SIZE + THREADS_BESIDE_POOL) return 1
+  } catch {
+    // Without Linux's list of threads, the variable is all that is known.
+  }
+  return Math.floor(LOOKUP_THREADS / 2)
 }
 
 /** Called when someone begins to wait for a dial, which must depend on neither an earlier query nor other hosts' retries. */

@@ -8,6 +8,14 @@ vi.mock('node:dns/promises', () => ({
   lookup: (host: string) => new Promise((_, reject) => running.push(() => reject(new Error(host)))),
 }))
 
+const threads = vi.hoisted(() => ({ count: 0 as number | undefined }))
+vi.mock('node:fs', () => ({
+  readdirSync() {
+    if (threads.count === undefined) throw new Error('ENOENT')
+    return Array.from({ length: threads.count }, String)
+  },
+}))
+
 afterEach(() => {
   running.length = 0
   vi.unstubAllEnvs()
@@ -15,12 +23,19 @@ afterEach(() => {
 })
 
 it.for([
-  [undefined, 1],
-  ['1', 1],
-  ['6', 1],
-  ['8', 2],
-  ['64', 16],
-] as const)('with UV_THREADPOOL_SIZE=%s, %i slow hosts are retried at a time', async ([size, retries]) => {
+  [undefined, 11, 1],
+  ['1', 8, 1],
+  ['6', 13, 1],
+  ['8', 15, 2],
+  ['64', 71, 16],
+  // The variable was set after the pool had started.
+  ['8', 11, 1],
+  ['64', 12, 1],
+  // There is no /proc.
+  ['8', undefined, 2],
+] as const)('with UV_THREADPOOL_SIZE=%s and %s threads, %i slow hosts are retried at a time', async (row) => {
+  const [size, count, retries] = row
+  threads.count = count
   vi.stubEnv('UV_THREADPOOL_SIZE', size)
   vi.resetModules()
   const { systemClock } = await import('../../src/base/clock.ts')
