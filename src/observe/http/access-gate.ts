@@ -52,21 +52,19 @@ export class AccessGate {
   async guard(visit: IncomingRequest, serve: () => Response | Promise<Response>): Promise<Response> {
     const { header, path } = visit
     const given = path === '/' && visit.method === 'GET' ? visit.query.get('token') : null
-    // A token must leave the address bar even if the request does not need it, or is refused.
-    const tokenRemoval = given === null ? undefined : redirect('./')
 
     // Another site's page cannot add this header, so the origin needs no check.
     const bearer = parseBearerToken(header('authorization'))
-    if (this.#credentials !== undefined && bearer !== undefined)
-      return this.#checkBearerToken(visit, bearer) ?? tokenRemoval ?? serve()
+    if (this.#credentials !== undefined && bearer !== undefined) return this.#checkBearerToken(visit, bearer) ?? serve()
 
     const refused = this.checkOrigin(visit)
-    if (refused !== undefined) return tokenRemoval ?? refused
-    if (this.#credentials === undefined) return tokenRemoval ?? serve()
+    // A refusal has no script, which is how the pages remove a token from the address bar.
+    if (refused !== undefined) return given === null ? refused : redirect('./')
+    if (this.#credentials === undefined) return serve()
 
     const session = await this.#credentials.findSession(header('cookie'), visit.address)
     if (session !== undefined) {
-      const response = tokenRemoval ?? (await serve())
+      const response = await serve()
       // A shared cache could hand a stored cookie to someone else.
       if (response.headers.get('cache-control')?.includes('no-store')) {
         response.headers.set('set-cookie', await this.#credentials.cookie(session))

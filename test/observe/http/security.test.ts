@@ -168,6 +168,14 @@ describe('the token', () => {
     expect((await sendRawRequest(port, 'GET /ready HTTP/1.1')).status).toBe(200)
   })
 
+  it('is ignored in the URL of a request that needs none, because a proxy or the application may have added it', async () => {
+    for (const options of [{}, { token: TOKEN }]) {
+      await using dashboard = await new FakeNode().open(options)
+      const { status } = await sendRawRequest(dashboard.address.port, `GET /?token=other HTTP/1.1\n${bearer}`)
+      expect(status).toBe(200)
+    }
+  })
+
   it('moves from the URL to a cookie that scripts cannot read', async () => {
     const node = new FakeNode()
     await using dashboard = await node.open({ token: TOKEN })
