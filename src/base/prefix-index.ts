@@ -31,8 +31,12 @@ export class PrefixIndex<T> {
     return this.#add(groups, prefix, value, () => this.#prefixes.delete(prefix.length))
   }
 
-  /** Returns the values that match a key, in the order in which they were added. Later changes don't affect the array. */
-  matching(key: string): readonly T[] {
+  /**
+   * Returns the values that match a key, in the order in which they were added. Later changes don't affect the array.
+   *
+   * @param accepts a filter, which is cheaper than filtering the result because rejected values are not sorted
+   */
+  matching(key: string, accepts?: (value: T) => boolean): readonly T[] {
     // Most keys match at most one group, which needs no merging.
     let first = this.#keys.get(key)
     let others: Group<T>[] | undefined
@@ -45,9 +49,9 @@ export class PrefixIndex<T> {
     }
 
     if (first === undefined) return NONE
-    if (others !== undefined) return merge([first, ...others])
+    if (others !== undefined) return merge([first, ...others], accepts)
     first.snapshot ??= [...first.values.values()]
-    return first.snapshot
+    return accepts === undefined ? first.snapshot : first.snapshot.filter(accepts)
   }
 
   clear(): void {
@@ -70,8 +74,10 @@ export class PrefixIndex<T> {
   }
 }
 
-function merge<T>(groups: readonly Group<T>[]): T[] {
+function merge<T>(groups: readonly Group<T>[], accepts?: (value: T) => boolean): T[] {
   const entries: [sequence: number, value: T][] = []
-  for (const { values } of groups) for (const entry of values) entries.push(entry)
+  for (const { values } of groups) {
+    for (const [sequence, value] of values) if (accepts?.(value) !== false) entries.push([sequence, value])
+  }
   return entries.sort((a, b) => a[0] - b[0]).map((entry) => entry[1])
 }

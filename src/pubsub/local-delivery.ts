@@ -255,7 +255,7 @@ export class Subscribers {
 
   /** Whether a topic has subscriptions, including pattern subscriptions. */
   has(topic: string): boolean {
-    return this.#topics.has(topic) || this.#patternIndex.matching(topic).some(({ matches }) => matches(topic))
+    return this.#topics.has(topic) || this.#matchingPatterns(topic).length > 0
   }
 
   *counts(): Generator<TopicCount, void, undefined> {
@@ -307,8 +307,12 @@ export class Subscribers {
   #matchingGroups(topic: string): SubscriberGroup[] {
     const group = this.#topics.get(topic)
     const groups = group === undefined ? [] : [group]
-    for (const pattern of this.#patternIndex.matching(topic)) if (pattern.matches(topic)) groups.push(pattern.group)
+    for (const pattern of this.#matchingPatterns(topic)) groups.push(pattern.group)
     return groups
+  }
+
+  #matchingPatterns(topic: string): readonly PatternGroup[] {
+    return this.#patternIndex.matching(topic, ({ matches }) => matches(topic))
   }
 
   #addPattern(pattern: string, group: SubscriberGroup): void {

@@ -3,6 +3,8 @@ import { expect, it } from 'vitest'
 import { PrefixIndex } from '../../src/base/prefix-index.ts'
 import '../support/seed.ts'
 
+const isEven = (id: number): boolean => id % 2 === 0
+
 it('a prefix index finds what a filter over a list would, in the same order', () => {
   const text = fc.string({ unit: fc.constantFrom('a', 'b'), maxLength: 3 })
   const step = fc.oneof(
@@ -31,6 +33,7 @@ it('a prefix index finds what a filter over a list would, in the same order', ()
           removers.push(index[it.do](it.text, removers.length))
         }
         expect(index.matching(key)).toEqual(expected)
+        expect(index.matching(key, isEven)).toEqual(expected.filter(isEven))
         expect(before).toEqual(expectedBefore)
       }
     }),
