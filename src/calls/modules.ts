@@ -68,6 +68,10 @@ export interface ModuleProxyOptions<Api> extends TypedCallOptions {
    * disconnects or stops responding. Default: none.
    */
   readonly idempotent?: boolean | readonly (keyof Api & string)[]
+}
+
+/** Not a part of {@link ModuleProxyOptions}, because applications extend that type with a `node` of their own. */
+export interface ProviderOption {
   /**
    * Pins the calls to the node with this full name, such as `b@host`. They wait until that node is connected and
    * provides the module, and never go to another one, even if they are `idempotent`. Default: any provider.
@@ -153,7 +157,7 @@ export class ModuleDirectory {
   }
 
   /** @throws OptionError */
-  proxy<Api>(module: string, options: ModuleProxyOptions<Api> = {}): Remote<Api> {
+  proxy<Api>(module: string, options: ModuleProxyOptions<Api> & ProviderOption = {}): Remote<Api> {
     checkAtom(module, 'module')
     rejectUnknownOptions(options, [...CALL_OPTIONS, 'idempotent', 'node'])
     const pinned = options.node === undefined ? undefined : checkNodeName(options.node, 'node').full

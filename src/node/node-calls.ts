@@ -2,7 +2,13 @@ import { TsunagiError } from '../base/errors.ts'
 import type { WaitOptions } from '../base/wait.ts'
 import { createNodeProxy, type ProxyOptions, type RemoteModule } from '../calls/caller/rpc-proxy.ts'
 import type { NodeSelector, SelectorProxyOptions } from '../calls/caller/selector.ts'
-import type { ExposeModulesOptions, ModuleErrors, ModuleProxyOptions, ModulesExposure } from '../calls/modules.ts'
+import type {
+  ExposeModulesOptions,
+  ModuleErrors,
+  ModuleProxyOptions,
+  ModulesExposure,
+  ProviderOption,
+} from '../calls/modules.ts'
 import { withPlainInstances } from '../calls/protocol/call-values.ts'
 import type { Remote, UntypedApi } from '../calls/types.ts'
 import type { ExposedFunctions, ExposeOptions, Exposure } from '../erlang/kernel/rpc/exposed.ts'
@@ -131,7 +137,10 @@ export abstract class NodeCalls extends NodeProcesses {
    * const prices = node.proxy<typeof pricing>('pricing')
    * await prices.quote('tea')
    */
-  proxy<Api extends object = UntypedApi>(module: string, options?: ModuleProxyOptions<Api>): Remote<Api>
+  proxy<Api extends object = UntypedApi>(
+    module: string,
+    options?: ModuleProxyOptions<Api> & ProviderOption,
+  ): Remote<Api>
   proxy(first: string | NodeSelector, second?: string | object, options?: object): object {
     if (typeof first === 'object') return this.services.host.selectors.proxy(first, second as string, options)
     if (typeof second !== 'string') return this.services.modules.proxy(first, second)

@@ -1,7 +1,7 @@
 import { Readable } from 'node:stream'
 import { describe, expect, it } from 'vitest'
 import { deferred } from '../../../src/base/wait.ts'
-import type { ExposeModulesOptions, ModuleProxyOptions } from '../../../src/calls/modules.ts'
+import type { ExposeModulesOptions, ModuleProxyOptions, ProviderOption } from '../../../src/calls/modules.ts'
 import { atom, type TsunagiNode, withOptions } from '../../../src/index.ts'
 import { Cluster } from '../../support/cluster.ts'
 import { clusterOf, knowsProviders, roundTrip, toArray } from '../support.ts'
@@ -35,7 +35,7 @@ async function start(options: ExposeModulesOptions<object> = {}) {
   expose(a)
   const exposure = expose(b)
   await knowsProviders(caller)
-  const pin = (more: ModuleProxyOptions<Shop> = {}, from = caller) =>
+  const pin = (more: ModuleProxyOptions<Shop> & ProviderOption = {}, from = caller) =>
     from.proxy<Shop>('shop', { node: b.name, ...more })
   return { cluster, a, b, caller, expose, exposure, holds, pin, started: started.promise, release: released.resolve }
 }

@@ -1,7 +1,7 @@
 // The typed calls that version 0.4.0 added: values, errors, streams, cancellation, schemas and failover.
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { currentCall, RpcError, SchemaError, silentLogger } from 'tsunagi'
+import { currentCall, type ModuleProxyOptions, RpcError, SchemaError, silentLogger, type TsunagiNode } from 'tsunagi'
 import { startCluster } from 'tsunagi/testing'
 
 const cluster = await startCluster(3, { logger: silentLogger })
@@ -65,5 +65,11 @@ await assert.rejects(
   caller.proxy<Shop>('missing', { timeout: 50 }).caller(),
   (error) => error instanceof RpcError && error.code === 'ERR_TIMEOUT',
 )
+
+interface ClientOptions extends ModuleProxyOptions<Shop> {
+  node: TsunagiNode
+}
+const connect = ({ node, ...options }: ClientOptions) => node.proxy<Shop>('missing', options)
+await assert.rejects(connect({ node: caller, timeout: 50 }).caller(), { code: 'ERR_TIMEOUT' })
 
 await cluster.close()
