@@ -2,6 +2,7 @@
 import { expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { postgres } from '../../../src/engines/database/postgres/index.ts'
+import { PostgresConnection } from '../../../src/engines/database/postgres/postgres-connection.ts'
 import { startCluster } from '../../../src/testing/cluster.ts'
 import { connect, createOwnedDatabase } from './postgres-admin.ts'
 import { describeServer, POSTGRES } from './servers.ts'
@@ -33,6 +34,17 @@ describeServer(POSTGRES, 'a server at its connection limit', (server) => {
     await limitConnections(database.url, 2)
     await store.put('k', 2, { timeout: 60_000 })
     expect(await store.get('k')).toBe(2)
+  })
+
+  it("does not reserve a node's only connection, because the client would then reject its other queries", async () => {
+    await using database = await createOwnedDatabase(server())
+    await limitConnections(database.url, 2)
+    using pipeline = vi.spyOn(PostgresConnection.prototype, 'pipeline')
+    await using cluster = await startCluster(1, { logger: silentLogger })
+    const store = cluster.nodes[0].store({ engine: postgres(database.url) })
+
+    for (let i = 0; i < 10; i++) await store.put('k', i)
+    expect(new Set(pipeline.mock.results.map(({ value }) => value))).toEqual(new Set([undefined]))
   })
 
   it('lets a node keep its first connection while it waits for the second', async () => {
