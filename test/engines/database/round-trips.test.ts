@@ -119,6 +119,17 @@ for (const kind of [POSTGRES, REDIS]) {
       expect(await countRoundTrips(proxy, () => store.lock('job', () => {}))).toBe(2)
     })
 
+    it('takes two round trips if it can conflict, so that a writer that has lost can retry in time', async () => {
+      await using proxy = await FaultyProxy.to(server().url)
+      await using nodes = await readyStores([kind.engine(proxy.url)], QUIET)
+      const [store] = nodes.stores
+      await warmUp(store)
+
+      expect(await countRoundTrips(proxy, () => store.update('k', () => 1))).toBe(2)
+      await using lock = await store.lock('job')
+      expect(await countRoundTrips(proxy, () => store.update('k', () => 2, { fence: lock.fence }))).toBe(1)
+    })
+
     it("shares one further round trip with another node's write that arrives during its read-back", async () => {
       await using nodes = await readyStores([kind.engine(server().url), kind.engine(server().url)], QUIET)
       const [store, other] = nodes.stores
