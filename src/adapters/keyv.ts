@@ -106,8 +106,11 @@ export class KeyvTsunagi extends EventEmitter {
     )
   }
 
-  async getMany(keys: readonly string[]): Promise<unknown[]> {
-    return (await this.#readMany(keys)).map((value) => this.#forCaller(value))
+  getMany(keys: readonly string[]): Promise<unknown[]> {
+    const none = keys.map(() => undefined)
+    const read = (key: string) =>
+      this.#withKey('read', key, async (values, storedKey) => this.#forCaller(await values.get(storedKey)))
+    return this.#attempt('getMany', none, () => Promise.all(keys.map(read)))
   }
 
   async has(key: string): Promise<boolean> {
@@ -115,7 +118,7 @@ export class KeyvTsunagi extends EventEmitter {
   }
 
   async hasMany(keys: readonly string[]): Promise<boolean[]> {
-    return (await this.#readMany(keys)).map((value) => value !== undefined)
+    return (await this.getMany(keys)).map((value) => value !== undefined)
   }
 
   /**
@@ -210,12 +213,6 @@ export class KeyvTsunagi extends EventEmitter {
   /** A Keyv deserializes values itself. Other callers, such as cache-manager, expect the same from the adapter. */
   #forCaller(stored: unknown): unknown {
     return this.#isKeyv5 || this.#keyv6Count > 0 ? stored : deserialize(stored)
-  }
-
-  #readMany(keys: readonly string[]): Promise<unknown[]> {
-    const none = keys.map(() => undefined)
-    const read = (key: string) => this.#withKey('read', key, (values, storedKey) => values.get(storedKey))
-    return this.#attempt('getMany', none, () => Promise.all(keys.map(read)))
   }
 
   #inNamespace(store: Store, name: string | undefined): Values {

@@ -286,3 +286,15 @@ describe('under cache-manager without a Keyv', () => {
     expect(await cache.get('cart')).toEqual({ prices: [3, 1, 2] })
   })
 })
+
+it('answers has() through the getMany() of a subclass', async () => {
+  class Prefixed extends KeyvTsunagi {
+    override getMany(keys: readonly string[]) {
+      return super.getMany(keys.map((key) => `app:${key}`))
+    }
+  }
+  await using cluster = await Cluster.create()
+  const adapter = new Prefixed(await cluster.start('a'))
+  await adapter.set('app:k', 'value')
+  expect(await adapter.hasMany(['k', 'app:k'])).toEqual([true, false])
+})
