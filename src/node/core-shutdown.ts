@@ -69,12 +69,16 @@ function acceptedCalls(core: NodeCore, { served }: CallChannel): ShutdownPartici
 
 function earlierCalls({ served }: CallChannel): ShutdownParticipant {
   let earlier: WeakSet<object> | undefined
+  /** Spares every later lock a search through all calls. */
+  let haveEnded = false
   const isRunning = (): boolean =>
+    !haveEnded &&
     served.some((call) => call.delaysLeave && call.scopeState !== 'streaming' && earlier?.has(call) === true)
   return {
     has: (kind) => kind === 'earlier-call' && isRunning(),
     advance() {
       earlier ??= new WeakSet(served.list())
+      haveEnded = !isRunning()
     },
   }
 }

@@ -61,7 +61,7 @@ export class Locks {
     return this.#roles.hold('lock', name, use, {
       durability,
       // If later calls counted, a steady flow of short locks would make every shutdown use up the whole period.
-      gracePeriod: this.#isLate() ? 0 : gracePeriod,
+      gracePeriod: gracePeriod > 0 && this.#isLate() ? 0 : gracePeriod,
       signal,
       timeout,
       onTimeout,

@@ -1,7 +1,7 @@
 /** @module-tag slow */
 import { once } from 'node:events'
 import { setTimeout as pause } from 'node:timers/promises'
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { deferred } from '../../../src/base/wait.ts'
 import type { TsunagiNode } from '../../../src/index.ts'
@@ -33,6 +33,18 @@ describeEveryEngine('a lock with a `gracePeriod`', (open) => {
 })
 
 describe('the `gracePeriod` of locks', () => {
+  it("spares a lock without one the search through a leaving node's calls", async () => {
+    await using cluster = await startCluster(1)
+    const [node] = cluster.nodes
+    const held = await node.store().lock('export', { gracePeriod })
+    const left = node.leave()
+    using has = vi.spyOn(internalsOf(node).shutdown, 'has')
+
+    await node.store().lock('cleanup', () => {})
+    expect(has).not.toHaveBeenCalledWith('earlier-call')
+    await Promise.all([held.release(), left])
+  })
+
   it('covers a call that is waiting for its lock, but not a call that is made after leave()', async () => {
     await using cluster = await startCluster(2, { store: { gracePeriod } })
     const [node, other] = cluster.nodes
