@@ -300,8 +300,9 @@ export class Updates {
     const isLive = current !== undefined && !this.#core.isExpired(current)
     let entry = isLive ? toStoreEntry<Term>(current) : undefined
     const bytesBefore = this.#normalizer.convertedBytes
+    let copiedBytes = 0
     for (let i = 0; i < updates.length; i++) {
-      if (this.#normalizer.convertedBytes - bytesBefore > MAX_BATCH_BYTES) {
+      if (this.#normalizer.convertedBytes - bytesBefore + copiedBytes > MAX_BATCH_BYTES) {
         queue.unshift(...updates.slice(i))
         break
       }
@@ -324,7 +325,9 @@ export class Updates {
 
         const changed = isPromiseLike(result) ? await result : result
         if (changed === noChange) {
-          update.unchanged = { entry: this.#ownCopy(entry, current, last), source: last?.update }
+          const copy = this.#ownCopy(entry, current, last)
+          if (last === undefined && copy?.value !== entry?.value) copiedBytes += current?.bytes.length ?? 0
+          update.unchanged = { entry: copy, source: last?.update }
           declined.add(update)
           continue
         }

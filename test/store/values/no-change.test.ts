@@ -122,3 +122,17 @@ describe('an update that returns noChange', () => {
     })
   })
 })
+
+it('limits the memory of a batch in which each update gets its own copy of a large value', async () => {
+  await using cluster = await startCluster(1)
+  const store = cluster.nodes[0].store()
+  await store.put('k', Buffer.alloc(1024 * 1024, 0xff))
+
+  let [pending, mostPending] = [0, 0]
+  const decline = (): symbol => {
+    mostPending = Math.max(mostPending, ++pending)
+    return noChange
+  }
+  await Promise.all(Array.from({ length: 100 }, () => store.update('k', decline as never).then(() => pending--)))
+  expect(mostPending).toBeLessThan(40)
+})
