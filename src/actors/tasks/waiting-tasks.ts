@@ -31,6 +31,8 @@ interface Wakes {
 interface WaitingActor {
   /** One of the tasks that it waits for. For a scout, the task for which it was chosen. */
   readonly name: string
+  /** All queues that it may be in. */
+  readonly names: readonly string[]
   /** When it started waiting, on the monotonic clock. */
   readonly since: number
   readonly isScout: boolean
@@ -73,10 +75,12 @@ export class WaitingTasks {
     if (waiting === undefined) return false
 
     if (waiting.queues.size === 0) waiting.nextScoutAt = clock.now() + SCOUT_INTERVAL_MS
-    const since = waiting.actors.get(address)?.since ?? clock.now()
+    const before = waiting.actors.get(address)
+    const since = before?.since ?? clock.now()
+    const allNames = [...new Set([...(before?.names ?? []), ...names])]
     for (const name of names) {
       getOrAdd(waiting.queues, name, () => new Set<string>()).add(address)
-      waiting.actors.set(address, { name, since, isScout: false })
+      waiting.actors.set(address, { name, names: allNames, since, isScout: false })
     }
     // Waiting as long again doubles the delay, however many passes other tasks have caused in between.
     const delay = Math.min(MAX_RETRY_DELAY_MS, Math.max(MIN_RETRY_DELAY_MS, clock.now() - since))
@@ -93,7 +97,8 @@ export class WaitingTasks {
 
   delete(address: string): void {
     const waiting = this.#classes.get(splitAddress(address)[0])
-    if (waiting?.actors.delete(address)) for (const queue of waiting.queues.values()) queue.delete(address)
+    for (const name of waiting?.actors.get(address)?.names ?? []) waiting?.queues.get(name)?.delete(address)
+    waiting?.actors.delete(address)
   }
 
   /** Ends the backoff of a class's actors, because some host may define their tasks now. */
