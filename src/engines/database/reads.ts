@@ -49,6 +49,12 @@ export class Reads {
     }
   }
 
+  /** Like {@link scan}, but for exactly one key. */
+  async *scanKey(key: string, options: WaitOptions) {
+    const { store } = this.#session.ref
+    yield liveEntries(this.reader, await this.#page((connection) => connection.get(store, [key]), options))
+  }
+
   /** See `RemoteValues.range`. */
   async range(range: KeyRange): Promise<EntryPage> {
     const rows = await this.#ranges.add(range, {})

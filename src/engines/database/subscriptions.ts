@@ -61,10 +61,23 @@ export class Subscriptions {
 
 /** Returns at most {@link MAX_PREFIXES} sorted prefixes that together match everything that `prefixes` match. */
 export function cover(prefixes: readonly string[]): string[] {
-  const longest = prefixes.reduce((length, prefix) => Math.max(length, prefix.length), 0)
-  for (let length = Math.min(longest, MAX_PREFIX_LENGTH); ; length--) {
-    // Half of a surrogate pair has no UTF-8 form.
-    const shortened = new Set(prefixes.map((prefix) => prefix.slice(0, length).replace(/[\ud800-\udbff]$/, '')))
-    if (shortened.size <= MAX_PREFIXES) return [...shortened].sort()
+  let best = new Set<string>()
+  // A binary search for the greatest length that leaves few enough. Length 0 always does.
+  for (let [low, high] = [0, MAX_PREFIX_LENGTH + 1]; low < high; ) {
+    const length = (low + high) >> 1
+    const shortened = shorten(prefixes, length)
+    if (shortened === undefined) high = length
+    else [best, low] = [shortened, length + 1]
   }
+  return [...best].sort()
+}
+
+/** Returns undefined as soon as too many distinct prefixes remain. */
+function shorten(prefixes: readonly string[], length: number): Set<string> | undefined {
+  const shortened = new Set<string>()
+  for (const prefix of prefixes) {
+    // Half of a surrogate pair has no UTF-8 form.
+    if (shortened.add(prefix.slice(0, length).replace(/[\ud800-\udbff]$/, '')).size > MAX_PREFIXES) return undefined
+  }
+  return shortened
 }

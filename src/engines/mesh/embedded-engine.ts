@@ -209,6 +209,10 @@ export class EmbeddedStoreEngine implements StoreEngine, ReadinessSource {
     return this.#replica.read(key)
   }
 
+  peek(key: string): Entry | undefined {
+    return this.#replica.table.read(key)
+  }
+
   entries(): Iterable<readonly [string, Entry]> {
     return withoutSizeRecords(this.#replica.table.entries())
   }

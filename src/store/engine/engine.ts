@@ -355,6 +355,8 @@ export interface RemoteWatchOptions {
   readonly signal: AbortSignal
   /** Called if changes were lost, because this node was disconnected for too long. */
   readonly onGap: (error: Error) => void
+  /** @internal Whether the snapshot needs only the key that equals the prefix. */
+  readonly isOneKey?: boolean
 }
 
 /**
@@ -410,6 +412,8 @@ export interface StoreEngine {
   batchChanges?(isEnabled: boolean): void
   /** Returns a key's local entry in a single lookup. The entry may be expired but not yet removed. */
   read(key: string): Entry | undefined
+  /** @internal Like `read`, but never counts as a use for eviction. Default: `read`. */
+  peek?(key: string): Entry | undefined
   /** All keys with their entries, in no particular order. It may include changes that are made during the iteration. */
   entries(): Iterable<readonly [string, Entry]>
   /**

@@ -284,10 +284,16 @@ export class StoreCore {
     return this.live(key) ?? (this.finishLoading() ? this.live(key) : undefined)
   }
 
+  /** Returns a key's local entry, which may have expired, without changing what is evicted next. */
+  peek(key: string): Entry | undefined {
+    const engine = this.#engine
+    return engine?.peek === undefined ? engine?.read(key) : engine.peek(key)
+  }
+
   /** Whether a value that is about to be written is a frozen object that was read from the same key. */
   isWrittenBack(key: string, value: unknown): boolean {
     if (!isFrozenContainer(value)) return false
-    const entry = this.#engine?.read(key)
+    const entry = this.peek(key)
     return (entry instanceof StoredEntry && entry.caches(value)) || wasRecentlyRead(value, this.options.terms, key)
   }
 
@@ -296,6 +302,8 @@ export class StoreCore {
     if (!this.#checksEarlyReads) return
     this.#checksEarlyReads = false
     if (this.#closed || !this.isLoading) return
+    // A copy from a server is complete once it has loaded.
+    if (this.engine.session !== undefined && this.opening === undefined) return
 
     // The store may be ready although nobody has waited for that, and only the engine knows.
     this.engine.ready({ timeout: 0 }).catch(() => {

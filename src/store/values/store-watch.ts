@@ -85,7 +85,11 @@ export class StoreWatch<T extends Sendable = Term>
     const prefix = scope.prefix + scope.keyPrefix
     const subscription = core.remote && new AbortController()
     if (subscription !== undefined) {
-      const options = { signal: subscription.signal, onGap: (error: Error) => this.#fail(error) }
+      const options = {
+        signal: subscription.signal,
+        isOneKey: scope.isOneKey,
+        onGap: (error: Error) => this.#fail(error),
+      }
       this.#pages = core.engine.remote?.watch(prefix, options)
     } else if (scope.snapshot && core.isLoading) void this.#awaitExistingData()
     else if (scope.snapshot) this.#takeSnapshot()
@@ -186,14 +190,13 @@ export class StoreWatch<T extends Sendable = Term>
 
   /** The table's own iterator would never end on a busy store, and would retain memory while the reader is idle. */
   #takeSnapshot(): void {
-    const { engine } = this.#core
     const prefix = this.#scope.prefix + this.#scope.keyPrefix
     const entries: (readonly [string, Entry])[] = []
     if (this.#scope.isOneKey) {
-      const entry = engine.read(prefix)
+      const entry = this.#core.peek(prefix)
       if (entry !== undefined) entries.push([prefix, entry])
     } else {
-      for (const entry of engine.entries()) if (entry[0].startsWith(prefix)) entries.push(entry)
+      for (const entry of this.#core.engine.entries()) if (entry[0].startsWith(prefix)) entries.push(entry)
     }
     this.#snapshot = entries.values()
   }

@@ -1,6 +1,7 @@
 /** @module-tag long */
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { postgres } from '../../../src/engines/database/postgres/index.ts'
+import { Reads } from '../../../src/engines/database/reads.ts'
 import { redis } from '../../../src/engines/database/redis/index.ts'
 import { cover } from '../../../src/engines/database/subscriptions.ts'
 import { type EngineFactory, Version } from '../../../src/store/index.ts'
@@ -38,6 +39,7 @@ describe('the server engines', () => {
   it('register a bounded number of well-formed prefixes for many watches', () => {
     const prefixes = Array.from({ length: 1000 }, (_, i) => `user:${String.fromCodePoint(0x1f000 + i)}`)
     expect(cover(prefixes)).toEqual(['user:'])
+    expect(cover(Array.from({ length: 640 }, (_, i) => `${1000 + i}:cart`))).toHaveLength(64)
     expect(cover(['b', 'a', 'b'])).toEqual(['a', 'b'])
   })
 })
@@ -45,6 +47,33 @@ describe('the server engines', () => {
 for (const kind of [POSTGRES, REDIS]) {
   describeServer(kind, 'the engine', (server) => {
     const engine = (): EngineFactory => kind.engine(server().url)
+
+    it("reads only the watched key with `keep: 'none'`, not all keys that start with it", async () => {
+      await using nodes = await readyStores([engine()], { keep: 'none' })
+      const [store] = nodes.stores
+      await store.putMany([
+        ['cart:1', 1],
+        ['cart:10', 10],
+      ])
+      using scan = vi.spyOn(Reads.prototype, 'scan')
+
+      await using present = store.watch('cart:1')
+      await using missing = store.watch('cart:')
+      expect((await present.next()).value).toMatchObject({ key: 'cart:1', value: 1, cause: 'snapshot' })
+      for (const watch of [present, missing]) expect((await watch.next()).value).toEqual({ type: 'synced' })
+      await store.put('cart:', 2)
+      expect((await missing.next()).value).toMatchObject({ key: 'cart:', value: 2 })
+      expect(scan).not.toHaveBeenCalled()
+    })
+
+    it('does not call a miss early once its copy has loaded, although ready() also waits for the announcement', async () => {
+      await using nodes = await readyStores([engine()])
+      const store = nodes.cluster.nodes[0].store({ name: 'unawaited', engine: engine() })
+      await store.put('k', 1)
+      using ready = vi.spyOn(storeInternals(store).core.engine, 'ready')
+      expect(store.has('missing')).toBe(false)
+      expect(ready).not.toHaveBeenCalled()
+    })
 
     it('reports its server, and the same stored ID on every node', async () => {
       await using nodes = await readyStores([engine(), engine()])

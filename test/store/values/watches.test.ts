@@ -2,6 +2,7 @@
 import { expect, it, vi } from 'vitest'
 import { silentLogger } from '../../../src/base/logger.ts'
 import { mesh } from '../../../src/engines/mesh/embedded-engine.ts'
+import { ReadKeys } from '../../../src/engines/mesh/replication/log/eviction.ts'
 import { atom, isTuple, tuple } from '../../../src/erlang/term/index.ts'
 import { startNode } from '../../../src/start/tsunagi.ts'
 import { storeInternals } from '../../../src/store/store.ts'
@@ -82,4 +83,17 @@ it('reads the snapshot of one key without scanning the store', async () => {
   expect((await present.next()).value).toMatchObject({ type: 'put', key: '1', value: 'ada', cause: 'snapshot' })
   for (const watch of [present, missing]) expect((await watch.next()).value).toEqual({ type: 'synced' })
   expect(entries).not.toHaveBeenCalled()
+})
+
+it('does not count opening a watch as a use of its key, which would change what is evicted', async () => {
+  const store = (await clusterOf(1)).nodes[0].store({ maxEntries: 10 })
+  await store.ready()
+  await store.put('k', 1)
+  using used = vi.spyOn(ReadKeys.prototype, 'add')
+
+  await using watch = store.watch('k')
+  expect((await watch.next()).value).toMatchObject({ value: 1 })
+  expect(used).not.toHaveBeenCalled()
+  store.peek('k')
+  expect(used).toHaveBeenCalled()
 })
