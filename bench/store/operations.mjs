@@ -1,5 +1,5 @@
 /**
- * `node bench/store/operations.mjs [--starts 9] [--rounds 21]`: the CPU time of a store's operations and of an actor call,
+ * `node bench/store/operations.mjs [--starts 25] [--rounds 21]`: the CPU time of a store's operations and of an actor call,
  * relative to the last release. Needs `npm run build` and `scripts/released-setup.sh` in the root first.
  *
  * Each side is a process with a single node. No network time dilutes a difference, so this finds smaller ones than
@@ -35,7 +35,7 @@ const workloads = {
 
 const { values } = parseArgs({
   options: {
-    starts: { type: 'string', default: '9' },
+    starts: { type: 'string', default: '25' },
     rounds: { type: 'string', default: '21' },
     child: { type: 'string' },
   },
