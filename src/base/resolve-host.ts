@@ -10,10 +10,10 @@
 // 4. While slow lookups hold all threads, a host's recent answer stands in, because one dial takes several lookups.
 import dns, { type LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
-import { readdirSync } from 'node:fs'
 import { connect, isIP, type LookupFunction, type Socket, type TcpNetConnectOpts } from 'node:net'
 import { systemClock } from './clock.ts'
 import { setLatest } from './maps.ts'
+import { REQUESTED_POOL_SIZE, runningPoolSize } from './thread-pool.ts'
 import { abortable } from './wait.ts'
 
 /** A faster failure is cheap to repeat, as for a container that has not started yet. */
@@ -25,10 +25,8 @@ const RETRY_GAP_MS = 10
 const MAX_REMEMBERED_HOSTS = 1000
 const MAX_THREAD_WAIT_MS = 200
 const MAX_ANSWER_AGE_MS = 30_000
-const POOL_SIZE = Number(process.env.UV_THREADPOOL_SIZE) || 4
-const LOOKUP_THREADS = Math.max(2, Math.ceil(POOL_SIZE / 2))
-/** The main thread, four V8 workers, the scheduler of their delayed tasks, and the inspector. */
-const THREADS_BESIDE_POOL = 7
+const lookupThreads = (poolSize: number): number => Math.max(2, Math.ceil(poolSize / 2))
+const LOOKUP_THREADS = lookupThreads(REQUESTED_POOL_SIZE)
 
 /** A host's last lookup, which failed slowly. */
 export interface SlowFailure {
@@ -154,14 +152,8 @@ function queueRetry(host: string, run: () => Promise<LookupAddress[]>): Promise<
   })
 }
 
-/** libuv ignores a `UV_THREADPOOL_SIZE` that is set after its pool has started, as dotenv often does. */
 function retryThreads(): number {
-  try {
-    if (readdirSync('/proc/self/task').length < POOL_SIZE + THREADS_BESIDE_POOL) return 1
-  } catch {
-    // Without Linux's list of threads, the variable is all that is known.
-  }
-  return Math.floor(LOOKUP_THREADS / 2)
+  return Math.floor(Math.min(LOOKUP_THREADS, lookupThreads(runningPoolSize())) / 2)
 }
 
 /** Called when someone begins to wait for a dial, which must depend on neither an earlier query nor other hosts' retries. */

@@ -8,12 +8,14 @@ vi.mock('node:dns/promises', () => ({
   lookup: (host: string) => new Promise((_, reject) => running.push(() => reject(new Error(host)))),
 }))
 
-const threads = vi.hoisted(() => ({ count: 0 as number | undefined }))
+/** The process's threads, the first `named` of which have libuv's name. */
+const threads = vi.hoisted(() => ({ count: 0 as number | undefined, named: 0 }))
 vi.mock('node:fs', () => ({
   readdirSync() {
     if (threads.count === undefined) throw new Error('ENOENT')
-    return Array.from({ length: threads.count }, String)
+    return Array.from({ length: threads.count }, (_, id) => String(id))
   },
+  readFileSync: (path: string) => (Number(/\d+/.exec(path)) < threads.named ? 'libuv-worker\n' : 'node\n'),
 }))
 
 afterEach(() => {
@@ -23,19 +25,22 @@ afterEach(() => {
 })
 
 it.for([
-  [undefined, 11, 1],
-  ['1', 8, 1],
-  ['6', 13, 1],
-  ['8', 15, 2],
-  ['64', 71, 16],
+  [undefined, 11, 4, 1],
+  ['1', 8, 1, 1],
+  ['6', 13, 6, 1],
+  ['8', 15, 8, 2],
+  ['64', 71, 64, 16],
+  ['64', 71, 0, 16],
   // The variable was set after the pool had started.
-  ['8', 11, 1],
-  ['64', 12, 1],
+  ['8', 11, 0, 1],
+  ['64', 12, 0, 1],
+  // The same, with four worker threads.
+  ['8', 15, 4, 1],
   // There is no /proc.
-  ['8', undefined, 2],
-] as const)('with UV_THREADPOOL_SIZE=%s and %s threads, %i slow hosts are retried at a time', async (row) => {
-  const [size, count, retries] = row
-  threads.count = count
+  ['8', undefined, 0, 2],
+] as const)('with UV_THREADPOOL_SIZE=%s and %s threads, %i of them named, retries %i hosts at a time', async (row) => {
+  const [size, count, named, retries] = row
+  Object.assign(threads, { count, named })
   vi.stubEnv('UV_THREADPOOL_SIZE', size)
   vi.resetModules()
   const { systemClock } = await import('../../src/base/clock.ts')
