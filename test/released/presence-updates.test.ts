@@ -43,4 +43,12 @@ describeReleased('a presence update that edits its meta in place', (released) =>
       expect(leaves[0].meta).toBe(seen[0])
     }
   })
+
+  it('keeps a field that the application has added to the meta before the update, on both versions', async () => {
+    for (const start of [released.startNode, startNode]) {
+      const annotate = (meta: Status) => Object.assign(meta, { row: 7 })
+      const { leaves } = await diffOf(start, (meta) => ({ ...meta, status: 'away' }), annotate)
+      expect(leaves[0].meta).toMatchObject({ status: 'online', row: 7 })
+    }
+  })
 })

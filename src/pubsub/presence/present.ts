@@ -76,11 +76,13 @@ export class Views {
   callUpdate(entry: Entry, update: (meta: Meta) => Meta): Meta {
     const wasShared = this.#metas.has(entry)
     const meta = this.meta(entry)
+    const stored = wasShared ? this.of(entry.meta) : undefined
+    const wasIntact = wasShared && isDeepStrictEqual(meta, stored)
     try {
       return update(meta)
     } finally {
-      // An unedited object stays, because the application may recognize it in the leave.
-      if (!wasShared || !isDeepStrictEqual(meta, this.of(entry.meta))) this.#metas.delete(entry)
+      // Otherwise the object stays: the application may recognize it in the leave, or have added fields to it earlier.
+      if (!wasShared || (wasIntact && !isDeepStrictEqual(meta, stored))) this.#metas.delete(entry)
     }
   }
 
