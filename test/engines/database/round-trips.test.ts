@@ -36,9 +36,9 @@ const sessionOf = (store: Store) => storeInternals(store).core.engine.session as
 
 /** Ends a store's reads, and prepares the statements of a write, which takes a round trip of its own. */
 async function warmUp(store: Store): Promise<void> {
-  for (let i = 0; i < 3; i++) {
-    await store.put('k', 'saved')
-    await store.get('k', { consistent: 'strict' })
+  for (const key of ['k', 'second', 'third']) {
+    await store.put(key, 'saved')
+    await store.get(key, { consistent: 'strict' })
   }
 }
 
@@ -119,16 +119,27 @@ for (const kind of [POSTGRES, REDIS]) {
       expect(await countRoundTrips(proxy, () => store.lock('job', () => {}))).toBe(2)
     })
 
-    it('takes two round trips if it can conflict, so that a writer that has lost can retry in time', async () => {
-      await using proxy = await FaultyProxy.to(server().url)
-      await using nodes = await readyStores([kind.engine(proxy.url)], QUIET)
-      const [store] = nodes.stores
-      await warmUp(store)
+    it.for([
+      ['put', (store: Store) => store.put('n', 1)],
+      ['increment', (store: Store) => store.increment('n')],
+      ['update', (store: Store) => store.update<number>('n', (n = 0) => n + 1)],
+    ] as const)(
+      "takes two round trips in a loop of %s on one key, to let other nodes' updates in",
+      async ([, write]) => {
+        await using proxy = await FaultyProxy.to(server().url)
+        await using nodes = await readyStores([kind.engine(proxy.url)], QUIET)
+        const [store] = nodes.stores
+        await warmUp(store)
+        const { clock } = sessionOf(store).context
+        const startedAt = clock.now()
+        using now = vi.spyOn(clock, 'now').mockReturnValue(startedAt)
+        const count = () => countRoundTrips(proxy, () => write(store))
 
-      expect(await countRoundTrips(proxy, () => store.update('k', () => 1))).toBe(2)
-      await using lock = await store.lock('job')
-      expect(await countRoundTrips(proxy, () => store.update('k', () => 2, { fence: lock.fence }))).toBe(1)
-    })
+        expect([await count(), await count(), await count()]).toEqual([1, 2, 2])
+        now.mockReturnValue(startedAt + 1)
+        expect(await count()).toBe(1)
+      },
+    )
 
     it("shares one further round trip with another node's write that arrives during its read-back", async () => {
       await using nodes = await readyStores([kind.engine(server().url), kind.engine(server().url)], QUIET)
