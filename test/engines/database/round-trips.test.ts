@@ -34,9 +34,12 @@ const QUIET = { keep: 'all', heartbeat: 200_000, lease: 600_000 } as const
 
 const sessionOf = (store: Store) => storeInternals(store).core.engine.session as Session
 
-/** Ends a store's reads, and prepares the statements of a write, which takes a round trip of its own. */
+/**
+ * Ends a store's reads, and prepares the statements of a write, which takes a round trip of its own. It writes enough
+ * keys that the next write to `k` does not look like a loop.
+ */
 async function warmUp(store: Store): Promise<void> {
-  for (const key of ['k', 'second', 'third']) {
+  for (const key of ['k', ...'01234567']) {
     await store.put(key, 'saved')
     await store.get(key, { consistent: 'strict' })
   }
@@ -120,26 +123,24 @@ for (const kind of [POSTGRES, REDIS]) {
     })
 
     it.for([
-      ['put', (store: Store) => store.put('n', 1)],
-      ['increment', (store: Store) => store.increment('n')],
-      ['update', (store: Store) => store.update<number>('n', (n = 0) => n + 1)],
-    ] as const)(
-      "takes two round trips in a loop of %s on one key, to let other nodes' updates in",
-      async ([, write]) => {
-        await using proxy = await FaultyProxy.to(server().url)
-        await using nodes = await readyStores([kind.engine(proxy.url)], QUIET)
-        const [store] = nodes.stores
-        await warmUp(store)
-        const { clock } = sessionOf(store).context
-        const startedAt = clock.now()
-        using now = vi.spyOn(clock, 'now').mockReturnValue(startedAt)
-        const count = () => countRoundTrips(proxy, () => write(store))
+      ['put', (store: Store) => store.put('n', 1), [1, 2, 2, 2]],
+      ['increment', (store: Store) => store.increment('n'), [1, 2, 2, 2]],
+      ['update', (store: Store) => store.update<number>('n', (n = 0) => n + 1), [1, 2, 2, 2]],
+      ['puts to other keys too', (store: Store, i: number) => store.put(i % 2 ? `row${i}` : 'n', i), [1, 1, 2, 2]],
+    ] as const)("takes two round trips in a loop of %s, to let other nodes' updates in", async ([, write, counts]) => {
+      await using proxy = await FaultyProxy.to(server().url)
+      await using nodes = await readyStores([kind.engine(proxy.url)], QUIET)
+      const [store] = nodes.stores
+      await warmUp(store)
+      const { clock } = sessionOf(store).context
+      const startedAt = clock.now()
+      using now = vi.spyOn(clock, 'now').mockReturnValue(startedAt)
+      const count = (i: number) => countRoundTrips(proxy, () => write(store, i))
 
-        expect([await count(), await count(), await count()]).toEqual([1, 2, 2])
-        now.mockReturnValue(startedAt + 1)
-        expect(await count()).toBe(1)
-      },
-    )
+      expect([await count(0), await count(1), await count(2), await count(3)]).toEqual(counts)
+      now.mockReturnValue(startedAt + 1)
+      expect(await count(4)).toBe(1)
+    })
 
     it("shares one further round trip with another node's write that arrives during its read-back", async () => {
       await using nodes = await readyStores([kind.engine(server().url), kind.engine(server().url)], QUIET)
