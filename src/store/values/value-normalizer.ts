@@ -50,7 +50,7 @@ export class ValueNormalizer {
   }
 
   #roundTrip(value: Term, key?: string): NormalizedValue {
-    const bytes = encodeValue(value, this.#terms)
+    const bytes = encodeValue(value, this.#terms, false)
     this.convertedBytes += bytes.length
     return this.#reader.read(bytes, key)
   }
