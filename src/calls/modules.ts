@@ -70,7 +70,7 @@ export interface ModuleProxyOptions<Api> extends TypedCallOptions {
   readonly idempotent?: boolean | readonly (keyof Api & string)[]
 }
 
-/** Not a part of {@link ModuleProxyOptions}, because applications extend that type with a `node` of their own. */
+/** A proxy's `node` option. It is separate because applications add their own `node` to {@link ModuleProxyOptions}. */
 export interface ProviderOption {
   /**
    * Pins the calls to the node with this full name, such as `b@host`. They wait until that node is connected and

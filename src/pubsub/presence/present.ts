@@ -72,7 +72,10 @@ export class Views {
     return getOrAdd(this.#metas, entry, () => this.of(entry.meta) as Meta)
   }
 
-  /** Calls `update` with an entry's meta. If it edits that object, diffs and queries still report the entry's own meta. */
+  /**
+   * Calls `update` with an entry's meta. If it edits that object, diffs and queries still report the stored meta, unless
+   * the application had already edited the object before the call.
+   */
   callUpdate(entry: Entry, update: (meta: Meta) => Meta): Meta {
     const wasShared = this.#metas.has(entry)
     const meta = this.meta(entry)

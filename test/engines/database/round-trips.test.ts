@@ -35,7 +35,7 @@ const QUIET = { keep: 'all', heartbeat: 200_000, lease: 600_000 } as const
 const sessionOf = (store: Store) => storeInternals(store).core.engine.session as Session
 
 /**
- * Ends a store's reads, and prepares the statements of a write, which takes a round trip of its own. It writes enough
+ * Ends a store's reads, and prepares the statements of a write, which takes an extra round trip. It writes enough
  * keys that the next write to `k` does not look like a loop.
  */
 async function warmUp(store: Store): Promise<void> {
