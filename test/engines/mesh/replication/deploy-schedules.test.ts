@@ -4,7 +4,7 @@ import { seed } from '../../../support/seed.ts'
 import { checkDeploys } from '../simulation/deploy-checker.ts'
 import { checkLifecycles } from '../simulation/lifecycle-checker.ts'
 import { checkMemberShutdown } from '../simulation/member-shutdown-checker.ts'
-import { disableSizeRecords } from '../simulation/pinned-seeds.ts'
+import { disableSizeRecords, rejoinOnRepeats } from '../simulation/pinned-seeds.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
 /** Number of schedules of each kind. `npm run check:store` runs many more. */
@@ -73,6 +73,7 @@ describe('random lifecycles', () => {
   })
 
   it('lose no write silently when a leaving loader with a bad disk hands over to an unknown node', () => {
+    rejoinOnRepeats()
     expect(checkLifecycles({ seed: 141060392, durable: true, diskFaults: true }).lost).toBeGreaterThan(0)
   })
 

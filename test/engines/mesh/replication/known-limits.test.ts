@@ -5,14 +5,17 @@
  *
  * @module-tag long
  */
-import { expect, it, onTestFinished, vi } from 'vitest'
+import { beforeEach, expect, it, onTestFinished, vi } from 'vitest'
 import type { ReplicaAction } from '../../../../src/engines/mesh/replication/log/actions.ts'
 import { Replica } from '../../../../src/engines/mesh/replication/replica/replica.ts'
 import { Lifecycles } from '../simulation/lifecycle-checker.ts'
 import { checkPauses } from '../simulation/pause-checker.ts'
+import { rejoinOnRepeats } from '../simulation/pinned-seeds.ts'
 import { checkSchedule } from '../simulation/store-checker.ts'
 
 type Action<Kind> = Extract<ReplicaAction, { kind: Kind }>
+
+beforeEach(rejoinOnRepeats)
 
 /** Returns a function that lists a store's actions of one kind. */
 function recordActions() {

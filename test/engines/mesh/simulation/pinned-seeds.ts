@@ -1,11 +1,20 @@
+/**
+ * Every message draws random numbers, so a change to the messages makes a pinned seed run another schedule, and miss its
+ * rare event. Each function here turns such a change off for one test.
+ */
 import { onTestFinished, vi } from 'vitest'
+import { Log } from '../../../../src/engines/mesh/replication/log/log.ts'
 import { RollCall } from '../../../../src/engines/mesh/replication/log/side-size.ts'
 
-/**
- * Turns size records off for one test. Every message draws random numbers, so a seed that was pinned without these
- * records would otherwise run another schedule, and miss its rare event.
- */
+/** Makes followers rejoin when they receive an entry twice, as 0.9.0 nodes do. */
+export function rejoinOnRepeats(): void {
+  const spy = vi.spyOn(Log.prototype, 'skipRepeated').mockReturnValue(undefined)
+  onTestFinished(() => spy.mockRestore())
+}
+
+/** Turns size records off. The seeds that need this also need {@link rejoinOnRepeats}. */
 export function disableSizeRecords(): void {
+  rejoinOnRepeats()
   const spy = vi.spyOn(RollCall.prototype, 'restart').mockReturnValue()
   onTestFinished(() => spy.mockRestore())
 }

@@ -396,6 +396,13 @@ export class Log {
     return bytes
   }
 
+  /** Of the entries that follow `previous` in another log, returns those after this log. Undefined if the logs differ. */
+  skipRepeated(previous: Version, entries: readonly LogEntry[]): LogEntry[] | undefined {
+    const repeated = Math.min(this.last.sequence - previous.sequence, entries.length)
+    const lastShared = entries[repeated - 1]?.version ?? previous
+    return this.at(lastShared.sequence)?.equals(lastShared) ? entries.slice(repeated) : undefined
+  }
+
   append(entry: LogEntry): void {
     this.#entries.push(entry)
     this.#bytes += sizeOf(entry)

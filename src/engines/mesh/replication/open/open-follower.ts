@@ -190,7 +190,8 @@ export abstract class OpenFollower extends MergingReplica {
   #appendReceived(peer: string, append: Append): void {
     this.#leaderContact = this.now
     const { previous, entries, term } = append
-    if (!previous.equals(this.log.last)) {
+    const missing = this.#missingEntries(append)
+    if (missing === undefined) {
       // The leader can commit these entries with other followers.
       this.guard.fellBehind(this.now)
       // A mismatch is expected until the leader has processed the join, and while it sends a snapshot.
@@ -209,12 +210,21 @@ export abstract class OpenFollower extends MergingReplica {
     this.allIndex = append.allIndex
 
     const { bytes } = this.log
-    for (const entry of entries) this.log.append(entry)
+    for (const entry of missing) this.log.append(entry)
     this.#becomeFollower(peer, term.epoch, append.commitIndex)
     this.leaderTerm = term
     this.applyTo(this.log.last.sequence, peer)
     this.replies.received(append.canWait, this.log.bytes - bytes)
     if (this.ready) this.guard.caughtUp()
+  }
+
+  /**
+   * The append's entries that follow this replica's log, or undefined if the logs do not match. A leader that receives
+   * two joins sends some entries twice. Joining again would make it repeat the next ones, for as long as writes continue.
+   */
+  #missingEntries({ previous, entries }: Append): readonly LogEntry[] | undefined {
+    if (previous.equals(this.log.last)) return entries
+    return this.isFollowing ? this.log.skipRepeated(previous, entries) : undefined
   }
 
   /** A leader that this replica has left can still commit entries with its other followers. */

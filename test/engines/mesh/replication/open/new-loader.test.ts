@@ -61,3 +61,20 @@ it('a new loader commits what it has inherited, so that a joining node is not re
   expect(commits.length).toBeGreaterThan(0)
   expect(Math.min(...commits)).toBeGreaterThan(inherited)
 })
+
+it.each([1, 4, 7, 9])('followers stop joining a new loader although writes continue, with seed %d', (seed) => {
+  const scene = new Scene({ others: ['a', 'b', 'c', 'd'], seed, notice: 1, logEntries: 1000 })
+  scene.simulation.kill(scene.loader())
+  scene.sentMessages.length = 0
+  while (scene.loader() === undefined) scene.run(1)
+  for (let i = 0; i < 300; i++) {
+    scene.put(scene.loader().name, 'k')
+    scene.run(40)
+  }
+  scene.run(2000)
+
+  // Each of the two followers joins when it selects the loader, and again when the loader announces itself.
+  expect(scene.sentMessages.filter(({ kind }) => kind === 'join')).toHaveLength(4)
+  expect(scene.settlements).toHaveLength(300)
+  scene.expectEqual()
+})
