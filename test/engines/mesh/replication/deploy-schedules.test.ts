@@ -30,6 +30,7 @@ describe('random deploys', () => {
 
   it('lose no write when a closing follower becomes the leader', () => {
     disableSizeRecords()
+    rejoinOnRepeats()
     expect(checkDeploys({ seed: 5107, durable: true }).acknowledged).toBeGreaterThan(0)
   })
 
@@ -61,6 +62,7 @@ describe('random lifecycles', () => {
     ["the loader's successor starts leaving too", 4657],
   ])('lose no write silently when %s', (_name, pinned) => {
     disableSizeRecords()
+    rejoinOnRepeats()
     expect(checkLifecycles({ seed: pinned, durable: true }).acknowledged).toBeGreaterThan(0)
   })
 
@@ -69,6 +71,7 @@ describe('random lifecycles', () => {
     ['that happens while the leaving node is paused', 11692],
   ])('lose no write silently when %s', (_name, pinned) => {
     disableSizeRecords()
+    rejoinOnRepeats()
     expect(checkLifecycles({ seed: pinned, durable: true, diskFaults: true }).lost).toBeGreaterThan(0)
   })
 

@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../../support/seed.ts'
 import { checkFailover } from '../simulation/failover-checker.ts'
-import { disableSizeRecords } from '../simulation/pinned-seeds.ts'
+import { disableSizeRecords, rejoinOnRepeats } from '../simulation/pinned-seeds.ts'
 import type { Mutation } from '../simulation/simulated-process.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
@@ -24,6 +24,7 @@ describe('random failovers', () => {
     ['a majority for a write that the new loader already has', 701055],
   ])('do not wait for %s', (_what, pinnedSeed) => {
     disableSizeRecords()
+    rejoinOnRepeats()
     expect(checkFailover(pinnedSeed)).toBeGreaterThan(100)
   })
 

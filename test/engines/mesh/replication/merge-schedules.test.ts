@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../../support/seed.ts'
-import { disableSizeRecords } from '../simulation/pinned-seeds.ts'
+import { disableSizeRecords, rejoinOnRepeats } from '../simulation/pinned-seeds.ts'
 import { checkQueues } from '../simulation/queue-checker.ts'
 import { checkStorage } from '../simulation/storage-checker.ts'
 
@@ -33,6 +33,7 @@ describe('in random schedules, a merge', () => {
     [20_260_994, "a third side has cleaned up the winner's storage"],
   ])('keeps storage consistent with seed %i, in which %s', OPTIONS, async (seed) => {
     disableSizeRecords()
+    rejoinOnRepeats()
     expect((await checkStorage({ seed })).commits).toBeGreaterThan(0)
   })
 

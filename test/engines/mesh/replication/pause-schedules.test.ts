@@ -2,7 +2,7 @@
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../../support/seed.ts'
 import { checkPauses, type PauseOptions } from '../simulation/pause-checker.ts'
-import { disableSizeRecords } from '../simulation/pinned-seeds.ts'
+import { disableSizeRecords, rejoinOnRepeats } from '../simulation/pinned-seeds.ts'
 import { ScheduleError } from '../simulation/store-checker.ts'
 
 /** Number of schedules of each kind. `npm run check:store` runs many more. */
@@ -35,6 +35,8 @@ describe('random pauses', () => {
     ['a follower rejects appends after joining twice', { seed: 1904318261, durable: true }],
   ])('lose no acknowledged increment when %s', (_name, options) => {
     disableSizeRecords()
+    expect(checkPauses(options).acknowledged).toBeGreaterThan(0)
+    rejoinOnRepeats()
     expect(checkPauses(options).acknowledged).toBeGreaterThan(0)
   })
 

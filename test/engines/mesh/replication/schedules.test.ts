@@ -1,7 +1,7 @@
 /** @module-tag long */
 import { describe, expect, it } from 'vitest'
 import { seed } from '../../../support/seed.ts'
-import { disableSizeRecords } from '../simulation/pinned-seeds.ts'
+import { disableSizeRecords, rejoinOnRepeats } from '../simulation/pinned-seeds.ts'
 import type { Mutation } from '../simulation/simulated-process.ts'
 import { checkSchedule, ScheduleError, type ScheduleOptions } from '../simulation/store-checker.ts'
 
@@ -53,6 +53,7 @@ describe('random schedules', () => {
 
   it('keep the later order of two writes that both leaders have applied', () => {
     disableSizeRecords()
+    rejoinOnRepeats()
     expect(checkSchedule({ voters: false, durable: true, seed: 2130593468 }).acknowledged).toBeGreaterThan(0)
   })
 

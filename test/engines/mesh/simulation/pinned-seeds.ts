@@ -12,9 +12,8 @@ export function rejoinOnRepeats(): void {
   onTestFinished(() => spy.mockRestore())
 }
 
-/** Turns size records off. The seeds that need this also need {@link rejoinOnRepeats}. */
+/** Turns size records off. */
 export function disableSizeRecords(): void {
-  rejoinOnRepeats()
   const spy = vi.spyOn(RollCall.prototype, 'restart').mockReturnValue()
   onTestFinished(() => spy.mockRestore())
 }

@@ -396,7 +396,10 @@ export class Log {
     return bytes
   }
 
-  /** Of the entries that follow `previous` in another log, returns those after this log. Undefined if the logs differ. */
+  /**
+   * Returns the entries of an append that this log lacks, or undefined if they leave a gap, conflict with this log, or end
+   * before its base. Two logs that share one version also share everything before it.
+   */
   skipRepeated(previous: Version, entries: readonly LogEntry[]): LogEntry[] | undefined {
     const repeated = Math.min(this.last.sequence - previous.sequence, entries.length)
     const lastShared = entries[repeated - 1]?.version ?? previous

@@ -10,6 +10,7 @@ it.each([
   { name: 'overlap its end', previous: at(2), next: [at(3), at(4), at(5), at(6)], missing: [5, 6] },
   { name: 'start before its base', previous: at(0), next: [at(1), at(2), at(3), at(4), at(5)], missing: [5] },
   { name: 'it already has', previous: at(2), next: [at(3)], missing: [] },
+  { name: 'are a repeated heartbeat', previous: at(3), next: [], missing: [] },
   { name: 'leave a gap', previous: at(5), next: [at(6)], missing: undefined },
   { name: 'differ at its end', previous: at(3), next: [at(4, 'b'), at(5, 'b')], missing: undefined },
   { name: 'differ before its end', previous: at(2), next: [at(3, 'b')], missing: undefined },

@@ -1,4 +1,5 @@
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { Log } from '../../../../../src/engines/mesh/replication/log/log.ts'
 import { Scene } from '../scene.ts'
 
 /** Records how many nodes have the key `k` when a write is acknowledged. */
@@ -62,19 +63,26 @@ it('a new loader commits what it has inherited, so that a joining node is not re
   expect(Math.min(...commits)).toBeGreaterThan(inherited)
 })
 
-it.each([1, 4, 7, 9])('followers stop joining a new loader although writes continue, with seed %d', (seed) => {
-  const scene = new Scene({ others: ['a', 'b', 'c', 'd'], seed, notice: 1, logEntries: 1000 })
-  scene.simulation.kill(scene.loader())
-  scene.sentMessages.length = 0
-  while (scene.loader() === undefined) scene.run(1)
-  for (let i = 0; i < 300; i++) {
-    scene.put(scene.loader().name, 'k')
-    scene.run(40)
-  }
-  scene.run(2000)
+describe.each([false, true])('followers that have joined a new loader twice (durable: %s)', (durable) => {
+  it.each([1, 4, 9])('stop joining although writes continue, with seed %d', (seed) => {
+    const scene = new Scene({ others: ['a', 'b', 'c', 'd'], seed, durable, notice: 1, logEntries: 1000 })
+    const skipRepeated = vi.spyOn(Log.prototype, 'skipRepeated')
+    onTestFinished(() => skipRepeated.mockRestore())
+    scene.simulation.kill(scene.loader())
+    scene.sentMessages.length = 0
+    while (scene.loader() === undefined) scene.run(1)
+    for (let i = 0; i < 100; i++) {
+      for (const { name } of scene.all) {
+        scene.put(name, 'k')
+        scene.run(20)
+      }
+    }
+    scene.run(3000)
 
-  // Each of the two followers joins when it selects the loader, and again when the loader announces itself.
-  expect(scene.sentMessages.filter(({ kind }) => kind === 'join')).toHaveLength(4)
-  expect(scene.settlements).toHaveLength(300)
-  scene.expectEqual()
+    expect(skipRepeated).toHaveBeenCalled()
+    // Each of the two followers joins when it selects the loader, and again when the loader announces itself.
+    expect(scene.sentMessages.filter(({ kind }) => kind === 'join')).toHaveLength(4)
+    expect(scene.settlements).toHaveLength(300)
+    scene.expectEqual()
+  })
 })
