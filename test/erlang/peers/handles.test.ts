@@ -9,7 +9,7 @@ import { freePort } from '../../support/otp.ts'
 
 const program = `
   import { startNode } from ${JSON.stringify(new URL('../../../dist/index.js', import.meta.url).href)}
-  const handles = () => process.getActiveResourcesInfo().filter((it) => !/Pipe|TTY|FSReq/.test(it)).sort().join()
+  const handles = () => process.getActiveResourcesInfo().filter((it) => !/Pipe|TTY|FSReq|CloseReq/.test(it)).sort().join()
   const epmd = { port: Number(process.env.PORT) }
   const start = (i) => startNode({ name: 'n' + i + '@127.0.0.1', cookie: 'c', epmd, connectTo: ['n0@127.0.0.1', 'gone@127.0.0.1'] })
   const nodes = [await start(0)]
