@@ -71,6 +71,8 @@ export const sidebar: Section[] = [
       { text: 'Actors', link: '/actors/actors' },
       { text: 'Alarms and tasks', link: '/actors/alarms-and-tasks' },
       { text: 'WebSockets', link: '/actors/websockets' },
+      { text: 'Manage actors', link: '/actors/managing' },
+      { text: 'Actor warnings', link: '/actors/warnings' },
     ],
   },
   {
@@ -106,6 +108,7 @@ export const sidebar: Section[] = [
       { text: 'Stop a broken rollout', link: '/operate/bootstrap' },
       { text: 'PostgreSQL and Redis', link: '/operate/postgres-and-redis' },
       { text: 'Disks and members', link: '/operate/disks-and-members' },
+      { text: 'Disk failures', link: '/operate/disk-failures' },
       { text: 'NATS', link: '/operate/nats' },
       { text: 'Restarts and backups', link: '/operate/backups' },
       { text: 'Upgrading', link: '/operate/upgrading' },
@@ -137,6 +140,7 @@ export const sidebar: Section[] = [
       { text: 'CLI', link: '/reference/cli' },
       { text: 'Error codes', link: '/reference/errors' },
       { text: 'Scale and limits', link: '/reference/limits' },
+      { text: 'Shutdown time limits', link: '/reference/shutdown-limits' },
       { text: 'Metrics and problems', link: '/reference/metrics' },
       { text: 'Compatibility', link: '/reference/compatibility' },
       { text: 'Value conversions', link: '/reference/conversions' },
@@ -152,6 +156,7 @@ export const sidebar: Section[] = [
     items: [
       { text: 'Architecture', link: '/internals/architecture' },
       { text: 'Replication without members', link: '/internals/open-replication' },
+      { text: 'Edge cases', link: '/internals/edge-cases' },
       { text: 'Protocol support', link: '/internals/protocol' },
       { text: 'Wire and file formats', link: '/internals/formats' },
       { text: 'Contributing', link: '/internals/contributing' },

@@ -1,9 +1,10 @@
-/** Keeps the guides short. Corner cases belong on the pages under Guarantees. */
+/** Keeps the guides and the Guarantees pages short. CONTRIBUTING.md says where other topics belong. */
 import { describe, expect, it } from 'vitest'
 import { pages, read } from './pages.ts'
 
 const MAX_WORDS = 900
 const MAX_LIMITS = 5
+const MAX_GUARANTEE_WORDS = 3500
 
 const guides = pages.filter((page) => /^docs\/(?!guarantees|reference|internals)\w+\//.test(page))
 
@@ -30,4 +31,10 @@ describe('the pages outside Guarantees, Reference and Internals', () => {
   it(`list at most ${MAX_LIMITS} limits`, () => {
     expect(guides.filter((page) => limitsOf(read(page)) > MAX_LIMITS)).toEqual([])
   })
+})
+
+it(`the Guarantees pages have fewer than ${MAX_GUARANTEE_WORDS} words of prose`, () => {
+  const guarantees = pages.filter((page) => page.startsWith('docs/guarantees/'))
+  expect(guarantees.length).toBeGreaterThan(5)
+  expect(guarantees.filter((page) => wordsOf(read(page)) >= MAX_GUARANTEE_WORDS)).toEqual([])
 })
