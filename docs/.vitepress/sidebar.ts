@@ -107,6 +107,7 @@ export const sidebar: Section[] = [
       { text: 'Rolling deploys and shutdown', link: '/operate/shutdown' },
       { text: 'Stop a broken rollout', link: '/operate/bootstrap' },
       { text: 'PostgreSQL and Redis', link: '/operate/postgres-and-redis' },
+      { text: 'Database passwords', link: '/operate/passwords' },
       { text: 'Disks and members', link: '/operate/disks-and-members' },
       { text: 'Disk failures', link: '/operate/disk-failures' },
       { text: 'NATS', link: '/operate/nats' },

@@ -51,8 +51,11 @@ export function readPassword(
   return withTimeout({ clock, signal, timeout: PASSWORD_TIMEOUT_MS }, onTimeout, call)
 }
 
-/** Keeps only a conventional name and code. The message can quote a secret, as that of `JSON.parse` does. */
-function thrownByFunction(error: unknown): Error {
+/**
+ * Replaces a password function's error, keeping only a conventional name and code. The message can quote a secret, as
+ * that of `JSON.parse` does.
+ */
+export function thrownByFunction(error: unknown): Error {
   const { name, code } = (error ?? {}) as Partial<NodeJS.ErrnoException>
   const kind = typeof name === 'string' && /^[A-Za-z]*(Error|Exception)$/.test(name) ? name : 'an error'
   const detail = typeof code === 'string' && /^E[A-Z_]+$/.test(code) ? ` ${code}` : ''

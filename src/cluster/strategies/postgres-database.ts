@@ -1,13 +1,14 @@
-import { readFile, stat } from 'node:fs/promises'
 import { isIPv6 } from 'node:net'
 import { userInfo } from 'node:os'
 import type { ConnectionOptions } from 'node:tls'
 import { TsunagiError } from '../../base/errors.ts'
 import { homeFile } from '../../base/home-file.ts'
 import { withoutUndefined } from '../../base/options.ts'
+import type { PasswordFunction } from '../../base/password.ts'
 import { rejectEscapedPem, withSeparatePemBlocks } from '../../base/pem.ts'
 import { isAmbiguousUrl } from '../../base/redact.ts'
 import { readSecretFile } from '../../base/secret-file.ts'
+import { Passfile } from './postgres-passfile.ts'
 
 /** The beginning of a PostgreSQL URL. Ecto has its own scheme. */
 export const POSTGRES_URL = /^(?:postgres|postgresql|ecto):\/\//
@@ -24,8 +25,8 @@ export interface DatabaseHost {
   readonly address?: string
   /** The path of a Unix socket. */
   readonly path?: string
-  /** The password from the password file. */
-  readonly password?: string
+  /** The `password` option, or a lookup in the password file. It replaces the password in `options`. */
+  readonly password?: PasswordFunction
 }
 
 /** The settings of a connection. */
@@ -42,6 +43,8 @@ export interface Database {
   readonly lockTimeout: string | undefined
   /** Whether the hosts and the database's name may be parts of a password, which errors must not quote. */
   readonly isAmbiguous: boolean
+  /** Why a password file that the settings name gives no password. It matters only if the server refuses the login. */
+  readonly passfileProblem: string | undefined
   /** Names of settings that are ignored. */
   readonly ignored: readonly string[]
   /** Settings for the connections that do not listen. By default there is one, without prepared statements. */
@@ -120,6 +123,8 @@ const SSL_MODE_ALIASES: Readonly<Record<string, string>> = {
 
 const TARGETS = ['any', 'read-write', 'primary', 'prefer-standby']
 
+const PASSFILE_OVERRIDDEN = 'The passfile is ignored, because the URL or PGPASSWORD has a password'
+
 /** Each known setting is removed when it is read. The rest is sent to the server. */
 type Settings = Map<string, string>
 
@@ -129,9 +134,14 @@ type Settings = Map<string, string>
  *
  * Source: "Database Connection Control Functions" and the following pages in the documentation of libpq.
  *
+ * @param currentPassword replaces the password of the connection, the environment and the password file
  * @throws TsunagiError `ERR_DISCOVERY`. The message never includes values, which could contain a password
  */
-export async function readDatabase(connection: PostgresTarget, env = process.env): Promise<Database> {
+export async function readDatabase(
+  connection: PostgresTarget,
+  env = process.env,
+  currentPassword?: PasswordFunction,
+): Promise<Database> {
   const settings = new Map([...environment(env), ...(typeof connection === 'string' ? parseUrl(connection) : [])])
   const { host, hostname, port, path, user, username, pass, password, database, db, target_session_attrs, ...own } =
     typeof connection === 'object' ? connection : {}
@@ -157,22 +167,27 @@ export async function readDatabase(connection: PostgresTarget, env = process.env
     database: database ?? db ?? take(settings, 'dbname'),
     pass: pass ?? password ?? take(settings, 'password'),
   }
-  const file = take(settings, 'passfile') ?? homeFile('.pgpass')
-  const passwords = login.pass === undefined && file !== undefined ? await readPasswords(file) : []
+  // Variables that the object of options overrides have not been taken, and must not be sent to the server.
+  for (const name of ['host', 'port', 'user', 'dbname', 'password', 'target_session_attrs']) settings.delete(name)
+  const namedFile = take(settings, 'passfile')
+  const file = namedFile ?? homeFile('.pgpass')
+  const usesFile = (currentPassword ?? login.pass) === undefined && file !== undefined
+  const passfile = usesFile ? await Passfile.read(file) : undefined
+  const servers = hosts.map((it) => {
+    const wanted = [it.host, it.port, login.database ?? login.user, login.user].map(String)
+    return { ...it, ...withoutUndefined({ password: currentPassword ?? passfile?.follow(wanted) }) }
+  })
+  const isFileUnused = namedFile !== undefined && servers.every((it) => it.password === undefined)
 
   const { ssl, isOptional } = await resolveTls(settings)
   const idle = seconds(settings, 'keepalives_idle')
   const keepAlive = seconds(settings, 'keep_alive') ?? idle ?? 60
   const lockTimeout = take(settings, 'lock_timeout')
   const ignored = IGNORED_SETTINGS.filter((name) => settings.delete(name))
-  if (passwords === undefined) ignored.push(`${file} (readable by other users)`)
+  if (passfile?.isExposed) ignored.push(`${file} (readable by other users)`)
 
   return {
-    hosts: hosts.map((it) => {
-      const wanted = [it.host, it.port, login.database ?? login.user, login.user].map(String)
-      const entry = passwords?.find((fields) => wanted.every((text, i) => fields[i] === '*' || fields[i] === text))
-      return entry === undefined ? it : { ...it, password: entry[4] ?? '' }
-    }),
+    hosts: servers,
     options: {
       ...login,
       ssl,
@@ -194,6 +209,7 @@ export async function readDatabase(connection: PostgresTarget, env = process.env
     lockTimeout,
     // libpq gives `#` no special meaning.
     isAmbiguous: typeof connection === 'string' && isAmbiguousUrl(connection.replaceAll('#', '')),
+    passfileProblem: isFileUnused ? (passfile?.problem ?? PASSFILE_OVERRIDDEN) : undefined,
     ignored,
   }
 }
@@ -326,21 +342,6 @@ function resolveSslMode(settings: Settings, fallback: string): string {
 
   if (accept === 'strict' && mode !== 'disable') return 'verify-full'
   return binding === 'require' && (mode === 'disable' || mode === 'prefer') ? 'require' : mode
-}
-
-/**
- * Returns the fields of each line in a password file: host, port, database, user, password. As in libpq, returns
- * undefined if other users may read the file.
- */
-async function readPasswords(file: string): Promise<string[][] | undefined> {
-  try {
-    if (process.platform !== 'win32' && ((await stat(file)).mode & 0o077) !== 0) return undefined
-    const lines = (await readFile(file, 'utf8')).split(/\r?\n/).filter((client) => !client.startsWith('#'))
-    // A backslash escapes a colon or a backslash.
-    return lines.map((client) => (client.match(/(?:\\.|[^\\:])+/g) ?? []).map((field) => field.replace(/\\(.)/g, '$1')))
-  } catch {
-    return []
-  }
 }
 
 function invalidConnection(what: string): TsunagiError {

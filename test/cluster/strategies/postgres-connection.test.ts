@@ -152,6 +152,7 @@ describe('the postgres connection option', () => {
       hosts: [{ host: 'h', port: 2 }],
       options: { user: 'v', database: 'e', pass: options.password, ssl: { ca: 'x' }, types: {} },
     })
+    expect((await readDatabase(options, env)).options.connection).toEqual({ application_name: 'x' })
   })
 
   it('can use certificates and the password file', async () => {
@@ -165,7 +166,7 @@ describe('the postgres connection option', () => {
     })
     const passwords = file('pgpass', '# a:1:*:*:no\nb:*:d:v:no\na:1:*:u:one\\:\\\\two\n*:*:*:*:rest\n')
     const { hosts } = await readDatabase('postgres://u@a:1,b:2/d', { PGPASSFILE: passwords })
-    expect(hosts).toMatchObject([{ password: 'one:\\two' }, { password: 'rest' }])
+    expect(await Promise.all(hosts.map(({ password }) => password?.()))).toEqual(['one:\\two', 'rest'])
     const open = file('open', '*:*:*:*:rest', 0o644)
     const careless = await readDatabase('postgres://u@a', { PGPASSFILE: open })
     expect(careless).toMatchObject({ hosts: [{ host: 'a', port: 5432 }], ignored: [expect.stringContaining(open)] })

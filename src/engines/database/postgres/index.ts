@@ -1,4 +1,5 @@
 import { integer, resolveOptions } from '../../../base/options.ts'
+import { passwordFunction } from '../../../base/password.ts'
 import { redactUrl } from '../../../base/redact.ts'
 import type { EngineFactory } from '../../../store/engine/engine.ts'
 import { serverAddress } from '../address.ts'
@@ -17,9 +18,15 @@ export interface PostgresStoreOptions {
    * schema other than `public`. Changing this option does not move any data.
    */
   readonly schema?: string
+  /**
+   * Returns the current password or token, and is called for each new connection. It replaces any other password. If it
+   * throws, or takes more than 5 seconds, the node logs a warning and tries again. Stores share connections only if
+   * their engines have the same function. See `docs/operate/passwords.md`.
+   */
+  readonly password?: () => string | Promise<string>
 }
 
-const RULES = { poolSize: [integer(1, 100), 3], schema: [checkName] } as const
+const RULES = { poolSize: [integer(1, 100), 3], schema: [checkName], password: [passwordFunction] } as const
 
 /**
  * A store engine that keeps its values in PostgreSQL 13 or later. It needs the `postgres` package, and creates its
@@ -33,16 +40,16 @@ const RULES = { poolSize: [integer(1, 100), 3], schema: [checkName] } as const
  */
 export function postgres(url: string | undefined, options: PostgresStoreOptions = {}): EngineFactory {
   const address = serverAddress(url, ['postgres', 'postgresql', 'ecto'])
-  const { poolSize, schema } = resolveOptions(options, 'an object of options', RULES)
+  const { poolSize, schema, password } = resolveOptions(options, 'an object of options', RULES)
 
   return serverEngine(
     {
       name: 'postgres',
       address,
-      settings: [url, poolSize, schema],
+      settings: [url, poolSize, schema, password],
       // A step has at most one key, so a group never has to lock the whole store.
       maxGroupSteps: MAX_KEY_LOCKS,
-      connect: (context) => PostgresConnection.open(url as string, poolSize, schema, context),
+      connect: (context) => PostgresConnection.open(url as string, poolSize, schema, context, password),
       classify: classifyError,
     },
     `${redactUrl(url as string)} ${schema ?? ''}`,
