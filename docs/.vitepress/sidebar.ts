@@ -49,6 +49,7 @@ export const sidebar: Section[] = [
     items: [
       { text: 'Store', link: '/state/store' },
       { text: 'Distributed locks', link: '/state/locks' },
+      { text: 'Semaphores', link: '/state/semaphores' },
       { text: 'Services', link: '/state/services' },
       { text: 'Distributed functions', link: '/state/functions' },
     ],

@@ -5,7 +5,7 @@ import { type CliNodeOptions, withCliNode } from './cli-node.ts'
 import { fetchReports, requestOptions } from './nodes.ts'
 import { columns, report, warn } from './output.ts'
 
-const HEADER = ['NAME', 'KIND', 'HOLDER', 'WAITING', 'FENCE', 'STORE']
+const HEADER = ['NAME', 'KIND', 'HOLDER', 'WAITING', 'FENCE', 'STORE', 'CONCURRENCY']
 
 /** Implements `tsunagi locks`. */
 export async function locks(target: string, prefix: string, options: CliNodeOptions): Promise<void> {
@@ -20,10 +20,16 @@ export async function locks(target: string, prefix: string, options: CliNodeOpti
     }
 
     const found = [...byStore]
-      .flatMap(([store, roles]) => roles.map((role) => ({ store, ...role })))
+      .flatMap(([store, roles]) =>
+        roles.map((role) => ({ store, ...role, concurrency: role.concurrency ?? undefined })),
+      )
       .sort((a, b) => b.waiting - a.waiting || a.name.localeCompare(b.name))
-    const rows = found.map((it) => [it.name, it.kind, it.node, it.waiting, it.fence, it.store].map(String))
-    report(options, { node, locks: found }, rows.length === 0 ? 'no locks found' : columns([HEADER, ...rows]))
+    const rows = found.map((it) =>
+      [it.name, it.kind, it.node, it.waiting, it.fence, it.store, it.concurrency ?? 1].map(String),
+    )
+    const hasConcurrency = found.some(({ concurrency }) => concurrency !== undefined)
+    const table = [HEADER, ...rows].map((row) => (hasConcurrency ? row : row.slice(0, -1)))
+    report(options, { node, locks: found }, rows.length === 0 ? 'no locks found' : columns(table))
   }
   await withCliNode(target, options, show, { mesh: true })
 }

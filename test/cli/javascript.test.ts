@@ -148,6 +148,20 @@ it('finds a lock among more than a report holds', async () => {
   await Promise.all(locks.map(({ release }) => release()))
 })
 
+it('lists each holder of a lock with its concurrency', async () => {
+  await using _plain = await web.store().lock('shared:plain')
+  expect((await run('locks', web.name, 'shared:')).text).not.toContain('CONCURRENCY')
+
+  await using first = await web.store().lock('shared:api', { concurrency: 5 })
+  await using second = await web.store().lock('shared:api', { concurrency: 3 })
+  expect((await json('locks', web.name, 'shared:api')).locks).toMatchObject([
+    { fence: first.fence, concurrency: 5, waiting: 0 },
+    { fence: second.fence, concurrency: 3, waiting: 0 },
+  ])
+  const { text } = await run('locks', web.name, 'shared:')
+  expect(text).toMatch(/^NAME .* CONCURRENCY\nshared:api .* 5\nshared:api .* 3\nshared:plain .* 1\n$/)
+})
+
 it('shows versions, and says which nodes sent no report', async () => {
   await using shy = await cluster.join('shy', { observable: false })
   await shy.ping(web.name)

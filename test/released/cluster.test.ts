@@ -285,6 +285,26 @@ describeReleased('a released node and a current node', (released) => {
     await seen(() => expect([...c.store.keys()].sort()).toEqual(['after', 'before', 'here']))
   })
 
+  it('let the released node hold a lock alone, although the others share it', async () => {
+    await using cluster = await Cluster.create()
+    const old = await cluster.start('a', {}, released.startNode)
+    const current = await cluster.start('b', { connectTo: old.name })
+    const [a, b] = [old.store({ heartbeat: 100 }), current.store({ heartbeat: 100 })]
+    await Promise.all([a, b].map((store) => store.ready({ nodes: 1 })))
+    const share = () => b.lock('api', { concurrency: 5, timeout: 0 })
+
+    const sharers = [await share(), await share()]
+    const alone = a.lock('api')
+    for (const { fence, release } of sharers) {
+      await a.put('last', fence, { fence })
+      await seen(() => expect(b.roles[0]).toMatchObject({ fence, waiting: 1 }))
+      await release()
+    }
+
+    await using _held = await alone
+    await expect(share()).rejects.toThrow('a@127.0.0.1 holds it')
+  })
+
   it("serve a node with keep: 'used'", async () => {
     await using cluster = await Cluster.create()
     const members = ['a@127.0.0.1', 'b@127.0.0.1']

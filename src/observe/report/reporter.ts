@@ -491,7 +491,9 @@ function storeReport(store: Store): StoreReport {
     functionCount: functions.length,
     missing: missing === undefined ? null : truncate(missing, 300),
     diskError: diskErrorReport(store),
-    roles: roles.slice(0, REPORT_LIMITS.roles).map((role) => ({ ...role, name: truncate(role.name, 255) })),
+    roles: roles
+      .slice(0, REPORT_LIMITS.roles)
+      .map((role) => ({ ...role, name: truncate(role.name, 255), concurrency: role.concurrency ?? null })),
     roleCount: roles.length,
     queues: queueReports(store),
     excluded: excluded.slice(0, 10).map(({ node, reason }) => ({ node, reason: truncateReason(reason) })),

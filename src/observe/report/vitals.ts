@@ -330,6 +330,8 @@ class HeldLocks {
         if (kind !== 'lock' || waiting === 0 || node !== this.#node || name.startsWith('actor host ')) continue
 
         const subject = `${store.name} ${name}`
+        // Of this node's holders of one lock, the oldest comes first.
+        if (this.#fences.has(subject)) continue
         if (previous.get(subject) !== fence) this.#conditions.clear(HELD_LOCK, subject)
         previous.delete(subject)
         this.#fences.set(subject, fence)

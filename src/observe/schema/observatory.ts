@@ -173,7 +173,10 @@ export interface SupervisorView extends Fields<typeof supervisorFields> {
 export interface ChildView extends Fields<typeof childFields> {}
 
 /** A lock, leader or singleton, and the node that holds it. */
-export interface LockView extends Fields<typeof roleFields> {}
+export interface LockView extends Fields<typeof roleFields> {
+  /** How many holders this holder of a lock accepts. Null or absent if it holds the lock alone. */
+  readonly concurrency?: number | null
+}
 
 /** One actor. Its state is never exposed. */
 export interface ActorView extends Fields<typeof actorFields> {}

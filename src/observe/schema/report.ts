@@ -249,6 +249,8 @@ export const roleFields = {
   fence: count,
 }
 
+export const roleShape = fields({ ...roleFields, concurrency: maybe(count) })
+
 export const storeStatusFields = {
   role: choice('loader', 'follower', 'recovering', 'joining', 'alone', 'closed'),
   loader: maybe(nodeName),
@@ -305,7 +307,7 @@ const store = fields({
   missing: maybe(reason),
   /** Set while the store cannot write to its directory. `code` is the system's, such as `ENOSPC`. */
   diskError: maybe(fields({ directory: reason, code: text(30) })),
-  roles: list(REPORT_LIMITS.roles, fields(roleFields)),
+  roles: list(REPORT_LIMITS.roles, roleShape),
   roleCount: count,
   /** Null unless this node serves the store's queues. */
   queues: maybe(list(REPORT_LIMITS.queues, fields(queueFields))),

@@ -1,4 +1,4 @@
-import { processFields, REPORT_LIMITS, reason, roleFields, topicFields } from './report.ts'
+import { processFields, REPORT_LIMITS, reason, roleShape, topicFields } from './report.ts'
 import { choice, count, fields, flag, list, maybe, number, type Shaped, text } from './shape.ts'
 
 /** The maximum length of a request, in characters. */
@@ -95,7 +95,7 @@ export const LISTS = {
   topics: fields(topicViewFields),
   supervisors: fields({ ...supervisorFields, children: list(REPORT_LIMITS.children, fields(childFields)) }),
   search: fields(hitFields),
-  locks: fields(roleFields),
+  locks: roleShape,
   actors: fields(actorFields),
 }
 export const LIST_NAMES = Object.keys(LISTS) as (keyof typeof LISTS)[]

@@ -487,7 +487,10 @@ export interface StoreView {
 export interface QueueView extends Fields<typeof queueFields> {}
 
 /** A lock, leader or singleton that a node holds. */
-export interface RoleView extends Fields<typeof roleFields> {}
+export interface RoleView extends Fields<typeof roleFields> {
+  /** How many holders this holder of a lock accepts. Null or absent if it holds the lock alone. */
+  readonly concurrency?: number | null
+}
 
 /** A store's replication state and counters on one node. */
 export interface StoreNode extends Fields<typeof storeStatusFields>, Fields<typeof storeCountFields> {

@@ -2,7 +2,7 @@
 
 import { SERVICE_PREFIX } from './service-keys.ts'
 
-/** Prefix of the candidates' keys. Kind, name, number and client follow, separated by U+0000. */
+/** Prefix of the candidates' keys. Kind, name, `number[/concurrency]` and client follow, separated by U+0000. */
 export const ROLE_PREFIX = '\0role\0'
 
 /** No service has an empty name. */

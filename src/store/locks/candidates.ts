@@ -5,7 +5,7 @@ import type { Version } from '../engine/version.ts'
 import { toFencingToken } from '../engine/version.ts'
 import { RoleCensus } from './role-census.ts'
 
-/** The kinds of role. A role is held by at most one node at a time. */
+/** The kinds of role. A role has one holder at a time, except for a lock with a `concurrency`. */
 export type RoleKind = 'lock' | 'leader' | 'singleton'
 
 /** Role names longer than this are replaced by their SHA-256 hash in keys. */
@@ -44,17 +44,21 @@ export interface Holder {
   readonly fence: number
 }
 
-/** A role and its holder, as this node sees them. */
+/** A role and its holder, as this node sees them. A lock with several holders has one of these for each. */
 export interface Role extends Holder {
   readonly kind: RoleKind
   readonly name: string
-  /** The number of candidates queued behind the holder. */
+  /** The number of candidates queued behind the holders. */
   readonly waiting: number
+  /** The `concurrency` that this holder asked for. Absent if it is 1. */
+  readonly concurrency?: number
 }
 
 interface QueuedCandidate {
   readonly key: string
   readonly version: Version
+  /** The most holders that this candidate accepts, including itself. */
+  readonly concurrency: number
 }
 
 /** A candidate on this node. */
@@ -92,7 +96,8 @@ export interface CandidateOptions {
 /**
  * Tracks the candidate queues for locks, leaders and singletons. Each candidate is an ephemeral key in the store, and
  * candidates are queued in log order. The head of the queue holds the role. Every node derives the queue from its local
- * table, so only the next candidate reacts when a key is deleted.
+ * table, so only the next candidate reacts when a key is deleted. Candidates with a `concurrency` can hold a lock
+ * together: see {@link countAdmitted}.
  *
  * With `members`, a role is a lease that the holder renews with one write per heartbeat. If no renewal commits, the
  * holder steps down before any leader is allowed to revoke the role (see `role-rules.ts`). Receiving heartbeats is not
@@ -147,9 +152,10 @@ export class Candidates {
   }
 
   /** Queues a local candidate. The caller must write the returned key as an ephemeral value and then call `written`. */
-  join(kind: RoleKind, name: string): string {
+  join(kind: RoleKind, name: string, concurrency = 1): string {
     const queue = queueId(kind, name)
-    const key = `${ROLE_PREFIX}${queue}\0${++this.#lastId}\0${this.#options.client}`
+    const id = concurrency === 1 ? ++this.#lastId : `${++this.#lastId}/${concurrency}`
+    const key = `${ROLE_PREFIX}${queue}\0${id}\0${this.#options.client}`
     const confirmedAt = this.#options.now()
     this.#localCandidates.set(key, { queue, state: 'joining', version: undefined, confirmedAt, isStarting: false })
     return key
@@ -199,14 +205,17 @@ export class Candidates {
       this.census.added(candidateNode(key))
       let index = queued.length
       while (index > 0 && (queued[index - 1] as QueuedCandidate).version.compare(version) > 0) index--
-      queued.splice(index, 0, { key, version })
+      queued.splice(index, 0, { key, version, concurrency: parseConcurrency(key, queue) })
     }
 
     if (queued.length === 0) this.#queues.delete(queue)
     else this.#queues.set(queue, queued)
 
     this.#localCandidateChanged(key, version)
-    if (queued[0] !== first && !this.#grant(queue)) this.#emit({ kind: 'changed', queue })
+    const hasNewHead = queued[0] !== first
+    // Behind a head that shares the role, any change can admit another candidate.
+    const isGranted = (hasNewHead || first?.concurrency !== 1) && this.#grant(queue)
+    if (hasNewHead && !isGranted) this.#emit({ kind: 'changed', queue })
     return true
   }
 
@@ -265,9 +274,15 @@ export class Candidates {
     if (own !== undefined) own.isStarting = isStarting
   }
 
-  /** Returns a role's holder, or undefined if there is none or this node has lost the role but is still queued. */
+  /** Returns a role's oldest holder, or undefined if there is none or this node has lost the role but is still queued. */
   holder(kind: RoleKind, name: string): Holder | undefined {
-    return this.#findHolder(queueId(kind, name))
+    const first = this.#queues.get(queueId(kind, name))?.[0]
+    return first && this.#asHolder(first)
+  }
+
+  /** The number of candidates that a role's queue admits. */
+  admittedCount(kind: RoleKind, name: string): number {
+    return countAdmitted(this.#queues.get(queueId(kind, name)) ?? [])
   }
 
   /** Whether a role's holder has this node's name, but belongs to another process or an earlier store. */
@@ -276,10 +291,11 @@ export class Candidates {
     return key !== undefined && !this.#isOwn(key) && candidateNode(key) === candidateNode(this.#options.client)
   }
 
-  /** Whether a local candidate is at the head of its queue. Its grant may still be postponed. */
-  isFirst(key: string): boolean {
+  /** Whether a local candidate's queue admits it. Its grant may still be postponed. */
+  isAdmitted(key: string): boolean {
     const own = this.#localCandidates.get(key)
-    return own !== undefined && this.#queues.get(own.queue)?.[0]?.key === key
+    const queued = (own && this.#queues.get(own.queue)) ?? []
+    return queued.slice(0, countAdmitted(queued)).some((candidate) => candidate.key === key)
   }
 
   /** Whether a node is queued for a role behind the holder. */
@@ -288,13 +304,17 @@ export class Candidates {
     return waiting.some(({ key }) => candidateNode(key) === node)
   }
 
-  /** Yields every role that currently has a holder. */
+  /** Yields every role that currently has a holder, once for each holder and oldest first. */
   *roles(): Generator<Role, void, undefined> {
-    for (const [queue, { length }] of this.#queues) {
-      const holder = this.#findHolder(queue)
-      if (holder === undefined) continue
+    for (const [queue, queued] of this.#queues) {
       const [kind, name] = queue.split('\0') as [RoleKind, string]
-      yield { kind, name, ...holder, waiting: length - 1 }
+      const admitted = queued.slice(0, countAdmitted(queued))
+      const waiting = queued.length - admitted.length
+      for (const candidate of admitted) {
+        const { concurrency } = candidate
+        const holder = this.#asHolder(candidate)
+        if (holder !== undefined) yield { kind, name, ...holder, waiting, ...(concurrency > 1 && { concurrency }) }
+      }
     }
   }
 
@@ -302,11 +322,10 @@ export class Candidates {
     return key.endsWith(`\0${this.#options.client}`)
   }
 
-  #findHolder(queue: string): Holder | undefined {
-    const first = this.#queues.get(queue)?.[0]
-    if (first === undefined) return undefined
-    if (this.#isOwn(first.key) && this.#localCandidates.get(first.key)?.state !== 'holding') return undefined
-    return { node: candidateNode(first.key), fence: toFencingToken(first.version) }
+  /** Describes an admitted candidate, unless it is a local one that does not hold its role. */
+  #asHolder({ key, version }: QueuedCandidate): Holder | undefined {
+    if (this.#isOwn(key) && this.#localCandidates.get(key)?.state !== 'holding') return undefined
+    return { node: candidateNode(key), fence: toFencingToken(version) }
   }
 
   #localCandidateChanged(key: string, version: Version | undefined): void {
@@ -333,20 +352,29 @@ export class Candidates {
 
   #grantAll(): void {
     this.#isGrantDue = false
-    for (const { queue } of this.#localCandidates.values()) this.#grant(queue)
+    const queues = new Set(Array.from(this.#localCandidates.values(), ({ queue }) => queue))
+    for (const queue of queues) this.#grant(queue)
   }
 
-  /** Grants a role to the head of its queue if that candidate is local. Returns whether the role was granted. */
+  /** Grants a role to the local candidates that its queue admits. Returns whether it was granted to any. */
   #grant(queue: string): boolean {
-    const first = this.#queues.get(queue)?.[0]
-    const own = first && this.#localCandidates.get(first.key)
-    if (first === undefined || own?.state !== 'waiting' || this.#noLoaderSince !== undefined) return false
+    const queued = this.#queues.get(queue) ?? []
+    let isGranted = false
+    for (let i = 0, count = countAdmitted(queued); i < count; i++) {
+      if (this.#grantTo(queued[i] as QueuedCandidate)) isGranted = true
+    }
+    return isGranted
+  }
+
+  #grantTo({ key, version }: QueuedCandidate): boolean {
+    const own = this.#localCandidates.get(key)
+    if (own?.state !== 'waiting' || this.#noLoaderSince !== undefined) return false
 
     if (!this.#options.isCurrent() || this.#options.isSessionExpiring?.()) {
       this.#isGrantDue = true
       return false
     }
-    if (!first.version.equals(this.#options.read(first.key))) return false
+    if (!version.equals(this.#options.read(key))) return false
 
     // Waiting candidates do not renew their lease, so the loader may be about to remove this candidate.
     if (this.#options.hasMembers && this.#age(own) >= tenureMs(this.#options) / 2) {
@@ -356,9 +384,9 @@ export class Candidates {
     }
 
     own.state = 'holding'
-    this.#held.add(first.key)
-    this.#emit({ kind: 'granted', key: first.key, fence: toFencingToken(first.version) })
-    this.#emit({ kind: 'changed', queue })
+    this.#held.add(key)
+    this.#emit({ kind: 'granted', key, fence: toFencingToken(version) })
+    this.#emit({ kind: 'changed', queue: own.queue })
     return true
   }
 
@@ -388,6 +416,34 @@ export class Candidates {
 /** Returns the ID of a role's queue. */
 export function queueId(kind: RoleKind, name: string): string {
   return `${kind}\0${name.length > MAX_NAME_LENGTH ? createHash('sha256').update(name).digest('hex') : name}`
+}
+
+/**
+ * Counts the candidates that may hold a role together: the longest prefix of the queue whose length every candidate in
+ * it accepts. So nobody overtakes, and a candidate with a concurrency of 1 holds the role alone. Candidates join at the
+ * back, and a departure only shortens a prefix and raises its minimum, so an admitted candidate stays admitted. That is
+ * why nodes that have applied different amounts of the log never admit too many between them.
+ */
+function countAdmitted(queued: readonly QueuedCandidate[]): number {
+  let count = 0
+  let accepted = Number.POSITIVE_INFINITY
+  for (const { concurrency } of queued) {
+    accepted = Math.min(accepted, concurrency)
+    if (count >= accepted) break
+    count++
+  }
+  return count
+}
+
+/**
+ * Reads the concurrency that follows a candidate's number in its key, as in `17/5`. Nodes up to version 1.0 never read
+ * that part. Their own candidates have no concurrency and wait for the head of the queue, so they hold the role alone.
+ */
+function parseConcurrency(key: string, queue: string): number {
+  const start = ROLE_PREFIX.length + queue.length + 1
+  const id = key.slice(start, key.indexOf('\0', start))
+  const slash = id.indexOf('/')
+  return slash === -1 ? 1 : Math.max(1, Number(id.slice(slash + 1)) || 1)
 }
 
 function parseQueueId(key: string): string | undefined {

@@ -1,11 +1,14 @@
 import { type Conditions, timeoutTiming } from '../../base/conditions.ts'
-import { checkGracePeriod, duration, rejectUnknownOptions } from '../../base/options.ts'
+import { checkGracePeriod, duration, integer, rejectUnknownOptions } from '../../base/options.ts'
 import { deferred, WAIT_OPTIONS } from '../../base/wait.ts'
 import { checkDurability } from '../values/write-options.ts'
 import type { HoldOptions, LockHandle, Roles } from './roles.ts'
 
 const LOCK_TIMEOUTS = 'lock-timeouts'
 const DEFAULT_TIMEOUT_MS = 60_000
+/** Every change to a lock's queue takes time in proportion to its holders, on every node. */
+const MAX_CONCURRENCY = 1000
+const checkConcurrency = integer(1, MAX_CONCURRENCY)
 
 /** A lock that is held until it is released. Returned by `store.lock` without a function. */
 export interface AcquiredLock extends LockHandle, AsyncDisposable {
@@ -40,8 +43,9 @@ export class Locks {
 
   /** Holds a lock while `fn` runs. */
   async run<T>(name: string, fn: (lock: LockHandle) => Promise<T> | T, options: HoldOptions = {}): Promise<T> {
-    rejectUnknownOptions(options, ['durability', 'gracePeriod', ...WAIT_OPTIONS])
-    const { durability, signal, timeout = DEFAULT_TIMEOUT_MS } = options
+    rejectUnknownOptions(options, ['concurrency', 'durability', 'gracePeriod', ...WAIT_OPTIONS])
+    const { concurrency, durability, signal, timeout = DEFAULT_TIMEOUT_MS } = options
+    if (concurrency !== undefined) checkConcurrency(concurrency, 'concurrency')
     if (durability !== undefined) checkDurability(durability, 'durability')
     duration(timeout, 'timeout')
     const gracePeriod = checkGracePeriod(options.gracePeriod ?? this.#defaultGracePeriod, 'gracePeriod')
@@ -59,6 +63,7 @@ export class Locks {
       })
     }
     return this.#roles.hold('lock', name, use, {
+      concurrency,
       durability,
       // If later calls counted, a steady flow of short locks would make every shutdown use up the whole period.
       gracePeriod: gracePeriod > 0 && this.#isLate() ? 0 : gracePeriod,

@@ -48,6 +48,14 @@ export type Tenure = LockHandle
 
 /** Options for `store.lock`. */
 export interface HoldOptions extends WaitOptions {
+  /**
+   * How many callers in the cluster may hold the lock at once, which makes it a semaphore. If callers disagree, no holder
+   * shares the lock with more callers than it asked for, so a call without this option holds the lock alone.
+   *
+   * Each holder has its own `signal` and `fence`. Several fencing tokens are then valid at once, so an outside database
+   * must not reject the lower ones. Default 1, at most 1,000.
+   */
+  readonly concurrency?: number | undefined
   readonly durability?: Durability | undefined
   /**
    * How long `node.leave()` lets this call acquire the lock and finish, in milliseconds. The deadline of `leave()` starts
@@ -74,6 +82,13 @@ const LOSS_REASONS: Readonly<Record<LossReason, string>> = {
   unconfirmed: 'this node could not reach a majority of the members in time',
   expired:
     'this node could not renew its lease in time. The server may be unreachable, or have failed over or lost data',
+}
+
+/** A store on a server has no loader, and is never merged. */
+const SERVER_LOSS_REASONS: Readonly<Record<LossReason, string>> = {
+  ...LOSS_REASONS,
+  taken: "this node's lease has ended on the server, or the server has failed over or lost data",
+  'no-loader': 'this node has lost its connection to the server',
 }
 
 /** What `leave()` adds to its warning when it gives up on the application's code under a role. */
@@ -311,7 +326,7 @@ export class Roles {
     request.isSingleAttempt = options.timeout === 0
     request.isApplication = options.isApplication === true
     request.gracePeriod = options.gracePeriod ?? 0
-    const key = this.#candidates.join(kind, name)
+    const key = this.#candidates.join(kind, name, options.concurrency)
     this.#requests.set(key, request)
     const onAbort = (): void => request.abort(signal?.reason)
     addAbortCallback(signal, onAbort)
@@ -430,17 +445,13 @@ export class Roles {
     const timeoutError = (): Error => {
       const node = this.holder(request.kind, request.name)?.node
       if (node !== undefined && timeout > 0) onTimeout?.(node, timeout)
-      const isUnreleased = ({ description, fence, isAborted }: RoleRequest): boolean =>
-        description === request.description && fence > 0 && isAborted
-      const why = [...this.#requests.values()].some(isUnreleased)
-        ? 'this node has lost it earlier, and must release that handle first'
-        : `${node ?? 'no node'} holds it`
+      const why = this.#explainWait(request, node)
       return new TsunagiError(
         'ERR_TIMEOUT',
         `${request.description} was not acquired within ${Math.round(timeout)} ms: ${why}`,
       )
     }
-    if (timeout === 0 && !this.#candidates.isFirst(key)) throw timeoutError()
+    if (timeout === 0 && !this.#candidates.isAdmitted(key)) throw timeoutError()
 
     // A free role can still need a lease renewal before it is granted, for example after a failover.
     const leftMs = timeout === 0 ? defaultTimeout(this.#core.options.engineOptions) : timeout - (clock.now() - since)
@@ -451,6 +462,18 @@ export class Roles {
       if (node !== undefined) onTimeout?.(node, clock.now() - since)
       throw error
     }
+  }
+
+  /** Says why a request has not been granted. @param node the node of the oldest holder */
+  #explainWait(request: RoleRequest, node: string | undefined): string {
+    const count = this.#candidates.admittedCount(request.kind, request.name)
+    if (count > 1) return `${count} callers hold it`
+
+    const isUnreleased = ({ description, fence, isAborted }: RoleRequest): boolean =>
+      description === request.description && fence > 0 && isAborted
+    return [...this.#requests.values()].some(isUnreleased)
+      ? 'this node has lost it earlier, and must release that handle first'
+      : `${node ?? 'no node'} holds it`
   }
 
   async #put(key: string, options: SubmitOptions): Promise<void> {
@@ -526,7 +549,8 @@ export class Roles {
     const request = this.#requests.get(key)
     if (request === undefined || request.isAborted) return
 
-    const error = new StoreError('ERR_LOCK_LOST', `${request.description} was lost: ${LOSS_REASONS[loss]}`)
+    const reasons = this.#isOnServer ? SERVER_LOSS_REASONS : LOSS_REASONS
+    const error = new StoreError('ERR_LOCK_LOST', `${request.description} was lost: ${reasons[loss]}`)
     request.abort(error)
     this.#onLost(error)
   }

@@ -199,6 +199,20 @@ describe('status names', () => {
     expect(shown(a, b)).toEqual([])
   })
 
+  it('a lock that several callers on one node hold for a long time while others wait', async () => {
+    const { a, b, elapse } = await openScene()
+    const released = deferred()
+    const store = a.store()
+    await elapse(3)
+    const calls = range(3).map(() => store.lock('api', () => released.promise, { concurrency: 2, timeout: 120_000 }))
+
+    await elapse(40)
+    expect(shown(a, b)).toEqual([expect.stringContaining('has held the lock api for a long time')])
+    released.resolve()
+    await Promise.all([...calls, elapse(10)])
+    expect(shown(a, b)).toEqual([])
+  })
+
   it.skipIf(process.platform === 'win32')(
     'a process that is out of file descriptors',
     { tags: ['build'] },

@@ -30,8 +30,8 @@ class Cluster {
     for (const node of this.nodes) node.loaderChanged('a@host')
   }
 
-  join(node: Candidates, lock: string): string {
-    const key = node.join('lock', lock)
+  join(node: Candidates, lock: string, concurrency = 1): string {
+    const key = node.join('lock', lock, concurrency)
     this.joined.set(key, lock)
     this.#put(node, key)
     return key
@@ -139,6 +139,37 @@ it.each([true, false])(
     }
   },
 )
+
+it.each([true, false])('a lock admits the oldest candidates that all accept each other (members: %s)', (hasMembers) => {
+  for (const random of randomRuns(20)) {
+    const cluster = new Cluster(hasMembers)
+    const { nodes, table, joined, holders } = cluster
+    const concurrencies = new Map<string, number>()
+    const acceptEachOther = (keys: string[]) => keys.every((key) => keys.length <= (concurrencies.get(key) as number))
+
+    for (let i = 0; i < 80; i++) {
+      const step = random.pick(['join', 'join', 'join', 'leave', 'leave', 'revoke', 'repeat', 'wait'])
+      const key = joined.size === 0 ? undefined : random.pick([...joined.keys()])
+      if (step === 'join' || key === undefined) {
+        const concurrency = random.pick([1, 2, 4, 4, 4, 9])
+        concurrencies.set(cluster.join(random.pick(nodes), 'x', concurrency), concurrency)
+      } else if (step === 'leave') cluster.leave(key)
+      else if (step === 'wait') cluster.wait(random.below(8000))
+      else if (table.has(key)) cluster.set(key, step === 'revoke' ? undefined : table.get(key))
+
+      cluster.commit(random.below(2))
+      expect(acceptEachOther([...holders])).toBe(true)
+      if (random.chance(0.6)) continue
+
+      cluster.commit()
+      const queue = [...table.keys()]
+      const admitted = queue.filter((_, index) => acceptEachOther(queue.slice(0, index + 1)))
+      expect(holders).toEqual(new Set(admitted))
+      const listed = [...random.pick(nodes).roles()].map(({ concurrency = 1, waiting }) => [concurrency, waiting])
+      expect(listed).toEqual(admitted.map((key) => [concurrencies.get(key), queue.length - admitted.length]))
+    }
+  }
+})
 
 it.each([
   {

@@ -26,19 +26,29 @@ const COLUMNS: readonly Column<RoleView>[] = [
   },
 ]
 
-/** Shows which node holds each lock, leadership or singleton. */
+const CONCURRENCY_COLUMN: Column<RoleView> = {
+  id: 'concurrency',
+  label: 'Concurrency',
+  hint: 'How many callers may hold the lock at once',
+  numeric: true,
+  cell: ({ concurrency }) => formatCount(concurrency ?? 1),
+  value: ({ concurrency }) => concurrency ?? 1,
+}
+
+/** Shows which node holds each lock, leadership or singleton. A lock has one row for each holder. */
 export function RoleTable({ store }: { readonly store: StoreView }) {
   if (store.roles.length === 0) return null
 
   const more = store.roleCount - store.roles.length
+  const hasConcurrency = store.roles.some(({ concurrency }) => (concurrency ?? 1) > 1)
   return (
     <section class="block" aria-labelledby="roles-title">
       <h3 id="roles-title">Locks, leaders and singletons</h3>
       <Table
         caption={`Locks, leaders and singletons of ${store.name}`}
-        columns={COLUMNS}
+        columns={hasConcurrency ? [...COLUMNS, CONCURRENCY_COLUMN] : COLUMNS}
         rows={sortRoles(store.roles)}
-        keyOf={({ kind, name }) => `${kind} ${name}`}
+        keyOf={({ kind, name, fence }) => `${kind} ${name} ${fence}`}
         param="sortRoles"
       />
       {more > 0 && <p class="soft">{more} more.</p>}
