@@ -18,6 +18,7 @@ const increment = (sum: number) => done('counter.1', { f: 'increment' }, sum)
 const final = (...tables: Table[]): Fact => ({ type: 'final', tables })
 const conflict = (key: string, discarded: unknown): Fact => ({ type: 'conflict', key, discarded })
 const acquire = (fence: number): Fact => ({ type: 'acquire', fence })
+const share = (fence: number, concurrency: number): Fact => ({ type: 'acquire', fence, concurrency })
 const release = (fence: number): Fact => ({ type: 'release', fence })
 const version = (sequence: number): Fact => ({ type: 'version', key: 'register.1', sequence })
 
@@ -45,6 +46,10 @@ test.for<[string, string, Guarantee, (Fact | Fact[])[]]>([
   ['a loss without a partition', 'lost', 'lossless', [...splitBrain, conflict('list.1', ['x'])]],
   ['reordered sums', 'not linearizable', 'linearizable', [increment(2), increment(1), final({ 'counter.1': 2 })]],
   ['overlapping holds', 'two lock holders', 'linearizable', [acquire(1), acquire(2), release(1), final()]],
+  ['a full semaphore', 'too many lock holders', 'linearizable', [share(1, 2), share(2, 2), share(3, 2), final()]],
+  ["a holder's lower limit", 'too many lock holders', 'linearizable', [share(1, 2), share(2, 3), share(3, 3), final()]],
+  ["a newcomer's lower limit", 'two lock holders', 'linearizable', [share(1, 3), share(2, 1), final()]],
+  ['an overtaken writer', 'fencing token decreased', 'linearizable', [share(2, 3), release(2), share(1, 1), final()]],
   ['an older token', 'fencing token decreased', 'linearizable', [acquire(2), release(2), acquire(1), final()]],
   ['an equal token', 'fencing token reused', 'linearizable', [acquire(1), release(1), acquire(1), final()]],
   ['a refusal', 'free lock refused', 'linearizable', [{ type: 'try-lock', key: 'lock.1', isGranted: false }, final()]],
@@ -60,6 +65,11 @@ test('a partition may discard a write if a conflict reports it', () => {
 test('a paused holder may overlap with its successor', () => {
   const facts: Fact[] = [acquire(1), { type: 'pause', target: 'a' }, acquire(2), release(1), final()]
   expect(check('linearizable', facts).violations).toEqual([])
+})
+
+test('the holders of a semaphore may overlap in any order, and beside the holder of the mutex', () => {
+  const facts = [acquire(9), share(2, 2), share(1, 2), release(2), share(3, 2), final()]
+  expect(check('linearizable', facts)).toMatchObject({ violations: [], checked: { semaphore: 2 } })
 })
 
 test('a stale local read is detected, but is neither a violation nor a checked operation', () => {

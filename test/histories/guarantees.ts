@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { type Event, eventsOf, operationsByKey, type RecordedOperation, type Table, workloadOf } from './history.ts'
 import { checkLinearizability, type Operation } from './linearizability.ts'
+import { checkLocks, countSharedHolds } from './locks.ts'
 import { checkRewindReports, isUnnoticed, mayBeUndone, type Rewind, withRewinds } from './rewinds.ts'
 
 /**
@@ -8,7 +9,7 @@ import { checkRewindReports, isUnnoticed, mayBeUndone, type Rewind, withRewinds 
  *
  * - `convergent`: nodes end up with the same data, no value is invented, and every discarded write is reported.
  * - `lossless`: no acknowledged write is discarded.
- * - `linearizable`: local reads are monotonic, all other operations are linearizable, and a lock has one holder.
+ * - `linearizable`: local reads are monotonic, all other operations are linearizable, and no lock has too many holders.
  */
 export type Guarantee = 'convergent' | 'lossless' | 'linearizable'
 
@@ -19,9 +20,6 @@ export interface Report {
   /** The number of linearizable keys that are illegal once local reads are included. This is the negative control. */
   readonly staleKeys: number
 }
-
-/** A pause just before `acquire` was recorded may have fallen between the grant and the record. */
-const PAUSE_MARGIN_US = 100_000
 
 export function checkHistory(history: readonly Event[], guarantee: Guarantee): Report {
   const [end] = eventsOf(history, 'final')
@@ -51,6 +49,9 @@ export function checkHistory(history: readonly Event[], guarantee: Guarantee): R
     }
     checked[workloadOf(key)] = (checked[workloadOf(key)] ?? 0) + operations.filter(({ outcome }) => outcome).length
   }
+
+  const sharedHolds = countSharedHolds(history)
+  if (sharedHolds > 0) checked.semaphore = sharedHolds
 
   if (guarantee === 'linearizable')
     violations.push(...checkLocks(history, rewinds), ...checkMonotonicReads(history, rewinds))
@@ -105,32 +106,6 @@ function isReportOf({ key, command, invokedAt }: RecordedOperation, event: Event
   if (workloadOf(key) === 'actor') return event.type === 'log' && event.message.includes(key)
   if (event.type !== 'conflict' || event.key !== key) return false
   return !('value' in command) || [event.discarded].flat().includes(command.value)
-}
-
-/** A hold ends with its function, its signal or its process. Only fencing protects against a paused holder. */
-function* checkLocks(history: readonly Event[], rewinds: readonly Rewind[]) {
-  const releases = new Map(eventsOf(history, 'release').map(({ fence, at }) => [fence, at]))
-  const lastSeen = new Map(history.map(({ process, at }) => [process, at]))
-  const pauses = [...eventsOf(history, 'pause'), ...eventsOf(history, 'resume')]
-  const fences = new Set<number>()
-  let previous = { fence: 0, until: 0 }
-
-  for (const { process, at, fence } of eventsOf(history, 'acquire')) {
-    if (fences.has(fence)) yield `fencing token reused: ${fence}`
-    fences.add(fence)
-
-    const until = releases.get(fence) ?? lastSeen.get(process) ?? at
-    if (pauses.some((pause) => pause.target === process && pause.at > at - PAUSE_MARGIN_US && pause.at < until))
-      continue
-    const isExcused = isUnnoticed(rewinds, at) && isUnnoticed(rewinds, previous.until)
-    if (at < previous.until && !isExcused) yield `two lock holders: ${previous.fence} and ${fence}`
-    if (fence < previous.fence) yield `fencing token decreased: from ${previous.fence} to ${fence}`
-    previous = { fence, until }
-  }
-
-  for (const { key, isGranted, at } of eventsOf(history, 'try-lock')) {
-    if (!isGranted && !isUnnoticed(rewinds, at)) yield `free lock refused: ${key}`
-  }
 }
 
 function* checkMonotonicReads(history: readonly Event[], rewinds: readonly Rewind[]) {

@@ -14,7 +14,9 @@ export type Fact = Readonly<
   | { type: 'fail' | 'unknown'; id: string; error: string }
   /** The version of an entry that a local read returned. */
   | { type: 'version'; key: string; sequence: number }
-  | { type: 'acquire' | 'release'; fence: number }
+  /** `concurrency` is set for the holders of the semaphore, and absent for those of the mutex. */
+  | { type: 'acquire'; fence: number; concurrency?: number | undefined }
+  | { type: 'release'; fence: number }
   /** An attempt to take a lock whose only other holder has released it. */
   | { type: 'try-lock'; key: string; isGranted: boolean }
   | { type: 'conflict'; key: string; discarded: unknown }

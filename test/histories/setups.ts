@@ -9,7 +9,7 @@ export interface Setup extends ClusterOptions {
 }
 
 const KEY_WORKLOADS = ['register', 'quiet', 'counter', 'account', 'insert', 'list'] as const
-const ROLE_WORKLOADS = ['lock', 'service', 'actor', 'actor-storage'] as const
+const ROLE_WORKLOADS = ['lock', 'semaphore', 'service', 'actor', 'actor-storage'] as const
 
 const PROCESS_FAULTS = ['pause', 'pauseMany', 'stutter', 'clockJump', 'kill', 'leave'] as const
 const PARTITIONS = ['partition', 'reset', 'oneSidedReset', 'oneWay', 'bridge', 'longPause'] as const
