@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Builds the last release, 0.9.0, from this repository's history, for the tests in test/released and test/scenarios and for the
-# benchmarks. It also builds 0.7.0 and 0.8.0, to compare results, and 0.4.0 and 0.6.0, to test their data and that they are
+# Builds the last release, 1.0.0, from this repository's history, for the tests in test/released and test/scenarios and for the
+# benchmarks. It also builds 0.7.0 to 0.9.0, to compare results, and 0.4.0 and 0.6.0, to test their data and that they are
 # kept out of a cluster.
 # An existing build of the same commit is kept.
 #
@@ -35,7 +35,8 @@ build() {
 }
 
 released=${TSUNAGI_RELEASED_DIR:-/var/cache/tsunagi-released}
-build f1b28b6 "$released"
+build 3593e7e "$released"
+build f1b28b6 "$released-0.9.0"
 build 90c8366 "$released-0.8.0"
 build 46e2258 "$released-0.7.0"
 build b2c69af "$released-0.6.0"

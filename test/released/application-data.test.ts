@@ -67,7 +67,7 @@ async function expectTasks(stores: string): Promise<void> {
   await expect.poll(() => runs, WAIT).toEqual({ bill: 1250, ship: PARCEL, notify: 'ada@example.com' })
 }
 
-describe.each(['0.4.0', '0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0'])(
+describe.each(['0.4.0', '0.5.0', '0.6.0', '0.7.0', '0.8.0', '0.9.0', '1.0.0'])(
   'values, services, sessions, jobs and actors written by %s',
   { timeout: 120_000 },
   (version) => {

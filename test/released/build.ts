@@ -5,7 +5,7 @@ import { describe } from 'vitest'
 import { describeSkipped } from '../support/tools.ts'
 
 /** The last release. */
-export const LAST_RELEASE = '0.9.0'
+export const LAST_RELEASE = '1.0.0'
 
 /** Where `scripts/released-setup.sh` keeps the build of a release. */
 export function directoryOf(version: string): string {

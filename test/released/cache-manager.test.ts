@@ -3,14 +3,14 @@ import type { Keyv } from 'keyv-5'
 import { expect, it } from 'vitest'
 import { KeyvTsunagi } from '../../src/adapters/keyv.ts'
 import { Cluster } from '../support/cluster.ts'
-import { describeReleased, requireReleased } from './build.ts'
+import { describeRelease, requireReleased } from './build.ts'
 
 const PHOTO = Buffer.from('png')
 
-describeReleased('cache-manager without a Keyv', (released) => {
+describeRelease('0.9.0', 'cache-manager without a Keyv', (released) => {
   /** Returns a cache on a released node and one on a current node, which share their store. */
   async function openCaches(cluster: Cluster) {
-    const Released: typeof KeyvTsunagi = requireReleased('tsunagi/keyv').KeyvTsunagi
+    const Released: typeof KeyvTsunagi = requireReleased('tsunagi/keyv', '0.9.0').KeyvTsunagi
     const cacheOn = (store: KeyvTsunagi) => createCache({ stores: [store as unknown as Keyv] })
     const old = cacheOn(new Released(await cluster.start('old', {}, released.startNode)))
     await old.set('started', true)

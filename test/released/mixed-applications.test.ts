@@ -204,9 +204,7 @@ describeReleased('applications on a cluster of released and current nodes', () =
       const [b, c] = contenders as [typeof a, typeof a]
       const writeLate = ({ store }: typeof a) => store.put('fence', 0, { fence: fences[0] as number })
       await expect(writeLate(b)).rejects.toMatchObject({ code: 'ERR_LOCK_LOST' })
-      // A 0.9.0 follower can still be rejoining. It then resends the write, and reports its outcome as unknown.
-      const code = first === today ? 'ERR_LOCK_LOST' : expect.stringMatching(/^ERR_(LOCK_LOST|NO_LOADER)$/)
-      await expect(writeLate(c)).rejects.toMatchObject({ code })
+      await expect(writeLate(c)).rejects.toMatchObject({ code: 'ERR_LOCK_LOST' })
       expect(await b.store.get('fence')).toBe(fences.at(-1))
     })
 

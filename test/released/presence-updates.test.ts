@@ -1,7 +1,7 @@
 import { expect, it } from 'vitest'
 import { startNode } from '../../src/index.ts'
 import { Cluster } from '../support/cluster.ts'
-import { describeReleased } from './build.ts'
+import { describeRelease } from './build.ts'
 
 interface Status {
   status: string
@@ -21,7 +21,7 @@ async function diffOf(start: typeof startNode, update: (meta: Status) => Status,
 
 const goAway = (meta: Status): Status => Object.assign(meta, { status: 'away', edits: meta.edits + 1 })
 
-describeReleased('a presence update that edits its meta in place', (released) => {
+describeRelease('0.9.0', 'a presence update that edits its meta in place', (released) => {
   it('no longer changes the leave in the local diff', async () => {
     expect(await diffOf(released.startNode, goAway)).toMatchObject({ leaves: [{ meta: { status: 'away' } }] })
     expect(await diffOf(startNode, goAway)).toMatchObject({ leaves: [{ meta: { status: 'online' } }] })

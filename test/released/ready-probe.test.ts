@@ -3,7 +3,7 @@ import { expect, it } from 'vitest'
 import { custom } from '../../src/cluster/index.ts'
 import { startNode } from '../../src/index.ts'
 import { Cluster } from '../support/cluster.ts'
-import { type Build, describeReleased } from './build.ts'
+import { type Build, describeRelease } from './build.ts'
 
 const ERROR = 'the registry at 127.0.0.9 is down'
 
@@ -20,7 +20,7 @@ async function probe(start: Build['startNode']) {
   return { status: response.status, body: await response.json() }
 }
 
-describeReleased('/ready without a token', (released) => {
+describeRelease('0.9.0', '/ready without a token', (released) => {
   it('no longer repeats a server error, and keeps its status and fields', { timeout: 180_000 }, async () => {
     const [before, now] = [await probe(released.startNode), await probe(startNode)]
 
