@@ -64,7 +64,8 @@ describe('the pages', () => {
         const [path = '', anchor] = href.split('#')
         const target = path === '' ? page : normalize(join(dirname(page), path))
         // The API reference exists only after the site is built, and the sources are not in the package.
-        if (/^(docs\/api|src)\//.test(target) || !existsSync(join(top, target))) dead.push(`${page}: ${href}`)
+        const isAbsent = target.startsWith('docs/api/') || (target.startsWith('src/') && !page.startsWith('src/'))
+        if (isAbsent || !existsSync(join(top, target))) dead.push(`${page}: ${href}`)
         else if (anchor !== undefined && target.endsWith('.md') && !anchorsOf(target).has(anchor))
           dead.push(`${page}: ${href}`)
       }

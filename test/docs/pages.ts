@@ -1,5 +1,5 @@
 import { readdirSync, readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { basename, join, sep } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
 /** The repository root. */
@@ -40,7 +40,12 @@ export const sections = readdirSync(join(top, 'docs'), { withFileTypes: true })
   .map(({ name }) => name)
   .filter((name) => readdirSync(join(top, 'docs', name)).some((file) => file.endsWith('.md')))
 
-/** All pages with code: in the repository root, in `docs/` and in the examples. */
+/** The READMEs of the folders in `src/`. They are neither on the site nor in the package. */
+export const sourceReadmes: readonly string[] = readdirSync(join(top, 'src'), { recursive: true, encoding: 'utf8' })
+  .filter((file) => basename(file) === 'README.md')
+  .map((file) => `src/${file.replaceAll(sep, '/')}`)
+
+/** All pages with code: in the repository root, in `docs/`, in the examples and in `src/`. */
 export const pages: readonly string[] = [
   'README.md',
   'CONTRIBUTING.md',
@@ -48,6 +53,7 @@ export const pages: readonly string[] = [
   '.ci/README.md',
   'examples/README.md',
   'bench/README.md',
+  ...sourceReadmes,
   ...['docs', ...sections.map((section) => `docs/${section}`)].flatMap((directory) =>
     readdirSync(join(top, directory))
       .filter((file) => file.endsWith('.md'))
